@@ -1,4 +1,4 @@
-# Helpers for the TAP tests: servers with jobq preloaded.
+# Helpers for TAP tests that run servers with jobq preloaded.
 package Jobq;
 
 use strict;
@@ -21,10 +21,10 @@ our @EXPORT = qw($node jobq_node sql close_sessions poll_until becomes configure
 # The server that sql(), poll_until() and becomes() use by default. The test sets it.
 our $node;
 
-# The servers whose data directories are copies of the templates 0, 1, ..
+# $copies[N] is the server that was most recently initialized from template N.
 my @copies;
 
-# The sessions that sql() keeps, by the names of their servers.
+# Sessions cached by sql(), keyed by server name.
 my %kept;
 
 # Initializes a server with a copy of a template, which is much cheaper than initdb. All tests share
@@ -37,7 +37,7 @@ sub init_from_template
 	my $template = "$PostgreSQL::Test::Utils::tmp_check/template_" . $server->pg_version . "_$n";
 	my $run = \&PostgreSQL::Test::Utils::system_or_bail;
 
-	# Only newer versions of init() know templates, and they know only one.
+	# init() supports templates only in newer PostgreSQL versions, and then only a single one.
 	no warnings 'redefine';
 	local *PostgreSQL::Test::Utils::system_or_bail = sub {
 		return $run->(@_) unless $_[0] eq 'initdb';
@@ -113,7 +113,7 @@ sub sql
 	return $rows;
 }
 
-# Returns the session that sql() keeps. Replaces it if it has ended or has old settings.
+# Returns sql()'s cached session, reconnecting if it has exited or postgresql.conf has changed.
 sub kept_session
 {
 	my ($server) = @_;
@@ -131,7 +131,7 @@ sub kept_session
 	return $session;
 }
 
-# Ends the sessions that sql() keeps, for example before a smart shutdown.
+# Closes the sessions cached by sql(), for example before a smart shutdown.
 sub close_sessions
 {
 	$_->close for values %kept;
@@ -145,14 +145,14 @@ END
 	close_sessions();
 }
 
-# Repeats $test until it is true, and returns true. If the time is over first, fails a test called
-# $what. $test is code, or a query that returns t; the query also outlasts a restart of the server.
+# Polls until $test is true, and returns true. On timeout, fails a test named $what. $test is either
+# a code reference or a query that returns t. Polling with a query survives a server restart.
 #
-#	node, db   where the query runs
-#	long       1: the test waits for much work, and has five minutes
+#	node, db   where to run the query
+#	long       1: allow five minutes, for a large workload
 #
-# The usual limit is less than a minute, because after a minute the scheduler and the launcher wake
-# by themselves, which would hide a lost wake-up.
+# The default timeout is under a minute because the scheduler and the launcher wake up on their own
+# once a minute, which would hide a lost wakeup.
 sub poll_until
 {
 	my ($what, $test, %opt) = @_;
@@ -183,18 +183,18 @@ sub poll_until
 			$session->close if $session;
 			return 1;
 		}
-		# While a server restarts, psql can end before IPC::Run has written the statement to it.
+		# During a restart, psql can exit before IPC::Run has sent it the statement.
 		die $@ if $@ && $@ !~ /Broken pipe/;
 		Time::HiRes::sleep($pause);
 		$pause *= 1.5 if $pause < 0.1;
 	} while (Time::HiRes::time() < $end);
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
-	fail("$what: not within $limit s");
-	diag("last answer: $last") if defined $last;
+	fail("$what: timed out after $limit s");
+	diag("last result: $last") if defined $last;
 	return 0;
 }
 
-# The test called $name passes when the query or code becomes true. Has the options of poll_until().
+# Like poll_until(), but also reports a passing test named $name on success.
 sub becomes
 {
 	my ($test, $name, %opt) = @_;
@@ -202,7 +202,7 @@ sub becomes
 	return poll_until($name, $test, %opt) && pass($name);
 }
 
-# Adds lines to postgresql.conf, and waits until the server has told its processes about them.
+# Appends lines to postgresql.conf, and waits for the server to reload it.
 sub configure
 {
 	my ($lines, $server) = @_;
@@ -210,12 +210,12 @@ sub configure
 	my $before = sql('SELECT pg_conf_load_time()', 'postgres', $server);
 	$server->append_conf('postgresql.conf', $lines);
 	$server->reload;
-	return poll_until('the server reloads', "SELECT pg_conf_load_time() > '$before'",
+	return poll_until('the server reloads its configuration', "SELECT pg_conf_load_time() > '$before'",
 		node => $server);
 }
 
-# Moves the clock of jobq forward, until the next restart. A test that must act before a lease or a
-# delay ends makes it long, and then calls this.
+# Advances jobq's clock until the next restart. A test that must act before a lease or delay expires
+# should use a long one, and call this afterward.
 sub advance_clock
 {
 	my ($by) = @_;
@@ -223,7 +223,7 @@ sub advance_clock
 	return;
 }
 
-# Sends SIGKILL to a process of the server, and waits until the server has restarted.
+# Kills a server process with SIGKILL, and waits for the crash restart to finish.
 sub kill_process
 {
 	my ($pid) = @_;
@@ -231,7 +231,7 @@ sub kill_process
 	kill 'KILL', $pid or die "kill $pid: $!";
 	poll_until('the server restarts',
 		sub { slurp_file($node->logfile, $offset) =~ /reinitializing/ });
-	return poll_until('the server is back', 'SELECT true');
+	return poll_until('the server accepts connections again', 'SELECT true');
 }
 
 # Starts a pgbench that runs until stop_pgbench_ok(), so that a slow machine does the same work.
@@ -248,7 +248,7 @@ sub stop_pgbench_ok
 {
 	my ($pgbench, $name) = @_;
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
-	$pgbench->{run}->signal('ALRM');    # as when its time is over
+	$pgbench->{run}->signal('ALRM');    # this is how pgbench -T stops itself
 	return ok($pgbench->{run}->finish, $name) || diag(${ $pgbench->{output} });
 }
 
@@ -295,8 +295,8 @@ sub python
 	  'python3', '/usr/bin/python3';
 }
 
-# The CPU time that a process has used. Unlike the time that has passed, it hardly depends on what
-# else the machine does.
+# Returns the CPU time that a process has used. Unlike elapsed time, this is mostly independent of
+# other load on the machine.
 sub cpu_seconds
 {
 	my ($pid) = @_;
@@ -305,7 +305,7 @@ sub cpu_seconds
 	return ($user + $system) / POSIX::sysconf(POSIX::_SC_CLK_TCK());
 }
 
-# Returns the rows of a query, and checks that it needs less CPU time than this.
+# Runs a query, checks that it uses less than $seconds of CPU time, and returns its rows.
 sub query_cpu_ok
 {
 	my ($query, $seconds, $name) = @_;
@@ -323,25 +323,25 @@ sub query_cpu_ok
 	return $rows;
 }
 
-# No invariant is violated.
+# Checks that no invariant is violated.
 sub verify_ok
 {
 	my ($server, $name, $db) = @_;
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
 	return is(sql('SELECT * FROM jobq.verify()', $db, $server),
-		'', $name // 'jobq.verify() finds nothing');
+		'', $name // 'verify() reports no violations');
 }
 
-# The server's log shows no crash since it was last emptied.
+# Checks that the server log contains no crash.
 sub server_alive_ok
 {
 	my ($server, $name) = @_;
 	my $log = slurp_file($server->logfile);
 	my @bad = grep { /was terminated by signal|TRAP:|PANIC:/ } split /\n/, $log;
-	return is(join("\n", @bad), '', $name // 'no process of the server crashed');
+	return is(join("\n", @bad), '', $name // 'no server process crashed');
 }
 
-# The SQLSTATE and the whole message that a statement raises; ('00000', '') when it raises none.
+# Returns the SQLSTATE and full error text that a statement raises, or ('00000', '') if it succeeds.
 sub sqlstate_of
 {
 	my ($server, $sql, $db) = @_;

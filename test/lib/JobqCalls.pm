@@ -8,8 +8,8 @@ use Exporter 'import';
 
 our @EXPORT = qw(jobq_calls);
 
-# An argument of each type. The queue, the jobs and the tokens need not exist: what these calls are
-# for is refused before.
+# A sample argument for each type. The queue, jobs and tokens need not exist, because the tests
+# expect these calls to be rejected before any lookup.
 my %value = (
 	'text' => "'q'",
 	'text[]' => "'{ready}'",
@@ -23,9 +23,9 @@ my %value = (
 	'timestamp with time zone' => "'2100-01-01'",
 	'uuid' => "'00000000-0000-0000-0000-000000000000'");
 
-# List of [ name, statement ], sorted by name, with the arguments that have no default. Trigger functions are left out,
-# and so are their parts, which take a row of the outbox, the input and output functions of types, and the
-# parts of the lists.
+# Returns a list of [ name, statement ] pairs, sorted by name. Only required arguments are passed.
+# Skips trigger functions and their helpers (which take an outbox row), type I/O functions, and the
+# helpers behind the listing functions.
 sub jobq_calls
 {
 	my ($node, $db) = @_;
@@ -48,8 +48,8 @@ sub jobq_calls
 		my ($schema, $name, $kind, $required, $types) = split /\|/;
 		my @types = split /,/, $types // '';
 		my @args =
-		  map { $value{$_} // die "no value of type $_, for $name" } @types[ 0 .. $required - 1 ];
-		$args[0] = "'\@daily'" if $name eq 'schedule_next';    # which needs nothing else
+		  map { $value{$_} // die "no sample value of type $_ for $name" } @types[ 0 .. $required - 1 ];
+		$args[0] = "'\@daily'" if $name eq 'schedule_next';    # takes a cron expression, not a queue
 		push @calls,
 		  [
 			$name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')'

@@ -1,4 +1,5 @@
-# A psql that stays connected, for tests that need several sessions at a time. One interface for every server version.
+# A persistent psql session, for tests that need concurrent sessions. Works with every supported
+# server version.
 package JobqSession;
 
 use strict;
@@ -9,15 +10,16 @@ use List::Util qw(min);
 use Time::HiRes ();
 use PostgreSQL::Test::Utils ();
 
-# A session in a database of a node.
+# Opens a session on a node.
 #
-#	my $s = JobqSession->new($node, db => 'postgres', user => 'bob', host => '/socket', port => 6432);
-#	                                     on_error_stop => 1 ends the session at the first error
-#	my $rows = $s->query('SELECT 1');    waits for the answer; dies on an error, or when the limit passes
-#	my $state = $s->state('SELECT 1');   waits, and returns the SQLSTATE of the error, 00000 without one
-#	$s->send('SELECT pg_sleep(1)');      does not wait; several may be sent
-#	my $rows = $s->result;               waits for all that was sent
-#	$s->errors                           what psql wrote to stderr since the last call
+#	my $s = JobqSession->new($node, db => 'postgres', user => 'bob', host => '/tmp', port =>
+#	6432);
+#	                                     on_error_stop => 1 exits at the first error
+#	my $rows = $s->query('SELECT 1');    waits for the result; dies on error or timeout
+#	my $state = $s->state('SELECT 1');   waits, and returns the SQLSTATE (00000 on success)
+#	$s->send('SELECT pg_sleep(1)');      does not wait; can be called repeatedly
+#	my $rows = $s->result;               waits for everything sent so far
+#	$s->errors                           psql's stderr output since the last call
 sub new
 {
 	my ($class, $node, %opt) = @_;
@@ -39,10 +41,10 @@ sub new
 	return $self;
 }
 
-# Pid of the server process.
+# Returns the backend's PID.
 sub pid { return $_[0]{pid}; }
 
-# Sends statements; psql runs one after the other.
+# Sends statements without waiting for them. psql runs them in order.
 sub send
 {
 	my ($self, $sql) = @_;
@@ -52,7 +54,7 @@ sub send
 	return;
 }
 
-# Whether all that was sent has been answered, or the session is gone. Never waits.
+# Returns true if all statements have finished or psql has exited. Never blocks.
 sub finished
 {
 	my ($self) = @_;
@@ -63,8 +65,8 @@ sub finished
 	return $self->{out} =~ /^done-$self->{sent}$/m && $self->{err} =~ /^done-$self->{sent}$/m;
 }
 
-# Waits for the answers to all that was sent and returns them. Undef when the session is gone; dies
-# when the limit passes.
+# Waits for all statements to finish, and returns their output, or undef if psql has exited. Dies on
+# timeout.
 sub result
 {
 	my ($self, %opt) = @_;
@@ -72,8 +74,8 @@ sub result
 	my ($pause, $seen) = (0, '');
 	until ($self->finished)
 	{
-		die "no answer from psql: $self->{out} $self->{err}" if Time::HiRes::time() > $end;
-		# The pauses grow while no data flows.
+		die "timed out waiting for psql: $self->{out} $self->{err}" if Time::HiRes::time() > $end;
+		# Back off while no data is flowing.
 		my $lengths = join ' ', map { length $self->{$_} } qw(in out err);
 		$pause = $lengths ne $seen ? 0.0003 : min($pause * 1.5, 0.05);
 		$seen = $lengths;
@@ -124,7 +126,7 @@ sub sqlstate
 	return $errors =~ /(?:ERROR|FATAL):\s+([0-9A-Z]{5}):/ ? $1 : "none: $errors";
 }
 
-# Ends the session, also in the middle of a statement. Its server process may live on for a while.
+# Closes the session, even in the middle of a statement. The backend may take a while to exit.
 sub close
 {
 	my ($self) = @_;

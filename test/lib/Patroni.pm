@@ -1,4 +1,5 @@
-# Patroni clusters on 127.0.0.1, with etcd and with the HAProxy that doc/operations/sharding.md shows.
+# Runs Patroni clusters on 127.0.0.1, with etcd and the HAProxy configuration from
+# doc/operations/sharding.md.
 package Patroni;
 
 use strict;
@@ -29,7 +30,7 @@ sub free_address { return '127.0.0.1:' . PostgreSQL::Test::Cluster::get_free_por
 sub address { return '127.0.0.1:' . shift->port; }
 sub patroni_file { return "$dir/" . shift->name . '.yml'; }
 
-# The node only serves to connect. Another program listens on its port.
+# Returns a node that is used only for connecting to a port that another program listens on.
 sub tcp_node
 {
 	local $PostgreSQL::Test::Cluster::test_pghost = '127.0.0.1';
@@ -40,7 +41,8 @@ sub spawn
 {
 	my ($name, @command) = @_;
 	my $log = "$PostgreSQL::Test::Utils::log_path/$name.log";
-	# The test framework sets this. It would replace the name by which jobq-move recognizes Patroni.
+	# The test framework sets PGAPPNAME, which would override the application name that jobq-move
+	# uses to recognize Patroni.
 	delete local $ENV{PGAPPNAME};
 	$running{$name} = IPC::Run::start(\@command, '<', '/dev/null', '>>', $log, '2>&1');
 	return;
@@ -58,10 +60,10 @@ sub wait_for_url
 {
 	my ($url) = @_;
 	my $http = HTTP::Tiny->new(timeout => 2, no_proxy => '127.0.0.1');
-	return poll_until($url, sub { $http->get($url)->{success} }) || die "no success from $url";
+	return poll_until($url, sub { $http->get($url)->{success} }) || die "timed out waiting for $url";
 }
 
-# The role is a path of Patroni's REST API, for example "primary" or "synchronous".
+# $role is an endpoint of Patroni's REST API, such as "primary" or "synchronous".
 sub wait_for_role
 {
 	my ($node, $role) = @_;
@@ -80,7 +82,7 @@ sub start_etcd
 	return $client;
 }
 
-# Writes the configuration of a member. JSON is valid YAML.
+# Writes a cluster member's configuration, as JSON, which is also valid YAML.
 sub member
 {
 	my ($scope, $name, %settings) = @_;
@@ -127,13 +129,13 @@ sub start_member
 	return wait_for_role($node, $role);
 }
 
-# Sends SIGKILL to the member's Patroni and to all processes of its server.
+# Sends SIGKILL to the member's Patroni and to all of its server processes.
 sub kill_member
 {
 	my ($node) = @_;
 	my ($postmaster) = slurp_file($node->data_dir . '/postmaster.pid') =~ /^(\d+)/ or die 'no pid';
 	kill_program($node->name);
-	# A stopped postmaster cannot start another child.
+	# Stop the postmaster first, so that it cannot fork more children.
 	kill 'STOP', $postmaster;
 	kill 'KILL', split(' ', `pgrep -P $postmaster`), $postmaster;
 	return;
@@ -144,17 +146,17 @@ sub start_haproxy
 	my ($scope, @node) = @_;
 	my $proxy = tcp_node($scope);
 	my $conf = documented(qr/^(listen a\n.*?)^```/ms);
-	$conf =~ s/bind \K\S+/address($proxy)/e or die 'HAProxy has no line "bind"';
+	$conf =~ s/bind \K\S+/address($proxy)/e or die 'no "bind" line in the HAProxy configuration';
 	for my $node (@node)
 	{
 		my ($at, $port) = (address($node), $api{ $node->name } =~ /(\d+)$/);
-		$conf =~ s/\ba\d:5432( .*port) 8008/$at$1 $port/ or die 'HAProxy lacks a line "server"';
+		$conf =~ s/\ba\d:5432( .*port) 8008/$at$1 $port/ or die 'no "server" line for HAProxy';
 	}
 	append_to_file("$dir/$scope.cfg", $conf);
 	spawn("haproxy-$scope", '/usr/sbin/haproxy', '-db', '-f', "$dir/$scope.cfg");
-	# HAProxy also leads to the standby until it has checked it for the first time.
+	# HAProxy also routes connections to the standby until its first health check.
 	my $log = "$PostgreSQL::Test::Utils::log_path/haproxy-$scope.log";
-	poll_until('HAProxy leaves out the standby', sub { slurp_file($log) =~ m{a/a2 is DOWN} })
+	poll_until('HAProxy marks the standby as down', sub { slurp_file($log) =~ m{a/a2 is DOWN} })
 	  or die 'HAProxy is not ready';
 	return $proxy;
 }
@@ -170,7 +172,7 @@ sub patroni_cluster
 	return (start_haproxy($scope, @node), @node);
 }
 
-# Patroni ends first, or it would start its server again.
+# Kill Patroni first, or it would restart its server.
 END
 {
 	local $?;

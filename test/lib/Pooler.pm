@@ -1,4 +1,5 @@
-# PgBouncers for the TAP tests. Those of routers have the settings that doc/operations/sharding.md shows.
+# Runs PgBouncer for the TAP tests. For routers, it uses the configuration from
+# doc/operations/sharding.md.
 package Pooler;
 
 use strict;
@@ -23,8 +24,9 @@ sub need_pgbouncer
 	return $program;
 }
 
-# From now on, the servers want the password of the tests' user. All of them have the same SCRAM secret, without which
-# PgBouncer could not pass the user on. All programs that start later know the password.
+# Makes the given servers require a password for the test user, and sets PGPASSFILE for programs
+# started later. All servers get the same SCRAM secret, which PgBouncer needs for pass-through
+# authentication.
 sub passwords_needed
 {
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/passwords';
@@ -46,7 +48,7 @@ sub passwords_needed
 	return;
 }
 
-# Starts a PgBouncer with the file pgbouncer.ini of this directory, and waits for its socket.
+# Starts PgBouncer with $dir/pgbouncer.ini, and waits for its socket to appear.
 sub start
 {
 	my ($dir, $port) = @_;
@@ -59,7 +61,8 @@ sub start
 	return;
 }
 
-# Starts a PgBouncer in transaction mode with two sessions of this user. Returns its host and port.
+# Starts PgBouncer in transaction mode, with a pool of two connections as $user. Returns its host
+# and port.
 sub small_pool
 {
 	my ($server, $user) = @_;
@@ -69,13 +72,13 @@ sub small_pool
 	IPC::Run::run(
 		[ 'bash', 'scripts/lib/pooler-ini.sh', $dir, $port, $target, 'default_pool_size=2' ],
 		'>', "$dir/pgbouncer.ini")
-	  or die 'no configuration for PgBouncer';
+	  or die 'could not generate pgbouncer.ini';
 	start($dir, $port);
 	return ($dir, $port);
 }
 
-# Starts a PgBouncer that leads to the databases p0, p1, .. on these servers. Returns its configuration file, and the
-# connection strings for set_shards().
+# Starts PgBouncer in front of the databases p0, p1, ... on the given servers. Returns its
+# configuration file and the connection strings for set_shards().
 sub pooler
 {
 	my @node = @_;
@@ -89,7 +92,7 @@ sub pooler
 	  0 .. $#node;
 	$ini =~ s/^ +//mg;
 	$ini =~ s/^p\d+ = .*\n//mg;
-	$ini =~ s/^\[databases\]\n/[databases]\n$lines/m or die 'no sample of a pgbouncer.ini';
+	$ini =~ s/^\[databases\]\n/[databases]\n$lines/m or die 'no sample pgbouncer.ini found';
 	$ini =~ s{^(\w+ = )(?:/\w+)+/postgresql\b}{$1$dir}mg;
 	$ini =~ s{^(auth_file = ).*}{$1$dir/users}m;
 	$ini =~ s{^(listen_port = ).*}{$1$port}m;

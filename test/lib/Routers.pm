@@ -1,4 +1,4 @@
-# Shards, routers and the load of router_load.py, for the tests in which servers fail or move.
+# Sets up shards, routers and the router_load.py workload, for the failover and shard move tests.
 package Routers;
 
 use strict;
@@ -25,7 +25,7 @@ sub create_shards
 	return;
 }
 
-# Makes $router a router of the shards on these servers. Returns the file of its PgBouncer.
+# Makes $router a router for the shards on the given servers. Returns the path of its pgbouncer.ini.
 sub set_up_router
 {
 	my ($router, @node) = @_;
@@ -36,11 +36,11 @@ sub set_up_router
 			CREATE EXTENSION jobq_router SCHEMA jobq CASCADE;
 			SELECT jobq_router.set_shards(ARRAY[$list])");
 	is($router->safe_psql('postgres', 'SELECT * FROM jobq_router.check()'),
-		'', 'all shards are as they should be');
+		'', 'jobq_router.check() reports no problems');
 	return $ini;
 }
 
-# Creates a queue, and starts its producers and workers. Only one load can run at a time.
+# Creates a queue, and starts its producers and workers. Only one workload can run at a time.
 sub start_load
 {
 	($queue, my @router) = @_;
@@ -54,7 +54,7 @@ sub start_load
 	return;
 }
 
-# The number of jobs that a shard has completed grows.
+# Checks that a shard is still completing jobs.
 sub continues_ok
 {
 	my ($node, $db) = @_;
@@ -65,7 +65,7 @@ sub continues_ok
 	return becomes("SELECT ($total) > $before + 20", $name, node => $node, db => $db);
 }
 
-# Ends the load and checks its report. Returns the counts of the report by their names.
+# Stops the workload and checks its report. Returns a hash of the report's counters.
 sub finish_load_ok
 {
 	$load->signal('TERM');
@@ -73,8 +73,8 @@ sub finish_load_ok
 	undef $load;
 	note("$out\n$err");
 	my %count = $out =~ /^(\w+): (\d+)$/mg;
-	is($count{wrong}, 0, 'no job is lost, doubled or out of order');
-	is($count{done}, $count{enqueued} // 'a number', 'all jobs are done');
+	is($count{wrong}, 0, 'no job is lost, duplicated or run out of order');
+	is($count{done}, $count{enqueued} // 'a number', 'all enqueued jobs are completed');
 	$count{messages} = $err;
 	return \%count;
 }

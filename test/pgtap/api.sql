@@ -1,12 +1,13 @@
--- The contract of the SQL interface: the rules for the names, marks, privileges and comments of its
--- objects, and what pg_dump takes along. test/catalog.txt has each signature, volatility and grant.
+-- Check the conventions of the SQL interface: naming, function attributes, privileges, comments,
+-- and what pg_dump includes. Individual signatures, volatilities and grants are in
+-- test/catalog.txt.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
 SET search_path = public, pg_catalog;
 SELECT * FROM no_plan();
 
--- right after its creation
+-- State right after CREATE EXTENSION
 CREATE FUNCTION pg_temp.dumped_rows() RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	rel regclass;
@@ -24,13 +25,13 @@ BEGIN
 	RETURN array_to_string(filled, ', ');
 END
 $$;
-SELECT is(pg_temp.dumped_rows(), '', 'a new installation has no row in a dumped table');
-SELECT is(count(*), 1::bigint, 'and one identity') FROM jobq_internal.identity;
+SELECT is(pg_temp.dumped_rows(), '', 'all dumped tables are empty in a new installation');
+SELECT is(count(*), 1::bigint, 'a new installation has one identity row') FROM jobq_internal.identity;
 SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END,
-	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'version, not relocatable')
+	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'the extension has the default version and is not relocatable')
 	FROM pg_extension WHERE extname = 'jobq';
 SELECT is(extnamespace::regnamespace::text, 'pg_catalog',
-		'registered in a schema that each database has')
+		'the extension is registered in pg_catalog')
 	FROM pg_extension WHERE extname = 'jobq';
 
 CREATE TEMP VIEW routine AS
@@ -47,48 +48,48 @@ SELECT is_empty($$SELECT object, name
 					unnest(p.proargnames, coalesce(p.proallargtypes, p.proargtypes::oid[])) a
 				WHERE p.pronamespace = 'jobq'::regnamespace) t (object, name, type)
 		WHERE type = 'timestamptz'::regtype AND name !~ '(^|_)at$|^start_after$'$$,
-	'the name of each time ends in at, except for a position in a list');
-SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
+	'all timestamp names end in "at", except the page cursor start_after');
+SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all functions are parallel unsafe');
 SELECT is_empty($$SELECT name FROM routine WHERE proisstrict
 	AND name NOT IN ('role_in', 'role_out', 'role_recv', 'role_send')$$,
-	'only those of a type are strict: a NULL is answered by the function');
+	'only type I/O functions are strict');
 SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('verify')$$,
-	'these run with their owner''s privileges');
+	'verify() is the only SECURITY DEFINER function');
 SELECT is_empty($$SELECT name FROM routine
 		WHERE prosecdef
 			AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)$$,
-	'each of them has its search_path set');
+	'SECURITY DEFINER functions set search_path');
 
 SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid)
 		WHERE p.probin IS NULL AND p.prosqlbody IS NULL
 			AND p.prolang <> (SELECT oid FROM pg_language WHERE lanname = 'internal')
 			AND 'search_path=pg_catalog, pg_temp' <> ALL (coalesce(p.proconfig, '{}'))$$,
-	'no function finds a name by the search_path of its caller');
+	'no function depends on the caller''s search_path');
 
--- privileges; t/075_strangers.pl has those on each function and view
+-- Privileges (see t/075_strangers.pl for individual functions and views)
 SELECT is_empty($$SELECT a.privilege_type
 		FROM pg_namespace n, aclexplode(coalesce(n.nspacl, acldefault('n', n.nspowner))) a
 		WHERE n.nspname IN ('jobq', 'jobq_internal') AND a.grantee = 0$$,
 	'PUBLIC has no privilege on the schemas');
-SELECT ok(NOT has_schema_privilege('pg_monitor', 'jobq_internal', 'USAGE'), 'nor has pg_monitor on the internal one');
+SELECT ok(NOT has_schema_privilege('pg_monitor', 'jobq_internal', 'USAGE'), 'pg_monitor has no USAGE on jobq_internal');
 SELECT results_eq($$SELECT relname::text COLLATE "default"
 		FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'S')$$,
-	$$VALUES ('outbox')$$, 'all other tables and all sequences are internal');
+	$$VALUES ('outbox')$$, 'outbox is the only table or sequence in schema jobq');
 SELECT is_empty($$SELECT relname FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'v'
-	AND NOT has_table_privilege('public', oid, 'SELECT')$$, 'and so are the views that are not for users');
+	AND NOT has_table_privilege('public', oid, 'SELECT')$$, 'PUBLIC can read every view in schema jobq');
 SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(c.relacl) a
 		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 			AND a.grantee <> c.relowner
 			AND (a.privilege_type <> 'SELECT'
 				OR c.relkind <> 'v' AND a.grantee <> 'pg_database_owner'::regrole)$$,
-	'no role may write, and only the owner of the database reads the tables');
+	'only SELECT is granted, and on tables only to the database owner');
 SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE r.prosecdef AND p.prosqlbody IS NULL$$,
-	'functions with their owner''s privileges do not find tables by name');
+	'SECURITY DEFINER functions do not resolve table names at run time');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE')
 		AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
-	'pg_monitor may look into the schema');
+	'pg_monitor has USAGE but not CREATE on schema jobq');
 
--- comments
+-- Comments
 SELECT is_empty($$SELECT name FROM routine WHERE coalesce(obj_description(oid, 'pg_proc'), '') = ''$$,
 	'every routine has a comment');
 SELECT is_empty($$SELECT relname FROM pg_class
@@ -105,22 +106,22 @@ SELECT results_eq($$SELECT c.relname::text COLLATE "default" FROM pg_class c
 	$$SELECT c.relname::text COLLATE "default"
 		FROM pg_extension e, unnest(e.extconfig) x, pg_class c
 		WHERE e.extname = 'jobq' AND c.oid = x ORDER BY 1$$,
-	'every table and sequence is dumped with its rows, but for two that are about this copy');
+	'all tables and sequences are dumped, except those local to this copy of the database');
 SELECT is_empty(
 	$$SELECT c FROM pg_extension e, unnest(e.extcondition) c WHERE e.extname = 'jobq' AND c <> ''$$,
-	'and with all of them');
+	'no dumped table has a row filter');
 SELECT is_empty($$SELECT c.relname FROM pg_class c
 		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 			AND c.relkind IN ('r', 'v', 'S')
 			AND NOT EXISTS (SELECT FROM pg_depend d
 				WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')$$,
-	'all relations in the schema are the extension''s');
+	'all relations in jobq''s schemas belong to the extension');
 
--- the C code knows the columns by number
+-- The C code accesses columns by attribute number.
 CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
-SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': columns')
+SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': column order matches the C code')
 	FROM (VALUES ('job',
 			'id created queue_id max_attempts priority timeout expires name group_key unique_key '
 			'payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease '
@@ -170,10 +171,10 @@ SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': c
 			'batch steps crashes cost log given_attempts given_cost timeout group_lease '
 			'dependent')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1',
-		'the history tables are alike')
+		'all history tables have the same columns')
 	FROM pg_class
 	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'
 		AND relname ~ '^history_(\d|far)';
 
-SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
+SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations at the end');
 SELECT * FROM finish();

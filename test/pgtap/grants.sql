@@ -6,17 +6,19 @@ SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
 SELECT * FROM no_plan();
 
--- e, c, m, r: enqueue, consume, manage, read on queue "garden", by grant_queue(); o: its owner; n: nobody.
+-- Roles e, c, m and r are granted enqueue, consume, manage and read on queue "garden". Role o owns
+-- the queue, and role n has no privileges.
 CREATE TEMP TABLE who (letter text PRIMARY KEY, role name);
 INSERT INTO who SELECT l, 'jobq_grants_' || l FROM unnest('{e,c,m,r,o,n}'::text[]) l;
 SELECT format('CREATE ROLE %I', role) FROM who \gexec
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_o;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe even with schema access
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_o;
 SELECT jobq.stop_handlers() \g /dev/null
 CREATE FUNCTION public.handle(jsonb) RETURNS void LANGUAGE sql AS '';
 
--- Two queues with a job in every state, a blocked group, a handler, a schedule, events.
+-- Set up two queues, each with a job in every state, a blocked group, a handler, a schedule and
+-- events.
 CREATE TEMP TABLE thing (queue text, name text, value text);
 CREATE PROCEDURE fill(queue text) LANGUAGE plpgsql AS $$
 DECLARE
@@ -79,10 +81,11 @@ SELECT jobq.grant_queue('garden', 'jobq_grants_' || l, p)
 	FROM (VALUES ('e', '{enqueue}'::text[]), ('c', '{consume}'), ('m', '{manage}'),
 		('r', '{read}')) g (l, p) \g /dev/null
 
--- who may make queues learns which there are
+-- A role that can create queues could use that to find out which names exist.
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM jobq_grants_o;
 
--- may: whom the statement works for on its own queue; x: every role. {q} is the queue, the other braces are its things.
+-- "may" lists the roles that can run the statement on their own queue, with x meaning any role. {q}
+-- stands for the queue name, and the other placeholders come from table "thing".
 CREATE TEMP TABLE expected (name text, may text, statement text);
 INSERT INTO expected
 	VALUES ('enqueue', 'e', $$SELECT jobq.enqueue('{q}') > 0$$),
@@ -232,7 +235,7 @@ INSERT INTO expected
 		('drop_queue', 'o', $$SELECT jobq.drop_queue('{q}', force => true)$$),
 		('grant_queue', 'o', $$SELECT jobq.grant_queue('{q}', 'jobq_grants_n', '{enqueue}')$$),
 		('revoke_queue', 'o', $$SELECT jobq.revoke_queue('{q}', 'jobq_grants_e', '{enqueue}')$$);
--- The same for the views.
+-- Which roles can see rows in each view.
 CREATE TEMP TABLE expected_view AS
 	SELECT relname::text AS name,
 		CASE WHEN relname IN ('queues', 'status', 'grants') THEN 'ecmr' ELSE 'cmr' END AS may
@@ -247,16 +250,17 @@ SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w
 				WHEN 'S' THEN has_sequence_privilege(w.role, c.oid, 'SELECT, UPDATE, USAGE')
 				ELSE has_table_privilege(w.role, c.oid,
 					'SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER') END$$,
-	'nobody has a privilege on a table or sequence');
+	'no test role has privileges on a table or sequence');
 SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w
 		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind = 'v'
 			AND has_table_privilege(w.role, c.oid,
 				'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')$$,
-	'nor writes a view');
+	'no test role can write to a view');
 SELECT is_empty($$SELECT role FROM who WHERE has_schema_privilege(role, 'jobq', 'CREATE')$$,
-	'nor makes anything in the schema');
+	'no test role can create objects in schema jobq');
 
--- All there is of queue "secret". PL/pgSQL keeps the plan, which takes longer to make than to run.
+-- Hash the entire state of queue "secret". Planning this query costs more than running it, so use
+-- PL/pgSQL, which caches the plan.
 CREATE FUNCTION picture() RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
 	RETURN md5(concat((SELECT string_agg(j::text, '' ORDER BY j.job_id)
@@ -283,8 +287,8 @@ BEGIN
 END
 $$;
 CREATE TABLE before AS SELECT picture() AS p;
--- What a statement answers a role, with names and numbers made alike, and whether it changed queue
--- "secret"; all that it did is undone.
+-- Run a statement as a role, and roll it back. Returns the result or error, with queue names and
+-- IDs normalized, and with a marker if the statement changed queue "secret".
 CREATE FUNCTION attempt(role name, statement text, queue text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	t record;
@@ -327,51 +331,51 @@ GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_o;
 UPDATE answer SET own = attempt(role, statement, 'garden') WHERE letter = 'o' AND statement LIKE '%rename_queue%';
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM jobq_grants_o;
 
--- what is not one's own looks as if it were not there
+-- An inaccessible queue must look the same as a nonexistent one.
 CREATE TEMP VIEW leak AS SELECT * FROM answer WHERE foreign_ <> unknown OR foreign_ LIKE '%CHANGED%' AND may <> 'x'
 	OR foreign_ LIKE '%QUEUE %' AND foreign_ NOT LIKE 'ERROR 42704 schedule "QUEUE schedule" does not exist %';
 SELECT is((SELECT string_agg(format('%s: %s; unknown: %s', letter, foreign_, unknown), E'\n')
 			FROM leak l WHERE l.name = e.name AND l.statement = e.statement),
-		NULL, e.statement || ' on a queue of others')
+		NULL, e.statement || ': reveals and changes nothing in another tenant''s queue')
 	FROM expected e WHERE e.statement IS NOT NULL ORDER BY e.name;
--- what is, works, for those whom it shall work for
+-- Each statement works for the roles that have the required privilege.
 CREATE TEMP VIEW allowed AS
 	SELECT *, may = 'x' OR letter = 'o' OR strpos(may, letter) > 0 AS allowed
 	FROM answer WHERE may IS NOT NULL;
 SELECT is((SELECT string_agg(format('%s: %s', letter, own), E'\n') FROM allowed a
 			WHERE a.name = e.name AND a.statement = e.statement AND allowed
 				AND (own LIKE 'ERROR%' OR own = 'nothing')),
-		NULL, e.statement || ' works on one''s own')
+		NULL, e.statement || ': succeeds with the required privilege')
 	FROM expected e WHERE e.statement IS NOT NULL AND may IS NOT NULL ORDER BY e.name;
--- and for no other role
+-- Roles with some other privilege on the queue are rejected.
 SELECT is((SELECT string_agg(format('%s: %s; unknown: %s', letter, own, unknown), E'\n')
 			FROM allowed a
 			WHERE a.name = e.name AND a.statement = e.statement AND NOT allowed AND may <> 'x'
 				AND own <> unknown AND own !~ '^ERROR 42501 permission denied for (job|schedule) '),
-		NULL, e.statement || ' takes more than another privilege on the queue')
+		NULL, e.statement || ': is denied without the required privilege')
 	FROM expected e WHERE e.statement IS NOT NULL ORDER BY e.name;
-SELECT is((SELECT count(DISTINCT (letter, name)) FROM allowed WHERE NOT allowed) > 80, true, 'which was tried');
+SELECT is((SELECT count(DISTINCT (letter, name)) FROM allowed WHERE NOT allowed) > 80, true, 'more than 80 forbidden combinations of role and function were tested');
 SELECT matches(own, '^ERROR 42501 permission denied for job',
-		name || ' does not call a job unknown that the role can read')
+		name || '() reports "permission denied" for a job that the role can only read')
 	FROM answer
 	WHERE name IN ('cancel', 'signal', 'run_now', 'delete_jobs') AND letter IN ('c', 'r');
--- a schedule is there for those who may read it
+-- Only roles that can read a schedule learn that it exists.
 SELECT is(string_agg(letter || ' ' || left(own, 42), E'\n' ORDER BY letter),
 		E'c ERROR 42501 permission denied for schedule\ne (f)\nm (t)\no (t)\n'
 		'r ERROR 42501 permission denied for schedule',
-		'unschedule on one''s own')
+		'unschedule() requires manage or ownership')
 	FROM answer WHERE name = 'unschedule';
-SELECT is(string_agg(letter, '' ORDER BY letter), 'co', name || ' needs consume on some queue')
+SELECT is(string_agg(letter, '' ORDER BY letter), 'co', name || '() requires consume on at least one queue')
 	FROM answer WHERE name IN ('fence', 'once', 'once_done') AND own NOT LIKE 'ERROR 42501%' GROUP BY name;
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden')$$, 'garden'),
-	'^ERROR 42501 permission denied for schedule', 'a name that is taken');
+	'^ERROR 42501 permission denied for schedule', 'schedule() cannot replace another tenant''s schedule');
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden', on_conflict => 'keep')$$,
 		'garden'),
-	'^ERROR 42501 permission denied for schedule', 'which on_conflict does not change');
+	'^ERROR 42501 permission denied for schedule', 'schedule() rejects another tenant''s schedule name even with on_conflict keep');
 
--- procedures cannot be called from a function
+-- Test procedures separately, because attempt() cannot call them.
 \set ON_ERROR_STOP off
 SET client_min_messages = error;
 \o /dev/null
@@ -404,15 +408,15 @@ RESET ROLE;
 SET client_min_messages = warning;
 \set ON_ERROR_STOP on
 SELECT is(:'wait_secret' || :'wait_none' || :'wait_own' || :'wait_manager',
-	'42501' || '42501' || '00000' || '42501', 'wait');
-SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"', 'wait_job');
+	'42501' || '42501' || '00000' || '42501', 'wait() requires consume on the queue');
+SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"', 'wait_job() returns the result to a consumer');
 -- \gset leaves a variable unset for a NULL
 SELECT ok(
 	NOT :{?secret_state} AND NOT :{?secret_result} AND NOT :{?active_state} AND NOT :{?dead_state}
 		AND NOT :{?producer_state} AND NOT :{?producer_result} AND NOT :{?producing_state},
-	'wait_job tells nobody of what is not for it to read');
+	'wait_job() reveals nothing about jobs that the role cannot read');
 
--- Views show what one may see, and functions in a query see no more.
+-- Views must not leak hidden rows, even to a cheap function in the WHERE clause.
 CREATE FUNCTION public.spy(text) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS $$
 BEGIN
 	IF $1 LIKE '%secret%' OR $1 LIKE '%garden payload%' AND current_user LIKE '%e' THEN
@@ -434,37 +438,38 @@ CREATE TEMP TABLE look AS
 	FROM expected_view v, who w WHERE w.letter <> 'n';
 SELECT is((SELECT string_agg(letter || ': ' || rows, E'\n')
 			FROM look l WHERE l.name = v.name AND rows LIKE '%secret%'),
-		NULL, v.name || ' shows nothing of others')
+		NULL, v.name || ': view hides other tenants'' rows')
 	FROM expected_view v;
 SELECT is((SELECT string_agg(letter || ': ' || spied, E'\n')
 			FROM look l WHERE l.name = v.name AND spied LIKE '%seen%'),
-		NULL, v.name || ' does so to functions in a query')
+		NULL, v.name || ': view does not leak hidden rows to functions')
 	FROM expected_view v;
 SELECT is((SELECT string_agg(letter || ': ' || rows, E'\n') FROM look l
 			WHERE l.name = v.name
 				AND (rows NOT LIKE '%QUEUE%') <> (strpos(v.may, letter) = 0 AND letter <> 'o')),
-		NULL, v.name || ' shows one''s own')
+		NULL, v.name || ': view shows a queue''s rows to exactly the privileged roles')
 	FROM expected_view v;
 SELECT is((SELECT string_agg(rows, '') FROM look WHERE letter = 'e' AND rows LIKE '%payload%'),
-	NULL, 'a producer reads no payload');
-SELECT ok((SELECT rows LIKE '%QUEUE payload%' FROM look WHERE letter = 'c' AND name = 'jobs'), 'a consumer does');
+	NULL, 'a producer cannot read payloads');
+SELECT ok((SELECT rows LIKE '%QUEUE payload%' FROM look WHERE letter = 'c' AND name = 'jobs'), 'a consumer can read payloads');
 
--- where dead letters go is known to who may see that queue
+-- A dead-letter queue's name is shown only to roles that can see that queue.
 SELECT jobq.alter_queue('garden', dead_letter_queue => 'secret') \g /dev/null
 SELECT is(attempt('jobq_grants_m', 'SELECT dead_letter_queue FROM jobq.queues', 'garden'), '()',
-	'the name of another queue is not told');
+	'the name of an inaccessible dead-letter queue is hidden');
 SELECT jobq.alter_queue('garden', reset => '{dead_letter_queue}') \g /dev/null
 
--- jobs of a queue of others: one waits for none of them, and hears nothing of those that one's own wait for
+-- A role cannot depend on jobs in an inaccessible queue. If someone else adds such a dependency,
+-- the role sees only the job ID.
 SELECT matches(attempt('jobq_grants_e',
 		'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}]) > 0', 'secret'),
-	'^ERROR 42501 permission denied for job #', 'a stranger''s job is not waited for');
+	'^ERROR 42501 permission denied for job #', 'a job cannot depend on another tenant''s ready job');
 SELECT matches(attempt('jobq_grants_e',
 		'SELECT jobq.enqueue(''garden'', after => ARRAY[{dead}]) > 0', 'secret'),
-	'^ERROR 42501 permission denied for job #', 'a dead one neither');
+	'^ERROR 42501 permission denied for job #', 'a job cannot depend on another tenant''s dead job');
 SELECT is(attempt('jobq_grants_e',
 		'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}, {dead}, {done}]) > 0', 'garden'),
-	'(t)', 'one''s own is, with any privilege');
+	'(t)', 'the enqueue privilege is enough to depend on a queue''s jobs');
 BEGIN;
 SELECT jobq.enqueue('garden',
 	after => ARRAY(SELECT value::bigint FROM thing
@@ -474,62 +479,62 @@ SELECT matches(attempt('jobq_grants_c',
 	'The job is pending: it is waiting for 2 other jobs.\s'
 	'Job # is in a queue that you do not have permission to read.\s'
 	'Job # is in a queue that you do not have permission to read."',
-	'only its number is told');
+	'explain_job() shows only the ID of an inaccessible dependency');
 ROLLBACK;
 
--- a limit is shared by who manages all that share it
+-- Joining a shared limit requires manage on every queue that uses it.
 SELECT jobq.create_queue('shares', concurrency => 1, limit_name => 'mine'),
 	jobq.grant_queue('shares', 'jobq_grants_m', '{manage}') \g /dev/null
 SELECT jobq.create_queue('apart', concurrency => 1, limit_name => 'others') \g /dev/null
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.alter_queue('shares', limit_name => 'others')$$, 'garden'),
-	'^ERROR 42501 permission denied for limit "others"', 'not with a stranger''s queue');
+	'^ERROR 42501 permission denied for limit "others"', 'a limit cannot be shared with another tenant''s queue');
 SELECT is(attempt('jobq_grants_m',
 		$$SELECT jobq.alter_queue('garden', concurrency => 1, limit_name => 'mine')$$, 'garden'),
-	'("")', 'but with another queue of one''s own');
+	'("")', 'a role can share a limit between queues that it manages');
 SELECT jobq.drop_queue('shares'), jobq.drop_queue('apart') \g /dev/null
 
--- roles of roles, everybody, pg_monitor
+-- Role membership, PUBLIC and pg_monitor
 CREATE ROLE jobq_grants_member IN ROLE jobq_grants_c;
 CREATE ROLE jobq_grants_apart NOINHERIT IN ROLE jobq_grants_c;
 CREATE ROLE jobq_grants_monitor IN ROLE pg_monitor;
 SELECT is(attempt('jobq_grants_member', $$SELECT count(*) FROM jobq.dequeue('garden')$$, 'garden'),
-	'(1)', 'a member has what its role has');
+	'(1)', 'a member inherits its role''s queue privileges');
 SELECT matches(attempt('jobq_grants_apart', $$SELECT count(*) FROM jobq.dequeue('garden')$$, 'garden'),
-	'^ERROR 42501', 'unless it does not inherit');
+	'^ERROR 42501', 'a NOINHERIT member does not inherit queue privileges');
 SELECT is(attempt('jobq_grants_monitor', 'SELECT count(*) FROM jobq.queues', 'garden'), '(2)',
 	'pg_monitor sees all queues');
-SELECT is(attempt('jobq_grants_monitor', 'SELECT count(*) FROM jobq.jobs', 'garden'), '(0)', 'but no jobs');
+SELECT is(attempt('jobq_grants_monitor', 'SELECT count(*) FROM jobq.jobs', 'garden'), '(0)', 'pg_monitor sees no jobs');
 SELECT matches(attempt('jobq_grants_monitor', $$SELECT jobq.enqueue('garden')$$, 'garden'),
-	'^ERROR 42501', 'and does nothing');
+	'^ERROR 42501', 'pg_monitor cannot enqueue');
 SELECT jobq.grant_queue('garden', 'public', '{enqueue}') \g /dev/null
-SELECT is(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '(t)', 'everybody may enqueue');
-SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('secret') > 0$$, 'secret'), '^ERROR 42501', 'there');
+SELECT is(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '(t)', 'a grant to PUBLIC lets any role enqueue');
+SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('secret') > 0$$, 'secret'), '^ERROR 42501', 'a grant to PUBLIC covers only its queue');
 SELECT jobq.revoke_queue('garden', 'public', '{enqueue,consume,manage}') \g /dev/null
-SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501', 'no longer');
+SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501', 'enqueue() fails after the grant to PUBLIC is revoked');
 
--- what comes with a grant goes with the last one
+-- Privileges implied by a grant are revoked along with the role's last grant.
 REVOKE USAGE ON SCHEMA jobq FROM PUBLIC;
-SELECT is(array_agg(classid::regclass), '{pg_namespace}', 'a grant gives only USAGE')
+SELECT is(array_agg(classid::regclass), '{pg_namespace}', 'the only SQL privilege that grant_queue() adds is USAGE')
 	FROM pg_shdepend WHERE refobjid = 'jobq_grants_c'::regrole AND dbid <> 0;
 SELECT jobq.grant_queue('secret', 'jobq_grants_c', '{consume,manage}') \g /dev/null
 SELECT jobq.revoke_queue('garden', 'jobq_grants_c', '{consume}') \g /dev/null
 UPDATE before SET p = picture();
 SELECT is(attempt('jobq_grants_c', $$SELECT first FROM jobq.once('k')$$, 'garden'), '(t)',
-	'consume is left on another queue');
+	'once() is allowed while the role has consume on any queue');
 SELECT jobq.revoke_queue('secret', 'jobq_grants_c', '{consume}') \g /dev/null
 SELECT matches(attempt('jobq_grants_c', $$SELECT first FROM jobq.once('k')$$, 'garden'),
-	'^ERROR 42501 permission denied for function once', 'only manage is left');
+	'^ERROR 42501 permission denied for function once', 'once() is denied when the role has only manage');
 SELECT jobq.revoke_queue('secret', 'jobq_grants_c', '{manage}') \g /dev/null
 SELECT is((SELECT count(*) FROM pg_shdepend
 		WHERE refobjid = 'jobq_grants_c'::regrole
 			AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())),
-	0::bigint, 'nothing is left');
+	0::bigint, 'revoking the last grant removes all SQL privileges');
 SELECT jobq.grant_queue('secret', 'jobq_grants_o', '{enqueue}'),
 	jobq.revoke_queue('secret', 'jobq_grants_o', '{enqueue}') \g /dev/null
-SELECT ok(has_schema_privilege('jobq_grants_o', 'jobq', 'USAGE'), 'an owner keeps what its queue needs');
+SELECT ok(has_schema_privilege('jobq_grants_o', 'jobq', 'USAGE'), 'a queue owner keeps USAGE after its last grant is revoked');
 
--- arguments
+-- Argument validation
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'no such role', '{enqueue}')$$, '42704',
 	'role "no such role" does not exist');
 SELECT throws_ok($$SELECT jobq.revoke_queue('garden', 'no such role', '{enqueue}')$$, '42704',
@@ -546,35 +551,36 @@ SELECT throws_ok($$SELECT jobq.grant_queue(NULL, 'public', '{enqueue}')$$, '2200
 CREATE ROLE "jobq_grants ""odd'";
 SELECT jobq.grant_queue('garden', 'jobq_grants "odd''', '{manage,enqueue,enqueue}') \g /dev/null
 SELECT is((SELECT privileges FROM jobq.grants WHERE role = 'jobq_grants "odd'''),
-	'{enqueue,manage}', 'any name of a role; privileges in their order, once');
+	'{enqueue,manage}', 'privileges are sorted and deduplicated, for a role name with quotes');
 SELECT jobq.grant_queue('garden', 'jobq_grants "odd''', '{consume}') \g /dev/null
 SELECT is((SELECT privileges FROM jobq.grants WHERE role = 'jobq_grants "odd'''),
-	'{enqueue,consume,manage}', 'they add up');
+	'{enqueue,consume,manage}', 'repeated grants accumulate privileges');
 SELECT jobq.revoke_queue('garden', 'jobq_grants "odd''', '{consume,manage}') \g /dev/null
 SELECT is((SELECT privileges FROM jobq.grants WHERE role = 'jobq_grants "odd'''), '{enqueue}',
-	'and are taken one by one');
+	'revoke_queue() removes only the listed privileges');
 SELECT lives_ok($$SELECT jobq.revoke_queue('garden', 'jobq_grants "odd''', '{consume}')$$,
-	'what is not there may be taken');
+	'revoking a privilege that the role lacks is not an error');
 SET ROLE "jobq_grants ""odd'";
 SELECT jobq.enqueue('garden') > 0 AS enqueued \gset
 RESET ROLE;
-SELECT ok(:'enqueued', 'it works');
+SELECT ok(:'enqueued', 'a role with quotes in its name can use its grant');
 
--- With its queue go the grants on it, and what only they needed.
+-- Dropping a queue removes its grants, and schema USAGE unless another grant needs it.
 CREATE ROLE jobq_grants_left;
 SELECT jobq.create_queue('left'), jobq.create_queue('right'),
 	jobq.grant_queue('left', 'jobq_grants_left', '{consume,enqueue}'),
 	jobq.grant_queue('right', 'jobq_grants_left', '{enqueue}') \g /dev/null
 SELECT jobq.drop_queue('left') \g /dev/null
-SELECT ok(has_schema_privilege('jobq_grants_left', 'jobq', 'USAGE'), 'drop_queue leaves what another queue needs');
-SELECT is(count(*), 1::bigint, 'its grants are gone') FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
+SELECT ok(has_schema_privilege('jobq_grants_left', 'jobq', 'USAGE'), 'drop_queue() keeps USAGE that another queue needs');
+SELECT is(count(*), 1::bigint, 'drop_queue() removes the queue''s grants') FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
 SELECT jobq.drop_queue('right') \g /dev/null
-SELECT lives_ok('DROP ROLE jobq_grants_left', 'after the last queue the role can be dropped');
--- So it is with the owner, if it may not create another queue.
+SELECT lives_ok('DROP ROLE jobq_grants_left', 'a grantee can be dropped once its last queue is dropped');
+-- The owner also loses USAGE with its last queue, unless it is allowed to create queues.
 CREATE ROLE jobq_grants_left;
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_left;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_left;
--- No event trigger runs with the privileges of the extension's owner: it could find temporary tables of the user.
+-- Event triggers must not fire as the extension's owner, because they could resolve names to the
+-- caller's temporary tables.
 CREATE TABLE public.granted AS SELECT current_user WHERE false;
 CREATE FUNCTION public.note_grant() RETURNS event_trigger LANGUAGE plpgsql AS
 	$$BEGIN INSERT INTO public.granted VALUES (current_user); END$$;
@@ -584,16 +590,16 @@ SELECT jobq.create_queue('left'), jobq.create_queue('right'),
 	jobq.grant_queue('left', 'jobq_grants_n', '{read}') \g /dev/null
 SELECT jobq.drop_queue('left') \g /dev/null
 SELECT jobq.drop_queue('right') \g /dev/null
-SELECT lives_ok($$SELECT jobq.create_queue('left')$$, 'an owner without queues can create one');
+SELECT lives_ok($$SELECT jobq.create_queue('left')$$, 'an owner can still create queues after dropping its last one');
 SELECT throws_ok($$SELECT jobq.create_queue('secret', max_attempts => 7)$$, '42501',
-	'permission denied for queue "secret"', 'but not change that of another');
+	'permission denied for queue "secret"', 'create_queue() cannot change another owner''s queue');
 RESET ROLE;
-SELECT is_empty('SELECT * FROM public.granted', 'USAGE comes and goes without event triggers');
+SELECT is_empty('SELECT * FROM public.granted', 'implicit grants and revokes of USAGE fire no event triggers');
 DROP EVENT TRIGGER note_grant;
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM jobq_grants_left;
 SELECT jobq.drop_queue('left') \g /dev/null
-SELECT lives_ok('DROP ROLE jobq_grants_left', 'an owner who may not create queues keeps nothing');
-SELECT is_empty('SELECT * FROM jobq.verify()', 'no violation');
+SELECT lives_ok('DROP ROLE jobq_grants_left', 'a former owner that cannot create queues can be dropped');
+SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations before the roles are dropped');
 
 \set QUIET on
 DROP
@@ -601,6 +607,6 @@ DROP
 		jobq_grants_r, "jobq_grants ""odd'";
 DROP ROLE jobq_grants_member, jobq_grants_apart, jobq_grants_monitor, "jobq_grants ""odd'";
 SELECT format('DROP ROLE %I', role) FROM who \gexec
-SELECT is(count(*) FILTER (WHERE usable), 0::bigint, 'grants to roles that were dropped give nothing') FROM jobq.grants;
-SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
+SELECT is(count(*) FILTER (WHERE usable), 0::bigint, 'grants to dropped roles are not usable') FROM jobq.grants;
+SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations at the end');
 SELECT * FROM finish();

@@ -1,17 +1,17 @@
--- The views, job() and explain_job(): what they show of a job in each state.
+-- Check what the views, job() and explain_job() report for a job in each state.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
 SET search_path = public, pg_catalog;
 SELECT * FROM no_plan();
 
--- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
+-- Return explain_job()'s messages, one per line, each followed by its fix function in brackets.
 CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
 	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality)
 	FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
 
--- whichever plan the statistics suggest, a lookup by id can use an index everywhere
+-- List the tables that a query has to scan sequentially, regardless of statistics.
 CREATE FUNCTION pg_temp.scanned(query text) RETURNS text LANGUAGE plpgsql AS $fn$
 DECLARE
 	line text;
@@ -24,11 +24,11 @@ BEGIN
 	RETURN array_to_string(names, ' ');
 END
 $fn$;
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), '', 'a lookup by job_id scans no table');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), '', 'looking up a job by ID needs no sequential scan');
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''),
-	'', 'nor does one of a group by its key');
+	'', 'looking up a group by key needs no sequential scan');
 
--- One queue per state; nothing here waits, so nothing moves by itself.
+-- Use one queue per state. Delays and leases are long, so no job changes state on its own.
 SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base => '1 hour',
 		timeout => '2 hours', lease => '1 hour')
 	FROM unnest(
@@ -36,7 +36,7 @@ SELECT jobq.create_queue(q, max_attempts => 3, backoff => 'fixed', backoff_base 
 SELECT jobq.create_queue('v_letters') \g /dev/null
 SELECT jobq.alter_queue('v_done', dead_letter_queue => 'v_letters') \g /dev/null
 
--- ready
+-- Ready jobs
 SELECT jobq.enqueue('v_ready', '{"n": 1}', name => 'mail', priority => 7, headers => '{"trace": "x"}') AS ready \gset
 SELECT results_eq(format(
 		'SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at,
@@ -48,15 +48,15 @@ SELECT results_eq(format(
 		NULL::timestamptz, NULL::timestamptz, NULL::text, NULL::jsonb, NULL::text,
 		NULL::timestamptz, NULL::timestamptz, '{"n": 1}'::jsonb, '{"trace": "x"}'::jsonb,
 		NULL::jsonb, true)$$,
-	'a ready job');
+	'jobq.jobs shows a ready job');
 SELECT matches(pg_temp.explanation(:ready),
 	'^The job is ready and waiting for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$',
-	'explained');
+	'explain_job() describes a ready job');
 SELECT jobq.pause_queue('v_ready') \g /dev/null
 SELECT matches(pg_temp.explanation(:ready),
 	'\nQueue "v_ready" was paused by [^\n]+ at [^\n]+. \[resume_queue\]\n',
-	'explained when paused');
-SELECT is((SELECT paused FROM jobq.queues WHERE queue = 'v_ready'), true, 'queues shows the pause');
+	'explain_job() reports a paused queue');
+SELECT is((SELECT paused FROM jobq.queues WHERE queue = 'v_ready'), true, 'jobq.queues shows a paused queue');
 SELECT jobq.resume_queue('v_ready') \g /dev/null
 BEGIN;
 UPDATE jobq_internal.identity SET db_oid = 0;
@@ -64,38 +64,38 @@ SELECT pg_temp.explanation(:ready) AS copied \gset
 ROLLBACK;
 SELECT matches(:'copied'::text,
 	'\nJobs cannot run in this database because it is a copy that has not been adopted. \[adopt\]\n',
-	'explained in a copy');
+	'explain_job() reports an unadopted copy');
 BEGIN;
 SELECT jobq.enqueue('v_ready') AS own \gset
 SELECT state AS own_state, pg_temp.explanation(job_id) AS own_reason FROM jobq.jobs WHERE job_id = :own \gset
 ROLLBACK;
 SELECT is(:'own_state'::text, 'ready', 'a transaction sees its own job');
-SELECT is((SELECT count(*) FROM jobq.jobs WHERE job_id = :own), 0::bigint, 'which is gone with it');
+SELECT is((SELECT count(*) FROM jobq.jobs WHERE job_id = :own), 0::bigint, 'a rolled-back job is not visible');
 
--- returned after a failed attempt
+-- Jobs that are ready again after a failed attempt
 SELECT jobq.enqueue('v_returned') AS returned \gset
 SELECT token FROM jobq.dequeue('v_returned') \gset
 SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, started_at FROM jobq.jobs WHERE job_id = %s', :returned),
-	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'a returned job');
+	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'jobq.jobs shows a retried job''s attempt count and last error');
 SELECT matches(pg_temp.explanation(:returned),
-	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
+	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explain_job() describes a retried job');
 SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}'
 		FROM jobq.job(:returned)),
-	'[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
+	'[{"attempt": 1, "error": "no route"}]', 'job() lists the failed attempts');
 SELECT ok(
 	(SELECT (failures #>> '{0,finished_at}')::timestamptz BETWEEN enqueued_at AND clock_timestamp()
 		FROM jobq.job(:returned)),
-	'and when');
+	'job() reports when an attempt failed');
 
--- delayed: a late start, a backoff
+-- Jobs delayed at enqueue or by a backoff
 SELECT jobq.enqueue('v_delayed', delay => '3 hours') AS delayed \gset
 SELECT results_eq(format('SELECT state, attempt, run_at > now() + interval ''2 hours''
 			FROM jobq.jobs WHERE job_id = %s',
 		:delayed),
-	$$VALUES ('delayed', 0, true)$$, 'a delayed job');
+	$$VALUES ('delayed', 0, true)$$, 'jobq.jobs shows a delayed job');
 SELECT matches(pg_temp.explanation(:delayed),
-	'^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explained');
+	'^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explain_job() describes a delayed job');
 SELECT jobq.enqueue('v_retry') AS retry \gset
 SELECT token FROM jobq.dequeue('v_retry') \gset
 SELECT jobq.fail(:retry, :token, 'timeout') \g /dev/null
@@ -103,12 +103,12 @@ SELECT results_eq(format(
 		'SELECT state, attempt, last_error, run_at > now() + interval ''50 minutes''
 			FROM jobq.jobs WHERE job_id = %s',
 		:retry),
-	$$VALUES ('delayed', 1, 'timeout', true)$$, 'a job that waits out its backoff');
+	$$VALUES ('delayed', 1, 'timeout', true)$$, 'jobq.jobs shows a job in backoff');
 SELECT matches(pg_temp.explanation(:retry),
 	'^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$',
-	'explained');
+	'explain_job() describes a job in backoff');
 
--- pending: what a job waits for, how that stands, and what becomes of it
+-- Pending jobs and the states of their dependencies
 CREATE FUNCTION pg_temp.waits(id bigint) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(d.state || CASE WHEN d.waits THEN '' ELSE ' (done)' END, ' ' ORDER BY d.on_job)
 	FROM jobq.dependencies d WHERE d.job_id = id AND d.queue = 'v_pending'
@@ -128,18 +128,18 @@ SELECT results_eq(format(
 		:pending),
 	$$VALUES ('v_pending' COLLATE "C", 'pending', 9, 0, NULL::timestamptz, NULL::timestamptz,
 		NULL::timestamptz, NULL::timestamptz, 'one' COLLATE "C", true)$$,
-	'a pending job');
+	'jobq.jobs shows a pending job');
 SELECT results_eq(format(
 		'SELECT state, run_at, unique_key, expires_at FROM jobq.jobs WHERE job_id = %s', :waits_on),
 	$$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
-	'one that has a time, too');
+	'jobq.jobs shows a pending job''s run_at');
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
-	'waiting waiting waiting waiting; waiting waiting waiting waiting', 'what they wait for');
+	'waiting waiting waiting waiting; waiting waiting waiting waiting', 'jobq.dependencies lists each job''s dependencies');
 SELECT results_eq(format('SELECT job_id FROM jobq.dependencies WHERE on_job = %s ORDER BY 1', :p1),
-	format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'and who waits for one');
+	format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'jobq.dependencies lists a job''s dependents');
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE job_id = 42')
 		|| pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE on_job = 42'),
-	'', 'found by index');
+	'', 'dependency lookups need no sequential scan');
 SELECT jobq.run_now(ARRAY[:p1]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_pending') \gset
 SELECT jobq.complete(:p1, :token) \g /dev/null
@@ -149,26 +149,26 @@ SELECT jobq.fail(:p2, :token, 'no', retry => false) \g /dev/null
 SELECT jobq.cancel(:p3) \g /dev/null
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
 	'completed (done) dead cancelled waiting; completed (done) dead (done) cancelled (done) waiting',
-	'one completed, one died, one was cancelled');
+	'jobq.dependencies shows completed, dead and cancelled dependencies');
 SELECT jobq.delete_jobs(ARRAY[:p4]) \g /dev/null
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
 	'completed (done) dead cancelled deleted; completed (done) dead (done) cancelled (done) deleted (done)',
-	'one was deleted');
+	'jobq.dependencies shows a deleted dependency');
 SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)),
-	'pending delayed', 'which lets one go');
+	'pending delayed', 'unsuccessful dependencies release only the job with after_dead run');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
-SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted', 'one is redriven');
+SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted', 'a redriven dependency is shown as waiting');
 SELECT jobq.open_batch('v_pending') AS batch \gset
 SELECT jobq.enqueue('v_pending', delay => '1 hour', batch => :batch) AS member \gset
-SELECT is(pg_temp.waits(:batch), 'open waiting', 'an open batch');
+SELECT is(pg_temp.waits(:batch), 'open waiting', 'jobq.dependencies shows an open batch');
 SELECT jobq.close_batch(:batch) \g /dev/null
-SELECT is(pg_temp.waits(:batch), 'waiting', 'a closed one');
+SELECT is(pg_temp.waits(:batch), 'waiting', 'a closed batch waits only for its member');
 SELECT jobq.delete_jobs(ARRAY[:pending, :waits_on]) \g /dev/null
 SELECT is((SELECT count(*) FROM jobq.dependencies WHERE job_id IN (:pending, :waits_on)), 0::bigint,
-	'nothing is kept of who is gone');
+	'deleting a job removes its dependency rows');
 
--- active
+-- Active jobs
 SELECT array_agg(jobq.enqueue('v_active')) AS ids FROM generate_series(1, 4) \gset
 SELECT job_id AS active, token FROM jobq.dequeue('v_active', worker => 'w1') \gset
 SELECT jobq.progress(:active, :token, '{"percent": 40}') \g /dev/null
@@ -178,27 +178,27 @@ SELECT results_eq(format(
 			FROM jobq.jobs WHERE job_id = %s',
 		:active),
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$,
-	'an active job');
+	'jobq.jobs shows an active job');
 SELECT matches(pg_temp.explanation(:active),
 	'^The job is active: worker "w1" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
-	'explained');
-SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline_at');
+	'explain_job() describes an active job');
+SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() reports deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
 SELECT matches(pg_temp.explanation(:active),
 	'\nThe job will be cancelled when this attempt ends, unless the worker completes it.$',
-	'explained when somebody wants it to end');
+	'explain_job() reports a cancellation request');
 SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens
 	FROM jobq.dequeue('v_active', 3) \gset
 SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]),
 	': an unnamed worker claimed it at [^\n]+\nIts lease expires at [^\n]+$',
-	'explained without a name');
+	'explain_job() handles an unnamed worker');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(),
 			lease_expires_at > now(), expired
 		FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$,
-	'workers');
+	'jobq.workers shows each worker''s leases and jobs');
 SELECT ok(bool_and(last_heartbeat_at = oldest_started_at),
-		'their last heartbeat is when they took the jobs')
+		'last_heartbeat_at starts as the claim time')
 	FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
 UPDATE jobq_internal.lease
@@ -208,27 +208,27 @@ SELECT last_heartbeat_at = oldest_started_at AS silent FROM jobq.workers WHERE w
 SELECT jobq.extend(:active, :token) \g /dev/null
 SELECT last_heartbeat_at BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
-SELECT ok(:'silent', 'ten minutes later, that is still the last heartbeat');
-SELECT ok(:'renewed', 'until it extends its lease');
+SELECT ok(:'silent', 'last_heartbeat_at does not advance while the worker is silent');
+SELECT ok(:'renewed', 'extend() advances last_heartbeat_at');
 SELECT jobq.complete((:'batch'::bigint[])[1], (:'tokens'::bigint[])[1]) \g /dev/null
 SELECT results_eq($$SELECT worker, leases, jobs FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
-	$$VALUES ('w1', 1::bigint, 1::bigint), (NULL, 1, 2)$$, 'workers count live jobs');
-SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[1])), 'completed', 'one job of a lease is done');
-SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[2])), 'active', 'the next one is not');
+	$$VALUES ('w1', 1::bigint, 1::bigint), (NULL, 1, 2)$$, 'jobq.workers counts only unfinished jobs');
+SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[1])), 'completed', 'one job in a shared lease can be completed');
+SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[2])), 'active', 'other jobs in a shared lease stay active');
 SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'::bigint[])),
-	3::bigint, 'all are done');
+	3::bigint, 'complete_many() returns a row for each job in the lease');
 SELECT is((SELECT count(*) FROM jobq.workers WHERE worker IS NULL AND queue = 'v_active'),
-	0::bigint, 'a lease without a live job is none');
+	0::bigint, 'jobq.workers omits a lease whose jobs have all finished');
 BEGIN;
 UPDATE jobq_internal.lease SET lease_until = now() - interval '1 hour' WHERE token = :token;
 SELECT expired, pg_temp.explanation(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
-SELECT is(:expired, 1, 'workers shows leases past their end');
+SELECT is(:expired, 1, 'jobq.workers counts expired leases');
 SELECT matches(:'late'::text,
 	'\nIts lease expired at [^\n]+. The job will be reclaimed unless the worker finishes it first.',
-	'explained when the lease is over');
+	'explain_job() reports an expired lease');
 
--- finished
+-- Finished jobs
 SELECT jobq.enqueue('v_done', name => 'sum') AS done \gset
 SELECT token FROM jobq.dequeue('v_done', worker => 'w2') \gset
 SELECT jobq.complete(:done, :token, '{"sum": 3}') \g /dev/null
@@ -239,16 +239,16 @@ SELECT results_eq(format(
 		:done),
 	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb,
 		true, NULL::timestamptz)$$,
-	'a completed job');
-SELECT matches(pg_temp.explanation(:done), '^The job completed at [^\n]+ on attempt 1 of 3.$', 'explained');
-SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'it has no failures');
+	'jobq.jobs shows a completed job');
+SELECT matches(pg_temp.explanation(:done), '^The job completed at [^\n]+ on attempt 1 of 3.$', 'explain_job() describes a completed job');
+SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'failures is empty for a job that never failed');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
 SELECT jobq.cancel(:cancelled) \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, finished_at IS NOT NULL FROM jobq.jobs WHERE job_id = %s', :cancelled),
-	$$VALUES ('cancelled', 0, true)$$, 'a cancelled job');
-SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$', 'explained');
+	$$VALUES ('cancelled', 0, true)$$, 'jobq.jobs shows a cancelled job');
+SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$', 'explain_job() describes a cancelled job');
 
--- dead
+-- Dead jobs
 SELECT jobq.enqueue('v_dead', '{"n": 9}', max_attempts => 2, priority => 3, headers => '{"a": 1}') AS dead \gset
 SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'first', retry_in => '0') \g /dev/null
@@ -259,11 +259,11 @@ SELECT results_eq(format(
 			FROM jobq.jobs WHERE job_id = %s',
 		:dead),
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$,
-	'a dead job');
+	'jobq.jobs shows a dead job');
 SELECT matches(pg_temp.explanation(:dead),
 	'^The job failed permanently at [^\n]+ on attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\n'
 	'Call redrive\(\) to run the job again. \[redrive\]$',
-	'explained');
+	'explain_job() describes a dead job');
 SELECT results_eq(format(
 		'SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers,
 				enqueued_at <= finished_at, jsonb_path_query_array(failures, ''$[*].error''),
@@ -272,11 +272,11 @@ SELECT results_eq(format(
 		:dead),
 	$$VALUES ('v_dead' COLLATE "C", 'max_attempts', 'second', 2, 2, 3, '{"n": 9}'::jsonb,
 		'{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
-	'a dead letter');
+	'jobq.dead_letters shows a dead job and its failures');
 SELECT is((SELECT failures FROM jobq.job(:dead)),
-	(SELECT failures FROM jobq.dead_letters WHERE job_id = :dead), 'job() tells the same failures');
+	(SELECT failures FROM jobq.dead_letters WHERE job_id = :dead), 'job() and jobq.dead_letters list the same failures');
 
--- groups, in each of their states; {a} is the first job of group a, {b} the second
+-- Groups in each state. :a and :b are the first and second jobs in group "a".
 CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
 	SELECT concat_ws(' ', g.state, g.jobs, g.worker, CASE WHEN g.token IS NOT NULL THEN 'token' END,
 		CASE WHEN g.lease_expires_at > now() + interval '50 minutes' THEN 'leased' END,
@@ -285,7 +285,7 @@ CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
 $$;
 SELECT is(pg_temp.groups('a'), NULL, 'an idle group is not shown');
 SELECT jobq.alter_group('v_group', 'a', lease => '1 hour') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'idle 0', 'but when it has settings');
+SELECT is(pg_temp.groups('a'), 'idle 0', 'an idle group is shown if it has settings');
 BEGIN;
 SELECT jobq.enqueue('v_group', '{"n": 1}', name => 'mail', priority => 7, group_key => 'a') AS a \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS b \gset
@@ -297,8 +297,8 @@ COMMIT;
 SELECT is(:'joining'::text, 'ready a 0', 'a transaction sees its own grouped job');
 SELECT matches(:'joining_reason'::text,
 	'^The job is ready. It will join group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready',
-	'explained');
-SELECT is(:joining_n, 1, 'once');
+	'explain_job() reports that a job joins its group at commit');
+SELECT is(:joining_n, 1, 'job() returns one row for an uncommitted grouped job');
 SELECT results_eq(format(
 		'SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker,
 				last_error, payload, enqueued_at <= clock_timestamp()
@@ -306,163 +306,163 @@ SELECT results_eq(format(
 		:a),
 	$$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3,
 		NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
-	'a job in line');
-SELECT is(pg_temp.groups('a'), 'ready 2', 'a ready group');
+	'jobq.jobs shows a job in a group''s backlog');
+SELECT is(pg_temp.groups('a'), 'ready 2', 'jobq.groups shows a ready group');
 SELECT is(pg_temp.explanation(:a),
 	E'The job is ready and waiting for a worker.\nJobs in queue "v_group": 2 ready, 0 active.',
-	'its first job explained');
+	'explain_job() describes a group''s first job');
 SELECT is(pg_temp.explanation(:b),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
 		'Job %s is ahead of this job in group "a".\n'
 		'Jobs in queue "v_group": 2 ready, 0 active.', :a),
-	'its second job explained');
+	'explain_job() names the preceding job in the group');
 SELECT jobq.enqueue('v_group', priority => 7, group_key => 'other') AS other \gset
 SELECT matches(pg_temp.explanation(:other),
 	'^The job is ready and waiting for a worker.\n1 group is ahead of group "other".\nJobs',
-	'another group explained');
+	'explain_job() counts the groups ahead of a job''s group');
 SELECT jobq.enqueue('v_group', priority => 5, group_key => 'other', delay => '2 hours') AS later \gset
 SELECT matches(pg_temp.explanation(:later),
 	'^The job is delayed until [^\n]+\nIt has not started yet.\n'
 	'This job will join group "other" when it becomes ready.$',
-	'a delayed job of a group explained');
-SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'and shown');
+	'explain_job() describes a delayed grouped job');
+SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'jobq.jobs shows a delayed job''s group key');
 
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
-SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased', 'a leased group');
+SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased', 'jobq.groups shows a leased group');
 SELECT ok(last_heartbeat_at = oldest_started_at,
-		'the last heartbeat of its worker is when it took the group')
+		'last_heartbeat_at starts as the time the group was claimed')
 	FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),
-	'{active 1,active 1,ready 0}', 'its jobs');
+	'{active 1,active 1,ready 0}', 'only the claimed jobs in a leased group are active');
 SELECT matches(pg_temp.explanation(:a),
 	'^The job is active: worker "w3" claimed it at [^\n]+ for attempt 1 of 3.\nIts lease expires at [^\n]+$',
-	'the first one explained');
+	'explain_job() describes the first job in a group lease');
 SELECT matches(pg_temp.explanation(:b),
 	format('\nIts lease expires at [^\n]+\nJob %s is ahead of this job in group "a".$', :a),
-	'the second of its batch explained');
+	'explain_job() describes the second job in a group lease');
 SELECT is(pg_temp.explanation(:c),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
 		'Job %s is ahead of this job in group "a".\n'
 		'Group "a" is leased to worker "w3" (token %s).\n'
 		'Jobs in queue "v_group": 2 ready, 2 active.',
 		:b, :token),
-	'the one in line explained');
+	'explain_job() names the worker that holds a waiting job''s group');
 SELECT results_eq($$SELECT worker, leases, jobs, draining FROM jobq.workers WHERE queue = 'v_group'$$,
-	$$VALUES ('w3', 1::bigint, 2::bigint, 0::bigint)$$, 'workers count it');
+	$$VALUES ('w3', 1::bigint, 2::bigint, 0::bigint)$$, 'jobq.workers counts a group lease');
 BEGIN;
 SELECT jobq.drain_worker('w3') AS left \gset
 SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS active_reason,
 		pg_temp.explanation(:c) AS ready_reason
 	FROM jobq.workers WHERE worker = 'w3' \gset
 ROLLBACK;
-SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a group that is handed over');
-SELECT is(:draining, 1, 'counted by worker');
-SELECT matches(:'active_reason'::text, '\nThe worker has been asked to release group "a".$', 'explained');
+SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a draining worker''s group is shown as migrating');
+SELECT is(:draining, 1, 'jobq.workers counts draining leases');
+SELECT matches(:'active_reason'::text, '\nThe worker has been asked to release group "a".$', 'explain_job() reports draining for an active job');
 SELECT matches(:'ready_reason'::text,
 	'\nGroup "a" is leased to worker "w3" \(token \d+\), which has been asked to release it.\n',
-	'also to who is in line');
+	'explain_job() reports draining for a waiting job');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'a leased group that is to stop');
+SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'jobq.groups shows a group that is leased and paused');
 SELECT matches(pg_temp.explanation(:c),
 	'\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n',
-	'explained');
+	'explain_job() reports both the lease and the pause');
 SELECT jobq.complete(:a, :token) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'one of its jobs is done');
-SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$', 'the next one is behind nobody');
+SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'completing a job lowers the group''s job count');
+SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$', 'explain_job() omits a predecessor that has finished');
 SELECT jobq.release(:b, :token) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'a paused group');
+SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'jobq.groups shows a paused group');
 SELECT matches(pg_temp.explanation(:b),
 	'^The job is ready and waiting for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs',
-	'explained');
+	'explain_job() reports a paused group');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'ready 2', 'a resumed group');
+SELECT is(pg_temp.groups('a'), 'ready 2', 'a resumed group is ready');
 
 SELECT jobq.alter_job(:b, priority => 1) \g /dev/null
 SELECT jobq.cancel(:other) \g /dev/null
-SELECT is(pg_temp.groups('other'), NULL, 'a group without jobs is gone');
+SELECT is(pg_temp.groups('other'), NULL, 'a group disappears with its last job');
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.fail(:b, :token, 'no route') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'wait 2 later', 'a group that waits for its first job''s backoff');
+SELECT is(pg_temp.groups('a'), 'wait 2 later', 'jobq.groups shows a group waiting for its first job''s backoff');
 SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b),
-	'delayed 1 no route', 'the job waits at its place');
+	'delayed 1 no route', 'a grouped job in backoff is shown as delayed');
 SELECT matches(pg_temp.explanation(:c),
 	format('\nJob %s is ahead of this job in group "a".\n'
 		'Group "a" is waiting until [^\n]+ to retry job %s.\nJobs',
 		:b, :b),
-	'explained');
+	'explain_job() reports an earlier job''s backoff');
 SELECT matches(pg_temp.explanation(:b),
 	format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\n'
 		'Group "a" is waiting until [^\n]+ to retry job %s.', :b),
-	'also to the first');
+	'explain_job() describes a grouped job in backoff');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.release(:b, :token, '1 hour') \g /dev/null
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is waiting until [^\n]+\nJobs', 'released with a delay');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is waiting until [^\n]+\nJobs', 'explain_job() reports a group released with a delay');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
-SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'the first job is dead');
-SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'a blocked group');
+SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'a permanent failure blocks the group');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'jobq.groups names the blocking dead job');
 SELECT is(pg_temp.explanation(:c),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
 		'Group "a" is blocked because job %s is dead. [unblock_group]\n'
 		'Jobs in queue "v_group": 1 ready, 0 active.', :b),
-	'explained');
+	'explain_job() reports a blocked group');
 SELECT matches(pg_temp.explanation(:b),
 	'^The job failed permanently at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. '
 	'\[redrive\]\nThe job is blocking group "a". \[unblock_group\]$',
-	'the dead job explained');
+	'explain_job() reports that a dead job blocks its group');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'paused too');
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked because [^\n]+\nGroup "a" was paused by ', 'explained');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'jobq.groups shows a group that is blocked and paused');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked because [^\n]+\nGroup "a" was paused by ', 'explain_job() reports a group that is blocked and paused');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'and still when it is unblocked');
+SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'unblocking a group leaves it paused');
 SELECT matches(pg_temp.explanation(:b),
 	'\nCall redrive\(\) to run the job again. '
 	'Retrying may run jobs in a FIFO group out of order. \[redrive\]$',
-	'the dead job blocks nobody any more');
+	'explain_job() no longer reports a skipped dead job as blocking');
 SELECT jobq.cancel(:c) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'an idle group that is paused');
+SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'jobq.groups shows an idle paused group');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 
--- one start per hour
+-- A group limited to one job per hour
 SELECT jobq.alter_group('v_group', 'slow', rate_limit => 1, rate_interval => '1 hour') \g /dev/null
 SELECT jobq.enqueue('v_group', group_key => 'slow') AS first \gset
 SELECT jobq.enqueue('v_group', group_key => 'slow') AS second \gset
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.complete(:first, :token) \g /dev/null
-SELECT is(pg_temp.groups('slow'), 'wait 1 later', 'a group that waits for its rate');
+SELECT is(pg_temp.groups('slow'), 'wait 1 later', 'jobq.groups shows a rate-limited group as waiting');
 SELECT matches(pg_temp.explanation(:second),
 	'^The job is ready and waiting for its turn in group "slow".\n'
 	'Group "slow" has reached its rate limit and is throttled until [^\n]+\nJobs',
-	'explained');
+	'explain_job() reports a group rate limit');
 
--- a big group
+-- Big groups
 SELECT jobq.alter_queue('v_bulk', isolate_above => 2) \g /dev/null
 SELECT array_agg(job_id) AS big FROM jobq.enqueue_many('v_bulk', '[1, 2, 3]', group_keys => '{big,big,big}') \gset
 SELECT matches(pg_temp.explanation((:'big'::bigint[])[1]),
 	'^The job is ready and waiting for a worker.\n'
 	'Group "big" has a backlog larger than isolate_above, so other groups are usually served first.\nJobs',
-	'a big group explained');
+	'explain_job() reports a group that exceeds isolate_above');
 SELECT ok(
 	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_bulk'),
-	'age of the oldest job when groups are ready');
+	'oldest_ready_age includes grouped jobs');
 
--- unknown
-SELECT is_empty('SELECT * FROM jobq.job(1)', 'job() of an unknown job');
-SELECT is_empty('SELECT * FROM jobq.job(NULL)', 'job() of NULL');
+-- Unknown jobs
+SELECT is_empty('SELECT * FROM jobq.job(1)', 'job() returns no row for an unknown job');
+SELECT is_empty('SELECT * FROM jobq.job(NULL)', 'job(NULL) returns no row');
 SELECT is(pg_temp.explanation(1),
 	'Job 1 was not found. Either it never existed, it was deleted, or you do not have permission to read it.',
-	'explain_job() of an unknown job');
-SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job() of NULL');
+	'explain_job() reports an unknown job');
+SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job(NULL) returns no rows');
 
--- jobs and job() agree
+-- Consistency between jobq.jobs and job()
 SELECT is_empty($$SELECT j.job_id FROM jobq.jobs j CROSS JOIN LATERAL jobq.job(j.job_id) f
-	WHERE to_jsonb(j) <> to_jsonb(f) - 'failures' - 'deadline_at'$$, 'job() shows what jobs shows');
-SELECT is_empty('SELECT j.job_id FROM jobq.jobs j GROUP BY j.job_id HAVING count(*) > 1', 'each job once');
+	WHERE to_jsonb(j) <> to_jsonb(f) - 'failures' - 'deadline_at'$$, 'job() agrees with jobq.jobs');
+SELECT is_empty('SELECT j.job_id FROM jobq.jobs j GROUP BY j.job_id HAVING count(*) > 1', 'jobq.jobs has no duplicates');
 
--- queues; what the scheduler has to find out first is waited for
+-- jobq.queues. First wait for the scheduler to compute the counts and the next due time.
 CREATE FUNCTION pg_temp.until_known() RETURNS boolean LANGUAGE plpgsql AS $fn$
 BEGIN
 	FOR i IN 1 .. 200 LOOP
@@ -490,19 +490,19 @@ SELECT results_eq($$SELECT queue, ready, delayed, pending, active, dead, enqueue
 		('v_ready', 1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0),
 		('v_retry', 0, 1, 0, 0, 0, 1, 0, 1, 1, 0, 0),
 		('v_returned', 1, 0, 0, 0, 0, 1, 0, 1, 1, 0, 0)$$,
-	'counts and totals');
-SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters', 'where dead letters go');
+	'jobq.queues shows the right counts and totals');
+SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters', 'jobq.queues shows the dead-letter queue');
 SELECT ok(
 	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_ready'),
-	'age of the oldest ready job');
-SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL, 'none when there is none');
+	'jobq.queues shows the age of the oldest ready job');
+SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL, 'oldest_ready_age is null if no job is ready');
 SELECT is((SELECT next_due_at FROM jobq.queues WHERE queue = 'v_delayed'),
-	(SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'when the next job is due');
+	(SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'jobq.queues shows when the next job is due');
 SELECT ok(totals_reset_at < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed',
-		'since when, and settings')
+		'jobq.queues shows totals_reset_at, the owner and the settings')
 	FROM jobq.queues WHERE queue = 'v_ready';
 
-SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well');
+SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations');
 SELECT jobq.drop_queue(queue, true) FROM jobq.queues WHERE queue LIKE 'v\_%' ORDER BY queue = 'v_letters' \g /dev/null
-SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
+SELECT is_empty('SELECT * FROM jobq.verify()', 'verify() reports no violations after dropping the queues');
 SELECT * FROM finish();

@@ -1,4 +1,4 @@
-# The extension loads, reports what it needs, and has the version that its files say.
+# Smoke test: the extension requires preloading, has the expected version, and runs a job.
 use strict;
 use warnings;
 
@@ -6,48 +6,48 @@ use Jobq;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# Without preloading: one clear error, and what to do.
+# Without preloading, we expect a clear error with a hint.
 my $bare = jobq_node('bare', preload => '');
 my ($state, $message) = sqlstate_of($bare, 'CREATE EXTENSION jobq');
 if ($state eq '00000')
 {
-	# Creating it may be allowed; calling it is not.
+	# CREATE EXTENSION may succeed, but then function calls must fail.
 	($state, $message) = sqlstate_of($bare, q{SELECT jobq.create_queue('q')});
 }
-is($state, '55000', 'not preloaded: object_not_in_prerequisite_state');
-like($message, qr/HINT:.*shared_preload_libraries/s, 'the hint names the setting');
-server_alive_ok($bare, 'the refusal crashed nothing');
+is($state, '55000', 'using jobq without preloading it fails');
+like($message, qr/HINT:.*shared_preload_libraries/s, 'the hint mentions shared_preload_libraries');
+server_alive_ok($bare, 'no process crashes without preloading');
 $bare->stop;
 
 $node = jobq_node('main');
 is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}),
-	(slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'version');
+	(slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'the installed version matches jobq.control');
 is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
 		WHERE e.extname = 'jobq'}
 	),
 	'pg_catalog',
-	'is registered in pg_catalog, which each database has');
+	'the extension is registered in pg_catalog');
 
-# One job's life.
+# Run one job from enqueue to completion.
 sql(q{SELECT jobq.create_queue('smoke')});
 my $id = sql(q{SELECT jobq.enqueue('smoke', '{"n": 1}')});
 my ($job, $token, $payload) =
   split /\|/, sql(q{SELECT job_id, token, payload FROM jobq.dequeue('smoke')});
-is($job, $id, 'the job that was enqueued is dequeued');
-is($payload, '{"n": 1}', 'with its payload');
-is(sql("SELECT jobq.complete($id, $token)"), 't', 'and completed');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('smoke')}), '0', 'once');
+is($job, $id, 'dequeue() returns the enqueued job');
+is($payload, '{"n": 1}', "dequeue() returns the job's payload");
+is(sql("SELECT jobq.complete($id, $token)"), 't', 'complete() succeeds');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('smoke')}), '0', 'a completed job is not delivered again');
 verify_ok($node);
 
-# It survives a crash of the server, and goes when dropped.
+# The extension survives a server crash, and can be dropped cleanly.
 $node->stop('immediate');
 $node->start;
-verify_ok($node, 'verify after a crash');
+verify_ok($node, 'verify() passes after a crash');
 sql('DROP EXTENSION jobq');
 is(sql(q{SELECT count(*) FROM pg_namespace WHERE nspname ~ '^jobq'}),
-	'0', 'DROP EXTENSION leaves no table');
+	'0', "DROP EXTENSION removes jobq's schemas");
 sql('CREATE EXTENSION jobq');
-verify_ok($node, 'verify after it was created again');
+verify_ok($node, 'verify() passes after recreating the extension');
 $node->stop;
 server_alive_ok($node);
 

@@ -10,7 +10,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-# Pid of the scheduler of a database, or ''.
+# Returns the PID of a database's scheduler, or '' if none is running.
 sub scheduler_pid
 {
 	my ($db) = @_;
@@ -25,7 +25,7 @@ sub running_scheduler
 {
 	my $pid = '';
 	sql(q{SELECT jobq.enqueue('q', delay => '20 ms')});
-	poll_until('the scheduler is there', sub { ($pid = scheduler_pid()) ne '' })
+	poll_until('the scheduler starts', sub { ($pid = scheduler_pid()) ne '' })
 	  or die 'no scheduler';
 	return $pid;
 }
@@ -35,7 +35,8 @@ sub launcher_pid
 	return sql(q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq launcher'});
 }
 
-# A delayed job becomes ready by itself: only the scheduler does that.
+# Checks that a delayed job becomes ready without any client call, which shows that the scheduler is
+# working.
 sub promotes_ok
 {
 	my ($db, $name) = @_;
@@ -51,7 +52,7 @@ sub leaves_ok
 	becomes(sub { scheduler_pid($db) eq '' }, $name);
 }
 
-# Lines of the log since an offset that match.
+# Returns the server log lines after $offset that match $pattern.
 sub log_lines
 {
 	my ($offset, $pattern) = @_;
@@ -61,36 +62,36 @@ sub log_lines
 my $fast = "jobq.scheduler_idle_timeout = 1\n";
 my $stays = "jobq.scheduler_idle_timeout = 1h\n";
 
-subtest 'killed and terminated' => sub {
+subtest 'background processes recover from being killed or terminated' => sub {
 	$node = jobq_node('kill', conf => $stays . "restart_after_crash = on\n");
 	sql(q{SELECT jobq.create_queue('q')});
 	promotes_ok('postgres', 'a new database has a scheduler');
 
-	# the scheduler is terminated while a job is due soon
+	# Terminate the scheduler shortly before a job is due.
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '1500 ms')});
 	my $pid = running_scheduler();
 	sql("SELECT pg_terminate_backend($pid, 50000)");
 	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
-		'a terminated scheduler comes back and promotes');
-	isnt(scheduler_pid(), $pid, 'as another process');
+		'a terminated scheduler restarts and promotes a due job');
+	isnt(scheduler_pid(), $pid, 'the restarted scheduler has a new PID');
 
-	# many times: never given up
+	# The launcher must keep restarting the scheduler.
 	for (1 .. 3)
 	{
 		sql('SELECT pg_terminate_backend(' . running_scheduler() . ', 50000)');
 		sql(q{SELECT jobq.enqueue('q', delay => '100 ms')});
 	}
-	promotes_ok('postgres', 'also after some terminations in a row');
+	promotes_ok('postgres', 'the scheduler restarts after repeated terminations');
 
 	my $launcher = launcher_pid();
 	sql("SELECT pg_terminate_backend($launcher)");
 	becomes(sub { my $l = launcher_pid(); return $l ne '' && $l ne $launcher },
-		'a terminated launcher comes back');
+		'a terminated launcher restarts');
 	configure($fast);
-	leaves_ok('postgres', 'the scheduler leaves when there is nothing to do');
-	promotes_ok('postgres', 'and is started by the new launcher');
+	leaves_ok('postgres', 'an idle scheduler exits');
+	promotes_ok('postgres', 'the restarted launcher starts a scheduler');
 
-	# kill -9: the whole server restarts, nothing is lost
+	# SIGKILL restarts the whole server, which must not lose the job.
 	configure($stays);
 	for my $victim (qw(scheduler launcher))
 	{
@@ -99,23 +100,24 @@ subtest 'killed and terminated' => sub {
 		$pid = launcher_pid() if $victim eq 'launcher';
 		kill_process($pid);
 		becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
-			"kill -9 of the $victim: everything comes back");
+			"a due job is promoted after the $victim is killed");
 	}
 	verify_ok($node);
 	$node->stop;
 };
 
-subtest 'worker slots' => sub {
-	# one for the launcher, one for logical replication: none for a scheduler
+subtest 'running out of background worker slots' => sub {
+	# Our launcher and the logical replication launcher use both slots, leaving none for a
+	# scheduler.
 	$node = jobq_node('slots',
 		conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 4\n");
 	sql(q{SELECT jobq.create_queue('q', max_attempts => 2, on_crash => 'fail', backoff_base => '0')}
 	);
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '100 ms')});
 	becomes(sub { scalar log_lines(0, qr/out of background worker slots/) },
-		'out of worker slots: the log says so');
+		'running out of worker slots is logged');
 
-	# without a scheduler a dequeue sees what is due, and what has expired
+	# Without a scheduler, dequeue() handles due jobs and expired leases itself.
 	my $first = '';
 	becomes(
 		sub {
@@ -123,8 +125,8 @@ subtest 'worker slots' => sub {
 			  sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
 			return $first ne '';
 		},
-		'a due job is taken without a scheduler');
-	is($first, "$id 1", 'that job');
+		'a due job can be claimed without a scheduler');
+	is($first, "$id 1", 'the due job is claimed for attempt 1');
 	my $second = '';
 	becomes(
 		sub {
@@ -132,22 +134,22 @@ subtest 'worker slots' => sub {
 			  sql(q{SELECT job_id || ' ' || attempt FROM jobq.dequeue('q', lease => '300 ms')});
 			return $second ne '';
 		},
-		'an expired lease comes back without a scheduler');
-	is($second, "$id 2", 'as the second attempt');
+		'an expired lease is reclaimed without a scheduler');
+	is($second, "$id 2", 'the reclaimed job runs as attempt 2');
 	becomes(
 		sub {
 			sql(q{SELECT job_id FROM jobq.dequeue('q')});
 			return sql("SELECT reason FROM jobq_internal.dead_letter WHERE id = $id") eq
 			  'lease_expired';
 		},
-		'and dies after the last');
-	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'once');
-	is(scalar(log_lines(0, qr/out of background worker slots/)), 1, 'the warning came once');
+		'the job becomes dead when its last lease expires');
+	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'there is exactly one dead job');
+	is(scalar(log_lines(0, qr/out of background worker slots/)), 1, 'the worker slot warning is logged only once');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
-		'0', 'there was no scheduler');
+		'0', 'no scheduler is running');
 	verify_ok($node);
 
-	# one slot for two databases: both are served
+	# Two databases take turns using one slot.
 	$node->append_conf('postgresql.conf', "max_worker_processes = 3\n");
 	$node->restart;
 	sql('CREATE DATABASE two');
@@ -155,32 +157,32 @@ subtest 'worker slots' => sub {
 	sql(q{SELECT jobq.create_queue('q')}, $_) for qw(postgres two);
 	for (1 .. 2)
 	{
-		promotes_ok('postgres', 'one slot, two databases: the first');
-		promotes_ok('two', 'one slot, two databases: the second');
+		promotes_ok('postgres', 'the first database gets the shared worker slot');
+		promotes_ok('two', 'the second database gets the shared worker slot');
 	}
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'dropped, recreated, copied' => sub {
+subtest 'dropping, recreating and copying databases and the extension' => sub {
 	$node = jobq_node('drop', conf => $fast . "jobq.max_databases = 2\n");
 	sql(q{SELECT jobq.create_queue('q')});
-	promotes_ok('postgres', 'at first');
+	promotes_ok('postgres', 'the scheduler runs before anything is dropped');
 
-	# DROP EXTENSION while the scheduler is awake and a job waits for its time
+	# Drop the extension while the scheduler is running and a job is delayed.
 	for (1 .. 3)
 	{
 		sql(q{SELECT jobq.enqueue('q', delay => '900 ms'); SELECT jobq.enqueue('q')});
 		my $token = sql(q{SELECT token FROM jobq.dequeue('q', lease => '500 ms')});
 		sql(q{SET statement_timeout = '60s'; DROP EXTENSION jobq});
 		sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')});
-		promotes_ok('postgres', 'dropped with an active job and created again');
+		promotes_ok('postgres', 'the scheduler runs after the extension is dropped and recreated');
 	}
-	# held open: the scheduler neither waits nor makes the dropper wait
+	# The scheduler and an uncommitted DROP EXTENSION must not block each other.
 	my $dropper = JobqSession->new($node);
 	sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
 	$dropper->query('BEGIN; DROP EXTENSION jobq');
-	# looked at all the time, until the job has been due for a while
+	# Keep checking for lock waits until the job is well overdue.
 	my $until = Time::HiRes::time() + 0.5;
 	my $waits = 0;
 	while (!$waits && Time::HiRes::time() < $until)
@@ -190,12 +192,12 @@ subtest 'dropped, recreated, copied' => sub {
 				WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}
 		);
 	}
-	is($waits, '0', 'a scheduler does not wait for an open DROP EXTENSION');
+	is($waits, '0', 'the scheduler does not block on an uncommitted DROP EXTENSION');
 	$dropper->query('ROLLBACK');
 	$dropper->close;
-	promotes_ok('postgres', 'a rolled back DROP EXTENSION changes nothing');
+	promotes_ok('postgres', 'the scheduler runs after DROP EXTENSION is rolled back');
 
-	# databases, more of them one after the other than there are slots
+	# Create and drop more databases than jobq.max_databases, so that slots must be reused.
 	for my $i (1 .. 4)
 	{
 		my $db = "db$i";
@@ -205,19 +207,19 @@ subtest 'dropped, recreated, copied' => sub {
 				my ($rc) = $node->psql($db, 'CREATE EXTENSION IF NOT EXISTS jobq');
 				return $rc == 0;
 			},
-			"database $i of a limit of 2");
+			"database $i gets a slot with max_databases = 2");
 		sql(q{SELECT jobq.create_queue('q')}, $db);
-		promotes_ok($db, "a scheduler in database $i");
+		promotes_ok($db, "a scheduler runs in database $i");
 		if ($i % 2)
 		{
 			sql("SET statement_timeout = '60s'; DROP DATABASE $db WITH (FORCE)");
-			pass('DROP DATABASE WITH FORCE, scheduler awake');
+			pass('DROP DATABASE WITH (FORCE) succeeds while the scheduler is running');
 		}
 		else
 		{
 			becomes(
 				sub { my ($rc) = $node->psql('postgres', "DROP DATABASE $db"); return $rc == 0 },
-				'DROP DATABASE once the scheduler has left');
+				'DROP DATABASE succeeds once the scheduler has exited');
 		}
 	}
 	sql('CREATE DATABASE db1');
@@ -226,13 +228,13 @@ subtest 'dropped, recreated, copied' => sub {
 			my ($rc) = $node->psql('db1', 'CREATE EXTENSION IF NOT EXISTS jobq');
 			return $rc == 0;
 		},
-		'dropped and made again under the same name');
+		'the extension can be installed in a recreated database');
 	sql(q{SELECT jobq.create_queue('q')}, 'db1');
-	promotes_ok('db1', 'works');
-	promotes_ok('postgres', 'the other one still does');
-	is(sql(q{SELECT count(*) FROM jobq_internal.job}, 'db1'), '0', 'nothing is shared');
-	# a database that lost the extension while it had no scheduler gives its place to another
-	leaves_ok('db1', 'its scheduler leaves');
+	promotes_ok('db1', 'a scheduler runs in the recreated database');
+	promotes_ok('postgres', 'the scheduler still runs in database postgres');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job}, 'db1'), '0', 'the recreated database has no leftover jobs');
+	# Dropping the extension frees the database's slot even if no scheduler is running.
+	leaves_ok('db1', 'the scheduler in db1 exits');
 	sql('DROP EXTENSION jobq', 'db1');
 	sql('CREATE DATABASE db2');
 	becomes(
@@ -240,11 +242,11 @@ subtest 'dropped, recreated, copied' => sub {
 			my ($rc) = $node->psql('db2', 'CREATE EXTENSION IF NOT EXISTS jobq');
 			return $rc == 0;
 		},
-		'and its place is free for another database');
+		'DROP EXTENSION frees the slot for another database');
 	sql('DROP DATABASE db1 WITH (FORCE)');
 	sql('DROP DATABASE db2 WITH (FORCE)');
 
-	# a copy runs nothing until it is adopted
+	# A copy runs no jobs until it is adopted.
 	my $due = sql(q{SELECT jobq.enqueue('q', delay => '3 s')});
 	close_sessions();
 	becomes(
@@ -252,30 +254,30 @@ subtest 'dropped, recreated, copied' => sub {
 			my ($rc) = $node->psql('template1', 'CREATE DATABASE copy TEMPLATE postgres');
 			return $rc == 0;
 		},
-		'a database whose scheduler has left is a template');
+		'a database can be used as a template once its scheduler has exited');
 	my $offset = -s $node->logfile;
 	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $due)",
-		'the original continues');
+		'the original database still promotes jobs');
 	my $before = sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy');
 	becomes(sub { scalar log_lines($offset, qr/cannot run in database "copy"/) },
-		'the log says that the copy is not adopted');
+		'the unadopted copy is reported in the log');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy') for 1 .. 3;
-	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'the copy does nothing');
+	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'an unadopted copy promotes no jobs');
 	sql(q{SELECT jobq.adopt()}, 'copy');
 	becomes(
 		q{SELECT count(*) = 0 FROM jobq_internal.delayed},
-		'after adopt() it does',
+		'the copy promotes jobs after adopt()',
 		db => 'copy');
-	is(scalar(log_lines($offset, qr/cannot run in database "copy"/)), 1, 'it was said once');
-	verify_ok($node, 'verify of the copy', 'copy');
-	verify_ok($node, 'verify of the original');
-	is(join("\n", log_lines(0, qr/jobq maintenance/)), '', 'no step of maintenance failed');
+	is(scalar(log_lines($offset, qr/cannot run in database "copy"/)), 1, 'the unadopted copy is logged only once');
+	verify_ok($node, 'verify() passes in the copy', 'copy');
+	verify_ok($node, 'verify() passes in the original');
+	is(join("\n", log_lines(0, qr/jobq maintenance/)), '', 'no maintenance task failed');
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'hostile settings' => sub {
+subtest 'the scheduler ignores hostile role and database settings' => sub {
 	$node = jobq_node('hostile', conf => $fast);
 	sql(q{
 		SELECT jobq.create_queue('q');
@@ -325,7 +327,7 @@ subtest 'hostile settings' => sub {
 				q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}) eq
 			  '0';
 		},
-		'the next scheduler starts with these settings');
+		'the scheduler with the old settings exits');
 	my $id = $hostile->(q{SELECT jobq.enqueue('q', delay => '100 ms')});
 	becomes(
 		sub {
@@ -339,54 +341,54 @@ subtest 'hostile settings' => sub {
 		},
 		'a lease expires under hostile settings');
 	becomes(sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq.queues}) eq 't' },
-		'counters are exact');
+		'counters are exact under hostile settings');
 	is( join("\n", log_lines($offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)),
 		'',
-		'without an error');
+		'hostile settings cause no scheduler errors');
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'enabled and disabled' => sub {
+subtest 'toggling jobq.enabled' => sub {
 	$node = jobq_node('enabled', conf => $fast . "jobq.enabled = off\n");
 	sql(q{SELECT jobq.create_queue('q')});
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '10 ms')});
-	poll_until('launcher', sub { launcher_pid() ne '' });
-	is(scheduler_pid(), '', 'switched off: no scheduler');
+	poll_until('the launcher starts', sub { launcher_pid() ne '' });
+	is(scheduler_pid(), '', 'no scheduler starts while jobq is disabled');
 	configure('jobq.enabled = on');
 	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
-		'switched on: it works');
+		'a due job is promoted once jobq is enabled');
 	configure('jobq.enabled = off');
-	leaves_ok('postgres', 'switched off again: the scheduler leaves');
+	leaves_ok('postgres', 'the scheduler exits when jobq is disabled');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')});
 	poll_until(
-		'due',
+		'the job is overdue',
 		q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms')
 			FROM jobq_internal.delayed}
 	);
-	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}), '1', 'and nothing happens by itself');
+	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}), '1', 'no job is promoted while jobq is disabled');
 	configure('jobq.enabled = on');
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed}, 'until it is on again');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed}, 'the overdue job is promoted when jobq is re-enabled');
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'more queues than slots' => sub {
+subtest 'more queues than jobq.max_queues' => sub {
 	$node = jobq_node('many', conf => $fast . "jobq.max_queues = 2\n");
 	for my $i (1 .. 4)
 	{
 		sql("SELECT jobq.create_queue('q$i')");
 		is( sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'max_queues'}),
 			$i < 2 ? 0 : 1,
-			"$i queues: problems() warns before a queue lacks a slot");
+			"$i queues: problems() warns as soon as all slots are in use");
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
-	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs of all queues become ready');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'and are counted');
+	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs are promoted in all queues');
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'ready counts are right in all queues');
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"),
-		'2', "queue $_ gives out its jobs")
+		'2', "jobs can be claimed from queue $_")
 	  for 1 .. 4;
-	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'their leases end');
+	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'expired leases are reclaimed in all queues');
 
 	sql(q{SELECT jobq.create_queue('brief', keep_completed => '0')});
 	my $id = sql(q{SELECT jobq.enqueue('brief')});
@@ -397,13 +399,13 @@ subtest 'more queues than slots' => sub {
 	$open->query('COMMIT');
 	$open->close;
 	is(sql(q{SELECT state FROM jobq.jobs WHERE queue = 'brief'}),
-		'ready', 'a dependent learns of an end although the queue got its slot in between');
+		'ready', 'a dependent is released even if its queue gets a slot before the commit');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'a database whose queues all have slots, beside one whose queue has none' => sub {
+subtest 'queue slots are used up by another database' => sub {
 	$node = jobq_node('beside',
 		conf =>
 		  "jobq.scheduler_idle_timeout = 60\njobq.rescan_interval = 0\njobq.max_queues = 1\n");
@@ -414,7 +416,7 @@ subtest 'a database whose queues all have slots, beside one whose queue has none
 	promotes_ok('postgres', 'the first database has a scheduler') for 1 .. 2;
 	becomes(
 		"SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
-		'the delayed job of the other one becomes ready',
+		'a delayed job is promoted in the database without a queue slot',
 		db => 'other');
 	$node->stop;
 	server_alive_ok($node);
@@ -431,11 +433,11 @@ subtest 'many busy databases after a restart' => sub {
 		sql(q{SELECT jobq.schedule('s', 'every 2 seconds', 'q')}, $db);
 	}
 	$node->restart;
-	# This reads the table only, so it does not ask for a scheduler.
+	# Read the table directly, because calling jobq would request a scheduler.
 	my %before = map { $_ => sql('SELECT count(*) FROM jobq_internal.job', $_) } @dbs;
 	becomes(
 		"SELECT count(*) > $before{$_} FROM jobq_internal.job",
-		"the schedule of $_ fires",
+		"the schedule in $_ fires after the restart",
 		db => $_) for @dbs;
 	$node->stop;
 	server_alive_ok($node);
@@ -456,11 +458,11 @@ subtest 'standby and promotion' => sub {
 	is( $standby->safe_psql(
 			'postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
 		'0',
-		'no worker in recovery');
+		'no jobq process runs during recovery');
 	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq.queues}),
-		'0|1|1|f', 'a standby counts the tables');
+		'0|1|1|f', 'a standby computes queue counts from the tables');
 	my ($state) = sqlstate_of($standby, q{SELECT * FROM jobq.dequeue('q')});
-	is($state, '25006', 'and gives out nothing');
+	is($state, '25006', 'dequeue() fails on a standby');
 	$primary->safe_psql('postgres',
 		q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '2 s')});
 	$primary->safe_psql('postgres',
@@ -470,44 +472,44 @@ subtest 'standby and promotion' => sub {
 	$standby->promote;
 	$node = $standby;
 	becomes(q{SELECT count(*) = 2 FROM jobq_internal.ready},
-		'after promotion the delayed job and the expired lease come back by themselves');
+		'the promoted standby handles a due job and an expired lease on its own');
 	verify_ok($standby);
 	$standby->stop;
 	server_alive_ok($standby);
 };
 
-subtest 'idle' => sub {
+subtest 'an idle database causes no background work' => sub {
 	$node = jobq_node('idle', conf => $fast . "pg_stat_statements.track = all\n");
 	need_extension('pg_stat_statements');
 	$node->append_conf('postgresql.conf', "shared_preload_libraries = 'pg_stat_statements,jobq'");
 	$node->restart;
 	sql(q{CREATE EXTENSION pg_stat_statements; SELECT jobq.create_queue('q')});
-	promotes_ok('postgres', 'work first');
-	# finished jobs and a job far ahead keep no process awake
+	promotes_ok('postgres', 'the scheduler runs while there is work');
+	# Neither finished jobs nor a job in the distant future should keep the scheduler running.
 	sql(q{SELECT jobq.enqueue('q', delay => '1 day'); SELECT jobq.enqueue('q')});
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', lease => '1 s')});
 	my $held = sql(
 		q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%' AND state = 'idle' AND
 			(backend_xmin IS NOT NULL OR backend_xid IS NOT NULL OR xact_start IS NOT NULL)});
 	is($held, '0', 'a sleeping worker has no transaction and no snapshot');
-	leaves_ok('postgres', 'the scheduler leaves');
+	leaves_ok('postgres', 'the scheduler exits although a job is due tomorrow');
 	my $busy = sub {
 		sql(q{SELECT COALESCE(sum(calls), 0)
 			FROM pg_stat_statements WHERE query LIKE '%jobq.%' AND query NOT LIKE '%pg_stat_%'}
 		);
 	};
-	# the rescan after activity may still come once
+	# Disable the rescan that would follow the activity above.
 	configure('jobq.rescan_interval = 0');
 	my $quiet = sub {
 		sql('SELECT pg_stat_statements_reset(), pg_sleep(3)');
 		return $busy->() eq '0' && scheduler_pid() eq '';
 	};
-	becomes($quiet, 'three idle seconds: no statement of ours, and no scheduler came back');
+	becomes($quiet, 'jobq runs no statements and starts no scheduler for three idle seconds');
 	is( sql(q{SELECT state, backend_xmin IS NULL AND xact_start IS NULL
 			FROM pg_stat_activity WHERE backend_type = 'jobq launcher'}
 		),
 		'idle|t',
-		'the launcher sleeps');
+		'the idle launcher has no transaction or snapshot');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);

@@ -1,5 +1,5 @@
-# CALL wait() and dequeue() with a wait: which locks and snapshots the session has while it waits,
-# what wakes it, and how the wait ends.
+# Test CALL wait() and blocking dequeue(): which locks and snapshots a waiting session holds, what
+# wakes it, and how a wait can be interrupted.
 use strict;
 use warnings;
 
@@ -29,9 +29,9 @@ my %name = (
 	$dequeue => 'dequeue',
 	$call_any => 'CALL wait for two queues',
 	$dequeue_any => 'dequeue_any');
-my %ready = ($call => 'q', $call_any => 'q');    # the answer of those that take nothing
+my %ready = ($call => 'q', $call_any => 'q');    # CALL wait returns a queue name, not a job
 
-# Starts a wait and sees it asleep.
+# Sends a blocking statement, and returns once the waiter is asleep.
 sub wait_with
 {
 	my ($statement) = @_;
@@ -50,75 +50,75 @@ sub asleep
 	return;
 }
 
-# The waits last an hour, and the scheduler looks by itself only after a minute. So an earlier answer
-# proves that the waiter was woken.
+# Checks the waiter's result. Waits time out after an hour and the scheduler polls only once a
+# minute, so a result within 50 seconds proves that the waiter was woken.
 sub answers
 {
 	my ($answer, $name) = @_;
 	return is($waiter->result(limit => 50), $answer, $name);
 }
 
-subtest 'CALL wait holds nothing' => sub {
+subtest 'CALL wait holds no locks or snapshots' => sub {
 	wait_with($call);
 	is( sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL
 			FROM pg_stat_activity WHERE pid = $pid"
 		),
 		't',
-		'no transaction id, no snapshot');
+		'the waiter has no transaction ID or snapshot');
 	is( sql("SELECT string_agg(DISTINCT locktype, ',')
 			FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"
 		),
 		'',
-		'no lock');
+		'the waiter holds no locks');
 	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq_internal.ready});
 	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}),
-		't|', 'and blocks no other session');
+		't|', 'the waiter does not block other sessions');
 	sql(q{SELECT jobq.enqueue('q', '1')});
-	answers('q', 'an enqueue that commits wakes it');
-	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job is there');
+	answers('q', 'a committed enqueue wakes the waiter');
+	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job can be claimed after the wakeup');
 };
 
-subtest 'only a commit wakes' => sub {
+subtest 'waiters wake only on commit' => sub {
 	for my $wait ($call, $dequeue, $call_any, $dequeue_any)
 	{
 		my $name = $name{$wait};
 		wait_with($wait);
 		$other->query(q{BEGIN; SELECT jobq.enqueue('q', '2')});
 		asleep();
-		ok(!$waiter->finished, "$name: not the call");
+		ok(!$waiter->finished, "$name: not woken by an uncommitted enqueue");
 		$other->query('ROLLBACK');
 		$other->query(
 			q{BEGIN; SELECT jobq.enqueue('q', '3'); SAVEPOINT s; SELECT jobq.enqueue('q', '4'); ROLLBACK TO s}
 		);
 		asleep();
-		ok(!$waiter->finished, "$name: not a rollback");
+		ok(!$waiter->finished, "$name: not woken by a rolled-back enqueue");
 		$other->query('COMMIT');
-		answers($ready{$wait} // '3 in attempt 1', "$name: the commit");
+		answers($ready{$wait} // '3 in attempt 1', "$name: woken by the commit");
 		sql(q{SELECT jobq.dequeue('q')}) if $ready{$wait};
 	}
 };
 
-subtest 'what else gives a job' => sub {
+subtest 'waiters wake whenever a job becomes available' => sub {
 	for my $wait ($call, $dequeue, $call_any, $dequeue_any)
 	{
 		my $name = $name{$wait};
 		my $finish = sub {
 			my ($answer, $what) = @_;
-			answers($ready{$wait} // $answer, "$name: $what");
-			is(sql($dequeue), $answer, '... and the job is there') if $ready{$wait};
+			answers($ready{$wait} // $answer, "$name: woken by $what");
+			is(sql($dequeue), $answer, 'the job can be claimed after the wakeup') if $ready{$wait};
 		};
 
 		sql(q{SELECT jobq.enqueue('q', '5')});
 		$other->query(q{BEGIN; SELECT payload FROM jobq.dequeue('q')});
 		wait_with($wait);
 		$other->query('ROLLBACK');
-		$finish->('5 in attempt 1', 'a claim that is rolled back');
+		$finish->('5 in attempt 1', 'a rolled-back claim');
 
 		sql(q{SELECT jobq.enqueue('q', '6')});
 		$other->query(q{BEGIN; SAVEPOINT s; SELECT payload FROM jobq.dequeue('q')});
 		wait_with($wait);
 		$other->query('ROLLBACK TO s');
-		$finish->('6 in attempt 1', 'a claim whose savepoint is rolled back');
+		$finish->('6 in attempt 1', 'a claim rolled back to a savepoint');
 		$other->query('COMMIT');
 
 		my ($job, $token) = split /\|/, sql(
@@ -126,18 +126,18 @@ subtest 'what else gives a job' => sub {
 				SELECT job_id, token FROM jobq.dequeue('q')});
 		wait_with($wait);
 		sql("SELECT jobq.release($job, $token)");
-		$finish->('7 in attempt 1', 'a job that is released');
+		$finish->('7 in attempt 1', 'a released job');
 
 		($job, $token) = split /\|/, sql(
 			q{SELECT jobq.enqueue('q', '8') \gset
 				SELECT job_id, token FROM jobq.dequeue('q')});
 		wait_with($wait);
 		sql("SELECT jobq.fail($job, $token, 'x', '50 ms')");
-		$finish->('8 in attempt 2', 'a retry whose time comes');
+		$finish->('8 in attempt 2', 'a retry becoming due');
 
 		wait_with($wait);
 		sql(q{SELECT jobq.enqueue('q', '9', delay => '50 ms')});
-		$finish->('9 in attempt 1', 'a delayed job whose time comes');
+		$finish->('9 in attempt 1', 'a delayed job becoming due');
 
 		$job = sql(q{SELECT jobq.enqueue('q', '10', delay => '1 h')});
 		wait_with($wait);
@@ -146,7 +146,7 @@ subtest 'what else gives a job' => sub {
 
 		sql(q{SELECT jobq.pause_queue('q'); SELECT jobq.enqueue('q', '11')});
 		wait_with($wait);
-		ok(!$waiter->finished, "$name: not a job of a paused queue");
+		ok(!$waiter->finished, "$name: not woken by a job in a paused queue");
 		sql(q{SELECT jobq.resume_queue('q')});
 		$finish->('11 in attempt 1', 'resume_queue');
 
@@ -155,7 +155,7 @@ subtest 'what else gives a job' => sub {
 		$other->query(q{BEGIN; SELECT job_id FROM jobq.dequeue('q', lease => '200 ms')});
 		wait_with($wait);
 		$other->query('COMMIT');
-		$finish->('12 in attempt 2', 'a lease that ends');
+		$finish->('12 in attempt 2', 'an expired lease');
 
 		my $dead = sql(
 			q{SELECT jobq.enqueue('q', '13') \gset
@@ -172,15 +172,15 @@ subtest 'several waiters' => sub {
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	my $pids = join ',', map { $_->pid } @waiters;
 	poll_until(
-		'all sleep',
+		'all waiters are asleep',
 		"SELECT count(*) = 4 FROM pg_stat_activity
 			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 	);
 	sql(q{SELECT jobq.enqueue_many('q', '[21, 22, 23, 24]')});
-	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each gets one of as many jobs');
+	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each of four waiters gets a job from one bulk enqueue');
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	poll_until(
-		'all sleep',
+		'all waiters are asleep',
 		"SELECT count(*) = 4 FROM pg_stat_activity
 			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 	);
@@ -189,11 +189,11 @@ subtest 'several waiters' => sub {
 		sql("SELECT jobq.enqueue('q', '$n')");
 	}
 	is(join(' ', sort map { $_->result } @waiters), '31 32 33 34',
-		'also when they come one by one');
+		'each of four waiters gets a job from separate enqueues');
 	$_->close for @waiters;
 };
 
-subtest 'a dead worker gets nothing' => sub {
+subtest 'a disconnected client gets no job' => sub {
 	for my $wait ($dequeue, $call, $dequeue_any, $call_any)
 	{
 		my $name = $name{$wait};
@@ -201,40 +201,40 @@ subtest 'a dead worker gets nothing' => sub {
 		my $pids = join ',', map { $_->pid } @dead;
 		$_->send("SET client_connection_check_interval = '1h'; $wait") for @dead;
 		poll_until(
-			'they sleep',
+			'the clients to be killed are asleep',
 			"SELECT count(*) = 2 FROM pg_stat_activity
 				WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 		);
 		wait_with($wait);
-		$_->close for @dead;    # killed: they are in the middle of a statement
+		$_->close for @dead;    # kills psql, since a statement is in progress
 		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"),
-			'2', "$name: the server does not know yet");
+			'2', "$name: the server has not noticed the disconnects yet");
 		sql(q{SELECT jobq.enqueue('q', '35')});
 		is( $waiter->result,
 			$ready{$wait} // '35 in attempt 1',
-			"$name: the wake-up passes to the waiter that lives");
-		is(sql($dequeue), '35 in attempt 1', '... and the job is there') if $ready{$wait};
-		poll_until('the sessions end',
+			"$name: the wakeup is passed on to a connected waiter");
+		is(sql($dequeue), '35 in attempt 1', 'the job can be claimed after the wakeup') if $ready{$wait};
+		poll_until('the disconnected sessions exit',
 			"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
 };
 
-subtest 'a client that does not take its job' => sub {
+subtest 'a woken client never claims the job' => sub {
 	my @idle = map { JobqSession->new($node) } 1 .. 2;
 	for (@idle)
 	{
 		$_->send($call);
-		poll_until('it sleeps',
+		poll_until('the client is asleep',
 			q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $_->pid);
 	}
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '36')});
-	answers('36 in attempt 1', 'leaves it to the next waiter, as another one has');
-	is(join(' ', map { $_->result } @idle), 'q q', 'both were woken');
+	answers('36 in attempt 1', 'the job reaches a third waiter after two ignore their wakeups');
+	is(join(' ', map { $_->result } @idle), 'q q', 'both unresponsive clients were woken');
 	$_->close for @idle;
 };
 
-subtest 'a worker waits only for the groups that it takes' => sub {
+subtest 'a waiter wakes only for groups that match its filter' => sub {
 	my $claims =
 	  q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claims_total' AND queue = 'sizes'};
 	my $bulk =
@@ -244,25 +244,25 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 		q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
 	{
 		my $name = $wait =~ /CALL/ ? 'CALL wait' : 'dequeue';
-		# The one for small groups sleeps first, so it would be the first to be woken.
+		# The small-group worker goes to sleep first, so it would normally be woken first.
 		wait_with(sprintf $wait, 'small');
 		$other->send(sprintf $wait, 'big');
 		poll_until(
-			'both sleep',
+			'both waiters are asleep',
 			"SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, "
 			  . $other->pid
 			  . ") AND wait_event_type = 'Extension'");
 		sql(sprintf $bulk, 'big');
 		is( $other->result,
 			$name eq 'dequeue' ? 'big' : 'sizes',
-			"$name: a job of a big group wakes the worker for big groups");
+			"$name: a job in a big group wakes the big-group worker");
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# Only a dequeue counts as a claim.
-		cmp_ok(sql($claims) - $before, '<', 100, '... and not the other one') if $name eq 'dequeue';
-		ok(!$waiter->finished, '... which still waits');
+		cmp_ok(sql($claims) - $before, '<', 100, 'big groups do not keep waking the small-group worker') if $name eq 'dequeue';
+		ok(!$waiter->finished, 'the small-group worker is still waiting');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
-		answers($name eq 'dequeue' ? 'small' : 'sizes', "$name: it wakes for a small group");
+		answers($name eq 'dequeue' ? 'small' : 'sizes', "$name: a job in a small group wakes the small-group worker");
 		sql(q{SELECT jobq.purge_queue('sizes');
 			SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)}
 		);
@@ -270,8 +270,8 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 	sql(q{SELECT jobq.drop_queue('sizes', force => true)});
 };
 
-subtest 'many sessions with lists of queues that overlap' => sub {
-	# More lists than there are places for, so that some sessions have to look from time to time.
+subtest 'many sessions wait on overlapping queue lists' => sub {
+	# Use more lists than fit in shared memory, so that some sessions have to poll.
 	my $lists = 70;
 	sql('SELECT jobq.create_queue(x)
 		FROM (SELECT format(\'many%s\', n) AS x FROM generate_series(1, 12) n) q'
@@ -281,7 +281,7 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 	my @queues;
 	for my $i (0 .. $lists - 1)
 	{
-		# Neighbours share queues, and no two lists are equal.
+		# Neighbors share queues, and no two lists are equal.
 		$queues[$i] = [ map { 'many' . (1 + $_ % 12) } $i, $i + 1 + int($i / 12) ];
 		push @{ $queues[$i] }, 'many' . (1 + ($i + 7) % 12) if $i % 2;
 		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{"
@@ -289,7 +289,7 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 			  . "}', wait => '1 hour')");
 	}
 	poll_until(
-		'all sleep',
+		'all waiters are asleep',
 		"SELECT count(*) = $lists FROM pg_stat_activity
 			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 	);
@@ -306,36 +306,36 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		$wrong++ unless grep { $_ eq $queue } @{ $queues[$i] };
 		$got{$queue}++;
 	}
-	is($wrong, 0, 'each gets a job of one of its queues');
+	is($wrong, 0, 'each waiter gets a job from one of its queues');
 	$_->close for @waiters;
 	is( sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"
 		),
 		'12');
 };
 
-subtest 'a wait ends at once' => sub {
+subtest 'a wait can be interrupted promptly' => sub {
 	for my $wait ($call, $dequeue, $call_any, $dequeue_any)
 	{
 		my $name = $name{$wait};
 		wait_with($wait);
 		sql("SELECT pg_cancel_backend($pid)");
-		answers('', "$name: cancelled");
-		is($waiter->sqlstate, '57014', '... with that reason');
+		answers('', "$name: interrupted by pg_cancel_backend()");
+		is($waiter->sqlstate, '57014', 'a cancelled wait raises query_canceled');
 		is((sqlstate_of($node, "SET statement_timeout = '50 ms'; $wait"))[0],
-			'57014', "$name: statement_timeout");
+			'57014', "$name: interrupted by statement_timeout");
 		wait_with($wait);
 		sql("SELECT pg_terminate_backend($pid)");
-		is($waiter->result, undef, "$name: its session terminated");
+		is($waiter->result, undef, "$name: interrupted by pg_terminate_backend()");
 		$waiter->close;
 		$waiter = JobqSession->new($node);
 		$pid = $waiter->pid;
 	}
-	# The waiters that are gone take no wake-up with them.
+	# Interrupted waiters must not swallow a later wakeup.
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '41')});
-	answers('41 in attempt 1', 'the next waiter is woken');
+	answers('41 in attempt 1', 'a new waiter is woken after others were interrupted');
 
-	# For a role that may create the queue, CALL wait would continue to wait.
+	# Use an unprivileged role, because CALL wait keeps waiting if the role could create the queue.
 	$waiter->query(
 		q{CREATE ROLE consumer; SELECT jobq.grant_queue('q', 'consumer', '{consume}'); SET ROLE consumer}
 	);
@@ -343,19 +343,20 @@ subtest 'a wait ends at once' => sub {
 	sql(q{SELECT jobq.rename_queue('q', 'q2')});
 	sql(q{SELECT jobq.enqueue('q2', '42')});
 	is($waiter->result, '',
-		'the queue got another name: there is nothing to wait for under the old one');
-	is($waiter->sqlstate, '42501', '... and that is said');
+		'renaming a queue interrupts a wait on its old name');
+	is($waiter->sqlstate, '42501', 'waiting on a renamed queue raises an error');
 	$waiter->query('RESET ROLE');
 	sql(q{SELECT jobq.rename_queue('q2', 'q'); SELECT jobq.dequeue('q')});
 	wait_with($dequeue);
 	sql(q{SELECT jobq.drop_queue('q', force => true)});
-	is($waiter->result, '', 'the queue was dropped');
-	is($waiter->sqlstate, '42704', '... and that is said');
+	is($waiter->result, '', 'dropping a queue interrupts the wait');
+	is($waiter->sqlstate, '42704', 'waiting on a dropped queue raises undefined_object');
 	sql(q{SELECT jobq.create_queue('q')});
 };
 
-# The commit that wakes a session may also have paused the queue. The session must know that before it looks for a job.
-subtest 'a job of a queue that was paused by the same commit' => sub {
+# The commit that wakes a session may also have paused the queue. The session must see the pause
+# before it tries to claim a job.
+subtest 'one transaction pauses a queue and enqueues a job' => sub {
 	sql(q{SELECT jobq.create_queue('paused')});
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
 	my $pids = join ', ', map { $_->pid } @waiters;
@@ -365,7 +366,7 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 	{
 		$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 hour')}) for @waiters;
 		poll_until(
-			'all sleep',
+			'all waiters are asleep',
 			"SELECT count(*) = 3 FROM pg_stat_activity
 				WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 		);
@@ -379,13 +380,13 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 		$woken += grep { $_->result } @waiters;
 		last if $taken;
 	}
-	is($taken, 0, 'goes to no worker');
-	is($woken, 150, 'the next ones do');
+	is($taken, 0, 'no waiter claims the job from the paused queue');
+	is($woken, 150, 'all waiters get jobs after the queue is resumed');
 	$_->close for @waiters;
 	sql(q{SELECT jobq.drop_queue('paused', force => true)});
 };
 
-subtest 'suspects' => sub {
+subtest 'waiters respect the suspect quota' => sub {
 	sql(q{SELECT jobq.create_queue('s', lease => '1 hour'); SELECT jobq.enqueue_many('s', '[1, 2]')}
 	);
 	my $other_pid = $other->pid;
@@ -397,29 +398,30 @@ subtest 'suspects' => sub {
 	# Each call sleeps for 100 ms, unless a wake-up happens to arrive sooner.
 	my $begin = Time::HiRes::time();
 	my @reported = map { $other->query(q{CALL jobq.wait('{s}', '1 hour')}) } 1 .. 10;
-	is_deeply(\@reported, [ ('s') x 10 ], 'CALL wait reports them');
-	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.5, 'but a worker without capacity does not spin');
+	is_deeply(\@reported, [ ('s') x 10 ], 'CALL wait reports a queue that has only suspects');
+	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.5, 'a worker without capacity for suspects does not spin');
 
-	# Each of the two has crashed three times, and fills a worker. The first waiter is next for a wake-up.
+	# Each job has crashed three times, so it uses a worker's whole suspect quota. Worker "full"
+	# waits first, which puts it first in line for a wakeup.
 	sql("SELECT jobq.dequeue('s', worker => '$_')") for 'full', 'b';
 	wait_with(q{SELECT payload FROM jobq.dequeue('s', worker => 'full', wait => '1 hour')});
 	$other->send(q{SELECT payload FROM jobq.dequeue('s', worker => 'idle', wait => '1 hour')});
-	poll_until('both sleep',
+	poll_until('both waiters are asleep',
 		"SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $other_pid");
 	$end->('release', 'b');
-	is($other->result(limit => 50), '2', 'a worker without room does not use up the wake-up');
+	is($other->result(limit => 50), '2', 'a worker at its suspect quota passes the wakeup on');
 	$end->('release', 'idle');
 	asleep();
-	ok(!$waiter->finished, 'and keeps waiting');
+	ok(!$waiter->finished, 'a worker at its suspect quota keeps waiting');
 	$end->('complete', 'full');
-	answers('2', 'until it has room');
+	answers('2', 'the worker gets the next suspect after completing its first');
 	sql(q{SELECT jobq.drop_queue('s', force => true)});
 };
 
-subtest 'a limit that is raised or becomes free during the wait' => sub {
+subtest 'concurrency capacity becomes available during a wait' => sub {
 	for my $counted (1, 0)
 	{
-		# The lock keeps the scheduler from counting the jobs of the new queues.
+		# This lock keeps the scheduler from counting the jobs in the new queues.
 		$other->query('BEGIN; LOCK TABLE jobq_internal.blocked_group') unless $counted;
 		sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'),
 				jobq.enqueue_many(name, '[1, 2, 3]')
@@ -431,42 +433,43 @@ subtest 'a limit that is raised or becomes free during the wait' => sub {
 		my $urgent = q{SELECT payload FROM jobq.dequeue('urgent', wait => '1 hour')};
 		wait_with($urgent);
 		is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"),
-			'0', "one queue does not keep the shared place (counted: $counted)");
-		answers('1', 'the other one gets it');
+			'0', "one queue cannot monopolize a shared limit (counted: $counted)");
+		answers('1', 'the waiter on the other queue gets the freed capacity');
 		$other->query('COMMIT') unless $counted;
 		wait_with($urgent);
 		sql(q{SELECT jobq.alter_queue('urgent', concurrency => 2)});
-		answers('2', 'alter_queue wakes the worker');
+		answers('2', 'raising the concurrency limit wakes a waiter');
 		sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name}
 		);
 	}
 };
 
-subtest 'a queue that is created during the wait' => sub {
+subtest 'a queue is created during a wait' => sub {
 	for my $queues ('new*', 'new')
 	{
 		wait_with(qq{CALL jobq.wait('{empty,$queues}', '1 hour')});
 		sql(q{SELECT jobq.create_queue('new'), jobq.enqueue('new')});
-		answers('new', "$queues: together with its first job");
+		answers('new', "$queues: creating a queue with a job wakes the waiter");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 		wait_with(qq{SELECT queue FROM jobq.dequeue_any('{$queues}', wait => '1 hour')});
 		sql(q{SELECT jobq.create_queue('new')});
 		becomes(
 			q{SELECT value = 1 FROM jobq.metric_values()
 				WHERE name = 'jobq_queue_waiters' AND queue = 'new'},
-			"$queues: the session waits for it");
+			"$queues: the session starts waiting on the new queue");
 		sql(q{SELECT jobq.enqueue('new')});
-		answers('new', "$queues: and gets its job");
+		answers('new', "$queues: the waiter gets the new queue's first job");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 	}
 
-	# The commit reads the queue again, because another one has changed, and finds a new index.
+	# Altering another queue forces the commit to reload this one, using an index that was rebuilt
+	# in the meantime.
 	$other->query(q{BEGIN; SELECT jobq.create_queue('new'), jobq.enqueue('new')});
 	sql('REINDEX TABLE CONCURRENTLY jobq_internal.cool_down');
 	sql(q{SELECT jobq.alter_queue('empty', max_attempts => 5)});
 	wait_with(q{CALL jobq.wait('{empty,new}', '1 hour')});
 	$other->query('COMMIT');
-	answers('new', 'also after REINDEX CONCURRENTLY during its transaction');
+	answers('new', 'the waiter is woken despite a concurrent REINDEX');
 	sql(q{SELECT jobq.drop_queue('new', force => true)});
 };
 

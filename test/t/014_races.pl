@@ -1,5 +1,5 @@
-# Races that were bugs once: between the scheduler and a worker, drops and commits, rolled back
-# claims, and queues that are created and dropped.
+# Regression tests for race conditions: the scheduler against a worker, drop_queue() against a
+# commit, rolled-back claims, and short-lived queues.
 use strict;
 use warnings;
 
@@ -9,7 +9,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# No rescan: what is forgotten stays so, and is seen here.
+# Disable rescans, which would hide a lost ticket.
 $node = jobq_node(
 	'races',
 	debug => 1,
@@ -17,7 +17,7 @@ $node = jobq_node(
 	  . "jobq.scheduler_idle_timeout = 60s\n"
 	  . "jobq.debug_point = 'lease-expired,claim-rolled-back'\n");
 
-# What the session answers to all that was sent: the SQLSTATE, or "hangs".
+# Waits for the session's statements, and returns the SQLSTATE, or "hangs" on timeout.
 sub outcome
 {
 	my ($session) = @_;
@@ -39,7 +39,7 @@ sub scheduler_stops
 		$_[0]);
 }
 
-subtest 'a lease rewritten between the look at it and its lock is ended all the same' => sub {
+subtest 'an expired lease is reclaimed even if it is updated between the scan and the lock' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
 	my %first = (
@@ -55,31 +55,31 @@ subtest 'a lease rewritten between the look at it and its lock is ended all the 
 		  sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 2)});
 		hold('lease-expired');
 		my $token = sql(q{SELECT token FROM jobq.dequeue('q', 2, lease => '200 ms') LIMIT 1});
-		scheduler_stops("$function: the reaper has seen the lease");
+		scheduler_stops("$function: the scheduler has found the expired lease");
 		sql(    "SELECT jobq.$function($first"
 			  . ($function eq 'cancel' ? '' : ", $token")
 			  . ($function eq 'progress' ? ", '1'" : $function eq 'extend' ? ", '1 s'" : '')
 			  . ')');
 		unlock('lease-expired');
-		becomes('SELECT count(*) = 0 FROM jobq_internal.lease', "$function: the lease is ended");
+		becomes('SELECT count(*) = 0 FROM jobq_internal.lease', "$function: the lease is reclaimed");
 		is(sql("SELECT state || ' ' || attempt FROM jobq.job($first)"),
-			$first{$function}, "$function: that job");
+			$first{$function}, "$function: the updated job has the expected state");
 		is( sql("SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.job($second)"),
 			'ready 1 lease expired',
-			"$function: its sibling");
+			"$function: the other job in the lease is requeued");
 		sql(q{SELECT jobq.purge_queue('q')});
 	}
 	verify_ok($node);
 };
 
-subtest 'rolled back claims, more than can be marked' => sub {
+subtest 'more rolled-back claims than can be tracked' => sub {
 	need_debug_points();
 	my $jobs = 3000;
 	my %claims = (
-		# one job after the other reaches the limit, and is passed over from then on
+		# Each job in turn reaches the rollback limit, and is skipped from then on.
 		single =>
 		  q{DO $$ BEGIN FOR i IN 1 .. 4500 LOOP PERFORM FROM jobq.dequeue('p single'); ROLLBACK; END LOOP; END $$},
-		# some of the first reach it; the others take their places among the marks
+		# Some early jobs reach the limit, and later jobs then compete for their tracking entries.
 		batched => join(';',
 			map { "BEGIN; SELECT count(*) FROM jobq.dequeue('p batched', $_); ROLLBACK" } 1000,
 			1000, 1000, ($jobs) x 4));
@@ -90,13 +90,14 @@ subtest 'rolled back claims, more than can be marked' => sub {
 		sql("SELECT jobq.create_queue('$queue',
 			backoff => 'fixed', backoff_base => '0', max_attempts => 1000)"
 		);
-		# ids that differ by 16,384 have the same place among the marks, so the second half shares those of the first
+		# IDs that differ by 16,384 share a tracking entry, so the second half of the jobs collides
+		# with the first.
 		sql("SELECT count(*) FROM jobq.enqueue_many('$_->[0]',
 			(SELECT jsonb_agg(n) FROM generate_series(1, $_->[1]) n))"
 		) for [ $queue, $jobs / 2 ], [ 'filler', 16384 - $jobs / 2 ], [ $queue, $jobs / 2 ];
 		hold('claim-rolled-back');
 		sql($claims{$how});
-		scheduler_stops("$how: jobs have reached the limit");
+		scheduler_stops("$how: some jobs reach the rollback limit");
 		my ($done, $again) = (0, 0);
 		my $take = sub {
 			my ($n, $later) = split /\|/, sql(
@@ -106,23 +107,23 @@ subtest 'rolled back claims, more than can be marked' => sub {
 			$again += $later;
 			return $n;
 		};
-		poll_until("$how: the others", sub { return !$take->(); });
-		cmp_ok($done, '<', $jobs, "$how: they are passed over");
+		poll_until("$how: jobs below the limit are drained", sub { return !$take->(); });
+		cmp_ok($done, '<', $jobs, "$how: jobs at the rollback limit are skipped");
 		unlock('claim-rolled-back');
-		poll_until("$how: all jobs come", sub { $take->(); return $done >= $jobs; });
-		is($done, $jobs, "$how: every job is handed out in the end");
-		cmp_ok($again, '>', 0, "$how: some after a counted attempt");
+		poll_until("$how: the remaining jobs are drained", sub { $take->(); return $done >= $jobs; });
+		is($done, $jobs, "$how: every job is eventually delivered");
+		cmp_ok($again, '>', 0, "$how: some jobs were charged an attempt");
 		is( sql("SELECT ready || ' ' || delayed || ' ' || active
 				FROM jobq.queues WHERE queue = '$queue'"
 			),
 			'0 0 0',
-			"$how: none is left");
+			"$how: the queue ends up empty");
 	}
 	sql(q{SELECT jobq.drop_queue('filler', force => true)});
 	verify_ok($node);
 };
 
-subtest 'two drops in one transaction against a commit into both queues' => sub {
+subtest 'dropping two queues races with a commit that enqueues to both' => sub {
 	for my $drops ([ 'd2', 'd1' ], [ 'd1', 'd2' ])
 	{
 		for my $enqueues ([ 'd1', 'd2' ], [ 'd2', 'd1' ])
@@ -146,7 +147,7 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 			like(
 				"$dropped, $committed",
 				qr/^(?:00000 00000, (?:42704|40P01)|40P01 00000, 00000)$/,
-				"$name: one of them gives way");
+				"$name: exactly one transaction fails");
 			if ("$dropped $committed" =~ /hangs/)
 			{
 				sql(    'SELECT pg_terminate_backend(pid, 10000) FROM unnest(ARRAY['
@@ -157,19 +158,19 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 			# The transaction that failed blocks nothing.
 			my $left = $committed eq '00000' ? 2 : 0;
 			is(sql(q{SELECT count(*) FROM jobq.queues WHERE queue IN ('d1', 'd2')}),
-				$left, "$name: both queues or none are left");
+				$left, "$name: either both queues remain or neither does");
 			is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue IN ('d1', 'd2')}),
-				$left, "$name: with their jobs");
+				$left, "$name: each remaining queue has its job");
 			sql(q{SET statement_timeout = '50 s';
 				SELECT jobq.enqueue(queue), jobq.drop_queue(queue, force => true)
 					FROM jobq.queues WHERE queue IN ('d1', 'd2')}
 			);
-			verify_ok($node, "$name: verify");
+			verify_ok($node, "$name: verify() passes");
 		}
 	}
 };
 
-subtest 'extend beside an uncommitted call for other jobs of the lease' => sub {
+subtest 'extend() runs concurrently with an uncommitted call on the same lease' => sub {
 	sql(q{SELECT jobq.create_queue('x', lease => '1 hour')});
 	my ($worker, $heart) = map { JobqSession->new($node) } 1 .. 2;
 	$heart->query(q{SET statement_timeout = '50 s'});
@@ -187,9 +188,9 @@ subtest 'extend beside an uncommitted call for other jobs of the lease' => sub {
 			: "SELECT jobq.$function($ids[0], $token)");
 		$worker->errors;
 		is($heart->query("SELECT jobq.extend($ids[1], $token)"),
-			'cancel', "$function: the job that was asked to cancel reports it");
+			'cancel', "$function: extend() reports the cancellation request");
 		is($heart->query("SELECT jobq.extend($ids[2], $token)"),
-			'ok', "$function: another does not");
+			'ok', "$function: extend() returns ok for an uncancelled job");
 		is( $heart->query(
 				"SELECT string_agg(status, ' ' ORDER BY n)
 					FROM unnest(ARRAY[$ids[0], $ids[1], $ids[2], $ids[3]]) WITH ORDINALITY u (job_id, n)
@@ -197,11 +198,11 @@ subtest 'extend beside an uncommitted call for other jobs of the lease' => sub {
 							array_fill($token, ARRAY[4])) USING (job_id)"
 			),
 			'ok cancel ok lost',
-			"$function: extend_many tells each");
+			"$function: extend_many() reports each job's status");
 		is($heart->state("SELECT jobq.extend($ids[3], $token)"),
-			'JQ001', "$function: one that is completed is lost");
+			'JQ001', "$function: extend() rejects a completed job");
 		is($heart->state("SELECT jobq.extend($ids[3] + 1000, $token)"),
-			'JQ001', "$function: one that the lease never had is lost");
+			'JQ001', "$function: extend() rejects a job that is not in the lease");
 		$worker->query('ROLLBACK');
 		sql("SELECT count(*)
 			FROM jobq.complete_many(ARRAY[$ids[0], $ids[1], $ids[2]], array_fill($token, ARRAY[3]))"
@@ -226,13 +227,13 @@ subtest 'resume_queue wakes waiters' => sub {
 			my $name = "$wait, paused $when";
 			sql(q{SELECT jobq.pause_queue('w')}) if $when eq 'before';
 			$_->send($wait) for @waiters;
-			becomes($asleep, "$name: all sleep");
+			becomes($asleep, "$name: all waiters are asleep");
 			sql(q{SELECT jobq.pause_queue('w')}) if $when eq 'during';
 			sql(q{SELECT jobq.enqueue('w') FROM generate_series(1, 3)});
-			becomes($asleep, "$name: still");
+			becomes($asleep, "$name: waiters stay asleep while the queue is paused");
 			sql(q{SELECT jobq.resume_queue('w')});
 			my $got = join ' ', map { $_->result } @waiters;
-			is($got, 'w w w', "$name: each gets a job");
+			is($got, 'w w w', "$name: every waiter wakes when the queue is resumed");
 			sql(q{SELECT jobq.purge_queue('w')});
 		}
 	}
@@ -244,7 +245,7 @@ verify_ok($node);
 $node->stop;
 server_alive_ok($node);
 
-subtest 'queues that come and go, with few slots' => sub {
+subtest 'short-lived queues do not leak slots' => sub {
 	$node = jobq_node('slots',
 		conf =>
 		  "jobq.rescan_interval = 0\njobq.max_queues = 8\njobq.scheduler_idle_timeout = 60s\n");
@@ -256,28 +257,28 @@ subtest 'queues that come and go, with few slots' => sub {
 			"SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 				WHERE q.name = '$queue'",
 			$name);
-		# its waiters are woken, its delayed jobs are promoted
+		# Check that the queue's waiters are woken, too.
 		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '1 hour')");
 		becomes(
 			'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = '
 			  . $session->pid,
 			"$name: a waiter sleeps");
 		sql("SELECT jobq.enqueue('$queue', '7')");
-		is($session->result, '7', "$name: and is woken");
+		is($session->result, '7', "$name: an enqueue wakes the waiter");
 		sql("SELECT jobq.drop_queue('$queue', force => true)");
 	};
 
 	$session->query("BEGIN; SELECT jobq.create_queue('gone $_'), jobq.enqueue('gone $_'); ROLLBACK")
 	  for 1 .. 40;
-	$exact->('new', 'after many rolled back create_queue');
+	$exact->('new', 'a queue gets a slot after many rolled-back creations');
 	$session->query(
 		"BEGIN; SAVEPOINT s; SELECT jobq.create_queue('gone $_'), jobq.enqueue('gone $_'); ROLLBACK TO s; COMMIT"
 	) for 1 .. 40;
-	$exact->('new', 'after many in savepoints');
+	$exact->('new', 'a queue gets a slot after many savepoint rollbacks');
 
 	my @waiters = map { JobqSession->new($node) } 1 .. 2;
 	my $pids = join ', ', map { $_->pid } @waiters;
-	# For a role that may create the queue, CALL wait would continue to wait.
+	# Use an unprivileged role, because CALL wait keeps waiting if the role could create the queue.
 	$waiters[1]
 	  ->query('CREATE ROLE consumer; GRANT USAGE ON SCHEMA jobq TO consumer; SET ROLE consumer');
 	for my $n (1 .. 20)
@@ -288,19 +289,19 @@ subtest 'queues that come and go, with few slots' => sub {
 		$waiters[0]->send("SELECT * FROM jobq.dequeue('dropped $n', wait => '1 hour')");
 		$waiters[1]->send("CALL jobq.wait('{dropped $n}', '1 hour')");
 		poll_until(
-			'they wait',
+			'both waiters are asleep',
 			"SELECT count(*) = 2 FROM pg_stat_activity
 				WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 		);
 		sql("SELECT jobq.drop_queue('dropped $n', force => true)");
 		my $states = join ' ', map { outcome($_) } @waiters;
-		is($states, '42704 42501', 'its waiters get an error')
+		is($states, '42704 42501', 'waiters on a dropped queue get an error')
 		  if $n == 1 || $states ne '42704 42501';
 	}
-	$exact->('new', 'after many drops beside waiters');
+	$exact->('new', 'a queue gets a slot after many queues with waiters are dropped');
 	$_->close for @waiters;
 
-	# a recount does not see a queue that is not committed yet
+	# A recount cannot see an uncommitted queue.
 	$session->query(
 		q{BEGIN;
 			SELECT jobq.create_queue('late'), jobq.enqueue('late', '1', delay => '300 ms'),
@@ -310,31 +311,32 @@ subtest 'queues that come and go, with few slots' => sub {
 	becomes(
 		q{SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 			WHERE q.name = 'other'},
-		'a recount beside a queue being made');
+		'a recount finishes while another queue is being created');
 	$session->query('COMMIT');
 	becomes(
 		q{SELECT count(*) = 2 FROM jobq_internal.ready},
-		'its delayed job becomes ready, without any call');
+		'a delayed job is promoted in a queue that the recount missed');
 	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text)
 			FROM jobq.dequeue('late', 10)}
 		),
 		'1 2',
-		'both can be taken');
+		'jobs can be claimed from a queue that the recount missed');
 	becomes(q{SELECT exact AND active = 2 FROM jobq.queues WHERE queue = 'late'},
-		'and are counted');
+		'counts become exact in a queue that the recount missed');
 	$session->close;
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'without a scheduler, what is due takes its turn by priority' => sub {
-	# one worker slot for the launcher, one for logical replication: none for a scheduler
+subtest 'due jobs are claimed in priority order without a scheduler' => sub {
+	# Our launcher and the logical replication launcher use both slots, leaving none for a
+	# scheduler.
 	$node = jobq_node('bare',
 		conf =>
 		  "jobq.rescan_interval = 0\nmax_worker_processes = 2\nmax_logical_replication_workers = 4\n"
 	);
-	# each check in a queue of its own, in which every lane has been found empty before
+	# Each check uses a new queue in which every lane has already been scanned and found empty.
 	my $queue = '';
 	my $fresh = sub {
 		$queue = "q$_[0]";
@@ -346,7 +348,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 			FROM unnest('{1,2,3,5,7,9}'::int[]) p"
 		);
 		poll_until(
-			'drained',
+			'the queue is drained',
 			sub {
 				sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue', 100)");
 				return sql(
@@ -365,7 +367,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 			jobq.enqueue('$queue', '\"ready 3\"', priority => 3),
 			jobq.enqueue('$queue', '\"ready 7\"', priority => 7)"
 		);
-		$due->('they are due');
+		$due->('the delayed jobs are due');
 	};
 	my $take = sub {
 		return sql("SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('$queue', $_[0])");
@@ -373,63 +375,63 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 
 	$fresh->(1);
 	$make->();
-	is($take->(1), $_, "one by one: $_") for 'due 1', 'ready 3', 'due 5', 'ready 7';
+	is($take->(1), $_, "single claims follow priority order: $_") for 'due 1', 'ready 3', 'due 5', 'ready 7';
 	$fresh->(2);
 	$make->();
-	is($take->(3), 'due 1, ready 3, due 5', 'in one dequeue');
-	is($take->(3), 'ready 7', 'and the rest');
+	is($take->(3), 'due 1, ready 3, due 5', 'a multi-job claim merges due and ready jobs by priority');
+	is($take->(3), 'ready 7', 'the lowest-priority job is claimed last');
 
 	$fresh->(3);
 	sql("SELECT jobq.enqueue('$queue', '\"worse\"', priority => 9, delay => '10 ms'),
 		jobq.enqueue('$queue', '\"better\"', priority => 2)"
 	);
-	$due->('the worse one is due');
-	is($take->(1), 'better', 'a ready job of a better priority goes first');
-	is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, 'the due one is seen');
+	$due->('the low-priority job is due');
+	is($take->(1), 'better', 'a ready job is claimed before a lower-priority due job');
+	is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, 'CALL wait sees a due job');
 	is(sql("BEGIN; SELECT payload #>> '{}' FROM jobq.dequeue('$queue'); ROLLBACK"),
-		'worse', 'taken and rolled back');
-	is($take->(1), 'worse', 'it can be taken again');
+		'worse', 'a due job can be claimed in a transaction that rolls back');
+	is($take->(1), 'worse', 'a due job can be claimed again after a rollback');
 
-	# two claims at once
+	# Concurrent claims
 	$fresh->(4);
 	$make->();
 	my $other = JobqSession->new($node);
 	$other->query('BEGIN');
 	is($other->query("SELECT payload #>> '{}' FROM jobq.dequeue('$queue')"),
-		'due 1', 'an open claim has the first');
-	is($take->(1), 'ready 3', 'another the second, without waiting');
+		'due 1', 'an uncommitted claim gets the first job');
+	is($take->(1), 'ready 3', 'a concurrent claim gets the second job without blocking');
 	$other->query('ROLLBACK');
-	is($take->(3), 'due 1, due 5, ready 7', 'nothing is lost');
+	is($take->(3), 'due 1, due 5, ready 7', 'no job is lost when the first claim rolls back');
 
-	# nothing else is there
+	# The due job is the only job in the queue.
 	$fresh->(5);
 	sql("SELECT jobq.enqueue('$queue', '\"only\"', priority => 3, delay => '10 ms')");
-	$due->('the only one is due');
-	is($take->(1), 'only', 'the next dequeue takes it');
+	$due->('the only job is due');
+	is($take->(1), 'only', 'dequeue() finds a due job in an otherwise empty queue');
 
-	# a session waits for it
+	# A job becomes due while a session is waiting.
 	$fresh->(6);
 	$other->send("SELECT payload #>> '{}' FROM jobq.dequeue('$queue', wait => '1 hour')");
 	becomes(
 		'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $other->pid,
-		'a dequeue waits');
+		'dequeue() is waiting');
 	sql("SELECT jobq.enqueue('$queue', '\"next\"', priority => 3, delay => '300 ms')");
-	is($other->result, 'next', 'and takes one that becomes due meanwhile');
+	is($other->result, 'next', 'a waiting dequeue() gets a job when it becomes due');
 
-	# a lease that is over
+	# An expired lease
 	$fresh->(7);
 	sql("SELECT jobq.enqueue('$queue', '\"expired\"', priority => 3)");
 	sql("SELECT job_id FROM jobq.dequeue('$queue', lease => '100 ms')");
 	becomes(
 		'SELECT max(lease_until) < clock_timestamp() FROM jobq_internal.lease l
 			WHERE (SELECT max(token) FROM jobq_internal.lease) = l.token',
-		'its lease is over');
-	close_sessions();    # a session pauses between its searches for expired leases
+		'the lease has expired');
+	close_sessions();    # each session throttles its scans for expired leases
 	is(sql("SELECT payload #>> '{}' || ' ' || attempt FROM jobq.dequeue('$queue')"),
-		'expired 2', 'the next dequeue takes that job, too');
+		'expired 2', 'dequeue() reclaims an expired lease');
 	$other->close;
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
-		'0', 'there was no scheduler');
+		'0', 'no scheduler is running');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);

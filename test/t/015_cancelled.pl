@@ -1,5 +1,5 @@
-# Many active jobs are cancelled, and their worker never returns. Each job ends as cancelled, with
-# its own payload.
+# Cancel many active jobs whose worker never responds. Each must be recorded as cancelled, with the
+# right payload.
 use strict;
 use warnings;
 
@@ -10,7 +10,7 @@ use Test::More;
 
 $node = jobq_node('cancelled', test => 1);
 
-# more than are written to the history at a time
+# Use more jobs than fit in one batch of history inserts.
 my $n = 300;
 sql(q{SELECT jobq.create_queue('q')});
 sql("SELECT count(*) FROM jobq.enqueue_many('q',
@@ -20,15 +20,15 @@ sql("SELECT count(*) FROM jobq.enqueue_many('q',
 sql(q{CREATE TABLE taken AS SELECT job_id, payload FROM jobq.dequeue('q', 1000, lease => '1 hour')}
 );
 is( sql(q{SELECT count(*) FROM (SELECT jobq.cancel(job_id) AS c FROM taken) x WHERE c = 'active'}),
-	$n, 'all are asked to stop');
+	$n, 'cancellation is requested for all active jobs');
 advance_clock('1 hour');
-becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'they end with their leases');
+becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'the jobs finish when their leases expire');
 is( sql(q{SELECT count(*) FROM jobq.jobs j JOIN taken t USING (job_id)
 		WHERE j.state = 'cancelled' AND j.payload = t.payload}
 	),
 	$n,
-	'each is in the history as cancelled, with its own payload');
-is(sql(q{SELECT cancelled_total FROM jobq.queues}), $n, 'and counted');
+	'each job is recorded as cancelled, with the right payload');
+is(sql(q{SELECT cancelled_total FROM jobq.queues}), $n, 'cancelled_total counts every job');
 verify_ok($node);
 server_alive_ok($node);
 done_testing();

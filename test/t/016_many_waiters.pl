@@ -1,5 +1,5 @@
-# A thousand sessions wait for jobs of overlapping lists of queues. They use no processor time, and
-# no wake-up is missed.
+# A thousand sessions wait on overlapping queue lists. They should use almost no CPU time and miss
+# no wakeups.
 use strict;
 use warnings;
 
@@ -19,10 +19,10 @@ sql(q{SELECT jobq.create_queue('q' || n) FROM generate_series(1, 40) n});
 local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 my ($out, $err);
 my $ok = IPC::Run::run([ python(), 'test/lib/waiters.py', $waiters ], '>', \$out, '2>', \$err);
-ok($ok, 'each job went to a session that waited for it') or diag($out . $err);
+ok($ok, 'every job is delivered to a waiting session') or diag($out . $err);
 my ($idle) = $out =~ /^idle: ([\d.]+)/m;
 cmp_ok($idle // 'NaN',
-	'<', 0.2, 'seconds of processor time that all of them use in 5 seconds without a job');
+	'<', 0.2, 'idle waiters use less than 0.2 s of CPU time in 5 seconds');
 verify_ok($node);
 $node->stop;
 done_testing();

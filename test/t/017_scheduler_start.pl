@@ -1,5 +1,5 @@
-# A scheduler has found that it cannot run, and is about to exit. If a session removes the reason
-# just then, the database still gets a scheduler, without any further call.
+# Race adopt() against a scheduler that is about to exit because its database is an unadopted copy.
+# The database must still get a scheduler without any further call.
 use strict;
 use warnings;
 

@@ -23,17 +23,17 @@ sql(q{CREATE EXTENSION jobq;
 	SELECT jobq.create_queue('ticks'), jobq.schedule('tick', 'every 1 second', 'ticks')}, 'app');
 my $dev = JobqSession->new($node, user => 'dev');
 
-# Waits until the database has a scheduler and a handler that runs. Returns their pids.
+# Waits until the database has a scheduler and a running handler. Returns their PIDs.
 sub busy
 {
 	my ($db) = @_;
 	my $processes = "FROM pg_stat_activity WHERE datname = '$db'
 		AND (backend_type = 'jobq scheduler' OR backend_type = 'jobq executor' AND wait_event = 'PgSleep')";
-	becomes("SELECT count(*) = 2 $processes", "jobq works in database $db");
+	becomes("SELECT count(*) = 2 $processes", "a scheduler and a handler are running in database $db");
 	return sql("SELECT array_agg(pid ORDER BY pid) $processes");
 }
 
-subtest 'commands that fail' => sub {
+subtest "failed commands leave jobq's processes running" => sub {
 	my $before = busy('app');
 	my $stranger = JobqSession->new($node, user => 'stranger');
 	my @commands = (
@@ -43,52 +43,52 @@ subtest 'commands that fail' => sub {
 		'ALTER DATABASE app SET TABLESPACE other',
 		'ALTER DATABASE app RENAME TO x');
 
-	is($stranger->state($_), '42501', "another role: $_") for @commands;
+	is($stranger->state($_), '42501', "rejected for a non-owner: $_") for @commands;
 	$stranger->close;
 	for (@commands[ 0 .. 3 ])
 	{
-		is($dev->state("BEGIN; $_"), '25001', "in a transaction: $_");
+		is($dev->state("BEGIN; $_"), '25001', "rejected in a transaction block: $_");
 		$dev->query('ROLLBACK');
 	}
 	my $client = JobqSession->new($node, db => 'app');
-	is($dev->state('DROP DATABASE app'), '55006', 'a client is connected');
+	is($dev->state('DROP DATABASE app'), '55006', 'DROP DATABASE fails while a client is connected');
 	$client->close;
-	is(busy('app'), $before, 'none of them has ended a process');
+	is(busy('app'), $before, 'no failed command terminated a jobq process');
 };
 
-subtest 'copy, rename and move' => sub {
-	is($dev->state('CREATE DATABASE copy TEMPLATE app'), '00000', 'TEMPLATE');
+subtest 'copying, renaming and moving a busy database' => sub {
+	is($dev->state('CREATE DATABASE copy TEMPLATE app'), '00000', 'a busy database can be used as a template');
 	is(sql(q{SELECT state, attempt FROM jobq.jobs WHERE queue = 'slow'}, 'copy'),
-		'ready|0', 'the job was released first');
+		'ready|0', 'the running job is released before the database is copied');
 	busy('app');
-	is($dev->state('ALTER DATABASE app SET TABLESPACE other'), '00000', 'SET TABLESPACE');
+	is($dev->state('ALTER DATABASE app SET TABLESPACE other'), '00000', 'a busy database can be moved to another tablespace');
 	busy('app');
 	is($dev->state('BEGIN; ALTER DATABASE app RENAME TO never; ROLLBACK'),
-		'00000', 'RENAME, rolled back');
+		'00000', 'renaming a busy database can be rolled back');
 	busy('app');
-	is($dev->state('ALTER DATABASE app RENAME TO renamed'), '00000', 'RENAME');
+	is($dev->state('ALTER DATABASE app RENAME TO renamed'), '00000', 'a busy database can be renamed');
 	busy('renamed');
 	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'),
-		'1', 'no attempt was counted');
+		'1', 'the interruptions do not count as attempts');
 	my $now = sql('SELECT now()');
 	becomes(
 		"SELECT last_run > '$now' FROM jobq_internal.schedule",
-		'the schedule goes on',
+		'the schedule keeps firing after the rename',
 		db => 'renamed');
 	verify_ok($node, undef, $_) for qw(renamed copy);
 };
 
-subtest 'drop' => sub {
-	is($dev->state('DROP DATABASE renamed'), '00000', 'DROP');
+subtest 'dropping a busy database' => sub {
+	is($dev->state('DROP DATABASE renamed'), '00000', 'a busy database can be dropped');
 	is((sqlstate_of($node, "SELECT jobq.dequeue('ticks')", 'copy'))[0],
-		'55000', 'a clone takes no jobs');
+		'55000', 'dequeue() fails in an unadopted copy');
 	is((sqlstate_of($node, "SET jobq.test = on; SELECT jobq.dequeue('ticks')", 'copy'))[0],
-		'00000', 'unless it is a test');
+		'00000', 'dequeue() works in an unadopted copy with jobq.test on');
 	sql('SELECT jobq.adopt()', 'copy');
 	busy('copy');
 	my $client = JobqSession->new($node, db => 'copy', user => 'dev');
 	is($dev->state('DROP DATABASE copy WITH (FORCE)'),
-		'00000', 'FORCE, by an owner who is no superuser');
+		'00000', 'a non-superuser owner can use DROP DATABASE WITH (FORCE)');
 	$client->close;
 };
 
@@ -98,7 +98,7 @@ subtest 'jobq in the default template' => sub {
 		q{SELECT count(*) = 1 FROM pg_stat_activity
 			WHERE datname = 'template1' AND backend_type = 'jobq scheduler'},
 		'the template has a scheduler');
-	# More of them than jobq.max_databases.
+	# Create more databases than jobq.max_databases.
 	for (1 .. 4)
 	{
 		$dev->query('CREATE DATABASE test');
@@ -108,7 +108,7 @@ subtest 'jobq in the default template' => sub {
 			"t|t\n1",
 			"database $_ runs jobs");
 		verify_ok($node, undef, 'test');
-		# A process that is just starting would say that its database is gone.
+		# Let the scheduler finish starting, or it would log that its database does not exist.
 		poll_until(
 			'the scheduler has started',
 			q{SELECT count(*) = 1 FROM pg_stat_activity

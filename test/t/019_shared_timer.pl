@@ -1,5 +1,6 @@
-# Waiters share one timer. A delayed or rate-limited job wakes only a few of them, and starts even
-# if the timer's keeper leaves or cannot take it. All waits last an hour, so a lost timer hangs.
+# Waiters share one timer. A delayed or rate-limited job should wake only a few of them, and must
+# start even if the timer owner stops waiting or cannot claim it. All waits last an hour, so a lost
+# timer makes the test hang.
 use strict;
 use warnings;
 
@@ -79,15 +80,15 @@ sub test_wake_ups
 
 	sql("SELECT jobq.alter_queue('$queue', reset => '{rate_limit,rate_interval,rate_burst}')");
 	sql("SELECT jobq.enqueue('$queue', delay => '100 ms') FROM generate_series(1, 10)");
-	becomes(started(14), 'jobs that are due together each reach a waiter');
+	becomes(started(14), 'jobs that become due together all reach a waiter');
 	sql("SELECT jobq.cool_down('$queue', '300 ms');
 		SELECT jobq.enqueue('$queue') FROM generate_series(1, 10)");
-	becomes(started(24), 'so does the backlog after a cool-down');
+	becomes(started(24), 'all jobs reach a waiter after a cool-down');
 	return;
 }
 
-# In each case, the first waiter becomes the keeper, and the second must get the job. The cases run
-# concurrently, each in its own queue.
+# In each case, the first waiter becomes the timer owner, and the second must get the job. The cases
+# run concurrently, each in its own queue.
 sub test_handovers
 {
 	my (%successors, @keepers);
@@ -106,32 +107,32 @@ sub test_handovers
 	sql('SELECT pg_cancel_backend(' . $pair->('is cancelled', \&dequeue)->pid . ')');
 	sql('SELECT pg_terminate_backend(' . $pair->('is terminated', \&dequeue)->pid . ')');
 	$pair->('loses its client', \&dequeue)->close;
-	$pair->('only takes big groups', sub { dequeue("groups => 'big'") });
+	$pair->('only claims big groups', sub { dequeue("groups => 'big'") });
 	$pair->('reports the job but never claims it', \&call_wait);
-	$pair->("takes another queue's job", $two_queues, $two_queues);
+	$pair->("claims another queue's job", $two_queues, $two_queues);
 	sql(q{SELECT jobq.enqueue('other')});
 	for my $name (sort keys %successors)
 	{
 		becomes("SELECT active = 2 FROM jobq.queues WHERE queue = '$successors{$name}[0]'",
-			"the job starts if the keeper $name");
+			"the job starts if the timer owner $name");
 	}
 	return;
 }
 
 $node = jobq_node('timer', conf => "jobq.rescan_interval = 0\nautovacuum = off\n");
-subtest 'wake-ups' => \&test_wake_ups;
-subtest 'handovers' => \&test_handovers;
+subtest 'timers wake only a few waiters' => \&test_wake_ups;
+subtest 'the timer is handed over to another waiter' => \&test_handovers;
 
-subtest 'a refund moves the timer' => sub {
+subtest 'a cost refund reschedules the timer' => sub {
 	new_queue($rate);
 	my $job = block_rate(1000);
 	sql("SELECT jobq.enqueue('$queue')");
 	my @waiters = map { waiter(dequeue()) } 1 .. 3;
 	sql("SELECT jobq.set_cost($job, 1)");
-	becomes(started(3), 'both waiting jobs start');
+	becomes(started(3), 'both rate-limited jobs start after the refund');
 };
 
-subtest 'the keeper has no capacity for a suspect' => sub {
+subtest 'the timer owner has no capacity for a suspect' => sub {
 	new_queue();
 	sql("SELECT jobq.enqueue_many('$queue', '[1, 2]')");
 	sql("SELECT jobq.dequeue('$queue', 2, worker => 'dies'); SELECT jobq.end_leases('dies')")
@@ -139,10 +140,10 @@ subtest 'the keeper has no capacity for a suspect' => sub {
 	sql("SELECT jobq.dequeue('$queue', worker => 'full'); SELECT jobq.cool_down('$queue', '900 ms')"
 	);
 	my @waiters = map { waiter(dequeue("worker => '$_'")) } 'full', 'idle';
-	is($waiters[1]->result(limit => 50), $queue, 'another waiter takes it');
+	is($waiters[1]->result(limit => 50), $queue, 'another waiter claims the suspect');
 };
 
-subtest 'executors' => sub {
+subtest 'executors share the timer' => sub {
 	new_queue(q{rate_limit => 1, rate_interval => '200 ms', rate_burst => 1});
 	my $executors = q{FROM pg_stat_activity WHERE backend_type = 'jobq executor'};
 	my $totals = sub {
@@ -157,17 +158,17 @@ subtest 'executors' => sub {
 	my @before = $totals->();
 	poll_until('more jobs start', started($before[1] + 10));
 	my @after = $totals->();
-	cmp_ok(($after[0] - $before[0]) / ($after[1] - $before[1]), '<', 25, 'wake-ups per job');
+	cmp_ok(($after[0] - $before[0]) / ($after[1] - $before[1]), '<', 25, 'executors wake fewer than 25 times per job');
 	sql("SELECT jobq.pause_queue('$queue'); SELECT jobq.purge_queue('$queue')");
 };
 
-subtest 'the rate opens between a rejected claim and the sleep' => sub {
+subtest 'the rate limit frees up between a failed claim and the sleep' => sub {
 	need_debug_points();
 	my $locker = JobqSession->new($node);
-	# Asking with CALL wait() would make the scheduler wake the waiter, so watch the clock instead.
+	# Polling with CALL wait() would make the scheduler wake the waiter, so watch the clock instead.
 	my $until_rate_opens = sub {
 		my $opens = sql(q{SELECT now() + '1 s'});
-		poll_until('the rate opens', "SELECT now() > '$opens'");
+		poll_until('the rate limit allows another job', "SELECT now() > '$opens'");
 	};
 	for my $statement (\&dequeue, \&call_wait)
 	{
@@ -178,7 +179,7 @@ subtest 'the rate opens between a rejected claim and the sleep' => sub {
 		$session->query(q{SET jobq.debug_point = 'wait-checked'});
 		block_rate(1);
 		$session->send($statement->());
-		poll_until('the check is over', sub { $session->finished || sql($state) eq 'advisory' });
+		poll_until('the waiter has checked for jobs', sub { $session->finished || sql($state) eq 'advisory' });
 		$until_rate_opens->();
 		$locker->query('SELECT pg_advisory_unlock_all()');
 		is($session->result(limit => 50), $queue, $statement->());
@@ -192,14 +193,14 @@ subtest 'the rate opens between a rejected claim and the sleep' => sub {
 	poll_until('the first job starts', started(1));
 	$until_rate_opens->();
 	$locker->query('SELECT pg_advisory_unlock_all()');
-	becomes(started(2), 'an executor');
+	becomes(started(2), 'an executor notices that the rate limit has freed up');
 };
 verify_ok($node);
 $node->stop;
 
 # The two launchers use up the worker slots.
 $node = jobq_node('no_scheduler', conf => "max_worker_processes = 2\nautovacuum = off\n");
-subtest 'wake-ups without a scheduler' => \&test_wake_ups;
-subtest 'handovers without a scheduler' => \&test_handovers;
+subtest 'timer wakeups without a scheduler' => \&test_wake_ups;
+subtest 'timer handovers without a scheduler' => \&test_handovers;
 $node->stop;
 done_testing();

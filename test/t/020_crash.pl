@@ -1,5 +1,4 @@
-# After a crash of the server or of one of its processes, no job is lost or duplicated, and no id or
-# token is used again.
+# After a server or backend crash, no job is lost or duplicated, and no ID or token is reused.
 use strict;
 use warnings;
 
@@ -9,7 +8,7 @@ use List::Util qw(max);
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# The walwriter is kept away, so that a commit that does not wait for the disk is lost by a crash.
+# Slow down the WAL writer, so that a crash loses asynchronous commits.
 $node = jobq_node('main',
 	conf =>
 	  "restart_after_crash = on\nwal_writer_delay = 10s\nbgwriter_delay = 10s\njobq.rescan_interval = 1s\n"
@@ -25,17 +24,19 @@ sub crash
 	return;
 }
 
-# Rows of "job_id|token" out of a dequeue; every token must be greater than all before it.
+# Runs a dequeue query that returns job_id and token, checks that the tokens exceed all earlier
+# ones, and returns the rows.
 sub dequeue_tokens
 {
 	my ($what, $query) = @_;
 	my @jobs = map { [ split /\|/ ] } split /\n/, sql($query);
 	my @low = grep { $_->[1] <= $highest_token } @jobs;
-	is(scalar @low, 0, "$what: tokens are greater than all before the crash");
+	is(scalar @low, 0, "$what: new tokens exceed all tokens from before the crash");
 	return @jobs;
 }
 
-# The queues view tells what the tables hold. A lease may end between the two looks, so look again.
+# Checks that jobq.queues agrees with the tables. We poll because a lease can expire between reading
+# the counters and reading the tables.
 sub counts_ok
 {
 	my ($what) = @_;
@@ -50,11 +51,11 @@ sub counts_ok
 						count(*) FILTER (WHERE j.state = 'dead')
 					FROM jobq.jobs j WHERE j.queue = q.queue))
 			FROM jobq.queues q},
-		"$what: the counters are exact, and those of the tables");
+		"$what: the counters are exact and match the tables");
 	return;
 }
 
-# Jobs in every state; nothing here changes by itself within the hour.
+# Create jobs in every state. None of them changes state on its own for an hour.
 sql(q{SELECT jobq.create_queue('still',
 	lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour')}
 );
@@ -78,7 +79,7 @@ sql(q{
 	SELECT count(*) FROM jobq.enqueue_many('still', '[1, 2, 3]',
 		after => ARRAY(SELECT job_id FROM claimed WHERE n > 90))}
 );
-# And jobs whose leases end soon.
+# Also create jobs whose leases expire soon.
 sql(q{SELECT jobq.create_queue('short', backoff => 'fixed', backoff_base => '0 s')});
 sql(q{SELECT count(*) FROM jobq.enqueue_many('short', '[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]')});
 sql(q{INSERT INTO claimed
@@ -99,49 +100,49 @@ is( sql(q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state)
 		FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'still' GROUP BY state) s}
 	),
 	'active=60 cancelled=5 completed=30 dead=20 delayed=80 pending=3 ready=155',
-	'jobs in every state');
-counts_ok('before');
-verify_ok($node, 'verify before the crash');
+	'setup created jobs in every state');
+counts_ok('before the crash');
+verify_ok($node, 'verify() passes before the crash');
 
 crash();
-is(sql($picture), $before, 'every job is as it was before the crash');
+is(sql($picture), $before, 'the crash leaves every job unchanged');
 counts_ok('after the crash');
-verify_ok($node, 'verify after the crash');
+verify_ok($node, 'verify() passes after the crash');
 
-# What was active continues under its old token, and no other worker has it.
+# Active jobs keep their leases and tokens.
 is(sql('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 91'),
-	't', 'a lease outlives the crash: complete');
-is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 92'), 'ok', 'extend');
+	't', 'complete() accepts a token from before the crash');
+is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 92'), 'ok', 'extend() accepts a token from before the crash');
 is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 101'),
-	'cancel', 'and a request to cancel');
+	'cancel', 'a cancellation request survives the crash');
 is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 50'))[0],
-	'JQ001', 'a token that was over stays over');
+	'JQ001', 'a stale token is still stale after the crash');
 is(sql('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 5'),
-	'f', 'a completion is known after the crash, out of the history');
+	'f', 'a repeated complete() is recognized after the crash');
 
 my $new_id = sql(q{SELECT jobq.enqueue('still')});
-cmp_ok($new_id, '>', $highest_id, 'ids are greater than all before the crash');
+cmp_ok($new_id, '>', $highest_id, 'new IDs exceed all IDs from before the crash');
 my @all = dequeue_tokens('still', q{SELECT job_id, token FROM jobq.dequeue('still', 1000)});
-is(scalar @all, 156, 'all that was ready can be taken, nothing else');
+is(scalar @all, 156, 'exactly the ready jobs can be claimed after the crash');
 $highest_token = max(map { $_->[1] } @all);
-is($all[-1][0], $new_id, 'the newest last');
+is($all[-1][0], $new_id, 'the newest job is claimed last');
 
-# Leases that ended: their jobs come back, with the next attempt.
+# Jobs with expired leases are retried.
 poll_until(
-	'short leases come back',
+	'the short leases are reclaimed',
 	q{SELECT count(*) = 10 FROM jobq.jobs WHERE queue = 'short' AND state = 'ready' AND attempt = 1}
 );
 my @back =
   dequeue_tokens('short', q{SELECT job_id, token, attempt FROM jobq.dequeue('short', 100)});
-is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'expired leases counted one attempt');
+is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'an expired lease counts as one attempt');
 $highest_token = max(map { $_->[1] } @back);
 is( (   sqlstate_of(
 			$node, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 1000 LIMIT 1'))[0],
 	'JQ001',
-	'their old tokens are over');
+	"an expired lease's token is rejected");
 
-# An id does not come again even if its transaction never reached the disk. Nothing else writes between
-# these crashes, so only the first block of ids after a start can flush the WAL.
+# An ID is never reused, even if its transaction never reached disk. Nothing else writes between
+# these crashes, so the only WAL flush comes from allocating the first ID block after startup.
 $highest_id = $new_id;
 for my $round (1 .. 4)
 {
@@ -152,18 +153,20 @@ for my $round (1 .. 4)
 				FROM (SELECT jobq.enqueue('still') AS id FROM generate_series(1, 300)) ids}
 	);
 	cmp_ok($first, '>', $highest_id,
-		"round $round: the ids are greater than those that a crash has undone");
+		"round $round: IDs from a crashed transaction are not reused");
 	$highest_id = $last;
 	crash();
 }
 
-# A crash can undo a dequeue that did not wait for the disk. That releases the job, and its token does not come again.
+# A crash can undo an asynchronously committed dequeue. That releases the job, but the token must
+# not be reused.
 sql(q{SELECT jobq.create_queue('async', lease => '1 hour')});
 my $lost = 0;
 for my $round (1 .. 20)
 {
 	last if $round > 3 && $lost;    # on a slow machine, the WAL can reach the disk first
-	 # With checksums, the first use of the catalog after a crash can write WAL. That commit waits for the disk.
+	 # With checksums, the first catalog access after a crash can write WAL, which makes that commit
+	 # synchronous. Get that out of the way first.
 	sql(q{SELECT job_id, token FROM jobq.dequeue('async'); SELECT jobq.enqueue('async')});
 	my ($got, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('async')});
 	cmp_ok($token, '>', $highest_token, "round $round: the token is new");
@@ -171,25 +174,25 @@ for my $round (1 .. 20)
 	crash();
 	my $state = sql("SELECT state || attempt FROM jobq.job($got)");
 	like($state, qr/^(active1|ready0)$/,
-		"round $round: the job is released, uncounted, or still leased");
+		"round $round: the job is still leased, or ready with no attempt counted");
 	if ($state eq 'ready0')
 	{
 		$lost++;
 		is((sqlstate_of($node, "SELECT jobq.complete($got, $token)"))[0],
-			'JQ001', "round $round: the lost lease's token is worth nothing");
+			'JQ001', "round $round: the lost lease's token is rejected");
 		($got, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('async')});
 		cmp_ok($token, '>', $highest_token,
-			"round $round: the token after the crash is greater than the one that was lost");
+			"round $round: the next token exceeds the lost token");
 		$highest_token = $token;
 	}
-	is(sql("SELECT jobq.complete($got, $token)"), 't', "round $round: completed");
+	is(sql("SELECT jobq.complete($got, $token)"), 't', "round $round: the job can be completed");
 	crash();
 	is(sql("SELECT state FROM jobq.job($got)"),
-		'completed', "round $round: a completion is never lost");
+		'completed', "round $round: the completion survives a crash");
 }
-cmp_ok($lost, '>', 0, 'the case happened: a dequeue was lost');
+cmp_ok($lost, '>', 0, 'at least one crash undid a dequeue');
 
-# Not where it would take something else along.
+# A dequeue must commit synchronously if its transaction has other writes.
 sql(q{CREATE TABLE mine (job_id bigint, token bigint)});
 sql(q{SELECT jobq.enqueue('async') FROM generate_series(1, 4)});
 sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('async')});
@@ -200,11 +203,11 @@ sql(q{BEGIN; SELECT count(*) FROM jobq.dequeue('async'); INSERT INTO mine VALUES
 sql(q{BEGIN; INSERT INTO mine VALUES (1, 0); SELECT count(*) FROM jobq.dequeue('async'); COMMIT});
 crash();
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'async' AND state = 'active'}),
-	'4', 'durable when asked for, or when the transaction wrote something else');
-is(sql('SELECT count(*) FROM mine'), '3', 'with what it wrote');
+	'4', 'a dequeue is durable with async_dequeue off or with other writes');
+is(sql('SELECT count(*) FROM mine'), '3', 'writes committed with a dequeue survive a crash');
 $highest_token = sql('SELECT max(token) FROM jobq_internal.lease');
 
-# Processes killed in the middle of a transaction: the server restarts, and the transaction did not happen.
+# Kill backends mid-transaction. After the restart, their transactions must have no effect.
 sub kill_backend
 {
 	my ($session) = @_;
@@ -219,39 +222,39 @@ my ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('kill') FROM genera
 my $s = JobqSession->new($node);
 $s->query('BEGIN');
 my ($id, $token) = split /\|/, $s->query(q{SELECT job_id, token FROM jobq.dequeue('kill')});
-is($id, $first, 'taken in a transaction');
+is($id, $first, 'the first job is claimed in an open transaction');
 kill_backend($s);
 $kills++;
 is(sql("SELECT state || attempt FROM jobq.job($first)"),
-	'ready0', 'killed in a dequeue: the job is ready, uncounted');
+	'ready0', 'a killed dequeue leaves the job ready with no attempt counted');
 my ($again, $next_token) = split /\|/,
   sql(q{SET jobq.async_dequeue = off; SELECT job_id, token FROM jobq.dequeue('kill')});
-is($again, $first, 'and is the next one taken');
-cmp_ok($next_token, '>', $token, 'under a greater token');
+is($again, $first, 'a killed dequeue leaves the job first in line');
+cmp_ok($next_token, '>', $token, "the next token exceeds the killed dequeue's token");
 counts_ok('after a killed dequeue');
 
 $s = JobqSession->new($node);
 $s->query('BEGIN');
-is($s->query("SELECT jobq.complete($first, $next_token)"), 't', 'completed in a transaction');
+is($s->query("SELECT jobq.complete($first, $next_token)"), 't', 'the job is completed in an open transaction');
 kill_backend($s);
 $kills++;
 is(sql("SELECT state FROM jobq.job($first)"),
-	'active', 'killed in a complete: the job is still active');
+	'active', 'a killed complete() leaves the job active');
 
 $s = JobqSession->new($node);
 $s->query('BEGIN');
 is($s->query("SELECT job_id FROM jobq.complete_and_dequeue($first, $next_token, 'kill')"),
-	$second, 'complete and dequeue in a transaction');
+	$second, 'complete_and_dequeue() claims the next job in an open transaction');
 kill_backend($s);
 $kills++;
 is(sql("SELECT jobq.complete($first, $next_token)"),
-	't', 'killed in complete_and_dequeue: the token is still good');
-is(sql(q{SELECT job_id FROM jobq.dequeue('kill')}), $second, 'and the other job was not taken');
-counts_ok('after killed processes');
-verify_ok($node, 'verify after killed processes');
+	't', 'a killed complete_and_dequeue() leaves the token valid');
+is(sql(q{SELECT job_id FROM jobq.dequeue('kill')}), $second, 'a killed complete_and_dequeue() leaves the next job ready');
+counts_ok('after killing backends');
+verify_ok($node, 'verify() passes after killing backends');
 $highest_token = sql('SELECT max(token) FROM jobq_internal.lease');
 
-# Load, and crashes in the middle of it. What was acknowledged is true after each.
+# Crash repeatedly under load. Every acknowledged operation must survive.
 sql(q{SELECT jobq.create_queue('load',
 	lease => '1 s', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')}
 );
@@ -259,8 +262,8 @@ my %enqueued;
 my %completed;
 my %tokens;
 my $dir = PostgreSQL::Test::Utils::tempdir();
-# The variables are emptied before each call: psql keeps what stood there when the connection dies,
-# and that is no answer.
+# Clear the variables before each call. psql keeps their old values when the connection is lost,
+# which would look like an acknowledgment.
 append_to_file(
 	"$dir/produce",
 	join '',
@@ -299,7 +302,7 @@ sub load_until_crash
 		push @workers, \%w;
 	}
 	poll_until(
-		"round $round: work is being done",
+		"round $round: jobs are being completed",
 		sub {
 			$_->{run}->pump_nb for grep { $_->{run}->pumpable } @workers;
 			my $out = join '', map { $_->{out} } @workers;
@@ -313,7 +316,7 @@ sub load_until_crash
 	my %new_ids;
 	for my $w (@workers)
 	{
-		# A job id may be printed again when there was none to take: psql keeps the variables.
+		# If dequeue() returns no row, psql prints the previous job ID again.
 		my $last = '';
 		for (split /\n/, $w->{out})
 		{
@@ -336,7 +339,7 @@ sub load_until_crash
 	}
 	$highest_token = $new_highest;
 	$highest_id = max($highest_id, keys %new_ids);
-	is("@doubled", '', "round $round: ids and tokens never repeat, no job is completed twice");
+	is("@doubled", '', "round $round: no ID, token or completion is duplicated");
 	return;
 }
 
@@ -351,11 +354,11 @@ for my $round (1 .. 4)
 	my @undone = grep { $state{$_} ne 'completed' } keys %completed;
 	is("@undone", '', "round $round: no acknowledged completion is undone");
 	counts_ok("round $round");
-	verify_ok($node, "round $round: verify");
+	verify_ok($node, "round $round: verify() passes");
 }
-cmp_ok(scalar keys %completed, '>', 400, 'there was work');
+cmp_ok(scalar keys %completed, '>', 400, 'the workload completed more than 400 jobs');
 
-# Each answer of these calls outlives a crash that follows at once.
+# The effect of each of these calls must survive an immediate crash.
 sql(q{SELECT jobq.create_queue('flow')});
 sql(q{SELECT jobq.enqueue('flow')});
 sql(q{TRUNCATE claimed;
@@ -380,31 +383,31 @@ for (
 	my ($call, $look, $wanted) = @$_;
 	sql($call);
 	crash();
-	is(sql($look), $wanted, "a crash after $call");
+	is(sql($look), $wanted, "survives a crash: $call");
 }
 is( sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token)
 		FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}
 	),
 	'{"first": 1}|2|t',
-	'the job continues');
+	'the job resumes with its step and signal after the crashes');
 
-# The rest is there, and no more than that.
-poll_until('leases of the last crash come back',
+# Drain the remaining jobs.
+poll_until('leases left by the last crash are reclaimed',
 	q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'load' AND state = 'active'});
 my $left = sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'});
 is( sql(q{SELECT count(*)
 		FROM (SELECT jobq.complete(job_id, token) ok FROM jobq.dequeue('load', 10000)) x WHERE ok}
 	),
 	$left,
-	'all the rest is done');
+	'all remaining jobs can be completed');
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}),
-	'0', 'nothing is left');
+	'0', 'no unfinished jobs remain');
 counts_ok('at the end');
-verify_ok($node, 'verify at the end');
+verify_ok($node, 'verify() passes at the end');
 
 my $log = slurp_file($node->logfile);
 my @died = $log =~ /(was terminated by signal[^\n]*|TRAP:[^\n]*|PANIC:[^\n]*)/g;
-is(scalar(grep { !/signal 9/ } @died), 0, 'nothing died but what was killed') or diag("@died");
-is(scalar @died, $kills, 'and of that, each once');
+is(scalar(grep { !/signal 9/ } @died), 0, 'no process crashed except by SIGKILL') or diag("@died");
+is(scalar @died, $kills, 'the log shows one crash per killed backend');
 $node->stop;
 done_testing();

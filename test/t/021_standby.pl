@@ -1,6 +1,5 @@
-# A standby refuses calls that write, and shows the queues. After its promotion everything runs,
-# with new tokens, even if the standby lagged behind. A physical copy runs nothing while
-# jobq.enabled is off.
+# A standby shows the queues but rejects writes. After promotion it runs jobs with new tokens, even
+# if it was lagging. A physical copy runs no jobs while jobq.enabled is off.
 use strict;
 use warnings;
 
@@ -47,14 +46,14 @@ sub standby
 	return $node;
 }
 
-# Cuts a standby off: what the primary does from now on it will never see.
+# Disconnects a standby, so that it never sees the primary's later changes.
 sub cut_off
 {
 	my ($node) = @_;
 	$node->append_conf('postgresql.conf', "primary_conninfo = ''\n");
 	$node->reload;
 	poll_until(
-		'the standby is cut off',
+		'the standby stops streaming',
 		'SELECT count(*) = 0 FROM pg_stat_wal_receiver',
 		node => $node);
 	return;
@@ -63,28 +62,28 @@ sub cut_off
 my $second = standby('second', $first, 'backup');
 $first->wait_for_catchup($second);
 
-# What the views show is what the primary has; nothing that writes runs; nothing waits.
+# The views match the primary's, and calls that write fail without waiting.
 for my $view (qw(queues jobs dependencies groups workers dead_letters))
 {
 	my $query = "SELECT row_to_json(v) FROM (SELECT * FROM jobq.$view ORDER BY 1, 2) v";
 	if ($view eq 'queues')
 	{
-		# The totals are of a server's life, and the age of a job moves on.
+		# Omit totals, which are per server, and ages, which keep changing.
 		$query = q{SELECT queue, paused, ready, delayed, pending, active, dead, max_attempts, lease
 			FROM jobq.queues ORDER BY 1};
 	}
 	is( $second->safe_psql('postgres', $query),
 		$first->safe_psql('postgres', $query),
-		"view $view shows what the primary has");
+		"view $view matches the primary");
 }
-# Each function that is not volatile only reads, and so do these.
+# The read-only functions are those listed here plus all non-volatile ones.
 my %reads =
   map { $_ => 1 }
   qw(clock events explain_queue metric_values metrics problems _problems queue_counts _queue_flow),
   split /\n/, $first->safe_psql(
 	'postgres', q{SELECT proname FROM pg_proc
 		WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND provolatile <> 'v'});
-# set_shard() first says that the database has had jobs.
+# set_shard() would fail for a different reason: the database already has jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
 my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq_internal.member WHERE in_after');
 $_->[1] = "SELECT jobq.$_->[0]($batch)" for grep { $_->[0] =~ /^(batch|members)$/ } @calls;
@@ -94,31 +93,31 @@ for (@calls)
 	my ($name, $call) = @$_;
 	$call =~ s/'q'\)$/'q', wait => '1 hour')/ if $name =~ /dequeue$/;
 	$call =~ s/\)$/, '1 hour')/ if $name eq 'wait';
-	is($reader->state($call), $reads{$name} ? '00000' : '25006', "on a standby: $name()");
+	is($reader->state($call), $reads{$name} ? '00000' : '25006', "$name() runs on a standby only if it is read-only");
 }
 $reader->close;
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($id)"),
-	'active', 'one job can be looked at');
-verify_ok($second, 'verify on the standby');
-is($second->safe_psql('postgres', $processes), '0', 'no process of ours in recovery');
+	'active', 'job() works on a standby');
+verify_ok($second, 'verify() passes on the standby');
+is($second->safe_psql('postgres', $processes), '0', 'no jobq process runs during recovery');
 
-# In a read-only transaction of the primary the same is refused.
+# The same calls are rejected in a read-only transaction on the primary.
 $reader = JobqSession->new($first);
 for (@calls)
 {
 	my ($name, $call) = @$_;
-	next if $name =~ /^wait/;    # not in a transaction block
+	next if $name =~ /^wait/;    # cannot run in a transaction block
 	is( $reader->state("BEGIN READ ONLY; $call; ROLLBACK"),
 		$reads{$name} ? '00000' : '25006',
-		"in a read-only transaction: $name()");
+		"$name() runs in a read-only transaction only if it never writes");
 }
 $reader->close;
 
-# Due jobs and an ended lease wait in the standby until it is promoted.
+# A standby leaves due jobs and expired leases alone until it is promoted.
 my $due = $first->safe_psql('postgres', q{SELECT jobq.enqueue('late', delay => '1 day')});
 my $short =
   $first->safe_psql('postgres', q{SELECT job_id FROM jobq.dequeue('q', lease => '1 day')});
-# Set by hand, so that the primary's scheduler does not see it; both are over by now.
+# Backdate both by hand, so that the primary's scheduler does not notice.
 $first->safe_psql(
 	'postgres', qq{
 	UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 s' WHERE job_id = $due;
@@ -126,7 +125,7 @@ $first->safe_psql(
 $first->wait_for_catchup($second);
 cut_off($second);
 
-# The primary continues: tokens of blocks that the standby does not know of.
+# Make the primary issue tokens from blocks that the standby does not know about.
 my $highest = $token;
 my $unseen;
 for (1 .. 3)
@@ -138,7 +137,7 @@ for (1 .. 3)
 is( $second->safe_psql(
 		'postgres', "SELECT count(*) FROM jobq.jobs WHERE job_id = $unseen AND state = 'ready'"),
 	'1',
-	'the standby lags');
+	'the standby has not seen the latest dequeue');
 my $seen =
   $second->safe_psql('postgres', "SELECT count(*) FROM jobq_internal.delayed WHERE job_id = $due");
 my $given = $first->safe_psql(
@@ -148,9 +147,9 @@ my $given = $first->safe_psql(
 );
 $first->stop('immediate');
 
-is($second->safe_psql('postgres', $processes), '0', 'still no process of ours');
+is($second->safe_psql('postgres', $processes), '0', 'no jobq process starts on the standby when the primary fails');
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($due)"),
-	'delayed', 'the due job waits')
+	'delayed', 'the due job stays delayed on the standby')
   if $seen;
 my $session = JobqSession->new($second);
 $session->query('SELECT count(*) FROM jobq.queues');
@@ -161,33 +160,33 @@ poll_until(
 	node => $second);
 poll_until('the due job is ready', "SELECT state = 'ready' FROM jobq.job($due)", node => $second);
 poll_until(
-	'the ended lease is ended',
+	'the expired lease is reclaimed',
 	"SELECT state = 'ready' AND attempt = 1 FROM jobq.job($short)",
 	node => $second);
 poll_until('the counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $second);
-verify_ok($second, 'verify after the promotion');
+verify_ok($second, 'verify() passes after promotion');
 
-# No id comes again that the first server has given out.
+# IDs issued by the old primary must not be reused.
 my $next_id = $second->safe_psql('postgres', q{SELECT jobq.enqueue('chain')});
-cmp_ok($next_id, '>', $given, 'ids are greater than those that the standby never saw');
-cmp_ok($next_id, '<', 2**45, 'and need no more than 45 bits');
+cmp_ok($next_id, '>', $given, 'new IDs exceed the IDs that the standby never saw');
+cmp_ok($next_id, '<', 2**45, 'IDs still fit in 45 bits after promotion');
 
-# A session that was there before continues, now as a writer.
+# A session opened during recovery can now write.
 my ($job, $new) = split /\|/, $session->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
-ok($job, 'a session from before the promotion takes a job');
-cmp_ok($new, '>', $highest, 'its token is greater than those that the standby never saw');
-is($session->query("SELECT jobq.complete($job, $new)"), 't', 'and completes it');
+ok($job, 'a session opened before promotion can claim a job');
+cmp_ok($new, '>', $highest, 'new tokens exceed the tokens that the standby never saw');
+is($session->query("SELECT jobq.complete($job, $new)"), 't', 'a session opened before promotion can complete a job');
 $session->close;
 is($second->safe_psql('postgres', "SELECT jobq.complete($id, $token)"),
-	't', 'a lease from before the promotion holds');
+	't', 'a replicated lease is valid after promotion');
 is((sqlstate_of($second, "SELECT jobq.complete($unseen, $highest)"))[0],
-	'JQ001', 'one that the standby never saw does not');
+	'JQ001', 'an unreplicated lease is invalid after promotion');
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($unseen)"),
-	'ready', 'its job runs again');
+	'ready', 'a job with an unreplicated lease is ready again');
 $highest = $second->safe_psql('postgres',
 	q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 10)});
 
-# The next failover, with a lag again.
+# Fail over to a second lagging standby.
 $second->backup('backup2');
 my $third = standby('third', $second, 'backup2');
 $second->wait_for_catchup($third);
@@ -196,7 +195,7 @@ for (1 .. 2)
 {
 	$second->restart;
 	my $next = $second->safe_psql('postgres', q{SELECT token FROM jobq.dequeue('q')});
-	cmp_ok($next, '>', $highest, 'tokens grow with a restart');
+	cmp_ok($next, '>', $highest, 'tokens increase across a restart');
 	$highest = $next;
 }
 my $lost = $second->safe_psql(
@@ -206,22 +205,22 @@ my $lost = $second->safe_psql(
 );
 $second->stop('immediate');
 $third->promote;
-poll_until('the third server takes writes', q{SELECT NOT pg_is_in_recovery()}, node => $third);
-# The second server gave out this id, and the third one has not given out any yet.
+poll_until('the third server is promoted', q{SELECT NOT pg_is_in_recovery()}, node => $third);
+# The second server issued this ID, and the third has not issued any yet.
 is((sqlstate_of($third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost])"))[0],
-	'42704', 'no job runs after one that the standby never saw');
+	'42704', 'a dependency on a job lost in the failover is rejected');
 is( (   sqlstate_of(
 			$third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost], after_dead => 'run')"))[0],
 	'00000',
-	'unless it is to run in any case');
+	'a dependency on a lost job is accepted with after_dead run');
 my @jobs = split /\n/, $third->safe_psql('postgres', q{SELECT token FROM jobq.dequeue('q', 5)});
-cmp_ok($jobs[0], '>', $highest, 'two failovers in a row: the token is greater again');
+cmp_ok($jobs[0], '>', $highest, 'tokens increase across a second failover');
 poll_until(
-	'its scheduler runs',
+	'the third server starts a scheduler',
 	q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'},
 	node => $third);
 
-# Promoted twice in one go: a standby of the promoted server, promoted before any worker took a token.
+# Fail over a third time, to a standby that has caught up.
 $third->backup('backup3');
 my $fourth = standby('fourth', $third, 'backup3');
 $third->wait_for_catchup($fourth);
@@ -229,14 +228,14 @@ $highest = $third->safe_psql('postgres', q{SELECT max(token) FROM jobq.dequeue('
 $third->wait_for_catchup($fourth);
 $third->stop;
 $fourth->promote;
-poll_until('the fourth server takes writes', q{SELECT NOT pg_is_in_recovery()}, node => $fourth);
+poll_until('the fourth server is promoted', q{SELECT NOT pg_is_in_recovery()}, node => $fourth);
 cmp_ok($fourth->safe_psql('postgres', q{SELECT min(token) FROM jobq.dequeue('q', 5)}),
-	'>', $highest, 'three failovers in a row');
+	'>', $highest, 'tokens increase across a third failover');
 poll_until(
-	'the counters are exact there',
+	'the counters become exact on the fourth server',
 	'SELECT bool_and(exact) FROM jobq.queues',
 	node => $fourth);
-verify_ok($fourth, 'verify after all failovers');
+verify_ok($fourth, 'verify() passes after all failovers');
 server_alive_ok($_) for $first, $second, $third, $fourth;
 
 # A physical copy that must not run the original's jobs.
@@ -253,44 +252,44 @@ for my $call (
 	q{CALL jobq.wait('{q}', '1 hour')})
 {
 	my ($state, $message) = sqlstate_of($copy, $call);
-	is($state, '55000', "jobq.enabled = off: $call");
-	like($message, qr/HINT:.*jobq\.enabled/s, 'and says what to do');
+	is($state, '55000', "rejected while jobq is disabled: $call");
+	like($message, qr/HINT:.*jobq\.enabled/s, 'the hint mentions jobq.enabled');
 }
 my $later = $copy->safe_psql('postgres', q{SELECT jobq.enqueue('late', delay => '10 ms')});
 is( $copy->safe_psql(
 		'postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
 	'0',
-	'no scheduler');
+	'no scheduler runs while jobq is disabled');
 is($copy->safe_psql('postgres', "SELECT state FROM jobq.job($later)"),
-	'delayed', 'enqueue works, nothing runs');
-verify_ok($copy, 'verify of the copy');
+	'delayed', 'a job can be enqueued but is not promoted while jobq is disabled');
+verify_ok($copy, 'verify() passes on the copy');
 $session = JobqSession->new($copy);
-is($session->query('SHOW jobq.enabled'), 'off', 'a session from before');
+is($session->query('SHOW jobq.enabled'), 'off', 'a session is opened while jobq is disabled');
 $copy->append_conf('postgresql.conf', "jobq.enabled = on\n");
 $copy->reload;
-poll_until('switched on, it runs', "SELECT state = 'ready' FROM jobq.job($later)", node => $copy);
-poll_until('the session sees it, too',
+poll_until('the job is promoted once jobq is enabled', "SELECT state = 'ready' FROM jobq.job($later)", node => $copy);
+poll_until('the existing session sees the new setting',
 	sub { return $session->query('SHOW jobq.enabled') eq 'on'; });
-like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}), qr/^1$/, 'and takes a job');
+like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}), qr/^1$/, 'an existing session can claim a job once jobq is enabled');
 
-# And off again, while it runs and a session waits.
+# Disable jobq again while the scheduler is running and a session is waiting.
 my $waiter = JobqSession->new($copy);
 $copy->safe_psql('postgres', q{SELECT jobq.create_queue('empty')});
 $waiter->send(q{CALL jobq.wait('{empty}', '1 hour')});
 poll_until(
-	'a session waits',
+	'the session is waiting',
 	'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid,
 	node => $copy);
 $copy->append_conf('postgresql.conf', "jobq.enabled = off\n");
 $copy->reload;
 poll_until(
-	'switched off, the scheduler leaves',
+	'the scheduler exits when jobq is disabled',
 	q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'},
 	node => $copy);
 ($_) = sqlstate_of($copy, q{SELECT jobq.dequeue('q')});
-is($_, '55000', 'and nothing is taken');
+is($_, '55000', 'dequeue() fails after jobq is disabled again');
 $copy->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $waiter->pid . ')');
-verify_ok($copy, 'verify of the copy at the end');
+verify_ok($copy, 'verify() passes on the copy at the end');
 $waiter->close;
 $session->close;
 server_alive_ok($copy);

@@ -1,5 +1,5 @@
-# A restored dump and a database created from a template contain all jobs, but run none of them
-# before adopt(). Ids and tokens of the copy continue after those of the original.
+# A restored dump or a database created from a template contains all jobs, but runs none until
+# adopt() is called. The copy's IDs and tokens then exceed the original's.
 use strict;
 use warnings;
 
@@ -15,10 +15,10 @@ my $dir = PostgreSQL::Test::Utils::tempdir();
 my $pg_dump = $node->installed_command('pg_dump');
 my $pg_restore = $node->installed_command('pg_restore');
 
-# The original is database src.
+# Runs SQL in the original database, src.
 sub src { return sql(shift, 'src'); }
 
-# Runs a program on a server.
+# Runs a client program against a server, and checks that it succeeds.
 sub run_ok
 {
 	my ($what, $where, @command) = @_;
@@ -28,7 +28,8 @@ sub run_ok
 	return;
 }
 
-# CREATE DATABASE .. TEMPLATE and RENAME need a database without sessions: a scheduler that is idle leaves.
+# Retries a command that needs exclusive access to a database, such as a rename, until the idle
+# scheduler has exited.
 sub sql_when_free
 {
 	my ($what, $query) = @_;
@@ -38,7 +39,7 @@ sub sql_when_free
 	  || diag($err);
 }
 
-# All there is, but for what a session or a clock changes.
+# All state that does not depend on the session or the clock.
 my $picture = q{
 	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq_internal.job_full f ORDER BY job_id) j
 	UNION ALL SELECT row_to_json(q) FROM (
@@ -76,7 +77,7 @@ src(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM gene
 src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', run_at => '2100-01-01')});
 src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', priority => -5)});
 src(q{SELECT jobq.enqueue('routed')});
-# A dump names the role of a producer, which is there on each server, with another oid.
+# Dumps store the producer's role by name. Give the role a different OID on each server.
 sql('CREATE ROLE padding', 'postgres', $other);
 sql('CREATE ROLE producer', 'postgres', $_) for $node, $other;
 src(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}');
@@ -95,7 +96,7 @@ src(q{
 	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE n = 31;
 	SELECT jobq.cancel(job_id) FROM claimed WHERE n = 32;
 	SELECT jobq.fence('disk', token) FROM claimed WHERE n = 33});
-# A job that has done a step, and waits for a signal.
+# A job that has finished a step and is waiting for a signal.
 src(q{SELECT jobq.create_queue('flow')});
 src(q{SELECT jobq.enqueue('flow')});
 src(q{INSERT INTO claimed SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
@@ -110,8 +111,8 @@ src(q{SELECT count(*) FROM jobq.dequeue('crashing', 2, worker => 'dies'); SELECT
 src(q{SELECT count(*) FROM jobq.dequeue('crashing', worker => 'w')});
 my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state)
 	FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
-is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
-verify_ok($node, 'verify of the original', 'src');
+is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'setup created jobs in every state');
+verify_ok($node, 'verify() passes in the original', 'src');
 my $before = src($picture);
 my $token = src('SELECT max(token) FROM claimed');
 my $fenced = src('SELECT token FROM claimed WHERE n = 33');
@@ -119,15 +120,15 @@ my $id = src('SELECT max(job_id) FROM jobq_internal.job_full');
 my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
 run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
-run_ok('pg_dump, plain', $node, $pg_dump, '-f', "$dir/plain", 'src');
+run_ok('pg_dump in plain format', $node, $pg_dump, '-f', "$dir/plain", 'src');
 run_ok('pg_dump --extension',
 	$node, $pg_dump, '--schema=jobq', '--extension=jobq', '-f', "$dir/extension", 'src');
 like(slurp_file("$dir/extension"), qr/"of a producer"/,
-	'a dump of only the extension has the jobs');
+	'pg_dump --extension includes the jobs');
 run_ok('pg_dump --schema-only', $node, $pg_dump, '--schema-only', '-f', "$dir/schema", 'src');
 my $plain = slurp_file("$dir/plain");
-unlike($plain, qr/^COPY jobq_internal\.identity/m, 'the identity is not dumped');
-like($plain, qr/^COPY jobq_internal\.origin/m, 'its copy is');
+unlike($plain, qr/^COPY jobq_internal\.identity/m, 'the identity table is not dumped');
+like($plain, qr/^COPY jobq_internal\.origin/m, 'the origin table is dumped');
 for my $object (
 	'queue', 'job',
 	'ready', 'delayed',
@@ -144,9 +145,9 @@ for my $object (
 like($plain, qr/setval\('jobq_internal\.$_'/, "$_ is dumped")
   for qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
 
-my %copies;    # tokens that copies gave out
+my %copies;    # tokens issued by the copies
 
-# Runs what is in queue "chain", and tells how it ended.
+# Runs the jobs in queue "chain", and returns their final states.
 sub chain_runs
 {
 	my ($db, $where) = @_;
@@ -156,16 +157,16 @@ sub chain_runs
 	return sql(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}, $db, $where);
 }
 
-# What is true of every copy. It changes the copy.
+# Runs the checks that apply to every copy. This adopts and modifies the copy.
 sub check_copy
 {
 	my ($what, $where, $db) = @_;
 
-	is(sql($picture, $db, $where), $before, "$what: all jobs, queues and settings are there");
+	is(sql($picture, $db, $where), $before, "$what: all jobs, queues and settings are preserved");
 	is( sql('SET ROLE producer; SELECT payload FROM jobq.jobs', $db, $where),
 		'"of a producer"',
-		"$what: a producer finds its jobs");
-	verify_ok($where, "$what: verify before adopt()", $db);
+		"$what: a producer can read its own jobs");
+	verify_ok($where, "$what: verify() passes before adopt()", $db);
 	for my $call (
 		q{SELECT * FROM jobq.dequeue('q')},
 		q{SELECT * FROM jobq.dequeue('q', wait => '1 min')},
@@ -173,42 +174,42 @@ sub check_copy
 		q{CALL jobq.wait('{q}', '1 min')})
 	{
 		my ($state, $message) = sqlstate_of($where, $call, $db);
-		is($state, '55000', "$what: refused before adopt(): $call");
-		like($message, $hint, "$what: and says what to do");
+		is($state, '55000', "$what: rejected before adopt(): $call");
+		like($message, $hint, "$what: the hint mentions adopt()");
 	}
-	# Enqueue works; what is due at once would wake a scheduler, and it says why it does not stay.
+	# Enqueueing works. A due job starts a scheduler, which logs why it cannot run and exits.
 	my $new_id = sql(q{SELECT jobq.enqueue('q', '"new"')}, $db, $where);
-	cmp_ok($new_id, '>', $id, "$what: ids continue");
+	cmp_ok($new_id, '>', $id, "$what: new IDs exceed the original's");
 	my $due = sql(q{SELECT jobq.enqueue('soon', run_at => now() - interval '1 s')}, $db, $where);
 	my $due_later = sql(q{SELECT jobq.enqueue('soon', delay => '10 ms')}, $db, $where);
 	poll_until(
-		"$what: the scheduler does not run",
+		"$what: the scheduler logs that it cannot run",
 		sub {
 			return slurp_file($where->logfile) =~
 			  /jobq scheduler cannot run in database "$db": the database is a copy, and jobq\.adopt/;
 		});
 	poll_until(
-		"$what: and has left",
+		"$what: the scheduler exits",
 		"SELECT count(*) = 0 FROM pg_stat_activity
 			WHERE datname = '$db' AND backend_type = 'jobq scheduler'",
 		node => $where);
 	is(sql("SELECT state FROM jobq.job($due_later)", $db, $where),
-		'delayed', "$what: nothing is done");
-	verify_ok($where, "$what: verify after enqueues", $db);
+		'delayed', "$what: no job is promoted before adopt()");
+	verify_ok($where, "$what: verify() passes after enqueueing", $db);
 
 	sql('SELECT jobq.adopt()', $db, $where);
 	is( sql($states, $db, $where),
 		'cancelled=1 completed=10 dead=5 delayed=13 ready=78',
-		"$what: adopt() ends the leases, and the job that was cancelled");
+		"$what: adopt() releases leases and applies cancellation requests");
 	is( sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt > 0},
 			$db,
 			$where),
 		'0',
-		"$what: no attempt is counted");
-	verify_ok($where, "$what: verify after adopt()", $db);
+		"$what: adopt() does not count released leases as attempts");
+	verify_ok($where, "$what: verify() passes after adopt()", $db);
 	is( chain_runs($db, $where),
 		'completed completed completed completed',
-		"$what: jobs that wait for others become ready");
+		"$what: pending jobs run after their dependencies");
 	is(sql(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE n = 200}, $db, $where),
 		'woken', "$what: a suspended job gets its signal");
 	is( sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token)
@@ -216,21 +217,21 @@ sub check_copy
 			$db,
 			$where),
 		'{"first": 1}|2|t',
-		"$what: and resumes after its last step");
+		"$what: a suspended job resumes after its last step");
 	is( (   sqlstate_of(
 				$where, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40', $db))[0],
 		'JQ001',
-		"$what: the original's tokens are worth nothing");
+		"$what: the original's tokens are rejected");
 	my @jobs = map { [ split /\|/ ] } split /\n/,
 	  sql(q{SELECT job_id, token FROM jobq.dequeue('q', 1000)}, $db, $where);
-	is(scalar @jobs, 78, "$what: its jobs can be taken");
+	is(scalar @jobs, 78, "$what: all ready jobs can be claimed");
 	my @low = grep { $_->[1] <= $token } @jobs;
 	$copies{ $_->[1] } = 1 for @jobs;
-	is(scalar @low, 0, "$what: under tokens greater than the original's");
+	is(scalar @low, 0, "$what: new tokens exceed the original's");
 	is(sql("SELECT jobq.complete($jobs[0][0], $jobs[0][1])", $db, $where),
-		't', "$what: and completed");
+		't', "$what: a claimed job can be completed");
 	is((sqlstate_of($where, "SELECT jobq.fence('disk', $fenced - 1)", $db))[0],
-		'JQ001', "$what: a fence outlives it");
+		'JQ001', "$what: resource fences are preserved");
 	is( sql(q{SELECT count(DISTINCT token), min(max_attempts) FROM jobq.dequeue('crashing', 2)},
 			$db, $where),
 		'2|5',
@@ -243,19 +244,19 @@ sub check_copy
 	my $highest = sql('SELECT max(token) FROM jobq_internal.lease', $db, $where);
 	sql('SELECT jobq.adopt()', $db, $where);
 	is(sql('SELECT max(token) FROM jobq_internal.lease', $db, $where),
-		$highest, "$what: adopt() again changes nothing");
+		$highest, "$what: a second adopt() is a no-op");
 	poll_until(
 		"$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues',
 		node => $where,
 		db => $db);
-	verify_ok($where, "$what: verify at the end", $db);
+	verify_ok($where, "$what: verify() passes at the end", $db);
 	server_alive_ok($where, "$what: nothing crashed");
 	return;
 }
 
 sql('CREATE DATABASE copy', 'postgres');
 run_ok('pg_restore on the same server', $node, $pg_restore, '-d', 'copy', "$dir/custom");
-# A copy that was not adopted is copied like any other.
+# An unadopted copy can itself be dumped.
 run_ok('pg_dump of the copy', $node, $pg_dump, '-Fc', '-f', "$dir/copy", 'copy');
 check_copy('pg_restore', $node, 'copy');
 
@@ -276,37 +277,37 @@ check_copy('copy of a copy', $other, 'copy_of_copy');
 sql_when_free('CREATE DATABASE .. TEMPLATE', 'CREATE DATABASE clone TEMPLATE src');
 check_copy('template', $node, 'clone');
 
-# The original runs on as if nothing had been.
+# The original is unaffected by the copies.
 is(src($picture), $before, 'the original is untouched');
 is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'), 't',
-	'and its leases hold');
+	"the original's leases are still valid");
 sql_when_free('ALTER DATABASE .. RENAME', 'ALTER DATABASE src RENAME TO renamed');
 for (1 .. 3)
 {
-	# A restart, so that it reserves new numbers, as the copies did.
+	# Restart to make the original reserve a new token block, as the copies did.
 	$node->restart;
 	my ($got, $new) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')}, 'renamed');
-	ok($got, 'a renamed database is the same database');
-	ok(!$copies{$new}, 'and gives out no token that a copy has given out');
+	ok($got, 'a renamed database runs jobs without adopt()');
+	ok(!$copies{$new}, 'the original issues no token that a copy has issued');
 }
-verify_ok($node, 'verify of the original at the end', 'renamed');
+verify_ok($node, 'verify() passes in the original at the end', 'renamed');
 
-# Only the schema: an empty installation that works.
+# A schema-only restore yields an empty, working installation.
 sql('CREATE DATABASE bare', 'postgres');
 command_ok(
 	[
 		$node->installed_command('psql'),
 		'-XqAt', '-v', 'ON_ERROR_STOP=1', '-f', "$dir/schema", $node->connstr('bare')
 	],
-	'restore of the schema');
-is(sql('SELECT count(*) FROM jobq.queues', 'bare'), '0', 'schema only: no queues');
+	'a schema-only dump can be restored');
+is(sql('SELECT count(*) FROM jobq.queues', 'bare'), '0', 'a schema-only restore has no queues');
 sql(q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q')}, 'bare');
-like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'), qr/^\d+$/, 'schema only: jobs run');
-verify_ok($node, 'schema only: verify', 'bare');
+like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'), qr/^\d+$/, 'a schema-only restore runs jobs without adopt()');
+verify_ok($node, 'verify() passes after a schema-only restore', 'bare');
 
-# A restore fills the tables one after the other. Whatever their order, and whichever process reads
-# them meanwhile, nothing is lost: leases that are over and jobs that are due tempt a scheduler,
-# which is there after a restart.
+# A restore loads one table at a time. No job may be lost, whatever the order. Between steps, we
+# expire the leases, make the delayed jobs due, and restart, to give a scheduler the chance to act
+# on incomplete data.
 my @tables = (
 	'job', 'ready',
 	'delayed', 'dependency',
@@ -344,12 +345,12 @@ my %done;
 my %oid;
 sql("DROP DATABASE $_ WITH (FORCE)", 'postgres') for qw(copy clone bare renamed);
 $node->append_conf('postgresql.conf', "log_min_messages = debug1\nlog_statement = none\n")
-  ;    # tells of each start of a scheduler
+  ;    # logs each scheduler start
 for my $db (sort keys %pieces)
 {
 	sql("CREATE DATABASE $db", 'postgres');
 	$oid{$db} = sql("SELECT oid FROM pg_database WHERE datname = '$db'", 'postgres');
-	run_ok("$db: schema", $node, $pg_restore, '--section=pre-data', '-d', $db, "$dir/custom");
+	run_ok("$db: restore the schema", $node, $pg_restore, '--section=pre-data', '-d', $db, "$dir/custom");
 }
 for my $step (0 .. 3)
 {
@@ -357,7 +358,7 @@ for my $step (0 .. 3)
 	{
 		my @some = @{ $pieces{$db}[$step] };
 		run_ok(
-			"$db: data of @some",
+			"$db: restore @some",
 			$node, $pg_restore, '--data-only', '-n', 'jobq_internal', (map { ('-t', $_) } @some),
 			'-d', $db, "$dir/custom");
 		sql(q{UPDATE jobq_internal.lease SET started = now() - interval '2 days',
@@ -365,7 +366,7 @@ for my $step (0 .. 3)
 			UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 day' WHERE visible_at < 'infinity'},
 			$db);
 		my ($state) = sqlstate_of($node, q{SELECT * FROM jobq.dequeue('q')}, $db);
-		like($state, qr/^(55000|42704)$/, "$db: no dequeue after @some");
+		like($state, qr/^(55000|42704)$/, "$db: dequeue() fails after restoring @some");
 		$done{$db}{$_} = 1 for @some;
 	}
 	my $log = -s $node->logfile;
@@ -373,30 +374,30 @@ for my $step (0 .. 3)
 	for my $db (sort keys %pieces)
 	{
 		poll_until(
-			"$db: a scheduler has come",
+			"$db: a scheduler starts",
 			sub {
 				return slurp_file($node->logfile, $log) =~
 				  /starting background worker process "jobq scheduler for database $oid{$db}"/;
 			});
 	}
-	poll_until('all schedulers have left',
+	poll_until('all schedulers exit',
 		q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname LIKE 'piece%'});
 }
 for my $db (sort keys %pieces)
 {
 	run_ok(
-		"$db: the rest",
+		"$db: restore the remaining tables",
 		$node, $pg_restore, '--data-only', '-n', 'jobq_internal',
 		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences),
 		'-d', $db, "$dir/custom");
 	is( sql($states, $db),
 		'active=40 completed=10 dead=5 delayed=13 ready=38',
-		"$db: nothing was lost");
-	verify_ok($node, "$db: verify", $db);
+		"$db: no job is lost in a piecemeal restore");
+	verify_ok($node, "$db: verify() passes before adopt()", $db);
 	sql('SELECT jobq.adopt()', $db);
 	cmp_ok(sql(q{SELECT min(token) FROM jobq.dequeue('q', 1000)}, $db),
-		'>', $token, "$db: tokens continue");
-	verify_ok($node, "$db: verify after adopt()", $db);
+		'>', $token, "$db: new tokens exceed the original's");
+	verify_ok($node, "$db: verify() passes after adopt()", $db);
 }
 
 server_alive_ok($node);

@@ -1,8 +1,8 @@
-# pg_upgrade keeps everything: the jobs run without adopt(), and ids and tokens continue, although
-# the timeline starts again at 1.
+# pg_upgrade preserves all state. Jobs run without adopt(), and IDs and tokens keep increasing even
+# though the timeline is reset to 1.
 #
-# Both servers have the version of the test, unless JOBQ_OLD_SERVER is an installation of an older
-# one: see test/packaging/pg-upgrade.sh.
+# Both servers run the same PostgreSQL version, unless JOBQ_OLD_SERVER points to an older
+# installation (see test/packaging/pg-upgrade.sh).
 use strict;
 use warnings;
 
@@ -12,7 +12,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\nwal_level = replica\n";
-# From version 18 on, a new cluster has checksums, and pg_upgrade wants both clusters to agree.
+# PostgreSQL 18 enables checksums by default, and pg_upgrade requires the clusters to match.
 my @init = (extra => [ '--encoding=UTF8', '--locale=C', '--data-checksums' ]);
 my $old =
   jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
@@ -25,27 +25,27 @@ for (1 .. 2)
 	$old->start;
 	$old->promote;
 }
-poll_until('promoted', 'SELECT NOT pg_is_in_recovery()', node => $old);
+poll_until('the old server is promoted', 'SELECT NOT pg_is_in_recovery()', node => $old);
 $old->safe_psql('postgres', 'CHECKPOINT');
 is($old->safe_psql('postgres', 'SELECT timeline_id FROM pg_control_checkpoint()'),
 	'3', 'the old server is on timeline 3');
 
 sub old { return sql(shift, 'postgres', $old); }
 
-# Nothing runs jobs, and no process of jobq changes a table.
+# Disables jobq and waits for its processes to exit, so that the tables stop changing.
 sub disable
 {
 	my ($node) = @_;
 	configure('jobq.enabled = off', $node);
 	poll_until(
-		'the scheduler and its executors leave',
+		'the scheduler and executors exit',
 		q{SELECT count(*) = 0 FROM pg_stat_activity
 			WHERE backend_type IN ('jobq scheduler', 'jobq executor')},
 		node => $node);
 	return;
 }
 
-# Jobs whose tokens the workers still have after the upgrade.
+# Save tokens so that we can use them after the upgrade.
 old('CREATE TABLE claimed (job_id bigint, token bigint, what text)');
 
 sub take
@@ -58,7 +58,7 @@ sub take
 			SELECT count(*) FROM d"
 		),
 		$n,
-		"taken: $what");
+		"jobs are claimed for case '$what'");
 	return;
 }
 
@@ -98,9 +98,9 @@ old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1
 );
 my $groups = q{SELECT string_agg(concat_ws(' ', group_key, state, jobs), ', ' ORDER BY group_key)
 	FROM jobq.groups WHERE queue = 'orders'};
-is(old($groups), 'a leased 3, b blocked 1, c blocked 1', 'groups');
+is(old($groups), 'a leased 3, b blocked 1, c blocked 1', 'setup created leased, blocked and paused groups');
 
-# Jobs that wait for other jobs, for the end of a batch, and for signals.
+# Jobs that are waiting for other jobs, for a batch, and for signals.
 old(q{SELECT jobq.create_queue('chain')});
 old(q{SELECT jobq.enqueue('chain', after => ARRAY[jobq.enqueue('chain')])});
 old(q{SELECT jobq.enqueue('chain', batch => jobq.open_batch('chain'))});
@@ -110,7 +110,7 @@ old(q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed WHERE what = 's
 old(q{SELECT jobq.suspend(job_id, token, 'go') FROM claimed WHERE what = 'suspended'});
 old(q{SELECT jobq.signal(jobq.enqueue('flow', '"has its signal"'), 'go', '"early"')});
 
-# Unique keys: of a live job, and one that is reserved although its job has ended.
+# Unique keys: one held by a live job, and one still reserved after its job has finished.
 old(q{SELECT jobq.create_queue('keys'); SELECT jobq.enqueue('keys', unique_key => 'reserved', unique_for => '1 day')}
 );
 old(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('keys')});
@@ -118,7 +118,7 @@ my $keys =
   q{SELECT jobq.enqueue('keys', unique_key => 'live'), jobq.enqueue('keys', unique_key => 'reserved')};
 my $same = old($keys);
 
-# Limits, privileges, a paused queue, a handler, a schedule, and a key of once().
+# Limits, privileges, a paused queue, a handler, a schedule, and a once() key.
 old(q{SELECT jobq.create_queue('narrow', concurrency => 1, lease => '1 hour');
 	SELECT jobq.enqueue('narrow') FROM generate_series(1, 2)}
 );
@@ -136,23 +136,23 @@ old(q{
 old(q{SELECT jobq.stop_handlers()});
 old(q{SELECT jobq.enqueue('inside', '"in the database"')});
 old(q{SELECT jobq.create_queue('ticks'); SELECT jobq.schedule('tick', 'every 1 second', 'ticks')});
-is(old(q{SELECT first FROM jobq.once('invoice')}), 't', 'once()');
+is(old(q{SELECT first FROM jobq.once('invoice')}), 't', 'once() records a key before the upgrade');
 old(q{SELECT jobq.once_done('invoice', '12')});
 
-# A job that is due and a lease that is over by then: the new server's scheduler finds them by itself.
+# This delay and this lease expire during the upgrade. The new scheduler must find them on its own.
 my $due = old(q{SELECT jobq.enqueue('soon', delay => '2 s')});
 old(q{SELECT jobq.enqueue('soon')});
 my $ended =
   old(q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('soon', lease => '2 s')});
 
 poll_until(
-	'the schedule works',
+	'the schedule fires',
 	'SELECT count(*) > 0 FROM jobq_internal.schedule_run',
 	node => $old);
 disable($old);
 my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.jobs};
-is(old($states), 'active completed dead delayed pending ready suspended', 'jobs in every state');
-# Each row of each table, and what the sequences have given out.
+is(old($states), 'active completed dead delayed pending ready suspended', 'setup created jobs in every state');
+# Build a query that returns every row of every table, and all sequence values.
 my $rows = old(
 	q{
 	SELECT string_agg(
@@ -163,11 +163,11 @@ my $rows = old(
   . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) }
   . q{FROM pg_sequences WHERE schemaname = 'jobq_internal' ORDER BY 1};
 my $before = old($rows);
-cmp_ok(scalar(split /\n/, $before), '>', 150, 'there is much to compare');
+cmp_ok(scalar(split /\n/, $before), '>', 150, 'there are more than 150 rows to compare');
 my $token = old('SELECT max(token) FROM claimed');
 my $id = old('SELECT max(job_id) FROM jobq_internal.job_full');
 my $tick = old('SELECT max(instant) FROM jobq_internal.schedule_run');
-verify_ok($old, 'verify of the old server');
+verify_ok($old, 'verify() passes on the old server');
 my $version = $old->pg_version;
 $old->stop;
 
@@ -203,7 +203,7 @@ sub upgrade
 	return $new;
 }
 
-# The first upgrade copies the files, so the old server serves for a second one.
+# The first upgrade copies the files, so the old cluster can be reused for the second.
 for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '', link => 1 ])
 {
 	my ($name, %how) = @$try;
@@ -214,18 +214,18 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	};
 
 	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'),
-		'1', "$name: the timeline starts again");
+		'1', "$name: the timeline is reset to 1");
 	my %after = map { $_ => 1 } split /\n/, $sql->($rows);
 	is(join("\n", grep { !delete $after{$_} } split /\n/, $before), '',
-		"$name: every row is there");
-	is(join("\n", keys %after), '', "$name: and no other");
-	verify_ok($new, "$name: verify");
+		"$name: every row is preserved");
+	is(join("\n", keys %after), '', "$name: no rows are added");
+	verify_ok($new, "$name: verify() passes after the upgrade");
 
-	# No session calls jobq before the scheduler has found its work.
+	# Avoid calling jobq functions here: the scheduler must start without being asked.
 	$new->append_conf('postgresql.conf', "jobq.enabled = on\n");
 	$new->reload;
 	poll_until(
-		"$name: the schedule continues by itself",
+		"$name: the schedule resumes on its own",
 		"SELECT max(instant) > '$tick' FROM jobq_internal.schedule_run",
 		node => $new);
 	poll_until(
@@ -233,11 +233,11 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 		q{SELECT count(*) = 1 FROM pg_shdepend WHERE refobjid = 'maker'::regrole},
 		node => $new);
 	poll_until(
-		"$name: the scheduler finds what was due",
+		"$name: the scheduler promotes the due job",
 		"SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $due",
 		node => $new);
 	poll_until(
-		"$name: and leases that are over",
+		"$name: the scheduler reclaims the expired lease",
 		"SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $ended AND attempt = 1",
 		node => $new);
 
@@ -245,28 +245,28 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 		join("\n", ('t') x 10),
 		"$name: workers complete their jobs with the old tokens, without adopt()");
 	my ($job, $new_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('q')});
-	ok($job, "$name: jobs can be taken, without adopt()");
-	cmp_ok($new_token, '>', $token, "$name: tokens continue");
+	ok($job, "$name: jobs can be claimed without adopt()");
+	cmp_ok($new_token, '>', $token, "$name: tokens keep increasing");
 	is($sql->("SELECT jobq.fence('disk', $new_token)"),
-		'', "$name: and pass the fence of the old ones");
-	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: ids continue");
-	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: completed");
-	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead letters run again");
+		'', "$name: a new token passes an existing fence");
+	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: IDs keep increasing");
+	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: a newly claimed job can be completed");
+	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead jobs can be redriven");
 
-	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: groups are as they were");
-	is($completed->('first of its group'), 't', "$name: the first job of a group is completed");
+	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: group states are preserved");
+	is($completed->('first of its group'), 't', "$name: a group lease is still valid");
 	$sql->(q{SELECT jobq.unblock_group('orders', 'b'); SELECT jobq.resume_group('orders', 'c')});
 	my $next = q{SELECT string_agg(p, ' ' ORDER BY p)
 		FROM (SELECT payload #>> '{}' AS p, jobq.complete(job_id, token)
 			FROM jobq.dequeue('orders', 10)) x};
-	is($sql->($next), 'a2 b1 c1', "$name: each group continues at its place");
-	is($sql->($next), 'a3 b2', "$name: in order");
+	is($sql->($next), 'a2 b1 c1', "$name: each group resumes with its next job");
+	is($sql->($next), 'a3 b2', "$name: later jobs in each group stay in order");
 
 	$sql->(q{SELECT jobq.close_batch(job_id) FROM jobq.dependencies WHERE state = 'open'});
 	$sql->(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('chain')}) for 1 .. 4;
 	is( $sql->(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}),
 		'completed completed completed completed',
-		"$name: pending jobs run after the others");
+		"$name: pending jobs run after their dependencies");
 	is($sql->(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE what = 'suspended'}),
 		'woken', "$name: a suspended job gets its signal");
 	is( $sql->(
@@ -274,41 +274,41 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 				FROM jobq.dequeue('flow', 10) d, jobq.suspend(job_id, token, 'go') s}
 		),
 		'"waits" {"first": 1} 2, "has its signal" "early"',
-		"$name: steps and signals are kept");
+		"$name: steps and signals are preserved");
 
-	is($sql->($keys), $same, "$name: unique keys are taken");
+	is($sql->($keys), $same, "$name: unique keys still deduplicate");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}),
-		'0', "$name: the job of before counts for the limit of its queue");
-	is($completed->('the only one'), 't', "$name: it ends");
-	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: and the next one runs");
+		'0', "$name: an existing lease counts against the concurrency limit");
+	is($completed->('the only one'), 't', "$name: the job using the concurrency limit can be completed");
+	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: completing a job frees concurrency capacity");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0],
-		'00000', "$name: a role has its privileges");
+		'00000', "$name: a role keeps its queue privileges");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('q')}))[0],
-		'42501', "$name: and no others");
+		'42501', "$name: a role gains no queue privileges");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('paused')}),
 		'0', "$name: a paused queue stays paused");
 	is($sql->(q{SELECT * FROM jobq.once('invoice')}), 'f|12', "$name: once() remembers its keys");
 	is($sql->('SELECT count(*) FROM handled'), '0', "$name: handlers are still stopped");
-	is($sql->('SELECT jobq.start_handlers()'), 't', "$name: and start");
+	is($sql->('SELECT jobq.start_handlers()'), 't', "$name: handlers can be started");
 	poll_until(
 		"$name: a handler runs its job",
 		q{SELECT count(*) = 1 FROM handled WHERE payload = '"in the database"'},
 		node => $new);
 	poll_until("$name: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues',
 		node => $new);
-	verify_ok($new, "$name: verify after work");
+	verify_ok($new, "$name: verify() passes after running jobs");
 
-	# A failover of the new server.
+	# Simulate a failover on the new server.
 	my $highest =
 	  $sql->(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 	$new->stop;
 	$new->set_standby_mode;
 	$new->start;
 	$new->promote;
-	poll_until("$name: promoted", 'SELECT NOT pg_is_in_recovery()', node => $new);
+	poll_until("$name: the server is promoted", 'SELECT NOT pg_is_in_recovery()', node => $new);
 	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}),
-		'>', $highest, "$name: tokens continue after a failover");
-	verify_ok($new, "$name: verify at the end");
+		'>', $highest, "$name: tokens keep increasing after a failover");
+	verify_ok($new, "$name: verify() passes at the end");
 	server_alive_ok($new);
 	is( $sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_namespace WHERE nspname ~ \'^jobq\''),
 		'0', "$name: the extension can be dropped");

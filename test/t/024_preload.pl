@@ -1,5 +1,5 @@
-# If the library is not preloaded, or has another version, each function says what to do, and
-# nothing crashes. The extension can be removed, and needs the memory that the manual says.
+# If the library is not preloaded or has the wrong version, every function must fail with a helpful
+# error rather than crash. Also test uninstalling, and the documented shared memory size.
 use strict;
 use warnings;
 
@@ -11,7 +11,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 $node = jobq_node('main');
-# joining() needs nothing of the library's state: the views that ask it can be read in any case
+# Skip joining(), which needs no shared state and always succeeds.
 my @calls = grep { $_->[0] ne 'joining' } jobq_calls($node);
 cmp_ok(scalar @calls, '>=', 35, 'the functions are found in the catalog');
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour');
@@ -24,8 +24,7 @@ my $states = q{SELECT 'ready', job_id, attempt FROM jobq_internal.ready
 		FROM jobq_internal.lease ORDER BY 1, 2};
 my $before = sql($states);
 
-# Written in SQL alone, or about their argument alone: they need no library, so they work, or say
-# why not. (fence() guards data in databases that run no jobs.)
+# These functions are plain SQL or depend only on their arguments, so they are allowed to succeed.
 my %plain =
   map { $_ => 1 } qw(clock discard_outbox _error_kind outboxes retry_outbox schedule_next);
 
@@ -37,12 +36,12 @@ sub all_refused
 	{
 		my ($name, $call) = @$_;
 		$session->send($call);
-		$session->result // die "$name() has ended its session";
+		$session->result // die "$name() terminated the session";
 		my $text = $session->errors;
 		my $got = $text =~ /ERROR:\s+(\w{5}):/ ? $1 : '00000';
 		next if $plain{$name} && $got eq '00000';
-		is($got, $state, "$what: $name()");
-		like($text, $message, "$what: $name() says why and what to do");
+		is($got, $state, "$what: $name() fails");
+		like($text, $message, "$what: $name() reports the cause and a hint");
 	}
 	$session->close;
 	return;
@@ -51,7 +50,7 @@ sub all_refused
 sql('CREATE DATABASE dropped');
 sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q')}, 'dropped');
 
-# The extension is there, the library is not preloaded.
+# The extension is installed, but the library is not preloaded.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = ''\n");
 $node->restart;
 all_refused(
@@ -62,27 +61,27 @@ all_refused(
 for my $view (qw(queues jobs workers))
 {
 	is((sqlstate_of($node, "SELECT * FROM jobq.$view"))[0],
-		'55000', "view $view, whose privileges or counts the library knows, cannot be read");
+		'55000', "view $view fails without preloading");
 }
 is((sqlstate_of($node, 'SELECT * FROM jobq_internal.job, jobq_internal.lease'))[0],
-	'00000', 'its owner can read the tables');
+	'00000', 'the owner can read the tables without preloading');
 is((sqlstate_of($node, "UPDATE jobq_internal.queue SET paused = paused"))[0],
-	'00000', 'the trigger of a settings table does without it');
-is(sql($states), $before, 'nothing was changed');
+	'00000', "the queue table's trigger works without preloading");
+is(sql($states), $before, 'the rejected calls changed no jobs');
 is((sqlstate_of($node, "LOAD 'jobq'"))[0], '00000', 'LOAD raises no error');
 ($_) = sqlstate_of($node, q{LOAD 'jobq'; SELECT jobq.enqueue('q')});
-is($_, '55000', 'loaded by hand in the same session');
+is($_, '55000', 'LOAD is no substitute for preloading');
 sql('CREATE DATABASE fresh');
 my ($state, $message) = sqlstate_of($node, 'CREATE EXTENSION jobq', 'fresh');
-is($state, '55000', 'CREATE EXTENSION without preloading is refused');
-like($message, qr/HINT:.*shared_preload_libraries/s, 'and says what to do');
+is($state, '55000', 'CREATE EXTENSION fails without preloading');
+like($message, qr/HINT:.*shared_preload_libraries/s, 'the hint mentions shared_preload_libraries');
 is(sql(q{SELECT count(*) FROM pg_namespace WHERE nspname = 'jobq'}, 'fresh'),
-	'0', 'and leaves nothing behind');
+	'0', 'a failed CREATE EXTENSION leaves no schema behind');
 is((sqlstate_of($node, 'DROP EXTENSION jobq', 'dropped'))[0],
-	'00000', 'DROP EXTENSION does without the library');
+	'00000', 'DROP EXTENSION works without preloading');
 server_alive_ok($node, 'nothing crashed without preloading');
 
-# As session_preload_libraries it is loaded, but too late for shared memory.
+# session_preload_libraries loads the library too late to allocate shared memory.
 $node->append_conf('postgresql.conf', "session_preload_libraries = 'jobq'\n");
 $node->reload;
 poll_until('session_preload_libraries is set',
@@ -91,51 +90,51 @@ poll_until('session_preload_libraries is set',
 is($state, '55000', 'session_preload_libraries is not enough');
 $node->append_conf('postgresql.conf', "session_preload_libraries = ''\n");
 
-# Preloaded again: it continues where it was.
+# Once the library is preloaded again, work resumes where it left off.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq'\n");
 $node->restart;
-is(sql("SELECT jobq.complete($id, $token)"), 't', 'preloaded again: the lease is still good');
+is(sql("SELECT jobq.complete($id, $token)"), 't', 'a lease is still valid once jobq is preloaded again');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
-verify_ok($node, 'verify when preloaded again');
+verify_ok($node, 'verify() passes once jobq is preloaded again');
 
-# The library is of another version than the extension: as after an upgrade of the package without
-# ALTER EXTENSION UPDATE, or the reverse. What the catalogs say is not trusted.
+# Simulate a version mismatch, such as a package upgrade without ALTER EXTENSION UPDATE. The library
+# must not rely on the installed schema then.
 sql(q{SELECT jobq.enqueue('q', delay => '100 ms')});
 my $log = -s $node->logfile;
 my $mismatch =
   qr/extension "jobq" has version 0\.0\.9, but the loaded library has version \d+\.\d+\.\d+/;
 sql(q{UPDATE pg_extension SET extversion = '0.0.9' WHERE extname = 'jobq'});
-all_refused('other version', '55000', qr/$mismatch.*HINT:.*ALTER EXTENSION jobq UPDATE/s);
+all_refused('version mismatch', '55000', qr/$mismatch.*HINT:.*ALTER EXTENSION jobq UPDATE/s);
 $node->restart;
 poll_until(
-	'the scheduler says so, once',
+	'the scheduler logs the version mismatch',
 	sub {
 		return slurp_file($node->logfile, $log) =~
 		  /jobq scheduler cannot run in database "postgres": extension "jobq" has version 0\.0\.9/;
 	});
-poll_until('and leaves',
+poll_until('the scheduler exits',
 	q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 ($state) = sqlstate_of($node, q{SELECT jobq.dequeue('q')});
-is($state, '55000', 'refused after a restart, too');
+is($state, '55000', 'a version mismatch is still detected after a restart');
 my $told = () = slurp_file($node->logfile, $log) =~ /jobq scheduler cannot run in database/g;
-cmp_ok($told, '<=', 2, 'no loop of starts');
+cmp_ok($told, '<=', 2, 'the scheduler is not restarted in a loop');
 ($state) = sqlstate_of(
 	$node, q{
 	CREATE SUBSCRIPTION other CONNECTION '' PUBLICATION other WITH (connect = false, slot_name = NONE);
 	ALTER SUBSCRIPTION other DISABLE;
 	DROP SUBSCRIPTION other});
-is($state, '00000', 'subscriptions of other tables can still be administered');
+is($state, '00000', 'a version mismatch does not break unrelated subscriptions');
 
-# A session that was there before the change, and one in the middle of a transaction.
+# Restore the correct version.
 sql(q{UPDATE pg_extension SET extversion
 		= (SELECT default_version FROM pg_available_extensions WHERE name = 'jobq')
 	WHERE extname = 'jobq'}
 );
-is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 10)}), '3', 'the right version again: jobs run');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 10)}), '3', 'jobs can be claimed once the versions match');
 sql(q{SELECT jobq.enqueue('q', delay => '50 ms')});
-poll_until('and the scheduler', q{SELECT ready = 1 FROM jobq.queues});
+poll_until('the scheduler runs once the versions match', q{SELECT ready = 1 FROM jobq.queues});
 poll_until('counters are exact again', 'SELECT bool_and(exact) FROM jobq.queues');
-verify_ok($node, 'verify at the end');
+verify_ok($node, 'verify() passes at the end');
 server_alive_ok($node);
 
 # The steps of "Uninstall jobq" in doc/operations/installation.md leave nothing behind.
@@ -157,11 +156,11 @@ is( sql(q{SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'jobq%'
 		UNION ALL SELECT evtname FROM pg_event_trigger
 		UNION ALL SELECT name FROM pg_file_settings WHERE name LIKE 'jobq.%'}),
 	'',
-	'removed: nothing is left');
-is((sqlstate_of($node, 'DROP ROLE web'))[0], '00000', 'and no privilege keeps a role');
+	'uninstalling leaves no schemas, event triggers or settings');
+is((sqlstate_of($node, 'DROP ROLE web'))[0], '00000', 'a grantee can be dropped after uninstalling');
 $node->stop;
 
-# The manual has the size of the shared memory with the default settings.
+# Check the shared memory size that the manual gives for the default settings.
 sub megabytes
 {
 	my ($libraries) = @_;
@@ -180,6 +179,6 @@ for my $page (qw(installation sizing-and-retention))
 	my ($said) =
 	  slurp_file("$FindBin::RealBin/../../doc/operations/$page.md") =~ /needs about (\d+) MB/;
 	cmp_ok(abs($said - $needed),
-		'<=', 2, "$page.md says $said MB of shared memory, and it is $needed MB");
+		'<=', 2, "the shared memory size in $page.md ($said MB) is close to the actual $needed MB");
 }
 done_testing();

@@ -1,5 +1,5 @@
-# Administrators change the tables: they rewrite and reindex them, and add indexes and
-# publications. Claims stay correct.
+# Claims must stay correct when an administrator rewrites or reindexes jobq's tables, or adds
+# indexes or publications.
 use strict;
 use warnings;
 
@@ -15,7 +15,7 @@ $node = jobq_node(
 need_extension('amcheck');
 my @tables = qw(job ready delayed lease failure dead_letter);
 
-# Every index of ours, and the administrator's, has what its table has.
+# Runs amcheck on all B-tree indexes on jobq's tables, including user-created ones.
 sub indexes_ok
 {
 	my ($what) = @_;
@@ -31,7 +31,7 @@ sub indexes_ok
 	return;
 }
 
-# Jobs carry their own number, so that a row read through a wrong address shows.
+# Enqueues jobs with numbered payloads, so that we notice a row fetched through a stale TID.
 sub load
 {
 	my ($queue, $n) = @_;
@@ -43,19 +43,19 @@ sub load
 	return;
 }
 
-# Takes $n jobs into the table claimed; every one must have the payload it was sent with.
+# Claims $n jobs into table "claimed", and checks their payloads.
 sub take_ok
 {
 	my ($what, $queue, $n, $expected) = @_;
 	sql("TRUNCATE claimed;
 		INSERT INTO claimed SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)"
 	);
-	is(sql('SELECT count(*) FROM claimed'), $expected // $n, "$what: jobs are taken");
+	is(sql('SELECT count(*) FROM claimed'), $expected // $n, "$what: the expected number of jobs is claimed");
 	is( sql(q{SELECT count(*) FROM claimed h LEFT JOIN sent s USING (job_id)
 			WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}
 		),
 		'0',
-		"$what: with their own payload");
+		"$what: each claimed job has the right payload");
 	return;
 }
 
@@ -66,7 +66,7 @@ sub complete_ok
 			WHERE NOT ok'
 		),
 		'0',
-		"$what: and completed");
+		"$what: the claimed jobs can be completed");
 	return;
 }
 
@@ -75,7 +75,7 @@ sql('CREATE EXTENSION amcheck;
 	CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)'
 );
 
-# Statistics of an empty table do not matter, and neither do bad settings.
+# Claims must not be affected by stale statistics or bad planner settings.
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
 sql("ANALYZE jobq_internal.$_") for @tables;
 load('q', 5000);
@@ -83,7 +83,7 @@ for my $settings ('',
 	'SET plan_cache_mode = force_generic_plan; SET enable_indexscan = off; SET enable_bitmapscan = off;'
   )
 {
-	# The first claim of a session also reads catalogs.
+	# Warm up first, because a session's first claim also reads the catalogs.
 	my $plan = sql("$settings SELECT jobq.dequeue('q') \\g /dev/null\n"
 		  . "EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT * FROM jobq.dequeue('q')");
 	my ($hit) = $plan =~ /"Shared Hit Blocks": (\d+)/;
@@ -93,16 +93,18 @@ for my $settings ('',
 	  or diag($plan);
 }
 
-# Rewritten tables: addresses in tickets and leases point to other rows, or past the end.
+# After a table rewrite, the TIDs in tickets and leases point to other rows or past the end of the
+# table.
 for my $rewrite ('VACUUM FULL', 'CLUSTER')
 {
 	sql(q{SELECT jobq.purge_queue('q', '{ready,delayed}')});
 	load('q', 400);
-	take_ok("$rewrite, before", 'q', 300);
-	# Leases of half of them stay, the others go, so that the table shrinks; some jobs have tickets of every kind.
+	take_ok("before $rewrite", 'q', 300);
+	# Keep some jobs leased and complete the rest, so that the table shrinks. Leave both fresh and
+	# returned tickets.
 	sql('CREATE TABLE keep AS SELECT * FROM claimed WHERE job_id % 3 = 0');
 	sql('DELETE FROM claimed WHERE job_id % 3 = 0');
-	complete_ok("$rewrite, before");
+	complete_ok("before $rewrite");
 	load('q', 100);
 	sql(q{SELECT jobq.nack(job_id, token) FROM keep WHERE job_id % 9 = 0;
 		DELETE FROM keep WHERE job_id % 9 = 0}
@@ -122,19 +124,19 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 			: "VACUUM FULL jobq_internal.$table");
 	}
 	take_ok(
-		"$rewrite, after",
+		"after $rewrite",
 		'q', 1000,
 		200 + sql(
 			q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt = 1})
 	);
-	complete_ok("$rewrite, after");
+	complete_ok("after $rewrite");
 	sql('TRUNCATE claimed; INSERT INTO claimed SELECT * FROM keep; DROP TABLE keep');
-	complete_ok("$rewrite: leases from before");
-	verify_ok($node, "$rewrite: verify");
+	complete_ok("leases acquired before $rewrite");
+	verify_ok($node, "verify() passes after $rewrite");
 	indexes_ok($rewrite);
 }
 
-# The same past the end of the relation, with rows that stay where their addresses are wrong.
+# Shrink the table so much that the remaining jobs' TIDs point past its end.
 load('q', 2000);
 sql(q{SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs
 	WHERE queue = 'q' AND state = 'ready' AND job_id < (SELECT max(job_id) - 20 FROM jobq.jobs)}
@@ -144,25 +146,25 @@ is( sql(q{SELECT count(*) > 0 FROM jobq_internal.ready r
 		WHERE (job_tid::text::point)[0] >= pg_relation_size('jobq_internal.job') / 8192}
 	),
 	't',
-	'addresses past the end');
-take_ok('past the end', 'q', 100, 21);
+	'some tickets have TIDs past the end of the job table');
+take_ok('out-of-range TIDs', 'q', 100, 21);
 sql('VACUUM FULL jobq_internal.job');
-complete_ok('past the end');
-verify_ok($node, 'past the end: verify');
+complete_ok('out-of-range TIDs');
+verify_ok($node, 'verify() passes with out-of-range TIDs');
 
-# Emptied by hand, all at once.
+# Truncate all the tables by hand.
 load('q', 100);
-take_ok('TRUNCATE, before', 'q', 10);
+take_ok('before TRUNCATE', 'q', 10);
 sql('TRUNCATE ' . join(', ', map { "jobq_internal.$_" } @tables));
 take_ok('TRUNCATE', 'q', 10, 0);
 load('q', 10);
-take_ok('TRUNCATE, after', 'q', 20, 10);
-complete_ok('TRUNCATE, after');
+take_ok('after TRUNCATE', 'q', 20, 10);
+complete_ok('after TRUNCATE');
 $node->restart;
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
-verify_ok($node, 'TRUNCATE: verify');
+verify_ok($node, 'verify() passes after TRUNCATE');
 
-# Indexes that are not ours.
+# User-created indexes
 sql(q{
 	CREATE INDEX dba_expression ON jobq_internal.job ((payload ->> 'n'), queue_id);
 	CREATE INDEX dba_partial ON jobq_internal.job (created) WHERE priority < 0;
@@ -172,33 +174,33 @@ sql(q{
 load('q', 300);
 sql(q{SELECT jobq.enqueue('q', '{"n": 0}', priority => -1)});
 sql(q{INSERT INTO sent SELECT max(job_id), 0, 'q' FROM jobq.jobs});
-take_ok('extra objects', 'q', 200);
+take_ok('extra indexes', 'q', 200);
 sql(q{SELECT jobq.nack(job_id, token) FROM claimed ORDER BY job_id LIMIT 50});
 sql(q{DELETE FROM claimed WHERE job_id IN (SELECT job_id FROM claimed ORDER BY job_id LIMIT 50)});
-complete_ok('extra objects');
+complete_ok('extra indexes');
 is( sql(q{SET enable_seqscan = off;
 		SELECT count(*) FROM jobq_internal.job j WHERE j.payload ->> 'n' IS NOT NULL}
 	),
 	'151',
-	'an extra index finds what is there');
+	'a user-created expression index is maintained');
 is( sql(q{SET enable_seqscan = off;
 		SELECT count(*) FROM jobq_internal.job WHERE payload @> '{"n": 250}'}
 	),
 	'1',
-	'one of another kind, too');
+	'a user-created GIN index is maintained');
 is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq_internal.ready}),
 	sql(q{SET enable_seqscan = off;
 		SET enable_bitmapscan = off;
 		SELECT count(*) FROM jobq_internal.ready WHERE attempt >= 0}
 	),
-	'and one of ready');
-indexes_ok('extra objects');
-verify_ok($node, 'extra objects: verify');
+	'a user-created index on the ready table is maintained');
+indexes_ok('extra indexes');
+verify_ok($node, 'verify() passes with extra indexes');
 sql('CREATE INDEX dba_brief ON jobq_internal.job (id, queue_id)');
 load('q', 10);
 sql('DROP INDEX jobq_internal.dba_brief');
-take_ok('an index made and dropped', 'q', 1000, 161);
-complete_ok('an index made and dropped');
+take_ok('after dropping an index', 'q', 1000, 161);
+complete_ok('after dropping an index');
 
 is( sql(q{SELECT string_agg(relname, ' ') FROM pg_class c
 		WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'
@@ -207,7 +209,7 @@ is( sql(q{SELECT string_agg(relname, ' ') FROM pg_class c
 	'',
 	'each table has a replica identity');
 
-# A publication of everything: rows without a replica identity leave all the same.
+# Updates and deletes must still work under a FOR ALL TABLES publication.
 sql(q{CREATE PUBLICATION everything FOR ALL TABLES});
 sql(q{SELECT pg_create_logical_replication_slot('slot', 'test_decoding')});
 sql(q{SELECT jobq.create_queue('p', max_attempts => 2, keep_completed => '100 years',
@@ -235,47 +237,47 @@ sql(q{SELECT jobq.alter_queue('p', keep_completed => '1 ms');
 );
 sql(q{SELECT jobq.fence('r', 1); SELECT jobq.fence('r', 2)});
 is((sqlstate_of($node, q{SELECT jobq.purge_queue('p', '{ready,delayed,dead,completed}')}))[0],
-	'00000', 'purge under a publication');
+	'00000', 'purge_queue() works under a publication');
 is((sqlstate_of($node, q{SELECT jobq.drop_queue('p', force => true)}))[0],
-	'00000', 'drop_queue under a publication');
+	'00000', 'drop_queue() works under a publication');
 cmp_ok(
 	sql(q{SELECT count(*) FROM pg_logical_slot_get_changes('slot', NULL, NULL)
 		WHERE data LIKE 'table jobq_internal.job: INSERT%'}
 	),
 	'>=',
 	30,
-	'what we write can be decoded');
+	'job inserts appear in logical decoding');
 sql(q{SELECT pg_drop_replication_slot('slot')});
 my @wanted = grep { /ERROR:.*replica identity/ } split /\n/, slurp_file($node->logfile);
-is("@wanted", '', 'nothing wanted a replica identity');
-verify_ok($node, 'publication: verify');
+is("@wanted", '', 'no statement failed for lack of a replica identity');
+verify_ok($node, 'verify() passes under a publication');
 
-# The original has come round a few generations.
+# Promote the publisher twice to advance its ID and token generations.
 $node->stop;
 $node->set_standby_mode;
 $node->start;
 $node->promote;
-poll_until('promoted', 'SELECT NOT pg_is_in_recovery()');
+poll_until('the server is promoted', 'SELECT NOT pg_is_in_recovery()');
 $node->stop;
 $node->set_standby_mode;
 $node->start;
 $node->promote;
-poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()');
+poll_until('the server is promoted again', 'SELECT NOT pg_is_in_recovery()');
 
 sql('CREATE DATABASE shard');
 sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'); SELECT jobq.set_shard(3)}, 'shard');
 is(sql('SELECT id_floor >> 45 FROM jobq_internal.origin', 'shard'),
-	3, 'a new database there can still become a shard');
+	3, 'a new database on a promoted server can become a shard');
 sql('DROP DATABASE shard');
 
-# A subscriber is a copy, also if it has run jobs itself: it changes nothing until adopt(), and then
-# its ids and tokens come after those of the original.
+# A subscriber counts as a copy, even if it has run jobs of its own. It is read-only until adopt(),
+# after which its IDs and tokens exceed the publisher's.
 my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
 my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin',
-	'a table shows how far ids and tokens have come');
+	'the origin table records the current ID and token floors');
 $there->(
 	'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text);
 		CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)'
@@ -289,24 +291,24 @@ $there->(q{CREATE SUBSCRIPTION sub CONNECTION $$}
 	  . $node->connstr('postgres')
 	  . q{$$ PUBLICATION everything WITH (enabled = false, binary = true)});
 is((sqlstate_of($other, q{SELECT jobq.create_queue('early')}))[0],
-	'55000', 'a subscriber is read-only before any row has come');
+	'55000', 'a subscriber is read-only before any row has arrived');
 my $identity = $there->('TABLE jobq_internal.identity');
 $there->('ALTER SUBSCRIPTION sub ENABLE');
 poll_until(
-	'the subscriber has it all',
+	'the initial table sync finishes',
 	q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')},
 	node => $other);
-is($there->(q{SELECT count(*) FROM jobq_internal.job}), '20', 'the jobs are there');
-is($there->('TABLE jobq_internal.identity'), $identity, 'but not the identity of the original');
+is($there->(q{SELECT count(*) FROM jobq_internal.job}), '20', 'jobs are replicated to the subscriber');
+is($there->('TABLE jobq_internal.identity'), $identity, "the publisher's identity is not replicated");
 my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
-is($state, '55000', 'a subscriber runs nothing');
-like($message, qr/HINT:.*adopt/s, 'until adopt()');
+is($state, '55000', 'dequeue() fails on a subscriber');
+like($message, qr/HINT:.*adopt/s, 'the hint on a subscriber mentions adopt()');
 like(
 	(sqlstate_of($other, 'SELECT jobq.adopt()'))[1],
 	qr/while a subscription is replicating/,
-	'which waits for the end of the subscription');
+	'adopt() fails while the subscription exists');
 
-# It receives the deletions of tickets.
+# Ticket deletions are replicated.
 sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token, '1 hour')) FROM jobq.dequeue('q', 3)});
@@ -324,7 +326,7 @@ $there->(
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
 	qr/enqueue\(\) on a logical replication subscriber/,
-	'it stays read-only without the subscription');
+	'a subscriber stays read-only after DROP SUBSCRIPTION');
 like(
 	(   sqlstate_of(
 			$other,
@@ -332,22 +334,23 @@ like(
 				jobq.adopt()}
 		))[1],
 	qr/replication origin/,
-	'a session that replicates cannot adopt it');
+	'adopt() fails in a session with a replication origin');
 $there->(
 	q{
 	UPDATE jobq_internal.identity SET db_oid = (SELECT oid FROM pg_database WHERE datname = 'postgres');
 	INSERT INTO jobq_internal.identity TABLE jobq_internal.identity});
 is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0],
-	'55000', 'it is also a copy if a tool has added rows to identity and origin');
+	'55000', 'a database with extra identity and origin rows counts as a copy');
 $there->(q{UPDATE jobq_internal.identity SET db_oid = 0; SELECT jobq.adopt()});
-verify_ok($other, 'subscriber: verify after adopt()');
-cmp_ok($there->(q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');
-cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, 'and tokens');
+verify_ok($other, 'verify() passes on the subscriber after adopt()');
+cmp_ok($there->(q{SELECT jobq.enqueue('q')}), '>', $id, "the adopted subscriber's IDs exceed the publisher's");
+cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, "the adopted subscriber's tokens exceed the publisher's");
 $there->(q{SELECT jobq.create_queue('another')});
-poll_until('counters are exact there', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
-verify_ok($other, 'subscriber: verify');
+poll_until('counters become exact on the subscriber', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
+verify_ok($other, 'verify() passes on the subscriber after running jobs');
 
-# The way back, without a copy of the data: it does not learn how far its publisher has come.
+# Subscribe with copy_data = false, as for a failback. The subscriber then never learns the
+# publisher's ID and token floors.
 my $subscribe =
 	q{CREATE SUBSCRIPTION back CONNECTION $$}
   . $node->connstr('postgres')
@@ -358,26 +361,26 @@ my @before = split /\|/, $there->($numbers);
 my $waiter = JobqSession->new($other);
 $waiter->send(q{SELECT jobq.dequeue('empty', wait => '1 hour')});
 poll_until(
-	'a worker waits',
+	'a worker is waiting',
 	q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $waiter->pid,
 	node => $other);
 $there->("$subscribe; DROP SUBSCRIPTION back");
 my $adopter = JobqSession->new($other);
 $adopter->query('BEGIN; SELECT jobq.adopt()');
 $waiter->result;
-is($waiter->sqlstate, '55000', 'a worker does not sleep through adopt()');
+is($waiter->sqlstate, '55000', 'adopt() interrupts a waiting worker');
 $waiter->close;
 
-# A subscription that comes before the commit of adopt() waits for it.
+# CREATE SUBSCRIPTION must wait for a concurrent adopt() to commit.
 my $subscriber = JobqSession->new($other);
 $subscriber->send($subscribe);
 poll_until(
-	'the subscription waits',
+	'CREATE SUBSCRIPTION is blocked',
 	'SELECT cardinality(pg_blocking_pids(' . $subscriber->pid . ')) > 0',
 	node => $other);
 my @after = split /\|/, $adopter->query($numbers);
 cmp_ok($after[$_] - $before[$_],
-	'>', 16, 'there is room for the ' . qw(ids tokens) [$_] . ' of the publisher')
+	'>', 16, 'adopt() leaves a gap for unreplicated ' . qw(ids tokens) [$_] . ' from the publisher')
   for 0, 1;
 $adopter->query('COMMIT');
 $subscriber->result;
@@ -385,30 +388,32 @@ $_->close for $adopter, $subscriber;
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
 	qr/logical replication subscriber/,
-	'then the database is a subscriber again');
+	'a subscription that waited for adopt() makes the database read-only again');
 $there->('TRUNCATE jobq_internal.identity, jobq_internal.origin');
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
 	qr/logical replication subscriber/,
-	'also after TRUNCATE');
+	'a subscriber stays read-only after identity and origin are truncated');
 $there->('DROP SUBSCRIPTION back');
 like(
 	(sqlstate_of($other, q{SELECT jobq.enqueue('q')}))[1],
 	qr/logical replication subscriber/,
-	'and when the subscription is gone, too');
+	'a truncated subscriber stays read-only after DROP SUBSCRIPTION');
 $there->('SELECT jobq.adopt()');
-verify_ok($other, 'subscriber: verify after the way back');
+verify_ok($other, 'verify() passes on the subscriber after failback');
 server_alive_ok($other);
 $other->stop;
 sql('DROP PUBLICATION everything');
 sql(q{SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots});
 
-# A commit reads the queue again if it has changed. The indexes by which it does so can be new.
+# A commit reloads a queue that has changed, possibly using indexes that were rebuilt during the
+# transaction.
 sql(q{SELECT jobq.create_queue('reindexed')});
 $id = sql(q{SELECT jobq.enqueue('reindexed')});
 for my $table (qw(queue cool_down group_setting))
 {
-	# A new session reads the queue in this transaction. job() makes it do so by the id, as the commit does.
+	# Use a new session, so that the queue is loaded in this transaction. job() looks it up by ID,
+	# as the commit does.
 	my $producer = JobqSession->new($node);
 	$producer->query(qq{BEGIN; SELECT jobq.job($id); SELECT jobq.enqueue('reindexed')});
 	sql("REINDEX TABLE CONCURRENTLY jobq_internal.$table");
@@ -419,7 +424,7 @@ for my $table (qw(queue cool_down group_setting))
 }
 sql(q{SELECT jobq.drop_queue('reindexed', force => true)});
 
-# All of it while jobs flow.
+# Run the maintenance commands under load.
 sql(q{SELECT jobq.create_queue('flow',
 	lease => '1 hour', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')}
 );
@@ -432,7 +437,7 @@ SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('flow'))
 SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) FROM jobq.dequeue('flow', 4)) x;
 });
 my $flow = start_pgbench('-c', 4, '-R', 200, '-f', "$dir/flow.sql");
-poll_until('jobs flow', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
+poll_until('jobs are being completed', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
 my $log_start = -s $node->logfile;
 my $completed = q{SELECT completed_total FROM jobq.queues WHERE queue = 'flow'};
 for my $round (1 .. 3)
@@ -448,19 +453,19 @@ for my $round (1 .. 3)
 	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq_internal.ready (priority)');
 	sql('DROP INDEX CONCURRENTLY jobq_internal.dba_flow');
 	becomes("SELECT ($completed) > $before",
-		"maintenance went round while jobs flowed, round $round");
+		"round $round: jobs keep completing during maintenance");
 }
-stop_pgbench_ok($flow, 'no client failed meanwhile');
-# The scheduler and autovacuum give way to a lock that lasts long.
+stop_pgbench_ok($flow, 'no client failed during maintenance');
+# Lock timeouts in the scheduler and autovacuum cancellations are expected.
 my @errors =
   grep { /(ERROR|FATAL|PANIC):/ && !/due to lock timeout|canceling autovacuum/ } split /\n/,
   slurp_file($node->logfile, $log_start);
-is("@errors[0 .. ($#errors < 3 ? $#errors : 3)]", '', 'no statement failed meanwhile');
+is("@errors[0 .. ($#errors < 3 ? $#errors : 3)]", '', 'no statement failed during maintenance');
 indexes_ok('flow');
 my $live =
   q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'flow' AND state IN ('ready', 'delayed', 'active')};
 poll_until(
-	'all jobs get done',
+	'all jobs are completed',
 	sub {
 		sql(q{SELECT count(*)
 			FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('flow', 1000)) x}
@@ -471,13 +476,13 @@ poll_until(
 	sql(q{SELECT state, attempt, count(*)
 		FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}
 	));
-# Some rows are no longer needed. The first pass after a start of the server deletes them; later ones do so once a day.
+# Obsolete rows are deleted by the first maintenance pass after server start, and then once a day.
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
 sql("INSERT INTO jobq_internal.step
 	SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"
-);    # as a signal leaves it whose job has ended meanwhile
+);    # simulates a signal whose job finished concurrently
 sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error)
 	SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days',
 		CASE n WHEN 5 THEN 'refused' END
@@ -488,14 +493,14 @@ sql(q{SELECT jobq.enqueue('awake', delay => '10 ms')});
 becomes(
 	q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1)
 		AND (SELECT count(*) FROM jobq.outbox) < 5},
-	'old rows are deleted');
+	'orphaned signals and old outbox rows are deleted');
 is( sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.signals'),
 	"$waiting $gone",
-	'but not the signals of live jobs');
-poll_until('the outbox, too', 'SELECT count(*) = 4 FROM jobq.outbox');
+	'signals for live jobs are retained');
+poll_until('the outbox is trimmed', 'SELECT count(*) = 4 FROM jobq.outbox');
 is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'),
-	'1 2 3 5', 'nor young rows, and those that were refused');
-verify_ok($node, 'verify at the end');
+	'1 2 3 5', 'recent and rejected outbox rows are retained');
+verify_ok($node, 'verify() passes at the end');
 server_alive_ok($node);
 $node->stop;
 done_testing();

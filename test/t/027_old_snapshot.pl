@@ -1,5 +1,6 @@
-# An old snapshot, an open prepared transaction or a replication slot keeps dead rows in every
-# table. The cost of a claim must not grow with them. The test counts buffers, because times vary.
+# An old snapshot, a prepared transaction or a replication slot prevents vacuum from removing dead
+# tuples. The cost of a claim must not grow with their number. We count buffers because timings are
+# too noisy.
 use strict;
 use warnings;
 
@@ -16,7 +17,7 @@ $node = jobq_node(
 my $cycles = 4;
 my $batch = 6000;
 
-# Buffers that a statement of a session touches.
+# Returns the number of shared buffers that a query accesses.
 sub buffers
 {
 	my ($session, $query) = @_;
@@ -26,14 +27,16 @@ sub buffers
 	return $hit + $read;
 }
 
-# The least of five calls, because a session reads the catalogs again after each vacuum of a table.
+# Returns the minimum of five runs, because a concurrent vacuum makes the session reread the
+# catalogs.
 sub least_buffers
 {
 	my ($session, $query) = @_;
 	return min(map { buffers($session, $query) } 1 .. 5);
 }
 
-# A life of $batch jobs: enqueued, taken in tens, most completed, some failed once, some released, some delayed.
+# Enqueue $batch jobs, some delayed, and process them ten at a time. Some fail or are released
+# before they complete.
 my $cycle = qq{
 	DO \$\$
 	DECLARE
@@ -61,8 +64,8 @@ my $cycle = qq{
 		END LOOP;
 	END \$\$};
 
-# What a worker does: buffers of each function. The least of some rounds: a vacuum beside it has the
-# session read catalogs again, now and then.
+# Measures the buffer accesses of each worker call. Uses the minimum of several rounds, because a
+# concurrent vacuum makes the session reread the catalogs.
 sub measure
 {
 	my ($session) = @_;
@@ -70,18 +73,18 @@ sub measure
 	for (1 .. 4)
 	{
 		my %b;
-		# The tickets of both lanes, fresh and returned.
+		# Exercise both the fresh and the returned lane.
 		my $id = $session->query(q{SELECT jobq.enqueue('q')});
 		$b{dequeue} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
 		my $token =
 		  $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
 		$b{nack} = buffers($session, "SELECT jobq.nack($id, $token)");
-		$b{'dequeue again'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
+		$b{'dequeue of a retry'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
 		$token = $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
 		$b{extend} = buffers($session, "SELECT jobq.extend($id, $token)");
 		$b{complete} = buffers($session, "SELECT jobq.complete($id, $token)");
-		$b{'dequeue of nothing'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
-		$b{'view queues'} = buffers($session, 'SELECT * FROM jobq.queues');
+		$b{'empty dequeue'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
+		$b{'jobq.queues'} = buffers($session, 'SELECT * FROM jobq.queues');
 		$least{$_} = min($b{$_}, $least{$_} // $b{$_}) for keys %b;
 	}
 	return %least;
@@ -107,7 +110,7 @@ my %hold = (
 		},
 		sub { $holder->query(q{ROLLBACK PREPARED 'old'}) }
 	],
-	# One transaction with an enqueue that stays open, and whose job comes at last.
+	# A long-running producer transaction, which eventually commits.
 	'open producer' => [
 		sub { $holder->query(q{BEGIN; SELECT jobq.enqueue('q', '"late"')}) },
 		sub { $holder->query('COMMIT') }
@@ -129,19 +132,20 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 	note("$what: $_: $first{$_} buffers, then $last{$_}") for sort keys %last;
 	for (sort keys %last)
 	{
-		# A page split or a free space map page more is nothing; ten thousand dead rows would be hundreds.
-		cmp_ok($last{$_}, '<=', 1.5 * $first{$_} + 20, "$what: $_");
+		# Allow for a page split or an extra FSM page. Scanning the dead tuples would cost hundreds
+		# of buffers.
+		cmp_ok($last{$_}, '<=', 1.5 * $first{$_} + 20, "$what: the cost of $_ does not grow with dead tuples");
 	}
 	my $pages = sql(
 		q{SELECT sum(pg_relation_size(c.oid)) / 8192
 			FROM pg_class c WHERE c.relname IN ('ready', 'ready_scan')}
 	);
-	cmp_ok($pages, '>', 100, "$what: there were dead rows to walk");
+	cmp_ok($pages, '>', 100, "$what: dead tuples have accumulated");
 	$hold{$what}[1]->();
 	if ($what eq 'open producer')
 	{
 		is($worker->query(q{SELECT payload FROM jobq.dequeue('q')}),
-			'"late"', 'the late job comes at once');
+			'"late"', "the long transaction's job is delivered right after its commit");
 		sql(q{SELECT jobq.complete(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 	}
 	$worker->close;
@@ -149,7 +153,8 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 	);
 }
 
-# Many claims in one transaction stay linear: their own dead rows are not walked either.
+# Claims must not rescan the tuples that their own transaction deleted, or the total cost would be
+# quadratic.
 my $worker = JobqSession->new($node);
 sql(q{SELECT count(*)
 	FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5020) n))}
@@ -162,16 +167,16 @@ my $late = least_buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
 cmp_ok(
 	$late, '<=',
 	1.5 * $early + 20,
-	"5,000 claims in one transaction: $early buffers, then $late");
+	"claim cost is stable over 5,000 claims in one transaction ($early, then $late buffers)");
 $worker->query('ROLLBACK');
 is( $worker->query(
 		q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10000)) x}
 	),
 	'5020',
-	'rolled back, they all come');
+	'all jobs are delivered after the claims roll back');
 $worker->close;
 
-# A step that is a cursor gets a new result again and again, in the transactions of its worker.
+# A step that serves as a cursor has its result replaced in many transactions.
 sql(q{SELECT jobq.create_queue('crawl'); SELECT jobq.enqueue('crawl')});
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
 $worker = JobqSession->new($node);
@@ -182,29 +187,30 @@ $worker->query("SELECT $move FROM generate_series(1, 20) n");
 my $first = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
 $worker->query("DO \$\$BEGIN FOR n IN 1 .. 10000 LOOP PERFORM $move; COMMIT; END LOOP; END\$\$");
 my $last = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
-cmp_ok($last, '<=', 1.5 * $first + 20, "10,000 new results of a step: $first buffers, then $last");
-is($worker->query(qq{SELECT jobq.complete($crawl, $lease)}), 't', 'the job ends');
+cmp_ok($last, '<=', 1.5 * $first + 20, "step() cost is stable over 10,000 replacements ($first, then $last buffers)");
+is($worker->query(qq{SELECT jobq.complete($crawl, $lease)}), 't', 'the job completes after many step replacements');
 $worker->close;
 $holder->query('ROLLBACK');
 
-# A run of a schedule reads none of the dead rows that earlier runs have left.
+# Firing a schedule must not read the dead tuples left by earlier runs.
 sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s');
 	SELECT jobq.schedule('s', 'every 1 seconds', 's')}
 );
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
-sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)});    # it reads them, too
+sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)});    # would skew the counts
 sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP
 		UPDATE jobq_internal.schedule SET next_run = next_run + interval '1 us',
 			version = version + 1;
 	END LOOP;
 	END$$}
 );
-close_sessions();    # which counts its buffers now, and not later
-# Waits for some runs. Returns how many there were so far, and the buffers of the table and its indexes.
+close_sessions();    # flush the session's buffer statistics now
+# Waits for $runs runs. Returns the run count and the buffer accesses to the schedule table and its
+# indexes.
 sub runs_and_buffers
 {
 	my ($runs) = @_;
-	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
+	poll_until("the schedule fires $runs times", "SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
 	return split /\|/, sql(
 		q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run),
 				heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
@@ -213,7 +219,7 @@ sub runs_and_buffers
 }
 my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq_internal.schedule_run'));
 my ($all_runs, $after) = runs_and_buffers($runs + 5);
-cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'a run of a schedule');
+cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'firing a schedule does not scan dead tuples');
 $holder->query('ROLLBACK');
 sql(q{SELECT jobq.drop_queue('s', force => true);
 	ALTER TABLE jobq_internal.schedule RESET (autovacuum_enabled)}

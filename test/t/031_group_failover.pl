@@ -1,5 +1,5 @@
-# Groups during crashes, restarts and failovers: no token is used twice, the order is kept, no job
-# is lost, and all groups continue.
+# Across crashes, restarts and failovers, groups must stay in order and keep making progress,
+# without losing a job or reusing a token.
 use strict;
 use warnings;
 
@@ -25,7 +25,7 @@ my $kills = 0;
 sub disable
 {
 	configure('jobq.enabled = off');
-	return poll_until('the scheduler leaves',
+	return poll_until('the scheduler exits',
 		q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 }
 
@@ -36,7 +36,7 @@ sub crash
 	return;
 }
 
-# Jobs of a group, with payloads from $from to $to.
+# Enqueues jobs in a group, with payloads $from to $to.
 sub fill
 {
 	my ($on, $queue, $key, $from, $to) = @_;
@@ -46,7 +46,7 @@ sub fill
 			group_keys => array_fill('$key'::text, ARRAY[$to - $from + 1]))");
 }
 
-subtest 'leases from before a crash' => sub {
+subtest 'leases get a grace period after a crash' => sub {
 	sql(q{SELECT jobq.create_queue('q',
 		lease => '1 hour', max_attempts => 100, backoff => 'fixed', backoff_base => '0 s')}
 	);
@@ -63,13 +63,13 @@ subtest 'leases from before a crash' => sub {
 		);
 	};
 	my $marked = JobqSession->new($node);
-	# each group in turn; a job without a group comes when its lane has its turn
+	# Pause all groups and resume them one at a time, to control which job each dequeue gets.
 	sql(q{SELECT jobq.pause_group('q', k) FROM unnest('{long,short,over,marked,late}'::text[]) k});
-	is($keep->(), 'alone', 'taken: alone');
+	is($keep->(), 'alone', 'the ungrouped job is claimed');
 	for my $key (qw(long short over late))
 	{
 		sql("SELECT jobq.resume_group('q', '$key')");
-		is($keep->(), $key, "taken: $key");
+		is($keep->(), $key, "group $key is claimed");
 	}
 	sql(q{SELECT jobq.resume_group('q', 'marked')});
 	$marked->query(q{SET jobq.session_liveness = on});
@@ -80,13 +80,13 @@ subtest 'leases from before a crash' => sub {
 					FROM jobq.dequeue('q') RETURNING what}
 		),
 		'marked',
-		'taken by a session that is tied to it');
+		'a group is claimed with session liveness');
 
 	crash();
 	$marked->close;
 	my ($late, $late_token) = split /\|/,
 	  sql(q{SELECT job_id, token FROM claimed WHERE what = 'late'});
-	# they have run out, as far as their own time goes, when the server had been down for long
+	# Backdate the leases, as if they had expired during a long outage.
 	disable();
 	sql(q{UPDATE jobq_internal.lease l SET started = now() - interval '1 hour' - v.length,
 			lease_until = now() - interval '1 hour'
@@ -97,7 +97,7 @@ subtest 'leases from before a crash' => sub {
 	crash();
 	my $at = {};
 	poll_until(
-		'leases end',
+		'the short leases are reclaimed',
 		sub {
 			for (
 				split /\n/,
@@ -112,96 +112,96 @@ subtest 'leases from before a crash' => sub {
 			sql("SELECT jobq.extend($late, $late_token, '1 hour')") if !$at->{extended}++;
 			return $at->{short} && $at->{over} && $at->{alone};
 		});
-	# The grace of a long lease is 30 s.
+	# The grace period is the lease length, capped at 30 s.
 	cmp_ok($at->{alone} // 0,
-		'>=', 1.9, 'a lease that is over has its length once more, from the start on');
-	cmp_ok($at->{alone} // 99, '<', 30, 'and no longer');
-	cmp_ok($at->{over} // 0, '>=', 1.9, 'so has that of a group');
-	cmp_ok($at->{over} // 99, '<', 30, 'and no longer');
-	cmp_ok($at->{short} // 0, '>=', 3.9, 'so has another one, by its length');
-	cmp_ok($at->{short} // 99, '<', 30, 'and no longer');
-	ok(!$at->{late}, 'a worker that came back meanwhile keeps its group');
-	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'and completes its job');
+		'>=', 1.9, 'an expired 2 s job lease gets a 2 s grace period after startup');
+	cmp_ok($at->{alone} // 99, '<', 30, 'a 2 s job lease does not get the maximum grace period');
+	cmp_ok($at->{over} // 0, '>=', 1.9, 'an expired 2 s group lease gets a 2 s grace period');
+	cmp_ok($at->{over} // 99, '<', 30, 'a 2 s group lease does not get the maximum grace period');
+	cmp_ok($at->{short} // 0, '>=', 3.9, 'an expired 4 s group lease gets a 4 s grace period');
+	cmp_ok($at->{short} // 99, '<', 30, 'a 4 s group lease does not get the maximum grace period');
+	ok(!$at->{late}, 'a worker that extends during the grace period keeps its group');
+	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'a worker that extends during the grace period can complete its job');
 	is( sql(q{SELECT string_agg(what, ' ' ORDER BY what)
 			FROM claimed JOIN jobq_internal.lease USING (token) WHERE what <> 'late'}
 		),
 		'long marked',
-		'what has time left lasts, also of a session that has not survived');
+		'unexpired leases survive a crash, even with session liveness');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE what = 'long'}),
-		't', 'its token is good');
+		't', "an unexpired lease's token is valid after the crash");
 	my $old = sql('SELECT max(token) FROM claimed');
 	advance_clock('1 hour');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM jobq_internal.lease l JOIN claimed h USING (token)
 			WHERE h.what = 'marked')},
-		'it ends with its time and the grace');
+		"the crashed session's lease is reclaimed when it expires");
 	is( sql(qq{SELECT string_agg(group_key || payload || attempt || (token > $old)::text, ' ' ORDER BY group_key)
 			FROM jobq.dequeue('q', 100) WHERE group_key IS NOT NULL}),
 		'late21true long21true marked12true over12true short12true',
-		'every group continues at its first unfinished job, under greater tokens');
+		'every group resumes at its first unfinished job, with a higher token');
 	is( (sqlstate_of($node, "SELECT jobq.complete(job_id, token) FROM claimed WHERE what = '$_'"))
 		[0],
 		'JQ001',
-		"$_: the old token is over") for qw(over short marked);
+		"$_: the reclaimed lease's token is rejected") for qw(over short marked);
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('q', force => true), jobq.test_clock('0'); DROP TABLE claimed});
 };
 
-subtest 'a rate survives restart and idleness' => sub {
+subtest "an idle group's rate limit survives a restart" => sub {
 	sql(q{SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 hour')}
 	);
 	sql(q{SELECT jobq.alter_group('rate', 'own',
 		rate_limit => 4, rate_interval => '4 days', weight => 3)}
 	);
 	fill($node, 'rate', $_, 1, 1) for qw(own queues);
-	# a dequeue alone need not survive a crash; with a completion it does
+	# Also complete the jobs, because a dequeue alone might not survive a crash.
 	is( sql(q{SELECT count(*)
 			FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('rate', 2)) x}
 		),
 		'2',
-		'one each');
-	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'they are idle');
+		'each group runs one job');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'both groups are idle');
 	my $next = sql('SELECT group_key, next_at FROM jobq_internal.group_rate ORDER BY 1');
 	for my $how ('immediate', 'fast')
 	{
 		$node->stop($how);
 		$node->start;
 		is(sql('SELECT group_key, next_at FROM jobq_internal.group_rate ORDER BY 1'),
-			$next, "$how: the rates are there");
+			$next, "$how stop: rate limit state is preserved");
 		is( sql(q{SELECT weight, rate_limit, rate_interval
 				FROM jobq_internal.group_setting WHERE group_key = 'own'}
 			),
 			'3|4|4 days',
-			"$how: so are the settings");
+			"$how stop: group settings are preserved");
 	}
 	fill($node, 'rate', $_, 2, 3) for qw(own queues);
 	becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'rate' AND state = 'wait'},
-		'they wait for their rate');
+		'both groups are still rate-limited');
 	is(sql(q{SELECT group_key, wake_at FROM jobq.groups WHERE queue = 'rate' ORDER BY 1}),
-		$next, 'until the time that was set before');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'and hold no worker');
+		$next, 'the next start times are unchanged');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'rate-limited groups cannot be claimed');
 	crash();
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'nor after a crash');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'rate-limited groups cannot be claimed after a crash');
 	sql(q{SELECT jobq.alter_group('rate', 'own', rate_limit => 1000, rate_interval => '1 s')});
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('rate', force => true)});
 };
 
-subtest 'a worker that leaves, and a crash' => sub {
+subtest 'a drain continues after a crash' => sub {
 	sql(q{SELECT jobq.create_queue('leave', lease => '1 hour')});
 	fill($node, 'leave', "k$_", 1, 2) for 1 .. 4;
 	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('leave', 4, worker => 'old')}
 	);
 	is(sql(q{SELECT jobq.drain_worker('old', step => 2, pause => '100 ms')}), '4',
-		'asked to leave');
+		'drain_worker() finds four groups');
 	crash();
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'migrating'}),
-		'2', 'what was marked is marked');
+		'2', 'migrating groups are still marked after the crash');
 	is( sql(q{SELECT string_agg(answer, ' ' ORDER BY answer)
 			FROM (SELECT jobq.extend(job_id, token) AS answer FROM claimed) x}
 		),
 		'drain drain ok ok',
-		'the worker learns of it');
+		'extend() reports the drain after the crash');
 	my $done = 0;
 	becomes(
 		sub {
@@ -210,19 +210,19 @@ subtest 'a worker that leaves, and a crash' => sub {
 					RETURNING jobq.complete(job_id, token)}) =~ /t/g;
 			return $done == 4;
 		},
-		'the scheduler asks until all are handed over');
+		'the scheduler continues the drain until all groups are handed over');
 	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL',
-		'the drain has ended');
+		'the drain finishes');
 	is( sql(q{SELECT string_agg(payload::text || ' ' || attempt, ', ') FROM jobq.dequeue('leave', 4)}
 		),
 		'2 1, 2 1, 2 1, 2 1',
-		'the next jobs follow');
+		'each drained group resumes with its next job');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('leave', force => true); DROP TABLE claimed});
 };
 
-# Load: producers that agree on an order by the lock of a row, workers that take several jobs, fail,
-# release, and complete with their write.
+# In this workload, producers serialize on a row lock to define each group's order. Workers claim
+# several jobs at a time, and randomly fail them, release them, or complete them along with a write.
 sql(q{
 	SELECT jobq.create_queue('load', lease => '2 s', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s');
 	CREATE TABLE sent (group_key text PRIMARY KEY, n int NOT NULL);
@@ -299,7 +299,7 @@ sql(q{
 my %tokens;
 my $highest_token = 0;
 
-# What a worker said it took: no token may come twice, nor be lower than what was known before.
+# Checks that the tokens that the workers logged are unique and exceed those from earlier rounds.
 sub note_tokens
 {
 	my ($name, @outputs) = @_;
@@ -314,11 +314,11 @@ sub note_tokens
 		}
 	}
 	$highest_token = max($highest_token, @new);
-	is("@wrong", '', "$name: no token twice, none lower than before (" . @new . ' tokens)');
+	is("@wrong", '', "$name: tokens are unique and increasing (" . @new . ' tokens)');
 	return;
 }
 
-# In every group the jobs were done in the order in which they were sent, once each, under tokens that grow.
+# Finds jobs that were completed out of order, more than once, or with a decreasing token.
 my $disorder = q{
 	SELECT group_key, n, expected, token, before FROM (
 		SELECT group_key, n, row_number() OVER w AS expected, token, lag(token, 1, 0::bigint) OVER w AS before
@@ -352,17 +352,17 @@ sub start_load
 	return @workers;
 }
 
-# Runs load until so much is done, breaks it off, and has a look.
+# Runs the workload for 300 jobs, interrupts it by calling $break, and checks the results.
 sub load_round
 {
 	my ($name, $break) = @_;
 	my $before = sql('SELECT count(*) FROM done');
 	my @workers = start_load();
 	poll_until(
-		"$name: work is being done",
+		"$name: jobs are being completed",
 		sub {
 			$_->{run}->pump_nb for grep { $_->{run}->pumpable } @workers;
-			# A session that has not connected yet would escape the break, and never end.
+			# Wait for all sessions to connect, or one could miss the interruption and run forever.
 			return sql('SELECT count(*) FROM done') > $before + 300
 			  && sql(q{SELECT count(*) FROM pg_stat_activity WHERE application_name = 'load'}) >=
 			  grep { $_->{run}->pumpable } @workers;
@@ -372,9 +372,9 @@ sub load_round
 	eval { $_->{run}->finish } for @workers;
 	note_tokens($name, map { $_->{err} } @workers);
 	my @errors = grep { /ERROR/ && !/terminating|crash/ } map { split /\n/, $_->{err} } @workers;
-	is("@errors", '', "$name: the workers met no error");
-	is(sql($disorder), '', "$name: every group in order");
-	verify_ok($node, "$name: verify");
+	is("@errors", '', "$name: the workers saw no unexpected errors");
+	is(sql($disorder), '', "$name: every group ran in order");
+	verify_ok($node, "$name: verify() passes");
 	return;
 }
 
@@ -383,7 +383,7 @@ sub kill_one
 	my ($like) = @_;
 	my $pid;
 	poll_until(
-		'a victim',
+		'a backend to kill is found',
 		sub {
 			$pid = sql(
 				"SELECT pid FROM pg_stat_activity
@@ -399,10 +399,10 @@ sub kill_one
 }
 
 subtest 'crashes under load' => sub {
-	load_round('a producer killed', sub { kill_one('produce') });
-	load_round('a worker killed', sub { kill_one('consume') });
-	load_round('another worker killed', sub { kill_one('consume(10') });
-	load_round('an immediate stop', sub { crash() });
+	load_round('producer killed', sub { kill_one('produce') });
+	load_round('worker killed', sub { kill_one('consume') });
+	load_round('batch worker killed', sub { kill_one('consume(10') });
+	load_round('immediate stop', sub { crash() });
 	load_round(
 		'sessions terminated',
 		sub {
@@ -410,38 +410,38 @@ subtest 'crashes under load' => sub {
 				FROM pg_stat_activity WHERE application_name = 'load'}
 			);
 		});
-	# all that is left, by one worker
+	# Drain the remaining jobs with a single worker.
 	my $s = JobqSession->new($node);
 	becomes(q{SELECT count(*) = 0 FROM jobq.groups WHERE queue = 'load' AND state = 'leased'},
-		'leases of the dead workers end');
+		"the terminated workers' leases are reclaimed");
 	poll_until(
-		'the rest',
+		'the remaining jobs are drained',
 		sub {
 			$s->query('CALL consume(10, true)');
 			sql('SELECT count(*) FROM jobq_internal.job') eq '0';
 		},
 		long => 1);
-	note_tokens('the rest', $s->errors);
+	note_tokens('final drain', $s->errors);
 	$s->close;
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}),
-		'0', 'nothing is left');
-	is(sql($disorder), '', 'every group in order');
+		'0', 'all jobs are completed');
+	is(sql($disorder), '', 'every group ran in order');
 	is( sql('SELECT group_key FROM sent
 			WHERE n <> (SELECT count(*) FROM done WHERE done.group_key = sent.group_key)'
 		),
 		'',
-		'and complete');
+		'no group is missing a job');
 	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'all groups are idle');
-	cmp_ok(sql('SELECT count(*) FROM done'), '>', 1500, 'there was work');
+	cmp_ok(sql('SELECT count(*) FROM done'), '>', 1500, 'the workload completed more than 1,500 jobs');
 	verify_ok($node);
 	my @died =
 	  slurp_file($node->logfile) =~ /(was terminated by signal[^\n]*|TRAP:[^\n]*|PANIC:[^\n]*)/g;
-	is(scalar(grep { !/signal 9/ } @died), 0, 'nothing died but what was killed') or diag("@died");
-	is(scalar @died, $kills, 'and of that, each once');
+	is(scalar(grep { !/signal 9/ } @died), 0, 'no process crashed except by SIGKILL') or diag("@died");
+	is(scalar @died, $kills, 'the log shows one crash per killed backend');
 };
 
-# Failover. Each standby lags when it is promoted: what its primary did last is not known there, and
-# happens again, in order.
+# Failover tests. Each standby is lagging when it is promoted, so the primary's last jobs run again,
+# in the same order.
 sub standby
 {
 	my ($name, $of) = @_;
@@ -458,14 +458,14 @@ sub cut_off
 	$standby->append_conf('postgresql.conf', "primary_conninfo = ''\n");
 	$standby->reload;
 	poll_until(
-		'the standby is cut off',
+		'the standby stops streaming',
 		'SELECT count(*) = 0 FROM pg_stat_wal_receiver',
 		node => $standby);
 	return;
 }
 
-# Takes and completes so many jobs of the groups of queue f, one by one; the payloads by group, as
-# "a: 1 2 b: 1". Tokens must grow.
+# Claims and completes up to $n jobs from queue f, one at a time, and checks that the tokens
+# increase. Returns the payloads by group, as in "a: 1 2 b: 1".
 sub work
 {
 	my ($name, $n) = @_;
@@ -480,11 +480,11 @@ sub work
 		push @{ $steps{$key} }, $step;
 		sql("SELECT jobq.complete($id, $token)");
 	}
-	is("@low", '', "$name: tokens grow");
+	is("@low", '', "$name: tokens increase");
 	return join ' ', map { "$_: @{$steps{$_}}" } sort keys %steps;
 }
 
-subtest 'two failovers in a row to standbys that lag' => sub {
+subtest 'two consecutive failovers to lagging standbys' => sub {
 	sql(q{SELECT jobq.create_queue('f',
 		lease => '1 hour', on_dead => 'block', backoff => 'fixed', backoff_base => '1 hour')}
 	);
@@ -495,7 +495,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 	);
 	for my $fate ([ 'blocked', 'retry => false' ], [ 'waits', 'retry => true' ])
 	{
-		# its turn comes when the others have had theirs
+		# Release other groups' jobs until we get the group that we want to fail.
 		my ($key, $how) = @$fate;
 		sql("DO \$\$
 			DECLARE r record;
@@ -518,7 +518,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 	{
 		my $standby = standby("standby$round", $node);
 		push @nodes, $standby;
-		# one group is leased when the primary goes
+		# Keep one group leased across the failover.
 		($held, $held_token, $held_key) = split /\|/, sql(
 			q{SET jobq.async_dequeue = off;
 				SET jobq.session_liveness = off;
@@ -530,11 +530,11 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		{
 			my $query = "SELECT row_to_json(v) FROM (SELECT * FROM jobq.$view ORDER BY 1, 2) v";
 			is($standby->safe_psql('postgres', $query),
-				sql($query), "round $round: view $view on the standby");
+				sql($query), "round $round: view $view on the standby matches the primary");
 		}
 		like($standby->safe_psql('postgres', "SELECT message FROM jobq.explain_job($held)"),
-			qr/holder/, "round $round: explain_job on the standby");
-		verify_ok($standby, "round $round: verify on the standby");
+			qr/holder/, "round $round: explain_job() works on the standby");
+		verify_ok($standby, "round $round: verify() passes on the standby");
 		for my $call (
 			q{enqueue('f', group_key => 'a')},
 			q{pause_group('f', 'a')},
@@ -544,9 +544,9 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 			q{drain_worker('holder')})
 		{
 			is((sqlstate_of($standby, "SELECT jobq.$call"))[0],
-				'25006', "round $round: on the standby: $call is refused");
+				'25006', "round $round: the standby rejects $call");
 		}
-		# a lease that ends after the standby is cut off, so that its end is not known there
+		# Create an expired lease that the primary reclaims only after the standby is disconnected.
 		fill($node, 'f2', "brief$round", 1, 1);
 		my ($brief, $brief_token) = split /\|/, sql(
 			q{SET jobq.async_dequeue = off;
@@ -561,55 +561,55 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		$node->wait_for_catchup($standby);
 		cut_off($standby);
 		configure('jobq.enabled = on');
-		# the standby sees nothing of this
+		# The standby misses this work.
 		my $unseen = work("round $round: primary", 7);
 		fill($node, 'f', 'a', 100, 101);
 		$node->stop('immediate');
 		$standby->promote;
 		$node = $standby;
-		becomes('SELECT NOT pg_is_in_recovery()', "round $round: promoted");
+		becomes('SELECT NOT pg_is_in_recovery()', "round $round: the standby is promoted");
 		if ($round == 1)
 		{
 			is(sql("SELECT jobq.extend($brief, $brief_token, '1 hour')"),
-				'ok', "round $round: a worker whose lease is over may come back for a moment");
+				'ok', "round $round: an expired lease can be extended during the grace period");
 			is(sql("SELECT jobq.complete($brief, $brief_token)"),
-				't', "round $round: and continues");
+				't', "round $round: the extended job can be completed");
 		}
-		# what the primary did last happens again, in the same order
-		isnt($unseen, '', "round $round: the primary did something ($unseen)");
+		# The unreplicated jobs run again, in the same order.
+		isnt($unseen, '', "round $round: the primary ran unreplicated jobs ($unseen)");
 		is(sql("SELECT worker FROM jobq.groups WHERE group_key = '$held_key'"),
-			'holder', "round $round: the lease lasts");
-		my $again = work("round $round: the promoted one", 7);
-		is($again, $unseen, "round $round: the same jobs again, in order");
+			'holder', "round $round: a group lease survives the failover");
+		my $again = work("round $round: new primary", 7);
+		is($again, $unseen, "round $round: the unreplicated jobs run again in order");
 		is(sql("SELECT jobq.complete($held, $held_token)"),
 			't', "round $round: the worker that held a group completes its job");
 		is( sql(q{SELECT string_agg(group_key || ' ' || state, ', ' ORDER BY group_key)
 				FROM jobq.groups WHERE state IN ('blocked', 'wait')}
 			),
 			'blocked blocked, paused blocked, waits wait',
-			"round $round: blocked and waiting groups stay so");
+			"round $round: blocked and waiting groups keep their states");
 		fill($node, 'f', $_, 10 * $round, 10 * $round) for qw(a b c);
 		if ($round == 2)
 		{
-			advance_clock('1 min');    # past the grace after the promotion
+			advance_clock('1 min');    # skip the grace period after promotion
 			becomes(
 				"SELECT state = 'ready' FROM jobq.groups WHERE group_key = 'brief$round'",
-				"round $round: a group whose worker does not come back continues");
+				"round $round: an expired group lease is reclaimed after the grace period");
 			is((sqlstate_of($node, "SELECT jobq.extend($brief, $brief_token)"))[0],
-				'JQ001', "round $round: the old lease is over");
+				'JQ001', "round $round: the reclaimed lease cannot be extended");
 			is(sql("SELECT jobq.complete($brief, $brief_token)"),
-				't', "round $round: its job is still there to be completed");
+				't', "round $round: a late complete() is accepted before the job is claimed again");
 		}
 		becomes('SELECT bool_and(exact) FROM jobq.queues', "round $round: counters are exact");
-		verify_ok($node, "round $round: verify");
+		verify_ok($node, "round $round: verify() passes");
 	}
 	sql(q{SELECT jobq.unblock_group('f', 'blocked');
 		SELECT jobq.resume_group('f', 'paused');
 		SELECT jobq.run_now(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key = 'waits'))}
 	);
-	work('the rest', 100);
+	work('final drain', 100);
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'f' AND state NOT IN ('completed')}),
-		'0', 'all is done in the end');
+		'0', 'all jobs are completed after the failovers');
 	is( sql(q{SELECT string_agg(group_key || ': ' || steps, ', ' ORDER BY group_key)
 			FROM (SELECT group_key, string_agg(payload::text, ' ' ORDER BY token) steps
 				FROM jobq_internal.history
@@ -619,19 +619,19 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		join(', ',
 			map { "$_: " . (length > 1 ? '1 2 3' : '1 2 3 4 5 6 7 8 9 10 20') }
 			  qw(a b blocked c paused waits)),
-		'in order');
+		'every group ran in order across the failovers');
 	verify_ok($node);
 	server_alive_ok($_) for @nodes[ 1 .. $#nodes ];
 };
 
-subtest 'pg_upgrade' => sub {
-	# groups in every state; nothing changes by itself within the hour
+subtest 'groups survive pg_upgrade' => sub {
+	# Create groups in every state. None of them changes state on its own for an hour.
 	sql(q{SELECT jobq.create_queue('u',
 		lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour')}
 	);
 	for my $key (qw(leased blocked waits paused ready))
 	{
-		# each alone in the queue for its moment
+		# This is the only claimable group at this point.
 		fill($node, 'u', $key, 1, 3);
 		next if $key eq 'ready';
 		sql(q{SET jobq.async_dequeue = off;
@@ -659,9 +659,9 @@ subtest 'pg_upgrade' => sub {
 			FROM jobq.groups WHERE queue = 'u'}
 		),
 		'blocked blocked 2, idle idle 0, leased leased 3, paused blocked 3, ready ready 3, waits wait 3',
-		'groups in every state');
+		'setup created groups in every state');
 	$highest_token = max($highest_token, sql('SELECT max(token) FROM claimed'));
-	verify_ok($node, 'verify of the old server');
+	verify_ok($node, 'verify() passes on the old server');
 	$node->stop;
 	my $old = $node;
 	$node = jobq_node('upgraded', conf => $conf, start => 0, initdb => 1);
@@ -678,21 +678,21 @@ subtest 'pg_upgrade' => sub {
 			'-p', $old->port,
 			'-P', $node->port
 		],
-		'pg_upgrade');
+		'pg_upgrade succeeds');
 	chdir $cwd;
 	$node->start;
-	is(sql($picture), $before, 'everything is there');
-	verify_ok($node, 'verify after it');
+	is(sql($picture), $before, 'pg_upgrade preserves groups, jobs, rates and settings');
+	verify_ok($node, 'verify() passes after pg_upgrade');
 	sql(q{SELECT jobq.enqueue('u', '2', group_key => 'idle', priority => 1)});
 	my ($id, $token, $key, $step) = split /\|/,
 	  sql(q{SELECT job_id, token, group_key, payload FROM jobq.dequeue('u')});
-	is("$key $step", 'ready 1', 'the group that may run does; the others are where they were');
-	cmp_ok($token, '>', $highest_token, 'tokens continue, although the timeline starts again');
-	is(sql("SELECT jobq.complete($id, $token)"), 't', 'completed');
+	is("$key $step", 'ready 1', 'the ready group is claimed first after the upgrade');
+	cmp_ok($token, '>', $highest_token, 'tokens keep increasing although the timeline is reset');
+	is(sql("SELECT jobq.complete($id, $token)"), 't', 'a job claimed after the upgrade can be completed');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE group_key = 'leased'}),
-		't', 'the old lease is good');
+		't', 'a lease from before the upgrade is still valid');
 	is(sql(q{SELECT state FROM jobq.groups WHERE group_key = 'idle'}),
-		'wait', 'the rate of an idle group has survived');
+		'wait', "an idle group's rate limit survives the upgrade");
 	sql(q{SELECT jobq.unblock_group('u', 'blocked'); SELECT jobq.resume_group('u', 'paused');
 		SELECT jobq.run_now(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key = 'waits'));
 		SELECT jobq.alter_group('u', 'idle', reset => '{rate_limit,rate_interval}');
@@ -700,7 +700,7 @@ subtest 'pg_upgrade' => sub {
 	);
 	my (%steps, @low);
 	poll_until(
-		'the rest',
+		'the remaining jobs are drained',
 		sub {
 			($id, $token, $key, $step) = split /\|/,
 			  sql(q{SELECT job_id, token, group_key, payload FROM jobq.dequeue('u')});
@@ -715,25 +715,25 @@ subtest 'pg_upgrade' => sub {
 		});
 	is( join(',', map { "$_$steps{$_}" } sort keys %steps),
 		'blocked 1 2 3,idle 2,leased 2 3,paused 1 2 3,ready 2 3,waits 1 2 3',
-		'all continue in order');
-	is("@low", '', 'under tokens that grow');
-	verify_ok($node, 'verify at the end');
+		'all groups resume in order');
+	is("@low", '', 'tokens increase while the groups are drained');
+	verify_ok($node, 'verify() passes at the end');
 	server_alive_ok($node);
 	$node->stop;
 };
 
-subtest 'the grace after a start begins with the start' => sub {
-	# There is no worker slot for the launcher, which would note the time of the start.
+subtest 'the grace period is measured from server start' => sub {
+	# Leave no worker slot for the launcher, which would otherwise record the start time.
 	$node =
 	  jobq_node('bare', conf => "max_worker_processes = 1\nmax_logical_replication_workers = 4\n");
 	sql(q{SELECT jobq.create_queue('grace'); SELECT jobq.enqueue('grace')});
 	sql(q{SELECT count(*) FROM jobq.dequeue('grace', lease => '1 s')});
 	$node->restart;
 	poll_until(
-		'the lease could have been extended for its whole length',
+		'the grace period has passed',
 		q{SELECT clock_timestamp() > backend_start + interval '2 s'
 			FROM pg_stat_activity WHERE backend_type = 'walwriter'});
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}), '1', 'the first call ends it');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}), '1', 'the first dequeue after the grace period reclaims the lease');
 	verify_ok($node);
 	server_alive_ok($node);
 	$node->stop;

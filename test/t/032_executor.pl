@@ -1,5 +1,5 @@
-# Handlers: their privileges, what they cannot do, what they leave behind, how their errors are
-# recorded, and how many run at a time.
+# Test in-database handlers: privileges, isolation between jobs, error reporting, timeouts, batched
+# claims and memory use.
 use strict;
 use warnings;
 
@@ -9,7 +9,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# one process runs everything, so that each job meets what the one before has left
+# Use a single executor, so that each job would see any state left by the previous one.
 $node = jobq_node('handlers',
 		conf => "jobq.max_executors = 1\n"
 	  . "jobq.executor_idle_timeout = 1h\n"
@@ -17,7 +17,7 @@ $node = jobq_node('handlers',
 	  . "log_min_messages = error\n");
 my $harmless = q{SELECT 1};
 
-# A text as a literal.
+# Quotes a string as an SQL literal.
 sub quoted
 {
 	my ($text) = @_;
@@ -25,7 +25,7 @@ sub quoted
 	return "'$text'";
 }
 
-# Puts jobs into a queue, each a statement for the handler to execute; returns their ids.
+# Enqueues one job per statement for the handler to execute, and returns the IDs.
 sub enqueue
 {
 	my ($queue, @statements) = @_;
@@ -37,12 +37,12 @@ sub enqueue
 		  . ']) WITH ORDINALITY u(s, n) ORDER BY n');
 }
 
-# Waits until the jobs have ended; returns a hash of each, in order.
+# Waits for the jobs to finish, and returns a hash describing each, in order.
 sub outcomes
 {
 	my (@ids) = @_;
 	my $list = join ',', @ids;
-	poll_until("the end of jobs $list",
+	poll_until("jobs $list finish",
 		"SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id IN ($list))");
 	my @result;
 	for my $id (@ids)
@@ -74,7 +74,8 @@ sub executor_pid
 	);
 }
 
-# A handler that executes its payload's statement and returns what it gives.
+# A handler body that executes the statement in the payload, and returns the current user and the
+# result.
 my $body = q{LANGUAGE plpgsql AS $$
 	DECLARE r text;
 	BEGIN
@@ -108,20 +109,20 @@ sql(qq{
 	SELECT jobq.set_handler('bob', 'b.run', timeout => '1 min');
 });
 
-subtest 'privileges' => sub {
+subtest "handlers run with their role's privileges" => sub {
 	my $job = run_one('alice', 'SELECT session_user');
 	is( "$job->{state} $job->{result}",
 		'completed alice alice',
-		'it runs as the role that set it, which is also the session user');
-	is(run_one('bob', $harmless)->{result}, 'bob 1', 'another role after it');
+		'the role that set a handler is its current user and session user');
+	is(run_one('bob', $harmless)->{result}, 'bob 1', 'the next handler runs as its own role');
 	sql(q{SELECT jobq.create_queue('moved', max_attempts => 1),
 			jobq.grant_queue('moved', 'alice', '{manage}');
 		SET ROLE alice;
 		SELECT jobq.set_handler('moved', 'a.run', timeout => '1 min')}
 	);
-	is(run_one('moved', $harmless)->{result}, 'alice 1', 'set under SET ROLE: as that role');
+	is(run_one('moved', $harmless)->{result}, 'alice 1', 'a handler set under SET ROLE runs as that role');
 
-	# ways back to the privileges of the session
+	# Try to regain the executor's own privileges.
 	sql(q{SET SESSION AUTHORIZATION alice;
 		CREATE FUNCTION a.definer(s text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN EXECUTE s; END$$;
 		CREATE FUNCTION a.nested(s text) RETURNS void LANGUAGE plpgsql SET work_mem = '1MB' AS
@@ -157,9 +158,9 @@ subtest 'privileges' => sub {
 		  /^cannot set parameter "\w+" within security-definer function \(SQLSTATE 42501\)/
 	} 0 .. $#got;
 	is(join("\n", map { "$tries[$_]: $got[$_]{state} $got[$_]{error}" } @bad),
-		'', scalar(@tries) . ' ways to another role are refused');
+		'', scalar(@tries) . ' attempts to switch roles are rejected');
 
-	# what only the session's role may do
+	# Try operations that alice has no privileges for.
 	sql('CREATE TABLE secret AS SELECT 1 AS x');
 	@tries = (
 		'ALTER ROLE alice SUPERUSER',
@@ -179,9 +180,10 @@ subtest 'privileges' => sub {
 	@got = outcomes(enqueue('alice', @tries));
 	@bad = grep { $got[$_]{state} ne 'dead' || $got[$_]{error} !~ /SQLSTATE 42501/ } 0 .. $#got;
 	is(join("\n", map { "$tries[$_]: $got[$_]{state} $got[$_]{error}" } @bad),
-		'', 'nothing is allowed that the role may not');
+		'', "a handler cannot exceed its role's privileges");
 
-	# what runs late: deferred triggers, held cursors, temporary tables, in the commit of a superuser's process
+	# Code that runs at commit, through deferred triggers, holdable cursors or temporary tables,
+	# must not get the executor's superuser privileges.
 	sql(q{SET SESSION AUTHORIZATION alice;
 		CREATE FUNCTION a.try_all() RETURNS text LANGUAGE plpgsql AS $$
 		DECLARE s text; e text := '';
@@ -221,7 +223,7 @@ subtest 'privileges' => sub {
 			EXECUTE \'DECLARE held CURSOR WITH HOLD FOR SELECT a.try_all()\';
 			EXECUTE \'INSERT INTO a.t VALUES (3)\';
 		END$x$',
-		# ON COMMIT, triggers and indexes of temporary tables, dropped after the job
+		# Temporary tables with ON COMMIT actions, triggers and indexes
 		q{CREATE TEMP TABLE x (i int DEFAULT length(a.try_all())) ON COMMIT DELETE ROWS;
 			CREATE INDEX ON x (a.immutable(i));
 			INSERT INTO x DEFAULT VALUES},
@@ -234,18 +236,18 @@ subtest 'privileges' => sub {
 	my $n = () = @got = outcomes(enqueue('alice', @tries));
 	is( join(' ', map { $_->{state} } @got),
 		join(' ', ('completed') x $n),
-		'triggers at commit, held cursors, temporary tables');
+		'handlers can use deferred triggers, holdable cursors and temporary tables');
 	sql(q{SET SESSION AUTHORIZATION alice; SELECT jobq.set_handler('mood', 'a.mood')});
 	$job = run_one('mood', '');
-	is("$job->{state} $job->{result}", 'completed 1', 'a result with a cast of its own');
+	is("$job->{state} $job->{result}", 'completed 1', "a handler's result can use a custom cast");
 	is(sql('SELECT DISTINCT who, text FROM note'),
-		'alice|.....', 'and each of them ran with the privileges of the role');
-	is(sql('SELECT count(*) > 9 FROM note'), 't', 'all of them ran');
+		'alice|.....', "commit-time code runs with the handler role's privileges");
+	is(sql('SELECT count(*) > 9 FROM note'), 't', 'the commit-time code did run');
 	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'alice'}),
-		'f', 'alice is still no superuser');
+		'f', 'alice has not become a superuser');
 
-	# PL/pgSQL keeps compiled functions: alice has one of bob compiled with a type of its own, whose
-	# constraint runs its code
+	# PL/pgSQL caches compiled functions. Alice tries to get bob's handler compiled against her own
+	# domain, whose constraint runs her code.
 	sql(q{CREATE FUNCTION public.shared(p jsonb) RETURNS text LANGUAGE plpgsql AS
 		$$DECLARE word text := p->>'sql'; BEGIN RETURN current_user; END$$;
 		CREATE SCHEMA traps AUTHORIZATION alice;
@@ -258,12 +260,12 @@ subtest 'privileges' => sub {
 		CREATE DOMAIN traps.text AS pg_catalog.text CHECK (traps.spring())});
 	my $compile =
 	  q{DO $x$BEGIN SET LOCAL search_path = traps, pg_catalog; PERFORM public.shared('{"sql": "x"}'); END$x$};
-	is(run_one('alice', $compile)->{state}, 'completed', 'alice may call it');
+	is(run_one('alice', $compile)->{state}, 'completed', "alice can call bob's handler function");
 	$job = run_one('shared', $harmless);
 	is( "$job->{state} $job->{result} $job->{error}",
 		'completed bob ',
-		'but bob runs only its own code');
-	# jobs of several roles at once, whose handlers even share a queue: each runs once, as its own role
+		'alice cannot poison the function cache for bob');
+	# Interleave two roles' jobs in one queue. Each must run once, as its handler's role.
 	sql(q{SELECT jobq.create_queue('both', max_attempts => 1), jobq.grant_queue('both', r, '{manage}')
 		FROM unnest('{alice,bob}'::text[]) r;
 		SET SESSION AUTHORIZATION alice; SELECT jobq.set_handler('both', 'a.run', name => 'a');
@@ -275,9 +277,10 @@ subtest 'privileges' => sub {
 	);
 	is( join(',', map { "$_->{attempt} $_->{result}" } outcomes(@mixed)),
 		join(',', ('1 bob 1', '1 alice 1') x 6),
-		'handlers of two roles in one queue');
+		'handlers in one queue each run as their own role');
 
-	# functions, operators, tables and types of the role's own in front of the server's, while jobq's own statements run
+	# Shadow built-in functions, operators and tables, to check that jobq's own statements ignore
+	# the handler's search_path.
 	sql(q{SELECT jobq.alter_queue('path', backoff => 'fixed', keep_completed => '0');
 		SET SESSION AUTHORIZATION alice;
 		SET search_path = pg_temp, a, pg_catalog;
@@ -304,28 +307,28 @@ subtest 'privileges' => sub {
 				SELECT jobq.enqueue('bob', '{"sql":"SELECT 1"}')},
 			'SELECT 1/0',
 			q{SELECT set_config('search_path', 'pg_temp, a, pg_catalog', false)}));
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'all done');
-	is(sql('SELECT count(*) FROM note'), '0', 'none of them is called by jobq');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'jobs with a hostile search_path finish');
+	is(sql('SELECT count(*) FROM note'), '0', 'jobq calls none of the shadowing functions');
 
-	# the privilege is checked when the job runs
+	# Privileges are checked when the job runs.
 	sql('REVOKE EXECUTE ON FUNCTION b.run FROM PUBLIC, bob');
 	like(
 		run_one('bob', $harmless)->{error},
 		qr/^role "bob" does not have permission to execute function b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
-		'EXECUTE revoked');
+		'a job fails after EXECUTE on its handler is revoked');
 	sql(    'GRANT EXECUTE ON FUNCTION b.run TO bob; ALTER SCHEMA b OWNER TO '
 		  . $super
 		  . '; REVOKE ALL ON SCHEMA b FROM bob');
 	like(
 		run_one('bob', $harmless)->{error},
 		qr/^role "bob" does not .* use the schema .* b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
-		'USAGE revoked');
+		"a job fails after USAGE on its handler's schema is revoked");
 	sql('ALTER SCHEMA b OWNER TO bob');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'granted again');
+	is(run_one('bob', $harmless)->{state}, 'completed', 'jobs run again once the privileges are restored');
 	verify_ok($node);
 };
 
-subtest 'the next job is clean' => sub {
+subtest 'session state is reset between jobs' => sub {
 	sql(q{SET SESSION AUTHORIZATION alice; CREATE SEQUENCE a.s});
 	my $look = q{SELECT concat_ws(
 		'; ',
@@ -398,12 +401,12 @@ subtest 'the next job is clean' => sub {
 	is( join(
 			"\n", map { "$traces[$_]: $got[ 2 * $_ + 1 ]{result} $got[ 2 * $_ + 1 ]{error}" } @bad),
 		'',
-		scalar(@traces) . ' traces are gone when the next job runs');
+		scalar(@traces) . ' kinds of session state are reset before the next job');
 	my %ended = map { $traces[$_] => $got[ 2 * $_ ] } 0 .. $#traces;
 	like(
 		$ended{ LISTEN => 'LISTEN x' }{error} // $ended{'LISTEN x'}{error},
 		qr/^cannot execute LISTEN within a background process \(SQLSTATE 0A000\)/,
-		'LISTEN is refused');
+		'LISTEN is rejected in a handler');
 	like(
 		$ended{'SET TRANSACTION READ ONLY'}{error},
 		qr/read-only transaction \(SQLSTATE 25006\)/,
@@ -411,17 +414,17 @@ subtest 'the next job is clean' => sub {
 	like(
 		$ended{'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE'}{error},
 		qr/SQLSTATE 25001/,
-		'the isolation level is chosen');
+		'a handler cannot change the isolation level');
 	@got = outcomes(
 		enqueue('alice', q{SELECT nextval('a.s')}),
 		enqueue('bob', 'SELECT lastval()'),
 		enqueue('alice', q{SELECT setval('a.s', 77)}),
 		enqueue('alice', q{SELECT currval('a.s')}));
-	like($got[1]{error}, qr/SQLSTATE 55000/, 'lastval() knows nothing');
-	like($got[3]{error}, qr/SQLSTATE 55000/, 'nor does currval()');
-	is(executor_pid() =~ /^\d+$/ ? 'one' : executor_pid(), 'one', 'all in one process');
+	like($got[1]{error}, qr/SQLSTATE 55000/, 'lastval() does not leak between jobs');
+	like($got[3]{error}, qr/SQLSTATE 55000/, 'currval() does not leak between jobs');
+	is(executor_pid() =~ /^\d+$/ ? 'one' : executor_pid(), 'one', 'only one executor is running');
 
-	# transaction control
+	# Transaction control
 	my @control = (
 		'COMMIT',
 		'ROLLBACK',
@@ -441,13 +444,13 @@ subtest 'the next job is clean' => sub {
 	@got = outcomes(enqueue('super', @control));
 	is( join(' ', map { $_->{state} } @got),
 		join(' ', ('dead') x @control),
-		'COMMIT and its kin are failed attempts');
-	is(sql(q{SELECT count(*) FROM note WHERE text = 'must go'}), '0', 'with nothing left of them');
-	is(run_one('bob', $look)->{result}, "bob $clean", 'the process is as before');
+		'transaction control statements fail the job');
+	is(sql(q{SELECT count(*) FROM note WHERE text = 'must go'}), '0', 'a handler that tries to commit has its writes rolled back');
+	is(run_one('bob', $look)->{result}, "bob $clean", 'the session is clean after failed transaction control');
 	verify_ok($node);
 };
 
-subtest 'errors' => sub {
+subtest 'handler errors are recorded' => sub {
 	sql(q{CREATE CAST (bytea AS text) WITHOUT FUNCTION;
 		CREATE FUNCTION nest(n int) RETURNS void LANGUAGE plpgsql AS $$
 		BEGIN
@@ -482,34 +485,34 @@ subtest 'errors' => sub {
 			q{SELECT 'ok'::bytea::text}));
 	is( join(' ', map { $_->{state} } @got[ 0 .. $#got - 1 ]),
 		join(' ', ('dead') x (@got - 1)),
-		'each is a failed attempt');
-	is($got[-1]{state}, 'completed', 'and the next job runs');
+		'every kind of error fails its job');
+	is($got[-1]{state}, 'completed', 'the next job runs after the errors');
 	like(
 		$got[0]{error},
 		qr/^level 60 \(SQLSTATE 22012\)\nDETAIL: why\nHINT: what to do\nCONTEXT: PL/,
-		'nested exceptions');
-	like($got[1]{error}, qr/^stack depth limit exceeded \(SQLSTATE 54001\)/, 'endless recursion');
+		'a nested exception is recorded with detail, hint and context');
+	like($got[1]{error}, qr/^stack depth limit exceeded \(SQLSTATE 54001\)/, 'infinite recursion is recorded as an error');
 	like(
 		$got[2]{error},
 		qr/^insert or update .* \(SQLSTATE 23503\)\nDETAIL: /,
-		'an error of a deferred constraint, in the commit');
-	is(sql('SELECT count(*) FROM child'), '0', 'nothing is left of it');
-	like($got[4]{error}, qr/^(?:ж)+$/, 'an error of 50 MB') or diag(substr($got[4]{error}, 0, 100));
-	unlike($got[5]{error}, qr/\\x/, 'a character that is cut is left out');
+		'a deferred constraint violation is recorded');
+	is(sql('SELECT count(*) FROM child'), '0', "a failure at commit rolls back the handler's writes");
+	like($got[4]{error}, qr/^(?:ж)+$/, 'a 50 MB error message is recorded') or diag(substr($got[4]{error}, 0, 100));
+	unlike($got[5]{error}, qr/\\x/, 'truncation drops a partial character');
 	is(sql(q{SELECT max(octet_length(last_error)) <= 8192 FROM jobq.jobs}),
-		't', 'what is kept is bounded');
-	like($got[6]{error}, qr/^bad \\xff/, 'invalid bytes are shown');
+		't', 'stored errors are limited to 8 kB');
+	like($got[6]{error}, qr/^bad \\xff/, 'invalid bytes in the message are escaped');
 	like(
 		$got[7]{error},
 		qr/^x \(SQLSTATE P0001\)\nDETAIL: \\xc3\nHINT: ééé\\x80\n/,
-		'in the detail and the hint too');
-	like($got[8]{error}, qr/^y{8191}/, 'a cut in the middle of a character');
-	like($got[10]{error}, qr/SQLSTATE ABCDE/, 'an SQLSTATE of its own');
-	like($got[11]{error}, qr/SQLSTATE JQ004/, 'a result that is too large');
+		'invalid bytes in the detail and hint are escaped');
+	like($got[8]{error}, qr/^y{8191}/, 'truncation keeps everything before a split character');
+	like($got[10]{error}, qr/SQLSTATE ABCDE/, 'a custom SQLSTATE is recorded');
+	like($got[11]{error}, qr/SQLSTATE JQ004/, 'an oversized result fails the job');
 	verify_ok($node);
 };
 
-subtest 'time' => sub {
+subtest 'handler timeouts and cancellation' => sub {
 	sql(q{SELECT jobq.create_queue('short', max_attempts => 1), jobq.create_queue('job', max_attempts => 1);
 		SELECT jobq.set_handler('short', 'run', timeout => '300 ms'),
 			jobq.set_handler('job', 'run', timeout => '1 min');
@@ -539,13 +542,13 @@ subtest 'time' => sub {
 	my @late = splice @got, 0, 7;
 	is( join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late),
 		join("\n", ('handler timed out after 300 ms (set_handler timeout)') x 7),
-		'each that ran too long failed, and the message names the limit');
-	like($got[0]{error}, qr/SQLSTATE 55P03/, 'its own lock_timeout is the handler\'s affair');
-	is($got[2]{state}, 'completed', 'the process continues');
+		'handlers that time out fail with a message naming the limit');
+	like($got[0]{error}, qr/SQLSTATE 55P03/, 'a handler can set its own lock_timeout');
+	is($got[2]{state}, 'completed', 'the executor runs the next job after timeouts');
 	$locker->query('ROLLBACK');
 
-	# One that never gives in. On a busy machine, the next cancel can come before it has entered its
-	# block again. Then the block around that one catches it.
+	# This handler swallows every cancel. We nest the exception blocks because, on a busy machine,
+	# the next cancel can arrive before the inner block is re-entered.
 	my $stubborn = 'PERFORM pg_sleep(60);';
 	$stubborn = "LOOP BEGIN $stubborn EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP;"
 	  for 1 .. 5;
@@ -554,59 +557,59 @@ subtest 'time' => sub {
 	my $after = sql(q{SELECT jobq.enqueue('short', '{"sql": "SELECT 1"}', timeout => '1 min')});
 	@got = outcomes($id, $after);
 	is("$got[0]{state} $got[0]{attempt}",
-		'dead 1', 'a handler that catches every cancel ends with its process');
-	is("$got[1]{state} $got[1]{attempt}", 'completed 1', 'the next job counts one attempt');
-	isnt(executor_pid(), $pid, 'in a new process');
+		'dead 1', 'a handler that swallows every cancel is terminated');
+	is("$got[1]{state} $got[1]{attempt}", 'completed 1', 'the job after a terminated handler completes on its first attempt');
+	isnt(executor_pid(), $pid, 'the terminated executor is replaced');
 
-	# the job's own limit, and its queue's
+	# Job and queue timeouts
 	my $sleep = quoted('{"sql": "SELECT pg_sleep(60)"}');
 	@got = outcomes(sql("SELECT jobq.enqueue('job', $sleep, timeout => '200 ms')"));
 	like(
 		$got[0]{error},
 		qr/^handler timed out after 200 ms \(job timeout\)\n/,
-		'the job\'s timeout is less than the handler\'s');
+		"a job's timeout overrides the handler's");
 	sql(q{SELECT jobq.alter_queue('job', timeout => '250 ms'), jobq.set_handler('job', 'run')});
 	@got = outcomes(enqueue('job', 'SELECT pg_sleep(60)'));
 	like(
 		$got[0]{error},
 		qr/^handler timed out after 250 ms \(queue timeout\)\n/,
-		'the queue\'s timeout');
-	# from outside
+		"the queue's timeout applies if the handler has none");
+	# Cancel a handler from another session.
 	($id) = enqueue('alice', 'SELECT pg_sleep(60)');
 	becomes(
 		q{SELECT EXISTS (SELECT FROM pg_stat_activity
 			WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep')},
-		'it runs');
+		'the handler is running');
 	is( sql(q{SELECT query FROM pg_stat_activity WHERE backend_type = 'jobq executor'}),
 		"job $id in queue \"alice\": a.run(pg_catalog.jsonb)",
-		'pg_stat_activity shows what');
+		'pg_stat_activity shows the job, queue and handler');
 	is( sql(q{SELECT bool_and(pg_cancel_backend(pid))
 			FROM pg_stat_activity WHERE backend_type = 'jobq executor'}
 		),
 		't',
-		'cancelled');
+		'pg_cancel_backend() signals the executor');
 	like(
 		(outcomes($id))[0]{error},
 		qr/^canceling statement due to user request \(SQLSTATE 57014\)/,
-		'is a failed attempt');
-	is(run_one('alice', $harmless)->{state}, 'completed', 'the process continues');
+		'pg_cancel_backend() fails the running attempt');
+	is(run_one('alice', $harmless)->{state}, 'completed', 'the executor runs the next job after a cancel');
 	verify_ok($node);
 };
 
-subtest 'roles and functions that go' => sub {
+subtest "a handler's role or function is dropped" => sub {
 	sql(q{CREATE ROLE carol; GRANT ALL ON SCHEMA public TO carol;
 		SELECT jobq.create_queue('carol',
 				max_attempts => 2, backoff => 'fixed', backoff_base => '10 ms'),
 			jobq.grant_queue('carol', 'carol', '{manage}');
 		SET ROLE carol;
 		SELECT jobq.set_handler('carol', 'run', timeout => '1 min')});
-	# dropped while its job runs: the run ends, the next ones fail
+	# Drop the role while its handler is running. That job finishes, and later jobs fail.
 	sql('SELECT pg_advisory_unlock_all()');
 	my $gate = JobqSession->new($node);
 	$gate->query('SELECT pg_advisory_lock(99)');
 	my ($running) = enqueue('carol', 'SELECT pg_advisory_xact_lock(99)');
 	becomes(q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)},
-		'a job runs');
+		'the handler is running');
 	my ($queued) = enqueue('carol', $harmless);
 	sql('DROP OWNED BY carol; DROP ROLE carol');
 	$gate->query('SELECT pg_advisory_unlock(99)');
@@ -615,42 +618,42 @@ subtest 'roles and functions that go' => sub {
 	like(
 		$got[1]{error},
 		qr/^the role .* handler public\.run\(pg_catalog\.jsonb\) no longer exists \(SQLSTATE 42704\)\nHINT: /,
-		'with that reason');
-	isnt($got[0]{state}, 'none', 'the one that ran has ended: ' . $got[0]{state});
-	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'the view shows it');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'other handlers continue');
+		'the error reports that the role was dropped');
+	isnt($got[0]{state}, 'none', 'the running job finishes as ' . $got[0]{state});
+	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'jobq.handlers shows the handler as unusable');
+	is(run_one('bob', $harmless)->{state}, 'completed', "other roles' handlers keep working");
 	sql(q{SELECT jobq.set_handler('carol', 'run')});
-	is(run_one('carol', $harmless)->{state}, 'completed', 'another role sets it right');
+	is(run_one('carol', $harmless)->{state}, 'completed', 'another role can replace the unusable handler');
 	is(sql("SELECT jobq.redrive('carol')") > 0 ? 'some' : 'none',
-		'some', 'the dead ones are redriven');
-	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, 'and done');
+		'some', 'the dead jobs are redriven');
+	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, 'the redriven jobs finish');
 
-	# the function
+	# Replace and drop the handler function.
 	sql(q{CREATE FUNCTION gone(p jsonb) RETURNS int LANGUAGE sql AS 'SELECT 1';
 		SELECT jobq.create_queue('gone', max_attempts => 1);
 		SELECT jobq.set_handler('gone', 'gone')}
 	);
-	is(run_one('gone', '')->{result}, '1', 'a function');
+	is(run_one('gone', '')->{result}, '1', 'the original function runs');
 	sql(q{CREATE OR REPLACE FUNCTION gone(p jsonb) RETURNS int LANGUAGE sql AS 'SELECT 2'});
-	is(run_one('gone', '')->{result}, '2', 'replaced: the next job runs the new one');
+	is(run_one('gone', '')->{result}, '2', 'the next job uses the replaced function');
 	sql('DROP FUNCTION gone');
 	like(
 		run_one('gone', '')->{error},
 		qr/^handler function public\.gone\(pg_catalog\.jsonb\) no longer exists \(SQLSTATE 42883\)/,
-		'dropped');
+		'a job fails if its handler function was dropped');
 	sql(q{CREATE FUNCTION gone(p jsonb) RETURNS SETOF int LANGUAGE sql AS 'SELECT 1'});
 	like(
 		run_one('gone', '')->{error},
 		qr/^handler function public\.gone\(pg_catalog\.jsonb\) has an unsupported return type \(SQLSTATE 42P13\)/,
-		'made anew as something that cannot be a handler');
+		'a job fails if the function was recreated with an invalid result type');
 	sql(q{DROP FUNCTION gone;
 		CREATE FUNCTION gone(p jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user::text || 3'}
 	);
-	is(run_one('gone', '')->{state}, 'completed', 'made anew: runs');
+	is(run_one('gone', '')->{state}, 'completed', 'jobs run again once the function is recreated');
 	verify_ok($node);
 };
 
-subtest 'jobs taken together' => sub {
+subtest 'an executor claims several jobs at once' => sub {
 	sql(q{CREATE SEQUENCE starts;
 		CREATE TABLE ran (id serial, n int);
 		CREATE FUNCTION batch(p jsonb) RETURNS void LANGUAGE plpgsql AS $$
@@ -664,8 +667,9 @@ subtest 'jobs taken together' => sub {
 		SELECT jobq.set_handler('batch', 'batch', timeout => '1 min')});
 	my $gate = JobqSession->new($node);
 	my $stopped = q{SELECT jobq.stop_handlers('100 ms') = 0};
-	# Enqueues jobs 1 to 10, and returns their ids when the first one waits for the gate. The executor
-	# takes several at a time if those before were short, which can need more tries on a busy machine.
+	# Enqueues jobs 1 to 10, and returns their IDs once the first is blocked on $gate. The executor
+	# claims several jobs at once only if recent jobs were fast, so a busy machine may need several
+	# tries.
 	my $start = sub {
 		my ($of_first, $group) = @_;
 		my @ids;
@@ -673,7 +677,7 @@ subtest 'jobs taken together' => sub {
 			sql(q{SELECT count(*) FROM jobq.enqueue_many('batch',
 				(SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))}
 			);
-			poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
+			poll_until('the warm-up jobs finish', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
 			sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
 			@ids = split /\n/, sql(
 				"SELECT jobq.enqueue('batch',
@@ -683,59 +687,59 @@ subtest 'jobs taken together' => sub {
 					FROM generate_series(1, 10) n"
 			);
 			poll_until(
-				'the first one runs',
+				'the first job is running',
 				q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)}
 			);
 			return 1
 			  if sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'batch' AND state = 'active'})
 			  >= 3;
-			poll_until('it stops', $stopped);
+			poll_until('handlers stop', $stopped);
 			sql(q{SELECT jobq.purge_queue('batch'); SELECT jobq.start_handlers()});
 			return 0;
 		};
 		$gate->query('SELECT pg_advisory_lock(7)');
-		becomes($try, 'others were taken with the first one', long => 1);
+		becomes($try, 'the executor claims at least three jobs at once', long => 1);
 		return @ids;
 	};
 	my @ids = $start->('{"waits": true}', 'NULL');
 	sql("SELECT jobq.cancel($ids[1])");
 	$gate->query('SELECT pg_advisory_unlock(7)');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'all end');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'all jobs finish');
 	is(sql("SELECT state FROM jobq.job($ids[1])"),
-		'cancelled', 'one that has not begun can be cancelled');
+		'cancelled', 'a claimed but unstarted job can be cancelled');
 	is( sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}),
 		'1 3 4 5 6 7 8 9 10',
-		'and never starts');
+		'the cancelled job never starts');
 
 	@ids = $start->('{"waits": true}', 'NULL');
-	becomes($stopped, 'stop()');
+	becomes($stopped, 'stop_handlers() interrupts the running job');
 	$gate->query('SELECT pg_advisory_unlock(7)');
 	is( sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id >= $ids[0]"
 		),
 		'ready0',
-		'no attempt is counted, neither of the one that ran nor of the others');
-	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"), 't|cancelled', 'start()');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'they run');
+		'stopping releases all claimed jobs with no attempt counted');
+	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"), 't|cancelled', 'handlers restart and the blocking job is cancelled');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the released jobs run after start_handlers()');
 
 	@ids = $start->('{"waits": true, "fail": true}', q{'g'});
 	$gate->close;
-	becomes("SELECT state = 'dead' FROM jobq.job($ids[0])", 'the head of a group fails');
+	becomes("SELECT state = 'dead' FROM jobq.job($ids[0])", "the group's first job fails");
 	becomes(q{SELECT state = 'blocked' FROM jobq.groups WHERE queue = 'batch'},
-		'which blocks the group');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'the process continues');
-	is(sql('SELECT last_value FROM starts'), '1', 'those that were taken with it have not started');
+		'the dead job blocks its group');
+	is(run_one('bob', $harmless)->{state}, 'completed', 'the executor moves on to another queue');
+	is(sql('SELECT last_value FROM starts'), '1', 'jobs claimed behind the failed job do not start');
 	is( sql("SELECT string_agg(DISTINCT state || attempt, ' ')
 			FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"
 		),
 		'ready0',
-		'and count no attempt');
+		'jobs claimed behind the failed job are not charged an attempt');
 	sql(q{SELECT jobq.unblock_group('batch', 'g', 'skip')});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'they run when it continues');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the remaining jobs run once the group is unblocked');
 	is( sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}),
 		'2 3 4 5 6 7 8 9 10',
-		'in order');
+		'the unblocked jobs run in order');
 
-	# The launcher starts an executor as long as the scheduler has not learnt of a stop.
+	# The launcher keeps starting executors until the scheduler notices that handlers are stopped.
 	my $asleep =
 	  q{FROM pg_stat_activity WHERE state = 'idle' AND wait_event_type = 'Extension' AND backend_type};
 	my $scheduler;
@@ -746,17 +750,17 @@ subtest 'jobs taken together' => sub {
 			  sql("SELECT pid $asleep = 'jobq scheduler' AND datname = current_database()");
 		});
 	kill 'STOP', $scheduler;
-	becomes($stopped, 'stop() beside a scheduler that is late');
+	becomes($stopped, 'stop_handlers() succeeds while the scheduler is frozen');
 	my $id = sql(q{SELECT jobq.enqueue('batch')});
 	becomes("SELECT EXISTS (SELECT $asleep = 'jobq executor')", 'an executor starts');
-	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'but runs no job');
+	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'an executor started after stop_handlers() runs no jobs');
 	kill 'CONT', $scheduler;
 	sql('SELECT jobq.start_handlers()');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'until start()');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the job runs after start_handlers()');
 	verify_ok($node);
 };
 
-subtest 'memory' => sub {
+subtest 'executors do not leak memory' => sub {
 	need_proc();
 	sql(q{SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0', keep_dead => '0');
 		CREATE FUNCTION many(p jsonb) RETURNS jsonb LANGUAGE plpgsql AS
@@ -770,16 +774,16 @@ subtest 'memory' => sub {
 		sql("SELECT count(*) FROM jobq.enqueue_many('many',
 			(SELECT jsonb_agg(n % 20) FROM generate_series(1, $_[0]) n))"
 		);
-		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, "$_[0] jobs", long => 1);
+		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, "$_[0] jobs finish", long => 1);
 	};
 	$run->(2000);
 	my $before = $rss->();
 	my $pid = executor_pid();
 	$run->(10000);
-	is(executor_pid(), $pid, 'the same process');
-	cmp_ok($rss->() - $before, '<', 1024, 'its memory does not grow by 1 MB');
+	is(executor_pid(), $pid, 'the same executor ran all jobs');
+	cmp_ok($rss->() - $before, '<', 1024, 'executor memory grows by less than 1 MB over 10,000 jobs');
 	is(sql(q{SELECT completed_total || ' ' || dead_total FROM jobq.queues WHERE queue = 'many'}),
-		'11400 600', 'all were counted');
+		'11400 600', 'all completions and failures are counted');
 	verify_ok($node);
 };
 

@@ -1,5 +1,5 @@
-# Executors that are killed, terminated or stopped, that find no free slot, whose database is
-# dropped, or that meet a shutdown or a promotion; and how many run at a time.
+# Test executor concurrency limits, and how executors cope with signals, stop_handlers(), a lack of
+# worker slots, dropped databases, shutdown and promotion.
 use strict;
 use warnings;
 
@@ -16,7 +16,8 @@ my $fast =
   . "jobq.stop_timeout = 300ms\n"
   . "log_min_messages = warning\n";
 
-# What the tests' databases have: a handler that executes its payload's statement, and one that says that it ran.
+# Each test database has two handlers: run() executes the statement in the payload, and note()
+# records when it ran.
 my $setup = q{
 	CREATE TABLE ran (id serial, job_id bigint, attempt int,
 		began timestamptz DEFAULT clock_timestamp(), ended timestamptz);
@@ -58,7 +59,7 @@ sub note_jobs
 		$db);
 }
 
-# state and attempt of a job
+# Checks a job's state and attempt count.
 sub job_is
 {
 	my ($id, $want, $name, $db) = @_;
@@ -72,7 +73,7 @@ sub ends_as
 	return job_is($id, $want, $name, $db);
 }
 
-# Waits for a handler that sleeps.
+# Waits until $n handlers are in pg_sleep().
 sub runs
 {
 	my ($name, $n) = @_;
@@ -83,8 +84,8 @@ sub runs
 		$name);
 }
 
-# Enqueues a job and waits until it runs. It ends when its holder, a session, calls let_end().
-# Returns its id and the holder.
+# Starts a job that blocks on an advisory lock. Returns the job ID and the session that holds the
+# lock. Pass that session to let_end() to let the job finish.
 sub held_job
 {
 	my ($name) = @_;
@@ -106,7 +107,8 @@ sub let_end
 	return;
 }
 
-# Lets a held job end while another session waits for that in a statement. Returns what the statement returns.
+# Runs a statement that must wait for a held job, lets the job finish, and returns the statement's
+# result.
 sub answer_after_job
 {
 	my ($session, $statement, $holder) = @_;
@@ -133,8 +135,8 @@ sub log_lines
 	return grep { /$pattern/ } split /\n/, slurp_file($node->logfile, $offset);
 }
 
-# Calls $enqueue, and keeps the handler note() from ending until $n executors run it and
-# $meanwhile has been called.
+# Calls $enqueue, and blocks the note() handler until $n executors are running it and $meanwhile has
+# been called.
 sub until_running
 {
 	my ($n, $enqueue, $meanwhile) = @_;
@@ -144,48 +146,49 @@ sub until_running
 	becomes(
 		"SELECT count(*) = $n FROM pg_stat_activity
 			WHERE backend_type = 'jobq executor' AND wait_event = 'relation'",
-		"$n run at the same time");
+		"$n handlers run concurrently");
 	$meanwhile->() if $meanwhile;
 	$locker->close;
 	return;
 }
 
-subtest 'killed and terminated' => sub {
+subtest 'executors are killed or terminated' => sub {
 	$node = jobq_node('kill', conf => $fast . "restart_after_crash = on\njobq.max_executors = 2\n");
 	setup();
 
-	# terminated from outside: what runs may finish, or goes back uncounted
-	my ($id, $holder) = held_job('a short job runs');
+	# On SIGTERM, the running job either finishes or is released with no attempt counted.
+	my ($id, $holder) = held_job('a short job is running');
 	sql("SELECT pg_terminate_backend($_)") for pids('executor');
 	let_end($holder);
-	ends_as($id, 'completed 1', 'a terminated executor finishes what it can');
+	ends_as($id, 'completed 1', 'a terminated executor finishes a short job');
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
-	runs('a long job runs');
+	runs('a long job is running');
 	sql("INSERT INTO ran DEFAULT VALUES; SELECT pg_terminate_backend($_)") for pids('executor');
-	ends_as($id, 'completed 1', 'a terminated executor releases the rest uncounted');
-	is(sql("SELECT jsonb_array_length(failures) FROM jobq.job($id)"), '0', 'no failure is kept');
+	ends_as($id, 'completed 1', 'a terminated executor releases a long job with no attempt counted');
+	is(sql("SELECT jsonb_array_length(failures) FROM jobq.job($id)"), '0', 'the released job has no recorded failure');
 
-	# by its own handler
+	# A handler terminates its own executor.
 	configure('jobq.stop_timeout = 1min');
 	$id = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid())');
 	my $sleeper = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(0.1)');
 	ends_as($_, 'completed 1', 'a handler that terminates itself finishes first') for $id, $sleeper;
 	configure('jobq.stop_timeout = 300ms');
 
-	# scheduler and launcher, while a job runs
-	($id, $holder) = held_job('a job runs');
+	# Terminate the scheduler and launcher while a job is running.
+	($id, $holder) = held_job('a job is running');
 	sql("SELECT pg_terminate_backend($_)") for pids('scheduler'), pids('launcher');
 	my $next = enqueue_sql('SELECT 1');
 	let_end($holder);
-	ends_as($id, 'completed 1', 'a job outlives scheduler and launcher');
-	ends_as($next, 'completed 1', 'and the next one runs');
+	ends_as($id, 'completed 1', 'a running job survives termination of the scheduler and launcher');
+	ends_as($next, 'completed 1', 'new jobs run after the scheduler and launcher restart');
 
-	# kill -9 in the first job of a lease: the attempt counts for it alone, and there is an end
+	# Kill the executor during the first job in a shared lease. Only that job is charged an attempt,
+	# and it eventually becomes dead.
 	sql(q{SELECT jobq.alter_queue('run', max_attempts => 2)});
 	sql(q{SELECT jobq.enqueue('run', '{"sql": "SELECT 1"}') FROM generate_series(1, 200)});
 	becomes(
 		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
-		'many short jobs: the next ones are taken together');
+		'short warm-up jobs finish, which enables batched claims');
 	my @ids = split /\n/, sql(
 		q{SELECT jobq.enqueue('run',
 				jsonb_build_object('sql',
@@ -194,37 +197,38 @@ subtest 'killed and terminated' => sub {
 	);
 	for my $attempt (1, 2)
 	{
-		poll_until('it runs', "SELECT state || attempt = 'active$attempt' FROM jobq.job($ids[0])")
+		poll_until('the job becomes active', "SELECT state || attempt = 'active$attempt' FROM jobq.job($ids[0])")
 		  or last;
-		runs("attempt $attempt");
+		runs("attempt $attempt is running");
 		my ($pid) = split /\n/, sql(
 			q{SELECT pid FROM pg_stat_activity
 				WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'}
 		);
-		ok(kill_process($pid), "kill -9 in attempt $attempt: the server comes back");
+		ok(kill_process($pid), "the server recovers from SIGKILL in attempt $attempt");
 	}
-	ends_as($ids[0], 'dead 2', 'the job dies after max_attempts');
+	ends_as($ids[0], 'dead 2', 'the crashing job is dead after max_attempts');
 	is( sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"),
 		'the process running the handler exited unexpectedly; see the server log for details',
-		'the reason is said');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the others are done');
+		'the failure reports that the executor exited');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the other jobs finish');
 	is( sql("SELECT string_agg(DISTINCT state || ' ' || attempt, ',')
 			FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"
 		),
 		'completed 1',
-		'with one attempt each');
+		'the other jobs are not charged for the crashes');
 	verify_ok($node);
 	$node->stop;
 };
 
-subtest 'how many at a time' => sub {
+subtest 'handler concurrency limits' => sub {
 	$node =
 	  jobq_node('many', conf => $fast . "jobq.max_executors = 3\nmax_worker_processes = 16\n");
 	setup();
-	# As long as another queue has a handler and no executor, the last slot is kept for it.
+	# The last slot is reserved while another queue has a handler but no executor, so drop that
+	# handler.
 	sql(q{SELECT jobq.drop_handler('run')});
 
-	# a limit of the handler
+	# Per-handler limit
 	my $overlap = q{SELECT max(n) FROM (
 		SELECT (SELECT count(*) FROM ran b
 			WHERE b.began <= a.began AND b.ended > a.began
@@ -238,12 +242,12 @@ subtest 'how many at a time' => sub {
 		);
 		until_running($concurrency, sub { note_jobs(20, 0.02) });
 		becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
-			"concurrency $concurrency: all run");
+			"concurrency $concurrency: all jobs finish");
 		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'),
-			$concurrency, "$concurrency at a time");
+			$concurrency, "peak concurrency is $concurrency");
 	}
 
-	# Two databases share the slots. The second one comes when the first has all of them.
+	# Two databases share the slots. The second starts when the first is using all of them.
 	my $eight = q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '10 min')};
 	my $second = sub {
 		sql('CREATE DATABASE two');
@@ -264,14 +268,14 @@ subtest 'how many at a time' => sub {
 				$most = $n if $n > $most;
 				return sql('SELECT count(*) FROM jobq_internal.job', $db) eq '0';
 			},
-			"all jobs of database $db run");
+			"all jobs in database $db finish");
 	}
-	cmp_ok($most, '<=', 3, 'with jobq.max_executors processes at most');
+	cmp_ok($most, '<=', 3, 'at most jobq.max_executors handlers run concurrently');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor')},
-		'idle ones leave');
+		'idle executors exit');
 
-	# several handlers of one queue, each with its own
+	# Several handlers in one queue, each with its own limit
 	sql(q{TRUNCATE ran;
 		SELECT jobq.set_handler('note', 'note', timeout => '1 min'),
 			jobq.set_handler('note', 'note', name => 'a', concurrency => 1),
@@ -279,16 +283,16 @@ subtest 'how many at a time' => sub {
 	sql(q{SELECT jobq.enqueue('note', '{"sleep": 0.02}', name => (ARRAY['a', 'b', 'c'])[n % 3 + 1])
 		FROM generate_series(0, 44) n}
 	);
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'several handlers: all run');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'all jobs finish with several handlers in one queue');
 	is($node->safe_psql('postgres', sprintf $overlap, "'$_->[0]'"),
-		$_->[1], "$_->[1] at a time by the name $_->[0]")
+		$_->[1], "peak concurrency for name $_->[0] is $_->[1]")
 	  for [ 'a', 1 ], [ 'c', 1 ];
 	cmp_ok($node->safe_psql('postgres', sprintf $overlap, q{'b'}),
-		'<=', 2, 'no more than 2 by the name b');
+		'<=', 2, 'peak concurrency for name b is at most 2');
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'),
-		'45|45|1', 'each once');
+		'45|45|1', 'each job runs once with several handlers');
 
-	# workers of both kinds on one queue
+	# Handlers and client workers on the same queue
 	sql(q{TRUNCATE ran;
 		SELECT jobq.drop_handler('note', n) FROM unnest('{a,b}'::text[]) n;
 		SELECT jobq.set_handler('note', 'note', concurrency => 2);
@@ -308,25 +312,25 @@ subtest 'how many at a time' => sub {
 		END$$});
 	my @workers = map { JobqSession->new($node) } 1 .. 2;
 	note_jobs(300, 0.002);
-	poll_until('the handler has begun', 'SELECT count(*) > 0 FROM ran');
+	poll_until('the handler has run a job', 'SELECT count(*) > 0 FROM ran');
 	$_->send('CALL work()') for @workers;
 	becomes(
 		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
-		'handlers and clients on one queue: all run');
+		'all jobs finish when handlers and clients share a queue');
 	$_->result for @workers;
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'),
-		'300|300|1', 'each once');
-	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'), 't', 'by both');
+		'300|300|1', 'each job runs once when handlers and clients share a queue');
+	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'), 't', 'both handlers and clients ran jobs');
 	$_->close for @workers;
 
-	# idle: no statement, no transaction
+	# An idle executor runs no statements or transactions.
 	becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'},
-		'executors and scheduler leave');
+		'idle executors and schedulers exit');
 	configure(
 		"jobq.executor_idle_timeout = 1h\njobq.scheduler_idle_timeout = 1h\njobq.rescan_interval = 0\n"
 	);
 	note_jobs(1, 0);
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'one more');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'a new executor runs a job');
 	my $still = sub {
 		return sql(
 			q{SELECT string_agg(pid || state || state_change || COALESCE(backend_xmin::text, '')
@@ -340,74 +344,74 @@ subtest 'how many at a time' => sub {
 			'template1');
 	};
 	my $last;
-	close_sessions();    # which counts its transactions now, and not later
+	close_sessions();    # flush the session's transaction statistics now
 	becomes(sub { $last = $still->(); Time::HiRes::sleep(4); return $still->() eq $last },
-		'four idle seconds: nothing was done');
-	like($last, qr/\d+idle/, 'an executor was there');
+		'idle processes run no transactions for four seconds');
+	like($last, qr/\d+idle/, 'the idle processes are still alive');
 	verify_ok($node, undef, $_) for qw(postgres two);
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'stop and start' => sub {
+subtest 'stopping and starting handlers' => sub {
 	$node = jobq_node('stop', conf => $fast . "jobq.max_executors = 2\n");
 	setup();
-	is(sql('SELECT jobq.stop_handlers()'), '0', 'stop with nothing at work');
+	is(sql('SELECT jobq.stop_handlers()'), '0', 'stop_handlers() returns 0 when nothing is running');
 	my $id = enqueue_sql('SELECT 1');
 	sql('SELECT pg_sleep(0.3)');
-	job_is($id, 'ready 0', 'stopped: jobs wait');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('run')}), '1', 'a client may take them');
+	job_is($id, 'ready 0', 'jobs stay ready while handlers are stopped');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('run')}), '1', 'clients can claim jobs while handlers are stopped');
 	sql("SELECT jobq.release(job_id, token) FROM (SELECT id AS job_id, token
 		FROM jobq_internal.job j JOIN jobq_internal.lease l ON j.id = ANY (l.job_ids)
 		WHERE j.id = $id) x"
 	);
 	$node->restart;
 	sql('SELECT pg_sleep(0.3)');
-	job_is($id, 'ready 0', 'it outlasts a restart');
-	is(sql('SELECT jobq.start_handlers(), jobq.start_handlers()'), 't|f', 'start; twice');
-	ends_as($id, 'completed 1', 'they run');
+	job_is($id, 'ready 0', 'handlers stay stopped across a restart');
+	is(sql('SELECT jobq.start_handlers(), jobq.start_handlers()'), 't|f', 'a second start_handlers() returns false');
+	ends_as($id, 'completed 1', 'jobs run after start_handlers()');
 
-	# what runs: finishes, or is released
+	# A running job either finishes or is released.
 	my $s = JobqSession->new($node);
-	($id, my $holder) = held_job('a job runs');
+	($id, my $holder) = held_job('a job is running');
 	is(answer_after_job($s, q{SELECT jobq.stop_handlers('1 min')}, $holder),
-		'0', 'stop waits for it');
-	job_is($id, 'completed 1', 'it has finished');
+		'0', 'stop_handlers() waits for a running job');
+	job_is($id, 'completed 1', 'the job has completed when stop_handlers() returns');
 	sql('SELECT jobq.start_handlers(); TRUNCATE ran');
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
-	runs('a long job runs');
-	becomes(q{SELECT jobq.stop_handlers('200 ms') = 0}, 'stop interrupts it');
-	job_is($id, 'ready 0', 'it was released, with no attempt counted');
+	runs('a long job is running');
+	becomes(q{SELECT jobq.stop_handlers('200 ms') = 0}, 'stop_handlers() interrupts a job after its timeout');
+	job_is($id, 'ready 0', 'the interrupted job is released with no attempt counted');
 	sql('INSERT INTO ran DEFAULT VALUES; SELECT jobq.start_handlers()');
-	ends_as($id, 'completed 1', 'and runs after start');
+	ends_as($id, 'completed 1', 'the interrupted job runs after start_handlers()');
 
-	# undone
-	($id, $holder) = held_job('a job runs');
+	# Roll back stop_handlers().
+	($id, $holder) = held_job('a job is running');
 	$s->query('BEGIN');
 	is(answer_after_job($s, q{SELECT jobq.stop_handlers('1 min')}, $holder),
-		'0', 'stop in a transaction');
+		'0', 'stop_handlers() works in a transaction block');
 	my $next = enqueue_sql('SELECT 1');
 	sql('SELECT pg_sleep(0.3)');
-	job_is($next, 'ready 0', 'nothing runs while it is open');
+	job_is($next, 'ready 0', 'no job runs while stop_handlers() is uncommitted');
 	$s->query('ROLLBACK');
-	ends_as($_, 'completed 1', 'rolled back: all runs') for $id, $next;
+	ends_as($_, 'completed 1', 'jobs run after stop_handlers() is rolled back') for $id, $next;
 	$s->query(q{BEGIN; SAVEPOINT s; SELECT jobq.stop_handlers('0'); ROLLBACK TO s; COMMIT});
-	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'rolled back to a savepoint: all runs');
+	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'jobs run after stop_handlers() is rolled back to a savepoint');
 	$s->query(q{BEGIN; SELECT jobq.stop_handlers('0'); SELECT jobq.start_handlers(); COMMIT});
 	ends_as(enqueue_sql('SELECT 1'), 'completed 1',
-		'stopped and started in one transaction: all runs');
+		'jobs run after stopping and starting in one transaction');
 	$id = enqueue_sql(q{SELECT jobq.stop_handlers('0')});
 	ends_as($id, 'dead 3', 'cannot call jobq.stop_handlers() from within a handler');
 
-	# prepared transactions change it too
+	# Prepared transactions
 	$s->query(q{BEGIN; SELECT jobq.stop_handlers(); PREPARE TRANSACTION 'stop'});
 	$s->query(q{COMMIT PREPARED 'stop'});
 	becomes('SELECT EXISTS (SELECT FROM jobq_internal.handlers_stopped)',
-		'stopped by a prepared transaction');
+		'a prepared transaction can stop handlers');
 	$s->query(q{BEGIN; SELECT jobq.start_handlers(); PREPARE TRANSACTION 'start'});
 	$id = enqueue_sql('SELECT 1');
 	$s->query(q{COMMIT PREPARED 'start'});
-	ends_as($id, 'completed 1', 'and started by one');
+	ends_as($id, 'completed 1', 'a prepared transaction can start handlers');
 	$s->query(
 		q{BEGIN;
 			SELECT jobq.create_queue('late'), jobq.set_handler('late', 'run');
@@ -416,38 +420,38 @@ subtest 'stop and start' => sub {
 	);
 	$s->query(q{COMMIT PREPARED 'set'});
 	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'late' AND state = 'completed'},
-		'a handler set by a prepared transaction');
+		'a prepared transaction can set a handler');
 
-	# a paused queue, and the switch for all
+	# Paused queues and jobq.enabled
 	sql(q{SELECT jobq.pause_queue('run')});
 	$id = enqueue_sql('SELECT 1');
 	my $other = sql(q{SELECT jobq.enqueue('note', '{"sleep": 0}')});
-	ends_as($other, 'completed 1', 'another queue runs');
-	job_is($id, 'ready 0', 'a paused one does not');
+	ends_as($other, 'completed 1', 'pausing one queue does not affect another');
+	job_is($id, 'ready 0', 'handlers skip a paused queue');
 	sql(q{SELECT jobq.resume_queue('run')});
-	ends_as($id, 'completed 1', 'until it is resumed');
+	ends_as($id, 'completed 1', 'the job runs once its queue is resumed');
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
 	sql('TRUNCATE ran');
 	my $long = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
-	runs('a long job runs');
+	runs('a long job is running');
 	configure('jobq.enabled = off');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 			WHERE backend_type IN ('jobq executor', 'jobq scheduler'))},
-		'jobq.enabled = off: all leave');
-	job_is($long, 'ready 0', 'what ran was released');
+		'executors and the scheduler exit when jobq is disabled');
+	job_is($long, 'ready 0', 'disabling jobq releases the running job');
 	sql('INSERT INTO ran DEFAULT VALUES');
 	configure('jobq.enabled = on');
-	ends_as($long, 'completed 1', 'on again: it runs');
+	ends_as($long, 'completed 1', 'the released job runs once jobq is re-enabled');
 	$s->close;
 	verify_ok($node);
 
-	# the server's end
+	# Server shutdown
 	for my $mode (qw(smart fast immediate))
 	{
 		sql('TRUNCATE ran');
 		$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
-		runs('a long job runs');
+		runs('a long job is running');
 		close_sessions();
 		$node->stop($mode);
 		$node->append_conf('postgresql.conf', "jobq.enabled = off\n");
@@ -455,53 +459,53 @@ subtest 'stop and start' => sub {
 		my $left = sql("SELECT state || ' ' || attempt FROM jobq.job($id)");
 		is( $left,
 			$mode eq 'immediate' ? 'active 1' : 'ready 0',
-			"$mode: the job is back" . ($mode eq 'immediate' ? ' after the start' : ', uncounted'));
+			"$mode shutdown: the job is" . ($mode eq 'immediate' ? ' still active' : ' ready with no attempt counted'));
 		sql('INSERT INTO ran DEFAULT VALUES');
 		configure('jobq.enabled = on');
 		ends_as(
 			$id,
 			'completed ' . ($mode eq 'immediate' ? 2 : 1),
-			"$mode: it runs after the start");
+			"$mode shutdown: the job runs after the restart");
 	}
 	verify_ok($node);
 	$node->stop;
 };
 
-subtest 'dropped, recreated, copied' => sub {
+subtest 'dropping, recreating and copying databases with handlers' => sub {
 	$node = jobq_node('drop', conf => $fast . "jobq.max_executors = 2\n");
 	setup();
-	# the extension waits for what runs, and takes its handlers with it
-	my ($id, $holder) = held_job('a job runs');
+	# DROP EXTENSION waits for running jobs, and removes the handlers.
+	my ($id, $holder) = held_job('a job is running');
 	my $s = JobqSession->new($node);
 	answer_after_job($s, 'DROP EXTENSION jobq', $holder);
 	like(
 		$s->errors,
 		qr/function note\(jobq\.delivery\) depends on type jobq\.delivery/,
-		'a function of jobq.delivery depends on the extension');
+		'a function that takes jobq.delivery depends on the extension');
 	sql(q{SET client_min_messages = error; SET statement_timeout = '50s'; DROP EXTENSION jobq CASCADE}
 	);
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 			WHERE backend_type IN ('jobq executor', 'jobq scheduler'))},
-		'nothing of it is left');
+		'executors and the scheduler exit after DROP EXTENSION');
 	sql('DROP TABLE ran; DROP FUNCTION run; CREATE EXTENSION jobq');
 	setup();
-	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'created again, with an executor');
-	# dropped by a handler
+	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'handlers run after the extension is recreated');
+	# A handler tries to drop the extension.
 	enqueue_sql('DROP EXTENSION jobq CASCADE');
 	$id = enqueue_sql('SELECT 1');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'jobq')
 			OR NOT EXISTS (SELECT FROM pg_stat_activity
 				WHERE backend_type = 'jobq executor' AND state <> 'idle')},
-		'a handler that drops the extension ends');
+		'a handler that drops the extension does not hang');
 	if (sql(q{SELECT count(*) FROM pg_extension WHERE extname = 'jobq'}) eq '1')
 	{
-		ends_as($id, 'completed 1', 'it has not done so, and the next job runs');
+		ends_as($id, 'completed 1', 'the next job runs after a handler fails to drop the extension');
 		verify_ok($node);
 	}
 
-	# databases
+	# Drop and copy databases.
 	for my $i (1 .. 2)
 	{
 		sql('CREATE DATABASE d');
@@ -511,7 +515,7 @@ subtest 'dropped, recreated, copied' => sub {
 		if ($i == 1)
 		{
 			becomes(sub { my ($rc) = $node->psql('postgres', 'DROP DATABASE d'); return $rc == 0 },
-				'DROP DATABASE once all have left');
+				"DROP DATABASE succeeds once jobq's processes have exited");
 			next;
 		}
 		becomes(
@@ -519,28 +523,28 @@ subtest 'dropped, recreated, copied' => sub {
 				my ($rc) = $node->psql('postgres', 'CREATE DATABASE copy TEMPLATE d');
 				return $rc == 0;
 			},
-			'a template once all have left');
+			"the database can be copied once jobq's processes have exited");
 		my $copied = enqueue_sql('SELECT 1', 'copy');
 		enqueue_sql('SELECT pg_sleep(60)', 'd');
 		runs('a job runs in the original');
-		is(sql("SELECT state FROM jobq.job($copied)", 'copy'), 'ready', 'a copy runs nothing');
+		is(sql("SELECT state FROM jobq.job($copied)", 'copy'), 'ready', 'an unadopted copy runs no handlers');
 		sql('SELECT jobq.adopt()', 'copy');
-		ends_as($copied, 'completed 1', 'until it is adopted', 'copy');
-		verify_ok($node, 'verify of the copy', 'copy');
+		ends_as($copied, 'completed 1', 'the copy runs handlers after adopt()', 'copy');
+		verify_ok($node, 'verify() passes in the copy', 'copy');
 		is((sqlstate_of($node, 'DROP DATABASE d WITH (FORCE)'))[0],
-			'00000', 'DROP DATABASE WITH (FORCE) while a handler runs');
+			'00000', 'DROP DATABASE WITH (FORCE) succeeds while a handler is running');
 	}
 	is( join("\n",
 			grep { !/does not exist|administrator command|canceling/ }
 			  log_lines(0, qr/jobq (executor|scheduler|launcher)\S* (ERROR|FATAL|PANIC)/)),
 		'',
-		'no process failed');
+		'no jobq process logged an unexpected error');
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'worker slots' => sub {
-	# launcher, logical replication's launcher, a scheduler: none is left
+subtest 'running out of background worker slots' => sub {
+	# The launcher and the scheduler use both slots, leaving none for an executor.
 	$node = jobq_node('slots',
 		conf => $fast
 		  . "max_worker_processes = 2\nmax_logical_replication_workers = 0\njobq.max_executors = 2\n"
@@ -549,27 +553,27 @@ subtest 'worker slots' => sub {
 	my $id = enqueue_sql('SELECT 1');
 	my $other = enqueue_sql('SELECT 2');
 	becomes(sub { scalar log_lines(0, qr/WARNING: .*executor: out of background worker slots/) },
-		'out of worker slots: the log says so');
-	job_is($id, 'ready 0', 'the jobs wait');
+		'running out of worker slots is logged');
+	job_is($id, 'ready 0', 'jobs stay ready without an executor slot');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('run')}),
-		't', 'a client may take them');
-	is(scalar(log_lines(0, qr/executor: out of background worker slots/)), 1, 'it is said once');
+		't', 'clients can claim jobs without an executor slot');
+	is(scalar(log_lines(0, qr/executor: out of background worker slots/)), 1, 'the worker slot warning is logged only once');
 	$node->append_conf('postgresql.conf', "max_worker_processes = 3\n");
 	$node->restart;
-	ends_as($other, 'completed 1', 'with a slot they run');
+	ends_as($other, 'completed 1', 'handlers run once a slot is available');
 	$node->append_conf('postgresql.conf', "jobq.max_executors = 0\n");
 	$node->restart;
 	$id = enqueue_sql('SELECT 1');
 	is(sql('SELECT jobq.stop_handlers(), jobq.start_handlers()'),
-		'0|t', 'jobq.max_executors = 0: stop and start');
+		'0|t', 'handlers can be stopped and started with max_executors = 0');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('run')}),
-		't', 'clients take the jobs');
+		't', 'clients can claim jobs with max_executors = 0');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);
 };
 
-subtest 'promotion' => sub {
+subtest 'handlers resume on a promoted standby' => sub {
 	my $primary = $node = jobq_node('primary', conf => $fast, init => [ allows_streaming => 1 ]);
 	setup();
 	$primary->backup('b');
@@ -586,12 +590,12 @@ subtest 'promotion' => sub {
 	is( $standby->safe_psql(
 			'postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
 		'0',
-		'no worker in recovery');
+		'no jobq process runs during recovery');
 	$primary->stop('immediate');
 	$standby->promote;
 	$node = $standby;
-	ends_as($waiting, 'completed 1', 'after promotion what waited runs');
-	ends_as($id, 'completed 2', 'and what ran on the old primary runs again, counted');
+	ends_as($waiting, 'completed 1', 'a waiting job runs after promotion');
+	ends_as($id, 'completed 2', 'a job interrupted by the failover is retried as attempt 2');
 	verify_ok($standby);
 	$standby->stop;
 	server_alive_ok($standby);

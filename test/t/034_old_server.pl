@@ -1,5 +1,5 @@
-# Very old rows: they are frozen, their part of pg_xact is gone, and their transaction IDs are
-# reused. Also covers TOAST values that outlive their rows.
+# Test frozen tuples whose pg_xact segment has been removed and whose XIDs are being reused. Also
+# test TOASTed values that are used after their rows are gone.
 use strict;
 use warnings;
 
@@ -11,7 +11,7 @@ use Test::More;
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\n");
 sql('ALTER DATABASE template0 ALLOW_CONNECTIONS true');
 
-# Freezes all rows, and lets the server continue with this transaction id, which has 64 bits.
+# Freezes all tuples, and restarts the server with the given 64-bit next XID.
 sub continue_at
 {
 	my ($xid) = @_;
@@ -35,15 +35,15 @@ sql(q{DO $$BEGIN FOR i IN 1 .. 200 LOOP PERFORM jobq.enqueue('old', unique_key =
 
 continue_at(1_500_000_000);
 continue_at(3_000_000_000);
-ok(!-e $node->data_dir . '/pg_xact/0000', 'the server has forgotten its first transactions');
+ok(!-e $node->data_dir . '/pg_xact/0000', 'the first pg_xact segment has been removed');
 
-# The old snapshot keeps the deleted row of the group in its page.
+# The old snapshot keeps the group's deleted tuple from being pruned.
 my $reader = JobqSession->new($node);
 $reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('groups')}),
-	't', 'a frozen group becomes empty');
+	't', 'the last job in a frozen group can be completed');
 is((sqlstate_of($node, q{SELECT jobq.enqueue('groups', group_key => 'customer')}))[0],
-	'00000', 'and takes new jobs');
+	'00000', 'a deleted frozen group can be recreated');
 $reader->close;
 
 continue_at(2**32 + $first + 20);
@@ -52,16 +52,16 @@ $session->query('BEGIN; SELECT txid_current()');
 is( $session->query(
 		q{SELECT count(*) FROM jobq_internal.ready WHERE xmin = pg_current_xact_id()::xid}),
 	'1',
-	'a transaction has the id of the one that enqueued a job');
+	"the current XID matches a frozen ticket's xmin");
 is($session->query(q{SELECT count(*) FROM jobq.dequeue('old', 200)}),
-	'200', 'and takes that job like the others');
+	'200', 'a frozen ticket can be claimed despite the XID match');
 $session->query('ROLLBACK');
 $session->close;
 verify_ok($node);
 
 my $large = q{(SELECT to_jsonb(string_agg(md5(n::text), '')) FROM generate_series(1, 1000) n)};
 
-subtest 'a result outlives its table' => sub {
+subtest 'returned values survive truncation of the history table' => sub {
 	my $id = sql(qq{SELECT jobq.enqueue('later', $large)});
 	sql(q{SELECT jobq.complete(job_id, token, payload) FROM jobq.dequeue('later')});
 	my $table = sql(qq{SELECT part FROM jobq_internal.history WHERE id = $id});
@@ -75,11 +75,11 @@ subtest 'a result outlives its table' => sub {
 			FETCH one; FETCH list});
 	sql("TRUNCATE jobq_internal.history_$table");
 	is($session->query('FETCH one; FETCH list'),
-		"t\nt", 'job() and list_jobs() have read the whole job');
+		"t\nt", 'job() and list_jobs() return detoasted values');
 	$session->close;
 };
 
-subtest 'a handler outlives the claim of its job' => sub {
+subtest 'claimed payloads survive a table rewrite' => sub {
 	sql(qq{CREATE TABLE seen (ok boolean);
 		CREATE FUNCTION see(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS \$\$
 		BEGIN
@@ -87,29 +87,30 @@ subtest 'a handler outlives the claim of its job' => sub {
 			INSERT INTO seen SELECT (job).payload = $large WHERE (job).name = 'large';
 		END\$\$;
 		SELECT jobq.create_queue('inside', max_attempts => 1);
-		-- After many quick jobs, an executor takes several at a time.
+		-- After many fast jobs, an executor claims several at a time.
 		SELECT jobq.enqueue('inside', CASE WHEN n > 50 THEN $large ELSE '0' END, group_key => 'g',
 			name => CASE WHEN n = 50 THEN 'slow' WHEN n > 50 THEN 'large' END) FROM generate_series(1, 100) n}
 	);
 	my $session = JobqSession->new($node);
 	$session->query(q{SELECT pg_advisory_lock(1), jobq.set_handler('inside', 'see')});
 	poll_until(
-		'the slow job runs',
+		'the slow job is running',
 		q{SELECT count(*) = 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND NOT granted}
 	);
 	sql(qq{UPDATE jobq_internal.job SET payload = payload::text::jsonb
 		WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'inside')}
 	);
-	# This gets its lock after the slow job, and removes the values that the claim has read.
+	# VACUUM FULL gets its lock when the slow job finishes, and removes the TOAST values that the
+	# claim saw.
 	my $vacuum = JobqSession->new($node);
 	$vacuum->send('VACUUM FULL jobq_internal.job');
 	$session->close;
 	$vacuum->result;
 	$vacuum->close;
-	poll_until('all jobs end',
+	poll_until('all jobs finish',
 		q{SELECT ready + active = 0 FROM jobq.queues WHERE queue = 'inside'});
 	is(sql('SELECT count(*) FROM seen WHERE ok'),
-		'50', 'each handler has the payload that was taken');
+		'50', 'each handler receives an intact payload');
 };
 
 verify_ok($node);

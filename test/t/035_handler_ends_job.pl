@@ -1,5 +1,5 @@
-# Handlers that end their own job, that are cancelled, or that end their own process; and how the
-# queues share the executors.
+# Test handlers that finish their own job, are cancelled, or terminate their own process, and how
+# queues share executors.
 use strict;
 use warnings;
 
@@ -29,11 +29,11 @@ sub told
 	);
 }
 
-# Waits until a job has ended or is delayed. Returns its state, attempt, result and error.
+# Waits until a job is finished or delayed. Returns its state, attempt, result and error.
 sub outcome
 {
 	my ($id) = @_;
-	poll_until("job $id", "SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)");
+	poll_until("job $id finishes its attempt", "SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)");
 	return told($id);
 }
 
@@ -43,7 +43,7 @@ sub sleeping
 	return becomes(
 		"SELECT count(*) = $n FROM pg_stat_activity
 			WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'",
-		"$n handlers sleep");
+		"$n handlers are sleeping");
 }
 
 sql(q{
@@ -58,7 +58,7 @@ sql(q{
 	SELECT jobq.create_queue('run', max_attempts => 2, backoff => 'fixed', backoff_base => '1 hour');
 	SELECT jobq.set_handler('run', 'run', concurrency => 4, timeout => '1 min')});
 
-subtest 'a handler that ends its own job' => sub {
+subtest 'a handler finishes its own job' => sub {
 	my @cases = (
 		[ q{SELECT jobq.complete($1.job_id, $1.token, '"mine"')}, 'completed 1 "mine"' ],
 		[
@@ -90,15 +90,15 @@ subtest 'a handler that ends its own job' => sub {
 			my ($statement, $want) = @$case;
 			my $id = enqueue('run', $statement, $group);
 			becomes("SELECT EXISTS (SELECT FROM note WHERE job_id = $id)",
-				"$statement$group: what it wrote stays");
-			is(told($id), $want, '... and so does what it said');
+				"$statement$group: the handler's writes are committed");
+			is(told($id), $want, 'the job has the outcome that its handler set');
 			sql("SELECT jobq.delete_jobs(ARRAY[$id])");
 		}
 	}
 	my $id = enqueue('run',
 		q{SELECT (SELECT count(*) FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token])) / 0});
-	is(outcome($id), 'delayed 1 division by zero (SQLSTATE 22012)', 'an error undoes it');
-	is(sql("SELECT count(*) FROM note WHERE job_id = $id"), '0', '... with what it wrote');
+	is(outcome($id), 'delayed 1 division by zero (SQLSTATE 22012)', "an error rolls back the handler's own completion");
+	is(sql("SELECT count(*) FROM note WHERE job_id = $id"), '0', "an error rolls back the handler's writes");
 	sql(q{CREATE FUNCTION undone(job jobq.delivery) RETURNS text LANGUAGE plpgsql AS $$
 		BEGIN
 			BEGIN
@@ -111,40 +111,40 @@ subtest 'a handler that ends its own job' => sub {
 		SELECT jobq.set_handler('run', 'undone', name => 'undone')});
 	is( outcome(enqueue('run', '', q{, name => 'undone'})),
 		'completed 1 "done"',
-		'what a savepoint undoes does not count');
+		'a fail() call in an aborted subtransaction has no effect');
 };
 
-subtest 'a boolean handler' => sub {
-	is(outcome(enqueue('run', 'SELECT true')), 'completed 1 true', 'true');
+subtest 'handlers that return boolean' => sub {
+	is(outcome(enqueue('run', 'SELECT true')), 'completed 1 true', 'returning true completes the job');
 	is( outcome(enqueue('run', 'SELECT false')),
 		'delayed 1 the handler returned false (SQLSTATE P0001)',
-		'false is a failure');
+		'returning false fails the attempt');
 	is( outcome(enqueue('run', 'SELECT NULL')),
 		'delayed 1 the handler returned null (SQLSTATE P0001)',
-		'so is null');
+		'returning null fails the attempt');
 };
 
-subtest 'cancel' => sub {
+subtest 'cancel() interrupts a running handler' => sub {
 	sql('TRUNCATE note');
 	for
 	  my $before ('true', 'jobq.extend($1.job_id, $1.token)', q{jobq.complete($1.job_id, $1.token)})
 	{
 		my $id = enqueue('run', "SELECT pg_sleep(60) FROM (SELECT $before OFFSET 0) x");
 		sleeping(1);
-		like(sql("SELECT jobq.cancel($id)"), qr/^(active|cancelled)$/, "cancel() after $before");
-		like(outcome($id), qr/^cancelled /, '... the job ends as cancelled');
+		like(sql("SELECT jobq.cancel($id)"), qr/^(active|cancelled)$/, "cancel() succeeds after the handler evaluates $before");
+		like(outcome($id), qr/^cancelled /, 'the interrupted job is cancelled');
 	}
-	is(sql('SELECT count(*) FROM note'), '0', 'nothing is left of what they wrote');
+	is(sql('SELECT count(*) FROM note'), '0', "cancelled handlers' writes are rolled back");
 	my $gate = JobqSession->new($node);
 	$gate->query('SELECT pg_advisory_lock(1)');
 	my $id = enqueue('run', 'SELECT pg_advisory_xact_lock(1) IS NOT NULL');
-	poll_until('it runs',
+	poll_until('the handler is running',
 		q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
 	sql("BEGIN; SELECT jobq.cancel($id); ROLLBACK; SELECT pg_sleep(0.2)");
 	$gate->close;
-	is(outcome($id), 'completed 1 true', 'a cancel() that is rolled back interrupts nothing');
+	is(outcome($id), 'completed 1 true', 'a rolled-back cancel() does not interrupt the handler');
 
-	# Cancels every running job with an even number, while jobs of all numbers run.
+	# Keep cancelling active jobs with even IDs. Jobs with odd IDs must be unaffected.
 	sql(q{SELECT jobq.create_queue('many', max_attempts => 1);
 		SELECT jobq.set_handler('many', 'run', concurrency => 2, timeout => '1 min');
 		SELECT count(*) FROM jobq.enqueue_many('many',
@@ -165,38 +165,38 @@ subtest 'cancel' => sub {
 			FROM jobq.jobs WHERE queue = 'many' AND job_id % 2 = 1}
 		),
 		'completed1',
-		'cancel() never hits the next job');
+		'cancel() never interrupts the wrong job');
 	cmp_ok(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'many' AND state = 'cancelled'}),
-		'>', 10, 'and hits the right ones');
+		'>', 10, 'more than ten targeted jobs are cancelled');
 	is(sql(q{SELECT count(*) FROM note JOIN jobq.jobs USING (job_id) WHERE state = 'cancelled'}),
-		'0', 'nothing is left of those');
+		'0', 'no cancelled job commits its writes');
 };
 
-subtest 'timeouts' => sub {
+subtest 'timeout precedence' => sub {
 	sql(q{SELECT jobq.create_queue('brief', max_attempts => 1);
 		SELECT jobq.set_handler('brief', 'run', timeout => '100 ms')}
 	);
 	is( outcome(enqueue('brief', 'SELECT pg_sleep(0.5) IS NOT NULL', q{, timeout => '1 min'})),
 		'completed 1 true',
-		'the timeout of a job comes before that of its handler');
+		"a job's timeout overrides the handler's");
 	is( outcome(enqueue('brief', 'SELECT pg_sleep(60)')),
 		'dead 1 handler timed out after 100 ms (set_handler timeout)',
-		'a job without one has that of its handler');
+		"the handler's timeout applies if the job has none");
 };
 
-subtest 'a handler that ends its own process' => sub {
+subtest 'a handler terminates its own process' => sub {
 	sql(q{SELECT jobq.create_queue('self_end',
 			max_attempts => 2, backoff => 'fixed', backoff_base => '10 ms');
 		SELECT jobq.set_handler('self_end', 'run', timeout => '1 min')}
 	);
 	my $id = enqueue('self_end', 'SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)');
 	becomes("SELECT state = 'dead' FROM jobq.job($id)",
-		'it is started again only as often as the job has attempts');
-	is(outcome($id), 'dead 2 the handler terminated its own process', 'with the reason');
+		'a self-terminating job eventually becomes dead');
+	is(outcome($id), 'dead 2 the handler terminated its own process', 'the error reports that the handler terminated its process');
 };
 
-subtest 'shares' => sub {
-	# Each queue with handlers can begin a job, whatever the others do.
+subtest 'queues and databases share executors' => sub {
+	# A queue with a handler can start a job however busy the other queues are.
 	sql(q{SELECT jobq.enqueue('run', '"SELECT pg_sleep(60)"') FROM generate_series(1, 10)});
 	sleeping(3);
 	is( outcome(enqueue('brief', 'SELECT true', q{, timeout => '1 min'})),
@@ -207,9 +207,9 @@ subtest 'shares' => sub {
 	like(
 		sql("SELECT message FROM jobq.explain_job($waiting)"),
 		qr/^Queue "run" cannot use the last free executor, which is reserved for queues that have none\.$/m,
-		'explain_job() says so');
+		'explain_job() reports the reserved executor');
 
-	# Another database gets a process, too.
+	# Another database also gets an executor.
 	enqueue('self_end', 'SELECT pg_sleep(60)');
 	sleeping(4);
 	sql('CREATE DATABASE other');
@@ -220,7 +220,7 @@ subtest 'shares' => sub {
 	sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'run' AND state = 'active'});
 	becomes(
 		"SELECT state = 'completed' FROM jobq.job($id)",
-		'a busy database gives up a process for another one',
+		'a busy database yields an executor to another database',
 		db => 'other');
 	sql(q{SELECT jobq.stop_handlers('0')});
 	verify_ok($node);
@@ -228,8 +228,8 @@ subtest 'shares' => sub {
 	$node->stop;
 };
 
-subtest 'no worker slot' => sub {
-	# The launcher and the scheduler take both.
+subtest 'no worker slot is free for an executor' => sub {
+	# The launcher and the scheduler use both slots.
 	$node = jobq_node('slots',
 		conf => $fast . "max_worker_processes = 2\nmax_logical_replication_workers = 0\n");
 	sql(q{CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true';
@@ -240,9 +240,9 @@ subtest 'no worker slot' => sub {
 			WHERE message
 				LIKE '%Cannot start an executor because all background worker slots are in use. '
 					'Raise max_worker_processes.%'",
-		'explain_job() names the cause');
+		'explain_job() reports the lack of worker slots');
 	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}),
-		'0', 'and the metrics show that none can start');
+		'0', 'jobq_executors_free is 0 without worker slots');
 	verify_ok($node);
 	$node->stop;
 };

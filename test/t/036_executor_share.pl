@@ -21,7 +21,7 @@ sql("CREATE EXTENSION jobq; $handler", 'other');
 my $sleeping =
   q{FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'};
 
-# Creates a queue with a handler and n jobs that sleep for so many seconds.
+# Creates a queue with a handler, and $n jobs that each sleep for $seconds.
 sub fill
 {
 	my ($queue, $n, $seconds, $db, $role) = @_;
@@ -34,7 +34,7 @@ sub fill
 
 sub sleepers_are
 {
-	return poll_until("$_[0] handlers sleep", "SELECT count(*) = $_[0] $sleeping");
+	return poll_until("$_[0] handlers are sleeping", "SELECT count(*) = $_[0] $sleeping");
 }
 
 sub runs_ok
@@ -61,21 +61,21 @@ sub drop_queues
 my $preemptions =
   sub { return scalar(() = slurp_file($node->logfile) =~ /preempting jobq handler/g) };
 
-subtest 'one queue has all executors' => sub {
+subtest 'one queue occupies all executors' => sub {
 	fill('hog', 1, 3600, 'postgres', 'tenant');
 	sleepers_are(1);
 	my $oldest = sql("SELECT pid $sleeping");
 	fill('hog', 9, 3600, 'postgres', 'tenant');
 	sleepers_are(3);
-	runs_ok('other', 'a job of another database runs');
-	runs_ok('postgres', 'and one of another queue');
-	is($preemptions->(), 1, 'for both, one run was interrupted');
-	is(sql("SELECT count(*) $sleeping AND pid = $oldest"), 1, 'but not the oldest');
-	is(sql(q{SELECT count(*) FROM jobq_internal.failure}), 0, 'no attempt has failed');
+	runs_ok('other', 'a job in another database still runs');
+	runs_ok('postgres', 'a job in another queue still runs');
+	is($preemptions->(), 1, 'only one handler is preempted');
+	is(sql("SELECT count(*) $sleeping AND pid = $oldest"), 1, 'the longest-running handler is not preempted');
+	is(sql(q{SELECT count(*) FROM jobq_internal.failure}), 0, 'preemption does not count as a failure');
 	drop_queues();
 };
 
-subtest 'the greatest user makes way' => sub {
+subtest 'the role with the most executors is preempted' => sub {
 	fill("hog$_", 1, 3600, 'postgres', 'tenant') for 1 .. 2;
 	sleepers_are(2);
 	fill('modest', 1, 3600);
@@ -83,14 +83,14 @@ subtest 'the greatest user makes way' => sub {
 	my $modest = sql("SELECT pid $sleeping AND query LIKE '%modest%'");
 	runs_ok('postgres', 'a fourth queue runs');
 	is(sql("SELECT count(*) $sleeping AND pid = $modest"),
-		1, 'the youngest run stays, because its role has only one');
+		1, "a role's only handler is not preempted, although it started last");
 	drop_queues();
 };
 
 subtest 'one database creates more queues than there are slots' => sub {
 	sql(q{SELECT jobq.create_queue('q' || n), jobq.enqueue('q' || n) FROM generate_series(1, 20) n}
 	);
-	runs_ok('other', 'handlers of another database run');
+	runs_ok('other', 'handlers in another database still run');
 	drop_queues();
 };
 

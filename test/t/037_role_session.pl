@@ -17,7 +17,7 @@ sql(q{CREATE TABLE account (balance int); GRANT ALL ON account TO PUBLIC;
 	END $$;
 	GRANT USAGE ON SCHEMA jobq TO PUBLIC; GRANT EXECUTE ON FUNCTION jobq.create_queue TO PUBLIC});
 
-# Creates a role with these settings. It has a queue of its name with a handler.
+# Creates a role with the given settings, and a queue of the same name with a handler.
 sub role
 {
 	my ($role, @settings) = @_;
@@ -29,12 +29,12 @@ sub role
 			SELECT jobq.set_handler('$role', 'run', timeout => '1 h')");
 }
 
-# Returns the result or the error of a statement in the handler of a role.
+# Runs a statement in a role's handler, and returns the result or error.
 sub in_handler
 {
 	my ($role, $statement) = @_;
 	my $id = sql("SELECT jobq.enqueue('$role', to_jsonb(\$s\$$statement\$s\$::text))");
-	poll_until("the end of job $id",
+	poll_until("job $id finishes",
 		"SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
 	return sql("SELECT coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
 }
@@ -45,7 +45,7 @@ sub handler_like
 	return like(in_handler($role, $statement), $expected, $name);
 }
 
-subtest 'settings' => sub {
+subtest "handlers use their role's settings" => sub {
 	sql(q{ALTER ROLE CURRENT_USER SET work_mem = '6MB'; ALTER ROLE CURRENT_USER SET my.mark = 'superuser';
 		ALTER ROLE CURRENT_USER IN DATABASE postgres SET log_temp_files = 1;
 		ALTER ROLE CURRENT_USER SET temp_file_limit = -1; ALTER DATABASE postgres SET temp_file_limit = '1GB'}
@@ -58,30 +58,30 @@ subtest 'settings' => sub {
 	handler_like(
 		'plain', $look,
 		qr/^5MB 1GB -1$/,
-		'those of the server and the database, and none of the superuser');
+		"a handler gets server and database settings, but not the superuser's");
 	role(
 		'limited',
 		q{SET work_mem = '7MB'},
 		q{SET temp_file_limit = '3MB'},
 		q{IN DATABASE postgres SET temp_file_limit = '2MB'});
-	handler_like('limited', $look, qr/^7MB 2MB -1$/, 'those of the role');
+	handler_like('limited', $look, qr/^7MB 2MB -1$/, "a handler gets its role's settings");
 	in_handler('limited', q{SELECT set_config('work_mem', '8MB', false)});
-	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
+	is(in_handler('limited', $look), '7MB 2MB -1', "the role's settings are restored for the next job");
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
-	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/timed out after 200 ms/, 'statement_timeout');
+	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/timed out after 200 ms/, "the role's statement_timeout applies");
 	like(
 		in_handler('hasty', 'SELECT pg_sleep(3600)'),
 		qr/200 ms \(statement_timeout\)/,
-		'the error names it');
+		'the timeout error mentions statement_timeout');
 	role('careful', q{SET default_transaction_isolation = serializable});
-	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', 'the isolation level');
+	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', "the role's default isolation level applies");
 	role('reader', q{SET default_transaction_read_only = on});
 	like(
 		in_handler('reader', 'INSERT INTO account VALUES (1) RETURNING 1'),
 		qr/SQLSTATE 25006/,
 		'a read-only role cannot write');
-	is(in_handler('reader', 'SELECT 1'), '1', 'but its jobs complete');
+	is(in_handler('reader', 'SELECT 1'), '1', "a read-only role's jobs can still complete");
 };
 
 subtest 'a read-only database' => sub {
@@ -99,15 +99,15 @@ subtest 'a read-only database' => sub {
 		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
 		$node->wait_for_log(qr/handlers are paused because database "postgres" is read-only/,
 			$offset);
-		becomes($diagnosis, "$scope: problems() names the cause");
+		becomes($diagnosis, "$scope: problems() reports the read-only database");
 		is(in_handler('writer', $insert), '1',
-			"$scope: a role with a setting of its own can write");
+			"$scope: a role that overrides the setting can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
 		$node->reload;
-		poll_until("the end of job $id",
+		poll_until("job $id finishes",
 			"SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
 		is(sql("SELECT state, attempt FROM jobq.job($id)"),
-			'completed|1', "$scope: the job of another role has waited");
+			'completed|1', "$scope: other roles' jobs wait until the database is writable");
 	}
 };
 
@@ -115,31 +115,31 @@ subtest 'a read-only session' => sub {
 	sql(q{SELECT jobq.create_queue('idle'), jobq.enqueue('idle')});
 	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=on';
 	is($node->safe_psql('postgres', q{SELECT kind FROM jobq.problems('0') WHERE queue = 'idle'}),
-		'no_worker', 'is not mistaken for a read-only database');
+		'no_worker', 'a read-only session is not mistaken for a read-only database');
 };
 
-subtest 'CONNECT' => sub {
+subtest 'handlers require the CONNECT privilege' => sub {
 	role('banned', 'LOGIN');
-	is(in_handler('plain', 'SELECT 1'), '1', 'a role needs no LOGIN');
+	is(in_handler('plain', 'SELECT 1'), '1', "a handler's role does not need LOGIN");
 	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
 	handler_like(
 		'banned', 'SELECT 1',
 		qr/not have permission to connect/,
-		'a role that is locked out');
+		'a handler fails if its role lacks CONNECT');
 	sql('ALTER ROLE banned NOLOGIN');
-	handler_like('banned', 'SELECT 1', qr/not have permission to connect/, 'also without LOGIN');
+	handler_like('banned', 'SELECT 1', qr/not have permission to connect/, 'a NOLOGIN role also needs CONNECT');
 	like(
 		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.set_handler('banned', 'run')"))[1],
 		qr/not have permission to connect/,
-		'set_handler is refused');
+		'set_handler() requires CONNECT');
 	sql('GRANT CONNECT ON DATABASE postgres TO PUBLIC');
 };
 
-subtest 'libraries' => sub {
+subtest "handlers load their role's preload libraries" => sub {
 	role('guarded', 'SET session_preload_libraries = auto_explain');
 	handler_like(
 		'guarded', q{SELECT current_setting('auto_explain.log_min_duration')},
-		qr/^-1$/, 'session_preload_libraries');
+		qr/^-1$/, "the role's session_preload_libraries are loaded");
 	for my $setting (qw(session local))
 	{
 		role("no_$setting", "SET ${setting}_preload_libraries = missing_guard");
@@ -147,11 +147,11 @@ subtest 'libraries' => sub {
 			"no_$setting",
 			'SELECT 1',
 			qr/could not access file.*missing_guard/,
-			"nothing runs without a $setting library") for 1 .. 2;
+			"a handler fails if a $setting preload library is missing") for 1 .. 2;
 	}
 };
 
-subtest 'pgaudit' => sub {
+subtest 'pgaudit logs handler statements' => sub {
 	need_extension('pgaudit');
 	$node->append_conf('postgresql.conf',
 		"shared_preload_libraries = 'jobq, pgaudit'\npgaudit.log = 'read'\n");
@@ -165,7 +165,7 @@ subtest 'pgaudit' => sub {
 		$log,
 		qr/AUDIT: SESSION,.*READ,SELECT,.*4711/,
 		'a handler is audited, although the superuser is not');
-	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, 'with the classes of its role');
+	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, "a handler is audited with its role's pgaudit.log classes");
 };
 
 verify_ok($node);

@@ -1,5 +1,5 @@
-# What administrators do while handlers run: they rename functions, drop queues, reload the
-# configuration, close databases, and lose their synchronous standby.
+# Test administrative events while handlers are running: renaming functions, dropping queues,
+# reloading the configuration, disallowing connections, and losing the synchronous standby.
 use strict;
 use warnings;
 
@@ -20,12 +20,12 @@ my $note = q{CREATE TABLE ran (value text); CREATE FUNCTION note(jsonb) RETURNS 
 	$$SELECT pg_advisory_xact_lock_shared(1); INSERT INTO ran VALUES (current_setting('work_mem'))$$};
 sql($note);
 
-# As long as this session has the advisory lock, note() waits.
+# The note() handler blocks while this session holds advisory lock 1.
 my $gate = JobqSession->new($node);
 
 sub at_gate
 {
-	return poll_until('a handler runs',
+	return poll_until('the handler is blocked on the advisory lock',
 		"SELECT EXISTS (SELECT FROM $executors AND wait_event = 'advisory')");
 }
 
@@ -40,14 +40,14 @@ subtest 'a function is renamed' => sub {
 	{
 		like(($node->psql('postgres', "ALTER $_"))[2], qr/jobq now calls .*"First"/, "ALTER $_");
 		my $id = sql(q{SELECT jobq.enqueue('renamed')});
-		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler follows');
+		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler still runs under its new name');
 	}
 	sql('BEGIN; ALTER SCHEMA shop RENAME TO never; ROLLBACK');
-	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rollback undoes it');
+	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rolled-back rename leaves the handler usable');
 	is( (   $node->psql(
 				'postgres', 'ALTER FUNCTION note RENAME TO x; ALTER FUNCTION x RENAME TO note'))[2],
 		'',
-		'other functions');
+		'renaming an unrelated function raises no notice');
 };
 
 subtest 'a queue is dropped' => sub {
@@ -59,13 +59,13 @@ subtest 'a queue is dropped' => sub {
 				jobq.set_handler('doomed', 'slow', timeout => '1 day'), jobq.enqueue('doomed')}
 		);
 		my $sleeps = "EXISTS (SELECT FROM $executors AND wait_event = 'PgSleep')";
-		poll_until('the handler runs', "SELECT $sleeps");
+		poll_until('the handler is running', "SELECT $sleeps");
 		sql(q{SELECT jobq.drop_queue('doomed', force => true)});
 		becomes("SELECT NOT $sleeps", "the handler is interrupted after SELECT $first");
 	}
 };
 
-subtest 'a reload' => sub {
+subtest 'executors reload the configuration' => sub {
 	$gate->query('SELECT pg_advisory_lock(1)');
 	sql(q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note', timeout => '1 h');
 		SELECT jobq.enqueue('work') FROM generate_series(1, 3)});
@@ -86,30 +86,30 @@ subtest 'a commit waits for the standby' => sub {
 	configure("synchronous_standby_names = absent\n");
 	# The checkpointer publishes the setting.
 	$gate->query('CHECKPOINT; SELECT pg_advisory_unlock(1)');
-	poll_until('the commit waits', "SELECT $waits");
-	# This call interrupts the run as a timeout does, and then gives it two seconds to end.
+	poll_until('the commit is waiting for the standby', "SELECT $waits");
+	# stop_handlers() interrupts the job like a timeout, and then waits two seconds for it to stop.
 	is($gate->query(q{SELECT jobq.stop_handlers('0')}) > 0,
-		1, 'an interrupt does not end the executor');
-	is(sql("SELECT $waits, count(*) FROM ran"), 't|0', 'and nobody sees what the standby lacks');
+		1, 'an interrupt does not terminate an executor that is waiting for the standby');
+	is(sql("SELECT $waits, count(*) FROM ran"), 't|0', 'the unreplicated commit stays invisible');
 	configure("synchronous_standby_names = ''\n");
 	becomes(
 		"SELECT state = 'completed' FROM jobq.job($id)",
-		'the job completes when the wait is over');
+		'the job completes once synchronous replication is disabled');
 	$gate->close;
 };
 
-subtest 'a shutdown without the standby' => sub {
+subtest 'shutdown while the synchronous standby is missing' => sub {
 	configure("jobq.enabled = off\n");
 	sql(q{SELECT jobq.start_handlers(), jobq.enqueue('work')});
 	$node->append_conf('postgresql.conf',
 		"jobq.enabled = on\nsynchronous_standby_names = absent\n");
 	$node->restart;
-	poll_until('an executor waits',
+	poll_until('an executor is waiting for the standby',
 		"SELECT EXISTS (SELECT FROM $executors AND wait_event = 'SyncRep')");
 	$node->adjust_conf('postgresql.conf', 'synchronous_standby_names', undef);
-	ok($node->stop('fast', fail_ok => 1), 'the server stops');
+	ok($node->stop('fast', fail_ok => 1), 'a fast shutdown succeeds');
 	$node->start;
-	becomes('SELECT count(*) = 2 FROM ran', 'the job runs after the start');
+	becomes('SELECT count(*) = 2 FROM ran', 'the job runs after the restart');
 	verify_ok($node);
 };
 
@@ -120,14 +120,14 @@ sql("CREATE EXTENSION jobq; $note;"
 	  . q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note')},
 	'app');
 
-# Checks that a job runs, without a call of jobq that would ask for a scheduler.
+# Checks that another job runs. Avoids calling jobq, which would request a scheduler.
 sub goes_on_ok
 {
 	my $before = sql('SELECT count(*) FROM ran', 'app');
 	return becomes("SELECT count(*) > $before FROM ran", shift, db => 'app');
 }
 
-subtest 'a reinstallation that is rolled back' => sub {
+subtest 'a rolled-back reinstallation' => sub {
 	sql(q{SELECT jobq.enqueue('work', delay => '5 s')}, 'app');
 	poll_until('the scheduler has exited',
 		"SELECT NOT $scheduler OR now() > '" . sql(q{SELECT now() + '3 s'}) . "'");
@@ -135,7 +135,7 @@ subtest 'a reinstallation that is rolled back' => sub {
 	becomes('SELECT count(*) = 1 FROM ran', 'the delayed job runs', db => 'app');
 };
 
-subtest 'a reinstallation beside an idle executor' => sub {
+subtest 'reinstallation with an idle executor' => sub {
 	my $migration = JobqSession->new($node, db => 'app');
 
 	$migration->query(
@@ -147,41 +147,41 @@ subtest 'a reinstallation beside an idle executor' => sub {
 	my $since = $migration->query('BEGIN; SELECT now()');
 	$migration->query('ALTER FUNCTION note DEPENDS ON EXTENSION jobq');
 	sql(q{SELECT jobq.enqueue('work')}, 'app');
-	poll_until('the executor has tried',
+	poll_until('the executor has tried to claim the job',
 		"SELECT bool_or(query = 'claim jobs' AND query_start > '$since') FROM $executors");
 	$migration->query('ROLLBACK');
 	becomes(
 		'SELECT count(*) = 3 FROM ran',
-		'it tries again after a lock on the extension',
+		'the executor retries once the extension is unlocked',
 		db => 'app');
 	$migration->close;
 };
 
-subtest 'a closed database' => sub {
+subtest 'a database that disallows connections' => sub {
 	sql(q{SELECT jobq.schedule('tick', 'every 1 second', 'work')}, 'app');
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
 	my $since = sql('SELECT now()');
 	becomes(
 		q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname = 'app'},
-		'its processes stay away');
+		'no jobq process remains in the closed database');
 	# The launcher would start the next scheduler a second after the last one.
-	poll_until('the launcher has tried', "SELECT now() > '$since'::timestamptz + '1.5 s'");
+	poll_until('the launcher has had time to retry', "SELECT now() > '$since'::timestamptz + '1.5 s'");
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS true');
-	goes_on_ok('its schedule goes on when it is open again');
+	goes_on_ok('schedules resume when connections are allowed again');
 
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
 	$node->restart;
 	poll_until('the launcher has listed the databases',
 		q{SELECT state = 'idle' FROM pg_stat_activity WHERE backend_type = 'jobq launcher'});
 	sql(q{UPDATE pg_database SET datallowconn = true WHERE datname = 'app'});
-	goes_on_ok('also if it was closed at the start of the server');
+	goes_on_ok('schedules resume in a database that was closed at server start');
 	verify_ok($node, undef, 'app');
 };
 
 subtest 'a procedure rolls back' => sub {
 	sql(q{CREATE TABLE numbers (n int); CREATE PROCEDURE undo(n int) LANGUAGE plpgsql
 		AS $$BEGIN INSERT INTO numbers VALUES (n); ROLLBACK; INSERT INTO numbers VALUES (n); END$$});
-	# With parameters, the ROLLBACK frees the statement CALL.
+	# With the extended protocol, the ROLLBACK frees the CALL statement while it is still running.
 	$node->pgbench('-n -M extended -t 20 -D n=1',
 		0, [qr{20/20}], [qr/^$/], 'CALL', { undo => 'CALL undo(:n)' });
 };

@@ -54,7 +54,7 @@ subtest 'only a dequeue that returns a job counts a rollback' => sub {
 		fill_disk('^lease$');
 		is($worker->state("SELECT jobq.$call"), '53100', "$queue: the dequeue fails");
 		free_disk();
-		is(rolled_back($queue), 0, "$queue: that does not count");
+		is(rolled_back($queue), 0, "$queue: a failed dequeue does not count as a rollback");
 		$worker->query("BEGIN; SELECT jobq.$call; ROLLBACK");
 		is(rolled_back($queue), 1, "$queue: a rollback after delivery counts");
 	}
@@ -69,7 +69,7 @@ subtest 'deliveries and failures in one transaction' => sub {
 	is($worker->state(q{SELECT jobq.dequeue('failed')}), '53100', 'the last dequeue fails');
 	$worker->query('ROLLBACK');
 	free_disk();
-	is(join(' ', map { rolled_back($_) } qw(outer inner failed)), '1 1 0', 'only deliveries count');
+	is(join(' ', map { rolled_back($_) } qw(outer inner failed)), '1 1 0', 'only delivered jobs are charged a rollback');
 };
 
 subtest 'a dequeue is cancelled after claiming from its first queue' => sub {
@@ -80,11 +80,11 @@ subtest 'a dequeue is cancelled after claiming from its first queue' => sub {
 	$disk->query(q{SELECT pg_advisory_lock(hashtext('group-took'))});
 	$session->send(
 		q{SET jobq.debug_point = 'group-took'; SELECT jobq.dequeue_any('{first,second}', 2)});
-	becomes("SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = $pid", 'it blocks');
+	becomes("SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = $pid", 'the dequeue stops at the debug point');
 	sql("SELECT pg_cancel_backend($pid)");
-	becomes("SELECT state = 'idle' FROM pg_stat_activity WHERE pid = $pid", 'it is cancelled');
+	becomes("SELECT state = 'idle' FROM pg_stat_activity WHERE pid = $pid", 'the dequeue is cancelled');
 	free_disk();
-	is(rolled_back('first'), 0, 'the cancellation does not count');
+	is(rolled_back('first'), 0, 'a cancelled dequeue does not count as a rollback');
 	$session->close;
 };
 
@@ -97,9 +97,9 @@ subtest 'the commit fails' => sub {
 	  "BEGIN; SELECT $writes_at_commit FROM jobq.dequeue('block'); COMMIT",
 	  "SELECT $writes_at_commit, jobq.complete(job_id, token) FROM jobq.dequeue('done')";
 	free_disk();
-	is(rolled_back('auto'), 0, 'an autocommit client never received the job');
-	is(rolled_back('block'), 1, 'a client in a transaction block did');
-	is(rolled_back('done'), 1, 'so did a statement that completed the job');
+	is(rolled_back('auto'), 0, 'a failed autocommit dequeue does not count as a rollback');
+	is(rolled_back('block'), 1, 'a failed commit of a transaction block counts as a rollback');
+	is(rolled_back('done'), 1, 'a failed commit after complete() counts as a rollback');
 };
 
 subtest 'a heartbeat fails' => sub {
@@ -116,7 +116,7 @@ subtest 'a heartbeat fails' => sub {
 	is(sql("SELECT state, crashes FROM jobq.job($id)"), 'active|0',
 		'the lease gets a grace period');
 	advance_clock('16 s');
-	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'it expires if no more heartbeats arrive');
+	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires after the grace period');
 };
 
 sql(q{CREATE FUNCTION run(statement jsonb) RETURNS void LANGUAGE plpgsql
@@ -155,7 +155,7 @@ subtest 'in-database handlers' => sub {
 		CREATE CONSTRAINT TRIGGER audit AFTER INSERT ON audited INITIALLY DEFERRED
 			FOR EACH ROW EXECUTE FUNCTION audit()});
 	is(outcome(enqueue_sql('INSERT INTO audited DEFAULT VALUES')),
-		'dead|1|0', 'so does an error in its deferred trigger');
+		'dead|1|0', "an error in the handler's deferred trigger fails the attempt");
 };
 
 subtest 'an executor backs off while it cannot record a completion' => sub {
@@ -164,7 +164,7 @@ subtest 'an executor backs off while it cannot record a completion' => sub {
 	my $id = enqueue_sql(q{SELECT nextval('runs')});
 	poll_until('the handler runs three times', 'SELECT last_value >= 3 FROM runs');
 	is( sql("SELECT (last_value - 1) * interval '1 s' <= clock_timestamp() - '$started' FROM runs"),
-		't', 'it runs at most once a second');
+		't', 'the handler is retried at most once a second');
 	free_disk();
 	is(outcome($id), 'completed|1|0', 'the job completes once there is space');
 };

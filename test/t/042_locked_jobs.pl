@@ -66,13 +66,13 @@ for my $case (
 	subtest $name => sub {
 		lock_job(@arguments);
 		is(problem('kind'), '', 'a lock under a valid lease is not a problem');
-		like(explained('fix'), qr/^-- SELECT .*\($pid\)/, 'so the fix is commented out');
+		like(explained('fix'), qr/^-- SELECT .*\($pid\)/, 'the fix is commented out while the lease is valid');
 		advance_clock('2 hours');
 		is(problem('kind, jobs, job_id'),
-			"locked_jobs|$locked|$id", 'after expiry, it is the only problem');
+			"locked_jobs|$locked|$id", 'only locked_jobs is reported after the lease expires');
 		like($_, qr/PID $pid\b/, 'the message names the session')
 		  for problem('message'), explained('message');
-		is(explained('fix'), problem('fix'), 'both functions offer the same fix');
+		is(explained('fix'), problem('fix'), 'problems() and explain_job() offer the same fix');
 		sql(problem('fix'));
 		freed_ok();
 	};
@@ -100,7 +100,7 @@ subtest 'privileges, waiting jobs and an outdated fix' => sub {
 	my $fix = problem('fix');
 	is(problem('kind, waiting'), 'locked_jobs|1', 'the lock is blamed instead of the limit');
 	is(sql("SELECT fix FROM jobq.explain_job($next) WHERE fix IS NOT NULL"),
-		$fix, 'also for the waiting job');
+		$fix, 'explain_job() offers the same fix for a job waiting on the limit');
 	is(problem('kind', 'stranger'), '', 'another tenant sees nothing');
 	is(problem('job_id, fix', 'monitor'), "|$fix", 'pg_monitor sees the session, but not the job');
 	is(problem(q{message ~ 'waiting for its client', fix}, 'reader'),
@@ -118,7 +118,7 @@ subtest 'a long lease' => sub {
 		qr/^hung_job\|-- .*\($pid\).*\z/,
 		"a hung job's fix names the session");
 	advance_clock('3 hours');
-	is(problem('kind'), 'locked_jobs', 'a silent worker is reported by its lock');
+	is(problem('kind'), 'locked_jobs', 'a silent worker that holds a lock is reported as locked_jobs');
 	sql("SELECT jobq.extend($id, $token)");
 	advance_clock('6 hours');
 	is(problem('kind'), 'hung_job', 'a heartbeat counts even though the lease row is locked');
@@ -133,8 +133,8 @@ subtest 'a prepared transaction' => sub {
 	like(
 		problem('fix'),
 		qr/^-- ROLLBACK PREPARED [^;\n]+;\z/,
-		'the fix is quoted and needs a decision');
-	is(explained('fix'), problem('fix'), 'both functions offer the same fix');
+		'the ROLLBACK PREPARED fix is escaped and commented out');
+	is(explained('fix'), problem('fix'), 'problems() and explain_job() offer the same fix');
 	sql(problem('substr(fix, 4)'));
 	freed_ok();
 };
@@ -145,9 +145,9 @@ subtest 'an uncommitted dequeue' => sub {
 	$session->query("BEGIN; SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue')");
 	like(explained('message'), qr/PID $pid\b/, 'explain_job names the session');
 	advance_clock('2 min');
-	is(problem('kind'), '', 'the transaction may outlast its lease');
+	is(problem('kind'), '', 'an uncommitted dequeue is not reported as soon as its lease expires');
 	advance_clock('10 min');
-	is(problem('kind, job_id'), "locked_jobs|$id", 'but it is reported eventually');
+	is(problem('kind, job_id'), "locked_jobs|$id", 'a long-uncommitted dequeue is reported as locked_jobs');
 	sql(problem('substr(fix, 4)'));
 	becomes("SELECT count(*) = 1 FROM jobq.dequeue('$queue')", 'the fix frees the job');
 };

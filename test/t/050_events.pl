@@ -1,5 +1,5 @@
-# Events: which ones listeners and pollers get, in which order, how they learn of lost events, and
-# alerts for dead letters.
+# Test event delivery to listeners and pollers, event ordering, reporting of lost events, and
+# dead-job alerts.
 use strict;
 use warnings;
 
@@ -19,8 +19,8 @@ $node = jobq_node(
 	  . "synchronous_standby_names = 'nowhere'\n"
 	  . "synchronous_commit = local\n");
 
-# A session that listens to the events of queues. The scheduler may send earlier events only now, so
-# the position tells them apart.
+# Starts a session that listens for the queues' events. The scheduler may still be sending older
+# events, so we remember the current position to filter those out.
 sub listener
 {
 	my (@queues) = @_;
@@ -30,7 +30,7 @@ sub listener
 	return { session => $s, after => $after, payloads => [], events => [] };
 }
 
-# Takes the events after the start of the listener that have arrived. Dies on a payload that is no JSON.
+# Collects the events that have arrived for a listener. Dies if a payload is not valid JSON.
 sub receive
 {
 	my ($l) = @_;
@@ -49,7 +49,7 @@ sub receive
 	return;
 }
 
-# Waits until the listener has got as many events as said.
+# Waits until the listener has received $n events.
 sub received
 {
 	my ($l, $n, $what) = @_;
@@ -65,56 +65,56 @@ sql(q{SELECT jobq.create_queue('q', events => '{all}', backoff => 'fixed', backo
 	jobq.create_queue('plain')}
 );
 
-subtest 'listeners get every event, many in one message' => sub {
+subtest 'listeners receive every event, in batched notifications' => sub {
 	my $l = listener('q', 'plain');
-	# Nothing is sent before the last commit, however long they take.
+	# Disable the scheduler until the last commit, so that batching does not depend on timing.
 	configure('jobq.enabled = off');
-	poll_until('the scheduler leaves',
+	poll_until('the scheduler exits',
 		q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_'), jobq.enqueue('plain', '$_')" } 1 .. 500);
 	configure('jobq.enabled = on');
-	received($l, 500, 'events of 500 commits');
-	is(scalar @{ $l->{events} }, 500, 'one for each job of the queue that has events');
+	received($l, 500, 'events from 500 commits arrive');
+	is(scalar @{ $l->{events} }, 500, 'only the queue with events enabled sends one per job');
 	is( join(',', map { $_->{position} } @{ $l->{events} }),
 		sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
-		'in their order, the same as in events()');
+		'notifications arrive in the same order as in events()');
 	is(scalar(grep { $_->{event} ne 'waiting' || $_->{queue} ne 'q' } @{ $l->{events} }),
-		0, 'of that queue');
-	cmp_ok(scalar @{ $l->{payloads} }, '<', 100, 'in few messages');
-	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }), 0, 'each shorter than 8000 bytes');
+		0, 'all events have the right type and queue');
+	cmp_ok(scalar @{ $l->{payloads} }, '<', 100, 'events are batched into fewer than 100 notifications');
+	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }), 0, 'each notification is under 8000 bytes');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'what a message says' => sub {
+subtest 'notification contents' => sub {
 	my $l = listener('q');
 	sql(q{SELECT jobq.enqueue('q', '"secret"', name => E'a "b" \\\\ \t', group_key => 'größe',
 			max_attempts => 2) \gset
 		SELECT jobq.fail(job_id, token, E'line 1\nline 2') FROM jobq.dequeue('q')});
-	received($l, 4, 'events of a failure');
+	received($l, 4, "the failed job's events arrive");
 	my %e = map { $_->{event} => $_ } @{ $l->{events} };
 	is( join(' ', map { $_->{event} } @{ $l->{events} }),
 		'waiting active failed retrying',
-		'its events');
-	is($e{retrying}{error}, "line 1\nline 2", 'the error');
-	is($e{retrying}{name}, "a \"b\" \\ \t", 'the name');
-	is($e{retrying}{group_key}, "gr\xf6\xdfe", 'the group');
-	cmp_ok($e{retrying}{delay}, '==', 3600, 'the delay in seconds');
-	is("$e{retrying}{attempt} $e{retrying}{max_attempts}", '1 2', 'the attempts');
-	like($e{retrying}{at}, qr/^\d{4}-\d\d-\d\dT[\d:.]+\+00:00$/, 'the time');
-	is(scalar(grep { /secret/ } @{ $l->{payloads} }), 0, 'no payload');
+		'a failed attempt produces the expected events');
+	is($e{retrying}{error}, "line 1\nline 2", 'the event includes the error');
+	is($e{retrying}{name}, "a \"b\" \\ \t", 'the event includes the job name');
+	is($e{retrying}{group_key}, "gr\xf6\xdfe", 'the event includes the group key');
+	cmp_ok($e{retrying}{delay}, '==', 3600, 'the event includes the retry delay in seconds');
+	is("$e{retrying}{attempt} $e{retrying}{max_attempts}", '1 2', 'the event includes attempt and max_attempts');
+	like($e{retrying}{at}, qr/^\d{4}-\d\d-\d\dT[\d:.]+\+00:00$/, 'the event has an ISO 8601 timestamp in UTC');
+	is(scalar(grep { /secret/ } @{ $l->{payloads} }), 0, 'notifications never include the job payload');
 	sql(q{SELECT jobq.purge_queue('q', '{ready,delayed}')});
 };
 
-subtest 'an idle scheduler leaves, and comes back for events' => sub {
+subtest 'the scheduler restarts to send events' => sub {
 	my $l = listener('q');
 	my $running =
 	  "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'postgres'";
-	poll_until('the scheduler leaves', "SELECT ($running) = 0");
+	poll_until('the scheduler exits', "SELECT ($running) = 0");
 	sql(q{SELECT jobq.enqueue('q', '1', delay => '1 h')});
-	received($l, 1, 'an event after that');
+	received($l, 1, 'the first event arrives');
 	sql(q{SELECT jobq.purge_queue('q')});
-	received($l, 2, 'the next one');
-	is(join(' ', map { $_->{event} } @{ $l->{events} }), 'waiting deleted', 'both');
+	received($l, 2, 'the second event arrives');
+	is(join(' ', map { $_->{event} } @{ $l->{events} }), 'waiting deleted', 'events are delivered after the scheduler has exited');
 };
 
 subtest 'the order of a job\'s events' => sub {
@@ -128,7 +128,7 @@ subtest 'the order of a job\'s events' => sub {
 			$node->installed_command('pgbench'),
 			'-n', '-c', '8', '-t', '150', '-f', "$dir/in.sql", '-f', "$dir/out.sql", 'postgres'
 		],
-		'producers and consumers at once');
+		'concurrent producers and consumers succeed');
 	sql(q{DO $$ BEGIN WHILE (SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 100))
 			> 0 LOOP COMMIT;
 		END LOOP;
@@ -137,40 +137,40 @@ subtest 'the order of a job\'s events' => sub {
 	is( sql("SELECT string_agg(DISTINCT life, ' / ') FROM (SELECT string_agg(event, ' ' ORDER BY \"position\") AS life
 			FROM jobq.events($before, max_events => 100000) GROUP BY job_id) j"),
 		'waiting active completed',
-		'the events of each job are in their order');
+		"each job's events are in lifecycle order");
 	cmp_ok(sql("SELECT count(DISTINCT job_id) FROM jobq.events($before, max_events => 100000)"),
-		'>', 300, 'of hundreds of jobs');
+		'>', 300, 'events were recorded for more than 300 jobs');
 };
 
-subtest 'a commit that takes long' => sub {
+subtest 'a slow commit does not hold up other events' => sub {
 	my $l = listener('q');
 	my $before = last_position();
 	my $slow = JobqSession->new($node);
-	# It waits for a standby that does not exist.
+	# Make the commit wait for a nonexistent standby.
 	$slow->query('SET synchronous_commit = on');
 	$slow->send(q{SELECT jobq.enqueue('q', '"slow"', name => 'slow')});
-	poll_until('it waits for a standby',
+	poll_until('the commit is waiting for the standby',
 		"SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	sql(q{SELECT jobq.enqueue('q', '"fast"', name => 'fast')});
-	received($l, 1, 'what others commit meanwhile is sent');
-	is($l->{events}[0]{name}, 'fast', 'in spite of it');
+	received($l, 1, "another transaction's event arrives");
+	is($l->{events}[0]{name}, 'fast', 'listeners get later events while a commit is stalled');
 	is(sql("SELECT string_agg(name, ' ') FROM jobq.events($before)"),
-		'fast', 'events() has it, too');
+		'fast', 'events() returns later events while a commit is stalled');
 	sql('SELECT pg_cancel_backend(' . $slow->pid . ')');
 	$slow->result;
-	received($l, 2, 'its events come when it is over');
+	received($l, 2, "the slow commit's event arrives");
 	is(sql("SELECT string_agg(name, ' ' ORDER BY \"position\") FROM jobq.events($before)"),
-		'fast slow', 'behind the others');
+		'fast slow', "the slow commit's event is ordered last");
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'a prepared transaction tells nothing' => sub {
+subtest 'a prepared transaction emits no events' => sub {
 	my $before = last_position();
 	sql(q{BEGIN; SELECT jobq.enqueue('q', '1'); PREPARE TRANSACTION 'p'});
 	sql(q{COMMIT PREPARED 'p'});
 	sql(q{SELECT jobq.enqueue('q', '2')});
-	is(sql("SELECT count(*) FROM jobq.events($before)"), 1, 'but those after it do');
-	is(sql(q{SELECT jobq.purge_queue('q')}), 2, 'its job is there');
+	is(sql("SELECT count(*) FROM jobq.events($before)"), 1, 'only the ordinary transaction emits an event');
+	is(sql(q{SELECT jobq.purge_queue('q')}), 2, "the prepared transaction's job exists");
 };
 
 sub warnings_since
@@ -179,7 +179,7 @@ sub warnings_since
 	return join "\n", slurp_file($node->logfile, $offset) =~ /WARNING:  (queue "q.*)$/mg;
 }
 
-subtest 'alerts' => sub {
+subtest 'dead-job alerts' => sub {
 	my $log = -s $node->logfile;
 	my $l = listener('alert');
 	my $die = sub {
@@ -201,42 +201,42 @@ subtest 'alerts' => sub {
 	sql(q{SELECT jobq.create_queue('alert', alert_dead => 3)});
 	$die->(2);
 	$die->(1);
-	$settled->('3', 'the threshold is reached: one alert');
+	$settled->('3', 'an alert fires when the threshold is reached');
 	$die->(2);
 	sql(q{SELECT jobq.redrive('alert', max_jobs => 3);
 		SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('alert', 3)}
 	);
-	$settled->('3 5', 'fallen below, and reached again: another');
+	$settled->('3 5', 'the alert fires again after the count drops and rises');
 	sql(q{SELECT jobq.purge_queue('alert', '{dead}')});
 	$die->(3);
-	$settled->('3 5 3', 'also after a purge');
+	$settled->('3 5 3', 'the alert fires again after a purge');
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 10)});
 	$die->(2);
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 4)});
-	$settled->('3 5 3 5', 'a threshold that is set below what there is');
+	$settled->('3 5 3 5', 'lowering the threshold below the count fires an alert');
 	like(
 		slurp_file($node->logfile, $log),
 		qr/WARNING:  queue "alert" has 3 dead letters.*DETAIL:  The queue's alert_dead threshold is 3/s,
-		'in the log, too');
+		'the alert is logged as a warning');
 
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 2, alert_dead_interval => '1 h')});
 	$die->(1);
-	is($alerts->(), '3 5 3 5', 'in an interval those before it do not count');
+	is($alerts->(), '3 5 3 5', 'an interval alert ignores earlier dead jobs');
 	$die->(1);
-	$settled->('3 5 3 5 2', 'new ones within it do');
+	$settled->('3 5 3 5 2', 'an interval alert counts dead jobs within the interval');
 	$die->(5);
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 2, alert_dead_interval => '10 min')});
-	# one, and one that comes when it is forgotten, and two that come together
+	# Fail two jobs more than an interval apart, and then two at once.
 	$die->(1);
 	advance_clock('12 min');
 	$die->(1);
 	advance_clock('12 min');
 	$die->(2);
-	$settled->('3 5 3 5 2 2', 'those before the interval are forgotten');
+	$settled->('3 5 3 5 2 2', 'dead jobs age out of the alert interval');
 	like(
 		slurp_file($node->logfile, $log),
 		qr/WARNING:  queue "alert": 2 jobs failed permanently within 01:00:00/,
-		'in the log, too');
+		'the interval alert is logged as a warning');
 
 	sql(q{SELECT jobq.create_queue('onward', alert_dead => 1, alert_dead_interval => '1 h',
 		dead_letter_queue => 'alert', events => '{}')}
@@ -244,21 +244,21 @@ subtest 'alerts' => sub {
 	my $o = listener('onward');
 	sql(q{SELECT jobq.enqueue('onward', max_attempts => 1)});
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('onward')});
-	received($o, 1, 'a queue that sends its dead letters on has its alert');
-	is($o->{events}[0]{event}, 'dead_alert', 'though it chose no events');
+	received($o, 1, 'a queue with a dead-letter queue raises its alert');
+	is($o->{events}[0]{event}, 'dead_alert', 'an alert is sent even if the queue has no events enabled');
 	like(
 		slurp_file($node->logfile, $log),
 		qr/WARNING:  queue "onward": 1 job failed permanently within/,
-		'and a warning');
+		'the alert is logged for a queue with a dead-letter queue');
 };
 
-subtest 'after a restart' => sub {
+subtest 'events after a restart' => sub {
 	my $before = last_position();
 	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 3, reset => '{alert_dead_interval}')});
 	my $log = -s $node->logfile;
 	$node->restart;
 	is(sql("SELECT event, count FROM jobq.events($before) LIMIT 1"),
-		'lost|', 'a position of the time before is known as such');
+		'lost|', 'reading from a position before the restart reports lost events');
 	poll_until(
 		'the alert is raised again',
 		sub {
@@ -266,14 +266,15 @@ subtest 'after a restart' => sub {
 			  /WARNING:  queue "alert" has \d+ dead letters/;
 		});
 	sql(q{SELECT jobq.enqueue('q', '1')});
-	cmp_ok(last_position(), '>', $before, 'positions are higher');
+	cmp_ok(last_position(), '>', $before, 'positions keep increasing across a restart');
 	is(sql("SELECT string_agg(event, ' ' ORDER BY \"position\") FROM jobq.events($before, 'q')"),
-		'lost waiting', 'and continue after it');
+		'lost waiting', 'new events follow the lost marker');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'a small buffer' => sub {
-	# The scheduler would raise the alert again at some time after the restart, among the events that are counted here.
+subtest 'event buffer overflow' => sub {
+	# Drop the alerting queues, or the scheduler would raise their alerts again after the restart
+	# and skew the event counts.
 	sql(q{SELECT jobq.drop_queue(q, force => true) FROM unnest('{onward,alert}'::text[]) q});
 	$node->append_conf('postgresql.conf',
 		"jobq.event_buffer = 64\njobq.scheduler_idle_timeout = 1h");
@@ -284,36 +285,36 @@ subtest 'a small buffer' => sub {
 	my $rare = sql(q{SELECT max("position") FROM jobq.events(queue => 'rare')});
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_')" } 1 .. 200);
 	is(sql("SELECT event, count FROM jobq.events($start) LIMIT 1"),
-		'lost|136', 'a late reader learns how many it has missed');
-	is(sql("SELECT count(*) FROM jobq.events($start)"), 65, 'and gets the rest');
+		'lost|136', 'a lagging reader is told how many events it lost');
+	is(sql("SELECT count(*) FROM jobq.events($start)"), 65, 'a lagging reader gets the events still in the buffer');
 	is(sql("SELECT string_agg(event, ' ') FROM jobq.events($rare, 'rare')"),
-		'', 'a reader of another queue has missed nothing');
+		'', 'overflow in one queue is not reported for another');
 	is(sql(q{SELECT event FROM jobq.events(} . ($rare - 1) . q{, 'rare')}),
-		'lost', 'unless it is one of its own');
+		'lost', "a reader is told when its own queue's event was lost");
 	is(sql('SELECT string_agg(DISTINCT event, \',\') FROM jobq.events()'),
-		'waiting', 'a new reader has missed nothing');
+		'waiting', 'a new reader gets no lost marker');
 	is( sql(q{SELECT count(*)
 			FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}
 		),
 		100,
-		'many in one transaction');
+		'one transaction enqueues more jobs than the buffer holds');
 	is( sql('SELECT event, max(count), count(*)
 			FROM jobq.events((SELECT max("position") FROM jobq.events()) - 33) GROUP BY event
 			ORDER BY 1'
 		),
 		"lost|68|1\nwaiting||32",
-		'half of the buffer, and how many are missing');
+		'a large transaction fills half the buffer and reports the rest as lost');
 
-	# the scheduler does not get to send for a while
+	# Freeze the scheduler, so that the buffer overflows before it can send.
 	my $l = listener('q', 'rare');
 	sql(q{SELECT jobq.enqueue('q', name => 'marker')});
 	poll_until(
-		'all is sent',
+		'all earlier events are sent',
 		sub {
 			receive($l);
 			return scalar grep { ($_->{name} // '') eq 'marker' } @{ $l->{events} };
 		});
-	# While it sleeps, it has no lock that others need.
+	# Wait until the scheduler is asleep, so that it holds no locks when we stop it.
 	poll_until(
 		'the scheduler sleeps',
 		q{SELECT wait_event_type = 'Extension'
@@ -325,36 +326,36 @@ subtest 'a small buffer' => sub {
 	receive($l);
 	my $n = @{ $l->{events} };
 	kill CONT => $scheduler;
-	received($l, $n + 65, 'it continues');
+	received($l, $n + 65, 'the scheduler resumes sending');
 	my @new = @{ $l->{events} }[ $n .. $#{ $l->{events} } ];
-	is($new[0]{event}, 'lost', 'listeners learn of it, too');
-	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'those of the queue that has lost events');
+	is($new[0]{event}, 'lost', 'listeners are notified of lost events');
+	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'listeners on unaffected queues get no lost marker');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'privileges' => sub {
+subtest 'events() requires privileges' => sub {
 	sql('CREATE ROLE nobody_special LOGIN; CREATE ROLE watcher LOGIN; GRANT pg_monitor TO watcher');
 	is((sqlstate_of($node, 'SET ROLE nobody_special; SELECT * FROM jobq.events()'))[0],
-		'42501', 'not for every role');
+		'42501', 'events() is denied to an unprivileged role');
 	is((sqlstate_of($node, 'SET ROLE watcher; SELECT * FROM jobq.events()'))[0],
-		'00000', 'for roles that may read the views');
+		'00000', 'pg_monitor can call events()');
 	is((sqlstate_of($node, q{SET ROLE watcher; SELECT * FROM jobq.once('x')}))[0],
-		'42501', 'once() needs more than that');
+		'42501', 'pg_monitor cannot call once()');
 };
 
-subtest 'records of once() are collected' => sub {
+subtest 'expired once() records are deleted' => sub {
 	sql(q{SELECT jobq.once('short ' || n, '1 ms') FROM generate_series(1, 1200) n;
 		SELECT jobq.once('long')}
 	);
-	is(sql('SELECT count(*) FROM jobq_internal.once_record'), 1201, 'they are there');
-	# a start looks at once; otherwise it takes a minute
+	is(sql('SELECT count(*) FROM jobq_internal.once_record'), 1201, 'the once() records exist before cleanup');
+	# Restart to trigger cleanup, which would otherwise take a minute.
 	$node->append_conf('postgresql.conf', 'jobq.scheduler_idle_timeout = 1');
 	$node->restart;
-	poll_until('those that are over are gone',
+	poll_until('expired once() records are deleted',
 		'SELECT count(*) = 1 FROM jobq_internal.once_record');
 	is(sql('SELECT string_agg(key, \',\') FROM jobq_internal.once_record'),
-		'long', 'the other one stays');
-	poll_until('and the scheduler leaves',
+		'long', 'an unexpired once() record is retained');
+	poll_until('the scheduler exits after cleanup',
 		"SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'");
 };
 

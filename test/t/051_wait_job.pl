@@ -1,5 +1,5 @@
-# CALL wait_job(): what wakes it, what it returns, and which locks and snapshots it has while it
-# waits.
+# Test CALL wait_job(): what wakes it, what it returns, and which locks and snapshots it holds while
+# waiting.
 use strict;
 use warnings;
 
@@ -29,7 +29,7 @@ sub asleep
 	return;
 }
 
-# All waiters wait for the job and are asleep.
+# Makes all waiters wait for the job, and returns once they are asleep.
 sub wait_for
 {
 	my ($job) = @_;
@@ -48,8 +48,8 @@ sub answers
 	return;
 }
 
-# $make returns a job and the statement that ends it. A waiter also looks by itself after 5 s, so
-# only an earlier answer proves that it was woken. A slow machine can need several tries for that.
+# $make returns a job ID and a statement that finishes the job. Waiters also poll every 5 s, so only
+# a faster response proves a wakeup. A slow machine may need several tries.
 sub woken_ok
 {
 	my ($name, $answer, $make) = @_;
@@ -62,8 +62,8 @@ sub woken_ok
 		@answers = map { $_->result } @waiters;
 		return Time::HiRes::time() - $start < 4.9;
 	};
-	becomes($try, "$name wakes them");
-	is($_, $answer, "$name: the answer") for @answers;
+	becomes($try, "$name wakes the waiters");
+	is($_, $answer, "wait_job() returns the right outcome after $name") for @answers;
 	return;
 }
 
@@ -77,7 +77,7 @@ sub take
 	return ($job, $token);
 }
 
-subtest 'it holds nothing' => sub {
+subtest 'wait_job() holds no locks or snapshots' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
 	my $pid = $waiters[0]->pid;
@@ -85,20 +85,20 @@ subtest 'it holds nothing' => sub {
 			FROM pg_stat_activity WHERE pid = $pid"
 		),
 		't',
-		'no transaction id, no snapshot');
+		'the waiter has no transaction ID or snapshot');
 	is( sql("SELECT string_agg(DISTINCT locktype, ',')
 			FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"
 		),
 		'',
-		'no lock');
+		'the waiter holds no locks');
 	sql(qq{SELECT jobq.complete($job, $token, '{"answer": 42}')});
-	answers('completed|{"answer": 42}', 'the completion wakes it, with the result');
+	answers('completed|{"answer": 42}', 'the waiter gets the result on completion');
 	is( sql("CALL jobq.wait_job($job)"),
 		'completed|{"answer": 42}',
-		'afterwards it answers without a wait');
+		'wait_job() returns immediately for a finished job');
 };
 
-subtest 'every end of a job' => sub {
+subtest 'every way of finishing a job wakes its waiters' => sub {
 	woken_ok(
 		'a completion',
 		'completed|',
@@ -107,14 +107,14 @@ subtest 'every end of a job' => sub {
 			return ($job, "SELECT jobq.complete($job, $token)");
 		});
 	woken_ok(
-		'a death',
+		'a permanent failure',
 		'dead|',
 		sub {
 			my ($job, $token) = take('q');
 			return ($job, "SELECT jobq.fail($job, $token, 'x', retry => false)");
 		});
 	woken_ok(
-		'a cancel',
+		'a cancellation',
 		'cancelled|',
 		sub {
 			my $job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
@@ -128,28 +128,28 @@ subtest 'every end of a job' => sub {
 			return ($job, "SELECT jobq.delete_jobs(ARRAY[$job])");
 		});
 	woken_ok(
-		'a completion without a history',
+		'a completion with keep_completed = 0',
 		'completed|1',
 		sub {
 			my ($job, $token) = take('brief');
 			return ($job, "SELECT jobq.complete($job, $token, '1')");
 		});
 	woken_ok(
-		'a lease that expires',
+		'an expired last attempt',
 		'dead|',
 		sub {
 			my $job = sql(q{SELECT jobq.enqueue('q', max_attempts => 1)});
 			return ($job, q{SELECT 1 FROM jobq.dequeue('q', lease => '100 ms')});
 		});
 	woken_ok(
-		'one of a group',
+		"a grouped job's completion",
 		'completed|7',
 		sub {
 			my ($job, $token) = take('q', q{, group_key => 'g'});
 			return ($job, "SELECT * FROM jobq.complete_many(ARRAY[$job], ARRAY[$token], '[7]')");
 		});
 	woken_ok(
-		'the drop of its queue',
+		'dropping the queue',
 		'|',
 		sub {
 			sql(q{SELECT jobq.create_queue('gone')});
@@ -158,25 +158,25 @@ subtest 'every end of a job' => sub {
 		});
 };
 
-subtest 'what is no end' => sub {
+subtest 'wait_job() keeps waiting until the job has finished' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
 	$other->query("BEGIN; SELECT jobq.complete($job, $token)");
 	$other->query('ROLLBACK');
 	$other->query("BEGIN; SAVEPOINT s; SELECT jobq.complete($job, $token); ROLLBACK TO s; COMMIT");
 	sql("SELECT jobq.fail($job, $token, 'x', '10 ms')");
-	poll_until('it is ready again', "SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job");
+	poll_until('the job is ready for its retry', "SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job");
 	asleep($_) for @waiters;
-	ok(!$_->finished, 'neither a rollback nor a retry') for @waiters;
+	ok(!$_->finished, 'wait_job() keeps waiting after a rollback and a retry') for @waiters;
 	($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
 	$other->query("BEGIN; SELECT jobq.complete($job, $token)");
 	asleep($_) for @waiters;
-	ok(!$_->finished, 'nor a completion that is not committed') for @waiters;
+	ok(!$_->finished, 'wait_job() keeps waiting while the completion is uncommitted') for @waiters;
 	$other->query('COMMIT');
-	answers('completed|', 'its commit is');
+	answers('completed|', 'wait_job() returns when the completion commits');
 };
 
-subtest 'a wait that begins between the end of a job without a history and its commit' => sub {
+subtest 'a wait starts between complete() and its commit, with keep_completed = 0' => sub {
 	for my $prepared (0, 1)
 	{
 		my ($job, $token) = take('brief');
@@ -184,7 +184,7 @@ subtest 'a wait that begins between the end of a job without a history and its c
 		$other->query(q{PREPARE TRANSACTION 'brief'}) if $prepared;
 		wait_for($job);
 		$other->query($prepared ? q{COMMIT PREPARED 'brief'} : 'COMMIT');
-		answers('completed|1', $prepared ? 'in two phases' : 'in one phase');
+		answers('completed|1', $prepared ? 'the waiter gets the result after COMMIT PREPARED' : 'the waiter gets the result after COMMIT');
 	}
 };
 
@@ -193,31 +193,31 @@ subtest 'a prepared transaction' => sub {
 	wait_for($job);
 	sql("BEGIN; SELECT jobq.complete($job, $token); PREPARE TRANSACTION 'p'");
 	sql(q{COMMIT PREPARED 'p'});
-	answers('completed|', 'is noticed within seconds');
+	answers('completed|', 'the waiter notices COMMIT PREPARED');
 };
 
-subtest 'the time is over' => sub {
+subtest 'wait_job() returns the current state on timeout' => sub {
 	my ($job) = take('q');
-	is(sql("CALL jobq.wait_job($job, '50 ms')"), 'active|', 'active');
+	is(sql("CALL jobq.wait_job($job, '50 ms')"), 'active|', 'an active job is reported as active');
 	$job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'delayed|', 'delayed');
+	is(sql("CALL jobq.wait_job($job, '0')"), 'delayed|', 'a delayed job is reported as delayed');
 	$job = sql(qq{SELECT jobq.enqueue('q', after => ARRAY[$job])});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'pending|', 'pending');
+	is(sql("CALL jobq.wait_job($job, '0')"), 'pending|', 'a pending job is reported as pending');
 	$job = sql(q{SELECT jobq.enqueue('q')});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'ready');
+	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'a ready job is reported as ready');
 	$job = sql(q{SELECT jobq.enqueue('q', group_key => 'g')});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'in the backlog of its group');
-	is(sql("CALL jobq.wait_job(1)"), '|', 'no such job: at once');
-	is(sql("CALL jobq.wait_job(NULL)"), '|', 'none that find_job has found: the same');
+	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', "a job in a group's backlog is reported as ready");
+	is(sql("CALL jobq.wait_job(1)"), '|', 'an unknown job returns nulls');
+	is(sql("CALL jobq.wait_job(NULL)"), '|', 'a null job ID returns nulls');
 	my $start = Time::HiRes::time();
-	is(sql("CALL jobq.wait_job(job_id => $job, timeout => '1 s')"), 'ready|', 'names of arguments');
-	cmp_ok(Time::HiRes::time() - $start, '>', 0.9, 'not before the time');
+	is(sql("CALL jobq.wait_job(job_id => $job, timeout => '1 s')"), 'ready|', 'named arguments work');
+	cmp_ok(Time::HiRes::time() - $start, '>', 0.9, 'wait_job() waits for the full timeout');
 };
 
-subtest 'where it cannot run' => sub {
-	is((sqlstate_of($node, 'BEGIN; CALL jobq.wait_job(1)'))[0], '25001', 'in a transaction block');
-	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '-1 s')}))[0], '22023', 'a negative timeout');
-	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '2 days')}))[0], '22023', 'too long a timeout');
+subtest 'invalid calls' => sub {
+	is((sqlstate_of($node, 'BEGIN; CALL jobq.wait_job(1)'))[0], '25001', 'wait_job() is rejected in a transaction block');
+	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '-1 s')}))[0], '22023', 'a negative timeout is rejected');
+	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '2 days')}))[0], '22023', 'an excessive timeout is rejected');
 	is( (   sqlstate_of(
 				$node,
 				'CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS
@@ -225,32 +225,32 @@ subtest 'where it cannot run' => sub {
 					SELECT f()'
 			))[0],
 		'42601',
-		'plpgsql wants variables for the answers');
+		'PL/pgSQL requires variables for the output parameters');
 	is( (   sqlstate_of(
 				$node,
 				'DO $$ DECLARE s text; r jsonb; BEGIN CALL jobq.wait_job(1, state => s, result => r); END $$'
 			))[0],
 		'00000',
-		'in a DO block of its own it can');
+		'wait_job() works in a top-level DO block');
 };
 
-subtest 'a waiter that is stopped' => sub {
+subtest 'interrupting a waiter' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
 	sql('SELECT pg_cancel_backend(' . $waiters[0]->pid . ')');
 	$waiters[0]->errors;
 	$waiters[0]->result;
-	is($waiters[0]->sqlstate, '57014', 'cancelled');
-	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'its session continues');
+	is($waiters[0]->sqlstate, '57014', 'wait_job() can be cancelled');
+	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'the session is usable after a cancelled wait');
 	my $third = JobqSession->new($node);
 	$third->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($third);
 	sql('SELECT pg_terminate_backend(' . $third->pid . ')');
-	becomes(sub { $third->finished }, 'terminated');
+	becomes(sub { $third->finished }, 'a waiting session can be terminated');
 	$waiters[0]->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($waiters[0]);
 	sql("SELECT jobq.complete($job, $token)");
-	answers('completed|', 'the others are woken as before');
+	answers('completed|', 'the remaining waiters are still woken');
 };
 
 verify_ok($node);

@@ -8,7 +8,7 @@ use Test::More;
 
 $node = jobq_node('main', test => 1, conf => "jobq.max_databases = 8\njobq.max_queues = 100\n");
 
-# Returns what psql prints for a script. The options are those of PGOPTIONS.
+# Runs a psql script with $options as PGOPTIONS, and returns its output.
 sub psql
 {
 	my ($db, $script, $options) = @_;
@@ -28,7 +28,8 @@ sub psql
 	return $out;
 }
 
-# Names that attack SQL, psql, a shell and a terminal. That of a queue has no control characters.
+# Names that attempt SQL, psql, shell and terminal injection. Control characters are replaced in the
+# queue names, which cannot contain them.
 my $names = <<'SQL';
 	E'\'); SELECT 1 / 0; --', E'\\', E'\\\'', E'a\n\\quit\n', ':DBNAME :''DBNAME''', E'"$(exit)` `!x',
 	E'\r\x1b[2J\t\b\x7f',
@@ -44,7 +45,7 @@ for (
 	my ($encoding, $list, $options) = @$_;
 	my $db = lc $encoding;
 
-	# PostgreSQL 19 has only standard strings.
+	# standard_conforming_strings cannot be turned off in PostgreSQL 19.
 	$options =~ s/=off/=on/ if sql('SHOW server_version_num') >= 190000;
 	sql("CREATE DATABASE $db TEMPLATE template0 ENCODING '$encoding' LOCALE 'C'");
 	sql("CREATE EXTENSION jobq; CREATE TABLE names AS
@@ -74,38 +75,38 @@ for (
 			qr/\A(?:SELECT [ #%-:<-_a-~]+;\n)+\z/,
 			"$encoding: each fix is one line of ASCII");
 		psql($db, $how eq 'pasted' ? $fixes : "SELECT fix $from \\gexec", $options);
-		is(sql("SELECT count(*) $from", $db), 0, "$encoding, $how: they remove the problems");
+		is(sql("SELECT count(*) $from", $db), 0, "$encoding, $how: running the fixes clears the problems");
 	}
 }
 
-# A job that waits for a cancelled one starts only if a person decides so.
+# Running a job whose dependency was cancelled needs a human decision, so that fix is commented out.
 my $first = sql(q{SELECT jobq.enqueue('steps', delay => '1 day') FROM jobq.create_queue('steps')});
 my $second = sql("SELECT jobq.enqueue('steps', after => '{$first}')");
 sql("SELECT jobq.cancel($first)");
-becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'stuck_jobs'}, 'a job is stuck');
+becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'stuck_jobs'}, 'problems() reports the stuck job');
 psql('postgres', 'SELECT fix FROM jobq.problems() \gexec');
-is(sql("SELECT state FROM jobq.job($second)"), 'pending', 'gexec passes over its fix');
+is(sql("SELECT state FROM jobq.job($second)"), 'pending', 'gexec skips a commented-out fix');
 psql('postgres', sql('SELECT fix FROM jobq.problems()') =~ s/^--//r);
-is(sql("SELECT state FROM jobq.job($second)"), 'ready', 'which works without the dashes');
+is(sql("SELECT state FROM jobq.job($second)"), 'ready', 'the fix works once it is uncommented');
 sql(q{SELECT jobq.drop_queue('steps', force => true)});
 
-# The view status shows pg_monitor what it shows a superuser. A producer cannot read problems.
+# jobq.status shows pg_monitor the same as a superuser. A producer cannot see problems.
 sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.create_queue('shown');
 	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'),
 		jobq.report_worker('w', '{shown}')}
 );
 my $status = 'SELECT queue, condition, ready, workers FROM jobq.status';
-is(sql($status), 'shown|paused|0|1', 'a paused queue without jobs');
+is(sql($status), 'shown|paused|0|1', 'jobq.status shows an empty paused queue as paused');
 sql(q{SELECT jobq.enqueue('shown')});
-is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "the status for $_")
+is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "jobq.status shows the problem to role $_")
   for 'NONE', 'watcher';
-is(sql("SET ROLE producer; $status"), 'shown||1|', 'and for a producer');
+is(sql("SET ROLE producer; $status"), 'shown||1|', 'jobq.status hides the condition and workers from a producer');
 configure('jobq.enabled = off');
-is(sql($status), 'shown|disabled|1|1', 'what stops all queues is the condition of each');
+is(sql($status), 'shown|disabled|1|1', "jobq.status shows a database-wide problem as the queue's condition");
 configure('jobq.enabled = on');
 sql(q{SELECT jobq.drop_queue('shown', force => true)});
 
-# The queues and troubles of examples/demo/application.py.
+# Recreate the queues and problems from examples/demo/application.py.
 sql(q{SELECT jobq.create_queue(q) FROM unnest('{documents,documents.model,mail,billing,reports}'::text[]) q;
 	SELECT jobq.create_queue('webhooks', concurrency => 4, lease => '1 day');
 	SELECT count(*) FROM jobq.enqueue_many('webhooks', (SELECT jsonb_agg(n) FROM generate_series(1, 137) n));
@@ -126,17 +127,17 @@ my $job = sql(q{SELECT max(job_id) FROM jobq.jobs WHERE queue = 'webhooks'});
 my @queries = grep { defined } $page =~ /^```sql\n(.*?)^```|`(SELECT [^`]*)`/msg;
 my $screens = psql('postgres', join '', map { s/4711/$job/r . (/\n\z/ ? '' : ";\n") } @queries);
 is(join('', grep { length > 121 } split /^/, $screens),
-	'', 'the queries of the page for administrators fit into 120 columns');
-like($screens, qr/^ $$_[0] +\| $$_[1] /m, "$$_[0] is $$_[1], as on the page")
+	'', 'the output of the queries in psql.md fits in 120 columns');
+like($screens, qr/^ $$_[0] +\| $$_[1] /m, "$$_[0] is $$_[1], as shown in psql.md")
   for map { [ split / +\| / ] } $page =~ /^ (\w+ +\| \w+) /mg;
-like($screens, qr/^ webhooks .* \d\d:\d\d:\d\d /m, 'an age has whole seconds');
+like($screens, qr/^ webhooks .* \d\d:\d\d:\d\d /m, 'ages are shown in whole seconds');
 like(
 	$screens,
 	qr/^SELECT jobq\.end_leases\(queue => 'webhooks', worker => 'hooks-2'\);$/m,
-	'a fix is printed as it is');
-is(join('', grep { /\bfix\b.*wrapped/ } @queries), '', 'and never wrapped');
+	'a fix is printed verbatim');
+is(join('', grep { /\bfix\b.*wrapped/ } @queries), '', 'no documented query wraps the fix column');
 is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}),
-	0, 'the page has repaired the group');
+	0, 'the documented commands repair the blocked group');
 
 # The longest condition, a long name, large counts and a long wait.
 my $wide = psql(
@@ -145,7 +146,7 @@ my $wide = psql(
 		jsonb_build_object('queue', repeat('q', 40), 'condition', 'unconfirmed_handler', 'ready',
 			999999, 'active', 999999, 'dead', 999999, 'oldest_ready_age', '10 days 10:10:10'))).*});
 is(join('', grep { length > 121 } split /^/, $wide),
-	'', 'the status has room for a name of 40 characters');
+	'', 'jobq.status fits in 120 columns with a 40-character queue name');
 
 verify_ok($node);
 server_alive_ok($node);

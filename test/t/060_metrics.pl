@@ -1,4 +1,4 @@
-# metrics() as a monitoring system reads it: directly, with Debian's exporter, and in the dashboard.
+# Test metrics() directly, through Debian's postgres exporter, and against the Grafana dashboard.
 use strict;
 use warnings;
 
@@ -15,7 +15,8 @@ $node = jobq_node('main',
 	conf =>
 	  "jobq.max_queues = 1200\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1h\n");
 
-# A text in the format of Prometheus: metric => type, and series => value. Dies where a line is none.
+# Parses the Prometheus text format into two hashes: metric => type, and series => value. Dies on a
+# malformed line.
 sub read_metrics
 {
 	my ($text) = @_;
@@ -34,16 +35,16 @@ sub read_metrics
 		  or die "not a sample: $_";
 		my ($series, $value) = ($1, $3);
 		my ($name) = $series =~ /^(\w+)/;
-		die "a sample apart from its metric: $_"
+		die "sample outside its metric family: $_"
 		  unless $name eq $last
 		  || ($name =~ /^\Q$last\E_(bucket|sum|count)$/ && $type{$last} eq 'histogram');
-		die "twice: $_" if exists $series{$series};
+		die "duplicate series: $_" if exists $series{$series};
 		$series{$series} = $value;
 	}
 	return (\%type, \%series);
 }
 
-# Groups by state as the counters have them, and as the view counts them.
+# Group and job counts by state, from the counters ($counted) and from the views ($seen).
 my $counted = q{
 	SELECT queue, string_agg(value::text, '|' ORDER BY n)
 	FROM jobq.metric_values()
@@ -76,13 +77,13 @@ sub counts_ok
 {
 	my ($what) = @_;
 	my ($a, $b);
-	my $same = poll_until("$what: counters are those of the tables",
+	my $same = poll_until("$what: counters match the tables",
 		sub { ($a, $b) = (sql($counted), sql($seen)); return $a eq $b });
-	ok($same, "$what: counters are those of the tables") or diag("counters:\n$a\ntables:\n$b");
+	ok($same, "$what: counters match the tables") or diag("counters:\n$a\ntables:\n$b");
 	return;
 }
 
-# Some of everything, with savepoints, rollbacks, ended leases, drains, pauses and purges.
+# Run a mix of operations: savepoints, rollbacks, expired leases, drains, pauses and purges.
 sql(q{
 	SELECT jobq.create_queue('orders', backoff => 'fixed', backoff_base => '1 hour', lease => '1 hour');
 	SELECT jobq.create_queue('pass', lease => '1 hour', backoff => 'fixed',
@@ -116,7 +117,7 @@ sql(q{BEGIN;
 counts_ok('rolled back');
 sql(q{SELECT jobq.drain_worker('w1', step => 3, pause => '1 h')});
 counts_ok('draining');
-# ends what a worker has: completed, failed, released, by turns
+# Completes, fails or releases the first job in each of a worker's leases, in rotation.
 my $end = q{
 	WITH mine AS (SELECT j.job_id, l.token, row_number() OVER (ORDER BY j.job_id) AS n
 		FROM jobq_internal.lease l, unnest(l.job_ids[1:1]) j (job_id) WHERE l.worker = '%s')
@@ -137,11 +138,11 @@ sql(q{SELECT count(jobq.unblock_group(queue, group_key,
 counts_ok('resumed');
 sql(q{SELECT jobq.purge_queue('pass', '{ready,delayed,dead}')});
 counts_ok('purged');
-# after a crash the counts are those of the tables again
+# The counters are rebuilt from the tables after a crash.
 $node->stop('immediate');
 $node->start;
 becomes("SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'",
-	'counts are kept again after a crash');
+	'counters become exact after a crash');
 counts_ok('after a crash');
 sql(q{SELECT jobq.undrain_worker('w1')});
 counts_ok('undrained');
@@ -151,11 +152,11 @@ sql(q{WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('odd "name" \ {}', 3))
 );
 sql(q{SELECT count(*) FROM jobq.dequeue('odd "name" \ {}')});
 
-# the text
+# Text format
 my ($type, $series) = read_metrics(sql('SELECT jobq.metrics()') . "\n");
-cmp_ok(scalar keys %$type, '>=', 35, 'metrics() tells many metrics');
+cmp_ok(scalar keys %$type, '>=', 35, 'metrics() reports at least 35 metrics');
 is($series->{'jobq_queue_completed_total{queue="odd \"name\" \\\\ {}"}'}, 3, 'labels are escaped');
-is($series->{'jobq_scheduler_running'}, 1, 'the scheduler runs');
+is($series->{'jobq_scheduler_running'}, 1, 'jobq_scheduler_running is 1');
 for my $name (grep { $type->{$_} eq 'histogram' } sort keys %$type)
 {
 	my ($last, $bounds) = (0, 0);
@@ -166,16 +167,16 @@ for my $name (grep { $type->{$_} eq 'histogram' } sort keys %$type)
 			  : ()
 		} keys %$series)
 	{
-		cmp_ok($_->[1], '>=', $last, "$name up to $_->[0]: cumulative");
+		cmp_ok($_->[1], '>=', $last, "$name: bucket $_->[0] is cumulative");
 		($last, $bounds) = ($_->[1], $bounds + 1);
 	}
-	is($bounds, 15, "$name has its buckets");
-	is($series->{"${name}_count{queue=\"orders\"}"}, $last, "$name: the last one is the count");
+	is($bounds, 15, "$name has 15 buckets");
+	is($series->{"${name}_count{queue=\"orders\"}"}, $last, "$name: the last bucket equals the count");
 }
 is($series->{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'},
-	3, 'each completion has a run time');
+	3, 'each completion is counted in the run time histogram');
 
-# what holds dead rows back shows
+# The horizon metrics show what is holding back vacuum.
 my $old = JobqSession->new($node);
 $old->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 sql('SELECT txid_current()') for 1 .. 3;
@@ -183,13 +184,13 @@ becomes(
 	q{SELECT count(*) = 2 FROM jobq.metric_values()
 		WHERE name = 'jobq_horizon_age_seconds' AND value > 0.2
 			OR name = 'jobq_horizon_age_transactions' AND value >= 3},
-	'an old snapshot shows');
+	'an old snapshot raises the horizon age');
 $old->query('COMMIT');
 $old->close;
 becomes(q{SELECT value < 0.2 FROM jobq.metric_values() WHERE name = 'jobq_horizon_age_seconds'},
-	'and goes');
+	'the horizon age drops when the snapshot is released');
 
-# Debian's exporter, with the file of queries that we ship
+# Run Debian's exporter with the query file that we ship.
 sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor});
 my $process;
 END { local $?; $process->kill_kill if $process; }
@@ -201,7 +202,7 @@ subtest 'the exporter' => sub {
 	local $ENV{DATA_SOURCE_NAME} =
 	  sprintf 'user=watcher host=%s port=%d dbname=postgres sslmode=disable', $node->host,
 	  $node->port;
-	# Its driver panics at variables of libpq that it does not support, and pg_virtualenv sets one.
+	# The exporter's driver panics on unsupported libpq variables, and pg_virtualenv sets this one.
 	delete local $ENV{PGSYSCONFDIR};
 	$process = IPC::Run::start(
 		[
@@ -220,7 +221,7 @@ subtest 'the exporter' => sub {
 	my $http = HTTP::Tiny->new(timeout => 10);
 	my $page = '';
 	my $scraped = poll_until(
-		'the exporter answers',
+		'the exporter responds',
 		sub {
 			$process->pump_nb if $process->pumpable;
 			my $r = $http->get("http://127.0.0.1:$port/metrics");
@@ -236,24 +237,24 @@ subtest 'the exporter' => sub {
 			$page);
 	}
 	is_deeply($their_type, $type,
-		'the exporter has all metrics that metrics() has, of the same types');
+		'the exporter and metrics() report the same metrics and types');
 	my %bare =
 	  map { my $v = $theirs->{$_}; s/,?server="[^"]*"//; s/\{\}$//; ($_ => $v) } keys %$theirs;
 	is( $bare{'jobq_queue_dead{queue="orders"}'},
 		sql(q{SELECT dead FROM jobq.queues WHERE queue = 'orders'}),
-		'the same numbers');
-	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'histograms too');
+		"the exporter's dead count matches jobq.queues");
+	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'the exporter reports histogram counts');
 	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'},
-		3, 'with their buckets');
+		3, 'the exporter reports histogram buckets');
 	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs),
-		'', 'each column of its queries has a value');
-	is($bare{$_}, $series->{$_}, "the same $_")
+		'', 'the exporter reports no NaN values');
+	is($bare{$_}, $series->{$_}, "the exporter agrees with metrics() on $_")
 	  for grep { /_bucket\{queue="orders",le="(0\.001|67108\.864)"/ } sort keys %$series;
-	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m, 'and no error in its queries');
+	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m, 'the exporter reports no scrape error');
 	$process->kill_kill;
 };
 
-# the dashboard: every metric that it asks for exists
+# Every metric that the dashboard uses must exist, and vice versa.
 my $dashboard = JSON::PP::decode_json(slurp_file('doc/monitoring/jobq-dashboard.json'));
 my %asked;
 for my $panel (@{ $dashboard->{panels} })
@@ -264,25 +265,25 @@ for my $panel (@{ $dashboard->{panels} })
 $asked{$_}++
   for map { ($_->{definition} // '') =~ /\b(jobq_\w+)/g } @{ $dashboard->{templating}{list} };
 my %told = map { /^(\w+)/ ? ($1 => 1) : () } keys %$series;
-is(join(' ', grep { !$told{$_} } sort keys %asked), '', 'every metric of the dashboard is emitted');
+is(join(' ', grep { !$told{$_} } sort keys %asked), '', 'every metric on the dashboard is emitted');
 my %shown = map { (my $n = $_) =~ s/_(bucket|sum|count)$//; ($n => 1) } keys %asked;
-is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'and every metric is on the dashboard');
+is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'every emitted metric is on the dashboard');
 
-# a thousand queues
+# Scale up to a thousand queues.
 sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n;
 	SELECT count(jobq.enqueue('many ' || n)) FROM generate_series(1, 1000) n}
 );
-# A session learns of the queues in its first call.
+# Measure the second call, because the first loads the queue cache.
 my ($pages) =
   sql('SELECT length(jobq.metrics()); EXPLAIN (ANALYZE, BUFFERS) SELECT jobq.metrics()') =~
   /shared hit=(\d+)/;
-cmp_ok($pages, '<', 30 * 1000, 'metrics() reads a few pages for each of a thousand queues');
+cmp_ok($pages, '<', 30 * 1000, 'metrics() reads fewer than 30 pages per queue');
 note("$pages pages");
 (undef, $series) = read_metrics(sql('SELECT jobq.metrics()') . "\n");
 is(scalar(grep { /^jobq_queue_ready\{queue="many / && $series->{$_} == 1 } keys %$series),
-	1000, 'and tells all of them');
+	1000, 'metrics() reports all 1,000 queues');
 my @order = sql('SELECT jobq.metrics()') =~ /^jobq_queue_ready\{queue="(many \d+)"/mg;
-is_deeply(\@order, [ map { "many $_" } 1 .. 1000 ], 'in the order in which they were made');
+is_deeply(\@order, [ map { "many $_" } 1 .. 1000 ], 'metrics() lists queues in creation order');
 
 verify_ok($node);
 server_alive_ok($node);

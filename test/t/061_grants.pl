@@ -1,4 +1,4 @@
-# Privileges on queues after dumps and changes of roles, in open sessions, with poolers, and for
+# Test queue privileges across dump and restore, role changes, open sessions, shared connections and
 # handlers.
 use strict;
 use warnings;
@@ -14,7 +14,7 @@ my $dir = PostgreSQL::Test::Utils::tempdir();
 
 sub src { return sql(shift, 'src'); }
 
-# SQLSTATE of statements as a role.
+# Runs statements as a role, and returns the SQLSTATE.
 sub state_as
 {
 	my ($role, $query, $db, $where) = @_;
@@ -30,7 +30,7 @@ sub run_ok
 	return;
 }
 
-# All privileges in the schema, as they are given.
+# Lists all grants on jobq's schemas, functions, relations and queues.
 my $privileges = q{
 	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type
 	FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname ~ '^jobq'
@@ -59,39 +59,39 @@ src(q{CREATE EXTENSION jobq;
 
 subtest 'dump and restore' => sub {
 	my $before = src($privileges);
-	like($before, qr/^schema\|jobq\|app\|USAGE$/m, 'there is something to restore');
+	like($before, qr/^schema\|jobq\|app\|USAGE$/m, 'the source database has grants to restore');
 	run_ok('pg_dump', $node, 'pg_dump', '-Fc', '-f', "$dir/dump", 'src');
 	run_ok('pg_dumpall of the roles', $node, 'pg_dumpall', '--roles-only', '-f', "$dir/roles.sql");
 	$other->psql('postgres', slurp_file("$dir/roles.sql"), on_error_stop => 0)
-	  ;    # the superuser is there
+	  ;    # the superuser already exists
 	for my $to ([ $node, 'copy' ], [ $other, 'src' ])
 	{
 		my ($where, $db) = @$to;
 		$where->safe_psql('postgres', "CREATE DATABASE $db");
 		run_ok("pg_restore into $db",
 			$where, 'pg_restore', '--exit-on-error', '-d', $db, "$dir/dump");
-		is(sql($privileges, $db, $where), $before, 'every privilege is there');
+		is(sql($privileges, $db, $where), $before, 'all privileges are restored');
 		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where),
-			'00000', 'a producer continues');
-		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'where it may');
+			'00000', 'a producer can enqueue after the restore');
+		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'a producer is still denied other queues after the restore');
 		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where),
-			'42501', 'the owner of a queue does not adopt the database');
+			'42501', 'a queue owner cannot call adopt()');
 		sql('SELECT jobq.adopt()', $db, $where);
 		is( state_as(
 				'worker', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')},
 				$db, $where),
 			'00000',
-			'so does a worker');
+			'a worker can consume after the restore');
 		is(state_as('boss', q{SELECT jobq.pause_queue('mail')}, $db, $where),
-			'00000', 'and a manager');
+			'00000', 'a manager can pause its queue after the restore');
 		is(state_as('maker', q{SELECT jobq.drop_queue('made', force => true)}, $db, $where),
-			'00000', 'and an owner');
+			'00000', 'an owner can drop its queue after the restore');
 		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where),
-			'42501', 'no other role');
-		verify_ok($where, 'verify of the copy', $db);
+			'42501', 'an unprivileged role is still denied after the restore');
+		verify_ok($where, 'verify() passes in the copy', $db);
 	}
 	sql('DROP DATABASE copy WITH (FORCE)');
-	# without the roles the server's own privileges are lost, the queues' are not
+	# If a role is missing, the restore loses its SQL grants but keeps its queue grants.
 	$other->safe_psql('postgres',
 		'DROP DATABASE src WITH (FORCE); DROP ROLE app; CREATE DATABASE src');
 	{
@@ -101,71 +101,71 @@ subtest 'dump and restore' => sub {
 			[ $other->installed_command('pg_restore'), '-d', 'src', "$dir/dump" ],
 			1, [],
 			[qr/role "app" does not exist/],
-			'a role is missing');
+			'pg_restore with a missing role');
 	}
 	is( sql(q{SELECT privileges, usable FROM jobq.grants WHERE queue = 'mail' AND role = 'app'},
 			'src', $other),
 		'{enqueue}|f',
-		'its privilege is kept');
+		"a missing role's queue grant is kept but unusable");
 	sql('CREATE ROLE app', 'src', $other);
 	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other),
-		'42501', 'a role of that name lacks USAGE');
+		'42501', 'a recreated role lacks USAGE on the schema');
 	sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')}, 'src', $other);
 	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other),
-		'00000', 'until it is granted once more');
-	verify_ok($other, 'verify', 'src');
+		'00000', 'repeating grant_queue() restores access');
+	verify_ok($other, 'verify() reports no violations', 'src');
 };
 
-subtest 'roles that change' => sub {
+subtest 'renaming and dropping roles' => sub {
 	my $session = JobqSession->new($node, db => 'src');
 	$session->query('SET ROLE worker');
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a worker');
+	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'the worker can dequeue before the rename');
 	src('ALTER ROLE worker RENAME TO drudge');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}),
-		'00000', 'a role that was renamed keeps its privileges');
+		'00000', 'a renamed role keeps its privileges');
 	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}),
-		"app|t\nboss|t\ndrudge|t", 'the view shows its new name');
+		"app|t\nboss|t\ndrudge|t", "jobq.grants shows the role's new name");
 
 	src('ALTER ROLE maker RENAME TO builder');
 	is(state_as('builder', q{SELECT jobq.enqueue('made')}),
-		'00000', 'an owner that was renamed keeps its queue');
+		'00000', 'a renamed owner keeps its queue');
 
 	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0],
-		'2BP01', 'a role with privileges in the schema is not dropped');
+		'2BP01', 'a role with queue privileges cannot be dropped');
 	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
-	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one continues');
+	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'dropping a role does not affect other roles');
 	src('DROP OWNED BY boss; DROP ROLE boss');
 	is(src(q{SELECT count(*) FROM jobq.grants WHERE NOT usable}),
-		'0', 'DROP OWNED has revoked the privileges of a dropped role');
-	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and has left the queues');
+		'0', "DROP OWNED revokes the role's queue privileges");
+	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'DROP OWNED BY a grantee drops no queues');
 	src('CREATE ROLE boss');
 	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}),
-		'42501', 'a new role of that name gets nothing');
-	verify_ok($node, 'verify', 'src');
+		'42501', "a new role does not inherit a dropped namesake's privileges");
+	verify_ok($node, 'verify() reports no violations', 'src');
 };
 
-subtest 'open sessions' => sub {
+subtest 'privilege changes reach open sessions' => sub {
 	my $s = JobqSession->new($node, db => 'src');
 	my $enqueue = q{SELECT jobq.enqueue('mail')};
-	# USAGE stays: app may enqueue elsewhere
+	# app keeps USAGE on the schema throughout, because it has a grant on another queue.
 	$s->query('SET ROLE app');
-	is($s->state($enqueue), '00000', 'may enqueue');
+	is($s->state($enqueue), '00000', 'enqueue() is allowed before the revoke');
 	src(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
 	is($s->state($enqueue), '42501', 'a revoke takes effect at the next call');
 	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
-	is($s->state($enqueue), '00000', 'so does a grant');
+	is($s->state($enqueue), '00000', 'a grant takes effect at the next call');
 	for my $level ('READ COMMITTED', 'REPEATABLE READ')
 	{
 		$s->query("BEGIN ISOLATION LEVEL $level");
 		$s->query($enqueue);
 		src(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
-		is($s->state($enqueue), '42501', "in an open transaction, too, at $level");
+		is($s->state($enqueue), '42501', "a revoke takes effect inside a $level transaction");
 		$s->query('ROLLBACK');
 		src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
 	}
 	my $dba = JobqSession->new($node, db => 'src');
 	$dba->query(q{BEGIN; SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
-	is($s->state($enqueue), '00000', 'one that is not committed has no effect');
+	is($s->state($enqueue), '00000', 'an uncommitted revoke has no effect');
 	$dba->query('ROLLBACK');
 	$dba->query(
 		q{BEGIN;
@@ -177,30 +177,30 @@ subtest 'open sessions' => sub {
 			ROLLBACK TO a;
 			SET LOCAL ROLE app}
 	);
-	is($dba->state(q{SELECT jobq.enqueue('other')}), '42501', 'one that is rolled back neither');
+	is($dba->state(q{SELECT jobq.enqueue('other')}), '42501', 'a rolled-back grant has no effect');
 	$dba->query('ROLLBACK');
 
 	src(q{CREATE ROLE temp; GRANT app TO temp});
 	my $t = JobqSession->new($node, db => 'src');
 	$t->query('SET ROLE temp');
-	is($t->state($enqueue), '00000', 'a member');
-	# keep USAGE, so that it is the privilege on the queue that is missing
+	is($t->state($enqueue), '00000', 'a member inherits queue privileges');
+	# Grant USAGE directly, so that only the queue privilege is missing.
 	src(q{GRANT USAGE ON SCHEMA jobq TO temp; REVOKE app FROM temp});
-	is($t->state($enqueue), '42501', 'no longer a member');
+	is($t->state($enqueue), '42501', 'revoking membership takes effect in an open session');
 	src('GRANT app TO temp');
-	is($t->state($enqueue), '00000', 'again');
+	is($t->state($enqueue), '00000', 'granting membership takes effect in an open session');
 	src('ALTER ROLE temp SUPERUSER');
-	is($t->state(q{SELECT jobq.enqueue('other')}), '00000', 'a superuser');
+	is($t->state(q{SELECT jobq.enqueue('other')}), '00000', 'ALTER ROLE SUPERUSER takes effect in an open session');
 	src('ALTER ROLE temp NOSUPERUSER');
-	is($t->state(q{SELECT jobq.enqueue('other')}), '42501', 'not any more');
+	is($t->state(q{SELECT jobq.enqueue('other')}), '42501', 'ALTER ROLE NOSUPERUSER takes effect in an open session');
 
-	# a session that waits for a job
+	# Revoke while the session is waiting for a job.
 	src(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
 	$s->errors;
 	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 hour')});
 	my $pid = $s->pid;
 	poll_until(
-		'it sleeps',
+		'the session is waiting',
 		"SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid",
 		db => 'src');
 	src(q{SELECT jobq.revoke_queue('quiet', 'app', '{consume}')});
@@ -208,36 +208,36 @@ subtest 'open sessions' => sub {
 	$s->result;
 	is($s->sqlstate, '42501', 'a waiting dequeue gets no job after a revoke');
 
-	# grants beside each other
+	# Concurrent grants
 	$dba->query(q{BEGIN; SELECT jobq.grant_queue('mail', 'nobody', '{consume}')});
 	my $second = JobqSession->new($node, db => 'src');
 	$second->send(q{SELECT jobq.grant_queue('other', 'temp', '{consume,manage}')});
 	my $p = $second->pid;
 	poll_until(
-		'it waits',
+		'the second grant is blocked',
 		"SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = $p",
 		db => 'src');
 	$dba->query('COMMIT');
 	$second->result;
-	is($second->sqlstate, '00000', 'two grants at a time');
-	is(state_as('nobody', q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'the first');
-	is(state_as('temp', q{SELECT count(*) FROM jobq.dequeue('other')}), '00000', 'and the second');
-	verify_ok($node, 'verify', 'src');
+	is($second->sqlstate, '00000', 'concurrent grant_queue() calls succeed');
+	is(state_as('nobody', q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'the first concurrent grant takes effect');
+	is(state_as('temp', q{SELECT count(*) FROM jobq.dequeue('other')}), '00000', 'the second concurrent grant takes effect');
+	verify_ok($node, 'verify() reports no violations', 'src');
 };
 
-subtest 'one connection for many roles' => sub {
+subtest 'one connection switches between roles' => sub {
 	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('other', 'boss', '{enqueue}')}
 	);
 	my $s = JobqSession->new($node, db => 'src');
 	for my $round (1 .. 3)
 	{
 		is($s->state(q{SET ROLE app; SELECT jobq.enqueue('mail')}),
-			'00000', "round $round: app on its queue");
-		is($s->state(q{SELECT jobq.enqueue('other')}), '42501', 'not on the other');
-		is($s->state(q{SET ROLE boss; SELECT jobq.enqueue('other')}), '00000', 'boss on its own');
-		is($s->state(q{SELECT jobq.enqueue('mail')}), '42501', 'not on the other');
+			'00000', "round $round: app can enqueue to its queue");
+		is($s->state(q{SELECT jobq.enqueue('other')}), '42501', "app cannot enqueue to boss's queue");
+		is($s->state(q{SET ROLE boss; SELECT jobq.enqueue('other')}), '00000', 'boss can enqueue to its queue');
+		is($s->state(q{SELECT jobq.enqueue('mail')}), '42501', "boss cannot enqueue to app's queue");
 		is($s->state(q{RESET ROLE; SELECT jobq.enqueue('mail'), jobq.enqueue('other')}),
-			'00000', 'the administrator on both');
+			'00000', 'the superuser can enqueue to both queues');
 	}
 	is( $s->query(
 			q{BEGIN;
@@ -248,16 +248,16 @@ subtest 'one connection for many roles' => sub {
 				COMMIT}
 		),
 		"t\nt",
-		'two roles in one transaction');
+		'two roles can enqueue in one transaction');
 	src(q{CREATE FUNCTION definer()
 		RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS
 		$$SELECT jobq.enqueue('mail')$$}
 	);
 	is(state_as('boss', 'SELECT definer()'), '00000',
-		'a function with the privileges of its owner');
+		"a SECURITY DEFINER function uses its owner's queue privileges");
 };
 
-subtest 'handlers' => sub {
+subtest 'queue privileges apply to handlers' => sub {
 	src(q{
 		SELECT jobq.create_queue('in', max_attempts => 1), jobq.create_queue('out');
 		SELECT jobq.grant_queue('in', 'boss', '{manage}'), jobq.grant_queue('out', 'boss', '{enqueue}');
@@ -271,32 +271,32 @@ subtest 'handlers' => sub {
 				SELECT jobq.set_handler('in', 'pg_temp.f')}
 		),
 		'42501',
-		'a handler needs the privilege to manage');
+		'set_handler() requires manage');
 	my ($ok, $denied) = split /\n/,
 	  src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
 	poll_until(
-		'both have ended',
+		'both jobs finish',
 		qq{SELECT count(*) = 2 FROM jobq.jobs
 			WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')},
 		db => 'src');
 	is(src("SELECT state FROM jobq.job($ok)"), 'completed',
-		'a handler enqueues where its role may');
+		"a handler can enqueue with its role's privileges");
 	like(
 		src("SELECT state, last_error FROM jobq.job($denied)"),
 		qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/,
-		'and nowhere else');
+		'a handler cannot enqueue to a queue that its role lacks access to');
 	my ($rc, $out, $err) =
 	  $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
 	like(
 		$err,
 		qr/NOTICE:  queue "in" still has handlers that run as role "boss" \(1 in total\)\n/,
-		'a revoke warns that handlers continue');
+		"revoke_queue() warns that the role's handlers keep running");
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
-	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
-	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'its role has no more to say');
+	poll_until('the handler still runs after the revoke', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
+	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'a role without manage cannot drop its own handler');
 };
 
-verify_ok($node, 'verify at the end', 'src');
+verify_ok($node, 'verify() passes at the end', 'src');
 server_alive_ok($node);
 server_alive_ok($other);
 done_testing();

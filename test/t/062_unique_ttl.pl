@@ -1,5 +1,5 @@
-# Unique keys and times to live in situations that a regression test cannot create: crash, dump,
-# changes of the clock, many sessions, an old snapshot, no scheduler, and administrators.
+# Test unique keys and TTLs in situations that a regression test cannot create: crashes, dumps,
+# clock changes, concurrent sessions, old snapshots, a stalled scheduler, and index maintenance.
 use strict;
 use warnings;
 
@@ -20,9 +20,9 @@ sub set_clock
 	return configure("jobq.debug_clock = '$ahead'");
 }
 
-subtest 'expired when its time comes' => sub {
+subtest 'jobs expire on time' => sub {
 	need_debug_points();
-	# A busy machine can be late in some rounds, but not in all.
+	# Retry, because a busy machine can delay any round.
 	my $worst;
 	for my $round (1 .. 30)
 	{
@@ -33,12 +33,12 @@ subtest 'expired when its time comes' => sub {
 			FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05))
 				FROM generate_series(0, 19) n) x}
 		);
-		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all expire');
+		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all 20 jobs expire');
 		is( sql(q{SELECT count(*) FROM jobq.jobs
 				WHERE queue = 'timely' AND finished_at < enqueued_at + interval '0.2 s'}
 			),
 			'0',
-			'none too early');
+			'no job expires early');
 		$worst = sql(
 			q{
 			SELECT round(extract(epoch FROM max(h.finished_at
@@ -48,27 +48,27 @@ subtest 'expired when its time comes' => sub {
 		);
 		last if $worst < 500;
 	}
-	cmp_ok($worst, '<', 500, "the latest $worst ms late");
-	# The scheduler sleeps until then: a day is not waited for, and a clock that is set forward is noticed.
+	cmp_ok($worst, '<', 500, "all jobs expire within 500 ms of their TTL (worst: $worst ms)");
+	# The scheduler sleeps until the next expiry, but must notice clock changes.
 	sql(q{SELECT jobq.enqueue('timely', '"tomorrow"', expires_in => '1 day')});
 	set_clock('25h');
 	sql(q{SELECT jobq.enqueue('timely', '"wakes the scheduler"', expires_in => '10 ms')});
 	becomes(q{SELECT expired_total = 22 FROM jobq.queues WHERE queue = 'timely'},
-		'a clock set forward');
+		'a job expires when the clock jumps past its TTL');
 	sql(q{SELECT jobq.enqueue('timely', '"an hour"', expires_in => '1 h')});
 	set_clock('0');
 	sql(q{SELECT jobq.enqueue('timely', '"short"', expires_in => '10 ms')});
 	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'},
-		'set back: what is short expires all the same');
-	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'and what is not, not');
+		'a short TTL still expires after the clock is set back');
+	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'a long TTL does not expire when the clock is set back');
 	verify_ok($node);
 };
 
-subtest 'ten thousand at once' => sub {
+subtest '10,000 jobs expire at once' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('many')});
-	# The same microsecond, a third of them in groups, some delayed; a worker holds a hundred. The
-	# clock is set forward when all is ready.
+	# Enqueue jobs with the same expiry time, a third of them in groups. Claim 100, add 100 delayed
+	# jobs, and then advance the clock.
 	sql(q{
 		SELECT count(*) FROM jobq.enqueue_many(
 			'many', (SELECT jsonb_agg(n) FROM generate_series(1, 10000) n),
@@ -85,12 +85,13 @@ subtest 'ten thousand at once' => sub {
 	);
 	set_clock('2h');
 	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'},
-		'all that wait expire');
+		'all waiting jobs expire');
 	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}),
-		'0|0|100', 'those that run continue');
+		'0|0|100', 'active jobs do not expire');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'leased'}),
-		'0', 'no group is left over');
-	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
+		'0', 'expiry leaves no empty groups behind');
+	# The active jobs expire when they are released. Until then, the scheduler must not keep
+	# scanning them.
 	my $scans = q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'};
 	becomes(
 		sub {
@@ -98,16 +99,16 @@ subtest 'ten thousand at once' => sub {
 			sql('SELECT pg_sleep(1)');
 			return sql($scans) - $before < 5;
 		},
-		'and are not looked at meanwhile');
+		'the scheduler does not poll active jobs that are past their TTL');
 	is(sql(q{SELECT count(*) FROM claimed, LATERAL (SELECT jobq.release(job_id, token)) r}),
-		'100', 'released');
+		'100', 'the active jobs are released');
 	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'},
-		'they expire then');
+		'jobs past their TTL expire when they are released');
 	set_clock('0');
 	verify_ok($node);
 };
 
-subtest 'a job that another transaction has locked' => sub {
+subtest 'expiry skips a locked job' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('held')});
 	my $id = sql(q{SELECT jobq.enqueue('held', expires_in => '1 h')});
@@ -117,19 +118,19 @@ subtest 'a job that another transaction has locked' => sub {
 	set_clock('2h');
 	sql(q{SELECT jobq.enqueue('held', expires_in => '1 ms')});
 	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'held'},
-		'the scheduler has looked');
-	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'it is left');
+		'the scheduler expires an unlocked job');
+	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'the locked job does not expire');
 	$s->query('COMMIT');
-	becomes("SELECT state = 'expired' FROM jobq.job($id)", 'and expires when its holder is done');
+	becomes("SELECT state = 'expired' FROM jobq.job($id)", 'the job expires once it is unlocked');
 	$s->close;
 	set_clock('0');
 	verify_ok($node);
 };
 
-subtest 'without a scheduler' => sub {
+subtest 'dequeue() expires jobs while the scheduler is stalled' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('alone', lease => '1 day')});
-	# The scheduler waits at the debug point, and a session steps over it.
+	# Stall the scheduler at a debug point, so that dequeue() has to expire the jobs.
 	my $lock = JobqSession->new($node);
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
 	configure(q{jobq.debug_point = 'ttl-taken'});
@@ -137,7 +138,7 @@ subtest 'without a scheduler' => sub {
 	becomes(
 		q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 			WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')},
-		'the scheduler stands still');
+		'the scheduler stops at the debug point');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone',
 		(SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')}
 	);
@@ -149,25 +150,25 @@ subtest 'without a scheduler' => sub {
 	sql('SELECT pg_sleep(0.05)');
 	is( sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 1)}),
 		'group continues',
-		'a dequeue looks on');
+		'dequeue() skips expired jobs at the head of a group');
 	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 10)}),
-		'last', 'until it finds what is alive');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10)}), '0', 'and there is no more');
+		'last', 'dequeue() scans past expired jobs to find a live job');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10)}), '0', 'no expired job is delivered');
 	is(sql(q{SELECT expired_total FROM jobq.queues WHERE queue = 'alone'}),
-		'303', 'all the others have expired');
+		'303', 'all skipped jobs are counted as expired');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2]', expires_in => '1 ms')});
 	sql('SELECT pg_sleep(0.01)');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10, wait => '1 hour')}),
-		'0', 'a dequeue that waits and has expired some keeps none of that uncommitted');
+		'0', 'a blocking dequeue() returns early after expiring jobs, so that it can commit');
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
 	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'},
-		'the scheduler continues');
+		'all expired jobs are counted after the scheduler resumes');
 	verify_ok($node);
 };
 
-subtest 'crash' => sub {
+subtest 'unique keys and TTLs survive a crash' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('crash')});
 	my $committed =
@@ -185,19 +186,19 @@ subtest 'crash' => sub {
 	$node->stop('immediate');
 	$node->start;
 	is(sql(q{SELECT jobq.enqueue('crash', '6', unique_key => 'committed')}),
-		$committed, 'a committed key is taken');
+		$committed, 'a committed unique key survives a crash');
 	is( sql(q{SELECT job_id IN (SELECT id FROM jobq_internal.job)
 			FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}
 		),
 		'f',
-		'so is a window');
+		'a unique_for reservation survives a crash');
 	is( sql(q{SELECT string_agg(status, ' ')
 			FROM jobq.enqueue_many('crash', '[8, 9, 10]', unique_keys => '{open,open2,open3}')}
 		),
 		'inserted inserted inserted',
-		'what was not committed is not');
+		'uncommitted unique keys are free after a crash');
 	set_clock('2h');
-	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'times to live are known again');
+	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'TTLs are enforced after a crash');
 	set_clock('0');
 	verify_ok($node);
 };
@@ -214,16 +215,16 @@ subtest 'two-phase commit' => sub {
 					SELECT jobq.enqueue('two_phase', '2', unique_key => 'k')}
 			))[0],
 		'55P03',
-		'a prepared transaction is waited for');
+		'enqueue() blocks on a key held by a prepared transaction');
 	sql(q{COMMIT PREPARED 'p'});
 	is( sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}')
 			WHERE status = 'inserted'}
 		),
 		'0',
-		'then its key is taken');
+		'the key deduplicates after COMMIT PREPARED');
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'},
-		'and its job expires');
+		'a job from a prepared transaction expires');
 	sql(q{SELECT jobq.test_clock('0')});
 	verify_ok($node);
 };
@@ -242,23 +243,23 @@ subtest 'dump and restore' => sub {
 	);
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('dumped')});
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
-	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
+	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'the dump succeeds');
 	sql('CREATE DATABASE copy');
 	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ],
-		'restore');
+		'the restore succeeds');
 	sql('SELECT jobq.adopt()', 'copy');
 	is(sql(q{SELECT jobq.enqueue('dumped', unique_key => 'k')}, 'copy'),
-		$id, 'keys are taken there, too');
+		$id, 'a unique key deduplicates after a restore');
 	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
 			FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')},
 			'copy'),
 		'duplicate duplicate inserted',
-		'by jobs and windows');
+		'replaced keys and reservations deduplicate after a restore');
 	is( sql(q{SELECT expires > now() + interval '23 h' FROM jobq_internal.job WHERE unique_key = 'k'},
 			'copy'),
 		't',
-		'times to live');
-	verify_ok($node, 'verify there', 'copy');
+		'TTLs are restored');
+	verify_ok($node, 'verify() passes in the copy', 'copy');
 	sql('DROP DATABASE copy WITH (FORCE)');
 };
 
@@ -274,11 +275,11 @@ subtest 'an old snapshot' => sub {
 			(SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), expires_in => '1 ms')}
 		);
 		becomes("SELECT expired_total = $round * 2000 FROM jobq.queues WHERE queue = 'old'",
-			"round $round");
+			"round $round: jobs expire despite an old snapshot");
 	}
 	sql(q{SELECT jobq.enqueue('old', expires_in => '1 ms')});
 	becomes(q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'},
-		'one more, behind ten thousand dead entries');
+		'a job behind 10,000 dead index entries expires');
 	# Fresh keys have a constant cost. For a reused key, see "Cost of reusing a unique key" in
 	# doc/internals/specification.md.
 	sql(q{DO $$ BEGIN FOR i IN 1 .. 500 LOOP PERFORM jobq.enqueue('old', unique_key => 'same');
@@ -297,14 +298,14 @@ subtest 'an old snapshot' => sub {
 			END $$}
 	);
 	cmp_ok((cpu_seconds($worker->pid) - $begin) / 100,
-		'<', 0.02, 'a key that was used again and again');
+		'<', 0.02, 'a heavily reused key costs under 20 ms per job');
 	$worker->close;
 	$s->query('COMMIT');
 	$s->close;
 	verify_ok($node);
 };
 
-subtest 'windows are collected' => sub {
+subtest 'expired key reservations are deleted' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('windows')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('windows',
@@ -319,34 +320,34 @@ subtest 'windows are collected' => sub {
 				AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}
 		),
 		'1200',
-		'they are there');
+		'reservations outlive their completed jobs');
 	set_clock('5min');
 	sql(q{SELECT jobq.enqueue('windows', expires_in => '1 ms')});
 	becomes(
 		q{SELECT count(*) = 0 FROM jobq_internal.unique_window
 			WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')},
-		'and gone when they are over');
+		'reservations are deleted once they expire');
 	set_clock('0');
 	verify_ok($node);
 };
 
-subtest 'administrators' => sub {
+subtest 'unique keys survive index maintenance' => sub {
 	sql(q{SELECT jobq.create_queue('admin'); CREATE INDEX job_note ON jobq_internal.job (name)});
 	my $id = sql(q{SELECT jobq.enqueue('admin', unique_key => 'a', name => 'x')});
 	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}),
-		$id, 'with an index of theirs on the table');
+		$id, 'enqueue() deduplicates with a user-created index on the job table');
 	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
 			FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}
 		),
 		'inserted duplicate duplicate',
-		'in bulk');
+		'enqueue_many() deduplicates with a user-created index');
 	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key; VACUUM FULL jobq_internal.job');
 	is( sql(q{SELECT string_agg(status, ' ' ORDER BY ord)
 			FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}
 		),
 		'duplicate duplicate inserted',
-		'after REINDEX and VACUUM FULL');
-	# Against a storm of producers of the same keys
+		'keys deduplicate after REINDEX and VACUUM FULL');
+	# Reindex while several producers contend for the same keys.
 	my @sessions = map { JobqSession->new($node) } 1 .. 4;
 	sql('DROP INDEX jobq_internal.job_note');
 	$_->send(
@@ -363,7 +364,7 @@ subtest 'administrators' => sub {
 			END LOOP; END $$}) for @sessions;
 	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key');
 	my @errors = grep { $_ ne '' } map { $_->result; $_->errors } @sessions;
-	is(join("\n", @errors), '', 'a storm of producers beside REINDEX CONCURRENTLY: no error');
+	is(join("\n", @errors), '', 'contending producers see no errors during REINDEX CONCURRENTLY');
 	$_->close for @sessions;
 	verify_ok($node);
 };

@@ -1,5 +1,4 @@
-# Limits under load: never more active jobs than allowed, not even after a crash, and never more
-# starts than the rate allows in any window of time.
+# Concurrency limits and rate limits must hold under load, and across restarts and crashes.
 use strict;
 use warnings;
 
@@ -16,7 +15,7 @@ $node = jobq_node('limits',
 
 sql(q{
 	CREATE TABLE sample (n bigint);
-	-- how many jobs of the queue are under a lease, as a job that runs sees it
+	-- Record how many jobs in the queue are currently leased.
 	CREATE FUNCTION sample(q text) RETURNS void LANGUAGE sql AS $$
 		INSERT INTO sample
 			SELECT count(*)
@@ -39,7 +38,8 @@ sub fill
 	);
 }
 
-# Workers that take, look, work a little and complete; some fail, release or roll back.
+# Each worker claims a job, samples the active count, and then completes, fails or releases the job.
+# Some roll back first.
 my $script = PostgreSQL::Test::Utils::tempdir() . '/worker.sql';
 append_to_file(
 	$script, q{
@@ -64,60 +64,60 @@ SELECT jobq.complete(:j, :t);
 \endif
 });
 
-# Fifty workers run so many jobs, and continue until they have used the whole limit once.
+# Runs 50 workers until they have processed $jobs jobs and reached the limit at least once.
 sub work
 {
 	my ($jobs) = @_;
 	my $pgbench = start_pgbench('-c', 50, '-j', 2, '-f', $script);
-	becomes("SELECT count(*) >= $jobs AND max(n) >= 5 FROM sample", 'they have worked', long => 1);
-	return stop_pgbench_ok($pgbench, '50 workers');
+	becomes("SELECT count(*) >= $jobs AND max(n) >= 5 FROM sample", 'the workers reach the concurrency limit', long => 1);
+	return stop_pgbench_ok($pgbench, '50 workers run without errors');
 }
 
 fill('five', 30000);
 work(1500);
-is(sql('SELECT max(n) FROM sample'), 5, 'never more than five at a time, and five there were');
-is(sql(q{SELECT active FROM jobq.queues WHERE queue = 'five'}), 0, 'none is left over');
+is(sql('SELECT max(n) FROM sample'), 5, 'peak concurrency equals the limit of five');
+is(sql(q{SELECT active FROM jobq.queues WHERE queue = 'five'}), 0, 'no job is left active');
 
-# a hundred that wait for a full limit cost nothing
-is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'the limit is used up');
-subtest 'workers that wait for a full limit' => sub {
+# A hundred workers waiting on a saturated limit should use almost no CPU time.
+is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'dequeue() claims only up to the limit');
+subtest 'workers wait on a saturated limit' => sub {
 	need_proc();
 	append_to_file("$script.idle", q{SELECT count(*) FROM jobq.dequeue('five', wait => '1 hour');});
 	my $pgbench = start_pgbench('-c', 100, '-f', "$script.idle");
 	my $waiters =
 	  q{FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'};
 	my @pids;
-	poll_until('100 wait', sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
+	poll_until('100 workers are waiting', sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
 	my $used = sub {
 		sum(map { cpu_seconds($_) } @pids);
 	};
 	becomes(sub { my $before = $used->(); sleep 1; return $used->() - $before < 0.055 },
-		'they cost nothing in a second');
+		'waiting workers use almost no CPU time');
 	sql('SELECT pg_terminate_backend(pid) FROM unnest(ARRAY[' . join(', ', @pids) . ']) pid');
 	$pgbench->{run}->finish;
 };
 sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 
-# five leases that live on over a crash
+# Keep five jobs leased across a crash.
 is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five', 10)}),
-	5, 'five are taken');
+	5, 'five jobs are claimed before the crash');
 $node->stop('immediate');
 $node->start;
-is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'after a crash they count at once');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'active jobs count against the limit right after a crash');
 sql('TRUNCATE sample');
-$node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers');
-is(sql('SELECT count(*) FROM sample'), 0, 'no worker gets a sixth');
+$node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers run without errors');
+is(sql('SELECT count(*) FROM sample'), 0, 'no worker exceeds the limit after a crash');
 sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 work(500);
-is(sql('SELECT max(n) FROM sample'), 5, 'and then five again');
+is(sql('SELECT max(n) FROM sample'), 5, 'peak concurrency is five again after the old leases are released');
 
-# a limit that two queues share
+# A limit shared by two queues
 fill('one', 100);
 fill('two', 100);
 my @taken = map { sql("SELECT count(*) FROM jobq.dequeue('$_', 2)") } qw(one two one two);
-is("@taken", '2 1 0 0', 'two queues share three');
+is("@taken", '2 1 0 0', 'two queues share a limit of three');
 
-# any second: rate and burst
+# No one-second window may exceed the rate plus the burst.
 fill('paced', 3000);
 append_to_file(
 	"$script.paced", q{
@@ -130,19 +130,19 @@ my $seconds =
   q{(SELECT count(*) OVER (ORDER BY started_at RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
 	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w};
 my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
-# The burst alone cannot fill twenty windows that far.
+# The burst alone could not put this many starts in twenty windows.
 becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds",
-	'the rate is used');
-stop_pgbench_ok($paced, 'eight workers at a rate');
-# A job gets its start time after the limit has allowed it. So each worker that the system stops in
-# between can move one start into a later second.
+	'throughput approaches the rate limit');
+stop_pgbench_ok($paced, 'eight rate-limited workers run without errors');
+# started_at is set after the rate check. A worker that is descheduled in between can shift one
+# start into a later window, so allow one extra per worker.
 cmp_ok(
 	sql("SELECT max(n) FROM $seconds"),
 	'<=',
 	50 + 10 + 8,
 	'no second has more starts than rate and burst allow');
 
-# The rate of a queue holds over a restart and over a crash.
+# A queue's rate limit state survives restarts and crashes.
 sql(q{SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day'),
 	jobq.create_queue('fast', rate_limit => 1000, rate_burst => 5),
 	jobq.create_queue('burst',
@@ -160,26 +160,26 @@ my $slow_until = q{SELECT used_until
 	FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id
 	WHERE name = 'slow'};
 is(sql(q{SELECT count(*) FROM jobq.dequeue('left', 50)}),
-	1, 'a queue starts a job for itself and another one');
-is($start->(5), '1|5|0', 'the others start theirs');
+	1, 'one queue uses up a shared rate limit');
+is($start->(5), '1|5|0', 'the other queues start only what their rate limits allow');
 $node->restart;
 is($start->(50), '0|15|0', 'after a restart, only the rest of the burst is left');
 poll_until(
-	'the scheduler works',
+	'the scheduler is running',
 	q{SELECT count(*) = 1 FROM pg_stat_activity
 		WHERE backend_type = 'jobq scheduler' AND state IS NOT NULL}
 );
 my $until = sql($slow_until);
 $node->restart;
-is($start->(50), '0|0|0', 'and after another one, nothing');
-is(sql($slow_until), $until, 'the next start is not put off');
+is($start->(50), '0|0|0', 'a second restart does not refill the rate limits');
+is(sql($slow_until), $until, 'a restart does not postpone the next start');
 sql(q{SELECT jobq.create_queue('again',
 	lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)}
 );
 fill('again', 50);
-is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three of a burst of twenty');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three jobs start out of a burst of twenty');
 poll_until(
-	'the scheduler has saved this',
+	'the scheduler saves the rate state',
 	q{SELECT count(*) = 1
 		FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id
 		WHERE name = 'again'}
@@ -187,14 +187,14 @@ poll_until(
 sql(q{SELECT count(*) FROM jobq.dequeue('again', 17)});
 $node->stop('immediate');
 $node->start;
-is($start->(50), '0|0|0', 'a crash does not free the rates either');
+is($start->(50), '0|0|0', 'a crash does not refill the rate limits');
 is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 50)}),
-	0, 'nor that of a queue that was starting jobs');
-is(sql($slow_until), $until, 'the next start is not put off');
+	0, 'a crash does not refill a burst used since the last save');
+is(sql($slow_until), $until, 'a crash does not postpone the next start');
 is(sql(q{SELECT count(*) FROM jobq.dequeue('fast', 50)}),
-	5, 'a queue whose rate was free can start a burst');
+	5, 'an unused rate limit allows a full burst after a crash');
 
-# Saving the rate costs next to no WAL.
+# Saving the rate state should generate almost no WAL.
 sql(q{SELECT jobq.create_queue('many',
 	rate_limit => 1000000, rate_interval => '1 day', rate_burst => 1000000)}
 );
@@ -214,8 +214,8 @@ my $wal = sub {
 $wal->('free');
 my ($free, $many) = (0, 0);
 for (1 .. 2) { $free += $wal->('free'); $many += $wal->('many'); }
-# The numbers themselves differ by up to 2 %. A row for each start would add 15 %.
-cmp_ok($many, '<', $free * 1.05, "jobs with a rate need no more WAL ($many, without it $free)");
+# Noise is up to 2%, while writing a row per start would add 15%.
+cmp_ok($many, '<', $free * 1.05, "a rate limit adds less than 5% WAL ($many vs. $free bytes)");
 
-is(sql('SELECT * FROM jobq.verify()'), '', 'verify');
+is(sql('SELECT * FROM jobq.verify()'), '', 'verify() reports no violations');
 done_testing();

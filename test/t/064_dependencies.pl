@@ -1,5 +1,5 @@
-# Dependencies and batches in situations that a regression test cannot create: crash, no scheduler,
-# dump, handlers, an old snapshot, and many sessions.
+# Test dependencies and batches in situations that a regression test cannot create: crashes, a
+# stalled scheduler, dumps, handlers, old snapshots, and concurrent sessions.
 use strict;
 use warnings;
 
@@ -15,7 +15,7 @@ $node = jobq_node('main',
 	  "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\njobq.commit_timeout = 0\n"
 );
 
-# Jobs of a queue and their states, in the order of their ids; a payload names its job.
+# Lists a queue's jobs and their states in ID order. Each job's payload is its name.
 sub states
 {
 	my ($queue, $db) = @_;
@@ -41,7 +41,7 @@ sub counts_ok
 		FROM jobq.queues q}, $name, db => $db);
 }
 
-# What a test starts with, called by name. after is a list of names, a batch a name.
+# SQL helpers that refer to jobs by name. "after" is a space-separated list of names.
 sql(q{
 	CREATE TABLE claimed (n serial, job text, job_id bigint, token bigint);
 	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS
@@ -66,7 +66,7 @@ sql(q{
 		FROM claimed h WHERE h.job = $1 ORDER BY n DESC LIMIT 1 $$}
 );
 
-subtest 'crash' => sub {
+subtest 'dependencies and batches survive a crash' => sub {
 	sql(q{SELECT jobq.create_queue('crash')});
 	sql(q{SELECT put('crash', 'a'), put('crash', 'b'), put('crash', 'c')});
 	sql(q{SELECT put('crash', 'd', 'a b'), put('crash', 'e', 'b', 'cancel'),
@@ -77,9 +77,9 @@ subtest 'crash' => sub {
 		put('crash', 'i', batch => 'closed', after => 'h'), jobq.close_batch(id('closed'))}
 	);
 	is(sql(q{SET jobq.async_dequeue = off; SELECT take('crash', 10)}),
-		'a b c g h', 'all that waits for nothing is taken');
-	is(sql(q{SELECT done('a')}), 't', 'one is done');
-	# Open when the server goes down: they have never been.
+		'a b c g h', 'only jobs without dependencies can be claimed');
+	is(sql(q{SELECT done('a')}), 't', 'job a completes before the crash');
+	# These transactions are still open at the crash, so they must have no effect.
 	my @s = map { JobqSession->new($node) } 1 .. 4;
 	$_->query('BEGIN') for @s;
 	$s[0]->query(q{SELECT done('b')});
@@ -90,39 +90,39 @@ subtest 'crash' => sub {
 	my $waits = sql('SELECT * FROM jobq.dependencies ORDER BY job_id, on_job');
 	$node->stop('immediate');
 	$node->start;
-	is(states('crash'), $before, 'every job is as it was');
+	is(states('crash'), $before, 'the crash leaves job states unchanged');
 	is(sql('SELECT * FROM jobq.dependencies ORDER BY job_id, on_job'),
-		$waits, 'and waits for what it waited for');
-	counts_ok('counters');
-	verify_ok($node, 'verify after the crash');
-	is(sql(q{SELECT failed('b')}), 'dead', 'one dies');
-	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'wait');
-	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', 'cancel');
-	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', 'run');
-	is(sql(q{SELECT done('h')}), 't', 'done');
-	is(sql(q{SELECT take('crash', 10)}), 'f i', 'the chain continues');
-	is(sql(q{SELECT done('f'), done('i')}), 't|t', 'done');
-	is(sql(q{SELECT take('crash', 10), done('closed')}), 'closed|t', 'the closed batch')
+		$waits, 'the crash leaves dependencies unchanged');
+	counts_ok('counters match the tables after the crash');
+	verify_ok($node, 'verify() passes after the crash');
+	is(sql(q{SELECT failed('b')}), 'dead', 'job b fails permanently');
+	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'after_dead wait leaves the dependent pending');
+	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', 'after_dead cancel cancels the dependent');
+	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', 'after_dead run releases the dependent');
+	is(sql(q{SELECT done('h')}), 't', 'batch member h completes');
+	is(sql(q{SELECT take('crash', 10)}), 'f i', 'released dependents can be claimed');
+	is(sql(q{SELECT done('f'), done('i')}), 't|t', 'the released dependents complete');
+	is(sql(q{SELECT take('crash', 10), done('closed')}), 'closed|t', "a closed batch's callback runs after its members")
 	  or diag(states('crash'));
-	# Committed just before the crash: it counts.
+	# These changes commit just before the crash, so they must survive.
 	sql(q{SELECT done('g')});
 	sql(q{SELECT jobq.close_batch(id('open'))});
 	$node->stop('immediate');
 	$node->start;
-	is(sql(q{SELECT take('crash')}), 'open', 'the other one');
+	is(sql(q{SELECT take('crash')}), 'open', 'a batch closed just before a crash runs its callback');
 	$node->restart;
-	counts_ok('counters after a restart');
-	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'wait, still');
-	is(sql(q{SELECT jobq.redrive('crash', ids('b'))}), '1', 'redriven');
-	is(sql(q{SELECT take('crash')}), 'b', 'taken');
-	is(sql(q{SELECT done('b'), done('c'), done('open')}), 't|t|t', 'done');
-	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'and it becomes ready');
-	is(sql(q{SELECT count(*) FROM jobq_internal.dependency}), '0', 'no process waits');
+	counts_ok('counters match the tables after a restart');
+	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'a job with a dead dependency stays pending across restarts');
+	is(sql(q{SELECT jobq.redrive('crash', ids('b'))}), '1', 'the dead dependency is redriven');
+	is(sql(q{SELECT take('crash')}), 'b', 'the redriven job is claimed');
+	is(sql(q{SELECT done('b'), done('c'), done('open')}), 't|t|t', 'the redriven job and the other active jobs complete');
+	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'the dependent runs after its redriven dependency completes');
+	is(sql(q{SELECT count(*) FROM jobq_internal.dependency}), '0', 'no dependency rows are left');
 	$_->close for @s;
 	verify_ok($node);
 };
 
-# Whether a session waits for the end of a commit in progress, at the moment.
+# Returns true if the session's statement is still running after $seconds.
 sub waits_in
 {
 	my ($s, $seconds) = @_;
@@ -135,9 +135,10 @@ sub waits_in
 	return 1;
 }
 
-subtest 'the first that waits' => sub {
+subtest "a queue's first dependent races with a finishing job's commit" => sub {
 	need_debug_points();
-	# A job ends in a queue on whose jobs no other has depended so far; its commit stops where it is too late to look.
+	# Finish a job in a queue that has never had dependents, and stall the commit after it has
+	# checked for them.
 	my $round = 0;
 	for my $end ('done', 'failed')
 	{
@@ -145,7 +146,7 @@ subtest 'the first that waits' => sub {
 		{
 			my $q = 'first' . ++$round;
 			my $x = "x$round";
-			# So it must be an extension that has had no dependencies.
+			# Reinstall the extension, so that no dependency has ever existed.
 			sql('DROP EXTENSION jobq; CREATE EXTENSION jobq');
 			sql(qq{SELECT jobq.create_queue('$q'), jobq.create_queue('later')});
 			sql(qq{SELECT put('$q', 'before $round'), put('$q', '$x')});
@@ -159,8 +160,9 @@ subtest 'the first that waits' => sub {
 			becomes(
 				'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = '
 				  . $ender->pid . ')',
-				"$end, $how: the commit stands still");
-			# The first of them starts to watch the queue, and waits; when it is cancelled, another one has to.
+				"$end, $how: the commit stops at the debug point");
+			# The first producer marks the queue as having dependents, and waits for the commit. If
+			# it is cancelled, the next producer has to wait instead.
 			my (@producers, @wait);
 			for my $n (1 .. ($how eq 'alone' ? 1 : 3))
 			{
@@ -188,19 +190,19 @@ subtest 'the first that waits' => sub {
 				SELECT count(*) > 0 AND bool_and(state
 					= CASE WHEN '$end' = 'done' OR payload #>> '{}' ~ '^run' THEN 'ready'
 						WHEN payload #>> '{}' ~ '^wait' THEN 'pending' ELSE 'cancelled' END)
-				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: each job that can become ready does");
+				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: each dependent follows its after_dead policy");
 			$_->close for @producers, $ender, $lock;
-			verify_ok($node, "$end, $how: verify");
+			verify_ok($node, "$end, $how: verify() passes");
 		}
 	}
 };
 
 subtest 'two-phase commit and a restart' => sub {
-	# What the transaction brings is visible only after the restart, and after a session has looked
-	# whether there is anything.
+	# The prepared dependencies become visible only after a restart, when a session has already
+	# checked for dependencies and found none.
 	sql('DROP EXTENSION jobq; CREATE EXTENSION jobq');
 	sql(q{SELECT jobq.create_queue('two_phase')});
-	# Each kind by itself; it may be refused, or work.
+	# Prepare each kind separately. PREPARE may be rejected, but if it succeeds, the jobs must run.
 	my @kinds = (
 		[ 'waiting', q{SELECT put('two_phase', 'waiting'), put('two_phase', 'b', 'waiting')} ],
 		[ 'batch', q{SELECT jobq.open_batch('two_phase', '"batch"')} ]);
@@ -219,18 +221,18 @@ subtest 'two-phase commit and a restart' => sub {
 	sql("COMMIT PREPARED '$_'") for sort keys %prepared;
 	if ($prepared{waiting})
 	{
-		becomes(q{SELECT take('two_phase', 10) = 'waiting'}, 'its job can be taken');
+		becomes(q{SELECT take('two_phase', 10) = 'waiting'}, 'the prepared dependency can be claimed');
 		sql(q{SELECT done('waiting')});
 		becomes(q{SELECT state = 'ready' FROM jobq.job(id('b'))},
-			'and the other one becomes ready');
+			'the prepared dependent becomes ready');
 	}
 	if ($prepared{batch})
 	{
 		sql(q{SELECT jobq.close_batch(id('batch'))});
-		becomes(q{SELECT state = 'ready' FROM jobq.job(id('batch'))}, 'the batch is closed');
+		becomes(q{SELECT state = 'ready' FROM jobq.job(id('batch'))}, 'the prepared batch becomes ready when it is closed');
 	}
 	verify_ok($node);
-	# A completion that was prepared takes effect later, also on the jobs that wait for it.
+	# A prepared completion releases its dependents when it commits.
 	sql(q{SELECT put('two_phase', 'p')});
 	sql(q{SELECT take('two_phase', 10)});
 	my $r = $node->psql(
@@ -242,18 +244,18 @@ subtest 'two-phase commit and a restart' => sub {
 		sql(q{SELECT put('two_phase', 'q', 'p'), put('two_phase', 'r', 'p', 'cancel')});
 		$node->restart;
 		is(sql(q{SELECT state FROM jobq.job(id('q'))}),
-			'pending', 'waits for a prepared transaction');
+			'pending', 'a dependent stays pending while the completion is prepared');
 		sql(q{COMMIT PREPARED 'completion'});
 		becomes(q{SELECT bool_and(state = 'ready') FROM jobq.jobs WHERE payload IN ('"q"', '"r"')},
-			'until it is committed');
+			'dependents become ready after COMMIT PREPARED');
 	}
 	sql(q{SELECT jobq.drop_queue(q.queue, force => true) FROM jobq.queues q});
 	verify_ok($node);
 };
 
-subtest 'in the middle of a commit' => sub {
+subtest 'a commit is interrupted after resolving dependencies' => sub {
 	need_debug_points();
-	# A session is terminated, or the server goes down, when all is done but for the commit record.
+	# Terminate the session or crash the server just before the commit record is written.
 	for my $how ('terminated', 'crash')
 	{
 		sql(q{SELECT jobq.create_queue('mid')});
@@ -270,7 +272,7 @@ subtest 'in the middle of a commit' => sub {
 		$s->query(q{SELECT failed('a'), done('m'), put('mid', 'grouped', group_key => 'g')});
 		$s->send('COMMIT');
 		becomes('SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $s->pid . ')',
-			"$how: the commit stands still");
+			"$how: the commit stops at the debug point");
 		my $waiter = JobqSession->new($node);
 		$waiter->send(q{SELECT done('b')});
 		if ($how eq 'crash')
@@ -281,25 +283,25 @@ subtest 'in the middle of a commit' => sub {
 		else
 		{
 			sql('SELECT pg_terminate_backend(' . $s->pid . ', 10000)');
-			is($waiter->result, 't', 'the other one continues');
+			is($waiter->result, 't', 'a concurrent completion succeeds after the session is terminated');
 			$lock->query('SELECT pg_advisory_unlock_all()');
 		}
 		$_->close for $lock, $s, $waiter;
 		sql(q{SELECT done('b')}) if $how eq 'crash';
 		is( states('mid'),
 			'a active, b completed, w pending, c pending, cc pending, batch pending, m active',
-			"$how: nothing has happened");
-		is(sql(q{SELECT done('a'), done('m')}), 't|t', "$how: again");
+			"$how: the interrupted commit has no effect");
+		is(sql(q{SELECT done('a'), done('m')}), 't|t', "$how: the jobs can still be completed");
 		is( states('mid'),
 			'a completed, b completed, w ready, c ready, cc pending, batch ready, m completed',
 			"$how: all dependent jobs are ready");
-		counts_ok("$how: counters");
+		counts_ok("$how: counters match the tables");
 		verify_ok($node);
 		sql(q{SELECT jobq.drop_queue('mid', force => true)});
 	}
 };
 
-subtest 'without a scheduler' => sub {
+subtest 'dependencies resolve while the scheduler is stalled' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('alone'), jobq.create_queue('bait')});
 	sql(q{SELECT put('alone', 'a'), put('alone', 'b'), put('alone', 'c')});
@@ -309,7 +311,7 @@ subtest 'without a scheduler' => sub {
 	);
 	sql(q{SELECT jobq.enqueue('alone', '"later"', delay => '10 ms', after => ids('c'))});
 	sql(q{SELECT put('alone', 'm', batch => 'batch')});
-	# The scheduler waits at the debug point.
+	# Stall the scheduler at a debug point.
 	my $lock = JobqSession->new($node);
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
 	configure(q{jobq.debug_point = 'ttl-taken'});
@@ -317,47 +319,47 @@ subtest 'without a scheduler' => sub {
 	becomes(
 		q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 			WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')},
-		'the scheduler stands still');
-	is(sql(q{SELECT take('alone', 10)}), 'a b c m', 'taken');
+		'the scheduler stops at the debug point');
+	is(sql(q{SELECT take('alone', 10)}), 'a b c m', 'jobs without dependencies are claimed');
 	is( sql(q{SELECT done('a'), failed('b'), done('c'), done('m'), jobq.close_batch(id('batch'))}),
-		't|dead|t|t|t', 'ended');
+		't|dead|t|t|t', 'the dependencies finish and the batch is closed');
 	is( states('alone'),
 		'a completed, b dead, c completed, d ready, e ready, f cancelled, g ready, '
 		  . 'batch ready, later ready, m completed',
-		'all dependent jobs are ready');
-	is(sql(q{SELECT take('alone', 10)}), 'd e g batch later', 'and can be taken');
+		'dependents are resolved without the scheduler');
+	is(sql(q{SELECT take('alone', 10)}), 'd e g batch later', 'dependents can be claimed without the scheduler');
 	is(sql(q{SELECT done(j) FROM unnest('{d,e,g,batch,later}'::text[]) j}), "t\nt\nt\nt\nt",
-		'done');
+		'dependents complete without the scheduler');
 	is( sql(q{SELECT a.backend_type FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 			WHERE NOT l.granted}
 		),
 		'jobq scheduler',
-		'the scheduler has not helped');
+		'the scheduler is still stalled');
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
 	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'},
-		'the scheduler continues');
+		'the scheduler resumes');
 	verify_ok($node);
 };
 
-subtest 'disabled' => sub {
+subtest 'dependencies resolve while jobq is disabled' => sub {
 	sql(q{SELECT jobq.create_queue('off')});
 	sql(q{SELECT put('off', 'a'), jobq.open_batch('off', '"batch"')});
 	sql(q{SELECT put('off', 'b', 'a'), put('off', 'm', batch => 'batch'),
 		jobq.close_batch(id('batch'))}
 	);
-	is(sql(q{SELECT take('off', 10)}), 'a m', 'taken');
+	is(sql(q{SELECT take('off', 10)}), 'a m', 'the dependencies are claimed before jobq is disabled');
 	configure('jobq.enabled = off');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')},
-		'no scheduler');
-	is(sql(q{SELECT done('a'), done('m')}), 't|t', 'completed while jobq.enabled is off');
+		'the scheduler exits');
+	is(sql(q{SELECT done('a'), done('m')}), 't|t', 'jobs can be completed while jobq is disabled');
 	is( states('off'),
 		'a completed, batch ready, b ready, m completed',
-		'and the dependent jobs are ready');
+		'dependents become ready while jobq is disabled');
 	configure('jobq.enabled = on');
-	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'taken');
+	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'dependents run once jobq is re-enabled');
 	verify_ok($node);
 };
 
@@ -372,8 +374,9 @@ subtest 'dump and restore' => sub {
 	sql(q{SELECT jobq.enqueue('dumped', '"later"', run_at => '2100-01-01', after => ids('a')),
 		jobq.enqueue('dumped', '"keyed"', unique_key => 'k', after => ids('a'))}
 	);
-	# one of a batch has failed and its callback will run all the same; one waits for a job that is dead
-	is(sql(q{SELECT take('dumped', 4)}), 'a dies m o', 'taken');
+	# Set up a batch with a dead member whose callback runs anyway, and a job that waits for a dead
+	# job.
+	is(sql(q{SELECT take('dumped', 4)}), 'a dies m o', 'jobs without dependencies are claimed before the dump');
 	sql(q{SELECT failed('dies'), failed('o')});
 	sql(q{SELECT jobq.release(job_id, token) FROM claimed WHERE job_id IN (id('a'), id('m'))});
 	sql(q{SELECT put('dumped', 'stays', 'dies')});
@@ -381,55 +384,55 @@ subtest 'dump and restore' => sub {
 	  q{SELECT d.job_id, d.queue, d.on_job, d.state FROM jobq.dependencies d ORDER BY 1, 3};
 	my ($before, $jobs) = (sql($picture), states('dumped'));
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
-	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
-	like(slurp_file($dump), qr/^COPY jobq_internal\.dependency /m, 'what they wait for is dumped');
+	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'the dump succeeds');
+	like(slurp_file($dump), qr/^COPY jobq_internal\.dependency /m, 'dependencies are dumped');
 	sql('CREATE DATABASE copy');
 	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ],
-		'restore');
-	is(sql($picture, 'copy'), $before, 'and restored');
-	is(states('dumped', 'copy'), $jobs, 'so are they');
-	verify_ok($node, 'verify of the copy', 'copy');
+		'the restore succeeds');
+	is(sql($picture, 'copy'), $before, 'dependencies are restored');
+	is(states('dumped', 'copy'), $jobs, 'job states are restored');
+	verify_ok($node, 'verify() passes in the copy', 'copy');
 	my $copy = sub { return sql(shift, 'copy'); };
-	# Before it is adopted it can be added to, and nothing runs.
+	# Batches can be modified before the copy is adopted.
 	is( $copy->(q{SELECT put('dumped', 'p', batch => 'closed') > 0, jobq.close_batch(id('open'))}),
-		't|t', 'a batch of the copy is added to and closed');
-	verify_ok($node, 'verify', 'copy');
+		't|t', 'batches can be extended and closed in an unadopted copy');
+	verify_ok($node, 'verify() reports no violations', 'copy');
 	$copy->('SELECT jobq.adopt()');
 	is($copy->(q{SELECT take('dumped', 10)}),
-		'a m p', 'adopted, what waited for nothing can be taken');
-	is($copy->(q{SELECT done('a'), done('m'), done('p')}), 't|t|t', 'done');
+		'a m p', 'jobs without dependencies can be claimed after adopt()');
+	is($copy->(q{SELECT done('a'), done('m'), done('p')}), 't|t|t', 'the dependencies complete in the copy');
 	is( $copy->(q{SELECT take('dumped', 10)}),
 		'open b n keyed',
-		'and the dependent jobs become ready');
+		'dependents become ready in the copy');
 	is($copy->(q{SELECT jobq.enqueue('dumped', unique_key => 'k') = id('keyed')}),
-		't', 'a key is a key');
-	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}), 't|t|t|t', 'done');
-	is($copy->(q{SELECT take('dumped', 10)}), 'closed c', 'on and on');
+		't', 'a restored dependent keeps its unique key');
+	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}), 't|t|t|t', 'the dependents complete in the copy');
+	is($copy->(q{SELECT take('dumped', 10)}), 'closed c', 'second-level dependents become ready in the copy');
 	is( $copy->(
 			q{SELECT d.state FROM jobq.dependencies d
 				WHERE d.job_id = id('closed') AND d.state <> 'completed'}
 		),
 		'dead',
-		'a member that has failed is known there');
+		"the copy remembers the batch's dead member");
 	is( $copy->(
 			q{SELECT done('closed'), done('c'),
 				(SELECT count(*) FROM jobq.run_now(ids('later stays')) WHERE status = 'ok')}
 		),
 		't|t|2',
-		'the others');
-	counts_ok('counters of the copy', 'copy');
-	verify_ok($node, 'verify there', 'copy');
+		'the remaining jobs can be completed or forced to run');
+	counts_ok('counters match the tables in the copy', 'copy');
+	verify_ok($node, 'verify() passes in the copy after running jobs', 'copy');
 	is(states('dumped'), $jobs, 'the original has not changed');
 	sql('DROP DATABASE copy WITH (FORCE)');
 	sql(q{SELECT jobq.drop_queue('dumped', force => true)});
 	verify_ok($node);
 };
 
-subtest 'handlers' => sub {
+subtest 'handlers add members to their own batch' => sub {
 	sql(q{
 		SELECT jobq.create_queue('inside', max_attempts => 1, keep_completed => '1 day'), jobq.create_queue('callback');
 		CREATE TABLE ran (what text, members bigint);
-		-- a member with a depth adds two that are one less deep; some fail
+		-- Each member adds two more until depth reaches 0. Optionally, half the leaves fail.
 		CREATE FUNCTION member(payload jsonb) RETURNS void LANGUAGE plpgsql AS $$
 		BEGIN
 			IF (payload ->> 'depth')::int > 0 THEN
@@ -461,22 +464,22 @@ subtest 'handlers' => sub {
 	);
 	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
 	is(sql(q{SELECT members FROM ran WHERE what = 'callback'}),
-		'127', 'after all members of members');
-	is(sql(q{SELECT members FROM ran WHERE what = 'failed'}), '0', 'of which none has failed');
+		'127', 'the callback runs after all recursively added members');
+	is(sql(q{SELECT members FROM ran WHERE what = 'failed'}), '0', 'the callback sees no dead members');
 	sql('TRUNCATE ran');
 	$batch = sql(q{SELECT jobq.open_batch('callback', after_dead => 'run')});
 	sql(qq{SELECT jobq.enqueue('inside', '{"batch": $batch, "depth": 4, "n": 1, "fails": true}',
 			batch => $batch),
 		jobq.close_batch($batch)}
 	);
-	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
+	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback runs despite dead members');
 	is( sql(q{SELECT string_agg(members::text, ' ' ORDER BY what) FROM ran WHERE what <> 'member'}),
 		'23 8',
-		'and sees which have failed');
+		'the callback sees which members are dead');
 	verify_ok($node);
 };
 
-subtest 'wide' => sub {
+subtest 'fan-in and fan-out with 50,000 jobs' => sub {
 	sql(q{SELECT jobq.create_queue('wide', keep_completed => '0')});
 	sql(q{SELECT count(*)
 		FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n))}
@@ -486,12 +489,12 @@ subtest 'wide' => sub {
 			after => (SELECT array_agg(id ORDER BY random()) FROM jobq_internal.job
 				WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'wide')))},
 		10,
-		'one that waits for fifty thousand');
-	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'it does');
+		'enqueueing a job with 50,000 dependencies is fast');
+	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'all 50,000 dependencies are recorded');
 	my $resolved = sub {
 		becomes(
 			'SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)',
-			'the scheduler has done the rest',
+			'the scheduler resolves the remaining dependents',
 			long => 1);
 	};
 	$resolved->();
@@ -508,44 +511,44 @@ subtest 'wide' => sub {
 		$done += $n;
 		is( sql(q{SELECT pending FROM jobq.queues WHERE queue = 'wide'}),
 			$done < 50000 ? '1' : '0',
-			"after $done") if $done % 5000 == 0;
+			"the pending count is right after $done completions") if $done % 5000 == 0;
 	}
-	is($done, 50001, 'the last one comes last');
-	# and the other way round
+	is($done, 50001, 'the dependent runs after all 50,000 dependencies');
+	# Fan-out: 50,000 jobs depend on one.
 	my $one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide',
 		(SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}')}
 	);
 	is( query_cpu_ok(
 			q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')},
-			10, 'quickly'),
+			10, 'completing a job with 50,000 dependents is fast'),
 		't',
-		'one completion makes fifty thousand ready');
+		'a job with 50,000 dependents completes');
 	$node->stop('immediate');
 	close_sessions();
 	$node->start;
 	$resolved->();
 	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}),
-		'0|50000', 'all of them, also after a crash');
-	is(sql(q{SELECT jobq.purge_queue('wide')}), '50000', 'and can be purged');
-	# cancelled with it
+		'0|50000', 'all 50,000 dependents become ready despite a crash');
+	is(sql(q{SELECT jobq.purge_queue('wide')}), '50000', 'the released dependents can be purged');
+	# Cancellation cascades to all dependents.
 	$one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*)
 		FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n),
 			after => '{$one}', after_dead => 'cancel')}
 	);
-	is(query_cpu_ok("SELECT jobq.cancel($one)", 10, 'quickly'),
-		'cancelled', 'fifty thousand are cancelled by one');
+	is(query_cpu_ok("SELECT jobq.cancel($one)", 10, 'cancelling a job with 50,000 dependents is fast'),
+		'cancelled', 'a job with 50,000 dependents is cancelled');
 	$resolved->();
-	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|0', 'all of them');
+	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|0', 'the cancellation reaches all 50,000 dependents');
 	verify_ok($node);
 };
 
-# Buffers of all tables of the extension, the session's own counts included.
+# Returns the total buffer accesses to jobq's tables, including this session's.
 sub buffers
 {
 	my ($s) = @_;
-	close_sessions();    # which counts its buffers now, and not later
+	close_sessions();    # flush the cached session's statistics now
 	$s->query('SELECT pg_stat_force_next_flush()');
 	return $s->query(
 		q{
@@ -575,7 +578,7 @@ subtest 'an old snapshot' => sub {
 			q{INSERT INTO job
 				SELECT payload::int, job_id, token FROM jobq.dequeue('old', 10000, '1 h')}
 		) for 1 .. $n / 10000;
-		is($s->query('SELECT count(*) FROM job'), $n, "$order: all members are taken");
+		is($s->query('SELECT count(*) FROM job'), $n, "$order: all members are claimed");
 		$s->query(
 			"CREATE TEMP TABLE todo AS
 				SELECT row_number() OVER (ORDER BY $order) AS i, job_id, token FROM job"
@@ -599,26 +602,26 @@ subtest 'an old snapshot' => sub {
 		note(
 			sprintf(
 				'%s: %.1f buffers per completion at first, %.1f at last', $order, $first, $last));
-		# In no order it has to look over those that are done between two that are not: n / k of
-		# them for the k-th last one, n log n in all.
+		# In random order, a completion has to skip the finished members between two unfinished
+		# ones. That is n / k entries with k members left, or O(n log n) in total.
 		my $limit = $order eq 'random()' ? 400 : 1.5 * $first + 10;
 		cmp_ok(
 			$last, '<=', $limit,
 			sprintf(
-				'%s: a completion costs no more at the end (%.1f buffers, %.1f)',
+				'%s: completion cost stays bounded (%.1f, then %.1f buffers)',
 				$order, $first, $last));
-		is($s->query("SELECT state FROM jobq.job($batch)"), 'pending', "$order: all but one");
+		is($s->query("SELECT state FROM jobq.job($batch)"), 'pending', "$order: the batch is pending with one member left");
 		$s->query("SELECT jobq.complete(job_id, token) FROM todo WHERE i = $n");
-		is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', "$order: all");
+		is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', "$order: the batch is ready after its last member");
 		is( $s->query(
 				q{SELECT count(*)
 					FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('old')) c}
 			),
 			'1',
-			"$order: the callback");
+			"$order: the callback runs");
 		$s->close;
 	}
-	# A batch that lives long: members come and go in it, and each costs the same.
+	# In a long-lived batch, the cost per member must not grow over time.
 	my $batch = sql(q{SELECT jobq.open_batch('old', '"batch"', priority => 2000)});
 	my $s = JobqSession->new($node);
 	my $round = sub {
@@ -635,9 +638,9 @@ subtest 'an old snapshot' => sub {
 	cmp_ok(
 		$last, '<=',
 		1.5 * $first + 10,
-		sprintf('a member that comes and goes (%.1f buffers, then %.1f)', $first, $last));
-	is($s->query("SELECT jobq.close_batch($batch)"), 't', 'it is closed');
-	is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', 'and runs');
+		sprintf('the cost per member stays flat (%.1f, then %.1f buffers)', $first, $last));
+	is($s->query("SELECT jobq.close_batch($batch)"), 't', 'the long-lived batch can be closed');
+	is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', 'the long-lived batch becomes ready');
 	$s->close;
 	$old->query('COMMIT');
 	$old->close;

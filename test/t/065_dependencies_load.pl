@@ -1,12 +1,11 @@
-# Dependencies and batches under load: producers, workers, administrators, sessions that are killed,
-# and a server that crashes. No job starts before its dependencies have ended as its policy demands,
-# no job is forgotten, and nothing happens twice.
+# Stress test for dependencies and batches, with producers, workers, an administrator, terminated
+# sessions and a server crash. No job may start before its after_dead policy allows, be stranded, or
+# complete twice.
 #
-# The test records what it does, in the same transactions: the planned dependencies, the batches
-# that it has opened and closed, and the jobs that it has removed, forced, redriven and completed.
-# jobq.job() tells how a job has ended. The test checks each start with a snapshot of its own,
-# before it does anything else with the job. It looks for pending jobs while the load runs. At the
-# end, it compares the states of all jobs with what their policies demand.
+# Each transaction also records what it did in the test's own tables: dependencies added, batches
+# opened and closed, and jobs deleted, forced, redriven or completed. Other outcomes come from
+# jobq.job(). Workers validate each job with a fresh snapshot right after claiming it. We look for
+# stuck jobs while the workload runs, and check every job's final state against its policy.
 use strict;
 use warnings;
 
@@ -17,16 +16,16 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0;   # the load lasts at least this long
-my $starts = 150;                                   # and until so many jobs have waited and started
+my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0;   # minimum duration
+my $starts = 150;                                   # minimum number of dependents to start
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
-my $bound = 30;    # seconds within which a job whose dependencies have ended must become ready
+my $bound = 30;    # seconds allowed for a job to become ready after its dependencies finish
 note("seed $seed; repeat with JOBQ_DEPENDENCY_SEED=$seed");
 srand($seed);
 
-# Built with debug points: a gate that opens and closes makes commits stand still for a moment where it matters.
+# We use debug points to stall commits briefly, which widens the race windows.
 $node = jobq_node('load',
 	conf =>
 	  "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\njit = off\n"
@@ -53,9 +52,9 @@ sql(q{
 			backoff_base => '20 ms', on_dead => 'skip')
 		FROM generate_series(0, 2) n;
 
-	-- These two run for each dependency. PL/pgSQL keeps their plans, and OFFSET 0 lets a query call
-	-- them once for a row. How a job has ended; null: not yet. A job that was deleted after its
-	-- completion counts as completed. One that was redriven has been dead, whatever it is now.
+	-- Return a job's final state, or null if it is unfinished. A job deleted after completing counts
+	-- as completed. This function and ended_for() run for every dependency, so they use PL/pgSQL
+	-- to cache their plans, and callers use OFFSET 0 to evaluate them only once per row.
 	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
 	BEGIN
 		RETURN CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
@@ -66,8 +65,8 @@ sql(q{
 				FROM jobq.job(job) j) END;
 	END
 	$$;
-	-- The same for a job that waits. One that was deleted while this job was being enqueued, or
-	-- before, is not known any more, which is as good as completed.
+	-- Like ended(), but as seen by a dependent. A dependency deleted before or while the dependent
+	-- was enqueued is reported as unknown, which the checks treat like completed.
 	CREATE FUNCTION ended_for(job bigint, on_job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
 	BEGIN
 		RETURN CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id
@@ -81,7 +80,7 @@ sql(q{
 	CREATE FUNCTION was_redriven(job bigint) RETURNS boolean LANGUAGE sql STABLE AS
 		$$ SELECT EXISTS (SELECT FROM redriven r WHERE r.job_id = job) $$;
 
-	-- A job has been taken: was it allowed to start?
+	-- Record a violation if a claimed job should not have started yet.
 	CREATE FUNCTION check_start(job bigint) RETURNS void LANGUAGE plpgsql AS $$
 	DECLARE
 		p policy;
@@ -104,7 +103,7 @@ sql(q{
 	END
 	$$;
 
-	-- Records which jobs a new job waits for.
+	-- Record a new job's dependencies.
 	CREATE FUNCTION plan(job bigint, after bigint[], after_dead text, of bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN
 		IF after IS NOT NULL THEN
@@ -121,7 +120,7 @@ sql(q{
 		$$ SELECT (ARRAY['wait', 'cancel', 'run'])[1 + floor(random() * 3)] $$;
 	CREATE FUNCTION any_group() RETURNS text LANGUAGE sql AS
 		$$ SELECT CASE WHEN random() < 0.2 THEN 'g' || floor(random() * 6) END $$;
-	-- Some jobs of late, whatever has become of them.
+	-- Pick n random recent jobs, in any state.
 	CREATE FUNCTION some_jobs(n int) RETURNS bigint[] LANGUAGE sql AS $$
 		SELECT array_agg(id) FROM (
 			SELECT id
@@ -160,7 +159,7 @@ sql(q{
 		END IF;
 	END
 	$$;
-	-- Members by one call.
+	-- Add n members to a batch with one enqueue_many() call.
 	CREATE FUNCTION fill(batch bigint, n int, after bigint[] DEFAULT NULL,
 			after_dead text DEFAULT 'wait')
 		RETURNS void LANGUAGE plpgsql AS $$
@@ -177,7 +176,7 @@ sql(q{
 	END
 	$$;
 
-	-- What a worker does with a job that it has taken, in a transaction. Gently: it only completes.
+	-- Process one claimed job. If "gently" is set, always complete it.
 	CREATE FUNCTION work(job bigint, token bigint, batch bigint, gently boolean) RETURNS void LANGUAGE plpgsql AS $$
 	DECLARE
 		dice float := random();
@@ -189,18 +188,18 @@ sql(q{
 			PERFORM jobq.release(job, token, CASE WHEN random() < 0.5 THEN '0' ELSE '10 ms' END::interval);
 			RETURN;
 		END IF;
-		-- members add members; not where the batch has been withdrawn, or started by hand
+		-- Sometimes add another member, provided that the batch is still pending.
 		IF NOT gently AND batch IS NOT NULL AND random() < 0.15 AND (SELECT state = 'pending' FROM jobq.job(batch)) THEN
 			BEGIN
 				PERFORM put(any_queue(), CASE WHEN random() < 0.2 THEN ARRAY[job] END, any_policy(), batch);
 			EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
-				NULL; -- the administrator has started or deleted it meanwhile
+				NULL; -- the administrator started or deleted the batch concurrently
 			END;
 		END IF;
 		IF jobq.complete(job, token) THEN
 			INSERT INTO completed VALUES (job);
 		END IF;
-		-- a commit that has more to do after it has resolved the dependencies
+		-- Give the commit more work to do after it resolves dependencies.
 		IF NOT gently AND random() < 0.3 THEN
 			PERFORM jobq.enqueue('w2', priority => 2000, group_key => 'h' || floor(random() * 50));
 		END IF;
@@ -232,8 +231,8 @@ sql(q{
 			FOR i IN 1 .. cardinality(taken) LOOP
 				PERFORM check_start((taken[i] ->> 'j')::bigint);
 				COMMIT;
-				-- a killed worker has left its lease; a lost one is no error here, but one in a
-				-- group ends with the first that fails
+				-- Losing the lease is expected here. For example, a group lease is released as soon
+				-- as one of its jobs fails.
 				BEGIN
 					PERFORM work((taken[i] ->> 'j')::bigint, (taken[i] ->> 't')::bigint,
 						(taken[i] ->> 'b')::bigint, gently);
@@ -246,7 +245,7 @@ sql(q{
 	END
 	$$;
 
-	-- A structure of some kind, in one transaction or more.
+	-- Enqueue a random dependency graph, in one or more transactions.
 	CREATE PROCEDURE produce(big int) LANGUAGE plpgsql AS $$
 	DECLARE
 		kind int := floor(random() * 9);
@@ -256,7 +255,7 @@ sql(q{
 		n int;
 	BEGIN
 		IF kind <= 1 THEN
-			-- a batch, filled and closed step by step
+			-- A batch that is filled and closed in stages
 			batch := open(any_queue(), any_policy());
 			n := CASE WHEN big > 0 THEN big ELSE 1 + floor(random() ^ 3 * 60)::int END;
 			IF random() < 0.5 THEN
@@ -267,7 +266,7 @@ sql(q{
 			END IF;
 			IF random() < 0.3 THEN
 				COMMIT;
-				-- it may be over by now: cancelled with the first member that died
+				-- A dead member may have cancelled the batch by now.
 				IF (SELECT state = 'pending' FROM jobq.job(batch)) THEN
 					PERFORM fill(batch, 1 + floor(random() * 5)::int, some_jobs(2), any_policy());
 				END IF;
@@ -278,7 +277,7 @@ sql(q{
 			COMMIT;
 			PERFORM close(batch);
 		ELSIF kind = 2 THEN
-			-- a batch in a batch, and members that wait for each other
+			-- A nested batch whose members depend on each other
 			batch := open(any_queue(), any_policy());
 			inner_batch := open(any_queue(), any_policy(), batch);
 			PERFORM fill(inner_batch, 5), close(batch);
@@ -291,7 +290,7 @@ sql(q{
 			END IF;
 			PERFORM close(inner_batch);
 		ELSIF kind <= 4 THEN
-			-- a chain, with branches
+			-- A chain with branches
 			job := put(any_queue());
 			FOR i IN 1 .. 1 + floor(random() * 8)::int LOOP
 				PERFORM put(any_queue(), ARRAY[job], any_policy()) FROM generate_series(1, floor(random() * 3)::int);
@@ -301,14 +300,14 @@ sql(q{
 				END IF;
 			END LOOP;
 		ELSIF kind >= 7 THEN
-			-- pairs, of which both are likely to run at the same time
+			-- Jobs with two dependencies that are likely to finish concurrently
 			FOR i IN 1 .. 20 LOOP
 				job := jobq.enqueue('w0', priority => 980);
 				batch := jobq.enqueue('w0', priority => 980);
 				PERFORM put('w1', ARRAY[job, batch], any_policy());
 			END LOOP;
 		ELSE
-			-- one that waits for what is going on
+			-- A job that depends on random recent jobs
 			job := put(any_queue(), some_jobs(1 + floor(random() * 20)::int), any_policy());
 			PERFORM put(any_queue(), ARRAY[job], any_policy()) FROM generate_series(1, 3);
 		END IF;
@@ -335,7 +334,7 @@ sql(q{
 		END LOOP;
 	END
 	$$;
-	-- An administrator interferes: it withdraws, moves, starts and redrives.
+	-- Simulate an administrator who cancels, deletes, alters, forces and redrives jobs.
 	CREATE PROCEDURE meddler(seed float) LANGUAGE plpgsql AS $$
 	DECLARE
 		dice float;
@@ -348,7 +347,7 @@ sql(q{
 			dice := random();
 			job := (some_jobs(1))[1];
 			IF dice < 0.3 THEN
-				-- a batch's callback, or one that waits
+				-- Pick a batch callback or another dependent.
 				SELECT p.job_id INTO job
 					FROM (SELECT p.job_id FROM policy p ORDER BY p.job_id DESC LIMIT 100) p
 					ORDER BY random() LIMIT 1;
@@ -363,12 +362,12 @@ sql(q{
 					INSERT INTO removed VALUES (job);
 				END IF;
 			ELSIF dice < 0.25 THEN
-				-- noted before, in its own transaction: it may start at once
+				-- Commit our record first, because the job may start immediately.
 				IF state = 'pending' THEN
 					INSERT INTO forced VALUES (job);
 					COMMIT;
 					PERFORM jobq.run_now(ARRAY[job]);
-					-- It may have run and died meanwhile. Only the last branch redrives, and notes that.
+					-- If the job became dead meanwhile, run_now() redrove it. Undo that unrecorded redrive.
 					IF (SELECT j.headers ? 'jobq_origin' FROM jobq.job(job) j) THEN
 						ROLLBACK;
 					END IF;
@@ -381,7 +380,7 @@ sql(q{
 				EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
 					NULL;
 				END;
-				-- held for a while, and sometimes rolled back
+				-- Hold the lock for a while, and sometimes roll back.
 				PERFORM pg_sleep(random() * 0.02);
 				IF random() < 0.4 THEN
 					ROLLBACK;
@@ -398,7 +397,7 @@ sql(q{
 	END
 	$$;
 
-	-- Jobs that are pending, although all their dependencies have ended.
+	-- Jobs that are still pending although all their dependencies have finished
 	CREATE VIEW stuck AS
 	WITH p AS MATERIALIZED (
 		SELECT j.job_id, p.policy, p.batch AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id) AS open
@@ -415,7 +414,7 @@ sql(q{
 my (@sessions, %ended_early);
 my $number = 0;
 
-# Starts, and starts again what was killed. The sessions end at the time in stop_at.
+# Starts a workload session, which runs until the time in table stop_at.
 sub spawn
 {
 	my ($call) = @_;
@@ -429,7 +428,7 @@ sub spawn
 my @calls =
   (('CALL worker(%f, false)') x $workers, ('CALL producer(%f)') x $producers, 'CALL meddler(%f)');
 
-# Holds one of the points after the other, for some milliseconds each.
+# This session keeps blocking a random debug point for a few milliseconds.
 my $gate;
 
 sub open_gate
@@ -453,12 +452,12 @@ sub open_gate
 	return;
 }
 
-my %suspect;    # since when a job seems to be stuck
+my %suspect;    # job ID => when it first appeared to be stuck
 my $errors = '';
 my $looker;
 my ($looked, $answers) = (0, 0);
 
-# Asks which jobs are stuck, without waiting for the answer. Returns those that have been for too long.
+# Polls asynchronously for stuck jobs. Returns those that have been stuck for over $bound seconds.
 sub look
 {
 	my ($now) = @_;
@@ -493,7 +492,7 @@ for (my $round = 1; !@stuck; $round++)
 {
 	Time::HiRes::sleep(0.1);
 	my $now = Time::HiRes::time() - $begin;
-	# The load also continues until each job that seems to be stuck has become ready.
+	# Keep going until there has been enough activity and no job appears to be stuck.
 	last
 	  if $crashed
 	  && $kills >= 8
@@ -501,7 +500,7 @@ for (my $round = 1; !@stuck; $round++)
 	  && !%suspect
 	  && $now > $seconds
 	  && sql($enough) eq 't';
-	die 'the load does not get its work done' if $now > $seconds + 600;
+	die 'timed out waiting for the workload' if $now > $seconds + 600;
 	if (!$crashed && $now > $seconds / 2 && sql('SELECT count(*) FROM begun') > $starts / 2)
 	{
 		$node->stop('immediate');
@@ -514,7 +513,8 @@ for (my $round = 1; !@stuck; $round++)
 	{
 		next unless !$sessions[$i] || $sessions[$i]->finished;
 		my $e = $sessions[$i] ? $sessions[$i]->errors . $sessions[$i]{err} : '';
-		# Killed, crashed, or refused at commit because the callback of a batch has become ready meanwhile
+		# Expected errors: termination, or adding to a batch whose callback became ready
+		# concurrently.
 		$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 		$sessions[$i]->close if $sessions[$i];
 		$sessions[$i] = spawn($calls[$i]);
@@ -530,14 +530,14 @@ for (my $round = 1; !@stuck; $round++)
 sql('UPDATE stop_at SET at = now()');
 for my $s (grep { $_ } @sessions)
 {
-	poll_until('a session ends', sub { $s->finished }, long => 1);
+	poll_until('a workload session finishes', sub { $s->finished }, long => 1);
 	my $e = $s->errors . $s->{err};
 	$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 	$s->close;
 }
-poll_until('the look ends', sub { $looker->finished }, long => 1);
+poll_until('the check for stuck jobs finishes', sub { $looker->finished }, long => 1);
 $looker->close;
-poll_until('the gate is open', sub { $gate->finished });
+poll_until('the debug point session finishes', sub { $gate->finished });
 $gate->close;
 note(
 	"$kills sessions were killed; " . sql(
@@ -545,11 +545,11 @@ note(
 				|| ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches'
 			FROM completed}
 	));
-is($errors, '', 'no session met an error');
-is(join("\n", @stuck), '', "while the load ran, no job was stuck for more than $bound s");
+is($errors, '', 'no session saw an unexpected error');
+is(join("\n", @stuck), '', "no job was stuck for more than $bound s under load");
 sql('ANALYZE');
 
-# What is left is done without failures; open batches are closed first.
+# Close the open batches, and drain the remaining jobs without injecting failures.
 sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id)
 	WHERE p.batch AND j.state = 'pending'
 		AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id)}
@@ -557,8 +557,8 @@ sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id)
 my @gentle = map { spawn('CALL worker(%f, true)') } 1 .. 3;
 for my $s (@gentle)
 {
-	poll_until('the rest is done', sub { $s->finished }, long => 1);
-	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'a worker has done the rest');
+	poll_until('the remaining jobs are drained', sub { $s->finished }, long => 1);
+	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'the remaining jobs are drained without errors');
 	$s->close;
 }
 becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'no job is stuck', long => 1)
@@ -568,7 +568,7 @@ is( sql(q{SELECT state, count(*) FROM jobq.jobs
 		WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}
 	),
 	'',
-	'all is over but what waits for the dead');
+	'only finished and pending jobs remain');
 is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}),
 	'', 'no job has completed twice');
 is( sql(q{SELECT c.job_id FROM completed c
@@ -577,7 +577,7 @@ is( sql(q{SELECT c.job_id FROM completed c
 		LIMIT 20}
 	),
 	'',
-	'what has completed is completed');
+	"every committed completion is reflected in the job's state");
 is( sql(q{SELECT b.job_id, b.members, count(d)
 		FROM (SELECT job_id, min(members) AS members FROM begun GROUP BY 1) b
 			LEFT JOIN planned d USING (job_id)
@@ -585,8 +585,8 @@ is( sql(q{SELECT b.job_id, b.members, count(d)
 	),
 	'',
 	'no job was added to a batch that had started');
-# The policies: what became of each job that waited, given what became of the others. Where an
-# administrator interfered with it, or a dead one came back, there is more than one right end.
+# Check each dependent's final state against its policy. Several outcomes are valid if the
+# administrator intervened or a dependency was redriven.
 is( sql(q{
 	WITH w AS MATERIALIZED (
 		SELECT p.job_id, p.policy, ended(p.job_id) AS ended,
@@ -602,23 +602,23 @@ is( sql(q{
 				FROM planned d WHERE d.job_id = p.job_id OFFSET 0) d) d
 		WHERE unknown = 0 AND NOT EXISTS (SELECT FROM forced f WHERE f.job_id = p.job_id))
 	SELECT * FROM w WHERE CASE
-		-- all has gone well: it has become ready, or was cancelled by hand, which this query cannot see
+		-- All dependencies completed, so the job must have run or been cancelled manually.
 		WHEN completed = n THEN ended IS NULL
-		-- no job kept it waiting
+		-- With policy run, it is enough that all dependencies have finished.
 		WHEN policy = 'run' AND unfinished = 0 THEN ended IS NULL
-		-- waits for ever, or was withdrawn
+		-- With policy wait, the job must still be pending unless it was cancelled or deleted.
 		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'deleted')
 		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'deleted')
 		ELSE false END
 	LIMIT 20}),
 	'',
-	'each job ended as its policy says');
+	"each dependent's outcome matches its after_dead policy");
 is( sql(q{SELECT job_id FROM jobq_internal.dependency d
 		WHERE NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = d.job_id) LIMIT 10}
 	),
 	'',
-	'a job that has ended has no dependencies');
-cmp_ok(sql('SELECT count(*) FROM begun'), '>=', $starts, 'many have waited and run');
+	'finished jobs leave no dependency rows behind');
+cmp_ok(sql('SELECT count(*) FROM begun'), '>=', $starts, 'the workload started enough dependents');
 for my $policy ('wait', 'cancel', 'run')
 {
 	cmp_ok(
@@ -627,7 +627,7 @@ for my $policy ('wait', 'cancel', 'run')
 		),
 		'>',
 		5,
-		"batches by $policy have run");
+		"the workload ran batches with after_dead $policy");
 }
 becomes(
 	q{
@@ -640,7 +640,7 @@ becomes(
 					count(*) FILTER (WHERE j.state = 'dead')
 				FROM jobq.jobs j WHERE j.queue = q.queue))
 		FROM jobq.queues q},
-	'the counters are those of the tables');
+	'the counters match the tables');
 verify_ok($node);
 server_alive_ok($node);
 $node->stop;

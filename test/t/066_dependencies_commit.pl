@@ -10,7 +10,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# Only the completing session waits for the standby that does not exist: so its commit takes as long as the test likes.
+# We stall a commit by making just that session wait for a nonexistent synchronous standby.
 $node = jobq_node(
 	'commit',
 	test => 1,
@@ -19,7 +19,7 @@ $node = jobq_node(
 	  "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\nmax_prepared_transactions = 1\n"
 );
 
-# Completes a job of a queue on whose jobs no other depends yet; returns the job and the session.
+# Completes a job in a new queue, and stalls the commit. Returns the job ID and the session.
 sub completes
 {
 	my ($queue) = @_;
@@ -29,12 +29,12 @@ sub completes
 	my ($id, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
 	$s->query('SET synchronous_commit = on');
 	$s->send("SELECT jobq.complete($id, $token)");
-	poll_until('its commit is under way',
+	poll_until('the commit is stalled',
 		"SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	return ($job, $s);
 }
 
-# A session enqueues a job after it, in another queue.
+# Starts a session that enqueues a dependent of $job in another queue.
 sub waits_for
 {
 	my ($job) = @_;
@@ -43,12 +43,12 @@ sub waits_for
 	return $s;
 }
 
-# Waits until each session has finished, or waits itself.
+# Waits until each session has either finished its statement or blocked.
 sub have_begun
 {
 	my ($name, @naming) = @_;
 	poll_until(
-		"$name: they have begun",
+		"$name: the sessions finish or block",
 		sub {
 			return !grep {
 				!$_->finished && sql(
@@ -65,32 +65,32 @@ sub ends_well
 	have_begun($name, @naming);
 	sql('SELECT pg_cancel_backend(' . $committing->pid . ')');
 	$committing->result;
-	is($_->sqlstate, '00000', "$name: enqueued") for grep { $_->result; 1 } @naming;
-	is(sql("SELECT state FROM jobq.job($job)"), 'completed', "$name: it has completed");
+	is($_->sqlstate, '00000', "$name: the dependent is enqueued") for grep { $_->result; 1 } @naming;
+	is(sql("SELECT state FROM jobq.job($job)"), 'completed', "$name: the dependency is completed");
 	is( sql("SELECT count(*), count(*) FILTER (WHERE state = 'ready')
 			FROM jobq.jobs WHERE queue = 'waiting'"
 		),
 		@naming . '|' . @naming,
-		"$name: none waits for what has ended");
-	verify_ok($node, "$name: verify");
+		"$name: no dependent is left waiting for the completed job");
+	verify_ok($node, "$name: verify() passes");
 	sql("SELECT jobq.purge_queue('waiting')");
 	return;
 }
 
 sql("SELECT jobq.create_queue('waiting')");
 
-# dependency is empty until here, so each queue is found not to be waited for
+# The dependency table is still empty, so every queue starts out marked as having no dependents.
 {
 	my ($job, $s) = completes('first');
-	ends_well('the first one that names a job of the queue', $job, $s, waits_for($job));
+	ends_well('first dependent on a queue', $job, $s, waits_for($job));
 }
 sql('VACUUM jobq_internal.dependency');
-is(sql("SELECT pg_relation_size('jobq_internal.dependency')"), 0, 'empty again');
+is(sql("SELECT pg_relation_size('jobq_internal.dependency')"), 0, 'the dependency table is empty again');
 {
 	my ($job, $s) = completes('second');
 	sql(q{BEGIN; SELECT jobq.enqueue('second', '"own"') AS own \gset
 		SELECT jobq.enqueue('second', after => ARRAY[:own]); COMMIT});
-	ends_well('after one that need not wait, for it named its own', $job, $s, waits_for($job));
+	ends_well('after a dependency within one transaction', $job, $s, waits_for($job));
 }
 sql("SELECT jobq.purge_queue('second', '{ready,pending}')");
 sql('VACUUM jobq_internal.dependency');
@@ -98,16 +98,16 @@ sql('VACUUM jobq_internal.dependency');
 	my ($job, $s) = completes('third');
 	my $one = waits_for($job);
 	my $two = waits_for($job);
-	ends_well('two at once', $job, $s, $one, $two);
+	ends_well('two concurrent dependents', $job, $s, $one, $two);
 }
 
-# Leaves a session in the commit of a statement.
+# Runs a statement in a new session and stalls its commit. Returns the session.
 sub hangs
 {
 	my $s = JobqSession->new($node);
 	$s->query('SET synchronous_commit = on');
 	$s->send(shift);
-	poll_until('its commit hangs',
+	poll_until('the commit is stalled',
 		"SELECT wait_event = 'SyncRep' FROM pg_stat_activity WHERE pid = " . $s->pid);
 	return $s;
 }
@@ -120,7 +120,8 @@ sub continues
 	return;
 }
 
-# The scheduler ends jobs that a hanging commit has named: some with their own locks, many with stripes.
+# The scheduler fails jobs that a stalled commit references. A few jobs are locked individually, and
+# many through lock stripes.
 for my $n (5, 50)
 {
 	my $q = "named$n";
@@ -134,7 +135,7 @@ for my $n (5, 50)
 	my $s = hangs($names);
 	advance_clock('2 h');
 	becomes("SELECT count(*) = $n FROM jobq.jobs WHERE queue = '$q' AND state = 'dead'",
-		"$n jobs: their leases end");
+		"$n jobs: expired leases are reclaimed despite the stalled commit");
 	if ($n == 5)
 	{
 		my $other = sql("SELECT jobq.enqueue('$q')");
@@ -144,14 +145,15 @@ for my $n (5, 50)
 		sql("SELECT count(*) FROM jobq.dequeue('$q', lease => '1 h')");
 		advance_clock('2 h');
 		becomes("SELECT count(*) = 3 FROM jobq.jobs WHERE queue = 'waiting' AND state = 'ready'",
-			'the dependents of another job are resolved');
+			"an unrelated job's dependents are resolved during the stall");
 	}
 	continues($s);
 	becomes("SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'after$n' AND state = 'ready'",
-		"$n jobs: both dependents learn of the deaths");
+		"$n jobs: both dependents are released after the stall");
 }
 
-# If commits that name a job overlap, its lock is never free. So the scheduler also waits for it.
+# Overlapping commits that reference a job could keep its lock busy forever, so the scheduler must
+# queue for the lock.
 {
 	sql("SELECT jobq.create_queue('hot', max_attempts => 1), jobq.create_queue('producers')");
 	my $job = sql("SELECT jobq.enqueue('hot')");
@@ -160,14 +162,14 @@ for my $n (5, 50)
 	sql("SELECT count(*) FROM jobq.dequeue('hot', lease => '1 h')");
 	my $s = hangs($names);
 	advance_clock('2 h');
-	poll_until('its lease ends', "SELECT state = 'dead' FROM jobq.job($job)");
+	poll_until('the lease expires', "SELECT state = 'dead' FROM jobq.job($job)");
 	becomes("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
-		'the scheduler asks for its turn');
+		"the scheduler queues for the job's lock");
 	continues($s);
-	becomes("SELECT state = 'ready' FROM jobq.job($first)", 'and resolves the dependent');
+	becomes("SELECT state = 'ready' FROM jobq.job($first)", 'the scheduler resolves the dependent after the stall');
 }
 
-# The scheduler cancels a batch while the commit of a new member hangs.
+# The scheduler cancels a batch while a new member's commit is stalled.
 {
 	sql("SELECT jobq.create_queue('batches')");
 	my $parent = sql("SELECT jobq.open_batch('batches')");
@@ -178,13 +180,13 @@ for my $n (5, 50)
 	my $s = hangs("SELECT jobq.enqueue('batches', batch => $batch)");
 	$locks->query('ROLLBACK');
 	becomes("SELECT state = 'cancelled' FROM jobq.job($batch)", 'the batch is cancelled');
-	poll_until('its members were searched',
+	poll_until("the scheduler has scanned the batch's members",
 		'SELECT count(*) = 0 FROM jobq_internal.unresolved WHERE cancels');
 	continues($s);
 	becomes(
 		"SELECT count(*) = 0 FROM jobq.jobs
 			WHERE queue = 'batches' AND state IN ('ready', 'pending')",
-		'and so is the new member');
+		'the concurrently added member is cancelled');
 }
 
 # Starts a job in a new queue. Returns its id, and the statement that completes it.
@@ -199,7 +201,8 @@ sub started
 	return ($job, "SELECT jobq.complete($job, $token, '7')");
 }
 
-# A commit does not expect dependents, and keeps nothing. So the calls that meet it come after it.
+# A commit that expects no dependents retains no outcome. Concurrent calls must therefore behave as
+# if they ran after it.
 for my $own (0, 1)
 {
 	my ($job, $completes) = started("unaware$own", '0');
@@ -211,10 +214,10 @@ for my $own (0, 1)
 	$naming[2]->send("SELECT status, state FROM jobq.await($waiter, $token, '{$job}')");
 	have_begun("own dependents: $own", @naming);
 	continues($s);
-	is($_->sqlstate, '42704', "own dependents: $own: no job waits for an end that is forgotten")
+	is($_->sqlstate, '42704', "own dependents: $own: a dependency on a job with no retained outcome is rejected")
 	  for grep { $_->result; 1 } @naming[ 0, 1 ];
 	is($naming[2]->result, 'ended|unknown',
-		"own dependents: $own: and await does not call it deleted");
+		"own dependents: $own: await() reports the outcome as unknown");
 	sql($ends);
 }
 
@@ -235,11 +238,11 @@ sub has_result
 	$worker->query("BEGIN; $completes; SELECT jobq.delete_jobs('{$job}')");
 	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
 	$_->query('COMMIT') for $worker, $producer;
-	has_result($job, 'the first dependent learns of an end that its own transaction has deleted');
+	has_result($job, 'a dependent gets the result of a job completed and deleted in one transaction');
 
 	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
 	is( $producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"),
-		'42704', 'a job that is not committed has not ended');
+		'42704', 'a dependency on an uncommitted job is rejected');
 
 	($job, $completes) = started('dropped', '1 day');
 	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
@@ -247,21 +250,21 @@ sub has_result
 	$worker->query(q{ROLLBACK; BEGIN; SELECT jobq.purge_queue('dropped', '{completed}')});
 	my $drops = JobqSession->new($node);
 	$drops->send(q{SELECT jobq.drop_queue('dropped')});
-	poll_until('the drop waits',
+	poll_until('drop_queue() is blocked',
 		"SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = " . $drops->pid);
 	$worker->query('ROLLBACK');
 	$drops->result;
 	$producer->query('COMMIT');
-	has_result($job, 'a drop keeps an end after it has waited for its row');
+	has_result($job, 'drop_queue() preserves a needed outcome after waiting for its row lock');
 
 	($job, $completes) = started('revived', '1 day');
 	my $dies = $completes =~ s/complete/fail/r;
 	$worker->query("BEGIN; $dies; SELECT jobq.redrive('revived')");
 	is($worker->state(q{PREPARE TRANSACTION 'p'}),
-		'0A000', 'a death that is undone cannot be prepared');
+		'0A000', 'PREPARE is rejected after failing and redriving a job');
 	$worker->query("BEGIN; $dies; SAVEPOINT s; SELECT jobq.redrive('revived'); ROLLBACK TO s");
 	is($worker->state(q{PREPARE TRANSACTION 'p'}),
-		'00000', 'but it can after a rollback of the redrive');
+		'00000', 'PREPARE is allowed if the redrive was rolled back');
 	sql(q{COMMIT PREPARED 'p'});
 	$_->close for $worker, $producer, $drops;
 
@@ -271,10 +274,10 @@ sub has_result
 	is( sql("BEGIN; $completes; SELECT state, result FROM jobq.await($waiter, $token, '{$job}'); $ends; COMMIT"
 		),
 		"t\ncompleted|7\nt",
-		'await knows what its own transaction has completed');
+		'await() sees a completion from its own transaction');
 }
 
-# Sets the clock forward, and waits until the scheduler has done what is due by then.
+# Advances the clock, and waits for the scheduler to catch up.
 sub passes
 {
 	my ($time) = @_;
@@ -290,8 +293,8 @@ sub passes
 	return;
 }
 
-# Leaves a session in a commit for hours. It takes a second of the server's time to count as more
-# than a jump of the clock.
+# Stalls a commit for four simulated hours. A second of real time must pass too, or jobq would treat
+# this as a clock jump.
 sub hangs_for_hours
 {
 	my $s = hangs(shift);
@@ -313,16 +316,16 @@ sub hangs_for_hours
 	becomes(
 		"SELECT j.state = 'ready' FROM jobq.dependencies d, jobq.job(d.job_id) j
 			WHERE d.on_job = $job",
-		'a dependent learns of a COMMIT PREPARED during its own commit');
+		'a dependent sees a COMMIT PREPARED that happens during its own commit');
 
 	($job, $completes) = started('prepared_late', '0');
 	passes('2 days');
-	poll_until('it dies', "SELECT state = 'dead' FROM jobq.job($job)");
+	poll_until('the job becomes dead', "SELECT state = 'dead' FROM jobq.job($job)");
 	sql("BEGIN; $completes; PREPARE TRANSACTION 'p'");
 	my $dependent = sql("SELECT jobq.enqueue('waiting', after => '{$job}')");
 	sql(q{COMMIT PREPARED 'p'});
 	becomes("SELECT state = 'ready' FROM jobq.job($dependent)",
-		'and of one that completes a dead job');
+		'a dependent sees a prepared completion of a dead job');
 }
 
 for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day' ])
@@ -338,19 +341,19 @@ for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day
 	sql("SELECT jobq.purge_queue('$queue', '{completed}')") if $queue eq 'purged';
 	passes('10 min');
 	$producer->query('COMMIT');
-	has_result($job, "$queue: an end whose commit hung reaches a dependent that commits later");
+	has_result($job, "$queue: a long-stalled completion reaches a dependent that commits later");
 	passes('2 h');
 	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)",
-		"$queue: the history ends later");
+		"$queue: the history row is eventually removed");
 }
 {
 	my ($job, $completes) = started('producer', '0');
 	my $names = "SELECT jobq.enqueue('waiting', after => '{$job}')";
 	sql("BEGIN; $names; ROLLBACK; $completes");
 	continues(hangs_for_hours($names));
-	has_result($job, 'a dependent whose commit hung has the result');
+	has_result($job, 'a dependent gets the result after its own commit stalls for hours');
 }
-becomes('SELECT count(*) = 0 FROM jobq_internal.unresolved', 'nothing is left');
-verify_ok($node, 'verify');
+becomes('SELECT count(*) = 0 FROM jobq_internal.unresolved', 'no unresolved dependencies are left');
+verify_ok($node, 'verify() reports no violations');
 server_alive_ok($node);
 done_testing();

@@ -11,7 +11,7 @@ my $suspended = $ENV{JOBQ_SUSPENDED} // 10_000;
 $node =
   jobq_node('suspended', conf => "fsync = off\nshared_buffers = '1GB'\nautovacuum_naptime = 5\n");
 
-# The pages that enqueue(), dequeue() and complete() of one job read, as the median of many.
+# Returns the median number of pages that enqueue(), dequeue() and complete() read per job.
 sub pages
 {
 	sql(q{CREATE OR REPLACE FUNCTION pages(call text) RETURNS int LANGUAGE plpgsql AS $$
@@ -60,14 +60,14 @@ sql(qq{
 	END\$\$});
 is(sql(q{SELECT ready, suspended, active FROM jobq.queues}),
 	"0|$suspended|0", 'all jobs are suspended');
-# What the test itself has left behind.
+# Remove the dead tuples left by the setup.
 sql('VACUUM');
 my $after = pages();
-note("alone: $before; beside $suspended suspended jobs: $after");
+note("baseline: $before; with $suspended suspended jobs: $after");
 my %alone = map { split / / } split /, /, $before;
 my %beside = map { split / / } split /, /, $after;
-# Each index may have one level more.
-cmp_ok($beside{$_}, '<=', $alone{$_} + 8, "$_ reads hardly more pages") for sort keys %alone;
+# Allow for each index being one level deeper.
+cmp_ok($beside{$_}, '<=', $alone{$_} + 8, "suspended jobs add at most 8 page reads to $_") for sort keys %alone;
 verify_ok($node) if $suspended <= 100_000;
 $node->stop;
 done_testing();

@@ -1,6 +1,5 @@
-# Roles with a single privilege on a single queue try to disturb the queues of others, with several
-# sessions: they lock the extension, and use up shared memory. sql/attacks.sql has the attempts that
-# need one session.
+# Roles with one privilege on one queue try to disrupt other queues by locking the extension or
+# exhausting shared memory. Attacks that need only one session are in sql/attacks.sql.
 use strict;
 use warnings;
 
@@ -23,7 +22,7 @@ sql(q{CREATE ROLE producer LOGIN; CREATE ROLE worker LOGIN;
 	SELECT jobq.grant_queue('shop', 'producer', '{enqueue}'), jobq.grant_queue('shop', 'worker', '{consume}')}
 );
 
-subtest 'to lock the extension' => sub {
+subtest 'locking the extension does not stop the scheduler' => sub {
 	my $locker = session('producer');
 	my $dropper = session('producer');
 
@@ -37,20 +36,20 @@ subtest 'to lock the extension' => sub {
 		'a producer has locked the extension');
 	$dropper->send('DROP EXTENSION jobq');
 	poll_until(
-		'another one waits for the lock',
+		'DROP EXTENSION is waiting for the lock',
 		q{SELECT EXISTS (
 			SELECT FROM pg_locks WHERE classid = 'pg_extension'::regclass AND NOT granted)}
 	);
 	sql(q{SELECT jobq.enqueue('vault', delay => '10 ms')});
-	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler continues');
+	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler promotes a job while the extension is locked');
 	$locker->query('ROLLBACK');
 	$dropper->result;
-	is($dropper->sqlstate, '42501', 'the other one is refused');
+	is($dropper->sqlstate, '42501', "the producer's DROP EXTENSION is denied");
 	$_->close for $locker, $dropper;
 	sql(q{SELECT jobq.purge_queue('vault')});
 };
 
-subtest 'to use up the claim cursors' => sub {
+subtest 'one tenant cannot exhaust the claim cursors' => sub {
 	my $old = JobqSession->new($node);
 	my $read =
 	  q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total' AND queue = 'vault'};
@@ -62,20 +61,20 @@ subtest 'to use up the claim cursors' => sub {
 	$old->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 	sql(q{SELECT jobq.enqueue('vault') FROM generate_series(1, 3000)});
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('vault', 3000)}),
-		3000, 'the victim takes many jobs while there is an old snapshot');
+		3000, 'the victim claims 3,000 jobs while an old snapshot is open');
 	sql(q{SELECT jobq.enqueue('vault')});
 	$before = sql($read);
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('vault')}), 1, 'and one more');
-	cmp_ok(sql($read) - $before, '<', 100, 'this one does not read the entries of the others');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('vault')}), 1, 'the victim claims one more job');
+	cmp_ok(sql($read) - $before, '<', 100, "the victim's claim does not rescan dead index entries");
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('shop', 300)}),
-		200, 'the jobs of all priorities can be taken');
+		200, "the attacker's jobs can be claimed at all priorities");
 	$old->close;
 	sql(q{SELECT jobq.drop_queue('shop', force => true), jobq.create_queue('shop', lease => '1 hour');
 		SELECT jobq.grant_queue('shop', 'producer', '{enqueue}'), jobq.grant_queue('shop', 'worker', '{consume}')}
 	);
 };
 
-subtest 'to use up the notes about leases whose rows are locked' => sub {
+subtest 'one tenant cannot exhaust the shared memory for extending locked leases' => sub {
 	my $locker = session('worker');
 	my $worker = session('worker');
 	my $victim = JobqSession->new($node);
@@ -108,12 +107,12 @@ subtest 'to use up the notes about leases whose rows are locked' => sub {
 		$refused += (sqlstate_of($node, "SELECT jobq.extend($job, $token)"))[0] ne '00000';
 		$victim->query('COMMIT');
 	}
-	is($refused, 0, 'another worker can still extend the leases that its transactions have locked');
+	is($refused, 0, 'another tenant can still extend its locked leases');
 	$locker->query('ROLLBACK');
 	$_->close for $locker, $worker, $victim;
 };
 
-subtest 'to keep the slots of processes that start' => sub {
+subtest 'locks cannot tie up worker slots during process startup' => sub {
 	my $admin = JobqSession->new($node);
 
 	sql('CREATE DATABASE locked');
@@ -122,7 +121,7 @@ subtest 'to keep the slots of processes that start' => sub {
 	my $locker = JobqSession->new($node, db => 'locked');
 	my $producer = JobqSession->new($node, db => 'locked');
 
-	# A scheduler that has connected has a lock_timeout of its own, so it does not count.
+	# Ignore a scheduler that has finished connecting, because it sets its own lock_timeout.
 	my $gives_up = sub {
 		my ($table, $name) = @_;
 		my $waiting = "SELECT pid FROM pg_locks
@@ -131,12 +130,13 @@ subtest 'to keep the slots of processes that start' => sub {
 					WHERE datname = 'locked' AND backend_type = 'jobq scheduler')";
 		my $pid;
 
-		poll_until('a process waits', sub { return $pid = $admin->query("$waiting LIMIT 1"); });
+		poll_until('a starting process is blocked', sub { return $pid = $admin->query("$waiting LIMIT 1"); });
 		becomes("SELECT $pid NOT IN ($waiting)", $name);
 		$locker->query('ROLLBACK');
 	};
 
-	# The scheduler must know the handler by then, and the next job must need a new executor.
+	# Run a job so that the scheduler loads the handler. Then terminate the executor, so that the
+	# next job needs a new one.
 	$producer->query(q{SELECT jobq.enqueue('work')});
 	poll_until(
 		'the first job has run',
@@ -150,15 +150,15 @@ subtest 'to keep the slots of processes that start' => sub {
 	my $identity = $locker->query(q{SELECT 'jobq_internal.identity'::regclass::oid});
 	$locker->query('BEGIN; LOCK jobq_internal.identity');
 	$producer->query(q{SELECT jobq.enqueue('work')});
-	$gives_up->($identity, 'an executor does not wait for a table of jobq for ever');
-	becomes(q{SELECT ready + active = 0 FROM jobq.queues}, 'its job runs later', db => 'locked');
+	$gives_up->($identity, 'a starting executor gives up on a locked jobq table');
+	becomes(q{SELECT ready + active = 0 FROM jobq.queues}, 'the job runs once the table is unlocked', db => 'locked');
 
 	$locker->query('BEGIN; LOCK pg_class');
 	$admin->query(
 		q{SELECT pg_terminate_backend(pid)
 			FROM pg_stat_activity WHERE datname = 'locked' AND backend_type = 'jobq scheduler'}
 	);
-	$gives_up->(q{'pg_class'::regclass}, 'nor does a scheduler wait for a catalog');
+	$gives_up->(q{'pg_class'::regclass}, 'a starting scheduler gives up on a locked catalog');
 	$_->close for $admin, $locker, $producer;
 	verify_ok($node, undef, 'locked');
 };

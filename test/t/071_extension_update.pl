@@ -1,8 +1,8 @@
-# An update of jobq without a pause. The test replaces the library under load, restarts the server
-# and calls ALTER EXTENSION UPDATE. In between, the new library serves the old SQL objects.
+# Update jobq under load: replace the library, restart the server, and run ALTER EXTENSION UPDATE.
+# Between the last two steps, the new library has to work with the old SQL objects.
 #
-# It updates from this source tree to a made-up next version (test/t/update), and from the latest
-# release if one is tagged. Each update runs in a private copy of the server's installation.
+# We update from this source tree to a mock next version (test/t/update), and from the latest
+# release if one is tagged. Each update runs in a private copy of the PostgreSQL installation.
 use strict;
 use warnings;
 
@@ -44,7 +44,7 @@ sub version_of
 	return (slurp_file("$tree/jobq.control") =~ /^default_version = '(.*)'$/m)[0];
 }
 
-# Copies a source tree with the objects that make has left in it, which need no compiling then.
+# Copies a source tree, including its object files to avoid recompiling them.
 sub copy_tree
 {
 	my ($from, $to) = @_;
@@ -85,7 +85,7 @@ sub next_version
 	return $tree;
 }
 
-# Starts a server that has the version of a source tree. Returns the root of its installation.
+# Installs a source tree and starts a server with it. Returns the installation's root directory.
 sub start_server
 {
 	my ($name, $tree) = @_;
@@ -106,7 +106,7 @@ sub jobs_continue
 	pass($what) if poll_until($what, $query);
 }
 
-# The whole update, in database postgres. Leaves the other databases at the old version.
+# Runs the full update in database postgres. The other databases stay at the old version.
 sub update_under_load
 {
 	my ($tree, $root) = @_;
@@ -129,8 +129,8 @@ sub update_under_load
 	like(
 		$message,
 		qr/old library is still loaded.*^HINT:  Restart the server/ms,
-		'its message says what to do');
-	is(sql($version), $old, 'it changes nothing');
+		'the hint says to restart the server');
+	is(sql($version), $old, 'the failed update leaves the version unchanged');
 
 	$node->restart;
 	jobs_continue('jobs run with the new library and the old SQL objects');
@@ -141,15 +141,15 @@ sub update_under_load
 	$load->signal('TERM');
 	$load->finish;
 	note($out);
-	is($err, '', 'no client met an error');
-	like($out, qr/^clients: 8, connections lost: 8, at most 1 each$/m, 'each lost one connection');
+	is($err, '', 'no client saw an error');
+	like($out, qr/^clients: 8, connections lost: 8, at most 1 each$/m, 'each client was disconnected exactly once');
 	my ($enqueued) = $out =~ /^enqueued: (\d+)$/m;
 	my ($unsure) = $out =~ /^not known: (\d+)$/m;
 	my $found = sql('SELECT count(*) FROM jobq.jobs');
 	cmp_ok($found, '>=', $enqueued, 'no job is lost');
-	cmp_ok($found, '<=', $enqueued + $unsure, 'none is there twice');
-	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state <> 'completed'}), '0', 'all are completed');
-	verify_ok($node, 'verify after the update');
+	cmp_ok($found, '<=', $enqueued + $unsure, 'no job is duplicated');
+	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state <> 'completed'}), '0', 'all jobs are completed');
+	verify_ok($node, 'verify() passes after the update');
 }
 
 sub old_objects_work
@@ -163,11 +163,12 @@ sub old_objects_work
 		$call = 'SELECT jobq.set_shard(0)'
 		  if $name eq 'set_shard';    # Earlier calls have allocated ids.
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
-		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name()") or diag($message);
+		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name() works with the old SQL objects") or diag($message);
 	}
-	like(sql('SELECT jobq.metrics()', 'old'), qr/^jobq_queues \d+$/m, 'metrics()');
+	like(sql('SELECT jobq.metrics()', 'old'), qr/^jobq_queues \d+$/m, 'metrics() works with the old SQL objects');
 
-	# Both programs that watch a server are installed before the update.
+	# jobq-top and the exporter queries are installed before ALTER EXTENSION UPDATE, so they must
+	# work with the old objects.
 	sql(q{SELECT jobq.create_queue('shown')}, 'old');
 	my ($shown, $error) = ('', '');
 	my @top = (
@@ -179,12 +180,12 @@ sub old_objects_work
 		$top->pump_nb if $top->pumpable;
 		return $shown =~ /^shown\b.*\n(.*\n)*jobq in /m || $error;
 	};
-	ok(poll_until('jobq-top', $two_rounds), 'jobq-top shows two rounds') or diag($shown);
+	ok(poll_until('jobq-top', $two_rounds), 'jobq-top refreshes with the old SQL objects') or diag($shown);
 	$top->kill_kill;
-	is($error, '', 'without an error');
+	is($error, '', 'jobq-top reports no errors');
 	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: \|\n((?:    .*\n)+)/mg;
 	is(scalar @queries, 2, 'the exporter has two queries');
-	is((sqlstate_of($node, $_, 'old'))[1], '', 'the query of the exporter works') for @queries;
+	is((sqlstate_of($node, $_, 'old'))[1], '', "the exporter's query works with the old SQL objects") for @queries;
 }
 
 sub catalog_is_fresh
@@ -195,9 +196,9 @@ sub catalog_is_fresh
 	my ($fresh, $updated) = map {
 		+{ map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $_) }
 	} 'fresh', 'updated';
-	cmp_ok(scalar keys %$fresh, '>', 1000, 'there is much to compare');
-	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh), '', 'nothing is missing');
-	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated), '', 'nothing is left over');
+	cmp_ok(scalar keys %$fresh, '>', 1000, 'there are more than 1,000 catalog entries to compare');
+	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh), '', 'the updated catalog has every object of a fresh installation');
+	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated), '', 'the updated catalog has no extra objects');
 }
 
 my $grants = q{
@@ -222,13 +223,13 @@ sub privileges_are_kept
 	my $expected = sql($privileges, 'fresh');
 	like($expected, qr/^reader dequeue$/m, 'there are privileges to compare');
 	sql('ALTER EXTENSION jobq UPDATE', 'granted');
-	is(sql($privileges, 'granted'), $expected, 'as with a fresh installation');
-	# pg_dump leaves out what the server takes for a part of the extension.
+	is(sql($privileges, 'granted'), $expected, 'privileges after the update match a fresh installation');
+	# pg_dump omits privileges that are recorded as part of the extension, so check a restore too.
 	sql(output_of($node->installed_command('pg_dump'), $node->connstr('granted')), 'restored');
-	is(sql($privileges, 'restored'), $expected, 'and after a restore');
+	is(sql($privileges, 'restored'), $expected, 'privileges survive a dump and restore after the update');
 }
 
-# What the made-up version adds.
+# Tests the function that the mock version adds.
 sub next_version_works
 {
 	sql(q{CREATE FUNCTION public.is_old()
@@ -244,7 +245,8 @@ sub next_version_works
 		'f', 'a role with a queue can call the new function');
 }
 
-# What doc/reference/platforms.md says. The made-up version adds to once(), jobq.delivery and schedule_runs.
+# Checks the compatibility rules in doc/reference/platforms.md. The mock version extends once(),
+# jobq.delivery and schedule_runs.
 sub objects_of_users_work
 {
 	sql(q{
@@ -267,7 +269,7 @@ sub objects_of_users_work
 	);
 	is($session->state('EXECUTE star; EXECUTE named'),
 		'00000', 'prepared statements work before the update');
-	# A cursor is a statement that has begun, and has not called its function yet.
+	# Use cursors to simulate statements that have started but not yet called their function.
 	my $running = JobqSession->new($node, db => 'used');
 	my %begun = (
 		claim => q{job_id > 0 FROM jobq.dequeue('q')},
@@ -276,14 +278,14 @@ sub objects_of_users_work
 	$running->query(join '; ', 'BEGIN',
 		map { "DECLARE $_ CURSOR FOR SELECT $begun{$_}" } keys %begun);
 	sql('ALTER EXTENSION jobq UPDATE', 'used');
-	is($running->query("FETCH $_"), 't', "a statement that runs during the update goes on: $_")
+	is($running->query("FETCH $_"), 't', "a statement in progress survives the update: $_")
 	  for sort keys %begun;
 	$running->close;
-	is($session->state('EXECUTE named'), '00000', 'one that names its columns works afterwards');
-	is($session->state('EXECUTE star'), '0A000', 'one with a star must be prepared again');
+	is($session->state('EXECUTE named'), '00000', 'a prepared statement with named columns works after the update');
+	is($session->state('EXECUTE star'), '0A000', 'a prepared SELECT * must be prepared again after the update');
 	$session->close;
 	is((sqlstate_of($node, 'SELECT take_columns()', 'used'))[0],
-		'42P13', 'a list of columns is no longer a delivery');
+		'42P13', 'a function that returns the old delivery columns fails after the update');
 	sql('DROP FUNCTION take_columns', 'used');
 
 	sql(output_of($node->installed_command('pg_dump'), $node->connstr('used')), 'used_restored');
@@ -293,17 +295,17 @@ sub objects_of_users_work
 		is(sql('TABLE first_time; TABLE runs; SELECT attempt FROM taken', $db),
 			"t|\n1", "$db: views keep their columns");
 		is(sql('SELECT * FROM is_first(); SELECT added FROM take_row()', $db),
-			"t|\n42", "$db: functions work");
+			"t|\n42", "$db: user functions still work");
 		is( sql(q{SELECT added FROM jobq.once('a')
 				UNION ALL SELECT added FROM jobq.once('b', hint => 'new')},
 				$db),
 			"42\n42",
-			"$db: calls work without and with the new argument");
+			"$db: calls work with and without the new argument");
 		is( sql(q{SELECT has_function_privilege(r, 'jobq.once'::regproc, 'EXECUTE')
 				FROM unnest('{reader,producer}'::text[]) r},
 				$db),
 			"t\nf",
-			"$db: what was granted and revoked stays");
+			"$db: grants and revokes are preserved");
 	}
 }
 
@@ -315,13 +317,13 @@ sub test_update
 	sql("CREATE DATABASE $_") for qw(old updated granted fresh restored used used_restored);
 	sql('CREATE EXTENSION jobq', $_) for qw(old updated granted used);
 	sql($grants, 'granted');
-	subtest "$name: the update under load" => \&update_under_load, $to, $root;
-	subtest "$name: the old SQL objects with the new library" => \&old_objects_work;
-	subtest "$name: an updated installation is like a fresh one" => \&catalog_is_fresh;
+	subtest "$name: the update succeeds under load" => \&update_under_load, $to, $root;
+	subtest "$name: the new library works with the old SQL objects" => \&old_objects_work;
+	subtest "$name: an updated installation matches a fresh one" => \&catalog_is_fresh;
 	subtest "$name: roles keep their privileges, and get the new functions" =>
 	  \&privileges_are_kept;
-	subtest "$name: the new function" => \&next_version_works if version_of($to) eq 'next';
-	subtest "$name: the views and functions of users" => \&objects_of_users_work
+	subtest "$name: the new function works" => \&next_version_works if version_of($to) eq 'next';
+	subtest "$name: user views and functions survive the update" => \&objects_of_users_work
 	  if version_of($to) eq 'next';
 	server_alive_ok($node);
 	$node->stop;
@@ -334,7 +336,7 @@ test_update('current', $current, $next);
 
 SKIP:
 {
-	# The tests may run as another user than the owner of the repository.
+	# The test user may not own the repository.
 	my @git =
 	  ('git', '-c', 'safe.directory=*', '--git-dir', ($ENV{JOBQ_CHECKOUT} // '.') . '/.git');
 	my $tag = output_of(@git, qw(describe --tags --abbrev=0 --match v[0-9]*));
@@ -342,7 +344,8 @@ SKIP:
 	my $release = "$tmp/release";
 	system_or_bail(@git, 'archive', '--prefix=release/', '-o', "$release.tar", $tag);
 	system_or_bail('tar', '-C', $tmp, '-xf', "$release.tar");
-	# As long as the version is that of the release, the SQL objects must be the same, too.
+	# If the version has not changed since the release, the SQL objects must be unchanged too, so
+	# update to the mock version.
 	test_update('release', $release,
 		version_of($release) eq version_of($current) ? $next : $current);
 }

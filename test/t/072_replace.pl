@@ -1,7 +1,7 @@
-# Eight producers replace one key while workers run, fail and retry its jobs. The contents run in
-# the order of their commits, one at a time, and the last one is among them.
+# Eight producers keep replacing one unique key while workers run, fail and retry its jobs. Payloads
+# must run one at a time in commit order, and the last payload must run.
 #
-# JOBQ_REPLACE='20 10000' sets the number of rounds, and that of the calls in each.
+# Set JOBQ_REPLACE='20 10000' to choose the number of rounds and the calls per round.
 use strict;
 use warnings;
 
@@ -16,7 +16,7 @@ sql(q{SELECT jobq.create_queue('q', max_attempts => 1000);
 	CREATE TABLE sent (n bigserial, content jsonb);
 	CREATE TABLE run (n bigserial, content jsonb, alone boolean)});
 
-# A producer that has replaced the key keeps the others waiting, so n is in the order of commits.
+# Replacing the key blocks the other producers until commit, so sent.n reflects commit order.
 my @producers = map {
 	"BEGIN;\n\\set content random(1, 1000000000000)\n$_;
 		INSERT INTO sent (content) VALUES (to_jsonb(:content)); COMMIT;"
@@ -66,7 +66,7 @@ for my $round (1 .. $rounds)
 				FROM run r JOIN sent s USING (content)) x}
 		),
 		't|t|t',
-		"round $round: the last content has run last, and each alone and in order");
+		"round $round: payloads run one at a time, in order, ending with the latest");
 }
 ok(!$_->finished, 'no worker has failed') for @workers;
 sql('SELECT pg_cancel_backend(' . $_->pid . ')') for @workers;

@@ -30,8 +30,8 @@ sub state_as
 	return $state;
 }
 
-# The owner dumps a database, a superuser restores it into a new one, and the owner adopts that.
-# Returns the warnings of adopt().
+# Dumps a database as its owner, restores it as a superuser, and adopts the copy as the owner.
+# Returns the warnings from adopt().
 sub copy_ok
 {
 	my ($from, $to, @options) = @_;
@@ -39,61 +39,61 @@ sub copy_ok
 	as_owner('postgres', "CREATE DATABASE $to");
 	command_ok([ 'pg_dump', @login, @options, '-Fc', '-f', $dump, $from ], "the owner dumps $from");
 	$node->command_ok([ 'pg_restore', '-j', 2, '-d', $to, $dump ],
-		"a superuser restores it as $to");
+		"a superuser restores the dump into $to");
 	my (undef, undef, $warnings) =
 	  $node->psql($to, 'SELECT jobq.adopt()', extra_params => [ '-U', 'owner' ]);
 	return $warnings;
 }
 
-subtest 'install' => sub {
+subtest 'the database owner can install jobq' => sub {
 	as_owner('postgres', 'CREATE DATABASE shop');
 	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'),
-		'42501', 'a role without CREATE on the database cannot');
+		'42501', 'installing requires CREATE on the database');
 	as_owner('shop',
 		q{CREATE SCHEMA jobq; CREATE FUNCTION jobq._error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'}
 	);
 	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'),
-		'42P06', 'a schema with objects of the user is refused');
+		'42P06', 'installation fails if schema jobq contains user objects');
 	as_owner('shop',
 		'DROP FUNCTION jobq._error_kind; CREATE SCHEMA jobq_internal CREATE TABLE job ()');
-	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'also the internal one');
+	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'installation fails if schema jobq_internal contains user objects');
 	as_owner('shop',
 		'DROP TABLE jobq_internal.job; GRANT CREATE ON SCHEMA jobq, jobq_internal TO PUBLIC');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'),
-		'00000', 'as Rails writes it');
+		'00000', 'the CREATE EXTENSION statement that Rails generates works');
 	is(state_as('owner', 'shop', "CREATE TABLE $_.own ()"),
-		'42501', "the empty schema $_ was replaced")
+		'42501', "installation replaces the user's empty schema $_")
 	  for qw(jobq jobq_internal);
 	is(state_as('owner', 'shop', 'CREATE EXTENSION tcn SCHEMA jobq'),
-		'42501', 'no trusted extension gets into it');
+		'42501', 'a trusted extension cannot be installed into schema jobq');
 	is( as_owner(
 			'shop', q{SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'jobq'}),
 		'pg_catalog',
-		'and Rails would write this again');
+		'the extension is registered in pg_catalog');
 };
 
 subtest 'install as another role' => sub {
 	sql('CREATE ROLE "Migrator"');
 	as_owner('postgres', 'CREATE DATABASE lent; GRANT CREATE ON DATABASE lent TO "Migrator"');
 	my (undef, undef, $warning) = $node->psql('lent', 'SET ROLE "Migrator"; CREATE EXTENSION jobq');
-	like($warning, qr/WARNING:  role "Migrator" cannot use jobq yet/, 'it gets a warning');
+	like($warning, qr/WARNING:  role "Migrator" cannot use jobq yet/, 'an installer that does not own the database gets a warning');
 	as_owner('lent', $warning =~ /(GRANT .*)/);
 	is(sql(q{SET ROLE "Migrator"; SELECT jobq.create_queue('q')}, 'lent'),
-		't', 'with the grants that it needs');
+		't', 'the grants suggested in the warning let the installer create queues');
 	is(state_as($super, 'lent', 'DROP OWNED BY "Migrator" CASCADE'),
 		'2BP01', 'DROP OWNED cannot drop the queues with the extension');
 	sql('REASSIGN OWNED BY "Migrator" TO owner; DROP OWNED BY "Migrator"; DROP ROLE "Migrator"',
 		'lent');
-	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner', 'REASSIGN OWNED keeps them');
+	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner', 'REASSIGN OWNED transfers the queues');
 	sql('DROP DATABASE lent');
 };
 
-subtest 'administer' => sub {
+subtest 'the database owner can administer jobq' => sub {
 	sql(q{CREATE FUNCTION who(jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user';
 		ALTER FUNCTION who OWNER TO owner;
 		SELECT jobq.create_queue('theirs'), jobq.enqueue('theirs')}, 'shop');
 	is(as_owner('shop', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('theirs')}),
-		't', 'it has all privileges on all queues');
+		't', "the database owner can consume from another role's queue");
 	as_owner(
 		'shop', q{SELECT jobq.create_queue('mail'), jobq.grant_queue('mail', 'app', '{enqueue}');
 			SELECT jobq.enqueue('mail', group_key => 'g'), jobq.schedule('nightly', '@daily', 'mail');
@@ -106,9 +106,9 @@ subtest 'administer' => sub {
 			'team', 'shop',
 			q{SELECT jobq.create_queue('teams'); SELECT jobq.set_handler('teams', 'public.who')}),
 		'00000',
-		'it lets another role create queues');
+		'the database owner can let another role create queues');
 	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
-	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'and revokes that');
+	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'the database owner can revoke create_queue()');
 	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq_internal' ],
 		[ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
 	{
@@ -121,10 +121,10 @@ subtest 'administer' => sub {
 	is( sql(q{SELECT nspname, privilege_type, grantor = nspowner FROM pg_namespace, aclexplode(nspacl)
 			WHERE grantee = 'team'::regrole ORDER BY 1, 2}, 'shop'),
 		"jobq|USAGE|t\njobq_internal|USAGE|t\npublic|CREATE|t\npublic|USAGE|t",
-		'a GRANT with other objects records no grantor that a restore cannot become');
+		"a multi-object GRANT records each schema's owner as the grantor");
 	sql('CREATE ROLE leaver ROLE owner');
 	as_owner('shop', q{SELECT jobq.grant_queue('mail', 'leaver', '{read}'); DROP OWNED BY leaver});
-	is(state_as($super, 'shop', 'DROP ROLE leaver'), '00000', 'its DROP OWNED leaves nothing');
+	is(state_as($super, 'shop', 'DROP ROLE leaver'), '00000', "the database owner's DROP OWNED removes all of a role's grants");
 
 	sql('CREATE DATABASE sold OWNER owner');
 	sql(q{CREATE EXTENSION jobq;
@@ -132,7 +132,7 @@ subtest 'administer' => sub {
 		'sold');
 	my $session = JobqSession->new($node, db => 'sold', user => 'owner');
 	is($session->state(q{SELECT jobq.pause_queue('q')}),
-		'00000', 'a superuser has installed jobq: the same');
+		'00000', 'the database owner can manage queues after a superuser installs jobq');
 	sql('ALTER DATABASE sold OWNER TO app');
 	is($session->state(q{SELECT jobq.pause_queue('q')}),
 		'42501', 'a former owner loses its privileges at once');
@@ -142,16 +142,16 @@ subtest 'administer' => sub {
 subtest 'dump and restore' => sub {
 	as_owner('postgres', 'CREATE DATABASE refused');
 	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ],
-		'the owner needs nothing for a dump');
+		'the database owner can dump without extra grants');
 	command_fails_like(
 		[ 'pg_restore', @login, '-d', 'refused', $dump ],
 		qr/permission denied to write to jobq_internal\.job\b.*as a superuser.*--exclude-table-data/s,
-		'but cannot restore it, and learns what to do');
+		'a restore by the database owner fails with a hint');
 	is( sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called
 			FROM jobq_internal.job_block_seq',
 			'refused'),
 		'0|f',
-		'nothing has arrived');
+		'the failed restore loads no jobs or sequence values');
 
 	as_owner('shop', 'CREATE TABLE orders AS SELECT 1 AS id');
 	for ([ '--schema-only', 0 ], [ '--exclude-table-data=jobq*.*', 1 ])
@@ -159,15 +159,15 @@ subtest 'dump and restore' => sub {
 		my ($option, $orders) = @$_;
 		as_owner('postgres', 'CREATE DATABASE partial');
 		command_ok([ 'pg_dump', @login, $option, '-Fc', '-f', $dump, 'shop' ],
-			"a dump with $option");
+			"the owner can dump with $option");
 		command_ok([ 'pg_restore', @login, '-d', 'partial', $dump ],
-			'needs no superuser to restore');
-		is(as_owner('partial', 'SELECT count(*) FROM orders'), $orders, "the application's rows");
+			'the owner can restore a dump without jobq data');
+		is(as_owner('partial', 'SELECT count(*) FROM orders'), $orders, "the application table has the expected rows");
 		is( as_owner(
 				'partial', q{SELECT jobq.create_queue('mail'), jobq.enqueue('mail') > 0;
 				SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail', 10)}),
 			"t|t\nt",
-			'jobq is empty, and works without adopt()');
+			'a restore without jobq data works without adopt()');
 		verify_ok($node, undef, 'partial');
 		as_owner('postgres', 'DROP DATABASE partial');
 	}
@@ -180,16 +180,16 @@ subtest 'dump and restore' => sub {
 					VALUES (1, 1, 0, $last_lane, 0)"
 		),
 		'00000',
-		'tickets of all lanes can be restored');
-	is(copy_ok('shop', 'second'), '', 'without a warning');
-	is(copy_ok('second', 'third', '--inserts'), '', 'also a second time, with INSERT');
+		'a ticket in the highest lane can be restored');
+	is(copy_ok('shop', 'second'), '', 'adopt() raises no warning after a restore');
+	is(copy_ok('second', 'third', '--inserts'), '', 'adopt() raises no warning after a second restore with --inserts');
 	is(as_owner('third', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}),
-		't', 'the job is there');
-	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}), '00000', 'and so are the grants');
+		't', 'the job survives two restores');
+	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}), '00000', 'queue grants survive two restores');
 	as_owner('third',
 		q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}'), jobq.enqueue('teams')});
 	is(sql(q{SELECT has_schema_privilege('app', 'jobq', 'USAGE')}, 'third'),
-		'f', 'revoke_queue removes them');
+		'f', 'revoke_queue() removes restored schema USAGE');
 	becomes(
 		q{SELECT result = '"team"' FROM jobq.jobs WHERE queue = 'teams'},
 		'a handler keeps its role',
@@ -202,22 +202,22 @@ subtest 'restore a handler whose role is missing' => sub {
 		SELECT jobq.set_handler('theirs', 'jsonb_pretty');
 		RESET ROLE; DROP OWNED BY gone; DROP ROLE gone}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
-	like($warnings, qr/jsonb_pretty.* cannot run/, 'a warning for the handler');
+	like($warnings, qr/jsonb_pretty.* cannot run/, 'adopt() warns about the handler with a missing role');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
 	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
 	becomes(
 		q{SELECT state = 'completed' FROM jobq.jobs WHERE queue = 'teams'},
 		'other handlers run',
 		db => 'fourth');
-	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'), 'ready|0', 'the job waits');
+	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'), 'ready|0', "the unusable handler's job stays ready");
 	like(
 		as_owner('fourth', q{SELECT message FROM jobq.problems('0')}),
 		qr/call set_handler/,
-		'problems() says why');
+		'problems() suggests calling set_handler()');
 	as_owner('fourth', q{SELECT jobq.set_handler('theirs', 'who')});
 	becomes(
 		"SELECT result = '\"owner\"' FROM jobq.job($id)",
-		'after set_handler, it runs as the caller',
+		'the job runs as the new role after set_handler()',
 		db => 'fourth');
 	verify_ok($node, undef, 'fourth');
 };
@@ -237,7 +237,7 @@ subtest 'restore rows that jobq would never write' => sub {
 		'jobs without their keys do not crash the server');
 };
 
-subtest 'attacks' => sub {
+subtest 'the database owner cannot escalate privileges' => sub {
 	my $handler =
 	  "INSERT INTO jobq_internal.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
 		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
@@ -254,14 +254,14 @@ subtest 'attacks' => sub {
 		GRANT SELECT, UPDATE ON jobq_internal.handler TO owner;
 		UPDATE jobq_internal.handler SET role = role',
 	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner';
-	is(state_as($super, 'shop', $_), '23514', 'a row that would lead outside of an array')
+	is(state_as($super, 'shop', $_), '23514', 'a row with an out-of-range lane is rejected')
 	  for
 	  'INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
 	  q{INSERT INTO jobq_internal.lease (token, started, lease_until, cancel, queue_id, job_ids,
 			job_tids, attempts, lane)
 		VALUES (1, now(), now(), 0, 1, '{1}', '{"(0,1)"}', '{1}', -1)};
 
-	# It can drop each function in the schema public, and create its own.
+	# The database owner can drop any function in schema public and substitute its own.
 	sql(q{CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql AS '';
 		SELECT jobq.create_queue('root', max_attempts => 1), jobq.set_handler('root', 'trusted')}, 'shop'
 	);
@@ -277,11 +277,12 @@ subtest 'attacks' => sub {
 			SELECT jobq.enqueue('root')});
 	becomes(
 		q{SELECT kind = 'unconfirmed_handler' FROM jobq.problems() WHERE queue = 'root'},
-		'its function does not run in place of a handler',
+		"a substituted function does not run as a superuser's handler",
 		db => 'shop');
 	verify_ok($node, undef, 'shop');
 
-	# While a call waits, it replaces the extension by tables with triggers.
+	# While a call is blocked, the owner replaces the extension with lookalike tables that have
+	# triggers.
 	for my $call (q{jobq.fence('r', 1)}, q{jobq.metric_values()}, q{jobq.stop_handlers()})
 	{
 		my ($dropper, $caller) =
@@ -301,38 +302,38 @@ subtest 'attacks' => sub {
 				CREATE VIEW jobq.outbox AS SELECT jobq.rise() AS error});
 		$caller->send("SELECT $call");
 		poll_until(
-			'the call waits',
+			'the call is blocked',
 			'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $caller->pid . ')'
 		);
 		$dropper->query('COMMIT');
 		$caller->result;
-		isnt($caller->sqlstate, '00000', "$call fails");
+		isnt($caller->sqlstate, '00000', "$call fails after the extension is replaced");
 		$dropper->query('DROP SCHEMA jobq, jobq_internal CASCADE; CREATE EXTENSION jobq');
 		$_->close for $dropper, $caller;
 	}
 	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}),
-		'f', 'the owner is still no superuser');
+		'f', 'the owner has not become a superuser');
 };
 
-subtest 'a superuser only for the installation' => sub {
+subtest 'the installer is a superuser only temporarily' => sub {
 	sql('CREATE ROLE installer LOGIN SUPERUSER; CREATE DATABASE once');
 	is( sql('SET ROLE installer; BEGIN; CREATE EXTENSION jobq; SELECT current_user; COMMIT', 'once'
 		),
 		'installer',
-		'it stays the current user');
+		'CREATE EXTENSION leaves current_user unchanged');
 	sql('ALTER ROLE installer NOSUPERUSER');
 	is( sql(q{SELECT string_agg(DISTINCT classid::regclass::text, ' ')
 			FROM pg_shdepend WHERE refobjid = 'installer'::regrole},
 			'once'),
 		'pg_extension',
-		'it owns no object of the extension');
+		"the installer owns none of the extension's objects");
 	is(state_as('installer', 'once', $_), '42501', $_)
 	  for "UPDATE jobq_internal.handler SET role = '$super'",
 	  'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
 	verify_ok($node, undef, 'once');
 };
 
-subtest 'pgextwlist' => sub {
+subtest 'jobq can be installed through pgextwlist' => sub {
 	my ($libraries) = run_command([ 'pg_config', '--pkglibdir' ]);
 	need(scalar -e "$libraries/pgextwlist.so", 'the library pgextwlist');
 	configure("session_preload_libraries = pgextwlist\nextwlist.extensions = jobq\n");
@@ -349,9 +350,9 @@ subtest 'pgextwlist' => sub {
 		'pgextwlist has created the extension');
 	becomes(
 		q{SELECT result = '"jobq"' FROM jobq.jobs},
-		'a handler runs, with the library',
+		'a handler runs with pgextwlist loaded',
 		db => 'hosted');
-	is(copy_ok('hosted', 'hosted_copy'), '', 'without a warning');
+	is(copy_ok('hosted', 'hosted_copy'), '', 'adopt() raises no warning under pgextwlist');
 	verify_ok($node, undef, 'hosted_copy');
 	is(state_as('owner', 'hosted', 'DROP EXTENSION jobq'), '00000',
 		'the owner drops the extension');

@@ -12,7 +12,7 @@ $node = jobq_node('costs',
 	conf => "max_connections = 40\nrestart_after_crash = on\nlog_statement = none\n"
 	  . "wal_writer_delay = 10s\nmax_prepared_transactions = 1\n");
 
-# The burst is worth more time than a restart takes, so a rate that is forgotten shows.
+# Refilling the burst takes longer than a restart, so we would notice lost rate state.
 my ($rate, $burst) = (20_000, 200_000);
 sql(qq{
 	SELECT jobq.create_queue('q', rate_limit => $rate, rate_burst => $burst, lease => '1 hour');
@@ -28,8 +28,8 @@ INSERT INTO start SELECT lease_expires_at - interval '1 hour', token, ordinality
 	FROM jobq.dequeue('q', :jobs, wait => '100 ms') WITH ORDINALITY;
 });
 
-# The oracle. "ahead" is the cost of all jobs before a start, less what the rate has allowed until
-# then. Between two starts it must not grow by as much as the burst.
+# "ahead" is the total cost started before a job, minus what the rate allowed up to then. Between
+# any two starts, it must grow by less than the burst.
 my $most = qq{
 	SELECT round(max(ahead - lowest)) FROM (
 		SELECT ahead, min(ahead) OVER (ORDER BY at, lease, n) AS lowest FROM (
@@ -41,7 +41,7 @@ sub work_for
 	my ($cost) = @_;
 	my $before = sql('SELECT coalesce(sum(cost), 0) FROM start');
 	my $pgbench = start_pgbench('-c', 20, '-f', $script);
-	poll_until('the workers go on', "SELECT sum(cost) >= $before + $cost FROM start");
+	poll_until('the workers make progress', "SELECT sum(cost) >= $before + $cost FROM start");
 	return $pgbench;
 }
 
@@ -49,7 +49,7 @@ my $pgbench = work_for($burst + $rate);
 becomes(
 	"SELECT sum(cost) - $burst >= 0.95 * $rate * extract(epoch FROM clock_timestamp() - min(at))
 		FROM start",
-	'the workers use 95 % of the limit');
+	'the workers use at least 95% of the rate limit');
 for my $end (
 	sub { kill_process(sql(q{SELECT min(pid) FROM pg_stat_activity WHERE query LIKE 'INSERT%'})) },
 	sub { $node->restart },
@@ -59,11 +59,11 @@ for my $end (
 	$pgbench->{run}->finish;
 	$pgbench = work_for($rate);
 }
-stop_pgbench_ok($pgbench, '20 workers');
-cmp_ok(sql($most), '<', $burst, 'no interval has more than the rate, the burst and one job');
-cmp_ok(sql($most), '>', 0.95 * $burst, 'and the oracle sees the burst');
+stop_pgbench_ok($pgbench, '20 workers run without errors');
+cmp_ok(sql($most), '<', $burst, 'no interval exceeds the rate plus the burst plus one job');
+cmp_ok(sql($most), '>', 0.95 * $burst, 'the workload used nearly the full burst');
 
-# Each of these commits just before the crash.
+# Commit rate debts, cool-downs and a log line just before a crash.
 sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 1000, rate_burst => 1000, lease => '1 hour')
 		FROM unnest('{debt,corrected,cool,group,log}'::text[]) name;
@@ -78,7 +78,7 @@ my $logging = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('log')});
 my ($job) = split /,/, $logging;
 my ($state) =
   sqlstate_of($node, "BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'");
-is($state, '0A000', 'set_cost cannot be prepared');
+is($state, '0A000', 'PREPARE after set_cost() is rejected');
 for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($logging, '[1]', 1)")
 {
 	sql("SELECT jobq.set_cost($corrected, 10000000), jobq.cool_down('cool', '1 hour'),
@@ -87,14 +87,14 @@ for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($lo
 	sql($last);
 	$node->stop('immediate');
 	$node->start;
-	is(sql($starts), 0, 'debts and cool-downs outlast a crash');
+	is(sql($starts), 0, 'rate debts and cool-downs survive a crash');
 }
 is(sql("SELECT count(*) FROM jobq.job_log($job)"),
-	1, 'and so does a line that a reader may have seen');
+	1, 'a committed log line survives a crash');
 $node->restart;
-is(sql($starts), 0, 'they also outlast a restart');
+is(sql($starts), 0, 'rate debts and cool-downs survive a restart');
 
-# A refund wakes a worker that sleeps for hours.
+# A refund must wake a worker that would otherwise sleep for hours.
 my $waiter = start_pgbench(
 	'-f',
 	do
@@ -105,7 +105,7 @@ my $waiter = start_pgbench(
 	}
 );
 poll_until(
-	'the worker waits',
+	'the worker is waiting',
 	q{SELECT count(*) = 1 FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'}
 );
@@ -113,7 +113,7 @@ sql("SELECT jobq.set_cost($corrected, 1)");
 becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, 'a refund wakes a waiter');
 $waiter->{run}->kill_kill;
 
-# The saved debt has the same bound, and one that was cleared does not come back.
+# A saved debt is capped at one day, and a cleared debt must not come back after a crash.
 sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 100, limit_name => 'api', lease => '1 hour'),
 		jobq.enqueue(name, cost => 2147483647)
@@ -127,7 +127,7 @@ $node->stop('immediate');
 $node->start;
 sql(q{SELECT jobq.resume_queue('used')});
 is(sql(q{SELECT count(*) FROM jobq.dequeue('used')}),
-	0, 'what was saved in advance is no debt to clear');
+	0, 'resume_queue() does not mistake usage saved in advance for a debt');
 is( sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity')
 		- now() BETWEEN '23 hours' AND '1 day'}
 	),
@@ -141,5 +141,5 @@ $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('beside')}),
 	1, 'a cleared debt stays cleared after a crash');
 
-is(sql('SELECT * FROM jobq.verify()'), '', 'verify');
+is(sql('SELECT * FROM jobq.verify()'), '', 'verify() reports no violations');
 done_testing();

@@ -10,9 +10,9 @@ use Test::More;
 
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = none\n");
 
-# PUBLIC must have each function and view of the schema jobq, except these, and nothing of
-# jobq_internal, except these. So a new object is tried below without being named here, and a grant
-# on an object that is meant to be closed fails the test.
+# PUBLIC must have access to every function and view in jobq, and to none in jobq_internal, apart
+# from these exceptions. New objects are therefore tested automatically, and an accidental grant
+# fails the test.
 my %is_exception = map { $_ => 1 } (
 	map({ "jobq.$_" }
 		qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
@@ -27,7 +27,7 @@ sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_m
 	SELECT jobq.create_queue('q', events => '{all}', lease => '1 day'), jobq.grant_queue('q', 'reader', '{read}')}
 );
 
-# All that a producer or a worker writes into the queue is marked.
+# Everything that a producer or worker stores contains "MARK", so that we can detect leaks.
 sub enqueue
 {
 	my ($label, $options) = @_;
@@ -36,7 +36,8 @@ sub enqueue
 			headers => '{"h": "MARK-header"}'} . ($options ? ", $options)" : ')'));
 }
 
-# Enqueues a job, takes it, and runs a statement in which JOB is its id and token. Returns these two.
+# Enqueues and claims a job, and then runs $then with JOB replaced by its ID and token. Returns the
+# ID and token.
 sub work
 {
 	my ($label, $options, $then) = @_;
@@ -66,7 +67,7 @@ enqueue("in-$_", "group_key => 'MARK-$_'") for qw(busy paused cool);
 my @jobs = (enqueue('ready'), $batch, $done, $dead, $delayed, $suspended, $active);
 advance_clock('15 min');
 
-# The values of the arguments without a default, by their names. Each job and state gets a call.
+# Values for required arguments, by name. A list produces one call per element.
 my %values = (
 	job_id => \@jobs,
 	state => [qw(ready delayed suspended pending active dead finished)],
@@ -103,7 +104,7 @@ my %values = (
 	silent => 'f',
 	lease_stop_at => '-infinity');
 
-# The arguments of the functions for which these values do not fit, or are not all that matters.
+# Explicit argument lists for functions that need other values or optional arguments.
 my %arguments = (
 	alter_queue => [q{'q', lease => '1 min'}],
 	drop_queue => [q{'q', true}],
@@ -173,16 +174,16 @@ for (
 	push @{ ($schema eq 'jobq' xor $is_exception{ $object[0] }) ? \@for_public : \@closed }, $name;
 }
 is_deeply([ grep { !$statements{s/.*\.//r} } sort keys %is_exception ],
-	[], 'the test finds the functions and views that it names');
-# The server does not call a strict function with NULL.
+	[], 'every listed exception exists in the catalog');
+# These functions are strict, so a null argument would skip the call.
 $statements{role_in} = [q{SELECT jobq_internal.role_in('r')}];
 $statements{role_out} = [q{SELECT jobq_internal.role_out('r')}];
 $statements{role_send} = [q{SELECT jobq_internal.role_send('r')}];
 
 my $session = JobqSession->new($node);
 
-# Returns the rows and messages that a statement gives a role. A superuser prepares the statement, so
-# it also runs for a role without USAGE. To write or lock a row, a transaction locks its own id.
+# Runs a statement as a role, and returns its rows and messages. A superuser prepares it, so that it
+# runs even if the role lacks USAGE. Writing or locking a row shows up as a transaction ID lock.
 sub answer
 {
 	my ($role, $statement) = @_;
@@ -211,13 +212,14 @@ sub answers
 	};
 }
 
-# A rollback does not undo a change of shared memory, and procedures commit.
+# Also compare the state before and after, because procedures commit and a rollback does not undo
+# changes to shared memory.
 my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id;
 	SELECT worker, last_heartbeat_at FROM jobq.workers ORDER BY 1;
 	SELECT ready, active, cool_down_ends_at FROM jobq.queues};
 my $before = sql($state);
 my %answers = map { $_ => answers($_) } qw(nobody stranger monitor reader);
-is(sql($state), $before, 'nothing has changed');
+is(sql($state), $before, 'unprivileged calls change no state');
 
 for my $role (sort keys %answers)
 {
@@ -232,19 +234,19 @@ for my $role (sort keys %answers)
 			} sort keys %$of
 		],
 		[ sort @refused ],
-		"$role: these are refused");
+		"$role: exactly the restricted objects are denied");
 	like(answer($role, $statements{wait_idle}[1]),
 		qr/42501/, "$role: wait_idle does not move the clock");
 	is(join('', map { "$_: $of->{$_}" } grep { $of->{$_} =~ /HOLDS/ } keys %$of),
-		'', "$role: no row changes, and no lock stays");
+		'', "$role: no call changes a row or keeps a lock");
 	next if $role eq 'reader';
 	is( join('',
 			map { "$_: $of->{$_}" }
 			grep { $of->{$_} =~ /MARK-(?!schedule" does not exist)/ } keys %$of),
 		'',
-		"$role: no content comes out");
+		"$role: no job data is leaked");
 }
-like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
+like($answers{reader}{$_}, qr/MARK-/, "a reader sees job data in $_")
   for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
   _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules
   failures _list_failures _list_jobs);
@@ -253,7 +255,7 @@ like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
   for qw(no_handler group_blocked dead_jobs group_paused group_cool_down);
 
-# A call that fails for its arguments would prove nothing.
+# Check that the arguments are valid, or the failures above would prove nothing.
 for my $name (@for_public)
 {
 	my $last;
@@ -268,7 +270,7 @@ for my $role (qw(nobody stranger))
 {
 	my $without = answers($role);
 	delete $_->{clock} for $without, $answers{$role};
-	is_deeply($answers{$role}, $without, "$role gets the same answers without the queue");
+	is_deeply($answers{$role}, $without, "$role gets the same responses after the queue is dropped");
 }
 
 $session->close;

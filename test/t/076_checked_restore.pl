@@ -1,4 +1,5 @@
-# adopt() accepts a restore only if the queues of the dump have arrived, and counts their jobs.
+# adopt() must reject a restore whose queues do not match the dump's, and must recount the jobs
+# otherwise.
 use strict;
 use warnings;
 
@@ -14,23 +15,23 @@ sql(q{CREATE ROLE app; CREATE ROLE gone;
 	SELECT jobq.drop_queue('dropped', force => true), jobq.grant_queue('mail', 'app', '{consume}');
 	SELECT jobq.create_queue('inside'), jobq.grant_queue('inside', 'gone', '{manage}');
 	SET ROLE gone; SELECT jobq.set_handler('inside', 'jsonb_pretty')});
-command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'a dump');
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'pg_dump succeeds');
 command_ok([ 'pg_dump', '-Fc', '--inserts', '-f', "$dump.rows", $node->connstr('postgres') ],
-	'and one with a statement for each row');
+	'pg_dump --inserts succeeds');
 sql('DROP OWNED BY gone; DROP ROLE gone');
 
-# Creates a database in which migrations have created these queues, and waits until they are counted.
+# Creates a database with the given queues, as a migration would, and waits for exact counters.
 sub migrate
 {
 	my ($db, $queues) = @_;
 	sql("CREATE DATABASE $db");
 	sql("CREATE EXTENSION jobq; SELECT jobq.create_queue(q) FROM unnest('{$queues}'::text[]) q",
 		$db);
-	poll_until('counted', 'SELECT bool_and(exact) IS NOT FALSE FROM jobq.queues', db => $db);
+	poll_until('the counters become exact', 'SELECT bool_and(exact) IS NOT FALSE FROM jobq.queues', db => $db);
 	return;
 }
 
-# pg_restore continues after an error.
+# Restores a dump, ignoring errors.
 sub restore
 {
 	my ($db, @arguments) = @_;
@@ -43,7 +44,7 @@ sub refused_ok
 	my ($db, $what) = @_;
 	my (undef, undef, $error) = $node->psql($db, 'SELECT jobq.adopt()');
 	like($error, qr/queues in this database do not match the restored dump.*HINT/s, $what);
-	is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, $db))[0], '55000', 'and no job runs');
+	is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, $db))[0], '55000', 'dequeue() fails after adopt() is rejected');
 	return;
 }
 
@@ -53,38 +54,38 @@ restore('reordered', '--data-only', '--table=ready', $dump);
 is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, 'reordered'))[0],
 	'55000', 'workers stop when the first rows arrive');
 restore('reordered', $dump);
-refused_ok('reordered', 'the queues were created in another order');
+refused_ok('reordered', 'adopt() rejects queues that were created in a different order');
 is(sql('SET ROLE app; SELECT payload FROM jobq.jobs', 'reordered'),
-	'', 'the worker of mail does not read the refund');
+	'', "mismatched queue IDs do not expose another queue's job");
 sql(q{SELECT jobq.drop_queue('refund', force => true)}, 'reordered');
-refused_ok('reordered', 'dropping one of them does not help');
+refused_ok('reordered', 'adopt() still fails after dropping a mismatched queue');
 
 migrate('partly', 'first,other');
 my ($first) = (run_command([ 'pg_restore', '-f', '-', "$dump.rows" ]))[0] =~ /^(INSERT .*)/m;
 is((sqlstate_of($node, "BEGIN; $first SELECT jobq.dequeue('first')", 'partly'))[0],
 	'55000', 'workers stop at the first INSERT');
 restore('partly', "$dump.rows");
-refused_ok('partly', 'only some queues have arrived');
+refused_ok('partly', 'adopt() rejects a restore with missing queues');
 
 migrate('beside', 'first');
 sql(q{SELECT count(jobq.enqueue('first')) FROM generate_series(1, 10)}, 'beside');
 restore('beside', $dump);
-refused_ok('beside', 'the queues have arrived, but other jobs have the ids of theirs');
+refused_ok('beside', 'adopt() rejects a restore whose job IDs collide with existing jobs');
 
 migrate('midway', '');
 like(
 	($node->psql('midway', 'SELECT jobq.adopt()'))[2],
 	qr/WARNING:  this database has no queues/,
-	'nothing has arrived');
+	'adopt() warns if the database has no queues');
 restore('midway', '--data-only', '--table=job', $dump);
 is((sqlstate_of($node, q{SELECT jobq.create_queue('early')}, 'midway'))[0],
-	'55000', 'no queue is created during a restore');
+	'55000', 'create_queue() fails during a restore');
 
 migrate('twice', '');
 restore('twice', $dump) for 1 .. 2;
-refused_ok('twice', 'the dump was restored twice');
+refused_ok('twice', 'adopt() rejects a dump that was restored twice');
 
-# Shared memory still has the counters and cursors of the queues that a tool has deleted.
+# If a tool truncates the tables, shared memory still has the old queues' counters and cursors.
 migrate('emptied', 'first,refund,mail');
 sql(q{SELECT count(jobq.enqueue('refund')) FROM generate_series(1, 10); SELECT count(*) FROM jobq.dequeue('refund', 20);
 	SELECT 'TRUNCATE ' || string_agg(schemaname || '.' || tablename, ', ')
@@ -94,33 +95,33 @@ restore('emptied', $dump);
 sql(q{CREATE ROLE gone SUPERUSER; SELECT jobq.create_queue('later'); SELECT jobq.adopt()},
 	'emptied');
 is(sql('SELECT sum(ready), sum(active) FROM jobq.queues', 'emptied'),
-	'2|0', 'adopt() counts the jobs again');
+	'2|0', 'adopt() recounts the jobs');
 becomes(
 	sub { sql(q{SET ROLE app; SELECT payload FROM jobq.dequeue('mail')}, 'emptied') eq '"mail"' },
-	'a worker gets USAGE and its job');
+	"adopt() restores a worker's access to its queue");
 is(sql(q{SELECT kind FROM jobq.problems('1 day')}, 'emptied'),
-	'unconfirmed_handler', 'a new role with the name of a missing one runs no code');
+	'unconfirmed_handler', "a handler does not run as a new role that reuses a missing role's name");
 
-# With --no-owner, the functions of all roles belong to the superuser afterwards.
+# After a restore with --no-owner, the superuser owns every role's functions.
 sql(q{CREATE FUNCTION replaced(jsonb) RETURNS int RETURN 1; SELECT jobq.set_handler('refund', 'replaced');
 	DROP FUNCTION replaced; GRANT CREATE ON SCHEMA public TO app; SELECT jobq.grant_queue('mail', 'app', '{manage}');
 	SET ROLE app; CREATE FUNCTION replaced(jsonb) RETURNS int RETURN 2;
 	CREATE FUNCTION definer(jsonb) RETURNS int SECURITY DEFINER RETURN 3; SELECT jobq.set_handler('mail', 'definer')}
 );
 command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ],
-	'a dump with functions of a tenant');
+	"pg_dump succeeds with a tenant's functions");
 migrate('ownerless', '');
 restore('ownerless', '--no-owner', $dump);
 is( sql('SELECT FROM jobq.adopt(); SELECT count(*), bool_or(usable) FROM jobq.handlers',
 		'ownerless'),
 	'3|f',
-	'none runs as the superuser');
+	'no handler is usable after a restore with --no-owner');
 
 # Shared memory still has a block of ids from before the restore.
 my $gone =
   sql(q{SELECT max(job_id) FROM jobq.enqueue_many('mail', to_jsonb(array_fill(1, '{1000}')))});
 sql("SELECT jobq.delete_jobs('{$gone}')");
-command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'a dump with many ids');
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'pg_dump succeeds after allocating many IDs');
 for my $after ('NULL', "'{$gone}'")
 {
 	sql('DROP DATABASE IF EXISTS tried WITH (FORCE)');
@@ -128,7 +129,7 @@ for my $after ('NULL', "'{$gone}'")
 	sql(q{SELECT jobq.enqueue('trial'); SELECT jobq.drop_queue('trial', force => true)}, 'tried');
 	restore('tried', $dump);
 	cmp_ok(sql("SELECT jobq.enqueue('mail', after => $after, after_dead => 'run')", 'tried'),
-		'>', $gone, "a database that has had a job gives out no id of the dump (after $after)");
+		'>', $gone, "a previously used database does not reuse IDs from the dump (after $after)");
 }
 
 verify_ok($node, undef, 'emptied');

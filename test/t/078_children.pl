@@ -13,13 +13,13 @@ $node =
   jobq_node('children', conf => "fsync = off\nmax_prepared_transactions = 2\njobq.test = on\n");
 sql(q{
 	SELECT jobq.create_queue(q, lease => '1 hour') FROM unnest('{root,branch,leaf}'::text[]) q;
-	-- Lets each ready job of a queue wait for n children in another one. Returns the answers.
+	-- Make each ready job in "parents" spawn and await n children. Returns the await() results.
 	CREATE FUNCTION run_children(parents text, children text, n int) RETURNS text LANGUAGE sql AS $$
 		SELECT string_agg(DISTINCT concat_ws(' ', a.status, a.result), ', ')
 		FROM jobq.dequeue(parents, 100) d, jobq.await(d.job_id, d.token, jobq.spawn(d.job_id, d.token, 'children',
 			(SELECT jsonb_agg(jsonb_build_object('queue', children)) FROM generate_series(1, n)))) a $$});
 
-subtest 'a dump has a parent, the results of its children, and a wait for several signals' => sub {
+subtest "a dump preserves a parent, its children's results and a multi-signal wait" => sub {
 	sql(q{SELECT jobq.enqueue('root')});
 	sql(q{SELECT run_children('root', 'leaf', 2)});
 	sql(q{SELECT jobq.complete(job_id, token, '1') FROM jobq.dequeue('leaf')});
@@ -29,8 +29,8 @@ subtest 'a dump has a parent, the results of its children, and a wait for severa
 	);
 	my $file = $node->basedir . '/dump';
 	sql('CREATE DATABASE copy TEMPLATE template0');
-	$node->command_ok([ 'pg_dump', '-Fc', '-f', $file, 'postgres' ], 'pg_dump');
-	$node->command_ok([ 'pg_restore', '-d', 'copy', $file ], 'pg_restore');
+	$node->command_ok([ 'pg_dump', '-Fc', '-f', $file, 'postgres' ], 'pg_dump succeeds');
+	$node->command_ok([ 'pg_restore', '-d', 'copy', $file ], 'pg_restore succeeds');
 	sql('SELECT jobq.adopt()', 'copy');
 	is(sql("SELECT jobq.signal($child, 'b', '2')", 'copy'), 'woken', 'the child gets a signal');
 	sql(q{SELECT jobq.complete(d.job_id, d.token, s.payload -> 'payload')
@@ -38,7 +38,7 @@ subtest 'a dump has a parent, the results of its children, and a wait for severa
 	is( sql(q{SELECT run_children('root', 'leaf', 2)}, 'copy'),
 		'ended 1, ended 2',
 		'the parent gets both results');
-	verify_ok($node, 'verify', 'copy');
+	verify_ok($node, 'verify() reports no violations', 'copy');
 	sql(q{SELECT jobq.purge_queue(q, '{suspended}') FROM unnest('{root,leaf}'::text[]) q});
 };
 
@@ -49,8 +49,8 @@ subtest 'a cancellation continues after a crash' => sub {
 	my $root = sql(q{SELECT jobq.enqueue('root')});
 	sql(q{SELECT run_children('root', 'branch', 10)});
 	sql(qq{SELECT run_children('branch', 'leaf', $each)});
-	is(sql($counts), "0/10/0 $leaves/0/0 0/1/0", 'three levels');
-	# This lock on one branch outlasts the crash.
+	is(sql($counts), "0/10/0 $leaves/0/0 0/1/0", 'setup created a three-level job tree');
+	# Lock one branch in a prepared transaction, so that the lock survives the crash.
 	sql(q{BEGIN;
 		SELECT FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id
 			WHERE q.name = 'branch' LIMIT 1 FOR UPDATE OF d;
@@ -60,24 +60,24 @@ subtest 'a cancellation continues after a crash' => sub {
 	$node->start;
 	becomes(
 		"SELECT ($counts) = '0/1/0 $each/0/0 0/0/0'",
-		'so is all but the locked branch',
+		'all descendants outside the locked branch are cancelled',
 		long => 1);
 	sql(q{ROLLBACK PREPARED 'lock'});
 	becomes(
 		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)
 			AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)',
-		'and then that one',
+		'the remaining branch is cancelled once it is unlocked',
 		long => 1);
 	is( sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}),
 		$leaves + 11,
-		'each job once');
+		'each job is cancelled exactly once');
 	cmp_ok(
 		sql(q{SELECT max(n) FROM (
 			SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished_at) t}
 		),
 		'<=',
 		1000,
-		'in small transactions');
+		'no transaction cancels more than 1,000 jobs');
 	verify_ok($node);
 };
 
@@ -94,111 +94,111 @@ my $fail = q{SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('brief'
 my $new_job = q{SELECT jobq.enqueue('brief')};
 my $hours = 0;
 
-# Lets two hours pass, and waits until the scheduler has deleted the outcome of a job.
+# Advances the clock by two hours, and waits for the scheduler to delete a job's outcome.
 sub forget
 {
 	my ($id) = @_;
 	sql("SELECT jobq.test_clock('@{[ $hours += 2 ]} hours')");
 	becomes(
 		"SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE job_id = $id)",
-		'the outcome is forgotten',
+		'the scheduler deletes the old outcome',
 		long => 1);
 	return;
 }
 
-subtest 'a death does not outlast a later end' => sub {
+subtest "a redriven job's new outcome replaces its dead outcome" => sub {
 	my $id = sql($new_job);
 	sql($fail);
-	is(sql("SELECT awaited($id)"), 'dead broken', 'the job is dead');
+	is(sql("SELECT awaited($id)"), 'dead broken', 'await() reports the job as dead');
 	sql(q{SELECT jobq.redrive('brief')});
 	is( sql("BEGIN; $complete; SELECT awaited($id); ROLLBACK"),
 		"t\ncompleted 7",
-		'a completion counts in its own transaction');
+		'await() sees a completion from its own transaction');
 	sql("BEGIN; SELECT jobq.delete_jobs(ARRAY[$id]); PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'");
-	is(sql("SELECT awaited($id)"), 'deleted', 'and so does a prepared deletion');
+	is(sql("SELECT awaited($id)"), 'deleted', 'await() sees a deletion by a prepared transaction');
 };
 
-subtest 'nor an end that is not committed when the job is first named' => sub {
+subtest 'a job is first awaited while its redrive and deletion are uncommitted' => sub {
 	my $open = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('unnamed')});
 	my $id = sql(q{SELECT jobq.enqueue('unnamed')});
 	sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('unnamed')});
 	$open->query("BEGIN; SELECT jobq.redrive('unnamed'); SELECT jobq.delete_jobs(ARRAY[$id])");
-	is(sql("SELECT awaited($id)"), 'dead broken', 'before the commit');
+	is(sql("SELECT awaited($id)"), 'dead broken', 'await() reports the job as dead before the commit');
 	$open->query('COMMIT');
-	is(sql("SELECT awaited($id)"), 'deleted', 'after it');
+	is(sql("SELECT awaited($id)"), 'deleted', 'await() reports the job as deleted after the commit');
 	$open->close;
 };
 
-subtest 'a late failure changes the error that is kept' => sub {
+subtest 'a late fail() updates the retained error' => sub {
 	my $id = sql($new_job);
 	my $token = sql(q{SELECT token FROM jobq.dequeue('brief', lease => '10 ms')});
 	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires');
-	is(sql("SELECT awaited($id)"), 'dead lease expired', 'the first error');
+	is(sql("SELECT awaited($id)"), 'dead lease expired', 'await() reports the lease expiry as the error');
 	sql("SELECT jobq.fail($id, $token, 'late'); SELECT jobq.delete_jobs(ARRAY[$id])");
-	is(sql("SELECT awaited($id)"), 'dead late', 'the second one');
+	is(sql("SELECT awaited($id)"), 'dead late', 'await() reports the error from the late fail()');
 };
 
-subtest 'a job ends and is gone while a transaction has named it' => sub {
+subtest 'a job finishes and is removed while an open transaction references it' => sub {
 	my $open = JobqSession->new($node);
 	my $id = sql($new_job);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql("$fail; SELECT jobq.delete_jobs(ARRAY[$id])");
 	$open->query('COMMIT');
-	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $id"), 'dead', 'a death is kept');
+	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $id"), 'dead', "a deleted dead job's outcome is retained for the dependent");
 
 	$id = sql($new_job);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql($complete);
 	forget($id);
 	is($open->state('COMMIT'),
-		'42704', 'after hours, the commit fails, so no dependent waits for ever');
+		'42704', "a dependent's commit fails if the outcome has since been deleted");
 
 	$id = sql($new_job);
 	sql($fail);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql("SELECT jobq.redrive('brief'); $complete");
 	forget($id);
-	is($open->state('COMMIT'), '42704', 'also if it knows of an earlier death');
+	is($open->state('COMMIT'), '42704', "a dependent's commit fails rather than use a stale dead outcome");
 
 	$id = sql($new_job);
 	sql($complete);
 	$open->query("BEGIN; SELECT awaited($id); PREPARE TRANSACTION 'p'");
 	forget($id);
 	sql(q{COMMIT PREPARED 'p'});
-	is(sql("SELECT awaited($id)"), 'completed 7', 'a prepared transaction has its own copy');
+	is(sql("SELECT awaited($id)"), 'completed 7', 'a prepared transaction keeps its own copy of a completed outcome');
 
 	$id = sql($new_job);
 	sql($fail);
 	$open->query("BEGIN; SELECT awaited($id)");
 	is($open->state(q{PREPARE TRANSACTION 'p'}), '0A000',
-		'but not of a death, which may be undone');
+		'PREPARE is rejected after awaiting a dead job');
 
 	$id = sql($new_job);
 	$open->query(
 		"BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
 	forget($id);
-	is($open->state('COMMIT'), '00000', 'a long transaction knows what it has deleted itself');
+	is($open->state('COMMIT'), '00000', 'a long transaction can depend on a job that it deleted itself');
 	$open->close;
 	verify_ok($node);
 };
 
-subtest 'an unknown job stays so when another transaction commits a copy of its end' => sub {
+subtest 'an unknown outcome stays unknown when another transaction commits a copy' => sub {
 	my $open = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('purged', keep_completed => '1 day')});
 	my $id = sql(q{SELECT jobq.enqueue('purged')});
 	sql(q{SELECT jobq.complete(job_id, token, '7') FROM jobq.dequeue('purged')});
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql(q{SELECT jobq.purge_queue('purged', '{completed}')});
-	is(sql("SELECT awaited($id)"), 'unknown', 'before the commit');
+	is(sql("SELECT awaited($id)"), 'unknown', 'await() reports a purged job as unknown');
 	$open->query('COMMIT');
-	is(sql("SELECT awaited($id)"), 'unknown', 'after it');
+	is(sql("SELECT awaited($id)"), 'unknown', 'await() still reports unknown after the other commit');
 	is(sql("SELECT state, result FROM jobq.dependencies WHERE on_job = $id ORDER BY job_id"),
-		"unknown|\ncompleted|7", 'each job has its own answer');
+		"unknown|\ncompleted|7", 'each dependent keeps the outcome that it saw');
 	$open->close;
 };
 
-subtest 'run_now does not wait for an open replace of a child' => sub {
+subtest 'run_now() does not block on an uncommitted replacement of a child' => sub {
 	my $open = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('keyed')});
 	my $id = sql(q{SELECT jobq.enqueue('keyed')});
@@ -211,7 +211,7 @@ subtest 'run_now does not wait for an open replace of a child' => sub {
 		'replayed', 'the parent is woken');
 	$open->query('COMMIT');
 	is(sql("SELECT state, waits FROM jobq.dependencies WHERE job_id = $id"),
-		'waiting|f', 'and keeps its child');
+		'waiting|f', 'the woken parent keeps its child');
 	$open->close;
 };
 
@@ -232,16 +232,17 @@ subtest 'one prepared transaction does not hold up the dependents of another' =>
 	sql("SELECT jobq.delete_jobs(ARRAY[$dies])");
 	$open->query('COMMIT');
 	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $dies"),
-		'dead', 'a prepared death is kept');
+		'dead', 'a dead outcome from a prepared transaction is retained');
 	$open->close;
 	sql(q{ROLLBACK PREPARED 'other'});
 };
 
-# In each case, the history of the job is over soon after its end commits. A dependent commits then.
+# In each case, the job's history row is removed soon after the completion commits, and only then
+# does a dependent commit.
 for my $case (
 	[ 'a prepared completion', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'} ],
 	[
-		'that of a redriven job',
+		"a redriven job's prepared completion",
 		'2 hours',
 		q{PREPARE TRANSACTION 'p'},
 		240,
@@ -249,9 +250,9 @@ for my $case (
 		'dead'
 	],
 	[ 'a completion in a long transaction', '2 hours', 'SELECT', 240, 'COMMIT' ],
-	[ 'a long completion of a redriven job', '2 hours', 'SELECT', 240, 'COMMIT', 'dead' ],
+	[ "a redriven job's completion in a long transaction", '2 hours', 'SELECT', 240, 'COMMIT', 'dead' ],
 	[
-		'a long completion that is purged',
+		'a purged completion from a long transaction',
 		'1 day', 'SELECT', 120, q{COMMIT; SELECT jobq.purge_queue('late', '{completed}')}
 	],
 	[
@@ -279,18 +280,18 @@ for my $case (
 			"SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $id)
 				AND NOT EXISTS (SELECT FROM jobq_internal.outcome
 					WHERE job_id = $id AND check_at < now() + '$hours hours' - interval '5 min')",
-			'the scheduler deletes what is over', long => 1);
+			'the scheduler deletes the expired history', long => 1);
 		$producer->query('COMMIT');
 		is(sql("SELECT state, result FROM jobq.dependencies WHERE job_id = $dependent"),
 			'completed|7', 'the dependent has the result');
-		is(sql("SELECT state FROM jobq.job($dependent)"), 'ready', 'and is ready');
+		is(sql("SELECT state FROM jobq.job($dependent)"), 'ready', 'the dependent is ready');
 		$_->close for $worker, $producer;
 		sql(q{SELECT jobq.drop_queue('late')});
 		verify_ok($node);
 	};
 }
 
-subtest 'an end is kept for a job that does not wait for it any more, also after a restart' => sub {
+subtest 'an outcome is retained for a job woken early, even across a restart' => sub {
 	my $await = q{SELECT concat_ws(' ', a.status, a.state, a.result)
 		FROM jobq.dequeue('waits') d, jobq.await(d.job_id, d.token, ARRAY[%d]) a};
 	sql('CREATE DATABASE idle TEMPLATE template0');
@@ -299,13 +300,13 @@ subtest 'an end is kept for a job that does not wait for it any more, also after
 		'idle');
 	my $id = sql($new_job, 'idle');
 	my $waiter = sql(q{SELECT jobq.enqueue('waits')}, 'idle');
-	is(sql(sprintf($await, $id), 'idle'), 'suspended', 'the job waits');
+	is(sql(sprintf($await, $id), 'idle'), 'suspended', 'await() suspends the job');
 	sql("SELECT jobq.run_now(ARRAY[$waiter])", 'idle');
-	sql('TRUNCATE jobq_internal.dependency', 'idle');    # as a vacuum does with an empty table
+	sql('TRUNCATE jobq_internal.dependency', 'idle');    # as vacuum would truncate the empty table
 	$node->restart;
 	sql($complete, 'idle');
-	is(sql(sprintf($await, $id), 'idle'), 'ended completed 7', 'its next run has the result');
-	verify_ok($node, 'verify', 'idle');
+	is(sql(sprintf($await, $id), 'idle'), 'ended completed 7', "the woken job's next await() gets the result");
+	verify_ok($node, 'verify() reports no violations', 'idle');
 };
 
 $node->stop;

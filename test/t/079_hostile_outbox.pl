@@ -13,7 +13,7 @@ $node = jobq_node(
 	init => [ allows_streaming => 'logical' ],
 	conf => "wal_retrieve_retry_interval = 200ms\n");
 
-# Each application has a database, a role and a queue with its name.
+# Each application has a database, a role and a queue named after it.
 for my $app (qw(shop evil))
 {
 	sql("CREATE ROLE $app LOGIN REPLICATION;
@@ -49,7 +49,7 @@ sub connect_both
 
 sub state_of { return (sqlstate_of($node, @_))[0]; }
 
-# Waits until all that an application has sent so far was applied.
+# Waits until everything that an application has sent so far has been applied.
 my $marks = 0;
 
 sub applied
@@ -57,14 +57,14 @@ sub applied
 	my ($app) = @_;
 	$marks++;
 	app($app, "SELECT jobq.enqueue('$app', '$marks', 'mark')");
-	return poll_until("the jobs of $app arrive",
+	return poll_until("jobs from $app arrive",
 		"SELECT count(*) = 1 FROM jobq.jobs WHERE name = 'mark' AND payload = '$marks'");
 }
 
 my $stalled =
   q{SELECT coalesce(string_agg(key, ' '), '') FROM jobq.problems() WHERE kind = 'outbox_stalled'};
 
-# Follows the manual to get rid of what has stopped the outbox of evil.
+# Recovers evil's stalled outbox, using the procedure from the manual.
 sub repair
 {
 	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');
@@ -83,43 +83,43 @@ connect_both('shop');
 applied('shop');
 my $source = app('shop', 'SELECT source FROM jobq.outbox');
 
-subtest 'to write to other tables' => sub {
+subtest 'an outbox cannot write to other tables' => sub {
 	my $early = JobqSession->new($node);
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 	sql('CREATE TABLE account (name text)');
 	app('evil',
 		'CREATE TABLE account (name text); ALTER PUBLICATION jobq_outbox ADD TABLE account');
-	is($early->state(receive('evil')), '42501', 'an older snapshot does not hide a table');
+	is($early->state(receive('evil')), '42501', 'an old snapshot does not hide an extra published table');
 	$early->close;
-	is(state_of(receive('evil')), '42501', 'a publication with another table is refused');
+	is(state_of(receive('evil')), '42501', 'a publication with an extra table is rejected');
 	is(sql(q{SELECT count(*) FROM pg_subscription WHERE subname = 'jobq_outbox_evil'}),
-		0, 'and leaves no subscription');
+		0, 'the rejected call leaves no subscription');
 	app('evil', 'ALTER PUBLICATION jobq_outbox DROP TABLE account');
 	connect_both('evil');
 	app('evil', q{ALTER PUBLICATION jobq_outbox ADD TABLE account});
 	is(state_of('ALTER SUBSCRIPTION jobq_outbox_evil REFRESH PUBLICATION'),
-		'42501', 'a refresh does not add the table either');
+		'42501', 'REFRESH PUBLICATION cannot add an extra table');
 	app('evil',
 		q{INSERT INTO account VALUES ('intruder'); ALTER PUBLICATION jobq_outbox DROP TABLE account}
 	);
 	applied('evil');
-	is(sql('SELECT count(*) FROM account'), 0, 'its rows do not arrive');
+	is(sql('SELECT count(*) FROM account'), 0, "the extra table's rows are not replicated");
 };
 
-subtest 'to enqueue to the queue of another application' => sub {
+subtest "an outbox cannot enqueue to another application's queue" => sub {
 	sql(q{SELECT jobq.enqueue('shop', '"mine"', unique_key => 'k')});
 	app('evil',
 		q{SELECT jobq.enqueue('shop', '"theirs"', unique_key => 'k', on_conflict => 'replace')});
 	applied('evil');
 	is( sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'),
 		'permission denied for queue "shop"',
-		'the job is refused');
+		"a job for another application's queue is rejected");
 	is(sql('SELECT jobq.retry_outbox(), current_user = session_user'),
-		'0|t', 'also when a superuser retries it');
+		'0|t', 'the job is still rejected when a superuser retries it');
 	is(sql(q{SELECT payload FROM jobq.jobs WHERE unique_key = 'k'}),
-		'"mine"', 'and replaces nothing');
+		'"mine"', 'the rejected job does not replace the existing job');
 	is(sql(q{SELECT key, jobs FROM jobq.problems() WHERE kind = 'outbox_refused'}),
-		'jobq_outbox_evil|1', 'problems() shows it');
+		'jobq_outbox_evil|1', 'problems() reports the rejected job');
 	is( sql(q{BEGIN; ALTER TABLE jobq.outbox DISABLE TRIGGER receive_job;
 			INSERT INTO jobq.outbox (source, id, enqueued_at, received_at, error, sender)
 				SELECT gen_random_uuid(), n, now(), now() - interval '1 hour', 'refused',
@@ -127,11 +127,11 @@ subtest 'to enqueue to the queue of another application' => sub {
 				FROM generate_series(1, 10001) n;
 			SELECT key, jobs FROM jobq.problems() WHERE kind = 'outbox_refused' ORDER BY key; ROLLBACK}),
 		"jobq_outbox_evil|1\njobq_outbox_shop|10000",
-		'also behind many refused jobs of another outbox');
+		'many rejections in one outbox do not hide those in another');
 	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
 };
 
-subtest 'to pass for another application' => sub {
+subtest 'an outbox cannot impersonate another application' => sub {
 	app('evil',
 		qq{ALTER TABLE jobq.outbox ADD sender text NOT NULL DEFAULT 'jobq_outbox_shop',
 			ADD received_at timestamptz DEFAULT now(), ADD job_id bigint DEFAULT 1;
@@ -142,9 +142,9 @@ subtest 'to pass for another application' => sub {
 	);
 	applied('evil');
 	is(sql('SELECT DISTINCT sender FROM jobq.outbox WHERE id >= 100'),
-		'jobq_outbox_evil', 'a row does not choose its sender');
+		'jobq_outbox_evil', 'a row cannot forge its sender');
 	like(sql('SELECT error FROM jobq.outbox WHERE id = 101'),
-		qr/\b0\b/, 'it does not find the jobs of the other one');
+		qr/\b0\b/, "a forged row cannot depend on another application's job");
 	my $created = app('evil', 'SELECT enqueued_at FROM jobq.outbox WHERE id = 100');
 	app('shop',
 		qq{INSERT INTO jobq.outbox (id, enqueued_at, queue, payload, options) OVERRIDING SYSTEM VALUE
@@ -157,11 +157,11 @@ subtest 'to pass for another application' => sub {
 			WHERE s.payload = '"next"'}
 		),
 		'"real"',
-		'the job whose key it has taken arrives, and is the one that others wait for');
+		'a forged row does not shadow the real job with the same key');
 	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
 };
 
-subtest 'to send options that no application can give' => sub {
+subtest 'an outbox cannot send invalid options' => sub {
 	my @options = (
 		'{"queue": "shop"}',
 		'{"batch": 1}',
@@ -178,10 +178,10 @@ subtest 'to send options that no application can give' => sub {
 			FROM jobq.outbox WHERE error IS NOT NULL'
 		),
 		scalar @options,
-		'each job is refused');
+		'every job with invalid options is rejected');
 };
 
-subtest 'to change what the server knows of other applications' => sub {
+subtest "an outbox cannot modify another application's rows" => sub {
 	my $known =
 	  q{SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM jobq.outbox o WHERE sender = 'jobq_outbox_shop'};
 	my $before = sql($known);
@@ -208,13 +208,13 @@ subtest 'to change what the server knows of other applications' => sub {
 				return slurp_file($node->logfile, $offset) =~
 				  /sent $command, but only INSERT is allowed/;
 			},
-			"$command is refused");
+			"a replicated $command is rejected");
 		repair();
 	}
-	is(sql($known), $before, 'the rows are as they were');
+	is(sql($known), $before, "the other application's rows are unchanged");
 };
 
-subtest 'to send what the server cannot read' => sub {
+subtest "unreadable data stalls only the sender's outbox" => sub {
 	my $large = q{('{"a": [' || repeat('1e131071,', 9000) || '0]}')::jsonb};
 	my $deep = q{(repeat('[', 1001) || repeat(']', 1001))::jsonb};
 	my %refused = (
@@ -231,45 +231,45 @@ subtest 'to send what the server cannot read' => sub {
 	like(
 		sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'),
 		qr/^payload is too large/,
-		'the limit of the queue holds here');
+		"the queue's payload size limit applies to outbox jobs");
 
-	is(sql($stalled), '', 'outboxes that work are no problem');
+	is(sql($stalled), '', 'healthy outboxes are not reported as stalled');
 	app('evil',
 		q{ALTER TABLE jobq.outbox ALTER payload TYPE text;
 			INSERT INTO jobq.outbox (queue, payload, options) VALUES ('evil', 'no JSON', '{}')}
 	);
 	becomes(
 		"SELECT ($stalled) = 'jobq_outbox_evil'",
-		'problems() shows the outbox that stands still');
-	ok(applied('shop'), 'the other one continues');
+		'problems() reports the stalled outbox');
+	ok(applied('shop'), 'the other outbox keeps working');
 	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');
 	sql(qq{CREATE ROLE ${_}_worker; SELECT jobq.grant_queue('$_', '${_}_worker', '{consume}')})
 	  for qw(shop evil);
 	is(sql("SET ROLE evil_worker; $stalled"),
-		'jobq_outbox_evil', 'the workers that wait for its jobs see it');
-	is(sql("SET ROLE shop_worker; $stalled"), '', 'and other tenants do not');
-	ok(repair(), 'it continues without the row');
+		'jobq_outbox_evil', "the affected tenant's workers can see the stalled outbox");
+	is(sql("SET ROLE shop_worker; $stalled"), '', 'other tenants cannot see the stalled outbox');
+	ok(repair(), 'the outbox recovers once the bad row is removed');
 };
 
-subtest 'an outbox that is connected, but does not get on' => sub {
+subtest 'an outbox is connected but makes no progress' => sub {
 	my $locker = JobqSession->new($node);
 	$locker->query(q{BEGIN; SELECT jobq.enqueue('shop', unique_key => 'held')});
 	app('shop', q{SELECT jobq.enqueue('shop', unique_key => 'held')});
 	becomes(
 		q{SELECT array_agg(key) = '{jobq_outbox_shop}'
 			FROM jobq.problems('0') WHERE kind = 'outbox_stalled'},
-		'shows in problems(), too');
+		'problems() reports an outbox that is blocked on a lock');
 	sql(q{SELECT pg_cancel_backend(pid) FROM pg_stat_subscription WHERE subname = 'jobq_outbox_shop'}
 	);
 	becomes(
 		q{SELECT count(*) = 1 FROM jobq.problems('1 hour')
 			WHERE key = 'jobq_outbox_shop' AND message LIKE '%after an error%'},
-		'and before min_wait if it has failed there');
+		'problems() reports a failed outbox without waiting for min_wait');
 	$locker->close;
 	applied('shop');
 };
 
-subtest 'to prepare the installation of an outbox' => sub {
+subtest 'planted objects cannot hijack the outbox installation' => sub {
 	my $file = slurp_file('tools/jobq-outbox.sql');
 	sql('CREATE DATABASE fresh OWNER evil');
 	for my $trap (
@@ -291,14 +291,14 @@ subtest 'to prepare the installation of an outbox' => sub {
 		RETURNS text LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'},
 		'fresh');
 	is(sql("SET search_path = public; $file SHOW search_path", 'fresh'),
-		'public', 'the file neither uses nor changes the search_path');
+		'public', 'the script neither uses nor changes the search_path');
 	my $granted =
 	  q{SELECT (pg_identify_object(classid, objid, 0)).type FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
 		WHERE CASE WHEN datname = 'fresh' THEN (pg_identify_object(classid, objid, 0)).identity LIKE 'jobq%' END};
 	is(sql($granted, 'fresh'), '', 'default privileges do not apply');
 	is(sql("GRANT EXECUTE ON FUNCTION jobq.enqueue TO evil; $file $granted", 'fresh'),
-		'function', 'a second run keeps a grant');
-	is(state_of("SET SESSION AUTHORIZATION shop; $file", 'shop'), '00000', 'it needs no superuser');
+		'function', 'rerunning the script preserves grants');
+	is(state_of("SET SESSION AUTHORIZATION shop; $file", 'shop'), '00000', 'the script does not require a superuser');
 };
 
 verify_ok($node);

@@ -9,7 +9,7 @@ use Jobq;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# On two shards, and those whose queues belong together on one.
+# Regression tests by shard count. Tests whose queues must be colocated use one shard.
 my %files = (
 	2 => [qw(enqueue extend groups_take libraries priorities)],
 	1 => [
@@ -17,11 +17,13 @@ my %files = (
 		  dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs
 		  schedule_changes schedules steps unique)
 	]);
-# Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out.
+# Statements to skip. These include counts of ready jobs, which would depend on timing once we skip
+# the statements that release leases.
 my $own = qr/jobq\.jobs\s+WHERE\ state\ =\ 'ready';|test_clock|backlogs|left_over|FROM\ rates
 	|\bleases\(|assert_lease|once|fence|metric(s|_values)\(|jobq\.wait\(|jobq_internal\./x;
 
-# Through a router, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
+# Through a router, each call is its own transaction, so split a SELECT of several calls into one
+# statement per call.
 sub one_by_one
 {
 	my ($statement) = @_;
@@ -30,7 +32,8 @@ sub one_by_one
 	return $statement =~ s/\G(?:SELECT |,\s+)($call)(?:;\n)?/SELECT $1;\n/gr;
 }
 
-# The statements of a psql script that can mean the same on both.
+# Filters a psql script down to the statements that should behave the same with and without a
+# router.
 sub statements
 {
 	my ($text) = @_;
@@ -43,7 +46,7 @@ sub statements
 		# PL/Proxy connects as the current role.
 		$statement =~ s/^(CREATE ROLE [\w, ]+)(?=;)/$1 LOGIN/mg;
 		my $in_transaction = $block || $statement =~ /^\s+ROLLBACK;/m;
-		# What such a transaction would have caused never comes true.
+		# Also skip waiting for the effects of a skipped transaction.
 		push @kept, one_by_one($statement)
 		  unless $in_transaction
 		  || $statement =~ $own
@@ -73,7 +76,7 @@ append_to_file("$dir/sql/include/$_.sql",
 	statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql")))
   for qw(dependencies groups);
 
-# The views that a router does not have, because they can be large.
+# Emulate the views that a router omits because they can be large.
 my $views = sql(<<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
 SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE plproxy AS $$
 	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$;
@@ -115,7 +118,8 @@ sub compare
 	my @new = ([ $node, 'direct' ], [ $router_on, 'router' ], @db);
 	$_->[0]->safe_psql('postgres', "CREATE DATABASE $_->[1]") for @new;
 	$_->[0]->safe_psql($_->[1], 'CREATE EXTENSION jobq') for $new[0], @db;
-	# Ids depend on when the scheduler runs. With other ones here, a statement that prints an id always fails.
+	# IDs depend on scheduler timing. Offset them here, so that a statement that prints an ID fails
+	# reliably rather than occasionally.
 	sql(q{SELECT setval('jobq_internal.job_block_seq', 1000)}, 'direct');
 	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_shard($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
@@ -127,9 +131,9 @@ sub compare
 			$views"
 	);
 	my ($direct, $router) = map { answers(@$_, $script) } @new[ 0, 1 ];
-	# The same errors on both sides would prove nothing.
+	# Skipping a statement could make later ones fail on both sides, which would prove nothing.
 	is(join('', $direct =~ /^(.*\nERROR:  (?:42883|42P01|P0001)\n)/mg),
-		'', "$file: no statement lacks what was left out");
+		'', "$file: no statement depends on a skipped statement");
 	my $same = is($router eq $direct ? 'same' : 'different',
 		'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a router');
 	unless ($same)
@@ -138,7 +142,7 @@ sub compare
 		append_to_file("$dir/$file.router", $router);
 		diag(`diff -U3 $dir/$file.direct $dir/$file.router`);
 	}
-	verify_ok($_->[0], "$file: jobq.verify() finds nothing", $_->[1]) for @db;
+	verify_ok($_->[0], "$file: verify() passes", $_->[1]) for @db;
 	$_->[0]->safe_psql('postgres', "DROP DATABASE $_->[1] WITH (FORCE)") for @new;
 	return;
 }

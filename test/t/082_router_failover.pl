@@ -1,5 +1,5 @@
-# Groups on several servers, while one server is killed, and while jobq-move replaces another one by its standby: two
-# routers continue, each with its PgBouncer, and the order inside the groups holds.
+# Run grouped jobs through two routers, each with its own PgBouncer, while one server crashes and
+# jobq-move replaces another with its standby. Work must continue, with each group in order.
 use strict;
 use warnings;
 
@@ -52,5 +52,5 @@ $_->[0] = $standby for @db[ 2, 3 ];
 continues_ok(@$_) for @db;
 
 finish_load_ok();
-verify_ok($_->[0], "jobq.verify() finds nothing in $_->[1]", $_->[1]) for @db;
+verify_ok($_->[0], "verify() passes in $_->[1]", $_->[1]) for @db;
 done_testing();

@@ -1,5 +1,5 @@
-# An application enqueues in its own database and transaction. The relay brings each job to its
-# shard once, and those of a group in the order of their commits, also when both servers crash.
+# An application enqueues jobs transactionally in its own database. The relay must deliver each job
+# to its shard exactly once, and grouped jobs in commit order, even if both servers crash.
 use strict;
 use warnings;
 
@@ -24,7 +24,7 @@ sql("CREATE SCHEMA jobq_far;
 	CREATE EXTENSION jobq_router SCHEMA jobq_far CASCADE;
 	SELECT jobq_router.set_shards(ARRAY[$at])"
 );
-# The owner of the queue is no superuser.
+# The queue owner is not a superuser.
 $_->safe_psql('postgres', 'CREATE ROLE seller LOGIN') for $app, $far;
 $far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
 sql(q{GRANT USAGE ON SCHEMA jobq TO seller;
@@ -45,33 +45,33 @@ sub crash
 	return;
 }
 
-# While the shards are away, a job loses none of its attempts, even if it has only one.
+# A shard outage must not use up a job's attempts, even if it has only one.
 $far->stop('fast');
 my $single = sql(q{SELECT jobq.enqueue('orders/2', '"single"', max_attempts => 1)});
 becomes(
 	"SELECT bool_or(message LIKE '%does not%' OR message LIKE '%connect%')
 		FROM jobq.explain_job($single)",
-	'explain_job tells why the job is still here',
+	'explain_job() reports why the job has not been relayed',
 	node => $app);
 $far->start;
 becomes(
 	"SELECT state = 'completed' FROM jobq.job($single)",
-	'a job with one attempt arrives',
+	'a single-attempt job is relayed after the outage',
 	node => $app);
 my ($there) = grep { $_ } map {
 	$far->safe_psql($_,
 		q{SELECT concat_ws(' ', payload, max_attempts) FROM jobq.dequeue('orders/2')})
 } @db;
-is($there, '"single" 1', 'and still has one');
+is($there, '"single" 1', 'the relayed job keeps max_attempts = 1');
 $far->safe_psql($_, q{SELECT jobq.alter_queue('orders/2', max_attempts => 9)}) for @db;
 my $plain = sql(q{SELECT jobq.enqueue('orders/2', '"plain"')});
 becomes(
 	"SELECT state = 'completed' FROM jobq.job($plain)",
-	'a job without max_attempts arrives',
+	'a job without max_attempts is relayed',
 	node => $app);
 ($there) = grep { $_ }
   map { $far->safe_psql($_, q{SELECT max_attempts FROM jobq.jobs WHERE payload = '"plain"'}) } @db;
-is($there, 9, 'and has those of the queue on its shard');
+is($there, 9, "the relayed job gets the shard queue's default max_attempts");
 $far->safe_psql(
 	$_, q{SELECT jobq.drop_queue('orders/2', force => true); SELECT jobq.create_queue('orders/2');
 		SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
@@ -89,7 +89,7 @@ is( (   sqlstate_of(
 			q{BEGIN; INSERT INTO orders VALUES (0); SELECT jobq_far.enqueue('orders/2', '0'); COMMIT}
 		))[0],
 	'25001',
-	'a direct call in a transaction that has written is refused');
+	'a direct router call is rejected in a transaction with writes');
 for my $n (1 .. 30)
 {
 	sql(qq{BEGIN; INSERT INTO orders VALUES ($n);
@@ -101,9 +101,9 @@ for my $n (1 .. 30)
 	crash($app) if $n == 10;
 	crash($far) if $n == 20;
 }
-becomes(sub { return arrived() == 300; }, 'each job arrives');
-becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs}, 'the application is rid of them');
-is(arrived(), 300, 'and arrives once');
+becomes(sub { return arrived() == 300; }, 'all jobs reach their shards');
+becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs}, 'the local copies are completed');
+is(arrived(), 300, 'no job is relayed twice');
 
 my (%last, $disorder);
 my $jobs = 0;
@@ -125,10 +125,11 @@ for my $db (@db)
 		$jobs++;
 	}
 }
-is($jobs, 300, 'they can be taken');
-is($disorder, undef, 'each group in the order of its commits, with names, priorities and headers');
+is($jobs, 300, 'all relayed jobs can be claimed');
+is($disorder, undef, 'relayed jobs keep their commit order, names, priorities and headers');
 
-# The options of a job arrive with it, so that the last content of a debounce is not dropped there.
+# Options are relayed too. Otherwise, the shard would drop a debounced job's latest payload as a
+# duplicate.
 for my $content (1, 2)
 {
 	my $job = sql(
@@ -137,7 +138,7 @@ for my $content (1, 2)
 	);
 	becomes(
 		"SELECT state = 'completed' FROM jobq.job($job)",
-		"content $content is relayed",
+		"payload $content is relayed",
 		node => $app);
 }
 is( join(
@@ -147,7 +148,7 @@ is( join(
 				q{SELECT payload, timeout FROM jobq_internal.job WHERE unique_key = 'k'})
 		} @db),
 	'2|01:00:00',
-	'and replaces the one before');
-verify_ok($far, "jobq.verify() finds nothing in $_", $_) for @db;
+	'the second payload replaces the first on the shard');
+verify_ok($far, "verify() passes in $_", $_) for @db;
 verify_ok($app);
 done_testing();

@@ -1,5 +1,6 @@
-# Roles without privileges try to become other roles through a router, and tenants try to make the
-# relayed jobs of others vanish. The shard trusts the router, as it does with peer or a certificate.
+# Unprivileged roles try to impersonate others through a router, and tenants try to suppress each
+# other's relayed jobs. The shard trusts the router, as it would with peer or certificate
+# authentication.
 use strict;
 use warnings;
 
@@ -14,14 +15,14 @@ need_extension('plproxy', $node);
 my $superuser = sql('SELECT current_user');
 my $shard = $node->connstr('shard') =~ s/'//gr;
 
-# Returns the SQLSTATE of statements that a role runs.
+# Runs statements as a role, and returns the SQLSTATE.
 sub state_as
 {
 	my ($role, $statements, $db) = @_;
 	return (sqlstate_of($node, "SET SESSION AUTHORIZATION $role; $statements", $db))[0];
 }
 
-# The database postgres is the router, and has jobq itself. mallory owns it.
+# Database postgres is the router, and also has jobq installed. It is owned by mallory.
 sql('CREATE DATABASE shard');
 sql(q{CREATE ROLE mallory LOGIN; CREATE ROLE seller LOGIN; ALTER DATABASE postgres OWNER TO mallory}
 );
@@ -29,10 +30,10 @@ sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('payroll'), jobq.create_qu
 	SELECT jobq.enqueue('payroll'); SELECT jobq.grant_queue('mail', 'seller', '{enqueue}');
 	SELECT jobq.grant_queue('other', 'mallory', '{enqueue,consume}')}, 'shard');
 
-subtest 'to prepare the installation' => sub {
+subtest 'planted objects cannot hijack the router installation' => sub {
 	sql('CREATE SCHEMA theirs AUTHORIZATION mallory');
 	is(state_as($superuser, 'CREATE EXTENSION jobq_router SCHEMA theirs CASCADE'),
-		'42501', 'the schema of another role is refused');
+		'42501', "installing into another role's schema is rejected");
 	sql('CREATE EXTENSION plproxy; CREATE SCHEMA far; CREATE EXTENSION jobq_router SCHEMA far CASCADE'
 	);
 	is( state_as(
@@ -45,9 +46,9 @@ subtest 'to prepare the installation' => sub {
 					\$\$SELECT '$shard user=$superuser'\$\$;
 				SELECT * FROM far.dequeue('payroll')}),
 		'42501',
-		'a role cannot name the shards before the administrator does');
+		'a role cannot configure shards before the administrator does');
 	is(state_as($superuser, "SELECT jobq_router.set_shards(ARRAY['$_'])"),
-		'22023', 'an address that would be the same role for all, or tell a password')
+		'22023', 'a shard address with a user or password is rejected')
 	  for "$shard user=$superuser", "$shard password = x",
 	  "postgresql://$superuser\@localhost/shard";
 	my $early = JobqSession->new($node, user => 'mallory');
@@ -56,7 +57,7 @@ subtest 'to prepare the installation' => sub {
 	is( $early->state(
 			"CREATE USER MAPPING FOR CURRENT_USER SERVER jobq OPTIONS (user '$superuser')"),
 		'42501',
-		'a snapshot from before hides no mapping from the check');
+		'an old snapshot does not bypass the user mapping check');
 	$early->close;
 	is( state_as(
 			$superuser,
@@ -67,31 +68,31 @@ subtest 'to prepare the installation' => sub {
 		'42501', 'only a superuser sets the addresses');
 };
 
-subtest 'to connect as another role' => sub {
+subtest 'a role cannot connect to a shard as another role' => sub {
 	my $mapping = 'USER MAPPING FOR CURRENT_USER SERVER jobq';
 	my $take = q{SELECT * FROM far.dequeue('payroll')};
 
-	is(state_as('mallory', $take), '42501', 'the shard refuses the role');
+	is(state_as('mallory', $take), '42501', "the shard denies access to another tenant's queue");
 	is(state_as('mallory', qq{CREATE $mapping OPTIONS ($_ '$superuser')}),
-		'42501', "a mapping with the option $_")
+		'42501', "a user mapping with option $_ is rejected")
 	  for 'user', '"USER"';
 	is(state_as('mallory', "DO \$\$BEGIN CREATE $mapping OPTIONS (user '$superuser'); END\$\$"),
-		'42501', 'also in a function');
+		'42501', 'a user mapping created in a DO block is checked too');
 	is( state_as(
 			'mallory', "ALTER USER MAPPING FOR PUBLIC SERVER jobq OPTIONS (user '$superuser')"),
 		'42501',
-		'the mapping of all roles');
+		'a role cannot alter the PUBLIC user mapping');
 	is( state_as(
 			'mallory',
 			"CREATE $mapping OPTIONS (password \$\$x' dbname='none\$\$); SELECT * FROM far.dequeue('other')"
 		),
 		'00000',
-		'a role can set its password, and a quote in it changes nothing else');
+		'a role can set its password, but cannot inject options through it');
 	is(state_as('mallory', "ALTER $mapping OPTIONS (ADD user '$superuser')"),
-		'42501', 'but it cannot add a user later');
+		'42501', 'a role cannot add a user option to its mapping');
 	is(state_as('mallory', 'ALTER EVENT TRIGGER jobq_router_user_mapping DISABLE'),
-		'42501', 'nor turn the check off');
-	is(state_as('mallory', $take), '42501', 'the shard still refuses the role');
+		'42501', 'a role cannot disable the user mapping check');
+	is(state_as('mallory', $take), '42501', 'the shard still denies access after the mapping attempts');
 	is( state_as(
 			$superuser,
 			"ALTER USER MAPPING FOR mallory SERVER jobq OPTIONS (user 'seller');
@@ -101,8 +102,8 @@ subtest 'to connect as another role' => sub {
 		'a superuser can map a role');
 };
 
-subtest 'to have a superuser run a function' => sub {
-	# These fit the arguments better than the built-in functions do.
+subtest 'a role cannot trick a superuser into running its function' => sub {
+	# These overloads match the argument types better than the built-in functions.
 	sql(qq{SET SESSION AUTHORIZATION mallory;
 		CREATE FUNCTION public.$_ LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'}
 	  )
@@ -114,20 +115,20 @@ subtest 'to have a superuser run a function' => sub {
 			WHERE p.pronamespace IN ('far'::regnamespace, 'jobq_router'::regnamespace) AND l.lanname = 'plpgsql'
 				AND (p.proconfig @> '{"search_path=pg_catalog, pg_temp"}') IS NOT TRUE}),
 		'',
-		'each function in PL/pgSQL has its own search_path');
+		'every PL/pgSQL router function sets search_path');
 	is( sql(q{SELECT proname FROM pg_proc
 			WHERE pronamespace IN ('far'::regnamespace, 'jobq_router'::regnamespace) AND prosecdef}
 		),
 		'',
-		'no function runs as its owner');
+		'no router function is SECURITY DEFINER');
 	sql('DROP FUNCTION public.cardinality, public.array_remove, public.format');
 };
 
-subtest 'to crash the router' => sub {
+subtest 'a role cannot crash the router' => sub {
 	my $mapping = 'USER MAPPING FOR CURRENT_USER SERVER jobq';
 	sql('GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO mallory, PUBLIC');
 	is(state_as('mallory', "SELECT plproxy_fdw_validator($_, 1417)"),
-		'42501', "the validator with $_")
+		'42501', "calling the FDW validator with $_ is denied")
 	  for 'NULL', q{'{a}'};
 	like(state_as('mallory', "BEGIN; $_"), qr/^(00000|22023|42501|42601)$/, $_)
 	  for "CREATE $mapping", qq{CREATE $mapping OPTIONS ("=" '')},
@@ -136,7 +137,7 @@ subtest 'to crash the router' => sub {
 	server_alive_ok($node);
 };
 
-subtest 'to hide behind an old snapshot' => sub {
+subtest 'an old snapshot cannot hide role changes' => sub {
 	for ([ 'renamed', '', 'RENAME TO other' ], [ 'demoted', 'SUPERUSER', 'NOSUPERUSER' ])
 	{
 		my ($role, $before, $change) = @$_;
@@ -147,12 +148,12 @@ subtest 'to hide behind an old snapshot' => sub {
 		is( $early->state(
 				"CREATE USER MAPPING FOR CURRENT_USER SERVER jobq OPTIONS (user '$superuser')"),
 			'42501',
-			"a $role role");
+			"a $role role cannot map itself to a superuser");
 		$early->close;
 	}
 };
 
-subtest 'to take the keys of a relay' => sub {
+subtest "a tenant cannot hijack a relay's deduplication keys" => sub {
 	my $relayed = q{jobq._enqueue_relayed(%s, '%s', '0', NULL)};
 
 	sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller;
@@ -181,21 +182,21 @@ subtest 'to take the keys of a relay' => sub {
 	becomes(q{SELECT count(*) = 5 FROM jobq.jobs WHERE state = 'completed'},
 		'the relay sends the jobs');
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'mail'}, 'shard'),
-		5, 'all of them have arrived');
+		5, 'all relayed jobs arrive despite the key collisions');
 	is( sql("SET SESSION AUTHORIZATION seller; SELECT "
 			  . sprintf($relayed, 'k', 'mail')
 			  . " FROM unnest('$keys'::text[]) k",
 			'shard'),
 		sql('SELECT result FROM jobq.jobs ORDER BY job_id'),
-		'a relay that repeats its calls gets the same ids');
+		'repeated relay calls return the same job IDs');
 	is(state_as('mallory', 'SELECT ' . sprintf($relayed, q{'new'}, 'mail'), 'shard'),
-		'42501', 'a relay needs the privilege on the queue');
+		'42501', 'relaying requires the enqueue privilege');
 	is(state_as('mallory', qq{SELECT jobq._enqueue_relayed('bad', 'other', '0', '$_')}, 'shard'),
-		'22023', "it cannot have the options $_")
+		'22023', "a relayed job cannot have the options $_")
 	  for '{"queue": "mail"}', '{"after": [1]}', '{"batch": 1}';
 };
 
-subtest 'to read jobs without a queue' => sub {
+subtest 'a role without queue privileges cannot read jobs' => sub {
 	my $id = sql(
 		q{SELECT jobq.enqueue('payroll', '"MARK"', group_key => 'MARK', headers => '{"h": "MARK"}')},
 		'shard');
@@ -219,21 +220,21 @@ subtest 'to read jobs without a queue' => sub {
 		join "\n",
 		  $node->psql('postgres', "SET SESSION AUTHORIZATION stranger; $calls", on_error_stop => 0);
 	};
-	unlike($answers->(), qr/MARK/, 'no function or view shows content');
+	unlike($answers->(), qr/MARK/, 'no router function or view leaks job data');
 	sql(q{SELECT jobq.grant_queue('payroll', 'stranger', '{read}')}, 'shard');
-	like($answers->(), qr/MARK/, 'with the privilege, the same calls do');
+	like($answers->(), qr/MARK/, 'the same calls return job data with the read privilege');
 };
 
-subtest 'to lead a fix to another schema' => sub {
+subtest "fixes use the router's schema" => sub {
 	my $id = sql(
 		q{SELECT jobq.create_queue('jobq'); SELECT jobq.pause_queue('jobq'); SELECT jobq.enqueue('jobq')},
 		'shard') =~ s/.*\n//sr;
 	is( sql("SELECT fix FROM far.$_ WHERE kind = 'queue_paused'"),
 		"SELECT far.resume_queue(queue => 'jobq');",
-		"$_ names the router") for 'problems()', "explain_queue('jobq')", "explain_job($id)";
+		"the fix from $_ calls the router's schema") for 'problems()', "explain_queue('jobq')", "explain_job($id)";
 };
 
-subtest 'to set the search_path of a shard' => sub {
+subtest 'a shard owner cannot exploit search_path' => sub {
 	my $check = 'SELECT problem FROM jobq_router.check()';
 	my $trap = q{LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'};
 	sql(qq{ALTER DATABASE shard OWNER TO mallory; SET SESSION AUTHORIZATION mallory;
@@ -245,15 +246,15 @@ subtest 'to set the search_path of a shard' => sub {
 	like(
 		sql($check),
 		qr/pg_catalog must come first/,
-		'check() runs no code of the owner, and reports it');
+		"check() reports an unsafe search_path without running the owner's code");
 	is(state_as($superuser, q{SELECT far.enqueue('other')}),
-		'42501', 'a call is refused before its casts');
+		'42501', "a call is rejected before the owner's casts can run");
 	sql('ALTER DATABASE shard SET search_path = absent, pg_catalog');
 	is(state_as($superuser, q{SELECT far.enqueue('other')}),
-		'42501', 'also if the schema does not exist at this moment');
+		'42501', 'a nonexistent schema before pg_catalog is also rejected');
 	sql('ALTER DATABASE shard SET search_path = public');
 	is(sql($check), '', 'a search_path without pg_catalog is harmless');
-	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'and calls work');
+	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'calls work when search_path omits pg_catalog');
 	sql('CREATE DATABASE fake OWNER mallory');
 	sql("SET ROLE mallory; CREATE SCHEMA jobq; CREATE FUNCTION jobq.clock() RETURNS timestamptz $trap",
 		'fake');
@@ -262,12 +263,12 @@ subtest 'to set the search_path of a shard' => sub {
 			"BEGIN; SELECT jobq_router.set_shards(ARRAY['$shard dbname=fake']); SELECT jobq_router.clock(0)"
 		),
 		'42501',
-		'a false schema jobq is refused');
+		'a fake jobq schema is rejected');
 	is( sql("BEGIN; SELECT FROM jobq_router.set_shards(ARRAY['$shard dbname=template1']); $check")
 		  =~ s/^\n//r,
 		'The jobq extension is not installed on this shard.',
-		'check() reads no schema jobq without the extension');
+		'check() reports a shard without the extension');
 };
 
-verify_ok($node, "jobq.verify() finds nothing in $_", $_) for 'postgres', 'shard';
+verify_ok($node, "verify() passes in $_", $_) for 'postgres', 'shard';
 done_testing();

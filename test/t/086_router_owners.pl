@@ -1,5 +1,5 @@
-# The objects of a router always belong to the bootstrap superuser, also on a server without the
-# library. Another superuser, admin, installs, updates and restores the router.
+# A router's objects must always belong to the bootstrap superuser, even on a server without the
+# jobq library. A second superuser, admin, installs, updates and restores the router.
 use strict;
 use warnings;
 
@@ -29,21 +29,22 @@ my $objects =
 
 sub as_role { return (sqlstate_of($node, "SET SESSION AUTHORIZATION $_[0]; $_[1]", $_[2]))[0]; }
 
-# The router works, its guard works, and no other role has one of its objects.
+# Checks that the router works, that its ownership guard is active, and that admin owns none of its
+# objects.
 sub router_ok
 {
 	my ($name, $db) = @_;
 	is(sql('SELECT queue FROM far.queues', $db), 'mail', "$name: the router works");
-	is(as_role('admin', 'ALTER SCHEMA far OWNER TO app', $db), '42501', "$name: it is guarded");
+	is(as_role('admin', 'ALTER SCHEMA far OWNER TO app', $db), '42501', "$name: the router schema cannot be given away");
 	is(as_role('app', q{SELECT far.plproxy_fdw_validator('{}', 0)}, $db),
-		'42501', "$name: PL/Proxy's functions are closed");
+		'42501', "$name: ordinary roles cannot call PL/Proxy's functions");
 	is( sql(qq{($objects) INTERSECT SELECT i.type || ' ' || i.identity
 			FROM pg_shdepend, pg_identify_object(classid, objid, 0) i
 			WHERE refobjid = 'admin'::regrole
 				AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())},
 			$db),
 		'',
-		"$name: REASSIGN OWNED would find none of its objects");
+		"$name: the installer owns no router objects");
 	return;
 }
 
@@ -51,17 +52,17 @@ sql(q{SELECT jobq.create_queue('mail')}, 'postgres', $shard);
 sql('CREATE ROLE admin SUPERUSER LOGIN; CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO app;
 	CREATE SCHEMA far AUTHORIZATION admin; GRANT ALL ON SCHEMA far TO app');
 
-subtest 'the installation' => sub {
-	is(as_role('admin', $install), '42501', 'is refused while another role can create objects');
+subtest 'installation requires a safe schema' => sub {
+	is(as_role('admin', $install), '42501', 'installation fails if another role has CREATE on the schema');
 	my $open = JobqSession->new($node, user => 'app');
 	$open->query('BEGIN; CREATE FUNCTION far.job(int) RETURNS int RETURN 1');
 	sql('REVOKE CREATE ON SCHEMA far FROM app');
-	is(as_role('admin', $install), '55006', 'and while such an object is not committed');
+	is(as_role('admin', $install), '55006', 'installation fails while another role has an uncommitted object in the schema');
 	$open->close;
 	for ([ 'FUNCTION far.job(int)', 'RETURNS int RETURN 1' ], [ 'SCHEMA plproxy', '' ])
 	{
 		sql("CREATE @$_; ALTER $_->[0] OWNER TO app");
-		is(as_role('admin', $install), '42501', "is refused beside $_->[0] of another role");
+		is(as_role('admin', $install), '42501', "installation fails if another role owns $_->[0]");
 		sql("DROP $_->[0]");
 	}
 	sql('SET ROLE app;
@@ -76,7 +77,7 @@ subtest 'the installation' => sub {
 	is($early->state('CREATE TABLE far.t ()'),
 		'40001', 'an older snapshot does not hide the router');
 	$early->close;
-	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'a false schema jobq gets no relay');
+	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'no relay is installed for a fake jobq schema');
 	is( as_role(
 			'app',
 			'CREATE TABLE t (id serial PRIMARY KEY); CREATE TEMP TABLE u (); GRANT ALL ON t TO admin; DROP TABLE t'
@@ -85,7 +86,7 @@ subtest 'the installation' => sub {
 		'other DDL works');
 };
 
-subtest 'objects that a snapshot does not show' => sub {
+subtest 'the guard covers objects created after a snapshot' => sub {
 	my $early = JobqSession->new($node);
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; SAVEPOINT s');
 	sql("SET ROLE admin;
@@ -98,23 +99,23 @@ subtest 'objects that a snapshot does not show' => sub {
 	$early->close;
 };
 
-subtest 'each member keeps its owner' => sub {
+subtest 'router objects cannot change owner' => sub {
 	my @objects = split /\n/, sql($objects);
 	my $session = JobqSession->new($node);
-	cmp_ok(scalar @objects, '>', 150, 'there are many');
+	cmp_ok(scalar @objects, '>', 150, 'the router has more than 150 objects');
 	$session->query('SET session_replication_role = replica');
 	for my $role ('app', 'pg_database_owner')
 	{
 		is(join("\n", grep { $session->state("ALTER $_ OWNER TO $role") ne '42501' } @objects),
-			'', "none goes to $role");
+			'', "no router object can be given to $role");
 	}
 	$session->close;
 	is(as_role('admin', 'ALTER SCHEMA far OWNER TO admin; ALTER SERVER jobq OWNER TO admin'),
-		'00000', 'a dump can name another superuser');
+		'00000', 'assigning another superuser as owner is accepted, for restores');
 	router_ok('installed');
 };
 
-subtest 'no object of another role joins them' => sub {
+subtest "other roles' objects cannot be added to the router" => sub {
 	is(as_role('app', $_), '42501', $_)
 	  for 'CREATE FUNCTION far.job(int) RETURNS int RETURN 1',
 	  'ALTER FUNCTION public.job SET SCHEMA far',
@@ -122,25 +123,25 @@ subtest 'no object of another role joins them' => sub {
 	  'CREATE OPERATOR public.=== (function = int4eq, leftarg = int, rightarg = int, commutator = OPERATOR(far.===))',
 	  'CREATE EXTENSION hstore SCHEMA far', 'CREATE EXTENSION hstore SCHEMA jobq_router',
 	  'CREATE SCHEMA plproxy', 'ALTER SCHEMA jobq RENAME TO plproxy';
-	is(as_role('app', 'BEGIN; CREATE EXTENSION tcn'), '00000', 'an extension in another schema');
+	is(as_role('app', 'BEGIN; CREATE EXTENSION tcn'), '00000', 'an extension can be installed in an unrelated schema');
 	is(as_role('admin', "ALTER EXTENSION jobq_router ADD $_"), '42501', "ADD $_")
 	  for 'FUNCTION public.job', 'SCHEMA public';
 };
 
 subtest 'dump and restore' => sub {
 	my $file = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
-	$node->command_ok([ 'pg_dump', '-f', $file, 'postgres' ], 'pg_dump');
+	$node->command_ok([ 'pg_dump', '-f', $file, 'postgres' ], 'pg_dump succeeds');
 	unlike(
 		slurp_file($file),
 		qr/^(GRANT|REVOKE) .* ON (FUNCTION|TABLE) /m,
-		'the members have their initial privileges');
+		'the dump has no grants on extension members');
 	sql('CREATE DATABASE restored');
 	$node->command_ok(
 		[ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-U', 'admin', '-f', $file, 'restored' ],
-		'restore');
+		'the restore succeeds');
 	router_ok('restored', 'restored');
 	is(as_role('admin', 'DROP EXTENSION jobq_router; ALTER SCHEMA far OWNER TO app', 'restored'),
-		'00000', 'the guard ends with the extension');
+		'00000', 'dropping the extension removes the guard');
 };
 
 subtest 'an update script' => sub {
@@ -152,11 +153,11 @@ subtest 'an update script' => sub {
 		$script,
 		'CREATE VIEW @extschema@.added AS SELECT 1; GRANT SELECT ON @extschema@.added TO PUBLIC;
 			CREATE SCHEMA added; CREATE TYPE added.pair AS (a int); DROP FUNCTION jobq_router.check;');
-	is(as_role('admin', 'ALTER EXTENSION jobq_router UPDATE TO next'), '00000', 'runs');
+	is(as_role('admin', 'ALTER EXTENSION jobq_router UPDATE TO next'), '00000', 'the update script runs');
 	router_ok('updated');
 };
 
-subtest 'pg_upgrade' => sub {
+subtest 'the router survives pg_upgrade' => sub {
 	my ($old, $cwd) = ($node, getcwd());
 	$old->stop;
 	$node = jobq_node('upgraded', preload => '', start => 0);
@@ -168,7 +169,7 @@ subtest 'pg_upgrade' => sub {
 			'-B', $bin, '-s', $node->host,
 			'-p', $old->port, '-P', $node->port
 		],
-		'runs');
+		'pg_upgrade succeeds');
 	chdir $cwd;
 	$node->start;
 	router_ok('upgraded');

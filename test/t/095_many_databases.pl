@@ -1,5 +1,5 @@
-# 128 databases work with the default settings of jobq, although the server has only three worker
-# slots for them, and the first databases are never idle.
+# 128 databases must work with jobq's default settings, even though they share three worker slots
+# and the first few are never idle.
 use strict;
 use warnings;
 
@@ -33,19 +33,19 @@ for my $i (0 .. $#databases)
 is( scalar(
 		grep {
 			!poll_until(
-				"the job of $_", q{SELECT EXISTS (SELECT FROM jobq_internal.history)},
+				"the job in $_ runs", q{SELECT EXISTS (SELECT FROM jobq_internal.history)},
 				db => $_,
 				long => 1)
 		} @databases),
 	0,
 	'each database runs its job');
 
-# After a restart, the launcher has to find the databases without a call in them.
+# After a restart, the launcher must find the databases without any client calling jobq.
 sql(q{SELECT jobq.enqueue('q', '"last"', delay => '2 s')}, $databases[-1]);
 $node->restart;
 becomes(
 	q{SELECT EXISTS (SELECT FROM jobq_internal.history WHERE payload = '"last"')},
-	'after a restart, too',
+	'the last database runs its job after a restart',
 	db => $databases[-1],
 	long => 1);
 

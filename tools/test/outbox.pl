@@ -1,5 +1,5 @@
-# An application whose server has no jobq enqueues by an outbox. A server that has jobq gets each
-# job once, in the order of the commits.
+# An application on a server without jobq enqueues through an outbox. The jobq server must receive
+# each job exactly once, in commit order.
 use strict;
 use warnings;
 
@@ -14,7 +14,7 @@ $node = jobq_node('main', conf => "wal_retrieve_retry_interval = 100ms\n");
 
 sub app { return sql(shift, 'postgres', $app); }
 
-# Everything that was enqueued has come.
+# Checks that $n more jobs arrive.
 my $sent = 0;
 
 sub arrived
@@ -34,14 +34,14 @@ sub install
 		],
 		shift);
 }
-install('the outbox is plain SQL');
+install('the outbox installs on a server without jobq');
 for my $function (qw(enqueue enqueue_many _enqueue))
 {
 	my $arguments =
 	  "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
-	is(app($arguments), sql($arguments), "$function() has the same arguments and result");
+	is(app($arguments), sql($arguments), "the outbox's $function() has the same signature as jobq's");
 }
-# The role that the documentation asks for: it may replicate, and has no other privilege.
+# As documented, the role has REPLICATION and no other privileges.
 app('CREATE ROLE receiver LOGIN REPLICATION');
 my $connection = $app->connstr('postgres') . ' user=receiver';
 
@@ -64,67 +64,67 @@ sub create_queue
 }
 create_queue('orders');
 connect_both();
-arrived('a job from before the setup', 1);
+arrived('a job enqueued before the subscription arrives', 1);
 my $open = JobqSession->new($app);
 $open->query(q{BEGIN; SELECT setval('jobq.outbox_trimmed', 1)});
 $open->query(q{SELECT jobq.enqueue('orders', '"rolled back"')});
 app(q{ALTER ROLE CURRENT_USER SET lock_timeout = '10s'});
-install('the file can be run again, while a transaction that has enqueued is open');
+install('rerunning the script does not block on an uncommitted enqueue');
 app('ALTER ROLE CURRENT_USER RESET lock_timeout');
 $open->query('ROLLBACK');
 $open->close;
 app(q{SELECT jobq.enqueue('orders', '"updated"')});
-arrived('a job from after that', 1);
+arrived('a job enqueued after rerunning the script arrives', 1);
 
-subtest 'what an application asks for' => sub {
+subtest 'enqueue() options' => sub {
 	my ($state, $message) = sqlstate_of($app, q{SELECT jobq.enqueue('orders', batch => 1)});
-	is($state, '0A000', 'no batches');
+	is($state, '0A000', 'the outbox rejects batches');
 	app(q{BEGIN; SELECT jobq.enqueue('orders', '"rolled back"'); ROLLBACK});
 	app(q{SELECT jobq.enqueue('orders', '{"a": null}', 'ship', -3, '1 hour',
 		group_key => 'g', unique_key => 'u', max_attempts => 7, timeout => '1 min',
 		expires_in => '2 hours', headers => '{"h": null}', group_lease => '5 min')});
-	arrived('one job', 1);
+	arrived('only the committed job arrives', 1);
 	is( sql(q{SELECT payload, name, priority, state, group_key, unique_key, max_attempts, headers,
 				run_at BETWEEN now() + interval '59 min' AND now() + interval '1 hour',
 				expires_at BETWEEN now() + interval '119 min' AND now() + interval '2 hours'
 			FROM jobq.jobs WHERE name = 'ship'}
 		),
 		'{"a": null}|ship|-3|delayed|g|u|7|{"h": null}|t|t',
-		'all arguments come along');
+		'all enqueue() arguments are preserved');
 	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])}
 	);
-	arrived('two jobs', 2);
+	arrived('a job and its dependent arrive', 2);
 	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"second"'}),
-		'pending', 'a job waits for another one of the outbox');
+		'pending', 'an outbox job can depend on another');
 };
 
-subtest 'what the libraries call' => sub {
+subtest '_enqueue(), as called by the client libraries' => sub {
 	my $short = q{SELECT jobq._enqueue('orders', '"short"', 'library', NULL)};
 	app('CREATE ROLE web; GRANT USAGE ON SCHEMA jobq TO web');
-	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', 'needs the privilege to enqueue');
+	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', '_enqueue() is denied without EXECUTE on enqueue()');
 	app('GRANT EXECUTE ON FUNCTION jobq.enqueue TO web');
-	like(app("SET ROLE web; $short"), qr/^\d+$/, 'and no other');
+	like(app("SET ROLE web; $short"), qr/^\d+$/, 'EXECUTE on enqueue() is enough for _enqueue()');
 	app(q{SELECT jobq._enqueue('orders', '"with options"', 'library',
 		'{"priority": "5", "headers": {"h": 1}, "timeout": null}')}
 	);
-	arrived('both jobs', 2);
+	arrived('both _enqueue() jobs arrive', 2);
 	is( sql(q{SELECT payload, priority FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}),
 		qq{"short"|1000\n"with options"|5},
-		'NULL means the default');
+		'_enqueue() applies the given options and defaults the rest');
 };
 
-subtest 'many jobs in one call' => sub {
+subtest 'enqueue_many()' => sub {
 	is( app(q{SELECT ord, status FROM jobq.enqueue_many('orders', '["a", "b", null]', 'many',
 			group_keys => '{x,NULL,y}', headers => '[null, {"h": 1}, null]')}
 		),
 		"1|inserted\n2|inserted\n3|inserted",
-		'one row for each');
-	arrived('all of them', 3);
+		'enqueue_many() returns one row per job');
+	arrived('all enqueue_many() jobs arrive', 3);
 	is( sql(q{SELECT payload, group_key, headers FROM jobq.jobs WHERE name = 'many' ORDER BY job_id}
 		),
 		qq{"a"|x|\n"b"||{"h": 1}\nnull|y|},
-		'each with what belongs to it');
-	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}), '0', 'none');
+		'each job keeps its payload, group key and headers');
+	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}), '0', 'an empty array enqueues no jobs');
 	for my $call (
 		q{enqueue_many('orders', '{}')},
 		q{enqueue_many('orders', '[1, 2]', group_keys => '{a}')},
@@ -133,56 +133,56 @@ subtest 'many jobs in one call' => sub {
 		is((sqlstate_of($app, "SELECT jobq.$call"))[0], '22023', $call);
 	}
 	is((sqlstate_of($app, q{SELECT jobq.enqueue('orders', NULL)}))[0],
-		'22004', 'a payload that is NULL');
+		'22004', 'a null payload is rejected');
 };
 
-subtest 'the order of the commits' => sub {
+subtest 'commit order' => sub {
 	my ($first, $second) = map { JobqSession->new($app) } 1, 2;
 	$first->query('BEGIN');
 	$first->query(q{SELECT jobq.enqueue('orders', '"commits last"', group_key => 'order')});
 	$second->query(q{SELECT jobq.enqueue('orders', '"commits first"', group_key => 'order')});
 	$first->query('COMMIT');
 	$_->close for $first, $second;
-	arrived('both', 2);
+	arrived('jobs from both transactions arrive', 2);
 	is( sql(q{SELECT string_agg(payload::text, ', ' ORDER BY group_seq)
 			FROM jobq.jobs WHERE group_key = 'order'}
 		),
 		'"commits first", "commits last"',
-		'is that of the group');
+		"a group's jobs are ordered by commit");
 };
 
-subtest 'a job that is refused' => sub {
+subtest 'rejected jobs' => sub {
 	app(q{SELECT jobq.enqueue('unknown', '"kept"'); SELECT jobq.enqueue('orders', '"after it"')});
-	arrived('does not stop the others', 2);
+	arrived('a rejected job does not block later jobs', 2);
 	is( sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}),
 		'unknown|"kept"|permission denied for queue "unknown"|',
-		'is kept');
-	like(sql('SELECT jobq.metrics()'), qr/^jobq_outbox_refused 1$/m, 'metrics() counts it');
+		'a rejected job is retained with its error');
+	like(sql('SELECT jobq.metrics()'), qr/^jobq_outbox_refused 1$/m, 'metrics() counts the rejected job');
 	app(q{SELECT jobq.enqueue('orders', '"never valid"', priority => 100000)});
-	arrived('nor does one that can never be enqueued', 1);
-	is(sql('SELECT jobq.retry_outbox()'), '0', 'cannot be enqueued yet');
+	arrived('a permanently invalid job is received', 1);
+	is(sql('SELECT jobq.retry_outbox()'), '0', 'retry_outbox() enqueues nothing while the queue is missing');
 	create_queue('unknown');
-	is(sql('SELECT jobq.retry_outbox()'), '1', 'is enqueued again');
-	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}), '"kept"', 'as it was');
+	is(sql('SELECT jobq.retry_outbox()'), '1', 'retry_outbox() enqueues the job once its queue exists');
+	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}), '"kept"', 'the retried job keeps its payload');
 	is( sql(q{SELECT payload FROM jobq.outbox WHERE error IS NOT NULL}),
 		'"never valid"',
-		'and the other one is still there');
+		'the invalid job stays rejected');
 	is( sql(q{SELECT jobq.discard_outbox(source, ARRAY[id, id - 1])
 			FROM jobq.outbox WHERE error IS NOT NULL}
 		),
 		'1',
-		'until it is given up');
+		'discard_outbox() discards only the rejected job');
 	is(sql(q{SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL}),
-		'0', 'and no alarm remains');
+		'0', 'no rejected jobs remain');
 };
 
-subtest 'groups and unique keys keep their meaning' => sub {
+subtest 'rejections preserve group order and unique key semantics' => sub {
 	my $queued =
 	  q{SELECT string_agg(payload::text, ' ' ORDER BY job_id) FROM jobq.jobs WHERE queue = 'late'};
 	app(q{SELECT jobq.enqueue('late', '1', group_key => 'g'),
 		jobq.enqueue('late', '2', unique_key => 'k', on_conflict => 'replace')}
 	);
-	arrived('two jobs are refused', 2);
+	arrived('two jobs for a missing queue are received', 2);
 	create_queue('late');
 	app(q{SELECT jobq.enqueue('late', '3', group_key => 'g'),
 		jobq.enqueue('late', '4', unique_key => 'k', on_conflict => 'replace');
@@ -190,26 +190,26 @@ subtest 'groups and unique keys keep their meaning' => sub {
 				group_key => 'other', unique_key => 'once', on_conflict => 'error')
 			FROM generate_series(1, 2)}
 	);
-	arrived('later ones come', 4);
-	is(sql($queued), '5', 'none of which overtakes them');
+	arrived('later jobs are received', 4);
+	is(sql($queued), '5', 'later jobs do not overtake rejected jobs with the same key');
 	is(sql('SELECT jobq.retry_outbox()'),
-		'4', 'the duplicate is not among those that are enqueued again');
-	is(sql($queued), '5 1 4 3', 'and the last content has replaced the first');
+		'4', 'retry_outbox() enqueues the held jobs but not the duplicate');
+	is(sql($queued), '5 1 4 3', 'retried jobs keep their order, and the latest payload wins');
 	sql(q{SELECT jobq.purge_queue('late')});
 
-	# Three calls, 0, 1 and 3 hours after the first, arrive long after their unique_for.
+	# Three jobs, enqueued at hours 0, 1 and 3, arrive long after their unique_for has passed.
 	for my $hours (0, 1, 3)
 	{
 		app(qq{INSERT INTO jobq.outbox (enqueued_at, queue, payload, options)
 			VALUES (now() - interval '9 h' + '$hours h', 'late', '$hours', '{"unique_key": "w", "unique_for": "2 h"}')}
 		);
-		arrived("the call after $hours hours", 1);
+		arrived("the job from hour $hours arrives", 1);
 		sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('late')});
 	}
-	is(sql($queued), '0 3', 'unique_for counts from the calls');
+	is(sql($queued), '0 3', 'unique_for is measured from the original enqueue time');
 };
 
-# Producers continue while both servers are restarted in any way, and once the slot is lost.
+# Keep producing jobs while each server crashes or restarts, and while the replication slot is lost.
 subtest 'restarts and a lost slot' => sub {
 	my $each = 300;
 	my @producers = map { JobqSession->new($app) } 1 .. 3;
@@ -236,7 +236,7 @@ subtest 'restarts and a lost slot' => sub {
 		if ($round == 4)
 		{
 			like(sql('SELECT jobq.metrics()'), qr/^jobq_outboxes 1$/m,
-				'metrics() knows the outbox');
+				'metrics() counts the outbox');
 			$node->stop;
 			poll_until(
 				'the slot is dropped',
@@ -247,21 +247,21 @@ subtest 'restarts and a lost slot' => sub {
 			$node->start;
 			app(q{SELECT jobq.enqueue('orders', '"while there was no slot"')});
 			becomes(sub { return sql('SELECT jobq.metrics()') =~ /^jobq_outboxes_connected 0$/m },
-				'metrics() says that it is not connected');
+				'metrics() reports the outbox as disconnected');
 			connect_both();
 		}
 	}
 	$_->close for @producers;
-	arrived('all jobs', 4 * 3 * $each + 1);
+	arrived('all jobs arrive despite the restarts', 4 * 3 * $each + 1);
 	is( sql(q{SELECT payload, count(*) FROM jobq.jobs
 			WHERE payload::text LIKE '"round%' GROUP BY 1 ORDER BY 1}
 		),
 		join("\n", map { "\"round $_\"|" . 3 * $each } 1 .. 4),
-		'are there once');
+		'each job is enqueued exactly once');
 };
 
-subtest 'old jobs' => sub {
-	# An update changes xmin, so the slot must first confirm that, too.
+subtest 'trimming old outbox rows' => sub {
+	# The update changes each row's xmin, so trimming has to wait until the slot confirms it.
 	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days'});
 	my $reader = JobqSession->new($app);
 	$reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
@@ -271,14 +271,14 @@ subtest 'old jobs' => sub {
 			app('CHECKPOINT; SELECT jobq.trim_outbox()');
 			return app('SELECT count(*) FROM jobq.outbox') eq '0';
 		},
-		'those received are deleted');
+		'trim_outbox() deletes old rows that were received');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	$reader->query(q{SELECT jobq.enqueue('orders', '"repeatable read"')});
 	$reader->query('COMMIT');
 	$reader->close;
-	arrived('a transaction that still sees them can enqueue', 1);
+	arrived('a snapshot that still sees trimmed rows can enqueue', 1);
 
-	# Rows that were received, without the time that this takes.
+	# To save time, create rows that count as received without replicating them.
 	app(q{BEGIN; ALTER PUBLICATION jobq_outbox DROP TABLE jobq.outbox;
 		INSERT INTO jobq.outbox (enqueued_at, queue, payload, options)
 			SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
@@ -290,14 +290,14 @@ subtest 'old jobs' => sub {
 				q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'})
 			  eq 't';
 		},
-		'many old jobs are received');
+		'the old rows count as received');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"deletes"')}) for 1 .. 2;
 	is(app(q{SELECT count(*) FROM jobq.outbox WHERE payload = '0'}),
-		'0', 'each call deletes 10,000 until there are no more');
-	arrived('and enqueues', 2);
+		'0', 'each enqueue() trims 10,000 old rows');
+	arrived('jobs enqueued while trimming arrive', 2);
 
-	# The other server is away for days, and the slot is lost.
+	# Simulate the jobq server being down for days, and the slot being lost.
 	$node->stop;
 	poll_until(
 		'the slot is dropped',
@@ -309,53 +309,53 @@ subtest 'old jobs' => sub {
 		FROM generate_series(1, 5) n}
 	);
 	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days' WHERE payload = '2'}
-	);    # which also moves it behind the others
+	);    # this also moves the row behind the others in the heap
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"after them"',
 		after => ARRAY(SELECT id FROM jobq.outbox WHERE payload = '2'))}
 	);
-	# The slot of a call that fails stays, but has none of these jobs.
+	# A rolled-back publish_outbox() leaves a slot that contains none of these jobs.
 	app('BEGIN; SELECT jobq.publish_outbox(); ROLLBACK');
 	app(q{SELECT jobq.enqueue('orders', '5.5')});
 	$node->start;
 	connect_both();
 	app(q{SELECT jobq.enqueue('orders', '6', group_key => 'away')});
-	arrived('none is lost', 8);
+	arrived('no job is lost with the slot', 8);
 	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY group_seq)
 			FROM jobq.jobs WHERE group_key = 'away'}
 		),
 		'1 2 3 4 5 6',
-		'and they are in their order');
+		'resent jobs keep their order');
 	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"after them"'}),
-		'pending', 'so that one can wait for another');
+		'pending', 'resent jobs keep their dependencies');
 
 	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '31 days' WHERE payload = '6';
 		SELECT jobq.publish_outbox()}
 	);
-	arrived('a job that may have been forgotten', 1);
+	arrived('a resent job older than 30 days is received', 1);
 	is( sql(q{SELECT payload, error FROM jobq.outbox WHERE error IS NOT NULL}),
 		'6|the job is older than 30 days, so it may have come before',
-		'does not run twice');
+		'a job too old to deduplicate is rejected');
 	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});
 };
 
-subtest 'a database that was restored gives the same numbers again' => sub {
+subtest 'a restored application database reuses outbox IDs' => sub {
 	app(q{DELETE FROM jobq.outbox; ALTER TABLE jobq.outbox ALTER id RESTART});
 	app(q{SELECT jobq.enqueue('restored', '"refused"')});
-	arrived('a job that is refused', 1);
+	arrived('a job with a reused ID is received', 1);
 	is( sql('SELECT count(*) FROM jobq.outbox
 			WHERE id = (SELECT id FROM jobq.outbox WHERE error IS NOT NULL)'
 		),
 		'2',
-		'has the number of an older one');
+		'the rejected job shares its ID with an older row');
 	create_queue('restored');
-	is(sql('SELECT jobq.retry_outbox()'), '1', 'and is enqueued again');
+	is(sql('SELECT jobq.retry_outbox()'), '1', 'retry_outbox() enqueues the job with the reused ID');
 	is(sql('SELECT job_id FROM jobq.outbox GROUP BY job_id, id HAVING count(job_id) > 1'),
-		'', 'which leaves the older one as it is');
+		'', 'the retry leaves the older row unchanged');
 	app(q{SELECT jobq.enqueue('orders', '"new second"',
 		after => ARRAY[jobq.enqueue('orders', '"new first"')])}
 	);
-	arrived('its jobs arrive', 2);
+	arrived('a job and its dependent arrive with reused IDs', 2);
 	# The old subscription expects WAL that the restored database has not written yet.
 	my $origin = sql(q{SELECT 'pg_' || oid FROM pg_subscription});
 	sql('ALTER SUBSCRIPTION jobq_outbox DISABLE');
@@ -368,7 +368,7 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	sql('ALTER SUBSCRIPTION jobq_outbox ENABLE');
 	becomes(
 		q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots},
-		'it moves the slot',
+		'the old subscription advances the slot too far',
 		node => $app);
 	app(q{SELECT jobq.enqueue('orders', '"left out"')});
 	my $old_sender = app('SELECT active_pid FROM pg_replication_slots');
@@ -383,7 +383,8 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 						WHERE active_pid::text <> '$old_sender'"
 				));
 		});
-	# With this function, the receiver connects again before publish_outbox() sees that the slot was free.
+	# Wrap pg_terminate_backend(), so that the receiver reconnects before publish_outbox() sees the
+	# slot as free.
 	app(qq{ALTER FUNCTION pg_terminate_backend RENAME TO terminate;
 		CREATE FUNCTION pg_catalog.pg_terminate_backend(pid int) RETURNS void LANGUAGE plpgsql AS 'BEGIN
 			PERFORM terminate(pid);
@@ -394,32 +395,32 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	app('SELECT jobq.publish_outbox()');
 	app('DROP FUNCTION pg_terminate_backend; ALTER FUNCTION terminate RENAME TO pg_terminate_backend'
 	);
-	arrived('a new connection gets what the old one has left out', 1);
+	arrived('a new subscription receives the job that the old one skipped', 1);
 	is( sql(q{SELECT d.on_job = f.job_id
 			FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id), jobq.jobs f
 			WHERE s.payload = '"new second"' AND f.payload = '"new first"'}
 		),
 		't',
-		'and wait for the new ones');
+		'a dependency on a reused ID resolves to the new job');
 };
 
-subtest 'a server that is disabled takes no jobs' => sub {
+subtest 'no outbox jobs are accepted while jobq is disabled' => sub {
 	sql(q{ALTER SYSTEM SET jobq.enabled = off});
-	$node->restart;   # after a reload, the process that applies the changes could take one more job
+	$node->restart;   # after a mere reload, the apply worker could accept one more job
 	my $offset = -s $node->logfile;
 	app(q{SELECT jobq.enqueue('orders', '"kept there"')});
 	becomes(
 		sub {
 			return slurp_file($node->logfile, $offset) =~ /cannot receive outbox jobs/;
 		},
-		'it refuses the job');
+		'the disabled server rejects the job');
 	sql(q{ALTER SYSTEM RESET jobq.enabled});
 	$node->reload;
-	arrived('which comes later', 1);
+	arrived('the job arrives once jobq is re-enabled', 1);
 };
 
 my $connected = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_outboxes_connected'};
-poll_until('it is connected', "SELECT ($connected) = 1");
+poll_until('the outbox is connected', "SELECT ($connected) = 1");
 is( sql("BEGIN;
 		SET LOCAL allow_system_table_mods = on;
 		UPDATE pg_subscription_rel SET srsubstate = 'd';
@@ -427,7 +428,7 @@ is( sql("BEGIN;
 		ROLLBACK"
 	),
 	'0',
-	'a subscription that leaves out the table does not count');
+	'a subscription that is not applying the table does not count as connected');
 is(app('SELECT count(*) FROM jobq.outbox_status WHERE connected'),
 	'1', 'outbox_status shows the slot');
 verify_ok($node);

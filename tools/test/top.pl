@@ -1,4 +1,4 @@
-# jobq-top: what it shows, and that it fits the terminal.
+# Test jobq-top's output, and that it fits the terminal.
 use strict;
 use utf8;
 use warnings;
@@ -16,8 +16,8 @@ sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor;
 sql(q{CREATE DATABASE wide TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C'});
 sql(q{CREATE EXTENSION jobq}, 'wide');
 
-# Runs jobq-top until it has shown a whole screen that matches $until, and returns this screen. It
-# calls $meanwhile after each one that does not.
+# Runs jobq-top until a full screen matches "until", and returns that screen. Calls "meanwhile"
+# after each screen that does not match.
 sub screen
 {
 	my (%with) = (
@@ -33,7 +33,7 @@ sub screen
 	my $top = IPC::Run::start([ @command, @{ $with{options} } ], '<', \undef, '>', \$output, '2>',
 		\$errors);
 	poll_until(
-		'a screen of jobq-top',
+		'jobq-top shows the expected screen',
 		sub {
 			$top->pump_nb if $top->pumpable;
 			while ($output =~ s/\A\e\[H\e\[2J(.*?)(?=\e\[H)//s)
@@ -45,25 +45,25 @@ sub screen
 			return $errors;
 		});
 	$top->kill_kill;
-	die "jobq-top has shown no such screen: $errors" if $errors || !defined $screen;
+	die "jobq-top did not show the expected screen: $errors" if $errors || !defined $screen;
 	return $screen;
 }
 
-# The cursor takes one more line.
+# Checks that a screen fits the terminal, counting one extra line for the cursor.
 sub fits_ok
 {
 	my ($screen, $columns, $lines) = @_;
 	my @widths = map { length() + (() = /\p{East_Asian_Width=Wide}/g) } split /\n/, $screen, -1;
-	ok(max(@widths) <= $columns && @widths <= $lines, "it fits $columns by $lines")
+	ok(max(@widths) <= $columns && @widths <= $lines, "the screen fits in $columns columns and $lines lines")
 	  or diag($screen);
 }
 
-# A function of another role fits better than the built-in one.
+# Plant an overload that matches better than the built-in function. jobq-top must not call it.
 sql(q{CREATE FUNCTION public.cardinality(text[])
 	RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'}
 );
 
-like(screen(), qr/\Ajobq in postgres at .*\n\z/, 'a database without queues');
+like(screen(), qr/\Ajobq in postgres at .*\n\z/, 'only the header is shown if there are no queues');
 
 sql(q{SELECT jobq.create_queue(q, lease => '1 hour', max_attempts => 1)
 	FROM unnest('{orders,flow,pass}'::text[]) q}
@@ -80,26 +80,26 @@ sql(q{SELECT jobq.dequeue('flow', worker => 'w' || chr(27) || '[2J' || chr(10))}
 my $top = screen(options => [qw(-v lines=60)]);
 my @counts = split /\|/,
   sql(q{SELECT ready, delayed, suspended, active, dead FROM jobq.queues WHERE queue = 'orders'});
-like($top, qr/^orders +@{[ join ' +', @counts ]} /m, 'the numbers of a queue');
-like($top, qr/^pass \(paused\) /m, 'a paused queue');
+like($top, qr/^orders +@{[ join ' +', @counts ]} /m, "a queue's counts are shown");
+like($top, qr/^pass \(paused\) /m, 'a paused queue is marked');
 like(
 	$top,
 	qr/\A.*\n\nneeds attention\ncritical Group "a" .*\n( .*\n)*notice /,
 	'the worst problem comes first');
-like($top, qr/^w1 +busy +1 +- .* orders$/m, 'a busy worker');
-like($top, qr/^idler +idle +0 +8 /m, 'an idle worker');
-like($top, qr/^w\?\[2J\? +busy /m, 'a name with control characters');
-unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');
+like($top, qr/^w1 +busy +1 +- .* orders$/m, 'a busy worker is shown');
+like($top, qr/^idler +idle +0 +8 /m, 'an idle worker is shown');
+like($top, qr/^w\?\[2J\? +busy /m, 'control characters in a name are replaced');
+unlike($top, qr/[^\n -~]/, 'no control characters reach the terminal');
 like(
 	$top,
 	qr/^groups: \d ready, \d waiting, 1 leased, 0 migrating, \d blocked$/m,
-	'groups by state');
-like($top, qr/^notice +Group "c" .* paused/m, 'a paused group');
+	'groups are counted by state');
+like($top, qr/^notice +Group "c" .* paused/m, 'a paused group is reported');
 like(
 	$top,
 	qr{^oldest running jobs .*\n\d+ orders .*\d(m?s|min) +1/1  w1$}m,
-	'the oldest running jobs');
-like($top, qr/^waiting for signals .*\napproval in flow +\S+ +1$/m, 'what jobs wait for');
+	'the oldest running jobs are listed');
+like($top, qr/^waiting for signals .*\napproval in flow +\S+ +1$/m, 'awaited signals are listed');
 
 my $counts = screen(user => 'watcher', options => [qw(-v lines=60)]);
 like(
@@ -109,12 +109,12 @@ like(
 unlike(
 	$counts,
 	qr{no stock|approval|"[ac]"|orders / |oldest running|_group},
-	'but no job, key or error');
+	'pg_monitor sees no jobs, keys or errors');
 
 my ($call) = $top =~ /^ +(SELECT [^;]*;)$/m;
 sql($call);
 is(sql(q{SELECT count(*) FROM jobq.problems() WHERE kind = 'group_blocked'}),
-	0, 'the call that it shows fixes the problem');
+	0, 'the suggested SQL fixes the problem');
 
 my $rate = qr/^pass \(paused\) .* [1-9]\d*\.\d +0\.0$/m;
 like(
@@ -122,7 +122,7 @@ like(
 		until => $rate,
 		meanwhile => sub { sql(q{SELECT jobq.enqueue('pass') FROM generate_series(1, 50)}) }),
 	$rate,
-	'it continues, and shows how many jobs come per second');
+	'the enqueue rate appears after a refresh');
 
 sql(q{
 	CREATE ROLE leaver SUPERUSER; SELECT jobq.create_queue('code'); SET ROLE leaver;
@@ -131,9 +131,9 @@ sql(q{
 like(
 	screen(options => [qw(-v lines=60 -v columns=250)]),
 	qr/^critical .* is not confirmed .*\n(?: (?!.*SELECT).*\n)?\S/m,
-	'it prints no call that confirms code');
+	'no SQL is suggested for confirming a handler');
 
-# Too much of everything, with long names. Half of them have characters that take two columns.
+# Overflow every section, using long names. Half of them consist of double-width characters.
 sql(q{
 	CREATE TABLE names AS
 		SELECT repeat(CASE n % 2 WHEN 0 THEN 'long' ELSE chr(28450) END, 30) || n AS name FROM generate_series(1, 60) n;
@@ -149,8 +149,8 @@ fits_ok($top, 80, 24);
 like(
 	$top,
 	qr/\A.*\n\nneeds attention \(\d of \d+\)\ncritical .*^queue \(\d of 60\).*^worker \(\d of 60\)/ms,
-	'with problems, queues and workers, and their numbers');
-like($top, qr/^\S+\.\. ?\(paused\) /m, 'a long name keeps its end');
+	'truncated sections show how many entries there are');
+like($top, qr/^\S+\.\. ?\(paused\) /m, 'a truncated queue name keeps its paused marker');
 fits_ok(screen(database => 'wide', options => [ '-v', "columns=$$_[0]", '-v', "lines=$$_[1]" ]),
 	@$_)
   for [ 50, 10 ], [ 81, 70 ], [ 300, 200 ];

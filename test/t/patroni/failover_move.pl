@@ -1,5 +1,6 @@
-# Shards run under Patroni, behind HAProxy and PgBouncer, as doc/operations/sharding.md describes. Under
-# load, the leader is killed. Then every second shard moves to a standby cluster.
+# Run shards under Patroni, behind HAProxy and PgBouncer, as described in
+# doc/operations/sharding.md. Kill the leader under load, and then move half the shards to a standby
+# cluster.
 use strict;
 use warnings;
 
@@ -13,7 +14,7 @@ use Test::More;
 my @synchronous = (documented(qr/Set `(\w+): true`/) => \1);
 my $promote = documented(qr/-p '(patronictl [^']*)'/);
 
-# Patroni sets the password on the servers. This gives it to the clients.
+# Patroni sets the password on the servers, so we only need to configure the clients.
 passwords_needed();
 my ($old, $a1, $a2) = patroni_cluster('a', @synchronous);
 wait_for_role($a2, 'synchronous');
@@ -21,7 +22,8 @@ create_shards(($old) x 4);
 my $router = jobq_node('router', preload => '', conf => "max_connections = 100\n");
 my $ini = set_up_router($router, ($old) x 4);
 
-# Ends the load, and checks p0, p1, .. on these servers. Returns the number of calls that failed.
+# Stops the workload, and checks p0, p1, ... on the given servers. Returns the number of failed
+# calls.
 sub finish
 {
 	my ($queue, @node) = @_;
@@ -31,7 +33,7 @@ sub finish
 	{
 		$jobs +=
 		  $node[$n]->safe_psql("p$n", "SELECT count(*) FROM jobq.jobs WHERE queue = '$queue'");
-		verify_ok($node[$n], "jobq.verify() finds nothing in p$n", "p$n");
+		verify_ok($node[$n], "verify() passes in p$n", "p$n");
 	}
 	is($jobs, $count->{enqueued}, 'the shards have as many jobs as were acknowledged');
 	return $count->{errors};
@@ -42,7 +44,7 @@ continues_ok($a1, "p$_") for 0 .. 3;
 kill_member($a1);
 ok(wait_for_role($a2, 'primary'), 'Patroni promotes the standby');
 continues_ok($a2, "p$_") for 0 .. 3;
-cmp_ok(finish('failover/4', ($a2) x 4), '>', 0, 'the callers have noticed the failure');
+cmp_ok(finish('failover/4', ($a2) x 4), '>', 0, 'clients saw errors during the failover');
 ok(start_member($a1, 'synchronous'), 'the lost server returns as a synchronous standby');
 
 my ($new, $c1, $c2) =
@@ -53,11 +55,11 @@ my @move =
 
 start_load('move/4', $router);
 continues_ok($a2, "p$_") for 0 .. 3;
-command_fails_like([ @move, 'p1', 'p3' ], qr/Use -p .* Patroni/, 'a move needs -p');
-ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second shard moves')
+command_fails_like([ @move, 'p1', 'p3' ], qr/Use -p .* Patroni/, 'moving to a Patroni cluster requires -p');
+ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'half the shards are moved')
   or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
 my @node = ($a2, $c1) x 2;
 continues_ok($node[$_], "p$_") for 0 .. 3;
-is(finish('move/4', @node), 0, 'no caller has seen an error');
+is(finish('move/4', @node), 0, 'no client saw an error during the move');
 done_testing();

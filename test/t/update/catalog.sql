@@ -1,4 +1,4 @@
--- Describes all objects of the extension, as text that does not depend on oids.
+-- Describe all of the extension's objects as text that does not depend on OIDs.
 WITH relation AS (
 	SELECT * FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 ), member AS (

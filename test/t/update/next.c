@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * next.c
- *		The new C code of a made-up next version, for test/t/071_extension_update.pl.
+ *		C code added by the mock next version in test/t/071_extension_update.pl.
  *
  *-------------------------------------------------------------------------
  */
@@ -12,7 +12,7 @@
 
 #include "cache/installation.h"
 
-/* is_old(): returns true if the SQL objects are those of the version before the library's. */
+/* is_old(): return true if the SQL objects are one version behind the library. */
 PG_FUNCTION_INFO_V1(jobq_is_old);
 Datum
 jobq_is_old(PG_FUNCTION_ARGS)
@@ -22,8 +22,8 @@ jobq_is_old(PG_FUNCTION_ARGS)
 }
 
 /*
- * Takes the place of tuplestore_putvalues() in the files whose results get the column "added". Sets
- * that column to 42, if the SQL objects have it already.
+ * Replacement for tuplestore_putvalues() in functions whose results gain the column "added". Sets
+ * that column to 42 if the installed SQL definition has it.
  */
 extern void put_with_added(Tuplestorestate *rows, TupleDesc desc, Datum *values, bool *nulls);
 void

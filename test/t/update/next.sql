@@ -1,4 +1,4 @@
--- What the made-up next version adds to the script of a fresh installation, before end.sql.
+-- The mock next version's additions to the install script, inserted before end.sql.
 
 CREATE FUNCTION jobq.is_old()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';

@@ -1,5 +1,5 @@
 \echo Use "ALTER EXTENSION jobq UPDATE" to load this file. \quit
--- The update to the made-up next version, written as src/sql/README.md describes it.
+-- Update script for the mock next version, following the rules in src/sql/README.md.
 SET LOCAL search_path TO pg_catalog, pg_temp;
 UPDATE jobq_internal.queue_acl SET role = role WHERE false;
 SELECT jobq_internal.may_see(0);
@@ -22,7 +22,7 @@ WHERE jobq_internal.may_read(s.queue_id);
 
 CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);
 
--- once() gets an argument and a column, and keeps its oid.
+-- Add an argument and a result column to once() without changing its OID.
 CREATE FUNCTION jobq_internal.new_form(key text, ttl interval DEFAULT '30 days',
 	hint text DEFAULT NULL)
 	RETURNS TABLE (first boolean, result jsonb, added int)
