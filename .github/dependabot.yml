@@ -19,6 +19,7 @@ updates:
       - /clients/node
       - /clients/node/integration
       - /scripts/docs
+      - /scripts/lint
       - /test/drivers/node
       - /tools/run/integration
       - /tools/web/test

@@ -231,7 +231,8 @@ list_missing()
 			lint)
 				need cppcheck command -v cppcheck
 				need perltidy command -v perltidy
-				need golang-go command -v go
+				need_go
+				need npm command -v npm
 				need ca-certificates test -e /etc/ssl/certs/ca-certificates.crt
 				need_module venv ensurepip
 				;;

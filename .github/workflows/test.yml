@@ -44,7 +44,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version: '1.26' # upgrade together with golangci-lint in scripts/lint/lint.sh
+          check-latest: true
           cache: false
       - run: git config --global --add safe.directory "$PWD"
       - run: bash test/check.sh more spin

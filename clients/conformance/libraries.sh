@@ -45,7 +45,7 @@ part_node()
 {
 	bash clients/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
 	NODE_OPTIONS=--test-reporter=spec tests '^ *✔ ' npm test
-	check 'npm run lint' npm run lint
+	check 'npm run types' npm run types
 }
 
 part_python()
@@ -67,11 +67,8 @@ part_go()
 	JOBQ_TMP='' JOBQ_DATA=''
 	start_server
 	cd clients/go || return 1
-	check 'gofmt' diff /dev/null <(gofmt -l .)
-	check 'go vet' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v ./...
 	cd test || return 1
-	check 'go vet, with the ORMs' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v ./... jobq
 	check_server
 }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Lints jobq-run, and runs its Go tests on a private server. The last line is "N passed, N failed".
+# Runs jobq-run's Go tests on a private server. The last line is "N passed, N failed".
 # The arguments are those of go test, such as -run Away.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -12,8 +12,6 @@ export LC_ALL=C.UTF-8 CGO_ENABLED=0
 
 jobq_start fsync=off
 cd tools/run || exit 1
-check 'gofmt' diff /dev/null <(gofmt -l .)
-check 'go vet' go vet .
 output=$(go test -count=1 -v -parallel 8 -timeout 8m "$@" . 2>&1)
 status=$?
 passed=$((passed + $(grep -c '^--- PASS: ' <<<"$output")))

@@ -1,57 +1,50 @@
+// Applies to all JavaScript and TypeScript. Paths are relative to the repository root.
 'use strict';
 
 const js = require('@eslint/js');
 const { defineConfig } = require('eslint/config');
+const globals = require('globals');
 const typescript = require('typescript-eslint');
 
-const globals = [
-	'process',
-	'console',
-	'performance',
-	'setTimeout',
-	'clearTimeout',
-	'setInterval',
-	'clearInterval',
-	'setImmediate',
-	'Buffer',
-	'AbortController',
-	'fetch',
-	'URL',
-	'__dirname',
-	'require',
-	'module',
-];
-
 module.exports = defineConfig([
-	{ ignores: ['dist', 'integration/*.ts', 'test/*.ts'] },
 	js.configs.recommended,
 	{
-		languageOptions: {
-			ecmaVersion: 2022,
-			sourceType: 'commonjs',
-			globals: Object.fromEntries(globals.map((name) => [name, 'readonly'])),
-		},
 		linterOptions: { reportUnusedDisableDirectives: 'error' },
 		rules: {
-			strict: ['error', 'global'],
-			curly: ['error', 'multi-line'],
 			eqeqeq: ['error', 'always', { null: 'ignore' }],
 			'no-var': 'error',
 			'prefer-const': 'error',
-			'no-shadow': 'error',
-			'no-use-before-define': ['error', { functions: false }],
-			'no-promise-executor-return': 'error',
-			'no-unused-vars': 'error',
-			'max-len': ['error', { code: 100, tabWidth: 4 }],
 		},
 	},
 	{
-		files: ['src/*.ts'],
+		files: ['**/*.{js,cjs}'],
+		ignores: ['tools/web/page/**'],
+		languageOptions: { ecmaVersion: 2022, sourceType: 'commonjs', globals: globals.node },
+	},
+	{
+		files: ['tools/web/page/*.js'],
+		languageOptions: { globals: globals.browser },
+	},
+	{
+		files: ['**/*.{ts,mts}'],
+		extends: [typescript.configs.recommended],
+	},
+	{
+		files: ['clients/node/**/*.js', 'clients/node/src/*.ts'],
+		rules: {
+			strict: ['error', 'global'],
+			'no-shadow': 'error',
+			'no-use-before-define': ['error', { functions: false }],
+			'no-promise-executor-return': 'error',
+		},
+	},
+	{
+		files: ['clients/node/src/*.ts'],
 		extends: [typescript.configs.recommendedTypeChecked],
 		languageOptions: { sourceType: 'module', parserOptions: { projectService: true } },
 		rules: {
 			'no-use-before-define': 'off', // the compiler checks this, and knows about types
-			curly: 'off', // Prettier decides where lines break
+			'max-len': ['error', { code: 100, tabWidth: 4 }], // Prettier doesn't wrap comments
 			// An async function without await turns an exception into a rejection.
 			'@typescript-eslint/require-await': 'off',
 			// Handlers can throw any value, and we pass it on unchanged.
