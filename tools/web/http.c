@@ -172,7 +172,7 @@ cookie_of(struct MHD_Connection *connection)
 static enum MHD_Result
 refuse_stranger(struct MHD_Connection *connection)
 {
-	return send_answer(connection, answer_error(401, "28000", "Sign in first.", NULL));
+	return send_answer(connection, answer_error(401, "28000", "You are not signed in.", NULL));
 }
 
 static enum MHD_Result
@@ -214,24 +214,25 @@ refused_early(struct MHD_Connection *connection, const char *method, const char 
 
 	MHD_get_connection_values(connection, MHD_HEADER_KIND, count_header, counts);
 	if (counts[4])
-		*sent = refuse(connection, 400, "The request has chunks or repeats a header.");
+		*sent =
+			refuse(connection, 400, "Chunked encoding and duplicate headers are not supported.");
 	else if (!host || !address_is_our_host(host))
 		*sent = send_answer(connection,
-							answer_error(421, "08P01", "jobq-web does not know this host name.",
-										 "Start it with --host and this name."));
+							answer_error(421, "08P01", "This host name is not allowed.",
+										 "To allow it, restart jobq-web with --host NAME."));
 	else if (!(strcmp(method, "POST") == 0 ? api : strcmp(method, "GET") == 0 && !api))
-		*sent = refuse(connection, 405, "This address does not know this method.");
+		*sent = refuse(connection, 405, "This HTTP method is not allowed for this URL.");
 	else if (length && (strlen(length) > 7 || atol(length) > MAX_BODY))
-		*sent = refuse(connection, 413, "The request is longer than 1 MB.");
+		*sent = refuse(connection, 413, "The request body exceeds the 1 MB limit.");
 	else if (length && atol(length) > MAX_ANONYMOUS_BODY &&
 			 !session_find_role(cookie_of(connection), role))
 		*sent = refuse_stranger(connection);
 	else if (!api)
 		return false;
 	else if (site && strcmp(site, "same-origin") != 0)
-		*sent = refuse(connection, 403, "The request comes from another site.");
+		*sent = refuse(connection, 403, "Cross-origin requests are not allowed.");
 	else if (!header(connection, TOKEN_HEADER))
-		*sent = refuse(connection, 403, "The request has no " TOKEN_HEADER " header.");
+		*sent = refuse(connection, 403, "The request is missing the " TOKEN_HEADER " header.");
 	else
 		return false;
 	return true;
@@ -246,7 +247,7 @@ send_file(struct MHD_Connection *connection, const char *url)
 	bool same;
 
 	if (!file)
-		return refuse(connection, 404, "There is no such page.");
+		return refuse(connection, 404, "Page not found.");
 	same = known && strcmp(known, file->etag) == 0;
 	response = MHD_create_response_from_buffer(same ? 0 : strlen(file->text), (void *) file->text,
 											   MHD_RESPMEM_PERSISTENT);
@@ -271,11 +272,11 @@ sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 	struct MHD_Response *response;
 
 	if (!password && !by_link)
-		return refuse(connection, 400, "The request has no password.");
+		return refuse(connection, 400, "A password is required.");
 	browser_address(connection, address);
 	address_of_subscriber(address, subscriber);
 	if (!client_begin(client_of(connection), TASK_SIGN_IN, subscriber))
-		return refuse_too_many(connection, "Too many users sign in just now.");
+		return refuse_too_many(connection, "Too many sign-in attempts are in progress.");
 	zone = zone ? zone : "UTC";
 	if (by_link)
 		session = session_open_link(body, zone, address, &answer);
@@ -325,29 +326,29 @@ call(struct MHD_Connection *connection, const char *name, Request *request)
 	enum MHD_Result sent;
 
 	if (!request->body || strlen(request->body) != request->size)
-		return refuse(connection, 400, "The request has no text.");
+		return refuse(connection, 400, "The request body is empty or contains a null byte.");
 	if (strcmp(name, "sign-in") == 0 || strcmp(name, "sign-in-by-link") == 0)
 		return sign_in(connection, request->body, strcmp(name, "sign-in") != 0);
 
 	if (!session_find_role(cookie_of(connection), role))
 		return refuse_stranger(connection);
 	if (!client_begin(client_of(connection), TASK_CALL, role))
-		return refuse_too_many(connection, "Your role has too many requests at a time.");
+		return refuse_too_many(connection, "Your role has too many concurrent requests.");
 	session = session_use(cookie_of(connection));
 	if (!session)
 		return refuse_stranger(connection);
 	if (strcmp(name, "me") == 0)
 		sent = send_answer(connection, route_me(session));
 	else if (!session_token_is(session, header(connection, TOKEN_HEADER)))
-		sent = refuse(connection, 403, "The request has the token of another session.");
+		sent = refuse(connection, 403, "The session token is invalid. Reload the page.");
 	else if (strcmp(name, "sign-out") == 0)
 		sent = sign_out(connection, session);
 	else if (key && session_has_seen(session, key))
 		sent = send_answer(connection,
 						   answer_error(503, "08007",
-										"The connection to jobq-web broke. The change may or "
+										"The connection to jobq-web was lost. The change may or "
 										"may not have been applied.",
-										"Look before you try again."));
+										"Check whether it took effect before retrying."));
 	else
 		sent = send_answer(connection, route_call(session, name, request->body));
 	session_release(session);

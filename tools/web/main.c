@@ -19,7 +19,7 @@
 Options options = {.connect = "", .listen = "127.0.0.1", .port = 8642};
 
 static const char usage[] =
-	"jobq-web shows the job queues of a PostgreSQL database in a browser.\n"
+	"jobq-web serves a web dashboard for the job queues in a PostgreSQL database.\n"
 	"\n"
 	"usage: jobq-web [OPTION]...\n"
 	"  --connect STRING  database connection string. If it names a user, a one-time sign-in link\n"
@@ -54,7 +54,7 @@ read_file(const char *path)
 	size_t size;
 
 	if (!file || !text)
-		die("cannot read ", path);
+		die("could not read file ", path);
 	size = fread(text, 1, capacity - 1, file);
 	text[size] = '\0';
 	fclose(file);
@@ -92,7 +92,7 @@ read_options(int argc, char **argv)
 				break;
 			case 'H':
 				if (n_hosts == MAX_HOSTS || strpbrk(optarg, ":/"))
-					die("--host takes up to 16 names, each without a port: ", optarg);
+					die("--host accepts at most 16 host names, without a scheme or port: ", optarg);
 				options.hosts[n_hosts++] = optarg;
 				break;
 			case 's':
@@ -118,7 +118,7 @@ read_options(int argc, char **argv)
 		}
 	}
 	if (optind < argc)
-		die("--connect must stand before ", argv[optind]);
+		die("unexpected argument (use --connect for a connection string): ", argv[optind]);
 }
 
 /* Returns the role of the connection string, or NULL. */
@@ -147,26 +147,27 @@ check_options(void)
 	bool local = strncmp(options.listen, "127.", 4) == 0 || strcmp(options.listen, "::1") == 0;
 
 	if (!parsed)
-		die("--connect: ", error ? error : "out of memory");
+		die("invalid connection string in --connect: ", error ? error : "out of memory");
 	PQconninfoFree(parsed);
 	if (options.port < 1 || options.port > 65535)
 		die("--port must be between 1 and 65535", "");
 	role = own_role();
 	if (options.print_link && !role)
-		die("--print-link needs a role in --connect, such as user=ops", "");
+		die("--print-link requires a user in --connect, such as user=ops", "");
 	free(role);
 	if (!options.cert != !options.key)
-		die("--cert and --key belong together", "");
+		die("--cert and --key must be specified together", "");
 	if (inet_pton(AF_INET, options.listen, address) != 1 &&
 		inet_pton(AF_INET6, options.listen, address) != 1)
 		die("--listen must be an IP address, not ", options.listen);
 	/* Passwords must not cross a network in clear text. */
 	if (!local && !options.proxy && !options.cert)
-		die("other computers can reach this address: give --cert and --key, or --proxy", "");
+		die("a non-loopback --listen address requires TLS: specify --cert and --key, or --proxy",
+			"");
 	if (options.proxy && !options.proxy[0])
 	{
 		if (!local)
-			die("other computers can reach this address: give that of the proxy, as in ",
+			die("with a non-loopback --listen address, specify the proxy's address, such as ",
 				"--proxy=10.1.2.3");
 		options.proxy = strchr(options.listen, ':') ? "::1" : "127.0.0.1";
 	}
@@ -197,7 +198,7 @@ print_address(void)
 	}
 	else if (terminal && role && !options.proxy)
 	{
-		fprintf(terminal, "This link signs you in as %s. It works once, in the next ten minutes:\n",
+		fprintf(terminal, "Sign in as %s with this one-time link, which expires in 10 minutes:\n",
 				role);
 		fprintf(terminal, "%s#link/%s\n", address, session_make_link());
 		fflush(terminal);
@@ -253,7 +254,7 @@ main(int argc, char **argv)
 	daemon = http_start();
 	if (!daemon)
 	{
-		fprintf(stderr, "jobq-web: cannot listen on port %d of %s: %s\n", options.port,
+		fprintf(stderr, "jobq-web: could not listen on port %d at %s: %s\n", options.port,
 				options.listen, strerror(errno));
 		exit(1);
 	}

@@ -85,7 +85,7 @@ answer_result(PGconn *conn, PGresult *result)
 	if (PQgetlength(result, 0, 0) > MAX_ANSWER)
 	{
 		PQclear(result);
-		return answer_error(500, "54000", "The answer is longer than 8 MB.", NULL);
+		return answer_error(500, "54000", "The response exceeds the 8 MB limit.", NULL);
 	}
 	return (Answer){.status = 200,
 					.text = PQgetvalue(result, 0, 0),
@@ -141,8 +141,8 @@ commit(PGconn *conn, Answer answer)
 	PQclear(result);
 	return answer_error(
 		503, "08007",
-		"The connection to the database ended. The change may or may not have been applied.",
-		"Sign in again and look.");
+		"The database connection was lost. The change may or may not have been applied.",
+		"Sign in again and check whether it took effect.");
 }
 
 /* If the connection ended before the COMMIT, the server has rolled the change back. */
@@ -152,7 +152,7 @@ not_changed(PGconn *conn, Answer answer)
 	if (PQstatus(conn) == CONNECTION_OK)
 		return answer;
 	answer_free(&answer);
-	return answer_error(503, "08006", "The connection to the database ended. Nothing was changed.",
+	return answer_error(503, "08006", "The database connection was lost. Nothing was changed.",
 						"Sign in again.");
 }
 
@@ -204,7 +204,7 @@ route_call(Session *session, const char *name, const char *body)
 	double started = milliseconds_now();
 
 	if (!s)
-		return answer_error(404, "42704", "jobq-web has no such function.", NULL);
+		return answer_error(404, "42704", "Unknown API endpoint.", NULL);
 	if (s->changes)
 		return finish(session, change(session, s, body), started);
 	return finish(session, look(session, s, body), started);

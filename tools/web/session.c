@@ -247,15 +247,16 @@ connection_error(PGconn *conn)
 	if (!said)
 	{
 		fprintf(stderr, "jobq-web: %s", PQerrorMessage(conn));
-		return answer_error(503, "08001", "The database cannot be reached.", NULL);
+		return answer_error(503, "08001", "Could not connect to the database.", NULL);
 	}
 	said += strlen(":  ");
 	message = strndup(said, strcspn(said, "\n"));
 	answer = answer_error(
 		asked ? 401 : 503, asked ? "28P01" : "28000", message ? message : "",
-		by_peer ? "The database did not ask for a password. If pg_hba.conf has peer for "
-				  "its socket, start jobq-web with host=127.0.0.1 in --connect."
-				: NULL);
+		by_peer
+			? "The database did not ask for a password. If pg_hba.conf uses peer authentication "
+			  "for Unix sockets, add host=127.0.0.1 to jobq-web's --connect option."
+			: NULL);
 	free(message);
 	return answer;
 }
@@ -271,8 +272,9 @@ sign_in(const char *role, const char *password, const char *zone, const char *ad
 		*error = connection_error(conn);
 	else if (role && !PQconnectionUsedPassword(conn))
 		*error = answer_error(
-			401, "28000", "The database did not ask for a password, so it cannot tell who you are.",
-			"In pg_hba.conf, choose scram-sha-256 for the connections of jobq-web.");
+			401, "28000",
+			"The database did not ask for a password, so your identity could not be verified.",
+			"Require scram-sha-256 authentication for jobq-web's connections in pg_hba.conf.");
 	else if (!set_up(conn, zone))
 		*error = answer_database_error(conn, NULL);
 	else
@@ -359,7 +361,8 @@ open_session(const char *role, const char *password, const char *zone, const cha
 
 	if (!sign_in_begins())
 	{
-		*error = answer_error(503, "53300", "Others are signing in just now. Try again.", NULL);
+		*error = answer_error(503, "53300", "Too many sign-in attempts are in progress. Try again.",
+							  NULL);
 		return NULL;
 	}
 	conn = sign_in(role, password, zone, address, error);
@@ -371,7 +374,7 @@ open_session(const char *role, const char *password, const char *zone, const cha
 	if (!session)
 	{
 		PQfinish(conn);
-		*error = answer_error(503, "53300", "All sessions of jobq-web are in use.",
+		*error = answer_error(503, "53300", "jobq-web has reached its session limit.",
 							  "A session ends when its user signs out, or two hours after its last "
 							  "request.");
 		return NULL;
@@ -427,8 +430,8 @@ session_open_link(const char *secret, const char *zone, const char *address, Ans
 	pthread_mutex_unlock(&sessions_lock);
 	if (valid && seconds_now() - link_made < LINK_SECONDS)
 		return open_session(NULL, NULL, zone, address, error);
-	*error = answer_error(401, "28000", "This link was used already, or it is too old.",
-						  "Start jobq-web again for a new one, or sign in with a password.");
+	*error = answer_error(401, "28000", "This link has expired or has already been used.",
+						  "Restart jobq-web to get a new link, or sign in with a password.");
 	return NULL;
 }
 

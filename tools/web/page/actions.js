@@ -12,18 +12,18 @@ let hiding = 0;
 let dialogsOpened = 0;
 
 // Why a function has had no effect, if its result is 0, false or not_found.
-const CHANGED = 'The jobs have since changed, or are locked.';
+const CHANGED = 'The jobs have changed state or are locked by another transaction.';
 const NO_EFFECT = {
 	cancel: 'The jobs have already finished.',
 	close_batch: 'The batch was already closed.',
 	delete_jobs: 'The jobs are active or no longer exist.',
 	end_leases: 'The worker no longer holds the jobs, or a transaction has locked them.',
 	purge_queue: CHANGED,
-	redrive: 'The jobs have since changed or are locked, or their unique keys are already in use.',
+	redrive: 'The jobs are no longer dead, are locked, or have unique keys that are already in use.',
 	run_now: `${CHANGED} Rate limits and unique key conflicts can also keep a job waiting.`,
-	signal: 'The job has ended.',
-	start_handlers: 'The handlers were not stopped.',
-	undrain_worker: 'The worker was not drained.',
+	signal: 'The job has already finished.',
+	start_handlers: 'In-database handlers were already running.',
+	undrain_worker: 'The worker was not draining.',
 };
 
 // Returns true if the role has the privilege that the function needs on the queue.
@@ -180,10 +180,10 @@ async function repeat(action, values) {
 	let done = 0;
 	if (!byId('question').open) openDialog(action);
 	byId('yes').hidden = true;
-	byId('no').textContent = 'Stop here';
+	byId('no').textContent = 'Stop';
 	Object.assign(byId('progress'), { hidden: false, max: action.total, value: 0 });
 	while (byId('question').open && done < action.total) {
-		byId('question-text').textContent = `${number(done)} jobs so far`;
+		byId('question-text').textContent = `${number(done)} jobs processed so far`;
 		const n = Number(
 			await change(action.call, {
 				...values,
@@ -231,7 +231,7 @@ export function explain(error, action) {
 	const grant =
 		error.status === 403 &&
 		needs[action.call] === 'grant' &&
-		'The owner of jobq can grant it: ' +
+		'The extension owner can grant access: ' +
 			`GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
 	return [
 		`${action.label}: ${error.message.replace(/\.?$/, '.')}`,
@@ -251,7 +251,7 @@ export async function press(action, refresh) {
 		const privilege = needs[action.call];
 		say(
 			'',
-			`You need the ${privilege} privilege on ${action.queue}. Its owner can grant it: ` +
+			`You need the ${privilege} privilege on ${action.queue}. The queue owner can grant it: ` +
 				`${grantOn(action.queue, privilege)}`,
 		);
 		return;

@@ -154,13 +154,13 @@ function showTrouble(error) {
 	trouble.hidden = !error;
 	byId('main').classList.toggle('old', Boolean(error));
 	if (error) {
-		const old = asOf ? ` What you see is as of ${clock(asOf)}.` : '';
+		const old = asOf ? ` Showing data from ${clock(asOf)}.` : '';
 		trouble.textContent = plain([error.message, error.hint].filter(Boolean).join(' ') + old);
 	}
 }
 
 function showSignIn(why) {
-	const old = asOf ? ` Below is what was known at ${clock(asOf)}.` : '';
+	const old = asOf ? ` The data below was last updated at ${clock(asOf)}.` : '';
 	byId('why').textContent = why ? plain(why + old) : '';
 	byId('main').classList.toggle('old', true);
 	byId('trouble').hidden = true;
@@ -201,7 +201,7 @@ async function refresh() {
 		if (mine !== turn) return;
 		if (error.status === 401) {
 			if (mounted) showTrouble(error);
-			else showSignIn('Your session has ended.');
+			else showSignIn('Your session has ended. Please sign in again.');
 			return;
 		}
 		const missing = !who.version;
@@ -215,8 +215,8 @@ async function refresh() {
 					refused
 						? empty(
 								'notice',
-								`Your role may not see this: ${error.message}.`,
-								'The owner of a queue, such as mail, can change that: ',
+								`Your role cannot view this page: ${error.message}.`,
+								'A queue owner can grant access, for example: ',
 								code(grantOn('mail')),
 							)
 						: empty('search', `Not found: ${error.message}.`),
@@ -230,8 +230,8 @@ async function refresh() {
 				: {
 						message: `The database ${who.database} does not have jobq installed.`,
 						hint:
-							'Call CREATE EXTENSION jobq there, ' +
-							'or start jobq-web with another dbname in --connect.',
+							'Run CREATE EXTENSION jobq in it, ' +
+							'or restart jobq-web with a different dbname in --connect.',
 					},
 		);
 	}
@@ -331,7 +331,7 @@ async function start() {
 				why = [error.message, error.hint].join(' ');
 			});
 		} else {
-			why = 'This link is incomplete. Copy all of it, or sign in with a password.';
+			why = 'This link is incomplete. Copy the entire link, or sign in with a password.';
 		}
 	}
 	resume().then(enter, () => showSignIn(why));

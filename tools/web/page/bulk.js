@@ -32,7 +32,7 @@ const OPERATIONS = {
 		icon: 'retry',
 		states: ['dead', 'delayed'],
 		order: oldestFirst,
-		rule: 'because only jobs that are dead (not outdated) or awaiting a retry are retried',
+		rule: 'because this applies only to jobs awaiting a retry and non-outdated dead jobs',
 		about: 'They will run again as soon as possible.',
 	},
 	cancel: {
@@ -84,7 +84,7 @@ function skipReason(operation, job) {
 	if (!hasPrivilege(job.queue, 'manage')) return 'because you lack the manage privilege';
 	if (!operation.states.includes(job.state)) return operation.rule;
 	if (operation !== OPERATIONS.retry) return null;
-	if (job.failed_differently) return 'having since failed with a different error';
+	if (job.failed_differently) return 'because the most recent failure had a different error';
 	return job.retryable ? null : operation.rule;
 }
 

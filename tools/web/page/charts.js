@@ -259,7 +259,7 @@ function showTip(u, tip, chart) {
 	if (tip.hidden) return;
 	tip.replaceChildren(
 		h('b', null, periodOf(chart, step)),
-		legend(chart, s => s.values[step], 'Click or drag for failures'),
+		legend(chart, s => s.values[step], 'Click or drag to view failures'),
 	);
 	const onLeft = u.cursor.left > u.over.clientWidth / 2;
 	tip.style.left = `${u.cursor.left + (onLeft ? -tip.offsetWidth - 10 : 10)}px`;

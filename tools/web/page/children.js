@@ -46,7 +46,7 @@ export function childrenReason(job, children, reasons) {
 			`${dead > 0 ? `, and ${atLeast(dead, more)} more ${are} dead` : ''}.`;
 	const rest = held
 		? 'It cannot start until they are retried.'
-		: dead > 0 && 'Unless they are retried, it continues without their results.';
+		: dead > 0 && 'Unless they are retried, it will continue without their results.';
 	return reason(
 		dead > 0 ? 'warning' : job.state,
 		first,

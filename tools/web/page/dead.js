@@ -34,7 +34,7 @@ function retryButton(e, queues) {
 		queue: e.queue,
 		done: retried,
 		total: all ? Math.max(MANY, queues.find(q => q.queue === e.queue)?.dead ?? 0) : current,
-		ask: all || current > 100 ? `Retry ${jobs} of ${e.queue} with this error?` : null,
+		ask: all || current > 100 ? `Retry ${jobs} in ${e.queue} with this error?` : null,
 		about: e.error_kind,
 	});
 }
@@ -73,8 +73,8 @@ function errorTable(errors, { at, queues }) {
 			},
 			{ head: 'Queue', class: 'apart wide', cell: queue },
 			{ head: 'Last job', class: 'optional', cell: e => jobLink(e.id) },
-			{ head: 'First died', class: 'num optional', cell: e => when(e.first_finished_at, at) },
-			{ head: 'Last died', class: 'num wide', cell: e => when(e.last_finished_at, at) },
+			{ head: 'First failed', class: 'num optional', cell: e => when(e.first_finished_at, at) },
+			{ head: 'Last failed', class: 'num wide', cell: e => when(e.last_finished_at, at) },
 			actionColumn(e => retryButton(e, queues)),
 		],
 		errors,
@@ -108,7 +108,7 @@ export default {
 					h(
 						'footer',
 						null,
-						'Errors that differ only in numbers and addresses count as one, ' +
+						'Errors that differ only in numbers and addresses are grouped, ' +
 							'and the latest is shown. Outdated jobs are not retried.',
 						rows[0].more && ' This list is partial: there may be more kinds of errors.',
 					),

@@ -71,7 +71,7 @@ function silent(queues) {
 			h(
 				'summary',
 				null,
-				`Events about failures are turned off in ${count(quiet.length, 'queue')}`,
+				`Failure events are turned off in ${count(quiet.length, 'queue')}`,
 			),
 			table(
 				'Queues without events',
@@ -81,7 +81,7 @@ function silent(queues) {
 						button('Turn them on', {
 							call: 'alter_queue',
 							queue: q.queue,
-							done: `${q.queue} reports failures from now on.`,
+							done: `${q.queue} now publishes failure events.`,
 							values: {
 								queue: q.queue,
 								events: [...new Set([...(q.events ?? []), ...FAILURES])],
@@ -115,7 +115,7 @@ export default {
 			at,
 			'Events',
 			events.length > 0 && `the last ${count(events.length, 'event')}, newest first`,
-			viewButton([icon(held ? 'play' : 'pause', ''), held ? 'Continue' : 'Hold'], () => {
+			viewButton([icon(held ? 'play' : 'pause', ''), held ? 'Unfreeze' : 'Freeze'], () => {
 				held = !held;
 			}),
 		),
@@ -128,9 +128,9 @@ export default {
 				? empty(
 						'ready',
 						'No events yet.',
-						'A queue reports the events that its setting ',
+						'A queue publishes only the events listed in its ',
 						code('events'),
-						' names.',
+						' setting.',
 					)
 				: table(
 						'Events',

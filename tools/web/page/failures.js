@@ -196,7 +196,7 @@ function partialNotice(scan) {
 		`There are more failures to examine in ${listed(Object.keys(scan.cursors))}, so the ` +
 			'counts are lower bounds and later failures may be missing. Retry, Cancel and Delete ' +
 			'still find every matching job.',
-		viewButton('Count further', resume),
+		viewButton('Continue counting', resume),
 	);
 }
 
@@ -223,7 +223,7 @@ function failureChart({ scan, flows }, values) {
 	});
 	return chartPanel(
 		'Failed attempts',
-		`per ${duration(step)}, by what became of the job. Click or drag to zoom in`,
+		`per ${duration(step)}, by job outcome. Click or drag to zoom in`,
 		{
 			times: Array.from({ length }, (_, i) => (first + i) * step),
 			series: series.filter(s => s.values.some(Boolean)),
@@ -323,7 +323,7 @@ function latestPanel(scan) {
 			[
 				{ head: 'Job', main: true, cell: job => jobLink(job.id) },
 				{ head: 'Name', cell: job => orDash(jobName(job.name)) },
-				{ head: 'State now', cell: job => state(job.state) },
+				{ head: 'Current state', cell: job => state(job.state) },
 				{ head: 'Failures', class: 'num wide', cell: job => number(job.attempts) },
 				{
 					head: 'Error',
@@ -339,7 +339,7 @@ function latestPanel(scan) {
 }
 
 function emptyText(scan) {
-	if (!scan) return 'This period is invalid. Choose a start that is before its end.';
+	if (!scan) return 'Invalid time range. The start time must be before the end time.';
 	return scan.cursors ? 'No failures found so far.' : 'No failures found in this period.';
 }
 
@@ -364,7 +364,7 @@ export default {
 		const values = valuesOf(query);
 		const summary =
 			scan &&
-			`${figureOf(scan, scan.attempts, 'failed attempt')} of ` +
+			`${figureOf(scan, scan.attempts, 'failed attempt')} across ` +
 				`${figureOf(scan, scan.jobs, 'job')}, ${periodText(scan.filter)}`;
 		return [
 			title(at, 'Failures', summary, presetSwitch(values)),

@@ -6,9 +6,9 @@ import { isPaused } from './api.js';
 import { count, sentence } from './format.js';
 import { code } from './parts.js';
 
-export const retried = n => `${count(n, 'job')} can run again.`;
+export const retried = n => `Requeued ${count(n, 'job')}.`;
 
-export const enqueued = id => `Job ${id} is enqueued.`;
+export const enqueued = id => `Enqueued job ${id}.`;
 
 // The ids of the jobs that the arguments of a call name.
 export const idsOf = values => values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].split(', ') ?? [];
@@ -26,7 +26,7 @@ export const ABOUT = {
 		'closed. This cannot be undone.',
 };
 
-export const runsNow = n => `${count(n, 'job')} can run now.`;
+export const runsNow = n => `Promoted ${count(n, 'job')} to run now.`;
 
 // The parts of an action that runs or resumes a schedule.
 export const scheduleRun = name => ({
@@ -35,7 +35,7 @@ export const scheduleRun = name => ({
 	done: enqueued,
 });
 export const scheduleResumed = name => next =>
-	next ? `${name} is scheduled again.` : `${name} is no longer paused, but its time has passed.`;
+	next ? `Resumed schedule ${name}.` : `Resumed schedule ${name}, but it has no future runs.`;
 
 export function skipButton(queue, group_key, style) {
 	return button('Skip job', {
@@ -47,7 +47,7 @@ export function skipButton(queue, group_key, style) {
 		about:
 			'Later jobs in the group will run without it, and this cannot be undone. The skipped ' +
 			'job stays dead. If you retry it, it will run after those jobs.',
-		no: 'Keep the order',
+		no: 'Leave blocked',
 		done: `Group ${group_key} is no longer blocked. The job stays dead.`,
 	});
 }
@@ -68,7 +68,7 @@ export function fixButton(p, style) {
 		make(label, done, p.needs_decision && { ask: `${label}?`, about: sentence(p.message) });
 	// Only a person may choose the code that runs. Until then, a pause saves the jobs' attempts.
 	if (p.kind === 'unusable_handler' && !isPaused(queue))
-		return make(`Pause ${queue}`, `${queue} is paused. Resume it when the handler works.`, {
+		return make(`Pause ${queue}`, `${queue} is paused. Resume it once the handler is fixed.`, {
 			call: 'pause_queue',
 			values: { queue, reason: 'a handler cannot run' },
 			ask: `Pause ${queue}?`,
@@ -78,9 +78,9 @@ export function fixButton(p, style) {
 		});
 	switch (call) {
 		case 'resume_queue':
-			return make(`Resume ${queue}`, `Jobs in ${queue} can start again.`);
+			return make(`Resume ${queue}`, `Resumed queue ${queue}.`);
 		case 'resume_group':
-			return make(`Resume ${key}`, `Jobs in group ${key} can start again.`);
+			return make(`Resume ${key}`, `Resumed group ${key}.`);
 		case 'run_now':
 			return make('Run now', runsNow, {
 				ask: `Run ${count(idsOf(values).length, 'job')} now?`,
@@ -91,7 +91,7 @@ export function fixButton(p, style) {
 		case 'resume_schedule':
 			return make(`Resume ${key}`, scheduleResumed(key));
 		case 'start_handlers':
-			return make('Start handlers', 'The handlers have restarted.');
+			return make('Start handlers', 'Started in-database handlers.');
 		case 'redrive': {
 			const jobs = idsOf(values).length;
 			if (jobs > 0) return retry(`Retry ${count(jobs, 'job')}`, retried);
@@ -102,20 +102,20 @@ export function fixButton(p, style) {
 				ask: `Retry all dead jobs in ${queue} with this error?`,
 				about: p.needs_decision
 					? sentence(p.message)
-					: 'This includes any that are listed under a group or a schedule, ' +
-						'but not outdated ones.',
+					: 'This includes dead jobs reported under a group or schedule problem. ' +
+						'Outdated jobs are skipped.',
 			});
 		}
 		case 'unblock_group':
 			return retry(
 				'Retry 1 job',
-				`The job can run again, and then the rest of group ${key}.`,
+				`Job requeued. The rest of group ${key} will run after it.`,
 			);
 		case 'end_leases': {
 			// If the fix needs a decision, it may also take jobs that were not counted.
 			const held = p.jobs && !p.needs_decision ? count(p.jobs, 'job') : 'all jobs';
 			return make(`Requeue ${held}`, retried, {
-				ask: `Requeue ${held} of ${key ?? 'workers without a name'}?`,
+				ask: `Requeue ${held} held by ${key ?? 'unnamed workers'}?`,
 				about:
 					'Other workers can then claim these jobs. If this worker is still running, ' +
 					'its work on them will be lost.',
@@ -123,7 +123,7 @@ export function fixButton(p, style) {
 		}
 		case 'cancel': {
 			const [id] = values.match(/\d+/);
-			return make('Cancel job', 'The handler is interrupted.', {
+			return make('Cancel job', 'Cancellation requested.', {
 				values: { job_ids: [id] },
 				style: 'danger',
 				ask: `Cancel job ${id}?`,
@@ -138,7 +138,7 @@ export function fixButton(p, style) {
 				{ concurrency: 'Concurrent jobs', rate_limit: 'Jobs per interval' }[
 					argument
 				] ?? argument;
-			return make('Raise limit', `${queue} has a new limit.`, {
+			return make('Raise limit', `Updated the limit for ${queue}.`, {
 				values: { queue },
 				ask: `Raise the limit for ${queue}`,
 				yes: 'Save',
@@ -150,11 +150,11 @@ export function fixButton(p, style) {
 			const done = answer =>
 				answer === 'woken'
 					? 'The signal was delivered.'
-					: 'The signal is saved until the job waits for it.';
+					: 'The signal was saved and will be delivered when the job waits for it.';
 			return make(`Send ${name}`, done, {
 				values: { job_id, name },
 				ask: `Send the signal ${name} to job ${job_id}`,
-				about: 'The job resumes with this signal. This cannot be undone.',
+				about: 'The job will receive this signal and resume. This cannot be undone.',
 				yes: 'Send',
 				inputs: [{ label: 'Payload', hint: 'JSON, optional', name: 'payload', rows: 4 }],
 			});
@@ -167,9 +167,9 @@ export function fixButton(p, style) {
 				about: 'Their job IDs will be lost.',
 			});
 		case 'close_batch':
-			return make('Close batch', 'The batch is closed.', {
+			return make('Close batch', 'Batch closed.', {
 				ask: 'Close the batch?',
-				about: 'After that, only its members can add jobs to it.',
+				about: 'Once it is closed, only jobs already in the batch can add more.',
 			});
 		// It can take minutes, and if the original also runs the jobs, they run twice. So
 		// problems.js only names the function.

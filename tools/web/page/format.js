@@ -22,7 +22,7 @@ export function rounded(n) {
 	return n > 0 && n < 0.05 ? '<0.1' : number(n < 10 ? n.toFixed(1) : Math.round(n));
 }
 
-export const percent = part => `${part > 0.99 && part < 1 ? '>99' : rounded(100 * part)} %`;
+export const percent = part => `${part > 0.99 && part < 1 ? '>99' : rounded(100 * part)}%`;
 
 // A number with its accuracy, which is "exact", "about" or "at_least".
 export function figure(n, accuracy) {

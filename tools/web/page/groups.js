@@ -51,7 +51,7 @@ export const keepsLately = q => q.keep_completed >= LATELY;
 
 // The column for rows with "completed" and its accuracy "completed_is".
 export const completedColumn = style => ({
-	head: h('span', { title: `Average of the last ${span(LATELY)}` }, 'Completed/min'),
+	head: h('span', { title: `Average over the last ${span(LATELY)}` }, 'Completed/min'),
 	class: `num ${style}`,
 	cell: row =>
 		orDash(row.completed > 0 && figure((row.completed * 60) / LATELY, row.completed_is)),
@@ -94,7 +94,7 @@ function use(g, limit) {
 		slots('active', g.active, limit),
 		`${number(g.active)} / ${number(limit)} `,
 		g.state === 'full' && toned('warning', 'at limit'),
-		g.state === 'blocked' && toned('dead', 'held'),
+		g.state === 'blocked' && toned('dead', 'blocked'),
 	];
 }
 
@@ -175,7 +175,7 @@ function buttons(g) {
 				call: 'resume_group',
 				done: g.blocked
 					? `Group ${group_key} is no longer paused, but its dead job still blocks it.`
-					: `Jobs in group ${group_key} can start again.`,
+					: `Resumed group ${group_key}.`,
 			}),
 		!g.paused &&
 			!g.blocked &&
@@ -187,14 +187,14 @@ function buttons(g) {
 		button('Edit', {
 			...action,
 			call: 'alter_group',
-			ask: `Limits of group ${group_key}`,
+			ask: `Edit limits for group ${group_key}`,
 			yes: 'Save',
 			about: 'Leave a field empty to use the queue setting.',
-			done: `Group ${group_key} is changed.`,
+			done: `Updated group ${group_key}.`,
 			inputs: [
 				{
 					label: 'Weight',
-					hint: 'share of turns relative to other groups',
+					hint: 'scheduling share relative to other groups',
 					name: 'weight',
 					value: g.weight,
 					type: 'number',
@@ -306,7 +306,7 @@ export default {
 		const held = all.filter(p => p.key);
 		const groups = rows.filter(g => g.group_key);
 		return [
-			title(at, 'Groups', 'jobs with the same key share an order or a limit'),
+			title(at, 'Groups', 'jobs with the same group key run in order or share a limit'),
 			held.length > 0 &&
 				panel(
 					{
@@ -346,8 +346,8 @@ export default {
 					? groupTable(groups, at)
 					: empty(
 							'ready',
-							'No such group has jobs.',
-							'A job joins a group if it is enqueued with a group key.',
+							'No matching groups.',
+							'To add a job to a group, enqueue it with a group key.',
 						),
 				more(rows, values),
 			),

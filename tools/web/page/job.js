@@ -103,8 +103,8 @@ function buttons(job, { at, reasons, children }) {
 			call: 'redrive',
 			values: { ...action.values, outdated: job.outdated },
 			ask: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
-			about: 'It was cancelled or would have expired, or a newer job has taken its key.',
-			done: 'The job can run again.',
+			about: 'It was cancelled, is past its expiration time, or was superseded by a newer job.',
+			done: 'Job requeued.',
 		};
 	const live = liveChildren(children);
 	const counted = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
@@ -119,10 +119,10 @@ function buttons(job, { at, reasons, children }) {
 				icon: 'retry',
 				done: openNewJob,
 				ask: `Run job ${id} again?`,
-				about: 'This enqueues a copy, which begins at its first step.',
+				about: 'This enqueues a copy of the job, which starts from the beginning.',
 				inputs:
 					who.payloads && job.payload === null
-						? [{ ...payloadInput(job), hint: 'JSON. The original was not kept' }]
+						? [{ ...payloadInput(job), hint: 'JSON (the original was not retained)' }]
 						: null,
 			}),
 		STARTABLE.includes(now) &&
@@ -132,7 +132,7 @@ function buttons(job, { at, reasons, children }) {
 				icon: 'play',
 				ask: `Run job ${id} now?`,
 				about: ABOUT.run_now,
-				done: 'The job can run now.',
+				done: 'The job is now ready to run.',
 			}),
 		waits &&
 			button('Reschedule', {
@@ -142,10 +142,10 @@ function buttons(job, { at, reasons, children }) {
 				ask: `Reschedule job ${id}`,
 				about:
 					now === 'suspended'
-						? 'The job continues when its wait ends, so only its priority can change.'
-						: job.group_key && 'If you delay it, it loses its position in its group.',
+						? 'This job is suspended, so you can only change its priority.'
+						: job.group_key && 'A delayed job loses its position in its group.',
 				yes: 'Save',
-				done: 'The job is rescheduled.',
+				done: 'Job rescheduled.',
 				inputs: [
 					now !== 'suspended' && {
 						label: 'Not before',
@@ -154,7 +154,7 @@ function buttons(job, { at, reasons, children }) {
 					},
 					{
 						label: 'Priority',
-						hint: 'smaller numbers start first',
+						hint: 'lower numbers run first',
 						name: 'priority',
 						value: job.priority,
 						type: 'number',
@@ -167,10 +167,10 @@ function buttons(job, { at, reasons, children }) {
 				call: 'alter_job',
 				values: { job_id: id },
 				queue,
-				ask: `Payload of job ${id}`,
-				about: 'The old payload is not kept.',
+				ask: `Edit the payload of job ${id}`,
+				about: 'Saving overwrites the current payload.',
 				yes: 'Save',
-				done: 'The payload is saved.',
+				done: 'Payload saved.',
 				inputs: [payloadInput(job)],
 				also: retry && { ...retry, label: 'Save and retry' },
 			}),
@@ -184,7 +184,7 @@ function buttons(job, { at, reasons, children }) {
 					about: ABOUT.cancel,
 					no: 'Keep it',
 					done:
-						now === 'active' ? 'Cancellation requested.' : 'The job is cancelled.',
+						now === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
 				})
 			: button('Delete', {
 					...action,
@@ -194,7 +194,7 @@ function buttons(job, { at, reasons, children }) {
 					ask: `Delete job ${id}?`,
 					about: ABOUT.delete,
 					no: 'Keep it',
-					done: 'The job is deleted.',
+					done: 'Job deleted.',
 				}),
 	);
 }
@@ -266,10 +266,10 @@ function details(job, { at, timeline }) {
 		Enqueued: time(job.enqueued_at),
 		[job.state === 'suspended' ? 'Times out' : 'Starts']: time(job.run_at),
 		Started: time(job.started_at),
-		Ended: time(job.finished_at),
+		Finished: time(job.finished_at),
 		[job.state === 'active' ? 'Worker' : 'Last worker']:
 			worker && h('a', { class: 'link', href: '#workers' }, worker),
-		'Lease until': time(job.lease_expires_at),
+		'Lease expires': time(job.lease_expires_at),
 		Deadline: time(job.deadline_at),
 		Expires: time(job.expires_at),
 		Progress:
@@ -318,7 +318,7 @@ function stepResults(job, timeline) {
 		panel(
 			{
 				heading: 'Results so far',
-				about: `of steps and signals${partial ? `, the last ${parts.length}` : ''}`,
+				about: `from steps and signals${partial ? ` (last ${parts.length})` : ''}`,
 			},
 			h(
 				'ul',
@@ -345,8 +345,8 @@ function errorPanels(job, timeline) {
 		const numbers = attempts.filter(a => a.attempt > 0).map(a => String(a.attempt));
 		const which =
 			numbers.length === 0
-				? 'before it was retried'
-				: `${numbers.length > 1 ? 'the same in attempts' : 'in attempt'} ` +
+				? 'before a manual retry'
+				: `${numbers.length > 1 ? 'in attempts' : 'in attempt'} ` +
 					`${listed(numbers, 4)}`;
 		const [first, ...lines] = error.split(/(?<=\n)/);
 		return panel(
@@ -453,7 +453,7 @@ export default {
 					{ class: 'panel' },
 					empty(
 						'search',
-						'There is no such job.',
+						'Job not found.',
 						'It was deleted or is no longer retained, or you lack the read privilege.',
 					),
 				),
@@ -491,7 +491,7 @@ export default {
 					details(job, data),
 					who.payloads
 						? jsonPanel('Payload', 'payload', job)
-						: panel({ heading: 'Payload', about: 'This dashboard shows no payloads.' }),
+						: panel({ heading: 'Payload', about: 'Payloads are hidden.' }),
 					job.headers !== '{}' && jsonPanel('Headers', 'headers', job),
 					jsonPanel('Result', 'result', job),
 					stepResults(job, timeline),

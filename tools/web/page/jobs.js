@@ -43,7 +43,7 @@ const TIMES = {
 	completed: ['Completed', job => moment(job.finished_at)],
 	cancelled: ['Cancelled', job => moment(job.finished_at)],
 	expired: ['Expired', job => moment(job.finished_at)],
-	dead: ['Died', job => moment(job.finished_at)],
+	dead: ['Failed', job => moment(job.finished_at)],
 };
 
 // Converts the filters in the URL to arguments for the list_jobs statement.
@@ -111,7 +111,7 @@ function selectedButtons(queue, found) {
 	const danger = { style: 'danger', no: 'Keep them' };
 	const active = found.some(job => selected.has(job.id) && job.state === 'active');
 	const cancelled = n =>
-		`Cancelled ${count(n, 'job')}.${active ? ' Active ones run until their workers stop.' : ''}`;
+		`Cancelled ${count(n, 'job')}.${active ? ' Active jobs run until their handlers stop.' : ''}`;
 	const deleted = n => `Deleted ${count(n, 'job')}.`;
 	return h(
 		'div',
@@ -204,7 +204,7 @@ export function jobTable(jobs, state, at, queue) {
 				cell: job => name(job.queue, queueAddress(job.queue), 'link'),
 			},
 			state === 'all' && { head: 'State', cell: job => stateName(job.state) },
-			held && { head: 'Waits for', class: 'wide', cell: job => waitsFor(job.waits) },
+			held && { head: 'Waiting for', class: 'wide', cell: job => waitsFor(job.waits) },
 			suspended && { head: 'Since', class: 'num', cell: job => orDash(since(job)) },
 			some('group_key') && {
 				head: 'Group',
@@ -282,7 +282,7 @@ function footer(q, state, values, { at, jobs }) {
 						'. ',
 					],
 				state === 'dead' &&
-					h('a', { href: only('dead', { queue: q.queue }) }, 'Show them by error'),
+					h('a', { href: only('dead', { queue: q.queue }) }, 'Group by error'),
 			),
 			h(
 				'div',
@@ -305,7 +305,7 @@ export function jobList(q, state, values, data) {
 	const filtered = Object.keys(values).length > 0;
 	const nothing =
 		data.jobs.length > 0
-			? 'None of the jobs searched so far matches.'
+			? 'No matches in the jobs searched so far.'
 			: `No ${state === 'all' ? '' : `${state} `}jobs${filtered ? ' match' : ''}.`;
 	const elsewhere =
 		filtered &&

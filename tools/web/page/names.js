@@ -129,7 +129,7 @@ export function namePanel(names, queues) {
 		retentionNote(queues),
 		(estimated || names.some(n => n.failed_is !== 'exact')) &&
 			'Some names may be missing, because not all jobs were read.',
-		names[0]?.more && 'Only the names with the most run time are listed.',
+		names[0]?.more && 'Only the names with the highest total run time are listed.',
 	].filter(Boolean);
 	// The statistics are refreshed less often than the rest of the screen.
 	const until = names.length > 0 ? ` up to ${timeOfDay(names[0].clock)}` : '';

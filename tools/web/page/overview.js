@@ -68,15 +68,15 @@ function attention(data) {
 			{ class: 'panel' },
 			reason(
 				'completed',
-				`Nothing needs attention${queues.every(q => q.watches) ? '' : ' in the others'}.`,
-				'No job is held up in the queues that you may watch.',
+				`Nothing needs attention${queues.every(q => q.watches) ? '' : ' in other queues'}.`,
+				'No problems were found in the queues that you can monitor.',
 			),
 		);
 	}
 	return panel(
 		{
 			heading: 'Needs attention',
-			about: `${count(problems.length, 'cause', mayOmit(problems))}, worst first`,
+			about: `${count(problems.length, 'problem', mayOmit(problems))}, worst first`,
 			aside:
 				problems.length > few.length &&
 				viewButton(
@@ -106,10 +106,10 @@ function slower({ names }) {
 						key: joined(n.queue, n.key),
 						severity: 'notice',
 						since: n.slower,
-						title: `${n.key ?? 'Jobs without a name'} in ${n.queue} became slower`,
+						title: `${n.key ?? 'Unnamed jobs'} in ${n.queue} became slower`,
 						detail:
-							`A job now runs for about ${duration(n.run_after)}, ` +
-							`instead of ${duration(n.run_before)}.`,
+							`A typical job now takes about ${duration(n.run_after)}, ` +
+							`up from ${duration(n.run_before)}.`,
 						effect: spark('Median run time', 'series', n.run_trend, duration),
 						buttons: h(
 							'a',
@@ -124,7 +124,7 @@ function slower({ names }) {
 }
 
 const MARKS = {
-	dead_jobs: p => `${p.queue} jobs start dying`,
+	dead_jobs: p => `${p.queue} jobs start failing`,
 	silent_worker: p => `${p.key ?? 'a worker'} goes silent`,
 	queue_paused: p => `${p.queue} is paused`,
 	group_blocked: p => `${p.key ?? 'a group'} is blocked`,
@@ -176,7 +176,7 @@ function status(q, problem) {
 
 function oldest(q, data) {
 	const held = heldFor(q, data);
-	return held === null ? orDash(span(q.oldest)) : [faint('held '), span(held)];
+	return held === null ? orDash(span(q.oldest)) : [faint('blocked '), span(held)];
 }
 
 function queueTable(data) {
@@ -208,7 +208,7 @@ function queueTable(data) {
 			},
 			counted('dead', ''),
 			{
-				head: h('span', { title: 'Average of the last minute or two' }, 'Completed/min'),
+				head: h('span', { title: 'Average over the last minute or two' }, 'Completed/min'),
 				class: 'num wide',
 				cell: q => {
 					const rate = perMinute(minutes.get(q.queue), 'completed');

@@ -31,7 +31,7 @@ export const mayOmit = problems => problems.length >= LISTED;
 const jobsOf = p => count(p.jobs, 'job', p.more_jobs);
 const worker = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const deaths = p =>
-	p.jobs === 1 ? '' : p.error_kind ? ' of similar errors' : ' of various errors';
+	p.jobs === 1 ? '' : p.error_kind ? ' with similar errors' : ' with various errors';
 
 // A problem without a key sums up the groups that have no row of their own.
 const groupsAre = p =>
@@ -44,32 +44,32 @@ const KINDS = {
 	disabled: ['Disabled', () => 'jobq is disabled'],
 	not_adopted: ['Copy', () => 'This database is a copy'],
 	standby: ['Standby', () => 'This server is a standby'],
-	handlers_stopped: ['Handlers stopped', p => `The handlers of ${p.queue} are stopped`],
-	no_executor: ['No executor', p => `No executor runs the handlers of ${p.queue}`],
-	unconfirmed_handler: ['Not confirmed', p => `A handler of ${p.queue} is not confirmed`],
-	unusable_handler: ['Handler broken', p => `A handler of ${p.queue} cannot run`],
+	handlers_stopped: ['Handlers stopped', p => `In-database handlers for ${p.queue} are stopped`],
+	no_executor: ['No executor', p => `No executor is running handlers for ${p.queue}`],
+	unconfirmed_handler: ['Not confirmed', p => `A handler for ${p.queue} is not confirmed`],
+	unusable_handler: ['Handler broken', p => `A handler for ${p.queue} cannot run`],
 	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
-	outbox_refused: ['Jobs refused', p => `Jobs of outbox ${p.key} were refused`],
+	outbox_refused: ['Jobs rejected', p => `Jobs from outbox ${p.key} were rejected`],
 	locked_jobs: ['Jobs locked', p => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
 		'Worker silent',
-		p => `${worker(p)} is silent and holds ${jobsOf(p)} of ${p.queue}`,
+		p => `${worker(p)} stopped responding with ${jobsOf(p)} in ${p.queue}`,
 	],
 	read_only: ['Read-only', p => `${p.queue} is stalled because the database is read-only`],
 	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
 	no_handler: [
 		'No handler',
-		p => `No worker of ${p.queue} can run ${p.key ?? 'jobs without a name'}`,
+		p => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
 	],
 	group_blocked: ['Group blocked', p => `${groupsAre(p)} blocked by a dead job`],
 	hung_job: ['Job hung', p => `A job in ${p.queue} appears hung`],
-	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} fail repeatedly`],
+	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} keep failing`],
 	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} are waiting for each other`],
 	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
-	dead_jobs: ['Dead jobs', p => `${jobsOf(p)} in ${p.queue} died${deaths(p)}`],
+	dead_jobs: ['Dead jobs', p => `${jobsOf(p)} in ${p.queue} failed permanently${deaths(p)}`],
 	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
-	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} may not enqueue its jobs`],
-	dead_schedule: ['Run failed', p => `The job of schedule ${p.key} did not complete`],
+	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} cannot enqueue its jobs`],
+	dead_schedule: ['Run failed', p => `The last run of schedule ${p.key} did not complete`],
 	paused_schedule: ['Schedule paused', p => `Schedule ${p.key} is paused`],
 	failed_schedule: ['Schedule failed', p => `Schedule ${p.key} could not enqueue its job`],
 	late_schedule: ['Schedule late', p => `Schedule ${p.key} is overdue`],
@@ -84,10 +84,10 @@ const KINDS = {
 	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
 	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
 	concurrency: ['At limit', p => `All slots in ${p.queue} are in use`],
-	handler_concurrency: ['At limit', p => `The handlers of ${p.queue} are at their limit`],
-	max_queues: ['Many queues', () => 'The server is running out of room for queues'],
+	handler_concurrency: ['At limit', p => `Handlers for ${p.queue} are at their concurrency limit`],
+	max_queues: ['Many queues', () => 'The server is running out of queue slots'],
 	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
-	dead_rows: ['Vacuum behind', p => `Vacuum is not cleaning ${p.key}`],
+	dead_rows: ['Vacuum behind', p => `Vacuum is falling behind on ${p.key}`],
 	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
 };
 
@@ -106,7 +106,7 @@ export function statusOf(p) {
 
 // What is known about the cause. "workers" are the rows of that view, if the screen has them.
 export function detailOf(p, workers = []) {
-	if (p.summary) return `The details need the privilege read on queue "${p.queue}".`;
+	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
 	const lastError = p.error && [' Last error: ', code(p.error)];
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
 	switch (p.kind) {
@@ -119,17 +119,17 @@ export function detailOf(p, workers = []) {
 		}
 		case 'group_blocked':
 			if (!p.key) return sentence(p.message);
-			return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
+			return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 		case 'dead_jobs':
 			if (p.jobs === 1 && !p.more_jobs)
-				return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
+				return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 			return [
 				p.error && ['For example, ', code(p.error), '. '],
-				`The last one died at ${minute(p.last_at)}. `,
+				`The most recent job failed at ${minute(p.last_at)}. `,
 				h(
 					'a',
 					{ href: queueAddress(p.queue, 'dead', { error_kind: p.error_kind }) },
-					'Show the jobs',
+					'View jobs',
 				),
 			];
 		case 'retrying_jobs':
@@ -138,7 +138,7 @@ export function detailOf(p, workers = []) {
 				lastError,
 				' ',
 				p.job_id && [job, ' · '],
-				h('a', { href: queueAddress(p.queue, 'delayed') }, 'Show the jobs'),
+				h('a', { href: queueAddress(p.queue, 'delayed') }, 'View jobs'),
 			];
 		case 'queue_paused':
 		case 'group_paused':
@@ -146,9 +146,9 @@ export function detailOf(p, workers = []) {
 			return `Paused by ${p.paused_by}${p.pause_reason ? `: “${p.pause_reason}”` : '.'}`;
 		case 'not_adopted':
 			return [
-				'No job runs in it. The owner of jobq can call ',
+				'Jobs do not run in a copied database. The extension owner can call ',
 				code('jobq.adopt()'),
-				' if the jobs should run here.',
+				' to start running them here.',
 			];
 		default:
 			return [sentence(p.message), lastError, fixCommand(p)];
@@ -170,7 +170,7 @@ function effectOf(p, flow) {
 			'small',
 			null,
 			p.kind === 'dead_jobs' && p.waiting
-				? 'held up by the dead ones'
+				? 'blocked by dead jobs'
 				: [
 						p.queue && h('a', { href: queueAddress(p.queue) }, p.queue),
 						p.waiting && ofQueue && more > 0 && `, about ${number(more)} more/min`,

@@ -41,7 +41,7 @@ export function pauseButton({ queue, paused }, bare) {
 			...action,
 			call: 'resume_queue',
 			icon: 'play',
-			done: `Jobs in ${queue} can start again.`,
+			done: `Resumed queue ${queue}.`,
 		});
 	}
 	return button(bare ? `Pause ${queue}` : 'Pause', {
@@ -52,10 +52,10 @@ export function pauseButton({ queue, paused }, bare) {
 		...(!bare && {
 			ask: `Pause ${queue}?`,
 			about:
-				'No more jobs start until it is resumed. Active jobs finish, ' +
-				'and new ones can be enqueued.',
+				'No jobs will start until you resume the queue. Active jobs will finish, ' +
+				'and you can still enqueue new ones.',
 			inputs: [
-				{ label: 'Reason', hint: 'optional, for whoever finds it paused', name: 'reason' },
+				{ label: 'Reason', hint: 'optional, shown to other users', name: 'reason' },
 			],
 		}),
 	});
@@ -73,13 +73,13 @@ function enqueueButton({ queue }) {
 			return enqueued(id);
 		},
 		inputs: [
-			{ label: 'Name', hint: 'which handler runs it', name: 'name' },
+			{ label: 'Name', hint: 'selects the handler', name: 'name' },
 			{ label: 'Payload', hint: 'JSON', name: 'payload', rows: 6, placeholder: '{}' },
 			{ label: 'Group', hint: 'optional', name: 'group_key' },
 			{ label: 'Delay', hint: 'optional, such as 10 min', name: 'delay' },
 			{
 				label: 'Priority',
-				hint: 'smaller numbers start first',
+				hint: 'lower numbers run first',
 				name: 'priority',
 				type: 'number',
 				placeholder: '1000',
@@ -92,7 +92,7 @@ function enqueueButton({ queue }) {
 export const rateInputs = ({ rate_limit, rate_interval }) => [
 	{
 		label: 'Jobs per interval',
-		hint: 'or their cost',
+		hint: 'weighted by job cost',
 		name: 'rate_limit',
 		value: rate_limit,
 		type: 'number',
@@ -107,9 +107,9 @@ function limitsButton(q) {
 		values: { queue: q.queue },
 		queue: q.queue,
 		yes: 'Save',
-		ask: `Limits of ${q.queue}`,
-		about: 'An empty field means that there is no limit.',
-		done: `${q.queue} has new limits.`,
+		ask: `Edit limits for ${q.queue}`,
+		about: 'Leave a field empty for no limit.',
+		done: `Updated the limits for ${q.queue}.`,
 		inputs: [
 			{
 				label: 'Concurrent jobs',
@@ -149,7 +149,7 @@ function purgeButton(q, state) {
 			total,
 			style: 'danger',
 			icon: 'trash',
-			ask: `Delete ${jobs} of ${q.queue}?`,
+			ask: `Delete ${jobs} from ${q.queue}?`,
 			about: `Filters are ignored. ${ABOUT.delete}`,
 			yes: `Delete ${jobs}`,
 			done: n => `Deleted ${count(n, 'job')}.`,
@@ -185,8 +185,8 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 		rows.unshift(
 			reason(
 				'notice',
-				`${held} must wait because ${keys} ${they} at ${their} limit of active jobs.`,
-				`Other groups are not held up by this. Counted ${ago(groupsAge)}.`,
+				`${held} must wait because ${keys} ${they} at ${their} concurrency limit.`,
+				`Other groups are not affected. Counted ${ago(groupsAge)}.`,
 			),
 		);
 	}
@@ -196,8 +196,8 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 		? rows
 		: reason(
 				'completed',
-				q.ready > 0 ? 'No limit is holding back ready jobs.' : 'No jobs need a worker.',
-				q.ready > 0 && 'They start as workers become free.',
+				q.ready > 0 ? 'No limit is holding back ready jobs.' : 'No jobs are waiting for a worker.',
+				q.ready > 0 && 'They will start as workers become available.',
 			);
 }
 
@@ -217,7 +217,7 @@ function concurrencyTile(q, workers) {
 // completed. A few minutes say nothing about a limit with a longer interval.
 function rateTile(q, lately) {
 	if (!q.rate_limit)
-		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers take them');
+		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers claim them');
 	const [limit, unit] = [number(q.rate_limit), `cost units${per(q.rate_seconds)}`];
 	const part = (lately[0]?.all_costs ?? 0) / LATELY / (q.rate_limit / q.rate_seconds);
 	return q.reads && keepsLately(q) && q.rate_seconds <= LATELY
@@ -226,9 +226,9 @@ function rateTile(q, lately) {
 				`${lately[0]?.exact === false ? 'about ' : ''}${percent(part)}`,
 				`of ${limit} ${unit}`,
 				meter('active', part),
-				`By jobs completed in the last ${span(LATELY)}`,
+				`Based on jobs completed in the last ${span(LATELY)}`,
 			)
-		: tile('Rate limit', limit, unit, 'A job without a cost counts as 1');
+		: tile('Rate limit', limit, unit, 'Each job costs 1 unit by default');
 }
 
 function groupTile({ groups, moreGroups, groupsAge }) {
@@ -243,9 +243,9 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 }
 
 function workerTile(q, all, up) {
-	if (!q.watches) return tile('Workers', '–', '', 'Your role may not see them');
+	if (!q.watches) return tile('Workers', '–', '', 'Your role cannot view workers');
 	return all.length === 0
-		? tile('Workers', '0', 'are known', 'No active or registered workers')
+		? tile('Workers', '0', 'found', 'No active or registered workers')
 		: tile(
 				'Workers',
 				number(up.length),
@@ -256,13 +256,13 @@ function workerTile(q, all, up) {
 
 function backlogTile(q, f, held) {
 	const left = emptyIn(f, q.ready);
-	const more = q.ready > 0 && growth(f) > 0 && `Grows by about ${rounded(growth(f))} per minute`;
+	const more = q.ready > 0 && growth(f) > 0 && `Growing by about ${rounded(growth(f))} per minute`;
 	return tile(
 		'Backlog',
 		number(q.ready),
 		held !== null
-			? `ready, held in a group for ${span(held)}`
-			: `ready${q.oldest === null ? '' : `, the oldest for ${span(q.oldest)}`}`,
+			? `ready, blocked in a group for ${span(held)}`
+			: `ready${q.oldest === null ? '' : `, oldest waiting ${span(q.oldest)}`}`,
 		left ? `Empty in about ${span(left)} at this rate` : more,
 	);
 }

@@ -122,7 +122,7 @@ function scheduleTable(schedules, at) {
 			{ head: 'Latest runs', class: 'wide', cell: lastRuns },
 			{ head: 'Next run', class: 'wide', cell: s => next(s, at) },
 			{
-				head: 'Times',
+				head: 'Expression',
 				class: 'optional',
 				cell: s => [name(s.cron, null, 'mono'), faint(' · ', s.timezone)],
 			},
@@ -197,10 +197,10 @@ function problemPanel(data, queue) {
 }
 
 function noSchedules(chosen, query) {
-	if (query) return empty('search', 'No schedule matches.');
+	if (query) return empty('search', 'No matching schedules.');
 	return empty(
 		'delayed',
-		chosen ? 'There is no such schedule.' : 'No schedules.',
+		chosen ? 'Schedule not found.' : 'No schedules.',
 		'Create one with ',
 		code("SELECT jobq.schedule('digest', '0 7 * * *', 'mail')"),
 		'.',
@@ -234,7 +234,7 @@ export default {
 						'Schedules',
 						joined(
 							count(rows.length, 'schedule') + (paged ? ' on this page' : ''),
-							bad.length > 0 && `${bad.length} with a bad last run`,
+							bad.length > 0 && `${bad.length} with an unsuccessful last run`,
 						),
 					),
 			paged && problemPanel(data, values.queue),
@@ -257,7 +257,7 @@ export default {
 				rows.length > 0 &&
 				panel(
 					{ heading: 'Past runs', about: 'up to 100, newest first' },
-					runs.length > 0 ? runTable(runs) : empty('delayed', 'It has not run yet.'),
+					runs.length > 0 ? runTable(runs) : empty('delayed', 'This schedule has not run yet.'),
 				),
 		];
 	},

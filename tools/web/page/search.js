@@ -115,9 +115,9 @@ function jobPanel(search, at, word) {
 			: empty(
 					'search',
 					left.length + failed.size > 0
-						? 'None of the jobs searched so far matches.'
-						: 'No job matches.',
-					'Finished jobs are found for as long as their queue keeps them.',
+						? 'No matches in the jobs searched so far.'
+						: 'No matching jobs.',
+					'Finished jobs are searchable until their retention period ends.',
 				),
 		[...failed].map(([queue, why]) => h('footer', null, `Could not search ${queue}: ${why}`)),
 		left.length > 0 &&
@@ -125,7 +125,7 @@ function jobPanel(search, at, word) {
 				'footer',
 				null,
 				h('p', null, `There are more jobs to search in ${queues}.`),
-				search.busy ? ' Searching…' : viewButton('Search further', further, 'push'),
+				search.busy ? ' Searching…' : viewButton('Continue searching', further, 'push'),
 			),
 	);
 }
@@ -151,7 +151,7 @@ export default {
 			panel(
 				{ heading: 'Names and keys' },
 				table(
-					'Found',
+					'Search results',
 					[
 						{ head: 'Name', main: true, cell: link },
 						{ head: 'Kind', cell: found => KINDS[found.kind] ?? found.kind },

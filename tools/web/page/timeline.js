@@ -124,7 +124,7 @@ function pausesOf(attempt, parts, job, family) {
 			from,
 			to: attempt.to,
 			tone: attempt.state,
-			text: attempt.state + (family?.live ? ': waits for child jobs' : ''),
+			text: attempt.state + (family?.live ? ': waiting for child jobs' : ''),
 		});
 	}
 	return pauses;
@@ -171,8 +171,8 @@ function partRow(axis, { kind, name, state, from, to, finished_at, result }) {
 	const text = {
 		signal: `signal received at ${finished_at && clock(finished_at)}`,
 		timeout: 'timed out',
-		waiting: 'waits for this signal',
-		kept: 'signal, not read yet',
+		waiting: 'waiting for this signal',
+		kept: 'signal not yet consumed',
 	}[state];
 	const within = wait && (!finished_at || fits(axis, from, to, text));
 	return row(
@@ -230,7 +230,7 @@ function columns(axis, { from, to, children }) {
 			column('completed', i, good, good),
 			column('dead', i, good + bad, bad),
 		]),
-		note(axis, from, to, `ended per ${length((to - from) / n)}`),
+		note(axis, from, to, `jobs finished per ${length((to - from) / n)}`),
 	];
 }
 
@@ -314,17 +314,17 @@ export function timelinePanel(job, { at, timeline, children }) {
 		);
 	const dead = sum(children, c => (c.state === 'dead' ? c.jobs : 0));
 	const extent = job.finished_at
-		? `from enqueue to its end at ${minute(job.finished_at)}`
+		? `from enqueue until it finished at ${minute(job.finished_at)}`
 		: 'since it was enqueued';
 	return panel(
 		{
 			heading: 'Timeline',
 			about:
 				(job.enqueued_at ? `${length(end - created)} ${extent}` : '') +
-				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : '') +
+				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'event')}` : '') +
 				(moreChildren(children) ? `, the first ${number(MOST_CHILDREN)} child jobs` : '') +
 				(dead > MOST_DEAD ? `, up to ${MOST_DEAD} of the dead child jobs` : ''),
-			aside: h('p', { class: 'push' }, 'Solid: on a worker. Outline: waiting.'),
+			aside: h('p', { class: 'push' }, 'Solid: running. Outlined: waiting.'),
 		},
 		h(
 			'ol',

@@ -118,7 +118,7 @@ function tiles(workers, queues, version) {
 			number(queues.length - alone.length),
 			`of ${count(queues.length, 'queue')}`,
 			alone.length > 0
-				? `None for ${listed(alone)}`
+				? `No worker for ${listed(alone)}`
 				: segments('completed', queues.length, queues.length),
 		),
 		version
@@ -126,9 +126,9 @@ function tiles(workers, queues, version) {
 					'Versions',
 					number(up.filter(w => w.version === version).length),
 					`of ${number(up.length)} on ${version}`,
-					others.length > 0 && `Another version: ${listed(others.map(w => w.worker))}`,
+					others.length > 0 && `On other versions: ${listed(others.map(w => w.worker))}`,
 				)
-			: tile('Versions', '–', 'not reported', 'Set JOBQ_APP_VERSION for the workers'),
+			: tile('Versions', '–', 'not reported', 'Set JOBQ_APP_VERSION on your workers'),
 	);
 }
 
@@ -163,19 +163,19 @@ function buttons(w) {
 				? button('Resume', {
 						...action,
 						call: 'undrain_worker',
-						done: `${w.worker} is taking jobs again.`,
+						done: `${w.worker} is accepting jobs again.`,
 					})
 				: button('Drain', {
 						...action,
 						call: 'drain_worker',
 						ask: `Drain ${w.worker}?`,
 						about:
-							'It finishes its jobs, ' +
-							'and takes no new ones until it is resumed or restarted.',
+							'The worker will finish its active jobs, ' +
+							'but will not claim new ones until it is resumed or restarted.',
 						done: groups =>
-							`${w.worker} is taking no new jobs.` +
+							`${w.worker} is no longer accepting new jobs.` +
 							(groups > 0
-								? ` It gives up ${count(groups, 'group')} step by step.`
+								? ` It will gradually release ${count(groups, 'group')}.`
 								: ''),
 					})),
 	];
@@ -191,7 +191,7 @@ function workerTable(workers, version, at) {
 	return table(
 		'Workers',
 		[
-			{ head: 'Worker', main: true, cell: w => name(w.worker) ?? faint('without a name') },
+			{ head: 'Worker', main: true, cell: w => name(w.worker) ?? faint('unnamed') },
 			{ head: 'Status', cell: w => [STATUS[w.state](), onPhone(heartbeat(w))] },
 			{
 				head: 'Queues',
@@ -238,7 +238,7 @@ function workerTable(workers, version, at) {
 			},
 			{ head: 'Library', class: 'optional quiet', cell: w => orDash(name(w.library)) },
 			{
-				head: 'Up for',
+				head: 'Uptime',
 				class: 'num optional',
 				cell: w => orDash(w.started_at && w.state !== 'silent' && span(age(w.started_at))),
 			},
@@ -289,17 +289,17 @@ export default {
 			panel(
 				{
 					heading: 'All workers',
-					about: workers.length > 0 && 'silent ones first, idle ones last',
+					about: workers.length > 0 && 'sorted by status',
 				},
 				workers.length > 0
 					? workerTable(workers, version, at)
 					: empty(
 							'ready',
-							'No worker is running.',
-							'Library workers appear here when they start. ' +
-								'Others appear while they have jobs.',
+							'No workers are running.',
+							'Workers that use a jobq library appear here at startup. ' +
+								'Plain SQL workers appear while they have active jobs.',
 						),
-				rows[0]?.more && h('footer', null, 'There are more workers than this list shows.'),
+				rows[0]?.more && h('footer', null, 'There are too many workers to list them all.'),
 			),
 		];
 	},

@@ -157,7 +157,7 @@ def test_bulk_retry_skips_jobs_that_later_failed_differently(web):
     fail(web, 1, "HTTP 503", "outage")
     page = open_page(web, screen="failures/error_text%3D503")
     page.press("Retry all")
-    page.sees("1 job will be skipped, having since failed with a different error.")
+    page.sees("1 job will be skipped, because the most recent failure had a different error.")
     page.press("Retry 1 job")
     page.sees("Retried 1 job. Skipped 1 job.")
     assert states(web) == {"discarded": "dead", "outage": "ready"}

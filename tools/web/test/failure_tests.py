@@ -21,12 +21,12 @@ def test_failure_filters_live_in_the_url(web):
     fail(web, 1, None)
     fail(web, 8, "confidential", queue="private")
     page = open_page(web, screen="failures")
-    page.sees("7 failed attempts of 7 jobs")
+    page.sees("7 failed attempts across 7 jobs")
     page.sees("<img src=x onerror=alert(1)> password=•••")
     assert "hunter2" not in page.driver.page_source and "confidential" not in page.text()
 
     page.press("(no name)")
-    page.sees("1 failed attempt of 1 job")
+    page.sees("1 failed attempt across 1 job")
     page.get("row", "(no error message)")
     page.fill("Error contains", "SMTP.JS")
     page.press("Find")
@@ -41,10 +41,10 @@ def test_failure_filters_live_in_the_url(web):
     for label, value in ("From", "2020-02-03T03:00"), ("To", "2020-02-03T04:00"):
         page.driver.execute_script(f"arguments[0].value = '{value}'", page.get("textbox", label))
     page.press("Find")
-    page.sees("0 failed attempts of 0 jobs, from 2020-02-03 03:00:00 to 04:00:00")
+    page.sees("0 failed attempts across 0 jobs, from 2020-02-03 03:00:00 to 04:00:00")
     page.sees("Failures of dead jobs may no longer be retained.")
     page.show(web.url, "failures/since%3Dyesterday")
-    page.sees("This period is invalid.")
+    page.sees("Invalid time range.")
 
 
 def test_failures_are_labeled_partial_until_all_are_counted(web):
@@ -67,8 +67,8 @@ def test_failures_are_labeled_partial_until_all_are_counted(web):
     page.press("Retry all")
     page.get("button", "Retry 4,103 jobs")
     page.press("Close")
-    page.press("Count further")
-    page.sees("4,103 failed attempts of 4,103 jobs")
+    page.press("Continue counting")
+    page.sees("4,103 failed attempts across 4,103 jobs")
     assert "4,100" in page.get("row", "timeout").text and "are partial" not in page.text()
 
 

@@ -70,9 +70,9 @@ def test_figures_after_outages_and_a_deploy(web):
         if minute == 120:
             night.run(minute + 1, "nightly")
     page = night.open()
-    row = page.get("row", "322 jobs in main died").text
-    assert re.search(r"HTTP 503.*died at 03:41.*since 03:01", row, re.S), row
-    assert re.search(r"since 05:01", page.get("row", "5,000+ jobs in main died").text)
+    row = page.get("row", "322 jobs in main failed permanently").text
+    assert re.search(r"HTTP 503.*failed at 03:41.*since 03:01", row, re.S), row
+    assert re.search(r"since 05:01", page.get("row", "5,000+ jobs in main failed permanently").text)
     assert re.search(r"since 07:00–07:11", page.get("row", "became slower").text)
     assert cells(page, "nightly")[0] == "1"
     assert cells(page, TASK)[0] == "1,200"

@@ -272,10 +272,13 @@ def test_tls(web):
 def test_wrong_options_have_a_reason(web):
     """Passwords must not cross a network in clear text."""
     for words, reason in (
-        (["--port", "1", "--listen", "0.0.0.0"], "give --cert and --key, or --proxy"),
+        (["--port", "1", "--listen", "0.0.0.0"], "specify --cert and --key, or --proxy"),
         (["--listen", "localhost"], "--listen must be an IP address, not localhost"),
-        (["dbname=shop"], "--connect must stand before dbname=shop"),
-        (["--port", str(web.port)], f"port {web.port} of 127.0.0.1: Address already in use"),
+        (
+            ["dbname=shop"],
+            "unexpected argument (use --connect for a connection string): dbname=shop",
+        ),
+        (["--port", str(web.port)], f"port {web.port} at 127.0.0.1: Address already in use"),
     ):
         refused = subprocess.run([web.process.args[0], *words], capture_output=True, text=True)
         assert refused.returncode == 1 and reason in refused.stderr, refused.stderr

@@ -106,7 +106,7 @@ def exact(figure):
 def check_overview(page, night):
     deaths = [f for f in night.failures if f.died and f.error == REFUSED]
     problem = page.get("row", REFUSED).text
-    assert f"{len(deaths)} jobs in default died" in problem, problem
+    assert f"{len(deaths)} jobs in default failed permanently" in problem, problem
     assert f"since {deaths[0].at:%H:%M}" in problem, problem
 
     failed = Counter(f.name for f in night.failures)
@@ -121,7 +121,7 @@ def check_overview(page, night):
 
 def check_failures_screen(page, night, since, until):
     failures = night.between(since, until)
-    page.sees(f"{len(failures):,} failed attempts of {len({f.job for f in failures}):,} jobs")
+    page.sees(f"{len(failures):,} failed attempts across {len({f.job for f in failures}):,} jobs")
     shown = {
         (error, name.split()[0], *map(exact, counts), first[-8:-3], last[-8:-3])
         for error, name, *counts, first, last, _ in table_rows(

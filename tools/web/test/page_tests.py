@@ -284,7 +284,7 @@ def test_problems_are_fixed_from_the_first_screen(web):
     page.press("Raise limit", page.get("row", "All slots in video"))
     page.fill("Concurrent jobs", "20")
     page.press("Save")
-    page.sees("video has a new limit.")
+    page.sees("Updated the limit for video.")
     assert web.sql("SELECT concurrency FROM jobq.queues WHERE queue = 'video'") == [(20,)]
     assert web.log().count("function=alter_queue") == 1, "to save nothing is a change"
 
@@ -297,8 +297,8 @@ def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page(web)
-    page.confirm("Requeue 12 jobs", page.get("row", "Worker w3 is silent and holds 12 jobs"))
-    page.sees("12 jobs can run again.")
+    page.confirm("Requeue 12 jobs", page.get("row", "Worker w3 stopped responding with 12 jobs"))
+    page.sees("Requeued 12 jobs.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
@@ -350,7 +350,7 @@ def test_start_the_handlers(web):
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
     page = open_page(web)
     page.press("Start handlers")
-    page.sees("The handlers have restarted.")
+    page.sees("Started in-database handlers.")
     until(lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)], "no handler runs")
 
 
@@ -362,7 +362,7 @@ def test_run_a_failed_schedule(web):
     )
     page = open_page(web)
     page.confirm("Run nightly now", page.get("row", "no such role"))
-    page.sees("is enqueued.")
+    page.sees("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
 
 
@@ -371,7 +371,7 @@ def test_a_copy_says_how_to_run_its_jobs(web):
     origin = web.sql("SELECT id FROM jobq_internal.origin")[0][0]
     web.sql("UPDATE jobq_internal.origin SET id = gen_random_uuid()")
     page = open_page(web)
-    page.get("row", "The owner of jobq can call jobq.adopt()")
+    page.get("row", "The extension owner can call jobq.adopt()")
     web.sql("UPDATE jobq_internal.origin SET id = %s", origin)
 
 
@@ -383,7 +383,7 @@ def test_close_a_batch(web):
     web.sql("RESET ROLE")
     page = open_page(web, "app", f"job/{batch}")
     page.confirm("Close batch")
-    page.sees("The batch is closed.")
+    page.sees("Batch closed.")
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
@@ -409,7 +409,7 @@ def test_fix_a_problem_by_keyboard_alone(web):
     page.get("dialog")
     assert "Concurrent jobs" in page.focused()
     page.keys("20", Keys.ENTER)
-    page.sees("video has a new limit.")
+    page.sees("Updated the limit for video.")
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(20,)]
 
 
@@ -456,7 +456,7 @@ def test_correct_a_payload_and_run_it_again(web):
     page.get("alert", "invalid input syntax for type json")
     box.send_keys(": false}")
     page.press("Save and retry")
-    page.sees("The job can run again.")
+    page.sees("Job requeued.")
     payload = web.sql("SELECT payload::text FROM jobq.jobs WHERE state = 'ready'")
     assert payload == [('{"amount": 12345678901234567890, "broken": false, "currency": "EUR"}',)]
 
@@ -487,11 +487,11 @@ def test_run_and_cancel_selected_jobs(web):
     page = open_page(web, screen="queue/mail/dead")
     page.get("checkbox", "Select all").click()
     page.press("Retry 2 jobs")
-    page.sees("2 jobs can run again.")
+    page.sees("Requeued 2 jobs.")
     page.show(web.url, "queue/mail/delayed")
     page.get("checkbox", f"Select job {later}").click()
     page.confirm("Run 1 job now")
-    page.sees("1 job can run now.")
+    page.sees("Promoted 1 job to run now.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(3,)]
     page.show(web.url, "queue/mail/ready")
     page.get("checkbox", f"Select job {later}").click()
@@ -500,7 +500,7 @@ def test_run_and_cancel_selected_jobs(web):
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == [("cancelled",)]
     page.show(web.url, f"job/{later}")
     page.confirm("Delete")
-    page.sees("The job is deleted.")
+    page.sees("Job deleted.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == []
 
 
@@ -512,10 +512,10 @@ def test_cancel_needs_no_more_than_before(web):
     own = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
     web.sql("RESET ROLE")
     page = open_page(web, "app", f"job/{others}")
-    page.sees("There is no such job.")
+    page.sees("Job not found.")
     page.show(web.url, f"job/{own}")
     page.confirm("Cancel job")
-    page.sees("The job is cancelled.")
+    page.sees("Job cancelled.")
     states = dict(web.sql("SELECT job_id, state FROM jobq.jobs"))
     assert states == {others: "ready", own: "cancelled"}, states
 
@@ -547,7 +547,7 @@ def test_find_a_job_by_a_mail_address(web):
     page.get("heading", "Search: ann")
 
     def searched_all():
-        for further in page.all("button", "Search further"):
+        for further in page.all("button", "Continue searching"):
             further.click()
         return "more jobs to search" not in page.text()
 
@@ -557,7 +557,7 @@ def test_find_a_job_by_a_mail_address(web):
     assert len(page.all("row")) == 2 and "hunter" not in page.driver.page_source
     web.sql("SELECT jobq.enqueue('orders', name => 'ship') FROM generate_series(1, 60)")
     page.show(web.url, "search/ship")
-    page.get("button", "Search further")
+    page.get("button", "Continue searching")
     until(searched_all, "the search does not end")
     page.sees("60 results")
     page.show(web.url, "search/Receipt")
@@ -651,7 +651,7 @@ def test_hostile_text_is_text(web):
     page.show(web.url, "workers")
     page.press("Requeue 1 job", page.get("row", "onerror"))
     page.press("Requeue 1 job", page.get("dialog", "onerror"))
-    page.sees("1 job can run again.")
+    page.sees("Requeued 1 job.")
     assert page.count("img, [onload], [onerror], body script") == 0
 
 
@@ -741,13 +741,13 @@ def test_no_screen_shows_a_secret(web):
     page.press("Edit payload")
     page.get("textbox", "Payload").send_keys(" ")
     page.press("Save")
-    page.sees("The payload is saved.")
+    page.sees("Payload saved.")
     assert web.sql("SELECT payload FROM jobq.job(%s)", job) == [(json.loads(content),)]
     page.press("Show")
     page.sees(f"cannot reach {url}")
     page.show(web.url, "dead")
     page.press("Retry", page.get("row", "cannot reach"))
-    page.sees("2 jobs can run again.")
+    page.sees("Requeued 2 jobs.")
 
 
 def test_large_payloads(web):
@@ -794,7 +794,7 @@ def test_dead_letters_by_error(web):
     page.gone("row", "no stock")
     page.press("Dead jobs")
     page.press("Retry 5 jobs", page.get("row", "no stock"))
-    page.sees("5 jobs can run again.")
+    page.sees("Requeued 5 jobs.")
     page.look_away()
     page.gone("row", "no stock")
     page.get("button", "Retry 2 jobs")
@@ -818,13 +818,13 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     page.get("row", "outdated")
     page.get("checkbox", "Select all on this page").click()
     page.press("Retry 1 job")
-    page.sees("1 job can run again.")
+    page.sees("Requeued 1 job.")
     assert web.sql("SELECT job_id FROM jobq.dead_letters") == [(old,)]
     page.press(str(old))
     page.sees("The job is outdated.")
     page.press("Retry")
     page.press("Retry", page.get("dialog", "Retry it anyway?"))
-    page.sees("The job can run again.")
+    page.sees("Job requeued.")
 
 
 def test_the_most_frequent_error_comes_first(web):
@@ -855,7 +855,7 @@ def test_run_thousands_again(web):
                FROM jobq.dequeue('orders', 2500)""")
     page = open_page(web, screen="dead")
     page.confirm("Retry all jobs")
-    page.sees("2,500 jobs can run again.")
+    page.sees("Requeued 2,500 jobs.")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
 
@@ -864,8 +864,8 @@ def test_more_dead_letters_than_problems_counts(web):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 150)")
     web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
     page = open_page(web)
-    page.confirm("Retry all with this error", page.get("row", "jobs in mail died"))
-    page.sees("150 jobs can run again.")
+    page.confirm("Retry all with this error", page.get("row", "jobs in mail failed permanently"))
+    page.sees("Requeued 150 jobs.")
 
 
 def test_groups_of_many_queues(web):
@@ -892,7 +892,7 @@ def test_groups_of_many_queues(web):
     page.gone("link", "Next")
     group = page.get("cell", "e1").text
     page.press("Skip job", page.get("row", group))
-    page.press("Keep the order", page.get("dialog", "this cannot be undone"))
+    page.press("Leave blocked", page.get("dialog", "this cannot be undone"))
     assert "function=unblock_group" not in web.log()
     page.confirm("Skip job", page.get("row", group))
     page.sees(f"Group {group} is no longer blocked.")
@@ -910,7 +910,7 @@ def test_groups(web):
     page.sees("Group order-2 is paused.")
     assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'blocked'") == [("order-2",)]
     page.press("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
-    page.sees("Jobs in group order-2 can start again.")
+    page.sees("Resumed group order-2.")
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
@@ -919,7 +919,7 @@ def test_schedules(web):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(web, screen="schedules")
     page.confirm("Run now", page.get("row", "nightly"))
-    page.sees("is enqueued.")
+    page.sees("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
     page.press("Pause")
     page.get("button", "Resume")
@@ -993,7 +993,7 @@ def test_release_the_jobs_of_a_silent_worker(web):
     page.look(390, "light")
     assert page.in_view(page.get("button", "Drain"))
     page.confirm("Requeue 12 jobs", page.get("row", "w3"))
-    page.sees("12 jobs can run again.")
+    page.sees("Requeued 12 jobs.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
@@ -1036,12 +1036,12 @@ def test_drain_a_silent_worker(web):
     page.get("alert", grant)
     web.sql(grant)
     page.confirm("Drain", page.get("row", "Silent"))
-    page.sees("w2 is taking no new jobs.")
+    page.sees("w2 is no longer accepting new jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
     web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
     web.sql("SELECT jobq.drain_worker('w1')")
     page.press("Resume", page.get("row", "Draining"))
-    page.sees("w1 is taking jobs again.")
+    page.sees("w1 is accepting jobs again.")
 
 
 def test_change_a_group(web):
@@ -1053,7 +1053,7 @@ def test_change_a_group(web):
         page.press("Edit")
         page.fill(label, value)
         page.press("Save")
-        page.sees("Group order-7 is changed.")
+        page.sees("Updated group order-7.")
         return web.sql("SELECT weight, rate_limit FROM jobq.groups")
 
     assert change("Weight", "5") == [(5, None)]
@@ -1079,7 +1079,7 @@ def test_send_a_signal_and_reschedule(web):
     assert not page.all("textbox", "Not before")
     page.fill("Priority", "7")
     page.press("Save")
-    page.sees("The job is rescheduled.")
+    page.sees("Job rescheduled.")
     page.press("Send paid")
     page.fill("Payload", '{"euro": 12345678901234567890}')
     page.press("Send", page.get("dialog"))
@@ -1122,12 +1122,12 @@ def test_the_newest_events(web):
     page.press("Find")
     page.gone("row", "old")
     page.get("row", "new")
-    page.press("Hold")
+    page.press("Freeze")
     web.sql("SELECT jobq.enqueue('orders', name => 'newer')")
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
     until(lambda: re.search(r"Dead jobs\s+2", page.text()), "the menu does not count them")
     assert not page.all("row", "newer"), page.text()
-    page.press("Continue")
+    page.press("Unfreeze")
     page.get("row", "newer")
 
 
@@ -1162,7 +1162,7 @@ def test_each_role_sees_what_it_may(web):
                 assert screen != "queue/orders/dead" or "Wait time" in text
             if role in ("watcher", "reader"):
                 for button in page.all("button"):
-                    assert re.match(rf"{role}|\d+ hour|Find|Hold|Copy|Show", button.text), screen
+                    assert re.match(rf"{role}|\d+ hour|Find|Freeze|Copy|Show", button.text), screen
                 assert not page.all("checkbox", "Select")
 
 
@@ -1191,7 +1191,7 @@ def test_no_button_confirms_code_for_a_role(web):
                SELECT jobq.set_handler('mail', 'send'); RESET ROLE""")
     web.sql("REASSIGN OWNED BY ops TO app")
     page = open_page(web)
-    row = page.get("row", "A handler of mail is not confirmed")
+    row = page.get("row", "A handler for mail is not confirmed")
     assert not page.all("button", within=row) and "SELECT" not in row.text
 
 
@@ -1209,7 +1209,7 @@ def has_no_buttons(web, page):
         page.show(web.url, screen)
         page.get("link", "Overview")
         buttons = {button.text for button in page.all("button")}
-        assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Hold", "Copy"}, (screen, buttons)
+        assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Freeze", "Copy"}, (screen, buttons)
 
 
 def test_read_only(web):
@@ -1243,7 +1243,7 @@ def test_a_database_without_jobq(web):
     page = open_browser()
     page.sign_in(web.url, "ops")
     page.get(
-        "alert", f"The database {web.database} does not have jobq installed. Call CREATE EXTENSION"
+        "alert", f"The database {web.database} does not have jobq installed. Run CREATE EXTENSION"
     )
     web.sql("CREATE EXTENSION jobq")
     web.queue("mail")
@@ -1343,7 +1343,7 @@ def test_the_link_on_the_terminal(web):
         page.forget_cookies()
         page.open("about:blank")
         page.open(link[0])
-        page.sees("This link was used already")
+        page.sees("This link has expired or has already been used")
         page.open(link[0][:-64])
         page.sees("This link is incomplete.")
         page.get("button", "Sign in")
@@ -1425,7 +1425,7 @@ def test_enqueue_a_job_and_run_it_again(web):
     web.sql("SELECT jobq.grant_queue('mail', 'ops', '{enqueue}')")
     page.gone("disabled", "Enqueue")
     page.press("Enqueue")
-    page.fill("Name which", "welcome")
+    page.fill("Name selects", "welcome")
     page.fill("Payload JSON", '{"id": 12345678901234567890}')
     page.fill("Delay", "soon")
     page.press("Enqueue", page.get("dialog"))
@@ -1434,7 +1434,7 @@ def test_enqueue_a_job_and_run_it_again(web):
     page.press("Enqueue", page.get("dialog"))
     page.get("heading", "mail / welcome")
     page.confirm("Run now")
-    page.sees("The job can run now.")
+    page.sees("The job is now ready to run.")
     web.sql("SELECT jobq.complete(job_id, token, '\"sent\"') FROM jobq.dequeue('mail')")
     page.sees('"sent"')
     page.confirm("Run again")
@@ -1465,7 +1465,7 @@ def test_the_questions_of_somebody_on_call(web):
     assert re.match(r"translate_page\s+slower since.*llm", row.text, re.S), row.text
     assert "mail" in page.get("row", "send_receipt").text
     # How long have jobs waited behind the dead one?
-    assert re.search(r"held 2\d min", page.get("row", "Group blocked").text), page.text()
+    assert re.search(r"blocked 2\d min", page.get("row", "Group blocked").text), page.text()
     # Which tenant fills the queue?
     page.press("Open llm")
     until(lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()), "no age")
@@ -1495,10 +1495,10 @@ def test_the_questions_of_somebody_on_call(web):
     page.look(390, "light")
     assert not page.overlap(".axis text")
     page.look(1360, "light")
-    page.sees("the same in attempts 1 and 2")
+    page.sees("in attempts 1 and 2")
     page.sees("12 pages have no text layer")
     page.press("Retry 4 dead jobs")
-    page.sees("4 jobs can run again.")
+    page.sees("Requeued 4 jobs.")
     assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
     # It keeps its timeline after its end.
     page.confirm("Cancel job and")
@@ -1547,12 +1547,12 @@ def test_six_faults_are_repaired_from_the_first_screen(web):
         page.look_away()
         page.gone("row", problem)
 
-    repair("video-1 is silent and holds 4 jobs", "Requeue 4 jobs", page.confirm)
+    repair("video-1 stopped responding with 4 jobs", "Requeue 4 jobs", page.confirm)
     repair("ann in orders is blocked", "Retry 1 job", page.press)
     repair("schedule nightly did not complete", "Retry 1 job", page.press)
     repair("reports appears hung", "Requeue", page.confirm)
     repair("Queue mail is paused", "Resume mail", page.press)
-    row = page.get("row", "A handler of cleanup cannot run")
+    row = page.get("row", "A handler for cleanup cannot run")
     assert "set_handler" in row.text, row.text
     page.confirm("Pause cleanup", row)
     page.sees("cleanup is paused.")
