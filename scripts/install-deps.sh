@@ -309,6 +309,7 @@ list_missing()
 				need_tests
 				need_go
 				need_module venv ensurepip
+				need_module pytest-xdist xdist
 				;&
 			dashboard)
 				need_server
@@ -316,6 +317,7 @@ list_missing()
 				need chromium-driver test -x /usr/bin/chromedriver
 				need chromium-headless-shell test -x /usr/bin/chromium-headless-shell
 				need_module selenium
+				need_module pytest
 				need libfaketime compgen -G "/usr/lib/*/faketime/libfaketimeMT.so.1"
 				need npm command -v npm
 				;;

@@ -1,9 +1,10 @@
 #!/bin/bash
 # Tests jobq-web with a server of its own and headless Chromium. The last line is "N passed, N failed".
+# Arguments are passed to pytest.
 #
-#	bash tools/web/test/run.sh             all tests
-#	bash tools/web/test/run.sh pause       those whose name contains a word
-#	PICTURES=DIR bash tools/web/test/run.sh pictures     a picture of each screen, into DIR
+#	bash tools/web/test/run.sh                            all tests
+#	bash tools/web/test/run.sh -k pause                   tests with "pause" in their name
+#	PICTURES=DIR bash tools/web/test/run.sh -k pictures   saves a screenshot of each screen in DIR
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
@@ -11,6 +12,7 @@ export LC_ALL=C.UTF-8 TZ=UTC
 
 bash scripts/install-deps.sh dashboard || exit 1
 . scripts/lib/server.sh
+. scripts/lib/checks.sh
 
 jobq_start fsync=off "timezone=UTC"
 cat >"$JOBQ_DATA/pg_hba.conf" <<'HBA'
@@ -31,5 +33,11 @@ npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audi
 	{ tail -15 "$JOBQ_TMP/npm.log" >&2; exit 1; }
 chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/web"
 
-as_pg env PYTHONDONTWRITEBYTECODE=1 TMPDIR="$JOBQ_TMP" JOBQ_DATA="$JOBQ_DATA" JOBQ_LOG="$JOBQ_TMP/server.log" PICTURES="${PICTURES:-}" \
-	/usr/bin/python3 "$JOBQ_TMP/web/test/run.py" "$@"
+# Some tests restart the server, so they run as its OS user.
+python_as_pg()
+{
+	as_pg env -C "$JOBQ_TMP/web/test" TMPDIR="$JOBQ_TMP" JOBQ_DATA="$JOBQ_DATA" \
+		JOBQ_LOG="$JOBQ_TMP/server.log" PICTURES="${PICTURES:-}" /usr/bin/python3 -B "$@"
+}
+
+run_pytest python_as_pg "$@"

@@ -23,6 +23,7 @@ NODE = ["node", HERE / "app.js"]
 ASGI = [TMP / "python/python", HERE / "asgi_app.py"]
 DJANGO = [TMP / "python/python", HERE / "django_app.py"]
 GO = [TMP / "go-app"]
+INSERT = "WITH w AS (INSERT INTO public.written VALUES ($1::jsonb))"
 
 # The command, the database encoding, and whether the application connects through PgBouncer.
 MOUNTS = {
@@ -70,7 +71,7 @@ class Application:
             )
 
     def is_listening(self):
-        assert self.process.poll() is None, "the application exited"
+        assert self.process.poll() is None, f"the application exited:\n{self.log()}"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
@@ -82,6 +83,9 @@ class Application:
         cursor = self.connection.execute(statement, values or None)
         row = cursor.fetchone() if cursor.description else None
         return row[0] if row else None
+
+    def job_count(self):
+        return self.sql("SELECT count(*) FROM jobq.jobs")
 
     def add_route(self, path, like, content, **changes):
         self.sql("DELETE FROM test_routes WHERE path = %s", path)

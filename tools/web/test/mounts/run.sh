@@ -1,9 +1,9 @@
 #!/bin/bash
 # Runs one HTTP and browser suite against every way to mount the dashboard. The last line is
-# "N passed, N failed".
+# "N passed, N failed". Arguments are passed to pytest.
 #
-#	bash tools/web/test/mounts/run.sh                 all tests
-#	bash tools/web/test/mounts/run.sh django origin   those whose mount or name has every word
+#	bash tools/web/test/mounts/run.sh                          all tests
+#	bash tools/web/test/mounts/run.sh -k 'django and origin'   selects by mount and test name
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../../../.."
 exec </dev/null
@@ -12,6 +12,7 @@ here=tools/web/test/mounts
 
 bash scripts/install-deps.sh mounts
 . scripts/lib/server.sh
+. scripts/lib/checks.sh
 . scripts/lib/packages.sh
 . scripts/lib/go.sh
 jobq_require_go
@@ -27,5 +28,7 @@ bash clients/conformance/install.sh python "$JOBQ_TMP/python"
 ln -s "$CLIENTS_DIR"/mounts-python/lib/*/site-packages/* "$JOBQ_TMP/python/site/"
 go build -C clients/go/test -o "$JOBQ_TMP/go-app" "$PWD/$here/app.go"
 
-env JOBQ_TMP="$JOBQ_TMP" NODE_PATH="$JOBQ_TMP/node:$CLIENTS_DIR/mounts-node/node_modules" \
-	PYTHONPATH=tools/web/test /usr/bin/python3 -B $here/run.py "$@"
+as_pg psql -Xq -c 'CREATE ROLE app LOGIN; ALTER ROLE app SET default_transaction_isolation = serializable'
+
+export JOBQ_TMP PYTHONDONTWRITEBYTECODE=1 NODE_PATH=$JOBQ_TMP/node:$CLIENTS_DIR/mounts-node/node_modules
+run_pytest /usr/bin/python3 $here "$@" || exit

@@ -12,9 +12,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from browser import until
-
-FREE = {"Jobq-Token": "none"}
+from helpers import FREE
 
 
 def test_sign_in(web):
@@ -29,30 +29,33 @@ def test_sign_in(web):
     assert web.call("queues", {}, session)[0] == 401
 
 
-def test_a_session_ends_when_its_role_cannot_log_in(web):
-    """This holds for the link, too, and for a session that has another current role."""
-    web.queue("mail")
-    connect = f"host={os.environ['PGHOST']} dbname={web.database} user=leaver password=secret"
-    for statement in (
+@pytest.mark.parametrize(
+    "statement",
+    [
         "ALTER ROLE leaver NOLOGIN",
         "ALTER ROLE leaver VALID UNTIL '2020-01-01'",
         "ALTER ROLE leaver CONNECTION LIMIT 0",
         "DROP ROLE leaver",
         "DROP ROLE leaver; CREATE ROLE leaver LOGIN IN ROLE ops",
-        f"REVOKE CONNECT ON DATABASE {web.database} FROM PUBLIC",
-    ):
-        web.sql("CREATE ROLE leaver LOGIN PASSWORD 'secret' VALID UNTIL '2200-01-01' IN ROLE ops")
-        web.sql("ALTER ROLE leaver SET role = ops")
-        web.start("--connect", connect, "--print-link")
-        link = until(lambda: re.search(r"#link/(\w{64})", web.log()), "there is no link")[1]
-        _, headers, answer = web.request("/api/sign-in-by-link", link, FREE)
-        by_link = {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
-        sessions = {"events": by_link, "pause_queue": web.sign_in("leaver")}
-        assert all(web.call("queues", {}, session)[0] == 200 for session in sessions.values())
-        web.sql(statement)
-        for name, session in sessions.items():
-            assert web.call(name, {"queue": "mail"}, session)[0] == 401, (statement, name)
-        web.sql("DROP ROLE IF EXISTS leaver")
+        "REVOKE CONNECT ON DATABASE {database} FROM PUBLIC",
+    ],
+)
+def test_a_session_ends_when_its_role_cannot_log_in(web, statement):
+    """This holds for the link, too, and for a session that has another current role."""
+    web.queue("mail")
+    connect = f"host={os.environ['PGHOST']} dbname={web.database} user=leaver password=secret"
+    web.sql("DROP ROLE IF EXISTS leaver")
+    web.sql("CREATE ROLE leaver LOGIN PASSWORD 'secret' VALID UNTIL '2200-01-01' IN ROLE ops")
+    web.sql("ALTER ROLE leaver SET role = ops")
+    web.start("--connect", connect, "--print-link")
+    link = until(lambda: re.search(r"#link/(\w{64})", web.log()), "there is no link")[1]
+    _, headers, answer = web.request("/api/sign-in-by-link", link, FREE)
+    by_link = {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
+    sessions = {"events": by_link, "pause_queue": web.sign_in("leaver")}
+    assert all(web.call("queues", {}, session)[0] == 200 for session in sessions.values())
+    web.sql(statement.format(database=web.database))
+    for name, session in sessions.items():
+        assert web.call(name, {"queue": "mail"}, session)[0] == 401, (statement, name)
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
@@ -90,12 +93,12 @@ def test_wrong_password(web):
         assert web.request("/api/sign-in", body, FREE)[0] in (400, 401)
 
 
-def test_trust_lets_nobody_in(web):
+@pytest.mark.parametrize("role", ["careless", "postgres"])
+def test_trust_lets_nobody_in(web, role):
     """pg_hba.conf trusts the role careless, so the server asks for no password."""
-    for role in ("careless", "postgres"):
-        status, headers, answer = web.request("/api/sign-in", f"{role}\nsecret", FREE)
-        assert status == 401 and "Set-Cookie" not in headers, answer
-        assert "did not ask for a password" in answer["message"], answer
+    status, headers, answer = web.request("/api/sign-in", f"{role}\nsecret", FREE)
+    assert status == 401 and "Set-Cookie" not in headers, answer
+    assert "did not ask for a password" in answer["message"], answer
 
 
 def test_peer_has_a_hint(web):

@@ -1,26 +1,18 @@
 """The Failures screen's filters and limits."""
 
-from page_tests import open_page
+from helpers import fail
 
 EVERYTHING = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3600}
 
 
-def fail(web, jobs, error, name=None, queue="mail"):
-    """Adds dead jobs with this error."""
-    web.sql("SELECT jobq.enqueue(%s, name => %s) FROM generate_series(1, %s)", queue, name, jobs)
-    dequeued = "FROM jobq.dequeue(%s, 1000, lease => '1 hour')"
-    while web.sql(f"SELECT jobq.fail(job_id, token, %s, retry => false) {dequeued}", error, queue):
-        pass
-
-
-def test_failure_filters_live_in_the_url(web):
+def test_failure_filters_live_in_the_url(web, open_page):
     web.queue("mail")
     web.queue("private", manage=None)
     fail(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")
     fail(web, 2, "<img src=x onerror=alert(1)> password=hunter2", "send")
     fail(web, 1, None)
     fail(web, 8, "confidential", queue="private")
-    page = open_page(web, screen="failures")
+    page = open_page(screen="failures")
     page.sees("7 failed attempts across 7 jobs")
     page.sees("<img src=x onerror=alert(1)> password=•••")
     assert "hunter2" not in page.driver.page_source and "confidential" not in page.text()
@@ -47,13 +39,13 @@ def test_failure_filters_live_in_the_url(web):
     page.sees("Invalid time range.")
 
 
-def test_failures_are_labeled_partial_until_all_are_counted(web):
+def test_failures_are_labeled_partial_until_all_are_counted(web, open_page):
     web.queue("mail")
     web.queue("quiet")
     # With errors this long, a request examines 4,000 failures.
     fail(web, 4100, "timeout\n" + "." * 8000, "myapp.billing.tasks." * 5)
     fail(web, 3, "rare", queue="quiet")
-    page = open_page(web)
+    page = open_page()
     # Make every request seem to take a minute, so that a round ends after the first one.
     page.driver.execute_script("""
         const [realFetch, now] = [fetch, Date.now];

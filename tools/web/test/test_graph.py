@@ -2,7 +2,6 @@
 
 import os
 
-from page_tests import open_page
 from pictures import take_pictures
 from selenium.webdriver.common.keys import Keys
 
@@ -25,7 +24,7 @@ def check_appearance(page, name):
         take_pictures(page, os.environ["PICTURES"], name)
 
 
-def test_graph_of_a_job_behind_a_dead_one(web):
+def test_graph_of_a_job_behind_a_dead_one(web, open_page):
     web.queue("work")
     web.queue("secret", manage=None)
     first = add(web, "download")
@@ -36,7 +35,7 @@ def test_graph_of_a_job_behind_a_dead_one(web):
     web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work')")
     fail_next(web)
 
-    page = open_page(web, screen=f"job/{add(web, 'alone')}")
+    page = open_page(screen=f"job/{add(web, 'alone')}")
     script = page.driver.execute_script
     loaded = "return performance.getEntriesByType('resource').some(r => r.name.includes('dagre'))"
     assert not script(loaded) and page.count(".graph") == 0
@@ -61,7 +60,7 @@ def test_graph_of_a_job_behind_a_dead_one(web):
     assert page.in_view(page.get("link", "notify"))
 
 
-def test_graph_of_a_large_batch(web):
+def test_graph_of_a_large_batch(web, open_page):
     web.queue("work")
     web.queue("bulk")
     [(batch,)] = web.sql("SELECT jobq.open_batch('work', name => 'import')")
@@ -71,7 +70,7 @@ def test_graph_of_a_large_batch(web):
     web.sql(many.format(f"batch => {batch}", 50))
     web.sql(many.format(f"after => '{{{batch}}}'", 40))
     fail_next(web)
-    page = open_page(web, screen=f"job/{batch}")
+    page = open_page(screen=f"job/{batch}")
     page.sees(f"Job {needle} is dead")
     assert "dead" in page.get("link", "needle").text
     for words in "1,000+ more jobs", "37 more dependents", "partial", "10,000+ child jobs":
@@ -80,7 +79,7 @@ def test_graph_of_a_large_batch(web):
     check_appearance(page, "graph-batch")
 
 
-def test_graph_counts_a_fan_out_and_its_fan_in_once(web):
+def test_graph_counts_a_fan_out_and_its_fan_in_once(web, open_page):
     web.queue("work")
     extract = add(web, "extract")
     parts = [add(web, "part", extract) for _ in range(30)]
@@ -88,7 +87,7 @@ def test_graph_counts_a_fan_out_and_its_fan_in_once(web):
     web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work')")
     for _ in range(7):
         fail_next(web)
-    page = open_page(web, screen=f"job/{load}")
+    page = open_page(screen=f"job/{load}")
     page.sees("25 more jobs")
     page.sees("Other upstream jobs also failed")
     assert page.count(".graph .collapsed") == 1
@@ -97,14 +96,14 @@ def test_graph_counts_a_fan_out_and_its_fan_in_once(web):
     assert page.count(".graph .dead") == 0
 
 
-def test_graph_of_a_long_chain_and_of_a_cycle(web):
+def test_graph_of_a_long_chain_and_of_a_cycle(web, open_page):
     web.queue("work")
     # A job that was started early no longer waits for the batch, so a member can depend on it.
     [(batch,)] = web.sql("SELECT jobq.open_batch('work')")
     early = add(web, "early", batch)
     web.sql("SELECT jobq.run_now(ARRAY[%s::bigint])", early)
     add(web, "member", early, batch=batch)
-    page = open_page(web, screen=f"job/{batch}")
+    page = open_page(screen=f"job/{batch}")
     assert (page.count(".graph a"), page.count(".graph .edge")) == (3, 3)
 
     chain = [add(web, "step")]

@@ -4,7 +4,8 @@ import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
-from http_tests import FREE
+import pytest
+from helpers import FREE
 
 
 def connect(web, source="127.0.0.1"):
@@ -93,13 +94,13 @@ def test_one_role_keeps_all_connections_busy(web):
     assert web.call("queues", {}, app)[0] == 200
 
 
-def test_a_stranger_sends_a_large_request(web):
+@pytest.mark.parametrize("start", ["POST /api/sign-in", "GET /"])
+def test_a_stranger_sends_a_large_request(web, start):
     """It is refused before it takes memory."""
-    for start in ("POST /api/sign-in", "GET /"):
-        with connect(web) as client:
-            headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1000000"
-            client.sendall(f"{start} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
-            assert b" 401 " in client.makefile("rb").readline()
+    with connect(web) as client:
+        headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1000000"
+        client.sendall(f"{start} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
+        assert b" 401 " in client.makefile("rb").readline()
 
 
 def test_another_site_lets_its_name_point_here(web):

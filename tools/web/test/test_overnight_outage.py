@@ -5,7 +5,6 @@ import re
 from collections import Counter, namedtuple
 from datetime import UTC, datetime, timedelta
 
-from page_tests import open_page
 from pictures import take_pictures
 from selenium.webdriver.common.action_chains import ActionChains
 
@@ -148,12 +147,12 @@ def select_on_chart(page, heading, start, end=None):
     mouse.move_to_element_with_offset(plot, offset(end or start), 0).release().perform()
 
 
-def test_the_morning_after_an_outage(web):
+def test_the_morning_after_an_outage(web, open_page):
     night = Night(web)
     at = night.at
     outage = {f.job for f in night.between(at(3), at(4)) if f.error == REFUSED}
 
-    page = open_page(web, screen="failures")
+    page = open_page(screen="failures")
     check_failures_screen(page, night, at(-2), at(10))
     assert re.search(r"v2\s+at\s+(\S+ )?07:10", page.text()) and "v1" not in page.text()
     assert not re.search("retained|partial", page.text())

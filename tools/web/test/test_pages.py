@@ -15,64 +15,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import psycopg
-from browser import Browser, until
+import pytest
+from browser import until
+from helpers import restart_server
 from pictures import take_pictures
 from selenium.webdriver.common.keys import Keys
 
-browser = None
 waits = threading.Event()
-
-
-def open_browser():
-    """All tests share one browser, which must not complain about anything."""
-    global browser
-    browser = browser or Browser()
-    browser.forget_cookies()
-    browser.look(1360, "light")
-    return browser
-
-
-def open_page(web, role="ops", screen="overview"):
-    """Opens a screen as a role. Signing in without the form saves half a second."""
-    page = open_browser()
-    page.open("about:blank")
-    page.set_cookie(web.url, web.sign_in(role)["Cookie"])
-    page.show(web.url, screen)
-    return page
-
-
-def last_screen():
-    return browser.text() if browser else ""
-
-
-def close_browser():
-    if browser:
-        browser.close()
-
-
-def check_log():
-    """After each test: no script has failed, and the browser has refused nothing."""
-    lines = browser.log() if browser else []
-    bad = [line for line in lines if "Failed to load resource" not in line]
-    assert not bad, bad
-
-
-def restart_server():
-    subprocess.run(
-        [
-            "pg_ctl",
-            "-D",
-            os.environ["JOBQ_DATA"],
-            "-l",
-            os.environ["JOBQ_LOG"],
-            "-w",
-            "-m",
-            "fast",
-            "restart",
-        ],
-        check=True,
-        stdout=subprocess.DEVNULL,
-    )
 
 
 def shop(web):
@@ -93,10 +42,10 @@ def shop(web):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail', timezone => 'Europe/Berlin')")
 
 
-def test_pause_and_resume(web):
+def test_pause_and_resume(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
-    page = open_page(web)
+    page = open_page()
     assert "3" in page.get("row", "mail").text
     page.press("Pause", page.get("row", "mail"))
     page.get("button", "Resume mail")
@@ -107,13 +56,13 @@ def test_pause_and_resume(web):
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
-def test_internal_celery_queues_are_hidden(web):
+def test_internal_celery_queues_are_hidden(web, open_page):
     for queue in "celery", "celery.bindings", "celeryev.1f", "celery@a.celery.pidbox":
         web.queue(queue)
         web.sql("SELECT jobq.enqueue(%s)", queue)
     web.sql("SELECT jobq.report_worker('celery@a', '{celery,celery@a.celery.pidbox}')")
     web.sql("SELECT jobq.report_worker('flower', '{celeryev.1f}')")
-    page = open_page(web, screen="queue/celeryev.1f")
+    page = open_page(screen="queue/celeryev.1f")
     page.get("button", "Pause")
     for screen, expected in ("workers", "celery@a"), ("overview", "1 worker"):
         page.show(web.url, screen)
@@ -125,7 +74,7 @@ def test_internal_celery_queues_are_hidden(web):
     page.gone("row", "celeryev.1f")
 
 
-def test_long_names_leave_room_for_all_columns(web):
+def test_long_names_leave_room_for_all_columns(web, open_page):
     queues = [f"{'monthly_reports_' * 5}{n}" for n in range(3)]
     worker = f"celery@{'reporting-' * 6}"
     for queue in queues:
@@ -134,7 +83,7 @@ def test_long_names_leave_room_for_all_columns(web):
         web.sql("SELECT jobq.fail(job_id, token, 'no data') FROM jobq.dequeue(%s)", queue)
         web.sql("SELECT jobq.schedule(%s, '30 2 29 2 *', %s)", queue, queue)
     web.sql("SELECT jobq.report_worker(%s, %s::text[])", worker, queues)
-    page = open_page(web)
+    page = open_page()
     for screen in "overview", "workers", "dead", "groups", "schedules", "events":
         page.show(web.url, screen)
         page.get("row", "monthly_reports_")
@@ -147,22 +96,22 @@ def test_long_names_leave_room_for_all_columns(web):
     assert job_name.size["width"] > 150, "the error and the payload have squeezed the name"
 
 
-def test_numbers_change_by_themselves(web):
+def test_numbers_change_by_themselves(web, open_page):
     web.queue("mail")
-    page = open_page(web)
+    page = open_page()
     page.get("row", "mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1234)")
     page.sees("1,234")
 
 
-def test_what_the_queues_have_done_lately(web):
+def test_what_the_queues_have_done_lately(web, open_page):
     """1,000 jobs were enqueued, and 500 completed since. So the others take as long."""
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1000)")
     web.sql("SELECT jobq.test_clock('10 min')")
     web.sql("SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('mail', 500)")
-    page = open_page(web)
+    page = open_page()
     row = page.get("row", "Pause")  # the backlog also has a row among the problems
     page.get("img", "last 500, highest 1,000", row)
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
@@ -178,17 +127,17 @@ def test_what_the_queues_have_done_lately(web):
     )
 
 
-def test_a_button_one_may_not_press_says_why(web):
+def test_a_button_one_may_not_press_says_why(web, open_page):
     web.queue("mail")
-    page = open_page(web, "app")
+    page = open_page("app")
     page.press("Pause")
     page.get("alert", "SELECT jobq.grant_queue('mail', 'app', '{manage}')")
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
-def test_the_server_restarts(web):
+def test_the_server_restarts(web, open_page):
     web.queue("mail")
-    page = open_page(web)
+    page = open_page()
     page.get("row", "mail")
     web.connection.close()
     restart_server()
@@ -235,11 +184,11 @@ def commits_wait(web):
             admin.execute("SELECT pg_reload_conf()")
 
 
-def test_the_server_stops_amid_a_change(web):
+def test_the_server_stops_amid_a_change(web, open_page):
     """The change was made, but the browser cannot know. It must not be made again."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
-    page = open_page(web, screen="schedules")
+    page = open_page(screen="schedules")
     page.get("row", "nightly")
     with commits_wait(web):
         page.confirm("Run now")
@@ -257,7 +206,7 @@ def test_the_server_stops_amid_a_change(web):
     assert web.log().count("function=run_schedule") == 1, web.log()
 
 
-def test_problems_are_fixed_from_the_first_screen(web):
+def test_problems_are_fixed_from_the_first_screen(web, open_page):
     """Each takes the button beside the sentence, and the limit a second click."""
     web.queue("orders", ", max_attempts => 1")
     web.queue("mail")
@@ -266,7 +215,7 @@ def test_problems_are_fixed_from_the_first_screen(web):
     web.sql("SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 5)")
     web.sql("SELECT jobq.pause_queue('mail')")
-    page = open_page(web)
+    page = open_page()
     page.press("Retry 1 job", page.get("row", "blocked by a dead job"))
     page.look_away()
     page.gone("row", "blocked by a dead job")
@@ -289,20 +238,20 @@ def test_problems_are_fixed_from_the_first_screen(web):
     assert web.log().count("function=alter_queue") == 1, "to save nothing is a change"
 
 
-def test_a_silent_worker_is_fixed_from_the_first_screen(web):
+def test_a_silent_worker_is_fixed_from_the_first_screen(web, open_page):
     """A worker was killed under a long lease."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '9 hours')")
     web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
-    page = open_page(web)
+    page = open_page()
     page.confirm("Requeue 12 jobs", page.get("row", "Worker w3 stopped responding with 12 jobs"))
     page.sees("Requeued 12 jobs.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
-def test_a_locked_job_shows_how_to_terminate_its_session(web):
+def test_a_locked_job_shows_how_to_terminate_its_session(web, open_page):
     web.queue("pay")
     web.sql("SELECT jobq.enqueue('pay')")
     [(job, token)] = web.sql("SELECT job_id, token FROM jobq.dequeue('pay', lease => '9 hours')")
@@ -312,15 +261,15 @@ def test_a_locked_job_shows_how_to_terminate_its_session(web):
     with web.connection.transaction():
         web.sql("SELECT jobq.complete(%s, %s)", job, token)
         for screen, title in ("overview", "is blocking jobs in pay"), (f"job/{job}", "has locked"):
-            page = open_page(web, screen=screen)
+            page = open_page(screen=screen)
             page.sees(title)
             page.sees(f"PID {pid}")
             page.sees("run SELECT pg_catalog.pg_terminate_backend")
 
 
-def test_a_blocked_group_links_to_its_dead_job(web):
+def test_a_blocked_group_links_to_its_dead_job(web, open_page):
     web.queue("orders", ", max_attempts => 1")
-    page = open_page(web)
+    page = open_page()
     page.sees("Nothing needs attention")
     jobs = web.sql("SELECT jobq.enqueue('orders', group_key => 'g') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')")
@@ -330,16 +279,16 @@ def test_a_blocked_group_links_to_its_dead_job(web):
     page.get("heading", f"Job {jobs[0][0]}")
 
 
-def test_a_long_screen_begins_at_the_top(web):
+def test_a_long_screen_begins_at_the_top(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 100)")
-    page = open_page(web)
+    page = open_page()
     page.get("link", "mail").click()
     page.get("heading", "mail")
     assert page.driver.execute_script("return scrollY") == 0
 
 
-def test_start_the_handlers(web):
+def test_start_the_handlers(web, open_page):
     """This requires a privilege of its own."""
     web.queue("mail")
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
@@ -348,52 +297,51 @@ def test_start_the_handlers(web):
     web.sql("SELECT jobq.enqueue('mail')")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
-    page = open_page(web)
+    page = open_page()
     page.press("Start handlers")
     page.sees("Started in-database handlers.")
     until(lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)], "no handler runs")
 
 
-def test_run_a_failed_schedule(web):
+def test_run_a_failed_schedule(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.sql(
         "UPDATE jobq_internal.schedule SET last_outcome = 'failed', last_error = 'no such role'"
     )
-    page = open_page(web)
+    page = open_page()
     page.confirm("Run nightly now", page.get("row", "no such role"))
     page.sees("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
 
 
-def test_a_copy_says_how_to_run_its_jobs(web):
+def test_a_copy_says_how_to_run_its_jobs(web, open_page):
     web.queue("mail")
     origin = web.sql("SELECT id FROM jobq_internal.origin")[0][0]
     web.sql("UPDATE jobq_internal.origin SET id = gen_random_uuid()")
-    page = open_page(web)
+    page = open_page()
     page.get("row", "The extension owner can call jobq.adopt()")
     web.sql("UPDATE jobq_internal.origin SET id = %s", origin)
 
 
-def test_close_a_batch(web):
+def test_close_a_batch(web, open_page):
     """The role that has opened it needs no other privilege than enqueue."""
     web.queue("mail")
     web.sql("SET ROLE app")
     batch = web.sql("SELECT jobq.open_batch('mail')")[0][0]
     web.sql("RESET ROLE")
-    page = open_page(web, "app", f"job/{batch}")
+    page = open_page("app", f"job/{batch}")
     page.confirm("Close batch")
     page.sees("Batch closed.")
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
-def test_fix_a_problem_by_keyboard_alone(web):
+def test_fix_a_problem_by_keyboard_alone(web, page):
     """From signing in to a higher limit. Escape leaves everything as it was."""
     web.queue("video", ", concurrency => 2")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
-    page = open_browser()
     page.open(web.url)
     page.get("button", "Sign in")
     page.keys("ops", Keys.TAB, "secret", Keys.ENTER)
@@ -413,10 +361,10 @@ def test_fix_a_problem_by_keyboard_alone(web):
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(20,)]
 
 
-def test_the_focus_stays_where_it_is(web):
+def test_the_focus_stays_where_it_is(web, open_page):
     """While numbers change, other rows come, and the button gets another meaning."""
     web.queue("mail")
-    page = open_page(web)
+    page = open_page()
     page.get("row", "mail")
     page.keys("/")
     assert page.driver.switch_to.active_element == page.get("textbox", "Search")
@@ -437,13 +385,13 @@ def test_the_focus_stays_where_it_is(web):
     assert page.tab_to("Enqueue") == ["Queues /", "1 hour", "48 hours"]
 
 
-def test_correct_a_payload_and_run_it_again(web):
+def test_correct_a_payload_and_run_it_again(web, open_page):
     """The amount has 20 digits, which JavaScript would round."""
     web.queue("orders", ", max_attempts => 1")
     payload = '{"amount": 12345678901234567890}'
     job = web.sql("SELECT jobq.enqueue('orders', %s::jsonb)", payload)[0][0]
     web.sql("SELECT jobq.fail(job_id, token, 'no currency') FROM jobq.dequeue('orders')")
-    page = open_page(web)
+    page = open_page()
     page.press(f"Job {job}", page.get("row", "no currency"))
     page.press("Edit payload")
     box = page.get("textbox", "Payload")
@@ -461,10 +409,10 @@ def test_correct_a_payload_and_run_it_again(web):
     assert payload == [('{"amount": 12345678901234567890, "broken": false, "currency": "EUR"}',)]
 
 
-def test_act_on_selected_jobs(web):
+def test_act_on_selected_jobs(web, open_page):
     web.queue("mail")
     jobs = [row[0] for row in web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 4)")]
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     for job in jobs[:2]:
         page.get("checkbox", f"Select job {job}").click()
     page.press("Delete 2 jobs")
@@ -476,7 +424,7 @@ def test_act_on_selected_jobs(web):
     assert web.sql("SELECT job_id FROM jobq.jobs ORDER BY 1") == [(job,) for job in jobs[2:]]
 
 
-def test_run_and_cancel_selected_jobs(web):
+def test_run_and_cancel_selected_jobs(web, open_page):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('mail', 2)")
@@ -484,7 +432,7 @@ def test_run_and_cancel_selected_jobs(web):
     # An old page can still show these jobs as delayed.
     dead = [str(job) for (job,) in web.sql("SELECT job_id FROM jobq.dead_letters")]
     assert web.call("run_now", {"job_ids": dead}, web.sign_in("ops"))[1] == {"result": 0}
-    page = open_page(web, screen="queue/mail/dead")
+    page = open_page(screen="queue/mail/dead")
     page.get("checkbox", "Select all").click()
     page.press("Retry 2 jobs")
     page.sees("Requeued 2 jobs.")
@@ -504,14 +452,14 @@ def test_run_and_cancel_selected_jobs(web):
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == []
 
 
-def test_cancel_needs_no_more_than_before(web):
+def test_cancel_needs_no_more_than_before(web, open_page):
     """A role that may enqueue can cancel its own jobs, and no others."""
     web.queue("mail")
     others = web.sql("SELECT jobq.enqueue('mail')")[0][0]
     web.sql("SET ROLE app")
     own = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
     web.sql("RESET ROLE")
-    page = open_page(web, "app", f"job/{others}")
+    page = open_page("app", f"job/{others}")
     page.sees("Job not found.")
     page.show(web.url, f"job/{own}")
     page.confirm("Cancel job")
@@ -520,16 +468,16 @@ def test_cancel_needs_no_more_than_before(web):
     assert states == {others: "ready", own: "cancelled"}, states
 
 
-def test_search(web):
+def test_search(web, open_page):
     web.queue("orders")
     job = web.sql("SELECT jobq.enqueue('orders', unique_key => 'order 17')")[0][0]
-    page = open_page(web)
+    page = open_page()
     page.fill("Search", "order 1\n")
     page.press("order 17", page.get("row", "Unique key"))
     page.get("heading", f"Job {job}")
 
 
-def test_find_a_job_by_a_mail_address(web):
+def test_find_a_job_by_a_mail_address(web, open_page):
     """In any queue and state, and also behind more jobs than one call looks at."""
     web.queue("mail")
     web.queue("orders")
@@ -542,7 +490,7 @@ def test_find_a_job_by_a_mail_address(web):
     web.sql(
         "SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 250000))) FROM generate_series(1, 45)"
     )
-    page = open_page(web)
+    page = open_page()
     page.fill("Search", "ann@example.org\n")
     page.get("heading", "Search: ann")
 
@@ -572,11 +520,11 @@ def test_find_a_job_by_a_mail_address(web):
         assert not page.all("row", "ship")
 
 
-def test_a_call_without_effect_is_no_success(web):
+def test_a_call_without_effect_is_no_success(web, open_page):
     """The jobs change while the question is open."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     page.get("checkbox", "Select all").click()
     page.press("Delete 3 jobs")
     web.sql("SELECT FROM jobq.dequeue('mail', worker => 'w1', lease => '1 hour')")
@@ -590,12 +538,12 @@ def test_a_call_without_effect_is_no_success(web):
     page.get("alert", "Nothing was changed.")
 
 
-def test_a_bar_has_only_the_jobs_of_its_own_minute(web):
+def test_a_bar_has_only_the_jobs_of_its_own_minute(web, open_page):
     web.queue("mail")
     script = """return import('./flow.js').then(flow => [60, 3600].map(
         step => flow.rates({step, elapsed: 0.5, ready: [null, 60, arguments[0]],
             began_at: 0, first_counted_at: 1000 * step * arguments[1]}, 'ready')))"""
-    run = open_page(web).driver.execute_script
+    run = open_page().driver.execute_script
     assert run(script, 0, 1) == [[None, 60, 0], [None, 1, 0]]
     assert run(script, 90, 1) == [[None, 60, 90], [None, 1, 3]]
     # The server started halfway through the second step.
@@ -605,7 +553,7 @@ def test_a_bar_has_only_the_jobs_of_its_own_minute(web):
 HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
 
 
-def test_hostile_text_is_text(web):
+def test_hostile_text_is_text(web, open_page):
     """Whatever a producer or a worker can name or write, on each screen and in the dialogs."""
     web.set_for_database("jobq.test", "on")
     names = HOSTILE, "__proto__"
@@ -630,7 +578,7 @@ def test_hostile_text_is_text(web):
             statement = statement.replace("$j", "jsonb_build_object($t, $t)")
             web.connection.execute(statement.replace("$t", "%(t)s::text"), {"t": text})
     web.sql("SELECT jobq.test_clock('10 min')")
-    page = open_page(web)
+    page = open_page()
     for text in names:
         word = urllib.parse.quote(text, safe="")
         shown = text.replace("\u202e", "<U+202E>")
@@ -655,7 +603,7 @@ def test_hostile_text_is_text(web):
     assert page.count("img, [onload], [onerror], body script") == 0
 
 
-def test_secrets_are_hidden(web):
+def test_secrets_are_hidden(web, open_page):
     """Also those inside an object or an array, until the user asks for them."""
     web.queue("mail")
     payload = {
@@ -667,7 +615,7 @@ def test_secrets_are_hidden(web):
         "max_tokens": 500,
     }
     job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", json.dumps(payload))[0][0]
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     page.sees('"to": "ann"')
     for screen in "queue/mail", f"job/{job}":
         page.show(web.url, screen)
@@ -679,7 +627,7 @@ def test_secrets_are_hidden(web):
         page.sees(value)
 
 
-def test_what_counts_as_a_secret(web):
+def test_what_counts_as_a_secret(web, open_page):
     """No part of a secret is shown, wherever its text is cut off."""
     keys = "api_key apiKey X-API-Key APIKey Authorization Set-Cookie PGPASSWORD password2 sessionId"
     keys += " argsrepr kwargsrepr"
@@ -705,14 +653,14 @@ def test_what_counts_as_a_secret(web):
     harmless.append({"error": "TokenError: max_tokens=5 at http://a:80/b@c and http://[::1]:80"})
     script = "return import('./secrets.js').then(secrets => arguments[0].map(secrets.masked))"
     web.queue("mail")
-    page = open_page(web)
+    page = open_page()
     for row in page.driver.execute_script(script, cut):
         assert row.pop("unmasked") and "Z" not in str(row), row
     for row in page.driver.execute_script(script, harmless):
         assert row.pop("unmasked") == row, row
 
 
-def test_no_screen_shows_a_secret(web):
+def test_no_screen_shows_a_secret(web, open_page):
     """The buttons still work with the true values."""
     url = "postgres://ann:hunter@db/shop"
     content = json.dumps({"api_key": "hunter", "url": url, "token_count": 12})
@@ -725,7 +673,7 @@ def test_no_screen_shows_a_secret(web):
         web.sql("SELECT jobq.step(%s, %s, 'first', %s)", *lease, content)
         web.sql("SELECT jobq.log(%s, %s, %s)", *lease, f'["opens {url}", {content}]')
         web.sql("SELECT jobq.fail(%s, %s, %s)", *lease, f"cannot reach {url}")
-    page = open_page(web)
+    page = open_page()
 
     def is_hidden():
         page.sees("postgres://ann:")
@@ -750,12 +698,12 @@ def test_no_screen_shows_a_secret(web):
     page.sees("Requeued 2 jobs.")
 
 
-def test_large_payloads(web):
+def test_large_payloads(web, open_page):
     """256 kB in a line, and a thousand levels."""
     web.queue("mail")
     wide = web.sql("SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 262000)))")[0][0]
     deep = web.sql("SELECT jobq.enqueue('mail', (repeat('[', 1000) || repeat(']', 1000))::jsonb)")
-    page = open_page(web, screen=f"job/{wide}")
+    page = open_page(screen=f"job/{wide}")
     page.sees("xxxxx")
     page.show(web.url, f"job/{deep[0][0]}")
     page.sees("[")
@@ -777,13 +725,13 @@ def test_no_payloads(web):
         assert web.call("list_jobs", {**ready, "has_text": guess}, session)[1]["rows"] == []
 
 
-def test_dead_letters_by_error(web):
+def test_dead_letters_by_error(web, open_page):
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 7)")
     web.sql("""SELECT jobq.fail(job_id, token, 'no stock for the article number ' || job_id)
                FROM jobq.dequeue('orders', 5)""")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
-    page = open_page(web, screen="dead")
+    page = open_page(screen="dead")
     page.look(390, "light")
     error = page.get("cell", "no stock for the article")
     assert page.in_view(error) and "orders" in error.text, error.text
@@ -801,7 +749,7 @@ def test_dead_letters_by_error(web):
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(5, 2)]
 
 
-def test_an_outdated_job_is_retried_only_on_its_own_page(web):
+def test_an_outdated_job_is_retried_only_on_its_own_page(web, open_page):
     web.queue("orders", ", max_attempts => 1")
     [(batch,)] = web.sql("SELECT jobq.open_batch('orders')")
     members = "SELECT jobq.enqueue('orders', batch => %s) FROM generate_series(1, 2)"
@@ -809,7 +757,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     web.sql("SELECT jobq.close_batch(%s)", batch)
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     web.sql("SELECT jobq.cancel(%s)", old)
-    page = open_page(web, screen=f"job/{batch}")
+    page = open_page(screen=f"job/{batch}")
     page.get("button", "Retry 1 of 2 dead jobs")
     page.show(web.url, "dead")
     page.get("heading", "Dead jobs")
@@ -827,7 +775,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     page.sees("Job requeued.")
 
 
-def test_the_most_frequent_error_comes_first(web):
+def test_the_most_frequent_error_comes_first(web, open_page):
     """Although it is the last of 60 kinds, and another queue has errors, too."""
     for queue in "mail", "orders":
         web.queue(queue, ", max_attempts => 1")
@@ -838,7 +786,7 @@ def test_the_most_frequent_error_comes_first(web):
                    FROM (SELECT *, row_number() OVER () AS n FROM jobq.dequeue(%s, 63)) d""",
             queue,
         )
-    page = open_page(web, screen="dead")
+    page = open_page(screen="dead")
     page.get("row", "too late")
     assert "too late" in page.all("row")[0].text, page.text()
     page.choose("Queue", "orders")
@@ -847,28 +795,28 @@ def test_the_most_frequent_error_comes_first(web):
     page.get("row", "too late")
 
 
-def test_run_thousands_again(web):
+def test_run_thousands_again(web, open_page):
     """With one question, whatever their number is."""
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 2500)")
     web.sql("""SELECT count(jobq.fail(job_id, token, 'no stock for ' || job_id))
                FROM jobq.dequeue('orders', 2500)""")
-    page = open_page(web, screen="dead")
+    page = open_page(screen="dead")
     page.confirm("Retry all jobs")
     page.sees("Requeued 2,500 jobs.")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
 
-def test_more_dead_letters_than_problems_counts(web):
+def test_more_dead_letters_than_problems_counts(web, open_page):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 150)")
     web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
-    page = open_page(web)
+    page = open_page()
     page.confirm("Retry all with this error", page.get("row", "jobs in mail failed permanently"))
     page.sees("Requeued 150 jobs.")
 
 
-def test_groups_of_many_queues(web):
+def test_groups_of_many_queues(web, open_page):
     """Those that have waited longest come first, and one finds all the others."""
     for queue in "def":
         web.queue(queue, ", max_attempts => 1")
@@ -882,7 +830,7 @@ def test_groups_of_many_queues(web):
         "UPDATE jobq_internal.blocked_group SET since = since - interval '5 h' WHERE queue_id ="
         " (SELECT id FROM jobq_internal.queue WHERE name = 'f')"
     )
-    page = open_page(web, screen="groups")
+    page = open_page(screen="groups")
     assert " in f is blocked" in page.get("row", "is blocked").text
     page.sees("There may be more groups.")
     page.choose("Queue", "e")
@@ -899,11 +847,11 @@ def test_groups_of_many_queues(web):
     assert web.sql("SELECT count(*) FROM jobq.groups WHERE group_key = %s", group) == [(0,)]
 
 
-def test_groups(web):
+def test_groups(web, open_page):
     web.queue("orders")
     web.sql("""SELECT jobq.enqueue('orders', group_key => 'order-' || i)
                FROM generate_series(1, 3) i""")
-    page = open_page(web, screen="groups")
+    page = open_page(screen="groups")
     page.fill("Key begins", "order-2\n")
     page.gone("row", "order-1")
     page.press("Pause", page.get("row", "order-2"))
@@ -914,10 +862,10 @@ def test_groups(web):
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
-def test_schedules(web):
+def test_schedules(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
-    page = open_page(web, screen="schedules")
+    page = open_page(screen="schedules")
     page.confirm("Run now", page.get("row", "nightly"))
     page.sees("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
@@ -929,14 +877,14 @@ def test_schedules(web):
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("active", "postgres")]
 
 
-def test_page_and_search_schedules(web):
+def test_page_and_search_schedules(web, open_page):
     web.queue("mail")
     web.queue("reports")
     web.sql("""SELECT jobq.schedule('user-' || i, '30 2 29 2 *', 'mail')
                FROM generate_series(100, 202) i""")
     web.sql("SELECT jobq.schedule('yearly', '30 2 29 2 *', 'reports')")
     web.sql("UPDATE jobq_internal.schedule SET last_outcome = 'failed' WHERE name = 'yearly'")
-    page = open_page(web, screen="schedules")
+    page = open_page(screen="schedules")
     page.sees("100 schedules on this page")
     page.sees("Schedule yearly could not enqueue its job")
     page.driver.find_element("link text", "Next").click()
@@ -947,14 +895,14 @@ def test_page_and_search_schedules(web):
     page.sees("1 schedule")
 
 
-def test_past_runs_of_a_schedule(web):
+def test_past_runs_of_a_schedule(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.sql("SELECT jobq.schedule('weekly', '30 2 29 2 *', 'mail')")
     web.sql("""INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, detail) VALUES
                    ('nightly', '2026-01-02 02:30+0', 'failed', '2026-01-02 02:30+0', 'no role'),
                    ('weekly', '2026-01-05 02:30+0', 'missed', '2026-01-05 09:00+0', 'no server')""")
-    page = open_page(web, screen="schedules")
+    page = open_page(screen="schedules")
     page.look(390, "light")
     assert "days ago" in page.get("row", "nightly").text
     page.look(1360, "light")
@@ -964,9 +912,9 @@ def test_past_runs_of_a_schedule(web):
     assert not page.all("row", "no server")
 
 
-def test_change_the_limits_of_a_queue(web):
+def test_change_the_limits_of_a_queue(web, open_page):
     web.queue("mail", ", concurrency => 5")
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     page.sees("0 of 5 slots")
     page.press("Edit limits")
     page.fill("Concurrent jobs", "")
@@ -985,11 +933,11 @@ def test_change_the_limits_of_a_queue(web):
     assert not page.all("dialog")
 
 
-def test_release_the_jobs_of_a_silent_worker(web):
+def test_release_the_jobs_of_a_silent_worker(web, open_page):
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
-    page = open_page(web, screen="workers")
+    page = open_page(screen="workers")
     page.look(390, "light")
     assert page.in_view(page.get("button", "Drain"))
     page.confirm("Requeue 12 jobs", page.get("row", "w3"))
@@ -997,17 +945,17 @@ def test_release_the_jobs_of_a_silent_worker(web):
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
-def test_counts_in_the_menu(web):
+def test_counts_in_the_menu(web, open_page):
     shop(web)
-    page = open_page(web, screen="events")
+    page = open_page(screen="events")
     page.get("link", "Overview")
     assert re.search(r"Overview\s+13\s+Failures\s+Dead jobs\s+12", page.text()), page.text()
 
 
-def test_the_worst_problems_come_first(web):
+def test_the_worst_problems_come_first(web, open_page):
     """At most three of a kind. There are twelve blocked groups."""
     shop(web)
-    page = open_page(web)
+    page = open_page()
     page.get("button", "Show all 13")
     assert page.count(".problem") == 4, page.text()
     page.press("Show all 13")
@@ -1015,7 +963,7 @@ def test_the_worst_problems_come_first(web):
     assert page.count(".problem") == 13, page.text()
 
 
-def test_drain_a_silent_worker(web):
+def test_drain_a_silent_worker(web, open_page):
     """The silent worker comes first. Draining requires a GRANT, and the dashboard names it."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
@@ -1023,7 +971,7 @@ def test_drain_a_silent_worker(web):
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w2', lease => '9 hours')")
     web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours' WHERE worker = 'w2'""")
-    page = open_page(web, screen="workers")
+    page = open_page(screen="workers")
     page.sees("4 h ago")
     assert "w2" in page.get("row", "Drain").text, page.text()
     web.sql(
@@ -1044,10 +992,10 @@ def test_drain_a_silent_worker(web):
     page.sees("w1 is accepting jobs again.")
 
 
-def test_change_a_group(web):
+def test_change_a_group(web, open_page):
     web.queue("orders")
     web.sql("SELECT jobq.enqueue('orders', group_key => 'order-7')")
-    page = open_page(web, screen="groups")
+    page = open_page(screen="groups")
 
     def change(label, value):
         page.press("Edit")
@@ -1060,12 +1008,12 @@ def test_change_a_group(web):
     assert change("Weight", "") == [(1, None)]
 
 
-def test_send_a_signal_and_reschedule(web):
+def test_send_a_signal_and_reschedule(web, open_page):
     web.queue("orders")
     job = web.sql("SELECT jobq.enqueue('orders')")[0][0]
     web.sql("SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('orders')")
     after = web.sql("SELECT jobq.enqueue('orders', after => ARRAY[%s::bigint])", job)[0][0]
-    page = open_page(web, screen="queue/orders/pending")
+    page = open_page(screen="queue/orders/pending")
     page.get("cell", f"job {job}")
     web.sql("SELECT jobq.delete_jobs(ARRAY[%s::bigint])", after)
     page.show(web.url, "queue/orders/suspended")
@@ -1095,10 +1043,10 @@ def test_send_a_signal_and_reschedule(web):
     assert web.sql("SELECT priority, state FROM jobq.jobs") == [(7, "delayed")]
 
 
-def test_report_failures(web):
+def test_report_failures(web, open_page):
     web.queue("mail", ", events => '{completed}', max_attempts => 1")
     web.queue("orders", ", events => '{all}'")
-    page = open_page(web, screen="events")
+    page = open_page(screen="events")
     page.press("turned off in 1 queue")
     page.press("Turn them on")
     page.gone("button", "turned off")
@@ -1109,13 +1057,13 @@ def test_report_failures(web):
     assert sorted(events) == ["completed", "dead", "failed", "group_blocked"], events
 
 
-def test_the_newest_events(web):
+def test_the_newest_events(web, open_page):
     """They come first, also if there were many before. One can choose a queue, and hold them."""
     for queue in "mail", "orders":
         web.queue(queue, ", events => '{all}', max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail', name => 'old') FROM generate_series(1, 700)")
     web.sql("SELECT jobq.enqueue('orders', name => 'new')")
-    page = open_page(web, screen="events")
+    page = open_page(screen="events")
     page.get("row", "new")
     assert "new" in page.all("row")[0].text, page.text()
     page.choose("Queue", "orders")
@@ -1131,7 +1079,7 @@ def test_the_newest_events(web):
     page.get("row", "newer")
 
 
-def test_each_role_sees_what_it_may(web):
+def test_each_role_sees_what_it_may(web, open_page):
     """A screen has its content, or names the grant. Roles that only look get no buttons."""
     shop(web)
     web.sql("SELECT jobq.grant_queue(queue, 'reader', '{read}') FROM jobq.queues")
@@ -1149,7 +1097,7 @@ def test_each_role_sees_what_it_may(web):
     }
     roles = {"ops": screens, "reader": screens, "watcher": ["overview", "workers"]}
     for role in *roles, "app", "stranger":
-        page = open_page(web, role)
+        page = open_page(role)
         for screen, content in screens.items():
             page.show(web.url, screen)
             text, allowed = page.text(), screen in roles.get(role, [])
@@ -1166,11 +1114,11 @@ def test_each_role_sees_what_it_may(web):
                 assert not page.all("checkbox", "Select")
 
 
-def test_a_role_with_other_privileges_on_each_queue(web):
+def test_a_role_with_other_privileges_on_each_queue(web, open_page):
     shop(web)
     web.sql("SELECT jobq.grant_queue('mail', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{enqueue}')")
-    page = open_page(web, "reader")
+    page = open_page("reader")
     page.sees("cannot view problems for orders.")
     assert not page.all("button", "Resume mail")
     page.show(web.url, "dead")
@@ -1181,16 +1129,16 @@ def test_a_role_with_other_privileges_on_each_queue(web):
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{read}')")
     page.get("row", "no stock")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker TO watcher")
-    open_page(web, "watcher", "workers").get("button", "Drain")
+    open_page("watcher", "workers").get("button", "Drain")
 
 
-def test_no_button_confirms_code_for_a_role(web):
+def test_no_button_confirms_code_for_a_role(web, open_page):
     web.queue("mail")
     web.sql("""GRANT CREATE ON SCHEMA public TO ops; SET ROLE ops;
                CREATE FUNCTION send(jsonb) RETURNS void LANGUAGE sql AS '';
                SELECT jobq.set_handler('mail', 'send'); RESET ROLE""")
     web.sql("REASSIGN OWNED BY ops TO app")
-    page = open_page(web)
+    page = open_page()
     row = page.get("row", "A handler for mail is not confirmed")
     assert not page.all("button", within=row) and "SELECT" not in row.text
 
@@ -1212,16 +1160,16 @@ def has_no_buttons(web, page):
         assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Freeze", "Copy"}, (screen, buttons)
 
 
-def test_read_only(web):
+def test_read_only(web, open_page):
     web.queue("mail", ", events => '{all}'")
     web.job = web.sql("SELECT jobq.enqueue('mail', group_key => 'ann')")[0][0]
     web.sql("SELECT jobq.pause_queue('mail')")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.start("--read-only")
-    has_no_buttons(web, open_page(web))
+    has_no_buttons(web, open_page())
 
 
-def test_a_standby_is_read_only(web):
+def test_a_standby_is_read_only(web, open_page):
     web.queue("mail", ", events => '{all}'")
     web.job = web.sql("SELECT jobq.enqueue('mail', group_key => 'ann')")[0][0]
     with tempfile.TemporaryDirectory() as folder:
@@ -1232,15 +1180,14 @@ def test_a_standby_is_read_only(web):
         subprocess.run([*control, "-o", "-p 5433", "start"], check=True, stdout=subprocess.DEVNULL)
         try:
             web.start("--connect", f"host={os.environ['PGHOST']} port=5433 dbname={web.database}")
-            has_no_buttons(web, open_page(web))
+            has_no_buttons(web, open_page())
             web.stop()
         finally:
             subprocess.run([*control, "stop"], check=True, stdout=subprocess.DEVNULL)
 
 
-def test_a_database_without_jobq(web):
+def test_a_database_without_jobq(web, page):
     web.sql("DROP EXTENSION jobq CASCADE")
-    page = open_browser()
     page.sign_in(web.url, "ops")
     page.get(
         "alert", f"The database {web.database} does not have jobq installed. Run CREATE EXTENSION"
@@ -1250,11 +1197,11 @@ def test_a_database_without_jobq(web):
     page.get("row", "mail")
 
 
-def test_pause_with_a_reason(web):
+def test_pause_with_a_reason(web, open_page):
     """The reason, and who gave it, is there for everybody."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     page.press("Pause")
     page.fill("Reason", "provider is down")
     page.press("Pause", page.get("dialog"))
@@ -1264,11 +1211,11 @@ def test_pause_with_a_reason(web):
     page.get("row", "provider is down")
 
 
-def test_delete_thousands(web):
+def test_delete_thousands(web, open_page):
     """By thousands, and no more than the button has said."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
-    page = open_page(web, screen="queue/mail/ready")
+    page = open_page(screen="queue/mail/ready")
     page.press("Purge")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 10)")
     page.press("Delete 2,500 ready jobs", page.get("dialog"))
@@ -1301,7 +1248,7 @@ class Proxy(BaseHTTPRequestHandler):
         pass
 
 
-def test_behind_a_proxy(web):
+def test_behind_a_proxy(web, page):
     """The dashboard has another address there, and the log has the one of the browser."""
     web.queue("mail")
     web.start("--proxy")
@@ -1309,7 +1256,6 @@ def test_behind_a_proxy(web):
     with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
-        page = open_browser()
         page.sign_in(web.url, "ops")
         page.press("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
@@ -1320,7 +1266,7 @@ def test_behind_a_proxy(web):
         server.shutdown()
 
 
-def test_the_link_on_the_terminal(web):
+def test_the_link_on_the_terminal(web, page):
     """It signs in once, as the role of the connection string, and is never in a file."""
     web.queue("mail")
     connect = f"host={os.environ['PGHOST']} dbname={web.database} user=ops password=secret"
@@ -1334,7 +1280,6 @@ def test_the_link_on_the_terminal(web):
         said = ""
         while not (link := re.search(r"http\S+#link/\w{64}\b", said)):
             said += os.read(ours, 4096).decode()
-        page = open_browser()
         page.open(link[0])
         page.press("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
@@ -1377,7 +1322,7 @@ class BreakingProxy(Proxy):
         super().send_response(*arguments)
 
 
-def test_the_browser_sends_a_change_again(web):
+def test_the_browser_sends_a_change_again(web, page):
     """Browsers do so when a connection breaks. The second request must not change anything."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
@@ -1386,7 +1331,6 @@ def test_the_browser_sends_a_change_again(web):
     with ThreadingHTTPServer(("127.0.0.1", 0), BreakingProxy) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
-        page = open_browser()
         page.sign_in(web.url, "ops")
         page.show(web.url, "schedules")
         page.confirm("Run now")
@@ -1397,8 +1341,7 @@ def test_the_browser_sends_a_change_again(web):
         server.shutdown()
 
 
-def test_signing_out(web):
-    page = open_browser()
+def test_signing_out(web, page):
     page.sign_in(web.url, "ops")
     page.press("ops")
     page.choose("Time zone", "UTC")
@@ -1417,9 +1360,9 @@ def test_signing_out(web):
     )
 
 
-def test_enqueue_a_job_and_run_it_again(web):
+def test_enqueue_a_job_and_run_it_again(web, open_page):
     web.queue("mail", enqueue=None)
-    page = open_page(web, screen="queue/mail")
+    page = open_page(screen="queue/mail")
     page.press("Enqueue")
     page.get("alert", "You need the enqueue privilege on mail")
     web.sql("SELECT jobq.grant_queue('mail', 'ops', '{enqueue}')")
@@ -1455,10 +1398,10 @@ def play_scene(web, minutes):
 FEW_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
 
 
-def test_the_questions_of_somebody_on_call(web):
+def test_the_questions_of_somebody_on_call(web, open_page):
     """Each answer is at most two clicks from the first screen."""
     workflow = play_scene(web, FEW_MINUTES)
-    page = open_page(web)
+    page = open_page()
     # Which kind of job became slow, and when?
     assert "since" in page.get("row", "translate_page in llm became slower").text
     row = page.get("row", "slower since")
@@ -1507,7 +1450,7 @@ def test_the_questions_of_somebody_on_call(web):
     page.get("row", "extract_text")
     # Without payloads, nothing is shown that a worker has written.
     web.start("--no-payloads")
-    page = open_page(web)
+    page = open_page()
     for screen in "overview", f"job/{workflow}", "queue/billing/dead", "dead", "schedules":
         page.show(web.url, screen)
         assert not re.search("Timeout|Error:|text layer|handbook|bytes", page.text()), page.text()
@@ -1537,10 +1480,10 @@ def plant_six_faults(web):
         web.sql(statement)
 
 
-def test_six_faults_are_repaired_from_the_first_screen(web):
+def test_six_faults_are_repaired_from_the_first_screen(web, open_page):
     """Only a person with SQL can repair the handler. The dashboard says how, and holds its jobs."""
     plant_six_faults(web)
-    page = open_page(web)
+    page = open_page()
 
     def repair(problem, words, press):
         press(words, page.get("row", problem))
@@ -1594,10 +1537,9 @@ def each_screen(web, page, minutes):
     yield "no-answer"
 
 
-def test_every_screen_can_be_read_by_all(web):
+def test_every_screen_can_be_read_by_all(web, page):
     """axe-core finds no missing name, no weak contrast and so on, in light and dark. Nothing is cut
     off on a phone."""
-    page = open_browser()
     found = []
     for name in each_screen(web, page, FEW_MINUTES):
         for width, colours in (390, "dark"), (1360, "light"):
@@ -1608,8 +1550,8 @@ def test_every_screen_can_be_read_by_all(web):
     assert not found, "\n".join(str(line) for complaint in found for line in complaint)
 
 
-def test_pictures(web):
+@pytest.mark.skipif(not os.environ.get("PICTURES"), reason="PICTURES is not set")
+def test_pictures(web, page):
     """Not a test: pictures of each screen, to be looked at."""
-    page = open_browser()
     for name in each_screen(web, page, range(59, -1, -1)):
         take_pictures(page, os.environ["PICTURES"], name)

@@ -4,25 +4,11 @@ import json
 import re
 from urllib.parse import urljoin
 
-from application import HERE, READER, administer, as_user, receive
+import pytest
+from application import HERE, INSERT, READER, administer, as_user, receive
 from browser import until
 
 MAIL = {"queue": "mail"}
-INSERT = "WITH w AS (INSERT INTO public.written VALUES ($1::jsonb))"
-
-
-def only(*mounts):
-    """Limits a test to the mounts whose names start with one of these."""
-
-    def mark(test):
-        test.mounts = mounts
-        return test
-
-    return mark
-
-
-def jobs(app):
-    return app.sql("SELECT count(*) FROM jobq.jobs")
 
 
 def statements(file):
@@ -43,26 +29,11 @@ def recovers(app):
     until(lambda: app.sessions("state <> 'idle'") == 0, "a transaction is still open")
 
 
-def starts_without_the_extension(app):
-    """Also prepares the database for the other tests."""
-    until(app.is_listening, "the application does not start")
-    assert "CREATE EXTENSION jobq" in app.expect(503, "index.html").text
-    app.sql("CREATE SCHEMA jobq")
-    assert "grant_queue" in app.expect(503, "api/me", {}).json["hint"]
-    # test/t/080_router.pl checks that a router raises this error.
-    app.sql("""GRANT USAGE ON SCHEMA jobq TO app;
-        CREATE FUNCTION jobq._dashboard() RETURNS TABLE (path text, route text, content bytea)
-        LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'""")
-    assert "to a shard" in app.expect(503, "index.html").text
-    app.sql("DROP SCHEMA jobq CASCADE")
-    app.sql((HERE / "setup.sql").read_text())
-    app.sql("SELECT jobq.fail(job_id, token, '<b>confidential</b>') FROM jobq.dequeue('mail')")
-    app.dead_job = app.sql("SELECT job_id::text FROM jobq.jobs")
-    app.add_statement("hold", "public.hold()")
-    app.add_statement("held_change", "public.hold()", "enqueue", INSERT)
-    app.settings = app.expect(200, "settings.js").text
-    # The last test reads the response, so that nothing else waits for this timeout.
-    app.stalled = app.send("api/queues", b"{", {"Content-Length": "2"})
+def test_misconfigured_database_is_reported_with_a_remedy(setup_errors):
+    assert {response.status for response in setup_errors.values()} == {503}
+    assert "CREATE EXTENSION jobq" in setup_errors["no_extension"].text
+    assert "grant_queue" in setup_errors["no_grant"].json["hint"]
+    assert "to a shard" in setup_errors["router"].text
 
 
 def test_files_and_headers(app):
@@ -82,14 +53,15 @@ def test_files_and_headers(app):
         assert "Set-Cookie" not in response.headers
 
 
-@only("express", "fetch", "go")  # the Python frameworks add the slash themselves
+# The Python frameworks add the slash themselves.
+@pytest.mark.mounts("express", "fetch", "go")
 def test_redirect_keeps_a_proxy_prefix(app):
     location = app.expect(302, "/admin/jobs?a=/b").headers["Location"]
     assert urljoin(urljoin("/proxy/admin/jobs", location), "app.js") == "/proxy/admin/jobs/app.js"
 
 
 def test_anything_but_a_valid_user_is_denied(app):
-    before = jobs(app)
+    before = app.job_count()
     users = [None, False, True, "write", ["Ada", "write"], {}, {"name": "Ada"}]
     users += [{"name": name, "access": "write"} for name in ("", 7, None)]
     users += [
@@ -98,7 +70,7 @@ def test_anything_but_a_valid_user_is_denied(app):
     for headers in *map(as_user, users), {"Cookie": None}, {"Cookie": "user=throws"}:
         assert app.expect(403, "api/enqueue", MAIL, headers).json["code"] == "28000"
         assert app.expect(403, "app.js", None, headers).text.startswith("Access denied.")
-    assert jobs(app) == before
+    assert app.job_count() == before
     assert "authorize failed" in app.log()
 
 
@@ -133,7 +105,7 @@ def test_database_privileges_apply(app):
 
 
 def test_other_origins_are_rejected(app):
-    before = jobs(app)
+    before = app.job_count()
     for headers in [
         {"Jobq-Token": None},
         {"Jobq-Token": None, "Origin": app.origin, "Sec-Fetch-Site": "same-origin"},
@@ -147,7 +119,7 @@ def test_other_origins_are_rejected(app):
     ]:
         for name in "enqueue", "me":
             app.expect(403, f"api/{name}", MAIL, headers)
-    assert jobs(app) == before
+    assert app.job_count() == before
     for headers in [
         {"Origin": app.origin},
         {"Origin": "https://shop.example", "Host": "shop.example"},
@@ -167,7 +139,7 @@ def test_only_named_routes_exist(app):
 
 
 def test_bad_bodies(app):
-    before = jobs(app)
+    before = app.job_count()
     for body in b"", b"{", b'"\xff"', b'{"queue": "mail"}\0', b"'); DROP TABLE written; --":
         app.expect(400, "api/enqueue", body)
     largest = json.dumps(MAIL).encode().ljust(1024 * 1024)
@@ -176,7 +148,7 @@ def test_bad_bodies(app):
     if app.name != "django-wsgi":  # which ignores chunked bodies
         app.expect(200, "api/queues", iter([b'"\xc3', b'\xa4"']))
         app.expect(413, "api/enqueue", iter([largest, b" "]))
-    assert jobs(app) == before
+    assert app.job_count() == before
 
 
 def test_numbers_cannot_expand(app):
@@ -204,7 +176,7 @@ def test_payloads_arrive_unchanged(app):
         assert json.loads(row["payload"]) == json.loads(payload)
 
 
-@only("express5")
+@pytest.mark.mounts("express5")
 def test_body_parser_cannot_round_ids_or_lift_the_limit(app):
     parsed = {"Content-Type": "application/json"}
     assert "rounded" in app.expect(400, "api/cancel", {"job_ids": [2**53 + 1]}, parsed).text
@@ -238,11 +210,11 @@ def test_changes_are_logged(app):
 
 
 def test_resent_change_runs_once(app):
-    before = jobs(app)
+    before = app.job_count()
     clients = [app.send("api/enqueue", MAIL, {"Idempotency-Key": "__proto__"}) for _ in range(3)]
     assert sorted(receive(client).status for client in clients) == [200, 503, 503]
     app.expect(200, "api/enqueue", MAIL, {"Idempotency-Key": "another"})
-    assert jobs(app) == before + 2
+    assert app.job_count() == before + 2
 
 
 def test_settings_last_for_one_transaction(app):
@@ -291,9 +263,11 @@ def test_client_disconnects(app):
     recovers(app)
 
 
-@only("express", "fetch", "asgi-asyncpg", "asgi-psycopg", "asgi-sqlalchemy", "django", "go")
+@pytest.mark.mounts(
+    "express", "fetch", "asgi-asyncpg", "asgi-psycopg", "asgi-sqlalchemy", "django", "go"
+)
 def test_exhausted_pool(app):
-    before = jobs(app)
+    before = app.job_count()
     with app.holding():
         holders = [app.send("/hold") for _ in range(4)]
         app.wait_until_blocked(4)
@@ -302,7 +276,7 @@ def test_exhausted_pool(app):
     for client in holders:
         receive(client, 200)
     recovers(app)
-    assert jobs(app) == before, "a change ran after its request had failed"
+    assert app.job_count() == before, "a change ran after its request had failed"
 
 
 def test_database_outage(app):
@@ -320,6 +294,7 @@ def test_database_outage(app):
     assert app.sql("SELECT count(*) FROM written WHERE value ? 'lost'") == 0
 
 
-@only("express", "fetch", "asgi", "go")  # Django leaves this to its web server
+# Django leaves this to its web server.
+@pytest.mark.mounts("express", "fetch", "asgi", "go")
 def test_stalled_body_times_out(app):
     receive(app.stalled, 408)

@@ -5,8 +5,7 @@ from urllib.parse import quote
 
 import psycopg
 from browser import until
-from failure_tests import fail
-from page_tests import open_page
+from helpers import fail
 
 
 def states(web):
@@ -25,7 +24,7 @@ def add(web, name, then=None, options="", queue="mail", customer=42):
 DIE = "fail(job_id, token, 'no', retry => false)"
 
 
-def test_field_search_syntax(web):
+def test_field_search_syntax(web, open_page):
     web.queue("mail")
     payloads = {
         "number": {"customerId": 42, "paid": True},
@@ -39,7 +38,7 @@ def test_field_search_syntax(web):
     }
     for name, payload in payloads.items():
         web.sql("SELECT jobq.enqueue('mail', %s, %s)", json.dumps(payload), name)
-    page = open_page(web)
+    page = open_page()
     for typed, expected in {
         "customerId:42": {"number", "string", "django", "celery"},
         "customerId: 42 paid:true": {"number"},
@@ -68,7 +67,7 @@ def test_field_search_syntax(web):
         assert web.call("list_jobs", values, session)[1]["rows"] == [], hidden
 
 
-def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
+def test_bulk_retry_applies_only_to_jobs_that_need_it(web, open_page):
     web.queue("mail")
     web.queue("theirs", manage=None)
     web.sql("SELECT jobq.grant_queue('theirs', 'ops', '{read}')")
@@ -84,7 +83,7 @@ def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
     add(web, "other customer", DIE, customer=142)
     outdated, recovered = add(web, "outdated meanwhile", DIE), add(web, "recovered meanwhile", DIE)
 
-    page = open_page(web, screen="search/customerId%3A42")
+    page = open_page(screen="search/customerId%3A42")
     page.press("Retry all")
     page.get("heading", "Retry 4 jobs?")
     page.sees("Affected: 3 dead, 1 delayed.")
@@ -99,13 +98,13 @@ def test_bulk_retry_applies_only_to_jobs_that_need_it(web):
     assert states(web) == {**before, "dead": "ready", "backing off": "ready"}
 
 
-def test_bulk_cancel_and_delete_recheck_the_state(web):
+def test_bulk_cancel_and_delete_recheck_the_state(web, open_page):
     web.queue("mail")
     add(web, "dead", DIE)
     retried = add(web, "retried meanwhile", DIE)
     add(web, "dies meanwhile")
     add(web, "waiting")
-    page = open_page(web, screen="search/customerId%3A42")
+    page = open_page(screen="search/customerId%3A42")
     page.press("Cancel all")
     page.get("heading", "Cancel 2 jobs?")
     web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
@@ -122,10 +121,10 @@ def test_bulk_cancel_and_delete_recheck_the_state(web):
     assert states(web) == {"retried meanwhile": "ready", "waiting": "cancelled"}
 
 
-def test_bulk_action_can_be_stopped(web):
+def test_bulk_action_can_be_stopped(web, open_page):
     web.queue("mail")
     fail(web, 1700, "timeout")
-    page = open_page(web, screen="queue/mail/dead")
+    page = open_page(screen="queue/mail/dead")
     # Hold each batch until the test releases it.
     page.driver.execute_script("""
         const realFetch = fetch;
@@ -150,12 +149,12 @@ def test_bulk_action_can_be_stopped(web):
     assert in_order == ["ready"] * 1000 + ["dead"] * 700
 
 
-def test_bulk_retry_skips_jobs_that_later_failed_differently(web):
+def test_bulk_retry_skips_jobs_that_later_failed_differently(web, open_page):
     web.queue("mail")
     add(web, "discarded", "fail(job_id, token, 'HTTP 503', '0')")
     web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
     fail(web, 1, "HTTP 503", "outage")
-    page = open_page(web, screen="failures/error_text%3D503")
+    page = open_page(screen="failures/error_text%3D503")
     page.press("Retry all")
     page.sees("1 job will be skipped, because the most recent failure had a different error.")
     page.press("Retry 1 job")
@@ -163,11 +162,11 @@ def test_bulk_retry_skips_jobs_that_later_failed_differently(web):
     assert states(web) == {"discarded": "dead", "outage": "ready"}
 
 
-def test_bulk_cancel_skips_a_locked_job(web):
+def test_bulk_cancel_skips_a_locked_job(web, open_page):
     web.queue("mail")
     add(web, "free")
     locked = add(web, "locked")
-    page = open_page(web, screen="queue/mail/ready")
+    page = open_page(screen="queue/mail/ready")
     with psycopg.connect(dbname=web.database) as other:
         other.execute("SELECT jobq.alter_job(%s, priority => 1)", [locked])
         page.press("Cancel all")
@@ -176,11 +175,11 @@ def test_bulk_cancel_skips_a_locked_job(web):
     assert states(web) == {"free": "cancelled", "locked": "ready"}
 
 
-def test_bulk_cancel_starts_with_the_jobs_that_wait_for_others(web):
+def test_bulk_cancel_starts_with_the_jobs_that_wait_for_others(web, open_page):
     web.queue("mail")
     [(batch,)] = web.sql("SELECT jobq.open_batch('mail', name => 'a', after_dead => 'run')")
     member = add(web, "a", options=f", batch => {batch}")
-    page = open_page(web, screen="search/a")
+    page = open_page(screen="search/a")
     page.press("Cancel all")
     page.press("Cancel 2 jobs")
     page.sees("Cancelled 2 jobs.")

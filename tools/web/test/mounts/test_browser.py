@@ -3,9 +3,9 @@
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import pytest
 from application import READER, WRITER
 from browser import until
-from request_tests import jobs, only
 
 
 class EmptyPage(BaseHTTPRequestHandler):
@@ -44,7 +44,7 @@ def test_browser(app, page):
     assert not page.all("textbox", "Password")
 
 
-@only("express5")
+@pytest.mark.mounts("express5")
 def test_browser_shows_readers_no_buttons(app, page):
     url = open_as(app, page, READER)
     page.get("button", "Grace")
@@ -53,7 +53,7 @@ def test_browser_shows_readers_no_buttons(app, page):
     assert not page.all("button", "Delete") and not page.all("button", "Retry")
 
 
-@only("express5")
+@pytest.mark.mounts("express5")
 def test_browser_recognizes_login_middleware(app, page):
     for login in "401", "/login", f"http://localhost:{app.port}/login":
         open_as(app, page, WRITER)
@@ -61,9 +61,9 @@ def test_browser_recognizes_login_middleware(app, page):
         page.get("alert", "Your login has expired")
 
 
-@only("express5", "asgi-url")
+@pytest.mark.mounts("express5", "asgi-url")
 def test_browser_on_another_origin_cannot_use_cors(app, page):
-    before = jobs(app)
+    before = app.job_count()
     open_as(app, page, WRITER)
     # Another port is another origin, but gets the same cookies.
     with ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as server:
@@ -77,4 +77,4 @@ def test_browser_on_another_origin_cannot_use_cors(app, page):
             credentials: 'include', headers: { 'Jobq-Token': 'none' } }).then(r => r.text())""",
         f"{app.origin}/admin/jobs/api/enqueue",
     )
-    assert "Cross-origin" in text and jobs(app) == before
+    assert "Cross-origin" in text and app.job_count() == before

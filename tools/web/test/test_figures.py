@@ -5,7 +5,7 @@ import os
 import re
 from datetime import datetime, timedelta, timezone
 
-from page_tests import open_page, restart_server
+from helpers import restart_server
 from pictures import take_pictures
 
 TASK = "myapp.accounting.billing.recurring.tasks.send_invoice"
@@ -43,8 +43,8 @@ class Night:
         self.at(minute)
         self.web.sql("SELECT jobq.report_worker('w', '{*}', version => %s)", version)
 
-    def open(self):
-        page = open_page(self.web)
+    def open(self, open_page):
+        page = open_page()
         page.press("48 hours")
         page.sees("the last 48 hours up to")
         return page
@@ -57,7 +57,7 @@ def cells(page, name):
     return [cell.text for cell in row.find_elements("css selector", ".num")[:3]]
 
 
-def test_figures_after_outages_and_a_deploy(web):
+def test_figures_after_outages_and_a_deploy(web, open_page):
     night = Night(web, ", keep_completed => '7 days'")
     web.queue("other")
     for minute in range(0, 600, 10):
@@ -69,7 +69,7 @@ def test_figures_after_outages_and_a_deploy(web):
             night.run(minute + 1, "render", 2600, error="out of memory")
         if minute == 120:
             night.run(minute + 1, "nightly")
-    page = night.open()
+    page = night.open(open_page)
     row = page.get("row", "322 jobs in main failed permanently").text
     assert re.search(r"HTTP 503.*failed at 03:41.*since 03:01", row, re.S), row
     assert re.search(r"since 05:01", page.get("row", "5,000+ jobs in main failed permanently").text)
@@ -95,21 +95,21 @@ def test_figures_after_outages_and_a_deploy(web):
     page.sees("0 jobs, by error")
 
 
-def test_figures_from_a_sample(web):
+def test_figures_from_a_sample(web, open_page):
     night = Night(web, ", keep_completed => '7 days'")
     for i in range(10):
         night.run(i, "frequent", 803, size=1500)
         night.run(i + 0.5, f"rare{i}")
-    page = night.open()
+    page = night.open(open_page)
     assert re.fullmatch(r"about (7,9|8,0|8,1)00", cells(page, "frequent")[0])
     assert {cells(page, name)[0] for name in re.findall(r"rare\d", page.text())} == {"1+"}
 
 
-def test_figures_beyond_retention(web):
+def test_figures_beyond_retention(web, open_page):
     night = Night(web, ", keep_completed => '1 hour'")
     night.run(120, "sync", 3)
     night.run(121, "sync", error="no")
-    page = night.open()
+    page = night.open(open_page)
     assert cells(page, "sync") == ["3+", "1+", "1"]
     page.sees("Jobs in main are not retained for the whole period.")
 
@@ -125,7 +125,7 @@ def test_figures_after_a_server_restart(web):
     assert [deploy["version"] for deploy in answer["rows"][0]["deploys"]] == ["v3"]
 
 
-def test_figures_do_not_come_from_messages(web):
+def test_figures_do_not_come_from_messages(web, open_page):
     """Names and reasons that look like parts of a message are shown intact, and hide no error."""
     web.queue("main", ", max_attempts => 1")
     web.queue("paused")
@@ -133,7 +133,7 @@ def test_figures_do_not_come_from_messages(web):
     web.sql("SELECT jobq.fail(job_id, token, 'private') FROM jobq.dequeue('main')")
     web.sql("SELECT jobq.enqueue('paused'), jobq.pause_queue('paused', 'a | b. 5 jobs wait')")
     web.start("--no-payloads")
-    open_page(web).sees("Paused by postgres: “a | b. 5 jobs wait”")
+    open_page().sees("Paused by postgres: “a | b. 5 jobs wait”")
     for name in "explain_queue", "problems":
         answer = str(web.call(name, {"queue": "main"}, web.sign_in("ops")))
         assert "group_blocked" in answer and "private" not in answer, answer

@@ -1,0 +1,88 @@
+"""Fixtures that run each test against each mount. run.sh starts PostgreSQL and PgBouncer."""
+
+import fcntl
+import signal
+import socket
+from contextlib import closing
+
+import pytest
+from application import HERE, INSERT, MOUNTS, TMP, Application, receive
+from browser import Browser, until
+
+
+def pytest_configure():
+    # Treat SIGTERM like Ctrl-C, so that the fixtures stop the browser and the application.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_xdist_auto_num_workers():
+    return len(MOUNTS)
+
+
+def pytest_collection_modifyitems(items):
+    def applies_to_mount(item):
+        marker = item.get_closest_marker("mounts")
+        return not marker or item.callspec.params["bare_app"].startswith(marker.args)
+
+    items[:] = filter(applies_to_mount, items)
+
+
+@pytest.fixture(
+    scope="session",
+    params=[pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in MOUNTS],
+)
+def bare_app(request):
+    """An application, started on a database that doesn't have jobq yet."""
+    # A bound socket that doesn't listen reserves the port for the application.
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        app = Application(request.param, reserved.getsockname()[1])
+        request.addfinalizer(app.process.kill)
+        until(app.is_listening, "the application did not start")
+        yield app
+
+
+@pytest.fixture(scope="session")
+def setup_errors(bare_app):
+    """The responses to three kinds of misconfigured database, recorded before installing jobq."""
+    responses = {"no_extension": receive(bare_app.send("index.html"))}
+    bare_app.sql("CREATE SCHEMA jobq")
+    responses["no_grant"] = receive(bare_app.send("api/me", {}))
+    # test/t/080_router.pl checks that a router raises this error.
+    bare_app.sql("""GRANT USAGE ON SCHEMA jobq TO app;
+        CREATE FUNCTION jobq._dashboard() RETURNS TABLE (path text, route text, content bytea)
+        LANGUAGE plpgsql AS 'BEGIN RAISE feature_not_supported; END'""")
+    responses["router"] = receive(bare_app.send("index.html"))
+    bare_app.sql("DROP SCHEMA jobq CASCADE")
+    return responses
+
+
+@pytest.fixture(scope="session")
+def app(bare_app, setup_errors):
+    """The application after installing jobq and the test data. A mount's tests all share it."""
+    app = bare_app
+    app.sql((HERE / "setup.sql").read_text())
+    app.sql("SELECT jobq.fail(job_id, token, '<b>confidential</b>') FROM jobq.dequeue('mail')")
+    app.dead_job = app.sql("SELECT job_id::text FROM jobq.jobs")
+    app.add_statement("hold", "public.hold()")
+    app.add_statement("held_change", "public.hold()", "enqueue", INSERT)
+    app.settings = app.expect(200, "settings.js").text
+    # The last test reads the response, so that nothing else waits for this timeout.
+    app.stalled = app.send("api/queues", b"{", {"Content-Length": "2"})
+    return app
+
+
+@pytest.fixture(autouse=True)
+def show_log_on_failure(bare_app):
+    yield
+    print(bare_app.log()[-1000:])
+
+
+@pytest.fixture
+def page():
+    """A new browser. Chromium is CPU-hungry, so only one worker runs it at a time."""
+    with open(TMP / "browser.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with closing(Browser()) as browser:
+            yield browser
