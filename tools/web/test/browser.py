@@ -62,7 +62,7 @@ def until(condition, what):
         if value:
             return value
         if time.monotonic() > end:
-            raise AssertionError(f"after {LIMIT} s: {what}")
+            raise AssertionError(f"timed out after {LIMIT} s: {what}")
         time.sleep(0.03)
 
 
@@ -111,7 +111,7 @@ class Browser:
         """Opens a screen, and waits until it has replaced the one before."""
         self.driver.get(f"{url}#{screen}")
         shown = "return document.querySelector('#main').dataset.screen"
-        until(lambda: self.driver.execute_script(shown) == f"#{screen}", f"{screen} does not show")
+        until(lambda: self.driver.execute_script(shown) == f"#{screen}", f"{screen} did not load")
 
     def all(self, role, words="", within=None):
         """The visible elements of a role whose name or text contains the words."""
@@ -123,10 +123,14 @@ class Browser:
 
     def get(self, role, words="", within=None):
         """Waits for the element."""
-        return until(lambda: self.find(role, words, within), f"there is no {role} with {words!r}")
+        return until(
+            lambda: self.find(role, words, within), f"found no {role} containing {words!r}"
+        )
 
     def gone(self, role, words):
-        until(lambda: not self.all(role, words), f"there is still a {role} with {words!r}")
+        until(
+            lambda: not self.all(role, words), f"the {role} containing {words!r} did not disappear"
+        )
 
     def press(self, words, within=None):
         """Clicks a button or a link. Tries again if it was drawn anew just then."""
@@ -137,7 +141,7 @@ class Browser:
                 found.click()
             return found
 
-        until(clicked, f"there is nothing to press with the words {words!r}")
+        until(clicked, f"found no button or link labeled {words!r}")
 
     def confirm(self, words, within=None):
         """Presses a button, and says yes to its question."""
@@ -158,7 +162,7 @@ class Browser:
                     && e.checkVisibility({ visibilityProperty: true })
                     && box.top >= 0 && box.bottom <= innerHeight];
             """)
-        assert shown, f"nobody sees that {name!r} has the focus"
+        assert shown, f"{name!r} has no visible focus indicator"
         return name.split("\n")[0].strip()
 
     def tab_back(self):
@@ -169,7 +173,7 @@ class Browser:
         """Presses Tab until these words have the focus. Returns what had it before."""
         passed = []
         while words not in (passed or [""])[-1]:
-            assert len(passed) < limit, f"Tab does not reach {words!r}, but {passed}"
+            assert len(passed) < limit, f"Tab never reached {words!r}; it visited {passed}"
             self.keys(Keys.TAB)
             passed.append(self.focused())
         return passed[:-1]

@@ -24,7 +24,7 @@ def add(web, name, then=None, options="", queue="mail", customer=42):
 DIE = "fail(job_id, token, 'no', retry => false)"
 
 
-def test_field_search_syntax(web, open_page):
+def test_search_matches_payload_fields(web, open_page):
     web.queue("mail")
     payloads = {
         "number": {"customerId": 42, "paid": True},
@@ -67,7 +67,7 @@ def test_field_search_syntax(web, open_page):
         assert web.call("list_jobs", values, session)[1]["rows"] == [], hidden
 
 
-def test_bulk_retry_applies_only_to_jobs_that_need_it(web, open_page):
+def test_bulk_retry_skips_jobs_that_are_not_retryable(web, open_page):
     web.queue("mail")
     web.queue("theirs", manage=None)
     web.sql("SELECT jobq.grant_queue('theirs', 'ops', '{read}')")
@@ -175,7 +175,7 @@ def test_bulk_cancel_skips_a_locked_job(web, open_page):
     assert states(web) == {"free": "cancelled", "locked": "ready"}
 
 
-def test_bulk_cancel_starts_with_the_jobs_that_wait_for_others(web, open_page):
+def test_bulk_cancel_cancels_dependents_first(web, open_page):
     web.queue("mail")
     [(batch,)] = web.sql("SELECT jobq.open_batch('mail', name => 'a', after_dead => 'run')")
     member = add(web, "a", options=f", batch => {batch}")

@@ -5,7 +5,7 @@ from helpers import fail
 EVERYTHING = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3600}
 
 
-def test_failure_filters_live_in_the_url(web, open_page):
+def test_failure_filters_narrow_the_results_and_survive_a_reload(web, open_page):
     web.queue("mail")
     web.queue("private", manage=None)
     fail(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")

@@ -57,7 +57,7 @@ def cells(page, name):
     return [cell.text for cell in row.find_elements("css selector", ".num")[:3]]
 
 
-def test_figures_after_outages_and_a_deploy(web, open_page):
+def test_overview_reports_outages_and_deploys_accurately(web, open_page):
     night = Night(web, ", keep_completed => '7 days'")
     web.queue("other")
     for minute in range(0, 600, 10):
@@ -95,7 +95,7 @@ def test_figures_after_outages_and_a_deploy(web, open_page):
     page.sees("0 jobs, by error")
 
 
-def test_figures_from_a_sample(web, open_page):
+def test_sampled_counts_are_marked_as_estimates(web, open_page):
     night = Night(web, ", keep_completed => '7 days'")
     for i in range(10):
         night.run(i, "frequent", 803, size=1500)
@@ -105,7 +105,7 @@ def test_figures_from_a_sample(web, open_page):
     assert {cells(page, name)[0] for name in re.findall(r"rare\d", page.text())} == {"1+"}
 
 
-def test_figures_beyond_retention(web, open_page):
+def test_counts_beyond_the_retention_period_are_lower_bounds(web, open_page):
     night = Night(web, ", keep_completed => '1 hour'")
     night.run(120, "sync", 3)
     night.run(121, "sync", error="no")
@@ -114,7 +114,7 @@ def test_figures_beyond_retention(web, open_page):
     page.sees("Jobs in main are not retained for the whole period.")
 
 
-def test_figures_after_a_server_restart(web):
+def test_workers_reconnecting_after_a_restart_do_not_count_as_deploys(web):
     night = Night(web)
     night.report(0, "v1")
     restart_server()
@@ -125,7 +125,7 @@ def test_figures_after_a_server_restart(web):
     assert [deploy["version"] for deploy in answer["rows"][0]["deploys"]] == ["v3"]
 
 
-def test_figures_do_not_come_from_messages(web, open_page):
+def test_names_that_resemble_message_text_are_not_misparsed(web, open_page):
     """Names and reasons that look like parts of a message are shown intact, and hide no error."""
     web.queue("main", ", max_attempts => 1")
     web.queue("paused")

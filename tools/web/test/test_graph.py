@@ -24,7 +24,7 @@ def check_appearance(page, name):
         take_pictures(page, os.environ["PICTURES"], name)
 
 
-def test_graph_of_a_job_behind_a_dead_one(web, open_page):
+def test_graph_shows_an_indirect_dead_dependency(web, open_page):
     web.queue("work")
     web.queue("secret", manage=None)
     first = add(web, "download")
@@ -60,7 +60,7 @@ def test_graph_of_a_job_behind_a_dead_one(web, open_page):
     assert page.in_view(page.get("link", "notify"))
 
 
-def test_graph_of_a_large_batch(web, open_page):
+def test_graph_collapses_a_large_batch_but_shows_its_dead_member(web, open_page):
     web.queue("work")
     web.queue("bulk")
     [(batch,)] = web.sql("SELECT jobq.open_batch('work', name => 'import')")
@@ -96,7 +96,7 @@ def test_graph_counts_a_fan_out_and_its_fan_in_once(web, open_page):
     assert page.count(".graph .dead") == 0
 
 
-def test_graph_of_a_long_chain_and_of_a_cycle(web, open_page):
+def test_graph_handles_cycles_and_truncates_long_chains(web, open_page):
     web.queue("work")
     # A job that was started early no longer waits for the batch, so a member can depend on it.
     [(batch,)] = web.sql("SELECT jobq.open_batch('work')")

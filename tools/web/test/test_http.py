@@ -17,7 +17,7 @@ from browser import until
 from helpers import FREE
 
 
-def test_sign_in(web):
+def test_session_works_from_sign_in_until_sign_out(web):
     web.queue("mail")
     session = web.sign_in("ops")
     status, answer = web.call("queues", {}, session)
@@ -40,7 +40,7 @@ def test_sign_in(web):
         "REVOKE CONNECT ON DATABASE {database} FROM PUBLIC",
     ],
 )
-def test_a_session_ends_when_its_role_cannot_log_in(web, statement):
+def test_session_is_revoked_when_its_role_can_no_longer_log_in(web, statement):
     """This holds for the link, too, and for a session that has another current role."""
     web.queue("mail")
     connect = f"host={os.environ['PGHOST']} dbname={web.database} user=leaver password=secret"
@@ -48,7 +48,7 @@ def test_a_session_ends_when_its_role_cannot_log_in(web, statement):
     web.sql("CREATE ROLE leaver LOGIN PASSWORD 'secret' VALID UNTIL '2200-01-01' IN ROLE ops")
     web.sql("ALTER ROLE leaver SET role = ops")
     web.start("--connect", connect, "--print-link")
-    link = until(lambda: re.search(r"#link/(\w{64})", web.log()), "there is no link")[1]
+    link = until(lambda: re.search(r"#link/(\w{64})", web.log()), "no sign-in link was printed")[1]
     _, headers, answer = web.request("/api/sign-in-by-link", link, FREE)
     by_link = {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
     sessions = {"events": by_link, "pause_queue": web.sign_in("leaver")}
@@ -59,7 +59,7 @@ def test_a_session_ends_when_its_role_cannot_log_in(web, statement):
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
-def test_a_session_ends_after_twelve_hours(web):
+def test_session_expires_after_twelve_hours(web):
     """It is never idle for long. libfaketime moves the clock of the program."""
     web.queue("mail")
     with tempfile.TemporaryDirectory() as folder:
@@ -78,7 +78,7 @@ def test_a_session_ends_after_twelve_hours(web):
         assert web.call("queues", {}, web.sign_in("ops"))[0] == 200
 
 
-def test_wrong_password(web):
+def test_wrong_password_is_rejected_after_a_delay(web):
     def is_refused_slowly(body):
         started = time.monotonic()
         status, headers, answer = web.request("/api/sign-in", body, FREE)
@@ -94,14 +94,14 @@ def test_wrong_password(web):
 
 
 @pytest.mark.parametrize("role", ["careless", "postgres"])
-def test_trust_lets_nobody_in(web, role):
+def test_sign_in_is_rejected_under_trust_authentication(web, role):
     """pg_hba.conf trusts the role careless, so the server asks for no password."""
     status, headers, answer = web.request("/api/sign-in", f"{role}\nsecret", FREE)
     assert status == 401 and "Set-Cookie" not in headers, answer
     assert "did not ask for a password" in answer["message"], answer
 
 
-def test_peer_has_a_hint(web):
+def test_peer_authentication_failure_suggests_tcp(web):
     """Debian has it for the socket, so nobody could sign in through it."""
     status, _, answer = web.request("/api/sign-in", "neighbour\nsecret", FREE)
     assert status == 503 and "neighbour" in answer["message"], answer
@@ -121,7 +121,7 @@ def refuse_in_russian(server):
         client.sendall(b"E" + (len(error) + 4).to_bytes(4, "big") + error)
 
 
-def test_a_wrong_password_in_another_language(web):
+def test_wrong_password_is_recognized_on_a_localized_server(web):
     with socket.create_server(("127.0.0.1", 0)) as server:
         web.start("--connect", f"host=127.0.0.1 port={server.getsockname()[1]} dbname=shop")
         threading.Thread(target=refuse_in_russian, args=(server,), daemon=True).start()
@@ -131,7 +131,7 @@ def test_a_wrong_password_in_another_language(web):
         assert time.monotonic() - started >= 2
 
 
-def test_requests_of_others_are_refused(web):
+def test_changes_require_a_session_cookie_csrf_token_and_same_origin(web):
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
     body = '{"queue": "mail"}'
@@ -159,7 +159,7 @@ def raw(web, text):
         return client.makefile("rb").readline().decode()
 
 
-def test_odd_requests(web):
+def test_malformed_requests_are_rejected(web):
     web.queue("mail")
     start = "POST /api/queues HTTP/1.1\r\nHost: localhost\r\nJobq-Token: x\r\n"
     assert " 400 " in raw(web, start + "Content-Length: 4\r\nContent-Length: 4\r\n\r\nnull")
@@ -175,7 +175,7 @@ def test_odd_requests(web):
     assert web.call("no_such_function", {}, session)[0] == 404
 
 
-def test_files(web):
+def test_static_files_are_served_with_csp_and_etag_headers(web):
     status, headers, text = web.request("/")
     assert status == 200 and "<title>jobq</title>" in text
     assert "trusted-types 'none'" in headers["Content-Security-Policy"]
@@ -183,7 +183,7 @@ def test_files(web):
     assert web.request("/", headers={"If-None-Match": headers["ETag"]})[0] == 304
 
 
-def test_privileges_decide(web):
+def test_privileges_are_checked_on_every_request(web):
     """A privilege that is revoked is gone at the next request."""
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
@@ -195,7 +195,7 @@ def test_privileges_decide(web):
     assert web.sql("SELECT paused FROM jobq.queues") == [(True,)]
 
 
-def test_a_session_plans_once(web):
+def test_session_reuses_prepared_statements(web):
     """It prepares each statement under a name. To do that twice would be an error."""
     web.queue("mail")
     web.set_for_database("log_statement", "'all'")
@@ -207,7 +207,7 @@ def test_a_session_plans_once(web):
     assert log.count("execute graph: ") == 3
 
 
-def test_read_only(web):
+def test_read_only_mode_rejects_changes(web):
     web.start("--read-only")
     web.queue("mail")
     session = web.sign_in("ops")
@@ -215,7 +215,7 @@ def test_read_only(web):
     assert web.call("pause_queue", {"queue": "mail"}, session)[0] == 404
 
 
-def test_changes_are_logged(web):
+def test_changes_are_logged_without_payloads(web):
     web.queue("mail")
     session = web.sign_in("ops")
     web.call("pause_queue", {"queue": "mail", "payload": "a secret"}, session)
@@ -226,7 +226,7 @@ def test_changes_are_logged(web):
     assert "a secret" not in web.log()
 
 
-def test_a_connection_lost_before_a_change(web):
+def test_lost_database_connection_reports_that_nothing_changed(web):
     web.queue("mail")
     session = web.sign_in("ops")
     web.sql(
@@ -239,7 +239,7 @@ def test_a_connection_lost_before_a_change(web):
     assert web.call("pause_queue", {"queue": "mail"}, session)[0] == 401
 
 
-def test_tls(web):
+def test_sign_in_over_tls_sets_a_secure_cookie(web):
     with tempfile.TemporaryDirectory() as folder:
         cert, key = f"{folder}/cert.pem", f"{folder}/key.pem"
         subprocess.run(
@@ -272,7 +272,7 @@ def test_tls(web):
     client.close()
 
 
-def test_wrong_options_have_a_reason(web):
+def test_invalid_options_fail_with_a_helpful_message(web):
     """Passwords must not cross a network in clear text."""
     for words, reason in (
         (["--port", "1", "--listen", "0.0.0.0"], "specify --cert and --key, or --proxy"),
@@ -287,7 +287,7 @@ def test_wrong_options_have_a_reason(web):
         assert refused.returncode == 1 and reason in refused.stderr, refused.stderr
 
 
-def test_slow_clients_do_not_stop_others(web):
+def test_slow_clients_do_not_block_other_requests(web):
     """Nor do those that send nothing at all, or never finish their requests."""
     web.queue("mail")
     session = web.sign_in("ops")

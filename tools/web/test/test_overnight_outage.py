@@ -147,7 +147,7 @@ def select_on_chart(page, heading, start, end=None):
     mouse.move_to_element_with_offset(plot, offset(end or start), 0).release().perform()
 
 
-def test_the_morning_after_an_outage(web, open_page):
+def test_overnight_outage_can_be_found_and_its_jobs_retried(web, open_page):
     night = Night(web)
     at = night.at
     outage = {f.job for f in night.between(at(3), at(4)) if f.error == REFUSED}

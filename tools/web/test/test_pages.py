@@ -42,7 +42,7 @@ def shop(web):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail', timezone => 'Europe/Berlin')")
 
 
-def test_pause_and_resume(web, open_page):
+def test_queue_can_be_paused_and_resumed(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
     page = open_page()
@@ -96,7 +96,7 @@ def test_long_names_leave_room_for_all_columns(web, open_page):
     assert job_name.size["width"] > 150, "the error and the payload have squeezed the name"
 
 
-def test_numbers_change_by_themselves(web, open_page):
+def test_counts_refresh_automatically(web, open_page):
     web.queue("mail")
     page = open_page()
     page.get("row", "mail")
@@ -104,7 +104,7 @@ def test_numbers_change_by_themselves(web, open_page):
     page.sees("1,234")
 
 
-def test_what_the_queues_have_done_lately(web, open_page):
+def test_charts_show_recent_backlog_and_wait_times(web, open_page):
     """1,000 jobs were enqueued, and 500 completed since. So the others take as long."""
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
@@ -127,7 +127,7 @@ def test_what_the_queues_have_done_lately(web, open_page):
     )
 
 
-def test_a_button_one_may_not_press_says_why(web, open_page):
+def test_disabled_button_shows_the_required_grant(web, open_page):
     web.queue("mail")
     page = open_page("app")
     page.press("Pause")
@@ -135,7 +135,7 @@ def test_a_button_one_may_not_press_says_why(web, open_page):
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
 
-def test_the_server_restarts(web, open_page):
+def test_user_can_sign_in_again_after_a_database_restart(web, open_page):
     web.queue("mail")
     page = open_page()
     page.get("row", "mail")
@@ -175,7 +175,7 @@ def commits_wait(web):
     waits.set()
     threading.Thread(target=write_until_the_server_stops, daemon=True).start()
     try:
-        until(lambda: waits_for_a_standby(web, ""), "commits do not wait")
+        until(lambda: waits_for_a_standby(web, ""), "commits are not waiting for the standby")
         yield
     finally:
         waits.clear()
@@ -184,7 +184,7 @@ def commits_wait(web):
             admin.execute("SELECT pg_reload_conf()")
 
 
-def test_the_server_stops_amid_a_change(web, open_page):
+def test_change_interrupted_during_commit_is_not_repeated(web, open_page):
     """The change was made, but the browser cannot know. It must not be made again."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
@@ -192,7 +192,10 @@ def test_the_server_stops_amid_a_change(web, open_page):
     page.get("row", "nightly")
     with commits_wait(web):
         page.confirm("Run now")
-        until(lambda: waits_for_a_standby(web, "jobq-web%"), "the change does not wait")
+        until(
+            lambda: waits_for_a_standby(web, "jobq-web%"),
+            "the change is not waiting for the standby",
+        )
         web.connection.close()
         restart_server()
     web.reconnect()
@@ -206,7 +209,7 @@ def test_the_server_stops_amid_a_change(web, open_page):
     assert web.log().count("function=run_schedule") == 1, web.log()
 
 
-def test_problems_are_fixed_from_the_first_screen(web, open_page):
+def test_problems_can_be_fixed_from_the_overview(web, open_page):
     """Each takes the button beside the sentence, and the limit a second click."""
     web.queue("orders", ", max_attempts => 1")
     web.queue("mail")
@@ -235,10 +238,10 @@ def test_problems_are_fixed_from_the_first_screen(web, open_page):
     page.press("Save")
     page.sees("Updated the limit for video.")
     assert web.sql("SELECT concurrency FROM jobq.queues WHERE queue = 'video'") == [(20,)]
-    assert web.log().count("function=alter_queue") == 1, "to save nothing is a change"
+    assert web.log().count("function=alter_queue") == 1, "saving an unchanged form sent a request"
 
 
-def test_a_silent_worker_is_fixed_from_the_first_screen(web, open_page):
+def test_overview_can_requeue_jobs_from_an_unresponsive_worker(web, open_page):
     """A worker was killed under a long lease."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
@@ -279,7 +282,7 @@ def test_a_blocked_group_links_to_its_dead_job(web, open_page):
     page.get("heading", f"Job {jobs[0][0]}")
 
 
-def test_a_long_screen_begins_at_the_top(web, open_page):
+def test_new_page_opens_scrolled_to_the_top(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 100)")
     page = open_page()
@@ -288,7 +291,7 @@ def test_a_long_screen_begins_at_the_top(web, open_page):
     assert page.driver.execute_script("return scrollY") == 0
 
 
-def test_start_the_handlers(web, open_page):
+def test_stopped_handlers_can_be_started(web, open_page):
     """This requires a privilege of its own."""
     web.queue("mail")
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
@@ -300,10 +303,13 @@ def test_start_the_handlers(web, open_page):
     page = open_page()
     page.press("Start handlers")
     page.sees("Started in-database handlers.")
-    until(lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)], "no handler runs")
+    until(
+        lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)],
+        "the handler did not run",
+    )
 
 
-def test_run_a_failed_schedule(web, open_page):
+def test_failed_schedule_can_be_run_manually(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.sql(
@@ -315,7 +321,7 @@ def test_run_a_failed_schedule(web, open_page):
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
 
 
-def test_a_copy_says_how_to_run_its_jobs(web, open_page):
+def test_copied_database_suggests_calling_adopt(web, open_page):
     web.queue("mail")
     origin = web.sql("SELECT id FROM jobq_internal.origin")[0][0]
     web.sql("UPDATE jobq_internal.origin SET id = gen_random_uuid()")
@@ -324,7 +330,7 @@ def test_a_copy_says_how_to_run_its_jobs(web, open_page):
     web.sql("UPDATE jobq_internal.origin SET id = %s", origin)
 
 
-def test_close_a_batch(web, open_page):
+def test_batch_can_be_closed_by_its_creator(web, open_page):
     """The role that has opened it needs no other privilege than enqueue."""
     web.queue("mail")
     web.sql("SET ROLE app")
@@ -336,7 +342,7 @@ def test_close_a_batch(web, open_page):
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
-def test_fix_a_problem_by_keyboard_alone(web, page):
+def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
     """From signing in to a higher limit. Escape leaves everything as it was."""
     web.queue("video", ", concurrency => 2")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
@@ -361,7 +367,7 @@ def test_fix_a_problem_by_keyboard_alone(web, page):
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(20,)]
 
 
-def test_the_focus_stays_where_it_is(web, open_page):
+def test_refresh_preserves_keyboard_focus(web, open_page):
     """While numbers change, other rows come, and the button gets another meaning."""
     web.queue("mail")
     page = open_page()
@@ -385,7 +391,7 @@ def test_the_focus_stays_where_it_is(web, open_page):
     assert page.tab_to("Enqueue") == ["Queues /", "1 hour", "48 hours"]
 
 
-def test_correct_a_payload_and_run_it_again(web, open_page):
+def test_dead_job_can_be_edited_and_retried_without_rounding_numbers(web, open_page):
     """The amount has 20 digits, which JavaScript would round."""
     web.queue("orders", ", max_attempts => 1")
     payload = '{"amount": 12345678901234567890}'
@@ -409,7 +415,7 @@ def test_correct_a_payload_and_run_it_again(web, open_page):
     assert payload == [('{"amount": 12345678901234567890, "broken": false, "currency": "EUR"}',)]
 
 
-def test_act_on_selected_jobs(web, open_page):
+def test_delete_affects_only_the_selected_jobs(web, open_page):
     web.queue("mail")
     jobs = [row[0] for row in web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 4)")]
     page = open_page(screen="queue/mail")
@@ -424,7 +430,7 @@ def test_act_on_selected_jobs(web, open_page):
     assert web.sql("SELECT job_id FROM jobq.jobs ORDER BY 1") == [(job,) for job in jobs[2:]]
 
 
-def test_run_and_cancel_selected_jobs(web, open_page):
+def test_selected_jobs_can_be_retried_promoted_and_cancelled(web, open_page):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('mail', 2)")
@@ -452,7 +458,7 @@ def test_run_and_cancel_selected_jobs(web, open_page):
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == []
 
 
-def test_cancel_needs_no_more_than_before(web, open_page):
+def test_producer_can_cancel_only_its_own_jobs(web, open_page):
     """A role that may enqueue can cancel its own jobs, and no others."""
     web.queue("mail")
     others = web.sql("SELECT jobq.enqueue('mail')")[0][0]
@@ -468,7 +474,7 @@ def test_cancel_needs_no_more_than_before(web, open_page):
     assert states == {others: "ready", own: "cancelled"}, states
 
 
-def test_search(web, open_page):
+def test_search_finds_a_job_by_unique_key_prefix(web, open_page):
     web.queue("orders")
     job = web.sql("SELECT jobq.enqueue('orders', unique_key => 'order 17')")[0][0]
     page = open_page()
@@ -477,7 +483,7 @@ def test_search(web, open_page):
     page.get("heading", f"Job {job}")
 
 
-def test_find_a_job_by_a_mail_address(web, open_page):
+def test_search_finds_payload_text_across_queues_and_states(web, open_page):
     """In any queue and state, and also behind more jobs than one call looks at."""
     web.queue("mail")
     web.queue("orders")
@@ -499,14 +505,14 @@ def test_find_a_job_by_a_mail_address(web, open_page):
             further.click()
         return "more jobs to search" not in page.text()
 
-    until(searched_all, "the search does not end")
+    until(searched_all, "the search did not finish")
     assert "Completed" in page.get("row", str(sent)).text
     assert "orders" in page.get("row", str(waiting)).text
     assert len(page.all("row")) == 2 and "hunter" not in page.driver.page_source
     web.sql("SELECT jobq.enqueue('orders', name => 'ship') FROM generate_series(1, 60)")
     page.show(web.url, "search/ship")
     page.get("button", "Continue searching")
-    until(searched_all, "the search does not end")
+    until(searched_all, "the search did not finish")
     page.sees("60 results")
     page.show(web.url, "search/Receipt")
     page.get("row", "weekly-receipts")
@@ -520,7 +526,7 @@ def test_find_a_job_by_a_mail_address(web, open_page):
         assert not page.all("row", "ship")
 
 
-def test_a_call_without_effect_is_no_success(web, open_page):
+def test_action_that_changes_nothing_is_reported_as_a_failure(web, open_page):
     """The jobs change while the question is open."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
@@ -538,7 +544,7 @@ def test_a_call_without_effect_is_no_success(web, open_page):
     page.get("alert", "Nothing was changed.")
 
 
-def test_a_bar_has_only_the_jobs_of_its_own_minute(web, open_page):
+def test_chart_rates_are_not_extrapolated_from_a_partial_minute(web, open_page):
     web.queue("mail")
     script = """return import('./flow.js').then(flow => [60, 3600].map(
         step => flow.rates({step, elapsed: 0.5, ready: [null, 60, arguments[0]],
@@ -553,7 +559,7 @@ def test_a_bar_has_only_the_jobs_of_its_own_minute(web, open_page):
 HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
 
 
-def test_hostile_text_is_text(web, open_page):
+def test_user_supplied_text_is_escaped_on_every_screen(web, open_page):
     """Whatever a producer or a worker can name or write, on each screen and in the dialogs."""
     web.set_for_database("jobq.test", "on")
     names = HOSTILE, "__proto__"
@@ -603,7 +609,7 @@ def test_hostile_text_is_text(web, open_page):
     assert page.count("img, [onload], [onerror], body script") == 0
 
 
-def test_secrets_are_hidden(web, open_page):
+def test_secrets_are_masked_until_the_user_reveals_them(web, open_page):
     """Also those inside an object or an array, until the user asks for them."""
     web.queue("mail")
     payload = {
@@ -627,7 +633,7 @@ def test_secrets_are_hidden(web, open_page):
         page.sees(value)
 
 
-def test_what_counts_as_a_secret(web, open_page):
+def test_masking_covers_truncated_secrets_but_not_harmless_values(web, open_page):
     """No part of a secret is shown, wherever its text is cut off."""
     keys = "api_key apiKey X-API-Key APIKey Authorization Set-Cookie PGPASSWORD password2 sessionId"
     keys += " argsrepr kwargsrepr"
@@ -698,7 +704,7 @@ def test_no_screen_shows_a_secret(web, open_page):
     page.sees("Requeued 2 jobs.")
 
 
-def test_large_payloads(web, open_page):
+def test_large_and_deeply_nested_payloads_are_displayed(web, open_page):
     """256 kB in a line, and a thousand levels."""
     web.queue("mail")
     wide = web.sql("SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 262000)))")[0][0]
@@ -711,7 +717,7 @@ def test_large_payloads(web, open_page):
     page.get("link", str(wide))
 
 
-def test_no_payloads(web):
+def test_no_payloads_option_prevents_reading_and_searching_payloads(web):
     web.queue("mail")
     job = web.sql("SELECT jobq.enqueue('mail', '{\"to\": \"ann\"}')")[0][0]
     web.start("--no-payloads")
@@ -725,7 +731,7 @@ def test_no_payloads(web):
         assert web.call("list_jobs", {**ready, "has_text": guess}, session)[1]["rows"] == []
 
 
-def test_dead_letters_by_error(web, open_page):
+def test_dead_jobs_are_grouped_and_retried_by_error(web, open_page):
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 7)")
     web.sql("""SELECT jobq.fail(job_id, token, 'no stock for the article number ' || job_id)
@@ -795,7 +801,7 @@ def test_the_most_frequent_error_comes_first(web, open_page):
     page.get("row", "too late")
 
 
-def test_run_thousands_again(web, open_page):
+def test_thousands_of_jobs_can_be_retried_with_one_confirmation(web, open_page):
     """With one question, whatever their number is."""
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 2500)")
@@ -807,7 +813,7 @@ def test_run_thousands_again(web, open_page):
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
 
-def test_more_dead_letters_than_problems_counts(web, open_page):
+def test_retry_all_from_the_overview_covers_more_than_100_jobs(web, open_page):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 150)")
     web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
@@ -816,7 +822,7 @@ def test_more_dead_letters_than_problems_counts(web, open_page):
     page.sees("Requeued 150 jobs.")
 
 
-def test_groups_of_many_queues(web, open_page):
+def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
     """Those that have waited longest come first, and one finds all the others."""
     for queue in "def":
         web.queue(queue, ", max_attempts => 1")
@@ -847,7 +853,7 @@ def test_groups_of_many_queues(web, open_page):
     assert web.sql("SELECT count(*) FROM jobq.groups WHERE group_key = %s", group) == [(0,)]
 
 
-def test_groups(web, open_page):
+def test_group_can_be_found_paused_and_resumed(web, open_page):
     web.queue("orders")
     web.sql("""SELECT jobq.enqueue('orders', group_key => 'order-' || i)
                FROM generate_series(1, 3) i""")
@@ -862,7 +868,7 @@ def test_groups(web, open_page):
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
-def test_schedules(web, open_page):
+def test_schedule_can_be_run_paused_and_resumed(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(screen="schedules")
@@ -877,7 +883,7 @@ def test_schedules(web, open_page):
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("active", "postgres")]
 
 
-def test_page_and_search_schedules(web, open_page):
+def test_schedule_list_supports_paging_and_search(web, open_page):
     web.queue("mail")
     web.queue("reports")
     web.sql("""SELECT jobq.schedule('user-' || i, '30 2 29 2 *', 'mail')
@@ -895,7 +901,7 @@ def test_page_and_search_schedules(web, open_page):
     page.sees("1 schedule")
 
 
-def test_past_runs_of_a_schedule(web, open_page):
+def test_schedule_page_shows_only_its_own_runs(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.sql("SELECT jobq.schedule('weekly', '30 2 29 2 *', 'mail')")
@@ -912,7 +918,7 @@ def test_past_runs_of_a_schedule(web, open_page):
     assert not page.all("row", "no server")
 
 
-def test_change_the_limits_of_a_queue(web, open_page):
+def test_queue_limits_can_be_edited(web, open_page):
     web.queue("mail", ", concurrency => 5")
     page = open_page(screen="queue/mail")
     page.sees("0 of 5 slots")
@@ -933,7 +939,7 @@ def test_change_the_limits_of_a_queue(web, open_page):
     assert not page.all("dialog")
 
 
-def test_release_the_jobs_of_a_silent_worker(web, open_page):
+def test_jobs_can_be_requeued_from_the_workers_page(web, open_page):
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
@@ -945,14 +951,14 @@ def test_release_the_jobs_of_a_silent_worker(web, open_page):
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
-def test_counts_in_the_menu(web, open_page):
+def test_menu_shows_problem_and_dead_job_counts(web, open_page):
     shop(web)
     page = open_page(screen="events")
     page.get("link", "Overview")
     assert re.search(r"Overview\s+13\s+Failures\s+Dead jobs\s+12", page.text()), page.text()
 
 
-def test_the_worst_problems_come_first(web, open_page):
+def test_overview_initially_shows_three_problems_of_each_kind(web, open_page):
     """At most three of a kind. There are twelve blocked groups."""
     shop(web)
     page = open_page()
@@ -963,7 +969,7 @@ def test_the_worst_problems_come_first(web, open_page):
     assert page.count(".problem") == 13, page.text()
 
 
-def test_drain_a_silent_worker(web, open_page):
+def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
     """The silent worker comes first. Draining requires a GRANT, and the dashboard names it."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
@@ -992,7 +998,7 @@ def test_drain_a_silent_worker(web, open_page):
     page.sees("w1 is accepting jobs again.")
 
 
-def test_change_a_group(web, open_page):
+def test_group_weight_can_be_set_and_reset(web, open_page):
     web.queue("orders")
     web.sql("SELECT jobq.enqueue('orders', group_key => 'order-7')")
     page = open_page(screen="groups")
@@ -1008,7 +1014,7 @@ def test_change_a_group(web, open_page):
     assert change("Weight", "") == [(1, None)]
 
 
-def test_send_a_signal_and_reschedule(web, open_page):
+def test_suspended_job_can_be_signaled_and_rescheduled(web, open_page):
     web.queue("orders")
     job = web.sql("SELECT jobq.enqueue('orders')")[0][0]
     web.sql("SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('orders')")
@@ -1043,7 +1049,7 @@ def test_send_a_signal_and_reschedule(web, open_page):
     assert web.sql("SELECT priority, state FROM jobq.jobs") == [(7, "delayed")]
 
 
-def test_report_failures(web, open_page):
+def test_enabling_failure_events_keeps_existing_event_settings(web, open_page):
     web.queue("mail", ", events => '{completed}', max_attempts => 1")
     web.queue("orders", ", events => '{all}'")
     page = open_page(screen="events")
@@ -1057,7 +1063,7 @@ def test_report_failures(web, open_page):
     assert sorted(events) == ["completed", "dead", "failed", "group_blocked"], events
 
 
-def test_the_newest_events(web, open_page):
+def test_events_are_listed_newest_first_and_can_be_filtered_and_frozen(web, open_page):
     """They come first, also if there were many before. One can choose a queue, and hold them."""
     for queue in "mail", "orders":
         web.queue(queue, ", events => '{all}', max_attempts => 1")
@@ -1073,13 +1079,16 @@ def test_the_newest_events(web, open_page):
     page.press("Freeze")
     web.sql("SELECT jobq.enqueue('orders', name => 'newer')")
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
-    until(lambda: re.search(r"Dead jobs\s+2", page.text()), "the menu does not count them")
+    until(
+        lambda: re.search(r"Dead jobs\s+2", page.text()),
+        "the menu's dead job count was not updated",
+    )
     assert not page.all("row", "newer"), page.text()
     page.press("Unfreeze")
     page.get("row", "newer")
 
 
-def test_each_role_sees_what_it_may(web, open_page):
+def test_each_role_sees_only_what_its_privileges_allow(web, open_page):
     """A screen has its content, or names the grant. Roles that only look get no buttons."""
     shop(web)
     web.sql("SELECT jobq.grant_queue(queue, 'reader', '{read}') FROM jobq.queues")
@@ -1114,7 +1123,7 @@ def test_each_role_sees_what_it_may(web, open_page):
                 assert not page.all("checkbox", "Select")
 
 
-def test_a_role_with_other_privileges_on_each_queue(web, open_page):
+def test_privileges_apply_per_queue(web, open_page):
     shop(web)
     web.sql("SELECT jobq.grant_queue('mail', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{enqueue}')")
@@ -1132,7 +1141,7 @@ def test_a_role_with_other_privileges_on_each_queue(web, open_page):
     open_page("watcher", "workers").get("button", "Drain")
 
 
-def test_no_button_confirms_code_for_a_role(web, open_page):
+def test_unconfirmed_handler_has_no_one_click_fix(web, open_page):
     web.queue("mail")
     web.sql("""GRANT CREATE ON SCHEMA public TO ops; SET ROLE ops;
                CREATE FUNCTION send(jsonb) RETURNS void LANGUAGE sql AS '';
@@ -1160,7 +1169,7 @@ def has_no_buttons(web, page):
         assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Freeze", "Copy"}, (screen, buttons)
 
 
-def test_read_only(web, open_page):
+def test_read_only_mode_hides_action_buttons(web, open_page):
     web.queue("mail", ", events => '{all}'")
     web.job = web.sql("SELECT jobq.enqueue('mail', group_key => 'ann')")[0][0]
     web.sql("SELECT jobq.pause_queue('mail')")
@@ -1186,7 +1195,7 @@ def test_a_standby_is_read_only(web, open_page):
             subprocess.run([*control, "stop"], check=True, stdout=subprocess.DEVNULL)
 
 
-def test_a_database_without_jobq(web, page):
+def test_missing_extension_is_reported_until_it_is_installed(web, page):
     web.sql("DROP EXTENSION jobq CASCADE")
     page.sign_in(web.url, "ops")
     page.get(
@@ -1197,7 +1206,7 @@ def test_a_database_without_jobq(web, page):
     page.get("row", "mail")
 
 
-def test_pause_with_a_reason(web, open_page):
+def test_paused_queue_shows_who_paused_it_and_why(web, open_page):
     """The reason, and who gave it, is there for everybody."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
@@ -1211,7 +1220,7 @@ def test_pause_with_a_reason(web, open_page):
     page.get("row", "provider is down")
 
 
-def test_delete_thousands(web, open_page):
+def test_purge_deletes_no_more_jobs_than_the_user_confirmed(web, open_page):
     """By thousands, and no more than the button has said."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
@@ -1248,7 +1257,7 @@ class Proxy(BaseHTTPRequestHandler):
         pass
 
 
-def test_behind_a_proxy(web, page):
+def test_dashboard_works_behind_a_reverse_proxy_with_a_path_prefix(web, page):
     """The dashboard has another address there, and the log has the one of the browser."""
     web.queue("mail")
     web.start("--proxy")
@@ -1266,7 +1275,7 @@ def test_behind_a_proxy(web, page):
         server.shutdown()
 
 
-def test_the_link_on_the_terminal(web, page):
+def test_sign_in_link_works_once_and_is_not_logged(web, page):
     """It signs in once, as the role of the connection string, and is never in a file."""
     web.queue("mail")
     connect = f"host={os.environ['PGHOST']} dbname={web.database} user=ops password=secret"
@@ -1322,7 +1331,7 @@ class BreakingProxy(Proxy):
         super().send_response(*arguments)
 
 
-def test_the_browser_sends_a_change_again(web, page):
+def test_change_resent_by_the_browser_is_applied_once(web, page):
     """Browsers do so when a connection breaks. The second request must not change anything."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
@@ -1341,7 +1350,7 @@ def test_the_browser_sends_a_change_again(web, page):
         server.shutdown()
 
 
-def test_signing_out(web, page):
+def test_signing_out_closes_the_database_connection(web, page):
     page.sign_in(web.url, "ops")
     page.press("ops")
     page.choose("Time zone", "UTC")
@@ -1360,7 +1369,7 @@ def test_signing_out(web, page):
     )
 
 
-def test_enqueue_a_job_and_run_it_again(web, open_page):
+def test_job_can_be_enqueued_and_rerun(web, open_page):
     web.queue("mail", enqueue=None)
     page = open_page(screen="queue/mail")
     page.press("Enqueue")
@@ -1398,7 +1407,7 @@ def play_scene(web, minutes):
 FEW_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
 
 
-def test_the_questions_of_somebody_on_call(web, open_page):
+def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page):
     """Each answer is at most two clicks from the first screen."""
     workflow = play_scene(web, FEW_MINUTES)
     page = open_page()
@@ -1411,7 +1420,10 @@ def test_the_questions_of_somebody_on_call(web, open_page):
     assert re.search(r"blocked 2\d min", page.get("row", "Group blocked").text), page.text()
     # Which tenant fills the queue?
     page.press("Open llm")
-    until(lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()), "no age")
+    until(
+        lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()),
+        "the age of the group counts is not shown",
+    )
     page.get("row", "slower since")
     # Its share of the eight jobs depends on how many other tenants still had one waiting.
     page.get("row", "acme")
@@ -1480,7 +1492,7 @@ def plant_six_faults(web):
         web.sql(statement)
 
 
-def test_six_faults_are_repaired_from_the_first_screen(web, open_page):
+def test_six_simultaneous_faults_can_be_handled_from_the_overview(web, open_page):
     """Only a person with SQL can repair the handler. The dashboard says how, and holds its jobs."""
     plant_six_faults(web)
     page = open_page()
@@ -1500,7 +1512,10 @@ def test_six_faults_are_repaired_from_the_first_screen(web, open_page):
     page.confirm("Pause cleanup", row)
     page.sees("cleanup is paused.")
     counts = "SELECT sum(ready), sum(active + dead), array_agg(queue) FILTER (WHERE paused)"
-    until(lambda: web.sql(f"{counts} FROM jobq.queues") == [(15, 0, ["cleanup"])], "jobs are held")
+    until(
+        lambda: web.sql(f"{counts} FROM jobq.queues") == [(15, 0, ["cleanup"])],
+        "some jobs are still stuck",
+    )
 
 
 def each_screen(web, page, minutes):
@@ -1537,7 +1552,7 @@ def each_screen(web, page, minutes):
     yield "no-answer"
 
 
-def test_every_screen_can_be_read_by_all(web, page):
+def test_every_screen_passes_accessibility_checks(web, page):
     """axe-core finds no missing name, no weak contrast and so on, in light and dark. Nothing is cut
     off on a phone."""
     found = []
@@ -1551,7 +1566,7 @@ def test_every_screen_can_be_read_by_all(web, page):
 
 
 @pytest.mark.skipif(not os.environ.get("PICTURES"), reason="PICTURES is not set")
-def test_pictures(web, page):
+def test_take_pictures_of_every_screen(web, page):
     """Not a test: pictures of each screen, to be looked at."""
     for name in each_screen(web, page, range(59, -1, -1)):
         take_pictures(page, os.environ["PICTURES"], name)

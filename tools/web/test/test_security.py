@@ -20,7 +20,7 @@ def sign_in(web, body, *headers, source="127.0.0.1"):
         return int(client.makefile("rb").readline().split()[1])
 
 
-def test_the_owner_of_the_database_chooses_the_search_path(web):
+def test_sign_in_is_safe_from_search_path_hijacking(web):
     """Its operator does not run as the user who signs in."""
     web.sql("CREATE SEQUENCE calls")
     web.sql("GRANT ALL ON calls TO PUBLIC")
@@ -31,7 +31,7 @@ def test_the_owner_of_the_database_chooses_the_search_path(web):
     assert web.sql("SELECT is_called FROM calls") == [(False,)]
 
 
-def test_one_address_takes_all_connections(web):
+def test_one_ip_address_cannot_exhaust_the_connections(web):
     """It loses its own. If it is the address of the proxy, the oldest connections go."""
     web.queue("mail")
     session = web.sign_in("ops")
@@ -47,7 +47,7 @@ def test_one_address_takes_all_connections(web):
         client.close()
 
 
-def test_one_address_guesses_passwords(web):
+def test_password_guessing_is_throttled_per_ipv6_subnet(web):
     """All addresses of an IPv6 subscriber count as one."""
     web.start("--proxy")
     with ThreadPoolExecutor(40) as pool:
@@ -59,7 +59,7 @@ def test_one_address_guesses_passwords(web):
         assert {guess.result() for guess in guesses} == {401, 429}
 
 
-def test_many_addresses_guess_passwords(web):
+def test_distributed_sign_in_flood_does_not_block_existing_sessions(web):
     """Users who have signed in keep working. The link needs no database to be refused slowly."""
     web.queue("mail")
     session = web.sign_in("ops")
@@ -73,7 +73,7 @@ def test_many_addresses_guess_passwords(web):
         client.close()
 
 
-def test_one_role_takes_all_sessions(web):
+def test_one_role_cannot_exhaust_the_sessions(web):
     web.queue("mail")
     first = web.sign_in("ops")
     strangers = [web.sign_in("stranger") for _ in range(33)]
@@ -82,7 +82,7 @@ def test_one_role_takes_all_sessions(web):
     assert [web.call("me", None, s)[0] for s in strangers].count(200) == 30
 
 
-def test_one_role_keeps_all_connections_busy(web):
+def test_concurrent_requests_are_limited_per_role(web):
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
     with ThreadPoolExecutor(40) as pool:
@@ -95,7 +95,7 @@ def test_one_role_keeps_all_connections_busy(web):
 
 
 @pytest.mark.parametrize("start", ["POST /api/sign-in", "GET /"])
-def test_a_stranger_sends_a_large_request(web, start):
+def test_large_unauthenticated_request_is_rejected_early(web, start):
     """It is refused before it takes memory."""
     with connect(web) as client:
         headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1000000"
@@ -103,7 +103,7 @@ def test_a_stranger_sends_a_large_request(web, start):
         assert b" 401 " in client.makefile("rb").readline()
 
 
-def test_another_site_lets_its_name_point_here(web):
+def test_host_check_prevents_dns_rebinding(web):
     web.start("--host", "jobs.example.org")
     for host in ("localhost:1", "127.0.0.1", "[::1]:8642", "Jobs.example.org:443"):
         assert web.request("/", headers={"Host": host})[0] == 200, host
@@ -112,7 +112,7 @@ def test_another_site_lets_its_name_point_here(web):
         assert web.request("/api/sign-in", "ops\nsecret", {"Host": host, **FREE})[0] == 421, host
 
 
-def test_a_client_forges_the_log(web):
+def test_client_cannot_forge_audit_log_fields(web):
     web.start("--proxy=127.0.0.0/31")
     forged = "X-Forwarded-For: 10.0.0.1"
     sign_in(web, "ops\nsecret", forged, "X-Forwarded-For: 10.0.0.2, 203.0.113.9")
@@ -130,7 +130,7 @@ def test_a_client_forges_the_log(web):
         assert refused.returncode == 1 and b"--proxy" in refused.stderr, refused.stderr
 
 
-def test_a_user_looks_for_hidden_payloads(web):
+def test_hidden_payloads_do_not_leak_through_worker_output(web):
     """Workers quote them in all that they write."""
     web.queue("mail", ", events => '{all}', on_dead => 'block', lease => '1 hour'")
     jobs = []
@@ -178,7 +178,7 @@ def test_a_user_looks_for_hidden_payloads(web):
         assert web.call("redrive", values, session)[1] == {"result": n}
 
 
-def test_a_payload_that_is_huge_with_indentation(web):
+def test_deeply_nested_payload_stays_within_the_response_limit(web):
     web.queue("mail")
     deep = "[" * 999 + "null," * 20000 + "1" + "]" * 999
     job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", deep)[0][0]

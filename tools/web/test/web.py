@@ -64,13 +64,13 @@ class Web:
             stdout=self.output,
             stderr=self.output,
         )
-        until(lambda: "jobq-web: http" in self.log(), "jobq-web does not start")
+        until(lambda: "jobq-web: http" in self.log(), "jobq-web did not start")
 
     def stop(self):
         if self.process:
             self.process.terminate()
             code = self.process.wait(20)
-            assert code == 0, f"jobq-web ended with {code}:\n{self.log()}"
+            assert code == 0, f"jobq-web exited with status {code}:\n{self.log()}"
             self.process = None
 
     def close(self):

@@ -114,7 +114,10 @@ class Application:
             WHERE datname = current_database() AND usename = 'app' AND {condition}""")
 
     def wait_until_blocked(self, count):
-        until(lambda: self.sessions("wait_event = 'advisory'") == count, f"{count} should block")
+        until(
+            lambda: self.sessions("wait_event = 'advisory'") == count,
+            f"expected {count} blocked sessions",
+        )
 
     def send(self, path, body=None, headers=(), method=None):
         """Starts a request, by default as a writer. A header whose value is None is left out."""

@@ -25,7 +25,7 @@ def open_as(app, page, user):
     return page.driver.current_url
 
 
-def test_browser(app, page):
+def test_dashboard_works_in_a_browser_until_the_login_expires(app, page):
     url = open_as(app, page, WRITER)
     page.press("Pause")
     until(lambda: app.sql("SELECT bool_or(paused) FROM jobq.queues"), "the queue is not paused")
@@ -45,7 +45,7 @@ def test_browser(app, page):
 
 
 @pytest.mark.mounts("express5")
-def test_browser_shows_readers_no_buttons(app, page):
+def test_read_only_users_see_no_action_buttons(app, page):
     url = open_as(app, page, READER)
     page.get("button", "Grace")
     assert not page.all("button", "Pause") and not page.all("button", "Retry")
@@ -54,7 +54,7 @@ def test_browser_shows_readers_no_buttons(app, page):
 
 
 @pytest.mark.mounts("express5")
-def test_browser_recognizes_login_middleware(app, page):
+def test_rejection_by_login_middleware_is_shown_as_an_expired_login(app, page):
     for login in "401", "/login", f"http://localhost:{app.port}/login":
         open_as(app, page, WRITER)
         page.set_cookie(app.origin, f"login={login}")
@@ -62,7 +62,7 @@ def test_browser_recognizes_login_middleware(app, page):
 
 
 @pytest.mark.mounts("express5", "asgi-url")
-def test_browser_on_another_origin_cannot_use_cors(app, page):
+def test_cross_origin_fetch_is_rejected_even_with_cors_enabled(app, page):
     before = app.job_count()
     open_as(app, page, WRITER)
     # Another port is another origin, but gets the same cookies.

@@ -19,7 +19,7 @@ def recovers(app):
     """Checks that no transaction is left open, and that the mount can use both connections."""
     until(
         lambda: all(receive(app.send("api/queues", {})).status == 200 for _ in range(5)),
-        "no recovery",
+        "the mount did not recover",
     )
     with app.holding():
         clients = [app.send("api/hold", {}) for _ in range(2)]
@@ -36,7 +36,7 @@ def test_misconfigured_database_is_reported_with_a_remedy(setup_errors):
     assert "to a shard" in setup_errors["router"].text
 
 
-def test_files_and_headers(app):
+def test_responses_have_caching_and_security_headers(app):
     file = app.expect(200, "app.js?v=1")
     assert file.text == (HERE.parents[1] / "page/app.js").read_text()
     assert file.headers["Content-Type"] == "text/javascript; charset=utf-8"
@@ -60,7 +60,7 @@ def test_redirect_keeps_a_proxy_prefix(app):
     assert urljoin(urljoin("/proxy/admin/jobs", location), "app.js") == "/proxy/admin/jobs/app.js"
 
 
-def test_anything_but_a_valid_user_is_denied(app):
+def test_access_is_denied_unless_authorize_returns_a_valid_user(app):
     before = app.job_count()
     users = [None, False, True, "write", ["Ada", "write"], {}, {"name": "Ada"}]
     users += [{"name": name, "access": "write"} for name in ("", 7, None)]
@@ -74,7 +74,7 @@ def test_anything_but_a_valid_user_is_denied(app):
     assert "authorize failed" in app.log()
 
 
-def test_read_access(app):
+def test_read_only_users_cannot_make_changes(app):
     me = app.expect(200, "api/me", {}, READER).json
     assert me["user"] == {"name": "Grace", "access": "read"}
     assert set(me["needs"]) == set(statements("read.sql"))
@@ -83,7 +83,7 @@ def test_read_access(app):
         assert "read-only access" in app.expect(403, f"api/{name}", MAIL, READER).text
 
 
-def test_every_statement_survives_the_driver(app):
+def test_every_statement_is_compatible_with_the_driver(app):
     for name in statements("read.sql") + statements("change.sql"):
         response = receive(app.send(f"api/{name}", {}))
         code = response.json.get("code", "")
@@ -93,7 +93,7 @@ def test_every_statement_survives_the_driver(app):
         )
 
 
-def test_reads_are_read_only(app):
+def test_read_endpoints_use_a_read_only_transaction(app):
     app.add_statement("write", "1", "queues", INSERT)
     assert app.expect(403, "api/write", {}).json["code"] == "25006"
 
@@ -128,7 +128,7 @@ def test_other_origins_are_rejected(app):
         app.expect(200, "api/queues", {}, headers)
 
 
-def test_only_named_routes_exist(app):
+def test_unknown_routes_and_wrong_methods_are_rejected(app):
     for name in "__proto__", "constructor", "sign-in", "me%27;--", "%00", "%ff", "x" * 2000:
         app.expect(404, f"api/{name}", {})
     for name in "read.sql", "change.sql", "..%2fread.sql", "%3Cscript%3E.html":
@@ -138,7 +138,7 @@ def test_only_named_routes_exist(app):
     app.expect(405, "app.js", {})
 
 
-def test_bad_bodies(app):
+def test_malformed_and_oversized_bodies_are_rejected(app):
     before = app.job_count()
     for body in b"", b"{", b'"\xff"', b'{"queue": "mail"}\0', b"'); DROP TABLE written; --":
         app.expect(400, "api/enqueue", body)
@@ -151,7 +151,7 @@ def test_bad_bodies(app):
     assert app.job_count() == before
 
 
-def test_numbers_cannot_expand(app):
+def test_numbers_with_huge_exponents_are_rejected(app):
     for number in b"1e131071", b"0e-16383":
         body = b'{"queue": [' + b",".join([number] * 100) + b"]}"
         for name in "explain_queue", "pause_queue":
@@ -159,7 +159,7 @@ def test_numbers_cannot_expand(app):
             assert response.json["code"] == "22P02" and len(response.text) < 200
 
 
-def test_a_whole_batch_is_logged(app):
+def test_audit_log_does_not_truncate_a_bulk_action(app):
     ids = [str(2**62 + n) for n in range(500)]
     app.expect(200, "api/delete_jobs", {"job_ids": ids})
     until(lambda: ids[-1] in app.log(), "the last ID is not logged")
@@ -183,7 +183,7 @@ def test_body_parser_cannot_round_ids_or_lift_the_limit(app):
     app.expect(413, "api/queues", iter([json.dumps(["x" * 2**20]).encode()]), parsed)
 
 
-def test_hidden_payloads(app):
+def test_hidden_payloads_cannot_be_read_or_searched(app):
     values = MAIL | {"state": "dead", "job_id": app.dead_job}
     for name in "job", "list_jobs", "timeline", "errors":
         assert "confidential" in app.expect(200, f"api/{name}", values).text
@@ -198,7 +198,7 @@ def test_hidden_payloads(app):
     assert not app.expect(400, "/hidden/api/queues", b"{").json.get("detail")
 
 
-def test_changes_are_logged(app):
+def test_audit_log_omits_payloads_and_escapes_newlines(app):
     user = as_user({"name": 'Eve"\nforged\u2028forged 李', "access": "write"})
     values = MAIL | {"payload": '"unlogged"', "note": "\nforged\x85forged"}
     app.expect(403, "api/enqueue", values, {"Cookie": "user=x%0Aforged"})
@@ -237,14 +237,14 @@ def test_upgrade_needs_no_restart(app):
     assert "protocol 2" in app.expect(503, "version.js").text
 
 
-def test_large_and_slow_statements(app):
+def test_response_size_limit_and_statement_timeout_are_enforced(app):
     app.add_statement("large", "repeat('x', 8 * 1024 * 1024)")
     assert app.expect(500, "api/large", {}).json["code"] == "54000"
     with app.holding():
         assert app.expect(504, "api/hold", {}).json["code"] == "57014"
 
 
-def test_at_most_two_connections(app):
+def test_dashboard_uses_at_most_two_connections(app):
     app.add_statement("span", "ARRAY[now()::text, pg_sleep(0.1)::text, clock_timestamp()::text]")
     clients = [app.send("api/span", {}, {"Load-Session": "yes"}) for _ in range(8)]
     spans = [receive(client, 200).json for client in clients]
@@ -252,7 +252,7 @@ def test_at_most_two_connections(app):
         assert sum(start <= moment < end for start, _, end in spans) <= 2, spans
 
 
-def test_client_disconnects(app):
+def test_client_disconnect_does_not_leak_connections_or_skip_the_audit_log(app):
     with app.holding():
         clients = [app.send("api/held_change", {"left": True}) for _ in range(2)]
         app.wait_until_blocked(2)
@@ -266,7 +266,7 @@ def test_client_disconnects(app):
 @pytest.mark.mounts(
     "express", "fetch", "asgi-asyncpg", "asgi-psycopg", "asgi-sqlalchemy", "django", "go"
 )
-def test_exhausted_pool(app):
+def test_exhausted_pool_returns_503_without_applying_the_change(app):
     before = app.job_count()
     with app.holding():
         holders = [app.send("/hold") for _ in range(4)]
@@ -279,7 +279,7 @@ def test_exhausted_pool(app):
     assert app.job_count() == before, "a change ran after its request had failed"
 
 
-def test_database_outage(app):
+def test_mount_recovers_from_a_database_outage(app):
     with app.holding():
         client = app.send("api/held_change", {"lost": True})
         app.wait_until_blocked(1)
