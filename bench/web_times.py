@@ -10,7 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
-from web import Web, make_template
+from web import DashboardServer, make_template
 
 SESSIONS, LATER = 3, 3
 OPEN_FOR = 30  # minimum seconds to keep each screen open
@@ -163,7 +163,7 @@ def open_dashboard(web, turn, requests, seldom):
 
 with psycopg.connect("", autocommit=True) as admin:
     make_template(admin)
-web = Web("bench")
+web = DashboardServer("bench")
 try:
     web.sql("CREATE ROLE ops LOGIN PASSWORD 'secret'")
     subprocess.run(

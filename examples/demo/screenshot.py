@@ -19,9 +19,9 @@ sys.path.append(str(ROOT / "tools/web/test"))
 
 def save(page, name, width, height):
     path = ROOT / "doc/images" / f"{name}.png"
-    page.look(width, "light", height)
+    page.set_viewport(width, "light", height)
     page.driver.execute_script("document.documentElement.style.overflow = 'hidden'")
-    page.picture(str(path))
+    page.screenshot(str(path))
     if path.stat().st_size >= 200_000:
         sys.exit(f"{path} is larger than 200 kB")
 

@@ -147,7 +147,7 @@ put_statements(ReturnSetInfo *result, const char *file, bool changes)
 	append_member(route, "settings", changes ? SETTINGS_SQL("") : SETTINGS_SQL(READ_SETTINGS));
 	if (changes)
 		append_member(route, "audit", AUDIT_SQL);
-	appendStringInfo(route, ",\"maxResponse\":%d,\"statuses\":{", MAX_ANSWER);
+	appendStringInfo(route, ",\"maxResponse\":%d,\"statuses\":{", MAX_RESPONSE_SIZE);
 	for (int i = 0; i < lengthof(error_statuses); i++)
 	{
 		append_key(route, error_statuses[i].prefix);
@@ -158,7 +158,8 @@ put_statements(ReturnSetInfo *result, const char *file, bool changes)
 	for (const char *position = file_text(file); next_statement(&position, &statement);)
 		put_route(result, psprintf("api/%s", statement.name),
 				  strcmp(statement.name, "me") == 0 ? with_needs(route->data) : route->data,
-				  psprintf(changes ? CHANGE_FRAME : READ_FRAME, statement.length, statement.sql));
+				  psprintf(changes ? CHANGE_WRAPPER_SQL : READ_WRAPPER_SQL, statement.length,
+						   statement.sql));
 }
 
 /* jobq._dashboard(): needs no privilege, because the result is part of jobq's source code. */

@@ -25,7 +25,7 @@ SEARCH_HAS_FOCUS = "return document.activeElement.shadowRoot?.activeElement?.tag
 
 
 def check_search(page, words, path):
-    page.keys(Keys.BACKSPACE * 20 + words)
+    page.send_keys(Keys.BACKSPACE * 20 + words)
     until(lambda: path in page.driver.execute_script(TOP_RESULTS), f"{words} finds {path}")
 
 

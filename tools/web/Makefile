@@ -14,7 +14,7 @@ ifneq ($(SYSTEM),Darwin)
 LINK_HARDENING = -pie -Wl,-z,relro,-z,now
 endif
 
-OBJS = main.o http.o address.o client.o files.o answer.o log.o session.o route.o
+OBJS = main.o http.o address.o client.o files.o response.o log.o session.o route.o
 
 jobq-web: $(OBJS)
 	$(CC) $(CFLAGS) $(LINK_HARDENING) $(LDFLAGS) -o $@ $(OBJS) \

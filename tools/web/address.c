@@ -9,11 +9,11 @@
 
 #include "web.h"
 
-#define IPV4_AT 12 /* the bytes of an IPv6 address before the IPv4 address that it stands for */
+#define IPV4_OFFSET 12 /* the bytes of an IPv6 address before the IPv4 address that it stands for */
 
 /* Reads the first size bytes of a text as an IPv6 address. IPv4 becomes ::ffff:a.b.c.d. */
 static bool
-parse(const char *text, size_t size, struct in6_addr *address)
+parse_address(const char *text, size_t size, struct in6_addr *address)
 {
 	char copy[NAME_SIZE];
 
@@ -33,14 +33,14 @@ parse_network(const char *text, struct in6_addr *address)
 	char *end;
 	long bits;
 
-	if (!parse(text, size, address))
+	if (!parse_address(text, size, address))
 		return -1;
 	if (!text[size])
 		return 128;
 	bits = strtol(text + size + 1, &end, 10);
 	if (*end || end == text + size + 1 || bits < 0 || bits > 128)
 		return -1;
-	bits += strchr(text, ':') ? 0 : 8 * IPV4_AT;
+	bits += strchr(text, ':') ? 0 : 8 * IPV4_OFFSET;
 	return bits <= 128 ? (int) bits : -1;
 }
 
@@ -60,7 +60,7 @@ address_is_proxy(const char *address)
 	struct in6_addr other;
 	int bits = options.proxy ? parse_network(options.proxy, &proxy) : -1;
 
-	if (bits < 0 || !parse(address, strlen(address), &other))
+	if (bits < 0 || !parse_address(address, strlen(address), &other))
 		return false;
 	for (int i = 0; i < bits; i++)
 	{
@@ -71,10 +71,10 @@ address_is_proxy(const char *address)
 }
 
 static void
-print(const struct in6_addr *address, char text[NAME_SIZE])
+format_address(const struct in6_addr *address, char text[NAME_SIZE])
 {
 	if (IN6_IS_ADDR_V4MAPPED(address))
-		inet_ntop(AF_INET, &address->s6_addr[IPV4_AT], text, NAME_SIZE);
+		inet_ntop(AF_INET, &address->s6_addr[IPV4_OFFSET], text, NAME_SIZE);
 	else
 		inet_ntop(AF_INET6, address, text, NAME_SIZE);
 }
@@ -85,25 +85,25 @@ address_normalize(const char *text, char address[NAME_SIZE])
 {
 	struct in6_addr parsed;
 
-	if (!parse(text, strlen(text), &parsed))
+	if (!parse_address(text, strlen(text), &parsed))
 		return false;
-	print(&parsed, address);
+	format_address(&parsed, address);
 	return true;
 }
 
 /* Writes what the limits count an address as. With IPv6, one subscriber has a whole /64. */
 void
-address_of_subscriber(const char *address, char subscriber[NAME_SIZE])
+address_limit_key(const char *address, char address_key[NAME_SIZE])
 {
 	struct in6_addr parsed = IN6ADDR_ANY_INIT;
 
-	if (parse(address, strlen(address), &parsed) && !IN6_IS_ADDR_V4MAPPED(&parsed))
+	if (parse_address(address, strlen(address), &parsed) && !IN6_IS_ADDR_V4MAPPED(&parsed))
 		memset(&parsed.s6_addr[8], 0, 8);
-	print(&parsed, subscriber);
+	format_address(&parsed, address_key);
 }
 
 static bool
-is_name(const char *host, size_t size, const char *name)
+host_equals(const char *host, size_t size, const char *name)
 {
 	return strlen(name) == size && strncasecmp(host, name, size) == 0;
 }
@@ -113,17 +113,17 @@ is_name(const char *host, size_t size, const char *name)
  * and the browser would then let its pages send requests. It cannot do that with an IP address.
  */
 bool
-address_is_our_host(const char *host)
+address_is_allowed_host(const char *host)
 {
 	size_t size = strcspn(host, ":");
 	struct in6_addr address;
 
 	if (host[0] == '[')
-		return parse(host + 1, strcspn(host + 1, "]"), &address);
+		return parse_address(host + 1, strcspn(host + 1, "]"), &address);
 	for (int i = 0; i < MAX_HOSTS && options.hosts[i]; i++)
 	{
-		if (is_name(host, size, options.hosts[i]))
+		if (host_equals(host, size, options.hosts[i]))
 			return true;
 	}
-	return is_name(host, size, "localhost") || parse(host, size, &address);
+	return host_equals(host, size, "localhost") || parse_address(host, size, &address);
 }

@@ -14,20 +14,20 @@
 
 #include "web.h"
 
-static const int at_a_time[] = {[TASK_SIGN_IN] = 4, [TASK_CALL] = 32};
+static const int max_concurrent[] = {[ACTIVITY_SIGN_IN] = 4, [ACTIVITY_API_CALL] = 32};
 
 /* Many addresses together must leave connections for the users who have signed in. */
-#define ALL_SIGN_INS (MAX_CONNECTIONS / 2)
+#define MAX_TOTAL_SIGN_INS (MAX_CONNECTIONS / 2)
 
 struct Client
 {
 	Client *next;
 	int fd;
-	char subscriber[NAME_SIZE];
-	int siblings; /* connections of this subscriber that are not closing, including this one */
+	char address_key[NAME_SIZE];
+	int n_same_address; /* connections of this subscriber that are not closing, including this one */
 	bool closing;
-	Task task;
-	char who[NAME_SIZE]; /* the address or role for which the task counts */
+	ClientActivity activity;
+	char owner[NAME_SIZE]; /* the address or role for which the task counts */
 };
 
 static Client *clients = NULL; /* the newest first */
@@ -36,35 +36,36 @@ static pthread_mutex_t clients_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* Counts a connection that has come (1) or is closing (-1). The caller holds the lock. */
 static void
-count(Client *client, int change)
+adjust_connection_counts(Client *client, int delta)
 {
-	n_open += change;
-	client->closing = change < 0;
+	n_open += delta;
+	client->closing = delta < 0;
 	for (Client *c = clients; c; c = c->next)
 	{
-		if (c != client && !c->closing && strcmp(c->subscriber, client->subscriber) == 0)
+		if (c != client && !c->closing && strcmp(c->address_key, client->address_key) == 0)
 		{
-			c->siblings += change;
-			client->siblings++;
+			c->n_same_address += delta;
+			client->n_same_address++;
 		}
 	}
 }
 
 /* Closes one connection that is not busy. Its thread then ends. The caller holds the lock. */
 static void
-make_room(void)
+evict_idle_client(void)
 {
-	Client *worst = NULL;
+	Client *victim = NULL;
 
 	for (Client *c = clients; c; c = c->next)
 	{
-		if (!c->closing && c->task == TASK_NONE && (!worst || c->siblings >= worst->siblings))
-			worst = c;
+		if (!c->closing && c->activity == ACTIVITY_IDLE &&
+			(!victim || c->n_same_address >= victim->n_same_address))
+			victim = c;
 	}
-	if (worst)
+	if (victim)
 	{
-		shutdown(worst->fd, SHUT_RDWR);
-		count(worst, -1);
+		shutdown(victim->fd, SHUT_RDWR);
+		adjust_connection_counts(victim, -1);
 	}
 }
 
@@ -76,14 +77,14 @@ client_connected(int fd, const char *address)
 
 	if (!client)
 		return NULL;
-	*client = (Client){.fd = fd, .siblings = 1};
-	address_of_subscriber(address, client->subscriber);
+	*client = (Client){.fd = fd, .n_same_address = 1};
+	address_limit_key(address, client->address_key);
 	pthread_mutex_lock(&clients_lock);
 	client->next = clients;
 	clients = client;
-	count(client, 1);
+	adjust_connection_counts(client, 1);
 	if (n_open > MAX_CONNECTIONS)
-		make_room();
+		evict_idle_client();
 	pthread_mutex_unlock(&clients_lock);
 	return client;
 }
@@ -96,7 +97,7 @@ client_closed(Client *client)
 
 	pthread_mutex_lock(&clients_lock);
 	if (!client->closing)
-		count(client, -1);
+		adjust_connection_counts(client, -1);
 	while (*link != client)
 		link = &(*link)->next;
 	*link = client->next;
@@ -104,34 +105,35 @@ client_closed(Client *client)
 	free(client);
 }
 
-/* Makes a connection busy until client_end(). Returns false if there are too many such tasks. */
+/* Makes a connection busy until client_end_activity(). Returns false if there are too many such tasks. */
 bool
-client_begin(Client *client, Task task, const char *who)
+client_begin_activity(Client *client, ClientActivity activity, const char *owner)
 {
-	int all = 0;
-	int own = 0;
-	bool begins;
+	int n_total = 0;
+	int n_same_owner = 0;
+	bool admitted;
 
 	pthread_mutex_lock(&clients_lock);
 	for (Client *c = clients; c; c = c->next)
 	{
-		all += c->task == task;
-		own += c->task == task && strcmp(c->who, who) == 0;
+		n_total += c->activity == activity;
+		n_same_owner += c->activity == activity && strcmp(c->owner, owner) == 0;
 	}
-	begins = own < at_a_time[task] && (task != TASK_SIGN_IN || all < ALL_SIGN_INS);
-	if (begins)
+	admitted = n_same_owner < max_concurrent[activity] &&
+			   (activity != ACTIVITY_SIGN_IN || n_total < MAX_TOTAL_SIGN_INS);
+	if (admitted)
 	{
-		client->task = task;
-		snprintf(client->who, sizeof(client->who), "%s", who);
+		client->activity = activity;
+		snprintf(client->owner, sizeof(client->owner), "%s", owner);
 	}
 	pthread_mutex_unlock(&clients_lock);
-	return begins;
+	return admitted;
 }
 
 void
-client_end(Client *client)
+client_end_activity(Client *client)
 {
 	pthread_mutex_lock(&clients_lock);
-	client->task = TASK_NONE;
+	client->activity = ACTIVITY_IDLE;
 	pthread_mutex_unlock(&clients_lock);
 }

@@ -10,7 +10,7 @@
 
 #include "web.h"
 
-static File files[] = {
+static EmbeddedFile files[] = {
 #include "files.inc"
 };
 
@@ -31,8 +31,8 @@ files_init(void)
 	}
 }
 
-static const File *
-find(const char *name)
+static const EmbeddedFile *
+find_file(const char *name)
 {
 	for (size_t i = 0; i < N_FILES; i++)
 	{
@@ -46,7 +46,7 @@ find(const char *name)
 const char *
 file_text(const char *name)
 {
-	const File *file = find(name);
+	const EmbeddedFile *file = find_file(name);
 
 	if (!file)
 		abort();
@@ -54,13 +54,13 @@ file_text(const char *name)
 }
 
 /* Returns the file that a browser gets for the path of a URL, or NULL. */
-const File *
+const EmbeddedFile *
 file_for_url(const char *path)
 {
-	const File *file;
+	const EmbeddedFile *file;
 
 	if (path[0] != '/')
 		return NULL;
-	file = find(path[1] ? path + 1 : "index.html");
+	file = find_file(path[1] ? path + 1 : "index.html");
 	return file && file->type ? file : NULL;
 }

@@ -16,7 +16,7 @@
 #include "web.h"
 
 #define MAX_HEADERS (32 * 1024)
-#define REFUSAL_SECONDS 2 /* slows down who guesses passwords */
+#define FAILED_SIGN_IN_DELAY_SECONDS 2 /* slows down who guesses passwords */
 #define TOKEN_HEADER "Jobq-Token"
 
 /* A request whose body is still arriving. */
@@ -28,68 +28,68 @@ typedef struct Request
 } Request;
 
 static enum MHD_Result
-send_response(struct MHD_Connection *connection, int status, struct MHD_Response *response)
+queue_response(struct MHD_Connection *connection, int status, struct MHD_Response *mhd_response)
 {
 	enum MHD_Result sent;
 
 	for (size_t i = 0; i < sizeof(security_headers) / sizeof(security_headers[0]); i++)
-		MHD_add_response_header(response, security_headers[i][0], security_headers[i][1]);
-	sent = MHD_queue_response(connection, (unsigned int) status, response);
-	MHD_destroy_response(response);
+		MHD_add_response_header(mhd_response, security_headers[i][0], security_headers[i][1]);
+	sent = MHD_queue_response(connection, (unsigned int) status, mhd_response);
+	MHD_destroy_response(mhd_response);
 	return sent;
 }
 
 static void
-free_answer(void *answer)
+free_response_callback(void *response)
 {
-	answer_free(answer);
-	free(answer);
+	response_free(response);
+	free(response);
 }
 
 /* Sends the text from where it is: often in the result of the database. Frees the answer. */
 static struct MHD_Response *
-answer_response(Answer answer)
+create_mhd_response(Response response)
 {
-	Answer *kept = malloc(sizeof(Answer));
-	struct MHD_Response *response;
+	Response *copy = malloc(sizeof(Response));
+	struct MHD_Response *mhd_response;
 	char timing[40];
 
-	if (!kept)
+	if (!copy)
 	{
-		answer_free(&answer);
+		response_free(&response);
 		return NULL;
 	}
-	*kept = answer;
-	response = MHD_create_response_from_buffer_with_free_callback_cls(answer.size, answer.text,
-																	  free_answer, kept);
-	if (!response)
+	*copy = response;
+	mhd_response = MHD_create_response_from_buffer_with_free_callback_cls(
+		response.size, response.text, free_response_callback, copy);
+	if (!mhd_response)
 	{
-		free_answer(kept);
+		free_response_callback(copy);
 		return NULL;
 	}
-	snprintf(timing, sizeof(timing), "db;dur=%.1f", answer.milliseconds);
-	MHD_add_response_header(response, "Server-Timing", timing);
-	MHD_add_response_header(response, "Content-Type", "application/json");
-	MHD_add_response_header(response, "Cache-Control", "no-store");
-	return response;
+	snprintf(timing, sizeof(timing), "db;dur=%.1f", response.database_ms);
+	MHD_add_response_header(mhd_response, "Server-Timing", timing);
+	MHD_add_response_header(mhd_response, "Content-Type", "application/json");
+	MHD_add_response_header(mhd_response, "Cache-Control", "no-store");
+	return mhd_response;
 }
 
 static enum MHD_Result
-send_answer(struct MHD_Connection *connection, Answer answer)
+send_response(struct MHD_Connection *connection, Response response)
 {
-	struct MHD_Response *response = answer_response(answer);
+	struct MHD_Response *mhd_response = create_mhd_response(response);
 
-	return response ? send_response(connection, answer.status, response) : MHD_NO;
+	return mhd_response ? queue_response(connection, response.status, mhd_response) : MHD_NO;
 }
 
 static enum MHD_Result
-refuse(struct MHD_Connection *connection, int status, const char *message)
+reject_request(struct MHD_Connection *connection, int status, const char *message)
 {
-	return send_answer(connection, answer_error(status, "08P01", message, NULL));
+	return send_response(connection, error_response(status, "08P01", message, NULL));
 }
 
 static const char *
-header(struct MHD_Connection *connection, const char *name)
+get_header(struct MHD_Connection *connection, const char *name)
 {
 	return MHD_lookup_connection_value(connection, MHD_HEADER_KIND, name);
 }
@@ -107,13 +107,13 @@ cookie_name(void)
 
 /* Without a Path, the browser sends the cookie only to api/, whatever the prefix of a proxy is. */
 static void
-set_cookie(struct MHD_Response *response, const char *value)
+set_cookie(struct MHD_Response *mhd_response, const char *value)
 {
 	char text[200];
 
 	snprintf(text, sizeof(text), "%s=%s; HttpOnly; SameSite=Strict%s%s", cookie_name(), value,
 			 options.proxy || options.cert ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
-	MHD_add_response_header(response, "Set-Cookie", text);
+	MHD_add_response_header(mhd_response, "Set-Cookie", text);
 }
 
 /* The address at the other end of the connection. */
@@ -133,7 +133,7 @@ peer_address(struct MHD_Connection *connection, char address[NAME_SIZE])
 }
 
 static enum MHD_Result
-note_forwarded(void *last, enum MHD_ValueKind kind, const char *name, const char *value)
+find_last_forwarded_for(void *last, enum MHD_ValueKind kind, const char *name, const char *value)
 {
 	(void) kind;
 	if (value && strcasecmp(name, "X-Forwarded-For") == 0)
@@ -153,46 +153,47 @@ browser_address(struct MHD_Connection *connection, char address[NAME_SIZE])
 	peer_address(connection, address);
 	if (!address_is_proxy(address))
 		return;
-	MHD_get_connection_values(connection, MHD_HEADER_KIND, note_forwarded, &last);
+	MHD_get_connection_values(connection, MHD_HEADER_KIND, find_last_forwarded_for, &last);
 	(void) address_normalize(last + strspn(last, " \t"), address);
 }
 
 static Client *
-client_of(struct MHD_Connection *connection)
+get_client(struct MHD_Connection *connection)
 {
 	return MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
 }
 
 static const char *
-cookie_of(struct MHD_Connection *connection)
+get_session_cookie(struct MHD_Connection *connection)
 {
 	return MHD_lookup_connection_value(connection, MHD_COOKIE_KIND, cookie_name());
 }
 
 static enum MHD_Result
-refuse_stranger(struct MHD_Connection *connection)
+reject_unauthenticated(struct MHD_Connection *connection)
 {
-	return send_answer(connection, answer_error(401, "28000", "You are not signed in.", NULL));
+	return send_response(connection, error_response(401, "28000", "You are not signed in.", NULL));
 }
 
 static enum MHD_Result
-refuse_too_many(struct MHD_Connection *connection, const char *message)
+reject_too_many_requests(struct MHD_Connection *connection, const char *message)
 {
-	return send_answer(connection, answer_error(429, "53300", message, "Try again in a moment."));
+	return send_response(connection,
+						 error_response(429, "53300", message, "Try again in a moment."));
 }
 
 /* Counts the headers on whose meaning a proxy and this server must agree. */
 static enum MHD_Result
 count_header(void *counts, enum MHD_ValueKind kind, const char *name, const char *value)
 {
-	static const char *const single[] = {"Content-Length", "Cookie", "Host", TOKEN_HEADER};
+	static const char *const unique_headers[] = {"Content-Length", "Cookie", "Host", TOKEN_HEADER};
 	int *seen = counts;
 
 	(void) kind;
 	(void) value;
 	for (int i = 0; i < 4; i++)
 	{
-		if (strcasecmp(name, single[i]) == 0 && ++seen[i] > 1)
+		if (strcasecmp(name, unique_headers[i]) == 0 && ++seen[i] > 1)
 			seen[4] = 1;
 	}
 	if (strcasecmp(name, "Transfer-Encoding") == 0)
@@ -202,37 +203,38 @@ count_header(void *counts, enum MHD_ValueKind kind, const char *name, const char
 
 /* Answers a request that is refused before its body is read. Returns false if it is accepted. */
 static bool
-refused_early(struct MHD_Connection *connection, const char *method, const char *url,
-			  enum MHD_Result *sent)
+reject_before_body(struct MHD_Connection *connection, const char *method, const char *url,
+				   enum MHD_Result *sent)
 {
-	const char *length = header(connection, "Content-Length");
-	const char *site = header(connection, "Sec-Fetch-Site");
-	const char *host = header(connection, "Host");
+	const char *length = get_header(connection, "Content-Length");
+	const char *site = get_header(connection, "Sec-Fetch-Site");
+	const char *host = get_header(connection, "Host");
 	char role[NAME_SIZE];
 	bool api = strncmp(url, "/api/", 5) == 0;
 	int counts[5] = {0};
 
 	MHD_get_connection_values(connection, MHD_HEADER_KIND, count_header, counts);
 	if (counts[4])
-		*sent =
-			refuse(connection, 400, "Chunked encoding and duplicate headers are not supported.");
-	else if (!host || !address_is_our_host(host))
-		*sent = send_answer(connection,
-							answer_error(421, "08P01", "This host name is not allowed.",
-										 "To allow it, restart jobq-web with --host NAME."));
+		*sent = reject_request(connection, 400,
+							   "Chunked encoding and duplicate headers are not supported.");
+	else if (!host || !address_is_allowed_host(host))
+		*sent = send_response(connection,
+							  error_response(421, "08P01", "This host name is not allowed.",
+											 "To allow it, restart jobq-web with --host NAME."));
 	else if (!(strcmp(method, "POST") == 0 ? api : strcmp(method, "GET") == 0 && !api))
-		*sent = refuse(connection, 405, "This HTTP method is not allowed for this URL.");
+		*sent = reject_request(connection, 405, "This HTTP method is not allowed for this URL.");
 	else if (length && (strlen(length) > 7 || atol(length) > MAX_BODY))
-		*sent = refuse(connection, 413, "The request body exceeds the 1 MB limit.");
+		*sent = reject_request(connection, 413, "The request body exceeds the 1 MB limit.");
 	else if (length && atol(length) > MAX_ANONYMOUS_BODY &&
-			 !session_find_role(cookie_of(connection), role))
-		*sent = refuse_stranger(connection);
+			 !session_find_role(get_session_cookie(connection), role))
+		*sent = reject_unauthenticated(connection);
 	else if (!api)
 		return false;
 	else if (site && strcmp(site, "same-origin") != 0)
-		*sent = refuse(connection, 403, "Cross-origin requests are not allowed.");
-	else if (!header(connection, TOKEN_HEADER))
-		*sent = refuse(connection, 403, "The request is missing the " TOKEN_HEADER " header.");
+		*sent = reject_request(connection, 403, "Cross-origin requests are not allowed.");
+	else if (!get_header(connection, TOKEN_HEADER))
+		*sent =
+			reject_request(connection, 403, "The request is missing the " TOKEN_HEADER " header.");
 	else
 		return false;
 	return true;
@@ -241,123 +243,125 @@ refused_early(struct MHD_Connection *connection, const char *method, const char 
 static enum MHD_Result
 send_file(struct MHD_Connection *connection, const char *url)
 {
-	const File *file = file_for_url(url);
-	const char *known = header(connection, "If-None-Match");
-	struct MHD_Response *response;
-	bool same;
+	const EmbeddedFile *file = file_for_url(url);
+	const char *client_etag = get_header(connection, "If-None-Match");
+	struct MHD_Response *mhd_response;
+	bool not_modified;
 
 	if (!file)
-		return refuse(connection, 404, "Page not found.");
-	same = known && strcmp(known, file->etag) == 0;
-	response = MHD_create_response_from_buffer(same ? 0 : strlen(file->text), (void *) file->text,
-											   MHD_RESPMEM_PERSISTENT);
-	if (!response)
+		return reject_request(connection, 404, "Page not found.");
+	not_modified = client_etag && strcmp(client_etag, file->etag) == 0;
+	mhd_response = MHD_create_response_from_buffer(not_modified ? 0 : strlen(file->text),
+												   (void *) file->text, MHD_RESPMEM_PERSISTENT);
+	if (!mhd_response)
 		return MHD_NO;
-	MHD_add_response_header(response, "Content-Type", file->type);
-	MHD_add_response_header(response, "ETag", file->etag);
-	MHD_add_response_header(response, "Cache-Control", "no-cache");
-	return send_response(connection, same ? 304 : 200, response);
+	MHD_add_response_header(mhd_response, "Content-Type", file->type);
+	MHD_add_response_header(mhd_response, "ETag", file->etag);
+	MHD_add_response_header(mhd_response, "Cache-Control", "no-cache");
+	return queue_response(connection, not_modified ? 304 : 200, mhd_response);
 }
 
 /* The body has a line each for the role and its password, or it is the secret of the link. */
 static enum MHD_Result
 sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 {
-	const char *zone = header(connection, "Time-Zone");
+	const char *zone = get_header(connection, "Time-Zone");
 	char *password = strchr(body, '\n');
 	char address[NAME_SIZE];
-	char subscriber[NAME_SIZE];
-	Answer answer;
+	char address_key[NAME_SIZE];
+	Response response;
 	Session *session;
-	struct MHD_Response *response;
+	struct MHD_Response *mhd_response;
 
 	if (!password && !by_link)
-		return refuse(connection, 400, "A password is required.");
+		return reject_request(connection, 400, "A password is required.");
 	browser_address(connection, address);
-	address_of_subscriber(address, subscriber);
-	if (!client_begin(client_of(connection), TASK_SIGN_IN, subscriber))
-		return refuse_too_many(connection, "Too many sign-in attempts are in progress.");
+	address_limit_key(address, address_key);
+	if (!client_begin_activity(get_client(connection), ACTIVITY_SIGN_IN, address_key))
+		return reject_too_many_requests(connection, "Too many sign-in attempts are in progress.");
 	zone = zone ? zone : "UTC";
 	if (by_link)
-		session = session_open_link(body, zone, address, &answer);
+		session = session_open_link(body, zone, address, &response);
 	else
 	{
 		*password++ = '\0';
-		session = session_open(body, password, zone, address, &answer);
+		session = session_open(body, password, zone, address, &response);
 	}
 	/* The body of a link is a secret. */
 	log_request(session   ? session_role(session)
 				: by_link ? ""
 						  : body,
-				address, by_link ? "sign-in-by-link" : "sign-in", session ? 200 : answer.status,
+				address, by_link ? "sign-in-by-link" : "sign-in", session ? 200 : response.status,
 				NULL);
 	if (!session)
 	{
-		sleep(REFUSAL_SECONDS);
-		return send_answer(connection, answer);
+		sleep(FAILED_SIGN_IN_DELAY_SECONDS);
+		return send_response(connection, response);
 	}
-	answer = route_me(session);
-	response = answer_response(answer);
-	if (response)
-		set_cookie(response, session_cookie(session));
+	response = route_session_info(session);
+	mhd_response = create_mhd_response(response);
+	if (mhd_response)
+		set_cookie(mhd_response, session_cookie(session));
 	session_release(session);
-	return response ? send_response(connection, answer.status, response) : MHD_NO;
+	return mhd_response ? queue_response(connection, response.status, mhd_response) : MHD_NO;
 }
 
 static enum MHD_Result
 sign_out(struct MHD_Connection *connection, Session *session)
 {
-	struct MHD_Response *response = answer_response(answer_text(200, strdup("{\"result\":null}")));
+	struct MHD_Response *mhd_response =
+		create_mhd_response(text_response(200, strdup("{\"result\":null}")));
 
-	session_end(session);
-	if (!response)
+	session_close(session);
+	if (!mhd_response)
 		return MHD_NO;
-	set_cookie(response, "");
-	return send_response(connection, 200, response);
+	set_cookie(mhd_response, "");
+	return queue_response(connection, 200, mhd_response);
 }
 
 /* Answers api/NAME. */
 static enum MHD_Result
-call(struct MHD_Connection *connection, const char *name, Request *request)
+handle_api_call(struct MHD_Connection *connection, const char *name, Request *request)
 {
-	const char *key = header(connection, "Idempotency-Key");
+	const char *key = get_header(connection, "Idempotency-Key");
 	char role[NAME_SIZE];
 	Session *session;
 	enum MHD_Result sent;
 
 	if (!request->body || strlen(request->body) != request->size)
-		return refuse(connection, 400, "The request body is empty or contains a null byte.");
+		return reject_request(connection, 400,
+							  "The request body is empty or contains a null byte.");
 	if (strcmp(name, "sign-in") == 0 || strcmp(name, "sign-in-by-link") == 0)
 		return sign_in(connection, request->body, strcmp(name, "sign-in") != 0);
 
-	if (!session_find_role(cookie_of(connection), role))
-		return refuse_stranger(connection);
-	if (!client_begin(client_of(connection), TASK_CALL, role))
-		return refuse_too_many(connection, "Your role has too many concurrent requests.");
-	session = session_use(cookie_of(connection));
+	if (!session_find_role(get_session_cookie(connection), role))
+		return reject_unauthenticated(connection);
+	if (!client_begin_activity(get_client(connection), ACTIVITY_API_CALL, role))
+		return reject_too_many_requests(connection, "Your role has too many concurrent requests.");
+	session = session_acquire(get_session_cookie(connection));
 	if (!session)
-		return refuse_stranger(connection);
+		return reject_unauthenticated(connection);
 	if (strcmp(name, "me") == 0)
-		sent = send_answer(connection, route_me(session));
-	else if (!session_token_is(session, header(connection, TOKEN_HEADER)))
-		sent = refuse(connection, 403, "The session token is invalid. Reload the page.");
+		sent = send_response(connection, route_session_info(session));
+	else if (!session_token_matches(session, get_header(connection, TOKEN_HEADER)))
+		sent = reject_request(connection, 403, "The session token is invalid. Reload the page.");
 	else if (strcmp(name, "sign-out") == 0)
 		sent = sign_out(connection, session);
-	else if (key && session_has_seen(session, key))
-		sent = send_answer(connection,
-						   answer_error(503, "08007",
-										"The connection to jobq-web was lost. The change may or "
-										"may not have been applied.",
-										"Check whether it took effect before retrying."));
+	else if (key && session_is_duplicate_request(session, key))
+		sent = send_response(
+			connection, error_response(503, "08007",
+									   "The connection to jobq-web was lost. The change may or "
+									   "may not have been applied.",
+									   "Check whether it took effect before retrying."));
 	else
-		sent = send_answer(connection, route_call(session, name, request->body));
+		sent = send_response(connection, route_call(session, name, request->body));
 	session_release(session);
 	return sent;
 }
 
 /* Adds a piece to the body, with space for a zero byte at the end. */
 static bool
-append(Request *request, const char *data, size_t size)
+append_body(Request *request, const char *data, size_t size)
 {
 	if (request->size + size > MAX_BODY)
 		return false;
@@ -371,7 +375,7 @@ append(Request *request, const char *data, size_t size)
 		if (request->body)
 		{
 			memcpy(body, request->body, request->size);
-			wipe(request->body, request->size);
+			secure_zero(request->body, request->size);
 			free(request->body);
 		}
 		request->body = body;
@@ -385,49 +389,49 @@ append(Request *request, const char *data, size_t size)
 
 /* libmicrohttpd calls this after the headers, for each piece of the body, and at its end. */
 static enum MHD_Result
-handle(void *cls, struct MHD_Connection *connection, const char *url, const char *method,
-	   const char *version, const char *data, size_t *size, void **state)
+handle_request(void *cls, struct MHD_Connection *connection, const char *url, const char *method,
+			   const char *version, const char *data, size_t *size, void **state)
 {
 	Request *request = *state;
 	enum MHD_Result sent;
 
 	(void) cls;
 	(void) version;
-	if (!client_of(connection))
+	if (!get_client(connection))
 		return MHD_NO;
 	if (!request)
 	{
-		if (refused_early(connection, method, url, &sent))
+		if (reject_before_body(connection, method, url, &sent))
 			return sent;
 		*state = calloc(1, sizeof(Request));
 		return *state ? MHD_YES : MHD_NO;
 	}
 	if (*size > 0)
 	{
-		if (!append(request, data, *size))
+		if (!append_body(request, data, *size))
 			return MHD_NO;
 		*size = 0;
 		return MHD_YES;
 	}
 	if (strcmp(method, "GET") == 0)
 		return send_file(connection, url);
-	return call(connection, url + strlen("/api/"), request);
+	return handle_api_call(connection, url + strlen("/api/"), request);
 }
 
 /* Called when the answer was sent. A body may be a password, so its memory is cleared. */
 static void
-completed(void *cls, struct MHD_Connection *connection, void **state,
-		  enum MHD_RequestTerminationCode how)
+request_completed(void *cls, struct MHD_Connection *connection, void **state,
+				  enum MHD_RequestTerminationCode reason)
 {
 	Request *request = *state;
 
 	(void) cls;
-	(void) how;
+	(void) reason;
 	if (!request)
 		return;
-	client_end(client_of(connection));
+	client_end_activity(get_client(connection));
 	if (request->body)
-		wipe(request->body, request->size);
+		secure_zero(request->body, request->size);
 	free(request->body);
 	free(request);
 	*state = NULL;
@@ -475,8 +479,8 @@ http_start(void)
 		flags |= MHD_USE_TLS;
 	/* client.c keeps the limit of connections. Those that it has closed need a moment to end. */
 	daemon = MHD_start_daemon(
-		flags, (uint16_t) options.port, NULL, NULL, handle, NULL, MHD_OPTION_SOCK_ADDR,
-		address->ai_addr, MHD_OPTION_NOTIFY_COMPLETED, completed, NULL,
+		flags, (uint16_t) options.port, NULL, NULL, handle_request, NULL, MHD_OPTION_SOCK_ADDR,
+		address->ai_addr, MHD_OPTION_NOTIFY_COMPLETED, request_completed, NULL,
 		MHD_OPTION_NOTIFY_CONNECTION, connection_changed, NULL, MHD_OPTION_CONNECTION_LIMIT,
 		2 * MAX_CONNECTIONS, MHD_OPTION_CONNECTION_TIMEOUT, 30u, MHD_OPTION_THREAD_STACK_SIZE,
 		(size_t) 256 * 1024, MHD_OPTION_CONNECTION_MEMORY_LIMIT, (size_t) MAX_HEADERS,

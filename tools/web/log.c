@@ -10,11 +10,11 @@
 
 /* Replaces the control characters of a text, and those in also. */
 static void
-disarm(char *text, const char *also)
+sanitize(char *text, const char *extra_chars)
 {
 	for (; *text; text++)
 	{
-		if ((unsigned char) *text < 0x20 || *text == 0x7f || strchr(also, *text))
+		if ((unsigned char) *text < 0x20 || *text == 0x7f || strchr(extra_chars, *text))
 			*text = '?';
 	}
 }
@@ -35,9 +35,9 @@ log_request(const char *role, const char *address, const char *function, int sta
 
 	strftime(now, sizeof(now), "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&seconds, &tm));
 	snprintf(name, sizeof(name), "%s", role);
-	disarm(name, " =");
+	sanitize(name, " =");
 	if (copy)
-		disarm(copy, "");
+		sanitize(copy, "");
 	fprintf(stderr, "%s role=%s address=%s function=%s status=%d%s%s\n", now, name, address,
 			function, status, arguments ? " arguments=" : "", copy ? copy : "");
 	free(copy);

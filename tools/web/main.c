@@ -123,7 +123,7 @@ read_options(int argc, char **argv)
 
 /* Returns the role of the connection string, or NULL. */
 static char *
-own_role(void)
+conninfo_user(void)
 {
 	PQconninfoOption *parsed = PQconninfoParse(options.connect, NULL);
 	char *role = NULL;
@@ -151,7 +151,7 @@ check_options(void)
 	PQconninfoFree(parsed);
 	if (options.port < 1 || options.port > 65535)
 		die("--port must be between 1 and 65535", "");
-	role = own_role();
+	role = conninfo_user();
 	if (options.print_link && !role)
 		die("--print-link requires a user in --connect, such as user=ops", "");
 	free(role);
@@ -181,11 +181,11 @@ check_options(void)
  * printed on a terminal, unless --print-link asks for it, because a file could be read by others. Behind a proxy, the dashboard has another address.
  */
 static void
-print_address(void)
+print_url(void)
 {
 	FILE *terminal = isatty(STDERR_FILENO) ? stderr : isatty(STDOUT_FILENO) ? stdout : NULL;
 	bool ipv6 = strchr(options.listen, ':') != NULL;
-	char *role = own_role();
+	char *role = conninfo_user();
 	char address[300];
 
 	snprintf(address, sizeof(address), "http%s://%s%s%s:%d/", options.cert ? "s" : "",
@@ -208,7 +208,7 @@ print_address(void)
 
 /* libpq would take a role, a password or another server from these variables. */
 static void
-forget_environment(void)
+unset_libpq_environment(void)
 {
 	extern char **environ;
 
@@ -237,7 +237,7 @@ main(int argc, char **argv)
 
 	setrlimit(RLIMIT_CORE, &no_core); /* a core dump could have a password */
 	read_options(argc, argv);
-	forget_environment();
+	unset_libpq_environment();
 	check_options();
 	files_init();
 	route_init();
@@ -258,13 +258,13 @@ main(int argc, char **argv)
 				options.listen, strerror(errno));
 		exit(1);
 	}
-	print_address();
+	print_url();
 	do
 	{
-		sessions_end_idle();
+		sessions_close_idle();
 		alarm(60);
 	} while (sigwait(&signals, &received) == 0 && received == SIGALRM);
 	MHD_stop_daemon(daemon);
-	sessions_end_all();
+	sessions_close_all();
 	return 0;
 }

@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define MAX_ANSWER (8 * 1024 * 1024)
+#define MAX_RESPONSE_SIZE (8 * 1024 * 1024)
 
 static const char *const security_headers[][2] = {
 	{"Content-Security-Policy",
@@ -57,10 +57,11 @@ static const struct
 	" WHERE " CHECK_NUMBERS
 
 /* Formats that wrap a statement, so that it returns the whole response as one JSON text. */
-#define READ_FRAME                                                                                \
+#define READ_WRAPPER_SQL                                                                          \
 	"SELECT (SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows'," \
 	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (%.*s\n) r) WHERE " CHECK_NUMBERS
-#define CHANGE_FRAME "SELECT pg_catalog.json_build_object('result', r.result)::text FROM (%.*s\n) r"
+#define CHANGE_WRAPPER_SQL \
+	"SELECT pg_catalog.json_build_object('result', r.result)::text FROM (%.*s\n) r"
 
 /* A statement in read.sql or change.sql. */
 typedef struct StatementSource

@@ -14,7 +14,7 @@
 typedef struct Statement
 {
 	StatementSource source;
-	bool changes;
+	bool is_write;
 	char *sql;
 } Statement;
 
@@ -22,32 +22,32 @@ static Statement statements[MAX_STATEMENTS];
 static int n_statements = 0;
 
 static void
-load(const char *file, bool changes)
+load_statements(const char *file, bool is_write)
 {
 	StatementSource source;
 
 	while (next_statement(&file, &source))
 	{
-		const char *frame = changes ? CHANGE_FRAME : READ_FRAME;
-		char *sql = malloc(strlen(frame) + (size_t) source.length);
+		const char *wrapper = is_write ? CHANGE_WRAPPER_SQL : READ_WRAPPER_SQL;
+		char *sql = malloc(strlen(wrapper) + (size_t) source.length);
 
 		if (!sql || n_statements == MAX_STATEMENTS)
 			abort();
-		sprintf(sql, frame, source.length, source.sql);
-		statements[n_statements++] = (Statement){source, changes, sql};
+		sprintf(sql, wrapper, source.length, source.sql);
+		statements[n_statements++] = (Statement){source, is_write, sql};
 	}
 }
 
 void
 route_init(void)
 {
-	load(file_text("read.sql"), false);
+	load_statements(file_text("read.sql"), false);
 	if (!options.read_only)
-		load(file_text("change.sql"), true);
+		load_statements(file_text("change.sql"), true);
 }
 
 static const Statement *
-find(const char *name)
+find_statement(const char *name)
 {
 	for (int i = 0; i < n_statements; i++)
 	{
@@ -67,7 +67,7 @@ milliseconds_now(void)
 }
 
 static bool
-run(PGconn *conn, const char *sql)
+exec_command(PGconn *conn, const char *sql)
 {
 	PGresult *result = PQexec(conn, sql);
 	bool ok = PQresultStatus(result) == PGRES_COMMAND_OK;
@@ -77,154 +77,154 @@ run(PGconn *conn, const char *sql)
 }
 
 /* The result of a statement is one text, which becomes the answer. */
-static Answer
-answer_result(PGconn *conn, PGresult *result)
+static Response
+result_response(PGconn *conn, PGresult *result)
 {
 	if (PQresultStatus(result) != PGRES_TUPLES_OK || PQntuples(result) != 1)
-		return answer_database_error(conn, result);
-	if (PQgetlength(result, 0, 0) > MAX_ANSWER)
+		return database_error_response(conn, result);
+	if (PQgetlength(result, 0, 0) > MAX_RESPONSE_SIZE)
 	{
 		PQclear(result);
-		return answer_error(500, "54000", "The response exceeds the 8 MB limit.", NULL);
+		return error_response(500, "54000", "The response exceeds the 8 MB limit.", NULL);
 	}
-	return (Answer){.status = 200,
-					.text = PQgetvalue(result, 0, 0),
-					.size = (size_t) PQgetlength(result, 0, 0),
-					.result = result};
+	return (Response){.status = 200,
+					  .text = PQgetvalue(result, 0, 0),
+					  .size = (size_t) PQgetlength(result, 0, 0),
+					  .result = result};
 }
 
-static Answer
-query(PGconn *conn, const char *sql, const char *body)
+static Response
+exec_query(PGconn *conn, const char *sql, const char *body)
 {
-	return answer_result(conn, PQexecParams(conn, sql, 1, NULL, &body, NULL, NULL, 0));
+	return result_response(conn, PQexecParams(conn, sql, 1, NULL, &body, NULL, NULL, 0));
 }
 
 /*
  * Runs a statement that changes nothing. The dashboard repeats it every few seconds, and planning
  * it can take longer than running it. So a session prepares it once.
  */
-static Answer
-look(Session *session, const Statement *s, const char *body)
+static Response
+exec_read(Session *session, const Statement *s, const char *body)
 {
 	PGconn *conn = session_connection(session);
-	bool *prepared = session_has_prepared(session, (int) (s - statements));
+	bool *prepared = session_prepared_flag(session, (int) (s - statements));
 
 	if (!*prepared)
 	{
 		PGresult *result = PQprepare(conn, s->source.name, s->sql, 1, NULL);
 
 		if (PQresultStatus(result) != PGRES_COMMAND_OK)
-			return answer_database_error(conn, result);
+			return database_error_response(conn, result);
 		PQclear(result);
 		*prepared = true;
 	}
-	return answer_result(conn, PQexecPrepared(conn, s->source.name, 1, &body, NULL, NULL, 0));
+	return result_response(conn, PQexecPrepared(conn, s->source.name, 1, &body, NULL, NULL, 0));
 }
 
 /*
  * Commits a change. If the connection breaks meanwhile, the change may have been made or not, and
  * the answer says so.
  */
-static Answer
-commit(PGconn *conn, Answer answer)
+static Response
+commit_change(PGconn *conn, Response response)
 {
 	PGresult *result = PQexec(conn, "COMMIT");
 
 	if (PQresultStatus(result) == PGRES_COMMAND_OK && strcmp(PQcmdStatus(result), "COMMIT") == 0)
 	{
 		PQclear(result);
-		return answer;
+		return response;
 	}
-	answer_free(&answer);
+	response_free(&response);
 	if (PQstatus(conn) == CONNECTION_OK)
-		return answer_database_error(conn, result);
+		return database_error_response(conn, result);
 	PQclear(result);
-	return answer_error(
+	return error_response(
 		503, "08007",
 		"The database connection was lost. The change may or may not have been applied.",
 		"Sign in again and check whether it took effect.");
 }
 
 /* If the connection ended before the COMMIT, the server has rolled the change back. */
-static Answer
-not_changed(PGconn *conn, Answer answer)
+static Response
+rolled_back_response(PGconn *conn, Response response)
 {
 	if (PQstatus(conn) == CONNECTION_OK)
-		return answer;
-	answer_free(&answer);
-	return answer_error(503, "08006", "The database connection was lost. Nothing was changed.",
-						"Sign in again.");
+		return response;
+	response_free(&response);
+	return error_response(503, "08006", "The database connection was lost. Nothing was changed.",
+						  "Sign in again.");
 }
 
 /*
  * Runs a change in a transaction of its own and logs it, without the payload. The functions of jobq
  * choose their plans as in any other session.
  */
-static Answer
-change(Session *session, const Statement *s, const char *body)
+static Response
+exec_change(Session *session, const Statement *s, const char *body)
 {
 	PGconn *conn = session_connection(session);
-	Answer arguments;
-	Answer answer;
+	Response arguments;
+	Response response;
 
-	if (!run(conn, "BEGIN READ WRITE; SET LOCAL plan_cache_mode TO DEFAULT"))
-		return not_changed(conn, answer_database_error(conn, NULL));
-	arguments = query(conn, AUDIT_SQL, body);
-	answer = arguments;
+	if (!exec_command(conn, "BEGIN READ WRITE; SET LOCAL plan_cache_mode TO DEFAULT"))
+		return rolled_back_response(conn, database_error_response(conn, NULL));
+	arguments = exec_query(conn, AUDIT_SQL, body);
+	response = arguments;
 	if (arguments.status == 200)
-		answer = query(conn, s->sql, body);
-	if (answer.status == 200)
-		answer = commit(conn, answer);
+		response = exec_query(conn, s->sql, body);
+	if (response.status == 200)
+		response = commit_change(conn, response);
 	else
 	{
-		run(conn, "ROLLBACK");
-		answer = not_changed(conn, answer);
+		exec_command(conn, "ROLLBACK");
+		response = rolled_back_response(conn, response);
 	}
-	log_request(session_role(session), session_address(session), s->source.name, answer.status,
+	log_request(session_role(session), session_address(session), s->source.name, response.status,
 				arguments.status == 200 ? arguments.text : "invalid");
 	if (arguments.status == 200)
-		answer_free(&arguments);
-	return answer;
+		response_free(&arguments);
+	return response;
 }
 
 /* Ends the session if its connection is lost, because there is no password to connect again. */
-static Answer
-finish(Session *session, Answer answer, double started)
+static Response
+finish_request(Session *session, Response response, double started)
 {
-	answer.milliseconds = milliseconds_now() - started;
+	response.database_ms = milliseconds_now() - started;
 	if (PQstatus(session_connection(session)) != CONNECTION_OK)
-		session_end(session);
-	return answer;
+		session_close(session);
+	return response;
 }
 
-Answer
+Response
 route_call(Session *session, const char *name, const char *body)
 {
-	const Statement *s = find(name);
+	const Statement *s = find_statement(name);
 	double started = milliseconds_now();
 
 	if (!s)
-		return answer_error(404, "42704", "Unknown API endpoint.", NULL);
-	if (s->changes)
-		return finish(session, change(session, s, body), started);
-	return finish(session, look(session, s, body), started);
+		return error_response(404, "42704", "Unknown API endpoint.", NULL);
+	if (s->is_write)
+		return finish_request(session, exec_change(session, s, body), started);
+	return finish_request(session, exec_read(session, s, body), started);
 }
 
 /*
  * Returns who has signed in, the token for the next requests, and the functions with the privileges
  * that they need.
  */
-Answer
-route_me(Session *session)
+Response
+route_session_info(Session *session)
 {
 	double started = milliseconds_now();
-	Answer who = query(session_connection(session), find("me")->sql, "null");
-	size_t size = who.size + 200;
+	Response info = exec_query(session_connection(session), find_statement("me")->sql, "null");
+	size_t size = info.size + 200;
 	char *text;
 	char *p;
 
-	if (who.status != 200)
-		return finish(session, who, started);
+	if (info.status != 200)
+		return finish_request(session, info, started);
 	for (int i = 0; i < n_statements; i++)
 		size += strlen(statements[i].source.name) + strlen(statements[i].source.privilege) + 8;
 	text = malloc(size);
@@ -234,8 +234,8 @@ route_me(Session *session)
 		for (int i = 0; i < n_statements; i++)
 			p += sprintf(p, "%s\"%s\":\"%s\"", i ? "," : "", statements[i].source.name,
 						 statements[i].source.privilege);
-		sprintf(p, "},\"who\":%s}", who.text);
+		sprintf(p, "},\"who\":%s}", info.text);
 	}
-	answer_free(&who);
-	return finish(session, answer_text(200, text), started);
+	response_free(&info);
+	return finish_request(session, text_response(200, text), started);
 }

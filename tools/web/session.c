@@ -17,36 +17,36 @@
 
 #include "web.h"
 
-#define IDLE_SECONDS (2 * 60 * 60)
-#define SESSION_SECONDS (12 * 60 * 60)
-#define SIGN_INS_AT_A_TIME 16
-#define LINK_SECONDS (10 * 60)
-#define KEPT_KEYS 16
+#define IDLE_TIMEOUT_SECONDS (2 * 60 * 60)
+#define SESSION_LIFETIME_SECONDS (12 * 60 * 60)
+#define MAX_CONCURRENT_SIGN_INS 16
+#define LINK_LIFETIME_SECONDS (10 * 60)
+#define MAX_IDEMPOTENCY_KEYS 16
 
 struct Session
 {
 	pthread_mutex_t lock;
-	bool taken;    /* protected by sessions_lock */
-	bool promised; /* the same. A thread waits for the lock, to open another session here */
-	char cookie[SECRET_HEX];
-	char token[SECRET_HEX];
+	bool in_use;   /* protected by sessions_lock */
+	bool reserved; /* the same. A thread waits for the lock, to open another session here */
+	char cookie[SECRET_HEX_SIZE];
+	char token[SECRET_HEX_SIZE];
 	char role[NAME_SIZE];
 	char address[NAME_SIZE];
-	time_t opened;
-	time_t used;
+	time_t opened_at;
+	time_t last_used_at;
 	PGconn *conn;
 	bool prepared[MAX_STATEMENTS];
-	char keys[KEPT_KEYS][48]; /* of the last changes */
+	char keys[MAX_IDEMPOTENCY_KEYS][48]; /* of the last changes */
 	int next_key;
 };
 
 static Session sessions[MAX_SESSIONS];
 static pthread_mutex_t sessions_lock = PTHREAD_MUTEX_INITIALIZER;
-static int sign_ins = 0; /* protected by sessions_lock */
+static int active_sign_ins = 0; /* protected by sessions_lock */
 
 /* What the link on the terminal has. Protected by sessions_lock, and empty once it was used. */
-static char link_secret[SECRET_HEX];
-static time_t link_made;
+static char link_secret[SECRET_HEX_SIZE];
+static time_t link_created_at;
 
 void
 sessions_init(void)
@@ -70,7 +70,7 @@ seconds_now(void)
 
 /* Clears memory. The compiler may remove a memset() before free(), but no write to a volatile. */
 void
-wipe(void *secret, size_t size)
+secure_zero(void *secret, size_t size)
 {
 	volatile char *bytes = secret;
 
@@ -79,7 +79,7 @@ wipe(void *secret, size_t size)
 }
 
 static void
-make_secret(char *hex)
+generate_secret(char *hex)
 {
 	unsigned char bits[32];
 
@@ -91,13 +91,13 @@ make_secret(char *hex)
 
 /* The time of the comparison does not depend on where the texts differ. */
 static bool
-same_secret(const char *ours, const char *theirs)
+secrets_equal(const char *ours, const char *theirs)
 {
 	unsigned char difference = 0;
 
-	if (!theirs || strlen(theirs) != SECRET_HEX - 1 || ours[0] == '\0')
+	if (!theirs || strlen(theirs) != SECRET_HEX_SIZE - 1 || ours[0] == '\0')
 		return false;
-	for (int i = 0; i < SECRET_HEX - 1; i++)
+	for (int i = 0; i < SECRET_HEX_SIZE - 1; i++)
 		difference |= (unsigned char) (ours[i] ^ theirs[i]);
 	return difference == 0;
 }
@@ -111,7 +111,7 @@ same_secret(const char *ours, const char *theirs)
 static PGconn *
 connect_as(const char *role, const char *password, const char *address)
 {
-	PQconninfoOption *given = PQconninfoParse(options.connect, NULL);
+	PQconninfoOption *conninfo = PQconninfoParse(options.connect, NULL);
 	const char *keys[64];
 	const char *values[64];
 	char name[100];
@@ -129,7 +129,7 @@ connect_as(const char *role, const char *password, const char *address)
 							 {"tcp_user_timeout", "10000"}};
 
 	snprintf(name, sizeof(name), "jobq-web %s", address);
-	for (PQconninfoOption *o = given; o && o->keyword; o++)
+	for (PQconninfoOption *o = conninfo; o && o->keyword; o++)
 	{
 		bool replaced = false;
 
@@ -149,13 +149,13 @@ connect_as(const char *role, const char *password, const char *address)
 	keys[n] = NULL;
 	values[n] = NULL;
 	conn = PQconnectdbParams(keys, values, 0);
-	PQconninfoFree(given);
+	PQconninfoFree(conninfo);
 	return conn;
 }
 
 /* Sets what holds for all statements of the session. Returns false if the server refuses it. */
 static bool
-set_up(PGconn *conn, const char *zone)
+configure_connection(PGconn *conn, const char *zone)
 {
 	const char *values[] = {options.no_payloads ? "hidden" : "shown", zone};
 	PGresult *result;
@@ -195,25 +195,25 @@ can_log_in(PGconn *conn)
 {
 	const char *by_password = PQconnectionUsedPassword(conn) ? "true" : "false";
 	PGresult *result = PQexecPrepared(conn, "can log in", 1, &by_password, NULL, NULL, 0);
-	bool can = PQresultStatus(result) == PGRES_TUPLES_OK && PQntuples(result) == 1;
+	bool allowed = PQresultStatus(result) == PGRES_TUPLES_OK && PQntuples(result) == 1;
 
 	PQclear(result);
-	return can;
+	return allowed;
 }
 
 /* A few passwords are tried at a time. Other requests wait for five seconds at most. */
 static bool
-sign_in_begins(void)
+acquire_sign_in_slot(void)
 {
 	for (int tries = 0; tries < 50; tries++)
 	{
-		bool begins;
+		bool acquired;
 
 		pthread_mutex_lock(&sessions_lock);
-		begins = sign_ins < SIGN_INS_AT_A_TIME;
-		sign_ins += begins;
+		acquired = active_sign_ins < MAX_CONCURRENT_SIGN_INS;
+		active_sign_ins += acquired;
 		pthread_mutex_unlock(&sessions_lock);
-		if (begins)
+		if (acquired)
 			return true;
 		usleep(100 * 1000);
 	}
@@ -221,10 +221,10 @@ sign_in_begins(void)
 }
 
 static void
-sign_in_ended(void)
+release_sign_in_slot(void)
 {
 	pthread_mutex_lock(&sessions_lock);
-	sign_ins--;
+	active_sign_ins--;
 	pthread_mutex_unlock(&sessions_lock);
 }
 
@@ -233,50 +233,51 @@ sign_in_ended(void)
  * libpq writes the severity in the language of the server, a colon and two spaces. If the server has
  * said nothing, the message has its address, which is only for the log.
  */
-static Answer
+static Response
 connection_error(PGconn *conn)
 {
-	const char *said = strstr(PQerrorMessage(conn), ":  ");
-	bool asked = PQconnectionUsedPassword(conn);
+	const char *server_message = strstr(PQerrorMessage(conn), ":  ");
+	bool password_requested = PQconnectionUsedPassword(conn);
 	/* pg_hba.conf has refused the role, and not a server that starts or has too many clients */
-	bool by_peer = !asked && PQhost(conn) && PQhost(conn)[0] == '/' && said && PQuser(conn) &&
-				   strstr(said, PQuser(conn));
+	bool peer_auth_failed = !password_requested && PQhost(conn) && PQhost(conn)[0] == '/' &&
+							server_message && PQuser(conn) && strstr(server_message, PQuser(conn));
 	char *message;
-	Answer answer;
+	Response response;
 
-	if (!said)
+	if (!server_message)
 	{
 		fprintf(stderr, "jobq-web: %s", PQerrorMessage(conn));
-		return answer_error(503, "08001", "Could not connect to the database.", NULL);
+		return error_response(503, "08001", "Could not connect to the database.", NULL);
 	}
-	said += strlen(":  ");
-	message = strndup(said, strcspn(said, "\n"));
-	answer = answer_error(
-		asked ? 401 : 503, asked ? "28P01" : "28000", message ? message : "",
-		by_peer
+	server_message += strlen(":  ");
+	message = strndup(server_message, strcspn(server_message, "\n"));
+	response = error_response(
+		password_requested ? 401 : 503, password_requested ? "28P01" : "28000",
+		message ? message : "",
+		peer_auth_failed
 			? "The database did not ask for a password. If pg_hba.conf uses peer authentication "
 			  "for Unix sockets, add host=127.0.0.1 to jobq-web's --connect option."
 			: NULL);
 	free(message);
-	return answer;
+	return response;
 }
 
 /* Connects and checks the password if there is a role. Returns NULL and the error if that fails. */
 static PGconn *
 sign_in(const char *role, const char *password, const char *zone, const char *address,
-		Answer *error)
+		Response *error)
 {
 	PGconn *conn = connect_as(role, password, address);
 
 	if (PQstatus(conn) != CONNECTION_OK)
 		*error = connection_error(conn);
 	else if (role && !PQconnectionUsedPassword(conn))
-		*error = answer_error(
+		*error = error_response(
 			401, "28000",
 			"The database did not ask for a password, so your identity could not be verified.",
 			"Require scram-sha-256 authentication for jobq-web's connections in pg_hba.conf.");
-	else if (!set_up(conn, zone))
-		*error = answer_database_error(conn, NULL);
+	else if (!configure_connection(conn, zone))
+		*error = database_error_response(conn, NULL);
 	else
 		return conn;
 	PQfinish(conn);
@@ -287,7 +288,7 @@ sign_in(const char *role, const char *password, const char *zone, const char *ad
 static bool
 is_open(const Session *session)
 {
-	return session->cookie[0] && !session->promised;
+	return session->cookie[0] && !session->reserved;
 }
 
 static int
@@ -308,18 +309,18 @@ static Session *
 choose_victim(const char *role)
 {
 	Session *victim = NULL;
-	int most = 0;
+	int max_count = 0;
 
 	for (int i = 0; i < MAX_SESSIONS; i++)
 	{
 		Session *s = &sessions[i];
-		bool own = strcmp(s->role, role) == 0;
-		int n = is_open(s) ? count_sessions(s->role) + own : 0;
+		bool same_role = strcmp(s->role, role) == 0;
+		int n = is_open(s) ? count_sessions(s->role) + same_role : 0;
 
-		if (n > 1 && (n > most || (n == most && s->used < victim->used)))
+		if (n > 1 && (n > max_count || (n == max_count && s->last_used_at < victim->last_used_at)))
 		{
 			victim = s;
-			most = n;
+			max_count = n;
 		}
 	}
 	return victim;
@@ -327,25 +328,25 @@ choose_victim(const char *role)
 
 /* Returns an empty slot with its lock, or NULL. If there is none, ends a session if it can. */
 static Session *
-take_slot(const char *role)
+acquire_session_slot(const char *role)
 {
 	Session *session = NULL;
 
 	pthread_mutex_lock(&sessions_lock);
 	for (int i = 0; i < MAX_SESSIONS && !session; i++)
 	{
-		if (!sessions[i].taken)
+		if (!sessions[i].in_use)
 			session = &sessions[i];
 	}
 	if (!session)
 		session = choose_victim(role);
 	if (session)
-		session->taken = session->promised = true;
+		session->in_use = session->reserved = true;
 	pthread_mutex_unlock(&sessions_lock);
 	if (session)
 	{
 		pthread_mutex_lock(&session->lock);
-		session_end(session);
+		session_close(session);
 	}
 	return session;
 }
@@ -353,41 +354,42 @@ take_slot(const char *role)
 /* Without a role, the new session has that of the connection string. */
 static Session *
 open_session(const char *role, const char *password, const char *zone, const char *address,
-			 Answer *error)
+			 Response *error)
 {
 	char name[NAME_SIZE]; /* the server, too, reads only so much of a role */
 	Session *session;
 	PGconn *conn;
 
-	if (!sign_in_begins())
+	if (!acquire_sign_in_slot())
 	{
-		*error = answer_error(503, "53300", "Too many sign-in attempts are in progress. Try again.",
-							  NULL);
+		*error = error_response(503, "53300",
+								"Too many sign-in attempts are in progress. Try again.", NULL);
 		return NULL;
 	}
 	conn = sign_in(role, password, zone, address, error);
-	sign_in_ended();
+	release_sign_in_slot();
 	if (!conn)
 		return NULL;
 	snprintf(name, sizeof(name), "%s", PQuser(conn));
-	session = take_slot(name);
+	session = acquire_session_slot(name);
 	if (!session)
 	{
 		PQfinish(conn);
-		*error = answer_error(503, "53300", "jobq-web has reached its session limit.",
-							  "A session ends when its user signs out, or two hours after its last "
-							  "request.");
+		*error =
+			error_response(503, "53300", "jobq-web has reached its session limit.",
+						   "A session ends when its user signs out, or two hours after its last "
+						   "request.");
 		return NULL;
 	}
 	session->conn = conn;
 	memset(session->prepared, 0, sizeof(session->prepared));
 	snprintf(session->address, sizeof(session->address), "%s", address);
-	make_secret(session->token);
+	generate_secret(session->token);
 	pthread_mutex_lock(&sessions_lock);
 	memcpy(session->role, name, sizeof(name));
-	session->opened = session->used = seconds_now();
-	session->promised = false;
-	make_secret(session->cookie);
+	session->opened_at = session->last_used_at = seconds_now();
+	session->reserved = false;
+	generate_secret(session->cookie);
 	pthread_mutex_unlock(&sessions_lock);
 	return session;
 }
@@ -395,12 +397,12 @@ open_session(const char *role, const char *password, const char *zone, const cha
 /* Returns the new session, which the caller releases. Returns NULL and the error if that fails. */
 Session *
 session_open(const char *role, const char *password, const char *zone, const char *address,
-			 Answer *error)
+			 Response *error)
 {
 	/* Without a password, libpq would look for one of this program. */
 	if (!role[0] || !password[0])
 	{
-		*error = answer_error(401, "28P01", "Enter a role and its password.", NULL);
+		*error = error_response(401, "28P01", "Enter a role and its password.", NULL);
 		return NULL;
 	}
 	return open_session(role, password, zone, address, error);
@@ -411,27 +413,27 @@ const char *
 session_make_link(void)
 {
 	pthread_mutex_lock(&sessions_lock);
-	make_secret(link_secret);
-	link_made = seconds_now();
+	generate_secret(link_secret);
+	link_created_at = seconds_now();
 	pthread_mutex_unlock(&sessions_lock);
 	return link_secret;
 }
 
 /* The same as session_open() for whoever has the link. */
 Session *
-session_open_link(const char *secret, const char *zone, const char *address, Answer *error)
+session_open_link(const char *secret, const char *zone, const char *address, Response *error)
 {
 	bool valid;
 
 	pthread_mutex_lock(&sessions_lock);
-	valid = same_secret(link_secret, secret);
+	valid = secrets_equal(link_secret, secret);
 	if (valid)
-		wipe(link_secret, sizeof(link_secret));
+		secure_zero(link_secret, sizeof(link_secret));
 	pthread_mutex_unlock(&sessions_lock);
-	if (valid && seconds_now() - link_made < LINK_SECONDS)
+	if (valid && seconds_now() - link_created_at < LINK_LIFETIME_SECONDS)
 		return open_session(NULL, NULL, zone, address, error);
-	*error = answer_error(401, "28000", "This link has expired or has already been used.",
-						  "Restart jobq-web to get a new link, or sign in with a password.");
+	*error = error_response(401, "28000", "This link has expired or has already been used.",
+							"Restart jobq-web to get a new link, or sign in with a password.");
 	return NULL;
 }
 
@@ -441,7 +443,7 @@ find_session(const char *cookie)
 {
 	for (int i = 0; i < MAX_SESSIONS; i++)
 	{
-		if (is_open(&sessions[i]) && same_secret(sessions[i].cookie, cookie))
+		if (is_open(&sessions[i]) && secrets_equal(sessions[i].cookie, cookie))
 			return &sessions[i];
 	}
 	return NULL;
@@ -462,16 +464,16 @@ session_find_role(const char *cookie, char role[NAME_SIZE])
 }
 
 static bool
-is_too_old(const Session *session)
+is_expired(const Session *session)
 {
-	return seconds_now() - session->opened >= SESSION_SECONDS;
+	return seconds_now() - session->opened_at >= SESSION_LIFETIME_SECONDS;
 }
 
 /* A lost connection does not count here, because the request reports it and ends the session. */
 static bool
-must_end(Session *session)
+should_close(Session *session)
 {
-	return is_too_old(session) ||
+	return is_expired(session) ||
 		   (!can_log_in(session->conn) && PQstatus(session->conn) == CONNECTION_OK);
 }
 
@@ -480,7 +482,7 @@ must_end(Session *session)
  * request comes through here, so none is answered for a session that must end.
  */
 Session *
-session_use(const char *cookie)
+session_acquire(const char *cookie)
 {
 	Session *session;
 	bool still_open;
@@ -496,10 +498,10 @@ session_use(const char *cookie)
 	pthread_mutex_lock(&sessions_lock);
 	still_open = find_session(cookie) == session;
 	if (still_open)
-		session->used = seconds_now();
+		session->last_used_at = seconds_now();
 	pthread_mutex_unlock(&sessions_lock);
-	if (still_open && must_end(session))
-		session_end(session);
+	if (still_open && should_close(session))
+		session_close(session);
 	else if (still_open)
 		return session;
 	pthread_mutex_unlock(&session->lock);
@@ -511,17 +513,17 @@ session_use(const char *cookie)
  * connection breaks before the answer, but a change must not be made twice.
  */
 bool
-session_has_seen(Session *session, const char *key)
+session_is_duplicate_request(Session *session, const char *key)
 {
-	char *kept = session->keys[session->next_key];
+	char *slot = session->keys[session->next_key];
 
-	for (int i = 0; i < KEPT_KEYS; i++)
+	for (int i = 0; i < MAX_IDEMPOTENCY_KEYS; i++)
 	{
 		if (strncmp(session->keys[i], key, sizeof(session->keys[i]) - 1) == 0)
 			return true;
 	}
-	snprintf(kept, sizeof(session->keys[0]), "%s", key);
-	session->next_key = (session->next_key + 1) % KEPT_KEYS;
+	snprintf(slot, sizeof(session->keys[0]), "%s", key);
+	session->next_key = (session->next_key + 1) % MAX_IDEMPOTENCY_KEYS;
 	return false;
 }
 
@@ -533,20 +535,20 @@ session_release(Session *session)
 
 /* Ends a session that the caller uses. The caller still has to release it. */
 void
-session_end(Session *session)
+session_close(Session *session)
 {
 	PQfinish(session->conn);
 	session->conn = NULL;
-	wipe(session->token, sizeof(session->token));
+	secure_zero(session->token, sizeof(session->token));
 	pthread_mutex_lock(&sessions_lock);
-	wipe(session->cookie, sizeof(session->cookie));
-	session->taken = session->promised;
+	secure_zero(session->cookie, sizeof(session->cookie));
+	session->in_use = session->reserved;
 	pthread_mutex_unlock(&sessions_lock);
 }
 
 /* Also ends the sessions that are too old. Skips those that are in use. */
 static void
-end_unused_for(time_t seconds)
+close_sessions_idle_for(time_t seconds)
 {
 	for (int i = 0; i < MAX_SESSIONS; i++)
 	{
@@ -554,22 +556,23 @@ end_unused_for(time_t seconds)
 
 		if (pthread_mutex_trylock(&session->lock) != 0)
 			continue;
-		if (session->conn && (seconds_now() - session->used >= seconds || is_too_old(session)))
-			session_end(session);
+		if (session->conn &&
+			(seconds_now() - session->last_used_at >= seconds || is_expired(session)))
+			session_close(session);
 		pthread_mutex_unlock(&session->lock);
 	}
 }
 
 void
-sessions_end_idle(void)
+sessions_close_idle(void)
 {
-	end_unused_for(IDLE_SECONDS);
+	close_sessions_idle_for(IDLE_TIMEOUT_SECONDS);
 }
 
 void
-sessions_end_all(void)
+sessions_close_all(void)
 {
-	end_unused_for(0);
+	close_sessions_idle_for(0);
 }
 
 PGconn *
@@ -580,7 +583,7 @@ session_connection(Session *session)
 
 /* Whether the connection has prepared a statement. The caller sets it. */
 bool *
-session_has_prepared(Session *session, int statement)
+session_prepared_flag(Session *session, int statement)
 {
 	return &session->prepared[statement];
 }
@@ -598,9 +601,9 @@ session_token(const Session *session)
 }
 
 bool
-session_token_is(const Session *session, const char *token)
+session_token_matches(const Session *session, const char *token)
 {
-	return same_secret(session->token, token);
+	return secrets_equal(session->token, token);
 }
 
 const char *

@@ -18,8 +18,8 @@
 #define MAX_BODY (1024 * 1024)
 #define MAX_ANONYMOUS_BODY 4096
 #define MAX_HOSTS 16
-#define NAME_SIZE 64  /* of an address or a role, with the final zero */
-#define SECRET_HEX 65 /* 256 random bits in hexadecimal, and the final zero */
+#define NAME_SIZE 64       /* of an address or a role, with the final zero */
+#define SECRET_HEX_SIZE 65 /* 256 random bits in hexadecimal, and the final zero */
 
 /* main.c */
 typedef struct Options
@@ -39,58 +39,58 @@ typedef struct Options
 extern Options options;
 
 /* files.c */
-typedef struct File
+typedef struct EmbeddedFile
 {
 	const char *name;
 	const char *text;
 	const char *type;
 	char etag[20];
-} File;
+} EmbeddedFile;
 
 extern void files_init(void);
 extern const char *file_text(const char *name);
-extern const File *file_for_url(const char *path);
+extern const EmbeddedFile *file_for_url(const char *path);
 
 /*
- * answer.c: what a request returns. The text belongs to the result if there is one. Otherwise, it
+ * response.c: what a request returns. The text belongs to the result if there is one. Otherwise, it
  * was allocated with malloc().
  */
-typedef struct Answer
+typedef struct Response
 {
 	int status;
 	char *text;
 	size_t size;
 	PGresult *result;
-	double milliseconds; /* time that the database needed */
-} Answer;
+	double database_ms; /* time that the database needed */
+} Response;
 
-extern Answer answer_text(int status, char *text);
-extern Answer answer_error(int status, const char *code, const char *message, const char *hint);
-extern Answer answer_database_error(PGconn *conn, PGresult *result);
+extern Response text_response(int status, char *text);
+extern Response error_response(int status, const char *code, const char *message, const char *hint);
+extern Response database_error_response(PGconn *conn, PGresult *result);
 extern char *json_string(const char *text);
-extern void answer_free(Answer *answer);
+extern void response_free(Response *response);
 
 /* address.c */
 extern bool address_is_network(const char *network);
 extern bool address_is_proxy(const char *address);
 extern bool address_normalize(const char *text, char address[NAME_SIZE]);
-extern void address_of_subscriber(const char *address, char subscriber[NAME_SIZE]);
-extern bool address_is_our_host(const char *host);
+extern void address_limit_key(const char *address, char address_key[NAME_SIZE]);
+extern bool address_is_allowed_host(const char *host);
 
 /* client.c: a client is a connection to this server. */
 typedef struct Client Client;
 
-typedef enum Task
+typedef enum ClientActivity
 {
-	TASK_NONE,
-	TASK_SIGN_IN, /* counts for an address */
-	TASK_CALL     /* counts for a role */
-} Task;
+	ACTIVITY_IDLE,
+	ACTIVITY_SIGN_IN, /* counts for an address */
+	ACTIVITY_API_CALL /* counts for a role */
+} ClientActivity;
 
 extern Client *client_connected(int fd, const char *address);
 extern void client_closed(Client *client);
-extern bool client_begin(Client *client, Task task, const char *who);
-extern void client_end(Client *client);
+extern bool client_begin_activity(Client *client, ClientActivity activity, const char *owner);
+extern void client_end_activity(Client *client);
 
 /* log.c */
 extern void log_request(const char *role, const char *address, const char *function, int status,
@@ -99,32 +99,32 @@ extern void log_request(const char *role, const char *address, const char *funct
 /* session.c: a session is a connection to the database as the role that has signed in. */
 typedef struct Session Session;
 
-extern void wipe(void *secret, size_t size);
+extern void secure_zero(void *secret, size_t size);
 extern void sessions_init(void);
 extern Session *session_open(const char *role, const char *password, const char *zone,
-							 const char *address, Answer *error);
+							 const char *address, Response *error);
 extern const char *session_make_link(void);
 extern Session *session_open_link(const char *secret, const char *zone, const char *address,
-								  Answer *error);
+								  Response *error);
 extern bool session_find_role(const char *cookie, char role[NAME_SIZE]);
-extern Session *session_use(const char *cookie);
-extern bool session_has_seen(Session *session, const char *key);
+extern Session *session_acquire(const char *cookie);
+extern bool session_is_duplicate_request(Session *session, const char *key);
 extern void session_release(Session *session);
-extern void session_end(Session *session);
-extern void sessions_end_idle(void);
-extern void sessions_end_all(void);
+extern void session_close(Session *session);
+extern void sessions_close_idle(void);
+extern void sessions_close_all(void);
 extern PGconn *session_connection(Session *session);
-extern bool *session_has_prepared(Session *session, int statement);
+extern bool *session_prepared_flag(Session *session, int statement);
 extern const char *session_cookie(const Session *session);
-extern bool session_token_is(const Session *session, const char *token);
+extern bool session_token_matches(const Session *session, const char *token);
 extern const char *session_token(const Session *session);
 extern const char *session_role(const Session *session);
 extern const char *session_address(const Session *session);
 
 /* route.c */
 extern void route_init(void);
-extern Answer route_call(Session *session, const char *name, const char *body);
-extern Answer route_me(Session *session);
+extern Response route_call(Session *session, const char *name, const char *body);
+extern Response route_session_info(Session *session);
 
 /* http.c */
 extern struct MHD_Daemon *http_start(void);

@@ -1,29 +1,19 @@
 // The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
 
-import {
-	call,
-	mounted,
-	Refusal,
-	resume,
-	signIn,
-	signInByLink,
-	signOut,
-	takeSpent,
-	who,
-} from './api.js';
-import { grantOn, press, say, withheld } from './actions.js';
-import { valuesOf } from './addresses.js';
+import { ApiError, fetchRows, mounted, resetDatabaseTime, resumeSession, session, signIn, signInByLink, signOut } from './api.js';
+import { grantStatement, handleAction, noAccessPanel, showToast } from './actions.js';
+import { parseQuery } from './urls.js';
 import { drawCharts } from './charts.js';
 import dead from './dead.js';
-import { h, morph, plain } from './dom.js';
+import { escapeInvisible, h, morph } from './dom.js';
 import events from './events.js';
 import failures from './failures.js';
-import { atLeast, browserZone, clock, setServerTime, setZone, sum } from './format.js';
+import { browserZone, formatCapped, formatTime, setServerTime, setZone, sum } from './format.js';
 import groups from './groups.js';
 import job from './job.js';
 import overview, { noQueues } from './overview.js';
-import { code, empty, title } from './parts.js';
-import { mayOmit } from './problems.js';
+import { code, emptyState, pageHeader } from './components.js';
+import { mayBeTruncated } from './problems.js';
 import queue from './queue.js';
 import schedules from './schedules.js';
 import search from './search.js';
@@ -42,61 +32,61 @@ const screens = {
 	events,
 	search,
 };
-const LINK = '#link/'; // followed by a secret that signs in once
-const inMenu = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
+const SIGN_IN_LINK_PREFIX = '#link/'; // followed by a secret that signs in once
+const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
 
-let timer = 0;
-let turn = 0;
-let asOf = null;
-let costs = [];
-let last = null; // the data that the screen shows, and its address
+let refreshTimer = 0;
+let latestRefreshId = 0;
+let lastUpdatedAt = null;
+let recentQueryTimes = [];
+let screenData = null; // the data that the screen shows, and its address
 
 // What one looks at stands behind the # of the address: the screen, and what it shows.
-function where() {
+function currentRoute() {
 	const [name, ...rest] = location.hash.slice(1).split('/');
 	return Object.hasOwn(screens, name)
-		? { name, screen: screens[name], words: rest.map(decodeURIComponent) }
-		: { name: 'overview', screen: overview, words: [] };
+		? { name, screen: screens[name], params: rest.map(decodeURIComponent) }
+		: { name: 'overview', screen: overview, params: [] };
 }
 
 // Asks for the data of a screen, and for what the menu counts and most screens show. A new
 // connection must first load the queues, so that answer comes before the larger ones.
-async function load(screen, words) {
-	const opened = screen === queue ? { queue: words[0] } : {};
-	const queues = await call('queues', opened);
+async function load(screen, params) {
+	const opened = screen === queue ? { queue: params[0] } : {};
+	const queues = await fetchRows('queues', opened);
 	setServerTime(queues.rows[0]?.clock);
 	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
-	const filters = valuesOf(words[0] || words[1]); // the schedule list begins with an empty name
+	const filters = parseQuery(params[0] || params[1]); // the schedule list begins with an empty name
 	const chosen = queues.rows.find(q => q.queue === filters.queue);
 	const shown = chosen ? [chosen] : queues.rows;
-	const hidden = shown.filter(q => screen.right && !q[screen.right]);
-	const refused = screen.right && hidden.length === shown.length;
-	const [problems, own] = await Promise.all([
-		call('problems', opened),
-		refused ? {} : screen.load(...words),
+	const hidden = shown.filter(q => screen.requiredAccess && !q[screen.requiredAccess]);
+	const forbidden = screen.requiredAccess && hidden.length === shown.length;
+	const [problems, loaded] = await Promise.all([
+		fetchRows('problems', opened),
+		forbidden ? {} : screen.load(...params),
 	]);
 	// In a test database, the clock of jobq can be ahead.
 	return {
-		...own,
+		...loaded,
 		at: queues.rows[0]?.clock ?? queues.at,
 		problems: problems.rows,
 		hidden,
-		refused,
+		forbidden,
 		queues: queues.rows,
 	};
 }
 
 function drawMenu(name) {
-	const { problems = [], queues = [] } = last ?? {};
+	const { problems = [], queues = [] } = screenData ?? {};
 	const counts = { overview: problems.length, dead: sum(queues, q => q.dead) };
-	const more = { overview: mayOmit(problems), dead: queues[0]?.more };
-	const total = key => atLeast(counts[key], more[key]);
+	const more = { overview: mayBeTruncated(problems), dead: queues[0]?.more };
+	const total = key => formatCapped(counts[key], more[key]);
 	morph(
 		byId('screens'),
 		h(
 			'nav',
 			{ id: 'screens', class: 'tabs', 'aria-label': 'Screens' },
-			inMenu.map(key =>
+			MENU_SCREENS.map(key =>
 				h(
 					'a',
 					{ href: `#${key}`, 'aria-current': key === name ? 'page' : null },
@@ -110,31 +100,31 @@ function drawMenu(name) {
 
 // Draws the screen with the last data, unless those are of another address.
 function draw() {
-	const { screen, words } = where();
-	if (last?.address !== location.hash) return;
-	const notice = withheld(screen.title.toLowerCase(), last.hidden);
-	if (last.refused) {
-		show(
-			title(last.at, screen.title),
+	const { screen, params } = currentRoute();
+	if (screenData?.address !== location.hash) return;
+	const notice = noAccessPanel(screen.title.toLowerCase(), screenData.hidden);
+	if (screenData.forbidden) {
+		renderScreen(
+			pageHeader(screenData.at, screen.title),
 			notice || h('section', { class: 'panel' }, noQueues()),
 		);
 	} else {
-		const [heading, ...rest] = screen.draw(last, ...words);
-		show(heading, notice, rest);
+		const [heading, ...rest] = screen.draw(screenData, ...params);
+		renderScreen(heading, notice, rest);
 	}
 }
 
 // In the same place, only what is different changes.
-function show(...content) {
-	const { name, screen, words } = where();
-	const place = screen.place ? `${name}/${screen.place(...words)}` : location.hash;
+function renderScreen(...content) {
+	const { name, screen, params } = currentRoute();
+	const place = screen.place ? `${name}/${screen.place(...params)}` : location.hash;
 	const fresh = h(
 		'div',
 		{ id: 'main', tabindex: '-1', 'data-screen': location.hash, 'data-place': place },
 		content,
 	);
 	drawMenu(screen.menu ?? name);
-	document.title = plain(`${fresh.querySelector('h1').textContent} · ${who.database} · jobq`);
+	document.title = escapeInvisible(`${fresh.querySelector('h1').textContent} · ${session.database} · jobq`);
 	if (byId('main').dataset.place === place) {
 		morph(byId('main'), fresh);
 	} else {
@@ -143,25 +133,25 @@ function show(...content) {
 		scrollTo(0, 0);
 		// The next Tab goes to its first link or button.
 		if (focused) fresh.focus({ preventScroll: true });
-		costs = [];
+		recentQueryTimes = [];
 	}
 	drawCharts();
 }
 
 // Shows that the numbers are old, and why.
-function showTrouble(error) {
-	const trouble = byId('trouble');
-	trouble.hidden = !error;
+function showErrorBanner(error) {
+	const banner = byId('trouble');
+	banner.hidden = !error;
 	byId('main').classList.toggle('old', Boolean(error));
 	if (error) {
-		const old = asOf ? ` Showing data from ${clock(asOf)}.` : '';
-		trouble.textContent = plain([error.message, error.hint].filter(Boolean).join(' ') + old);
+		const staleNotice = lastUpdatedAt ? ` Showing data from ${formatTime(lastUpdatedAt)}.` : '';
+		banner.textContent = escapeInvisible([error.message, error.hint].filter(Boolean).join(' ') + staleNotice);
 	}
 }
 
-function showSignIn(why) {
-	const old = asOf ? ` The data below was last updated at ${clock(asOf)}.` : '';
-	byId('why').textContent = why ? plain(why + old) : '';
+function showSignIn(message) {
+	const staleNotice = lastUpdatedAt ? ` The data below was last updated at ${formatTime(lastUpdatedAt)}.` : '';
+	byId('why').textContent = message ? escapeInvisible(message + staleNotice) : '';
 	byId('main').classList.toggle('old', true);
 	byId('trouble').hidden = true;
 	if (byId('sign-in').hidden) {
@@ -173,62 +163,62 @@ function showSignIn(why) {
 // Looking shall cost the database 1 % of a core at most. So the next question comes after 200 times
 // as long as it has worked for this one. A new connection, or a busy database, takes longer for the
 // same work. So the shortest of the last times counts, and the first three do not.
-function pause() {
-	costs.push(takeSpent());
-	if (costs.length < 4) return 1000;
-	costs.splice(0, costs.length - 4);
-	return Math.max(1000, 200 * Math.min(...costs));
+function nextRefreshDelay() {
+	recentQueryTimes.push(resetDatabaseTime());
+	if (recentQueryTimes.length < 4) return 1000;
+	recentQueryTimes.splice(0, recentQueryTimes.length - 4);
+	return Math.max(1000, 200 * Math.min(...recentQueryTimes));
 }
 
 // Asks for the data of the screen and draws it.
 async function refresh() {
-	const mine = ++turn;
-	clearTimeout(timer);
-	if (!who || document.hidden) return;
-	const { screen, words } = where();
+	const refreshId = ++latestRefreshId;
+	clearTimeout(refreshTimer);
+	if (!session || document.hidden) return;
+	const { screen, params } = currentRoute();
 	const address = location.hash;
-	takeSpent();
+	resetDatabaseTime();
 	try {
-		const data = await load(screen, words);
-		if (mine !== turn) return;
-		last = { ...data, address };
-		asOf = last.at;
+		const data = await load(screen, params);
+		if (refreshId !== latestRefreshId) return;
+		screenData = { ...data, address };
+		lastUpdatedAt = screenData.at;
 		draw();
-		showTrouble(null);
+		showErrorBanner(null);
 		if (data.once) return;
 	} catch (error) {
-		if (!(error instanceof Refusal)) throw error;
-		if (mine !== turn) return;
+		if (!(error instanceof ApiError)) throw error;
+		if (refreshId !== latestRefreshId) return;
 		if (error.status === 401) {
-			if (mounted) showTrouble(error);
+			if (mounted) showErrorBanner(error);
 			else showSignIn('Your session has ended. Please sign in again.');
 			return;
 		}
-		const missing = !who.version;
+		const missing = !session.version;
 		if ([403, 404].includes(error.status) && !missing) {
-			const refused = error.status === 403;
-			show(
-				title(null, screen.title),
+			const forbidden = error.status === 403;
+			renderScreen(
+				pageHeader(null, screen.title),
 				h(
 					'section',
 					{ class: 'panel', role: 'alert' },
-					refused
-						? empty(
+					forbidden
+						? emptyState(
 								'notice',
 								`Your role cannot view this page: ${error.message}.`,
 								'A queue owner can grant access, for example: ',
-								code(grantOn('mail')),
+								code(grantStatement('mail')),
 							)
-						: empty('search', `Not found: ${error.message}.`),
+						: emptyState('search', `Not found: ${error.message}.`),
 				),
 			);
 			return;
 		}
-		showTrouble(
+		showErrorBanner(
 			!missing
 				? error
 				: {
-						message: `The database ${who.database} does not have jobq installed.`,
+						message: `The database ${session.database} does not have jobq installed.`,
 						hint:
 							'Run CREATE EXTENSION jobq in it, ' +
 							'or restart jobq-web with a different dbname in --connect.',
@@ -237,14 +227,14 @@ async function refresh() {
 	}
 	// What an outage has cost does not count for long: the dashboard is back soon after it.
 	if (!screen.once)
-		timer = setTimeout(refresh, byId('trouble').hidden ? pause() : Math.min(pause(), 30000));
+		refreshTimer = setTimeout(refresh, byId('trouble').hidden ? nextRefreshDelay() : Math.min(nextRefreshDelay(), 30000));
 }
 
-function enter() {
+function showDashboard() {
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
-	byId('database').textContent = plain([who.database, who.cluster].filter(Boolean).join(' @ '));
-	byId('who').textContent = plain(who.user?.name ?? who.role);
+	byId('database').textContent = escapeInvisible([session.database, session.cluster].filter(Boolean).join(' @ '));
+	byId('who').textContent = escapeInvisible(session.user?.name ?? session.role);
 	byId('sign-out').hidden = mounted;
 	byId('main').focus();
 	refresh();
@@ -256,9 +246,9 @@ byId('sign-in').addEventListener('submit', async () => {
 	byId('why').textContent = '';
 	try {
 		await signIn(byId('role').value, password);
-		enter();
+		showDashboard();
 	} catch (error) {
-		byId('why').textContent = plain([error.message, error.hint].filter(Boolean).join(' '));
+		byId('why').textContent = escapeInvisible([error.message, error.hint].filter(Boolean).join(' '));
 		byId('password').focus();
 	}
 });
@@ -270,39 +260,39 @@ byId('sign-out').addEventListener('click', async () => {
 
 // What buttons, boxes and forms of the screens do. A function only changes what is shown.
 document.addEventListener('click', event => {
-	const action = event.target.closest?.('button')?.act;
+	const action = event.target.closest?.('button')?.onAction;
 	if (!byId('account').contains(event.target)) byId('account').open = false;
 	if (typeof action === 'function') {
 		action(refresh);
 		draw();
 	} else if (action) {
-		press(action, refresh);
+		handleAction(action, refresh);
 	}
 });
 
 document.addEventListener('change', event => {
-	if (event.target.act) {
-		event.target.act(event.target);
+	if (event.target.onAction) {
+		event.target.onAction(event.target);
 		draw();
 	}
 });
 
 document.addEventListener('submit', event => {
 	event.preventDefault();
-	event.target.send?.(event.target, event.submitter);
+	event.target.onSubmit?.(event.target, event.submitter);
 });
 
 document.addEventListener('keydown', event => {
 	if (event.key === 'Escape') {
 		byId('account').open = false;
-		say('');
+		showToast('');
 	} else if (event.key === '/' && !event.target.closest('input, textarea, select, dialog')) {
 		event.preventDefault();
 		byId('word').select();
 	}
 });
 
-byId('search').send = () => {
+byId('search').onSubmit = () => {
 	const word = byId('word').value.trim();
 	if (word) location.hash = `#search/${encodeURIComponent(word)}`;
 };
@@ -315,34 +305,34 @@ byId('zone').addEventListener('change', event => {
 addEventListener('hashchange', () => {
 	// A question belongs to the screen that has asked it.
 	byId('question').close();
-	if (!mounted && location.hash.startsWith(LINK)) start();
+	if (!mounted && location.hash.startsWith(SIGN_IN_LINK_PREFIX)) start();
 	else refresh();
 });
 document.addEventListener('visibilitychange', refresh);
 
 // Signs in by the link if the address has one, or else resumes the session of the cookie.
 async function start() {
-	let why = '';
-	if (location.hash.startsWith(LINK)) {
-		const secret = location.hash.slice(LINK.length);
+	let message = '';
+	if (location.hash.startsWith(SIGN_IN_LINK_PREFIX)) {
+		const secret = location.hash.slice(SIGN_IN_LINK_PREFIX.length);
 		history.replaceState(null, '', '#overview'); // it does not stay in the history
 		if (secret) {
 			await signInByLink(secret).catch(error => {
-				why = [error.message, error.hint].join(' ');
+				message = [error.message, error.hint].join(' ');
 			});
 		} else {
-			why = 'This link is incomplete. Copy the entire link, or sign in with a password.';
+			message = 'This link is incomplete. Copy the entire link, or sign in with a password.';
 		}
 	}
-	resume().then(enter, () => showSignIn(why));
+	resumeSession().then(showDashboard, () => showSignIn(message));
 }
 
 // Keeps trying while the application or its database is unavailable.
 function startMounted() {
-	resume().then(enter, error => {
+	resumeSession().then(showDashboard, error => {
 		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));
 		byId('main').hidden = false;
-		showTrouble(error);
+		showErrorBanner(error);
 		if (![401, 403].includes(error.status)) setTimeout(startMounted, 5000);
 	});
 }

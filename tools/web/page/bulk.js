@@ -4,11 +4,11 @@
 // them in batches. Jobs that arrive later are therefore left alone, and a retried job that fails
 // again is not retried twice. The server rechecks each job's state when its batch arrives.
 
-import { answered, button, explain, openDialog, say } from './actions.js';
-import { call, change, hasPrivilege } from './api.js';
-import { plain } from './dom.js';
-import { ABOUT } from './fixes.js';
-import { count, number, sum } from './format.js';
+import { actionButton, describeError, openDialog, showToast, waitForConfirmation } from './actions.js';
+import { fetchRows, hasPrivilege, sendChange } from './api.js';
+import { escapeInvisible } from './dom.js';
+import { CONFIRMATION_TEXT } from './fixes.js';
+import { formatNumber, pluralize, sum } from './format.js';
 
 const BATCH_SIZE = 500;
 const LOCK_ERRORS = ['55P03', '40P01']; // lock timeout and deadlock
@@ -21,8 +21,8 @@ const oldestFirst = (a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1
 
 // Removing a job can release the jobs that wait for it, which could then start before their own
 // batch arrives. They are pending or suspended, or later in its FIFO group.
-const isHeld = job => ['pending', 'suspended'].includes(job.state);
-const dependentsFirst = (a, b) => isHeld(b) - isHeld(a) || oldestFirst(b, a);
+const isBlocked = job => ['pending', 'suspended'].includes(job.state);
+const dependentsFirst = (a, b) => isBlocked(b) - isBlocked(a) || oldestFirst(b, a);
 
 const OPERATIONS = {
 	retry: {
@@ -44,7 +44,7 @@ const OPERATIONS = {
 		order: dependentsFirst,
 		states: [...WAITING, 'active'],
 		rule: 'because finished and dead jobs cannot be cancelled',
-		about: ABOUT.cancel,
+		about: CONFIRMATION_TEXT.cancel,
 	},
 	delete: {
 		call: 'delete_jobs',
@@ -55,7 +55,7 @@ const OPERATIONS = {
 		order: dependentsFirst,
 		states: [...WAITING, 'dead', 'completed', 'cancelled', 'expired'],
 		rule: 'because active jobs cannot be deleted',
-		about: ABOUT.delete,
+		about: CONFIRMATION_TEXT.delete,
 	},
 };
 
@@ -64,7 +64,7 @@ export async function* matchingJobs(filters) {
 	for (const filter of filters) {
 		let start_after;
 		do {
-			const { rows } = await call('list_jobs', { ...filter, start_after, bulk: true });
+			const { rows } = await fetchRows('list_jobs', { ...filter, start_after, bulk: true });
 			start_after = rows.at(-1)?.next;
 			yield rows.filter(row => row.id);
 		} while (start_after);
@@ -72,11 +72,11 @@ export async function* matchingJobs(filters) {
 }
 
 // The states that an operation applies to within a selection.
-const statesOf = (operation, { state = 'all' }) =>
+const applicableStates = (operation, { state = 'all' }) =>
 	operation.states.filter(one => state === 'all' || one === state);
 
 function showText(...sentences) {
-	byId('question-text').textContent = plain(sentences.filter(Boolean).join(' '));
+	byId('question-text').textContent = escapeInvisible(sentences.filter(Boolean).join(' '));
 }
 
 // Returns why an operation skips a job, or null if it applies.
@@ -89,7 +89,7 @@ function skipReason(operation, job) {
 }
 
 // Returns a [value, count] pair for each distinct value.
-function tally(values) {
+function countDistinct(values) {
 	const counts = new Map();
 	for (const value of values) counts.set(value, (counts.get(value) ?? 0) + 1);
 	return [...counts];
@@ -97,7 +97,7 @@ function tally(values) {
 
 // Returns the IDs to change, in order, with tallies of their states and of the reasons for skipping
 // the other jobs. Returns null if the user closes the dialog.
-async function collect(operation, selection, isOpen) {
+async function collectJobs(operation, selection, isOpen) {
 	const jobs = new Map();
 	byId('progress').removeAttribute('value');
 	byId('progress').hidden = false;
@@ -107,37 +107,37 @@ async function collect(operation, selection, isOpen) {
 		if (!isOpen()) return null;
 		for (const job of page)
 			jobs.set(job.id, { id: job.id, state: job.state, reason: skipReason(operation, job) });
-		showText(`Finding the matching jobs… ${number(jobs.size)} so far.`);
+		showText(`Finding the matching jobs… ${formatNumber(jobs.size)} so far.`);
 	}
 	const chosen = [...jobs.values()].filter(job => !job.reason).sort(operation.order);
 	return {
 		ids: chosen.map(job => job.id),
-		states: tally(chosen.map(job => job.state)),
-		skips: tally([...jobs.values()].map(job => job.reason).filter(Boolean)),
+		states: countDistinct(chosen.map(job => job.state)),
+		skips: countDistinct([...jobs.values()].map(job => job.reason).filter(Boolean)),
 	};
 }
 
-function confirm(operation, selection, { ids, states, skips }) {
+function confirmOperation(operation, selection, { ids, states, skips }) {
 	const none = ids.length === 0;
-	const label = `${operation.verb} ${count(ids.length, 'job')}`;
+	const label = `${operation.verb} ${pluralize(ids.length, 'job')}`;
 	byId('question-title').textContent = none
 		? `No jobs to ${operation.verb.toLowerCase()}`
 		: `${label}?`;
 	showText(
 		`Matching: ${selection.description}.`,
-		!none && `Affected: ${states.map(([state, n]) => `${number(n)} ${state}`).join(', ')}.`,
+		!none && `Affected: ${states.map(([state, n]) => `${formatNumber(n)} ${state}`).join(', ')}.`,
 		!none && operation.about,
-		...skips.map(([reason, n]) => `${count(n, 'job')} will be skipped, ${reason}.`),
+		...skips.map(([reason, n]) => `${pluralize(n, 'job')} will be skipped, ${reason}.`),
 	);
 	byId('progress').hidden = true;
 	Object.assign(byId('yes'), { textContent: label, disabled: none });
-	return answered();
+	return waitForConfirmation();
 }
 
 // Returns how many jobs were changed, or null if a lock conflict rolled the batch back.
 async function sendBatch(operation, values) {
 	try {
-		return await change(operation.call, values);
+		return await sendChange(operation.call, values);
 	} catch (error) {
 		if (LOCK_ERRORS.includes(error.code)) return null;
 		throw error;
@@ -146,8 +146,8 @@ async function sendBatch(operation, values) {
 
 // Sends the batches until the user stops or one fails, and reports the outcome. After a lock
 // conflict, the batches shrink until the locked job is alone and can be skipped.
-async function apply(operation, selection, { ids, skips }, isOpen) {
-	const states = statesOf(operation, selection);
+async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
+	const states = applicableStates(operation, selection);
 	let size = BATCH_SIZE;
 	let sent = 0;
 	let changed = 0;
@@ -160,7 +160,7 @@ async function apply(operation, selection, { ids, skips }, isOpen) {
 		while (sent < ids.length && isOpen()) {
 			const job_ids = ids.slice(sent, sent + size);
 			byId('progress').value = sent;
-			showText(`${number(sent)} of ${count(ids.length, 'job')} processed.`);
+			showText(`${formatNumber(sent)} of ${pluralize(ids.length, 'job')} processed.`);
 			const result = await sendBatch(operation, { job_ids, states });
 			if (result === null && job_ids.length > 1) {
 				size = Math.ceil(job_ids.length / 8);
@@ -171,31 +171,31 @@ async function apply(operation, selection, { ids, skips }, isOpen) {
 			sent += job_ids.length;
 		}
 	} catch (error) {
-		failure = explain(error, { call: operation.call, label: operation.verb });
+		failure = describeError(error, { call: operation.call, label: operation.verb });
 	}
 	const skipped = sum(skips, ([, n]) => n) + sent - changed;
 	const outcome = [
-		`${operation.past} ${count(changed, 'job')}.`,
-		skipped > 0 && `Skipped ${count(skipped, 'job')}.`,
+		`${operation.past} ${pluralize(changed, 'job')}.`,
+		skipped > 0 && `Skipped ${pluralize(skipped, 'job')}.`,
 		sent > changed &&
-			`Of those, ${number(sent - changed)} had changed state or had a lock or key conflict.`,
-		sent < ids.length && `Stopped with ${count(ids.length - sent, 'job')} left.`,
+			`Of those, ${formatNumber(sent - changed)} had changed state or had a lock or key conflict.`,
+		sent < ids.length && `Stopped with ${pluralize(ids.length - sent, 'job')} left.`,
 	];
-	say(outcome.filter(Boolean).join(' '), failure);
+	showToast(outcome.filter(Boolean).join(' '), failure);
 }
 
 // Returns true if jobs may have changed.
 async function perform(operation, selection) {
 	const { verb, style } = operation;
-	const ask = `${verb} all matching jobs`;
-	const isOpen = openDialog({ label: verb, ask, style, no: 'Close' });
+	const prompt = `${verb} all matching jobs`;
+	const isOpen = openDialog({ label: verb, prompt, style, cancelLabel: 'Close' });
 	try {
-		const found = await collect(operation, selection, isOpen);
-		if (!found || !(await confirm(operation, selection, found))) return false;
-		await apply(operation, selection, found, isOpen);
+		const found = await collectJobs(operation, selection, isOpen);
+		if (!found || !(await confirmOperation(operation, selection, found))) return false;
+		await applyInBatches(operation, selection, found, isOpen);
 		return true;
 	} catch (error) {
-		say('', explain(error, { call: operation.call, label: verb }));
+		showToast('', describeError(error, { call: operation.call, label: verb }));
 		return false;
 	} finally {
 		if (isOpen()) byId('question').close();
@@ -211,9 +211,9 @@ async function perform(operation, selection) {
 export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} all`) {
 	const operation = OPERATIONS[name];
 	const queue = selection.queues.find(one => hasPrivilege(one, 'manage'));
-	if (!queue || statesOf(operation, selection).length === 0) return null;
+	if (!queue || applicableStates(operation, selection).length === 0) return null;
 	const { call, icon, style } = operation;
-	return button(label, {
+	return actionButton(label, {
 		call,
 		icon,
 		style,

@@ -2,28 +2,28 @@
 // and drawCharts() then brings the canvases up to date.
 
 import uPlot from './uPlot.esm.js';
-import { only } from './addresses.js';
-import { h, plain } from './dom.js';
-import { clock, minute, moment, timeOfDay, timeRange, zone } from './format.js';
-import { code, panel } from './parts.js';
+import { screenUrl } from './urls.js';
+import { escapeInvisible, h } from './dom.js';
+import { formatMinute, formatTime, timeElement, timeOfDay, timeRange, zone } from './format.js';
+import { code, panel } from './components.js';
 
 const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // as in style.css
-const DURATIONS = [0.0001, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 36000, 86400, 864000];
-const STEPS = [60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
-const LISTED_DEPLOYS = 8;
+const DURATION_TICKS = [0.0001, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 36000, 86400, 864000];
+const TIME_TICK_SECONDS = [60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
+const MAX_LISTED_DEPLOYS = 8;
 const LABEL_LENGTH = 14; // characters of a version on the canvas
 const LABEL_HEIGHT = 14; // pixels
-const drawn = new Map(); // for each element, its plot and what it shows
+const plotsByElement = new Map(); // for each element, its plot and what it shows
 
-const latest = series => series.values.findLast(value => value !== null) ?? null;
+const latestValue = series => series.values.findLast(value => value !== null) ?? null;
 
 // The period that a step covers. Except in a summary, the last step is still in progress.
-function periodOf({ times, summary }, step) {
+function periodLabel({ times, summary }, step) {
 	const start = times[step] * 1000;
 	const length = (times[1] - times[0]) * 1000;
-	if (length < 60000) return `${clock(start)}–${timeOfDay(start + length)}`;
+	if (length < 60000) return `${formatTime(start)}–${timeOfDay(start + length)}`;
 	return step === times.length - 1 && !summary
-		? `${minute(start)}–now`
+		? `${formatMinute(start)}–now`
 		: timeRange(start, start + length);
 }
 
@@ -49,15 +49,15 @@ function legend({ series, format }, valueOf, remark) {
 
 // Lists the deploys as text, because the canvas has no room for every label.
 function deployList(deploys = []) {
-	const omitted = deploys.length - LISTED_DEPLOYS;
-	const item = ({ version, at }) => h('li', null, code(version), ' at ', moment(at, minute(at)));
+	const omitted = deploys.length - MAX_LISTED_DEPLOYS;
+	const item = ({ version, at }) => h('li', null, code(version), ' at ', timeElement(at, formatMinute(at)));
 	return (
 		deploys.length > 0 &&
 		h(
 			'ul',
 			{ class: 'legend deploys', 'aria-label': 'Deploys' },
 			h('li', null, h('i', { class: 'key deploy' }), 'Deployed'),
-			deploys.slice(-LISTED_DEPLOYS).map(item),
+			deploys.slice(-MAX_LISTED_DEPLOYS).map(item),
 			omitted > 0 && h('li', null, `and ${omitted} earlier`),
 		)
 	);
@@ -77,12 +77,12 @@ function deployList(deploys = []) {
 export function chartPanel(heading, about, chart) {
 	const highest = s => Math.max(0, ...s.values);
 	const label = chart.series.map(s =>
-		latest(s) === null
+		latestValue(s) === null
 			? `${s.label}: none`
-			: `${s.label}: last ${chart.format(latest(s))}, highest ${chart.format(highest(s))}`,
+			: `${s.label}: last ${chart.format(latestValue(s))}, highest ${chart.format(highest(s))}`,
 	);
 	if (chart.mark?.time >= chart.times[0])
-		label.push(`${minute(chart.mark.time * 1000)}: ${chart.mark.text}`);
+		label.push(`${formatMinute(chart.mark.time * 1000)}: ${chart.mark.text}`);
 	// The legend has the latest values, and says so if they are not from the current step.
 	const last = chart.times.findLastIndex((_, i) => chart.series.some(s => s.values[i] !== null));
 	const isPast = last >= 0 && last < chart.times.length - 1;
@@ -90,11 +90,11 @@ export function chartPanel(heading, about, chart) {
 		{ heading, about },
 		chart.summary
 			? legend({ ...chart, format: String }, s => s.total)
-			: legend(chart, s => s.values[last], isPast && periodOf(chart, last)),
+			: legend(chart, s => s.values[last], isPast && periodLabel(chart, last)),
 		h('div', {
 			class: 'chart',
 			role: 'img',
-			'aria-label': plain(`${heading}. ${label.join('. ')}.`),
+			'aria-label': escapeInvisible(`${heading}. ${label.join('. ')}.`),
 			'data-own': heading,
 			chart,
 		}),
@@ -103,7 +103,7 @@ export function chartPanel(heading, about, chart) {
 }
 
 // A canvas cannot use the style sheet, so this reads its colours.
-function colour(token, opacity = 1) {
+function cssColor(token, opacity = 1) {
 	const hex = getComputedStyle(document.body).getPropertyValue(`--${token}`).trim();
 	const full = hex.length === 4 ? hex.replace(/\w/g, '$&$&') : hex;
 	return (
@@ -115,11 +115,11 @@ function colour(token, opacity = 1) {
 	);
 }
 
-const fillOf = (tone, opacity) => colour(`${tone}-fill`, opacity) || colour(tone, opacity);
+const fillColor = (tone, opacity) => cssColor(`${tone}-fill`, opacity) || cssColor(tone, opacity);
 
 // uPlot does not stack. So each bar or area gets the sum up to it, and a band cuts it off at the
 // one below. Returns the options and the data of the series, the lines last.
-function layers({ series, log, band }) {
+function stackSeries({ series, log, band }) {
 	const stack = series.filter(s => s.shape !== 'line');
 	const lines = series.filter(s => s.shape === 'line');
 	const sums = stack.map((s, i) =>
@@ -131,7 +131,7 @@ function layers({ series, log, band }) {
 	);
 	const bands = stack.slice(1).map((_, i) => ({ series: [i + 2, i + 1] }));
 	// A value between two gaps has no line to either side.
-	const alone = (u, i) =>
+	const isolatedPoints = (u, i) =>
 		u.data[i].flatMap((value, t, all) =>
 			value !== null && (all[t - 1] ?? null) === null && (all[t + 1] ?? null) === null
 				? [t]
@@ -142,29 +142,29 @@ function layers({ series, log, band }) {
 			...sums,
 			...lines.map(s =>
 				s.values.map(value =>
-					log && value !== null ? Math.max(value, DURATIONS[0]) : value,
+					log && value !== null ? Math.max(value, DURATION_TICKS[0]) : value,
 				),
 			),
 		],
-		bands: band ? [{ series: [2, 1], fill: fillOf(lines[0].tone, 0.13) }] : bands,
+		bands: band ? [{ series: [2, 1], fill: fillColor(lines[0].tone, 0.13) }] : bands,
 		series: [
 			...stack.map((s, i) => ({
-				fill: fillOf(s.tone, OPACITY[s.style]),
-				stroke: colour(s.tone),
+				fill: fillColor(s.tone, OPACITY[s.style]),
+				stroke: cssColor(s.tone),
 				points: { show: false },
 				width: s.shape === 'area' && i === stack.length - 1 ? 1.2 : 0,
 				...(s.shape === 'bars' && { paths: uPlot.paths.bars({ size: [0.8, 28] }) }),
 			})),
 			...lines.map(s => ({
-				stroke: colour(s.tone === 'neutral' ? 'quiet' : s.tone),
+				stroke: cssColor(s.tone === 'neutral' ? 'quiet' : s.tone),
 				width: band ? 1.6 : 1.2,
 				dash: s.style === 'dashed' ? [2, 2.5] : [],
 				points: {
 					show: false,
-					filter: alone,
+					filter: isolatedPoints,
 					size: 4,
 					width: 0,
-					fill: colour(s.tone === 'neutral' ? 'quiet' : s.tone),
+					fill: cssColor(s.tone === 'neutral' ? 'quiet' : s.tone),
 				},
 			})),
 		],
@@ -172,15 +172,15 @@ function layers({ series, log, band }) {
 }
 
 // The values that the vertical axis shows, from its lower end to its upper one.
-function ticks(values, log) {
+function yAxisTicks(values, log) {
 	const highest = Math.max(0, ...values);
 	if (log) {
 		const first = Math.max(
 			0,
-			DURATIONS.findLastIndex(d => d <= Math.min(...values, highest || 0.01)),
+			DURATION_TICKS.findLastIndex(d => d <= Math.min(...values, highest || 0.01)),
 		);
-		const last = DURATIONS.findIndex(d => d >= highest);
-		const all = DURATIONS.slice(first, last < 0 ? undefined : Math.max(last + 1, first + 3));
+		const last = DURATION_TICKS.findIndex(d => d >= highest);
+		const all = DURATION_TICKS.slice(first, last < 0 ? undefined : Math.max(last + 1, first + 3));
 		// 10 h and 1 day would be too close to each other.
 		return all.length > 7 || last < 0
 			? [...all.filter(d => d !== 36000), ...(last < 0 ? [highest] : [])]
@@ -197,7 +197,7 @@ function ticks(values, log) {
 }
 
 // The vertical lines of a chart, in the order in which their labels get space.
-function marksOf({ mark, deploys = [] }) {
+function chartMarkers({ mark, deploys = [] }) {
 	const marks = deploys.toReversed().map(({ version, at }) => ({
 		time: new Date(at) / 1000,
 		text: version.length > LABEL_LENGTH ? `${version.slice(0, LABEL_LENGTH - 1)}…` : version,
@@ -212,7 +212,7 @@ function marksOf({ mark, deploys = [] }) {
 function placeLabels(ctx, marks) {
 	const gap = 6 * uPlot.pxRatio;
 	const place = (x, texts) => {
-		const text = plain(texts.length > 2 ? `${texts.length} deploys` : texts.join(' → '));
+		const text = escapeInvisible(texts.length > 2 ? `${texts.length} deploys` : texts.join(' → '));
 		const { width } = ctx.measureText(text);
 		const left = Math.max(0, Math.min(x - width / 2, ctx.canvas.width - width - gap));
 		return { texts, text, left, right: left + width + gap };
@@ -241,24 +241,24 @@ function drawMarks(u, marks, font) {
 		textBaseline: 'bottom',
 	});
 	for (const { x, tone, dash } of visible) {
-		ctx.strokeStyle = colour(tone);
+		ctx.strokeStyle = cssColor(tone);
 		ctx.setLineDash(dash.map(length => length * ratio));
 		ctx.stroke(new Path2D(`M${x} ${bbox.top - 3 * ratio}V${bbox.top + bbox.height}`));
 	}
 	for (const { text, left, tone, raised } of placeLabels(ctx, visible)) {
-		ctx.fillStyle = colour(tone);
+		ctx.fillStyle = cssColor(tone);
 		ctx.fillText(text, left, bbox.top - (4 + (raised ? LABEL_HEIGHT : 0)) * ratio);
 	}
 	ctx.restore();
 }
 
 // Shows the values of the step under the pointer, on the side on which they do not cover it.
-function showTip(u, tip, chart) {
+function showTooltip(u, tip, chart) {
 	const step = u.cursor.idx;
 	tip.hidden = step === null;
 	if (tip.hidden) return;
 	tip.replaceChildren(
-		h('b', null, periodOf(chart, step)),
+		h('b', null, periodLabel(chart, step)),
 		legend(chart, s => s.values[step], 'Click or drag to view failures'),
 	);
 	const onLeft = u.cursor.left > u.over.clientWidth / 2;
@@ -270,18 +270,18 @@ function openPeriod(u, { times, filters }, left, right) {
 	const since = times[u.posToIdx(left)];
 	const until = times[u.posToIdx(right)] + times[1] - times[0];
 	const iso = seconds => new Date(seconds * 1000).toJSON();
-	location.hash = only('failures', { ...filters, since: iso(since), until: iso(until) });
+	location.hash = screenUrl('failures', { ...filters, since: iso(since), until: iso(until) });
 }
 
-function plot(element, chart) {
-	const { data, series, bands } = layers(chart);
+function createPlot(element, chart) {
+	const { data, series, bands } = stackSeries(chart);
 	const { times, log } = chart;
 	const font = getComputedStyle(element).fontFamily;
-	const splits = ticks(
+	const splits = yAxisTicks(
 		data.flat().filter(value => value !== null),
 		log,
 	);
-	const axis = { stroke: colour('faint'), font: `11px ${font}`, ticks: { show: false } };
+	const axis = { stroke: cssColor('faint'), font: `11px ${font}`, ticks: { show: false } };
 	const half = (times[1] - times[0]) / 2;
 	const tip = h('div', { class: 'tip', hidden: true });
 	const u = new uPlot(
@@ -304,7 +304,7 @@ function plot(element, chart) {
 					size: 30,
 					gap: 8,
 					space: 64,
-					incrs: STEPS,
+					incrs: TIME_TICK_SECONDS,
 					grid: { show: false },
 					values: (_, all) => all.map(time => axisTime(time * 1000, half > 60)),
 				},
@@ -314,13 +314,13 @@ function plot(element, chart) {
 					gap: 8,
 					splits,
 					filter: (_, all) => all,
-					grid: { stroke: colour('grid'), width: 1 },
+					grid: { stroke: cssColor('grid'), width: 1 },
 					values: (_, all) => all.map(chart.tick ?? chart.format),
 				},
 			],
 			hooks: {
-				draw: [self => drawMarks(self, marksOf(chart), font)],
-				setCursor: [self => showTip(self, tip, chart)],
+				draw: [self => drawMarks(self, chartMarkers(chart), font)],
+				setCursor: [self => showTooltip(self, tip, chart)],
 				setSelect: [
 					({ select: { left, width } }) => openPeriod(u, chart, left, left + width),
 				],
@@ -351,18 +351,18 @@ function axisTime(time, days) {
 // Draws the charts that are new, or whose data, size or colours have changed.
 export function drawCharts() {
 	const elements = [...document.querySelectorAll('.chart')];
-	const looks = element =>
-		JSON.stringify([element.chart, element.clientWidth, zone, colour('ink')]);
-	for (const [element, { u, shows }] of drawn) {
+	const renderKey = element =>
+		JSON.stringify([element.chart, element.clientWidth, zone, cssColor('ink')]);
+	for (const [element, { u, renderedKey }] of plotsByElement) {
 		// Redrawing a chart while the mouse button is down would lose the click or drag.
-		const stale = shows !== looks(element) && !element.matches(':active');
+		const stale = renderedKey !== renderKey(element) && !element.matches(':active');
 		if (!elements.includes(element) || stale) {
 			u.destroy();
-			drawn.delete(element);
+			plotsByElement.delete(element);
 		}
 	}
-	for (const element of elements.filter(one => !drawn.has(one)))
-		drawn.set(element, { u: plot(element, element.chart), shows: looks(element) });
+	for (const element of elements.filter(one => !plotsByElement.has(one)))
+		plotsByElement.set(element, { u: createPlot(element, element.chart), renderedKey: renderKey(element) });
 }
 
 addEventListener('resize', drawCharts);

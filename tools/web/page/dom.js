@@ -3,25 +3,25 @@
 
 // Characters that one cannot see, or that turn the direction of the text, are shown by number.
 // eslint-disable-next-line no-control-regex
-const INVISIBLE =
+const INVISIBLE_CHARS =
 	/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
-export function plain(text) {
+export function escapeInvisible(text) {
 	return String(text).replace(
-		INVISIBLE,
+		INVISIBLE_CHARS,
 		c => `<U+${c.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}>`,
 	);
 }
 
-const SVG = new Set(['svg', 'g', 'foreignObject', 'use', 'rect', 'line', 'path', 'text', 'title']);
+const SVG_TAGS = new Set(['svg', 'g', 'foreignObject', 'use', 'rect', 'line', 'path', 'text', 'title']);
 
-// These are properties of an element, and not attributes. "act" is what happens when a button is
-// pressed or a box is marked, and "send" when a form is sent (app.js). "chart" is for charts.js.
-const PROPERTIES = ['act', 'send', 'chart'];
+// These are properties of an element, and not attributes. "onAction" is what happens when a button is
+// pressed or a box is marked, and "onSubmit" when a form is sent (app.js). "chart" is for charts.js.
+const PROPERTIES = ['onAction', 'onSubmit', 'chart'];
 
 // Makes an element.
 export function h(tag, attributes, ...children) {
-	const element = SVG.has(tag)
+	const element = SVG_TAGS.has(tag)
 		? document.createElementNS('http://www.w3.org/2000/svg', tag)
 		: document.createElement(tag);
 	for (const [name, value] of Object.entries(attributes ?? {})) {
@@ -31,13 +31,13 @@ export function h(tag, attributes, ...children) {
 	}
 	for (const child of children.flat(Infinity)) {
 		if (child !== null && child !== undefined && child !== false)
-			element.append(child instanceof Node ? child : plain(child));
+			element.append(child instanceof Node ? child : escapeInvisible(child));
 	}
 	return element;
 }
 
 // Returns true if the user points at these rows, has the focus there, or has selected text.
-function inUse(rows) {
+function isUserInteracting(rows) {
 	const selection = getSelection();
 	return (
 		rows.matches(':hover') ||
@@ -53,7 +53,7 @@ function morphChildren(from, to) {
 	const byKey = new Map(
 		[...from.children].filter(c => c.dataset.key).map(c => [c.dataset.key, c]),
 	);
-	if (from.matches('tbody, .problems') && byKey.size > 0 && inUse(from)) {
+	if (from.matches('tbody, .problems') && byKey.size > 0 && isUserInteracting(from)) {
 		for (const fresh of [...to.children]) {
 			const old = byKey.get(fresh.dataset.key);
 			byKey.delete(fresh.dataset.key);
@@ -63,41 +63,41 @@ function morphChildren(from, to) {
 		for (const gone of byKey.values()) {
 			gone.classList.add('gone');
 			gone.querySelectorAll('button').forEach(button => {
-				button.act = null;
+				button.onAction = null;
 			});
 		}
 		return;
 	}
-	let place = from.firstChild;
+	let cursor = from.firstChild;
 	const wanted = new Set([...to.children].map(c => c.dataset.key).filter(Boolean));
 	const drop = () => {
-		const gone = place;
-		place = place.nextSibling;
+		const gone = cursor;
+		cursor = cursor.nextSibling;
 		gone.remove();
 	};
 	for (const fresh of [...to.childNodes]) {
 		const key = fresh.dataset?.key;
-		const old = key ? byKey.get(key) : place;
+		const old = key ? byKey.get(key) : cursor;
 		if (!old || old.nodeName !== fresh.nodeName || old.dataset?.key !== key) {
-			from.insertBefore(fresh, place);
+			from.insertBefore(fresh, cursor);
 			continue;
 		}
 		byKey.delete(key);
 		// An element that moves loses the focus. So what stands before it goes, unless it is
 		// needed.
-		while (place !== old && !wanted.has(place.dataset?.key)) drop();
-		if (old === place) place = place.nextSibling;
-		else from.insertBefore(old, place);
+		while (cursor !== old && !wanted.has(cursor.dataset?.key)) drop();
+		if (old === cursor) cursor = cursor.nextSibling;
+		else from.insertBefore(old, cursor);
 		if (old instanceof Element) morph(old, fresh);
 		else if (old.data !== fresh.data) old.data = fresh.data;
 	}
-	while (place) drop();
+	while (cursor) drop();
 }
 
 // Changes an element in place to what a new one looks like. Leaves alone the children of an element
 // with the same data-own, such as the fields that the user fills in.
 export function morph(from, to) {
-	const own = from.dataset.own && from.dataset.own === to.dataset.own;
+	const keepChildren = from.dataset.own && from.dataset.own === to.dataset.own;
 	for (const { name } of [...from.attributes]) {
 		if (!to.hasAttribute(name) && name !== 'open') from.removeAttribute(name);
 	}
@@ -106,5 +106,5 @@ export function morph(from, to) {
 	}
 	for (const name of PROPERTIES) from[name] = to[name];
 	if (from.type === 'checkbox') from.checked = to.checked;
-	if (!own) morphChildren(from, to);
+	if (!keepChildren) morphChildren(from, to);
 }

@@ -1,26 +1,14 @@
 // What happens just now, the newest first.
 
-import { button, viewButton } from './actions.js';
-import { chooseQueue, queueAddress, valuesOf } from './addresses.js';
-import { call, offers } from './api.js';
+import { actionButton, viewButton } from './actions.js';
+import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
+import { fetchRows, isActionAvailable } from './api.js';
 import { h } from './dom.js';
-import { capital, count, moment, number, span } from './format.js';
-import {
-	actionColumn,
-	code,
-	empty,
-	icon,
-	jobLink,
-	jobName,
-	joined,
-	name,
-	orDash,
-	table,
-	title,
-} from './parts.js';
+import { capitalize, formatAge, formatNumber, pluralize, timeElement } from './format.js';
+import { actionColumn, code, emptyState, icon, jobLink, jobName, joinWithDots, nameLabel, orDash, pageHeader, table } from './components.js';
 
-const KEPT = 500;
-const FAILURES = ['failed', 'dead', 'group_blocked'];
+const MAX_EVENTS = 500;
+const FAILURE_EVENTS = ['failed', 'dead', 'group_blocked'];
 
 // The icon and the tone of each event that is not named like a state.
 const ICONS = {
@@ -34,23 +22,23 @@ const ICONS = {
 const STATES = ['active', 'suspended', 'completed', 'dead', 'cancelled', 'expired'];
 
 let events = [];
-let after = null;
+let lastPosition = null;
 let queue = null; // whose events these are. Null: those of all queues
-let held = false;
+let frozen = false;
 
-function kind({ event }) {
+function eventLabel({ event }) {
 	const symbol = STATES.includes(event) ? [event] : (ICONS[event] ?? ['warning']);
-	return h('span', { class: 'state' }, icon(...symbol), capital(event.replace('_', ' ')));
+	return h('span', { class: 'state' }, icon(...symbol), capitalize(event.replace('_', ' ')));
 }
 
-function detail(e) {
+function eventDetail(e) {
 	if (e.event === 'lost')
-		return `${e.count ? `Up to ${number(e.count)}` : 'Some'} events may be missing here.`;
+		return `${e.count ? `Up to ${formatNumber(e.count)}` : 'Some'} events may be missing here.`;
 	return [
-		joined(
+		joinWithDots(
 			e.attempt > 0 && `attempt ${e.attempt} of ${e.max_attempts}`,
-			e.delay > 0 && `starts in ${span(e.delay)}`,
-			e.count && number(e.count),
+			e.delay > 0 && `starts in ${formatAge(e.delay)}`,
+			e.count && formatNumber(e.count),
 		),
 		' ',
 		code(e.error),
@@ -58,38 +46,38 @@ function detail(e) {
 }
 
 const reportsFailures = q =>
-	q.events?.includes('all') || FAILURES.every(event => q.events?.includes(event));
+	q.events?.includes('all') || FAILURE_EVENTS.every(event => q.events?.includes(event));
 
 // The queues that do not report failures. There can be many, so the buttons are folded up.
-function silent(queues) {
-	const quiet = queues.filter(q => offers('alter_queue', q.queue) && !reportsFailures(q));
+function disabledEventsPanel(queues) {
+	const disabledQueues = queues.filter(q => isActionAvailable('alter_queue', q.queue) && !reportsFailures(q));
 	return (
-		quiet.length > 0 &&
+		disabledQueues.length > 0 &&
 		h(
 			'details',
 			{ class: 'panel', 'data-key': 'silent' },
 			h(
 				'summary',
 				null,
-				`Failure events are turned off in ${count(quiet.length, 'queue')}`,
+				`Failure events are turned off in ${pluralize(disabledQueues.length, 'queue')}`,
 			),
 			table(
 				'Queues without events',
 				[
-					{ head: 'Queue', main: true, cell: q => name(q.queue) },
+					{ head: 'Queue', main: true, cell: q => nameLabel(q.queue) },
 					actionColumn(q =>
-						button('Turn them on', {
+						actionButton('Turn them on', {
 							call: 'alter_queue',
 							queue: q.queue,
 							done: `${q.queue} now publishes failure events.`,
 							values: {
 								queue: q.queue,
-								events: [...new Set([...(q.events ?? []), ...FAILURES])],
+								events: [...new Set([...(q.events ?? []), ...FAILURE_EVENTS])],
 							},
 						}),
 					),
 				],
-				quiet,
+				disabledQueues,
 				q => q.queue,
 			),
 		)
@@ -98,34 +86,34 @@ function silent(queues) {
 
 export default {
 	title: 'Events',
-	right: 'reads',
+	requiredAccess: 'reads',
 	async load(query) {
-		const chosen = valuesOf(query).queue ?? null;
-		if (chosen !== queue) [queue, after, events, held] = [chosen, null, [], false];
-		const from = after;
-		const { rows } = await call('events', { start_after: after, queue });
-		if (!held && chosen === queue && from === after) {
-			after = rows.at(-1)?.position ?? after;
-			events = [...rows.reverse(), ...events].slice(0, KEPT);
+		const chosen = parseQuery(query).queue ?? null;
+		if (chosen !== queue) [queue, lastPosition, events, frozen] = [chosen, null, [], false];
+		const from = lastPosition;
+		const { rows } = await fetchRows('events', { start_after: lastPosition, queue });
+		if (!frozen && chosen === queue && from === lastPosition) {
+			lastPosition = rows.at(-1)?.position ?? lastPosition;
+			events = [...rows.reverse(), ...events].slice(0, MAX_EVENTS);
 		}
 		return {};
 	},
 	draw: ({ at, queues }) => [
-		title(
+		pageHeader(
 			at,
 			'Events',
-			events.length > 0 && `the last ${count(events.length, 'event')}, newest first`,
-			viewButton([icon(held ? 'play' : 'pause', ''), held ? 'Unfreeze' : 'Freeze'], () => {
-				held = !held;
+			events.length > 0 && `the last ${pluralize(events.length, 'event')}, newest first`,
+			viewButton([icon(frozen ? 'play' : 'pause', ''), frozen ? 'Unfreeze' : 'Freeze'], () => {
+				frozen = !frozen;
 			}),
 		),
-		silent(queues),
+		disabledEventsPanel(queues),
 		h(
 			'section',
 			{ class: 'panel', 'data-key': 'events' },
-			chooseQueue('events', queues, queue),
+			queueFilterForm('events', queues, queue),
 			events.length === 0
-				? empty(
+				? emptyState(
 						'ready',
 						'No events yet.',
 						'A queue publishes only the events listed in its ',
@@ -135,21 +123,21 @@ export default {
 				: table(
 						'Events',
 						[
-							{ head: 'Time', cell: e => moment(e.at) },
-							{ head: 'Event', cell: kind },
+							{ head: 'Time', cell: e => timeElement(e.at) },
+							{ head: 'Event', cell: eventLabel },
 							{ head: 'Job', cell: e => orDash(e.id && jobLink(e.id)) },
 							{ head: 'Name', class: 'wide', cell: e => orDash(jobName(e.name)) },
 							{
 								head: 'Queue',
 								class: 'wide',
-								cell: e => e.queue && name(e.queue, queueAddress(e.queue), 'link'),
+								cell: e => e.queue && nameLabel(e.queue, queueUrl(e.queue), 'link'),
 							},
 							{
 								head: 'Group',
 								class: 'optional',
-								cell: e => orDash(name(e.group_key)),
+								cell: e => orDash(nameLabel(e.group_key)),
 							},
-							{ head: 'Detail', class: 'clip wide quiet', cell: detail },
+							{ head: 'Detail', class: 'clip wide quiet', cell: eventDetail },
 						],
 						events,
 						e => e.position,

@@ -3,12 +3,12 @@
 // Each request examines a limited number of failures, divided among the queues, and returns a cursor
 // for each queue that has more. A job's failures always arrive together, so job counts can be added.
 
-import { call } from './api.js';
-import { secondsOf } from './format.js';
+import { fetchRows } from './api.js';
+import { epochSeconds } from './format.js';
 
-const ROUND_TIME = 2000; // milliseconds after which a round sends no further request
+const ROUND_TIME_LIMIT_MS = 2000; // milliseconds after which a round sends no further request
 const LATEST_JOBS = 20;
-const COUNTS = ['attempts', 'jobs', 'completed', 'unfinished', 'dead'];
+const COUNT_COLUMNS = ['attempts', 'jobs', 'completed', 'unfinished', 'dead'];
 
 const firstCursors = queues => Object.fromEntries(queues.map(queue => [queue, null]));
 
@@ -25,15 +25,15 @@ export const newScan = (queues, filter, startedAt) => ({
 	jobs: 0,
 	groups: new Map(),
 	truncated: false, // a response left out its rarest groups
-	moving: false, // a page ended among unfinished jobs, so some may have finished unseen
+	approximate: false, // a page ended among unfinished jobs, so some may have finished unseen
 	buckets: [],
 	latest: [],
 });
 
 function mergeGroups(a, b) {
-	const merged = { ...(secondsOf(a.last_at) > secondsOf(b.last_at) ? a : b) };
-	merged.first_at = secondsOf(a.first_at) < secondsOf(b.first_at) ? a.first_at : b.first_at;
-	for (const name of COUNTS) merged[name] = a[name] + b[name];
+	const merged = { ...(epochSeconds(a.last_at) > epochSeconds(b.last_at) ? a : b) };
+	merged.first_at = epochSeconds(a.first_at) < epochSeconds(b.first_at) ? a.first_at : b.first_at;
+	for (const name of COUNT_COLUMNS) merged[name] = a[name] + b[name];
 	return merged;
 }
 
@@ -43,10 +43,10 @@ function addPage(scan, page) {
 	scan.attempts += page.attempts;
 	scan.jobs += page.jobs;
 	scan.truncated ||= page.truncated;
-	scan.moving ||= page.groups.some(group => group.unfinished > 0 && page.cursors?.[group.queue]);
+	scan.approximate ||= page.groups.some(group => group.unfinished > 0 && page.cursors?.[group.queue]);
 	scan.buckets.push(...page.buckets);
 	scan.latest = [...scan.latest, ...page.latest]
-		.sort((a, b) => secondsOf(b.failed_at) - secondsOf(a.failed_at))
+		.sort((a, b) => epochSeconds(b.failed_at) - epochSeconds(a.failed_at))
 		.slice(0, LATEST_JOBS);
 	for (const group of page.groups) {
 		const earlier = scan.groups.get(groupKey(group));
@@ -57,9 +57,9 @@ function addPage(scan, page) {
 // Continues a scan for a few seconds, and returns the result as a new scan.
 export async function scanRound(previous) {
 	const scan = structuredClone(previous);
-	const deadline = Date.now() + ROUND_TIME;
+	const deadline = Date.now() + ROUND_TIME_LIMIT_MS;
 	while (scan.cursors && Date.now() < deadline) {
-		const { rows } = await call('failures', { ...scan.filter, cursors: scan.cursors });
+		const { rows } = await fetchRows('failures', { ...scan.filter, cursors: scan.cursors });
 		addPage(scan, rows[0]);
 	}
 	return scan;
@@ -68,7 +68,7 @@ export async function scanRound(previous) {
 // Yields every job with a matching failure, a page at a time, for bulk.js.
 export async function* failedJobs(queues, filter) {
 	for (let cursors = firstCursors(queues); cursors;) {
-		const [page] = (await call('failures', { ...filter, cursors, bulk: true })).rows;
+		const [page] = (await fetchRows('failures', { ...filter, cursors, bulk: true })).rows;
 		cursors = page.cursors;
 		yield page.all_jobs;
 	}

@@ -5,44 +5,15 @@
 // until, or the number of hours up to now.
 
 import { viewButton } from './actions.js';
-import { only, queueAddress, queueSelect, valuesOf } from './addresses.js';
-import { call, callSeldom, who } from './api.js';
+import { parseQuery, queueSelect, queueUrl, screenUrl } from './urls.js';
+import { fetchCached, fetchRows, session } from './api.js';
 import { bulkButton, bulkButtons } from './bulk.js';
 import { chartPanel } from './charts.js';
 import { h } from './dom.js';
 import { failedJobs, groupKey, newScan, scanRound } from './failure-scan.js';
-import { deploysOf } from './flow.js';
-import {
-	duration,
-	fromLocalInput,
-	fromTo,
-	listed,
-	moment,
-	number,
-	secondsOf,
-	short,
-	sum,
-	toLocalInput,
-	zone,
-} from './format.js';
-import {
-	actionColumn,
-	code,
-	empty,
-	faint,
-	field,
-	jobLink,
-	jobName,
-	name,
-	onPhone,
-	orDash,
-	panel,
-	reason,
-	state,
-	table,
-	title,
-	toned,
-} from './parts.js';
+import { mergeDeploys } from './flow.js';
+import { describePeriod, epochSeconds, formatCompact, formatDuration, formatList, formatNumber, fromLocalInput, sum, timeElement, toLocalInput, zone } from './format.js';
+import { actionColumn, code, colored, emptyState, faint, field, jobLink, jobName, mobileOnly, nameLabel, orDash, pageHeader, panel, reasonRow, stateLabel, table } from './components.js';
 
 const PRESETS = { 1: '1 hour', 24: '24 hours', 168: '7 days' };
 const DEFAULT_HOURS = '24';
@@ -58,16 +29,16 @@ const OUTCOMES = [
 	{ label: 'Cancelled or expired', tone: 'cancelled', states: ['cancelled', 'expired'] },
 ];
 
-let resumed = null; // the scan that the next load() continues
+let scanToResume = null; // the scan that the next load() continues
 
-const address = values => only('failures', values);
+const failuresUrl = values => screenUrl('failures', values);
 
-const presetOf = values => (Object.hasOwn(PRESETS, values.hours) ? values.hours : DEFAULT_HOURS);
+const presetHours = values => (Object.hasOwn(PRESETS, values.hours) ? values.hours : DEFAULT_HOURS);
 
 // Converts the URL's values to the statement's arguments. Returns null if the period is invalid.
-function filterOf(values, now) {
-	const until = secondsOf(values.until ?? now);
-	const since = values.since ? secondsOf(values.since) : until - 3600 * presetOf(values);
+function buildFilter(values, now) {
+	const until = epochSeconds(values.until ?? now);
+	const since = values.since ? epochSeconds(values.since) : until - 3600 * presetHours(values);
 	if (!(since < until)) return null;
 	const shortest = (until - since) / MAX_BUCKETS;
 	return {
@@ -81,21 +52,21 @@ function filterOf(values, now) {
 }
 
 // Formats a count according to how well it is known.
-function figure(scan, n) {
-	if (scan.cursors || (scan.truncated && scan.requests > 1)) return `${number(n)}+`;
-	return scan.moving ? `about ${number(n)}` : number(n);
+function formatScanCount(scan, n) {
+	if (scan.cursors || (scan.truncated && scan.requests > 1)) return `${formatNumber(n)}+`;
+	return scan.approximate ? `about ${formatNumber(n)}` : formatNumber(n);
 }
 
-const figureOf = (scan, n, thing) => `${figure(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
+const pluralizeScanCount = (scan, n, thing) => `${formatScanCount(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
 
-const periodText = ({ since, until }) => fromTo(since * 1000, until * 1000);
+const periodText = ({ since, until }) => describePeriod(since * 1000, until * 1000);
 
-const errorText = row => (who.payloads ? row.error || '(no error message)' : row.error_hash);
+const errorText = row => (session.payloads ? row.error || '(no error message)' : row.error_hash);
 
 // Builds a selection for bulk.js. "example" is a group that matches the filter.
-function selectionOf(queues, filter, example) {
+function bulkSelection(queues, filter, example) {
 	const conditions = [
-		`jobs in ${listed(queues)} that failed ${periodText(filter)}`,
+		`jobs in ${formatList(queues)} that failed ${periodText(filter)}`,
 		filter.name === null ? 'without a name' : filter.name && `named ${filter.name}`,
 		filter.error_hash && `with an error like “${errorText(example)}”`,
 		filter.error_text && `with “${filter.error_text}” in the error`,
@@ -108,7 +79,7 @@ function selectionOf(queues, filter, example) {
 }
 
 function presetSwitch(values) {
-	const chosen = !values.since && !values.until && presetOf(values);
+	const chosen = !values.since && !values.until && presetHours(values);
 	return h(
 		'div',
 		{ class: 'switch', role: 'group', 'aria-label': 'Time range' },
@@ -118,8 +89,8 @@ function presetSwitch(values) {
 				{
 					type: 'button',
 					'aria-pressed': String(hours === chosen),
-					act: () => {
-						location.hash = address({ ...values, hours, since: '', until: '' });
+					onAction: () => {
+						location.hash = failuresUrl({ ...values, hours, since: '', until: '' });
 					},
 				},
 				label,
@@ -135,7 +106,7 @@ function submitFilters(form, values) {
 		input => fromLocalInput(input.value) !== fromLocalInput(input.defaultValue),
 	);
 	const period = edited && { since: fromLocalInput(since), until: fromLocalInput(until) };
-	location.hash = address({ ...values, unnamed: '', ...rest, ...period });
+	location.hash = failuresUrl({ ...values, unnamed: '', ...rest, ...period });
 }
 
 function filterPanel(values, filter, queues) {
@@ -152,18 +123,18 @@ function filterPanel(values, filter, queues) {
 			}),
 		);
 	const clear = (label, key) =>
-		values[key] && h('a', { class: 'link', href: address({ ...values, [key]: '' }) }, label);
+		values[key] && h('a', { class: 'link', href: failuresUrl({ ...values, [key]: '' }) }, label);
 	return h(
 		'section',
 		{ class: 'panel toolbar', 'data-key': 'filters' },
 		h(
 			'form',
-			{ 'data-own': `${location.hash} ${zone}`, send: form => submitFilters(form, values) },
+			{ 'data-own': `${location.hash} ${zone}`, onSubmit: form => submitFilters(form, values) },
 			time('From', 'since'),
 			time('To', 'until'),
 			queueSelect(queues, values.queue),
 			field('Job name', { name: 'name', value: values.name }),
-			who.payloads &&
+			session.payloads &&
 				field('Error contains', { name: 'error_text', value: values.error_text }),
 			h('button', { class: 'button' }, 'Find'),
 		),
@@ -174,26 +145,26 @@ function filterPanel(values, filter, queues) {
 
 // Warns if the period begins before what a retention setting guarantees.
 function retentionNotice(scan, queues, setting, jobs) {
-	const age = Math.floor(secondsOf(scan.startedAt) - scan.filter.since);
+	const age = Math.floor(epochSeconds(scan.startedAt) - scan.filter.since);
 	const affected = queues.filter(q => scan.queues.includes(q.queue) && age > q[setting]);
 	if (affected.length === 0) return null;
-	const kept = affected.map(q => `${q.queue} (${q[setting] ? duration(q[setting]) : 'none'})`);
-	return reason(
+	const retentions = affected.map(q => `${q.queue} (${q[setting] ? formatDuration(q[setting]) : 'none'})`);
+	return reasonRow(
 		'notice',
 		`Failures of ${jobs} may no longer be retained.`,
-		`This period goes back further than the ${setting} setting of ${listed(kept)}.`,
+		`This period goes back further than the ${setting} setting of ${formatList(retentions)}.`,
 	);
 }
 
 function partialNotice(scan) {
 	const resume = refresh => {
-		resumed = scan;
+		scanToResume = scan;
 		refresh();
 	};
-	return reason(
+	return reasonRow(
 		'warning',
 		'These results are partial.',
-		`There are more failures to examine in ${listed(Object.keys(scan.cursors))}, so the ` +
+		`There are more failures to examine in ${formatList(Object.keys(scan.cursors))}, so the ` +
 			'counts are lower bounds and later failures may be missing. Retry, Cancel and Delete ' +
 			'still find every matching job.',
 		viewButton('Continue counting', resume),
@@ -213,25 +184,25 @@ function failureChart({ scan, flows }, values) {
 	const { since, until, step } = scan.filter;
 	const first = Math.floor(since / step);
 	const length = Math.max(2, Math.ceil(until / step) - first);
-	const series = OUTCOMES.map(({ states, ...look }) => {
+	const series = OUTCOMES.map(({ states, ...appearance }) => {
 		const counts = Array(length).fill(0);
 		for (const { bucket, job_state, attempts } of scan.buckets) {
 			if (states.includes(job_state)) counts[bucket - first] += attempts;
 		}
-		const total = figureOf(scan, sum(counts, Number), 'attempt');
-		return { ...look, shape: 'bars', values: counts, total };
+		const total = pluralizeScanCount(scan, sum(counts, Number), 'attempt');
+		return { ...appearance, shape: 'bars', values: counts, total };
 	});
 	return chartPanel(
 		'Failed attempts',
-		`per ${duration(step)}, by job outcome. Click or drag to zoom in`,
+		`per ${formatDuration(step)}, by job outcome. Click or drag to zoom in`,
 		{
 			times: Array.from({ length }, (_, i) => (first + i) * step),
 			series: series.filter(s => s.values.some(Boolean)),
-			format: number,
-			tick: n => (Number.isInteger(n) ? short(n) : ''),
+			format: formatNumber,
+			tick: n => (Number.isInteger(n) ? formatCompact(n) : ''),
 			filters: values,
-			deploys: deploysOf(flows).filter(
-				({ at }) => secondsOf(at) >= since && secondsOf(at) < until,
+			deploys: mergeDeploys(flows).filter(
+				({ at }) => epochSeconds(at) >= since && epochSeconds(at) < until,
 			),
 			summary: true,
 		},
@@ -240,28 +211,28 @@ function failureChart({ scan, flows }, values) {
 
 function groupTable(scan, groups, values) {
 	const soFar = scan.cursors ? ' found' : '';
-	const jobs = (tone, n) => orDash((n > 0 || soFar) && toned(tone, figure(scan, n)));
+	const jobs = (tone, n) => orDash((n > 0 || soFar) && colored(tone, formatScanCount(scan, n)));
 	const errorLink = g =>
 		h(
 			'a',
-			{ href: address({ ...values, error_hash: g.error_hash }), title: g.error },
+			{ href: failuresUrl({ ...values, error_hash: g.error_hash }), title: g.error },
 			code(errorText(g)),
 		);
 	const nameLink = g =>
 		jobName(
 			g.name ?? '(no name)',
-			address({ ...values, name: g.name, unnamed: !g.name }),
+			failuresUrl({ ...values, name: g.name, unnamed: !g.name }),
 			'link',
 		);
 	const retry = g => {
 		const filter = { ...scan.filter, name: g.name, error_hash: g.error_hash };
 		const offered = g.dead + g.unfinished > 0 || Boolean(scan.cursors);
-		return offered && bulkButton('retry', selectionOf([g.queue], filter, g), 'Retry');
+		return offered && bulkButton('retry', bulkSelection([g.queue], filter, g), 'Retry');
 	};
 	const summary = g => [
 		nameLink(g),
-		` in ${g.queue}: ${figureOf(scan, g.jobs, 'job')}, ${figure(scan, g.dead)} dead, `,
-		fromTo(g.first_at, g.last_at),
+		` in ${g.queue}: ${pluralizeScanCount(scan, g.jobs, 'job')}, ${formatScanCount(scan, g.dead)} dead, `,
+		describePeriod(g.first_at, g.last_at),
 	];
 	return table(
 		'Failures by error and job name',
@@ -270,23 +241,23 @@ function groupTable(scan, groups, values) {
 				head: 'Latest error',
 				class: 'error',
 				main: true,
-				cell: g => [errorLink(g), onPhone(summary(g))],
+				cell: g => [errorLink(g), mobileOnly(summary(g))],
 			},
 			{
 				head: 'Job name and queue',
 				class: 'wide',
 				cell: g => [
 					nameLink(g),
-					h('div', null, name(g.queue, queueAddress(g.queue), 'faint')),
+					h('div', null, nameLabel(g.queue, queueUrl(g.queue), 'faint')),
 				],
 			},
-			{ head: 'Attempts', class: 'num wide', cell: g => figure(scan, g.attempts) },
-			{ head: 'Jobs', class: 'num wide', cell: g => figure(scan, g.jobs) },
+			{ head: 'Attempts', class: 'num wide', cell: g => formatScanCount(scan, g.attempts) },
+			{ head: 'Jobs', class: 'num wide', cell: g => formatScanCount(scan, g.jobs) },
 			{ head: 'Recovered', class: 'num optional', cell: g => jobs('completed', g.completed) },
 			{ head: 'Unfinished', class: 'num optional', cell: g => jobs('warning', g.unfinished) },
 			{ head: 'Dead', class: 'num wide', cell: g => jobs('dead', g.dead) },
-			{ head: `First${soFar}`, class: 'num wide date', cell: g => moment(g.first_at) },
-			{ head: `Last${soFar}`, class: 'num wide date', cell: g => moment(g.last_at) },
+			{ head: `First${soFar}`, class: 'num wide date', cell: g => timeElement(g.first_at) },
+			{ head: `Last${soFar}`, class: 'num wide date', cell: g => timeElement(g.last_at) },
 			actionColumn(retry),
 		],
 		groups,
@@ -298,7 +269,7 @@ function groupPanel(scan, values) {
 	const groups = [...scan.groups.values()].sort(
 		(a, b) => b.attempts - a.attempts || groupKey(a).localeCompare(groupKey(b)),
 	);
-	const buttons = bulkButtons(selectionOf(scan.queues, scan.filter, groups[0]));
+	const buttons = bulkButtons(bulkSelection(scan.queues, scan.filter, groups[0]));
 	return panel(
 		{ heading: 'By error and job name', aside: h('div', { class: 'actions push' }, buttons) },
 		groupTable(scan, groups.slice(0, MAX_GROUPS), values),
@@ -323,14 +294,14 @@ function latestPanel(scan) {
 			[
 				{ head: 'Job', main: true, cell: job => jobLink(job.id) },
 				{ head: 'Name', cell: job => orDash(jobName(job.name)) },
-				{ head: 'Current state', cell: job => state(job.state) },
-				{ head: 'Failures', class: 'num wide', cell: job => number(job.attempts) },
+				{ head: 'Current state', cell: job => stateLabel(job.state) },
+				{ head: 'Failures', class: 'num wide', cell: job => formatNumber(job.attempts) },
 				{
 					head: 'Error',
 					class: 'apart clip wide',
 					cell: job => faint(code(errorText(job))),
 				},
-				{ head: 'Failed', class: 'num wide', cell: job => moment(job.failed_at) },
+				{ head: 'Failed', class: 'num wide', cell: job => timeElement(job.failed_at) },
 			],
 			scan.latest,
 			job => job.id,
@@ -345,34 +316,34 @@ function emptyText(scan) {
 
 export default {
 	title: 'Failures',
-	right: 'reads',
+	requiredAccess: 'reads',
 	async load(query) {
-		const earlier = resumed;
-		resumed = null;
-		const values = valuesOf(query);
-		const { rows, at } = await call('queues', { queue: values.queue });
+		const earlier = scanToResume;
+		scanToResume = null;
+		const values = parseQuery(query);
+		const { rows, at } = await fetchRows('queues', { queue: values.queue });
 		const now = rows[0]?.clock ?? at;
 		const queues = values.queue ? [values.queue] : rows.filter(q => q.reads).map(q => q.queue);
-		const filter = filterOf(values, now);
+		const filter = buildFilter(values, now);
 		const scan = filter && (await scanRound(earlier ?? newScan(queues, filter, now)));
-		const flows = (await callSeldom('flow', { queue: values.queue, hours: true })).rows;
+		const flows = (await fetchCached('flow', { queue: values.queue, hours: true })).rows;
 		// A long scan is too expensive to repeat, and a refresh would discard its progress.
 		return { scan, flows, once: !scan || scan.requests > 1 || Boolean(scan.cursors) };
 	},
 	draw(data, query) {
 		const { at, scan, queues } = data;
-		const values = valuesOf(query);
+		const values = parseQuery(query);
 		const summary =
 			scan &&
-			`${figureOf(scan, scan.attempts, 'failed attempt')} across ` +
-				`${figureOf(scan, scan.jobs, 'job')}, ${periodText(scan.filter)}`;
+			`${pluralizeScanCount(scan, scan.attempts, 'failed attempt')} across ` +
+				`${pluralizeScanCount(scan, scan.jobs, 'job')}, ${periodText(scan.filter)}`;
 		return [
-			title(at, 'Failures', summary, presetSwitch(values)),
+			pageHeader(at, 'Failures', summary, presetSwitch(values)),
 			filterPanel(values, scan?.filter, queues),
 			scan && notices(data),
 			scan?.attempts > 0
 				? [failureChart(data, values), groupPanel(scan, values), latestPanel(scan)]
-				: h('section', { class: 'panel' }, empty('search', emptyText(scan))),
+				: h('section', { class: 'panel' }, emptyState('search', emptyText(scan))),
 		];
 	},
 };

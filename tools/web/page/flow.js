@@ -1,23 +1,23 @@
 // What the queues have done lately: the charts, the rates, and which jobs have become slower.
 
-import { callSeldom } from './api.js';
+import { fetchCached } from './api.js';
 import { chartPanel } from './charts.js';
 import { h } from './dom.js';
-import { duration, minute, number, rounded, secondsOf, short, sum, timeRange } from './format.js';
+import { epochSeconds, formatCompact, formatDuration, formatMinute, formatNumber, formatRounded, sum, timeRange } from './format.js';
 
-const FEWEST_STEPS = 10; // that a chart shows, soon after the server has started
-const ROLLOUT = 900; // seconds in which one deploy may reach several queues
-let hours = false; // whether the screens show 48 hours
+const MIN_CHART_STEPS = 10; // that a chart shows, soon after the server has started
+const ROLLOUT_SECONDS = 900; // seconds in which one deploy may reach several queues
+let show48Hours = false; // whether the screens show 48 hours
 
-export const rangeName = () => (hours ? 'the last 48 hours' : 'the last hour');
+export const rangeName = () => (show48Hours ? 'the last 48 hours' : 'the last hour');
 
-export const rangeSeconds = () => (hours ? 48 * 3600 : 3600);
+export const rangeSeconds = () => (show48Hours ? 48 * 3600 : 3600);
 
 // The period that a flow covers. After a server restart, it is shorter than the chosen range.
-export const coverage = f =>
+export const coveredPeriod = f =>
 	f.first_counted_at === f.began_at
 		? rangeName()
-		: `the time since ${minute(f.first_counted_at)}`;
+		: `the time since ${formatMinute(f.first_counted_at)}`;
 
 export function rangeSwitch() {
 	return h(
@@ -28,9 +28,9 @@ export function rangeSwitch() {
 				'button',
 				{
 					type: 'button',
-					'aria-pressed': String(hours === value),
-					act: refresh => {
-						hours = value;
+					'aria-pressed': String(show48Hours === value),
+					onAction: refresh => {
+						show48Hours = value;
 						refresh();
 					},
 				},
@@ -44,98 +44,98 @@ export function rangeSwitch() {
 // minutes, for the rates, and those of the chosen range, for the charts.
 export async function loadFlows(queue) {
 	const load = async values =>
-		new Map((await callSeldom('flow', values)).rows.map(f => [f.queue, f]));
+		new Map((await fetchCached('flow', values)).rows.map(f => [f.queue, f]));
 	const minutes = await load({ queue, hours: false });
-	return { minutes, flows: hours ? await load({ queue, hours }) : minutes };
+	return { minutes, flows: show48Hours ? await load({ queue, hours: show48Hours }) : minutes };
 }
 
 // Asks for the statistics by job name, in the chosen range.
-export async function loadNames(queue) {
+export async function loadNameStats(queue) {
 	const period = rangeSeconds();
-	const { rows } = await callSeldom('job_stats', { queue, per: 'name', period });
+	const { rows } = await fetchCached('job_stats', { queue, per: 'name', period });
 	// As in the charts, the trends leave out the time before the first job.
 	const starts = rows.map(row => row.run_trend.findIndex(n => n !== null));
 	const first = Math.min(...starts.filter(i => i >= 0));
 	return rows.map(row => ({
 		...row,
-		run_trend: row.run_trend.slice(Math.min(first, row.run_trend.length - FEWEST_STEPS)),
+		run_trend: row.run_trend.slice(Math.min(first, row.run_trend.length - MIN_CHART_STEPS)),
 		slower: row.last_fast_at && slowerSince(row),
 	}));
 }
 
 // When a slowdown began, such as "since about 07:10" or "since 06:40–07:15".
 function slowerSince({ last_fast_at, first_slow_at }) {
-	const [from, to] = [secondsOf(last_fast_at), secondsOf(first_slow_at)];
+	const [from, to] = [epochSeconds(last_fast_at), epochSeconds(first_slow_at)];
 	return to - from <= 120
-		? `since about ${minute(first_slow_at)}`
+		? `since about ${formatMinute(first_slow_at)}`
 		: `since ${timeRange(last_fast_at, 60000 * Math.ceil(to / 60))}`;
 }
 
 // How many minutes of a step were counted. The server may have started during the step, and the
 // last step is still in progress.
-function minutesIn(f, step) {
-	const start = secondsOf(f.began_at) + step * f.step;
+function minutesCounted(f, step) {
+	const start = epochSeconds(f.began_at) + step * f.step;
 	const end = start + f.step * (step === f.ready.length - 1 ? f.elapsed : 1);
-	return Math.max(0, end - Math.max(start, secondsOf(f.first_counted_at))) / 60;
+	return Math.max(0, end - Math.max(start, epochSeconds(f.first_counted_at))) / 60;
 }
 
 // Jobs per minute in each step. Less than a minute is not extrapolated.
 export const rates = (f, name) =>
-	f[name].map((n, i) => (n === null ? null : n / Math.max(1, minutesIn(f, i))));
+	f[name].map((n, i) => (n === null ? null : n / Math.max(1, minutesCounted(f, i))));
 
 // The average since the start of the previous minute, from a flow in minutes.
 export function perMinute(f, name) {
 	if (!f) return null;
 	const steps = [f.ready.length - 2, f.ready.length - 1];
-	const minutes = sum(steps, i => minutesIn(f, i));
+	const minutes = sum(steps, i => minutesCounted(f, i));
 	return sum(steps, i => f[name][i]) / Math.max(1, minutes);
 }
 
 // By how many jobs the backlog has lately grown in a minute. Null if this is not known.
-export function growth(f) {
+export function backlogGrowth(f) {
 	const before = f?.ready.at(-3) ?? null;
 	return before === null ? null : (f.ready.at(-1) - before) / (1 + f.elapsed);
 }
 
 // In how many seconds no job will wait, if the backlog shrinks as lately. Null if it does not.
-export const emptyIn = (f, ready) =>
-	ready > 0 && growth(f) < 0 ? (60 * ready) / -growth(f) : null;
+export const secondsToDrain = (f, ready) =>
+	ready > 0 && backlogGrowth(f) < 0 ? (60 * ready) / -backlogGrowth(f) : null;
 
 // Leaves out most of the steps from before the start of the server.
-export function recent(f, values) {
+export function trimBeforeStartup(f, values) {
 	return values.slice(
 		Math.min(
 			f.ready.findIndex(n => n !== null),
-			f.ready.length - FEWEST_STEPS,
+			f.ready.length - MIN_CHART_STEPS,
 		),
 	);
 }
 
 // The sum of some flows in each step.
-const total = (flows, values) =>
+const sumFlows = (flows, values) =>
 	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
 
 // The deploys of some flows, oldest first. A version that reaches several queues counts once.
-export function deploysOf(flows) {
+export function mergeDeploys(flows) {
 	const all = flows.flatMap(f => f.deploys.map(deploy => ({ ...deploy, queue: f.queue })));
 	const merged = [];
-	for (const { version, at, queue } of all.sort((a, b) => secondsOf(a.at) - secondsOf(b.at))) {
+	for (const { version, at, queue } of all.sort((a, b) => epochSeconds(a.at) - epochSeconds(b.at))) {
 		const same = merged.findLast(deploy => deploy.version === version);
-		if (same && !same.queues.has(queue) && secondsOf(at) - secondsOf(same.at) < ROLLOUT)
+		if (same && !same.queues.has(queue) && epochSeconds(at) - epochSeconds(same.at) < ROLLOUT_SECONDS)
 			same.queues.add(queue);
 		else merged.push({ version, at, queues: new Set([queue]) });
 	}
 	return merged;
 }
 
-function chart(heading, about, flows, options) {
+function flowChart(heading, about, flows, options) {
 	const [f] = flows;
-	const deploys = deploysOf(flows).filter(({ at }) => secondsOf(at) >= secondsOf(f.began_at));
-	const times = f.ready.map((_, i) => secondsOf(f.began_at) + i * f.step);
-	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
+	const deploys = mergeDeploys(flows).filter(({ at }) => epochSeconds(at) >= epochSeconds(f.began_at));
+	const times = f.ready.map((_, i) => epochSeconds(f.began_at) + i * f.step);
+	const series = options.series.map(s => ({ ...s, values: trimBeforeStartup(f, s.values) }));
 	return chartPanel(heading, about, {
 		...options,
-		times: recent(f, times),
+		times: trimBeforeStartup(f, times),
 		series,
 		deploys,
 		filters: flows.length === 1 ? { queue: f.queue } : {},
@@ -143,10 +143,10 @@ function chart(heading, about, flows, options) {
 }
 
 export function throughputChart(flows, mark) {
-	const values = name => total(flows, f => rates(f, name));
-	return chart('Throughput', 'jobs per minute, latest is partial', flows, {
-		format: rounded,
-		tick: short,
+	const values = name => sumFlows(flows, f => rates(f, name));
+	return flowChart('Throughput', 'jobs per minute, latest is partial', flows, {
+		format: formatRounded,
+		tick: formatCompact,
 		mark,
 		series: [
 			{ label: 'Enqueued', shape: 'line', tone: 'neutral', values: values('enqueued') },
@@ -171,26 +171,26 @@ export function backlogChart(flows, mark) {
 		part => part.length > 0,
 	);
 	const unit = flows[0].step > 60 ? 'hour' : 'minute';
-	return chart('Backlog', `ready jobs at the end of each ${unit}`, flows, {
-		format: number,
-		tick: short,
+	return flowChart('Backlog', `ready jobs at the end of each ${unit}`, flows, {
+		format: formatNumber,
+		tick: formatCompact,
 		mark,
 		series: parts.map((part, i) => ({
 			label: part.length === 1 ? part[0].queue : 'others',
 			shape: 'area',
 			tone: 'backlog',
 			style: ['soft', 'softer', 'softest'][i],
-			values: total(part, f => f.ready),
+			values: sumFlows(part, f => f.ready),
 		})),
 	});
 }
 
 // The percentiles of one queue. The time is "wait" or "run".
 export function timeChart(heading, about, f, time) {
-	return chart(heading, about, [f], {
+	return flowChart(heading, about, [f], {
 		// The percentiles come from a histogram.
-		format: seconds => duration(seconds) && `about ${duration(seconds)}`,
-		tick: duration,
+		format: seconds => formatDuration(seconds) && `about ${formatDuration(seconds)}`,
+		tick: formatDuration,
 		log: true,
 		band: true,
 		series: [

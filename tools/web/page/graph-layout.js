@@ -1,8 +1,8 @@
 // Positions the nodes and edges of a directed graph from left to right, using dagre.
 
-export const NODE = { width: 192, height: 46 };
+export const NODE_SIZE = { width: 192, height: 46 };
 const MARGIN = 16;
-const MANY_EDGES = 60;
+const EDGE_REDUCTION_THRESHOLD = 60;
 
 let dagre = null;
 let cached = {};
@@ -14,7 +14,7 @@ export async function loadLayout() {
 
 // Removes each edge whose ends are also connected by a longer path. Such edges clutter a large
 // graph, and can take dagre many seconds to route.
-function withoutShortcuts(nodes, edges) {
+function transitiveReduction(nodes, edges) {
 	const targets = new Map(nodes.map(node => [node.key, new Set()]));
 	for (const { from, to } of edges) targets.get(from).add(to);
 	return edges.filter(({ from, to }) => {
@@ -33,7 +33,7 @@ export function layOut(nodes, edges) {
 	if (!dagre) return null;
 	const structure = JSON.stringify([nodes.map(({ key, height }) => [key, height]), edges]);
 	if (cached.structure === structure) return cached;
-	const drawn = edges.length > MANY_EDGES ? withoutShortcuts(nodes, edges) : edges;
+	const drawn = edges.length > EDGE_REDUCTION_THRESHOLD ? transitiveReduction(nodes, edges) : edges;
 	const graph = new dagre.Graph();
 	graph.setGraph({
 		rankdir: 'LR',
@@ -43,7 +43,7 @@ export function layOut(nodes, edges) {
 		marginx: MARGIN,
 		marginy: MARGIN,
 	});
-	for (const { key, height } of nodes) graph.setNode(key, { width: NODE.width, height });
+	for (const { key, height } of nodes) graph.setNode(key, { width: NODE_SIZE.width, height });
 	for (const { from, to } of drawn) graph.setEdge(from, to, {});
 	dagre.layout(graph);
 	// dagre's height covers only the nodes, but edges can pass above or below them.

@@ -1,9 +1,9 @@
 // A job's dependency graph. The server chooses the jobs to draw, and counts their other neighbors.
 
-import { h, plain } from './dom.js';
-import { count, number, sum } from './format.js';
-import { layOut, NODE } from './graph-layout.js';
-import { empty, joined, panel, stateIcon } from './parts.js';
+import { escapeInvisible, h } from './dom.js';
+import { formatNumber, pluralize, sum } from './format.js';
+import { layOut, NODE_SIZE } from './graph-layout.js';
+import { emptyState, joinWithDots, panel, stateIcon } from './components.js';
 
 const COUNTED_STATES = ['dead', 'cancelled', 'expired', 'deleted', 'unfinished', 'completed'];
 const LINE_HEIGHT = 18;
@@ -13,8 +13,8 @@ export const hasGraph = jobs => jobs.length > 1;
 
 function jobNode(job, current) {
 	const label = job.name ?? job.queue ?? 'Job';
-	const description = plain(
-		joined(job.name, `job ${job.id}`, job.state, job.queue, !job.retained && 'not retained'),
+	const description = escapeInvisible(
+		joinWithDots(job.name, `job ${job.id}`, job.state, job.queue, !job.retained && 'not retained'),
 	);
 	const content = h(
 		job.retained ? 'a' : 'div',
@@ -33,28 +33,28 @@ function jobNode(job, current) {
 			h('span', { class: 'keep-end' }, job.id),
 		),
 	);
-	return { key: job.id, height: NODE.height, content };
+	return { key: job.id, height: NODE_SIZE.height, content };
 }
 
 // A node that stands for the neighbors of a job that are not drawn.
 function collapsedNode(key, counts, singular, plural) {
 	const states = COUNTED_STATES.filter(state => counts[state]);
 	const total = sum(states, state => counts[state]);
-	const figure = n => (counts.exact ? number(n) : `${number(Math.min(n, 1000))}+`);
+	const formatCount = n => (counts.exact ? formatNumber(n) : `${formatNumber(Math.min(n, 1000))}+`);
 	const content = h(
 		'div',
 		{ class: `node collapsed ${counts.dead ? 'dead' : 'neutral'}` },
-		h('b', null, `${figure(total)} more ${total === 1 ? singular : plural}`),
+		h('b', null, `${formatCount(total)} more ${total === 1 ? singular : plural}`),
 		states.map(state =>
 			h(
 				'span',
 				{ class: 'state' },
 				stateIcon(state === 'unfinished' ? 'waiting' : state),
-				`${figure(counts[state])} ${state}`,
+				`${formatCount(counts[state])} ${state}`,
 			),
 		),
 	);
-	return { key, height: NODE.height + LINE_HEIGHT * (states.length - 1), content };
+	return { key, height: NODE_SIZE.height + LINE_HEIGHT * (states.length - 1), content };
 }
 
 function nodesAndEdges(jobs, current) {
@@ -86,7 +86,7 @@ function nodesAndEdges(jobs, current) {
 function arrow({ from, to, points, member }, boxes) {
 	const [start, end] = [boxes.get(from), boxes.get(to)];
 	const direction = Math.sign(end.x - start.x);
-	const half = (direction * NODE.width) / 2;
+	const half = (direction * NODE_SIZE.width) / 2;
 	const tip = end.x - half;
 	const route = [start, ...points, end];
 	const curves = route.slice(1).map(({ x, y }, i) => {
@@ -118,13 +118,13 @@ export function graphPanel(job, jobs) {
 	const { nodes, edges } = nodesAndEdges(jobs, job.id);
 	const layout = layOut(nodes, edges);
 	if (!layout)
-		return panel({ heading }, empty('notice', 'The graph failed to load.', 'Reload the page.'));
+		return panel({ heading }, emptyState('notice', 'The graph failed to load.', 'Reload the page.'));
 	queueMicrotask(() => centerOnce(layout.boxes.get(job.id), layout.top));
 	return panel(
 		{
 			heading,
-			about: joined(
-				`${count(jobs.length, 'job')} shown`,
+			about: joinWithDots(
+				`${pluralize(jobs.length, 'job')} shown`,
 				jobs[0].partial && 'partial: the graph is too large to show in full',
 			),
 		},

@@ -1,72 +1,57 @@
 // The groups: first the blocked and paused ones, then the busiest, then all that match a filter.
 
-import { button } from './actions.js';
-import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
-import { call, callSeldom } from './api.js';
+import { actionButton } from './actions.js';
+import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
+import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
 import { fixButton, skipButton } from './fixes.js';
-import { ago, count, figure, number, secondsOf, span, when } from './format.js';
-import {
-	actionColumn,
-	badge,
-	empty,
-	field,
-	jobLink,
-	name,
-	orDash,
-	panel,
-	slots,
-	state,
-	table,
-	tally,
-	title,
-	toned,
-} from './parts.js';
+import { epochSeconds, formatAge, formatAgo, formatEstimate, formatNumber, pluralize, relativeTime } from './format.js';
+import { actionColumn, badge, colored, emptyState, field, jobLink, nameLabel, orDash, pageHeader, panel, slotMeter, stateCount, stateLabel, table } from './components.js';
 import { problemList } from './problems.js';
 import { rateInputs } from './queue.js';
 
-const MANY = 1000; // the server counts no further
-const MOST_ROWS = 200; // of the statement groups
-const MOST_BIGGEST = 20; // of the statement biggest_groups
-const MOST_BUSY = 6;
-const MOST_STUCK = 10;
-export const LATELY = 300; // seconds for which the completed jobs of groups and workers are counted
+const COUNT_LIMIT = 1000; // the server counts no further
+const MAX_ROWS = 200; // of the statement groups
+const MAX_BIGGEST_GROUPS = 20; // of the statement biggest_groups
+const MAX_BUSY_GROUPS = 6;
+const MAX_STUCK_GROUPS = 10;
+export const STATS_WINDOW_SECONDS = 300; // seconds for which the completed jobs of groups and workers are counted
 
 // The problems that are blocked or paused groups.
-export const stuck = problems =>
+export const stuckGroupProblems = problems =>
 	problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
 
 // The server leaves blocked and paused groups out of the age of the oldest ready job. Returns for
 // how many seconds such a group has held jobs of the queue, if that is longer. Otherwise null.
-export function heldFor(q, { at, problems }) {
-	const seconds = stuck(problems)
+export function secondsBlocked(q, { at, problems }) {
+	const seconds = stuckGroupProblems(problems)
 		.filter(p => p.queue === q.queue && p.waiting > 0 && p.began_at)
-		.map(p => secondsOf(at) - secondsOf(p.began_at));
+		.map(p => epochSeconds(at) - epochSeconds(p.began_at));
 	const longest = Math.max(...seconds);
 	return longest > (q.oldest ?? -Infinity) ? longest : null;
 }
 
 // Returns true if the history of the queue is long enough to count its completed jobs.
-export const keepsLately = q => q.keep_completed >= LATELY;
+export const retainsStatsWindow = q => q.keep_completed >= STATS_WINDOW_SECONDS;
 
 // The column for rows with "completed" and its accuracy "completed_is".
 export const completedColumn = style => ({
-	head: h('span', { title: `Average over the last ${span(LATELY)}` }, 'Completed/min'),
+	head: h('span', { title: `Average over the last ${formatAge(STATS_WINDOW_SECONDS)}` }, 'Completed/min'),
 	class: `num ${style}`,
 	cell: row =>
-		orDash(row.completed > 0 && figure((row.completed * 60) / LATELY, row.completed_is)),
+		orDash(row.completed > 0 && formatEstimate((row.completed * 60) / STATS_WINDOW_SECONDS, row.completed_is)),
 });
 
 // Asks for the groups of a queue that have the longest backlogs, or have lately completed most
 // jobs.
-export async function loadBusiest(queue) {
-	const [biggest, { rows: lately }] = await Promise.all([
-		callSeldom('biggest_groups', { queue }),
-		callSeldom('job_stats', { queue, per: 'group', period: LATELY }),
+export async function loadBusiestGroups(queue) {
+	const [biggest, { rows: recentStats }] = await Promise.all([
+		fetchCached('biggest_groups', { queue }),
+		fetchCached('job_stats', { queue, per: 'group', period: STATS_WINDOW_SECONDS }),
 	]);
 	const groups = new Map(biggest.rows.map(g => [g.group_key, g]));
-	const moreGroups = groups.size === MOST_BIGGEST;
-	for (const { key, completed, completed_is } of lately.filter(g => g.key)) {
+	const moreGroups = groups.size === MAX_BIGGEST_GROUPS;
+	for (const { key, completed, completed_is } of recentStats.filter(g => g.key)) {
 		// If the list is not whole, a group that it lacks may still have jobs.
 		if (groups.has(key) || !moreGroups)
 			groups.set(key, {
@@ -82,29 +67,29 @@ export async function loadBusiest(queue) {
 		(a, b) => b.ready - a.ready || (b.completed ?? 0) - (a.completed ?? 0),
 	);
 	return {
-		groups: sorted.slice(0, MOST_BIGGEST),
-		moreGroups: moreGroups || groups.size > MOST_BIGGEST,
+		groups: sorted.slice(0, MAX_BIGGEST_GROUPS),
+		moreGroups: moreGroups || groups.size > MAX_BIGGEST_GROUPS,
 		groupsAge: biggest.age,
-		lately,
+		recentStats,
 	};
 }
 
-function use(g, limit) {
+function slotUsage(g, limit) {
 	return [
-		slots('active', g.active, limit),
-		`${number(g.active)} / ${number(limit)} `,
-		g.state === 'full' && toned('warning', 'at limit'),
-		g.state === 'blocked' && toned('dead', 'blocked'),
+		slotMeter('active', g.active, limit),
+		`${formatNumber(g.active)} / ${formatNumber(limit)} `,
+		g.state === 'full' && colored('warning', 'at limit'),
+		g.state === 'blocked' && colored('dead', 'blocked'),
 	];
 }
 
-// The panel with the groups that loadBusiest() has found. "about" says of which queue they are.
+// The panel with the groups that loadBusiestGroups() has found. "about" says of which queue they are.
 // They are counted less often than the rest of the screen, so the panel says when.
-export function busiestGroups(q, { groups, groupsAge }, about) {
-	const counted = `counted ${ago(groupsAge)}`;
+export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
+	const counted = `counted ${formatAgo(groupsAge)}`;
 	const all =
 		!about &&
-		h('a', { class: 'link push', href: only('groups', { queue: q.queue }) }, 'All groups');
+		h('a', { class: 'link push', href: screenUrl('groups', { queue: q.queue }) }, 'All groups');
 	return (
 		groups.length > 0 &&
 		panel(
@@ -116,31 +101,31 @@ export function busiestGroups(q, { groups, groupsAge }, about) {
 						head: 'Group',
 						main: true,
 						cell: g =>
-							name(
+							nameLabel(
 								g.group_key,
-								queueAddress(q.queue, 'ready', { group_key: g.group_key }),
+								queueUrl(q.queue, 'ready', { group_key: g.group_key }),
 							),
 					},
 					{
 						head: 'Active / limit',
-						cell: g => use(g, g.concurrency ?? q.group_concurrency ?? 1),
+						cell: g => slotUsage(g, g.concurrency ?? q.group_concurrency ?? 1),
 					},
-					{ head: 'Waiting', class: 'num', cell: g => tally('ready', g.ready) },
+					{ head: 'Waiting', class: 'num', cell: g => stateCount('ready', g.ready) },
 					{
 						head: 'Oldest',
 						class: 'num wide',
-						cell: g => orDash(g.ready > 0 && span(g.oldest)),
+						cell: g => orDash(g.ready > 0 && formatAge(g.oldest)),
 					},
-					keepsLately(q) && completedColumn('wide'),
+					retainsStatsWindow(q) && completedColumn('wide'),
 				],
-				groups.slice(0, MOST_BUSY),
+				groups.slice(0, MAX_BUSY_GROUPS),
 				g => g.group_key,
 			),
 		)
 	);
 }
 
-function status(g) {
+function groupStatus(g) {
 	if (g.blocked) return badge('critical', g.paused ? 'Blocked and paused' : 'Blocked');
 	if (g.paused) return badge('notice', 'Paused', 'suspended');
 	if (g.state === 'full') return badge('warning', 'At limit', 'active');
@@ -150,10 +135,10 @@ function status(g) {
 		wait: ['delayed'],
 		ready: ['ready'],
 	}[g.state] ?? ['ready', 'Idle'];
-	return state(symbol, text);
+	return stateLabel(symbol, text);
 }
 
-function buttons(g) {
+function groupButtons(g) {
 	const { queue, group_key } = g;
 	const action = { values: { queue, group_key }, queue, style: 'plain' };
 	return [
@@ -170,7 +155,7 @@ function buttons(g) {
 			skipButton(queue, group_key, 'plain'),
 		],
 		g.paused &&
-			button('Resume', {
+			actionButton('Resume', {
 				...action,
 				call: 'resume_group',
 				done: g.blocked
@@ -179,16 +164,16 @@ function buttons(g) {
 			}),
 		!g.paused &&
 			!g.blocked &&
-			button('Pause', {
+			actionButton('Pause', {
 				...action,
 				call: 'pause_group',
 				done: `Group ${group_key} is paused.`,
 			}),
-		button('Edit', {
+		actionButton('Edit', {
 			...action,
 			call: 'alter_group',
-			ask: `Edit limits for group ${group_key}`,
-			yes: 'Save',
+			prompt: `Edit limits for group ${group_key}`,
+			confirmLabel: 'Save',
 			about: 'Leave a field empty to use the queue setting.',
 			done: `Updated group ${group_key}.`,
 			inputs: [
@@ -218,7 +203,7 @@ function buttons(g) {
 }
 
 // The last row of a queue says where its list continues.
-function more(rows, values) {
+function pagingFooter(rows, values) {
 	const { next } = rows.findLast(g => g.next) ?? {};
 	if (values.queue)
 		return (
@@ -228,13 +213,13 @@ function more(rows, values) {
 				null,
 				h(
 					'a',
-					{ class: 'button push', href: only('groups', { ...values, start_after: next }) },
+					{ class: 'button push', href: screenUrl('groups', { ...values, start_after: next }) },
 					'Next',
 				),
 			)
 		);
 	return (
-		(next || rows.length === MOST_ROWS) &&
+		(next || rows.length === MAX_ROWS) &&
 		h('footer', null, 'There may be more groups. Choose a queue to see all of them.')
 	);
 }
@@ -247,33 +232,33 @@ function groupTable(groups, at) {
 				head: 'Group',
 				main: true,
 				cell: g =>
-					name(g.group_key, queueAddress(g.queue, 'ready', { group_key: g.group_key })),
+					nameLabel(g.group_key, queueUrl(g.queue, 'ready', { group_key: g.group_key })),
 			},
 			{
 				head: 'Queue',
 				class: 'wide',
-				cell: g => name(g.queue, queueAddress(g.queue), 'link'),
+				cell: g => nameLabel(g.queue, queueUrl(g.queue), 'link'),
 			},
-			{ head: 'Status', cell: status },
+			{ head: 'Status', cell: groupStatus },
 			{
 				head: 'Jobs',
 				class: 'num',
 				cell: g =>
-					orDash(g.jobs > 0 && (g.jobs < MANY ? number(g.jobs) : `${number(MANY)}+`)),
+					orDash(g.jobs > 0 && (g.jobs < COUNT_LIMIT ? formatNumber(g.jobs) : `${formatNumber(COUNT_LIMIT)}+`)),
 			},
 			{
 				head: 'Active / limit',
 				class: 'apart wide',
-				cell: g => use({ active: g.active }, g.concurrency ?? 1),
+				cell: g => slotUsage({ active: g.active }, g.concurrency ?? 1),
 			},
 			{
 				head: 'First job',
 				class: 'wide',
 				cell: g => orDash(g.head_job_id && jobLink(g.head_job_id)),
 			},
-			{ head: 'Worker', class: 'optional', cell: g => orDash(name(g.worker)) },
-			{ head: 'Since', class: 'num optional', cell: g => orDash(when(g.wait_began_at, at)) },
-			actionColumn(buttons),
+			{ head: 'Worker', class: 'optional', cell: g => orDash(nameLabel(g.worker)) },
+			{ head: 'Since', class: 'num optional', cell: g => orDash(relativeTime(g.wait_began_at, at)) },
+			actionColumn(groupButtons),
 		],
 		groups,
 		g => JSON.stringify([g.queue, g.group_key]),
@@ -282,10 +267,10 @@ function groupTable(groups, at) {
 
 export default {
 	title: 'Groups',
-	right: 'reads',
+	requiredAccess: 'reads',
 	async load(query) {
-		const values = valuesOf(query);
-		const { rows } = await call('groups', values);
+		const values = parseQuery(query);
+		const { rows } = await fetchRows('groups', values);
 		// Without a choice, the busiest groups are those of the queue with the longest backlog in
 		// the list.
 		const queue =
@@ -295,37 +280,37 @@ export default {
 			rows,
 			queue,
 			...(queue && !values.begins && !values.state && !values.start_after
-				? await loadBusiest(queue)
+				? await loadBusiestGroups(queue)
 				: { groups: [] }),
 		};
 	},
 	draw(data, query) {
 		const { at, rows, queues, problems, queue } = data;
-		const values = valuesOf(query);
-		const all = stuck(problems).filter(p => p.queue === (values.queue || p.queue));
-		const held = all.filter(p => p.key);
+		const values = parseQuery(query);
+		const all = stuckGroupProblems(problems).filter(p => p.queue === (values.queue || p.queue));
+		const stuckGroups = all.filter(p => p.key);
 		const groups = rows.filter(g => g.group_key);
 		return [
-			title(at, 'Groups', 'jobs with the same group key run in order or share a limit'),
-			held.length > 0 &&
+			pageHeader(at, 'Groups', 'jobs with the same group key run in order or share a limit'),
+			stuckGroups.length > 0 &&
 				panel(
 					{
 						heading: 'Blocked and paused',
 						about:
-							held.length > MOST_STUCK
-								? `the ${MOST_STUCK} worst`
-								: count(held.length, 'group', all.length > held.length),
+							stuckGroups.length > MAX_STUCK_GROUPS
+								? `the ${MAX_STUCK_GROUPS} worst`
+								: pluralize(stuckGroups.length, 'group', all.length > stuckGroups.length),
 					},
-					problemList(held.slice(0, MOST_STUCK), data),
+					problemList(stuckGroups.slice(0, MAX_STUCK_GROUPS), data),
 				),
-			busiestGroups(queues.find(q => q.queue === queue) ?? { queue }, data, [
+			busiestGroupsPanel(queues.find(q => q.queue === queue) ?? { queue }, data, [
 				'in ',
-				name(queue, queue && queueAddress(queue)),
+				nameLabel(queue, queue && queueUrl(queue)),
 			]),
 			h(
 				'section',
 				{ class: 'panel', 'data-key': 'groups' },
-				chooseQueue(
+				queueFilterForm(
 					'groups',
 					queues,
 					values.queue,
@@ -344,12 +329,12 @@ export default {
 				),
 				groups.length > 0
 					? groupTable(groups, at)
-					: empty(
+					: emptyState(
 							'ready',
 							'No matching groups.',
 							'To add a job to a group, enqueue it with a group key.',
 						),
-				more(rows, values),
+				pagingFooter(rows, values),
 			),
 		];
 	},

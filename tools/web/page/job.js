@@ -1,41 +1,18 @@
 // One job: why it waits, its children, what it has done and when, and its data.
 
-import { button, copyButton } from './actions.js';
-import { queueAddress } from './addresses.js';
-import { call, callIfAllowed, who } from './api.js';
-import { childPanel, childrenReason, liveChildren, moreChildren } from './children.js';
+import { actionButton, copyButton } from './actions.js';
+import { queueUrl } from './urls.js';
+import { fetchIfAllowed, fetchRows, session } from './api.js';
+import { childPanel, childrenReason, countUnfinishedChildren, hasMoreChildren } from './children.js';
 import { h } from './dom.js';
-import { ABOUT, enqueued, fixButton, fixCommand, idsOf, skipButton } from './fixes.js';
-import {
-	clock,
-	count,
-	inFull,
-	listed,
-	moment,
-	number,
-	sentence,
-	timeOfDay,
-	when,
-} from './format.js';
+import { CONFIRMATION_TEXT, enqueuedMessage, fixButton, fixCommand, parseJobIds, skipButton } from './fixes.js';
+import { formatList, formatNumber, formatTime, formatTimestamp, pluralize, relativeTime, renderMessage, timeElement, timeOfDay } from './format.js';
 import { loadLayout } from './graph-layout.js';
 import { graphPanel, hasGraph } from './graph.js';
 import { FINISHED, STARTABLE, WAITING } from './jobs.js';
-import {
-	actions,
-	badge,
-	code,
-	crumb,
-	empty,
-	faint,
-	joined,
-	panel,
-	reason,
-	state,
-	title,
-	toned,
-} from './parts.js';
-import { HIDDEN } from './secrets.js';
-import { MOST_PARTS, timelinePanel } from './timeline.js';
+import { badge, breadcrumb, buttonGroup, code, colored, emptyState, faint, joinWithDots, pageHeader, panel, reasonRow, stateLabel } from './components.js';
+import { MASK } from './secrets.js';
+import { MAX_TIMELINE_ENTRIES, timelinePanel } from './timeline.js';
 
 // Other parts of the screen show what these reasons say.
 const SHOWN_ELSEWHERE = [
@@ -46,7 +23,7 @@ const SHOWN_ELSEWHERE = [
 	'last_dequeue',
 	'dependencies',
 ];
-const CALLS = {
+const ENDPOINTS = {
 	job: 'job',
 	reasons: 'explain_job',
 	timeline: 'timeline',
@@ -54,24 +31,24 @@ const CALLS = {
 	log: 'job_log',
 	graph: 'graph',
 };
-const MOST_ERRORS = 3;
-const MOST_RESULTS = 20;
-let revealed = null; // the job whose secrets are shown
+const MAX_ERRORS = 3;
+const MAX_RESULTS = 20;
+let revealedJobId = null; // the job whose secrets are shown
 
 // A text of a job, with a button in place of each hidden value.
-function revealable(text, job) {
-	if (revealed === job.id) return text;
-	const act = () => {
-		revealed = job.id;
+function withRevealButtons(text, job) {
+	if (revealedJobId === job.id) return text;
+	const onAction = () => {
+		revealedJobId = job.id;
 	};
-	const show = () => h('button', { type: 'button', class: 'reveal', act }, 'Show');
-	return text.split(HIDDEN).map((part, i) => [i > 0 && show(), part]);
+	const show = () => h('button', { type: 'button', class: 'reveal', onAction }, 'Show');
+	return text.split(MASK).map((part, i) => [i > 0 && show(), part]);
 }
 
 // The data of the screen with its secrets.
 function unmasked(data) {
 	const rows = key => [key, data[key].map(row => ({ ...row, ...row.unmasked }))];
-	return { ...data, ...Object.fromEntries(Object.keys(CALLS).map(rows)) };
+	return { ...data, ...Object.fromEntries(Object.keys(ENDPOINTS).map(rows)) };
 }
 
 // Marks a text that has reached the length at which its statement truncates it.
@@ -79,7 +56,7 @@ const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === l
 
 const openNewJob = id => {
 	location.hash = `#job/${id}`;
-	return enqueued(id);
+	return enqueuedMessage(id);
 };
 
 // The payload is text all the way, so the numbers in it stay as they are.
@@ -93,64 +70,64 @@ const payloadInput = job => ({
 });
 
 // The buttons for the job itself. If it blocks its group, its reason has the one that retries it.
-function buttons(job, { at, reasons, children }) {
-	const { id, queue, state: now } = job;
+function jobButtons(job, { at, reasons, children }) {
+	const { id, queue, state: jobState } = job;
 	const action = { queue, values: { queue, job_ids: [id] } };
-	const waits = WAITING.includes(now);
-	const retry = now === 'dead' &&
+	const isWaiting = WAITING.includes(jobState);
+	const retry = jobState === 'dead' &&
 		!reasons.some(r => r.fix_function === 'unblock_group') && {
 			...action,
 			call: 'redrive',
 			values: { ...action.values, outdated: job.outdated },
-			ask: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
+			prompt: job.outdated ? `Job ${id} is outdated. Retry it anyway?` : null,
 			about: 'It was cancelled, is past its expiration time, or was superseded by a newer job.',
 			done: 'Job requeued.',
 		};
-	const live = liveChildren(children);
-	const counted = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
-	const andChildren = moreChildren(children) ? ' and its children' : counted;
-	return actions(
-		retry && button('Retry', { ...retry, style: 'primary', icon: 'retry' }),
-		FINISHED.includes(now) &&
-			button('Run again', {
+	const live = countUnfinishedChildren(children);
+	const counted = live > 0 ? ` and ${formatNumber(live)} ${live === 1 ? 'child' : 'children'}` : '';
+	const andChildren = hasMoreChildren(children) ? ' and its children' : counted;
+	return buttonGroup(
+		retry && actionButton('Retry', { ...retry, style: 'primary', icon: 'retry' }),
+		FINISHED.includes(jobState) &&
+			actionButton('Run again', {
 				call: 'rerun',
 				queue,
 				values: { job_id: id },
 				icon: 'retry',
 				done: openNewJob,
-				ask: `Run job ${id} again?`,
+				prompt: `Run job ${id} again?`,
 				about: 'This enqueues a copy of the job, which starts from the beginning.',
 				inputs:
-					who.payloads && job.payload === null
+					session.payloads && job.payload === null
 						? [{ ...payloadInput(job), hint: 'JSON (the original was not retained)' }]
 						: null,
 			}),
-		STARTABLE.includes(now) &&
-			button('Run now', {
+		STARTABLE.includes(jobState) &&
+			actionButton('Run now', {
 				...action,
 				call: 'run_now',
 				icon: 'play',
-				ask: `Run job ${id} now?`,
-				about: ABOUT.run_now,
+				prompt: `Run job ${id} now?`,
+				about: CONFIRMATION_TEXT.run_now,
 				done: 'The job is now ready to run.',
 			}),
-		waits &&
-			button('Reschedule', {
+		isWaiting &&
+			actionButton('Reschedule', {
 				call: 'alter_job',
 				values: { job_id: id },
 				queue,
-				ask: `Reschedule job ${id}`,
+				prompt: `Reschedule job ${id}`,
 				about:
-					now === 'suspended'
+					jobState === 'suspended'
 						? 'This job is suspended, so you can only change its priority.'
 						: job.group_key && 'A delayed job loses its position in its group.',
-				yes: 'Save',
+				confirmLabel: 'Save',
 				done: 'Job rescheduled.',
 				inputs: [
-					now !== 'suspended' && {
+					jobState !== 'suspended' && {
 						label: 'Not before',
 						name: 'run_at',
-						value: inFull(job.run_at ?? at),
+						value: formatTimestamp(job.run_at ?? at),
 					},
 					{
 						label: 'Priority',
@@ -161,39 +138,39 @@ function buttons(job, { at, reasons, children }) {
 					},
 				].filter(Boolean),
 			}),
-		who.payloads &&
-			(waits || now === 'dead') &&
-			button('Edit payload', {
+		session.payloads &&
+			(isWaiting || jobState === 'dead') &&
+			actionButton('Edit payload', {
 				call: 'alter_job',
 				values: { job_id: id },
 				queue,
-				ask: `Edit the payload of job ${id}`,
+				prompt: `Edit the payload of job ${id}`,
 				about: 'Saving overwrites the current payload.',
-				yes: 'Save',
+				confirmLabel: 'Save',
 				done: 'Payload saved.',
 				inputs: [payloadInput(job)],
-				also: retry && { ...retry, label: 'Save and retry' },
+				followUp: retry && { ...retry, label: 'Save and retry' },
 			}),
-		waits || now === 'active'
-			? button(`Cancel job${andChildren}`, {
+		isWaiting || jobState === 'active'
+			? actionButton(`Cancel job${andChildren}`, {
 					...action,
 					call: 'cancel',
 					style: 'danger',
 					icon: 'cancelled',
-					ask: `Cancel job ${id}${andChildren}?`,
-					about: ABOUT.cancel,
-					no: 'Keep it',
+					prompt: `Cancel job ${id}${andChildren}?`,
+					about: CONFIRMATION_TEXT.cancel,
+					cancelLabel: 'Keep it',
 					done:
-						now === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
+						jobState === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
 				})
-			: button('Delete', {
+			: actionButton('Delete', {
 					...action,
 					call: 'delete_jobs',
 					style: 'danger',
 					icon: 'trash',
-					ask: `Delete job ${id}?`,
-					about: ABOUT.delete,
-					no: 'Keep it',
+					prompt: `Delete job ${id}?`,
+					about: CONFIRMATION_TEXT.delete,
+					cancelLabel: 'Keep it',
 					done: 'Job deleted.',
 				}),
 	);
@@ -201,39 +178,39 @@ function buttons(job, { at, reasons, children }) {
 
 // The first row has the state and all that no button changes. Each other reason has a row of its
 // own.
-function why(job, { reasons, children }) {
-	const ofChildren = childrenReason(job, children, reasons);
-	const isOwn = r =>
-		['redrive', 'run_now'].includes(r.fix_function) && idsOf(r.fix_arguments).join() === job.id;
+function explanationRows(job, { reasons, children }) {
+	const childSummary = childrenReason(job, children, reasons);
+	const targetsThisJob = r =>
+		['redrive', 'run_now'].includes(r.fix_function) && parseJobIds(r.fix_arguments).join() === job.id;
 	// The children's summary covers neither other dead dependencies nor uncounted children.
 	const deadChildren = children.flatMap(c => c.dead ?? []).map(child => child.id);
 	const isSummarized = r =>
 		['dependency', 'stuck'].includes(r.kind) &&
-		(r.fix_function !== 'redrive' || deadChildren.includes(idsOf(r.fix_arguments)[0]));
+		(r.fix_function !== 'redrive' || deadChildren.includes(parseJobIds(r.fix_arguments)[0]));
 	const [first, ...rest] = reasons.filter(
-		r => !SHOWN_ELSEWHERE.includes(r.kind) && !(ofChildren && isSummarized(r)),
+		r => !SHOWN_ELSEWHERE.includes(r.kind) && !(childSummary && isSummarized(r)),
 	);
 	const fixes = rest.filter(
-		r => r.command || r.kind === 'indirect_dependency' || (r.fix_function && !isOwn(r)),
+		r => r.command || r.kind === 'indirect_dependency' || (r.fix_function && !targetsThisJob(r)),
 	);
-	const facts = rest.filter(r => !fixes.includes(r) && !(isOwn(r) && r.kind === 'dead'));
+	const facts = rest.filter(r => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'));
 	return [
-		ofChildren ||
+		childSummary ||
 			(first &&
-				reason(
+				reasonRow(
 					job.state,
-					sentence(first.message),
-					facts.map(r => [sentence(r.message), ' ']),
+					renderMessage(first.message),
+					facts.map(r => [renderMessage(r.message), ' ']),
 				)),
 		fixes.map((r, i) =>
-			reason(
+			reasonRow(
 				'warning',
-				sentence(r.message),
+				renderMessage(r.message),
 				fixCommand(r),
-				actions(
+				buttonGroup(
 					fixButton(
 						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },
-						i === 0 && !ofChildren ? 'primary' : '',
+						i === 0 && !childSummary ? 'primary' : '',
 					),
 					r.fix_function === 'unblock_group' && skipButton(job.queue, job.group_key),
 				),
@@ -242,27 +219,27 @@ function why(job, { reasons, children }) {
 	];
 }
 
-function details(job, { at, timeline }) {
+function detailsPanel(job, { at, timeline }) {
 	const time = value =>
-		value && [moment(value), ' ', h('span', { class: 'faint whole' }, when(value, at))];
+		value && [timeElement(value), ' ', h('span', { class: 'faint whole' }, relativeTime(value, at))];
 	const worker = job.worker ?? timeline.findLast(part => part.kind === 'attempt')?.worker;
 	const facts = {
-		Queue: h('a', { class: 'link', href: queueAddress(job.queue) }, job.queue),
+		Queue: h('a', { class: 'link', href: queueUrl(job.queue) }, job.queue),
 		Group:
 			job.group_key &&
 			h(
 				'a',
 				{
 					class: 'link',
-					href: queueAddress(job.queue, 'all', { group_key: job.group_key }),
+					href: queueUrl(job.queue, 'all', { group_key: job.group_key }),
 				},
 				job.group_key,
 			),
-		'Unique key': job.unique_key && code(revealable(job.unique_key, job)),
+		'Unique key': job.unique_key && code(withRevealButtons(job.unique_key, job)),
 		Attempts: job.attempt !== null && `${job.attempt} of ${job.max_attempts} used`,
 		Crashes: job.crashes > 0 && `${job.crashes} in a row`,
 		Priority: job.priority !== null && String(job.priority),
-		Cost: job.cost !== 1 && number(job.cost),
+		Cost: job.cost !== 1 && formatNumber(job.cost),
 		Enqueued: time(job.enqueued_at),
 		[job.state === 'suspended' ? 'Times out' : 'Starts']: time(job.run_at),
 		Started: time(job.started_at),
@@ -273,7 +250,7 @@ function details(job, { at, timeline }) {
 		Deadline: time(job.deadline_at),
 		Expires: time(job.expires_at),
 		Progress:
-			job.progress && code([revealable(job.progress, job), ellipsis(job, 'progress', 1000)]),
+			job.progress && code([withRevealButtons(job.progress, job), ellipsis(job, 'progress', 1000)]),
 	};
 	return panel(
 		{ heading: 'Details' },
@@ -299,20 +276,20 @@ function jsonPanel(heading, column, job) {
 			{ tabindex: '0' },
 			parts.map((part, i) =>
 				i % 2 && part.endsWith(':')
-					? h('span', { class: 'member' }, revealable(part, job))
-					: revealable(part, job),
+					? h('span', { class: 'member' }, withRevealButtons(part, job))
+					: withRevealButtons(part, job),
 			),
 		),
 	);
 }
 
 // The result of spawn() is a long list of ids.
-const brief = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
+const abbreviateIds = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
 
 function stepResults(job, timeline) {
 	const all = timeline.filter(part => part.result);
-	const parts = all.slice(-MOST_RESULTS);
-	const partial = all.length > parts.length || timeline.length === MOST_PARTS;
+	const parts = all.slice(-MAX_RESULTS);
+	const partial = all.length > parts.length || timeline.length === MAX_TIMELINE_ENTRIES;
 	return (
 		parts.length > 0 &&
 		panel(
@@ -327,8 +304,8 @@ function stepResults(job, timeline) {
 					h(
 						'li',
 						null,
-						state(part.kind === 'step' ? 'completed' : 'suspended', part.name),
-						code(revealable(brief(part.result + ellipsis(part, 'result', 120)), job)),
+						stateLabel(part.kind === 'step' ? 'completed' : 'suspended', part.name),
+						code(withRevealButtons(abbreviateIds(part.result + ellipsis(part, 'result', 120)), job)),
 					),
 				),
 			),
@@ -341,39 +318,39 @@ function errorPanels(job, timeline) {
 	const errors = new Map();
 	for (const attempt of timeline.filter(part => part.error).reverse())
 		errors.set(attempt.error, [attempt, ...(errors.get(attempt.error) ?? [])]);
-	return [...errors].slice(0, MOST_ERRORS).map(([error, attempts], i) => {
+	return [...errors].slice(0, MAX_ERRORS).map(([error, attempts], i) => {
 		const numbers = attempts.filter(a => a.attempt > 0).map(a => String(a.attempt));
 		const which =
 			numbers.length === 0
 				? 'before a manual retry'
 				: `${numbers.length > 1 ? 'in attempts' : 'in attempt'} ` +
-					`${listed(numbers, 4)}`;
+					`${formatList(numbers, 4)}`;
 		const [first, ...lines] = error.split(/(?<=\n)/);
 		return panel(
 			{
 				heading: ['Error', 'Earlier error', 'Older error'][i],
-				about: joined(
-					`${which}, at ${clock(attempts.at(-1).finished_at)}`,
-					timeline.length === MOST_PARTS && 'recent attempts only',
-					i === MOST_ERRORS - 1 && errors.size > MOST_ERRORS && 'older errors not shown',
+				about: joinWithDots(
+					`${which}, at ${formatTime(attempts.at(-1).finished_at)}`,
+					timeline.length === MAX_TIMELINE_ENTRIES && 'recent attempts only',
+					i === MAX_ERRORS - 1 && errors.size > MAX_ERRORS && 'older errors not shown',
 				),
 				aside: copyButton(error),
 			},
 			h(
 				'pre',
 				{ tabindex: '0' },
-				toned('dead', revealable(first, job)),
+				colored('dead', withRevealButtons(first, job)),
 				lines.map(line =>
 					/^\s+(File "|at )/.test(line)
-						? h('span', { class: 'frame' }, revealable(line, job))
-						: revealable(line, job),
+						? h('span', { class: 'frame' }, withRevealButtons(line, job))
+						: withRevealButtons(line, job),
 				),
 			),
 		);
 	});
 }
 
-const LEVELS = {
+const LOG_LEVEL_TONES = {
 	error: 'dead',
 	fatal: 'dead',
 	critical: 'dead',
@@ -388,16 +365,16 @@ function logPanel(job, lines) {
 			.map(column => line[column] + ellipsis(line, column, 2000))
 			.join(' ');
 	const level = ({ level: word }) =>
-		Object.hasOwn(LEVELS, word) ? toned(LEVELS[word], word) : faint(word);
+		Object.hasOwn(LOG_LEVEL_TONES, word) ? colored(LOG_LEVEL_TONES[word], word) : faint(word);
 	return (
 		lines.length > 0 &&
 		panel(
 			{
 				heading: 'Log',
 				about: lines[0].more
-					? `up to line ${number(lines.at(-1).line_no)}; later lines are not shown`
+					? `up to line ${formatNumber(lines.at(-1).line_no)}; later lines are not shown`
 					: `${lines[0].line_no > 1 ? 'the last ' : ''}` +
-						`${count(lines.length, 'line')}, all attempts`,
+						`${pluralize(lines.length, 'line')}, all attempts`,
 				aside: copyButton(
 					lines.map(line => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
 				),
@@ -409,12 +386,12 @@ function logPanel(job, lines) {
 					h(
 						'li',
 						{ 'data-key': line.line_no },
-						moment(
+						timeElement(
 							line.at,
 							timeOfDay(line.at) + new Date(line.at).toISOString().slice(19, 23),
 						),
 						level(line),
-						h('span', null, revealable(text(line), job)),
+						h('span', null, withRevealButtons(text(line), job)),
 					),
 				),
 			),
@@ -427,16 +404,16 @@ export default {
 	menu: 'overview',
 	async load(job_id) {
 		const answers = await Promise.all(
-			Object.values(CALLS).map(name =>
-				(name === 'job' ? call : callIfAllowed)(name, { job_id }),
+			Object.values(ENDPOINTS).map(name =>
+				(name === 'job' ? fetchRows : fetchIfAllowed)(name, { job_id }),
 			),
 		);
-		const data = Object.fromEntries(Object.keys(CALLS).map((key, i) => [key, answers[i].rows]));
+		const data = Object.fromEntries(Object.keys(ENDPOINTS).map((key, i) => [key, answers[i].rows]));
 		if (hasGraph(data.graph)) await loadLayout();
 		return data;
 	},
 	draw(loaded, id) {
-		const data = revealed === loaded.job[0]?.id ? unmasked(loaded) : loaded;
+		const data = revealedJobId === loaded.job[0]?.id ? unmasked(loaded) : loaded;
 		const {
 			at,
 			job: [job],
@@ -447,11 +424,11 @@ export default {
 		} = data;
 		if (!job) {
 			return [
-				title(at, `Job ${id}`),
+				pageHeader(at, `Job ${id}`),
 				h(
 					'section',
 					{ class: 'panel' },
-					empty(
+					emptyState(
 						'search',
 						'Job not found.',
 						'It was deleted or is no longer retained, or you lack the read privilege.',
@@ -460,14 +437,14 @@ export default {
 			];
 		}
 		return [
-			title(
+			pageHeader(
 				at,
 				[
-					crumb(job.queue ?? 'no queue', queueAddress(job.queue)),
+					breadcrumb(job.queue ?? 'no queue', queueUrl(job.queue)),
 					job.name ?? `Job ${job.id}`,
 				],
 				[job.name && h('code', { class: 'quiet' }, job.id), badge(job.state)],
-				buttons(job, data),
+				jobButtons(job, data),
 			),
 			h(
 				'div',
@@ -478,7 +455,7 @@ export default {
 					h(
 						'section',
 						{ class: 'panel', 'data-key': 'why' },
-						why(job, data),
+						explanationRows(job, data),
 						childPanel(children),
 					),
 					graphPanel(job, graph),
@@ -488,8 +465,8 @@ export default {
 				h(
 					'div',
 					{ class: 'stack' },
-					details(job, data),
-					who.payloads
+					detailsPanel(job, data),
+					session.payloads
 						? jsonPanel('Payload', 'payload', job)
 						: panel({ heading: 'Payload', about: 'Payloads are hidden.' }),
 					job.headers !== '{}' && jsonPanel('Headers', 'headers', job),

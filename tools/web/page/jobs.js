@@ -1,53 +1,39 @@
 // The jobs of a queue by state, page by page, and what one can do with those that are selected.
 
-import { button } from './actions.js';
-import { only, queueAddress } from './addresses.js';
-import { call, offers, who } from './api.js';
+import { actionButton } from './actions.js';
+import { queueUrl, screenUrl } from './urls.js';
+import { fetchRows, isActionAvailable, session } from './api.js';
 import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
-import { ABOUT, retried, runsNow } from './fixes.js';
-import { capital, count, duration, moment, number, secondsOf, when } from './format.js';
-import { noHistory } from './names.js';
-import {
-	code,
-	empty,
-	faint,
-	field,
-	jobLink,
-	jobName,
-	name,
-	onPhone,
-	orDash,
-	state as stateName,
-	stateIcon,
-	table,
-	toned,
-} from './parts.js';
+import { CONFIRMATION_TEXT, promotedMessage, retriedMessage } from './fixes.js';
+import { capitalize, epochSeconds, formatDuration, formatNumber, pluralize, relativeTime, timeElement } from './format.js';
+import { noHistoryNotice } from './name-stats.js';
+import { code, colored, emptyState, faint, field, jobLink, jobName, mobileOnly, nameLabel, orDash, stateIcon, stateLabel, table } from './components.js';
 import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
 export const STARTABLE = ['delayed', 'pending']; // a suspended job would only repeat its wait
-const HELD = ['pending', 'suspended']; // the states in which a job waits for more than a time
-const MANY = 100; // the statement waits counts no further
-const selected = new Set();
+const BLOCKED_STATES = ['pending', 'suspended']; // the states in which a job waits for more than a time
+const COUNT_LIMIT = 100; // the statement waits counts no further
+const selectedIds = new Set();
 
 // The last column for each state: its head, and the time that it shows.
-const TIMES = {
-	all: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
-	ready: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
-	delayed: ['Starts', (job, at) => when(job.run_at, at)],
-	pending: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
-	suspended: ['Times out', (job, at) => orDash(when(job.run_at, at))],
-	active: ['Started', (job, at) => when(job.started_at, at)],
-	completed: ['Completed', job => moment(job.finished_at)],
-	cancelled: ['Cancelled', job => moment(job.finished_at)],
-	expired: ['Expired', job => moment(job.finished_at)],
-	dead: ['Failed', job => moment(job.finished_at)],
+const TIME_COLUMNS = {
+	all: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
+	ready: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
+	delayed: ['Starts', (job, at) => relativeTime(job.run_at, at)],
+	pending: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
+	suspended: ['Times out', (job, at) => orDash(relativeTime(job.run_at, at))],
+	active: ['Started', (job, at) => relativeTime(job.started_at, at)],
+	completed: ['Completed', job => timeElement(job.finished_at)],
+	cancelled: ['Cancelled', job => timeElement(job.finished_at)],
+	expired: ['Expired', job => timeElement(job.finished_at)],
+	dead: ['Failed', job => timeElement(job.finished_at)],
 };
 
 // Converts the filters in the URL to arguments for the list_jobs statement.
-const filterOf = (queue, state, { name, group_key, error_kind, has }) => ({
+const buildFilter = (queue, state, { name, group_key, error_kind, has }) => ({
 	queue,
 	state,
 	name,
@@ -59,18 +45,18 @@ const filterOf = (queue, state, { name, group_key, error_kind, has }) => ({
 // Asks for a page of jobs, and for what those wait that are pending or suspended.
 export async function loadJobs(queue, state, values) {
 	const { start_after } = values;
-	const { rows } = await call('list_jobs', { ...filterOf(queue, state, values), start_after });
-	if (!HELD.includes(state)) return rows;
-	const waits = await call('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
+	const { rows } = await fetchRows('list_jobs', { ...buildFilter(queue, state, values), start_after });
+	if (!BLOCKED_STATES.includes(state)) return rows;
+	const waits = await fetchRows('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
 	return rows.map(job => ({ ...job, waits: waits.rows.find(w => w.id === job.id) }));
 }
 
-function waitsFor({ signals, jobs, dead, first_job, open }) {
-	const others = jobs < MANY ? count(jobs, 'job') : `${MANY}+ jobs`;
+function describeWait({ signals, jobs, dead, first_job, open }) {
+	const others = jobs < COUNT_LIMIT ? pluralize(jobs, 'job') : `${COUNT_LIMIT}+ jobs`;
 	const parts = [
-		signals && ['signal ', name(signals.join(' or '), null, 'mono')],
+		signals && ['signal ', nameLabel(signals.join(' or '), null, 'mono')],
 		jobs > 0 && (jobs === 1 ? ['job ', jobLink(first_job)] : others),
-		dead && toned('dead', jobs === 1 ? 'which is dead' : 'some are dead'),
+		dead && colored('dead', jobs === 1 ? 'which is dead' : 'some are dead'),
 		open && 'its batch to close',
 	].filter(Boolean);
 	return orDash(parts.length > 0 && parts.map((part, i) => [i > 0 && ', ', part]));
@@ -80,54 +66,54 @@ function checkbox(label, ids) {
 	return h('input', {
 		type: 'checkbox',
 		'aria-label': label,
-		checked: ids.every(id => selected.has(id)),
-		act: box => ids.forEach(id => selected[box.checked ? 'add' : 'delete'](id)),
+		checked: ids.every(id => selectedIds.has(id)),
+		onAction: box => ids.forEach(id => selectedIds[box.checked ? 'add' : 'delete'](id)),
 	});
 }
 
 // The buttons for the selected jobs. Each one acts on those for which it makes sense.
 function selectedButtons(queue, found) {
-	const make = (method, states, verb, done, more) => {
+	const makeButton = (method, states, verb, done, more) => {
 		const job_ids = found
-			.filter(job => selected.has(job.id) && states.includes(job.state))
+			.filter(job => selectedIds.has(job.id) && states.includes(job.state))
 			.filter(job => method !== 'redrive' || !job.outdated)
 			.map(job => job.id);
-		const label = `${verb} ${count(job_ids.length, 'job')}${method === 'run_now' ? ' now' : ''}`;
+		const label = `${verb} ${pluralize(job_ids.length, 'job')}${method === 'run_now' ? ' now' : ''}`;
 		return (
 			job_ids.length > 0 &&
-			button(label, {
+			actionButton(label, {
 				call: method,
 				values: { queue, job_ids, states },
 				queue,
-				ask: more.about && `${label}?`,
+				prompt: more.about && `${label}?`,
 				...more,
 				done: n => {
-					selected.clear();
+					selectedIds.clear();
 					return done(n);
 				},
 			})
 		);
 	};
-	const danger = { style: 'danger', no: 'Keep them' };
-	const active = found.some(job => selected.has(job.id) && job.state === 'active');
+	const danger = { style: 'danger', cancelLabel: 'Keep them' };
+	const active = found.some(job => selectedIds.has(job.id) && job.state === 'active');
 	const cancelled = n =>
-		`Cancelled ${count(n, 'job')}.${active ? ' Active jobs run until their handlers stop.' : ''}`;
-	const deleted = n => `Deleted ${count(n, 'job')}.`;
+		`Cancelled ${pluralize(n, 'job')}.${active ? ' Active jobs run until their handlers stop.' : ''}`;
+	const deleted = n => `Deleted ${pluralize(n, 'job')}.`;
 	return h(
 		'div',
 		{ class: 'actions push' },
-		h('b', null, `${number(selected.size)} selected`),
-		make('redrive', ['dead'], 'Retry', retried, { style: 'primary', icon: 'retry' }),
-		make('run_now', STARTABLE, 'Run', runsNow, { icon: 'play', about: ABOUT.run_now }),
-		make('cancel', [...WAITING, 'active'], 'Cancel', cancelled, {
+		h('b', null, `${formatNumber(selectedIds.size)} selected`),
+		makeButton('redrive', ['dead'], 'Retry', retriedMessage, { style: 'primary', icon: 'retry' }),
+		makeButton('run_now', STARTABLE, 'Run', promotedMessage, { icon: 'play', about: CONFIRMATION_TEXT.run_now }),
+		makeButton('cancel', [...WAITING, 'active'], 'Cancel', cancelled, {
 			...danger,
 			icon: 'cancelled',
-			about: ABOUT.cancel,
+			about: CONFIRMATION_TEXT.cancel,
 		}),
-		make('delete_jobs', [...WAITING, ...FINISHED, 'dead'], 'Delete', deleted, {
+		makeButton('delete_jobs', [...WAITING, ...FINISHED, 'dead'], 'Delete', deleted, {
 			...danger,
 			icon: 'trash',
-			about: ABOUT.delete,
+			about: CONFIRMATION_TEXT.delete,
 		}),
 	);
 }
@@ -148,24 +134,24 @@ function matchingButtons(queue, state, values) {
 			queues: [queue],
 			state,
 			description: conditions.filter(Boolean).join(', '),
-			pages: () => matchingJobs([filterOf(queue, state, values)]),
+			pages: () => matchingJobs([buildFilter(queue, state, values)]),
 		}),
 	);
 }
 
-function filters(queue, state, values) {
+function filterForm(queue, state, values) {
 	const input = (label, key, more) => field(label, { name: key, value: values[key], ...more });
 	return h(
 		'form',
 		{
 			'data-own': location.hash,
-			send: form => {
-				location.hash = queueAddress(queue, state, Object.fromEntries(new FormData(form)));
+			onSubmit: form => {
+				location.hash = queueUrl(queue, state, Object.fromEntries(new FormData(form)));
 			},
 		},
 		input('Name', 'name'),
 		input('Group', 'group_key'),
-		who.payloads && input('Payload contains', 'has'),
+		session.payloads && input('Payload contains', 'has'),
 		values.error_kind && input('Error', 'error_kind'),
 		h('button', { class: 'button' }, 'Find'),
 	);
@@ -174,14 +160,14 @@ function filters(queue, state, values) {
 // The table of some jobs of a queue. Without a queue, they are of any, and cannot be selected.
 export function jobTable(jobs, state, at, queue) {
 	const some = key => jobs.some(job => job[key]);
-	const [head, time] = TIMES[state];
-	const held = HELD.includes(state);
+	const [head, time] = TIME_COLUMNS[state];
+	const isBlocked = BLOCKED_STATES.includes(state);
 	const suspended = state === 'suspended';
-	const since = job => job.waits.since && when(job.waits.since, at);
+	const since = job => job.waits.since && relativeTime(job.waits.since, at);
 	return table(
-		`${capital(state)} jobs`,
+		`${capitalize(state)} jobs`,
 		[
-			queue && offers('cancel', queue) && {
+			queue && isActionAvailable('cancel', queue) && {
 				head: checkbox(
 					'Select all on this page',
 					jobs.map(job => job.id),
@@ -196,20 +182,20 @@ export function jobTable(jobs, state, at, queue) {
 			},
 			{
 				head: 'Name',
-				cell: job => [orDash(jobName(job.name)), held && onPhone(waitsFor(job.waits))],
+				cell: job => [orDash(jobName(job.name)), isBlocked && mobileOnly(describeWait(job.waits))],
 			},
 			!queue && {
 				head: 'Queue',
 				class: 'wide',
-				cell: job => name(job.queue, queueAddress(job.queue), 'link'),
+				cell: job => nameLabel(job.queue, queueUrl(job.queue), 'link'),
 			},
-			state === 'all' && { head: 'State', cell: job => stateName(job.state) },
-			held && { head: 'Waiting for', class: 'wide', cell: job => waitsFor(job.waits) },
+			state === 'all' && { head: 'State', cell: job => stateLabel(job.state) },
+			isBlocked && { head: 'Waiting for', class: 'wide', cell: job => describeWait(job.waits) },
 			suspended && { head: 'Since', class: 'num', cell: job => orDash(since(job)) },
 			some('group_key') && {
 				head: 'Group',
 				class: 'wide',
-				cell: job => orDash(name(job.group_key)),
+				cell: job => orDash(nameLabel(job.group_key)),
 			},
 			{
 				head: 'Attempts',
@@ -219,21 +205,21 @@ export function jobTable(jobs, state, at, queue) {
 			state === 'active' && {
 				head: 'Worker',
 				class: 'apart wide',
-				cell: job => orDash(name(job.worker)),
+				cell: job => orDash(nameLabel(job.worker)),
 			},
 			state === 'completed' && {
 				head: 'Run time',
 				class: 'num wide',
 				cell: job =>
 					job.started_at &&
-					duration(secondsOf(job.finished_at) - secondsOf(job.started_at)),
+					formatDuration(epochSeconds(job.finished_at) - epochSeconds(job.started_at)),
 			},
 			some('error') && {
 				head: 'Last error',
 				class: 'apart clip wide',
 				cell: job => code(job.error),
 			},
-			who.payloads && {
+			session.payloads && {
 				head: 'Payload',
 				class: 'apart clip optional',
 				cell: job => job.payload && faint(code(job.payload)),
@@ -258,7 +244,7 @@ function footer(q, state, values, { at, jobs }) {
 	const link = (label, start_after) =>
 		h(
 			'a',
-			{ class: 'button', href: queueAddress(q.queue, state, { ...values, start_after }) },
+			{ class: 'button', href: queueUrl(q.queue, state, { ...values, start_after }) },
 			label,
 		);
 	return (
@@ -270,19 +256,19 @@ function footer(q, state, values, { at, jobs }) {
 				'p',
 				null,
 				q[state] > found && !filtered
-					? `${number(found)} of ${count(q[state], `${state} job`)}`
-					: count(found, state === 'all' ? 'job' : `${state} job`) +
+					? `${formatNumber(found)} of ${pluralize(q[state], `${state} job`)}`
+					: pluralize(found, state === 'all' ? 'job' : `${state} job`) +
 							(last?.next || values.start_after ? ' on this page' : ''),
-				kept ? `, ${order}. They are kept for ${duration(kept)}. ` : '. ',
+				kept ? `, ${order}. They are kept for ${formatDuration(kept)}. ` : '. ',
 				last?.next &&
 					!last.id &&
 					last.enqueued_at && [
 						'The last job searched was enqueued ',
-						when(last.enqueued_at, at),
+						relativeTime(last.enqueued_at, at),
 						'. ',
 					],
 				state === 'dead' &&
-					h('a', { href: only('dead', { queue: q.queue }) }, 'Group by error'),
+					h('a', { href: screenUrl('dead', { queue: q.queue }) }, 'Group by error'),
 			),
 			h(
 				'div',
@@ -297,54 +283,54 @@ function footer(q, state, values, { at, jobs }) {
 // The panel with the jobs of the queue q. "values" are its filters, and where the page begins.
 export function jobList(q, state, values, data) {
 	const found = data.jobs.filter(job => job.id);
-	for (const id of selected) {
-		if (!found.some(job => job.id === id)) selected.delete(id);
+	for (const id of selectedIds) {
+		if (!found.some(job => job.id === id)) selectedIds.delete(id);
 	}
 	// Another tab keeps the filters that all states have.
 	const kept = { ...values, start_after: '', error_kind: '' };
 	const filtered = Object.keys(values).length > 0;
-	const nothing =
+	const emptyText =
 		data.jobs.length > 0
 			? 'No matches in the jobs searched so far.'
 			: `No ${state === 'all' ? '' : `${state} `}jobs${filtered ? ' match' : ''}.`;
-	const elsewhere =
+	const allStatesLink =
 		filtered &&
 		state !== 'all' &&
-		h('a', { class: 'link', href: queueAddress(q.queue, 'all', kept) }, 'Search all states');
+		h('a', { class: 'link', href: queueUrl(q.queue, 'all', kept) }, 'Search all states');
 	return h(
 		'section',
 		{ class: 'panel', 'data-key': 'jobs' },
 		h(
 			'nav',
 			{ class: 'tabs', 'aria-label': 'Jobs by state' },
-			Object.keys(TIMES).map(key =>
+			Object.keys(TIME_COLUMNS).map(key =>
 				h(
 					'a',
 					{
-						href: queueAddress(q.queue, key, kept),
+						href: queueUrl(q.queue, key, kept),
 						'aria-current': key === state ? 'true' : null,
 					},
 					key !== 'all' && stateIcon(key),
-					capital(key),
+					capitalize(key),
 					' ',
-					key in q && h('span', { class: 'count' }, number(q[key])),
+					key in q && h('span', { class: 'count' }, formatNumber(q[key])),
 				),
 			),
 		),
 		h(
 			'div',
 			{ class: 'toolbar' },
-			filters(q.queue, state, values),
-			selected.size > 0
+			filterForm(q.queue, state, values),
+			selectedIds.size > 0
 				? selectedButtons(q.queue, found)
 				: data.jobs.length > 0 &&
 						(filtered || state !== 'all') &&
 						matchingButtons(q.queue, state, values),
-			who.payloads && syntaxHelp(),
+			session.payloads && syntaxHelp(),
 		),
 		found.length > 0
-			? jobTable(found, state in TIMES ? state : 'completed', data.at, q.queue)
-			: empty('ready', (FINISHED.includes(state) && noHistory([q])) || nothing, elsewhere),
+			? jobTable(found, state in TIME_COLUMNS ? state : 'completed', data.at, q.queue)
+			: emptyState('ready', (FINISHED.includes(state) && noHistoryNotice([q])) || emptyText, allStatesLink),
 		footer(q, state, values, data),
 	);
 }

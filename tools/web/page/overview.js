@@ -1,72 +1,41 @@
 // The first screen: what needs attention, what the queues have done lately, and each queue.
 
-import { viewButton, withheld } from './actions.js';
-import { queueAddress } from './addresses.js';
-import { callSeldom, internalQueues, showsInternalQueues, toggleInternalQueues } from './api.js';
+import { noAccessPanel, viewButton } from './actions.js';
+import { queueUrl } from './urls.js';
+import { fetchCached, internalQueues, showsInternalQueues, toggleInternalQueues } from './api.js';
 import { h } from './dom.js';
-import {
-	backlogChart,
-	coverage,
-	emptyIn,
-	growth,
-	loadFlows,
-	loadNames,
-	perMinute,
-	rangeName,
-	rangeSwitch,
-	rates,
-	recent,
-	throughputChart,
-	timeChart,
-} from './flow.js';
-import { capital, count, duration, rounded, secondsOf, span, sum } from './format.js';
-import { heldFor } from './groups.js';
-import { namePanel } from './names.js';
-import {
-	actionColumn,
-	badge,
-	code,
-	empty,
-	faint,
-	joined,
-	name,
-	ofLimit,
-	orDash,
-	panel,
-	reason,
-	spark,
-	stateIcon,
-	table,
-	tally,
-	title,
-} from './parts.js';
-import { causeRow, mayOmit, problemList, statusOf } from './problems.js';
+import { backlogChart, backlogGrowth, coveredPeriod, loadFlows, loadNameStats, perMinute, rangeName, rangeSwitch, rates, secondsToDrain, throughputChart, timeChart, trimBeforeStartup } from './flow.js';
+import { capitalize, epochSeconds, formatAge, formatDuration, formatRounded, pluralize, sum } from './format.js';
+import { secondsBlocked } from './groups.js';
+import { namePanel } from './name-stats.js';
+import { actionColumn, badge, code, emptyState, faint, joinWithDots, nameLabel, orDash, pageHeader, panel, reasonRow, sparkline, stateCount, stateIcon, table, withLimit } from './components.js';
+import { mayBeTruncated, problemBadge, problemList, problemRow } from './problems.js';
 import { pauseButton } from './queue.js';
 
-const OF_A_KIND = 3;
-let all = false; // whether all problems are shown
+const MAX_PER_KIND = 3;
+let showAll = false; // whether all problems are shown
 
 // The problems that are shown at first: the worst, but few of one kind. On a phone, they take more
 // lines, and the queues come below.
-function worst(problems) {
+function topProblems(problems) {
 	const kinds = {};
 	const few = matchMedia('(max-width: 640px)').matches ? 4 : 8;
 	return problems
 		.filter(({ kind }) => {
 			kinds[kind] = (kinds[kind] ?? 0) + 1;
-			return kinds[kind] <= OF_A_KIND;
+			return kinds[kind] <= MAX_PER_KIND;
 		})
 		.slice(0, few);
 }
 
-function attention(data) {
+function problemsPanel(data) {
 	const { problems, queues } = data;
-	const few = worst(problems);
+	const few = topProblems(problems);
 	if (problems.length === 0) {
 		return h(
 			'section',
 			{ class: 'panel' },
-			reason(
+			reasonRow(
 				'completed',
 				`Nothing needs attention${queues.every(q => q.watches) ? '' : ' in other queues'}.`,
 				'No problems were found in the queues that you can monitor.',
@@ -76,24 +45,24 @@ function attention(data) {
 	return panel(
 		{
 			heading: 'Needs attention',
-			about: `${count(problems.length, 'problem', mayOmit(problems))}, worst first`,
+			about: `${pluralize(problems.length, 'problem', mayBeTruncated(problems))}, worst first`,
 			aside:
 				problems.length > few.length &&
 				viewButton(
-					all ? `Show the worst ${few.length}` : `Show all ${problems.length}`,
+					showAll ? `Show the worst ${few.length}` : `Show all ${problems.length}`,
 					() => {
-						all = !all;
+						showAll = !showAll;
 					},
 					'plain push',
 				),
 		},
-		problemList(all ? problems : few, data),
+		problemList(showAll ? problems : few, data),
 	);
 }
 
 // The kinds of jobs that have become slower, those that take most time first.
-function slower({ names }) {
-	const slow = names.filter(n => n.slower).slice(0, OF_A_KIND);
+function slowdownPanel({ names }) {
+	const slow = names.filter(n => n.slower).slice(0, MAX_PER_KIND);
 	return (
 		slow.length > 0 &&
 		panel(
@@ -102,18 +71,18 @@ function slower({ names }) {
 				'ol',
 				null,
 				slow.map(n =>
-					causeRow({
-						key: joined(n.queue, n.key),
+					problemRow({
+						key: joinWithDots(n.queue, n.key),
 						severity: 'notice',
 						since: n.slower,
 						title: `${n.key ?? 'Unnamed jobs'} in ${n.queue} became slower`,
 						detail:
-							`A typical job now takes about ${duration(n.run_after)}, ` +
-							`up from ${duration(n.run_before)}.`,
-						effect: spark('Median run time', 'series', n.run_trend, duration),
+							`A typical job now takes about ${formatDuration(n.run_after)}, ` +
+							`up from ${formatDuration(n.run_before)}.`,
+						effect: sparkline('Median run time', 'series', n.run_trend, formatDuration),
 						buttons: h(
 							'a',
-							{ class: 'button', href: queueAddress(n.queue) },
+							{ class: 'button', href: queueUrl(n.queue) },
 							h('span', null, `Open ${n.queue}`),
 						),
 					}),
@@ -123,7 +92,7 @@ function slower({ names }) {
 	);
 }
 
-const MARKS = {
+const MARKER_LABELS = {
 	dead_jobs: p => `${p.queue} jobs start failing`,
 	silent_worker: p => `${p.key ?? 'a worker'} goes silent`,
 	queue_paused: p => `${p.queue} is paused`,
@@ -131,10 +100,10 @@ const MARKS = {
 };
 
 // When the worst problem of some kinds began.
-function markOf(problems, kinds) {
+function problemMarker(problems, kinds) {
 	const p = problems.find(({ kind, began_at }) => began_at && kinds.includes(kind));
 	if (!p) return null;
-	return { time: secondsOf(p.began_at), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
+	return { time: epochSeconds(p.began_at), text: MARKER_LABELS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
 }
 
 // Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited
@@ -150,16 +119,16 @@ function charts({ flows, problems }) {
 		h(
 			'div',
 			{ class: 'columns thirds', 'data-key': 'charts' },
-			throughputChart(list, markOf(problems, ['dead_jobs'])),
+			throughputChart(list, problemMarker(problems, ['dead_jobs'])),
 			backlogChart(
 				list,
-				markOf(problems, ['silent_worker', 'queue_paused', 'group_blocked']),
+				problemMarker(problems, ['silent_worker', 'queue_paused', 'group_blocked']),
 			),
 			timeChart(
 				'Wait time',
 				[
 					list.length > 1 ? 'longest in ' : 'in ',
-					name(slowest.queue, queueAddress(slowest.queue)),
+					nameLabel(slowest.queue, queueUrl(slowest.queue)),
 					', log scale',
 				],
 				slowest,
@@ -169,14 +138,14 @@ function charts({ flows, problems }) {
 	);
 }
 
-function status(q, problem) {
+function queueStatus(q, problem) {
 	if (q.paused) return badge('notice', 'Paused', 'suspended');
-	return problem ? statusOf(problem) : orDash(q.watches && faint('OK'));
+	return problem ? problemBadge(problem) : orDash(q.watches && faint('OK'));
 }
 
-function oldest(q, data) {
-	const held = heldFor(q, data);
-	return held === null ? orDash(span(q.oldest)) : [faint('blocked '), span(held)];
+function oldestJobAge(q, data) {
+	const held = secondsBlocked(q, data);
+	return held === null ? orDash(formatAge(q.oldest)) : [faint('blocked '), formatAge(held)];
 }
 
 function queueTable(data) {
@@ -184,64 +153,64 @@ function queueTable(data) {
 	const problemOf = new Map(problems.toReversed().map(p => [p.queue, p]));
 	const rank = q =>
 		problemOf.has(q.queue) ? problems.indexOf(problemOf.get(q.queue)) : problems.length;
-	const counted = (state, style) => ({
-		head: [stateIcon(state), capital(state)],
+	const countColumn = (state, style) => ({
+		head: [stateIcon(state), capitalize(state)],
 		class: `num ${style}`,
-		cell: q => tally(state, q[state]),
+		cell: q => stateCount(state, q[state]),
 	});
-	const curve = (label, tone, values, format) => q => {
+	const sparklineCell = (label, tone, values, format) => q => {
 		const f = flows.get(q.queue);
-		return f && spark(label, tone, recent(f, values(f)), format);
+		return f && sparkline(label, tone, trimBeforeStartup(f, values(f)), format);
 	};
 	return table(
 		'Queues',
 		[
-			{ head: 'Queue', main: true, cell: q => name(q.queue, queueAddress(q.queue)) },
-			{ head: 'Status', cell: q => status(q, problemOf.get(q.queue)) },
-			counted('ready', ''),
-			counted('delayed', 'wide'),
-			counted('pending', 'wide'),
-			counted('suspended', 'wide'),
+			{ head: 'Queue', main: true, cell: q => nameLabel(q.queue, queueUrl(q.queue)) },
+			{ head: 'Status', cell: q => queueStatus(q, problemOf.get(q.queue)) },
+			countColumn('ready', ''),
+			countColumn('delayed', 'wide'),
+			countColumn('pending', 'wide'),
+			countColumn('suspended', 'wide'),
 			{
-				...counted('active', 'limited wide'),
-				cell: q => ofLimit(tally('active', q.active), q.concurrency),
+				...countColumn('active', 'limited wide'),
+				cell: q => withLimit(stateCount('active', q.active), q.concurrency),
 			},
-			counted('dead', ''),
+			countColumn('dead', ''),
 			{
 				head: h('span', { title: 'Average over the last minute or two' }, 'Completed/min'),
 				class: 'num wide',
 				cell: q => {
 					const rate = perMinute(minutes.get(q.queue), 'completed');
-					return rate ? rounded(rate) : faint(rounded(rate));
+					return rate ? formatRounded(rate) : faint(formatRounded(rate));
 				},
 			},
 			{
 				head: 'Recently completed',
 				hide: true,
 				class: 'tight optional',
-				cell: curve(
+				cell: sparklineCell(
 					'Completed per minute',
 					'completed',
 					// The running step would look like a drop.
 					f => [...rates(f, 'completed').slice(0, -1), null],
-					rounded,
+					formatRounded,
 				),
 			},
 			{
 				head: 'Backlog',
 				class: 'apart tight optional',
-				cell: curve('Ready jobs', 'backlog', f => f.ready),
+				cell: sparklineCell('Ready jobs', 'backlog', f => f.ready),
 			},
-			{ head: 'Oldest', class: 'num wide', cell: q => oldest(q, data) },
+			{ head: 'Oldest', class: 'num wide', cell: q => oldestJobAge(q, data) },
 			{
 				head: 'Empty in',
 				class: 'num optional',
 				cell: q => {
 					const f = minutes.get(q.queue);
-					const left = emptyIn(f, q.ready);
+					const left = secondsToDrain(f, q.ready);
 					return orDash(
-						(left && `about ${span(left)}`) ||
-							(q.ready > 0 && growth(f) > 0 && faint('growing')),
+						(left && `about ${formatAge(left)}`) ||
+							(q.ready > 0 && backlogGrowth(f) > 0 && faint('growing')),
 					);
 				},
 			},
@@ -257,7 +226,7 @@ function internalQueuesButton() {
 	return (
 		length > 0 &&
 		viewButton(
-			`${showsInternalQueues ? 'Hide' : 'Show'} ${count(length, 'internal Celery queue')}`,
+			`${showsInternalQueues ? 'Hide' : 'Show'} ${pluralize(length, 'internal Celery queue')}`,
 			refresh => {
 				toggleInternalQueues();
 				refresh();
@@ -268,7 +237,7 @@ function internalQueuesButton() {
 }
 
 export const noQueues = () =>
-	empty(
+	emptyState(
 		'ready',
 		'No queues are visible to your role.',
 		'Ask for the read privilege, or create a queue with ',
@@ -281,8 +250,8 @@ export default {
 	async load() {
 		const [flows, names, workers] = await Promise.all([
 			loadFlows(),
-			loadNames(),
-			callSeldom('workers'),
+			loadNameStats(),
+			fetchCached('workers'),
 		]);
 		return { ...flows, names, workers: workers.rows };
 	},
@@ -293,15 +262,15 @@ export default {
 		const unwatched = queues.filter(q => !q.watches);
 		const watches = unwatched.length < queues.length;
 		const readable = queues.filter(q => q.reads);
-		const up = new Set(workers.filter(w => w.state !== 'silent').map(w => w.worker));
+		const liveWorkers = new Set(workers.filter(w => w.state !== 'silent').map(w => w.worker));
 		return [
-			title(
+			pageHeader(
 				at,
 				'Overview',
-				joined(
-					count(queues.length, 'queue', more),
-					watches && count(up.size, 'worker', workers[0]?.more),
-					count(
+				joinWithDots(
+					pluralize(queues.length, 'queue', more),
+					watches && pluralize(liveWorkers.size, 'worker', workers[0]?.more),
+					pluralize(
 						sum(queues, q => q.active),
 						'active job',
 						more,
@@ -309,14 +278,14 @@ export default {
 				),
 				rangeSwitch(),
 			),
-			withheld('problems', unwatched),
-			watches && attention(data),
+			noAccessPanel('problems', unwatched),
+			watches && problemsPanel(data),
 			charts(data),
-			slower(data),
+			slowdownPanel(data),
 			panel(
 				{
 					heading: 'Queues',
-					about: flow && `sparklines show ${coverage(flow)}`,
+					about: flow && `sparklines show ${coveredPeriod(flow)}`,
 					aside: internalQueuesButton(),
 				},
 				queues.length > 0 ? queueTable(data) : noQueues(),

@@ -1,11 +1,11 @@
 // How a row of problems() is shown: its cause, its effect, and the button that fixes it.
 
-import { queueAddress } from './addresses.js';
+import { queueUrl } from './urls.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand } from './fixes.js';
-import { growth } from './flow.js';
-import { count, minute, number, secondsOf, sentence, span } from './format.js';
-import { actions, badge, code, joined } from './parts.js';
+import { backlogGrowth } from './flow.js';
+import { epochSeconds, formatAge, formatMinute, formatNumber, pluralize, renderMessage } from './format.js';
+import { badge, buttonGroup, code, joinWithDots } from './components.js';
 
 // For these kinds, began_at is when the oldest job became ready, and not when the cause appeared.
 const DATED_BY_OLDEST_JOB = [
@@ -23,23 +23,23 @@ const DATED_BY_OLDEST_JOB = [
 ];
 
 // The server lists at least this many schedules, and this many groups, before it omits some.
-const LISTED = 100;
+const PROBLEM_LIMIT = 100;
 
 // Returns true if there may be more problems than these.
-export const mayOmit = problems => problems.length >= LISTED;
+export const mayBeTruncated = problems => problems.length >= PROBLEM_LIMIT;
 
-const jobsOf = p => count(p.jobs, 'job', p.more_jobs);
-const worker = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
-const deaths = p =>
+const jobCountText = p => pluralize(p.jobs, 'job', p.more_jobs);
+const workerSubject = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
+const errorSuffix = p =>
 	p.jobs === 1 ? '' : p.error_kind ? ' with similar errors' : ' with various errors';
 
 // A problem without a key sums up the groups that have no row of their own.
-const groupsAre = p =>
+const groupSubject = p =>
 	p.key ? `Group ${p.key} in ${p.queue} is` : `More groups in ${p.queue} are`;
 
 // For each kind: the status of a queue that has such a problem, and the title of the problem.
-const KINDS = {
-	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${jobsOf(p)}`],
+const PROBLEM_LABELS = {
+	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${jobCountText(p)}`],
 	damage: ['Damaged', () => 'The jobq tables are damaged'],
 	disabled: ['Disabled', () => 'jobq is disabled'],
 	not_adopted: ['Copy', () => 'This database is a copy'],
@@ -53,7 +53,7 @@ const KINDS = {
 	locked_jobs: ['Jobs locked', p => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
 		'Worker silent',
-		p => `${worker(p)} stopped responding with ${jobsOf(p)} in ${p.queue}`,
+		p => `${workerSubject(p)} stopped responding with ${jobCountText(p)} in ${p.queue}`,
 	],
 	read_only: ['Read-only', p => `${p.queue} is stalled because the database is read-only`],
 	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
@@ -61,12 +61,12 @@ const KINDS = {
 		'No handler',
 		p => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
 	],
-	group_blocked: ['Group blocked', p => `${groupsAre(p)} blocked by a dead job`],
+	group_blocked: ['Group blocked', p => `${groupSubject(p)} blocked by a dead job`],
 	hung_job: ['Job hung', p => `A job in ${p.queue} appears hung`],
 	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} keep failing`],
 	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} are waiting for each other`],
 	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
-	dead_jobs: ['Dead jobs', p => `${jobsOf(p)} in ${p.queue} failed permanently${deaths(p)}`],
+	dead_jobs: ['Dead jobs', p => `${jobCountText(p)} in ${p.queue} failed permanently${errorSuffix(p)}`],
 	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
 	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} cannot enqueue its jobs`],
 	dead_schedule: ['Run failed', p => `The last run of schedule ${p.key} did not complete`],
@@ -79,7 +79,7 @@ const KINDS = {
 	backlog: ['Behind', p => `${p.queue} is falling behind`],
 	lost_leases: ['Leases expiring', p => `Leases in ${p.queue} keep expiring`],
 	queue_paused: ['Paused', p => `Queue ${p.queue} is paused`],
-	group_paused: ['Group paused', p => `${groupsAre(p)} paused`],
+	group_paused: ['Group paused', p => `${groupSubject(p)} paused`],
 	cool_down: ['Cooling down', p => `${p.queue} is cooling down`],
 	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
 	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
@@ -92,20 +92,20 @@ const KINDS = {
 };
 
 // A problem has a summary if the role may not read its details.
-export const titleOf = p =>
-	p.summary ? `${p.queue}: ${p.summary}` : (KINDS[p.kind]?.[1](p) ?? p.kind);
+export const problemTitle = p =>
+	p.summary ? `${p.queue}: ${p.summary}` : (PROBLEM_LABELS[p.kind]?.[1](p) ?? p.kind);
 
 // Summaries have no key, so only their position tells them apart.
-const keyOf = (p, i) => (p.summary ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
+const problemKey = (p, i) => (p.summary ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
 
 // The badge of a queue whose worst problem this is.
-export function statusOf(p) {
+export function problemBadge(p) {
 	const stalled = p.kind === 'silent_worker' && p.waiting > 0;
-	return badge(p.severity, stalled ? 'Stalled' : (KINDS[p.kind]?.[0] ?? p.kind));
+	return badge(p.severity, stalled ? 'Stalled' : (PROBLEM_LABELS[p.kind]?.[0] ?? p.kind));
 }
 
 // What is known about the cause. "workers" are the rows of that view, if the screen has them.
-export function detailOf(p, workers = []) {
+export function problemDetail(p, workers = []) {
 	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
 	const lastError = p.error && [' Last error: ', code(p.error)];
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
@@ -113,36 +113,36 @@ export function detailOf(p, workers = []) {
 		case 'silent_worker': {
 			const idle = workers.find(w => w.queue === p.queue && w.state === 'idle');
 			return [
-				`Its last heartbeat was at ${minute(p.began_at)}. `,
+				`Its last heartbeat was at ${formatMinute(p.began_at)}. `,
 				idle && [h('a', { href: '#workers' }, idle.worker), ' is idle and can take over.'],
 			];
 		}
 		case 'group_blocked':
-			if (!p.key) return sentence(p.message);
+			if (!p.key) return renderMessage(p.message);
 			return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 		case 'dead_jobs':
 			if (p.jobs === 1 && !p.more_jobs)
 				return [job, p.error ? [' failed with ', code(p.error)] : ' is dead.'];
 			return [
 				p.error && ['For example, ', code(p.error), '. '],
-				`The most recent job failed at ${minute(p.last_at)}. `,
+				`The most recent job failed at ${formatMinute(p.last_at)}. `,
 				h(
 					'a',
-					{ href: queueAddress(p.queue, 'dead', { error_kind: p.error_kind }) },
+					{ href: queueUrl(p.queue, 'dead', { error_kind: p.error_kind }) },
 					'View jobs',
 				),
 			];
 		case 'retrying_jobs':
 			return [
-				sentence(p.message),
+				renderMessage(p.message),
 				lastError,
 				' ',
 				p.job_id && [job, ' · '],
-				h('a', { href: queueAddress(p.queue, 'delayed') }, 'View jobs'),
+				h('a', { href: queueUrl(p.queue, 'delayed') }, 'View jobs'),
 			];
 		case 'queue_paused':
 		case 'group_paused':
-			if (!p.paused_by) return sentence(p.message);
+			if (!p.paused_by) return renderMessage(p.message);
 			return `Paused by ${p.paused_by}${p.pause_reason ? `: “${p.pause_reason}”` : '.'}`;
 		case 'not_adopted':
 			return [
@@ -151,16 +151,16 @@ export function detailOf(p, workers = []) {
 				' to start running them here.',
 			];
 		default:
-			return [sentence(p.message), lastError, fixCommand(p)];
+			return [renderMessage(p.message), lastError, fixCommand(p)];
 	}
 }
 
-function effectOf(p, flow) {
-	const more = Math.round(growth(flow));
-	const ofQueue = !['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
+function problemImpact(p, flow) {
+	const growthPerMinute = Math.round(backlogGrowth(flow));
+	const affectsWholeQueue = !['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
 	if (!p.waiting && !p.jobs)
-		return p.queue && h('small', null, h('a', { href: queueAddress(p.queue) }, p.queue));
-	const jobs = p.waiting ? count(p.waiting, 'job', p.more_waiting) : jobsOf(p);
+		return p.queue && h('small', null, h('a', { href: queueUrl(p.queue) }, p.queue));
+	const jobs = p.waiting ? pluralize(p.waiting, 'job', p.more_waiting) : jobCountText(p);
 	const how = p.waiting
 		? 'waiting'
 		: ({ dead_jobs: 'dead', silent_worker: 'held' }[p.kind] ?? 'affected');
@@ -172,24 +172,24 @@ function effectOf(p, flow) {
 			p.kind === 'dead_jobs' && p.waiting
 				? 'blocked by dead jobs'
 				: [
-						p.queue && h('a', { href: queueAddress(p.queue) }, p.queue),
-						p.waiting && ofQueue && more > 0 && `, about ${number(more)} more/min`,
+						p.queue && h('a', { href: queueUrl(p.queue) }, p.queue),
+						p.waiting && affectsWholeQueue && growthPerMinute > 0 && `, about ${formatNumber(growthPerMinute)} more/min`,
 					],
 		),
 	];
 }
 
-function sinceOf(p, at) {
+function problemAge(p, at) {
 	if (!p.began_at) return null;
-	const age = span(secondsOf(at) - secondsOf(p.began_at));
-	const since = `since ${minute(p.began_at)}`;
+	const age = formatAge(epochSeconds(at) - epochSeconds(p.began_at));
+	const since = `since ${formatMinute(p.began_at)}`;
 	if (p.began_earlier) return [`${age} or more`, h('small', null, `${since} or earlier`)];
 	const oldest = p.waiting && DATED_BY_OLDEST_JOB.includes(p.kind);
 	return [oldest ? `oldest job ${age}` : age, h('small', null, oldest && 'waiting ', since)];
 }
 
 // A row of the list. The columns are in the order of their names.
-export function causeRow({ key, severity, title, detail, effect, since, buttons }) {
+export function problemRow({ key, severity, title, detail, effect, since, buttons }) {
 	return h(
 		'li',
 		{ class: 'problem', 'data-key': key },
@@ -197,7 +197,7 @@ export function causeRow({ key, severity, title, detail, effect, since, buttons 
 		h('div', { class: 'cause' }, h('h3', null, title), h('p', null, detail)),
 		h('div', { class: 'effect' }, effect),
 		h('div', { class: 'since' }, since),
-		actions(buttons),
+		buttonGroup(buttons),
 	);
 }
 
@@ -207,13 +207,13 @@ export function problemList(problems, { at, workers, minutes }) {
 		'ol',
 		{ class: 'problems' },
 		problems.map((p, i) =>
-			causeRow({
-				key: joined(p.kind, p.queue, keyOf(p, i)),
+			problemRow({
+				key: joinWithDots(p.kind, p.queue, problemKey(p, i)),
 				severity: p.severity,
-				since: sinceOf(p, at),
-				title: titleOf(p),
-				detail: detailOf(p, workers),
-				effect: effectOf(p, minutes?.get(p.queue)),
+				since: problemAge(p, at),
+				title: problemTitle(p),
+				detail: problemDetail(p, workers),
+				effect: problemImpact(p, minutes?.get(p.queue)),
 				buttons: fixButton(p, (i === 0 && 'primary') || ''),
 			}),
 		),

@@ -1,7 +1,7 @@
 // The syntax of payload searches: field:value terms, a JSON value to contain, or plain text.
 
 import { h } from './dom.js';
-import { code } from './parts.js';
+import { code } from './components.js';
 
 // A dotted path, a colon, and a word or quoted string. A URL or a time of day is not a term.
 const TERM = /(?!\d+:)([\p{L}\d_$][\p{L}\d_$.-]*): ?(?:"([^"]*)"|(?![/:])([^\s"]+))(?:\s+|$)/guy;

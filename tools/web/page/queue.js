@@ -1,56 +1,36 @@
 // One queue: why its jobs wait, how much of its limits it uses, its times, and its jobs.
 
-import { button, withheld } from './actions.js';
-import { valuesOf } from './addresses.js';
-import { call, callSeldom, lacks } from './api.js';
+import { actionButton, noAccessPanel } from './actions.js';
+import { parseQuery } from './urls.js';
+import { fetchCached, fetchRows, lacksAccess } from './api.js';
 import { h } from './dom.js';
-import { ABOUT, enqueued, fixButton } from './fixes.js';
-import {
-	emptyIn,
-	growth,
-	loadFlows,
-	loadNames,
-	rangeSwitch,
-	throughputChart,
-	timeChart,
-} from './flow.js';
-import {
-	ago,
-	count,
-	duration,
-	listed,
-	number,
-	per,
-	percent,
-	rounded,
-	sentence,
-	span,
-	sum,
-} from './format.js';
-import { busiestGroups, heldFor, keepsLately, LATELY, loadBusiest } from './groups.js';
+import { CONFIRMATION_TEXT, enqueuedMessage, fixButton } from './fixes.js';
+import { backlogGrowth, loadFlows, loadNameStats, rangeSwitch, secondsToDrain, throughputChart, timeChart } from './flow.js';
+import { formatAge, formatAgo, formatDuration, formatList, formatNumber, formatPercent, formatRounded, pluralize, rateSuffix, renderMessage, sum } from './format.js';
+import { busiestGroupsPanel, loadBusiestGroups, retainsStatsWindow, secondsBlocked, STATS_WINDOW_SECONDS } from './groups.js';
 import { jobList, loadJobs } from './jobs.js';
-import { namePanel } from './names.js';
-import { actions, crumb, joined, meter, reason, segments, tile, title } from './parts.js';
-import { detailOf, titleOf } from './problems.js';
+import { namePanel } from './name-stats.js';
+import { breadcrumb, buttonGroup, joinWithDots, meter, pageHeader, reasonRow, segmentedMeter, tile } from './components.js';
+import { problemDetail, problemTitle } from './problems.js';
 
 // In a table, the button is only an icon, and asks for no reason.
-export function pauseButton({ queue, paused }, bare) {
-	const action = { values: { queue }, queue, bare, style: bare && 'plain' };
+export function pauseButton({ queue, paused }, iconOnly) {
+	const action = { values: { queue }, queue, iconOnly, style: iconOnly && 'plain' };
 	if (paused) {
-		return button(bare ? `Resume ${queue}` : 'Resume', {
+		return actionButton(iconOnly ? `Resume ${queue}` : 'Resume', {
 			...action,
 			call: 'resume_queue',
 			icon: 'play',
 			done: `Resumed queue ${queue}.`,
 		});
 	}
-	return button(bare ? `Pause ${queue}` : 'Pause', {
+	return actionButton(iconOnly ? `Pause ${queue}` : 'Pause', {
 		...action,
 		call: 'pause_queue',
 		icon: 'pause',
 		done: `${queue} is paused. Its active jobs will finish.`,
-		...(!bare && {
-			ask: `Pause ${queue}?`,
+		...(!iconOnly && {
+			prompt: `Pause ${queue}?`,
 			about:
 				'No jobs will start until you resume the queue. Active jobs will finish, ' +
 				'and you can still enqueue new ones.',
@@ -62,15 +42,15 @@ export function pauseButton({ queue, paused }, bare) {
 }
 
 function enqueueButton({ queue }) {
-	return button('Enqueue', {
+	return actionButton('Enqueue', {
 		call: 'enqueue',
 		values: { queue },
 		queue,
 		icon: 'plus',
-		ask: `Enqueue a job in ${queue}`,
+		prompt: `Enqueue a job in ${queue}`,
 		done: id => {
 			location.hash = `#job/${id}`;
-			return enqueued(id);
+			return enqueuedMessage(id);
 		},
 		inputs: [
 			{ label: 'Name', hint: 'selects the handler', name: 'name' },
@@ -102,12 +82,12 @@ export const rateInputs = ({ rate_limit, rate_interval }) => [
 ];
 
 function limitsButton(q) {
-	return button('Edit limits', {
+	return actionButton('Edit limits', {
 		call: 'alter_queue',
 		values: { queue: q.queue },
 		queue: q.queue,
-		yes: 'Save',
-		ask: `Edit limits for ${q.queue}`,
+		confirmLabel: 'Save',
+		prompt: `Edit limits for ${q.queue}`,
 		about: 'Leave a field empty for no limit.',
 		done: `Updated the limits for ${q.queue}.`,
 		inputs: [
@@ -138,21 +118,21 @@ function limitsButton(q) {
 // Deletes all jobs in the state that is shown, but no more than the question says.
 function purgeButton(q, state) {
 	const total = q[state];
-	const jobs = count(total, `${state} job`);
+	const jobs = pluralize(total, `${state} job`);
 	return (
 		total > 0 &&
 		state !== 'active' &&
-		button('Purge', {
+		actionButton('Purge', {
 			call: 'purge_queue',
 			values: { queue: q.queue, states: [state] },
 			queue: q.queue,
 			total,
 			style: 'danger',
 			icon: 'trash',
-			ask: `Delete ${jobs} from ${q.queue}?`,
-			about: `Filters are ignored. ${ABOUT.delete}`,
-			yes: `Delete ${jobs}`,
-			done: n => `Deleted ${count(n, 'job')}.`,
+			prompt: `Delete ${jobs} from ${q.queue}?`,
+			about: `Filters are ignored. ${CONFIRMATION_TEXT.delete}`,
+			confirmLabel: `Delete ${jobs}`,
+			done: n => `Deleted ${pluralize(n, 'job')}.`,
 		})
 	);
 }
@@ -160,41 +140,41 @@ function purgeButton(q, state) {
 // Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
 // limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
-	const own = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
+	const queueProblems = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
-		r => !own.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
+		r => !queueProblems.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
 	);
 	const full = groups.filter(g => g.state === 'full' && g.ready > 0);
 	const rows = [
-		...own.map((p, i) =>
-			reason(
+		...queueProblems.map((p, i) =>
+			reasonRow(
 				p.severity,
-				p.summary ? titleOf(p) : `${titleOf(p)}.`,
-				detailOf(p, workers),
+				p.summary ? problemTitle(p) : `${problemTitle(p)}.`,
+				problemDetail(p, workers),
 				fixButton(p, i === 0 ? 'primary' : ''),
 			),
 		),
 		...others.map(r =>
-			reason('notice', sentence(r.message), null, fixButton({ ...r, queue: q.queue })),
+			reasonRow('notice', renderMessage(r.message), null, fixButton({ ...r, queue: q.queue })),
 		),
 	];
 	if (full.length > 0 && others.length === 0) {
-		const [they, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
-		const held = count(sum(full, g => g.ready), 'job', moreGroups);
-		const keys = listed(full.map(g => g.group_key));
+		const [verb, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
+		const held = pluralize(sum(full, g => g.ready), 'job', moreGroups);
+		const keys = formatList(full.map(g => g.group_key));
 		rows.unshift(
-			reason(
+			reasonRow(
 				'notice',
-				`${held} must wait because ${keys} ${they} at ${their} concurrency limit.`,
-				`Other groups are not affected. Counted ${ago(groupsAge)}.`,
+				`${held} must wait because ${keys} ${verb} at ${their} concurrency limit.`,
+				`Other groups are not affected. Counted ${formatAgo(groupsAge)}.`,
 			),
 		);
 	}
 	if (rows.length === 0 && !q.reads && q.group_concurrency && q.ready > 0)
-		return reason('notice', 'Ready jobs are waiting for workers or a group limit.');
+		return reasonRow('notice', 'Ready jobs are waiting for workers or a group limit.');
 	return rows.length > 0
 		? rows
-		: reason(
+		: reasonRow(
 				'completed',
 				q.ready > 0 ? 'No limit is holding back ready jobs.' : 'No jobs are waiting for a worker.',
 				q.ready > 0 && 'They will start as workers become available.',
@@ -206,27 +186,27 @@ function concurrencyTile(q, workers) {
 	return slots > 0
 		? tile(
 				'Concurrency',
-				number(q.active),
-				`of ${count(slots, q.concurrency ? 'slot' : 'worker slot')}`,
-				segments('active', q.active, slots),
+				formatNumber(q.active),
+				`of ${pluralize(slots, q.concurrency ? 'slot' : 'worker slot')}`,
+				segmentedMeter('active', q.active, slots),
 			)
-		: tile('Concurrency', number(q.active), 'active', 'No limit');
+		: tile('Concurrency', formatNumber(q.active), 'active', 'No limit');
 }
 
 // The server does not count what has started, so this shows the cost of the jobs that have
 // completed. A few minutes say nothing about a limit with a longer interval.
-function rateTile(q, lately) {
+function rateTile(q, recentStats) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers claim them');
-	const [limit, unit] = [number(q.rate_limit), `cost units${per(q.rate_seconds)}`];
-	const part = (lately[0]?.all_costs ?? 0) / LATELY / (q.rate_limit / q.rate_seconds);
-	return q.reads && keepsLately(q) && q.rate_seconds <= LATELY
+	const [limit, unit] = [formatNumber(q.rate_limit), `cost units${rateSuffix(q.rate_seconds)}`];
+	const utilization = (recentStats[0]?.all_costs ?? 0) / STATS_WINDOW_SECONDS / (q.rate_limit / q.rate_seconds);
+	return q.reads && retainsStatsWindow(q) && q.rate_seconds <= STATS_WINDOW_SECONDS
 		? tile(
 				'Rate limit',
-				`${lately[0]?.exact === false ? 'about ' : ''}${percent(part)}`,
+				`${recentStats[0]?.exact === false ? 'about ' : ''}${formatPercent(utilization)}`,
 				`of ${limit} ${unit}`,
-				meter('active', part),
-				`Based on jobs completed in the last ${span(LATELY)}`,
+				meter('active', utilization),
+				`Based on jobs completed in the last ${formatAge(STATS_WINDOW_SECONDS)}`,
 			)
 		: tile('Rate limit', limit, unit, 'Each job costs 1 unit by default');
 }
@@ -235,35 +215,35 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 	const full = groups.filter(g => g.state === 'full').length;
 	return tile(
 		'Limit per group',
-		number(full),
-		`of ${moreGroups ? 'the busiest ' : ''}${count(groups.length, 'group')} at their limit`,
-		groups.length > 0 && segments('warning', full, groups.length),
-		`Counted ${ago(groupsAge)}`,
+		formatNumber(full),
+		`of ${moreGroups ? 'the busiest ' : ''}${pluralize(groups.length, 'group')} at their limit`,
+		groups.length > 0 && segmentedMeter('warning', full, groups.length),
+		`Counted ${formatAgo(groupsAge)}`,
 	);
 }
 
-function workerTile(q, all, up) {
+function workerTile(q, all, liveWorkers) {
 	if (!q.watches) return tile('Workers', '–', '', 'Your role cannot view workers');
 	return all.length === 0
 		? tile('Workers', '0', 'found', 'No active or registered workers')
 		: tile(
 				'Workers',
-				number(up.length),
-				`of ${number(all.length)} responding`,
-				segments('completed', up.length, all.length, 'critical'),
+				formatNumber(liveWorkers.length),
+				`of ${formatNumber(all.length)} responding`,
+				segmentedMeter('completed', liveWorkers.length, all.length, 'critical'),
 			);
 }
 
 function backlogTile(q, f, held) {
-	const left = emptyIn(f, q.ready);
-	const more = q.ready > 0 && growth(f) > 0 && `Growing by about ${rounded(growth(f))} per minute`;
+	const left = secondsToDrain(f, q.ready);
+	const more = q.ready > 0 && backlogGrowth(f) > 0 && `Growing by about ${formatRounded(backlogGrowth(f))} per minute`;
 	return tile(
 		'Backlog',
-		number(q.ready),
+		formatNumber(q.ready),
 		held !== null
-			? `ready, blocked in a group for ${span(held)}`
-			: `ready${q.oldest === null ? '' : `, oldest waiting ${span(q.oldest)}`}`,
-		left ? `Empty in about ${span(left)} at this rate` : more,
+			? `ready, blocked in a group for ${formatAge(held)}`
+			: `ready${q.oldest === null ? '' : `, oldest waiting ${formatAge(q.oldest)}`}`,
+		left ? `Empty in about ${formatAge(left)} at this rate` : more,
 	);
 }
 
@@ -273,14 +253,14 @@ export default {
 	// Another state or page of the same queue keeps the place on the screen.
 	place: queue => queue,
 	async load(queue, state, query) {
-		const reads = !lacks(queue, 'reads');
+		const reads = !lacksAccess(queue, 'reads');
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
-			reads && loadJobs(queue, state || 'all', valuesOf(query)),
-			lacks(queue, 'watches') ? {} : call('explain_queue', { queue }),
-			callSeldom('workers', { queue }),
+			reads && loadJobs(queue, state || 'all', parseQuery(query)),
+			lacksAccess(queue, 'watches') ? {} : fetchRows('explain_queue', { queue }),
+			fetchCached('workers', { queue }),
 			loadFlows(queue),
-			reads && loadNames(queue),
-			reads ? loadBusiest(queue) : { groups: [], lately: [] },
+			reads && loadNameStats(queue),
+			reads ? loadBusiestGroups(queue) : { groups: [], recentStats: [] },
 		]);
 		return {
 			jobs,
@@ -292,27 +272,27 @@ export default {
 		};
 	},
 	draw(data, queue, state, query) {
-		const { at, queues, workers, flows, minutes, names, lately } = data;
+		const { at, queues, workers, flows, minutes, names, recentStats } = data;
 		const q = queues.find(one => one.queue === queue);
 		const f = flows.get(queue);
-		const up = workers.filter(w => w.state !== 'silent');
-		const heading = [crumb('Queues', '#overview'), queue];
+		const liveWorkers = workers.filter(w => w.state !== 'silent');
+		const heading = [breadcrumb('Queues', '#overview'), queue];
 		if (!q)
 			return [
-				title(at, heading),
-				jobList({ queue }, state || 'all', valuesOf(query), data),
+				pageHeader(at, heading),
+				jobList({ queue }, state || 'all', parseQuery(query), data),
 			];
 		return [
-			title(
+			pageHeader(
 				at,
 				heading,
-				joined(
-					q.watches && count(up.length, 'worker', workers[0]?.more),
-					`${count(q.max_attempts, 'attempt')} per job`,
-					`lease ${duration(q.lease)}`,
+				joinWithDots(
+					q.watches && pluralize(liveWorkers.length, 'worker', workers[0]?.more),
+					`${pluralize(q.max_attempts, 'attempt')} per job`,
+					`lease ${formatDuration(q.lease)}`,
 				),
 				rangeSwitch(),
-				actions(
+				buttonGroup(
 					enqueueButton(q),
 					limitsButton(q),
 					pauseButton(q),
@@ -326,12 +306,12 @@ export default {
 				h(
 					'div',
 					{ class: 'tiles' },
-					concurrencyTile(q, up),
-					rateTile(q, lately),
+					concurrencyTile(q, liveWorkers),
+					rateTile(q, recentStats),
 					q.group_concurrency && q.reads
 						? groupTile(data)
-						: workerTile(q, workers, up),
-					backlogTile(q, minutes.get(queue), heldFor(q, data)),
+						: workerTile(q, workers, liveWorkers),
+					backlogTile(q, minutes.get(queue), secondsBlocked(q, data)),
 				),
 			),
 			f &&
@@ -347,11 +327,11 @@ export default {
 					'div',
 					{ class: 'columns wide-left', 'data-key': 'statistics' },
 					namePanel(names, [q]),
-					busiestGroups(q, data),
+					busiestGroupsPanel(q, data),
 				),
 			q.reads
-				? jobList(q, state || 'all', valuesOf(query), data)
-				: withheld(q.watches ? 'jobs' : 'jobs, workers and problems', [q]),
+				? jobList(q, state || 'all', parseQuery(query), data)
+				: noAccessPanel(q.watches ? 'jobs' : 'jobs, workers and problems', [q]),
 		];
 	},
 };

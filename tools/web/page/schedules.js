@@ -1,38 +1,19 @@
 // The schedules: whether their jobs succeeded, and when they run next. Or the past runs of one of
 // them.
 
-import { button } from './actions.js';
-import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
-import { call } from './api.js';
+import { actionButton } from './actions.js';
+import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
+import { fetchRows } from './api.js';
 import { h } from './dom.js';
-import { scheduleResumed, scheduleRun } from './fixes.js';
-import { capital, count, duration, moment, secondsOf, when } from './format.js';
-import {
-	actionColumn,
-	badge,
-	code,
-	crumb,
-	empty,
-	faint,
-	field,
-	jobLink,
-	jobName,
-	joined,
-	name,
-	onPhone,
-	orDash,
-	panel,
-	state,
-	stateIcon,
-	table,
-	title,
-} from './parts.js';
+import { runScheduleOptions, scheduleResumedMessage } from './fixes.js';
+import { capitalize, epochSeconds, formatDuration, pluralize, relativeTime, timeElement } from './format.js';
+import { actionColumn, badge, breadcrumb, code, emptyState, faint, field, jobLink, jobName, joinWithDots, mobileOnly, nameLabel, orDash, pageHeader, panel, stateIcon, stateLabel, table } from './components.js';
 import { problemList } from './problems.js';
 
 const PAGE_SIZE = 100; // the schedules statement returns one more row if there is another page
-const MOST_PROBLEMS = 5;
+const MAX_PROBLEMS = 5;
 // The address is #schedules/NAME for one schedule, and #schedules//FILTERS for the list.
-const LIST = 'schedules/';
+const LIST_PATH = 'schedules/';
 
 // For a time at which no job was enqueued: the tone and the words.
 const OUTCOMES = {
@@ -44,18 +25,18 @@ const OUTCOMES = {
 };
 
 // What has become of a run.
-const resultOf = ({ outcome, job_state }) =>
-	OUTCOMES[outcome] ?? (job_state ? [job_state, capital(job_state)] : ['ready', 'Enqueued']);
+const runOutcome = ({ outcome, job_state }) =>
+	OUTCOMES[outcome] ?? (job_state ? [job_state, capitalize(job_state)] : ['ready', 'Enqueued']);
 
-const isBad = run => ['critical', 'warning', 'dead', 'expired'].includes(resultOf(run)[0]);
+const isUnsuccessful = run => ['critical', 'warning', 'dead', 'expired'].includes(runOutcome(run)[0]);
 
-function result(run) {
-	const shown = (isBad(run) ? badge : state)(...resultOf(run));
+function runBadge(run) {
+	const shown = (isUnsuccessful(run) ? badge : stateLabel)(...runOutcome(run));
 	return run.job_state ? h('a', { href: `#job/${run.id}` }, shown) : shown;
 }
 
 function lastRuns({ runs }) {
-	const results = (runs ?? []).map(resultOf);
+	const results = (runs ?? []).map(runOutcome);
 	const label = results.map(([, text]) => text).join(', ');
 	return (
 		results.length > 0 &&
@@ -67,22 +48,22 @@ function lastRuns({ runs }) {
 	);
 }
 
-function buttons(s) {
+function scheduleButtons(s) {
 	const action = { values: { name: s.name }, queue: s.queue, style: 'plain' };
 	return [
-		button('Run now', { ...action, call: 'run_schedule', ...scheduleRun(s.name) }),
+		actionButton('Run now', { ...action, call: 'run_schedule', ...runScheduleOptions(s.name) }),
 		s.state === 'disabled'
-			? button('Resume', {
+			? actionButton('Resume', {
 					...action,
 					call: 'resume_schedule',
-					done: scheduleResumed(s.name),
+					done: scheduleResumedMessage(s.name),
 				})
-			: button('Pause', { ...action, call: 'pause_schedule', done: `${s.name} is paused.` }),
+			: actionButton('Pause', { ...action, call: 'pause_schedule', done: `${s.name} is paused.` }),
 	];
 }
 
-function next(s, at) {
-	if (s.state === 'active') return when(s.next_run_at, at);
+function nextRunCell(s, at) {
+	if (s.state === 'active') return relativeTime(s.next_run_at, at);
 	return (
 		{ disabled: badge('notice', 'Paused', 'suspended'), broken: badge('critical', 'Broken') }[
 			s.state
@@ -99,20 +80,20 @@ function scheduleTable(schedules, at) {
 				main: true,
 				cell: s => [
 					jobName(s.name, `#schedules/${encodeURIComponent(s.name)}`),
-					onPhone('next: ', next(s, at)),
+					mobileOnly('next: ', nextRunCell(s, at)),
 				],
 			},
 			{
 				head: 'Last run',
 				cell: s =>
 					s.runs
-						? [result(s.runs.at(-1)), onPhone(when(s.runs.at(-1).scheduled_at, at))]
+						? [runBadge(s.runs.at(-1)), mobileOnly(relativeTime(s.runs.at(-1).scheduled_at, at))]
 						: faint('none yet'),
 			},
 			{
 				head: 'When',
 				class: 'wide',
-				cell: s => orDash(when(s.runs?.at(-1).scheduled_at, at)),
+				cell: s => orDash(relativeTime(s.runs?.at(-1).scheduled_at, at)),
 			},
 			schedules.some(s => s.error) && {
 				head: 'Error',
@@ -120,18 +101,18 @@ function scheduleTable(schedules, at) {
 				cell: s => code(s.error),
 			},
 			{ head: 'Latest runs', class: 'wide', cell: lastRuns },
-			{ head: 'Next run', class: 'wide', cell: s => next(s, at) },
+			{ head: 'Next run', class: 'wide', cell: s => nextRunCell(s, at) },
 			{
 				head: 'Expression',
 				class: 'optional',
-				cell: s => [name(s.cron, null, 'mono'), faint(' · ', s.timezone)],
+				cell: s => [nameLabel(s.cron, null, 'mono'), faint(' · ', s.timezone)],
 			},
 			{
 				head: 'Queue',
 				class: 'wide',
-				cell: s => name(s.queue, queueAddress(s.queue), 'link'),
+				cell: s => nameLabel(s.queue, queueUrl(s.queue), 'link'),
 			},
-			actionColumn(buttons, 'stacked'),
+			actionColumn(scheduleButtons, 'stacked'),
 		],
 		schedules,
 		s => s.name,
@@ -142,8 +123,8 @@ function runTable(runs) {
 	return table(
 		'Past runs',
 		[
-			{ head: 'Due', main: true, cell: r => moment(r.scheduled_at) },
-			{ head: 'Result', cell: result },
+			{ head: 'Due', main: true, cell: r => timeElement(r.scheduled_at) },
+			{ head: 'Result', cell: runBadge },
 			{ head: 'Job', class: 'wide', cell: r => orDash(r.id && jobLink(r.id)) },
 			{
 				head: 'Run time',
@@ -152,7 +133,7 @@ function runTable(runs) {
 					orDash(
 						r.started_at &&
 							r.finished_at &&
-							duration(secondsOf(r.finished_at) - secondsOf(r.started_at)),
+							formatDuration(epochSeconds(r.finished_at) - epochSeconds(r.started_at)),
 					),
 			},
 			{ head: 'Detail', class: 'apart clip most wide', cell: r => code(r.error) ?? r.detail },
@@ -164,7 +145,7 @@ function runTable(runs) {
 
 function pageLinks(values, nextAfter) {
 	const link = (text, start_after, style) =>
-		h('a', { class: style, href: only(LIST, { ...values, start_after }) }, text);
+		h('a', { class: style, href: screenUrl(LIST_PATH, { ...values, start_after }) }, text);
 	return (
 		(values.start_after || nextAfter) &&
 		h(
@@ -189,16 +170,16 @@ function problemPanel(data, queue) {
 		panel(
 			{
 				heading: 'Needs attention',
-				about: problems.length > MOST_PROBLEMS && `the ${MOST_PROBLEMS} worst`,
+				about: problems.length > MAX_PROBLEMS && `the ${MAX_PROBLEMS} worst`,
 			},
-			problemList(problems.slice(0, MOST_PROBLEMS), data),
+			problemList(problems.slice(0, MAX_PROBLEMS), data),
 		)
 	);
 }
 
 function noSchedules(chosen, query) {
-	if (query) return empty('search', 'No matching schedules.');
-	return empty(
+	if (query) return emptyState('search', 'No matching schedules.');
+	return emptyState(
 		'delayed',
 		chosen ? 'Schedule not found.' : 'No schedules.',
 		'Create one with ',
@@ -209,11 +190,11 @@ function noSchedules(chosen, query) {
 
 export default {
 	title: 'Schedules',
-	right: 'reads',
+	requiredAccess: 'reads',
 	async load(name, query) {
 		const [{ rows }, runs] = await Promise.all([
-			call('schedules', name ? { name } : valuesOf(query)),
-			name ? call('schedule_runs', { name }) : null,
+			fetchRows('schedules', name ? { name } : parseQuery(query)),
+			name ? fetchRows('schedule_runs', { name }) : null,
 		]);
 		return {
 			rows: rows.slice(0, PAGE_SIZE),
@@ -223,18 +204,18 @@ export default {
 	},
 	draw(data, chosen, query) {
 		const { at, rows, nextAfter, runs, queues } = data;
-		const values = valuesOf(query);
+		const values = parseQuery(query);
 		const paged = Boolean(nextAfter || values.start_after);
-		const bad = rows.filter(s => s.runs && isBad(s.runs.at(-1)));
+		const unsuccessful = rows.filter(s => s.runs && isUnsuccessful(s.runs.at(-1)));
 		return [
 			chosen
-				? title(at, [crumb('Schedules', '#schedules'), chosen])
-				: title(
+				? pageHeader(at, [breadcrumb('Schedules', '#schedules'), chosen])
+				: pageHeader(
 						at,
 						'Schedules',
-						joined(
-							count(rows.length, 'schedule') + (paged ? ' on this page' : ''),
-							bad.length > 0 && `${bad.length} with an unsuccessful last run`,
+						joinWithDots(
+							pluralize(rows.length, 'schedule') + (paged ? ' on this page' : ''),
+							unsuccessful.length > 0 && `${unsuccessful.length} with an unsuccessful last run`,
 						),
 					),
 			paged && problemPanel(data, values.queue),
@@ -242,14 +223,14 @@ export default {
 				'section',
 				{ class: 'panel', 'data-key': 'schedules' },
 				!chosen &&
-					chooseQueue(
-						LIST,
+					queueFilterForm(
+						LIST_PATH,
 						queues.filter(q => q.reads),
 						values.queue,
 						field('Name contains', { name: 'contains', value: values.contains }),
 					),
 				rows.length > 0
-					? scheduleTable([...new Set([...bad, ...rows])], at)
+					? scheduleTable([...new Set([...unsuccessful, ...rows])], at)
 					: noSchedules(chosen, query),
 				pageLinks(values, nextAfter),
 			),
@@ -257,7 +238,7 @@ export default {
 				rows.length > 0 &&
 				panel(
 					{ heading: 'Past runs', about: 'up to 100, newest first' },
-					runs.length > 0 ? runTable(runs) : empty('delayed', 'This schedule has not run yet.'),
+					runs.length > 0 ? runTable(runs) : emptyState('delayed', 'This schedule has not run yet.'),
 				),
 		];
 	},

@@ -1,16 +1,16 @@
 // What a word in the search box can mean, and the jobs that have it as name or in their payload.
 
-import { viewButton, withheld } from './actions.js';
-import { only, queueAddress } from './addresses.js';
-import { call, who } from './api.js';
+import { noAccessPanel, viewButton } from './actions.js';
+import { queueUrl, screenUrl } from './urls.js';
+import { fetchRows, session } from './api.js';
 import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
-import { count, listed, number } from './format.js';
+import { formatList, formatNumber, pluralize } from './format.js';
 import { jobTable } from './jobs.js';
-import { empty, jobName, name, panel, table, title } from './parts.js';
+import { emptyState, jobName, nameLabel, pageHeader, panel, table } from './components.js';
 import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
-const KINDS = {
+const KIND_LABELS = {
 	job: 'Job',
 	queue: 'Queue',
 	unique_key: 'Unique key',
@@ -23,40 +23,40 @@ const KINDS = {
 const MAX_PER_KIND = 10; // names or keys that the search statement returns
 
 // One round of the search ends after so many jobs or milliseconds.
-const ROUND_JOBS = 50;
-const ROUND_TIME = 3000;
-let resumed = null; // the search that the next load() continues
+const ROUND_JOB_LIMIT = 50;
+const ROUND_TIME_LIMIT_MS = 3000;
+let searchToResume = null; // the search that the next load() continues
 
-function link(found) {
+function resultLink(found) {
 	switch (found.kind) {
 		case 'queue':
-			return name(found.queue, queueAddress(found.queue), 'link');
+			return nameLabel(found.queue, queueUrl(found.queue), 'link');
 		case 'group':
-			return name(
+			return nameLabel(
 				found.key,
-				only('groups', { begins: found.key, queue: found.queue }),
+				screenUrl('groups', { begins: found.key, queue: found.queue }),
 				'link',
 			);
 		case 'worker':
-			return name(found.key, '#workers', 'link');
+			return nameLabel(found.key, '#workers', 'link');
 		case 'schedule':
 			return jobName(found.key, `#schedules/${encodeURIComponent(found.key)}`, 'link');
 		case 'name':
 			return jobName(
 				found.key,
-				queueAddress(found.queue, 'all', { name: found.key }),
+				queueUrl(found.queue, 'all', { name: found.key }),
 				'link',
 			);
 		default:
-			return name(found.key ?? found.id, `#job/${found.id}`, 'link');
+			return nameLabel(found.key ?? found.id, `#job/${found.id}`, 'link');
 	}
 }
 
 // A search has the list_jobs arguments that it began with, those of the calls that are left, the
 // jobs that it has found, and the queues for which a call has failed.
 async function beginSearch(word) {
-	const queues = (await call('queues')).rows.filter(q => q.reads);
-	const filters = [who.payloads && payloadFilter(word), { name: word }].filter(Boolean);
+	const queues = (await fetchRows('queues')).rows.filter(q => q.reads);
+	const filters = [session.payloads && payloadFilter(word), { name: word }].filter(Boolean);
 	const all = filters.flatMap(filter =>
 		queues.map(({ queue }) => ({ queue, state: 'all', ...filter })),
 	);
@@ -65,11 +65,11 @@ async function beginSearch(word) {
 
 // The queues take turns, so that a large one does not hide the jobs of the others.
 async function searchRound(search) {
-	const [end, enough] = [Date.now() + ROUND_TIME, search.jobs.size + ROUND_JOBS];
+	const [end, enough] = [Date.now() + ROUND_TIME_LIMIT_MS, search.jobs.size + ROUND_JOB_LIMIT];
 	while (search.left.length > 0 && search.jobs.size < enough && Date.now() < end) {
 		const values = search.left.shift();
 		try {
-			const { rows } = await call('list_jobs', values);
+			const { rows } = await fetchRows('list_jobs', values);
 			const start_after = rows.at(-1)?.next;
 			for (const job of rows.filter(row => row.id)) search.jobs.set(job.id, job);
 			if (start_after) search.left.push({ ...values, start_after });
@@ -84,23 +84,23 @@ async function searchRound(search) {
 // The number of results, which is a lower bound if there is more to search, or if a list of names
 // or keys was cut off.
 function resultCount(rows, { left, jobs, failed }) {
-	const cut = rows.some(({ kind }) => rows.filter(r => r.kind === kind).length >= MAX_PER_KIND);
+	const truncated = rows.some(({ kind }) => rows.filter(r => r.kind === kind).length >= MAX_PER_KIND);
 	const found = rows.length + jobs.size;
-	const partial = cut || left.length + failed.size > 0;
-	return partial ? `${number(found)}+ results` : count(found, 'result');
+	const partial = truncated || left.length + failed.size > 0;
+	return partial ? `${formatNumber(found)}+ results` : pluralize(found, 'result');
 }
 
 function jobPanel(search, at, word) {
 	const { all, left, jobs, failed } = search;
-	const about = `${who.payloads ? `whose ${describePayloadFilter(word)}, or ` : ''}named “${word}”`;
+	const about = `${session.payloads ? `whose ${describePayloadFilter(word)}, or ` : ''}named “${word}”`;
 	const selection = {
 		queues: all.map(values => values.queue),
 		description: `jobs in any queue ${about}`,
 		pages: () => matchingJobs(all),
 	};
-	const queues = listed([...new Set(left.map(values => values.queue))]);
-	const further = refresh => {
-		resumed = search;
+	const queues = formatList([...new Set(left.map(values => values.queue))]);
+	const continueSearch = refresh => {
+		searchToResume = search;
 		search.busy = true;
 		refresh();
 	};
@@ -112,7 +112,7 @@ function jobPanel(search, at, word) {
 		},
 		jobs.size > 0
 			? jobTable([...jobs.values()], 'all', at)
-			: empty(
+			: emptyState(
 					'search',
 					left.length + failed.size > 0
 						? 'No matches in the jobs searched so far.'
@@ -125,7 +125,7 @@ function jobPanel(search, at, word) {
 				'footer',
 				null,
 				h('p', null, `There are more jobs to search in ${queues}.`),
-				search.busy ? ' Searching…' : viewButton('Continue searching', further, 'push'),
+				search.busy ? ' Searching…' : viewButton('Continue searching', continueSearch, 'push'),
 			),
 	);
 }
@@ -134,16 +134,16 @@ export default {
 	title: 'Search',
 	once: true,
 	async load(word) {
-		const earlier = resumed;
-		resumed = null;
-		const { rows } = await call('search', { word });
+		const earlier = searchToResume;
+		searchToResume = null;
+		const { rows } = await fetchRows('search', { word });
 		const search = earlier ? structuredClone(earlier) : await beginSearch(word);
 		return { rows, search: await searchRound(search) };
 	},
 	draw: ({ at, rows, search, queues }, word) => [
-		title(null, `Search: ${word}`, resultCount(rows, search)),
-		who.payloads && syntaxHelp(),
-		withheld(
+		pageHeader(null, `Search: ${word}`, resultCount(rows, search)),
+		session.payloads && syntaxHelp(),
+		noAccessPanel(
 			'jobs and groups',
 			queues.filter(q => !q.reads),
 		),
@@ -153,9 +153,9 @@ export default {
 				table(
 					'Search results',
 					[
-						{ head: 'Name', main: true, cell: link },
-						{ head: 'Kind', cell: found => KINDS[found.kind] ?? found.kind },
-						{ head: 'Queue', cell: found => name(found.queue) },
+						{ head: 'Name', main: true, cell: resultLink },
+						{ head: 'Kind', cell: found => KIND_LABELS[found.kind] ?? found.kind },
+						{ head: 'Queue', cell: found => nameLabel(found.queue) },
 					],
 					rows,
 					found => JSON.stringify(found),

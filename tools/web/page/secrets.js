@@ -1,10 +1,10 @@
 // Hides passwords and the like in the content of jobs. This protects a screen that others can see.
 // It is no privilege: the browser has the values, and shows them on request.
 
-export const HIDDEN = '•••';
+export const MASK = '•••';
 
 // The words of a key whose value is a secret. Most are from the lists of Sentry and Django.
-const SECRET = [
+const SECRET_KEY_PATTERNS = [
 	'[a-z]*(password|passwd|secret|token)',
 	'pass|pwd|passphrase|passcode|otp|credential|signature',
 	'auth|authori[sz]ation|authentication|bearer|jwt|csrf|xsrf',
@@ -15,21 +15,21 @@ const SECRET = [
 ];
 
 // A key that ends in one of these words only says something about a secret, as token_count does.
-const ABOUT = / (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
+const METADATA_SUFFIX = / (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
 
-const HAS_SECRET = new RegExp(`\\b(${SECRET.join('|')})s?\\b`);
+const HAS_SECRET = new RegExp(`\\b(${SECRET_KEY_PATTERNS.join('|')})s?\\b`);
 
 // Turns X-API-Key, xAPIKey and x_api_key2 into "x api key".
-const wordsOf = key => (key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
+const keyToWords = key => (key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
 
 // A small number of "tokens" is a count.
 const isSecret = (words, value = '') =>
 	HAS_SECRET.test(words) &&
-	!ABOUT.test(words) &&
+	!METADATA_SUFFIX.test(words) &&
 	!(/\btokens\b/.test(words) && /^\d{1,9}$/.test(value));
 
 // What follows "://name:" is a port or a password. The text can be cut off before the @.
-const IN_URL = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]+(?:@[^\s"@/]*)*)/g;
+const URL_PASSWORD = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]+(?:@[^\s"@/]*)*)/g;
 const BEARER = /\b(Bearer )[\w.~+/=-]{8,}/g;
 const KEY = /(?<![\w-])([\w-]+)\\?["']?[\])]? ?(?:=>|=|:(?!:)) */g;
 
@@ -49,18 +49,18 @@ const VALUE = new RegExp(
 // Hides the passwords of URLs in any text, and the values in key=value and "key": "value".
 function maskedText(original) {
 	const text = original
-		.replace(IN_URL, (_, user, rest) => user + HIDDEN + (/@[^@]*$/.exec(rest)?.[0] ?? ''))
-		.replace(BEARER, `$1${HIDDEN}`);
+		.replace(URL_PASSWORD, (_, user, rest) => user + MASK + (/@[^@]*$/.exec(rest)?.[0] ?? ''))
+		.replace(BEARER, `$1${MASK}`);
 	let shown = '';
 	let done = 0;
 	for (const key of text.matchAll(KEY)) {
-		const words = wordsOf(key[1]);
+		const words = keyToWords(key[1]);
 		if (key.index < done || !isSecret(words)) continue;
 		const start = key.index + key[0].length;
 		VALUE.lastIndex = start;
 		const value = VALUE.exec(text)?.[0];
-		if (!value || value.startsWith(HIDDEN) || !isSecret(words, value)) continue;
-		shown += text.slice(done, start) + HIDDEN;
+		if (!value || value.startsWith(MASK) || !isSecret(words, value)) continue;
+		shown += text.slice(done, start) + MASK;
 		done = start + value.length;
 	}
 	return shown + text.slice(done);
@@ -76,8 +76,8 @@ function maskedJson(json) {
 	return json.replace(parts, (part, text, end) => {
 		if (end === '":') {
 			if (secret === null || depth <= secret) {
-				secret = isSecret(wordsOf(text)) ? depth : null;
-				counts = !isSecret(wordsOf(text), '0');
+				secret = isSecret(keyToWords(text)) ? depth : null;
+				counts = !isSecret(keyToWords(text), '0');
 			}
 		} else if (part === '{' || part === '[') {
 			depth++;
@@ -85,7 +85,7 @@ function maskedJson(json) {
 			depth--;
 			if (depth < secret) secret = null;
 		} else if (secret !== null) {
-			return depth === secret && counts && /^\d{1,9}$/.test(part) ? part : HIDDEN;
+			return depth === secret && counts && /^\d{1,9}$/.test(part) ? part : MASK;
 		}
 		if (!text) return part;
 		// A cut can leave half of an escape sequence.

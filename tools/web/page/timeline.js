@@ -1,31 +1,20 @@
 // What a job has done and when: its attempts, steps, waits and children along one axis of time. All
 // times here are seconds.
 
-import { liveChildren, moreChildren, MOST as MOST_CHILDREN } from './children.js';
+import { countUnfinishedChildren, hasMoreChildren, MAX_CHILDREN } from './children.js';
 import { h } from './dom.js';
-import {
-	atLeast,
-	clock,
-	count,
-	inFull,
-	length,
-	minute,
-	number,
-	secondsOf,
-	sum,
-	timeOfDay,
-} from './format.js';
-import { empty, faint, icon, jobLink, jobName, panel, stateIcon, unseen } from './parts.js';
+import { epochSeconds, formatCapped, formatElapsed, formatMinute, formatNumber, formatTime, formatTimestamp, pluralize, sum, timeOfDay } from './format.js';
+import { emptyState, faint, icon, jobLink, jobName, panel, screenReaderOnly, stateIcon } from './components.js';
 
-const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
-export const MOST_PARTS = 200; // of the statement timeline
-const MOST_DEAD = 5;
+const TICK_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
+export const MAX_TIMELINE_ENTRIES = 200; // of the statement timeline
+const MAX_DEAD_CHILDREN = 5;
 
 // The axis from one time to another. x() returns the place of a time in percent.
 function makeAxis(start, end, ended) {
 	const width = Math.max(end - start, 0.001);
 	const step =
-		STEPS.find(s => width / s <= (s < 60 ? 6 : 9)) ?? 86400 * Math.ceil(width / 86400 / 7);
+		TICK_SECONDS.find(s => width / s <= (s < 60 ? 6 : 9)) ?? 86400 * Math.ceil(width / 86400 / 7);
 	const x = time => 1 + 96.5 * Math.min(Math.max((time - start) / width, 0), 1);
 	const first = Math.ceil(start / step) * step;
 	const ticks = Array.from({ length: 10 }, (_, i) => first + i * step).filter(
@@ -33,14 +22,14 @@ function makeAxis(start, end, ended) {
 	);
 	const label = time =>
 		step >= 86400
-			? inFull(time * 1000).slice(5, 10)
+			? formatTimestamp(time * 1000).slice(5, 10)
 			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
 	// A phone has room for every other label, and for none beside that of the end.
 	const onPhone = i => i % 2 === 1 && x(ticks[i]) < 82;
 	return { x, end, ticks, label, onPhone, ended };
 }
 
-const fits = ({ x }, from, to, text) => x(to) - x(from) > text.length * 1.15 + 3;
+const labelFits = ({ x }, from, to, text) => x(to) - x(from) > text.length * 1.15 + 3;
 
 // A solid bar is time on a worker. A bar with an outline is time in which the job waited.
 function bar({ x }, style, from, to, text) {
@@ -49,18 +38,18 @@ function bar({ x }, style, from, to, text) {
 	return [
 		h('rect', { class: style, x: `${x(from)}%`, width: `${width}%`, y: 7, height: 16, rx: 2 }),
 		text &&
-			fits({ x }, from, to, text) &&
+			labelFits({ x }, from, to, text) &&
 			h('text', { class: `within wide ${tone}`, x: `${x(from)}%`, dx: 7, y: '50%' }, text),
 	];
 }
 
 // A remark stands on the side of its bar that has more room, if there is enough.
-function note({ x }, from, to, text) {
+function annotation({ x }, from, to, text) {
 	const before = x(from) > 100 - x(to);
-	const room = Math.floor((before ? x(from) : 100 - x(to)) * 0.85) - 2;
+	const maxChars = Math.floor((before ? x(from) : 100 - x(to)) * 0.85) - 2;
 	return (
 		text &&
-		room > 8 &&
+		maxChars > 8 &&
 		h(
 			'text',
 			{
@@ -70,7 +59,7 @@ function note({ x }, from, to, text) {
 				y: '50%',
 			},
 			h('title', null, text),
-			text.length > room ? `${text.slice(0, room - 1)}…` : text,
+			text.length > maxChars ? `${text.slice(0, maxChars - 1)}…` : text,
 		)
 	);
 }
@@ -81,8 +70,8 @@ function row(axis, { level = 0, label, state, from, to, tall }, ...marks) {
 	return h(
 		'li',
 		{ class: `span ${level === 0 ? 'first' : ''}` },
-		h('span', { class: `label level-${level}` }, label, unseen(`, ${state}`)),
-		h('span', { class: 'num' }, length(to - from)),
+		h('span', { class: `label level-${level}` }, label, screenReaderOnly(`, ${state}`)),
+		h('span', { class: 'num' }, formatElapsed(to - from)),
 		h(
 			'svg',
 			{ class: `track ${tall ? 'tall' : ''}` },
@@ -96,24 +85,24 @@ function row(axis, { level = 0, label, state, from, to, tall }, ...marks) {
 const firstLine = text => text?.split('\n')[0];
 
 // The times within an attempt in which no worker had the job.
-function pausesOf(attempt, parts, job, family) {
+function waitIntervals(attempt, parts, job, childSpan) {
 	const own = parts.filter(part => part.kind !== 'attempt' && part.attempt === attempt.attempt);
 	const pauses = own
 		.filter(part => part.kind === 'wait' && part.to > part.from)
 		.map(({ from, to }) => ({ from, to, tone: 'suspended', text: 'suspended' }));
 	const runs = [
 		...own.filter(part => part.kind === 'step').map(part => part.from),
-		secondsOf(job.started_at),
+		epochSeconds(job.started_at),
 	];
 	// A run that began after the children had ended shows that the job has waited for them.
 	const resumed =
-		family &&
-		!moreChildren(family.children) &&
-		family.from >= attempt.from &&
-		runs.find(time => time >= family.to && time <= attempt.to);
+		childSpan &&
+		!hasMoreChildren(childSpan.children) &&
+		childSpan.from >= attempt.from &&
+		runs.find(time => time >= childSpan.to && time <= attempt.to);
 	if (resumed)
 		pauses.push({
-			from: family.from,
+			from: childSpan.from,
 			to: resumed,
 			tone: 'suspended',
 			text: 'waited for child jobs',
@@ -124,13 +113,13 @@ function pausesOf(attempt, parts, job, family) {
 			from,
 			to: attempt.to,
 			tone: attempt.state,
-			text: attempt.state + (family?.live ? ': waiting for child jobs' : ''),
+			text: attempt.state + (childSpan?.live ? ': waiting for child jobs' : ''),
 		});
 	}
 	return pauses;
 }
 
-function attemptRow(axis, attempt, parts, job, family) {
+function attemptRow(axis, attempt, parts, job, childSpan) {
 	const { from, to, state } = attempt;
 	const failed = state === 'failed';
 	const next =
@@ -153,11 +142,11 @@ function attemptRow(axis, attempt, parts, job, family) {
 		{ label, state, from, to },
 		failed && next > to && bar(axis, 'wait delayed', to, next),
 		bar(axis, `run ${tone}`, from, to),
-		pausesOf(attempt, parts, job, family).map(pause =>
+		waitIntervals(attempt, parts, job, childSpan).map(pause =>
 			bar(axis, `wait ${pause.tone}`, pause.from, pause.to, pause.text),
 		),
 		failed &&
-			note(
+			annotation(
 				axis,
 				from,
 				next,
@@ -166,15 +155,15 @@ function attemptRow(axis, attempt, parts, job, family) {
 	);
 }
 
-function partRow(axis, { kind, name, state, from, to, finished_at, result }) {
+function stepOrWaitRow(axis, { kind, name, state, from, to, finished_at, result }) {
 	const wait = kind !== 'step';
 	const text = {
-		signal: `signal received at ${finished_at && clock(finished_at)}`,
+		signal: `signal received at ${finished_at && formatTime(finished_at)}`,
 		timeout: 'timed out',
 		waiting: 'waiting for this signal',
 		kept: 'signal not yet consumed',
 	}[state];
-	const within = wait && (!finished_at || fits(axis, from, to, text));
+	const within = wait && (!finished_at || labelFits(axis, from, to, text));
 	return row(
 		axis,
 		{
@@ -185,14 +174,14 @@ function partRow(axis, { kind, name, state, from, to, finished_at, result }) {
 			to,
 		},
 		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, within && text),
-		note(axis, from, to, finished_at && !within && (text ?? result)),
+		annotation(axis, from, to, finished_at && !within && (text ?? result)),
 	);
 }
 
 // When the children were enqueued, and when the last of them has ended. Null if this is not known.
-function familyOf(children, now) {
-	const created = children.filter(c => c.enqueued_at).map(c => secondsOf(c.enqueued_at));
-	const live = liveChildren(children) > 0;
+function childJobSpan(children, now) {
+	const created = children.filter(c => c.enqueued_at).map(c => epochSeconds(c.enqueued_at));
+	const live = countUnfinishedChildren(children) > 0;
 	const ends = children.filter(c => c.finished_at).map(c => c.finished_at);
 	return created.length > 0
 		? {
@@ -205,7 +194,7 @@ function familyOf(children, now) {
 }
 
 // Columns for the children that have completed, and above them those that have ended otherwise.
-function columns(axis, { from, to, children }) {
+function childHistogram(axis, { from, to, children }) {
 	const n = Math.max(1, Math.round((axis.x(to) - axis.x(from)) / 1.4));
 	const width = Math.max((axis.x(to) - axis.x(from)) / n, 0.6);
 	const counts = Array.from({ length: n }, () => [0, 0]);
@@ -230,28 +219,28 @@ function columns(axis, { from, to, children }) {
 			column('completed', i, good, good),
 			column('dead', i, good + bad, bad),
 		]),
-		note(axis, from, to, `jobs finished per ${length((to - from) / n)}`),
+		annotation(axis, from, to, `jobs finished per ${formatElapsed((to - from) / n)}`),
 	];
 }
 
-function familyRows(axis, family) {
-	const { children, from, to, live } = family;
+function childRows(axis, childSpan) {
+	const { children, from, to, live } = childSpan;
 	const names = [...new Set(children.map(c => c.name))];
 	const dead = children
 		.flatMap(c => c.dead ?? [])
 		.filter(child => child.failures.length > 0)
-		.slice(0, MOST_DEAD);
+		.slice(0, MAX_DEAD_CHILDREN);
 	const state = live ? 'active' : dead.length > 0 ? 'dead' : 'completed';
 	const label = [
 		stateIcon(state),
 		jobName((names.length === 1 && names[0]) || 'Child jobs'),
-		faint(`× ${atLeast(sum(children, c => c.jobs), moreChildren(children))}`),
+		faint(`× ${formatCapped(sum(children, c => c.jobs), hasMoreChildren(children))}`),
 	];
 	return [
-		row(axis, { level: 1, label, state, from, to, tall: true }, columns(axis, family)),
+		row(axis, { level: 1, label, state, from, to, tall: true }, childHistogram(axis, childSpan)),
 		dead.map(child => {
-			const ends = child.failures.map(secondsOf);
-			const [first, last] = [secondsOf(child.started_at ?? child.failures[0]), ends.at(-1)];
+			const ends = child.failures.map(epochSeconds);
+			const [first, last] = [epochSeconds(child.started_at ?? child.failures[0]), ends.at(-1)];
 			return row(
 				axis,
 				{
@@ -271,32 +260,32 @@ function familyRows(axis, family) {
 				ends.map(time =>
 					bar(axis, `run ${time === last ? 'dead' : 'warning'}`, time, time),
 				),
-				note(axis, first, last, child.error ? `dead: ${child.error}` : 'dead'),
+				annotation(axis, first, last, child.error ? `dead: ${child.error}` : 'dead'),
 			);
 		}),
 	];
 }
 
 export function timelinePanel(job, { at, timeline, children }) {
-	const end = secondsOf(job.finished_at ?? at);
+	const end = epochSeconds(job.finished_at ?? at);
 	const parts = timeline.map(part => ({
 		...part,
-		from: secondsOf(part.started_at ?? part.finished_at),
-		to: part.finished_at ? secondsOf(part.finished_at) : end,
+		from: epochSeconds(part.started_at ?? part.finished_at),
+		to: part.finished_at ? epochSeconds(part.finished_at) : end,
 	}));
-	const family = familyOf(children, end);
-	if (parts.length === 0 && !family)
+	const childSpan = childJobSpan(children, end);
+	if (parts.length === 0 && !childSpan)
 		return panel(
 			{ heading: 'Timeline' },
-			empty(
+			emptyState(
 				'ready',
 				job.finished_at
 					? 'No attempts are recorded for this job.'
 					: 'This job has not started yet.',
 			),
 		);
-	const created = job.enqueued_at ? secondsOf(job.enqueued_at) : Infinity;
-	const began = Math.min(family?.from ?? end, ...parts.map(part => part.from));
+	const created = job.enqueued_at ? epochSeconds(job.enqueued_at) : Infinity;
+	const began = Math.min(childSpan?.from ?? end, ...parts.map(part => part.from));
 	// A long wait before the first start would leave no room for the rest.
 	const axis = makeAxis(
 		began - created > end - began ? began : Math.min(created, began),
@@ -304,26 +293,26 @@ export function timelinePanel(job, { at, timeline, children }) {
 		Boolean(job.finished_at),
 	);
 	const rows = parts.map(part =>
-		part.kind === 'attempt' ? attemptRow(axis, part, parts, job, family) : partRow(axis, part),
+		part.kind === 'attempt' ? attemptRow(axis, part, parts, job, childSpan) : stepOrWaitRow(axis, part),
 	);
-	if (family)
+	if (childSpan)
 		rows.splice(
-			parts.findLastIndex(part => part.from <= family.from) + 1,
+			parts.findLastIndex(part => part.from <= childSpan.from) + 1,
 			0,
-			familyRows(axis, family),
+			childRows(axis, childSpan),
 		);
 	const dead = sum(children, c => (c.state === 'dead' ? c.jobs : 0));
 	const extent = job.finished_at
-		? `from enqueue until it finished at ${minute(job.finished_at)}`
+		? `from enqueue until it finished at ${formatMinute(job.finished_at)}`
 		: 'since it was enqueued';
 	return panel(
 		{
 			heading: 'Timeline',
 			about:
-				(job.enqueued_at ? `${length(end - created)} ${extent}` : '') +
-				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'event')}` : '') +
-				(moreChildren(children) ? `, the first ${number(MOST_CHILDREN)} child jobs` : '') +
-				(dead > MOST_DEAD ? `, up to ${MOST_DEAD} of the dead child jobs` : ''),
+				(job.enqueued_at ? `${formatElapsed(end - created)} ${extent}` : '') +
+				(parts.length === MAX_TIMELINE_ENTRIES ? `, the last ${pluralize(MAX_TIMELINE_ENTRIES, 'event')}` : '') +
+				(hasMoreChildren(children) ? `, the first ${formatNumber(MAX_CHILDREN)} child jobs` : '') +
+				(dead > MAX_DEAD_CHILDREN ? `, up to ${MAX_DEAD_CHILDREN} of the dead child jobs` : ''),
 			aside: h('p', { class: 'push' }, 'Solid: running. Outlined: waiting.'),
 		},
 		h(

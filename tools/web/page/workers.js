@@ -1,61 +1,42 @@
 // All workers: whether they respond, how many of their slots are in use, and which version they
 // run.
 
-import { button } from './actions.js';
-import { queueAddress } from './addresses.js';
-import { call, callSeldom } from './api.js';
+import { actionButton } from './actions.js';
+import { queueUrl } from './urls.js';
+import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
 import { fixButton } from './fixes.js';
-import { atLeast, count, duration, listed, number, secondsOf, span, sum, when } from './format.js';
-import { completedColumn, keepsLately, LATELY } from './groups.js';
-import {
-	actionColumn,
-	badge,
-	empty,
-	faint,
-	joined,
-	meter,
-	name,
-	ofLimit,
-	onPhone,
-	orDash,
-	panel,
-	segments,
-	slots,
-	state,
-	table,
-	tile,
-	title,
-	toned,
-} from './parts.js';
+import { epochSeconds, formatAge, formatCapped, formatDuration, formatList, formatNumber, pluralize, relativeTime, sum } from './format.js';
+import { completedColumn, retainsStatsWindow, STATS_WINDOW_SECONDS } from './groups.js';
+import { actionColumn, badge, colored, emptyState, faint, joinWithDots, meter, mobileOnly, nameLabel, orDash, pageHeader, panel, segmentedMeter, slotMeter, stateLabel, table, tile, withLimit } from './components.js';
 import { problemList } from './problems.js';
 
 const STATES = ['silent', 'draining', 'busy', 'idle']; // in the order of the list
-const MOST_QUEUES = 3;
+const MAX_QUEUES = 3;
 
 // Makes one row of all rows of a worker. One that does not report itself is silent if problems()
 // says so.
-function byWorker({ rows, problems, lately, queues }) {
-	const counted = new Set(queues.filter(q => q.reads && keepsLately(q)).map(q => q.queue));
+function groupByWorker({ rows, problems, recentStats, queues }) {
+	const counted = new Set(queues.filter(q => q.reads && retainsStatsWindow(q)).map(q => q.queue));
 	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => p.key));
 	const workers = new Map(rows.map(row => [row.worker, { ...row, rows: [], completed: 0 }]));
 	rows.forEach(row => workers.get(row.worker).rows.push(row));
-	lately
+	recentStats
 		.filter(row => workers.has(row.key))
 		.forEach(row => {
 			workers.get(row.key).completed += row.completed;
 		});
 	const accuracy = w => {
-		if (lately.some(row => row.key === w.worker && row.completed_is === 'about'))
+		if (recentStats.some(row => row.key === w.worker && row.completed_is === 'about'))
 			return 'about';
-		const complete = lately[0]?.exact && !lately[0].more;
+		const complete = recentStats[0]?.exact && !recentStats[0].more;
 		return complete && w.rows.every(row => counted.has(row.queue)) ? 'exact' : 'at_least';
 	};
 	const times = (w, key) =>
 		w.rows
 			.map(row => row[key])
 			.filter(Boolean)
-			.sort((a, b) => secondsOf(a) - secondsOf(b));
+			.sort((a, b) => epochSeconds(a) - epochSeconds(b));
 	return [...workers.values()]
 		.map(w => ({
 			...(w.rows.find(row => row.library || row.total_slots) ?? w),
@@ -76,7 +57,7 @@ function byWorker({ rows, problems, lately, queues }) {
 }
 
 // The version that most workers run.
-function usualVersion(workers) {
+function mostCommonVersion(workers) {
 	const versions = new Map();
 	workers
 		.filter(w => w.version)
@@ -84,49 +65,49 @@ function usualVersion(workers) {
 	return [...versions].sort((a, b) => b[1] - a[1])[0]?.[0];
 }
 
-function tiles(workers, queues, version) {
-	const up = workers.filter(w => w.state !== 'silent');
-	const all = sum(up, w => w.total_slots);
-	const used = sum(up, w => Math.min(w.jobs, w.total_slots));
-	const served = new Set(up.flatMap(w => w.rows.map(row => row.queue)));
-	const alone = queues.filter(q => !served.has(q.queue)).map(q => q.queue);
-	const others = up.filter(w => w.version && w.version !== version);
+function summaryTiles(workers, queues, version) {
+	const liveWorkers = workers.filter(w => w.state !== 'silent');
+	const all = sum(liveWorkers, w => w.total_slots);
+	const used = sum(liveWorkers, w => Math.min(w.jobs, w.total_slots));
+	const served = new Set(liveWorkers.flatMap(w => w.rows.map(row => row.queue)));
+	const unservedQueues = queues.filter(q => !served.has(q.queue)).map(q => q.queue);
+	const others = liveWorkers.filter(w => w.version && w.version !== version);
 	return h(
 		'section',
 		{ class: 'panel tiles', 'data-key': 'tiles' },
 		tile(
 			'Responding',
-			number(up.length),
-			`of ${count(workers.length, 'worker', workers[0].more)}`,
-			segments('completed', up.length, workers.length, 'critical'),
+			formatNumber(liveWorkers.length),
+			`of ${pluralize(workers.length, 'worker', workers[0].more)}`,
+			segmentedMeter('completed', liveWorkers.length, workers.length, 'critical'),
 		),
 		all > 0
 			? tile(
 					'Slots in use',
-					number(used),
-					`of ${count(all, 'slot')}`,
+					formatNumber(used),
+					`of ${pluralize(all, 'slot')}`,
 					meter('active', used / all),
 				)
 			: tile(
 					'Active jobs',
-					number(sum(up, w => w.jobs)),
+					formatNumber(sum(liveWorkers, w => w.jobs)),
 					'',
 					'No worker has reported its slots',
 				),
 		tile(
 			'Queues with a worker',
-			number(queues.length - alone.length),
-			`of ${count(queues.length, 'queue')}`,
-			alone.length > 0
-				? `No worker for ${listed(alone)}`
-				: segments('completed', queues.length, queues.length),
+			formatNumber(queues.length - unservedQueues.length),
+			`of ${pluralize(queues.length, 'queue')}`,
+			unservedQueues.length > 0
+				? `No worker for ${formatList(unservedQueues)}`
+				: segmentedMeter('completed', queues.length, queues.length),
 		),
 		version
 			? tile(
 					'Versions',
-					number(up.filter(w => w.version === version).length),
-					`of ${number(up.length)} on ${version}`,
-					others.length > 0 && `On other versions: ${listed(others.map(w => w.worker))}`,
+					formatNumber(liveWorkers.filter(w => w.version === version).length),
+					`of ${formatNumber(liveWorkers.length)} on ${version}`,
+					others.length > 0 && `On other versions: ${formatList(others.map(w => w.worker))}`,
 				)
 			: tile('Versions', '–', 'not reported', 'Set JOBQ_APP_VERSION on your workers'),
 	);
@@ -135,11 +116,11 @@ function tiles(workers, queues, version) {
 const STATUS = {
 	silent: () => badge('critical', 'Silent'),
 	draining: () => badge('warning', 'Draining', 'delayed'),
-	busy: () => state('active', 'Busy'),
-	idle: () => state('ready', 'Idle'),
+	busy: () => stateLabel('active', 'Busy'),
+	idle: () => stateLabel('ready', 'Idle'),
 };
 
-function buttons(w) {
+function workerButtons(w) {
 	const action = { values: { worker: w.worker }, style: 'plain' };
 	const jobs = w.rows.filter(row => row.jobs > 0);
 	if (w.library === 'executor') return null;
@@ -160,69 +141,69 @@ function buttons(w) {
 			),
 		w.worker &&
 			(w.state === 'draining'
-				? button('Resume', {
+				? actionButton('Resume', {
 						...action,
 						call: 'undrain_worker',
 						done: `${w.worker} is accepting jobs again.`,
 					})
-				: button('Drain', {
+				: actionButton('Drain', {
 						...action,
 						call: 'drain_worker',
-						ask: `Drain ${w.worker}?`,
+						prompt: `Drain ${w.worker}?`,
 						about:
 							'The worker will finish its active jobs, ' +
 							'but will not claim new ones until it is resumed or restarted.',
 						done: groups =>
 							`${w.worker} is no longer accepting new jobs.` +
 							(groups > 0
-								? ` It will gradually release ${count(groups, 'group')}.`
+								? ` It will gradually release ${pluralize(groups, 'group')}.`
 								: ''),
 					})),
 	];
 }
 
 function workerTable(workers, version, at) {
-	const age = time => secondsOf(at) - secondsOf(time);
+	const age = time => epochSeconds(at) - epochSeconds(time);
 	const tone = w => (w.state === 'silent' ? 'critical' : 'active');
 	const heartbeat = w =>
 		w.state === 'silent'
-			? toned('critical', when(w.heartbeat, at))
-			: orDash(when(w.heartbeat, at));
+			? colored('critical', relativeTime(w.heartbeat, at))
+			: orDash(relativeTime(w.heartbeat, at));
 	return table(
 		'Workers',
 		[
-			{ head: 'Worker', main: true, cell: w => name(w.worker) ?? faint('unnamed') },
-			{ head: 'Status', cell: w => [STATUS[w.state](), onPhone(heartbeat(w))] },
+			{ head: 'Worker', main: true, cell: w => nameLabel(w.worker) ?? faint('unnamed') },
+			{ head: 'Status', cell: w => [STATUS[w.state](), mobileOnly(heartbeat(w))] },
 			{
 				head: 'Queues',
 				class: 'wide',
 				cell: w => [
 					w.rows
-						.slice(0, MOST_QUEUES)
+						.slice(0, MAX_QUEUES)
 						.map((row, i) => [
 							i > 0 && ', ',
-							name(row.queue, queueAddress(row.queue, 'active'), 'link'),
+							nameLabel(row.queue, queueUrl(row.queue, 'active'), 'link'),
 						]),
-					w.rows.length > MOST_QUEUES &&
-						faint(` and ${w.rows.length - MOST_QUEUES} more`),
+					w.rows.length > MAX_QUEUES &&
+						faint(` and ${w.rows.length - MAX_QUEUES} more`),
 				],
 			},
 			{
 				head: 'Slots',
 				class: 'num tight limited wide',
-				cell: w => ofLimit(number(w.jobs), w.total_slots),
+				cell: w => withLimit(formatNumber(w.jobs), w.total_slots),
 			},
 			{
 				head: 'Slots in use',
 				hide: true,
 				class: 'wide',
-				cell: w => w.total_slots && slots(tone(w), w.jobs, w.total_slots),
+				cell: w => w.total_slots && slotMeter(tone(w), w.jobs, w.total_slots),
 			},
 			completedColumn('optional'),
 			{
 				head: 'Longest job',
 				class: 'num wide',
-				cell: w => orDash(w.oldest && duration(age(w.oldest))),
+				cell: w => orDash(w.oldest && formatDuration(age(w.oldest))),
 			},
 			{ head: 'Heartbeat', class: 'num wide', cell: heartbeat },
 			{
@@ -231,18 +212,18 @@ function workerTable(workers, version, at) {
 				cell: w =>
 					orDash(
 						w.version && [
-							name(w.version, null, 'mono'),
-							w.version !== version && [' ', toned('warning', 'differs')],
+							nameLabel(w.version, null, 'mono'),
+							w.version !== version && [' ', colored('warning', 'differs')],
 						],
 					),
 			},
-			{ head: 'Library', class: 'optional quiet', cell: w => orDash(name(w.library)) },
+			{ head: 'Library', class: 'optional quiet', cell: w => orDash(nameLabel(w.library)) },
 			{
 				head: 'Uptime',
 				class: 'num optional',
-				cell: w => orDash(w.started_at && w.state !== 'silent' && span(age(w.started_at))),
+				cell: w => orDash(w.started_at && w.state !== 'silent' && formatAge(age(w.started_at))),
 			},
-			actionColumn(buttons, 'stacked'),
+			actionColumn(workerButtons, 'stacked'),
 		],
 		workers,
 		w => `worker ${w.worker}`,
@@ -251,37 +232,37 @@ function workerTable(workers, version, at) {
 
 export default {
 	title: 'Workers',
-	right: 'watches',
+	requiredAccess: 'watches',
 	async load() {
-		const [workers, lately] = await Promise.all([
-			call('workers'),
-			callSeldom('job_stats', { per: 'worker', period: LATELY }),
+		const [workers, recentStats] = await Promise.all([
+			fetchRows('workers'),
+			fetchCached('job_stats', { per: 'worker', period: STATS_WINDOW_SECONDS }),
 		]);
-		return { rows: workers.rows, workers: workers.rows, lately: lately.rows };
+		return { rows: workers.rows, workers: workers.rows, recentStats: recentStats.rows };
 	},
 	draw(data) {
 		const { at, problems, queues, rows } = data;
-		const workers = byWorker(data);
-		const version = usualVersion(workers.filter(w => w.state !== 'silent'));
-		const own = problems.filter(p =>
+		const workers = groupByWorker(data);
+		const version = mostCommonVersion(workers.filter(w => w.state !== 'silent'));
+		const workerProblems = problems.filter(p =>
 			['silent_worker', 'no_worker', 'no_handler', 'no_executor'].includes(p.kind),
 		);
 		const counts = ['busy', 'idle', 'draining', 'silent'].map(s => [
 			workers.filter(w => w.state === s).length,
 			s,
 		]);
-		const summary = counts.map(([n, s]) => n > 0 && `${atLeast(n, rows[0].more)} ${s}`);
+		const summary = counts.map(([n, s]) => n > 0 && `${formatCapped(n, rows[0].more)} ${s}`);
 		return [
-			title(at, 'Workers', joined(...summary)),
-			own.length > 0 &&
+			pageHeader(at, 'Workers', joinWithDots(...summary)),
+			workerProblems.length > 0 &&
 				h(
 					'section',
 					{ class: 'panel', 'data-key': 'problems' },
 					h('h2', { class: 'unseen' }, 'Needs attention'),
-					problemList(own.slice(0, 5), data),
+					problemList(workerProblems.slice(0, 5), data),
 				),
 			workers.length > 0 &&
-				tiles(
+				summaryTiles(
 					workers,
 					queues.filter(q => q.watches),
 					version,
@@ -293,7 +274,7 @@ export default {
 				},
 				workers.length > 0
 					? workerTable(workers, version, at)
-					: empty(
+					: emptyState(
 							'ready',
 							'No workers are running.',
 							'Workers that use a jobq library appear here at startup. ' +

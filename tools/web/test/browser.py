@@ -11,12 +11,12 @@ from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import Select
 
-LIMIT = 60 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
+TIMEOUT_SECONDS = 60 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
 
 AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
 
 # Where to look for elements of a role.
-CANDIDATES = {
+ROLE_SELECTORS = {
     "alert": "[role=alert]",
     "button": "button, summary",
     "cell": "td, tbody th",
@@ -33,7 +33,7 @@ CANDIDATES = {
 }
 
 # One call instead of one for each element: the text of a field is its label.
-FIND = """
+FIND_SCRIPT = """
 const [within, candidates, words, exactFirst] = arguments;
 const name = e => e.matches('input, textarea, select')
     ? e.ariaLabel ?? e.labels[0]?.innerText ?? '' : e.ariaLabel ?? e.innerText ?? e.textContent;
@@ -45,7 +45,7 @@ return exactFirst ? [found.find(e => name(e).trim() === words) ?? found[0]] : fo
 
 # The dashboard waits 200 times as long as the database took before it asks again. On a busy machine
 # that is a minute, so the tests shorten this one timer.
-REFRESH_SOON = """
+FAST_REFRESH_SCRIPT = """
 const later = setTimeout;
 window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500) : ms);
 """
@@ -53,7 +53,7 @@ window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500)
 
 def until(condition, what):
     """Waits until a condition is true, and returns its value."""
-    end = time.monotonic() + LIMIT
+    end = time.monotonic() + TIMEOUT_SECONDS
     while True:
         try:
             value = condition()
@@ -62,7 +62,7 @@ def until(condition, what):
         if value:
             return value
         if time.monotonic() > end:
-            raise AssertionError(f"timed out after {LIMIT} s: {what}")
+            raise AssertionError(f"timed out after {TIMEOUT_SECONDS} s: {what}")
         time.sleep(0.03)
 
 
@@ -84,15 +84,15 @@ class Browser:
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
         self.driver.execute_cdp_cmd(
-            "Page.addScriptToEvaluateOnNewDocument", {"source": REFRESH_SOON}
+            "Page.addScriptToEvaluateOnNewDocument", {"source": FAST_REFRESH_SCRIPT}
         )
-        self.driver.set_script_timeout(LIMIT)
-        self.look(1360, "light")
+        self.driver.set_script_timeout(TIMEOUT_SECONDS)
+        self.set_viewport(1360, "light")
 
     def close(self):
         self.driver.quit()
 
-    def look(self, width, colours, height=800):
+    def set_viewport(self, width, color_scheme, height=800):
         """Sets the width of the screen, and light or dark. Narrow screens are touched."""
         self.driver.execute_cdp_cmd("Emulation.setTouchEmulationEnabled", {"enabled": width < 700})
         self.driver.execute_cdp_cmd(
@@ -101,7 +101,7 @@ class Browser:
         )
         self.driver.execute_cdp_cmd(
             "Emulation.setEmulatedMedia",
-            {"features": [{"name": "prefers-color-scheme", "value": colours}]},
+            {"features": [{"name": "prefers-color-scheme", "value": color_scheme}]},
         )
 
     def open(self, url):
@@ -113,13 +113,13 @@ class Browser:
         shown = "return document.querySelector('#main').dataset.screen"
         until(lambda: self.driver.execute_script(shown) == f"#{screen}", f"{screen} did not load")
 
-    def all(self, role, words="", within=None):
+    def find_all(self, role, words="", within=None):
         """The visible elements of a role whose name or text contains the words."""
-        return self.driver.execute_script(FIND, within, CANDIDATES[role], words, False)
+        return self.driver.execute_script(FIND_SCRIPT, within, ROLE_SELECTORS[role], words, False)
 
     def find(self, role, words, within):
         """The first such element, or None. One that has just these words is preferred."""
-        return self.driver.execute_script(FIND, within, CANDIDATES[role], words, True)[0]
+        return self.driver.execute_script(FIND_SCRIPT, within, ROLE_SELECTORS[role], words, True)[0]
 
     def get(self, role, words="", within=None):
         """Waits for the element."""
@@ -127,12 +127,13 @@ class Browser:
             lambda: self.find(role, words, within), f"found no {role} containing {words!r}"
         )
 
-    def gone(self, role, words):
+    def wait_until_gone(self, role, words):
         until(
-            lambda: not self.all(role, words), f"the {role} containing {words!r} did not disappear"
+            lambda: not self.find_all(role, words),
+            f"the {role} containing {words!r} did not disappear",
         )
 
-    def press(self, words, within=None):
+    def click(self, words, within=None):
         """Clicks a button or a link. Tries again if it was drawn anew just then."""
 
         def clicked():
@@ -145,10 +146,10 @@ class Browser:
 
     def confirm(self, words, within=None):
         """Presses a button, and says yes to its question."""
-        self.press(words, within)
-        self.press(words, self.get("dialog"))
+        self.click(words, within)
+        self.click(words, self.get("dialog"))
 
-    def keys(self, *keys):
+    def send_keys(self, *keys):
         """Presses keys, wherever the focus is."""
         ActionChains(self.driver).send_keys(*keys).perform()
 
@@ -174,15 +175,15 @@ class Browser:
         passed = []
         while words not in (passed or [""])[-1]:
             assert len(passed) < limit, f"Tab never reached {words!r}; it visited {passed}"
-            self.keys(Keys.TAB)
+            self.send_keys(Keys.TAB)
             passed.append(self.focused())
         return passed[:-1]
 
-    def look_away(self):
+    def move_focus_away(self):
         """Takes the pointer and the focus to a heading. No row goes away under the pointer."""
         self.get("heading").click()
 
-    def point_at(self, element):
+    def hover(self, element):
         ActionChains(self.driver).move_to_element(element).perform()
 
     def count(self, selector):
@@ -193,20 +194,20 @@ class Browser:
         box.clear()
         box.send_keys(text)
 
-    def choose(self, label, words):
+    def select_option(self, label, words):
         Select(self.get("combobox", label)).select_by_visible_text(words)
 
     def text(self):
         return self.driver.execute_script("return document.body.innerText.replaceAll('\\t', ' ')")
 
-    def sees(self, words):
+    def wait_for_text(self, words):
         until(lambda: words in self.text(), f"the screen does not show {words!r}")
 
     def log(self):
         """What the browser has complained about since the last call."""
         return [entry["message"] for entry in self.driver.get_log("browser")]
 
-    def forget_cookies(self):
+    def clear_cookies(self):
         self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
     def set_cookie(self, url, cookie):
@@ -217,10 +218,10 @@ class Browser:
         self.driver.get(url)
         self.fill("Role", role)
         self.fill("Password", password)
-        self.press("Sign in")
+        self.click("Sign in")
         self.get("button", role)
 
-    def complaints(self):
+    def accessibility_violations(self):
         """What axe-core finds on the screen as it is now, with the first elements."""
         if not self.driver.execute_script("return 'axe' in window"):
             self.driver.execute_script(AXE.read_text())
@@ -231,7 +232,7 @@ class Browser:
                 found => done(found.violations.map(text)));
             """)
 
-    def too_wide(self):
+    def horizontal_overflow(self):
         """By how many pixels the content is wider than the window."""
         return self.driver.execute_script("""
             const page = document.documentElement;
@@ -263,7 +264,7 @@ class Browser:
         """That of the whole screen, in pixels."""
         return self.driver.execute_script("return document.documentElement.scrollHeight")
 
-    def picture(self, path):
+    def screenshot(self, path):
         # The charts follow a new size in the next frame.
         self.driver.execute_async_script(
             "requestAnimationFrame(() => requestAnimationFrame(arguments[0]))"

@@ -7,18 +7,18 @@ from contextlib import closing
 import psycopg
 import pytest
 from browser import Browser
-from web import Web, make_template
+from web import DashboardServer, make_template
 
 # The tests grant manage to ops, enqueue to app and read to reader. stranger gets no privileges.
-# pg_hba.conf uses trust authentication for careless, and peer authentication for neighbour.
+# pg_hba.conf uses trust authentication for trust_user, and peer authentication for peer_user.
 ROLES = """
 CREATE ROLE ops LOGIN PASSWORD 'secret';
 CREATE ROLE app LOGIN PASSWORD 'secret';
 CREATE ROLE reader LOGIN PASSWORD 'secret';
 CREATE ROLE watcher LOGIN PASSWORD 'secret' IN ROLE pg_monitor;
 CREATE ROLE stranger LOGIN PASSWORD 'secret';
-CREATE ROLE careless LOGIN PASSWORD 'secret';
-CREATE ROLE neighbour LOGIN PASSWORD 'secret';
+CREATE ROLE trust_user LOGIN PASSWORD 'secret';
+CREATE ROLE peer_user LOGIN PASSWORD 'secret';
 """
 
 
@@ -37,7 +37,7 @@ def roles_and_template():
 @pytest.fixture
 def web():
     """A jobq-web process on a fresh database, which must pass verify() after the test."""
-    with closing(Web(f"test_{uuid.uuid4().hex[:12]}")) as web:
+    with closing(DashboardServer(f"test_{uuid.uuid4().hex[:12]}")) as web:
         yield web
         print(web.log()[-3000:])  # pytest shows this only if the test fails
         assert web.sql("SELECT * FROM jobq.verify()") == []
@@ -52,8 +52,8 @@ def browser():
 @pytest.fixture
 def page(browser):
     """The shared browser, signed out. Script errors and CSP violations fail the test."""
-    browser.forget_cookies()
-    browser.look(1360, "light")
+    browser.clear_cookies()
+    browser.set_viewport(1360, "light")
     yield browser
     print(browser.text()[:3000])
     assert [line for line in browser.log() if "Failed to load resource" not in line] == []
@@ -65,8 +65,8 @@ def open_page(web, page):
 
     def open_page(role="ops", screen="overview"):
         page.open("about:blank")
-        page.forget_cookies()
-        page.look(1360, "light")
+        page.clear_cookies()
+        page.set_viewport(1360, "light")
         page.set_cookie(web.url, web.sign_in(role)["Cookie"])
         page.show(web.url, screen)
         return page

@@ -3,10 +3,10 @@
 import os
 import subprocess
 
-FREE = {"Jobq-Token": "none"}
+ANONYMOUS_HEADERS = {"Jobq-Token": "none"}
 
 
-def fail(web, jobs, error, name=None, queue="mail"):
+def add_dead_jobs(web, jobs, error, name=None, queue="mail"):
     """Adds dead jobs with this error."""
     web.sql("SELECT jobq.enqueue(%s, name => %s) FROM generate_series(1, %s)", queue, name, jobs)
     dequeued = "FROM jobq.dequeue(%s, 1000, lease => '1 hour')"

@@ -14,12 +14,12 @@ from browser import Browser
 
 def take_pictures(page, directory, name):
     """Takes pictures of what the browser shows: light and dark, on a desktop and on a phone."""
-    for colours in "light", "dark":
+    for color_scheme in "light", "dark":
         for width in 1360, 390:
-            page.look(width, colours)
-            page.look(width, colours, page.height())
-            page.picture(f"{directory}/{name}-{colours}-{width}.png")
-    page.look(1360, "light")
+            page.set_viewport(width, color_scheme)
+            page.set_viewport(width, color_scheme, page.height())
+            page.screenshot(f"{directory}/{name}-{color_scheme}-{width}.png")
+    page.set_viewport(1360, "light")
 
 
 def main(link, directory, *screens):

@@ -17,8 +17,8 @@ bash scripts/install-deps.sh dashboard || exit 1
 jobq_start fsync=off "timezone=UTC"
 cat >"$JOBQ_DATA/pg_hba.conf" <<'HBA'
 local all postgres trust
-local all careless trust
-local all neighbour peer
+local all trust_user trust
+local all peer_user peer
 local replication postgres trust
 local all all scram-sha-256
 HBA

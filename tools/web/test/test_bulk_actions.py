@@ -5,14 +5,14 @@ from urllib.parse import quote
 
 import psycopg
 from browser import until
-from helpers import fail
+from helpers import add_dead_jobs
 
 
 def states(web):
     return dict(web.sql("SELECT name, state FROM jobq.jobs"))
 
 
-def add(web, name, then=None, options="", queue="mail", customer=42):
+def add_job(web, name, then=None, options="", queue="mail", customer=42):
     """Enqueues a job. With "then", dequeues it and calls that function."""
     payload = json.dumps({"customerId": customer})
     [(job,)] = web.sql(f"SELECT jobq.enqueue(%s, %s, %s {options})", queue, payload, name)
@@ -21,7 +21,7 @@ def add(web, name, then=None, options="", queue="mail", customer=42):
     return job
 
 
-DIE = "fail(job_id, token, 'no', retry => false)"
+FAIL_PERMANENTLY = "fail(job_id, token, 'no', retry => false)"
 
 
 def test_search_matches_payload_fields(web, open_page):
@@ -53,12 +53,12 @@ def test_search_matches_payload_fields(web, open_page):
         "mail:send": {"mail:send"},
     }.items():
         page.show(web.url, "search/" + quote(typed, safe=""))
-        assert {name for name in payloads if page.all("row", name)} == expected, typed
+        assert {name for name in payloads if page.find_all("row", name)} == expected, typed
 
     for large in {"has": json.dumps([{"id": 1}] * 16000)}, {"has_fields": {"." * 9000: "1"}}:
         values = {"queue": "mail", "state": "all", **large}
-        status, answer = web.call("list_jobs", values, web.sign_in("ops"))
-        assert (status, answer["message"]) == (400, "payload filter is too large")
+        status, reply = web.call("list_jobs", values, web.sign_in("ops"))
+        assert (status, reply["message"]) == (400, "payload filter is too large")
 
     web.start("--no-payloads")
     session = web.sign_in("ops")
@@ -71,59 +71,62 @@ def test_bulk_retry_skips_jobs_that_are_not_retryable(web, open_page):
     web.queue("mail")
     web.queue("theirs", manage=None)
     web.sql("SELECT jobq.grant_queue('theirs', 'ops', '{read}')")
-    dead = add(web, "dead", DIE)
-    add(web, "backing off", "fail(job_id, token, 'no', '1 hour')")
-    add(web, "completed", "complete(job_id, token)")
-    add(web, "snoozed", "fail(job_id, token, 'no', '0')")
+    dead = add_job(web, "dead", FAIL_PERMANENTLY)
+    add_job(web, "backing off", "fail(job_id, token, 'no', '1 hour')")
+    add_job(web, "completed", "complete(job_id, token)")
+    add_job(web, "snoozed", "fail(job_id, token, 'no', '0')")
     web.sql("SELECT jobq.release(job_id, token, '1 hour') FROM jobq.dequeue('mail')")
-    add(web, "suspended", "suspend(job_id, token, 'paid')")
-    add(web, "scheduled", options=", delay => '1 hour'")
-    add(web, "pending", options=f", after => '{{{dead}}}'")
-    add(web, "unmanaged", DIE, queue="theirs")
-    add(web, "other customer", DIE, customer=142)
-    outdated, recovered = add(web, "outdated meanwhile", DIE), add(web, "recovered meanwhile", DIE)
+    add_job(web, "suspended", "suspend(job_id, token, 'paid')")
+    add_job(web, "scheduled", options=", delay => '1 hour'")
+    add_job(web, "pending", options=f", after => '{{{dead}}}'")
+    add_job(web, "unmanaged", FAIL_PERMANENTLY, queue="theirs")
+    add_job(web, "other customer", FAIL_PERMANENTLY, customer=142)
+    outdated, recovered = (
+        add_job(web, "outdated meanwhile", FAIL_PERMANENTLY),
+        add_job(web, "recovered meanwhile", FAIL_PERMANENTLY),
+    )
 
     page = open_page(screen="search/customerId%3A42")
-    page.press("Retry all")
+    page.click("Retry all")
     page.get("heading", "Retry 4 jobs?")
-    page.sees("Affected: 3 dead, 1 delayed.")
-    page.sees("1 job will be skipped, because you lack the manage privilege.")
-    assert page.complaints() == []
+    page.wait_for_text("Affected: 3 dead, 1 delayed.")
+    page.wait_for_text("1 job will be skipped, because you lack the manage privilege.")
+    assert page.accessibility_violations() == []
     web.sql("SELECT jobq.cancel(%s), jobq.redrive('mail', %s::bigint[])", outdated, [recovered])
     web.sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')")
-    add(web, "later arrival", DIE)
+    add_job(web, "later arrival", FAIL_PERMANENTLY)
     before = states(web)
-    page.press("Retry 4 jobs")
-    page.sees("Retried 2 jobs. Skipped 8 jobs.")
+    page.click("Retry 4 jobs")
+    page.wait_for_text("Retried 2 jobs. Skipped 8 jobs.")
     assert states(web) == {**before, "dead": "ready", "backing off": "ready"}
 
 
 def test_bulk_cancel_and_delete_recheck_the_state(web, open_page):
     web.queue("mail")
-    add(web, "dead", DIE)
-    retried = add(web, "retried meanwhile", DIE)
-    add(web, "dies meanwhile")
-    add(web, "waiting")
+    add_job(web, "dead", FAIL_PERMANENTLY)
+    retried = add_job(web, "retried meanwhile", FAIL_PERMANENTLY)
+    add_job(web, "dies meanwhile")
+    add_job(web, "waiting")
     page = open_page(screen="search/customerId%3A42")
-    page.press("Cancel all")
+    page.click("Cancel all")
     page.get("heading", "Cancel 2 jobs?")
-    web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
-    page.press("Cancel 2 jobs")
-    page.sees("Cancelled 1 job. Skipped 3 jobs.")
+    web.sql(f"SELECT jobq.{FAIL_PERMANENTLY} FROM jobq.dequeue('mail')")
+    page.click("Cancel 2 jobs")
+    page.wait_for_text("Cancelled 1 job. Skipped 3 jobs.")
     assert web.sql("SELECT name FROM jobq.jobs WHERE outdated") == []
 
     page.show(web.url, "queue/mail/dead")
-    page.press("Delete all")
+    page.click("Delete all")
     page.get("heading", "Delete 3 jobs?")
     web.sql("SELECT jobq.redrive('mail', %s::bigint[])", [retried])
-    page.press("Delete 3 jobs")
-    page.sees("Deleted 2 jobs. Skipped 1 job.")
+    page.click("Delete 3 jobs")
+    page.wait_for_text("Deleted 2 jobs. Skipped 1 job.")
     assert states(web) == {"retried meanwhile": "ready", "waiting": "cancelled"}
 
 
 def test_bulk_action_can_be_stopped(web, open_page):
     web.queue("mail")
-    fail(web, 1700, "timeout")
+    add_dead_jobs(web, 1700, "timeout")
     page = open_page(screen="queue/mail/dead")
     # Hold each batch until the test releases it.
     page.driver.execute_script("""
@@ -138,49 +141,51 @@ def test_bulk_action_can_be_stopped(web, open_page):
         until(lambda: page.driver.execute_script("return held.length"), "no batch was sent")
         page.driver.execute_script("held.pop()()")
 
-    page.press("Retry all")
-    page.press("Retry 1,700 jobs")
+    page.click("Retry all")
+    page.click("Retry 1,700 jobs")
     release_batch()
-    page.sees("500 of 1,700 jobs processed.")
-    page.press("Stop")
+    page.wait_for_text("500 of 1,700 jobs processed.")
+    page.click("Stop")
     release_batch()
-    page.sees("Retried 1,000 jobs. Stopped with 700 jobs left.")
+    page.wait_for_text("Retried 1,000 jobs. Stopped with 700 jobs left.")
     in_order = [state for (state,) in web.sql("SELECT state FROM jobq.jobs ORDER BY job_id")]
     assert in_order == ["ready"] * 1000 + ["dead"] * 700
 
 
 def test_bulk_retry_skips_jobs_that_later_failed_differently(web, open_page):
     web.queue("mail")
-    add(web, "discarded", "fail(job_id, token, 'HTTP 503', '0')")
-    web.sql(f"SELECT jobq.{DIE} FROM jobq.dequeue('mail')")
-    fail(web, 1, "HTTP 503", "outage")
+    add_job(web, "discarded", "fail(job_id, token, 'HTTP 503', '0')")
+    web.sql(f"SELECT jobq.{FAIL_PERMANENTLY} FROM jobq.dequeue('mail')")
+    add_dead_jobs(web, 1, "HTTP 503", "outage")
     page = open_page(screen="failures/error_text%3D503")
-    page.press("Retry all")
-    page.sees("1 job will be skipped, because the most recent failure had a different error.")
-    page.press("Retry 1 job")
-    page.sees("Retried 1 job. Skipped 1 job.")
+    page.click("Retry all")
+    page.wait_for_text(
+        "1 job will be skipped, because the most recent failure had a different error."
+    )
+    page.click("Retry 1 job")
+    page.wait_for_text("Retried 1 job. Skipped 1 job.")
     assert states(web) == {"discarded": "dead", "outage": "ready"}
 
 
 def test_bulk_cancel_skips_a_locked_job(web, open_page):
     web.queue("mail")
-    add(web, "free")
-    locked = add(web, "locked")
+    add_job(web, "free")
+    locked = add_job(web, "locked")
     page = open_page(screen="queue/mail/ready")
     with psycopg.connect(dbname=web.database) as other:
         other.execute("SELECT jobq.alter_job(%s, priority => 1)", [locked])
-        page.press("Cancel all")
-        page.press("Cancel 2 jobs")
-        page.sees("Cancelled 1 job. Skipped 1 job.")
+        page.click("Cancel all")
+        page.click("Cancel 2 jobs")
+        page.wait_for_text("Cancelled 1 job. Skipped 1 job.")
     assert states(web) == {"free": "cancelled", "locked": "ready"}
 
 
 def test_bulk_cancel_cancels_dependents_first(web, open_page):
     web.queue("mail")
     [(batch,)] = web.sql("SELECT jobq.open_batch('mail', name => 'a', after_dead => 'run')")
-    member = add(web, "a", options=f", batch => {batch}")
+    member = add_job(web, "a", options=f", batch => {batch}")
     page = open_page(screen="search/a")
-    page.press("Cancel all")
-    page.press("Cancel 2 jobs")
-    page.sees("Cancelled 2 jobs.")
+    page.click("Cancel all")
+    page.click("Cancel 2 jobs")
+    page.wait_for_text("Cancelled 2 jobs.")
     assert f'["{batch}", "{member}"]' in web.log()

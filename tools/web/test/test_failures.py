@@ -1,50 +1,50 @@
 """The Failures screen's filters and limits."""
 
-from helpers import fail
+from helpers import add_dead_jobs
 
-EVERYTHING = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3600}
+ALL_FAILURES = {"cursors": {"mail": None}, "since": 0, "until": 2**32, "step": 3600}
 
 
 def test_failure_filters_narrow_the_results_and_survive_a_reload(web, open_page):
     web.queue("mail")
     web.queue("private", manage=None)
-    fail(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")
-    fail(web, 2, "<img src=x onerror=alert(1)> password=hunter2", "send")
-    fail(web, 1, None)
-    fail(web, 8, "confidential", queue="private")
+    add_dead_jobs(web, 4, "SMTP timeout\n    at deliver (smtp.js)", "send")
+    add_dead_jobs(web, 2, "<img src=x onerror=alert(1)> password=hunter2", "send")
+    add_dead_jobs(web, 1, None)
+    add_dead_jobs(web, 8, "confidential", queue="private")
     page = open_page(screen="failures")
-    page.sees("7 failed attempts across 7 jobs")
-    page.sees("<img src=x onerror=alert(1)> password=•••")
+    page.wait_for_text("7 failed attempts across 7 jobs")
+    page.wait_for_text("<img src=x onerror=alert(1)> password=•••")
     assert "hunter2" not in page.driver.page_source and "confidential" not in page.text()
 
-    page.press("(no name)")
-    page.sees("1 failed attempt across 1 job")
+    page.click("(no name)")
+    page.wait_for_text("1 failed attempt across 1 job")
     page.get("row", "(no error message)")
     page.fill("Error contains", "SMTP.JS")
-    page.press("Find")
-    page.sees("4 failed attempts")
+    page.click("Find")
+    page.wait_for_text("4 failed attempts")
     page.driver.refresh()
-    page.sees("4 failed attempts")
+    page.wait_for_text("4 failed attempts")
     assert "since" not in page.driver.current_url
 
-    page.press("7 days")
-    page.sees("Failures of jobs that recovered may no longer be retained.")
+    page.click("7 days")
+    page.wait_for_text("Failures of jobs that recovered may no longer be retained.")
     assert "Failures of dead jobs" not in page.text()
     for label, value in ("From", "2020-02-03T03:00"), ("To", "2020-02-03T04:00"):
         page.driver.execute_script(f"arguments[0].value = '{value}'", page.get("textbox", label))
-    page.press("Find")
-    page.sees("0 failed attempts across 0 jobs, from 2020-02-03 03:00:00 to 04:00:00")
-    page.sees("Failures of dead jobs may no longer be retained.")
+    page.click("Find")
+    page.wait_for_text("0 failed attempts across 0 jobs, from 2020-02-03 03:00:00 to 04:00:00")
+    page.wait_for_text("Failures of dead jobs may no longer be retained.")
     page.show(web.url, "failures/since%3Dyesterday")
-    page.sees("Invalid time range.")
+    page.wait_for_text("Invalid time range.")
 
 
 def test_failures_are_labeled_partial_until_all_are_counted(web, open_page):
     web.queue("mail")
     web.queue("quiet")
     # With errors this long, a request examines 4,000 failures.
-    fail(web, 4100, "timeout\n" + "." * 8000, "myapp.billing.tasks." * 5)
-    fail(web, 3, "rare", queue="quiet")
+    add_dead_jobs(web, 4100, "timeout\n" + "." * 8000, "myapp.billing.tasks." * 5)
+    add_dead_jobs(web, 3, "rare", queue="quiet")
     page = open_page()
     # Make every request seem to take a minute, so that a round ends after the first one.
     page.driver.execute_script("""
@@ -53,28 +53,28 @@ def test_failures_are_labeled_partial_until_all_are_counted(web, open_page):
         Date.now = () => now() + ahead;
         window.fetch = (...request) => (ahead += 60000, realFetch(...request));""")
     page.show(web.url, "failures")
-    page.sees("4,003+ failed attempts")
-    page.sees("These results are partial.")
+    page.wait_for_text("4,003+ failed attempts")
+    page.wait_for_text("These results are partial.")
     assert page.in_view(page.get("button", "Retry", page.get("row", "rare")))
-    page.press("Retry all")
+    page.click("Retry all")
     page.get("button", "Retry 4,103 jobs")
-    page.press("Close")
-    page.press("Continue counting")
-    page.sees("4,103 failed attempts across 4,103 jobs")
+    page.click("Close")
+    page.click("Continue counting")
+    page.wait_for_text("4,103 failed attempts across 4,103 jobs")
     assert "4,100" in page.get("row", "timeout").text and "are partial" not in page.text()
 
 
 def test_hidden_failures_cannot_be_read_or_searched(web):
     web.queue("mail")
-    fail(web, 2, "no mailbox for zelda")
+    add_dead_jobs(web, 2, "no mailbox for zelda")
     web.start("--no-payloads")
     session = web.sign_in("ops")
 
     def failures(**filters):
-        return web.call("failures", {**EVERYTHING, **filters}, session)[1]["rows"][0]
+        return web.call("failures", {**ALL_FAILURES, **filters}, session)[1]["rows"][0]
 
     everything = failures(bulk=True)
     assert everything["attempts"] == 2 and "zelda" not in str(everything)
     assert failures(error_hash=everything["groups"][0]["error_hash"])["attempts"] == 2
     assert failures(error_text="zelda") == failures(error_text="link")
-    assert web.call("failures", EVERYTHING, web.sign_in("app"))[0] == 403
+    assert web.call("failures", ALL_FAILURES, web.sign_in("app"))[0] == 403

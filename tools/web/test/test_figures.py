@@ -11,7 +11,7 @@ from pictures import take_pictures
 TASK = "myapp.accounting.billing.recurring.tasks.send_invoice"
 
 
-class Night:
+class SimulatedNight:
     """Runs jobs at given minutes after the next midnight."""
 
     def __init__(self, web, settings=""):
@@ -45,8 +45,8 @@ class Night:
 
     def open(self, open_page):
         page = open_page()
-        page.press("48 hours")
-        page.sees("the last 48 hours up to")
+        page.click("48 hours")
+        page.wait_for_text("the last 48 hours up to")
         return page
 
 
@@ -58,7 +58,7 @@ def cells(page, name):
 
 
 def test_overview_reports_outages_and_deploys_accurately(web, open_page):
-    night = Night(web, ", keep_completed => '7 days'")
+    night = SimulatedNight(web, ", keep_completed => '7 days'")
     web.queue("other")
     for minute in range(0, 600, 10):
         night.report(minute, "v1.4.0" if minute < 430 else "v1.5.0")
@@ -77,26 +77,26 @@ def test_overview_reports_outages_and_deploys_accurately(web, open_page):
     assert cells(page, "nightly")[0] == "1"
     assert cells(page, TASK)[0] == "1,200"
     assert cells(page, "render") == ["0", "2,500+", "2,500+"]
-    page.sees("Some names may be missing")
+    page.wait_for_text("Some names may be missing")
     # Each of the three charts has one mark, although two queues saw the version.
     assert re.findall(r"(v[\d.]+) at (\d\d:\d\d)", page.text()) == [("v1.5.0", "07:10")] * 3
     for width in 1360, 390:
-        page.look(width, "light")
+        page.set_viewport(width, "light")
         label = page.get("button", "Retry all with this error").find_element("tag name", "span")
-        assert page.in_view(label) and page.too_wide() == 0
+        assert page.in_view(label) and page.horizontal_overflow() == 0
         assert all(map(page.in_view, page.driver.find_elements("css selector", ".scroll")))
         name = page.get("link", TASK)
         text = name.find_element("tag name", "bdi")
         assert text.rect["x"] + text.rect["width"] <= name.rect["x"] + name.rect["width"] + 1
-    assert page.complaints() == []
+    assert page.accessibility_violations() == []
     if os.environ["PICTURES"]:
         take_pictures(page, os.environ["PICTURES"], "incidents")
     page.show(web.url, "dead/queue%3Dother")
-    page.sees("0 jobs, by error")
+    page.wait_for_text("0 jobs, by error")
 
 
 def test_sampled_counts_are_marked_as_estimates(web, open_page):
-    night = Night(web, ", keep_completed => '7 days'")
+    night = SimulatedNight(web, ", keep_completed => '7 days'")
     for i in range(10):
         night.run(i, "frequent", 803, size=1500)
         night.run(i + 0.5, f"rare{i}")
@@ -106,23 +106,23 @@ def test_sampled_counts_are_marked_as_estimates(web, open_page):
 
 
 def test_counts_beyond_the_retention_period_are_lower_bounds(web, open_page):
-    night = Night(web, ", keep_completed => '1 hour'")
+    night = SimulatedNight(web, ", keep_completed => '1 hour'")
     night.run(120, "sync", 3)
     night.run(121, "sync", error="no")
     page = night.open(open_page)
     assert cells(page, "sync") == ["3+", "1+", "1"]
-    page.sees("Jobs in main are not retained for the whole period.")
+    page.wait_for_text("Jobs in main are not retained for the whole period.")
 
 
 def test_workers_reconnecting_after_a_restart_do_not_count_as_deploys(web):
-    night = Night(web)
+    night = SimulatedNight(web)
     night.report(0, "v1")
     restart_server()
     web.reconnect()
     for minute, version in (10, "v2"), (10.5, "v1"), (20, "v3"):
         night.report(minute, version)
-    _, answer = web.call("flow", {}, web.sign_in("ops"))
-    assert [deploy["version"] for deploy in answer["rows"][0]["deploys"]] == ["v3"]
+    _, reply = web.call("flow", {}, web.sign_in("ops"))
+    assert [deploy["version"] for deploy in reply["rows"][0]["deploys"]] == ["v3"]
 
 
 def test_names_that_resemble_message_text_are_not_misparsed(web, open_page):
@@ -133,8 +133,8 @@ def test_names_that_resemble_message_text_are_not_misparsed(web, open_page):
     web.sql("SELECT jobq.fail(job_id, token, 'private') FROM jobq.dequeue('main')")
     web.sql("SELECT jobq.enqueue('paused'), jobq.pause_queue('paused', 'a | b. 5 jobs wait')")
     web.start("--no-payloads")
-    open_page().sees("Paused by postgres: “a | b. 5 jobs wait”")
+    open_page().wait_for_text("Paused by postgres: “a | b. 5 jobs wait”")
     for name in "explain_queue", "problems":
-        answer = str(web.call(name, {"queue": "main"}, web.sign_in("ops")))
-        assert "group_blocked" in answer and "private" not in answer, answer
-    assert 'Group "a. Last error: b" is blocked' in answer
+        reply = str(web.call(name, {"queue": "main"}, web.sign_in("ops")))
+        assert "group_blocked" in reply and "private" not in reply, reply
+    assert 'Group "a. Last error: b" is blocked' in reply

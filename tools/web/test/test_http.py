@@ -14,17 +14,17 @@ from pathlib import Path
 
 import pytest
 from browser import until
-from helpers import FREE
+from helpers import ANONYMOUS_HEADERS
 
 
 def test_session_works_from_sign_in_until_sign_out(web):
     web.queue("mail")
     session = web.sign_in("ops")
-    status, answer = web.call("queues", {}, session)
-    assert status == 200 and [q["queue"] for q in answer["rows"]] == ["mail"], answer
-    status, _, answer = web.request("/api/me", "null", session)
-    assert answer["who"]["rows"][0]["role"] == "ops", answer
-    assert answer["needs"]["pause_queue"] == "manage", answer
+    status, reply = web.call("queues", {}, session)
+    assert status == 200 and [q["queue"] for q in reply["rows"]] == ["mail"], reply
+    status, _, reply = web.request("/api/me", "null", session)
+    assert reply["who"]["rows"][0]["role"] == "ops", reply
+    assert reply["needs"]["pause_queue"] == "manage", reply
     assert web.call("sign-out", None, session)[0] == 200
     assert web.call("queues", {}, session)[0] == 401
 
@@ -49,8 +49,8 @@ def test_session_is_revoked_when_its_role_can_no_longer_log_in(web, statement):
     web.sql("ALTER ROLE leaver SET role = ops")
     web.start("--connect", connect, "--print-link")
     link = until(lambda: re.search(r"#link/(\w{64})", web.log()), "no sign-in link was printed")[1]
-    _, headers, answer = web.request("/api/sign-in-by-link", link, FREE)
-    by_link = {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
+    _, headers, reply = web.request("/api/sign-in-by-link", link, ANONYMOUS_HEADERS)
+    by_link = {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": reply["token"]}
     sessions = {"events": by_link, "pause_queue": web.sign_in("leaver")}
     assert all(web.call("queues", {}, session)[0] == 200 for session in sessions.values())
     web.sql(statement.format(database=web.database))
@@ -79,36 +79,36 @@ def test_session_expires_after_twelve_hours(web):
 
 
 def test_wrong_password_is_rejected_after_a_delay(web):
-    def is_refused_slowly(body):
+    def is_rejected_after_delay(body):
         started = time.monotonic()
-        status, headers, answer = web.request("/api/sign-in", body, FREE)
-        assert status == 401 and "Set-Cookie" not in headers, answer
+        status, headers, reply = web.request("/api/sign-in", body, ANONYMOUS_HEADERS)
+        assert status == 401 and "Set-Cookie" not in headers, reply
         return time.monotonic() - started >= 2
 
     with ThreadPoolExecutor() as pool:
         bodies = "ops\nwrong", "nobody\nsecret", "ops' password=x\nsecret"
-        assert all(pool.map(is_refused_slowly, bodies))
+        assert all(pool.map(is_rejected_after_delay, bodies))
     # Without a password, libpq would take the one of the program.
     for body in ("ops\n", "\nsecret", "postgres\n", "ops"):
-        assert web.request("/api/sign-in", body, FREE)[0] in (400, 401)
+        assert web.request("/api/sign-in", body, ANONYMOUS_HEADERS)[0] in (400, 401)
 
 
-@pytest.mark.parametrize("role", ["careless", "postgres"])
+@pytest.mark.parametrize("role", ["trust_user", "postgres"])
 def test_sign_in_is_rejected_under_trust_authentication(web, role):
-    """pg_hba.conf trusts the role careless, so the server asks for no password."""
-    status, headers, answer = web.request("/api/sign-in", f"{role}\nsecret", FREE)
-    assert status == 401 and "Set-Cookie" not in headers, answer
-    assert "did not ask for a password" in answer["message"], answer
+    """pg_hba.conf trusts the role trust_user, so the server asks for no password."""
+    status, headers, reply = web.request("/api/sign-in", f"{role}\nsecret", ANONYMOUS_HEADERS)
+    assert status == 401 and "Set-Cookie" not in headers, reply
+    assert "did not ask for a password" in reply["message"], reply
 
 
 def test_peer_authentication_failure_suggests_tcp(web):
     """Debian has it for the socket, so nobody could sign in through it."""
-    status, _, answer = web.request("/api/sign-in", "neighbour\nsecret", FREE)
-    assert status == 503 and "neighbour" in answer["message"], answer
-    assert "host=127.0.0.1" in answer["hint"], answer
+    status, _, reply = web.request("/api/sign-in", "peer_user\nsecret", ANONYMOUS_HEADERS)
+    assert status == 503 and "peer_user" in reply["message"], reply
+    assert "host=127.0.0.1" in reply["hint"], reply
 
 
-def refuse_in_russian(server):
+def reject_password_in_russian(server):
     """Asks a client for its password and refuses it, as a server with Russian messages does."""
     client, _ = server.accept()
     with client:
@@ -124,10 +124,10 @@ def refuse_in_russian(server):
 def test_wrong_password_is_recognized_on_a_localized_server(web):
     with socket.create_server(("127.0.0.1", 0)) as server:
         web.start("--connect", f"host=127.0.0.1 port={server.getsockname()[1]} dbname=shop")
-        threading.Thread(target=refuse_in_russian, args=(server,), daemon=True).start()
+        threading.Thread(target=reject_password_in_russian, args=(server,), daemon=True).start()
         started = time.monotonic()
-        status, _, answer = web.request("/api/sign-in", "ops\nwrong", FREE)
-        assert status == 401 and answer["message"] == "пароль не подходит", answer
+        status, _, reply = web.request("/api/sign-in", "ops\nwrong", ANONYMOUS_HEADERS)
+        assert status == 401 and reply["message"] == "пароль не подходит", reply
         assert time.monotonic() - started >= 2
 
 
@@ -140,11 +140,11 @@ def test_changes_require_a_session_cookie_csrf_token_and_same_origin(web):
         return web.request("/api/pause_queue", body, headers)[0]
 
     assert status_of({}) == 403
-    assert status_of(FREE) == 401
+    assert status_of(ANONYMOUS_HEADERS) == 401
     assert status_of({"Cookie": ops["Cookie"]}) == 403
     assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": "none"}) == 403
     assert status_of({"Cookie": ops["Cookie"], "Jobq-Token": app["Jobq-Token"]}) == 403
-    assert status_of({"Cookie": "jobq-web-1=" + "0" * 64, **FREE}) == 401
+    assert status_of({"Cookie": "jobq-web-1=" + "0" * 64, **ANONYMOUS_HEADERS}) == 401
     for site in ("cross-site", "same-site", "none"):
         assert status_of({**ops, "Sec-Fetch-Site": site}) == 403
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
@@ -152,7 +152,7 @@ def test_changes_require_a_session_cookie_csrf_token_and_same_origin(web):
     assert web.sql("SELECT paused FROM jobq.queues") == [(True,)]
 
 
-def raw(web, text):
+def send_raw(web, text):
     """Sends bytes as they are and returns the first line of the answer."""
     with socket.create_connection(("127.0.0.1", web.port), 20) as client:
         client.sendall(text.encode())
@@ -162,10 +162,12 @@ def raw(web, text):
 def test_malformed_requests_are_rejected(web):
     web.queue("mail")
     start = "POST /api/queues HTTP/1.1\r\nHost: localhost\r\nJobq-Token: x\r\n"
-    assert " 400 " in raw(web, start + "Content-Length: 4\r\nContent-Length: 4\r\n\r\nnull")
-    assert " 400 " in raw(web, start + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
-    assert " 413 " in raw(web, start + "Content-Length: 9999999\r\n\r\n")
-    assert " 400 " in raw(web, start + "Cookie: a=b\r\nCookie: a=c\r\nContent-Length: 0\r\n\r\n")
+    assert " 400 " in send_raw(web, start + "Content-Length: 4\r\nContent-Length: 4\r\n\r\nnull")
+    assert " 400 " in send_raw(web, start + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
+    assert " 413 " in send_raw(web, start + "Content-Length: 9999999\r\n\r\n")
+    assert " 400 " in send_raw(
+        web, start + "Cookie: a=b\r\nCookie: a=c\r\nContent-Length: 0\r\n\r\n"
+    )
     assert web.request("/api/queues")[0] == 405
     assert web.request("/", "null")[0] == 405
     assert web.request("/read.sql")[0] == 404
@@ -187,8 +189,8 @@ def test_privileges_are_checked_on_every_request(web):
     """A privilege that is revoked is gone at the next request."""
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
-    status, answer = web.call("pause_queue", {"queue": "mail"}, app)
-    assert status == 403 and answer["code"] == "42501", answer
+    status, reply = web.call("pause_queue", {"queue": "mail"}, app)
+    assert status == 403 and reply["code"] == "42501", reply
     assert web.call("pause_queue", {"queue": "mail"}, ops)[0] == 200
     web.sql("SELECT jobq.revoke_queue('mail', 'ops', '{manage}')")
     assert web.call("resume_queue", {"queue": "mail"}, ops)[0] == 403
@@ -201,8 +203,8 @@ def test_session_reuses_prepared_statements(web):
     web.set_for_database("log_statement", "'all'")
     session = web.sign_in("ops")
     for _ in range(3):
-        status, _, answer = web.request("/api/graph", '{"job_id": 1}', session)
-        assert status == 200, answer
+        status, _, reply = web.request("/api/graph", '{"job_id": 1}', session)
+        assert status == 200, reply
     log = Path(os.environ["JOBQ_LOG"]).read_text(errors="replace")
     assert log.count("execute graph: ") == 3
 
@@ -233,8 +235,8 @@ def test_lost_database_connection_reports_that_nothing_changed(web):
         "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity"
         " WHERE application_name LIKE 'jobq-web%' AND datname = current_database()"
     )
-    status, answer = web.call("pause_queue", {"queue": "mail"}, session)
-    assert status == 503 and "Nothing was changed" in answer["message"], answer
+    status, reply = web.call("pause_queue", {"queue": "mail"}, session)
+    assert status == 503 and "Nothing was changed" in reply["message"], reply
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
     assert web.call("pause_queue", {"queue": "mail"}, session)[0] == 401
 
@@ -266,7 +268,7 @@ def test_sign_in_over_tls_sets_a_secure_cookie(web):
     client = http.client.HTTPSConnection(
         "127.0.0.1", web.port, timeout=30, context=ssl._create_unverified_context()
     )
-    client.request("POST", "/api/sign-in", "ops\nsecret", FREE)
+    client.request("POST", "/api/sign-in", "ops\nsecret", ANONYMOUS_HEADERS)
     response = client.getresponse()
     assert response.status == 200 and "; Secure" in response.getheader("Set-Cookie")
     client.close()

@@ -15,7 +15,7 @@ INVALID = "Error: invoice has no address"
 Failure = namedtuple("Failure", "job name error at died")
 
 
-class Night:
+class SimulatedNight:
     """Runs a queue from 22:00 to 09:30 on jobq's test clock, and records every failure.
 
     A service is down from 03:00 to 04:00, and one job dies of the same error at 08:00. Emails are
@@ -97,7 +97,7 @@ def table_rows(page, label):
     )
 
 
-def exact(figure):
+def parse_exact_count(figure):
     """Parses a count. Raises ValueError if it is marked as inexact."""
     return 0 if figure == "\N{EN DASH}" else int(figure.split()[0].replace(",", ""))
 
@@ -110,19 +110,24 @@ def check_overview(page, night):
 
     failed = Counter(f.name for f in night.failures)
     dead = Counter(f.name for f in night.failures if f.died)
-    shown = {row[0].split()[0]: [*map(exact, row[1:4])] for row in table_rows(page, "Job names")}
+    shown = {
+        row[0].split()[0]: [*map(parse_exact_count, row[1:4])]
+        for row in table_rows(page, "Job names")
+    }
     assert shown == {n: [night.completed[n], failed[n], dead[n]] for n in night.completed | failed}
 
-    [slowdown] = page.all("row", "became slower")
+    [slowdown] = page.find_all("row", "became slower")
     earliest, latest = re.findall(r"\d\d:\d\d", slowdown.text)
     assert "send_email" in slowdown.text and "07:00" <= earliest <= "07:10" <= latest <= "07:20"
 
 
 def check_failures_screen(page, night, since, until):
     failures = night.between(since, until)
-    page.sees(f"{len(failures):,} failed attempts across {len({f.job for f in failures}):,} jobs")
+    page.wait_for_text(
+        f"{len(failures):,} failed attempts across {len({f.job for f in failures}):,} jobs"
+    )
     shown = {
-        (error, name.split()[0], *map(exact, counts), first[-8:-3], last[-8:-3])
+        (error, name.split()[0], *map(parse_exact_count, counts), first[-8:-3], last[-8:-3])
         for error, name, *counts, first, last, _ in table_rows(
             page, "Failures by error and job name"
         )
@@ -148,7 +153,7 @@ def select_on_chart(page, heading, start, end=None):
 
 
 def test_overnight_outage_can_be_found_and_its_jobs_retried(web, open_page):
-    night = Night(web)
+    night = SimulatedNight(web)
     at = night.at
     outage = {f.job for f in night.between(at(3), at(4)) if f.error == REFUSED}
 
@@ -156,27 +161,27 @@ def test_overnight_outage_can_be_found_and_its_jobs_retried(web, open_page):
     check_failures_screen(page, night, at(-2), at(10))
     assert re.search(r"v2\s+at\s+(\S+ )?07:10", page.text()) and "v1" not in page.text()
     assert not re.search("retained|partial", page.text())
-    for width, colours in (390, "dark"), (1360, "light"):
-        page.look(width, colours)
-        assert (page.complaints(), page.too_wide()) == ([], 0)
+    for width, color_scheme in (390, "dark"), (1360, "light"):
+        page.set_viewport(width, color_scheme)
+        assert (page.accessibility_violations(), page.horizontal_overflow()) == ([], 0)
     if os.environ["PICTURES"]:
         take_pictures(page, os.environ["PICTURES"], "night-failures")
     select_on_chart(page, "Failed attempts", at(4, 37), at(5, 22))
     check_failures_screen(page, night, at(4, 30), at(5, 30))
-    assert not page.all("button", "Retry", page.get("row", THROTTLED))
+    assert not page.find_all("button", "Retry", page.get("row", THROTTLED))
 
     # From the overview, five clicks find the outage and retry its jobs.
     page.show(web.url, "overview")
-    page.press("48 hours")
-    page.sees("Deployed")
+    page.click("48 hours")
+    page.wait_for_text("Deployed")
     check_overview(page, night)
     select_on_chart(page, "Throughput", at(3, 30))
     check_failures_screen(page, night, at(3), at(4))
-    page.press(REFUSED)
+    page.click(REFUSED)
     page.get("link", "Show all errors")
-    page.press("Retry all")
+    page.click("Retry all")
     retried = outage & night.dead()
-    page.press(f"Retry {len(retried)} jobs", page.get("dialog"))
-    page.sees(f"Retried {len(retried)} jobs. Skipped {len(outage - retried)} jobs.")
+    page.click(f"Retry {len(retried)} jobs", page.get("dialog"))
+    page.wait_for_text(f"Retried {len(retried)} jobs. Skipped {len(outage - retried)} jobs.")
     unfinished = dict(web.sql("SELECT job_id, state FROM jobq.jobs WHERE state <> 'completed'"))
     assert unfinished == {job: "ready" if job in retried else "dead" for job in night.dead()}

@@ -21,10 +21,10 @@ from helpers import restart_server
 from pictures import take_pictures
 from selenium.webdriver.common.keys import Keys
 
-waits = threading.Event()
+keep_writing = threading.Event()
 
 
-def shop(web):
+def create_sample_queues(web):
     """Queues in which something of everything has happened."""
     web.queue("orders", ", max_attempts => 1, events => '{all}'")
     web.queue("mail")
@@ -47,11 +47,11 @@ def test_queue_can_be_paused_and_resumed(web, open_page):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
     page = open_page()
     assert "3" in page.get("row", "mail").text
-    page.press("Pause", page.get("row", "mail"))
+    page.click("Pause", page.get("row", "mail"))
     page.get("button", "Resume mail")
-    page.sees("mail is paused. Its active jobs")
+    page.wait_for_text("mail is paused. Its active jobs")
     assert web.sql("SELECT paused FROM jobq.queues") == [(True,)]
-    page.press("Resume mail")
+    page.click("Resume mail")
     page.get("button", "Pause")
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
@@ -66,12 +66,12 @@ def test_internal_celery_queues_are_hidden(web, open_page):
     page.get("button", "Pause")
     for screen, expected in ("workers", "celery@a"), ("overview", "1 worker"):
         page.show(web.url, screen)
-        page.sees(expected)
+        page.wait_for_text(expected)
         assert not re.search("pidbox|celeryev|bindings|flower", page.text()), page.text()
-    page.press("Show 3 internal Celery queues")
+    page.click("Show 3 internal Celery queues")
     page.get("row", "celeryev.1f")
-    page.press("Hide 3 internal Celery queues")
-    page.gone("row", "celeryev.1f")
+    page.click("Hide 3 internal Celery queues")
+    page.wait_until_gone("row", "celeryev.1f")
 
 
 def test_long_names_leave_room_for_all_columns(web, open_page):
@@ -88,7 +88,7 @@ def test_long_names_leave_room_for_all_columns(web, open_page):
         page.show(web.url, screen)
         page.get("row", "monthly_reports_")
         for width in 1360, 1100:
-            page.look(width, "light")
+            page.set_viewport(width, "light")
             tables = page.driver.find_elements("css selector", ".scroll")
             assert all(page.in_view(table) for table in tables), (screen, width)
     page.show(web.url, f"queue/{queues[0]}/all")
@@ -101,7 +101,7 @@ def test_counts_refresh_automatically(web, open_page):
     page = open_page()
     page.get("row", "mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1234)")
-    page.sees("1,234")
+    page.wait_for_text("1,234")
 
 
 def test_charts_show_recent_backlog_and_wait_times(web, open_page):
@@ -116,12 +116,12 @@ def test_charts_show_recent_backlog_and_wait_times(web, open_page):
     page.get("img", "last 500, highest 1,000", row)
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
     chart = page.get("img", "Backlog. mail: last 500, highest 1,000")
-    page.point_at(chart)
+    page.hover(chart)
     until(lambda: "1,000" in chart.text, "the chart does not show the value under the pointer")
     web.sql("SELECT jobq.test_clock('3 hours')")
-    page.press("mail", row)
+    page.click("mail", row)
     page.get("img", "Wait time. p50: none")
-    page.press("48 hours")
+    page.click("48 hours")
     assert re.search(
         r"last about (9|10|11)\S* min", page.get("img", "Wait time. p50: last").accessible_name
     )
@@ -130,7 +130,7 @@ def test_charts_show_recent_backlog_and_wait_times(web, open_page):
 def test_disabled_button_shows_the_required_grant(web, open_page):
     web.queue("mail")
     page = open_page("app")
-    page.press("Pause")
+    page.click("Pause")
     page.get("alert", "SELECT jobq.grant_queue('mail', 'app', '{manage}')")
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
 
@@ -143,16 +143,16 @@ def test_user_can_sign_in_again_after_a_database_restart(web, open_page):
     restart_server()
     web.reconnect()
     page.get("button", "Sign in")
-    page.sees("mail")
+    page.wait_for_text("mail")
     page.fill("Role", "ops")
     page.fill("Password", "secret")
-    page.press("Sign in")
-    page.gone("button", "Sign in")
-    page.press("Pause", page.get("row", "mail"))
+    page.click("Sign in")
+    page.wait_until_gone("button", "Sign in")
+    page.click("Pause", page.get("row", "mail"))
     page.get("button", "Resume mail")
 
 
-def waits_for_a_standby(web, name):
+def sync_rep_waiters(web, name):
     """Returns true if the COMMIT of a connection has written everything, but does not return."""
     return web.sql(
         "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
@@ -163,22 +163,22 @@ def waits_for_a_standby(web, name):
 
 def write_until_the_server_stops():
     with contextlib.suppress(psycopg.Error), psycopg.connect("", autocommit=True) as connection:
-        while waits.is_set():
+        while keep_writing.is_set():
             connection.execute("SELECT pg_logical_emit_message(true, '', '')")
 
 
 @contextlib.contextmanager
-def commits_wait(web):
+def stalled_commits(web):
     """In this block, each COMMIT waits for a standby that does not exist."""
     web.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
     web.sql("SELECT pg_reload_conf()")
-    waits.set()
+    keep_writing.set()
     threading.Thread(target=write_until_the_server_stops, daemon=True).start()
     try:
-        until(lambda: waits_for_a_standby(web, ""), "commits are not waiting for the standby")
+        until(lambda: sync_rep_waiters(web, ""), "commits are not waiting for the standby")
         yield
     finally:
-        waits.clear()
+        keep_writing.clear()
         with psycopg.connect("", autocommit=True) as admin:
             admin.execute("ALTER SYSTEM RESET synchronous_standby_names")
             admin.execute("SELECT pg_reload_conf()")
@@ -190,21 +190,21 @@ def test_change_interrupted_during_commit_is_not_repeated(web, open_page):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(screen="schedules")
     page.get("row", "nightly")
-    with commits_wait(web):
+    with stalled_commits(web):
         page.confirm("Run now")
         until(
-            lambda: waits_for_a_standby(web, "jobq-web%"),
+            lambda: sync_rep_waiters(web, "jobq-web%"),
             "the change is not waiting for the standby",
         )
         web.connection.close()
         restart_server()
     web.reconnect()
-    page.sees("The change may or may not have been applied.")
+    page.wait_for_text("The change may or may not have been applied.")
     page.fill("Role", "ops")
     page.fill("Password", "secret")
-    page.press("Sign in")
-    page.gone("button", "Sign in")
-    page.sees("The change may or may not have been applied.")
+    page.click("Sign in")
+    page.wait_until_gone("button", "Sign in")
+    page.wait_for_text("The change may or may not have been applied.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
     assert web.log().count("function=run_schedule") == 1, web.log()
 
@@ -219,24 +219,24 @@ def test_problems_can_be_fixed_from_the_overview(web, open_page):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 5)")
     web.sql("SELECT jobq.pause_queue('mail')")
     page = open_page()
-    page.press("Retry 1 job", page.get("row", "blocked by a dead job"))
-    page.look_away()
-    page.gone("row", "blocked by a dead job")
+    page.click("Retry 1 job", page.get("row", "blocked by a dead job"))
+    page.move_focus_away()
+    page.wait_until_gone("row", "blocked by a dead job")
     assert web.sql("SELECT state FROM jobq.groups") == [("ready",)]
-    page.press("Resume mail", page.get("row", "Queue mail is paused"))
-    page.look_away()
-    page.gone("row", "Queue mail is paused")
+    page.click("Resume mail", page.get("row", "Queue mail is paused"))
+    page.move_focus_away()
+    page.wait_until_gone("row", "Queue mail is paused")
     # A limit is a problem once jobs have waited for a minute.
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
-    page.press("Raise limit", page.get("row", "All slots in video"))
-    page.press("Save")
-    page.gone("dialog", "")
-    page.press("Raise limit", page.get("row", "All slots in video"))
+    page.click("Raise limit", page.get("row", "All slots in video"))
+    page.click("Save")
+    page.wait_until_gone("dialog", "")
+    page.click("Raise limit", page.get("row", "All slots in video"))
     page.fill("Concurrent jobs", "20")
-    page.press("Save")
-    page.sees("Updated the limit for video.")
+    page.click("Save")
+    page.wait_for_text("Updated the limit for video.")
     assert web.sql("SELECT concurrency FROM jobq.queues WHERE queue = 'video'") == [(20,)]
     assert web.log().count("function=alter_queue") == 1, "saving an unchanged form sent a request"
 
@@ -250,7 +250,7 @@ def test_overview_can_requeue_jobs_from_an_unresponsive_worker(web, open_page):
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page()
     page.confirm("Requeue 12 jobs", page.get("row", "Worker w3 stopped responding with 12 jobs"))
-    page.sees("Requeued 12 jobs.")
+    page.wait_for_text("Requeued 12 jobs.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
@@ -265,20 +265,20 @@ def test_a_locked_job_shows_how_to_terminate_its_session(web, open_page):
         web.sql("SELECT jobq.complete(%s, %s)", job, token)
         for screen, title in ("overview", "is blocking jobs in pay"), (f"job/{job}", "has locked"):
             page = open_page(screen=screen)
-            page.sees(title)
-            page.sees(f"PID {pid}")
-            page.sees("run SELECT pg_catalog.pg_terminate_backend")
+            page.wait_for_text(title)
+            page.wait_for_text(f"PID {pid}")
+            page.wait_for_text("run SELECT pg_catalog.pg_terminate_backend")
 
 
 def test_a_blocked_group_links_to_its_dead_job(web, open_page):
     web.queue("orders", ", max_attempts => 1")
     page = open_page()
-    page.sees("Nothing needs attention")
+    page.wait_for_text("Nothing needs attention")
     jobs = web.sql("SELECT jobq.enqueue('orders', group_key => 'g') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')")
     row = page.get("row", "blocked by a dead job")
     assert "Nothing needs attention" not in page.text()
-    page.press(str(jobs[0][0]), row)
+    page.click(str(jobs[0][0]), row)
     page.get("heading", f"Job {jobs[0][0]}")
 
 
@@ -301,8 +301,8 @@ def test_stopped_handlers_can_be_started(web, open_page):
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
     page = open_page()
-    page.press("Start handlers")
-    page.sees("Started in-database handlers.")
+    page.click("Start handlers")
+    page.wait_for_text("Started in-database handlers.")
     until(
         lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)],
         "the handler did not run",
@@ -317,7 +317,7 @@ def test_failed_schedule_can_be_run_manually(web, open_page):
     )
     page = open_page()
     page.confirm("Run nightly now", page.get("row", "no such role"))
-    page.sees("Enqueued job")
+    page.wait_for_text("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
 
 
@@ -338,7 +338,7 @@ def test_batch_can_be_closed_by_its_creator(web, open_page):
     web.sql("RESET ROLE")
     page = open_page("app", f"job/{batch}")
     page.confirm("Close batch")
-    page.sees("Batch closed.")
+    page.wait_for_text("Batch closed.")
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
@@ -350,20 +350,20 @@ def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     page.open(web.url)
     page.get("button", "Sign in")
-    page.keys("ops", Keys.TAB, "secret", Keys.ENTER)
+    page.send_keys("ops", Keys.TAB, "secret", Keys.ENTER)
     page.get("button", "Raise limit")
     assert page.tab_to("Raise limit") == ["1 hour", "48 hours", "video"]
-    page.keys(Keys.ENTER)
+    page.send_keys(Keys.ENTER)
     page.get("dialog")
-    page.keys("50", Keys.ESCAPE)
-    until(lambda: not page.all("dialog"), "Escape does not close the dialog")
+    page.send_keys("50", Keys.ESCAPE)
+    until(lambda: not page.find_all("dialog"), "Escape does not close the dialog")
     assert page.focused() == "Raise limit"
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(2,)]
-    page.keys(Keys.ENTER)
+    page.send_keys(Keys.ENTER)
     page.get("dialog")
     assert "Concurrent jobs" in page.focused()
-    page.keys("20", Keys.ENTER)
-    page.sees("Updated the limit for video.")
+    page.send_keys("20", Keys.ENTER)
+    page.wait_for_text("Updated the limit for video.")
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(20,)]
 
 
@@ -372,21 +372,21 @@ def test_refresh_preserves_keyboard_focus(web, open_page):
     web.queue("mail")
     page = open_page()
     page.get("row", "mail")
-    page.keys("/")
+    page.send_keys("/")
     assert page.driver.switch_to.active_element == page.get("textbox", "Search")
     passed = page.tab_to("Pause")
     assert passed == ["ops", "1 hour", "48 hours", "mail", "mail"], passed
     web.queue("a queue before it")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1234)")
-    page.sees("1,234")
+    page.wait_for_text("1,234")
     page.get("row", "a queue before it")
-    page.keys(Keys.ENTER)
+    page.send_keys(Keys.ENTER)
     until(lambda: page.focused() == "Resume mail", "the focus is lost")
     assert web.sql("SELECT queue FROM jobq.queues WHERE paused") == [("mail",)]
-    page.keys(Keys.ENTER)
+    page.send_keys(Keys.ENTER)
     until(lambda: page.focused() == "Pause mail", "the focus is lost")
     page.tab_back()
-    page.keys(Keys.ENTER)
+    page.send_keys(Keys.ENTER)
     page.get("heading", "Queues / mail")
     assert page.tab_to("Enqueue") == ["Queues /", "1 hour", "48 hours"]
 
@@ -398,19 +398,19 @@ def test_dead_job_can_be_edited_and_retried_without_rounding_numbers(web, open_p
     job = web.sql("SELECT jobq.enqueue('orders', %s::jsonb)", payload)[0][0]
     web.sql("SELECT jobq.fail(job_id, token, 'no currency') FROM jobq.dequeue('orders')")
     page = open_page()
-    page.press(f"Job {job}", page.get("row", "no currency"))
-    page.press("Edit payload")
+    page.click(f"Job {job}", page.get("row", "no currency"))
+    page.click("Edit payload")
     box = page.get("textbox", "Payload")
     assert page.driver.switch_to.active_element == box
     assert "12345678901234567890" in box.get_attribute("value")
     # A refusal must not lose what the user has typed.
     box.clear()
     box.send_keys('{"amount": 12345678901234567890, "currency": "EUR", "broken"')
-    page.press("Save")
+    page.click("Save")
     page.get("alert", "invalid input syntax for type json")
     box.send_keys(": false}")
-    page.press("Save and retry")
-    page.sees("Job requeued.")
+    page.click("Save and retry")
+    page.wait_for_text("Job requeued.")
     payload = web.sql("SELECT payload::text FROM jobq.jobs WHERE state = 'ready'")
     assert payload == [('{"amount": 12345678901234567890, "broken": false, "currency": "EUR"}',)]
 
@@ -421,12 +421,12 @@ def test_delete_affects_only_the_selected_jobs(web, open_page):
     page = open_page(screen="queue/mail")
     for job in jobs[:2]:
         page.get("checkbox", f"Select job {job}").click()
-    page.press("Delete 2 jobs")
-    page.press("Keep them")
+    page.click("Delete 2 jobs")
+    page.click("Keep them")
     page.confirm("Delete 2 jobs")
-    page.sees("Deleted 2 jobs.")
-    page.look_away()
-    page.gone("link", str(jobs[0]))
+    page.wait_for_text("Deleted 2 jobs.")
+    page.move_focus_away()
+    page.wait_until_gone("link", str(jobs[0]))
     assert web.sql("SELECT job_id FROM jobq.jobs ORDER BY 1") == [(job,) for job in jobs[2:]]
 
 
@@ -440,21 +440,21 @@ def test_selected_jobs_can_be_retried_promoted_and_cancelled(web, open_page):
     assert web.call("run_now", {"job_ids": dead}, web.sign_in("ops"))[1] == {"result": 0}
     page = open_page(screen="queue/mail/dead")
     page.get("checkbox", "Select all").click()
-    page.press("Retry 2 jobs")
-    page.sees("Requeued 2 jobs.")
+    page.click("Retry 2 jobs")
+    page.wait_for_text("Requeued 2 jobs.")
     page.show(web.url, "queue/mail/delayed")
     page.get("checkbox", f"Select job {later}").click()
     page.confirm("Run 1 job now")
-    page.sees("Promoted 1 job to run now.")
+    page.wait_for_text("Promoted 1 job to run now.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(3,)]
     page.show(web.url, "queue/mail/ready")
     page.get("checkbox", f"Select job {later}").click()
     page.confirm("Cancel 1 job")
-    page.sees("Cancelled 1 job.")
+    page.wait_for_text("Cancelled 1 job.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == [("cancelled",)]
     page.show(web.url, f"job/{later}")
     page.confirm("Delete")
-    page.sees("Job deleted.")
+    page.wait_for_text("Job deleted.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == []
 
 
@@ -466,10 +466,10 @@ def test_producer_can_cancel_only_its_own_jobs(web, open_page):
     own = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
     web.sql("RESET ROLE")
     page = open_page("app", f"job/{others}")
-    page.sees("Job not found.")
+    page.wait_for_text("Job not found.")
     page.show(web.url, f"job/{own}")
     page.confirm("Cancel job")
-    page.sees("Job cancelled.")
+    page.wait_for_text("Job cancelled.")
     states = dict(web.sql("SELECT job_id, state FROM jobq.jobs"))
     assert states == {others: "ready", own: "cancelled"}, states
 
@@ -479,7 +479,7 @@ def test_search_finds_a_job_by_unique_key_prefix(web, open_page):
     job = web.sql("SELECT jobq.enqueue('orders', unique_key => 'order 17')")[0][0]
     page = open_page()
     page.fill("Search", "order 1\n")
-    page.press("order 17", page.get("row", "Unique key"))
+    page.click("order 17", page.get("row", "Unique key"))
     page.get("heading", f"Job {job}")
 
 
@@ -501,29 +501,29 @@ def test_search_finds_payload_text_across_queues_and_states(web, open_page):
     page.get("heading", "Search: ann")
 
     def searched_all():
-        for further in page.all("button", "Continue searching"):
+        for further in page.find_all("button", "Continue searching"):
             further.click()
         return "more jobs to search" not in page.text()
 
     until(searched_all, "the search did not finish")
     assert "Completed" in page.get("row", str(sent)).text
     assert "orders" in page.get("row", str(waiting)).text
-    assert len(page.all("row")) == 2 and "hunter" not in page.driver.page_source
+    assert len(page.find_all("row")) == 2 and "hunter" not in page.driver.page_source
     web.sql("SELECT jobq.enqueue('orders', name => 'ship') FROM generate_series(1, 60)")
     page.show(web.url, "search/ship")
     page.get("button", "Continue searching")
     until(searched_all, "the search did not finish")
-    page.sees("60 results")
+    page.wait_for_text("60 results")
     page.show(web.url, "search/Receipt")
     page.get("row", "weekly-receipts")
-    page.press("send_receipt", page.get("row", "Job name"))
+    page.click("send_receipt", page.get("row", "Job name"))
     page.get("heading", "Queues / mail")
     for typed in "ann@example.org", '"ann@example.org"', '{"api_key": "hunter"}':
         page.show(web.url, "queue/orders/dead")
         page.fill("Payload contains", typed + "\n")
-        page.press("Search all states")
+        page.click("Search all states")
         page.get("row", str(waiting))
-        assert not page.all("row", "ship")
+        assert not page.find_all("row", "ship")
 
 
 def test_action_that_changes_nothing_is_reported_as_a_failure(web, open_page):
@@ -532,15 +532,15 @@ def test_action_that_changes_nothing_is_reported_as_a_failure(web, open_page):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
     page = open_page(screen="queue/mail")
     page.get("checkbox", "Select all").click()
-    page.press("Delete 3 jobs")
+    page.click("Delete 3 jobs")
     web.sql("SELECT FROM jobq.dequeue('mail', worker => 'w1', lease => '1 hour')")
-    page.press("Delete 3 jobs", page.get("dialog"))
+    page.click("Delete 3 jobs", page.get("dialog"))
     page.get("alert", "Skipped 1 job.")
-    page.sees("Deleted 2 jobs.")
+    page.wait_for_text("Deleted 2 jobs.")
     page.show(web.url, "workers")
-    page.press("Requeue 1 job")
+    page.click("Requeue 1 job")
     web.sql("SELECT jobq.end_leases('w1')")
-    page.press("Requeue 1 job", page.get("dialog"))
+    page.click("Requeue 1 job", page.get("dialog"))
     page.get("alert", "Nothing was changed.")
 
 
@@ -556,13 +556,13 @@ def test_chart_rates_are_not_extrapolated_from_a_partial_minute(web, open_page):
     assert run(script, 90, 1.5) == [[None, 60, 90], [None, 2, 3]]
 
 
-HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
+XSS_TEXT = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
 
 
 def test_user_supplied_text_is_escaped_on_every_screen(web, open_page):
     """Whatever a producer or a worker can name or write, on each screen and in the dialogs."""
     web.set_for_database("jobq.test", "on")
-    names = HOSTILE, "__proto__"
+    names = XSS_TEXT, "__proto__"
     for text in names:
         web.queue(text, ", max_attempts => 1, events => '{all}', lease => '20 min'")
         for statement in (
@@ -594,18 +594,18 @@ def test_user_supplied_text_is_escaped_on_every_screen(web, open_page):
             "SELECT max(job_id) FROM jobq.jobs WHERE queue = %s AND state <> 'ready' GROUP BY state"
         )
         screens += [f"job/{job}" for (job,) in web.sql(jobs, text)]
-        for screen in screens if text == HOSTILE else screens[-5:]:
+        for screen in screens if text == XSS_TEXT else screens[-5:]:
             page.show(web.url, screen)
-            page.sees(shown)
+            page.wait_for_text(shown)
             assert "\u202e" not in page.text(), screen
             assert page.count("img, [onload], [onerror], body script") == 0, screen
-            page.look(390, "light")
-            assert page.too_wide() == 0, screen
-            page.look(1360, "light")
+            page.set_viewport(390, "light")
+            assert page.horizontal_overflow() == 0, screen
+            page.set_viewport(1360, "light")
     page.show(web.url, "workers")
-    page.press("Requeue 1 job", page.get("row", "onerror"))
-    page.press("Requeue 1 job", page.get("dialog", "onerror"))
-    page.sees("Requeued 1 job.")
+    page.click("Requeue 1 job", page.get("row", "onerror"))
+    page.click("Requeue 1 job", page.get("dialog", "onerror"))
+    page.wait_for_text("Requeued 1 job.")
     assert page.count("img, [onload], [onerror], body script") == 0
 
 
@@ -622,15 +622,15 @@ def test_secrets_are_masked_until_the_user_reveals_them(web, open_page):
     }
     job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", json.dumps(payload))[0][0]
     page = open_page(screen="queue/mail")
-    page.sees('"to": "ann"')
+    page.wait_for_text('"to": "ann"')
     for screen in "queue/mail", f"job/{job}":
         page.show(web.url, screen)
-        page.sees('"from": "bob"')
+        page.wait_for_text('"from": "bob"')
         assert not re.search("1111|2222|3333|4444", page.text()), page.text()
     assert '"max_tokens": 500' in page.text()
-    page.press("Show")
+    page.click("Show")
     for value in "1111", "2222", "3333", "4444":
-        page.sees(value)
+        page.wait_for_text(value)
 
 
 def test_masking_covers_truncated_secrets_but_not_harmless_values(web, open_page):
@@ -682,7 +682,7 @@ def test_no_screen_shows_a_secret(web, open_page):
     page = open_page()
 
     def is_hidden():
-        page.sees("postgres://ann:")
+        page.wait_for_text("postgres://ann:")
         return "hunter" not in page.driver.page_source + page.driver.current_url
 
     for screen in "overview", "events", "schedules", "schedules/nightly", f"job/{job}", "dead":
@@ -692,16 +692,16 @@ def test_no_screen_shows_a_secret(web, open_page):
     page.get("link", str(job))
     assert is_hidden()
     page.show(web.url, f"job/{job}")
-    page.press("Edit payload")
+    page.click("Edit payload")
     page.get("textbox", "Payload").send_keys(" ")
-    page.press("Save")
-    page.sees("Payload saved.")
+    page.click("Save")
+    page.wait_for_text("Payload saved.")
     assert web.sql("SELECT payload FROM jobq.job(%s)", job) == [(json.loads(content),)]
-    page.press("Show")
-    page.sees(f"cannot reach {url}")
+    page.click("Show")
+    page.wait_for_text(f"cannot reach {url}")
     page.show(web.url, "dead")
-    page.press("Retry", page.get("row", "cannot reach"))
-    page.sees("Requeued 2 jobs.")
+    page.click("Retry", page.get("row", "cannot reach"))
+    page.wait_for_text("Requeued 2 jobs.")
 
 
 def test_large_and_deeply_nested_payloads_are_displayed(web, open_page):
@@ -710,9 +710,9 @@ def test_large_and_deeply_nested_payloads_are_displayed(web, open_page):
     wide = web.sql("SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 262000)))")[0][0]
     deep = web.sql("SELECT jobq.enqueue('mail', (repeat('[', 1000) || repeat(']', 1000))::jsonb)")
     page = open_page(screen=f"job/{wide}")
-    page.sees("xxxxx")
+    page.wait_for_text("xxxxx")
     page.show(web.url, f"job/{deep[0][0]}")
-    page.sees("[")
+    page.wait_for_text("[")
     page.show(web.url, "queue/mail")
     page.get("link", str(wide))
 
@@ -724,8 +724,8 @@ def test_no_payloads_option_prevents_reading_and_searching_payloads(web):
     session = web.sign_in("ops")
     ready = {"queue": "mail", "state": "ready"}
     for name, values in (("job", {"job_id": job}), ("list_jobs", ready)):
-        status, answer = web.call(name, values, session)
-        assert status == 200 and len(answer["rows"]) == 1 and "ann" not in str(answer), answer
+        status, reply = web.call(name, values, session)
+        assert status == 200 and len(reply["rows"]) == 1 and "ann" not in str(reply), reply
     # A right guess finds no more than a wrong one.
     for guess in "ann", "x":
         assert web.call("list_jobs", {**ready, "has_text": guess}, session)[1]["rows"] == []
@@ -738,19 +738,19 @@ def test_dead_jobs_are_grouped_and_retried_by_error(web, open_page):
                FROM jobq.dequeue('orders', 5)""")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     page = open_page(screen="dead")
-    page.look(390, "light")
+    page.set_viewport(390, "light")
     error = page.get("cell", "no stock for the article")
     assert page.in_view(error) and "orders" in error.text, error.text
-    page.look(1360, "light")
-    page.press("no address")
+    page.set_viewport(1360, "light")
+    page.click("no address")
     page.get("heading", "Queues / orders")
-    page.sees("no address")
-    page.gone("row", "no stock")
-    page.press("Dead jobs")
-    page.press("Retry 5 jobs", page.get("row", "no stock"))
-    page.sees("Requeued 5 jobs.")
-    page.look_away()
-    page.gone("row", "no stock")
+    page.wait_for_text("no address")
+    page.wait_until_gone("row", "no stock")
+    page.click("Dead jobs")
+    page.click("Retry 5 jobs", page.get("row", "no stock"))
+    page.wait_for_text("Requeued 5 jobs.")
+    page.move_focus_away()
+    page.wait_until_gone("row", "no stock")
     page.get("button", "Retry 2 jobs")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(5, 2)]
 
@@ -768,17 +768,17 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web, open_page):
     page.show(web.url, "dead")
     page.get("heading", "Dead jobs")
     page.get("button", "Retry 1 job")
-    page.press("no address")
+    page.click("no address")
     page.get("row", "outdated")
     page.get("checkbox", "Select all on this page").click()
-    page.press("Retry 1 job")
-    page.sees("Requeued 1 job.")
+    page.click("Retry 1 job")
+    page.wait_for_text("Requeued 1 job.")
     assert web.sql("SELECT job_id FROM jobq.dead_letters") == [(old,)]
-    page.press(str(old))
-    page.sees("The job is outdated.")
-    page.press("Retry")
-    page.press("Retry", page.get("dialog", "Retry it anyway?"))
-    page.sees("Job requeued.")
+    page.click(str(old))
+    page.wait_for_text("The job is outdated.")
+    page.click("Retry")
+    page.click("Retry", page.get("dialog", "Retry it anyway?"))
+    page.wait_for_text("Job requeued.")
 
 
 def test_the_most_frequent_error_comes_first(web, open_page):
@@ -794,10 +794,10 @@ def test_the_most_frequent_error_comes_first(web, open_page):
         )
     page = open_page(screen="dead")
     page.get("row", "too late")
-    assert "too late" in page.all("row")[0].text, page.text()
-    page.choose("Queue", "orders")
-    page.press("Find")
-    page.gone("row", "mail")
+    assert "too late" in page.find_all("row")[0].text, page.text()
+    page.select_option("Queue", "orders")
+    page.click("Find")
+    page.wait_until_gone("row", "mail")
     page.get("row", "too late")
 
 
@@ -809,7 +809,7 @@ def test_thousands_of_jobs_can_be_retried_with_one_confirmation(web, open_page):
                FROM jobq.dequeue('orders', 2500)""")
     page = open_page(screen="dead")
     page.confirm("Retry all jobs")
-    page.sees("Requeued 2,500 jobs.")
+    page.wait_for_text("Requeued 2,500 jobs.")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
 
@@ -819,7 +819,7 @@ def test_retry_all_from_the_overview_covers_more_than_100_jobs(web, open_page):
     web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('mail', 150)")
     page = open_page()
     page.confirm("Retry all with this error", page.get("row", "jobs in mail failed permanently"))
-    page.sees("Requeued 150 jobs.")
+    page.wait_for_text("Requeued 150 jobs.")
 
 
 def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
@@ -838,18 +838,18 @@ def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
     )
     page = open_page(screen="groups")
     assert " in f is blocked" in page.get("row", "is blocked").text
-    page.sees("There may be more groups.")
-    page.choose("Queue", "e")
+    page.wait_for_text("There may be more groups.")
+    page.select_option("Queue", "e")
     page.get("checkbox", "Only blocked").click()
-    page.press("Find")
-    page.press("Next")
-    page.gone("link", "Next")
+    page.click("Find")
+    page.click("Next")
+    page.wait_until_gone("link", "Next")
     group = page.get("cell", "e1").text
-    page.press("Skip job", page.get("row", group))
-    page.press("Leave blocked", page.get("dialog", "this cannot be undone"))
+    page.click("Skip job", page.get("row", group))
+    page.click("Leave blocked", page.get("dialog", "this cannot be undone"))
     assert "function=unblock_group" not in web.log()
     page.confirm("Skip job", page.get("row", group))
-    page.sees(f"Group {group} is no longer blocked.")
+    page.wait_for_text(f"Group {group} is no longer blocked.")
     assert web.sql("SELECT count(*) FROM jobq.groups WHERE group_key = %s", group) == [(0,)]
 
 
@@ -859,12 +859,12 @@ def test_group_can_be_found_paused_and_resumed(web, open_page):
                FROM generate_series(1, 3) i""")
     page = open_page(screen="groups")
     page.fill("Key begins", "order-2\n")
-    page.gone("row", "order-1")
-    page.press("Pause", page.get("row", "order-2"))
-    page.sees("Group order-2 is paused.")
+    page.wait_until_gone("row", "order-1")
+    page.click("Pause", page.get("row", "order-2"))
+    page.wait_for_text("Group order-2 is paused.")
     assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'blocked'") == [("order-2",)]
-    page.press("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
-    page.sees("Resumed group order-2.")
+    page.click("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
+    page.wait_for_text("Resumed group order-2.")
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
@@ -873,12 +873,12 @@ def test_schedule_can_be_run_paused_and_resumed(web, open_page):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(screen="schedules")
     page.confirm("Run now", page.get("row", "nightly"))
-    page.sees("Enqueued job")
+    page.wait_for_text("Enqueued job")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
-    page.press("Pause")
+    page.click("Pause")
     page.get("button", "Resume")
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("disabled", "postgres")]
-    page.press("Resume")
+    page.click("Resume")
     page.get("button", "Pause")
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("active", "postgres")]
 
@@ -891,14 +891,14 @@ def test_schedule_list_supports_paging_and_search(web, open_page):
     web.sql("SELECT jobq.schedule('yearly', '30 2 29 2 *', 'reports')")
     web.sql("UPDATE jobq_internal.schedule SET last_outcome = 'failed' WHERE name = 'yearly'")
     page = open_page(screen="schedules")
-    page.sees("100 schedules on this page")
-    page.sees("Schedule yearly could not enqueue its job")
+    page.wait_for_text("100 schedules on this page")
+    page.wait_for_text("Schedule yearly could not enqueue its job")
     page.driver.find_element("link text", "Next").click()
-    page.sees("4 schedules on this page")
+    page.wait_for_text("4 schedules on this page")
     page.fill("Name contains", "R-20\n")
-    page.sees("3 schedules")
+    page.wait_for_text("3 schedules")
     page.show(web.url, "schedules//queue%3Dreports")
-    page.sees("1 schedule")
+    page.wait_for_text("1 schedule")
 
 
 def test_schedule_page_shows_only_its_own_runs(web, open_page):
@@ -909,34 +909,34 @@ def test_schedule_page_shows_only_its_own_runs(web, open_page):
                    ('nightly', '2026-01-02 02:30+0', 'failed', '2026-01-02 02:30+0', 'no role'),
                    ('weekly', '2026-01-05 02:30+0', 'missed', '2026-01-05 09:00+0', 'no server')""")
     page = open_page(screen="schedules")
-    page.look(390, "light")
+    page.set_viewport(390, "light")
     assert "days ago" in page.get("row", "nightly").text
-    page.look(1360, "light")
-    page.press("nightly")
+    page.set_viewport(1360, "light")
+    page.click("nightly")
     page.get("row", "no role")
-    page.gone("row", "weekly")
-    assert not page.all("row", "no server")
+    page.wait_until_gone("row", "weekly")
+    assert not page.find_all("row", "no server")
 
 
 def test_queue_limits_can_be_edited(web, open_page):
     web.queue("mail", ", concurrency => 5")
     page = open_page(screen="queue/mail")
-    page.sees("0 of 5 slots")
-    page.press("Edit limits")
+    page.wait_for_text("0 of 5 slots")
+    page.click("Edit limits")
     page.fill("Concurrent jobs", "")
     page.fill("Jobs per interval", "100")
     page.fill("Interval", "1 min")
-    page.press("Save")
-    page.sees("of 100 cost units/min")
+    page.click("Save")
+    page.wait_for_text("of 100 cost units/min")
     assert web.sql("SELECT concurrency, rate_limit FROM jobq.queues") == [(None, 100)]
     web.sql("SELECT jobq.alter_queue('mail', keep_completed => '0')")
-    page.sees("mail keeps no history")
-    page.sees("100 cost units/min")
+    page.wait_for_text("mail keeps no history")
+    page.wait_for_text("100 cost units/min")
     # A question does not follow the user to another screen.
-    page.press("Edit limits")
+    page.click("Edit limits")
     page.get("dialog")
     page.show(web.url, "workers")
-    assert not page.all("dialog")
+    assert not page.find_all("dialog")
 
 
 def test_jobs_can_be_requeued_from_the_workers_page(web, open_page):
@@ -944,15 +944,15 @@ def test_jobs_can_be_requeued_from_the_workers_page(web, open_page):
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
     page = open_page(screen="workers")
-    page.look(390, "light")
+    page.set_viewport(390, "light")
     assert page.in_view(page.get("button", "Drain"))
     page.confirm("Requeue 12 jobs", page.get("row", "w3"))
-    page.sees("Requeued 12 jobs.")
+    page.wait_for_text("Requeued 12 jobs.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
 def test_menu_shows_problem_and_dead_job_counts(web, open_page):
-    shop(web)
+    create_sample_queues(web)
     page = open_page(screen="events")
     page.get("link", "Overview")
     assert re.search(r"Overview\s+13\s+Failures\s+Dead jobs\s+12", page.text()), page.text()
@@ -960,11 +960,11 @@ def test_menu_shows_problem_and_dead_job_counts(web, open_page):
 
 def test_overview_initially_shows_three_problems_of_each_kind(web, open_page):
     """At most three of a kind. There are twelve blocked groups."""
-    shop(web)
+    create_sample_queues(web)
     page = open_page()
     page.get("button", "Show all 13")
     assert page.count(".problem") == 4, page.text()
-    page.press("Show all 13")
+    page.click("Show all 13")
     page.get("button", "Show the worst 4")
     assert page.count(".problem") == 13, page.text()
 
@@ -978,7 +978,7 @@ def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
     web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours' WHERE worker = 'w2'""")
     page = open_page(screen="workers")
-    page.sees("4 h ago")
+    page.wait_for_text("4 h ago")
     assert "w2" in page.get("row", "Drain").text, page.text()
     web.sql(
         "UPDATE jobq_internal.lease SET started = started - interval '3 hours' WHERE worker = 'w1'"
@@ -990,12 +990,12 @@ def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
     page.get("alert", grant)
     web.sql(grant)
     page.confirm("Drain", page.get("row", "Silent"))
-    page.sees("w2 is no longer accepting new jobs.")
+    page.wait_for_text("w2 is no longer accepting new jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
     web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
     web.sql("SELECT jobq.drain_worker('w1')")
-    page.press("Resume", page.get("row", "Draining"))
-    page.sees("w1 is accepting jobs again.")
+    page.click("Resume", page.get("row", "Draining"))
+    page.wait_for_text("w1 is accepting jobs again.")
 
 
 def test_group_weight_can_be_set_and_reset(web, open_page):
@@ -1004,10 +1004,10 @@ def test_group_weight_can_be_set_and_reset(web, open_page):
     page = open_page(screen="groups")
 
     def change(label, value):
-        page.press("Edit")
+        page.click("Edit")
         page.fill(label, value)
-        page.press("Save")
-        page.sees("Updated group order-7.")
+        page.click("Save")
+        page.wait_for_text("Updated group order-7.")
         return web.sql("SELECT weight, rate_limit FROM jobq.groups")
 
     assert change("Weight", "5") == [(5, None)]
@@ -1027,25 +1027,25 @@ def test_suspended_job_can_be_signaled_and_rescheduled(web, open_page):
     assert re.search(r"signal\s+paid\s+(just now|\d+ \w+ ago)", row), page.text()
     page.show(web.url, f"job/{job}")
     # Nothing but the signal ends the wait.
-    assert not page.all("button", "Run now")
+    assert not page.find_all("button", "Run now")
     assert web.call("run_now", {"job_ids": [job]}, web.sign_in("ops"))[1] == {"result": 0}
-    page.press("Reschedule")
-    assert not page.all("textbox", "Not before")
+    page.click("Reschedule")
+    assert not page.find_all("textbox", "Not before")
     page.fill("Priority", "7")
-    page.press("Save")
-    page.sees("Job rescheduled.")
-    page.press("Send paid")
+    page.click("Save")
+    page.wait_for_text("Job rescheduled.")
+    page.click("Send paid")
     page.fill("Payload", '{"euro": 12345678901234567890}')
-    page.press("Send", page.get("dialog"))
-    page.sees("The signal was delivered.")
+    page.click("Send", page.get("dialog"))
+    page.wait_for_text("The signal was delivered.")
     assert web.sql("SELECT name, payload::text FROM jobq.signals") == [
         ("paid", '{"euro": 12345678901234567890}')
     ]
-    page.gone("button", "Send paid")
-    page.press("Reschedule")
+    page.wait_until_gone("button", "Send paid")
+    page.click("Reschedule")
     page.fill("Not before", "2100-01-02 03:04 Europe/Berlin")
-    page.press("Save")
-    page.sees("2100-01-02 02:04:00")
+    page.click("Save")
+    page.wait_for_text("2100-01-02 02:04:00")
     assert web.sql("SELECT priority, state FROM jobq.jobs") == [(7, "delayed")]
 
 
@@ -1053,9 +1053,9 @@ def test_enabling_failure_events_keeps_existing_event_settings(web, open_page):
     web.queue("mail", ", events => '{completed}', max_attempts => 1")
     web.queue("orders", ", events => '{all}'")
     page = open_page(screen="events")
-    page.press("turned off in 1 queue")
-    page.press("Turn them on")
-    page.gone("button", "turned off")
+    page.click("turned off in 1 queue")
+    page.click("Turn them on")
+    page.wait_until_gone("button", "turned off")
     web.sql("SELECT jobq.enqueue('mail')")
     web.sql("SELECT jobq.fail(job_id, token, 'no such address') FROM jobq.dequeue('mail')")
     page.get("row", "no such address")
@@ -1071,26 +1071,26 @@ def test_events_are_listed_newest_first_and_can_be_filtered_and_frozen(web, open
     web.sql("SELECT jobq.enqueue('orders', name => 'new')")
     page = open_page(screen="events")
     page.get("row", "new")
-    assert "new" in page.all("row")[0].text, page.text()
-    page.choose("Queue", "orders")
-    page.press("Find")
-    page.gone("row", "old")
+    assert "new" in page.find_all("row")[0].text, page.text()
+    page.select_option("Queue", "orders")
+    page.click("Find")
+    page.wait_until_gone("row", "old")
     page.get("row", "new")
-    page.press("Freeze")
+    page.click("Freeze")
     web.sql("SELECT jobq.enqueue('orders', name => 'newer')")
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
     until(
         lambda: re.search(r"Dead jobs\s+2", page.text()),
         "the menu's dead job count was not updated",
     )
-    assert not page.all("row", "newer"), page.text()
-    page.press("Unfreeze")
+    assert not page.find_all("row", "newer"), page.text()
+    page.click("Unfreeze")
     page.get("row", "newer")
 
 
 def test_each_role_sees_only_what_its_privileges_allow(web, open_page):
     """A screen has its content, or names the grant. Roles that only look get no buttons."""
-    shop(web)
+    create_sample_queues(web)
     web.sql("SELECT jobq.grant_queue(queue, 'reader', '{read}') FROM jobq.queues")
     job = web.sql("SELECT min(job_id) FROM jobq.jobs WHERE state = 'active'")[0][0]
     screens = {
@@ -1118,23 +1118,23 @@ def test_each_role_sees_only_what_its_privileges_allow(web, open_page):
                 assert page.count("a[href^='#job'], a[href*=error_kind]") == 0
                 assert screen != "queue/orders/dead" or "Wait time" in text
             if role in ("watcher", "reader"):
-                for button in page.all("button"):
+                for button in page.find_all("button"):
                     assert re.match(rf"{role}|\d+ hour|Find|Freeze|Copy|Show", button.text), screen
-                assert not page.all("checkbox", "Select")
+                assert not page.find_all("checkbox", "Select")
 
 
 def test_privileges_apply_per_queue(web, open_page):
-    shop(web)
+    create_sample_queues(web)
     web.sql("SELECT jobq.grant_queue('mail', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{enqueue}')")
     page = open_page("reader")
-    page.sees("cannot view problems for orders.")
-    assert not page.all("button", "Resume mail")
+    page.wait_for_text("cannot view problems for orders.")
+    assert not page.find_all("button", "Resume mail")
     page.show(web.url, "dead")
-    page.sees("No dead jobs in the other queues.")
-    page.look(390, "dark")
-    assert (page.complaints(), page.too_wide()) == ([], 0)
-    page.sees("grant_queue('orders', 'reader', '{read}')")
+    page.wait_for_text("No dead jobs in the other queues.")
+    page.set_viewport(390, "dark")
+    assert (page.accessibility_violations(), page.horizontal_overflow()) == ([], 0)
+    page.wait_for_text("grant_queue('orders', 'reader', '{read}')")
     web.sql("SELECT jobq.grant_queue('orders', 'reader', '{read}')")
     page.get("row", "no stock")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.drain_worker TO watcher")
@@ -1149,10 +1149,10 @@ def test_unconfirmed_handler_has_no_one_click_fix(web, open_page):
     web.sql("REASSIGN OWNED BY ops TO app")
     page = open_page()
     row = page.get("row", "A handler for mail is not confirmed")
-    assert not page.all("button", within=row) and "SELECT" not in row.text
+    assert not page.find_all("button", within=row) and "SELECT" not in row.text
 
 
-def has_no_buttons(web, page):
+def assert_no_action_buttons(web, page):
     """Everything can be seen, and nothing changed."""
     for screen in (
         "overview",
@@ -1165,7 +1165,7 @@ def has_no_buttons(web, page):
     ):
         page.show(web.url, screen)
         page.get("link", "Overview")
-        buttons = {button.text for button in page.all("button")}
+        buttons = {button.text for button in page.find_all("button")}
         assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Freeze", "Copy"}, (screen, buttons)
 
 
@@ -1175,7 +1175,7 @@ def test_read_only_mode_hides_action_buttons(web, open_page):
     web.sql("SELECT jobq.pause_queue('mail')")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.start("--read-only")
-    has_no_buttons(web, open_page())
+    assert_no_action_buttons(web, open_page())
 
 
 def test_a_standby_is_read_only(web, open_page):
@@ -1189,7 +1189,7 @@ def test_a_standby_is_read_only(web, open_page):
         subprocess.run([*control, "-o", "-p 5433", "start"], check=True, stdout=subprocess.DEVNULL)
         try:
             web.start("--connect", f"host={os.environ['PGHOST']} port=5433 dbname={web.database}")
-            has_no_buttons(web, open_page())
+            assert_no_action_buttons(web, open_page())
             web.stop()
         finally:
             subprocess.run([*control, "stop"], check=True, stdout=subprocess.DEVNULL)
@@ -1211,12 +1211,12 @@ def test_paused_queue_shows_who_paused_it_and_why(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
     page = open_page(screen="queue/mail")
-    page.press("Pause")
+    page.click("Pause")
     page.fill("Reason", "provider is down")
-    page.press("Pause", page.get("dialog"))
+    page.click("Pause", page.get("dialog"))
     page.get("button", "Resume mail")
-    page.sees("Paused by ops: “provider is down”")
-    page.press("Overview")
+    page.wait_for_text("Paused by ops: “provider is down”")
+    page.click("Overview")
     page.get("row", "provider is down")
 
 
@@ -1225,10 +1225,10 @@ def test_purge_deletes_no_more_jobs_than_the_user_confirmed(web, open_page):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
     page = open_page(screen="queue/mail/ready")
-    page.press("Purge")
+    page.click("Purge")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 10)")
-    page.press("Delete 2,500 ready jobs", page.get("dialog"))
-    page.sees("Deleted 2,500 jobs.")
+    page.click("Delete 2,500 ready jobs", page.get("dialog"))
+    page.wait_for_text("Deleted 2,500 jobs.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(10,)]
 
 
@@ -1242,10 +1242,10 @@ class Proxy(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         headers = {**self.headers, "X-Forwarded-For": "192.0.2.7, 10.1.2.3"}
         client.request(self.command, self.path.removeprefix("/ops/jobs"), body, headers)
-        answer = client.getresponse()
-        text = answer.read()
-        self.send_response(answer.status)
-        for name, value in answer.getheaders():
+        reply = client.getresponse()
+        text = reply.read()
+        self.send_response(reply.status)
+        for name, value in reply.getheaders():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(text)
@@ -1266,7 +1266,7 @@ def test_dashboard_works_behind_a_reverse_proxy_with_a_path_prefix(web, page):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
         page.sign_in(web.url, "ops")
-        page.press("Pause", page.get("row", "mail"))
+        page.click("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
         page.driver.refresh()
         page.get("button", "Resume mail")
@@ -1286,34 +1286,34 @@ def test_sign_in_link_works_once_and_is_not_logged(web, page):
     ours, theirs = pty.openpty()
     with subprocess.Popen(program, stdout=subprocess.DEVNULL, stderr=theirs) as process:
         os.close(theirs)
-        said = ""
-        while not (link := re.search(r"http\S+#link/\w{64}\b", said)):
-            said += os.read(ours, 4096).decode()
+        output = ""
+        while not (link := re.search(r"http\S+#link/\w{64}\b", output)):
+            output += os.read(ours, 4096).decode()
         page.open(link[0])
-        page.press("Pause", page.get("row", "mail"))
+        page.click("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
         page.get("button", "ops")
         assert "#link/" not in page.driver.current_url
-        page.forget_cookies()
+        page.clear_cookies()
         page.open("about:blank")
         page.open(link[0])
-        page.sees("This link has expired or has already been used")
+        page.wait_for_text("This link has expired or has already been used")
         page.open(link[0][:-64])
-        page.sees("This link is incomplete.")
+        page.wait_for_text("This link is incomplete.")
         page.get("button", "Sign in")
         process.terminate()
     os.close(ours)
     # A script gets the link alone, on stdout.
     with subprocess.Popen([*program, "--print-link"], stdout=subprocess.PIPE, text=True) as process:
         secret = re.fullmatch(r"http\S+#link/(\w{64})\n", process.stdout.readline())[1]
-        answers = [
+        replies = [
             web.request("/api/sign-in-by-link", secret, {"Jobq-Token": "none"}) for _ in "12"
         ]
         process.terminate()
-    assert [status for status, _, _ in answers] == [200, 401], answers
+    assert [status for status, _, _ in replies] == [200, 401], replies
 
 
-class BreakingProxy(Proxy):
+class DisconnectingProxy(Proxy):
     """Keeps connections open, but closes that of a change before it has sent the answer."""
 
     protocol_version = "HTTP/1.1"
@@ -1325,8 +1325,8 @@ class BreakingProxy(Proxy):
 
     def send_response(self, *arguments):
         if "run_schedule" in self.path:
-            BreakingProxy.changes += 1
-            if BreakingProxy.changes == 1:
+            DisconnectingProxy.changes += 1
+            if DisconnectingProxy.changes == 1:
                 self.connection.shutdown(socket.SHUT_RDWR)
         super().send_response(*arguments)
 
@@ -1337,14 +1337,14 @@ def test_change_resent_by_the_browser_is_applied_once(web, page):
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.start("--proxy")
     Proxy.port = web.port
-    with ThreadingHTTPServer(("127.0.0.1", 0), BreakingProxy) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), DisconnectingProxy) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
         page.sign_in(web.url, "ops")
         page.show(web.url, "schedules")
         page.confirm("Run now")
-        page.sees("The change may or may not have been applied.")
-        assert BreakingProxy.changes == 2
+        page.wait_for_text("The change may or may not have been applied.")
+        assert DisconnectingProxy.changes == 2
         assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
         page.driver.get("about:blank")
         server.shutdown()
@@ -1352,11 +1352,11 @@ def test_change_resent_by_the_browser_is_applied_once(web, page):
 
 def test_signing_out_closes_the_database_connection(web, page):
     page.sign_in(web.url, "ops")
-    page.press("ops")
-    page.choose("Time zone", "UTC")
-    page.press("Sign out")
+    page.click("ops")
+    page.select_option("Time zone", "UTC")
+    page.click("Sign out")
     page.get("button", "Sign in")
-    page.gone("button", "ops")
+    page.wait_until_gone("button", "ops")
     assert until(
         lambda: (
             web.sql(
@@ -1372,31 +1372,31 @@ def test_signing_out_closes_the_database_connection(web, page):
 def test_job_can_be_enqueued_and_rerun(web, open_page):
     web.queue("mail", enqueue=None)
     page = open_page(screen="queue/mail")
-    page.press("Enqueue")
+    page.click("Enqueue")
     page.get("alert", "You need the enqueue privilege on mail")
     web.sql("SELECT jobq.grant_queue('mail', 'ops', '{enqueue}')")
-    page.gone("disabled", "Enqueue")
-    page.press("Enqueue")
+    page.wait_until_gone("disabled", "Enqueue")
+    page.click("Enqueue")
     page.fill("Name selects", "welcome")
     page.fill("Payload JSON", '{"id": 12345678901234567890}')
     page.fill("Delay", "soon")
-    page.press("Enqueue", page.get("dialog"))
+    page.click("Enqueue", page.get("dialog"))
     page.get("alert", "invalid input syntax for type interval")
     page.fill("Delay", "1 hour")
-    page.press("Enqueue", page.get("dialog"))
+    page.click("Enqueue", page.get("dialog"))
     page.get("heading", "mail / welcome")
     page.confirm("Run now")
-    page.sees("The job is now ready to run.")
+    page.wait_for_text("The job is now ready to run.")
     web.sql("SELECT jobq.complete(job_id, token, '\"sent\"') FROM jobq.dequeue('mail')")
-    page.sees('"sent"')
+    page.wait_for_text('"sent"')
     page.confirm("Run again")
-    page.sees("This job has not started yet.")
+    page.wait_for_text("This job has not started yet.")
     jobs = web.sql("SELECT state, name, payload ->> 'id' FROM jobq.jobs ORDER BY job_id")
     assert jobs == [(state, "welcome", "12345678901234567890") for state in ("completed", "ready")]
     assert "12345678901234567890" not in web.log()
 
 
-def play_scene(web, minutes):
+def load_sample_history(web, minutes):
     """Fills the database with scene.sql, and returns the id of its workflow."""
     web.set_for_database("jobq.test", "on")
     web.sql(Path(__file__).with_name("scene.sql").read_text())
@@ -1404,12 +1404,12 @@ def play_scene(web, minutes):
     return web.sql("TABLE cast_list")[0][0]
 
 
-FEW_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
+SAMPLE_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
 
 
 def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page):
     """Each answer is at most two clicks from the first screen."""
-    workflow = play_scene(web, FEW_MINUTES)
+    workflow = load_sample_history(web, SAMPLE_MINUTES)
     page = open_page()
     # Which kind of job became slow, and when?
     assert "since" in page.get("row", "translate_page in llm became slower").text
@@ -1419,7 +1419,7 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     # How long have jobs waited behind the dead one?
     assert re.search(r"blocked 2\d min", page.get("row", "Group blocked").text), page.text()
     # Which tenant fills the queue?
-    page.press("Open llm")
+    page.click("Open llm")
     until(
         lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()),
         "the age of the group counts is not shown",
@@ -1429,12 +1429,12 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     page.get("row", "acme")
     assert re.search(r"acme\s+(2 / 3|3 / 3 at limit)", page.text()), page.text()
     # Are my workers up?
-    page.press("Workers")
-    page.sees("of 11 workers")
+    page.click("Workers")
+    page.wait_for_text("of 11 workers")
     assert "hooks-1" in page.get("row", "Silent").text
     assert re.search(r"0\s*/ 8.*4.18.0", page.get("row", "llm-2").text, re.S), page.text()
     # Did last night's job work?
-    page.press("Schedules")
+    page.click("Schedules")
     assert "Completed" in page.get("row", "digest").text
     row = page.get("row", "nightly-invoices")
     assert re.search("Dead.*the period is closed", row.text, re.S), row.text
@@ -1444,16 +1444,16 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     row = page.get("row", "handbook-2026")
     assert re.search(r"\d\+? jobs\s+\d+ min ago", row.text), row.text
     page.fill("Search", "document-7912\n")
-    page.press("document-7912")
-    page.sees("child jobs, and 4 more are dead")
+    page.click("document-7912")
+    page.wait_for_text("child jobs, and 4 more are dead")
     page.get("row", "budget_approved")
-    page.look(390, "light")
+    page.set_viewport(390, "light")
     assert not page.overlap(".axis text")
-    page.look(1360, "light")
-    page.sees("in attempts 1 and 2")
-    page.sees("12 pages have no text layer")
-    page.press("Retry 4 dead jobs")
-    page.sees("Requeued 4 jobs.")
+    page.set_viewport(1360, "light")
+    page.wait_for_text("in attempts 1 and 2")
+    page.wait_for_text("12 pages have no text layer")
+    page.click("Retry 4 dead jobs")
+    page.wait_for_text("Requeued 4 jobs.")
     assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
     # It keeps its timeline after its end.
     page.confirm("Cancel job and")
@@ -1468,7 +1468,7 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
         assert not re.search("Timeout|Error:|text layer|handbook|bytes", page.text()), page.text()
 
 
-def plant_six_faults(web):
+def inject_six_faults(web):
     web.set_for_database("jobq.test", "on")
     for queue in "billing", "orders", "mail", "cleanup":
         web.queue(queue, ", max_attempts => 1")
@@ -1494,23 +1494,23 @@ def plant_six_faults(web):
 
 def test_six_simultaneous_faults_can_be_handled_from_the_overview(web, open_page):
     """Only a person with SQL can repair the handler. The dashboard says how, and holds its jobs."""
-    plant_six_faults(web)
+    inject_six_faults(web)
     page = open_page()
 
     def repair(problem, words, press):
         press(words, page.get("row", problem))
-        page.look_away()
-        page.gone("row", problem)
+        page.move_focus_away()
+        page.wait_until_gone("row", problem)
 
     repair("video-1 stopped responding with 4 jobs", "Requeue 4 jobs", page.confirm)
-    repair("ann in orders is blocked", "Retry 1 job", page.press)
-    repair("schedule nightly did not complete", "Retry 1 job", page.press)
+    repair("ann in orders is blocked", "Retry 1 job", page.click)
+    repair("schedule nightly did not complete", "Retry 1 job", page.click)
     repair("reports appears hung", "Requeue", page.confirm)
-    repair("Queue mail is paused", "Resume mail", page.press)
+    repair("Queue mail is paused", "Resume mail", page.click)
     row = page.get("row", "A handler for cleanup cannot run")
     assert "set_handler" in row.text, row.text
     page.confirm("Pause cleanup", row)
-    page.sees("cleanup is paused.")
+    page.wait_for_text("cleanup is paused.")
     counts = "SELECT sum(ready), sum(active + dead), array_agg(queue) FILTER (WHERE paused)"
     until(
         lambda: web.sql(f"{counts} FROM jobq.queues") == [(15, 0, ["cleanup"])],
@@ -1530,7 +1530,7 @@ def each_screen(web, page, minutes):
     yield "empty"
     page.open("about:blank")
     web.sql("SELECT jobq.drop_queue('new')")
-    workflow = play_scene(web, minutes)
+    workflow = load_sample_history(web, minutes)
     names = "overview", "workers", "dead", "groups", "schedules", "events"
     screens = {name: name for name in names} | {
         "queue": "queue/llm/dead",
@@ -1543,10 +1543,10 @@ def each_screen(web, page, minutes):
         page.show(web.url, screen)
         yield name
     page.show(web.url, "queue/reports")
-    page.press("Enqueue")
+    page.click("Enqueue")
     page.get("dialog")
     yield "dialog"
-    page.press("Cancel", page.get("dialog"))
+    page.click("Cancel", page.get("dialog"))
     web.stop()
     page.get("alert", "jobq-web is not responding.")
     yield "no-answer"
@@ -1556,13 +1556,15 @@ def test_every_screen_passes_accessibility_checks(web, page):
     """axe-core finds no missing name, no weak contrast and so on, in light and dark. Nothing is cut
     off on a phone."""
     found = []
-    for name in each_screen(web, page, FEW_MINUTES):
-        for width, colours in (390, "dark"), (1360, "light"):
-            page.look(width, colours)
-            found += [[name, colours, *complaint] for complaint in page.complaints()]
-            if page.too_wide() > 0:
-                found.append([f"{name} is {page.too_wide()} pixels too wide"])
-    assert not found, "\n".join(str(line) for complaint in found for line in complaint)
+    for name in each_screen(web, page, SAMPLE_MINUTES):
+        for width, color_scheme in (390, "dark"), (1360, "light"):
+            page.set_viewport(width, color_scheme)
+            found += [
+                [name, color_scheme, *violation] for violation in page.accessibility_violations()
+            ]
+            if page.horizontal_overflow() > 0:
+                found.append([f"{name} is {page.horizontal_overflow()} pixels too wide"])
+    assert not found, "\n".join(str(line) for violation in found for line in violation)
 
 
 @pytest.mark.skipif(not os.environ.get("PICTURES"), reason="PICTURES is not set")

@@ -5,7 +5,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import pytest
-from helpers import FREE
+from helpers import ANONYMOUS_HEADERS
 
 
 def connect(web, source="127.0.0.1"):
@@ -109,7 +109,10 @@ def test_host_check_prevents_dns_rebinding(web):
         assert web.request("/", headers={"Host": host})[0] == 200, host
     for host in ("evil.example", "127.0.0.1.evil.example", "jobs.example.org.evil", "cafe", ""):
         assert web.request("/", headers={"Host": host})[0] == 421, host
-        assert web.request("/api/sign-in", "ops\nsecret", {"Host": host, **FREE})[0] == 421, host
+        assert (
+            web.request("/api/sign-in", "ops\nsecret", {"Host": host, **ANONYMOUS_HEADERS})[0]
+            == 421
+        ), host
 
 
 def test_client_cannot_forge_audit_log_fields(web):
@@ -151,24 +154,24 @@ def test_hidden_payloads_do_not_leak_through_worker_output(web):
     web.sql("SELECT jobq.spawn(job_id, token, 'child', '[{}]') FROM jobq.dequeue('mail')")
     web.sql("SELECT jobq.fail(job_id, token, 'zelda', retry => false) FROM jobq.dequeue('mail')")
     states = "active", "completed", "delayed", "dead"
-    asked = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
-    of_a_job = "job", "explain_job", "timeline", "job_log", "children", "graph"
-    asked += [(name, {"job_id": job}) for name in of_a_job for job in jobs]
+    requests = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
+    job_endpoints = "job", "explain_job", "timeline", "job_log", "children", "graph"
+    requests += [(name, {"job_id": job}) for name in job_endpoints for job in jobs]
     names = "problems", "errors", "groups", "explain_queue", "workers"
-    asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"start_after": 0})]
+    requests += [(name, {"queue": "mail"}) for name in names] + [("events", {"start_after": 0})]
 
-    def telling(session):
-        answers = [(name, web.call(name, values, session)) for name, values in asked]
-        assert all(status == 200 for _, (status, _) in answers), answers
-        return {name for name, answer in answers if "zelda" in str(answer)}
+    def leaking_endpoints(session):
+        replies = [(name, web.call(name, values, session)) for name, values in requests]
+        assert all(status == 200 for _, (status, _) in replies), replies
+        return {name for name, reply in replies if "zelda" in str(reply)}
 
     shown = {"list_jobs", "job", "explain_job", "problems", "errors", "events"}
     shown |= {"timeline", "job_log", "children"}
-    assert telling(web.sign_in("ops")) == shown
+    assert leaking_endpoints(web.sign_in("ops")) == shown
     kind = web.sql("SELECT error_kind FROM jobq._list_errors('mail')")[0][0]
     web.start("--no-payloads")
     session = web.sign_in("ops")
-    assert telling(session) == set()
+    assert leaking_endpoints(session) == set()
 
     # A kind of error is known by its hash. A guess of its text finds nothing.
     hashed = web.call("errors", {}, session)[1]["rows"][0]["error_kind"]

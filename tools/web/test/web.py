@@ -21,7 +21,7 @@ def make_template(admin):
         connection.execute("CREATE EXTENSION jobq")
 
 
-class Web:
+class DashboardServer:
     def __init__(self, name):
         self.database = name[:60]
         with psycopg.connect("", autocommit=True) as admin:
@@ -111,12 +111,12 @@ class Web:
 
     def sign_in(self, role, password="secret"):
         """Returns the headers of a session."""
-        status, headers, answer = self.request(
+        status, headers, reply = self.request(
             "/api/sign-in", f"{role}\n{password}", {"Jobq-Token": "none"}
         )
-        assert status == 200, answer
-        return {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
+        assert status == 200, reply
+        return {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": reply["token"]}
 
     def call(self, name, values, session):
-        status, _, answer = self.request("/api/" + name, json.dumps(values), session)
-        return status, answer
+        status, _, reply = self.request("/api/" + name, json.dumps(values), session)
+        return status, reply

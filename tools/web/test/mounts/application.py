@@ -15,7 +15,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import psycopg
-from browser import LIMIT, until
+from browser import TIMEOUT_SECONDS, until
 
 HERE = Path(__file__).parent
 TMP = Path(os.environ["JOBQ_TMP"])
@@ -51,7 +51,7 @@ WRITER = as_user({"name": "Ada", "access": "write"})
 READER = as_user({"name": "Grace", "access": "read"})
 
 
-def administer(statement):
+def run_as_superuser(statement):
     with psycopg.connect(autocommit=True) as admin:
         admin.execute(statement)
 
@@ -61,7 +61,9 @@ class Application:
         self.name, self.port = name, port
         self.origin = f"http://127.0.0.1:{port}"
         command, encoding, pooled = MOUNTS[name]
-        administer(f"CREATE DATABASE \"{name}\" TEMPLATE template0 LOCALE 'C' ENCODING {encoding}")
+        run_as_superuser(
+            f"CREATE DATABASE \"{name}\" TEMPLATE template0 LOCALE 'C' ENCODING {encoding}"
+        )
         self.connection = psycopg.connect(dbname=name, autocommit=True, client_encoding="utf8")
         host = str(TMP / "pooler") if pooled else os.environ["PGHOST"]
         environment = dict(os.environ, PGHOST=host, PGDATABASE=name, PGUSER="app")
@@ -101,7 +103,7 @@ class Application:
         self.add_route(f"api/{name}", f"api/{like}", statement)
 
     @contextlib.contextmanager
-    def holding(self):
+    def blocking_hold_calls(self):
         """Blocks calls to hold()."""
         self.sql("SELECT pg_advisory_lock(1)")
         try:
@@ -122,7 +124,7 @@ class Application:
     def send(self, path, body=None, headers=(), method=None):
         """Starts a request, by default as a writer. A header whose value is None is left out."""
         headers = WRITER | {"Jobq-Token": "none"} | dict(headers)
-        client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=LIMIT)
+        client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
         # A server can respond and close the connection before it has read a large body.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             client.request(

@@ -17,7 +17,7 @@ class EmptyPage(BaseHTTPRequestHandler):
 def open_as(app, page, user):
     """Opens the URL that people type, which has no trailing slash. Returns the final URL."""
     page.open("about:blank")
-    page.forget_cookies()
+    page.clear_cookies()
     page.set_cookie(app.origin, user["Cookie"])
     page.log()
     page.open(f"{app.origin}/admin/jobs")
@@ -27,30 +27,30 @@ def open_as(app, page, user):
 
 def test_dashboard_works_in_a_browser_until_the_login_expires(app, page):
     url = open_as(app, page, WRITER)
-    page.press("Pause")
+    page.click("Pause")
     until(lambda: app.sql("SELECT bool_or(paused) FROM jobq.queues"), "the queue is not paused")
     app.sql("SELECT jobq.resume_queue('mail')")
     page.show(url, f"job/{app.dead_job}")
-    page.sees("<img src=x onerror=alert(1)>")
-    page.sees("<b>confidential</b>")
+    page.wait_for_text("<img src=x onerror=alert(1)>")
+    page.wait_for_text("<b>confidential</b>")
     page.get("button", "Retry")
-    page.press("Ada")
+    page.click("Ada")
     page.get("combobox", "Time zone")
-    assert not page.all("button", "Sign out")
+    assert not page.find_all("button", "Sign out")
     assert page.log() == []
 
-    page.forget_cookies()
+    page.clear_cookies()
     page.get("alert", "Your login has expired")
-    assert not page.all("textbox", "Password")
+    assert not page.find_all("textbox", "Password")
 
 
 @pytest.mark.mounts("express5")
 def test_read_only_users_see_no_action_buttons(app, page):
     url = open_as(app, page, READER)
     page.get("button", "Grace")
-    assert not page.all("button", "Pause") and not page.all("button", "Retry")
+    assert not page.find_all("button", "Pause") and not page.find_all("button", "Retry")
     page.show(url, f"job/{app.dead_job}")
-    assert not page.all("button", "Delete") and not page.all("button", "Retry")
+    assert not page.find_all("button", "Delete") and not page.find_all("button", "Retry")
 
 
 @pytest.mark.mounts("express5")

@@ -5,23 +5,23 @@ import re
 from urllib.parse import urljoin
 
 import pytest
-from application import HERE, INSERT, READER, administer, as_user, receive
+from application import HERE, INSERT, READER, as_user, receive, run_as_superuser
 from browser import until
 
 MAIL = {"queue": "mail"}
 
 
-def statements(file):
+def statement_names(file):
     return re.findall(r"^--- (\S+)", (HERE.parents[1] / file).read_text(), re.M)
 
 
-def recovers(app):
+def assert_recovered(app):
     """Checks that no transaction is left open, and that the mount can use both connections."""
     until(
         lambda: all(receive(app.send("api/queues", {})).status == 200 for _ in range(5)),
         "the mount did not recover",
     )
-    with app.holding():
+    with app.blocking_hold_calls():
         clients = [app.send("api/hold", {}) for _ in range(2)]
         app.wait_until_blocked(2)
     for client in clients:
@@ -77,14 +77,14 @@ def test_access_is_denied_unless_authorize_returns_a_valid_user(app):
 def test_read_only_users_cannot_make_changes(app):
     me = app.expect(200, "api/me", {}, READER).json
     assert me["user"] == {"name": "Grace", "access": "read"}
-    assert set(me["needs"]) == set(statements("read.sql"))
-    assert set(app.expect(200, "api/me", {}).json["needs"]) > set(statements("change.sql"))
-    for name in statements("change.sql"):
+    assert set(me["needs"]) == set(statement_names("read.sql"))
+    assert set(app.expect(200, "api/me", {}).json["needs"]) > set(statement_names("change.sql"))
+    for name in statement_names("change.sql"):
         assert "read-only access" in app.expect(403, f"api/{name}", MAIL, READER).text
 
 
 def test_every_statement_is_compatible_with_the_driver(app):
-    for name in statements("read.sql") + statements("change.sql"):
+    for name in statement_names("read.sql") + statement_names("change.sql"):
         response = receive(app.send(f"api/{name}", {}))
         code = response.json.get("code", "")
         assert response.status == 200 or code.startswith(("22", "42501", "42704")), (
@@ -187,7 +187,7 @@ def test_hidden_payloads_cannot_be_read_or_searched(app):
     values = MAIL | {"state": "dead", "job_id": app.dead_job}
     for name in "job", "list_jobs", "timeline", "errors":
         assert "confidential" in app.expect(200, f"api/{name}", values).text
-    for name in statements("read.sql"):
+    for name in statement_names("read.sql"):
         assert "confidential" not in receive(app.send(f"/hidden/api/{name}", values)).text, name
     right, wrong = (
         app.expect(200, "/hidden/api/list_jobs", values | {"has_text": guess}).json["rows"]
@@ -240,7 +240,7 @@ def test_upgrade_needs_no_restart(app):
 def test_response_size_limit_and_statement_timeout_are_enforced(app):
     app.add_statement("large", "repeat('x', 8 * 1024 * 1024)")
     assert app.expect(500, "api/large", {}).json["code"] == "54000"
-    with app.holding():
+    with app.blocking_hold_calls():
         assert app.expect(504, "api/hold", {}).json["code"] == "57014"
 
 
@@ -253,14 +253,14 @@ def test_dashboard_uses_at_most_two_connections(app):
 
 
 def test_client_disconnect_does_not_leak_connections_or_skip_the_audit_log(app):
-    with app.holding():
+    with app.blocking_hold_calls():
         clients = [app.send("api/held_change", {"left": True}) for _ in range(2)]
         app.wait_until_blocked(2)
         clients += [app.send("api/queues", b"{}", {"Content-Length": n}) for n in "2299"]
         for client in clients:
             client.close()
     until(lambda: app.log().count("function=held_change status=200") == 2, "changes are not logged")
-    recovers(app)
+    assert_recovered(app)
 
 
 @pytest.mark.mounts(
@@ -268,29 +268,29 @@ def test_client_disconnect_does_not_leak_connections_or_skip_the_audit_log(app):
 )
 def test_exhausted_pool_returns_503_without_applying_the_change(app):
     before = app.job_count()
-    with app.holding():
+    with app.blocking_hold_calls():
         holders = [app.send("/hold") for _ in range(4)]
         app.wait_until_blocked(4)
         for client in [app.send("api/enqueue", MAIL) for _ in range(3)]:
             assert "busy" in receive(client, 503).text
     for client in holders:
         receive(client, 200)
-    recovers(app)
+    assert_recovered(app)
     assert app.job_count() == before, "a change ran after its request had failed"
 
 
 def test_mount_recovers_from_a_database_outage(app):
-    with app.holding():
+    with app.blocking_hold_calls():
         client = app.send("api/held_change", {"lost": True})
         app.wait_until_blocked(1)
-        administer(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS false')
+        run_as_superuser(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS false')
         try:
             app.sessions("true", "count(pg_terminate_backend(pid))")
             assert "may or may not" in receive(client, 503).text
             app.expect(503, "api/queues", {})
         finally:
-            administer(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS true')
-    recovers(app)
+            run_as_superuser(f'ALTER DATABASE "{app.name}" ALLOW_CONNECTIONS true')
+    assert_recovered(app)
     assert app.sql("SELECT count(*) FROM written WHERE value ? 'lost'") == 0
 
 

@@ -1,7 +1,7 @@
 // The parts that screens are made of: titles, panels, tables, badges and meters.
 
 import { h } from './dom.js';
-import { capital, number, timeOfDay, zone } from './format.js';
+import { capitalize, formatNumber, timeOfDay, zone } from './format.js';
 
 // The icon of a state or a severity has its colour. Other icons take that of their text.
 export function icon(name, tone = name) {
@@ -17,37 +17,37 @@ const ICONS = { waiting: 'ready', deleted: 'cancelled', unknown: 'notice' };
 export const stateIcon = state => icon(ICONS[state] ?? state, state);
 
 // Something that needs attention. The tone is a state or a severity.
-export const badge = (tone, text = capital(tone), symbol = ICONS[tone] ?? tone) =>
+export const badge = (tone, text = capitalize(tone), symbol = ICONS[tone] ?? tone) =>
 	h('span', { class: `badge ${tone}` }, icon(symbol, tone), text);
 
 // Something that is as it should be.
-export const state = (name, text = capital(name)) =>
+export const stateLabel = (name, text = capitalize(name)) =>
 	h('span', { class: 'state' }, stateIcon(name), text);
 
 export const faint = (...content) => h('span', { class: 'faint' }, content);
 
-export const toned = (tone, ...content) => h('span', { class: `toned ${tone}` }, content);
+export const colored = (tone, ...content) => h('span', { class: `toned ${tone}` }, content);
 
-export const unseen = text => h('span', { class: 'unseen' }, text);
+export const screenReaderOnly = text => h('span', { class: 'unseen' }, text);
 
 // A second line of a cell, for what phones have no room for in a column of its own.
-export const onPhone = (...content) => h('div', { class: 'narrow' }, content);
+export const mobileOnly = (...content) => h('div', { class: 'narrow' }, content);
 
 export const code = text => text && h('code', null, text);
 
 export const orDash = content => content || faint('–');
 
 // A number of jobs in a state.
-export const tally = (tone, n) => orDash(n > 0 && toned(tone, number(n)));
+export const stateCount = (tone, n) => orDash(n > 0 && colored(tone, formatNumber(n)));
 
 // "7 / 10", with the slashes of a column below each other.
-export const ofLimit = (content, limit) => [
+export const withLimit = (content, limit) => [
 	content,
-	h('span', { class: 'limit' }, limit ? `/ ${number(limit)}` : null),
+	h('span', { class: 'limit' }, limit ? `/ ${formatNumber(limit)}` : null),
 ];
 
 // A name that a user has chosen. A very long one is cut, and is whole under the pointer.
-export const name = (text, href, style = '') =>
+export const nameLabel = (text, href, style = '') =>
 	text &&
 	h(
 		href ? 'a' : 'span',
@@ -68,7 +68,7 @@ export const jobName = (text, href, style = '') =>
 export const jobLink = id => h('a', { class: 'mono link', href: `#job/${id}` }, id);
 
 // The first line of a screen: its heading, what follows it, and the controls on the right.
-export function title(at, heading, about, ...controls) {
+export function pageHeader(at, heading, about, ...controls) {
 	return h(
 		'div',
 		{ class: 'title', 'data-key': 'title' },
@@ -83,11 +83,11 @@ export function title(at, heading, about, ...controls) {
 	);
 }
 
-export const crumb = (text, href) => [h('a', { class: 'crumb', href }, `${text} /`), ' '];
+export const breadcrumb = (text, href) => [h('a', { class: 'crumb', href }, `${text} /`), ' '];
 
-export const joined = (...parts) => parts.filter(Boolean).join(' · ');
+export const joinWithDots = (...parts) => parts.filter(Boolean).join(' · ');
 
-export const actions = (...buttons) => h('div', { class: 'actions' }, buttons);
+export const buttonGroup = (...buttons) => h('div', { class: 'actions' }, buttons);
 
 // A panel with a heading. "about" is a remark beside it, and "aside" stands on the right.
 export function panel({ heading, about, aside }, ...content) {
@@ -100,7 +100,7 @@ export function panel({ heading, about, aside }, ...content) {
 }
 
 // What a panel shows instead of an empty list.
-export const empty = (symbol, text, ...hint) =>
+export const emptyState = (symbol, text, ...hint) =>
 	h(
 		'div',
 		{ class: 'empty' },
@@ -110,7 +110,7 @@ export const empty = (symbol, text, ...hint) =>
 	);
 
 // A sentence about why something waits, with the buttons that change it.
-export function reason(symbol, first, rest, buttons) {
+export function reasonRow(symbol, first, rest, buttons) {
 	return h(
 		'div',
 		{ class: 'reason' },
@@ -149,7 +149,7 @@ export function table(label, columns, rows, key) {
 					'tr',
 					null,
 					shown.map(c =>
-						h('th', { scope: 'col', class: c.class }, c.hide ? unseen(c.head) : c.head),
+						h('th', { scope: 'col', class: c.class }, c.hide ? screenReaderOnly(c.head) : c.head),
 					),
 				),
 			),
@@ -179,7 +179,7 @@ export const actionColumn = (buttons, style = '') => ({
 	head: 'Actions',
 	hide: true,
 	class: `end tight ${style}`,
-	cell: row => actions(buttons(row)),
+	cell: row => buttonGroup(buttons(row)),
 });
 
 export const field = (label, attributes) =>
@@ -189,8 +189,8 @@ export const field = (label, attributes) =>
 		h('input', { 'aria-label': label, placeholder: label, spellcheck: 'false', ...attributes }),
 	);
 
-const MOST_SEGMENTS = 24;
-const MOST_SLOTS = 16;
+const MAX_SEGMENTS = 24;
+const MAX_SLOTS = 16;
 
 // A bar that is filled to a part between 0 and 1.
 export function meter(tone, part, size = '') {
@@ -203,13 +203,13 @@ export function meter(tone, part, size = '') {
 }
 
 // A bar with a segment for each of a few things. Those that are not used have the tone "rest".
-export function segments(tone, used, all, rest = 'free') {
-	if (all > MOST_SEGMENTS) return meter(tone, used / all);
-	const step = 101 / all;
+export function segmentedMeter(tone, used, total, rest = 'free') {
+	if (total > MAX_SEGMENTS) return meter(tone, used / total);
+	const step = 101 / total;
 	return h(
 		'svg',
 		{ class: `meter ${tone}`, 'aria-hidden': 'true' },
-		Array.from({ length: all }, (_, i) =>
+		Array.from({ length: total }, (_, i) =>
 			h('rect', {
 				class: i < used ? null : rest,
 				x: `${i * step}%`,
@@ -222,12 +222,12 @@ export function segments(tone, used, all, rest = 'free') {
 }
 
 // The same for a cell of a table.
-export function slots(tone, used, all) {
-	if (all > MOST_SLOTS) return meter(tone, used / all, 'short');
+export function slotMeter(tone, used, total) {
+	if (total > MAX_SLOTS) return meter(tone, used / total, 'short');
 	return h(
 		'svg',
-		{ class: `slots ${tone}`, width: 8 * all - 2, 'aria-hidden': 'true' },
-		Array.from({ length: all }, (_, i) =>
+		{ class: `slots ${tone}`, width: 8 * total - 2, 'aria-hidden': 'true' },
+		Array.from({ length: total }, (_, i) =>
 			h('rect', { class: i < used ? null : 'free', x: 8 * i, width: 6, height: 12, rx: 1.5 }),
 		),
 	);
@@ -235,7 +235,7 @@ export function slots(tone, used, all) {
 
 // A small curve without axes. Null is a gap. Screen readers get its first, last and highest value,
 // and so does the pointer.
-export function spark(label, tone, values, format = number) {
+export function sparkline(label, tone, values, format = formatNumber) {
 	const known = values.filter(value => value !== null);
 	if (known.length === 0) return null;
 	const highest = Math.max(...known);

@@ -2,17 +2,17 @@
 
 import { h } from './dom.js';
 
-const queryOf = values => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+const toQuery = values => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
 
-export const valuesOf = query => Object.fromEntries(new URLSearchParams(query));
+export const parseQuery = query => Object.fromEntries(new URLSearchParams(query));
 
 // Without a state, the screen of a queue chooses one.
-export const queueAddress = (queue, state = '', values = {}) =>
+export const queueUrl = (queue, state = '', values = {}) =>
 	'#' +
-	['queue', queue, state, queryOf(values)].map(encodeURIComponent).join('/').replace(/\/+$/, '');
+	['queue', queue, state, toQuery(values)].map(encodeURIComponent).join('/').replace(/\/+$/, '');
 
 // The address of a screen that shows only what has these values.
-export const only = (screen, values) => `#${screen}/${encodeURIComponent(queryOf(values))}`;
+export const screenUrl = (screen, values) => `#${screen}/${encodeURIComponent(toQuery(values))}`;
 
 export const queueSelect = (queues, selected) =>
 	h(
@@ -23,7 +23,7 @@ export const queueSelect = (queues, selected) =>
 	);
 
 // The form that chooses a queue, and more if there are other fields, for the address above.
-export function chooseQueue(screen, queues, queue, ...fields) {
+export function queueFilterForm(screen, queues, queue, ...fields) {
 	return h(
 		'div',
 		{ class: 'toolbar' },
@@ -31,8 +31,8 @@ export function chooseQueue(screen, queues, queue, ...fields) {
 			'form',
 			{
 				'data-own': `${location.hash} ${queues.length}`,
-				send: form => {
-					location.hash = only(screen, Object.fromEntries(new FormData(form)));
+				onSubmit: form => {
+					location.hash = screenUrl(screen, Object.fromEntries(new FormData(form)));
 				},
 			},
 			queueSelect(queues, queue),

@@ -9,10 +9,10 @@
 #include "web.h"
 
 /* Takes ownership of the text. */
-Answer
-answer_text(int status, char *text)
+Response
+text_response(int status, char *text)
 {
-	return (Answer){.status = text ? status : 500, .text = text, .size = text ? strlen(text) : 0};
+	return (Response){.status = text ? status : 500, .text = text, .size = text ? strlen(text) : 0};
 }
 
 /* Returns the text as a JSON string, in memory of malloc(). The text is UTF-8. */
@@ -72,15 +72,15 @@ error_json(const char *code, const char *message, const char *detail, const char
 	return text;
 }
 
-Answer
-answer_error(int status, const char *code, const char *message, const char *hint)
+Response
+error_response(int status, const char *code, const char *message, const char *hint)
 {
-	return answer_text(status, error_json(code, message, NULL, hint));
+	return text_response(status, error_json(code, message, NULL, hint));
 }
 
 /* The HTTP status for a SQLSTATE. A state of two characters stands for its whole class. */
 static int
-status_of(const char *code)
+http_status_for_sqlstate(const char *code)
 {
 	for (size_t i = 0; i < sizeof(error_statuses) / sizeof(error_statuses[0]); i++)
 	{
@@ -91,13 +91,13 @@ status_of(const char *code)
 }
 
 /* Describes the error of a result, or of the connection if there is no result. Frees the result. */
-Answer
-answer_database_error(PGconn *conn, PGresult *result)
+Response
+database_error_response(PGconn *conn, PGresult *result)
 {
 	const char *code = result ? PQresultErrorField(result, PG_DIAG_SQLSTATE) : NULL;
 	const char *message = result ? PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY) : NULL;
 	const char *detail = result ? PQresultErrorField(result, PG_DIAG_MESSAGE_DETAIL) : NULL;
-	Answer answer;
+	Response response;
 
 	if (options.no_payloads)
 		detail = NULL; /* it can quote a row */
@@ -105,21 +105,21 @@ answer_database_error(PGconn *conn, PGresult *result)
 		code = PQstatus(conn) == CONNECTION_OK ? "XX000" : "08006";
 	if (!message)
 		message = PQerrorMessage(conn);
-	answer =
-		answer_text(status_of(code),
-					error_json(code, message, detail,
-							   result ? PQresultErrorField(result, PG_DIAG_MESSAGE_HINT) : NULL));
+	response =
+		text_response(http_status_for_sqlstate(code),
+					  error_json(code, message, detail,
+								 result ? PQresultErrorField(result, PG_DIAG_MESSAGE_HINT) : NULL));
 	PQclear(result);
-	return answer;
+	return response;
 }
 
 void
-answer_free(Answer *answer)
+response_free(Response *response)
 {
-	if (answer->result)
-		PQclear(answer->result);
+	if (response->result)
+		PQclear(response->result);
 	else
-		free(answer->text);
-	answer->result = NULL;
-	answer->text = NULL;
+		free(response->text);
+	response->result = NULL;
+	response->text = NULL;
 }
