@@ -5,7 +5,7 @@ import { escapeInvisible, h } from './dom.js';
 import { formatList, formatNumber, pluralize } from './format.js';
 import { code, icon, reasonRow } from './components.js';
 
-const byId = id => document.getElementById(id);
+const byId = (id) => document.getElementById(id);
 const TOAST_MS = 15000; // milliseconds for which the outcome of a click is shown
 const BATCH_SIZE = 1000; // jobs that one call changes
 let toastTimer = 0;
@@ -19,7 +19,8 @@ const NO_EFFECT_REASONS = {
 	delete_jobs: 'The jobs are active or no longer exist.',
 	end_leases: 'The worker no longer holds the jobs, or a transaction has locked them.',
 	purge_queue: JOBS_CHANGED,
-	redrive: 'The jobs are no longer dead, are locked, or have unique keys that are already in use.',
+	redrive:
+		'The jobs are no longer dead, are locked, or have unique keys that are already in use.',
 	run_now: `${JOBS_CHANGED} Rate limits and unique key conflicts can also keep a job waiting.`,
 	signal: 'The job has already finished.',
 	start_handlers: 'In-database handlers were already running.',
@@ -28,7 +29,10 @@ const NO_EFFECT_REASONS = {
 
 // Returns true if the role has the privilege that the function needs on the queue.
 function isAllowed({ call, queue }) {
-	return !['manage', 'enqueue'].includes(requiredPrivileges[call]) || hasPrivilege(queue, requiredPrivileges[call]);
+	return (
+		!['manage', 'enqueue'].includes(requiredPrivileges[call]) ||
+		hasPrivilege(queue, requiredPrivileges[call])
+	);
 }
 
 // Makes a button. Where the function is not offered, there is none. An action has:
@@ -81,7 +85,7 @@ export function copyButton(text) {
 			() => {
 				navigator.clipboard.writeText(text).then(
 					() => showToast('Copied.'),
-					error => showToast('', error.message),
+					(error) => showToast('', error.message),
 				);
 			},
 			'plain push',
@@ -91,14 +95,14 @@ export function copyButton(text) {
 
 // The statement with which the owner of a queue grants a privilege to the role.
 export function grantStatement(queue, privilege = 'read') {
-	const quoted = text => `'${text.replaceAll("'", "''")}'`;
+	const quoted = (text) => `'${text.replaceAll("'", "''")}'`;
 	return `SELECT jobq.grant_queue(${quoted(queue)}, ${quoted(session.role)}, '{${privilege}}')`;
 }
 
 // The panel that says what the role may not see of these queues. Returns false if there are none.
 // The server just leaves out such rows, which would look as if all were well.
 export function noAccessPanel(what, queues) {
-	const names = queues.map(q => q.queue);
+	const names = queues.map((q) => q.queue);
 	return (
 		names.length > 0 &&
 		h(
@@ -160,7 +164,7 @@ export function openDialog(action) {
 // way was chosen, or null if the answer is no.
 export function waitForConfirmation() {
 	const dialog = byId('question');
-	return new Promise(resolve => {
+	return new Promise((resolve) => {
 		// The event comes late, so it can be that of an earlier question.
 		dialog.onclose = () => dialog.open || resolve(null);
 		byId('answer').onSubmit = (form, submitter) =>
@@ -168,8 +172,8 @@ export function waitForConfirmation() {
 				followUp: submitter === byId('also'),
 				changed: Object.fromEntries(
 					[...form.querySelectorAll('input, textarea')]
-						.filter(field => field.value !== field.defaultValue)
-						.map(field => [field.name, field.value]),
+						.filter((field) => field.value !== field.defaultValue)
+						.map((field) => [field.name, field.value]),
 				),
 			});
 	});
@@ -200,7 +204,7 @@ async function runInBatches(action, values) {
 // Calls the function of an action, and says what it has done.
 async function runAction(action, { changed, followUp }) {
 	const values = action.inputs ? { ...action.values, ...changed } : action.values;
-	const edits = action.inputs?.some(field => 'value' in field);
+	const edits = action.inputs?.some((field) => 'value' in field);
 	let result;
 	if (action.total > BATCH_SIZE) result = await runInBatches(action, values);
 	else if (!edits || Object.keys(changed).length > 0)

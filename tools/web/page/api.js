@@ -47,7 +47,11 @@ async function post(name, body, headers = {}) {
 	const response = await fetch('api/' + name, {
 		method: 'POST',
 		body,
-		headers: { 'Jobq-Token': token, ...(session?.zone && { 'Time-Zone': session.zone }), ...headers },
+		headers: {
+			'Jobq-Token': token,
+			...(session?.zone && { 'Time-Zone': session.zone }),
+			...headers,
+		},
 		// With the page's no-referrer policy, some browsers would send "Origin: null".
 		referrerPolicy: 'same-origin',
 	}).catch(() => null);
@@ -112,7 +116,8 @@ const FILTERED_ENDPOINTS = ['queues', 'flow', 'job_stats', 'problems', 'workers'
 
 export let showsInternalQueues = false;
 
-export const internalQueues = () => [...queues.keys()].filter(queue => CELERY_INTERNAL.test(queue));
+export const internalQueues = () =>
+	[...queues.keys()].filter((queue) => CELERY_INTERNAL.test(queue));
 
 export function toggleInternalQueues() {
 	showsInternalQueues = !showsInternalQueues;
@@ -123,7 +128,7 @@ export function toggleInternalQueues() {
 export async function fetchRows(name, values = {}) {
 	const reply = await post(name, JSON.stringify(values));
 	let { rows } = reply;
-	if (name === 'queues') queues = new Map(rows.map(q => [q.queue, q]));
+	if (name === 'queues') queues = new Map(rows.map((q) => [q.queue, q]));
 	if (!showsInternalQueues && FILTERED_ENDPOINTS.includes(name)) {
 		rows = rows.filter(({ queue }) => queue === values.queue || !CELERY_INTERNAL.test(queue));
 	}
@@ -173,7 +178,11 @@ export async function fetchCached(name, values = {}) {
 	const durationMs = reply.took ?? 0;
 	databaseTimeMs -= durationMs;
 	const since = Date.now();
-	responseCache.set(key, { answer: reply, since, until: since + Math.min(Math.max(2000 * durationMs, 5000), 120000) });
+	responseCache.set(key, {
+		answer: reply,
+		since,
+		until: since + Math.min(Math.max(2000 * durationMs, 5000), 120000),
+	});
 	return { ...reply, age: 0 };
 }
 
@@ -182,7 +191,7 @@ export function hasPrivilege(queue, privilege) {
 	return queues.get(queue)?.privileges.includes(privilege) ?? false;
 }
 
-export const isPaused = queue => queues.get(queue)?.paused;
+export const isPaused = (queue) => queues.get(queue)?.paused;
 
 // Returns true if the role sees the queue, but lacks this right: it "reads" the jobs, or it
 // "watches" the workers and problems.
@@ -191,7 +200,10 @@ export const lacksAccess = (queue, right) => queues.get(queue)?.[right] === fals
 // Returns true if a function gets a button. A role that can only look at the queue gets none,
 // unless it has a GRANT on the function. Without a known queue, all queues count.
 export function isActionAvailable(name, queue) {
-	const canModify = q => q.privileges.some(privilege => privilege !== 'read');
+	const canModify = (q) => q.privileges.some((privilege) => privilege !== 'read');
 	const relevantQueues = queues.has(queue) ? [queues.get(queue)] : [...queues.values()];
-	return name in requiredPrivileges && (relevantQueues.some(canModify) || session.granted.includes(name));
+	return (
+		name in requiredPrivileges &&
+		(relevantQueues.some(canModify) || session.granted.includes(name))
+	);
 }

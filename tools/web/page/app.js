@@ -1,6 +1,16 @@
 // The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
 
-import { ApiError, fetchRows, mounted, resetDatabaseTime, resumeSession, session, signIn, signInByLink, signOut } from './api.js';
+import {
+	ApiError,
+	fetchRows,
+	mounted,
+	resetDatabaseTime,
+	resumeSession,
+	session,
+	signIn,
+	signInByLink,
+	signOut,
+} from './api.js';
 import { grantStatement, handleAction, noAccessPanel, showToast } from './actions.js';
 import { parseQuery } from './urls.js';
 import { drawCharts } from './charts.js';
@@ -19,7 +29,7 @@ import schedules from './schedules.js';
 import search from './search.js';
 import workers from './workers.js';
 
-const byId = id => document.getElementById(id);
+const byId = (id) => document.getElementById(id);
 const screens = {
 	overview,
 	queue,
@@ -57,9 +67,9 @@ async function load(screen, params) {
 	setServerTime(queues.rows[0]?.clock);
 	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
 	const filters = parseQuery(params[0] || params[1]); // the schedule list begins with an empty name
-	const chosen = queues.rows.find(q => q.queue === filters.queue);
+	const chosen = queues.rows.find((q) => q.queue === filters.queue);
 	const shown = chosen ? [chosen] : queues.rows;
-	const hidden = shown.filter(q => screen.requiredAccess && !q[screen.requiredAccess]);
+	const hidden = shown.filter((q) => screen.requiredAccess && !q[screen.requiredAccess]);
 	const forbidden = screen.requiredAccess && hidden.length === shown.length;
 	const [problems, loaded] = await Promise.all([
 		fetchRows('problems', opened),
@@ -78,15 +88,15 @@ async function load(screen, params) {
 
 function drawMenu(name) {
 	const { problems = [], queues = [] } = screenData ?? {};
-	const counts = { overview: problems.length, dead: sum(queues, q => q.dead) };
+	const counts = { overview: problems.length, dead: sum(queues, (q) => q.dead) };
 	const more = { overview: mayBeTruncated(problems), dead: queues[0]?.more };
-	const total = key => formatCapped(counts[key], more[key]);
+	const total = (key) => formatCapped(counts[key], more[key]);
 	morph(
 		byId('screens'),
 		h(
 			'nav',
 			{ id: 'screens', class: 'tabs', 'aria-label': 'Screens' },
-			MENU_SCREENS.map(key =>
+			MENU_SCREENS.map((key) =>
 				h(
 					'a',
 					{ href: `#${key}`, 'aria-current': key === name ? 'page' : null },
@@ -124,7 +134,9 @@ function renderScreen(...content) {
 		content,
 	);
 	drawMenu(screen.menu ?? name);
-	document.title = escapeInvisible(`${fresh.querySelector('h1').textContent} · ${session.database} · jobq`);
+	document.title = escapeInvisible(
+		`${fresh.querySelector('h1').textContent} · ${session.database} · jobq`,
+	);
 	if (byId('main').dataset.place === place) {
 		morph(byId('main'), fresh);
 	} else {
@@ -145,12 +157,16 @@ function showErrorBanner(error) {
 	byId('main').classList.toggle('old', Boolean(error));
 	if (error) {
 		const staleNotice = lastUpdatedAt ? ` Showing data from ${formatTime(lastUpdatedAt)}.` : '';
-		banner.textContent = escapeInvisible([error.message, error.hint].filter(Boolean).join(' ') + staleNotice);
+		banner.textContent = escapeInvisible(
+			[error.message, error.hint].filter(Boolean).join(' ') + staleNotice,
+		);
 	}
 }
 
 function showSignIn(message) {
-	const staleNotice = lastUpdatedAt ? ` The data below was last updated at ${formatTime(lastUpdatedAt)}.` : '';
+	const staleNotice = lastUpdatedAt
+		? ` The data below was last updated at ${formatTime(lastUpdatedAt)}.`
+		: '';
 	byId('why').textContent = message ? escapeInvisible(message + staleNotice) : '';
 	byId('main').classList.toggle('old', true);
 	byId('trouble').hidden = true;
@@ -227,13 +243,18 @@ async function refresh() {
 	}
 	// What an outage has cost does not count for long: the dashboard is back soon after it.
 	if (!screen.once)
-		refreshTimer = setTimeout(refresh, byId('trouble').hidden ? nextRefreshDelay() : Math.min(nextRefreshDelay(), 30000));
+		refreshTimer = setTimeout(
+			refresh,
+			byId('trouble').hidden ? nextRefreshDelay() : Math.min(nextRefreshDelay(), 30000),
+		);
 }
 
 function showDashboard() {
 	byId('sign-in').hidden = true;
 	byId('top').hidden = byId('main').hidden = false;
-	byId('database').textContent = escapeInvisible([session.database, session.cluster].filter(Boolean).join(' @ '));
+	byId('database').textContent = escapeInvisible(
+		[session.database, session.cluster].filter(Boolean).join(' @ '),
+	);
 	byId('who').textContent = escapeInvisible(session.user?.name ?? session.role);
 	byId('sign-out').hidden = mounted;
 	byId('main').focus();
@@ -248,7 +269,9 @@ byId('sign-in').addEventListener('submit', async () => {
 		await signIn(byId('role').value, password);
 		showDashboard();
 	} catch (error) {
-		byId('why').textContent = escapeInvisible([error.message, error.hint].filter(Boolean).join(' '));
+		byId('why').textContent = escapeInvisible(
+			[error.message, error.hint].filter(Boolean).join(' '),
+		);
 		byId('password').focus();
 	}
 });
@@ -259,7 +282,7 @@ byId('sign-out').addEventListener('click', async () => {
 });
 
 // What buttons, boxes and forms of the screens do. A function only changes what is shown.
-document.addEventListener('click', event => {
+document.addEventListener('click', (event) => {
 	const action = event.target.closest?.('button')?.onAction;
 	if (!byId('account').contains(event.target)) byId('account').open = false;
 	if (typeof action === 'function') {
@@ -270,19 +293,19 @@ document.addEventListener('click', event => {
 	}
 });
 
-document.addEventListener('change', event => {
+document.addEventListener('change', (event) => {
 	if (event.target.onAction) {
 		event.target.onAction(event.target);
 		draw();
 	}
 });
 
-document.addEventListener('submit', event => {
+document.addEventListener('submit', (event) => {
 	event.preventDefault();
 	event.target.onSubmit?.(event.target, event.submitter);
 });
 
-document.addEventListener('keydown', event => {
+document.addEventListener('keydown', (event) => {
 	if (event.key === 'Escape') {
 		byId('account').open = false;
 		showToast('');
@@ -297,8 +320,8 @@ byId('search').onSubmit = () => {
 	if (word) location.hash = `#search/${encodeURIComponent(word)}`;
 };
 
-byId('zone').append(...[...new Set([browserZone, 'UTC'])].map(name => h('option', null, name)));
-byId('zone').addEventListener('change', event => {
+byId('zone').append(...[...new Set([browserZone, 'UTC'])].map((name) => h('option', null, name)));
+byId('zone').addEventListener('change', (event) => {
 	setZone(event.target.value);
 	refresh();
 });
@@ -317,7 +340,7 @@ async function start() {
 		const secret = location.hash.slice(SIGN_IN_LINK_PREFIX.length);
 		history.replaceState(null, '', '#overview'); // it does not stay in the history
 		if (secret) {
-			await signInByLink(secret).catch(error => {
+			await signInByLink(secret).catch((error) => {
 				message = [error.message, error.hint].join(' ');
 			});
 		} else {
@@ -329,7 +352,7 @@ async function start() {
 
 // Keeps trying while the application or its database is unavailable.
 function startMounted() {
-	resumeSession().then(showDashboard, error => {
+	resumeSession().then(showDashboard, (error) => {
 		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));
 		byId('main').hidden = false;
 		showErrorBanner(error);

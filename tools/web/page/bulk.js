@@ -4,7 +4,13 @@
 // them in batches. Jobs that arrive later are therefore left alone, and a retried job that fails
 // again is not retried twice. The server rechecks each job's state when its batch arrives.
 
-import { actionButton, describeError, openDialog, showToast, waitForConfirmation } from './actions.js';
+import {
+	actionButton,
+	describeError,
+	openDialog,
+	showToast,
+	waitForConfirmation,
+} from './actions.js';
 import { fetchRows, hasPrivilege, sendChange } from './api.js';
 import { escapeInvisible } from './dom.js';
 import { CONFIRMATION_TEXT } from './fixes.js';
@@ -14,14 +20,14 @@ const BATCH_SIZE = 500;
 const LOCK_ERRORS = ['55P03', '40P01']; // lock timeout and deadlock
 const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 
-const byId = id => document.getElementById(id);
+const byId = (id) => document.getElementById(id);
 
 // IDs are decimal strings, and can be too large for a number.
 const oldestFirst = (a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1);
 
 // Removing a job can release the jobs that wait for it, which could then start before their own
 // batch arrives. They are pending or suspended, or later in its FIFO group.
-const isBlocked = job => ['pending', 'suspended'].includes(job.state);
+const isBlocked = (job) => ['pending', 'suspended'].includes(job.state);
 const dependentsFirst = (a, b) => isBlocked(b) - isBlocked(a) || oldestFirst(b, a);
 
 const OPERATIONS = {
@@ -66,14 +72,14 @@ export async function* matchingJobs(filters) {
 		do {
 			const { rows } = await fetchRows('list_jobs', { ...filter, start_after, bulk: true });
 			start_after = rows.at(-1)?.next;
-			yield rows.filter(row => row.id);
+			yield rows.filter((row) => row.id);
 		} while (start_after);
 	}
 }
 
 // The states that an operation applies to within a selection.
 const applicableStates = (operation, { state = 'all' }) =>
-	operation.states.filter(one => state === 'all' || one === state);
+	operation.states.filter((one) => state === 'all' || one === state);
 
 function showText(...sentences) {
 	byId('question-text').textContent = escapeInvisible(sentences.filter(Boolean).join(' '));
@@ -109,11 +115,11 @@ async function collectJobs(operation, selection, isOpen) {
 			jobs.set(job.id, { id: job.id, state: job.state, reason: skipReason(operation, job) });
 		showText(`Finding the matching jobs… ${formatNumber(jobs.size)} so far.`);
 	}
-	const chosen = [...jobs.values()].filter(job => !job.reason).sort(operation.order);
+	const chosen = [...jobs.values()].filter((job) => !job.reason).sort(operation.order);
 	return {
-		ids: chosen.map(job => job.id),
-		states: countDistinct(chosen.map(job => job.state)),
-		skips: countDistinct([...jobs.values()].map(job => job.reason).filter(Boolean)),
+		ids: chosen.map((job) => job.id),
+		states: countDistinct(chosen.map((job) => job.state)),
+		skips: countDistinct([...jobs.values()].map((job) => job.reason).filter(Boolean)),
 	};
 }
 
@@ -125,7 +131,8 @@ function confirmOperation(operation, selection, { ids, states, skips }) {
 		: `${label}?`;
 	showText(
 		`Matching: ${selection.description}.`,
-		!none && `Affected: ${states.map(([state, n]) => `${formatNumber(n)} ${state}`).join(', ')}.`,
+		!none &&
+			`Affected: ${states.map(([state, n]) => `${formatNumber(n)} ${state}`).join(', ')}.`,
 		!none && operation.about,
 		...skips.map(([reason, n]) => `${pluralize(n, 'job')} will be skipped, ${reason}.`),
 	);
@@ -210,7 +217,7 @@ async function perform(operation, selection) {
 //			a queue, a state, a retryable flag, and optionally a failed_differently flag
 export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} all`) {
 	const operation = OPERATIONS[name];
-	const queue = selection.queues.find(one => hasPrivilege(one, 'manage'));
+	const queue = selection.queues.find((one) => hasPrivilege(one, 'manage'));
 	if (!queue || applicableStates(operation, selection).length === 0) return null;
 	const { call, icon, style } = operation;
 	return actionButton(label, {
@@ -222,5 +229,5 @@ export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} al
 	});
 }
 
-export const bulkButtons = selection =>
-	Object.keys(OPERATIONS).map(name => bulkButton(name, selection));
+export const bulkButtons = (selection) =>
+	Object.keys(OPERATIONS).map((name) => bulkButton(name, selection));

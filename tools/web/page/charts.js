@@ -15,7 +15,7 @@ const LABEL_LENGTH = 14; // characters of a version on the canvas
 const LABEL_HEIGHT = 14; // pixels
 const plotsByElement = new Map(); // for each element, its plot and what it shows
 
-const latestValue = series => series.values.findLast(value => value !== null) ?? null;
+const latestValue = (series) => series.values.findLast((value) => value !== null) ?? null;
 
 // The period that a step covers. Except in a summary, the last step is still in progress.
 function periodLabel({ times, summary }, step) {
@@ -31,7 +31,7 @@ function legend({ series, format }, valueOf, remark) {
 	return h(
 		'ul',
 		{ class: 'legend' },
-		series.map(s =>
+		series.map((s) =>
 			h(
 				'li',
 				null,
@@ -50,7 +50,8 @@ function legend({ series, format }, valueOf, remark) {
 // Lists the deploys as text, because the canvas has no room for every label.
 function deployList(deploys = []) {
 	const omitted = deploys.length - MAX_LISTED_DEPLOYS;
-	const item = ({ version, at }) => h('li', null, code(version), ' at ', timeElement(at, formatMinute(at)));
+	const item = ({ version, at }) =>
+		h('li', null, code(version), ' at ', timeElement(at, formatMinute(at)));
 	return (
 		deploys.length > 0 &&
 		h(
@@ -75,8 +76,8 @@ function deployList(deploys = []) {
 //	filters	the Failures screen's other filters, for when the user selects a period
 //	summary	whether the legend shows each series' "total", a text, instead of its latest value
 export function chartPanel(heading, about, chart) {
-	const highest = s => Math.max(0, ...s.values);
-	const label = chart.series.map(s =>
+	const highest = (s) => Math.max(0, ...s.values);
+	const label = chart.series.map((s) =>
 		latestValue(s) === null
 			? `${s.label}: none`
 			: `${s.label}: last ${chart.format(latestValue(s))}, highest ${chart.format(highest(s))}`,
@@ -84,13 +85,15 @@ export function chartPanel(heading, about, chart) {
 	if (chart.mark?.time >= chart.times[0])
 		label.push(`${formatMinute(chart.mark.time * 1000)}: ${chart.mark.text}`);
 	// The legend has the latest values, and says so if they are not from the current step.
-	const last = chart.times.findLastIndex((_, i) => chart.series.some(s => s.values[i] !== null));
+	const last = chart.times.findLastIndex((_, i) =>
+		chart.series.some((s) => s.values[i] !== null),
+	);
 	const isPast = last >= 0 && last < chart.times.length - 1;
 	return panel(
 		{ heading, about },
 		chart.summary
-			? legend({ ...chart, format: String }, s => s.total)
-			: legend(chart, s => s.values[last], isPast && periodLabel(chart, last)),
+			? legend({ ...chart, format: String }, (s) => s.total)
+			: legend(chart, (s) => s.values[last], isPast && periodLabel(chart, last)),
 		h('div', {
 			class: 'chart',
 			role: 'img',
@@ -120,8 +123,8 @@ const fillColor = (tone, opacity) => cssColor(`${tone}-fill`, opacity) || cssCol
 // uPlot does not stack. So each bar or area gets the sum up to it, and a band cuts it off at the
 // one below. Returns the options and the data of the series, the lines last.
 function stackSeries({ series, log, band }) {
-	const stack = series.filter(s => s.shape !== 'line');
-	const lines = series.filter(s => s.shape === 'line');
+	const stack = series.filter((s) => s.shape !== 'line');
+	const lines = series.filter((s) => s.shape === 'line');
 	const sums = stack.map((s, i) =>
 		s.values.map((value, t) =>
 			value === null
@@ -140,8 +143,8 @@ function stackSeries({ series, log, band }) {
 	return {
 		data: [
 			...sums,
-			...lines.map(s =>
-				s.values.map(value =>
+			...lines.map((s) =>
+				s.values.map((value) =>
 					log && value !== null ? Math.max(value, DURATION_TICKS[0]) : value,
 				),
 			),
@@ -155,7 +158,7 @@ function stackSeries({ series, log, band }) {
 				width: s.shape === 'area' && i === stack.length - 1 ? 1.2 : 0,
 				...(s.shape === 'bars' && { paths: uPlot.paths.bars({ size: [0.8, 28] }) }),
 			})),
-			...lines.map(s => ({
+			...lines.map((s) => ({
 				stroke: cssColor(s.tone === 'neutral' ? 'quiet' : s.tone),
 				width: band ? 1.6 : 1.2,
 				dash: s.style === 'dashed' ? [2, 2.5] : [],
@@ -177,20 +180,23 @@ function yAxisTicks(values, log) {
 	if (log) {
 		const first = Math.max(
 			0,
-			DURATION_TICKS.findLastIndex(d => d <= Math.min(...values, highest || 0.01)),
+			DURATION_TICKS.findLastIndex((d) => d <= Math.min(...values, highest || 0.01)),
 		);
-		const last = DURATION_TICKS.findIndex(d => d >= highest);
-		const all = DURATION_TICKS.slice(first, last < 0 ? undefined : Math.max(last + 1, first + 3));
+		const last = DURATION_TICKS.findIndex((d) => d >= highest);
+		const all = DURATION_TICKS.slice(
+			first,
+			last < 0 ? undefined : Math.max(last + 1, first + 3),
+		);
 		// 10 h and 1 day would be too close to each other.
 		return all.length > 7 || last < 0
-			? [...all.filter(d => d !== 36000), ...(last < 0 ? [highest] : [])]
+			? [...all.filter((d) => d !== 36000), ...(last < 0 ? [highest] : [])]
 			: all;
 	}
 	const power = 10 ** Math.floor(Math.log10((highest || 4) / 5));
 	const step =
 		power *
 			[1, 2, 2.5, 5, 10].find(
-				n =>
+				(n) =>
 					n * power * 5 >= (highest || 4) && n * power >= 0.1 && (n !== 2.5 || power > 1),
 			) || 0.1;
 	return Array.from({ length: Math.ceil((highest || 4) / step) + 1 }, (_, i) => i * step);
@@ -212,7 +218,9 @@ function chartMarkers({ mark, deploys = [] }) {
 function placeLabels(ctx, marks) {
 	const gap = 6 * uPlot.pxRatio;
 	const place = (x, texts) => {
-		const text = escapeInvisible(texts.length > 2 ? `${texts.length} deploys` : texts.join(' → '));
+		const text = escapeInvisible(
+			texts.length > 2 ? `${texts.length} deploys` : texts.join(' → '),
+		);
 		const { width } = ctx.measureText(text);
 		const left = Math.max(0, Math.min(x - width / 2, ctx.canvas.width - width - gap));
 		return { texts, text, left, right: left + width + gap };
@@ -231,7 +239,7 @@ function drawMarks(u, marks, font) {
 	const { ctx, bbox } = u;
 	const ratio = uPlot.pxRatio;
 	const visible = marks
-		.map(mark => ({ ...mark, x: Math.round(u.valToPos(mark.time, 'x', true)) + 0.5 }))
+		.map((mark) => ({ ...mark, x: Math.round(u.valToPos(mark.time, 'x', true)) + 0.5 }))
 		.filter(({ x }) => x >= bbox.left && x <= bbox.left + bbox.width + 1);
 	ctx.save();
 	Object.assign(ctx, {
@@ -242,7 +250,7 @@ function drawMarks(u, marks, font) {
 	});
 	for (const { x, tone, dash } of visible) {
 		ctx.strokeStyle = cssColor(tone);
-		ctx.setLineDash(dash.map(length => length * ratio));
+		ctx.setLineDash(dash.map((length) => length * ratio));
 		ctx.stroke(new Path2D(`M${x} ${bbox.top - 3 * ratio}V${bbox.top + bbox.height}`));
 	}
 	for (const { text, left, tone, raised } of placeLabels(ctx, visible)) {
@@ -259,7 +267,7 @@ function showTooltip(u, tip, chart) {
 	if (tip.hidden) return;
 	tip.replaceChildren(
 		h('b', null, periodLabel(chart, step)),
-		legend(chart, s => s.values[step], 'Click or drag to view failures'),
+		legend(chart, (s) => s.values[step], 'Click or drag to view failures'),
 	);
 	const onLeft = u.cursor.left > u.over.clientWidth / 2;
 	tip.style.left = `${u.cursor.left + (onLeft ? -tip.offsetWidth - 10 : 10)}px`;
@@ -269,7 +277,7 @@ function showTooltip(u, tip, chart) {
 function openPeriod(u, { times, filters }, left, right) {
 	const since = times[u.posToIdx(left)];
 	const until = times[u.posToIdx(right)] + times[1] - times[0];
-	const iso = seconds => new Date(seconds * 1000).toJSON();
+	const iso = (seconds) => new Date(seconds * 1000).toJSON();
 	location.hash = screenUrl('failures', { ...filters, since: iso(since), until: iso(until) });
 }
 
@@ -278,7 +286,7 @@ function createPlot(element, chart) {
 	const { times, log } = chart;
 	const font = getComputedStyle(element).fontFamily;
 	const splits = yAxisTicks(
-		data.flat().filter(value => value !== null),
+		data.flat().filter((value) => value !== null),
 		log,
 	);
 	const axis = { stroke: cssColor('faint'), font: `11px ${font}`, ticks: { show: false } };
@@ -293,7 +301,7 @@ function createPlot(element, chart) {
 			bands,
 			legend: { show: false },
 			cursor: { y: false, drag: { setScale: false }, points: { show: false } },
-			tzDate: time => uPlot.tzDate(new Date(time * 1000), zone),
+			tzDate: (time) => uPlot.tzDate(new Date(time * 1000), zone),
 			scales: {
 				x: { range: [times[0], times.at(-1) + 2 * half] },
 				y: { distr: log ? 3 : 1, range: () => [splits[0], splits.at(-1)] },
@@ -306,7 +314,7 @@ function createPlot(element, chart) {
 					space: 64,
 					incrs: TIME_TICK_SECONDS,
 					grid: { show: false },
-					values: (_, all) => all.map(time => axisTime(time * 1000, half > 60)),
+					values: (_, all) => all.map((time) => axisTime(time * 1000, half > 60)),
 				},
 				{
 					...axis,
@@ -319,20 +327,20 @@ function createPlot(element, chart) {
 				},
 			],
 			hooks: {
-				draw: [self => drawMarks(self, chartMarkers(chart), font)],
-				setCursor: [self => showTooltip(self, tip, chart)],
+				draw: [(self) => drawMarks(self, chartMarkers(chart), font)],
+				setCursor: [(self) => showTooltip(self, tip, chart)],
 				setSelect: [
 					({ select: { left, width } }) => openPeriod(u, chart, left, left + width),
 				],
 			},
 		},
 		// Values sit in the middle of their steps, so that a bar spans the time that it covers.
-		[times.map(time => time + half), ...data],
+		[times.map((time) => time + half), ...data],
 		element,
 	);
 	u.over.append(tip);
 	// uPlot suppresses the click that ends a drag.
-	u.over.addEventListener('click', event => openPeriod(u, chart, event.offsetX, event.offsetX));
+	u.over.addEventListener('click', (event) => openPeriod(u, chart, event.offsetX, event.offsetX));
 	return u;
 }
 
@@ -351,7 +359,7 @@ function axisTime(time, days) {
 // Draws the charts that are new, or whose data, size or colours have changed.
 export function drawCharts() {
 	const elements = [...document.querySelectorAll('.chart')];
-	const renderKey = element =>
+	const renderKey = (element) =>
 		JSON.stringify([element.chart, element.clientWidth, zone, cssColor('ink')]);
 	for (const [element, { u, renderedKey }] of plotsByElement) {
 		// Redrawing a chart while the mouse button is down would lose the click or drag.
@@ -361,8 +369,11 @@ export function drawCharts() {
 			plotsByElement.delete(element);
 		}
 	}
-	for (const element of elements.filter(one => !plotsByElement.has(one)))
-		plotsByElement.set(element, { u: createPlot(element, element.chart), renderedKey: renderKey(element) });
+	for (const element of elements.filter((one) => !plotsByElement.has(one)))
+		plotsByElement.set(element, {
+			u: createPlot(element, element.chart),
+			renderedKey: renderKey(element),
+		});
 }
 
 addEventListener('resize', drawCharts);

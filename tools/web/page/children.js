@@ -16,26 +16,26 @@ export const MAX_CHILDREN = 10000; // that the statement reads
 
 const countInStates = (children, states) =>
 	sum(
-		children.filter(c => states.includes(c.state)),
-		c => c.jobs,
+		children.filter((c) => states.includes(c.state)),
+		(c) => c.jobs,
 	);
 
-export const countUnfinishedChildren = children => countInStates(children, UNFINISHED_STATES);
+export const countUnfinishedChildren = (children) => countInStates(children, UNFINISHED_STATES);
 
 // Returns true if the job may have more children than were read.
-export const hasMoreChildren = children => sum(children, c => c.jobs) >= MAX_CHILDREN;
+export const hasMoreChildren = (children) => sum(children, (c) => c.jobs) >= MAX_CHILDREN;
 
 // Says for how many children the job waits, with a button for the dead ones of each queue. Returns
 // null if it waits for none.
 export function childrenReason(job, children, reasons) {
 	const [live, dead] = [countUnfinishedChildren(children), countInStates(children, ['dead'])];
-	const hasReason = kind => reasons.some(r => r.kind === kind);
+	const hasReason = (kind) => reasons.some((r) => r.kind === kind);
 	// A job that has started continues when its children have ended in any way.
 	const blockedByDead = job.state === 'pending' && dead > 0 && !hasReason('after_dead');
 	if (!hasReason('dependency') || (live === 0 && !blockedByDead)) return null;
 	const queues = new Map();
-	for (const c of children.filter(one => one.state === 'dead' && one.queue))
-		for (const { id } of c.dead.filter(child => !child.outdated))
+	for (const c of children.filter((one) => one.state === 'dead' && one.queue))
+		for (const { id } of c.dead.filter((child) => !child.outdated))
 			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
 	const more = hasMoreChildren(children);
 	const are = dead === 1 && !more ? 'is' : 'are';
@@ -76,14 +76,14 @@ export function childrenReason(job, children, reasons) {
 function progressBar(counts, label) {
 	const all = sum(counts, ([, n]) => n);
 	const widths = counts.map(([, n]) => Math.max(n / all, 0.008));
-	const scale = 100.25 / sum(widths, width => width);
+	const scale = 100.25 / sum(widths, (width) => width);
 	return h(
 		'svg',
 		{ class: 'meter large', role: 'img', 'aria-label': label },
 		counts.map(([state], i) =>
 			h('rect', {
 				class: state,
-				x: `${scale * sum(widths.slice(0, i), width => width)}%`,
+				x: `${scale * sum(widths.slice(0, i), (width) => width)}%`,
 				width: `${scale * widths[i] - 0.25}%`,
 				height: 14,
 			}),
@@ -93,17 +93,22 @@ function progressBar(counts, label) {
 
 export function childPanel(children) {
 	if (children.length === 0) return null;
-	const all = sum(children, c => c.jobs);
+	const all = sum(children, (c) => c.jobs);
 	const total = `${hasMoreChildren(children) ? 'the first ' : ''}${formatNumber(all)}`;
 	const done = `${formatNumber(countInStates(children, ['completed']))} of ${total}`;
 	// Unless all unfinished children were looked up, only their total is known.
 	const sampled = countInStates(children, ['waiting']) > 0;
-	const counts = STATES.filter(state => !sampled || state === 'waiting' || !UNFINISHED_STATES.includes(state))
-		.map(state => [state, countInStates(children, sampled && state === 'waiting' ? UNFINISHED_STATES : [state])])
+	const counts = STATES.filter(
+		(state) => !sampled || state === 'waiting' || !UNFINISHED_STATES.includes(state),
+	)
+		.map((state) => [
+			state,
+			countInStates(children, sampled && state === 'waiting' ? UNFINISHED_STATES : [state]),
+		])
 		.filter(([, n]) => n > 0);
-	const distinct = key => [...new Set(children.map(c => c[key]).filter(Boolean))];
+	const distinct = (key) => [...new Set(children.map((c) => c[key]).filter(Boolean))];
 	const [names, queues] = [distinct('name'), distinct('queue')];
-	const stateUrl = state =>
+	const stateUrl = (state) =>
 		queues.length === 1 &&
 		!['waiting', 'deleted'].includes(state) &&
 		queueUrl(queues[0], state, { name: names.length === 1 && names[0] });
@@ -117,18 +122,13 @@ export function childPanel(children) {
 				null,
 				formatList(names),
 				queues.length > 0 &&
-					(children.every(c => c.queue) ? ' in ' : ' including jobs in '),
+					(children.every((c) => c.queue) ? ' in ' : ' including jobs in '),
 				queues
 					.slice(0, 3)
 					.map((queue, i) => [i > 0 && ', ', nameLabel(queue, queueUrl(queue))]),
 				queues.length > 3 && ' and others',
 			),
-			h(
-				'span',
-				{ class: 'push quiet' },
-				h('b', { class: 'num' }, done),
-				' completed',
-			),
+			h('span', { class: 'push quiet' }, h('b', { class: 'num' }, done), ' completed'),
 		),
 		h(
 			'div',

@@ -14,7 +14,7 @@ export function icon(name, tone = name) {
 
 const ICONS = { waiting: 'ready', deleted: 'cancelled', unknown: 'notice' };
 
-export const stateIcon = state => icon(ICONS[state] ?? state, state);
+export const stateIcon = (state) => icon(ICONS[state] ?? state, state);
 
 // Something that needs attention. The tone is a state or a severity.
 export const badge = (tone, text = capitalize(tone), symbol = ICONS[tone] ?? tone) =>
@@ -28,14 +28,14 @@ export const faint = (...content) => h('span', { class: 'faint' }, content);
 
 export const colored = (tone, ...content) => h('span', { class: `toned ${tone}` }, content);
 
-export const screenReaderOnly = text => h('span', { class: 'unseen' }, text);
+export const screenReaderOnly = (text) => h('span', { class: 'unseen' }, text);
 
 // A second line of a cell, for what phones have no room for in a column of its own.
 export const mobileOnly = (...content) => h('div', { class: 'narrow' }, content);
 
-export const code = text => text && h('code', null, text);
+export const code = (text) => text && h('code', null, text);
 
-export const orDash = content => content || faint('–');
+export const orDash = (content) => content || faint('–');
 
 // A number of jobs in a state.
 export const stateCount = (tone, n) => orDash(n > 0 && colored(tone, formatNumber(n)));
@@ -65,7 +65,7 @@ export const jobName = (text, href, style = '') =>
 		h('bdi', null, text),
 	);
 
-export const jobLink = id => h('a', { class: 'mono link', href: `#job/${id}` }, id);
+export const jobLink = (id) => h('a', { class: 'mono link', href: `#job/${id}` }, id);
 
 // The first line of a screen: its heading, what follows it, and the controls on the right.
 export function pageHeader(at, heading, about, ...controls) {
@@ -127,7 +127,7 @@ export function tile(heading, figure, scale, ...below) {
 		{ class: 'tile' },
 		h('h2', null, heading),
 		h('p', { class: 'figure' }, h('b', null, figure), ' ', scale),
-		below.map(part => (typeof part === 'string' ? h('small', null, part) : part)),
+		below.map((part) => (typeof part === 'string' ? h('small', null, part) : part)),
 	);
 }
 
@@ -148,19 +148,23 @@ export function table(label, columns, rows, key) {
 				h(
 					'tr',
 					null,
-					shown.map(c =>
-						h('th', { scope: 'col', class: c.class }, c.hide ? screenReaderOnly(c.head) : c.head),
+					shown.map((c) =>
+						h(
+							'th',
+							{ scope: 'col', class: c.class },
+							c.hide ? screenReaderOnly(c.head) : c.head,
+						),
 					),
 				),
 			),
 			h(
 				'tbody',
 				null,
-				rows.map(row =>
+				rows.map((row) =>
 					h(
 						'tr',
 						{ 'data-key': key(row) },
-						shown.map(c =>
+						shown.map((c) =>
 							h(
 								c.main ? 'th' : 'td',
 								{ scope: c.main && 'row', class: c.class },
@@ -179,7 +183,7 @@ export const actionColumn = (buttons, style = '') => ({
 	head: 'Actions',
 	hide: true,
 	class: `end tight ${style}`,
-	cell: row => buttonGroup(buttons(row)),
+	cell: (row) => buttonGroup(buttons(row)),
 });
 
 export const field = (label, attributes) =>
@@ -236,7 +240,7 @@ export function slotMeter(tone, used, total) {
 // A small curve without axes. Null is a gap. Screen readers get its first, last and highest value,
 // and so does the pointer.
 export function sparkline(label, tone, values, format = formatNumber) {
-	const known = values.filter(value => value !== null);
+	const known = values.filter((value) => value !== null);
 	if (known.length === 0) return null;
 	const highest = Math.max(...known);
 	const [first, last] = [format(known[0]), format(known.at(-1))];
@@ -250,7 +254,7 @@ export function sparkline(label, tone, values, format = formatNumber) {
 				(19 - (18 * value) / highest).toFixed(1),
 			]);
 	});
-	const drawn = runs.filter(run => run.length > 0);
+	const drawn = runs.filter((run) => run.length > 0);
 	return h(
 		'svg',
 		{ class: `spark ${tone}`, role: 'img' },
@@ -260,11 +264,11 @@ export function sparkline(label, tone, values, format = formatNumber) {
 			: [
 					h('path', {
 						class: 'area',
-						d: drawn.map(run => `M${run[0][0]},19L${run.join(' ')}V19z`).join(''),
+						d: drawn.map((run) => `M${run[0][0]},19L${run.join(' ')}V19z`).join(''),
 					}),
 					h('path', {
 						class: 'curve',
-						d: drawn.map(run => `M${run[0]}L${run.join(' ')}`).join(''),
+						d: drawn.map((run) => `M${run[0]}L${run.join(' ')}`).join(''),
 					}),
 				],
 	);

@@ -6,7 +6,18 @@ import { fetchRows } from './api.js';
 import { h } from './dom.js';
 import { retriedMessage } from './fixes.js';
 import { formatNumber, pluralize, relativeTime, sum } from './format.js';
-import { actionColumn, code, colored, emptyState, jobLink, meter, mobileOnly, nameLabel, pageHeader, table } from './components.js';
+import {
+	actionColumn,
+	code,
+	colored,
+	emptyState,
+	jobLink,
+	meter,
+	mobileOnly,
+	nameLabel,
+	pageHeader,
+	table,
+} from './components.js';
 
 const COUNT_LIMIT = 1000; // the server counts no further
 
@@ -22,33 +33,41 @@ function retryButton(e, queues) {
 		values: { queue: e.queue, error_kind: e.error_kind },
 		queue: e.queue,
 		done: retriedMessage,
-		total: all ? Math.max(COUNT_LIMIT, queues.find(q => q.queue === e.queue)?.dead ?? 0) : retryable,
+		total: all
+			? Math.max(COUNT_LIMIT, queues.find((q) => q.queue === e.queue)?.dead ?? 0)
+			: retryable,
 		prompt: all || retryable > 100 ? `Retry ${jobs} in ${e.queue} with this error?` : null,
 		about: e.error_kind,
 	});
 }
 
 function errorTable(errors, { at, queues }) {
-	const queue = e => nameLabel(e.queue, queueUrl(e.queue, 'dead'), 'link');
+	const queue = (e) => nameLabel(e.queue, queueUrl(e.queue, 'dead'), 'link');
 	return table(
 		'Dead jobs',
 		[
 			{
 				head: 'Jobs',
 				class: 'num tight',
-				cell: e => colored('dead', e.jobs < COUNT_LIMIT ? formatNumber(e.jobs) : `${formatNumber(COUNT_LIMIT)}+`),
+				cell: (e) =>
+					colored(
+						'dead',
+						e.jobs < COUNT_LIMIT
+							? formatNumber(e.jobs)
+							: `${formatNumber(COUNT_LIMIT)}+`,
+					),
 			},
 			{
 				head: 'Share',
 				hide: true,
 				class: 'tight wide',
-				cell: e => meter('dead', e.jobs / errors[0].jobs, 'short'),
+				cell: (e) => meter('dead', e.jobs / errors[0].jobs, 'short'),
 			},
 			{
 				head: 'Latest error',
 				class: 'clip wraps',
 				main: true,
-				cell: e => [
+				cell: (e) => [
 					h(
 						'a',
 						{
@@ -61,27 +80,39 @@ function errorTable(errors, { at, queues }) {
 				],
 			},
 			{ head: 'Queue', class: 'apart wide', cell: queue },
-			{ head: 'Last job', class: 'optional', cell: e => jobLink(e.id) },
-			{ head: 'First failed', class: 'num optional', cell: e => relativeTime(e.first_finished_at, at) },
-			{ head: 'Last failed', class: 'num wide', cell: e => relativeTime(e.last_finished_at, at) },
-			actionColumn(e => retryButton(e, queues)),
+			{ head: 'Last job', class: 'optional', cell: (e) => jobLink(e.id) },
+			{
+				head: 'First failed',
+				class: 'num optional',
+				cell: (e) => relativeTime(e.first_finished_at, at),
+			},
+			{
+				head: 'Last failed',
+				class: 'num wide',
+				cell: (e) => relativeTime(e.last_finished_at, at),
+			},
+			actionColumn((e) => retryButton(e, queues)),
 		],
 		errors,
-		e => JSON.stringify([e.queue, e.error_kind]),
+		(e) => JSON.stringify([e.queue, e.error_kind]),
 	);
 }
 
 export default {
 	title: 'Dead jobs',
 	requiredAccess: 'reads',
-	load: query => fetchRows('errors', parseQuery(query)),
+	load: (query) => fetchRows('errors', parseQuery(query)),
 	draw(data, query) {
 		const { at, rows, queues, hidden } = data;
-		const errors = rows.filter(e => e.error_kind);
+		const errors = rows.filter((e) => e.error_kind);
 		const { queue } = parseQuery(query);
-		const total = sum(queues, q => (!queue || q.queue === queue ? q.dead : 0));
+		const total = sum(queues, (q) => (!queue || q.queue === queue ? q.dead : 0));
 		return [
-			pageHeader(at, 'Dead jobs', `${pluralize(total, 'job', !queue && queues[0]?.more)}, by error`),
+			pageHeader(
+				at,
+				'Dead jobs',
+				`${pluralize(total, 'job', !queue && queues[0]?.more)}, by error`,
+			),
 			h(
 				'section',
 				{ class: 'panel', 'data-key': 'errors' },

@@ -9,11 +9,21 @@ const INVISIBLE_CHARS =
 export function escapeInvisible(text) {
 	return String(text).replace(
 		INVISIBLE_CHARS,
-		c => `<U+${c.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}>`,
+		(c) => `<U+${c.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}>`,
 	);
 }
 
-const SVG_TAGS = new Set(['svg', 'g', 'foreignObject', 'use', 'rect', 'line', 'path', 'text', 'title']);
+const SVG_TAGS = new Set([
+	'svg',
+	'g',
+	'foreignObject',
+	'use',
+	'rect',
+	'line',
+	'path',
+	'text',
+	'title',
+]);
 
 // These are properties of an element, and not attributes. "onAction" is what happens when a button is
 // pressed or a box is marked, and "onSubmit" when a form is sent (app.js). "chart" is for charts.js.
@@ -51,7 +61,7 @@ function isUserInteracting(rows) {
 // ones stay, struck out.
 function morphChildren(from, to) {
 	const byKey = new Map(
-		[...from.children].filter(c => c.dataset.key).map(c => [c.dataset.key, c]),
+		[...from.children].filter((c) => c.dataset.key).map((c) => [c.dataset.key, c]),
 	);
 	if (from.matches('tbody, .problems') && byKey.size > 0 && isUserInteracting(from)) {
 		for (const fresh of [...to.children]) {
@@ -62,14 +72,14 @@ function morphChildren(from, to) {
 		}
 		for (const gone of byKey.values()) {
 			gone.classList.add('gone');
-			gone.querySelectorAll('button').forEach(button => {
+			gone.querySelectorAll('button').forEach((button) => {
 				button.onAction = null;
 			});
 		}
 		return;
 	}
 	let cursor = from.firstChild;
-	const wanted = new Set([...to.children].map(c => c.dataset.key).filter(Boolean));
+	const wanted = new Set([...to.children].map((c) => c.dataset.key).filter(Boolean));
 	const drop = () => {
 		const gone = cursor;
 		cursor = cursor.nextSibling;

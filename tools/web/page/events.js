@@ -5,7 +5,19 @@ import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
 import { fetchRows, isActionAvailable } from './api.js';
 import { h } from './dom.js';
 import { capitalize, formatAge, formatNumber, pluralize, timeElement } from './format.js';
-import { actionColumn, code, emptyState, icon, jobLink, jobName, joinWithDots, nameLabel, orDash, pageHeader, table } from './components.js';
+import {
+	actionColumn,
+	code,
+	emptyState,
+	icon,
+	jobLink,
+	jobName,
+	joinWithDots,
+	nameLabel,
+	orDash,
+	pageHeader,
+	table,
+} from './components.js';
 
 const MAX_EVENTS = 500;
 const FAILURE_EVENTS = ['failed', 'dead', 'group_blocked'];
@@ -45,12 +57,14 @@ function eventDetail(e) {
 	];
 }
 
-const reportsFailures = q =>
-	q.events?.includes('all') || FAILURE_EVENTS.every(event => q.events?.includes(event));
+const reportsFailures = (q) =>
+	q.events?.includes('all') || FAILURE_EVENTS.every((event) => q.events?.includes(event));
 
 // The queues that do not report failures. There can be many, so the buttons are folded up.
 function disabledEventsPanel(queues) {
-	const disabledQueues = queues.filter(q => isActionAvailable('alter_queue', q.queue) && !reportsFailures(q));
+	const disabledQueues = queues.filter(
+		(q) => isActionAvailable('alter_queue', q.queue) && !reportsFailures(q),
+	);
 	return (
 		disabledQueues.length > 0 &&
 		h(
@@ -64,8 +78,8 @@ function disabledEventsPanel(queues) {
 			table(
 				'Queues without events',
 				[
-					{ head: 'Queue', main: true, cell: q => nameLabel(q.queue) },
-					actionColumn(q =>
+					{ head: 'Queue', main: true, cell: (q) => nameLabel(q.queue) },
+					actionColumn((q) =>
 						actionButton('Turn them on', {
 							call: 'alter_queue',
 							queue: q.queue,
@@ -78,7 +92,7 @@ function disabledEventsPanel(queues) {
 					),
 				],
 				disabledQueues,
-				q => q.queue,
+				(q) => q.queue,
 			),
 		)
 	);
@@ -103,9 +117,12 @@ export default {
 			at,
 			'Events',
 			events.length > 0 && `the last ${pluralize(events.length, 'event')}, newest first`,
-			viewButton([icon(frozen ? 'play' : 'pause', ''), frozen ? 'Unfreeze' : 'Freeze'], () => {
-				frozen = !frozen;
-			}),
+			viewButton(
+				[icon(frozen ? 'play' : 'pause', ''), frozen ? 'Unfreeze' : 'Freeze'],
+				() => {
+					frozen = !frozen;
+				},
+			),
 		),
 		disabledEventsPanel(queues),
 		h(
@@ -123,24 +140,25 @@ export default {
 				: table(
 						'Events',
 						[
-							{ head: 'Time', cell: e => timeElement(e.at) },
+							{ head: 'Time', cell: (e) => timeElement(e.at) },
 							{ head: 'Event', cell: eventLabel },
-							{ head: 'Job', cell: e => orDash(e.id && jobLink(e.id)) },
-							{ head: 'Name', class: 'wide', cell: e => orDash(jobName(e.name)) },
+							{ head: 'Job', cell: (e) => orDash(e.id && jobLink(e.id)) },
+							{ head: 'Name', class: 'wide', cell: (e) => orDash(jobName(e.name)) },
 							{
 								head: 'Queue',
 								class: 'wide',
-								cell: e => e.queue && nameLabel(e.queue, queueUrl(e.queue), 'link'),
+								cell: (e) =>
+									e.queue && nameLabel(e.queue, queueUrl(e.queue), 'link'),
 							},
 							{
 								head: 'Group',
 								class: 'optional',
-								cell: e => orDash(nameLabel(e.group_key)),
+								cell: (e) => orDash(nameLabel(e.group_key)),
 							},
 							{ head: 'Detail', class: 'clip wide quiet', cell: eventDetail },
 						],
 						events,
-						e => e.position,
+						(e) => e.position,
 					),
 		),
 	],

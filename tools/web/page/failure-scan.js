@@ -10,9 +10,9 @@ const ROUND_TIME_LIMIT_MS = 2000; // milliseconds after which a round sends no f
 const LATEST_JOBS = 20;
 const COUNT_COLUMNS = ['attempts', 'jobs', 'completed', 'unfinished', 'dead'];
 
-const firstCursors = queues => Object.fromEntries(queues.map(queue => [queue, null]));
+const firstCursors = (queues) => Object.fromEntries(queues.map((queue) => [queue, null]));
 
-export const groupKey = group => JSON.stringify([group.queue, group.name, group.error_hash]);
+export const groupKey = (group) => JSON.stringify([group.queue, group.name, group.error_hash]);
 
 // Returns an empty scan. The filter has the arguments of the failures statement.
 export const newScan = (queues, filter, startedAt) => ({
@@ -43,7 +43,9 @@ function addPage(scan, page) {
 	scan.attempts += page.attempts;
 	scan.jobs += page.jobs;
 	scan.truncated ||= page.truncated;
-	scan.approximate ||= page.groups.some(group => group.unfinished > 0 && page.cursors?.[group.queue]);
+	scan.approximate ||= page.groups.some(
+		(group) => group.unfinished > 0 && page.cursors?.[group.queue],
+	);
 	scan.buckets.push(...page.buckets);
 	scan.latest = [...scan.latest, ...page.latest]
 		.sort((a, b) => epochSeconds(b.failed_at) - epochSeconds(a.failed_at))

@@ -12,8 +12,37 @@ import { chartPanel } from './charts.js';
 import { h } from './dom.js';
 import { failedJobs, groupKey, newScan, scanRound } from './failure-scan.js';
 import { mergeDeploys } from './flow.js';
-import { describePeriod, epochSeconds, formatCompact, formatDuration, formatList, formatNumber, fromLocalInput, sum, timeElement, toLocalInput, zone } from './format.js';
-import { actionColumn, code, colored, emptyState, faint, field, jobLink, jobName, mobileOnly, nameLabel, orDash, pageHeader, panel, reasonRow, stateLabel, table } from './components.js';
+import {
+	describePeriod,
+	epochSeconds,
+	formatCompact,
+	formatDuration,
+	formatList,
+	formatNumber,
+	fromLocalInput,
+	sum,
+	timeElement,
+	toLocalInput,
+	zone,
+} from './format.js';
+import {
+	actionColumn,
+	code,
+	colored,
+	emptyState,
+	faint,
+	field,
+	jobLink,
+	jobName,
+	mobileOnly,
+	nameLabel,
+	orDash,
+	pageHeader,
+	panel,
+	reasonRow,
+	stateLabel,
+	table,
+} from './components.js';
 
 const PRESETS = { 1: '1 hour', 24: '24 hours', 168: '7 days' };
 const DEFAULT_HOURS = '24';
@@ -31,9 +60,10 @@ const OUTCOMES = [
 
 let scanToResume = null; // the scan that the next load() continues
 
-const failuresUrl = values => screenUrl('failures', values);
+const failuresUrl = (values) => screenUrl('failures', values);
 
-const presetHours = values => (Object.hasOwn(PRESETS, values.hours) ? values.hours : DEFAULT_HOURS);
+const presetHours = (values) =>
+	Object.hasOwn(PRESETS, values.hours) ? values.hours : DEFAULT_HOURS;
 
 // Converts the URL's values to the statement's arguments. Returns null if the period is invalid.
 function buildFilter(values, now) {
@@ -44,7 +74,8 @@ function buildFilter(values, now) {
 	return {
 		since,
 		until,
-		step: BUCKET_SECONDS.find(step => step >= shortest) ?? 86400 * Math.ceil(shortest / 86400),
+		step:
+			BUCKET_SECONDS.find((step) => step >= shortest) ?? 86400 * Math.ceil(shortest / 86400),
 		name: values.unnamed ? null : values.name,
 		error_text: values.error_text,
 		error_hash: values.error_hash,
@@ -57,11 +88,12 @@ function formatScanCount(scan, n) {
 	return scan.approximate ? `about ${formatNumber(n)}` : formatNumber(n);
 }
 
-const pluralizeScanCount = (scan, n, thing) => `${formatScanCount(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
+const pluralizeScanCount = (scan, n, thing) =>
+	`${formatScanCount(scan, n)} ${thing}${n === 1 ? '' : 's'}`;
 
 const periodText = ({ since, until }) => describePeriod(since * 1000, until * 1000);
 
-const errorText = row => (session.payloads ? row.error || '(no error message)' : row.error_hash);
+const errorText = (row) => (session.payloads ? row.error || '(no error message)' : row.error_hash);
 
 // Builds a selection for bulk.js. "example" is a group that matches the filter.
 function bulkSelection(queues, filter, example) {
@@ -103,7 +135,7 @@ function presetSwitch(values) {
 function submitFilters(form, values) {
 	const { since, until, ...rest } = Object.fromEntries(new FormData(form));
 	const edited = [form.elements.since, form.elements.until].some(
-		input => fromLocalInput(input.value) !== fromLocalInput(input.defaultValue),
+		(input) => fromLocalInput(input.value) !== fromLocalInput(input.defaultValue),
 	);
 	const period = edited && { since: fromLocalInput(since), until: fromLocalInput(until) };
 	location.hash = failuresUrl({ ...values, unnamed: '', ...rest, ...period });
@@ -123,13 +155,17 @@ function filterPanel(values, filter, queues) {
 			}),
 		);
 	const clear = (label, key) =>
-		values[key] && h('a', { class: 'link', href: failuresUrl({ ...values, [key]: '' }) }, label);
+		values[key] &&
+		h('a', { class: 'link', href: failuresUrl({ ...values, [key]: '' }) }, label);
 	return h(
 		'section',
 		{ class: 'panel toolbar', 'data-key': 'filters' },
 		h(
 			'form',
-			{ 'data-own': `${location.hash} ${zone}`, onSubmit: form => submitFilters(form, values) },
+			{
+				'data-own': `${location.hash} ${zone}`,
+				onSubmit: (form) => submitFilters(form, values),
+			},
 			time('From', 'since'),
 			time('To', 'until'),
 			queueSelect(queues, values.queue),
@@ -146,9 +182,11 @@ function filterPanel(values, filter, queues) {
 // Warns if the period begins before what a retention setting guarantees.
 function retentionNotice(scan, queues, setting, jobs) {
 	const age = Math.floor(epochSeconds(scan.startedAt) - scan.filter.since);
-	const affected = queues.filter(q => scan.queues.includes(q.queue) && age > q[setting]);
+	const affected = queues.filter((q) => scan.queues.includes(q.queue) && age > q[setting]);
 	if (affected.length === 0) return null;
-	const retentions = affected.map(q => `${q.queue} (${q[setting] ? formatDuration(q[setting]) : 'none'})`);
+	const retentions = affected.map(
+		(q) => `${q.queue} (${q[setting] ? formatDuration(q[setting]) : 'none'})`,
+	);
 	return reasonRow(
 		'notice',
 		`Failures of ${jobs} may no longer be retained.`,
@@ -157,7 +195,7 @@ function retentionNotice(scan, queues, setting, jobs) {
 }
 
 function partialNotice(scan) {
-	const resume = refresh => {
+	const resume = (refresh) => {
 		scanToResume = scan;
 		refresh();
 	};
@@ -197,9 +235,9 @@ function failureChart({ scan, flows }, values) {
 		`per ${formatDuration(step)}, by job outcome. Click or drag to zoom in`,
 		{
 			times: Array.from({ length }, (_, i) => (first + i) * step),
-			series: series.filter(s => s.values.some(Boolean)),
+			series: series.filter((s) => s.values.some(Boolean)),
 			format: formatNumber,
-			tick: n => (Number.isInteger(n) ? formatCompact(n) : ''),
+			tick: (n) => (Number.isInteger(n) ? formatCompact(n) : ''),
 			filters: values,
 			deploys: mergeDeploys(flows).filter(
 				({ at }) => epochSeconds(at) >= since && epochSeconds(at) < until,
@@ -212,24 +250,24 @@ function failureChart({ scan, flows }, values) {
 function groupTable(scan, groups, values) {
 	const soFar = scan.cursors ? ' found' : '';
 	const jobs = (tone, n) => orDash((n > 0 || soFar) && colored(tone, formatScanCount(scan, n)));
-	const errorLink = g =>
+	const errorLink = (g) =>
 		h(
 			'a',
 			{ href: failuresUrl({ ...values, error_hash: g.error_hash }), title: g.error },
 			code(errorText(g)),
 		);
-	const nameLink = g =>
+	const nameLink = (g) =>
 		jobName(
 			g.name ?? '(no name)',
 			failuresUrl({ ...values, name: g.name, unnamed: !g.name }),
 			'link',
 		);
-	const retry = g => {
+	const retry = (g) => {
 		const filter = { ...scan.filter, name: g.name, error_hash: g.error_hash };
 		const offered = g.dead + g.unfinished > 0 || Boolean(scan.cursors);
 		return offered && bulkButton('retry', bulkSelection([g.queue], filter, g), 'Retry');
 	};
-	const summary = g => [
+	const summary = (g) => [
 		nameLink(g),
 		` in ${g.queue}: ${pluralizeScanCount(scan, g.jobs, 'job')}, ${formatScanCount(scan, g.dead)} dead, `,
 		describePeriod(g.first_at, g.last_at),
@@ -241,23 +279,31 @@ function groupTable(scan, groups, values) {
 				head: 'Latest error',
 				class: 'error',
 				main: true,
-				cell: g => [errorLink(g), mobileOnly(summary(g))],
+				cell: (g) => [errorLink(g), mobileOnly(summary(g))],
 			},
 			{
 				head: 'Job name and queue',
 				class: 'wide',
-				cell: g => [
+				cell: (g) => [
 					nameLink(g),
 					h('div', null, nameLabel(g.queue, queueUrl(g.queue), 'faint')),
 				],
 			},
-			{ head: 'Attempts', class: 'num wide', cell: g => formatScanCount(scan, g.attempts) },
-			{ head: 'Jobs', class: 'num wide', cell: g => formatScanCount(scan, g.jobs) },
-			{ head: 'Recovered', class: 'num optional', cell: g => jobs('completed', g.completed) },
-			{ head: 'Unfinished', class: 'num optional', cell: g => jobs('warning', g.unfinished) },
-			{ head: 'Dead', class: 'num wide', cell: g => jobs('dead', g.dead) },
-			{ head: `First${soFar}`, class: 'num wide date', cell: g => timeElement(g.first_at) },
-			{ head: `Last${soFar}`, class: 'num wide date', cell: g => timeElement(g.last_at) },
+			{ head: 'Attempts', class: 'num wide', cell: (g) => formatScanCount(scan, g.attempts) },
+			{ head: 'Jobs', class: 'num wide', cell: (g) => formatScanCount(scan, g.jobs) },
+			{
+				head: 'Recovered',
+				class: 'num optional',
+				cell: (g) => jobs('completed', g.completed),
+			},
+			{
+				head: 'Unfinished',
+				class: 'num optional',
+				cell: (g) => jobs('warning', g.unfinished),
+			},
+			{ head: 'Dead', class: 'num wide', cell: (g) => jobs('dead', g.dead) },
+			{ head: `First${soFar}`, class: 'num wide date', cell: (g) => timeElement(g.first_at) },
+			{ head: `Last${soFar}`, class: 'num wide date', cell: (g) => timeElement(g.last_at) },
 			actionColumn(retry),
 		],
 		groups,
@@ -292,19 +338,19 @@ function latestPanel(scan) {
 		table(
 			'Jobs that failed',
 			[
-				{ head: 'Job', main: true, cell: job => jobLink(job.id) },
-				{ head: 'Name', cell: job => orDash(jobName(job.name)) },
-				{ head: 'Current state', cell: job => stateLabel(job.state) },
-				{ head: 'Failures', class: 'num wide', cell: job => formatNumber(job.attempts) },
+				{ head: 'Job', main: true, cell: (job) => jobLink(job.id) },
+				{ head: 'Name', cell: (job) => orDash(jobName(job.name)) },
+				{ head: 'Current state', cell: (job) => stateLabel(job.state) },
+				{ head: 'Failures', class: 'num wide', cell: (job) => formatNumber(job.attempts) },
 				{
 					head: 'Error',
 					class: 'apart clip wide',
-					cell: job => faint(code(errorText(job))),
+					cell: (job) => faint(code(errorText(job))),
 				},
-				{ head: 'Failed', class: 'num wide', cell: job => timeElement(job.failed_at) },
+				{ head: 'Failed', class: 'num wide', cell: (job) => timeElement(job.failed_at) },
 			],
 			scan.latest,
-			job => job.id,
+			(job) => job.id,
 		),
 	);
 }
@@ -323,7 +369,9 @@ export default {
 		const values = parseQuery(query);
 		const { rows, at } = await fetchRows('queues', { queue: values.queue });
 		const now = rows[0]?.clock ?? at;
-		const queues = values.queue ? [values.queue] : rows.filter(q => q.reads).map(q => q.queue);
+		const queues = values.queue
+			? [values.queue]
+			: rows.filter((q) => q.reads).map((q) => q.queue);
 		const filter = buildFilter(values, now);
 		const scan = filter && (await scanRound(earlier ?? newScan(queues, filter, now)));
 		const flows = (await fetchCached('flow', { queue: values.queue, hours: true })).rows;

@@ -6,12 +6,13 @@ import { isPaused } from './api.js';
 import { pluralize, renderMessage } from './format.js';
 import { code } from './components.js';
 
-export const retriedMessage = n => `Requeued ${pluralize(n, 'job')}.`;
+export const retriedMessage = (n) => `Requeued ${pluralize(n, 'job')}.`;
 
-export const enqueuedMessage = id => `Enqueued job ${id}.`;
+export const enqueuedMessage = (id) => `Enqueued job ${id}.`;
 
 // The ids of the jobs that the arguments of a call name.
-export const parseJobIds = values => values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].split(', ') ?? [];
+export const parseJobIds = (values) =>
+	values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].split(', ') ?? [];
 
 // What the questions say about the calls for jobs.
 export const CONFIRMATION_TEXT = {
@@ -26,15 +27,15 @@ export const CONFIRMATION_TEXT = {
 		'closed. This cannot be undone.',
 };
 
-export const promotedMessage = n => `Promoted ${pluralize(n, 'job')} to run now.`;
+export const promotedMessage = (n) => `Promoted ${pluralize(n, 'job')} to run now.`;
 
 // The parts of an action that runs or resumes a schedule.
-export const runScheduleOptions = name => ({
+export const runScheduleOptions = (name) => ({
 	prompt: `Run ${name} now?`,
 	about: 'This enqueues an extra job that can start immediately. The schedule is unchanged.',
 	done: enqueuedMessage,
 });
-export const scheduleResumedMessage = name => next =>
+export const scheduleResumedMessage = (name) => (next) =>
 	next ? `Resumed schedule ${name}.` : `Resumed schedule ${name}, but it has no future runs.`;
 
 export function skipButton(queue, group_key, style) {
@@ -65,17 +66,25 @@ export function fixButton(p, style) {
 	const makeButton = (label, done, more) =>
 		actionButton(label, { call, values, queue, style, done, ...more });
 	const retry = (label, done) =>
-		makeButton(label, done, p.needs_decision && { prompt: `${label}?`, about: renderMessage(p.message) });
+		makeButton(
+			label,
+			done,
+			p.needs_decision && { prompt: `${label}?`, about: renderMessage(p.message) },
+		);
 	// Only a person may choose the code that runs. Until then, a pause saves the jobs' attempts.
 	if (p.kind === 'unusable_handler' && !isPaused(queue))
-		return makeButton(`Pause ${queue}`, `${queue} is paused. Resume it once the handler is fixed.`, {
-			call: 'pause_queue',
-			values: { queue, reason: 'a handler cannot run' },
-			prompt: `Pause ${queue}?`,
-			about:
-				'Jobs will wait without using up attempts. The dashboard cannot repair the ' +
-				'handler. Fix it in SQL, then resume the queue.',
-		});
+		return makeButton(
+			`Pause ${queue}`,
+			`${queue} is paused. Resume it once the handler is fixed.`,
+			{
+				call: 'pause_queue',
+				values: { queue, reason: 'a handler cannot run' },
+				prompt: `Pause ${queue}?`,
+				about:
+					'Jobs will wait without using up attempts. The dashboard cannot repair the ' +
+					'handler. Fix it in SQL, then resume the queue.',
+			},
+		);
 	switch (call) {
 		case 'resume_queue':
 			return makeButton(`Resume ${queue}`, `Resumed queue ${queue}.`);
@@ -135,9 +144,8 @@ export function fixButton(p, style) {
 			const limit = Object.entries(JSON.parse(values));
 			const [argument, value] = limit.find(([name]) => name !== 'queue');
 			const label =
-				{ concurrency: 'Concurrent jobs', rate_limit: 'Jobs per interval' }[
-					argument
-				] ?? argument;
+				{ concurrency: 'Concurrent jobs', rate_limit: 'Jobs per interval' }[argument] ??
+				argument;
 			return makeButton('Raise limit', `Updated the limit for ${queue}.`, {
 				values: { queue },
 				prompt: `Raise the limit for ${queue}`,
@@ -147,7 +155,7 @@ export function fixButton(p, style) {
 		}
 		case 'signal': {
 			const { name } = JSON.parse(values);
-			const done = answer =>
+			const done = (answer) =>
 				answer === 'woken'
 					? 'The signal was delivered.'
 					: 'The signal was saved and will be delivered when the job waits for it.';
@@ -160,7 +168,7 @@ export function fixButton(p, style) {
 			});
 		}
 		case 'purge_queue':
-			return makeButton('Delete records', n => `Deleted ${pluralize(n, 'record')}.`, {
+			return makeButton('Delete records', (n) => `Deleted ${pluralize(n, 'record')}.`, {
 				style: 'danger',
 				icon: 'trash',
 				prompt: `Delete the records of lost jobs in ${queue}?`,

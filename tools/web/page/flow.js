@@ -3,7 +3,16 @@
 import { fetchCached } from './api.js';
 import { chartPanel } from './charts.js';
 import { h } from './dom.js';
-import { epochSeconds, formatCompact, formatDuration, formatMinute, formatNumber, formatRounded, sum, timeRange } from './format.js';
+import {
+	epochSeconds,
+	formatCompact,
+	formatDuration,
+	formatMinute,
+	formatNumber,
+	formatRounded,
+	sum,
+	timeRange,
+} from './format.js';
 
 const MIN_CHART_STEPS = 10; // that a chart shows, soon after the server has started
 const ROLLOUT_SECONDS = 900; // seconds in which one deploy may reach several queues
@@ -14,7 +23,7 @@ export const rangeName = () => (show48Hours ? 'the last 48 hours' : 'the last ho
 export const rangeSeconds = () => (show48Hours ? 48 * 3600 : 3600);
 
 // The period that a flow covers. After a server restart, it is shorter than the chosen range.
-export const coveredPeriod = f =>
+export const coveredPeriod = (f) =>
 	f.first_counted_at === f.began_at
 		? rangeName()
 		: `the time since ${formatMinute(f.first_counted_at)}`;
@@ -23,13 +32,13 @@ export function rangeSwitch() {
 	return h(
 		'div',
 		{ class: 'switch', role: 'group', 'aria-label': 'Time range' },
-		[false, true].map(value =>
+		[false, true].map((value) =>
 			h(
 				'button',
 				{
 					type: 'button',
 					'aria-pressed': String(show48Hours === value),
-					onAction: refresh => {
+					onAction: (refresh) => {
 						show48Hours = value;
 						refresh();
 					},
@@ -43,8 +52,8 @@ export function rangeSwitch() {
 // Asks what the queues, or one of them, have done. Returns their flows by name: those of the last
 // minutes, for the rates, and those of the chosen range, for the charts.
 export async function loadFlows(queue) {
-	const load = async values =>
-		new Map((await fetchCached('flow', values)).rows.map(f => [f.queue, f]));
+	const load = async (values) =>
+		new Map((await fetchCached('flow', values)).rows.map((f) => [f.queue, f]));
 	const minutes = await load({ queue, hours: false });
 	return { minutes, flows: show48Hours ? await load({ queue, hours: show48Hours }) : minutes };
 }
@@ -54,9 +63,9 @@ export async function loadNameStats(queue) {
 	const period = rangeSeconds();
 	const { rows } = await fetchCached('job_stats', { queue, per: 'name', period });
 	// As in the charts, the trends leave out the time before the first job.
-	const starts = rows.map(row => row.run_trend.findIndex(n => n !== null));
-	const first = Math.min(...starts.filter(i => i >= 0));
-	return rows.map(row => ({
+	const starts = rows.map((row) => row.run_trend.findIndex((n) => n !== null));
+	const first = Math.min(...starts.filter((i) => i >= 0));
+	return rows.map((row) => ({
 		...row,
 		run_trend: row.run_trend.slice(Math.min(first, row.run_trend.length - MIN_CHART_STEPS)),
 		slower: row.last_fast_at && slowerSince(row),
@@ -87,8 +96,8 @@ export const rates = (f, name) =>
 export function perMinute(f, name) {
 	if (!f) return null;
 	const steps = [f.ready.length - 2, f.ready.length - 1];
-	const minutes = sum(steps, i => minutesCounted(f, i));
-	return sum(steps, i => f[name][i]) / Math.max(1, minutes);
+	const minutes = sum(steps, (i) => minutesCounted(f, i));
+	return sum(steps, (i) => f[name][i]) / Math.max(1, minutes);
 }
 
 // By how many jobs the backlog has lately grown in a minute. Null if this is not known.
@@ -105,7 +114,7 @@ export const secondsToDrain = (f, ready) =>
 export function trimBeforeStartup(f, values) {
 	return values.slice(
 		Math.min(
-			f.ready.findIndex(n => n !== null),
+			f.ready.findIndex((n) => n !== null),
 			f.ready.length - MIN_CHART_STEPS,
 		),
 	);
@@ -117,11 +126,17 @@ const sumFlows = (flows, values) =>
 
 // The deploys of some flows, oldest first. A version that reaches several queues counts once.
 export function mergeDeploys(flows) {
-	const all = flows.flatMap(f => f.deploys.map(deploy => ({ ...deploy, queue: f.queue })));
+	const all = flows.flatMap((f) => f.deploys.map((deploy) => ({ ...deploy, queue: f.queue })));
 	const merged = [];
-	for (const { version, at, queue } of all.sort((a, b) => epochSeconds(a.at) - epochSeconds(b.at))) {
-		const same = merged.findLast(deploy => deploy.version === version);
-		if (same && !same.queues.has(queue) && epochSeconds(at) - epochSeconds(same.at) < ROLLOUT_SECONDS)
+	for (const { version, at, queue } of all.sort(
+		(a, b) => epochSeconds(a.at) - epochSeconds(b.at),
+	)) {
+		const same = merged.findLast((deploy) => deploy.version === version);
+		if (
+			same &&
+			!same.queues.has(queue) &&
+			epochSeconds(at) - epochSeconds(same.at) < ROLLOUT_SECONDS
+		)
 			same.queues.add(queue);
 		else merged.push({ version, at, queues: new Set([queue]) });
 	}
@@ -130,9 +145,11 @@ export function mergeDeploys(flows) {
 
 function flowChart(heading, about, flows, options) {
 	const [f] = flows;
-	const deploys = mergeDeploys(flows).filter(({ at }) => epochSeconds(at) >= epochSeconds(f.began_at));
+	const deploys = mergeDeploys(flows).filter(
+		({ at }) => epochSeconds(at) >= epochSeconds(f.began_at),
+	);
 	const times = f.ready.map((_, i) => epochSeconds(f.began_at) + i * f.step);
-	const series = options.series.map(s => ({ ...s, values: trimBeforeStartup(f, s.values) }));
+	const series = options.series.map((s) => ({ ...s, values: trimBeforeStartup(f, s.values) }));
 	return chartPanel(heading, about, {
 		...options,
 		times: trimBeforeStartup(f, times),
@@ -143,7 +160,7 @@ function flowChart(heading, about, flows, options) {
 }
 
 export function throughputChart(flows, mark) {
-	const values = name => sumFlows(flows, f => rates(f, name));
+	const values = (name) => sumFlows(flows, (f) => rates(f, name));
 	return flowChart('Throughput', 'jobs per minute, latest is partial', flows, {
 		format: formatRounded,
 		tick: formatCompact,
@@ -165,10 +182,11 @@ export function throughputChart(flows, mark) {
 // The two queues with the longest backlogs have areas of their own.
 export function backlogChart(flows, mark) {
 	const sorted = flows.toSorted(
-		(a, b) => b.ready.at(-1) - a.ready.at(-1) || sum(b.ready, n => n) - sum(a.ready, n => n),
+		(a, b) =>
+			b.ready.at(-1) - a.ready.at(-1) || sum(b.ready, (n) => n) - sum(a.ready, (n) => n),
 	);
 	const parts = [sorted.slice(0, 1), sorted.slice(1, 2), sorted.slice(2)].filter(
-		part => part.length > 0,
+		(part) => part.length > 0,
 	);
 	const unit = flows[0].step > 60 ? 'hour' : 'minute';
 	return flowChart('Backlog', `ready jobs at the end of each ${unit}`, flows, {
@@ -180,7 +198,7 @@ export function backlogChart(flows, mark) {
 			shape: 'area',
 			tone: 'backlog',
 			style: ['soft', 'softer', 'softest'][i],
-			values: sumFlows(part, f => f.ready),
+			values: sumFlows(part, (f) => f.ready),
 		})),
 	});
 }
@@ -189,7 +207,7 @@ export function backlogChart(flows, mark) {
 export function timeChart(heading, about, f, time) {
 	return flowChart(heading, about, [f], {
 		// The percentiles come from a histogram.
-		format: seconds => formatDuration(seconds) && `about ${formatDuration(seconds)}`,
+		format: (seconds) => formatDuration(seconds) && `about ${formatDuration(seconds)}`,
 		tick: formatDuration,
 		log: true,
 		band: true,

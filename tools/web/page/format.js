@@ -2,9 +2,9 @@
 
 import { h } from './dom.js';
 
-const isPresent = value => value !== null && value !== undefined;
+const isPresent = (value) => value !== null && value !== undefined;
 
-export const formatNumber = n => (isPresent(n) ? Number(n).toLocaleString('en-US') : '');
+export const formatNumber = (n) => (isPresent(n) ? Number(n).toLocaleString('en-US') : '');
 
 // A count, or with "more" a lower bound such as "100+".
 export const formatCapped = (n, more) => formatNumber(n) + (more ? '+' : '');
@@ -12,7 +12,7 @@ export const formatCapped = (n, more) => formatNumber(n) + (more ? '+' : '');
 export const pluralize = (n, noun, more) =>
 	`${formatCapped(n, more)} ${noun}${Number(n) === 1 && !more ? '' : 's'}`;
 
-export const capitalize = word => word[0].toUpperCase() + word.slice(1);
+export const capitalize = (word) => word[0].toUpperCase() + word.slice(1);
 
 export const sum = (rows, value) => rows.reduce((total, row) => total + (value(row) ?? 0), 0);
 
@@ -22,23 +22,30 @@ export function formatRounded(n) {
 	return n > 0 && n < 0.05 ? '<0.1' : formatNumber(n < 10 ? n.toFixed(1) : Math.round(n));
 }
 
-export const formatPercent = part => `${part > 0.99 && part < 1 ? '>99' : formatRounded(100 * part)}%`;
+export const formatPercent = (part) =>
+	`${part > 0.99 && part < 1 ? '>99' : formatRounded(100 * part)}%`;
 
 // A number with its accuracy, which is "exact", "about" or "at_least".
 export function formatEstimate(n, accuracy) {
 	if (accuracy === 'about') return `about ${formatRounded(Number(n.toPrecision(2)))}`;
 	if (accuracy === 'exact') return formatRounded(n);
-	return n > 0 ? formatCapped(n < 10 ? Math.floor(10 * n) / 10 : Math.floor(n), true) : 'none seen';
+	return n > 0
+		? formatCapped(n < 10 ? Math.floor(10 * n) / 10 : Math.floor(n), true)
+		: 'none seen';
 }
 
 // A number in few characters, such as 400k.
-export const formatCompact = n =>
-	n < 10000 ? formatNumber(n) : n.toLocaleString('en-US', { notation: 'compact' }).replace('K', 'k');
+export const formatCompact = (n) =>
+	n < 10000
+		? formatNumber(n)
+		: n.toLocaleString('en-US', { notation: 'compact' }).replace('K', 'k');
 
 // Names in a sentence, such as "a, b and 3 more".
 export function formatList(names, limit = 2) {
 	const shown =
-		names.length > limit + 1 ? [...names.slice(0, limit), `${names.length - limit} more`] : names;
+		names.length > limit + 1
+			? [...names.slice(0, limit), `${names.length - limit} more`]
+			: names;
 	return new Intl.ListFormat('en-GB').format(shown);
 }
 
@@ -56,7 +63,7 @@ export function formatAge(seconds) {
 	return `${formatNumber(Math.max(0, Math.round(seconds / size)))} ${name}`;
 }
 
-export const formatAgo = seconds => (seconds < 1 ? 'just now' : `${formatAge(seconds)} ago`);
+export const formatAgo = (seconds) => (seconds < 1 ? 'just now' : `${formatAge(seconds)} ago`);
 
 // A measured time with two or three digits, such as "468 ms" or "8.3 min".
 export function formatDuration(seconds) {
@@ -76,10 +83,11 @@ export function formatElapsed(seconds) {
 }
 
 // What follows the number of a rate, such as "/min" or " per 10 s".
-export const rateSuffix = seconds =>
-	({ 1: '/s', 60: '/min', 3600: '/h', 86400: '/day' })[seconds] ?? ` per ${formatDuration(seconds)}`;
+export const rateSuffix = (seconds) =>
+	({ 1: '/s', 60: '/min', 3600: '/h', 86400: '/day' })[seconds] ??
+	` per ${formatDuration(seconds)}`;
 
-export const epochSeconds = time => new Date(time) / 1000;
+export const epochSeconds = (time) => new Date(time) / 1000;
 
 export const browserZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
 export let zone;
@@ -93,9 +101,9 @@ export function setZone(name) {
 
 setZone(browserZone);
 
-const formatDate = time => dayFormat.format(new Date(time));
+const formatDate = (time) => dayFormat.format(new Date(time));
 
-export const timeOfDay = time => timeFormat.format(new Date(time));
+export const timeOfDay = (time) => timeFormat.format(new Date(time));
 
 let serverTime = null;
 
@@ -105,11 +113,12 @@ export function setServerTime(time) {
 }
 
 // A time of the day, with the date if it is not today.
-export const formatTime = time =>
-	(formatDate(time) === formatDate(serverTime ?? Date.now()) ? '' : `${formatDate(time)} `) + timeOfDay(time);
+export const formatTime = (time) =>
+	(formatDate(time) === formatDate(serverTime ?? Date.now()) ? '' : `${formatDate(time)} `) +
+	timeOfDay(time);
 
 // The same without the seconds.
-export const formatMinute = time => formatTime(time).slice(0, -3);
+export const formatMinute = (time) => formatTime(time).slice(0, -3);
 
 // A period such as "03:00–03:40". The end has a date only if it is on another day.
 export const timeRange = (from, to) =>
@@ -120,11 +129,11 @@ export const describePeriod = (from, to) =>
 	`from ${formatTime(from)} to ${formatDate(from) === formatDate(to) ? '' : `${formatDate(to)} `}${timeOfDay(to)}`;
 
 // A time with its date and time zone. The server can read it, too.
-export const formatTimestamp = time => `${formatDate(time)} ${timeOfDay(time)} ${zone}`;
+export const formatTimestamp = (time) => `${formatDate(time)} ${timeOfDay(time)} ${zone}`;
 
 // Converts a time to and from the value of a datetime-local input, in the chosen time zone.
-export const toLocalInput = time => `${formatDate(time)}T${timeOfDay(time)}`;
-export const fromLocalInput = value => new Date(zone === 'UTC' ? `${value}Z` : value).toJSON();
+export const toLocalInput = (time) => `${formatDate(time)}T${timeOfDay(time)}`;
+export const fromLocalInput = (value) => new Date(zone === 'UTC' ? `${value}Z` : value).toJSON();
 
 // A time that shows its date and zone under the pointer.
 export const timeElement = (time, text = time && formatTime(time)) =>
@@ -141,7 +150,8 @@ export function renderMessage(text) {
 	return text
 		.replace(
 			/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?:\.\d+)?([+-]\d\d)(:\d\d)?/g,
-			(_, date, time, hours, minutes = ':00') => formatTime(`${date}T${time}${hours}${minutes}`),
+			(_, date, time, hours, minutes = ':00') =>
+				formatTime(`${date}T${time}${hours}${minutes}`),
 		)
 		.split(/(?<=\b[jJ]ob )(\d{3,})/)
 		.map((part, i) => (i % 2 ? h('a', { href: `#job/${part}` }, part) : part));

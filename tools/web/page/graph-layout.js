@@ -15,7 +15,7 @@ export async function loadLayout() {
 // Removes each edge whose ends are also connected by a longer path. Such edges clutter a large
 // graph, and can take dagre many seconds to route.
 function transitiveReduction(nodes, edges) {
-	const targets = new Map(nodes.map(node => [node.key, new Set()]));
+	const targets = new Map(nodes.map((node) => [node.key, new Set()]));
 	for (const { from, to } of edges) targets.get(from).add(to);
 	return edges.filter(({ from, to }) => {
 		targets.get(from).delete(to);
@@ -33,7 +33,8 @@ export function layOut(nodes, edges) {
 	if (!dagre) return null;
 	const structure = JSON.stringify([nodes.map(({ key, height }) => [key, height]), edges]);
 	if (cached.structure === structure) return cached;
-	const drawn = edges.length > EDGE_REDUCTION_THRESHOLD ? transitiveReduction(nodes, edges) : edges;
+	const drawn =
+		edges.length > EDGE_REDUCTION_THRESHOLD ? transitiveReduction(nodes, edges) : edges;
 	const graph = new dagre.Graph();
 	graph.setGraph({
 		rankdir: 'LR',
@@ -47,7 +48,7 @@ export function layOut(nodes, edges) {
 	for (const { from, to } of drawn) graph.setEdge(from, to, {});
 	dagre.layout(graph);
 	// dagre's height covers only the nodes, but edges can pass above or below them.
-	const ys = drawn.flatMap(({ from, to }) => graph.edge(from, to).points.map(point => point.y));
+	const ys = drawn.flatMap(({ from, to }) => graph.edge(from, to).points.map((point) => point.y));
 	const top = ys.reduce((least, y) => Math.min(least, y - MARGIN), 0);
 	const bottom = ys.reduce((most, y) => Math.max(most, y + MARGIN), graph.graph().height);
 	cached = {
@@ -57,7 +58,7 @@ export function layOut(nodes, edges) {
 		height: bottom - top,
 		boxes: new Map(nodes.map(({ key }) => [key, graph.node(key)])),
 		// dagre's points alternate between the columns and the gaps. Keep the inner columns.
-		edges: drawn.map(edge => ({
+		edges: drawn.map((edge) => ({
 			...edge,
 			points: graph
 				.edge(edge.from, edge.to)

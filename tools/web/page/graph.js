@@ -9,12 +9,18 @@ const COUNTED_STATES = ['dead', 'cancelled', 'expired', 'deleted', 'unfinished',
 const LINE_HEIGHT = 18;
 const centered = new WeakSet();
 
-export const hasGraph = jobs => jobs.length > 1;
+export const hasGraph = (jobs) => jobs.length > 1;
 
 function jobNode(job, current) {
 	const label = job.name ?? job.queue ?? 'Job';
 	const description = escapeInvisible(
-		joinWithDots(job.name, `job ${job.id}`, job.state, job.queue, !job.retained && 'not retained'),
+		joinWithDots(
+			job.name,
+			`job ${job.id}`,
+			job.state,
+			job.queue,
+			!job.retained && 'not retained',
+		),
 	);
 	const content = h(
 		job.retained ? 'a' : 'div',
@@ -38,14 +44,15 @@ function jobNode(job, current) {
 
 // A node that stands for the neighbors of a job that are not drawn.
 function collapsedNode(key, counts, singular, plural) {
-	const states = COUNTED_STATES.filter(state => counts[state]);
-	const total = sum(states, state => counts[state]);
-	const formatCount = n => (counts.exact ? formatNumber(n) : `${formatNumber(Math.min(n, 1000))}+`);
+	const states = COUNTED_STATES.filter((state) => counts[state]);
+	const total = sum(states, (state) => counts[state]);
+	const formatCount = (n) =>
+		counts.exact ? formatNumber(n) : `${formatNumber(Math.min(n, 1000))}+`;
 	const content = h(
 		'div',
 		{ class: `node collapsed ${counts.dead ? 'dead' : 'neutral'}` },
 		h('b', null, `${formatCount(total)} more ${total === 1 ? singular : plural}`),
-		states.map(state =>
+		states.map((state) =>
 			h(
 				'span',
 				{ class: 'state' },
@@ -118,7 +125,10 @@ export function graphPanel(job, jobs) {
 	const { nodes, edges } = nodesAndEdges(jobs, job.id);
 	const layout = layOut(nodes, edges);
 	if (!layout)
-		return panel({ heading }, emptyState('notice', 'The graph failed to load.', 'Reload the page.'));
+		return panel(
+			{ heading },
+			emptyState('notice', 'The graph failed to load.', 'Reload the page.'),
+		);
 	queueMicrotask(() => centerOnce(layout.boxes.get(job.id), layout.top));
 	return panel(
 		{
@@ -142,7 +152,7 @@ export function graphPanel(job, jobs) {
 				h(
 					'g',
 					null,
-					layout.edges.map(edge => arrow(edge, layout.boxes)),
+					layout.edges.map((edge) => arrow(edge, layout.boxes)),
 				),
 				nodes.map(({ key, content }) => {
 					const { x, y, width, height } = layout.boxes.get(key);

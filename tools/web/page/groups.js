@@ -5,8 +5,31 @@ import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
 import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
 import { fixButton, skipButton } from './fixes.js';
-import { epochSeconds, formatAge, formatAgo, formatEstimate, formatNumber, pluralize, relativeTime } from './format.js';
-import { actionColumn, badge, colored, emptyState, field, jobLink, nameLabel, orDash, pageHeader, panel, slotMeter, stateCount, stateLabel, table } from './components.js';
+import {
+	epochSeconds,
+	formatAge,
+	formatAgo,
+	formatEstimate,
+	formatNumber,
+	pluralize,
+	relativeTime,
+} from './format.js';
+import {
+	actionColumn,
+	badge,
+	colored,
+	emptyState,
+	field,
+	jobLink,
+	nameLabel,
+	orDash,
+	pageHeader,
+	panel,
+	slotMeter,
+	stateCount,
+	stateLabel,
+	table,
+} from './components.js';
 import { problemList } from './problems.js';
 import { rateInputs } from './queue.js';
 
@@ -18,28 +41,35 @@ const MAX_STUCK_GROUPS = 10;
 export const STATS_WINDOW_SECONDS = 300; // seconds for which the completed jobs of groups and workers are counted
 
 // The problems that are blocked or paused groups.
-export const stuckGroupProblems = problems =>
-	problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
+export const stuckGroupProblems = (problems) =>
+	problems.filter((p) => ['group_blocked', 'group_paused'].includes(p.kind));
 
 // The server leaves blocked and paused groups out of the age of the oldest ready job. Returns for
 // how many seconds such a group has held jobs of the queue, if that is longer. Otherwise null.
 export function secondsBlocked(q, { at, problems }) {
 	const seconds = stuckGroupProblems(problems)
-		.filter(p => p.queue === q.queue && p.waiting > 0 && p.began_at)
-		.map(p => epochSeconds(at) - epochSeconds(p.began_at));
+		.filter((p) => p.queue === q.queue && p.waiting > 0 && p.began_at)
+		.map((p) => epochSeconds(at) - epochSeconds(p.began_at));
 	const longest = Math.max(...seconds);
 	return longest > (q.oldest ?? -Infinity) ? longest : null;
 }
 
 // Returns true if the history of the queue is long enough to count its completed jobs.
-export const retainsStatsWindow = q => q.keep_completed >= STATS_WINDOW_SECONDS;
+export const retainsStatsWindow = (q) => q.keep_completed >= STATS_WINDOW_SECONDS;
 
 // The column for rows with "completed" and its accuracy "completed_is".
-export const completedColumn = style => ({
-	head: h('span', { title: `Average over the last ${formatAge(STATS_WINDOW_SECONDS)}` }, 'Completed/min'),
+export const completedColumn = (style) => ({
+	head: h(
+		'span',
+		{ title: `Average over the last ${formatAge(STATS_WINDOW_SECONDS)}` },
+		'Completed/min',
+	),
 	class: `num ${style}`,
-	cell: row =>
-		orDash(row.completed > 0 && formatEstimate((row.completed * 60) / STATS_WINDOW_SECONDS, row.completed_is)),
+	cell: (row) =>
+		orDash(
+			row.completed > 0 &&
+				formatEstimate((row.completed * 60) / STATS_WINDOW_SECONDS, row.completed_is),
+		),
 });
 
 // Asks for the groups of a queue that have the longest backlogs, or have lately completed most
@@ -49,9 +79,9 @@ export async function loadBusiestGroups(queue) {
 		fetchCached('biggest_groups', { queue }),
 		fetchCached('job_stats', { queue, per: 'group', period: STATS_WINDOW_SECONDS }),
 	]);
-	const groups = new Map(biggest.rows.map(g => [g.group_key, g]));
+	const groups = new Map(biggest.rows.map((g) => [g.group_key, g]));
 	const moreGroups = groups.size === MAX_BIGGEST_GROUPS;
-	for (const { key, completed, completed_is } of recentStats.filter(g => g.key)) {
+	for (const { key, completed, completed_is } of recentStats.filter((g) => g.key)) {
 		// If the list is not whole, a group that it lacks may still have jobs.
 		if (groups.has(key) || !moreGroups)
 			groups.set(key, {
@@ -100,7 +130,7 @@ export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
 					{
 						head: 'Group',
 						main: true,
-						cell: g =>
+						cell: (g) =>
 							nameLabel(
 								g.group_key,
 								queueUrl(q.queue, 'ready', { group_key: g.group_key }),
@@ -108,18 +138,18 @@ export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
 					},
 					{
 						head: 'Active / limit',
-						cell: g => slotUsage(g, g.concurrency ?? q.group_concurrency ?? 1),
+						cell: (g) => slotUsage(g, g.concurrency ?? q.group_concurrency ?? 1),
 					},
-					{ head: 'Waiting', class: 'num', cell: g => stateCount('ready', g.ready) },
+					{ head: 'Waiting', class: 'num', cell: (g) => stateCount('ready', g.ready) },
 					{
 						head: 'Oldest',
 						class: 'num wide',
-						cell: g => orDash(g.ready > 0 && formatAge(g.oldest)),
+						cell: (g) => orDash(g.ready > 0 && formatAge(g.oldest)),
 					},
 					retainsStatsWindow(q) && completedColumn('wide'),
 				],
 				groups.slice(0, MAX_BUSY_GROUPS),
-				g => g.group_key,
+				(g) => g.group_key,
 			),
 		)
 	);
@@ -204,7 +234,7 @@ function groupButtons(g) {
 
 // The last row of a queue says where its list continues.
 function pagingFooter(rows, values) {
-	const { next } = rows.findLast(g => g.next) ?? {};
+	const { next } = rows.findLast((g) => g.next) ?? {};
 	if (values.queue)
 		return (
 			next &&
@@ -213,7 +243,10 @@ function pagingFooter(rows, values) {
 				null,
 				h(
 					'a',
-					{ class: 'button push', href: screenUrl('groups', { ...values, start_after: next }) },
+					{
+						class: 'button push',
+						href: screenUrl('groups', { ...values, start_after: next }),
+					},
 					'Next',
 				),
 			)
@@ -231,37 +264,46 @@ function groupTable(groups, at) {
 			{
 				head: 'Group',
 				main: true,
-				cell: g =>
+				cell: (g) =>
 					nameLabel(g.group_key, queueUrl(g.queue, 'ready', { group_key: g.group_key })),
 			},
 			{
 				head: 'Queue',
 				class: 'wide',
-				cell: g => nameLabel(g.queue, queueUrl(g.queue), 'link'),
+				cell: (g) => nameLabel(g.queue, queueUrl(g.queue), 'link'),
 			},
 			{ head: 'Status', cell: groupStatus },
 			{
 				head: 'Jobs',
 				class: 'num',
-				cell: g =>
-					orDash(g.jobs > 0 && (g.jobs < COUNT_LIMIT ? formatNumber(g.jobs) : `${formatNumber(COUNT_LIMIT)}+`)),
+				cell: (g) =>
+					orDash(
+						g.jobs > 0 &&
+							(g.jobs < COUNT_LIMIT
+								? formatNumber(g.jobs)
+								: `${formatNumber(COUNT_LIMIT)}+`),
+					),
 			},
 			{
 				head: 'Active / limit',
 				class: 'apart wide',
-				cell: g => slotUsage({ active: g.active }, g.concurrency ?? 1),
+				cell: (g) => slotUsage({ active: g.active }, g.concurrency ?? 1),
 			},
 			{
 				head: 'First job',
 				class: 'wide',
-				cell: g => orDash(g.head_job_id && jobLink(g.head_job_id)),
+				cell: (g) => orDash(g.head_job_id && jobLink(g.head_job_id)),
 			},
-			{ head: 'Worker', class: 'optional', cell: g => orDash(nameLabel(g.worker)) },
-			{ head: 'Since', class: 'num optional', cell: g => orDash(relativeTime(g.wait_began_at, at)) },
+			{ head: 'Worker', class: 'optional', cell: (g) => orDash(nameLabel(g.worker)) },
+			{
+				head: 'Since',
+				class: 'num optional',
+				cell: (g) => orDash(relativeTime(g.wait_began_at, at)),
+			},
 			actionColumn(groupButtons),
 		],
 		groups,
-		g => JSON.stringify([g.queue, g.group_key]),
+		(g) => JSON.stringify([g.queue, g.group_key]),
 	);
 }
 
@@ -275,7 +317,7 @@ export default {
 		// the list.
 		const queue =
 			values.queue ??
-			rows.filter(g => g.group_key).toSorted((a, b) => b.jobs - a.jobs)[0]?.queue;
+			rows.filter((g) => g.group_key).toSorted((a, b) => b.jobs - a.jobs)[0]?.queue;
 		return {
 			rows,
 			queue,
@@ -287,9 +329,11 @@ export default {
 	draw(data, query) {
 		const { at, rows, queues, problems, queue } = data;
 		const values = parseQuery(query);
-		const all = stuckGroupProblems(problems).filter(p => p.queue === (values.queue || p.queue));
-		const stuckGroups = all.filter(p => p.key);
-		const groups = rows.filter(g => g.group_key);
+		const all = stuckGroupProblems(problems).filter(
+			(p) => p.queue === (values.queue || p.queue),
+		);
+		const stuckGroups = all.filter((p) => p.key);
+		const groups = rows.filter((g) => g.group_key);
 		return [
 			pageHeader(at, 'Groups', 'jobs with the same group key run in order or share a limit'),
 			stuckGroups.length > 0 &&
@@ -299,11 +343,15 @@ export default {
 						about:
 							stuckGroups.length > MAX_STUCK_GROUPS
 								? `the ${MAX_STUCK_GROUPS} worst`
-								: pluralize(stuckGroups.length, 'group', all.length > stuckGroups.length),
+								: pluralize(
+										stuckGroups.length,
+										'group',
+										all.length > stuckGroups.length,
+									),
 					},
 					problemList(stuckGroups.slice(0, MAX_STUCK_GROUPS), data),
 				),
-			busiestGroupsPanel(queues.find(q => q.queue === queue) ?? { queue }, data, [
+			busiestGroupsPanel(queues.find((q) => q.queue === queue) ?? { queue }, data, [
 				'in ',
 				nameLabel(queue, queue && queueUrl(queue)),
 			]),

@@ -3,14 +3,49 @@
 import { actionButton, copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
 import { fetchIfAllowed, fetchRows, session } from './api.js';
-import { childPanel, childrenReason, countUnfinishedChildren, hasMoreChildren } from './children.js';
+import {
+	childPanel,
+	childrenReason,
+	countUnfinishedChildren,
+	hasMoreChildren,
+} from './children.js';
 import { h } from './dom.js';
-import { CONFIRMATION_TEXT, enqueuedMessage, fixButton, fixCommand, parseJobIds, skipButton } from './fixes.js';
-import { formatList, formatNumber, formatTime, formatTimestamp, pluralize, relativeTime, renderMessage, timeElement, timeOfDay } from './format.js';
+import {
+	CONFIRMATION_TEXT,
+	enqueuedMessage,
+	fixButton,
+	fixCommand,
+	parseJobIds,
+	skipButton,
+} from './fixes.js';
+import {
+	formatList,
+	formatNumber,
+	formatTime,
+	formatTimestamp,
+	pluralize,
+	relativeTime,
+	renderMessage,
+	timeElement,
+	timeOfDay,
+} from './format.js';
 import { loadLayout } from './graph-layout.js';
 import { graphPanel, hasGraph } from './graph.js';
 import { FINISHED, STARTABLE, WAITING } from './jobs.js';
-import { badge, breadcrumb, buttonGroup, code, colored, emptyState, faint, joinWithDots, pageHeader, panel, reasonRow, stateLabel } from './components.js';
+import {
+	badge,
+	breadcrumb,
+	buttonGroup,
+	code,
+	colored,
+	emptyState,
+	faint,
+	joinWithDots,
+	pageHeader,
+	panel,
+	reasonRow,
+	stateLabel,
+} from './components.js';
 import { MASK } from './secrets.js';
 import { MAX_TIMELINE_ENTRIES, timelinePanel } from './timeline.js';
 
@@ -47,20 +82,20 @@ function withRevealButtons(text, job) {
 
 // The data of the screen with its secrets.
 function unmasked(data) {
-	const rows = key => [key, data[key].map(row => ({ ...row, ...row.unmasked }))];
+	const rows = (key) => [key, data[key].map((row) => ({ ...row, ...row.unmasked }))];
 	return { ...data, ...Object.fromEntries(Object.keys(ENDPOINTS).map(rows)) };
 }
 
 // Marks a text that has reached the length at which its statement truncates it.
 const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === limit ? '…' : '');
 
-const openNewJob = id => {
+const openNewJob = (id) => {
 	location.hash = `#job/${id}`;
 	return enqueuedMessage(id);
 };
 
 // The payload is text all the way, so the numbers in it stay as they are.
-const payloadInput = job => ({
+const payloadInput = (job) => ({
 	label: 'Payload',
 	hint: 'JSON',
 	name: 'payload',
@@ -75,7 +110,7 @@ function jobButtons(job, { at, reasons, children }) {
 	const action = { queue, values: { queue, job_ids: [id] } };
 	const isWaiting = WAITING.includes(jobState);
 	const retry = jobState === 'dead' &&
-		!reasons.some(r => r.fix_function === 'unblock_group') && {
+		!reasons.some((r) => r.fix_function === 'unblock_group') && {
 			...action,
 			call: 'redrive',
 			values: { ...action.values, outdated: job.outdated },
@@ -84,7 +119,8 @@ function jobButtons(job, { at, reasons, children }) {
 			done: 'Job requeued.',
 		};
 	const live = countUnfinishedChildren(children);
-	const counted = live > 0 ? ` and ${formatNumber(live)} ${live === 1 ? 'child' : 'children'}` : '';
+	const counted =
+		live > 0 ? ` and ${formatNumber(live)} ${live === 1 ? 'child' : 'children'}` : '';
 	const andChildren = hasMoreChildren(children) ? ' and its children' : counted;
 	return buttonGroup(
 		retry && actionButton('Retry', { ...retry, style: 'primary', icon: 'retry' }),
@@ -160,8 +196,7 @@ function jobButtons(job, { at, reasons, children }) {
 					prompt: `Cancel job ${id}${andChildren}?`,
 					about: CONFIRMATION_TEXT.cancel,
 					cancelLabel: 'Keep it',
-					done:
-						jobState === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
+					done: jobState === 'active' ? 'Cancellation requested.' : 'Job cancelled.',
 				})
 			: actionButton('Delete', {
 					...action,
@@ -180,27 +215,31 @@ function jobButtons(job, { at, reasons, children }) {
 // own.
 function explanationRows(job, { reasons, children }) {
 	const childSummary = childrenReason(job, children, reasons);
-	const targetsThisJob = r =>
-		['redrive', 'run_now'].includes(r.fix_function) && parseJobIds(r.fix_arguments).join() === job.id;
+	const targetsThisJob = (r) =>
+		['redrive', 'run_now'].includes(r.fix_function) &&
+		parseJobIds(r.fix_arguments).join() === job.id;
 	// The children's summary covers neither other dead dependencies nor uncounted children.
-	const deadChildren = children.flatMap(c => c.dead ?? []).map(child => child.id);
-	const isSummarized = r =>
+	const deadChildren = children.flatMap((c) => c.dead ?? []).map((child) => child.id);
+	const isSummarized = (r) =>
 		['dependency', 'stuck'].includes(r.kind) &&
 		(r.fix_function !== 'redrive' || deadChildren.includes(parseJobIds(r.fix_arguments)[0]));
 	const [first, ...rest] = reasons.filter(
-		r => !SHOWN_ELSEWHERE.includes(r.kind) && !(childSummary && isSummarized(r)),
+		(r) => !SHOWN_ELSEWHERE.includes(r.kind) && !(childSummary && isSummarized(r)),
 	);
 	const fixes = rest.filter(
-		r => r.command || r.kind === 'indirect_dependency' || (r.fix_function && !targetsThisJob(r)),
+		(r) =>
+			r.command || r.kind === 'indirect_dependency' || (r.fix_function && !targetsThisJob(r)),
 	);
-	const facts = rest.filter(r => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'));
+	const facts = rest.filter(
+		(r) => !fixes.includes(r) && !(targetsThisJob(r) && r.kind === 'dead'),
+	);
 	return [
 		childSummary ||
 			(first &&
 				reasonRow(
 					job.state,
 					renderMessage(first.message),
-					facts.map(r => [renderMessage(r.message), ' ']),
+					facts.map((r) => [renderMessage(r.message), ' ']),
 				)),
 		fixes.map((r, i) =>
 			reasonRow(
@@ -220,9 +259,13 @@ function explanationRows(job, { reasons, children }) {
 }
 
 function detailsPanel(job, { at, timeline }) {
-	const time = value =>
-		value && [timeElement(value), ' ', h('span', { class: 'faint whole' }, relativeTime(value, at))];
-	const worker = job.worker ?? timeline.findLast(part => part.kind === 'attempt')?.worker;
+	const time = (value) =>
+		value && [
+			timeElement(value),
+			' ',
+			h('span', { class: 'faint whole' }, relativeTime(value, at)),
+		];
+	const worker = job.worker ?? timeline.findLast((part) => part.kind === 'attempt')?.worker;
 	const facts = {
 		Queue: h('a', { class: 'link', href: queueUrl(job.queue) }, job.queue),
 		Group:
@@ -250,7 +293,8 @@ function detailsPanel(job, { at, timeline }) {
 		Deadline: time(job.deadline_at),
 		Expires: time(job.expires_at),
 		Progress:
-			job.progress && code([withRevealButtons(job.progress, job), ellipsis(job, 'progress', 1000)]),
+			job.progress &&
+			code([withRevealButtons(job.progress, job), ellipsis(job, 'progress', 1000)]),
 	};
 	return panel(
 		{ heading: 'Details' },
@@ -267,7 +311,7 @@ function detailsPanel(job, { at, timeline }) {
 // A column of JSON, with its names in another colour.
 function jsonPanel(heading, column, job) {
 	if (!job[column]) return null;
-	const shown = job[column].replace(/^ +/gm, indent => indent.slice(indent.length / 2));
+	const shown = job[column].replace(/^ +/gm, (indent) => indent.slice(indent.length / 2));
 	const parts = shown.length > 20000 ? [shown] : shown.split(/("(?:[^"\\]|\\.)*":?)/);
 	return panel(
 		{ heading, aside: copyButton(job.unmasked[column]) },
@@ -284,10 +328,10 @@ function jsonPanel(heading, column, job) {
 }
 
 // The result of spawn() is a long list of ids.
-const abbreviateIds = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
+const abbreviateIds = (text) => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
 
 function stepResults(job, timeline) {
-	const all = timeline.filter(part => part.result);
+	const all = timeline.filter((part) => part.result);
 	const parts = all.slice(-MAX_RESULTS);
 	const partial = all.length > parts.length || timeline.length === MAX_TIMELINE_ENTRIES;
 	return (
@@ -300,12 +344,17 @@ function stepResults(job, timeline) {
 			h(
 				'ul',
 				{ class: 'results' },
-				parts.map(part =>
+				parts.map((part) =>
 					h(
 						'li',
 						null,
 						stateLabel(part.kind === 'step' ? 'completed' : 'suspended', part.name),
-						code(withRevealButtons(abbreviateIds(part.result + ellipsis(part, 'result', 120)), job)),
+						code(
+							withRevealButtons(
+								abbreviateIds(part.result + ellipsis(part, 'result', 120)),
+								job,
+							),
+						),
 					),
 				),
 			),
@@ -316,10 +365,10 @@ function stepResults(job, timeline) {
 // Attempts that have failed in the same way show their error once.
 function errorPanels(job, timeline) {
 	const errors = new Map();
-	for (const attempt of timeline.filter(part => part.error).reverse())
+	for (const attempt of timeline.filter((part) => part.error).reverse())
 		errors.set(attempt.error, [attempt, ...(errors.get(attempt.error) ?? [])]);
 	return [...errors].slice(0, MAX_ERRORS).map(([error, attempts], i) => {
-		const numbers = attempts.filter(a => a.attempt > 0).map(a => String(a.attempt));
+		const numbers = attempts.filter((a) => a.attempt > 0).map((a) => String(a.attempt));
 		const which =
 			numbers.length === 0
 				? 'before a manual retry'
@@ -340,7 +389,7 @@ function errorPanels(job, timeline) {
 				'pre',
 				{ tabindex: '0' },
 				colored('dead', withRevealButtons(first, job)),
-				lines.map(line =>
+				lines.map((line) =>
 					/^\s+(File "|at )/.test(line)
 						? h('span', { class: 'frame' }, withRevealButtons(line, job))
 						: withRevealButtons(line, job),
@@ -359,10 +408,10 @@ const LOG_LEVEL_TONES = {
 };
 
 function logPanel(job, lines) {
-	const text = line =>
+	const text = (line) =>
 		['message', 'fields']
-			.filter(column => line[column])
-			.map(column => line[column] + ellipsis(line, column, 2000))
+			.filter((column) => line[column])
+			.map((column) => line[column] + ellipsis(line, column, 2000))
 			.join(' ');
 	const level = ({ level: word }) =>
 		Object.hasOwn(LOG_LEVEL_TONES, word) ? colored(LOG_LEVEL_TONES[word], word) : faint(word);
@@ -376,13 +425,13 @@ function logPanel(job, lines) {
 					: `${lines[0].line_no > 1 ? 'the last ' : ''}` +
 						`${pluralize(lines.length, 'line')}, all attempts`,
 				aside: copyButton(
-					lines.map(line => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
+					lines.map((line) => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
 				),
 			},
 			h(
 				'ol',
 				{ class: 'log', tabindex: '0' },
-				lines.map(line =>
+				lines.map((line) =>
 					h(
 						'li',
 						{ 'data-key': line.line_no },
@@ -404,11 +453,13 @@ export default {
 	menu: 'overview',
 	async load(job_id) {
 		const answers = await Promise.all(
-			Object.values(ENDPOINTS).map(name =>
+			Object.values(ENDPOINTS).map((name) =>
 				(name === 'job' ? fetchRows : fetchIfAllowed)(name, { job_id }),
 			),
 		);
-		const data = Object.fromEntries(Object.keys(ENDPOINTS).map((key, i) => [key, answers[i].rows]));
+		const data = Object.fromEntries(
+			Object.keys(ENDPOINTS).map((key, i) => [key, answers[i].rows]),
+		);
 		if (hasGraph(data.graph)) await loadLayout();
 		return data;
 	},

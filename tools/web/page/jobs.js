@@ -6,9 +6,31 @@ import { fetchRows, isActionAvailable, session } from './api.js';
 import { bulkButtons, matchingJobs } from './bulk.js';
 import { h } from './dom.js';
 import { CONFIRMATION_TEXT, promotedMessage, retriedMessage } from './fixes.js';
-import { capitalize, epochSeconds, formatDuration, formatNumber, pluralize, relativeTime, timeElement } from './format.js';
+import {
+	capitalize,
+	epochSeconds,
+	formatDuration,
+	formatNumber,
+	pluralize,
+	relativeTime,
+	timeElement,
+} from './format.js';
 import { noHistoryNotice } from './name-stats.js';
-import { code, colored, emptyState, faint, field, jobLink, jobName, mobileOnly, nameLabel, orDash, stateIcon, stateLabel, table } from './components.js';
+import {
+	code,
+	colored,
+	emptyState,
+	faint,
+	field,
+	jobLink,
+	jobName,
+	mobileOnly,
+	nameLabel,
+	orDash,
+	stateIcon,
+	stateLabel,
+	table,
+} from './components.js';
 import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
@@ -26,10 +48,10 @@ const TIME_COLUMNS = {
 	pending: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
 	suspended: ['Times out', (job, at) => orDash(relativeTime(job.run_at, at))],
 	active: ['Started', (job, at) => relativeTime(job.started_at, at)],
-	completed: ['Completed', job => timeElement(job.finished_at)],
-	cancelled: ['Cancelled', job => timeElement(job.finished_at)],
-	expired: ['Expired', job => timeElement(job.finished_at)],
-	dead: ['Failed', job => timeElement(job.finished_at)],
+	completed: ['Completed', (job) => timeElement(job.finished_at)],
+	cancelled: ['Cancelled', (job) => timeElement(job.finished_at)],
+	expired: ['Expired', (job) => timeElement(job.finished_at)],
+	dead: ['Failed', (job) => timeElement(job.finished_at)],
 };
 
 // Converts the filters in the URL to arguments for the list_jobs statement.
@@ -45,10 +67,13 @@ const buildFilter = (queue, state, { name, group_key, error_kind, has }) => ({
 // Asks for a page of jobs, and for what those wait that are pending or suspended.
 export async function loadJobs(queue, state, values) {
 	const { start_after } = values;
-	const { rows } = await fetchRows('list_jobs', { ...buildFilter(queue, state, values), start_after });
+	const { rows } = await fetchRows('list_jobs', {
+		...buildFilter(queue, state, values),
+		start_after,
+	});
 	if (!BLOCKED_STATES.includes(state)) return rows;
-	const waits = await fetchRows('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
-	return rows.map(job => ({ ...job, waits: waits.rows.find(w => w.id === job.id) }));
+	const waits = await fetchRows('waits', { job_ids: rows.map((job) => job.id).filter(Boolean) });
+	return rows.map((job) => ({ ...job, waits: waits.rows.find((w) => w.id === job.id) }));
 }
 
 function describeWait({ signals, jobs, dead, first_job, open }) {
@@ -66,8 +91,8 @@ function checkbox(label, ids) {
 	return h('input', {
 		type: 'checkbox',
 		'aria-label': label,
-		checked: ids.every(id => selectedIds.has(id)),
-		onAction: box => ids.forEach(id => selectedIds[box.checked ? 'add' : 'delete'](id)),
+		checked: ids.every((id) => selectedIds.has(id)),
+		onAction: (box) => ids.forEach((id) => selectedIds[box.checked ? 'add' : 'delete'](id)),
 	});
 }
 
@@ -75,9 +100,9 @@ function checkbox(label, ids) {
 function selectedButtons(queue, found) {
 	const makeButton = (method, states, verb, done, more) => {
 		const job_ids = found
-			.filter(job => selectedIds.has(job.id) && states.includes(job.state))
-			.filter(job => method !== 'redrive' || !job.outdated)
-			.map(job => job.id);
+			.filter((job) => selectedIds.has(job.id) && states.includes(job.state))
+			.filter((job) => method !== 'redrive' || !job.outdated)
+			.map((job) => job.id);
 		const label = `${verb} ${pluralize(job_ids.length, 'job')}${method === 'run_now' ? ' now' : ''}`;
 		return (
 			job_ids.length > 0 &&
@@ -87,7 +112,7 @@ function selectedButtons(queue, found) {
 				queue,
 				prompt: more.about && `${label}?`,
 				...more,
-				done: n => {
+				done: (n) => {
 					selectedIds.clear();
 					return done(n);
 				},
@@ -95,16 +120,22 @@ function selectedButtons(queue, found) {
 		);
 	};
 	const danger = { style: 'danger', cancelLabel: 'Keep them' };
-	const active = found.some(job => selectedIds.has(job.id) && job.state === 'active');
-	const cancelled = n =>
+	const active = found.some((job) => selectedIds.has(job.id) && job.state === 'active');
+	const cancelled = (n) =>
 		`Cancelled ${pluralize(n, 'job')}.${active ? ' Active jobs run until their handlers stop.' : ''}`;
-	const deleted = n => `Deleted ${pluralize(n, 'job')}.`;
+	const deleted = (n) => `Deleted ${pluralize(n, 'job')}.`;
 	return h(
 		'div',
 		{ class: 'actions push' },
 		h('b', null, `${formatNumber(selectedIds.size)} selected`),
-		makeButton('redrive', ['dead'], 'Retry', retriedMessage, { style: 'primary', icon: 'retry' }),
-		makeButton('run_now', STARTABLE, 'Run', promotedMessage, { icon: 'play', about: CONFIRMATION_TEXT.run_now }),
+		makeButton('redrive', ['dead'], 'Retry', retriedMessage, {
+			style: 'primary',
+			icon: 'retry',
+		}),
+		makeButton('run_now', STARTABLE, 'Run', promotedMessage, {
+			icon: 'play',
+			about: CONFIRMATION_TEXT.run_now,
+		}),
 		makeButton('cancel', [...WAITING, 'active'], 'Cancel', cancelled, {
 			...danger,
 			icon: 'cancelled',
@@ -145,7 +176,7 @@ function filterForm(queue, state, values) {
 		'form',
 		{
 			'data-own': location.hash,
-			onSubmit: form => {
+			onSubmit: (form) => {
 				location.hash = queueUrl(queue, state, Object.fromEntries(new FormData(form)));
 			},
 		},
@@ -159,86 +190,94 @@ function filterForm(queue, state, values) {
 
 // The table of some jobs of a queue. Without a queue, they are of any, and cannot be selected.
 export function jobTable(jobs, state, at, queue) {
-	const some = key => jobs.some(job => job[key]);
+	const some = (key) => jobs.some((job) => job[key]);
 	const [head, time] = TIME_COLUMNS[state];
 	const isBlocked = BLOCKED_STATES.includes(state);
 	const suspended = state === 'suspended';
-	const since = job => job.waits.since && relativeTime(job.waits.since, at);
+	const since = (job) => job.waits.since && relativeTime(job.waits.since, at);
 	return table(
 		`${capitalize(state)} jobs`,
 		[
-			queue && isActionAvailable('cancel', queue) && {
-				head: checkbox(
-					'Select all on this page',
-					jobs.map(job => job.id),
-				),
-				class: 'tight',
-				cell: job => checkbox(`Select job ${job.id}`, [job.id]),
-			},
+			queue &&
+				isActionAvailable('cancel', queue) && {
+					head: checkbox(
+						'Select all on this page',
+						jobs.map((job) => job.id),
+					),
+					class: 'tight',
+					cell: (job) => checkbox(`Select job ${job.id}`, [job.id]),
+				},
 			{
 				head: 'Job',
 				main: true,
-				cell: job => [jobLink(job.id), job.outdated && [' ', faint('outdated')]],
+				cell: (job) => [jobLink(job.id), job.outdated && [' ', faint('outdated')]],
 			},
 			{
 				head: 'Name',
-				cell: job => [orDash(jobName(job.name)), isBlocked && mobileOnly(describeWait(job.waits))],
+				cell: (job) => [
+					orDash(jobName(job.name)),
+					isBlocked && mobileOnly(describeWait(job.waits)),
+				],
 			},
 			!queue && {
 				head: 'Queue',
 				class: 'wide',
-				cell: job => nameLabel(job.queue, queueUrl(job.queue), 'link'),
+				cell: (job) => nameLabel(job.queue, queueUrl(job.queue), 'link'),
 			},
-			state === 'all' && { head: 'State', cell: job => stateLabel(job.state) },
-			isBlocked && { head: 'Waiting for', class: 'wide', cell: job => describeWait(job.waits) },
-			suspended && { head: 'Since', class: 'num', cell: job => orDash(since(job)) },
+			state === 'all' && { head: 'State', cell: (job) => stateLabel(job.state) },
+			isBlocked && {
+				head: 'Waiting for',
+				class: 'wide',
+				cell: (job) => describeWait(job.waits),
+			},
+			suspended && { head: 'Since', class: 'num', cell: (job) => orDash(since(job)) },
 			some('group_key') && {
 				head: 'Group',
 				class: 'wide',
-				cell: job => orDash(nameLabel(job.group_key)),
+				cell: (job) => orDash(nameLabel(job.group_key)),
 			},
 			{
 				head: 'Attempts',
 				class: 'num wide',
-				cell: job => `${job.attempt} of ${job.max_attempts}`,
+				cell: (job) => `${job.attempt} of ${job.max_attempts}`,
 			},
 			state === 'active' && {
 				head: 'Worker',
 				class: 'apart wide',
-				cell: job => orDash(nameLabel(job.worker)),
+				cell: (job) => orDash(nameLabel(job.worker)),
 			},
 			state === 'completed' && {
 				head: 'Run time',
 				class: 'num wide',
-				cell: job =>
+				cell: (job) =>
 					job.started_at &&
 					formatDuration(epochSeconds(job.finished_at) - epochSeconds(job.started_at)),
 			},
 			some('error') && {
 				head: 'Last error',
 				class: 'apart clip wide',
-				cell: job => code(job.error),
+				cell: (job) => code(job.error),
 			},
 			session.payloads && {
 				head: 'Payload',
 				class: 'apart clip optional',
-				cell: job => job.payload && faint(code(job.payload)),
+				cell: (job) => job.payload && faint(code(job.payload)),
 			},
 			{
 				head,
 				class: suspended || state === 'all' ? 'num wide' : 'num',
-				cell: job => time(job, at),
+				cell: (job) => time(job, at),
 			},
 		],
 		jobs,
-		job => job.id,
+		(job) => job.id,
 	);
 }
 
 function footer(q, state, values, { at, jobs }) {
-	const found = jobs.filter(job => job.id).length;
+	const found = jobs.filter((job) => job.id).length;
 	const last = jobs.at(-1);
-	const filtered = Object.keys(values).some(key => key !== 'start_after');
+	const filtered = Object.keys(values).some((key) => key !== 'start_after');
 	const kept = state === 'dead' ? q.keep_dead : FINISHED.includes(state) && q.keep_completed;
 	const order = state === 'dead' ? 'newest first' : 'highest ID first';
 	const link = (label, start_after) =>
@@ -282,9 +321,9 @@ function footer(q, state, values, { at, jobs }) {
 
 // The panel with the jobs of the queue q. "values" are its filters, and where the page begins.
 export function jobList(q, state, values, data) {
-	const found = data.jobs.filter(job => job.id);
+	const found = data.jobs.filter((job) => job.id);
 	for (const id of selectedIds) {
-		if (!found.some(job => job.id === id)) selectedIds.delete(id);
+		if (!found.some((job) => job.id === id)) selectedIds.delete(id);
 	}
 	// Another tab keeps the filters that all states have.
 	const kept = { ...values, start_after: '', error_kind: '' };
@@ -303,7 +342,7 @@ export function jobList(q, state, values, data) {
 		h(
 			'nav',
 			{ class: 'tabs', 'aria-label': 'Jobs by state' },
-			Object.keys(TIME_COLUMNS).map(key =>
+			Object.keys(TIME_COLUMNS).map((key) =>
 				h(
 					'a',
 					{
@@ -330,7 +369,11 @@ export function jobList(q, state, values, data) {
 		),
 		found.length > 0
 			? jobTable(found, state in TIME_COLUMNS ? state : 'completed', data.at, q.queue)
-			: emptyState('ready', (FINISHED.includes(state) && noHistoryNotice([q])) || emptyText, allStatesLink),
+			: emptyState(
+					'ready',
+					(FINISHED.includes(state) && noHistoryNotice([q])) || emptyText,
+					allStatesLink,
+				),
 		footer(q, state, values, data),
 	);
 }

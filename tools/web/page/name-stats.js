@@ -4,15 +4,36 @@ import { viewButton } from './actions.js';
 import { queueUrl } from './urls.js';
 import { h } from './dom.js';
 import { rangeName, rangeSeconds } from './flow.js';
-import { epochSeconds, formatDuration, formatEstimate, formatList, formatPercent, pluralize, sum, timeOfDay } from './format.js';
-import { badge, colored, emptyState, faint, jobName, mobileOnly, nameLabel, orDash, panel, sparkline, table } from './components.js';
+import {
+	epochSeconds,
+	formatDuration,
+	formatEstimate,
+	formatList,
+	formatPercent,
+	pluralize,
+	sum,
+	timeOfDay,
+} from './format.js';
+import {
+	badge,
+	colored,
+	emptyState,
+	faint,
+	jobName,
+	mobileOnly,
+	nameLabel,
+	orDash,
+	panel,
+	sparkline,
+	table,
+} from './components.js';
 
 const MAX_NAMES = 12;
 let showAll = false; // whether all names are shown
 
 // Says which of these queues delete their jobs at their end. Returns false if none does.
 export function noHistoryNotice(queues) {
-	const names = queues.filter(q => q.keep_completed === 0).map(q => q.queue);
+	const names = queues.filter((q) => q.keep_completed === 0).map((q) => q.queue);
 	const keep = names.length === 1 ? 'keeps' : 'keep';
 	return names.length > 0 && `${formatList(names)} ${keep} no history: keep_completed is 0.`;
 }
@@ -29,18 +50,24 @@ const RETENTION_SETTINGS = {
 
 function retentionNote(queues) {
 	const short = queues.filter(
-		q => q.keep_completed > 0 && RETENTION_SETTINGS.failed.some(setting => isRetentionTooShort(q, setting)),
+		(q) =>
+			q.keep_completed > 0 &&
+			RETENTION_SETTINGS.failed.some((setting) => isRetentionTooShort(q, setting)),
 	);
 	return (
 		short.length > 0 &&
-		`Jobs in ${formatList(short.map(q => q.queue))} are not retained for the whole period.`
+		`Jobs in ${formatList(short.map((q) => q.queue))} are not retained for the whole period.`
 	);
 }
 
 function nameTable(names, queues) {
 	const withQueue = queues.length > 1;
 	const partial = (n, column) =>
-		queues.some(q => q.queue === n.queue && RETENTION_SETTINGS[column].some(key => isRetentionTooShort(q, key)));
+		queues.some(
+			(q) =>
+				q.queue === n.queue &&
+				RETENTION_SETTINGS[column].some((key) => isRetentionTooShort(q, key)),
+		);
 	const isLowerBound = (n, column) => n[`${column}_is`] === 'at_least' || partial(n, column);
 	const formatCount = (n, column) =>
 		n[`${column}_is`] === 'about'
@@ -48,23 +75,23 @@ function nameTable(names, queues) {
 			: formatEstimate(n[column], isLowerBound(n, column) ? 'at_least' : 'exact');
 	const none = (n, column) => faint(isLowerBound(n, column) ? formatCount(n, column) : '–');
 	// A ratio of lower bounds would mean nothing.
-	const failureRate = n =>
+	const failureRate = (n) =>
 		!isLowerBound(n, 'failed') &&
 		!isLowerBound(n, 'completed') &&
 		faint(` (${formatPercent(n.failed / (n.failed + n.completed))})`);
-	const share = n =>
+	const share = (n) =>
 		n.all_seconds > 0 &&
 		n.completed_is !== 'at_least' &&
 		`${n.exact ? '' : 'about '}${formatPercent(n.run_seconds / n.all_seconds)}`;
-	const queue = n => nameLabel(n.queue, queueUrl(n.queue), 'link');
-	const tone = n => (n.slower ? 'warning' : 'series');
+	const queue = (n) => nameLabel(n.queue, queueUrl(n.queue), 'link');
+	const tone = (n) => (n.slower ? 'warning' : 'series');
 	return table(
 		'Job names',
 		[
 			{
 				head: 'Name',
 				main: true,
-				cell: n => [
+				cell: (n) => [
 					n.key
 						? jobName(n.key, queueUrl(n.queue, 'all', { name: n.key }))
 						: faint('no name'),
@@ -74,32 +101,33 @@ function nameTable(names, queues) {
 				],
 			},
 			withQueue && { head: 'Queue', class: 'wide', cell: queue },
-			{ head: 'Completed', class: 'num wide', cell: n => formatCount(n, 'completed') },
+			{ head: 'Completed', class: 'num wide', cell: (n) => formatCount(n, 'completed') },
 			{
 				head: 'Failed attempts',
 				class: 'num wide',
-				cell: n => (n.failed ? [formatCount(n, 'failed'), failureRate(n)] : none(n, 'failed')),
+				cell: (n) =>
+					n.failed ? [formatCount(n, 'failed'), failureRate(n)] : none(n, 'failed'),
 			},
 			{
 				head: 'Dead',
 				class: 'num wide',
-				cell: n => (n.dead ? colored('dead', formatCount(n, 'dead')) : none(n, 'dead')),
+				cell: (n) => (n.dead ? colored('dead', formatCount(n, 'dead')) : none(n, 'dead')),
 			},
-			{ head: 'Run p50', class: 'num wide', cell: n => orDash(formatDuration(n.run_p50)) },
-			{ head: 'Run p95', class: 'num', cell: n => orDash(formatDuration(n.run_p95)) },
+			{ head: 'Run p50', class: 'num wide', cell: (n) => orDash(formatDuration(n.run_p50)) },
+			{ head: 'Run p95', class: 'num', cell: (n) => orDash(formatDuration(n.run_p95)) },
 			{
 				head: 'Trend',
 				class: 'apart tight optional',
-				cell: n => sparkline('Median run time', tone(n), n.run_trend, formatDuration),
+				cell: (n) => sparkline('Median run time', tone(n), n.run_trend, formatDuration),
 			},
 			{
 				head: h('span', { title: 'Share of the run time of all retained jobs' }, 'Share'),
 				class: 'num wide',
-				cell: n => orDash(share(n)),
+				cell: (n) => orDash(share(n)),
 			},
 		],
 		names,
-		n => JSON.stringify([n.queue, n.key]),
+		(n) => JSON.stringify([n.queue, n.key]),
 	);
 }
 
@@ -108,14 +136,16 @@ function nameTable(names, queues) {
 export function namePanel(names, queues) {
 	const sorted = names.toSorted((a, b) => Boolean(b.slower) - Boolean(a.slower));
 	const shown = showAll ? sorted : sorted.slice(0, MAX_NAMES);
-	const sampled = sum(names, n => n.sampled);
-	const estimated = names.some(n => !n.exact) ? `, estimated from ${pluralize(sampled, 'job')}` : '';
+	const sampled = sum(names, (n) => n.sampled);
+	const estimated = names.some((n) => !n.exact)
+		? `, estimated from ${pluralize(sampled, 'job')}`
+		: '';
 	const missing = noHistoryNotice(queues);
 	const historyHint = 'Statistics by name and group require history.';
 	const notes = [
 		missing && `${missing} ${historyHint}`,
 		retentionNote(queues),
-		(estimated || names.some(n => n.failed_is !== 'exact')) &&
+		(estimated || names.some((n) => n.failed_is !== 'exact')) &&
 			'Some names may be missing, because not all jobs were read.',
 		names[0]?.more && 'Only the names with the highest total run time are listed.',
 	].filter(Boolean);
@@ -128,7 +158,9 @@ export function namePanel(names, queues) {
 			aside:
 				names.length > MAX_NAMES &&
 				viewButton(
-					showAll ? `Show the first ${MAX_NAMES}` : `Show ${pluralize(names.length, 'name')}`,
+					showAll
+						? `Show the first ${MAX_NAMES}`
+						: `Show ${pluralize(names.length, 'name')}`,
 					() => {
 						showAll = !showAll;
 					},
@@ -136,12 +168,13 @@ export function namePanel(names, queues) {
 				),
 		},
 		names.length > 0
-			? [
-					nameTable(shown, queues),
-					notes.length > 0 && h('footer', null, notes.join(' ')),
-				]
+			? [nameTable(shown, queues), notes.length > 0 && h('footer', null, notes.join(' '))]
 			: missing
 				? emptyState('notice', missing, historyHint)
-				: emptyState('ready', 'No completed or failed jobs found in this period.', ...notes),
+				: emptyState(
+						'ready',
+						'No completed or failed jobs found in this period.',
+						...notes,
+					),
 	);
 }

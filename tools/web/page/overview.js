@@ -4,11 +4,50 @@ import { noAccessPanel, viewButton } from './actions.js';
 import { queueUrl } from './urls.js';
 import { fetchCached, internalQueues, showsInternalQueues, toggleInternalQueues } from './api.js';
 import { h } from './dom.js';
-import { backlogChart, backlogGrowth, coveredPeriod, loadFlows, loadNameStats, perMinute, rangeName, rangeSwitch, rates, secondsToDrain, throughputChart, timeChart, trimBeforeStartup } from './flow.js';
-import { capitalize, epochSeconds, formatAge, formatDuration, formatRounded, pluralize, sum } from './format.js';
+import {
+	backlogChart,
+	backlogGrowth,
+	coveredPeriod,
+	loadFlows,
+	loadNameStats,
+	perMinute,
+	rangeName,
+	rangeSwitch,
+	rates,
+	secondsToDrain,
+	throughputChart,
+	timeChart,
+	trimBeforeStartup,
+} from './flow.js';
+import {
+	capitalize,
+	epochSeconds,
+	formatAge,
+	formatDuration,
+	formatRounded,
+	pluralize,
+	sum,
+} from './format.js';
 import { secondsBlocked } from './groups.js';
 import { namePanel } from './name-stats.js';
-import { actionColumn, badge, code, emptyState, faint, joinWithDots, nameLabel, orDash, pageHeader, panel, reasonRow, sparkline, stateCount, stateIcon, table, withLimit } from './components.js';
+import {
+	actionColumn,
+	badge,
+	code,
+	emptyState,
+	faint,
+	joinWithDots,
+	nameLabel,
+	orDash,
+	pageHeader,
+	panel,
+	reasonRow,
+	sparkline,
+	stateCount,
+	stateIcon,
+	table,
+	withLimit,
+} from './components.js';
 import { mayBeTruncated, problemBadge, problemList, problemRow } from './problems.js';
 import { pauseButton } from './queue.js';
 
@@ -37,7 +76,7 @@ function problemsPanel(data) {
 			{ class: 'panel' },
 			reasonRow(
 				'completed',
-				`Nothing needs attention${queues.every(q => q.watches) ? '' : ' in other queues'}.`,
+				`Nothing needs attention${queues.every((q) => q.watches) ? '' : ' in other queues'}.`,
 				'No problems were found in the queues that you can monitor.',
 			),
 		);
@@ -62,7 +101,7 @@ function problemsPanel(data) {
 
 // The kinds of jobs that have become slower, those that take most time first.
 function slowdownPanel({ names }) {
-	const slow = names.filter(n => n.slower).slice(0, MAX_PER_KIND);
+	const slow = names.filter((n) => n.slower).slice(0, MAX_PER_KIND);
 	return (
 		slow.length > 0 &&
 		panel(
@@ -70,7 +109,7 @@ function slowdownPanel({ names }) {
 			h(
 				'ol',
 				null,
-				slow.map(n =>
+				slow.map((n) =>
 					problemRow({
 						key: joinWithDots(n.queue, n.key),
 						severity: 'notice',
@@ -93,17 +132,20 @@ function slowdownPanel({ names }) {
 }
 
 const MARKER_LABELS = {
-	dead_jobs: p => `${p.queue} jobs start failing`,
-	silent_worker: p => `${p.key ?? 'a worker'} goes silent`,
-	queue_paused: p => `${p.queue} is paused`,
-	group_blocked: p => `${p.key ?? 'a group'} is blocked`,
+	dead_jobs: (p) => `${p.queue} jobs start failing`,
+	silent_worker: (p) => `${p.key ?? 'a worker'} goes silent`,
+	queue_paused: (p) => `${p.queue} is paused`,
+	group_blocked: (p) => `${p.key ?? 'a group'} is blocked`,
 };
 
 // When the worst problem of some kinds began.
 function problemMarker(problems, kinds) {
 	const p = problems.find(({ kind, began_at }) => began_at && kinds.includes(kind));
 	if (!p) return null;
-	return { time: epochSeconds(p.began_at), text: MARKER_LABELS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
+	return {
+		time: epochSeconds(p.began_at),
+		text: MARKER_LABELS[p.kind](p).replace(/(\S{20})\S+/, '$1…'),
+	};
 }
 
 // Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited
@@ -150,36 +192,36 @@ function oldestJobAge(q, data) {
 
 function queueTable(data) {
 	const { queues, problems, flows, minutes } = data;
-	const problemOf = new Map(problems.toReversed().map(p => [p.queue, p]));
-	const rank = q =>
+	const problemOf = new Map(problems.toReversed().map((p) => [p.queue, p]));
+	const rank = (q) =>
 		problemOf.has(q.queue) ? problems.indexOf(problemOf.get(q.queue)) : problems.length;
 	const countColumn = (state, style) => ({
 		head: [stateIcon(state), capitalize(state)],
 		class: `num ${style}`,
-		cell: q => stateCount(state, q[state]),
+		cell: (q) => stateCount(state, q[state]),
 	});
-	const sparklineCell = (label, tone, values, format) => q => {
+	const sparklineCell = (label, tone, values, format) => (q) => {
 		const f = flows.get(q.queue);
 		return f && sparkline(label, tone, trimBeforeStartup(f, values(f)), format);
 	};
 	return table(
 		'Queues',
 		[
-			{ head: 'Queue', main: true, cell: q => nameLabel(q.queue, queueUrl(q.queue)) },
-			{ head: 'Status', cell: q => queueStatus(q, problemOf.get(q.queue)) },
+			{ head: 'Queue', main: true, cell: (q) => nameLabel(q.queue, queueUrl(q.queue)) },
+			{ head: 'Status', cell: (q) => queueStatus(q, problemOf.get(q.queue)) },
 			countColumn('ready', ''),
 			countColumn('delayed', 'wide'),
 			countColumn('pending', 'wide'),
 			countColumn('suspended', 'wide'),
 			{
 				...countColumn('active', 'limited wide'),
-				cell: q => withLimit(stateCount('active', q.active), q.concurrency),
+				cell: (q) => withLimit(stateCount('active', q.active), q.concurrency),
 			},
 			countColumn('dead', ''),
 			{
 				head: h('span', { title: 'Average over the last minute or two' }, 'Completed/min'),
 				class: 'num wide',
-				cell: q => {
+				cell: (q) => {
 					const rate = perMinute(minutes.get(q.queue), 'completed');
 					return rate ? formatRounded(rate) : faint(formatRounded(rate));
 				},
@@ -192,20 +234,20 @@ function queueTable(data) {
 					'Completed per minute',
 					'completed',
 					// The running step would look like a drop.
-					f => [...rates(f, 'completed').slice(0, -1), null],
+					(f) => [...rates(f, 'completed').slice(0, -1), null],
 					formatRounded,
 				),
 			},
 			{
 				head: 'Backlog',
 				class: 'apart tight optional',
-				cell: sparklineCell('Ready jobs', 'backlog', f => f.ready),
+				cell: sparklineCell('Ready jobs', 'backlog', (f) => f.ready),
 			},
-			{ head: 'Oldest', class: 'num wide', cell: q => oldestJobAge(q, data) },
+			{ head: 'Oldest', class: 'num wide', cell: (q) => oldestJobAge(q, data) },
 			{
 				head: 'Empty in',
 				class: 'num optional',
-				cell: q => {
+				cell: (q) => {
 					const f = minutes.get(q.queue);
 					const left = secondsToDrain(f, q.ready);
 					return orDash(
@@ -214,10 +256,10 @@ function queueTable(data) {
 					);
 				},
 			},
-			actionColumn(q => pauseButton(q, true), 'wide'),
+			actionColumn((q) => pauseButton(q, true), 'wide'),
 		],
 		queues.toSorted((a, b) => rank(a) - rank(b)),
-		q => q.queue,
+		(q) => q.queue,
 	);
 }
 
@@ -227,7 +269,7 @@ function internalQueuesButton() {
 		length > 0 &&
 		viewButton(
 			`${showsInternalQueues ? 'Hide' : 'Show'} ${pluralize(length, 'internal Celery queue')}`,
-			refresh => {
+			(refresh) => {
 				toggleInternalQueues();
 				refresh();
 			},
@@ -259,10 +301,12 @@ export default {
 		const { at, queues, workers, names } = data;
 		const [flow] = data.flows.values();
 		const more = queues[0]?.more;
-		const unwatched = queues.filter(q => !q.watches);
+		const unwatched = queues.filter((q) => !q.watches);
 		const watches = unwatched.length < queues.length;
-		const readable = queues.filter(q => q.reads);
-		const liveWorkers = new Set(workers.filter(w => w.state !== 'silent').map(w => w.worker));
+		const readable = queues.filter((q) => q.reads);
+		const liveWorkers = new Set(
+			workers.filter((w) => w.state !== 'silent').map((w) => w.worker),
+		);
 		return [
 			pageHeader(
 				at,
@@ -271,7 +315,7 @@ export default {
 					pluralize(queues.length, 'queue', more),
 					watches && pluralize(liveWorkers.size, 'worker', workers[0]?.more),
 					pluralize(
-						sum(queues, q => q.active),
+						sum(queues, (q) => q.active),
 						'active job',
 						more,
 					),

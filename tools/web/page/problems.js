@@ -4,7 +4,14 @@ import { queueUrl } from './urls.js';
 import { h } from './dom.js';
 import { fixButton, fixCommand } from './fixes.js';
 import { backlogGrowth } from './flow.js';
-import { epochSeconds, formatAge, formatMinute, formatNumber, pluralize, renderMessage } from './format.js';
+import {
+	epochSeconds,
+	formatAge,
+	formatMinute,
+	formatNumber,
+	pluralize,
+	renderMessage,
+} from './format.js';
 import { badge, buttonGroup, code, joinWithDots } from './components.js';
 
 // For these kinds, began_at is when the oldest job became ready, and not when the cause appeared.
@@ -26,73 +33,82 @@ const DATED_BY_OLDEST_JOB = [
 const PROBLEM_LIMIT = 100;
 
 // Returns true if there may be more problems than these.
-export const mayBeTruncated = problems => problems.length >= PROBLEM_LIMIT;
+export const mayBeTruncated = (problems) => problems.length >= PROBLEM_LIMIT;
 
-const jobCountText = p => pluralize(p.jobs, 'job', p.more_jobs);
-const workerSubject = p => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
-const errorSuffix = p =>
+const jobCountText = (p) => pluralize(p.jobs, 'job', p.more_jobs);
+const workerSubject = (p) => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
+const errorSuffix = (p) =>
 	p.jobs === 1 ? '' : p.error_kind ? ' with similar errors' : ' with various errors';
 
 // A problem without a key sums up the groups that have no row of their own.
-const groupSubject = p =>
+const groupSubject = (p) =>
 	p.key ? `Group ${p.key} in ${p.queue} is` : `More groups in ${p.queue} are`;
 
 // For each kind: the status of a queue that has such a problem, and the title of the problem.
 const PROBLEM_LABELS = {
-	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${jobCountText(p)}`],
+	lost_jobs: ['Jobs lost', (p) => `${p.queue} has lost ${jobCountText(p)}`],
 	damage: ['Damaged', () => 'The jobq tables are damaged'],
 	disabled: ['Disabled', () => 'jobq is disabled'],
 	not_adopted: ['Copy', () => 'This database is a copy'],
 	standby: ['Standby', () => 'This server is a standby'],
-	handlers_stopped: ['Handlers stopped', p => `In-database handlers for ${p.queue} are stopped`],
-	no_executor: ['No executor', p => `No executor is running handlers for ${p.queue}`],
-	unconfirmed_handler: ['Not confirmed', p => `A handler for ${p.queue} is not confirmed`],
-	unusable_handler: ['Handler broken', p => `A handler for ${p.queue} cannot run`],
-	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
-	outbox_refused: ['Jobs rejected', p => `Jobs from outbox ${p.key} were rejected`],
-	locked_jobs: ['Jobs locked', p => `An open transaction is blocking jobs in ${p.queue}`],
+	handlers_stopped: [
+		'Handlers stopped',
+		(p) => `In-database handlers for ${p.queue} are stopped`,
+	],
+	no_executor: ['No executor', (p) => `No executor is running handlers for ${p.queue}`],
+	unconfirmed_handler: ['Not confirmed', (p) => `A handler for ${p.queue} is not confirmed`],
+	unusable_handler: ['Handler broken', (p) => `A handler for ${p.queue} cannot run`],
+	outbox_stalled: ['Outbox stalled', (p) => `Outbox ${p.key} is stalled`],
+	outbox_refused: ['Jobs rejected', (p) => `Jobs from outbox ${p.key} were rejected`],
+	locked_jobs: ['Jobs locked', (p) => `An open transaction is blocking jobs in ${p.queue}`],
 	silent_worker: [
 		'Worker silent',
-		p => `${workerSubject(p)} stopped responding with ${jobCountText(p)} in ${p.queue}`,
+		(p) => `${workerSubject(p)} stopped responding with ${jobCountText(p)} in ${p.queue}`,
 	],
-	read_only: ['Read-only', p => `${p.queue} is stalled because the database is read-only`],
-	no_worker: ['No worker', p => `No worker is processing ${p.queue}`],
+	read_only: ['Read-only', (p) => `${p.queue} is stalled because the database is read-only`],
+	no_worker: ['No worker', (p) => `No worker is processing ${p.queue}`],
 	no_handler: [
 		'No handler',
-		p => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
+		(p) => `No worker on ${p.queue} has a handler for ${p.key ?? 'unnamed jobs'}`,
 	],
-	group_blocked: ['Group blocked', p => `${groupSubject(p)} blocked by a dead job`],
-	hung_job: ['Job hung', p => `A job in ${p.queue} appears hung`],
-	retrying_jobs: ['Retrying', p => `Jobs in ${p.queue} keep failing`],
-	dependency_cycle: ['Jobs stuck', p => `Jobs in ${p.queue} are waiting for each other`],
-	open_batch: ['Batch open', p => `Batch ${p.key} in ${p.queue} was left open`],
-	dead_jobs: ['Dead jobs', p => `${jobCountText(p)} in ${p.queue} failed permanently${errorSuffix(p)}`],
-	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
-	unusable_schedule: ['Schedule broken', p => `Schedule ${p.key} cannot enqueue its jobs`],
-	dead_schedule: ['Run failed', p => `The last run of schedule ${p.key} did not complete`],
-	paused_schedule: ['Schedule paused', p => `Schedule ${p.key} is paused`],
-	failed_schedule: ['Schedule failed', p => `Schedule ${p.key} could not enqueue its job`],
-	late_schedule: ['Schedule late', p => `Schedule ${p.key} is overdue`],
-	missed_schedule: ['Run missed', p => `Schedule ${p.key} has missed a run`],
-	skipped_schedule: ['Run skipped', p => `Schedule ${p.key} has skipped a run`],
-	stuck_jobs: ['Jobs stuck', p => `Jobs in ${p.queue} depend on a job that will not complete`],
-	backlog: ['Behind', p => `${p.queue} is falling behind`],
-	lost_leases: ['Leases expiring', p => `Leases in ${p.queue} keep expiring`],
-	queue_paused: ['Paused', p => `Queue ${p.queue} is paused`],
-	group_paused: ['Group paused', p => `${groupSubject(p)} paused`],
-	cool_down: ['Cooling down', p => `${p.queue} is cooling down`],
-	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
-	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
-	concurrency: ['At limit', p => `All slots in ${p.queue} are in use`],
-	handler_concurrency: ['At limit', p => `Handlers for ${p.queue} are at their concurrency limit`],
+	group_blocked: ['Group blocked', (p) => `${groupSubject(p)} blocked by a dead job`],
+	hung_job: ['Job hung', (p) => `A job in ${p.queue} appears hung`],
+	retrying_jobs: ['Retrying', (p) => `Jobs in ${p.queue} keep failing`],
+	dependency_cycle: ['Jobs stuck', (p) => `Jobs in ${p.queue} are waiting for each other`],
+	open_batch: ['Batch open', (p) => `Batch ${p.key} in ${p.queue} was left open`],
+	dead_jobs: [
+		'Dead jobs',
+		(p) => `${jobCountText(p)} in ${p.queue} failed permanently${errorSuffix(p)}`,
+	],
+	broken_schedule: ['Schedule broken', (p) => `Schedule ${p.key} is broken`],
+	unusable_schedule: ['Schedule broken', (p) => `Schedule ${p.key} cannot enqueue its jobs`],
+	dead_schedule: ['Run failed', (p) => `The last run of schedule ${p.key} did not complete`],
+	paused_schedule: ['Schedule paused', (p) => `Schedule ${p.key} is paused`],
+	failed_schedule: ['Schedule failed', (p) => `Schedule ${p.key} could not enqueue its job`],
+	late_schedule: ['Schedule late', (p) => `Schedule ${p.key} is overdue`],
+	missed_schedule: ['Run missed', (p) => `Schedule ${p.key} has missed a run`],
+	skipped_schedule: ['Run skipped', (p) => `Schedule ${p.key} has skipped a run`],
+	stuck_jobs: ['Jobs stuck', (p) => `Jobs in ${p.queue} depend on a job that will not complete`],
+	backlog: ['Behind', (p) => `${p.queue} is falling behind`],
+	lost_leases: ['Leases expiring', (p) => `Leases in ${p.queue} keep expiring`],
+	queue_paused: ['Paused', (p) => `Queue ${p.queue} is paused`],
+	group_paused: ['Group paused', (p) => `${groupSubject(p)} paused`],
+	cool_down: ['Cooling down', (p) => `${p.queue} is cooling down`],
+	group_cool_down: ['Group cooling down', (p) => `Group ${p.key} in ${p.queue} is cooling down`],
+	rate_limit: ['At rate limit', (p) => `${p.queue} is at its rate limit`],
+	concurrency: ['At limit', (p) => `All slots in ${p.queue} are in use`],
+	handler_concurrency: [
+		'At limit',
+		(p) => `Handlers for ${p.queue} are at their concurrency limit`,
+	],
 	max_queues: ['Many queues', () => 'The server is running out of queue slots'],
 	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
-	dead_rows: ['Vacuum behind', p => `Vacuum is falling behind on ${p.key}`],
-	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
+	dead_rows: ['Vacuum behind', (p) => `Vacuum is falling behind on ${p.key}`],
+	bloated_index: ['Index bloated', (p) => `Index ${p.key} is bloated`],
 };
 
 // A problem has a summary if the role may not read its details.
-export const problemTitle = p =>
+export const problemTitle = (p) =>
 	p.summary ? `${p.queue}: ${p.summary}` : (PROBLEM_LABELS[p.kind]?.[1](p) ?? p.kind);
 
 // Summaries have no key, so only their position tells them apart.
@@ -111,7 +127,7 @@ export function problemDetail(p, workers = []) {
 	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
 	switch (p.kind) {
 		case 'silent_worker': {
-			const idle = workers.find(w => w.queue === p.queue && w.state === 'idle');
+			const idle = workers.find((w) => w.queue === p.queue && w.state === 'idle');
 			return [
 				`Its last heartbeat was at ${formatMinute(p.began_at)}. `,
 				idle && [h('a', { href: '#workers' }, idle.worker), ' is idle and can take over.'],
@@ -157,7 +173,8 @@ export function problemDetail(p, workers = []) {
 
 function problemImpact(p, flow) {
 	const growthPerMinute = Math.round(backlogGrowth(flow));
-	const affectsWholeQueue = !['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
+	const affectsWholeQueue =
+		!['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
 	if (!p.waiting && !p.jobs)
 		return p.queue && h('small', null, h('a', { href: queueUrl(p.queue) }, p.queue));
 	const jobs = p.waiting ? pluralize(p.waiting, 'job', p.more_waiting) : jobCountText(p);
@@ -173,7 +190,10 @@ function problemImpact(p, flow) {
 				? 'blocked by dead jobs'
 				: [
 						p.queue && h('a', { href: queueUrl(p.queue) }, p.queue),
-						p.waiting && affectsWholeQueue && growthPerMinute > 0 && `, about ${formatNumber(growthPerMinute)} more/min`,
+						p.waiting &&
+							affectsWholeQueue &&
+							growthPerMinute > 0 &&
+							`, about ${formatNumber(growthPerMinute)} more/min`,
 					],
 		),
 	];

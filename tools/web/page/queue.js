@@ -5,12 +5,47 @@ import { parseQuery } from './urls.js';
 import { fetchCached, fetchRows, lacksAccess } from './api.js';
 import { h } from './dom.js';
 import { CONFIRMATION_TEXT, enqueuedMessage, fixButton } from './fixes.js';
-import { backlogGrowth, loadFlows, loadNameStats, rangeSwitch, secondsToDrain, throughputChart, timeChart } from './flow.js';
-import { formatAge, formatAgo, formatDuration, formatList, formatNumber, formatPercent, formatRounded, pluralize, rateSuffix, renderMessage, sum } from './format.js';
-import { busiestGroupsPanel, loadBusiestGroups, retainsStatsWindow, secondsBlocked, STATS_WINDOW_SECONDS } from './groups.js';
+import {
+	backlogGrowth,
+	loadFlows,
+	loadNameStats,
+	rangeSwitch,
+	secondsToDrain,
+	throughputChart,
+	timeChart,
+} from './flow.js';
+import {
+	formatAge,
+	formatAgo,
+	formatDuration,
+	formatList,
+	formatNumber,
+	formatPercent,
+	formatRounded,
+	pluralize,
+	rateSuffix,
+	renderMessage,
+	sum,
+} from './format.js';
+import {
+	busiestGroupsPanel,
+	loadBusiestGroups,
+	retainsStatsWindow,
+	secondsBlocked,
+	STATS_WINDOW_SECONDS,
+} from './groups.js';
 import { jobList, loadJobs } from './jobs.js';
 import { namePanel } from './name-stats.js';
-import { breadcrumb, buttonGroup, joinWithDots, meter, pageHeader, reasonRow, segmentedMeter, tile } from './components.js';
+import {
+	breadcrumb,
+	buttonGroup,
+	joinWithDots,
+	meter,
+	pageHeader,
+	reasonRow,
+	segmentedMeter,
+	tile,
+} from './components.js';
 import { problemDetail, problemTitle } from './problems.js';
 
 // In a table, the button is only an icon, and asks for no reason.
@@ -34,9 +69,7 @@ export function pauseButton({ queue, paused }, iconOnly) {
 			about:
 				'No jobs will start until you resume the queue. Active jobs will finish, ' +
 				'and you can still enqueue new ones.',
-			inputs: [
-				{ label: 'Reason', hint: 'optional, shown to other users', name: 'reason' },
-			],
+			inputs: [{ label: 'Reason', hint: 'optional, shown to other users', name: 'reason' }],
 		}),
 	});
 }
@@ -48,7 +81,7 @@ function enqueueButton({ queue }) {
 		queue,
 		icon: 'plus',
 		prompt: `Enqueue a job in ${queue}`,
-		done: id => {
+		done: (id) => {
 			location.hash = `#job/${id}`;
 			return enqueuedMessage(id);
 		},
@@ -132,7 +165,7 @@ function purgeButton(q, state) {
 			prompt: `Delete ${jobs} from ${q.queue}?`,
 			about: `Filters are ignored. ${CONFIRMATION_TEXT.delete}`,
 			confirmLabel: `Delete ${jobs}`,
-			done: n => `Deleted ${pluralize(n, 'job')}.`,
+			done: (n) => `Deleted ${pluralize(n, 'job')}.`,
 		})
 	);
 }
@@ -140,11 +173,11 @@ function purgeButton(q, state) {
 // Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
 // limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
-	const queueProblems = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
+	const queueProblems = problems.filter((p) => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
-		r => !queueProblems.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
+		(r) => !queueProblems.some((p) => p.kind === r.kind || p.kind === 'silent_worker'),
 	);
-	const full = groups.filter(g => g.state === 'full' && g.ready > 0);
+	const full = groups.filter((g) => g.state === 'full' && g.ready > 0);
 	const rows = [
 		...queueProblems.map((p, i) =>
 			reasonRow(
@@ -154,14 +187,23 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 				fixButton(p, i === 0 ? 'primary' : ''),
 			),
 		),
-		...others.map(r =>
-			reasonRow('notice', renderMessage(r.message), null, fixButton({ ...r, queue: q.queue })),
+		...others.map((r) =>
+			reasonRow(
+				'notice',
+				renderMessage(r.message),
+				null,
+				fixButton({ ...r, queue: q.queue }),
+			),
 		),
 	];
 	if (full.length > 0 && others.length === 0) {
 		const [verb, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
-		const held = pluralize(sum(full, g => g.ready), 'job', moreGroups);
-		const keys = formatList(full.map(g => g.group_key));
+		const held = pluralize(
+			sum(full, (g) => g.ready),
+			'job',
+			moreGroups,
+		);
+		const keys = formatList(full.map((g) => g.group_key));
 		rows.unshift(
 			reasonRow(
 				'notice',
@@ -176,13 +218,16 @@ function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, work
 		? rows
 		: reasonRow(
 				'completed',
-				q.ready > 0 ? 'No limit is holding back ready jobs.' : 'No jobs are waiting for a worker.',
+				q.ready > 0
+					? 'No limit is holding back ready jobs.'
+					: 'No jobs are waiting for a worker.',
 				q.ready > 0 && 'They will start as workers become available.',
 			);
 }
 
 function concurrencyTile(q, workers) {
-	const slots = q.concurrency ?? (workers.every(w => w.slots) ? sum(workers, w => w.slots) : 0);
+	const slots =
+		q.concurrency ?? (workers.every((w) => w.slots) ? sum(workers, (w) => w.slots) : 0);
 	return slots > 0
 		? tile(
 				'Concurrency',
@@ -199,7 +244,8 @@ function rateTile(q, recentStats) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers claim them');
 	const [limit, unit] = [formatNumber(q.rate_limit), `cost units${rateSuffix(q.rate_seconds)}`];
-	const utilization = (recentStats[0]?.all_costs ?? 0) / STATS_WINDOW_SECONDS / (q.rate_limit / q.rate_seconds);
+	const utilization =
+		(recentStats[0]?.all_costs ?? 0) / STATS_WINDOW_SECONDS / (q.rate_limit / q.rate_seconds);
 	return q.reads && retainsStatsWindow(q) && q.rate_seconds <= STATS_WINDOW_SECONDS
 		? tile(
 				'Rate limit',
@@ -212,7 +258,7 @@ function rateTile(q, recentStats) {
 }
 
 function groupTile({ groups, moreGroups, groupsAge }) {
-	const full = groups.filter(g => g.state === 'full').length;
+	const full = groups.filter((g) => g.state === 'full').length;
 	return tile(
 		'Limit per group',
 		formatNumber(full),
@@ -236,7 +282,10 @@ function workerTile(q, all, liveWorkers) {
 
 function backlogTile(q, f, held) {
 	const left = secondsToDrain(f, q.ready);
-	const more = q.ready > 0 && backlogGrowth(f) > 0 && `Growing by about ${formatRounded(backlogGrowth(f))} per minute`;
+	const more =
+		q.ready > 0 &&
+		backlogGrowth(f) > 0 &&
+		`Growing by about ${formatRounded(backlogGrowth(f))} per minute`;
 	return tile(
 		'Backlog',
 		formatNumber(q.ready),
@@ -251,7 +300,7 @@ export default {
 	title: 'Queue',
 	menu: 'overview',
 	// Another state or page of the same queue keeps the place on the screen.
-	place: queue => queue,
+	place: (queue) => queue,
 	async load(queue, state, query) {
 		const reads = !lacksAccess(queue, 'reads');
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
@@ -273,9 +322,9 @@ export default {
 	},
 	draw(data, queue, state, query) {
 		const { at, queues, workers, flows, minutes, names, recentStats } = data;
-		const q = queues.find(one => one.queue === queue);
+		const q = queues.find((one) => one.queue === queue);
 		const f = flows.get(queue);
-		const liveWorkers = workers.filter(w => w.state !== 'silent');
+		const liveWorkers = workers.filter((w) => w.state !== 'silent');
 		const heading = [breadcrumb('Queues', '#overview'), queue];
 		if (!q)
 			return [

@@ -6,8 +6,34 @@ import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
 import { fetchRows } from './api.js';
 import { h } from './dom.js';
 import { runScheduleOptions, scheduleResumedMessage } from './fixes.js';
-import { capitalize, epochSeconds, formatDuration, pluralize, relativeTime, timeElement } from './format.js';
-import { actionColumn, badge, breadcrumb, code, emptyState, faint, field, jobLink, jobName, joinWithDots, mobileOnly, nameLabel, orDash, pageHeader, panel, stateIcon, stateLabel, table } from './components.js';
+import {
+	capitalize,
+	epochSeconds,
+	formatDuration,
+	pluralize,
+	relativeTime,
+	timeElement,
+} from './format.js';
+import {
+	actionColumn,
+	badge,
+	breadcrumb,
+	code,
+	emptyState,
+	faint,
+	field,
+	jobLink,
+	jobName,
+	joinWithDots,
+	mobileOnly,
+	nameLabel,
+	orDash,
+	pageHeader,
+	panel,
+	stateIcon,
+	stateLabel,
+	table,
+} from './components.js';
 import { problemList } from './problems.js';
 
 const PAGE_SIZE = 100; // the schedules statement returns one more row if there is another page
@@ -28,7 +54,8 @@ const OUTCOMES = {
 const runOutcome = ({ outcome, job_state }) =>
 	OUTCOMES[outcome] ?? (job_state ? [job_state, capitalize(job_state)] : ['ready', 'Enqueued']);
 
-const isUnsuccessful = run => ['critical', 'warning', 'dead', 'expired'].includes(runOutcome(run)[0]);
+const isUnsuccessful = (run) =>
+	['critical', 'warning', 'dead', 'expired'].includes(runOutcome(run)[0]);
 
 function runBadge(run) {
 	const shown = (isUnsuccessful(run) ? badge : stateLabel)(...runOutcome(run));
@@ -58,7 +85,11 @@ function scheduleButtons(s) {
 					call: 'resume_schedule',
 					done: scheduleResumedMessage(s.name),
 				})
-			: actionButton('Pause', { ...action, call: 'pause_schedule', done: `${s.name} is paused.` }),
+			: actionButton('Pause', {
+					...action,
+					call: 'pause_schedule',
+					done: `${s.name} is paused.`,
+				}),
 	];
 }
 
@@ -78,44 +109,47 @@ function scheduleTable(schedules, at) {
 			{
 				head: 'Schedule',
 				main: true,
-				cell: s => [
+				cell: (s) => [
 					jobName(s.name, `#schedules/${encodeURIComponent(s.name)}`),
 					mobileOnly('next: ', nextRunCell(s, at)),
 				],
 			},
 			{
 				head: 'Last run',
-				cell: s =>
+				cell: (s) =>
 					s.runs
-						? [runBadge(s.runs.at(-1)), mobileOnly(relativeTime(s.runs.at(-1).scheduled_at, at))]
+						? [
+								runBadge(s.runs.at(-1)),
+								mobileOnly(relativeTime(s.runs.at(-1).scheduled_at, at)),
+							]
 						: faint('none yet'),
 			},
 			{
 				head: 'When',
 				class: 'wide',
-				cell: s => orDash(relativeTime(s.runs?.at(-1).scheduled_at, at)),
+				cell: (s) => orDash(relativeTime(s.runs?.at(-1).scheduled_at, at)),
 			},
-			schedules.some(s => s.error) && {
+			schedules.some((s) => s.error) && {
 				head: 'Error',
 				class: 'clip less optional',
-				cell: s => code(s.error),
+				cell: (s) => code(s.error),
 			},
 			{ head: 'Latest runs', class: 'wide', cell: lastRuns },
-			{ head: 'Next run', class: 'wide', cell: s => nextRunCell(s, at) },
+			{ head: 'Next run', class: 'wide', cell: (s) => nextRunCell(s, at) },
 			{
 				head: 'Expression',
 				class: 'optional',
-				cell: s => [nameLabel(s.cron, null, 'mono'), faint(' · ', s.timezone)],
+				cell: (s) => [nameLabel(s.cron, null, 'mono'), faint(' · ', s.timezone)],
 			},
 			{
 				head: 'Queue',
 				class: 'wide',
-				cell: s => nameLabel(s.queue, queueUrl(s.queue), 'link'),
+				cell: (s) => nameLabel(s.queue, queueUrl(s.queue), 'link'),
 			},
 			actionColumn(scheduleButtons, 'stacked'),
 		],
 		schedules,
-		s => s.name,
+		(s) => s.name,
 	);
 }
 
@@ -123,23 +157,29 @@ function runTable(runs) {
 	return table(
 		'Past runs',
 		[
-			{ head: 'Due', main: true, cell: r => timeElement(r.scheduled_at) },
+			{ head: 'Due', main: true, cell: (r) => timeElement(r.scheduled_at) },
 			{ head: 'Result', cell: runBadge },
-			{ head: 'Job', class: 'wide', cell: r => orDash(r.id && jobLink(r.id)) },
+			{ head: 'Job', class: 'wide', cell: (r) => orDash(r.id && jobLink(r.id)) },
 			{
 				head: 'Run time',
 				class: 'num wide',
-				cell: r =>
+				cell: (r) =>
 					orDash(
 						r.started_at &&
 							r.finished_at &&
-							formatDuration(epochSeconds(r.finished_at) - epochSeconds(r.started_at)),
+							formatDuration(
+								epochSeconds(r.finished_at) - epochSeconds(r.started_at),
+							),
 					),
 			},
-			{ head: 'Detail', class: 'apart clip most wide', cell: r => code(r.error) ?? r.detail },
+			{
+				head: 'Detail',
+				class: 'apart clip most wide',
+				cell: (r) => code(r.error) ?? r.detail,
+			},
 		],
 		runs,
-		r => r.scheduled_at,
+		(r) => r.scheduled_at,
 	);
 }
 
@@ -160,7 +200,7 @@ function pageLinks(values, nextAfter) {
 // With several pages, a failing schedule may not be on the current one.
 function problemPanel(data, queue) {
 	const problems = data.problems.filter(
-		p =>
+		(p) =>
 			p.kind.endsWith('_schedule') &&
 			p.severity !== 'notice' &&
 			p.queue === (queue ?? p.queue),
@@ -206,7 +246,7 @@ export default {
 		const { at, rows, nextAfter, runs, queues } = data;
 		const values = parseQuery(query);
 		const paged = Boolean(nextAfter || values.start_after);
-		const unsuccessful = rows.filter(s => s.runs && isUnsuccessful(s.runs.at(-1)));
+		const unsuccessful = rows.filter((s) => s.runs && isUnsuccessful(s.runs.at(-1)));
 		return [
 			chosen
 				? pageHeader(at, [breadcrumb('Schedules', '#schedules'), chosen])
@@ -215,7 +255,8 @@ export default {
 						'Schedules',
 						joinWithDots(
 							pluralize(rows.length, 'schedule') + (paged ? ' on this page' : ''),
-							unsuccessful.length > 0 && `${unsuccessful.length} with an unsuccessful last run`,
+							unsuccessful.length > 0 &&
+								`${unsuccessful.length} with an unsuccessful last run`,
 						),
 					),
 			paged && problemPanel(data, values.queue),
@@ -225,7 +266,7 @@ export default {
 				!chosen &&
 					queueFilterForm(
 						LIST_PATH,
-						queues.filter(q => q.reads),
+						queues.filter((q) => q.reads),
 						values.queue,
 						field('Name contains', { name: 'contains', value: values.contains }),
 					),
@@ -238,7 +279,9 @@ export default {
 				rows.length > 0 &&
 				panel(
 					{ heading: 'Past runs', about: 'up to 100, newest first' },
-					runs.length > 0 ? runTable(runs) : emptyState('delayed', 'This schedule has not run yet.'),
+					runs.length > 0
+						? runTable(runs)
+						: emptyState('delayed', 'This schedule has not run yet.'),
 				),
 		];
 	},

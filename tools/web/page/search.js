@@ -42,11 +42,7 @@ function resultLink(found) {
 		case 'schedule':
 			return jobName(found.key, `#schedules/${encodeURIComponent(found.key)}`, 'link');
 		case 'name':
-			return jobName(
-				found.key,
-				queueUrl(found.queue, 'all', { name: found.key }),
-				'link',
-			);
+			return jobName(found.key, queueUrl(found.queue, 'all', { name: found.key }), 'link');
 		default:
 			return nameLabel(found.key ?? found.id, `#job/${found.id}`, 'link');
 	}
@@ -55,9 +51,9 @@ function resultLink(found) {
 // A search has the list_jobs arguments that it began with, those of the calls that are left, the
 // jobs that it has found, and the queues for which a call has failed.
 async function beginSearch(word) {
-	const queues = (await fetchRows('queues')).rows.filter(q => q.reads);
+	const queues = (await fetchRows('queues')).rows.filter((q) => q.reads);
 	const filters = [session.payloads && payloadFilter(word), { name: word }].filter(Boolean);
-	const all = filters.flatMap(filter =>
+	const all = filters.flatMap((filter) =>
 		queues.map(({ queue }) => ({ queue, state: 'all', ...filter })),
 	);
 	return { all, left: [...all], jobs: new Map(), failed: new Map() };
@@ -71,7 +67,7 @@ async function searchRound(search) {
 		try {
 			const { rows } = await fetchRows('list_jobs', values);
 			const start_after = rows.at(-1)?.next;
-			for (const job of rows.filter(row => row.id)) search.jobs.set(job.id, job);
+			for (const job of rows.filter((row) => row.id)) search.jobs.set(job.id, job);
 			if (start_after) search.left.push({ ...values, start_after });
 		} catch (error) {
 			if (!error.status || error.status === 401) throw error;
@@ -84,7 +80,9 @@ async function searchRound(search) {
 // The number of results, which is a lower bound if there is more to search, or if a list of names
 // or keys was cut off.
 function resultCount(rows, { left, jobs, failed }) {
-	const truncated = rows.some(({ kind }) => rows.filter(r => r.kind === kind).length >= MAX_PER_KIND);
+	const truncated = rows.some(
+		({ kind }) => rows.filter((r) => r.kind === kind).length >= MAX_PER_KIND,
+	);
 	const found = rows.length + jobs.size;
 	const partial = truncated || left.length + failed.size > 0;
 	return partial ? `${formatNumber(found)}+ results` : pluralize(found, 'result');
@@ -94,12 +92,12 @@ function jobPanel(search, at, word) {
 	const { all, left, jobs, failed } = search;
 	const about = `${session.payloads ? `whose ${describePayloadFilter(word)}, or ` : ''}named “${word}”`;
 	const selection = {
-		queues: all.map(values => values.queue),
+		queues: all.map((values) => values.queue),
 		description: `jobs in any queue ${about}`,
 		pages: () => matchingJobs(all),
 	};
-	const queues = formatList([...new Set(left.map(values => values.queue))]);
-	const continueSearch = refresh => {
+	const queues = formatList([...new Set(left.map((values) => values.queue))]);
+	const continueSearch = (refresh) => {
 		searchToResume = search;
 		search.busy = true;
 		refresh();
@@ -125,7 +123,9 @@ function jobPanel(search, at, word) {
 				'footer',
 				null,
 				h('p', null, `There are more jobs to search in ${queues}.`),
-				search.busy ? ' Searching…' : viewButton('Continue searching', continueSearch, 'push'),
+				search.busy
+					? ' Searching…'
+					: viewButton('Continue searching', continueSearch, 'push'),
 			),
 	);
 }
@@ -145,7 +145,7 @@ export default {
 		session.payloads && syntaxHelp(),
 		noAccessPanel(
 			'jobs and groups',
-			queues.filter(q => !q.reads),
+			queues.filter((q) => !q.reads),
 		),
 		rows.length > 0 &&
 			panel(
@@ -154,11 +154,11 @@ export default {
 					'Search results',
 					[
 						{ head: 'Name', main: true, cell: resultLink },
-						{ head: 'Kind', cell: found => KIND_LABELS[found.kind] ?? found.kind },
-						{ head: 'Queue', cell: found => nameLabel(found.queue) },
+						{ head: 'Kind', cell: (found) => KIND_LABELS[found.kind] ?? found.kind },
+						{ head: 'Queue', cell: (found) => nameLabel(found.queue) },
 					],
 					rows,
-					found => JSON.stringify(found),
+					(found) => JSON.stringify(found),
 				),
 			),
 		jobPanel(search, at, word),

@@ -15,12 +15,14 @@ const SECRET_KEY_PATTERNS = [
 ];
 
 // A key that ends in one of these words only says something about a secret, as token_count does.
-const METADATA_SUFFIX = / (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
+const METADATA_SUFFIX =
+	/ (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
 
 const HAS_SECRET = new RegExp(`\\b(${SECRET_KEY_PATTERNS.join('|')})s?\\b`);
 
 // Turns X-API-Key, xAPIKey and x_api_key2 into "x api key".
-const keyToWords = key => (key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
+const keyToWords = (key) =>
+	(key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
 
 // A small number of "tokens" is a count.
 const isSecret = (words, value = '') =>
@@ -41,7 +43,7 @@ const VALUE = new RegExp(
 		/\[[^\]]*\]?|\{[^}]*\}?|\w*\([^)]*\)?/,
 		/(?:(?:Api-?Key|Basic|Bearer|Bot|JWT|Negotiate|Token) )?(?:[^\s"'&,;)}]|; (?=[\w-]+=))+/,
 	]
-		.map(form => form.source)
+		.map((form) => form.source)
 		.join('|'),
 	'imy',
 );

@@ -3,10 +3,32 @@
 
 import { countUnfinishedChildren, hasMoreChildren, MAX_CHILDREN } from './children.js';
 import { h } from './dom.js';
-import { epochSeconds, formatCapped, formatElapsed, formatMinute, formatNumber, formatTime, formatTimestamp, pluralize, sum, timeOfDay } from './format.js';
-import { emptyState, faint, icon, jobLink, jobName, panel, screenReaderOnly, stateIcon } from './components.js';
+import {
+	epochSeconds,
+	formatCapped,
+	formatElapsed,
+	formatMinute,
+	formatNumber,
+	formatTime,
+	formatTimestamp,
+	pluralize,
+	sum,
+	timeOfDay,
+} from './format.js';
+import {
+	emptyState,
+	faint,
+	icon,
+	jobLink,
+	jobName,
+	panel,
+	screenReaderOnly,
+	stateIcon,
+} from './components.js';
 
-const TICK_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
+const TICK_SECONDS = [
+	1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400,
+];
 export const MAX_TIMELINE_ENTRIES = 200; // of the statement timeline
 const MAX_DEAD_CHILDREN = 5;
 
@@ -14,18 +36,19 @@ const MAX_DEAD_CHILDREN = 5;
 function makeAxis(start, end, ended) {
 	const width = Math.max(end - start, 0.001);
 	const step =
-		TICK_SECONDS.find(s => width / s <= (s < 60 ? 6 : 9)) ?? 86400 * Math.ceil(width / 86400 / 7);
-	const x = time => 1 + 96.5 * Math.min(Math.max((time - start) / width, 0), 1);
+		TICK_SECONDS.find((s) => width / s <= (s < 60 ? 6 : 9)) ??
+		86400 * Math.ceil(width / 86400 / 7);
+	const x = (time) => 1 + 96.5 * Math.min(Math.max((time - start) / width, 0), 1);
 	const first = Math.ceil(start / step) * step;
 	const ticks = Array.from({ length: 10 }, (_, i) => first + i * step).filter(
-		time => x(time) < 90,
+		(time) => x(time) < 90,
 	);
-	const label = time =>
+	const label = (time) =>
 		step >= 86400
 			? formatTimestamp(time * 1000).slice(5, 10)
 			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
 	// A phone has room for every other label, and for none beside that of the end.
-	const onPhone = i => i % 2 === 1 && x(ticks[i]) < 82;
+	const onPhone = (i) => i % 2 === 1 && x(ticks[i]) < 82;
 	return { x, end, ticks, label, onPhone, ended };
 }
 
@@ -75,23 +98,23 @@ function row(axis, { level = 0, label, state, from, to, tall }, ...marks) {
 		h(
 			'svg',
 			{ class: `track ${tall ? 'tall' : ''}` },
-			axis.ticks.map(time => line('rule', time)),
+			axis.ticks.map((time) => line('rule', time)),
 			line(axis.ended ? 'rule' : 'now', axis.end),
 			marks,
 		),
 	);
 }
 
-const firstLine = text => text?.split('\n')[0];
+const firstLine = (text) => text?.split('\n')[0];
 
 // The times within an attempt in which no worker had the job.
 function waitIntervals(attempt, parts, job, childSpan) {
-	const own = parts.filter(part => part.kind !== 'attempt' && part.attempt === attempt.attempt);
+	const own = parts.filter((part) => part.kind !== 'attempt' && part.attempt === attempt.attempt);
 	const pauses = own
-		.filter(part => part.kind === 'wait' && part.to > part.from)
+		.filter((part) => part.kind === 'wait' && part.to > part.from)
 		.map(({ from, to }) => ({ from, to, tone: 'suspended', text: 'suspended' }));
 	const runs = [
-		...own.filter(part => part.kind === 'step').map(part => part.from),
+		...own.filter((part) => part.kind === 'step').map((part) => part.from),
 		epochSeconds(job.started_at),
 	];
 	// A run that began after the children had ended shows that the job has waited for them.
@@ -99,7 +122,7 @@ function waitIntervals(attempt, parts, job, childSpan) {
 		childSpan &&
 		!hasMoreChildren(childSpan.children) &&
 		childSpan.from >= attempt.from &&
-		runs.find(time => time >= childSpan.to && time <= attempt.to);
+		runs.find((time) => time >= childSpan.to && time <= attempt.to);
 	if (resumed)
 		pauses.push({
 			from: childSpan.from,
@@ -107,8 +130,12 @@ function waitIntervals(attempt, parts, job, childSpan) {
 			tone: 'suspended',
 			text: 'waited for child jobs',
 		});
-	if (!attempt.finished_at && attempt.state !== 'active' && own.every(part => part.finished_at)) {
-		const from = Math.max(attempt.from, ...own.map(part => part.to));
+	if (
+		!attempt.finished_at &&
+		attempt.state !== 'active' &&
+		own.every((part) => part.finished_at)
+	) {
+		const from = Math.max(attempt.from, ...own.map((part) => part.to));
 		pauses.push({
 			from,
 			to: attempt.to,
@@ -123,7 +150,7 @@ function attemptRow(axis, attempt, parts, job, childSpan) {
 	const { from, to, state } = attempt;
 	const failed = state === 'failed';
 	const next =
-		parts.find(part => part.kind === 'attempt' && part.attempt > attempt.attempt)?.from ??
+		parts.find((part) => part.kind === 'attempt' && part.attempt > attempt.attempt)?.from ??
 		(job.finished_at ? to : axis.end);
 	const tone = failed
 		? next === to && job.state === 'dead'
@@ -142,7 +169,7 @@ function attemptRow(axis, attempt, parts, job, childSpan) {
 		{ label, state, from, to },
 		failed && next > to && bar(axis, 'wait delayed', to, next),
 		bar(axis, `run ${tone}`, from, to),
-		waitIntervals(attempt, parts, job, childSpan).map(pause =>
+		waitIntervals(attempt, parts, job, childSpan).map((pause) =>
 			bar(axis, `wait ${pause.tone}`, pause.from, pause.to, pause.text),
 		),
 		failed &&
@@ -180,9 +207,9 @@ function stepOrWaitRow(axis, { kind, name, state, from, to, finished_at, result 
 
 // When the children were enqueued, and when the last of them has ended. Null if this is not known.
 function childJobSpan(children, now) {
-	const created = children.filter(c => c.enqueued_at).map(c => epochSeconds(c.enqueued_at));
+	const created = children.filter((c) => c.enqueued_at).map((c) => epochSeconds(c.enqueued_at));
 	const live = countUnfinishedChildren(children) > 0;
-	const ends = children.filter(c => c.finished_at).map(c => c.finished_at);
+	const ends = children.filter((c) => c.finished_at).map((c) => c.finished_at);
 	return created.length > 0
 		? {
 				from: Math.min(...created),
@@ -225,22 +252,34 @@ function childHistogram(axis, { from, to, children }) {
 
 function childRows(axis, childSpan) {
 	const { children, from, to, live } = childSpan;
-	const names = [...new Set(children.map(c => c.name))];
+	const names = [...new Set(children.map((c) => c.name))];
 	const dead = children
-		.flatMap(c => c.dead ?? [])
-		.filter(child => child.failures.length > 0)
+		.flatMap((c) => c.dead ?? [])
+		.filter((child) => child.failures.length > 0)
 		.slice(0, MAX_DEAD_CHILDREN);
 	const state = live ? 'active' : dead.length > 0 ? 'dead' : 'completed';
 	const label = [
 		stateIcon(state),
 		jobName((names.length === 1 && names[0]) || 'Child jobs'),
-		faint(`× ${formatCapped(sum(children, c => c.jobs), hasMoreChildren(children))}`),
+		faint(
+			`× ${formatCapped(
+				sum(children, (c) => c.jobs),
+				hasMoreChildren(children),
+			)}`,
+		),
 	];
 	return [
-		row(axis, { level: 1, label, state, from, to, tall: true }, childHistogram(axis, childSpan)),
-		dead.map(child => {
+		row(
+			axis,
+			{ level: 1, label, state, from, to, tall: true },
+			childHistogram(axis, childSpan),
+		),
+		dead.map((child) => {
 			const ends = child.failures.map(epochSeconds);
-			const [first, last] = [epochSeconds(child.started_at ?? child.failures[0]), ends.at(-1)];
+			const [first, last] = [
+				epochSeconds(child.started_at ?? child.failures[0]),
+				ends.at(-1),
+			];
 			return row(
 				axis,
 				{
@@ -257,7 +296,7 @@ function childRows(axis, childSpan) {
 					y1: 15,
 					y2: 15,
 				}),
-				ends.map(time =>
+				ends.map((time) =>
 					bar(axis, `run ${time === last ? 'dead' : 'warning'}`, time, time),
 				),
 				annotation(axis, first, last, child.error ? `dead: ${child.error}` : 'dead'),
@@ -268,7 +307,7 @@ function childRows(axis, childSpan) {
 
 export function timelinePanel(job, { at, timeline, children }) {
 	const end = epochSeconds(job.finished_at ?? at);
-	const parts = timeline.map(part => ({
+	const parts = timeline.map((part) => ({
 		...part,
 		from: epochSeconds(part.started_at ?? part.finished_at),
 		to: part.finished_at ? epochSeconds(part.finished_at) : end,
@@ -285,23 +324,25 @@ export function timelinePanel(job, { at, timeline, children }) {
 			),
 		);
 	const created = job.enqueued_at ? epochSeconds(job.enqueued_at) : Infinity;
-	const began = Math.min(childSpan?.from ?? end, ...parts.map(part => part.from));
+	const began = Math.min(childSpan?.from ?? end, ...parts.map((part) => part.from));
 	// A long wait before the first start would leave no room for the rest.
 	const axis = makeAxis(
 		began - created > end - began ? began : Math.min(created, began),
 		end,
 		Boolean(job.finished_at),
 	);
-	const rows = parts.map(part =>
-		part.kind === 'attempt' ? attemptRow(axis, part, parts, job, childSpan) : stepOrWaitRow(axis, part),
+	const rows = parts.map((part) =>
+		part.kind === 'attempt'
+			? attemptRow(axis, part, parts, job, childSpan)
+			: stepOrWaitRow(axis, part),
 	);
 	if (childSpan)
 		rows.splice(
-			parts.findLastIndex(part => part.from <= childSpan.from) + 1,
+			parts.findLastIndex((part) => part.from <= childSpan.from) + 1,
 			0,
 			childRows(axis, childSpan),
 		);
-	const dead = sum(children, c => (c.state === 'dead' ? c.jobs : 0));
+	const dead = sum(children, (c) => (c.state === 'dead' ? c.jobs : 0));
 	const extent = job.finished_at
 		? `from enqueue until it finished at ${formatMinute(job.finished_at)}`
 		: 'since it was enqueued';
@@ -310,9 +351,15 @@ export function timelinePanel(job, { at, timeline, children }) {
 			heading: 'Timeline',
 			about:
 				(job.enqueued_at ? `${formatElapsed(end - created)} ${extent}` : '') +
-				(parts.length === MAX_TIMELINE_ENTRIES ? `, the last ${pluralize(MAX_TIMELINE_ENTRIES, 'event')}` : '') +
-				(hasMoreChildren(children) ? `, the first ${formatNumber(MAX_CHILDREN)} child jobs` : '') +
-				(dead > MAX_DEAD_CHILDREN ? `, up to ${MAX_DEAD_CHILDREN} of the dead child jobs` : ''),
+				(parts.length === MAX_TIMELINE_ENTRIES
+					? `, the last ${pluralize(MAX_TIMELINE_ENTRIES, 'event')}`
+					: '') +
+				(hasMoreChildren(children)
+					? `, the first ${formatNumber(MAX_CHILDREN)} child jobs`
+					: '') +
+				(dead > MAX_DEAD_CHILDREN
+					? `, up to ${MAX_DEAD_CHILDREN} of the dead child jobs`
+					: ''),
 			aside: h('p', { class: 'push' }, 'Solid: running. Outlined: waiting.'),
 		},
 		h(

@@ -2,9 +2,10 @@
 
 import { h } from './dom.js';
 
-const toQuery = values => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+const toQuery = (values) =>
+	new URLSearchParams(Object.entries(values).filter(([, value]) => value));
 
-export const parseQuery = query => Object.fromEntries(new URLSearchParams(query));
+export const parseQuery = (query) => Object.fromEntries(new URLSearchParams(query));
 
 // Without a state, the screen of a queue chooses one.
 export const queueUrl = (queue, state = '', values = {}) =>
@@ -19,7 +20,7 @@ export const queueSelect = (queues, selected) =>
 		'select',
 		{ class: 'field', name: 'queue', 'aria-label': 'Queue' },
 		h('option', { value: '' }, 'All queues'),
-		queues.map(q => h('option', { value: q.queue, selected: q.queue === selected }, q.queue)),
+		queues.map((q) => h('option', { value: q.queue, selected: q.queue === selected }, q.queue)),
 	);
 
 // The form that chooses a queue, and more if there are other fields, for the address above.
@@ -31,7 +32,7 @@ export function queueFilterForm(screen, queues, queue, ...fields) {
 			'form',
 			{
 				'data-own': `${location.hash} ${queues.length}`,
-				onSubmit: form => {
+				onSubmit: (form) => {
 					location.hash = screenUrl(screen, Object.fromEntries(new FormData(form)));
 				},
 			},

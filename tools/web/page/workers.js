@@ -6,9 +6,38 @@ import { queueUrl } from './urls.js';
 import { fetchCached, fetchRows } from './api.js';
 import { h } from './dom.js';
 import { fixButton } from './fixes.js';
-import { epochSeconds, formatAge, formatCapped, formatDuration, formatList, formatNumber, pluralize, relativeTime, sum } from './format.js';
+import {
+	epochSeconds,
+	formatAge,
+	formatCapped,
+	formatDuration,
+	formatList,
+	formatNumber,
+	pluralize,
+	relativeTime,
+	sum,
+} from './format.js';
 import { completedColumn, retainsStatsWindow, STATS_WINDOW_SECONDS } from './groups.js';
-import { actionColumn, badge, colored, emptyState, faint, joinWithDots, meter, mobileOnly, nameLabel, orDash, pageHeader, panel, segmentedMeter, slotMeter, stateLabel, table, tile, withLimit } from './components.js';
+import {
+	actionColumn,
+	badge,
+	colored,
+	emptyState,
+	faint,
+	joinWithDots,
+	meter,
+	mobileOnly,
+	nameLabel,
+	orDash,
+	pageHeader,
+	panel,
+	segmentedMeter,
+	slotMeter,
+	stateLabel,
+	table,
+	tile,
+	withLimit,
+} from './components.js';
 import { problemList } from './problems.js';
 
 const STATES = ['silent', 'draining', 'busy', 'idle']; // in the order of the list
@@ -17,41 +46,43 @@ const MAX_QUEUES = 3;
 // Makes one row of all rows of a worker. One that does not report itself is silent if problems()
 // says so.
 function groupByWorker({ rows, problems, recentStats, queues }) {
-	const counted = new Set(queues.filter(q => q.reads && retainsStatsWindow(q)).map(q => q.queue));
-	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => p.key));
-	const workers = new Map(rows.map(row => [row.worker, { ...row, rows: [], completed: 0 }]));
-	rows.forEach(row => workers.get(row.worker).rows.push(row));
+	const counted = new Set(
+		queues.filter((q) => q.reads && retainsStatsWindow(q)).map((q) => q.queue),
+	);
+	const silent = new Set(problems.filter((p) => p.kind === 'silent_worker').map((p) => p.key));
+	const workers = new Map(rows.map((row) => [row.worker, { ...row, rows: [], completed: 0 }]));
+	rows.forEach((row) => workers.get(row.worker).rows.push(row));
 	recentStats
-		.filter(row => workers.has(row.key))
-		.forEach(row => {
+		.filter((row) => workers.has(row.key))
+		.forEach((row) => {
 			workers.get(row.key).completed += row.completed;
 		});
-	const accuracy = w => {
-		if (recentStats.some(row => row.key === w.worker && row.completed_is === 'about'))
+	const accuracy = (w) => {
+		if (recentStats.some((row) => row.key === w.worker && row.completed_is === 'about'))
 			return 'about';
 		const complete = recentStats[0]?.exact && !recentStats[0].more;
-		return complete && w.rows.every(row => counted.has(row.queue)) ? 'exact' : 'at_least';
+		return complete && w.rows.every((row) => counted.has(row.queue)) ? 'exact' : 'at_least';
 	};
 	const times = (w, key) =>
 		w.rows
-			.map(row => row[key])
+			.map((row) => row[key])
 			.filter(Boolean)
 			.sort((a, b) => epochSeconds(a) - epochSeconds(b));
 	return [...workers.values()]
-		.map(w => ({
-			...(w.rows.find(row => row.library || row.total_slots) ?? w),
+		.map((w) => ({
+			...(w.rows.find((row) => row.library || row.total_slots) ?? w),
 			rows: w.rows,
 			completed: w.completed,
 			completed_is: accuracy(w),
-			jobs: sum(w.rows, row => row.jobs),
+			jobs: sum(w.rows, (row) => row.jobs),
 			oldest: times(w, 'oldest_started_at')[0],
 			heartbeat: times(w, 'last_heartbeat_at').at(-1),
 			// A worker that was killed leaves its old report for a queue that a new one does not
 			// serve.
 			state:
-				silent.has(w.worker) || w.rows.every(row => row.state === 'silent')
+				silent.has(w.worker) || w.rows.every((row) => row.state === 'silent')
 					? 'silent'
-					: STATES.slice(1).find(s => w.rows.some(row => row.state === s)),
+					: STATES.slice(1).find((s) => w.rows.some((row) => row.state === s)),
 		}))
 		.sort((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state));
 }
@@ -60,18 +91,18 @@ function groupByWorker({ rows, problems, recentStats, queues }) {
 function mostCommonVersion(workers) {
 	const versions = new Map();
 	workers
-		.filter(w => w.version)
-		.forEach(w => versions.set(w.version, (versions.get(w.version) ?? 0) + 1));
+		.filter((w) => w.version)
+		.forEach((w) => versions.set(w.version, (versions.get(w.version) ?? 0) + 1));
 	return [...versions].sort((a, b) => b[1] - a[1])[0]?.[0];
 }
 
 function summaryTiles(workers, queues, version) {
-	const liveWorkers = workers.filter(w => w.state !== 'silent');
-	const all = sum(liveWorkers, w => w.total_slots);
-	const used = sum(liveWorkers, w => Math.min(w.jobs, w.total_slots));
-	const served = new Set(liveWorkers.flatMap(w => w.rows.map(row => row.queue)));
-	const unservedQueues = queues.filter(q => !served.has(q.queue)).map(q => q.queue);
-	const others = liveWorkers.filter(w => w.version && w.version !== version);
+	const liveWorkers = workers.filter((w) => w.state !== 'silent');
+	const all = sum(liveWorkers, (w) => w.total_slots);
+	const used = sum(liveWorkers, (w) => Math.min(w.jobs, w.total_slots));
+	const served = new Set(liveWorkers.flatMap((w) => w.rows.map((row) => row.queue)));
+	const unservedQueues = queues.filter((q) => !served.has(q.queue)).map((q) => q.queue);
+	const others = liveWorkers.filter((w) => w.version && w.version !== version);
 	return h(
 		'section',
 		{ class: 'panel tiles', 'data-key': 'tiles' },
@@ -90,7 +121,7 @@ function summaryTiles(workers, queues, version) {
 				)
 			: tile(
 					'Active jobs',
-					formatNumber(sum(liveWorkers, w => w.jobs)),
+					formatNumber(sum(liveWorkers, (w) => w.jobs)),
 					'',
 					'No worker has reported its slots',
 				),
@@ -105,9 +136,10 @@ function summaryTiles(workers, queues, version) {
 		version
 			? tile(
 					'Versions',
-					formatNumber(liveWorkers.filter(w => w.version === version).length),
+					formatNumber(liveWorkers.filter((w) => w.version === version).length),
 					`of ${formatNumber(liveWorkers.length)} on ${version}`,
-					others.length > 0 && `On other versions: ${formatList(others.map(w => w.worker))}`,
+					others.length > 0 &&
+						`On other versions: ${formatList(others.map((w) => w.worker))}`,
 				)
 			: tile('Versions', '–', 'not reported', 'Set JOBQ_APP_VERSION on your workers'),
 	);
@@ -122,7 +154,7 @@ const STATUS = {
 
 function workerButtons(w) {
 	const action = { values: { worker: w.worker }, style: 'plain' };
-	const jobs = w.rows.filter(row => row.jobs > 0);
+	const jobs = w.rows.filter((row) => row.jobs > 0);
 	if (w.library === 'executor') return null;
 	return [
 		jobs.length > 0 &&
@@ -153,7 +185,7 @@ function workerButtons(w) {
 						about:
 							'The worker will finish its active jobs, ' +
 							'but will not claim new ones until it is resumed or restarted.',
-						done: groups =>
+						done: (groups) =>
 							`${w.worker} is no longer accepting new jobs.` +
 							(groups > 0
 								? ` It will gradually release ${pluralize(groups, 'group')}.`
@@ -163,53 +195,52 @@ function workerButtons(w) {
 }
 
 function workerTable(workers, version, at) {
-	const age = time => epochSeconds(at) - epochSeconds(time);
-	const tone = w => (w.state === 'silent' ? 'critical' : 'active');
-	const heartbeat = w =>
+	const age = (time) => epochSeconds(at) - epochSeconds(time);
+	const tone = (w) => (w.state === 'silent' ? 'critical' : 'active');
+	const heartbeat = (w) =>
 		w.state === 'silent'
 			? colored('critical', relativeTime(w.heartbeat, at))
 			: orDash(relativeTime(w.heartbeat, at));
 	return table(
 		'Workers',
 		[
-			{ head: 'Worker', main: true, cell: w => nameLabel(w.worker) ?? faint('unnamed') },
-			{ head: 'Status', cell: w => [STATUS[w.state](), mobileOnly(heartbeat(w))] },
+			{ head: 'Worker', main: true, cell: (w) => nameLabel(w.worker) ?? faint('unnamed') },
+			{ head: 'Status', cell: (w) => [STATUS[w.state](), mobileOnly(heartbeat(w))] },
 			{
 				head: 'Queues',
 				class: 'wide',
-				cell: w => [
+				cell: (w) => [
 					w.rows
 						.slice(0, MAX_QUEUES)
 						.map((row, i) => [
 							i > 0 && ', ',
 							nameLabel(row.queue, queueUrl(row.queue, 'active'), 'link'),
 						]),
-					w.rows.length > MAX_QUEUES &&
-						faint(` and ${w.rows.length - MAX_QUEUES} more`),
+					w.rows.length > MAX_QUEUES && faint(` and ${w.rows.length - MAX_QUEUES} more`),
 				],
 			},
 			{
 				head: 'Slots',
 				class: 'num tight limited wide',
-				cell: w => withLimit(formatNumber(w.jobs), w.total_slots),
+				cell: (w) => withLimit(formatNumber(w.jobs), w.total_slots),
 			},
 			{
 				head: 'Slots in use',
 				hide: true,
 				class: 'wide',
-				cell: w => w.total_slots && slotMeter(tone(w), w.jobs, w.total_slots),
+				cell: (w) => w.total_slots && slotMeter(tone(w), w.jobs, w.total_slots),
 			},
 			completedColumn('optional'),
 			{
 				head: 'Longest job',
 				class: 'num wide',
-				cell: w => orDash(w.oldest && formatDuration(age(w.oldest))),
+				cell: (w) => orDash(w.oldest && formatDuration(age(w.oldest))),
 			},
 			{ head: 'Heartbeat', class: 'num wide', cell: heartbeat },
 			{
 				head: 'Version',
 				class: 'apart wide',
-				cell: w =>
+				cell: (w) =>
 					orDash(
 						w.version && [
 							nameLabel(w.version, null, 'mono'),
@@ -217,16 +248,17 @@ function workerTable(workers, version, at) {
 						],
 					),
 			},
-			{ head: 'Library', class: 'optional quiet', cell: w => orDash(nameLabel(w.library)) },
+			{ head: 'Library', class: 'optional quiet', cell: (w) => orDash(nameLabel(w.library)) },
 			{
 				head: 'Uptime',
 				class: 'num optional',
-				cell: w => orDash(w.started_at && w.state !== 'silent' && formatAge(age(w.started_at))),
+				cell: (w) =>
+					orDash(w.started_at && w.state !== 'silent' && formatAge(age(w.started_at))),
 			},
 			actionColumn(workerButtons, 'stacked'),
 		],
 		workers,
-		w => `worker ${w.worker}`,
+		(w) => `worker ${w.worker}`,
 	);
 }
 
@@ -243,12 +275,12 @@ export default {
 	draw(data) {
 		const { at, problems, queues, rows } = data;
 		const workers = groupByWorker(data);
-		const version = mostCommonVersion(workers.filter(w => w.state !== 'silent'));
-		const workerProblems = problems.filter(p =>
+		const version = mostCommonVersion(workers.filter((w) => w.state !== 'silent'));
+		const workerProblems = problems.filter((p) =>
 			['silent_worker', 'no_worker', 'no_handler', 'no_executor'].includes(p.kind),
 		);
-		const counts = ['busy', 'idle', 'draining', 'silent'].map(s => [
-			workers.filter(w => w.state === s).length,
+		const counts = ['busy', 'idle', 'draining', 'silent'].map((s) => [
+			workers.filter((w) => w.state === s).length,
 			s,
 		]);
 		const summary = counts.map(([n, s]) => n > 0 && `${formatCapped(n, rows[0].more)} ${s}`);
@@ -264,7 +296,7 @@ export default {
 			workers.length > 0 &&
 				summaryTiles(
 					workers,
-					queues.filter(q => q.watches),
+					queues.filter((q) => q.watches),
 					version,
 				),
 			panel(

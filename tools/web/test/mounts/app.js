@@ -11,7 +11,7 @@ const pool = new pg.Pool({ max: 4, types }).on('error', () => {});
 const express = require(kind === 'express4' ? 'express4' : 'express');
 const app = express();
 
-const userOf = cookie => JSON.parse(decodeURIComponent(/user=([^;]*)/.exec(cookie)[1]));
+const userOf = (cookie) => JSON.parse(decodeURIComponent(/user=([^;]*)/.exec(cookie)[1]));
 
 // Calls a Fetch-style handler as Next.js does, which includes removing a trailing slash.
 function likeNext(handler) {
@@ -29,10 +29,13 @@ function likeNext(handler) {
 
 function mount(hidePayloads) {
 	if (kind === 'fetch') {
-		const authorize = async request => userOf(request.headers.get('cookie'));
+		const authorize = async (request) => userOf(request.headers.get('cookie'));
 		return likeNext(dashboardFetch(pool, { authorize, hidePayloads }));
 	}
-	return dashboard(pool, { authorize: request => userOf(request.headers.cookie), hidePayloads });
+	return dashboard(pool, {
+		authorize: (request) => userOf(request.headers.cookie),
+		hidePayloads,
+	});
 }
 
 app.use(require('helmet')(), require('cors')({ origin: true, credentials: true }));
