@@ -105,7 +105,7 @@ client_closed(Client *client)
 	free(client);
 }
 
-/* Makes a connection busy until client_end_activity(). Returns false if there are too many such tasks. */
+/* Makes a connection busy until client_end_activity(). Returns false if a limit is reached. */
 bool
 client_begin_activity(Client *client, ClientActivity activity, const char *owner)
 {

@@ -55,7 +55,7 @@ export function childrenReason(job, children, reasons) {
 			buttonGroup(
 				actionButton(
 					(job_ids.length < dead && queues.size === 1
-						? `Retry ${job_ids.length} of ${formatCapped(dead, hasMoreChildren(children))} dead jobs`
+						? `Retry ${job_ids.length} of ${formatCapped(dead, more)} dead jobs`
 						: `Retry ${pluralize(job_ids.length, 'dead job')}`) +
 						`${queues.size > 1 ? ` in ${queue}` : ''}`,
 					{

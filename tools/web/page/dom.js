@@ -2,8 +2,8 @@
 // attributes, never HTML.
 
 // Characters that one cannot see, or that turn the direction of the text, are shown by number.
-// eslint-disable-next-line no-control-regex
 const INVISIBLE_CHARS =
+	// eslint-disable-next-line no-control-regex -- matching them is the point
 	/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
 export function escapeInvisible(text) {

@@ -269,7 +269,8 @@ function groupTable(scan, groups, values) {
 	};
 	const summary = (g) => [
 		nameLink(g),
-		` in ${g.queue}: ${pluralizeScanCount(scan, g.jobs, 'job')}, ${formatScanCount(scan, g.dead)} dead, `,
+		` in ${g.queue}: ${pluralizeScanCount(scan, g.jobs, 'job')}, `,
+		`${formatScanCount(scan, g.dead)} dead, `,
 		describePeriod(g.first_at, g.last_at),
 	];
 	return table(

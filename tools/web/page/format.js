@@ -120,13 +120,16 @@ export const formatTime = (time) =>
 // The same without the seconds.
 export const formatMinute = (time) => formatTime(time).slice(0, -3);
 
+const endDatePrefix = (from, to) =>
+	formatDate(from) === formatDate(to) ? '' : `${formatDate(to)} `;
+
 // A period such as "03:00–03:40". The end has a date only if it is on another day.
 export const timeRange = (from, to) =>
-	`${formatMinute(from)}–${formatDate(from) === formatDate(to) ? '' : `${formatDate(to)} `}${timeOfDay(to).slice(0, 5)}`;
+	`${formatMinute(from)}–${endDatePrefix(from, to)}${timeOfDay(to).slice(0, 5)}`;
 
 // Like timeRange(), but with seconds, and in words.
 export const describePeriod = (from, to) =>
-	`from ${formatTime(from)} to ${formatDate(from) === formatDate(to) ? '' : `${formatDate(to)} `}${timeOfDay(to)}`;
+	`from ${formatTime(from)} to ${endDatePrefix(from, to)}${timeOfDay(to)}`;
 
 // A time with its date and time zone. The server can read it, too.
 export const formatTimestamp = (time) => `${formatDate(time)} ${timeOfDay(time)} ${zone}`;

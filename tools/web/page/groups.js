@@ -38,7 +38,7 @@ const MAX_ROWS = 200; // of the statement groups
 const MAX_BIGGEST_GROUPS = 20; // of the statement biggest_groups
 const MAX_BUSY_GROUPS = 6;
 const MAX_STUCK_GROUPS = 10;
-export const STATS_WINDOW_SECONDS = 300; // seconds for which the completed jobs of groups and workers are counted
+export const STATS_WINDOW_SECONDS = 300; // for the throughput of groups and workers
 
 // The problems that are blocked or paused groups.
 export const stuckGroupProblems = (problems) =>

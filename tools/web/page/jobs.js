@@ -36,7 +36,7 @@ import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
 export const STARTABLE = ['delayed', 'pending']; // a suspended job would only repeat its wait
-const BLOCKED_STATES = ['pending', 'suspended']; // the states in which a job waits for more than a time
+const BLOCKED_STATES = ['pending', 'suspended']; // waiting for other jobs or a signal
 const COUNT_LIMIT = 100; // the statement waits counts no further
 const selectedIds = new Set();
 
@@ -103,7 +103,8 @@ function selectedButtons(queue, found) {
 			.filter((job) => selectedIds.has(job.id) && states.includes(job.state))
 			.filter((job) => method !== 'redrive' || !job.outdated)
 			.map((job) => job.id);
-		const label = `${verb} ${pluralize(job_ids.length, 'job')}${method === 'run_now' ? ' now' : ''}`;
+		const suffix = method === 'run_now' ? ' now' : '';
+		const label = `${verb} ${pluralize(job_ids.length, 'job')}${suffix}`;
 		return (
 			job_ids.length > 0 &&
 			actionButton(label, {
@@ -122,7 +123,8 @@ function selectedButtons(queue, found) {
 	const danger = { style: 'danger', cancelLabel: 'Keep them' };
 	const active = found.some((job) => selectedIds.has(job.id) && job.state === 'active');
 	const cancelled = (n) =>
-		`Cancelled ${pluralize(n, 'job')}.${active ? ' Active jobs run until their handlers stop.' : ''}`;
+		`Cancelled ${pluralize(n, 'job')}.` +
+		(active ? ' Active jobs run until their handlers stop.' : '');
 	const deleted = (n) => `Deleted ${pluralize(n, 'job')}.`;
 	return h(
 		'div',

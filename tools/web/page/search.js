@@ -90,7 +90,8 @@ function resultCount(rows, { left, jobs, failed }) {
 
 function jobPanel(search, at, word) {
 	const { all, left, jobs, failed } = search;
-	const about = `${session.payloads ? `whose ${describePayloadFilter(word)}, or ` : ''}named “${word}”`;
+	const byPayload = session.payloads ? `whose ${describePayloadFilter(word)}, or ` : '';
+	const about = `${byPayload}named “${word}”`;
 	const selection = {
 		queues: all.map((values) => values.queue),
 		description: `jobs in any queue ${about}`,
