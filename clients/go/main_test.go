@@ -53,7 +53,7 @@ func inNewDatabase(tests func()) error {
 	defer admin.Close(ctx)
 	name := fmt.Sprint("jobq_go_", os.Getpid())
 	drop := "DROP DATABASE IF EXISTS " + name + " WITH (FORCE)"
-	defer admin.Exec(ctx, drop)
+	defer func() { _, _ = admin.Exec(ctx, drop) }()
 	for _, statement := range []string{
 		drop,
 		"CREATE DATABASE " + name + " TEMPLATE template0 ENCODING 'UTF8'",

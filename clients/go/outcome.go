@@ -60,10 +60,10 @@ func checkedOutcome(job *Job, err error) error {
 
 // coolDownOf returns the cool-down that comes before the release of the job, or nil.
 func (o outcome) coolDownOf(job *Job) *operation {
-	switch {
-	case o.cools == coolsQueue:
+	switch o.cools {
+	case coolsQueue:
 		return &operation{job: job, action: coolDown, queue: job.Queue, delay: o.delay}
-	case o.cools == coolsGroup:
+	case coolsGroup:
 		return &operation{job: job, action: coolDown, queue: job.Queue, delay: o.delay,
 			text: job.GroupKey}
 	}

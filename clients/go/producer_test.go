@@ -31,7 +31,7 @@ func TestOptions(t *testing.T) {
 	equal(t, "error", err, nil)
 	equal(t, "state of a job that waits for another",
 		value(t, "SELECT state FROM jobq.job($1)", after), "pending")
-	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(make([]byte, 200))}, {"e"}},
+	_, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(make([]byte, 200))}, {"e"}},
 		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
 	if err == nil {
 		t.Error("no error for a payload with NUL characters")
@@ -40,7 +40,7 @@ func TestOptions(t *testing.T) {
 	for i := range big {
 		big[i] = 'x'
 	}
-	ids, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}},
+	ids, err := kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}},
 		jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
 	equal(t, "the error names the payload",
 		strings.Contains(fmt.Sprint(err), "element 2 is too large"), true)

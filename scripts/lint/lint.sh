@@ -89,7 +89,7 @@ install_golangci()
 	fi
 }
 
-# lint_go MODULE [FILE]: lints a module, or a standalone program that is built with its go.mod.
+# lint_go MODULE [FILE]: lints a module, or a standalone program using that module's dependencies.
 lint_go()
 {
 	local dir=$CLIENTS_DIR/golangci-lint
@@ -153,7 +153,8 @@ check 'JavaScript and TypeScript (ESLint)' lint_js
 for module in clients/go clients/go/test test/docs/prelude tools/run; do
 	check "Go in $module (golangci-lint)" lint_go $module
 done
-check 'Go in examples/workers (golangci-lint)' lint_go test/drivers/go examples/workers/worker.go
+check 'Go in examples/workers (golangci-lint)' lint_go clients/go examples/workers/worker.go
+check 'Go format outside modules (gofmt)' diff /dev/null <(gofmt -s -l bench scripts tools/web 2>&1)
 check 'GitHub workflows (actionlint)' lint_workflows
 check 'the files of the Docker image' image_files
 conventions=$(perl scripts/lint/conventions.pl list) || exit 1

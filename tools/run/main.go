@@ -168,7 +168,8 @@ func work(s settings) error {
 		if err != nil {
 			return fmt.Errorf("--health: %w", err)
 		}
-		go (&http.Server{Handler: worker, ReadTimeout: 10 * time.Second}).Serve(listener)
+		server := &http.Server{Handler: worker, ReadTimeout: 10 * time.Second}
+		go func() { _ = server.Serve(listener) }() // if this fails, so do the health checks
 	}
 	return worker.RunUntilSignal()
 }

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	name := fmt.Sprint("jobq_run_", os.Getpid())
 	admin := must(pgx.Connect(ctx, "dbname=postgres"))
 	must(admin.Exec(ctx, "CREATE DATABASE "+name+" TEMPLATE template0 ENCODING 'UTF8'"))
-	defer admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)")
+	defer func() { _, _ = admin.Exec(ctx, "DROP DATABASE "+name+" WITH (FORCE)") }()
 	os.Setenv("PGDATABASE", name)
 	pool = must(pgxpool.New(ctx, ""))
 	must(pool.Exec(ctx, "CREATE EXTENSION jobq"))
@@ -219,7 +219,7 @@ func TestLogThatNobodyReads(t *testing.T) {
 	worker := f.command(f.queue, "--url", server.URL)
 	must(worker.StderrPipe())
 	must(0, worker.Start())
-	defer worker.Process.Kill()
+	defer func() { _ = worker.Process.Kill() }()
 	f.await("100", func() string { return query("SELECT delayed FROM jobq.queues WHERE queue = $1", f.queue) })
 	f.stop(worker)
 }
@@ -230,7 +230,7 @@ func TestClosedLogAndHangUp(t *testing.T) {
 	worker := f.command(f.queue, "--", "false")
 	must(worker.StderrPipe()).Close()
 	must(0, worker.Start())
-	defer worker.Process.Kill()
+	defer func() { _ = worker.Process.Kill() }()
 	for _, id := range ids {
 		f.awaitOutcome(id, "delayed 1")
 	}

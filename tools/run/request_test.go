@@ -201,7 +201,8 @@ func TestTargetThatIsAway(t *testing.T) {
 		}
 		f.await("503 true", health)
 		server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
-		go server.Serve(must(net.Listen("tcp", address)))
+		reopened := must(net.Listen("tcp", address))
+		go func() { _ = server.Serve(reopened) }()
 		for _, id := range ids {
 			f.awaitOutcome(id, "completed 1")
 		}
