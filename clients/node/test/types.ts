@@ -79,9 +79,9 @@ export function results(worker: Worker, pool: Pool) {
 	worker.handle(price, async (item, job) => {
 		const prices: number[] = await job.runMany('many', price, [item]);
 		// @ts-expect-error the result is a number
-		(await job.run('one', price, item)).length;
+		void (await job.run('one', price, item)).length;
 		// @ts-expect-error an undeclared result is unknown
-		(await job.run('mail', send, { to: 'ada' })).length;
+		void (await job.run('mail', send, { to: 'ada' })).length;
 		return prices[0] + (await price.perform(item));
 	});
 	worker.handle(price, inSubprocess('price.js'));
