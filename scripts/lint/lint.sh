@@ -90,11 +90,12 @@ install_golangci()
 }
 
 # lint_go MODULE [FILE]: lints a module, or a standalone program using that module's dependencies.
+# GOGC trades memory for a faster first run.
 lint_go()
 {
 	local dir=$CLIENTS_DIR/golangci-lint
 	install_once "$dir" "$golangci_version" install_golangci "$dir" &&
-		env -C "$1" GOLANGCI_LINT_CACHE="$dir/cache" "$dir/golangci-lint" run \
+		env -C "$1" GOGC=400 GOLANGCI_LINT_CACHE="$dir/cache" "$dir/golangci-lint" run \
 			--config "$PWD/.golangci.yml" --allow-parallel-runners ${2:+"$PWD/$2"}
 }
 
