@@ -79,9 +79,9 @@ def show_log_on_failure(bare_app):
     print(bare_app.log()[-1000:])
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def page():
-    """A new browser. Chromium is CPU-hungry, so only one worker runs it at a time."""
+    """A browser. Chromium is CPU-hungry, so only one worker runs it at a time."""
     with open(TMP / "browser.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         with closing(Browser()) as browser:
