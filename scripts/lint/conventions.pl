@@ -165,7 +165,7 @@ sub whitespace
 	for my $file (all_files())
 	{
 		next if $file =~ m{(^|/)expected/|\.patch$|\.diff$};    # those show what programs print
-		next if $file =~ /\.([cm]?[jt]s|css|go)$/;    # Prettier and gofmt check these
+		next if $file =~ /\.([cm]?[jt]s|css|go)$/;              # Prettier and gofmt check these
 		my $text = slurp($file);
 		breach("$file: no newline at the end") if $text ne '' && $text !~ /\n\z/;
 		breach("$file: empty line at the end") if $text =~ /\n\n\z/;
