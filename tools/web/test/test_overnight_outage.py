@@ -141,15 +141,21 @@ def select_on_chart(page, heading, start, end=None):
     times = page.driver.execute_script(
         "arguments[0].scrollIntoView({block: 'center'}); return arguments[0].chart.times", chart
     )
-    plot = chart.find_element("css selector", ".u-over")
+    # A refresh can replace the plot at any time, so position the mouse relative to its container.
+    plot, container = page.driver.execute_script(
+        """return [arguments[0].querySelector('.u-over'), arguments[0]]
+            .map(element => element.getBoundingClientRect().toJSON())""",
+        chart,
+    )
     seconds = len(times) * (times[1] - times[0])
 
     def offset(time):
-        return round(((time.timestamp() - times[0]) / seconds - 0.5) * plot.size["width"])
+        x = plot["x"] + (time.timestamp() - times[0]) / seconds * plot["width"]
+        return round(x - container["x"] - container["width"] / 2)
 
     mouse = ActionChains(page.driver, duration=0)
-    mouse.move_to_element_with_offset(plot, offset(start), 0).click_and_hold()
-    mouse.move_to_element_with_offset(plot, offset(end or start), 0).release().perform()
+    mouse.move_to_element_with_offset(chart, offset(start), 0).click_and_hold()
+    mouse.move_to_element_with_offset(chart, offset(end or start), 0).release().perform()
 
 
 def test_overnight_outage_can_be_found_and_its_jobs_retried(web, open_page):
