@@ -77,7 +77,7 @@ look_end(Look *look)
 	store_snapshot_done(look->snapshot);
 }
 
-/* Returns the policy that after_dead names. Its letter is the first one of the word. */
+/* Returns the policy that after_dead names. */
 static AfterDead
 policy_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -86,11 +86,16 @@ policy_arg(FunctionCallInfo fcinfo, int argno)
 	if (PG_ARGISNULL(argno))
 		return AFTER_DEAD_WAIT;
 	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
-	if (strcmp(value, "wait") != 0 && strcmp(value, "cancel") != 0 && strcmp(value, "run") != 0)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid value for after_dead: \"%s\"", value),
-						errhint("Valid values are \"wait\", \"cancel\", and \"run\".")));
-	return value[0];
+	if (strcmp(value, "wait") == 0)
+		return AFTER_DEAD_WAIT;
+	if (strcmp(value, "cancel") == 0)
+		return AFTER_DEAD_CANCEL;
+	if (strcmp(value, "run") == 0)
+		return AFTER_DEAD_RUN;
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					errmsg("invalid value for after_dead: \"%s\"", value),
+					errhint("Valid values are \"wait\", \"cancel\", and \"run\".")));
+	pg_unreachable();
 }
 
 /*

@@ -140,7 +140,7 @@ arg_groups(FunctionCallInfo fcinfo, int argno)
 						errmsg("invalid value for groups: \"%s\"", word),
 						errhint("Valid values are \"small\" and \"big\". Pass NULL to dequeue any "
 								"job.")));
-	return word[0] == 's' ? GROUPS_SMALL : GROUPS_BIG;
+	return strcmp(word, "small") == 0 ? GROUPS_SMALL : GROUPS_BIG;
 }
 
 /* Returns the argument run_at. Raises 22023 if it is infinite or too far away. */

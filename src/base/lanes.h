@@ -14,6 +14,10 @@ typedef enum JobqLane
 	NUM_LANES               /* src/sql/restore.sql also has this limit */
 } JobqLane;
 
+/* SQL equivalents of lane_has_groups() and lane_has_suspects(), for jobq_internal.ready. */
+#define SQL_LANE_HAS_GROUPS "lane IN (2, 3, 5)"
+#define SQL_LANE_HAS_SUSPECTS "lane IN (4, 5)"
+
 static inline bool
 lane_has_groups(int lane)
 {

@@ -29,6 +29,7 @@
 #include "base/clock.h"
 #include "base/counters.h"
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
 #include "jobs/workflows/dependency.h"
@@ -63,7 +64,7 @@ static const char *const counted_rows[NUM_GAUGES] = {
 					 " AND (j.left_token >= token) IS NOT TRUE)",
 	[COUNT_DEAD] = "jobq_internal.dead_letter",
 	[COUNT_GROUPS] = "jobq_internal.job_group",
-	[COUNT_GROUPS_READY] = "jobq_internal.ready WHERE lane IN (2, 3, 5)",
+	[COUNT_GROUPS_READY] = "jobq_internal.ready WHERE " SQL_LANE_HAS_GROUPS,
 	[COUNT_GROUPS_LEASED] = "jobq_internal.group_use WHERE parked UNION ALL SELECT l.queue_id"
 							" FROM jobq_internal.lease l JOIN jobq_internal.queue q"
 							" ON q.id = l.queue_id"
@@ -72,7 +73,7 @@ static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_GROUPS_BLOCKED] = "jobq_internal.blocked_group",
 	[COUNT_PENDING] = "jobq_internal.delayed WHERE visible_at = 'infinity'"
 					  " AND suspended IS NOT TRUE",
-	[COUNT_SUSPECTS] = "jobq_internal.ready WHERE lane IN (4, 5)",
+	[COUNT_SUSPECTS] = "jobq_internal.ready WHERE " SQL_LANE_HAS_SUSPECTS,
 	[COUNT_SUSPENDED] = "jobq_internal.delayed WHERE suspended" AND_BACKLOGS "suspended",
 };
 

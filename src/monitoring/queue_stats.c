@@ -21,6 +21,7 @@
 #include "base/clock.h"
 #include "base/counters.h"
 #include "base/guc.h"
+#include "base/lanes.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -75,7 +76,8 @@ complete(QueueStats *stats)
 			" WHERE l.queue_id = $1),"
 			" (SELECT count(*) FROM jobq_internal.dead_letter WHERE queue_id = $1),"
 			" (SELECT count(*) FROM jobq_internal.job_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND lane IN (2, 3, 5)),"
+			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND " SQL_LANE_HAS_GROUPS
+			"),"
 			" (SELECT CASE WHEN q.group_concurrency IS NULL"
 			" THEN (SELECT count(*) FROM jobq_internal.live_lease"
 			" WHERE queue_id = $1 AND group_id > 0)"
@@ -86,7 +88,8 @@ complete(QueueStats *stats)
 			" AND draining), (SELECT count(*) FROM jobq_internal.blocked_group"
 			" WHERE queue_id = $1), (SELECT count(*) FROM jobq_internal.delayed"
 			" WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
-			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND lane IN (4, 5)),"
+			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND " SQL_LANE_HAS_SUSPECTS
+			"),"
 			" (SELECT count(*) FROM jobq_internal.delayed"
 			" WHERE queue_id = $1 AND suspended) + b.suspended"
 			" FROM (SELECT count(*), count(l.not_before), count(l.suspended)"
