@@ -10,7 +10,7 @@ import time
 
 
 def fits(wanted, value):
-    """Whether a value is what was wanted. An object may have more members than those wanted."""
+    """Returns whether value matches wanted. Extra keys in value's objects are ignored."""
     if isinstance(wanted, dict) and isinstance(value, dict):
         return all(key in value and fits(wanted[key], value[key]) for key in wanted)
     if isinstance(wanted, list) and isinstance(value, list):
@@ -32,9 +32,9 @@ class Adapter:
             stdout=subprocess.PIPE,
             stderr=self.errors,
         )
-        self.messages = []  # every line, in order
+        self.messages = []  # every line of output, parsed, in order
         self.times = []  # when each line arrived
-        self.used = set()  # places of the events that a step has already found
+        self.used = set()  # indexes of the messages that wait() has consumed
         self.changed = threading.Condition()
         self.ended = False
         self.commands = 0
@@ -55,14 +55,14 @@ class Adapter:
             self.changed.notify_all()
 
     def find(self, wanted):
-        """The place of the first event that fits and that no step has found before, or None."""
+        """Returns the index of the first unconsumed message that matches, or None."""
         for place, message in enumerate(self.messages):
             if place not in self.used and fits(wanted, message):
                 return place
         return None
 
     def wait(self, wanted, seconds):
-        """Waits for a message. Returns None if the time is over or the process has ended."""
+        """Waits for a matching message and consumes it. Returns None on timeout or process exit."""
         with self.changed:
             self.changed.wait_for(lambda: self.find(wanted) is not None or self.ended, seconds)
             place = self.find(wanted)
@@ -72,28 +72,28 @@ class Adapter:
             return self.messages[place]
 
     def tell(self, command, members):
-        """Sends a command and returns its id."""
+        """Sends a command without waiting for the response, and returns the command's ID."""
         self.commands += 1
         line = json.dumps(dict(members, id=self.commands, cmd=command)) + "\n"
         try:
             self.process.stdin.write(line.encode())
             self.process.stdin.flush()
         except OSError:
-            pass  # It has ended, so it will not answer either.
+            pass  # The process has exited, so the caller will get no response.
         return self.commands
 
     def send_signal(self, name):
         os.kill(self.process.pid, getattr(signal, "SIG" + name))
 
     def wait_exit(self, seconds):
-        """The exit status, or None if the process still runs after this time."""
+        """Waits for the process to exit. Returns its exit status, or None on timeout."""
         try:
             return self.process.wait(seconds)
         except subprocess.TimeoutExpired:
             return None
 
     def close(self):
-        """Ends the process and all that it has started."""
+        """Kills the adapter's whole process group."""
         try:
             os.killpg(self.process.pid, signal.SIGKILL)
         except ProcessLookupError:
@@ -101,6 +101,6 @@ class Adapter:
         self.process.wait()
 
     def stderr(self):
-        # The process writes at the same place of the file, so this must not move it.
+        # The adapter shares our file offset, so use pread() to avoid moving it.
         number = self.errors.fileno()
         return os.pread(number, os.fstat(number).st_size, 0).decode(errors="replace")

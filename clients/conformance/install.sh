@@ -1,9 +1,9 @@
 #!/bin/bash
-# Makes a library ready for tests without writing to the checkout. It installs the pinned packages
-# into the user's cache, unless they are there. Then it puts into DIRECTORY:
+# Prepares a library for testing without writing to the checkout. Installs the pinned dependencies
+# into the user's cache if necessary, and then creates the following in DIRECTORY:
 #
-#	install.sh node DIRECTORY      a built copy of the library with its node_modules, and `adapter`
-#	install.sh python DIRECTORY    `python`, which has the library and its packages, and `adapter`
+#	install.sh node DIRECTORY      a built copy of the library and node_modules, and `adapter`
+#	install.sh python DIRECTORY    a `python` wrapper that can import the library, and `adapter`
 #	install.sh go DIRECTORY        `adapter`
 set -eu
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -13,7 +13,7 @@ library=$1 directory=$2 cache=$CLIENTS_DIR/$1-library
 mkdir -p "$directory"
 cd "$root/clients/$library"
 
-# program NAME COMMAND...: writes a script that becomes the command.
+# program NAME COMMAND...: writes a wrapper script called NAME that execs COMMAND.
 program()
 {
 	printf '#!/bin/bash\nexec %s"$@"\n' "$(printf '%q ' "${@:2}")" >"$directory/$1"
@@ -37,10 +37,10 @@ case $library in
 		;;
 	python)
 		install_venv "$cache" tests/requirements.txt
-		# The tests get what a release would publish.
+		# Install the package, so that we test the files that a release would ship.
 		"$cache/bin/pip" install --quiet --no-index --no-deps --no-build-isolation --no-compile \
 			--disable-pip-version-check --root-user-action ignore --target "$directory/site" .
-		# Without its compiled modules, each of some hundred adapters would take seconds to start.
+		# Cache bytecode, or each of several hundred adapters would take seconds to start.
 		program python env -u PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX="$cache/compiled" \
 			PYTHONPATH="$directory/site" MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
 		program adapter "$directory/python" "$PWD/tests/adapter.py"

@@ -1,11 +1,11 @@
 #!/bin/bash
-# Tests the worker libraries: the linters and the usual test command of each one on a private
-# server, and the scenarios with all of them. The last line is `N passed, N failed`.
+# Runs each worker library's linters and test suite against a temporary server, along with the
+# conformance scenarios. The last line of output is `N passed, N failed`.
 #
-#	libraries.sh                  all of that
-#	libraries.sh go scenarios     some of its parts: node, python, go, scenarios
-#	libraries.sh --chaos          only the scenarios, with the long ones, and two languages at a
-#	                              time; then the repeat counts
+#	libraries.sh                  everything
+#	libraries.sh go scenarios     selected parts: node, python, go, scenarios
+#	libraries.sh --chaos          only the scenarios, including slow and mixed-language runs,
+#	                              followed by repeats.py
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -16,7 +16,7 @@ bash scripts/install-deps.sh libraries || exit 1
 . scripts/lib/checks.sh
 . scripts/lib/packages.sh
 
-# tests PASSED COMMAND...: runs a test command. PASSED matches its line for a test that has passed.
+# tests PASSED COMMAND...: runs a test command. PASSED is a regex for a passing test's output line.
 tests()
 {
 	local output
@@ -60,10 +60,10 @@ part_python()
 	check 'import-linter' "$python" "$CLIENTS_DIR/python-library/bin/lint-imports" --no-cache
 }
 
-# The library is tested with the oldest pgx that it allows, and from test/ with the newest.
+# Test with the oldest supported pgx version, and then from test/ with the newest.
 part_go()
 {
-	# One test overflows the buffer of events, which all databases of a server share.
+	# Use a separate server, because one test overflows the server-wide event buffer.
 	JOBQ_TMP='' JOBQ_DATA=''
 	start_server
 	cd clients/go || return 1
@@ -73,7 +73,7 @@ part_go()
 	check_server
 }
 
-# The runner's status says whether a scenario has failed. Its lines say which one.
+# runner SCRIPT ARGS...: runs SCRIPT, dropping its summary line but preserving its exit status.
 runner()
 {
 	"$PYTHON" -B "clients/conformance/$1" "${@:2}" | sed -uE '/^[0-9]+ passed, /d'
@@ -95,13 +95,13 @@ part_chaos()
 parts=("${@#--}")
 [ $# -gt 0 ] || parts=(scenarios node python go)
 start_server
-export JOBQ_BUILT # the servers of the scenarios use the same build
+export JOBQ_BUILT # let the scenarios' servers reuse this build
 for part in "${parts[@]}"; do
 	{
 		("part_$part") || echo "not ok - $part"
 		echo "# $part has ended after $SECONDS s"
 	} >"$JOBQ_TMP/$part.out" 2>&1 &
-	# Name each failure at once. The whole output of each part follows at the end.
+	# Report failures as they happen. Each part's full output is printed at the end.
 	tail -n +1 -F --pid=$! "$JOBQ_TMP/$part.out" 2>/dev/null | grep --line-buffered '^not ok ' &
 done
 wait

@@ -1,4 +1,4 @@
-"""Plays one scenario. README.md describes the steps."""
+"""Runs one scenario. README.md describes the steps."""
 
 import http.client
 import json
@@ -15,16 +15,16 @@ from proxy import Proxy
 from servers import Database
 
 SCALE = float(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
-START = 100 * SCALE  # seconds that a program may take to start, which no scenario is about
-LIMIT = 60 * SCALE  # seconds until something that was wanted counts as missing
+START = 100 * SCALE  # adapter startup timeout in seconds; no scenario tests startup time
+LIMIT = 60 * SCALE  # default step timeout in seconds
 
 
 class Failure(Exception):
-    """What was expected, and what came instead."""
+    """A step did not produce the expected result."""
 
 
 def several(queue, slots):
-    """The queues that `q=5` or `q1..q20=5` stands for."""
+    """Expands `q=5` or `q1..q20=5` into a list of (queue, slots) pairs."""
     name, _, last = queue.partition("..")
     if not last:
         return [(queue, int(slots))]
@@ -34,7 +34,7 @@ def several(queue, slots):
 
 
 def most(events):
-    """How many handlers have run at a time."""
+    """Returns the peak number of handlers that were running concurrently."""
     most = running = 0
     for event in events:
         running += {"started": 1, "ended": -1}.get(event.get("event"), 0)
@@ -43,14 +43,17 @@ def most(events):
 
 
 class Play:
-    """One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
-    `way` says how they connect: direct, pooled or router."""
+    """One run of a scenario, in its own database.
+
+    `programs` holds the commands that start adapters A and B. `way` is the connection mode: direct,
+    pooled or router.
+    """
 
     def __init__(self, scenario, server, database, programs, way):
         self.scenario, self.server, self.programs = scenario, server, programs
         self.port = server.pooler_port if way == "pooled" else server.port
-        self.limit = LIMIT  # of the current step
-        self.names = {}  # what `NAME = ...` has kept
+        self.limit = LIMIT  # the current step's timeout in seconds
+        self.names = {}  # variables assigned by `NAME = ...` steps
         self.environment = {}
         self.adapters = {}
         self.proxies = {}
@@ -119,12 +122,12 @@ class Play:
             self.names[keep.group(1)] = value
 
     def kept(self, match):
-        """Replaces `{name}` by the value of this name, if there is one."""
+        """Expands a `{name}` placeholder, leaving it unchanged if the variable is not set."""
         value = self.names.get(match.group(1), match.group(0))
         return value if isinstance(value, str) else json.dumps(value)
 
     def do_within(self, rest):
-        """within SECONDS STEP: the step has so much time"""
+        """within SECONDS STEP: runs the step with this timeout"""
         seconds, step = rest.split(" ", 1)
         self.limit = float(seconds) * SCALE
         self.step(step)
@@ -132,13 +135,13 @@ class Play:
     # -- the database ------------------------------------------------------
 
     def do_queue(self, rest):
-        """queue NAME [SETTINGS]: makes a queue that the adapters can use"""
+        """queue NAME [SETTINGS]: creates a queue and grants the adapters access to it"""
         name, _, settings = rest.partition(" ")
         self.database.run("SELECT jobq.create_queue('%s'%s)" % (name, settings and ", " + settings))
         self.database.run("SELECT jobq.grant_queue('%s', 'app', '{enqueue,consume}')" % name)
 
     def do_fill(self, rest):
-        """fill QUEUE NUMBER PAYLOAD: enqueues so many jobs"""
+        """fill QUEUE NUMBER PAYLOAD: enqueues NUMBER identical jobs"""
         queue, number, payload = rest.split(" ", 2)
         self.database.run(
             """SELECT count(*) FROM jobq.enqueue_many('%s', name => 'do',
@@ -147,7 +150,7 @@ class Play:
         )
 
     def do_sql(self, rest):
-        """sql STATEMENT: runs it as superuser; its value is the first one of the first row"""
+        """sql STATEMENT: runs as a superuser and returns the first column of the first row"""
         rows = self.database.run(rest)
         return rows[0][0] if rows else None
 
@@ -160,15 +163,15 @@ class Play:
             )
 
     def do_check(self, rest):
-        """check QUERY: the query returns true now"""
+        """check QUERY: fails unless the query returns true"""
         answer = self.database.run(rest)
         if not answer or answer[0][0] is not True:
             raise Failure("this is not true; the answer is %s" % answer)
 
-    # -- the programs ------------------------------------------------------
+    # -- the adapters ------------------------------------------------------
 
     def adapter(self, name):
-        """The process of this name. It is started if there is none, or if it has ended."""
+        """Returns the named adapter, starting it if it is not running."""
         adapter = self.adapters.get(name)
         if adapter is not None and adapter.process.poll() is None:
             return adapter
@@ -193,7 +196,7 @@ class Play:
         self.adapters[name] = Adapter(program, name, url, self.environment)
 
     def do_env(self, rest):
-        """env NAME VALUE: sets an environment variable for the programs that start later"""
+        """env NAME VALUE: sets an environment variable for adapters started after this step"""
         name, value = rest.split()
         self.environment[name] = value
 
@@ -211,7 +214,7 @@ class Play:
         return answer
 
     def do_call(self, rest):
-        """call A COMMAND [MEMBERS]: sends a command; its value is the result"""
+        """call A COMMAND [MEMBERS]: sends a command and returns its result"""
         name, command, *members = rest.split(" ", 2)
         answer = self.ask(name, command, json.loads(members[0]) if members else {})
         if "error" in answer:
@@ -219,7 +222,7 @@ class Play:
         return answer.get("result")
 
     def do_refused(self, rest):
-        """refused A COMMAND [MEMBERS]: the same for a command that fails; its value is the error"""
+        """refused A COMMAND [MEMBERS]: sends a command that must fail, and returns the error"""
         name, command, *members = rest.split(" ", 2)
         answer = self.ask(name, command, json.loads(members[0]) if members else {})
         if "error" not in answer:
@@ -227,12 +230,12 @@ class Play:
         return answer["error"]
 
     def do_tell(self, rest):
-        """tell A COMMAND [MEMBERS]: sends a command, and does not wait for its answer"""
+        """tell A COMMAND [MEMBERS]: sends a command without waiting for the response"""
         name, command, *members = rest.split(" ", 2)
         self.adapters[name].tell(command, json.loads(members[0]) if members else {})
 
     def do_enqueue(self, rest):
-        """enqueue A QUEUE PAYLOAD [MEMBERS]: its value is the id of the job"""
+        """enqueue A QUEUE PAYLOAD [MEMBERS]: enqueues a job and returns its ID"""
         name, queue, rest = rest.split(" ", 2)
         payload, end = json.JSONDecoder().raw_decode(rest)
         members = json.loads(rest[end:] or "{}")
@@ -240,7 +243,7 @@ class Play:
         return self.do_call("%s enqueue %s" % (name, json.dumps(members)))
 
     def do_start(self, rest):
-        """start A QUEUE=SLOTS .. [OPTIONS]: starts the worker of this process"""
+        """start A QUEUE=SLOTS .. [OPTIONS]: starts A's worker"""
         head, brace, options = rest.partition("{")
         name, *queues = shlex.split(head)
         queues = dict(slots for word in queues for slots in several(*word.split("=")))
@@ -248,7 +251,7 @@ class Play:
         self.do_call("%s start %s" % (name, json.dumps(members)))
 
     def do_heard(self, rest):
-        """heard A EVENT [MEMBERS]: waits for an event that no earlier step has found"""
+        """heard A EVENT [MEMBERS]: waits for a matching event and consumes it"""
         name, event, *members = rest.split(" ", 2)
         wanted = dict(json.loads(members[0]) if members else {}, event=event)
         if self.adapters[name].wait(wanted, self.limit) is None:
@@ -256,7 +259,7 @@ class Play:
             raise Failure("%s has not told this event%s" % (name, end))
 
     def do_silent(self, rest):
-        """silent A EVENT [MEMBERS]: there is no such event besides those that steps have found"""
+        """silent A EVENT [MEMBERS]: fails if any unconsumed event matches"""
         name, event, *members = rest.split(" ", 2)
         wanted = dict(json.loads(members[0]) if members else {}, event=event)
         with self.adapters[name].changed:
@@ -267,7 +270,7 @@ class Play:
             )
 
     def do_logs(self, rest):
-        """logs A TEXT: waits until the program has written this to its standard error"""
+        """logs A TEXT: waits until TEXT appears in A's standard error"""
         name, text = rest.split(" ", 1)
         end = time.monotonic() + self.limit
         while text not in self.adapters[name].stderr():
@@ -276,7 +279,7 @@ class Play:
             time.sleep(0.02)
 
     def do_total(self, rest):
-        """total EVENT NUMBER: waits until the programs have told the event so often, and no more"""
+        """total EVENT NUMBER: waits for exactly NUMBER such events across all adapters"""
         event, number = rest.split()
         end = time.monotonic() + self.limit
         while True:
@@ -289,7 +292,7 @@ class Play:
             time.sleep(0.01)
 
     def do_most(self, rest):
-        """most A NUMBER: waits until so many handlers of A run at a time; never more did"""
+        """most A NUMBER: waits for NUMBER concurrent handlers, and fails if the peak was higher"""
         name, number = rest.split()
         adapter = self.adapters[name]
         with adapter.changed:
@@ -299,8 +302,9 @@ class Play:
             raise Failure("there were up to %d" % found)
 
     def do_drivers(self, rest):
-        """drivers A QUEUE: enqueues two jobs with each driver, and rolls one back; its value is the
-        number of drivers"""
+        """drivers A QUEUE: commits one enqueue and rolls back another with each driver, and returns
+        the number of drivers
+        """
         name, queue = rest.split()
         drivers = next(
             event["drivers"] for event in self.adapter(name).messages if "drivers" in event
@@ -317,7 +321,7 @@ class Play:
         self.adapters[name].send_signal(number)
 
     def do_exits(self, rest):
-        """exits A [STATUS ..]: waits for the end of the process, with such a status, or with 0"""
+        """exits A [STATUS ..]: waits for A to exit with one of these statuses (default: 0)"""
         name, *status = rest.split()
         found = self.adapters[name].wait_exit(self.limit)
         if found is None:
@@ -326,13 +330,14 @@ class Play:
             raise Failure("%s has ended with status %d" % (name, found))
 
     def do_supervise(self, rest):
-        """supervise A QUEUE=SLOTS: starts the worker again whenever its process ends, until the
-        queue has no jobs left; its value is how often the process has ended"""
+        """supervise A QUEUE=SLOTS: restarts the worker whenever it exits, until the queue is
+        drained, and returns the number of restarts
+        """
         name, queue = rest.replace("=", " ").split()[:2]
         left = "SELECT ready + delayed + active > 0 FROM jobq.queues WHERE queue = '%s'" % queue
         end, deaths = time.monotonic() + self.limit, 0
         members = {"queues": {queue: int(rest.split("=")[1])}, "options": {}}
-        # The process can end before it answers, so no answer is expected.
+        # Don't wait for a response, because a job may kill the process first.
         self.adapter(name).tell("start", members)
         while self.database.run(left)[0][0]:
             if time.monotonic() > end:
@@ -347,14 +352,14 @@ class Play:
         return deaths
 
     def expire_leases(self):
-        """Lets the leases of a dead worker expire, also that of a claim that is still under way."""
+        """Expires a dead worker's leases, after waiting for any in-flight claim to finish."""
         self.do_until("""SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = 'app'
             AND datname = current_database() AND state <> 'idle'""")
         self.database.run("SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '1 hour')")
         self.do_until("SELECT sum(active) = 0 FROM jobq.queues")
 
     def do_healthy(self, rest):
-        """healthy A MEMBERS: asks for the health of the worker until it is like this"""
+        """healthy A MEMBERS: polls the worker's health until it matches MEMBERS"""
         name, members = rest.split(" ", 1)
         end = time.monotonic() + self.limit
         while not fits(json.loads(members), health := self.ask(name, "health", {}).get("result")):
@@ -363,12 +368,12 @@ class Play:
             time.sleep(0.02)
 
     def do_port(self, rest):
-        """port: its value is a port that is free"""
+        """port: returns a free TCP port"""
         with socket.create_server(("", 0)) as listener:
             return listener.getsockname()[1]
 
     def do_status(self, rest):
-        """status PORT PATH STATUS: waits until a GET request is answered with this status"""
+        """status PORT PATH STATUS: waits until a GET request returns this HTTP status"""
         port, path, wanted = rest.split()
         end = time.monotonic() + self.limit
         while True:
@@ -386,14 +391,14 @@ class Play:
             time.sleep(0.02)
 
     def do_url(self, rest):
-        """url PATTERN TEXT: its value is the URL of A, with the text for the pattern"""
+        """url PATTERN TEXT: returns A's connection URL with PATTERN replaced by TEXT"""
         port = self.proxies["A"].port if "A" in self.proxies else self.port
         return re.sub(*rest.split(), self.server.url(self.database.for_programs, port))
 
-    # -- harm --------------------------------------------------------------
+    # -- fault injection ---------------------------------------------------
 
     def do_sessions(self, rest):
-        """sessions SET .. | RESET ..: changes a setting for new sessions of the programs"""
+        """sessions SET .. | RESET ..: changes a setting for the adapters' future sessions"""
         self.database.run("ALTER ROLE app IN DATABASE %s %s" % (self.database.name, rest))
 
     def do_server(self, rest):
@@ -406,47 +411,48 @@ class Play:
         self.server.tell("pooler " + rest)
 
     def do_cut(self, rest):
-        """cut A claims|results|all: closes that connection of its worker"""
+        """cut A claims|results|all: closes the selected worker connections"""
         name, which = rest.split()
         if not self.proxies[name].cut(which, self.limit):
             raise Failure("%s has no such connection" % name)
 
     def do_stall(self, rest):
-        """stall A claims|results|all: nothing passes that connection any more, but it stays open"""
+        """stall A claims|results|all: stops forwarding traffic, but leaves the connections open"""
         name, which = rest.split()
         if not self.proxies[name].stall(which, self.limit):
             raise Failure("%s has no such connection" % name)
 
     def do_cancels(self, rest):
-        """cancels A: how many cancel requests it has sent"""
+        """cancels A: returns the number of cancel requests that A has sent"""
         return self.proxies[rest].cancels
 
     def do_statements(self, rest):
-        """statements A TEXT: how many statements with this text it has run"""
+        """statements A TEXT: returns how many of A's statements contained TEXT"""
         name, text = rest.split(" ", 1)
         return sum(text.encode() in statement for statement in self.proxies[name].statements)
 
     def do_hold(self, rest):
-        """hold A: its new connections get no answer"""
+        """hold A: accepts new connections from A, but never responds to them"""
         self.proxies[rest].holding = True
 
     def do_withhold(self, rest):
-        """withhold A TEXT: holds back each response that has this text, or whose statement has"""
+        """withhold A TEXT: holds back a response if it or its statement contains TEXT"""
         name, text = rest.split(" ", 1)
         self.proxies[name].delivering.clear()
         self.proxies[name].withheld = text.encode()
 
     def do_deliver(self, rest):
-        """deliver A: now it does"""
+        """deliver A: forwards the responses that `withhold` held back"""
         self.proxies[rest].delivering.set()
 
     def do_lose(self, rest):
-        """lose A TEXT: the next statement with this text is committed, but its answer does not
-        come, because the connection is cut"""
+        """lose A TEXT: lets the next statement containing TEXT commit, then drops its response and
+        closes the connection
+        """
         name, text = rest.split(" ", 1)
         self.proxies[name].lose(text)
 
     def do_lost(self, rest):
-        """lost A: waits until that has happened"""
+        """lost A: waits until the response selected by `lose` has been dropped"""
         if not self.proxies[rest].wait_lost(self.limit):
             raise Failure("%s has sent no such statement" % rest)

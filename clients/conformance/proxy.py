@@ -1,4 +1,4 @@
-"""A small TCP proxy between a worker and the server. It cuts connections at chosen moments."""
+"""A TCP proxy that injects network faults between a worker and the server."""
 
 import socket
 import struct
@@ -9,8 +9,10 @@ CANCEL, SSL, GSS = 80877102, 80877103, 80877104
 
 
 class Messages:
-    """Splits the bytes of one direction into messages (type, whole message). A client's first ones
-    have no type."""
+    """Splits a PostgreSQL protocol stream into (type, whole message) pairs.
+
+    A client's startup messages have no type byte, so their type is None.
+    """
 
     def __init__(self, typed):
         self.typed, self.bytes = typed, b""
@@ -30,17 +32,17 @@ class Messages:
 
 
 class Link:
-    """One connection of the worker."""
+    """One proxied connection between the worker and the server."""
 
     def __init__(self, proxy, client):
         self.proxy, self.client = proxy, client
         self.server = socket.create_connection(("127.0.0.1", proxy.target))
-        self.purpose = None  # `claims` or `results`, as its statements tell
-        self.prepared = {}  # the texts of the statements that the client has parsed, by name
-        self.statement = b""  # what it is about to run
-        self.losing = False  # the next answer is not passed on
+        self.purpose = None  # `claims` or `results`, inferred from the statements
+        self.prepared = {}  # SQL of the client's prepared statements, by name
+        self.statement = b""  # SQL of the current statement
+        self.losing = False  # whether to drop the next response
         self.stalled = threading.Event()
-        self.plain = 0  # answers of one byte that the server owes: no TLS
+        self.plain = 0  # outstanding one-byte responses to SSL or GSS requests
         for sock in (self.client, self.server):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         threading.Thread(target=self.carry, args=(self.requests,), daemon=True).start()
@@ -95,7 +97,7 @@ class Link:
                 self.proxy.delivering.wait()
             if not self.losing:
                 self.client.sendall(data)
-            # After ReadyForQuery, the transaction has ended.
+            # Disconnect only at ReadyForQuery, when the transaction has finished.
             for kind, _ in messages.feed(data):
                 if kind == b"Z" and self.losing:
                     self.proxy.has_lost()
@@ -117,12 +119,12 @@ class Proxy:
         self.target = target
         self.links = set()
         self.changed = threading.Condition()
-        self.text = None  # of the statement whose answer is to get lost
+        self.text = None  # drop the response to the next statement that contains this
         self.lost = False
-        self.withheld = None  # a response waits for `delivering` if it or its statement has this
-        self.statements = []  # all that the worker has run
+        self.withheld = None  # responses selected by this text wait for `delivering`
+        self.statements = []  # every statement that the worker has executed
         self.delivering = threading.Event()
-        self.cancels = 0  # cancel requests that have passed
+        self.cancels = 0  # number of cancel requests forwarded
         self.holding = self.closed = False
         self.held = []
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -141,7 +143,7 @@ class Proxy:
             try:
                 link = self.link_class(self, client)
             except OSError:
-                client.close()  # The server is away.
+                client.close()  # The server is down.
                 continue
             with self.changed:
                 self.links.add(link)
@@ -151,7 +153,7 @@ class Proxy:
             self.links.discard(link)
 
     def find(self, purpose, seconds):
-        """Waits until there is a connection of this purpose. Returns all of them."""
+        """Returns the connections used for this purpose, waiting up to `seconds` for the first."""
         end = time.monotonic() + seconds
         while True:
             with self.changed:
@@ -161,14 +163,14 @@ class Proxy:
             time.sleep(0.01)
 
     def cut(self, purpose, seconds):
-        """Closes the connections of this purpose. Returns whether there were any."""
+        """Closes the connections used for this purpose. Returns whether there were any."""
         found = self.find(purpose, seconds)
         for link in found:
             link.close()
         return found != []
 
     def stall(self, purpose, seconds):
-        """Passes nothing more on these connections."""
+        """Stops forwarding on the matching connections. Returns whether there were any."""
         found = self.find(purpose, seconds)
         for link in found:
             link.stalled.set()

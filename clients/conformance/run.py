@@ -38,7 +38,7 @@ os.environ.setdefault("PYTHON", sys.executable)  # for install.sh and server.sh
 
 @functools.cache
 def adapter_of(library, directory):
-    """The command that starts the adapter of a library, which is installed into the directory."""
+    """Installs a library's adapter into the directory, and returns the command to start it."""
     if library == "threads":
         return ["env", "JOBQ_THREADS=1", *adapter_of("python", directory)]
     place = os.path.join(directory, library)
@@ -48,7 +48,7 @@ def adapter_of(library, directory):
 
 
 def programs(word, directory):
-    """The adapters of `node` or `node+python`, or None if the word is something else."""
+    """Returns the adapter commands for an argument like `node+python`, or None for a pattern."""
     commands = []
     for part in word.split("+"):
         if part in LIBRARIES:
@@ -63,7 +63,7 @@ def programs(word, directory):
 
 
 def starts(program):
-    """Starts an adapter once, so that one that cannot start fails once and not in each scenario."""
+    """Checks that an adapter starts, so that a broken one fails once, not in every scenario."""
     environment = dict(os.environ, JOBQ_URL="postgresql://app@127.0.0.1:1/none", JOBQ_WORKER="A")
     done = subprocess.run(
         program,
@@ -97,7 +97,7 @@ class Runner:
             self.servers.release(server)
 
     def look_for_crashes(self):
-        """A worker must not harm PgBouncer, nor the server."""
+        """Checks the PostgreSQL and PgBouncer logs for crashes, and reports that as a test."""
         crashes = [line.strip() for server in self.servers.all for line in server.crashes()]
         self.passed += not crashes
         self.failed += bool(crashes)
@@ -106,7 +106,7 @@ class Runner:
             print("#   " + line)
 
     def run(self, title, scenario, program, way):
-        """Plays a scenario and prints the outcome."""
+        """Runs a scenario and prints the result."""
         start = time.monotonic()
         failure = self.play(scenario, program, way)
         with self.lock:
@@ -122,7 +122,7 @@ class Runner:
 
 
 def plan(chosen, played, modes):
-    """The arguments of Runner.run() for each scenario, library, and way to the server."""
+    """Yields the Runner.run() arguments for each library, connection mode and scenario."""
     for title, program in chosen:
         # Threads change how handlers run, not how the worker connects.
         for mode in modes[:1] if title == "threads" else modes:

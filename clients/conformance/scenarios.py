@@ -1,4 +1,4 @@
-"""Reads scenarios.txt. README.md describes its lines."""
+"""Parses scenarios.txt. README.md describes the syntax."""
 
 import re
 
@@ -6,9 +6,9 @@ import re
 class Scenario:
     def __init__(self, name, line):
         self.name, self.line = name, line
-        self.steps = []  # of (number of the line, text)
+        self.steps = []  # (line number, text) pairs
         self.modes = ("direct", "pooled")
-        self.chaos = False  # one of the long scenarios, which are not part of every run
+        self.chaos = False  # a slow scenario, skipped by default
 
     def uses(self, *kinds):
         pattern = re.compile(r"(within \d+ |\w+ = )?(%s)\b" % "|".join(kinds))

@@ -61,7 +61,7 @@ if [ "${1:-}" = --slow-disk ]; then
 	fi
 fi
 
-# Each scenario has a database of its own, so there are many at a time.
+# Scenarios run concurrently, each in its own database, so raise the limits.
 jobq_start "${flush[@]}" max_connections=300 max_worker_processes=100 jobq.max_databases=64
 jobq_sql "ALTER ROLE postgres PASSWORD '$password'" || exit 1
 jobq_sql "CREATE ROLE app LOGIN PASSWORD '$password'" || exit 1
@@ -84,7 +84,7 @@ jobq_sql 'ALTER DATABASE scenario ALLOW_CONNECTIONS false' || exit 1
 jobq_sql "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 	WHERE datname = 'scenario'" >/dev/null
 
-# And a scenario that runs through a router gets a copy of this one.
+# Create the template for the router databases.
 routers=$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")
 if [ "$routers" = 1 ]; then
 	jobq_sql 'CREATE DATABASE router' || exit 1

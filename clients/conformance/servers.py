@@ -1,4 +1,4 @@
-"""The servers of the scenarios. server.sh runs each one, and ends when this process does."""
+"""Test servers and databases. Each server is run by server.sh, and stops when we exit."""
 
 import contextlib
 import os
@@ -31,7 +31,7 @@ class Server:
         self.stopped = set()
 
     def tell(self, command):
-        """Stops or starts the server or the pooler, and returns when that is done."""
+        """Stops or starts the server or the pooler, and waits for the command to finish."""
         which = "pooler " if command.startswith("pooler") else ""
         (self.stopped.discard if command.endswith("start") else self.stopped.add)(which + "start")
         self.send(command)
@@ -43,7 +43,7 @@ class Server:
             raise RuntimeError("the server could not do this: " + command)
 
     def has_small_disk(self):
-        """Returns whether full_disk() is available, which takes slow_disk and root."""
+        """Returns whether full_disk() is available. It requires slow_disk and root."""
         with contextlib.closing(self.connect("postgres")) as connection:
             cursor = connection.cursor()
             cursor.execute("SELECT FROM pg_tablespace WHERE spcname = 'small'")
@@ -59,22 +59,22 @@ class Server:
             self.send("disk free")
 
     def crashes(self):
-        """What the logs of the server and of PgBouncer say about crashes."""
+        """Returns the lines in the PostgreSQL and PgBouncer logs that report a crash."""
         self.process.stdin.write("crashes\n")
         self.process.stdin.flush()
         return list(iter(self.process.stdout.readline, "done\n"))
 
     def restore(self):
-        """Starts what a scenario has stopped."""
+        """Restarts the server and the pooler if a scenario left them stopped."""
         for command in sorted(self.stopped, reverse=True):
             self.tell(command)
 
     def url(self, database, port):
-        """The address for a worker library, which connects as an ordinary role."""
+        """Returns the connection URL for a worker library, which uses an unprivileged role."""
         return "postgresql://app:%s@127.0.0.1:%s/%s" % (self.password, port, database)
 
     def connect(self, database):
-        """A direct connection of the superuser."""
+        """Opens a superuser connection that bypasses PgBouncer."""
         connection = psycopg2.connect(
             host="127.0.0.1",
             port=self.port,
@@ -93,7 +93,7 @@ class Server:
 
 
 class Servers:
-    """One server for all scenarios that leave it alone, and some for those that stop it."""
+    """A shared server for most scenarios, and a pool of private ones for those that stop theirs."""
 
     def __init__(self, private):
         self.shared = Server()
@@ -103,7 +103,7 @@ class Servers:
         self.allowed = private
 
     def take(self, private):
-        """Returns the shared server, or one that no other scenario uses until release()."""
+        """Returns the shared server or, if private is true, reserves a server until release()."""
         if not private:
             return self.shared
         with self.changed:
@@ -128,13 +128,13 @@ class Servers:
 
 
 class Database:
-    """The database of one scenario, with the connection that its `sql` lines use."""
+    """A scenario's database, and the connection that runs its `sql` steps."""
 
     def __init__(self, server, name, way):
         self.server, self.name, self.connection = server, name, None
-        self.for_programs = name  # the database that the programs connect to
+        self.for_programs = name  # the database that the adapters connect to
         self.copy("scenario", name)
-        # Then test_clock() works.
+        # jobq.test_clock() requires this setting.
         self.as_admin("ALTER DATABASE %s SET jobq.test = on" % name)
         self.run("SELECT jobq.adopt()")
         if way == "router":
@@ -145,7 +145,7 @@ class Database:
         self.as_admin("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY" % (name, template))
 
     def make_router(self):
-        """Makes a router whose only shard is the database of the scenario."""
+        """Creates a router whose only shard is the scenario's database."""
         self.for_programs = self.name + "_router"
         self.copy("router", self.for_programs)
         self.as_admin(
@@ -164,7 +164,7 @@ class Database:
             connection.close()
 
     def run(self, statement):
-        """Returns the rows, or an empty list if the statement has none."""
+        """Runs a statement and returns its rows, or an empty list if it has no result set."""
         if self.connection is None or self.connection.closed:
             self.connection = self.server.connect(self.name)
         cursor = self.connection.cursor()
@@ -172,8 +172,10 @@ class Database:
         return cursor.fetchall() if cursor.description else []
 
     def poll(self, query, seconds):
-        """Asks until the first value is true. The server may be away meanwhile. Returns the last
-        answer if the time is over, and None if the query came true."""
+        """Repeats the query until it returns true, tolerating connection errors.
+
+        Returns None on success, or the last result or error message on timeout.
+        """
         end = time.monotonic() + seconds
         pause = 0.01
         while True:
