@@ -99,7 +99,7 @@ export JOBQ_BUILT # let the scenarios' servers reuse this build
 for part in "${parts[@]}"; do
 	{
 		("part_$part") || echo "not ok - $part"
-		echo "# $part has ended after $SECONDS s"
+		echo "# $part finished after $SECONDS s"
 	} >"$JOBQ_TMP/$part.out" 2>&1 &
 	# Report failures as they happen. Each part's full output is printed at the end.
 	tail -n +1 -F --pid=$! "$JOBQ_TMP/$part.out" 2>/dev/null | grep --line-buffered '^not ok ' &

@@ -88,9 +88,9 @@ class Play:
     def report(self, step, failure):
         lines = ["scenarios.txt:%d: %s" % step, *str(failure).strip().split("\n")]
         for name, adapter in self.adapters.items():
-            lines.append("%s has told:" % name)
+            lines.append("latest messages from %s:" % name)
             lines += ["  " + json.dumps(message)[:300] for message in adapter.messages[-25:]]
-            lines.append("%s has written to its standard error:" % name)
+            lines.append("standard error of %s:" % name)
             lines += ["  " + line for line in adapter.stderr().split("\n")[-40:] if line]
         try:
             lines.append("jobs:")
@@ -108,15 +108,17 @@ class Play:
         rest = re.sub(r"\{(\w+)\}", self.kept, rest.strip())
         if rest.startswith("is ") and kind in self.names:
             if not fits(json.loads(rest[3:]), self.names[kind]):
-                raise Failure("%s is %s" % (kind, json.dumps(self.names[kind])))
+                raise Failure("unexpected value for %s: %s" % (kind, json.dumps(self.names[kind])))
             return
         if rest.startswith("mentions ") and kind in self.names:
             if rest.removeprefix("mentions ") not in self.names[kind]["message"]:
-                raise Failure("%s is %s" % (kind, json.dumps(self.names[kind])))
+                raise Failure(
+                    "%s lacks the expected text: %s" % (kind, json.dumps(self.names[kind]))
+                )
             return
         act = getattr(self, "do_" + kind, None)
         if act is None:
-            raise Failure("there is no step of this kind")
+            raise Failure("unrecognized step")
         value = act(rest)
         if keep:
             self.names[keep.group(1)] = value
@@ -159,14 +161,14 @@ class Play:
         answer = self.database.poll(rest, self.limit)
         if answer is not None:
             raise Failure(
-                "this did not become true in %d s; the last answer was %s" % (self.limit, answer)
+                "query did not return true within %d s; last result: %s" % (self.limit, answer)
             )
 
     def do_check(self, rest):
         """check QUERY: fails unless the query returns true"""
         answer = self.database.run(rest)
         if not answer or answer[0][0] is not True:
-            raise Failure("this is not true; the answer is %s" % answer)
+            raise Failure("expected true, but the query returned %s" % answer)
 
     # -- the adapters ------------------------------------------------------
 
@@ -181,7 +183,7 @@ class Play:
 
     def wait_up(self, name):
         if self.adapters[name].wait({"event": "up"}, START) is None:
-            raise Failure('%s has not written {"event": "up"}' % name)
+            raise Failure('%s did not start: no "up" event was received' % name)
 
     def boot(self, name):
         port = self.port
@@ -210,7 +212,7 @@ class Play:
         number = adapter.tell(command, members)
         answer = adapter.wait({"id": number}, self.limit)
         if answer is None:
-            raise Failure("%s has not answered the command %s" % (name, command))
+            raise Failure("%s did not respond to the %s command" % (name, command))
         return answer
 
     def do_call(self, rest):
@@ -218,7 +220,7 @@ class Play:
         name, command, *members = rest.split(" ", 2)
         answer = self.ask(name, command, json.loads(members[0]) if members else {})
         if "error" in answer:
-            raise Failure("%s has answered with an error: %s" % (name, json.dumps(answer["error"])))
+            raise Failure("%s returned an error: %s" % (name, json.dumps(answer["error"])))
         return answer.get("result")
 
     def do_refused(self, rest):
@@ -226,7 +228,7 @@ class Play:
         name, command, *members = rest.split(" ", 2)
         answer = self.ask(name, command, json.loads(members[0]) if members else {})
         if "error" not in answer:
-            raise Failure("%s has answered without an error: %s" % (name, json.dumps(answer)))
+            raise Failure("expected an error, but %s returned %s" % (name, json.dumps(answer)))
         return answer["error"]
 
     def do_tell(self, rest):
@@ -255,8 +257,8 @@ class Play:
         name, event, *members = rest.split(" ", 2)
         wanted = dict(json.loads(members[0]) if members else {}, event=event)
         if self.adapters[name].wait(wanted, self.limit) is None:
-            end = " before it ended" if self.adapters[name].ended else ""
-            raise Failure("%s has not told this event%s" % (name, end))
+            end = " before exiting" if self.adapters[name].ended else ""
+            raise Failure("%s did not emit the expected event%s" % (name, end))
 
     def do_silent(self, rest):
         """silent A EVENT [MEMBERS]: fails if any unconsumed event matches"""
@@ -266,7 +268,8 @@ class Play:
             place = self.adapters[name].find(wanted)
         if place is not None:
             raise Failure(
-                "%s has told %s" % (name, json.dumps(self.adapters[name].messages[place]))
+                "unexpected event from %s: %s"
+                % (name, json.dumps(self.adapters[name].messages[place]))
             )
 
     def do_logs(self, rest):
@@ -275,7 +278,7 @@ class Play:
         end = time.monotonic() + self.limit
         while text not in self.adapters[name].stderr():
             if time.monotonic() > end:
-                raise Failure("%s has not logged this" % name)
+                raise Failure("%s did not log the expected text" % name)
             time.sleep(0.02)
 
     def do_total(self, rest):
@@ -288,7 +291,7 @@ class Play:
             if found == int(number):
                 return
             if found > int(number) or time.monotonic() > end:
-                raise Failure("they have told it %d times" % found)
+                raise Failure("the event was emitted %d times" % found)
             time.sleep(0.01)
 
     def do_most(self, rest):
@@ -299,7 +302,7 @@ class Play:
             adapter.changed.wait_for(lambda: most(adapter.messages) >= int(number), self.limit)
             found = most(adapter.messages)
         if found != int(number):
-            raise Failure("there were up to %d" % found)
+            raise Failure("the peak number of concurrent handlers was %d" % found)
 
     def do_drivers(self, rest):
         """drivers A QUEUE: commits one enqueue and rolls back another with each driver, and returns
@@ -325,9 +328,9 @@ class Play:
         name, *status = rest.split()
         found = self.adapters[name].wait_exit(self.limit)
         if found is None:
-            raise Failure("%s has not ended in %d s" % (name, self.limit))
+            raise Failure("%s did not exit within %d s" % (name, self.limit))
         if found not in [int(number) for number in status or [0]]:
-            raise Failure("%s has ended with status %d" % (name, found))
+            raise Failure("%s exited with unexpected status %d" % (name, found))
 
     def do_supervise(self, rest):
         """supervise A QUEUE=SLOTS: restarts the worker whenever it exits, until the queue is
@@ -364,7 +367,7 @@ class Play:
         end = time.monotonic() + self.limit
         while not fits(json.loads(members), health := self.ask(name, "health", {}).get("result")):
             if time.monotonic() > end:
-                raise Failure("its health is " + json.dumps(health))
+                raise Failure("timed out; last health report: " + json.dumps(health))
             time.sleep(0.02)
 
     def do_port(self, rest):
@@ -387,7 +390,7 @@ class Play:
             if found == int(wanted):
                 return
             if time.monotonic() > end:
-                raise Failure("the answer is %s" % found)
+                raise Failure("timed out; last HTTP status or error: %s" % found)
             time.sleep(0.02)
 
     def do_url(self, rest):
@@ -455,4 +458,4 @@ class Play:
     def do_lost(self, rest):
         """lost A: waits until the response selected by `lose` has been dropped"""
         if not self.proxies[rest].wait_lost(self.limit):
-            raise Failure("%s has sent no such statement" % rest)
+            raise Failure("%s sent no statement that matches the lose step" % rest)

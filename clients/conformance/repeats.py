@@ -352,7 +352,7 @@ def main(directory):
     words = parser.parse_args().words
     libraries = [word for word in words if word in LIBRARIES]
     if not libraries:
-        parser.error("name a library: " + ", ".join(LIBRARIES))
+        parser.error("specify at least one library: " + ", ".join(LIBRARIES))
     faults = []
     for pattern in [word for word in words if word not in LIBRARIES] or ["*"]:
         if not (matches := fnmatch.filter(FAULTS, pattern)):

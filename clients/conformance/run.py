@@ -1,17 +1,17 @@
 #!/usr/bin/python3 -B
-"""Plays the scenarios of scenarios.txt with the adapters of the worker libraries.
+"""Runs the scenarios in scenarios.txt against the worker libraries.
 
-    run.py node                 all ordinary scenarios with this library
-    run.py node python go       with several libraries, one after the other
-    run.py threads              Python with plain functions as handlers, in one way only
-    run.py node+python          those with two programs: A in the first language, B in the second
-    run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
-    run.py --chaos node         the long ones, too
+    run.py node                 the default scenarios, with one library
+    run.py node python go       several libraries in turn
+    run.py threads              Python with synchronous handlers, in one connection mode only
+    run.py node+python          two-process scenarios, with A in Node.js and B in Python
+    run.py node 'a lost*'       only the scenarios whose names match one of the patterns
+    run.py --chaos node         include the slow scenarios
 
-Each scenario runs directly and through PgBouncer, and some also run through a router; --direct,
---pooled and --router choose one way. --list shows the names, and --jobs N sets how many scenarios
-run at a time. Instead of the name of a library, the path of any adapter can be given. The last line
-is `N passed, N failed`.
+Scenarios run on a direct connection and through PgBouncer, and some also run through a router. Use
+--direct, --pooled or --router to select a mode. --list prints the scenario names, and --jobs N sets
+how many run concurrently. You can pass the path to any adapter in place of a library name. The last
+line of output is `N passed, N failed`.
 """
 
 import argparse
@@ -43,7 +43,7 @@ def adapter_of(library, directory):
         return ["env", "JOBQ_THREADS=1", *adapter_of("python", directory)]
     place = os.path.join(directory, library)
     if subprocess.call(["bash", os.path.join(HERE, "install.sh"), library, place]):
-        raise SystemExit("the adapter of %s could not be installed" % library)
+        raise SystemExit("could not install the %s adapter" % library)
     return [os.path.join(place, "adapter")]
 
 
@@ -58,7 +58,7 @@ def programs(word, directory):
         elif os.path.isfile(part):
             commands.append(["bash", part] if part.endswith(".sh") else [part])
         else:
-            raise SystemExit("there is no adapter " + part)
+            raise SystemExit("adapter not found: " + part)
     return commands
 
 
@@ -76,7 +76,7 @@ def starts(program):
     )
     if '"up"' in done.stdout:
         return True
-    print("not ok - %s tells that it is up\n%s" % (program[-1], done.stderr[-3000:]))
+    print("not ok - adapter %s starts\n%s" % (program[-1], done.stderr[-3000:]))
     return False
 
 
@@ -101,7 +101,7 @@ class Runner:
         crashes = [line.strip() for server in self.servers.all for line in server.crashes()]
         self.passed += not crashes
         self.failed += bool(crashes)
-        print("%s - no server has crashed" % ("not ok" if crashes else "ok"))
+        print("%s - no server crashed" % ("not ok" if crashes else "ok"))
         for line in crashes:
             print("#   " + line)
 
@@ -165,9 +165,9 @@ def main(directory):
             print(s.name)
         return 0
     if not played:
-        parser.error("no scenario has a name like this")
+        parser.error("no scenario matches the given patterns")
     if not chosen:
-        parser.error("name a library: " + ", ".join(LIBRARIES))
+        parser.error("specify at least one library: " + ", ".join(LIBRARIES))
 
     ways = ["direct", "pooled", "router"]
     modes = [mode for mode in ways if getattr(options, mode)] or ways
@@ -178,7 +178,7 @@ def main(directory):
     try:
         if "router" in modes and not runner.servers.shared.has_routers:
             modes.remove("router")
-            print("# PL/Proxy is not installed, so nothing runs through a router")
+            print("# skipping the router scenarios because PL/Proxy is not installed")
         runs = list(plan(chosen, played, modes))
         with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
             for done in [pool.submit(runner.run, *run) for run in runs]:

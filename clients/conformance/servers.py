@@ -40,7 +40,7 @@ class Server:
         self.process.stdin.write(command + "\n")
         self.process.stdin.flush()
         if self.process.stdout.readline() != "done\n":
-            raise RuntimeError("the server could not do this: " + command)
+            raise RuntimeError("server command failed: " + command)
 
     def has_small_disk(self):
         """Returns whether full_disk() is available. It requires slow_disk and root."""
