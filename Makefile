@@ -1,15 +1,16 @@
-# Builds jobq with PGXS, for the server of PG_CONFIG.
+# Builds jobq with PGXS. Set PG_CONFIG to choose the PostgreSQL installation.
 #
-#	make, make install   the extension
-#	make installcheck    its tests, on a running server that has jobq in shared_preload_libraries
-#	make DEBUG=1         enables assertions, and the debug points that some race tests need
-#	make WERROR=1        makes warnings errors
-#	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
-#	make with_llvm=yes   also builds LLVM bitcode; pass it to "make install", too
-#	make format          formats the source
-#	make generate        writes doc/reference/sql, test/catalog.txt and src/router/generated.sql
-#	make docs            builds the manual as a site, in doc/_site
-#	make dist            the source archive, from the last commit
+#	make, make install   build and install the extension
+#	make installcheck    test against a running server with jobq in shared_preload_libraries
+#	make DEBUG=1         enable assertions, and the debug points that some race tests need
+#	make WERROR=1        treat warnings as errors
+#	make PRECOMPILE=1    precompile the server headers to speed up a full build
+#	make with_llvm=yes   also build LLVM bitcode; pass this to "make install", too
+#	make format          format the source code
+#	make generate        regenerate doc/reference/sql, test/catalog.txt and
+#	src/router/generated.sql
+#	make docs            build the HTML manual in doc/_site
+#	make dist            create a source archive from the last commit
 
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
@@ -17,12 +18,13 @@ MODULE_big = jobq
 
 SRCS = $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c))
 OBJS = $(SRCS:.c=.o)
-# The order matters: a view needs the functions that it calls.
+# Order matters: functions must be created before the views that call them.
 SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue libraries \
 	jobs dependencies steps dead_letters groups lists failures workers handlers schedules metrics \
 	problems outbox shards verify restore end)
 
-# The library also serves the SQL objects of the version from which a script updates to this one.
+# The library must also work with the previous version's SQL objects. Derive that version from the
+# name of the update script.
 UPDATES = $(wildcard src/sql/updates/*.sql)
 OLDVERSION = $(word 2,$(subst --, ,$(filter src/sql/updates/jobq--%--$(EXTVERSION).sql,$(UPDATES))))
 DATA = $(UPDATES) src/router/jobq_router.control
@@ -43,12 +45,13 @@ PG_CONFIG ?= pg_config
 INCLUDEDIR_SERVER := $(shell $(PG_CONFIG) --includedir-server 2>/dev/null)
 PGXS := $(wildcard $(shell $(PG_CONFIG) --pgxs 2>/dev/null))
 
-# -isystem: the strict warnings are for this code, not for the server's headers.
+# Use -isystem so that our stricter warnings don't apply to the server headers.
 PG_CPPFLAGS = -Isrc -isystem $(INCLUDEDIR_SERVER)
-# Every SQL-callable function has fcinfo, used or not; lengthof() is unsigned, and its loops count with int.
+# Disable two noisy warnings: SQL-callable functions take fcinfo whether they use it or not, and
+# loops compare int counters with the unsigned lengthof().
 PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare
-# Before PostgreSQL 16, a function of another library could replace one of jobq with the same name.
-# Apple's linker prevents that by default, and does not know the option.
+# Before PostgreSQL 16, another library's symbols could override jobq functions of the same name.
+# Apple's linker prevents that by default, and doesn't support this option.
 BIND_LOCALLY = -Wl,-Bsymbolic
 SHLIB_LINK += $(if $(filter darwin,$(PORTNAME)),,$(BIND_LOCALLY))
 ifdef WERROR
@@ -69,7 +72,7 @@ endif
 
 ifneq ($(PGXS),)
 include $(PGXS)
-# The TAP tests mostly wait, so several run at a time.
+# The TAP tests spend most of their time waiting, so run them in parallel.
 PG_PROVE_FLAGS += -I test/lib --jobs 4
 PROVE := bash test/lib/prove.sh $(top_srcdir)/src/test/perl $(PROVE)
 else
@@ -90,13 +93,13 @@ endif
 .build-type: .force
 	@echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' | cmp -s - $@ || echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' > $@
 
-# Only this file knows the version, so the update test can reuse the other objects.
+# Compile the version into just this file, so that the update test can reuse the other objects.
 VERSIONED = src/cache/installation.o src/cache/installation.bc
 $(VERSIONED): jobq.control $(UPDATES)
 $(VERSIONED): override CPPFLAGS += -DJOBQ_VERSION='"$(EXTVERSION)"' \
 	-DJOBQ_OLD_VERSION='"$(OLDVERSION)"'
 
-# The library contains the dashboard, for applications that mount it.
+# The dashboard is embedded in the shared library, so that applications can serve it themselves.
 DASHBOARD = src/monitoring/dashboard.o src/monitoring/dashboard.bc
 $(DASHBOARD): dashboard_files.inc tools/web/protocol.h
 dashboard_files.inc: $(addprefix tools/web/,embed.sh read.sql change.sql page vendor) \

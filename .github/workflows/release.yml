@@ -1,5 +1,5 @@
-# A tag vVERSION makes a release. The suites dist, package, image and portable test the same scripts:
-# see "Release" in CONTRIBUTING.md. This workflow has never run on GitHub.
+# Pushing a vVERSION tag publishes a release. The dist, package, image and portable suites test the
+# scripts used here; see "Release" in CONTRIBUTING.md. This workflow has never run on GitHub.
 name: release
 
 on:
@@ -27,7 +27,8 @@ jobs:
           name: source
           path: out
 
-  # These build from the source archive, which has the address of the repository in it.
+  # Build from the source archive rather than a checkout, because it has the repository URL filled
+  # in.
   build:
     name: ${{ matrix.name }} for ${{ matrix.arch }}
     needs: source
@@ -96,7 +97,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
 
-  # This runs after publish, which attaches every artifact that exists by then to the release.
+  # This must run after publish, which would otherwise attach the Pages artifact to the release.
   manual:
     needs: publish
     runs-on: ubuntu-latest

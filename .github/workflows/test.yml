@@ -1,5 +1,5 @@
-# The same commands as on a developer's machine: see CONTRIBUTING.md. The lint suite checks this
-# workflow with actionlint, but it has never run on GitHub.
+# Runs the same commands that developers run locally; see CONTRIBUTING.md. The lint suite checks
+# this workflow with actionlint, but it has never run on GitHub.
 name: test
 
 on: [push, pull_request]
@@ -19,16 +19,16 @@ jobs:
         runner: [ubuntu-latest, ubuntu-24.04-arm]
     container:
       image: postgres:${{ matrix.version }}
-      # Some tests mount a small disk, to fill it.
+      # The disk-full tests need to mount a small file system.
       options: --init --privileged
     steps:
-      # check.sh tests with the version whose headers are installed.
+      # check.sh uses whichever PostgreSQL version has its server headers installed.
       - run: apt-get update && apt-get install -y git "postgresql-server-dev-$PG_MAJOR"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the update test starts from the latest tag
       - run: bash test/check.sh quick tap-long sql-long
-      # ARM orders memory more weakly than x86-64, and only concurrent load can expose that.
+      # ARM has weaker memory ordering than x86-64, and ordering bugs show up only under load.
       - if: runner.arch == 'ARM64'
         run: bash test/check.sh stress groups-stress order workflows
 
@@ -37,7 +37,7 @@ jobs:
     timeout-minutes: 60
     container:
       image: debian:12
-      # The suite for PostgreSQL 17 runs in a chroot.
+      # The PostgreSQL 17 suite needs privileges to set up a chroot.
       options: --init --privileged
     steps:
       - run: apt-get update && apt-get install -y git

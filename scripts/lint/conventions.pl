@@ -1,6 +1,8 @@
 #!/usr/bin/perl
-# The project's conventions, one check each. Usage: conventions.pl CHECK, from the top of the checkout.
-# Prints file:line: message for each breach; exit status 1 when there is one. "conventions.pl list" names the checks.
+# Checks project conventions that the standard linters don't cover. Run it from the repository root.
+#
+#	conventions.pl list     list the available checks
+#	conventions.pl CHECK    print "file:line: message" for each violation, and exit 1 if any
 use strict;
 use warnings;
 
@@ -58,7 +60,7 @@ sub c_files
 	return sort glob('src/*.[ch] src/*/*.[ch] src/*/*/*.[ch]');
 }
 
-# All text files of the project, whether under version control or not yet.
+# Return all text files in the project, including untracked ones.
 sub all_files
 {
 	my @files;
@@ -80,7 +82,7 @@ sub all_files
 	return @files;
 }
 
-# Differences between server versions are handled in one header.
+# PostgreSQL version checks must be confined to compat.h.
 sub version_ifs
 {
 	for my $file (c_files())
@@ -95,7 +97,8 @@ sub version_ifs
 	}
 }
 
-# Min() and Max() evaluate an argument twice, and a clock or shared memory can change in between.
+# Min() and Max() evaluate their arguments twice, so forbid calls to functions whose result could
+# change in between, such as those that read the clock or shared memory.
 sub double_calls
 {
 	my $pure =
@@ -112,7 +115,7 @@ sub double_calls
 	}
 }
 
-# A function has at most 100 lines. One of more than 80 is worth a second look, and so is a file of more than 700.
+# Limit C functions to 100 lines. Print a note for functions over 80 lines and files over 700.
 sub sizes
 {
 	for my $file (c_files())
@@ -144,7 +147,7 @@ sub sizes
 	}
 }
 
-# Words for unfinished work. Spelled in halves, for this file is searched too.
+# Forbid markers for unfinished work. They are split up here so that this file doesn't match.
 sub words
 {
 	my $words = join '|', map { join '', @$_ } [ 'TO', 'DO' ], [ 'FIX', 'ME' ], [ 'X', 'XX' ],
@@ -164,7 +167,7 @@ sub whitespace
 {
 	for my $file (all_files())
 	{
-		next if $file =~ m{(^|/)expected/|\.patch$|\.diff$};    # those show what programs print
+		next if $file =~ m{(^|/)expected/|\.patch$|\.diff$};    # verbatim program output
 		next if $file =~ /\.([cm]?[jt]s|css|go)$/;              # Prettier and gofmt check these
 		my $text = slurp($file);
 		breach("$file: no newline at the end") if $text ne '' && $text !~ /\n\z/;
@@ -181,7 +184,7 @@ sub whitespace
 	}
 }
 
-# A function with its definer's privileges says which search_path it runs with.
+# SECURITY DEFINER functions must set search_path.
 sub security_definer
 {
 	for my $file (sort glob('src/sql/*.sql'))
@@ -193,7 +196,7 @@ sub security_definer
 			/CREATE\s+(?:OR\s+REPLACE\s+)?(?:FUNCTION|PROCEDURE)\s+([\w.]+)(.*?);\s*(?=\n|\z)/gsi)
 		{
 			my ($name, $rest) = ($1, $2);
-			# The attributes may stand before or after the body; take both.
+			# Attributes can appear before or after the function body, so check both places.
 			my $tail = substr($text, pos($text), 4000);
 			if (($rest =~ tr/$//) % 4 && $tail =~ /^(.*?\$\w*\$[^;]*);/s) { $rest .= $1 }
 			next unless $rest =~ /SECURITY\s+DEFINER/i;
@@ -203,7 +206,7 @@ sub security_definer
 	}
 }
 
-# Every C function that the extension's script names is there, and the other way round.
+# Every C function declared in the extension script must be defined in C, and vice versa.
 sub c_functions
 {
 	my (%sql, %c);
@@ -221,7 +224,7 @@ sub c_functions
 	for (sort keys %c) { breach("$c{$_}: $_ is in no SQL file") unless $sql{$_} }
 }
 
-# Every input has its expected output, and every output its input.
+# Every test must have an expected output file, and vice versa.
 sub expected_files
 {
 	for ([ 'sql', 'sql', 'expected' ],
@@ -242,7 +245,8 @@ sub expected_files
 	}
 }
 
-# One version, wherever it is written. Debian and Python have their own spellings of a candidate.
+# The version number must be the same everywhere, except that Debian and Python use their own
+# formats for release candidates.
 sub versions
 {
 	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m
@@ -275,7 +279,7 @@ sub versions
 	  if $meta->{release_status} ne $status;
 }
 
-# elog(ERROR) is for what cannot happen: shown as a number, to be looked at when it grows.
+# elog(ERROR) is reserved for can't-happen cases. Print the count, so that we notice if it grows.
 sub elog
 {
 	my $n = 0;
@@ -335,9 +339,9 @@ sub layers
 	}
 }
 
-# Lines have at most 100 columns in src/, in the Python library and in clients/conformance. The
-# other libraries have their own formatters. SQL and Perl elsewhere may have 120 columns, which
-# leaves room for the statements in tests. generated.sql has lines as long as its signatures.
+# Limit lines to 100 columns in src/, the Python library and clients/conformance. The other
+# libraries have their own formatters. SQL and Perl files elsewhere may use 120 columns, to fit the
+# statements in tests. generated.sql is exempt because it doesn't wrap function signatures.
 sub columns
 {
 	for my $file (all_files())
@@ -357,7 +361,8 @@ sub columns
 	}
 }
 
-# Where packages come from is the user's setting. Lock files name them by checksum only. Spelled in halves, as above.
+# Forbid package registry host names, so that users can choose their own mirror. Lock files should
+# identify packages by checksum only. The names are split up so that this file doesn't match.
 sub registries
 {
 	my $hosts = join '|', map { join '\.', @$_ } [ 'npmjs', 'org' ], [ 'yarnpkg', 'com' ],
@@ -376,7 +381,8 @@ sub registries
 	}
 }
 
-# A test that a document names exists: the file, and the quoted text after it, which is a comment or a subtest's name.
+# Tests cited in the documentation must exist. Any quoted text after a test's file name must appear
+# in that file, as a comment or test description.
 sub named_tests
 {
 	my %where = (
@@ -415,7 +421,8 @@ sub named_tests
 	}
 }
 
-# jobq-web has a button, or at least a hint, for each function that problems(), explain_job() and explain_queue() name.
+# The dashboard must have a button or a hint for every function that problems(), explain_job() or
+# explain_queue() can suggest as a fix.
 sub fixes
 {
 	my $fixes = slurp('tools/web/page/fixes.js');
@@ -436,7 +443,8 @@ sub fixes
 	breach('src/monitoring: names no functions') if $found < 10;
 }
 
-# No function lists the events, so these files have their own lists. Each must have all that a queue can choose.
+# No SQL function returns the event names, so these files hard-code them. Each list must include
+# every event that a queue can publish.
 sub events
 {
 	my %lists = (
@@ -456,7 +464,8 @@ sub events
 	}
 }
 
-# A release freezes the public functions and views, so one more of them must be a decision.
+# Cap the number of public functions and views. They can't be changed once released, so adding one
+# should be a deliberate decision.
 sub interface
 {
 	my %most = (functions => 88, views => 15);

@@ -1,6 +1,6 @@
 /*
- * What cppcheck has to know of the server's macros; its real headers would bring thousands of configurations with them.
- * Only read by scripts/lint/lint.sh.
+ * Minimal definitions of PostgreSQL's macros for cppcheck, used only by scripts/lint/lint.sh. The
+ * real headers would make it check thousands of preprocessor configurations.
  */
 #define PG_VERSION_NUM 150000
 #define PG_FUNCTION_INFO_V1(f) extern int f##_info

@@ -1,5 +1,5 @@
--- Bodies of the router functions that make several shard calls, or must look up their shard.
--- generate.sql gives them the names, arguments and results of jobq's functions.
+-- Handwritten bodies for the router functions that call several shards or need special routing.
+-- generate.sql combines each body with the signature of the corresponding jobq function.
 
 INSERT INTO body VALUES ('enqueue', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
@@ -9,7 +9,8 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, b
 TARGET jobq.open_batch;
 $body$);
 
--- It does not return NULL for a missing queue, because _can_create_queue() is false here.
+-- Unlike jobq._enqueue(), this never returns NULL for a missing queue, because _can_create_queue()
+-- is always false on a router.
 INSERT INTO body VALUES ('_enqueue', 'plpgsql', $body$
 BEGIN
 	IF $3 IS NOT NULL AND $4::jsonb ? 'name' THEN
@@ -21,7 +22,7 @@ BEGIN
 END
 $body$);
 
--- after is a JSON array, or a string with an array of SQL.
+-- The "after" option can be either a JSON array or a string containing an SQL array literal.
 INSERT INTO body VALUES ('_enqueue_json', 'plpgsql', $body$
 BEGIN
 	RETURN jobq_router._enqueue_json(
@@ -43,7 +44,7 @@ BEGIN
 END
 $body$);
 
--- Children stay on the shard of their parent. The shard refuses elements that are not valid.
+-- Child jobs must be on the same shard as their parent. All other validation is left to the shard.
 INSERT INTO body VALUES ('spawn', 'plpgsql', $body$
 DECLARE
 	at int := jobq_router.of_id($1);
@@ -75,22 +76,24 @@ BEGIN
 END
 $body$);
 
--- A worker may ask for the time in the statement that claims jobs. A shard that does not answer
--- must not cost it the jobs of another one.
+-- Use the router's own clock. A worker may call clock() in the statement that claims its jobs, and
+-- would lose those jobs if the call went to another shard that is unreachable.
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 
--- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
+-- Disable on-demand queue creation. The shard would commit the new queue independently of the
+-- caller's transaction, and the check would add a round trip to every enqueue.
 INSERT INTO body VALUES ('_can_create_queue', 'sql', 'SELECT false');
 
--- Only the shards of a queue know it. For *, these are all shards.
+-- Call only the shards that store the queue, since it doesn't exist elsewhere. "*" means all
+-- shards.
 INSERT INTO body VALUES ('end_leases', 'plpgsql', $body$
 BEGIN
 	RETURN sum(jobq_router.end_leases(i, $1, $2)) FROM jobq_router.of_whole_queue($2) i;
 END
 $body$);
 
--- Jobs without keys go to one shard, in one transaction. Those with keys go where their keys
--- belong, in one transaction for each shard.
+-- If the jobs have no group or unique keys, they all go to one shard in a single transaction.
+-- Otherwise, each job is routed by its key, with one transaction per shard.
 INSERT INTO body VALUES ('enqueue_many', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
@@ -119,8 +122,8 @@ BEGIN
 END
 $body$);
 
--- A call on one shard waits for a second at most, and is then repeated. So PgBouncer can pause
--- the shard soon.
+-- Split a long wait into calls of at most one second, so that it doesn't hold up PgBouncer when the
+-- shard's pool is being paused.
 INSERT INTO body VALUES ('dequeue', 'plpgsql', $body$
 DECLARE
 	till timestamptz;
@@ -163,29 +166,31 @@ BEGIN
 	ELSIF job_id IS NOT NULL THEN
 		PERFORM @extschema@.complete(job_id, token, result);
 	END IF;
-	-- A call that has completed a job does not wait for others.
+	-- If we just completed a job, return promptly instead of waiting for new jobs.
 	RETURN QUERY SELECT * FROM @extschema@.dequeue(queue, max_jobs, lease, worker,
 		CASE WHEN job_id IS NULL THEN wait END, group_batch, groups);
 END
 $body$);
 
--- The router asks the shards one after the other, in the order of the queues. Among those of one
--- queue, it begins where this session last found a job. If none has a job, it waits at each of them
--- in turn. So a job starts at once if a worker waits at its shard, and else after up to 250 ms for
--- each other shard.
+-- dequeue_any() and _dequeue_any() poll the shards one at a time, in queue order. For a queue that
+-- spans several shards, they start with the shard on which this session last found a job. If no
+-- shard has a job, they wait on each in turn. A new job therefore starts immediately if a worker
+-- happens to be waiting on its shard, and is otherwise delayed by up to 250 ms per additional
+-- shard.
 --
--- A shard that fails is left out for 5 seconds. The call fails if all of them do.
+-- An unreachable shard is skipped for 5 seconds. If all shards are unreachable, the call fails.
 --
--- _dequeue_any() has three more arguments. If here is NULL, the shard gets all queues, and pick()
--- returns NULL. Its result is a text that begins with how long the call has taken at the shard. The
--- router adds its own time before that call.
+-- _dequeue_any() takes three extra arguments. When the variable "here" is NULL, the shard receives
+-- all the queues; pick() then returns NULL, and we pass the per-queue arrays unchanged. The first
+-- element of the JSON result is the time spent on the shard, to which we add the time that the
+-- router spent before calling that shard.
 INSERT INTO body SELECT name, 'plpgsql', format($body$
 DECLARE
 	till timestamptz := clock_timestamp()
 		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
 	shards int := jobq_router.shards();
 	last int := nullif(current_setting('jobq_router.last', true), '');
-	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	-- Occasionally start at a random shard, so that a busy shard cannot starve the others.
 	places int[] := jobq_router.shard_order(queues,
 		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
@@ -200,14 +205,15 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
-		-- Without a queue, a shard says what is wrong.
+		-- If no queues were given, call shard 0 and let it report the error.
 		p := coalesce(up[1 + asked %% greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
 		asked_at := clock_timestamp();
-		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
+		-- Pass an out-of-range wait through unchanged, so that the shard rejects it.
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait
 			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
@@ -252,14 +258,14 @@ FROM (VALUES
 					|| substr(jobs, strpos(jobs, ','))$$))
 	form(name, take, more_arguments, has_jobs, finish);
 
--- A shard that does not answer must not keep a worker from the others.
+-- Ignore unreachable shards, so that the worker can keep serving the others.
 INSERT INTO body VALUES ('report_worker', 'plpgsql', $body$
 DECLARE
 	places int[] := jobq_router.shard_order($2, NULL, jobq_router.shards());
 	shown boolean := false;
 	p int;
 BEGIN
-	-- Without a queue, a shard says what is wrong.
+	-- If no queues were given, call shard 0 and let it report the error.
 	FOREACH p IN ARRAY jobq_router.reachable(coalesce(nullif(places, '{}'), '{0}')) LOOP
 		BEGIN
 			shown := jobq_router.report_worker(p, $1, $2, $3, $4, $5, $6, $7) OR shown;
@@ -273,13 +279,14 @@ BEGIN
 END
 $body$);
 
--- Percentiles do not add up, so each shard of a spread queue has rows of its own.
+-- Percentiles cannot be combined, so a queue that spans shards gets separate rows for each shard.
 INSERT INTO body VALUES ('_job_stats', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
 $body$);
 
--- With different group keys, several shards can know a unique key. An unfinished or dead job wins.
--- A job that the caller cannot see may be unfinished, so it beats one that is known to be finished.
+-- The same unique key can exist on several shards if its jobs have different group keys. Prefer an
+-- unfinished or dead job. Failing that, prefer a job that the caller cannot read, which might be
+-- unfinished, over a job that is known to have finished.
 INSERT INTO body VALUES ('find_job', 'plpgsql', $body$
 DECLARE
 	p int;
@@ -309,7 +316,7 @@ DECLARE
 BEGIN
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
 		done := done + jobq_router.redrive(p, $1,
-			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- the default
+			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- job_ids was omitted
 				ELSE ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3, $4 - done::int, $5);
 		EXIT WHEN done >= $4;
@@ -346,7 +353,7 @@ BEGIN
 		PERFORM pg_advisory_xact_lock(hashtext('jobq_router.schedule'), hashtext($1));
 		old := jobq_router.of_schedule($1);
 	END IF;
-	-- The schedule may have a queue on another shard. Only replace moves it.
+	-- The schedule may already exist on another shard. Move it only if on_conflict is "replace".
 	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
 	ELSIF old <> p AND on_conflict <> 'replace' AND jobq_router.has_schedule(old, $1) THEN

@@ -1,15 +1,14 @@
--- Internal functions for taking jobs, above all when their queues are stored on more than one
--- shard.
+-- Helper functions for dequeuing, mainly from queues that are spread over several shards.
 
--- The malloc of glibc returns memory to the kernel as soon as 128 kB are free, and so after each
--- batch. Once a process has freed one large block, it keeps twice as much (see M_MMAP_THRESHOLD in
--- mallopt(3)). This function allocates such a block. It is IMMUTABLE, so it runs only when its
--- caller is planned.
+-- Keep glibc's malloc from returning memory to the kernel after every batch of jobs. By default, it
+-- trims the heap whenever 128 kB are free, but freeing a large block raises that threshold to twice
+-- the block's size (see M_MMAP_THRESHOLD in mallopt(3)), so we allocate such a block here. The
+-- function is IMMUTABLE so that it runs only when its caller is planned.
 CREATE FUNCTION jobq_router.keep_spare_memory() RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN octet_length(repeat(repeat(' ', 1024), 512));
 
--- The shards that have answered lately. If there is none, returns all of them.
+-- Filter out the shards that failed in the last 5 seconds. If all of them did, return them all.
 CREATE FUNCTION jobq_router.reachable(places int[]) RETURNS int[]
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -28,8 +27,9 @@ BEGIN
 END
 $$;
 
--- The shards of some queues, in the order in which a worker asks them: that of the queues. Those of
--- one queue begin with the preferred one, if the queue is stored there, and else with any.
+-- Return the shards that store the given queues, in the order in which a worker should poll them.
+-- Earlier queues come first. Within a queue, start at the preferred shard if the queue is stored
+-- there, and otherwise at a random shard.
 CREATE FUNCTION jobq_router.shard_order(queues text[], preferred int, shards int) RETURNS int[]
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -53,8 +53,8 @@ BEGIN
 END
 $$;
 
--- The positions of the queues that are stored on a shard. A shard also gets each NULL, and refuses
--- it.
+-- Return the array positions of the queues that are stored on shard "at". NULL elements are always
+-- included, so that the shard reports the error.
 CREATE FUNCTION jobq_router.queues_on(at int, queues text[], shards int) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$

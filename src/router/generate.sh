@@ -1,6 +1,6 @@
 #!/bin/bash
-# Writes generated.sql from the functions of jobq in this checkout.
-# With --check, only reports whether that file is up to date.
+# Regenerates generated.sql from the jobq functions in this checkout.
+# With --check, only verifies that the file is up to date.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=scripts/lib/server.sh

@@ -1,31 +1,32 @@
--- Prints the functions and views of jobq_router, made from those of jobq in the database that psql
--- is connected to. So their names, arguments, defaults and results cannot differ.
+-- Print the definitions of jobq_router's functions and views. They are derived from the jobq
+-- extension in the current database, so their names, arguments, defaults and result types always
+-- match jobq's.
 --
 --	psql -XAtq -v ON_ERROR_STOP=1 -f src/router/generate.sql
 --
--- The table "route" says for each function of jobq where it runs. The route of most functions
--- follows from their signature, unless they are named below. A function without a route is an
--- error.
+-- The "route" table specifies which shards each jobq function runs on. If a function is not listed
+-- explicitly, its route is inferred from its signature. The script fails if that is not possible.
 SET client_min_messages = warning;
 SET search_path = pg_catalog, pg_temp;
 BEGIN;
 
--- route:
--- id: on the shard of the job that is the first argument
--- group: on that of the arguments queue and group_key
--- one: on the first that answers; all shards give the same answer
--- queue: on each shard of the queue that is the first argument, one after the other
--- all: on every shard, one after the other
--- sets: like id, for many jobs in arrays; the answers are in the order of the arguments
--- every: on every shard at the same time; the rows of all
--- reachable: on each shard that answers; a warning names the others
--- reasons: on the shards of the job or the queue, or like reachable; the fixes name the router
--- page: on the shard of the queue that is the first argument; refused for spread queues, whose
---   pages would not fit together
--- schedule: on the shard that has the schedule of this name
--- own: its body is in bodies.sql
--- refused: it belongs to the database that has the data
--- absent: it is internal, or only useful on a shard
+-- The routes are:
+-- - id: the shard that stores the job given as the first argument
+-- - group: the shard determined by the queue and group_key arguments
+-- - one: the first reachable shard, since every shard returns the same result
+-- - queue: each shard that stores the queue given as the first argument, sequentially
+-- - all: every shard, sequentially
+-- - sets: like id, but for an array of jobs; results are returned in input order
+-- - every: every shard in parallel, returning the combined rows
+-- - reachable: every reachable shard, with a warning for each unreachable one
+-- - reasons: the job's or queue's shards, or else every reachable shard; suggested fixes are
+--   rewritten to call the router
+-- - page: the shard that stores the queue given as the first argument; not supported if the queue
+--   spans shards, because their pages cannot be merged
+-- - schedule: the shard that stores the named schedule
+-- - own: custom routing, implemented in bodies.sql
+-- - refused: raises an error, because the function must run in the database that holds the data
+-- - absent: not generated, because the function is internal or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{batch,close_batch,members,_graph,_timeline}'),
@@ -58,7 +59,7 @@ FROM pg_proc
 WHERE pronamespace = 'jobq'::regnamespace
 	AND NOT EXISTS (SELECT FROM route WHERE proname = ANY (names));
 
--- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the shard.
+-- One row per jobq function. "passed" is the list "$1, $2, ..." that forwards all its arguments.
 CREATE TEMP TABLE f AS
 SELECT p.proname AS name, r.route, p.prokind AS kind, p.proretset AS returns_set,
 	pg_get_function_arguments(p.oid) AS arguments,
@@ -86,9 +87,10 @@ SELECT format('CREATE TYPE @extschema@.delivery AS (%s);',
 	string_agg(format('%I %s', attname, format_type(atttypid, NULL)), ', ' ORDER BY attnum))
 FROM pg_attribute WHERE attrelid = 'jobq.delivery'::regclass;
 
--- The call of a function on one shard, for those that need more than one of them. $1 is the
--- shard; then come the arguments of jobq's function. The calls that end many jobs take the caller's
--- lock_timeout along, so that a worker need not wait for one locked job.
+-- Generate wrappers that call a function on a given shard, for the routes that need more than a
+-- single PL/Proxy call. $1 is the shard number, followed by the jobq function's arguments. The bulk
+-- functions that finish jobs also forward the caller's lock_timeout, so that a single locked job
+-- cannot stall a worker.
 SELECT format(E'CREATE FUNCTION jobq_router.%I(at int%s) RETURNS %s\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %s FROM jobq.%I(%s) x; $$;',
 	name,
@@ -109,7 +111,7 @@ WHERE kind = 'f' AND route IN ('queue', 'all', 'sets', 'own', 'one', 'schedule',
 	'reasons')
 ORDER BY name;
 
--- The bodies of the functions that applications call.
+-- Collect the bodies of the user-facing functions.
 CREATE TEMP TABLE body (name text, language text, body text);
 
 INSERT INTO body
@@ -120,13 +122,13 @@ SELECT name, 'plproxy', format('CLUSTER ''jobq''; RUN ON %s; TARGET jobq.%I;', C
 	ELSE 'ALL' END, name)
 FROM f WHERE route IN ('id', 'group', 'page', 'every');
 
--- PL/Proxy cannot look for the schedule in the shards while it runs a call.
+-- of_schedule() queries the shards, so it can't be used in RUN ON: PL/Proxy calls cannot be nested.
 INSERT INTO body
 SELECT name, 'sql', format('SELECT jobq_router.%I(jobq_router.of_schedule($1), %s)', name, passed)
 FROM f WHERE route = 'schedule';
 
--- The body of a function that returns the rows of all shards that answer. It fails if none does.
--- The function jobq_router.NAME(at, ..) returns those of one.
+-- Build a function body that calls jobq_router.NAME(shard, ...) on every shard and returns the
+-- combined rows. The generated code skips unreachable shards, but fails if no shard responds.
 CREATE FUNCTION pg_temp.of_reachable(name text, passed text,
 	answer text DEFAULT 'RETURN QUERY SELECT * FROM jobq_router.%I(%s);')
 	RETURNS text
@@ -166,8 +168,8 @@ SELECT name, 'plpgsql',
 			ELSE 'jobq_router.of_whole_queue($1)' END, name)
 FROM reasons WHERE name <> 'problems';
 
--- problems() has both an argument and a column named queue, which PL/pgSQL does not allow. So it is
--- a SQL function, and the loop over all shards is separate.
+-- problems() has both an argument and a result column named "queue", which PL/pgSQL does not allow.
+-- We therefore write it in SQL, and move the loop over the shards into a helper function.
 SELECT format(E'CREATE FUNCTION jobq_router.all_problems(min_wait interval) RETURNS %s\n'
 	'\tLANGUAGE plpgsql SET search_path = pg_catalog, pg_temp\nAS $$\n%s\n$$;',
 	result, pg_temp.of_reachable(name, '$1, NULL',
@@ -199,7 +201,7 @@ SELECT name, 'sql',
 	CASE result WHEN 'boolean' THEN 'bool_or' ELSE 'sum' END, name, concat_ws(', ', 'i', passed))
 FROM f WHERE route = 'all';
 
--- The shards of a queue share its limits.
+-- Functions that run on each of a queue's shards. Concurrency and rate limits are split among them.
 INSERT INTO body
 SELECT name, 'plpgsql', concat_ws(E'\n',
 	'DECLARE', E'\tplace int[] := jobq_router.place($1);', E'\tn int := cardinality(place);',
@@ -225,8 +227,8 @@ FROM f,
 		FROM generate_series(1, n) i) a
 WHERE route = 'queue';
 
--- The jobs of the other shards are done even if one does not answer, so that a worker keeps their
--- leases.
+-- Bulk functions. If a shard is unreachable, process the jobs on the remaining shards before
+-- raising the error, so that the worker doesn't lose those leases.
 INSERT INTO body
 SELECT name, 'plpgsql', concat_ws(E'\n',
 	'#variable_conflict use_column', 'DECLARE', E'\ts record;', E'\taway text;',
@@ -263,7 +265,8 @@ WHERE route = 'sets';
 
 \ir bodies.sql
 
--- PL/Proxy sends times as text, which the shard must not read as another day.
+-- Print the user-facing functions. PL/Proxy sends timestamps as text, so force the ISO DateStyle to
+-- keep the shard from confusing the day and the month.
 SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;',
 	CASE kind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, name, arguments,
 	E'\n\tRETURNS ' || result, language,
@@ -275,7 +278,7 @@ SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;'
 FROM f JOIN body USING (name)
 ORDER BY name;
 
--- The small views. What a shard counts is summed for each queue.
+-- The router provides only the views that have few rows. Per-queue counts are summed across shards.
 CREATE TEMP TABLE v AS
 SELECT c.relname AS name, a.attname AS column, format_type(a.atttypid, a.atttypmod) AS type,
 	a.attnum AS n
@@ -294,7 +297,7 @@ SELECT format(E'CREATE FUNCTION jobq_router.%1$I(at int) RETURNS TABLE (%2$s)\n\
 	pg_temp.of_reachable(name, NULL))
 FROM v GROUP BY name ORDER BY name;
 
--- A shard shows each role what it may see there.
+-- The views can be granted to PUBLIC, because each shard filters rows by the caller's privileges.
 SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1$I() v%3$s;\n'
 	'GRANT SELECT ON @extschema@.%1$I TO PUBLIC;', name,
 	CASE WHEN name IN ('queues', 'status') THEN string_agg(CASE
@@ -315,7 +318,7 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			WHEN v.column IN ('worker', 'queue') THEN 'v.%1$I'
 			WHEN type = 'bigint' THEN 'sum(v.%1$I)::bigint AS %1$I'
 			WHEN v.column = 'last_heartbeat_at' THEN 'max(v.%1$I) AS %1$I'
-			-- Of the states, busy is the first and silent the last.
+			-- For the state column, min() prefers "busy" and ranks "silent" last.
 			ELSE 'min(v.%1$I) AS %1$I' END, v.column), ', ' ORDER BY n)
 		ELSE 'DISTINCT v.*' END,
 	CASE name WHEN 'queues' THEN ' GROUP BY v.queue'

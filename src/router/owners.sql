@@ -1,9 +1,11 @@
--- The beginning of the script: the schemas, and the guard of their owners.
+-- First part of the extension script: set up the schemas, and the event trigger that enforces
+-- object ownership.
 --
--- The owner of a function, of a schema or of the foreign server decides which code the callers of
--- a router run, and as whom they connect. So all of these belong to the bootstrap superuser.
--- Another superuser would not do: it can lose SUPERUSER, and REASSIGN OWNED, which fires no event
--- trigger, can take its objects. The guard is in SQL because a router does not load the library.
+-- Whoever owns one of the router's functions or schemas, or its foreign server, controls what code
+-- the router's users run and which role they connect as. All these objects must therefore belong to
+-- the bootstrap superuser. Any other superuser could lose SUPERUSER, or lose the objects through
+-- REASSIGN OWNED, which fires no event trigger. The check is written in SQL because a router does
+-- not load the jobq library.
 SET LOCAL search_path TO pg_catalog, pg_temp;
 
 DO $$
@@ -17,9 +19,9 @@ BEGIN
 			HINT = 'Run CREATE SCHEMA jobq, then CREATE EXTENSION jobq_router SCHEMA jobq.';
 	END IF;
 
-	-- The guard sees neither what others create before this transaction commits, nor what they have
-	-- not committed yet. So no other role may be able to create an object now, and the transactions
-	-- that may have done so must end.
+	-- check_owners() would miss objects that other sessions create before we commit, or have
+	-- created but not yet committed. Make sure that only superusers can create objects in the
+	-- schema, and then wait for any transactions that might already have done so.
 	IF EXISTS (
 		SELECT FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace,
 			aclexplode(n.nspacl) a
@@ -50,12 +52,12 @@ END
 $$;
 CREATE SCHEMA jobq_router;
 
--- Checks the objects of the router that a statement has created or changed: the members of the
--- extension, its schemas with all that is in them, and the server. Raises 42501 if an owner is no
--- superuser. Gives the objects of other superusers to the bootstrap superuser, so that any
--- superuser can install, update and restore a router.
+-- Check the ownership of any router objects that a DDL command created or altered. This covers the
+-- extension's members, its schemas and their contents, and the foreign server. Raises 42501 if an
+-- owner is not a superuser. Objects owned by other superusers are reassigned to the bootstrap
+-- superuser, so that any superuser can install, update and restore a router.
 --
--- This function runs for the DDL of each role, so it names nothing outside pg_catalog.
+-- This trigger fires for every role's DDL, so it must not reference anything outside pg_catalog.
 CREATE FUNCTION jobq_router.check_owners() RETURNS event_trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	SET plan_cache_mode = force_generic_plan SET jit = off
@@ -67,7 +69,8 @@ DECLARE
 	owners text;
 	wrong record;
 BEGIN
-	-- While there is no server, PL/Proxy calls functions in a schema plproxy for the addresses.
+	-- Also protect the "plproxy" schema: if the foreign server doesn't exist, PL/Proxy calls
+	-- functions in that schema to get its connection strings.
 	SELECT array_remove(ARRAY[e.extnamespace, to_regnamespace('plproxy')::oid], NULL) || ARRAY(
 			SELECT d.objid FROM pg_depend d
 			WHERE d.classid = 'pg_namespace'::regclass AND d.deptype = 'e' AND d.refobjid = router)
@@ -83,7 +86,8 @@ BEGIN
 		SELECT c.*, c.classid = 'pg_namespace'::regclass AND c.objid = ANY (schemas) AS on_schema
 		FROM pg_event_trigger_ddl_commands() c
 	), object AS (
-		-- The names of a command do not depend on the snapshot, which can be older than its object.
+		-- Match on the names reported for the command, since our snapshot may be too old to see the
+		-- object itself.
 		SELECT c.classid, c.objid FROM command c
 		WHERE to_regnamespace(quote_ident(c.schema_name)) = ANY (schemas)
 			OR c.classid = 'pg_foreign_server'::regclass AND c.object_identity = 'jobq'
@@ -92,23 +96,24 @@ BEGIN
 		UNION ALL
 		SELECT c.classid, unnest(schemas) FROM command c WHERE c.on_schema
 		UNION ALL
-		-- A command does not report all that it adds, such as the commutator of an operator. The
-		-- age of a row that this transaction has written is not positive.
+		-- Commands don't report implicitly created objects, such as an operator's commutator, so
+		-- find those in pg_depend. Rows written by this transaction have age(xmin) <= 0.
 		SELECT d.classid, d.objid FROM pg_depend d
 		WHERE (d.refclassid = 'pg_namespace'::regclass AND d.refobjid = ANY (schemas)
 				OR d.refclassid = 'pg_extension'::regclass AND d.refobjid = router
 					AND d.deptype = 'e')
 			AND (age(d.xmin) <= 0 OR EXISTS (SELECT FROM command c WHERE c.on_schema))
 	)
-	-- The owner comes from the object's own catalog, because pg_shdepend omits predefined roles. It
-	-- is NULL if the snapshot does not show the object.
+	-- Read each owner from the object's own catalog, because pg_shdepend omits predefined roles.
+	-- The owner is NULL if the object is not visible to our snapshot.
 	SELECT string_agg(format('SELECT %s::oid, oid, %I FROM unnest(%L::oid[]) oid '
 			'LEFT JOIN %s USING (oid)', o.classid, a.attname, o.ids, o.classid::regclass),
 			' UNION ALL ')
 		INTO owners
 	FROM (SELECT classid, array_agg(DISTINCT objid) AS ids FROM object
-			-- A role needs no privilege on a schema to put a trusted extension there. An extension
-			-- has no OWNER TO, so it stays with any superuser. Ours can belong to any role.
+			-- Extensions must be checked too, because installing a trusted extension requires no
+			-- privilege on the schema. There is no ALTER EXTENSION OWNER TO, so accept any
+			-- superuser as the owner. jobq_router and plproxy themselves may have any owner.
 			WHERE classid <> 'pg_extension'::regclass OR objid NOT IN (
 				SELECT e.oid FROM pg_extension e
 				WHERE e.extname IN ('jobq_router', 'plproxy')
@@ -118,7 +123,8 @@ BEGIN
 			WHERE a.attrelid = o.classid AND a.attname LIKE '%owner' LIMIT 1) a;
 
 	WHILE owners IS NOT NULL LOOP
-		-- A part of another object, such as an array type, comes last and follows that object.
+		-- Sort subsidiary objects such as array types last, since they change owner automatically
+		-- along with their parent object.
 		EXECUTE format($query$
 			SELECT i.type, i.identity, pg_has_role(o.owner, $1, 'USAGE') AS of_superuser
 			FROM (%s) o (classid, objid, owner), pg_identify_object(o.classid, o.objid, 0) i
@@ -137,18 +143,20 @@ BEGIN
 		EXECUTE format('ALTER %s %s OWNER TO %s',
 			replace(replace(wrong.type, 'statistics object', 'statistics'), '-', ' '),
 			wrong.identity, bootstrap::regrole);
-		-- The script of an extension shows no notices.
+		-- This notice is suppressed while an extension script is running.
 		RAISE NOTICE 'changed owner of % % to %, which owns all router objects',
 			wrong.type, wrong.identity, bootstrap::regrole;
 	END LOOP;
 END
 $$;
 
--- From here on, each object has its owner before a GRANT records its initial privileges.
+-- Create the trigger early, so that every object has its final owner before a GRANT records its
+-- initial privileges.
 CREATE EVENT TRIGGER jobq_router_owners ON ddl_command_end
 	EXECUTE FUNCTION jobq_router.check_owners();
 ALTER EVENT TRIGGER jobq_router_owners ENABLE ALWAYS;
 
--- This is a command on a schema, so the trigger also checks all that the schemas had before.
+-- Because this command targets a schema, it also makes the trigger check all preexisting objects in
+-- the router's schemas.
 COMMENT ON SCHEMA jobq_router IS
 'Administrators call set_shards(), check(), place() and relay(). Everything else is internal.';

@@ -1,27 +1,26 @@
--- The functions that find the shard of a job. Names and ids alone decide this, so a router stores
--- nothing, and two routers cannot disagree.
+-- Functions that map jobs and queues to shards. The mapping depends only on names and IDs, so
+-- routers are stateless and always agree with each other.
 --
--- The shard of a job is in its id: shard << 45 | number. The name of a queue, up to the first dot,
--- determines its shard. So orders, orders.mail and orders.dead are stored on one shard, and one of
--- them can be the dead_letter_queue of another. If that part of the name ends in /N, the queue is
--- spread over N shards: mail/4 is stored on 4 of them, and mail/4.dead on the same ones.
+-- A job ID encodes its shard as shard << 45 | number. A queue's shard is determined by the part of
+-- its name before the first dot. For example, orders, orders.mail and orders.dead share a shard,
+-- which allows one to be another's dead_letter_queue. If the prefix ends in /N, the queue is spread
+-- over N shards: mail/4 uses four shards, and mail/4.dead uses the same four.
 --
--- PL/Proxy takes the last bits of a shard's number, so the functions need not know how many
--- shards there are.
+-- PL/Proxy uses only the low bits of a shard number, so most of these functions can return a hash
+-- without knowing how many shards there are.
 --
--- A function that runs for each call is either one expression in SQL, which the planner inlines, or
--- PL/pgSQL, which keeps its plans. PostgreSQL would plan any other SQL function again in each
--- transaction, and so it would a query over unnest() of an argument.
+-- Functions on the hot path should be either a single SQL expression, which the planner inlines, or
+-- PL/pgSQL, which caches its plans. Any other SQL function is replanned in every transaction, as is
+-- a query that applies unnest() to an argument.
 --
--- All functions run with the privileges of their caller. Those that look up names when they run
--- have a search_path of their own, so that no function of another role takes the place of a
--- built-in one.
+-- All functions run with the caller's privileges. Those that resolve names at run time set their
+-- own search_path, so that another role cannot shadow a built-in function.
 
 CREATE FUNCTION jobq_router.of_id(id bigint) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(id >> 45, 0) & 255;
 
--- The number of shards over which a queue is spread.
+-- Return the number of shards that a queue spans.
 CREATE FUNCTION jobq_router.spread(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(substring(split_part(queue, '.', 1), '/([1-9]\d?\d?)$')::int, 1);
@@ -30,13 +29,13 @@ CREATE FUNCTION jobq_router.hash(key text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(hashtextextended(key, 0) & 65535, 0);
 
--- The first shard of a queue.
+-- Return a queue's first shard.
 CREATE FUNCTION jobq_router.of_queue(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN jobq_router.hash(split_part(queue, '.', 1));
 
--- The shard of a group or of a unique key. Only the key decides which one of those of the queue
--- it is. So a group has the same shard in two queues that are spread alike.
+-- Return the shard for a group key or unique key. The offset from the queue's first shard depends
+-- only on the key, so queues that span the same shards put a given group on the same shard.
 CREATE FUNCTION jobq_router.of_key(queue text, key text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN jobq_router.of_queue(queue) + jobq_router.hash(key) % jobq_router.spread(queue);
@@ -50,8 +49,8 @@ BEGIN
 END
 $$;
 
--- All shards of a queue, beginning with its first one. Raises 22023 if there are fewer than its
--- name says.
+-- Return all of a queue's shards, starting with the first. Raises 22023 if the queue's name calls
+-- for more shards than are configured.
 CREATE FUNCTION jobq_router.place(queue text, shards int DEFAULT jobq_router.shards()) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -61,7 +60,7 @@ DECLARE
 	places int[];
 BEGIN
 	IF right(queue, 1) = '*' THEN
-		n := shards; -- a pattern of dequeue_any() can match queues on all of them
+		n := shards; -- a dequeue_any() pattern can match queues on any shard
 	ELSIF n > shards THEN
 		RAISE EXCEPTION 'queue "%" cannot be spread over % shards', queue, n
 			USING ERRCODE = 'invalid_parameter_value', HINT = format('The number of configured '
@@ -74,14 +73,14 @@ BEGIN
 END
 $$;
 
--- Returns true if an error says that a shard or its pooler does not answer, or is not yet the
--- primary server.
+-- Does this SQLSTATE mean that a shard or its pooler is unavailable, or that the shard has not been
+-- promoted to primary yet?
 CREATE FUNCTION jobq_router.unreachable(state text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN state ~ '^(08|53|57P|XX000|25006)';
 
--- Returns true if a result from all shards can omit the one that has raised this error. Either the
--- shard does not answer, which raises a warning, or the role has no privileges there.
+-- Decide whether a query across all shards can skip the shard that raised this error. It can if the
+-- shard is unreachable, in which case we emit a warning, or if the role has no privileges there.
 CREATE FUNCTION jobq_router.can_skip(at int, state text, message text) RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -99,7 +98,7 @@ CREATE FUNCTION jobq_router.of_whole_queue(queue text) RETURNS SETOF int
 	LANGUAGE sql STABLE
 	RETURN unnest(jobq_router.place(queue));
 
--- Raises 0A000 for a spread queue.
+-- Return the shard to query for a paginated list. Raises 0A000 if the queue spans several shards.
 CREATE FUNCTION jobq_router.of_page(queue text) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -114,8 +113,9 @@ BEGIN
 END
 $$;
 
--- The shard of a new job: that of the jobs and the batch that it names, else that of its keys,
--- else any of the queue's. Raises 0A000 if the queue is not stored on the shard of those jobs.
+-- Choose the shard for a new job. The job must be on the same shard as its dependencies and its
+-- batch. If it has neither, route it by its group or unique key, or else pick one of the queue's
+-- shards at random. Raises 0A000 if the queue or key is on a different shard from those jobs.
 CREATE FUNCTION jobq_router.of_job(
 	queue text,
 	group_key text,
@@ -144,7 +144,7 @@ BEGIN
 			ELSE jobq_router.of_queue(queue)
 				+ floor(random() * jobq_router.spread(queue))::int END;
 	END IF;
-	-- The shard refuses an id that no shard can have allocated.
+	-- Ignore IDs that no shard could have allocated. The target shard will reject them.
 	tied := ARRAY(
 		SELECT DISTINCT jobq_router.of_id(id)
 		FROM (SELECT unnest(after) UNION ALL SELECT batch) named(id)
@@ -161,8 +161,8 @@ BEGIN
 END
 $$;
 
--- For the functions of many jobs, the next three return the shard of the first job, whether all
--- jobs are stored there, and else the jobs of each shard, by their positions in the arguments.
+-- Helpers for the bulk functions. of_first() returns the first job's shard, of_one() tests whether
+-- all the jobs are on that shard, and split() groups the jobs' array positions by shard.
 CREATE FUNCTION jobq_router.of_first(ids bigint[]) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN jobq_router.of_id(ids[array_lower(ids, 1)]);
@@ -180,7 +180,7 @@ BEGIN ATOMIC
 	GROUP BY 1;
 END;
 
--- Raises 22023 unless an argument is a list of n elements. length is NULL if it is no list.
+-- Raise 22023 unless the argument is an array of n elements. Pass a NULL length for a non-array.
 CREATE FUNCTION jobq_router.check_length(argument text, length int, n int) RETURNS void
 	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -193,9 +193,9 @@ BEGIN
 END
 $$;
 
--- The elements of an argument that go to one shard. The first position is 1, whatever the first
--- subscript of the array is. Raises 22023 unless it has n elements, which the shard could not
--- notice.
+-- Extract one shard's elements from an array argument. Positions are 1-based, regardless of the
+-- array's lower bound. Raises 22023 unless the array has n elements; the shard can't check that,
+-- because it receives only a subset.
 CREATE FUNCTION jobq_router.pick(argument text, elements anyarray, n int, positions int[],
 	OUT picked anyarray)
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
@@ -222,8 +222,8 @@ BEGIN
 END
 $$;
 
--- The part of a queue's limit that one of its n shards has. Raises 0A000 if the limit is too
--- small to be shared.
+-- Divide a queue's limit among its n shards, and return the i'th share. Raises 0A000 if the limit
+-- is too low to give each shard at least 1.
 CREATE FUNCTION jobq_router.share(value int, setting text, i int, n int) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -238,7 +238,8 @@ BEGIN
 END
 $$;
 
--- Raises 0A000 if a queue's dead letters or its shared limit would be stored on other shards.
+-- Raise 0A000 unless all the names map to the same shards as the first. This keeps a queue together
+-- with its dead-letter queue and its shared limit.
 CREATE FUNCTION jobq_router.check_names(VARIADIC names text[]) RETURNS void
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -255,7 +256,7 @@ BEGIN
 END
 $$;
 
--- Returns the shard that has the events of a queue. Raises 0A000 unless there is exactly one.
+-- Return the shard from which to read a queue's events. Raises 0A000 unless there is exactly one.
 CREATE FUNCTION jobq_router.of_events(queue text) RETURNS int
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -270,8 +271,8 @@ BEGIN
 END
 $$;
 
--- Returns a fix that a shard has named as a statement for the router, whose schema can have another
--- name than jobq. What only the shard can do becomes a comment.
+-- Rewrite a fix suggested by a shard so that it can run on the router, whose schema may not be
+-- named "jobq". A fix that must be run directly on the shard is turned into an SQL comment.
 CREATE FUNCTION jobq_router.fix(at int, fix text) RETURNS text
 	LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
 	RETURN CASE WHEN fix ~ '^(-- )?SELECT jobq[.](?!adopt[(])'

@@ -1,7 +1,7 @@
 -- The router's administration functions, and the relay.
 
--- Sets the addresses of the shards: a connection string for each one, in the order of their
--- numbers. Each role connects under its own name. Can be repeated, for example when a shard has
+-- Configure the shards, given one connection string for each, in shard number order. Every role
+-- connects to the shards as itself. The function can be called again, for example after a shard has
 -- moved.
 CREATE FUNCTION jobq_router.set_shards(connections text[]) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -9,7 +9,7 @@ AS $$
 DECLARE
 	n int := coalesce(cardinality(connections), 0);
 	known int := jobq_router.shards();
-	-- A shard knows a router by its application_name: see src/hooks/shard_guard.c.
+	-- Shards recognize router connections by application_name; see src/hooks/shard_guard.c.
 	options text := (
 		SELECT string_agg(format('%s p%s %L',
 			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1,
@@ -22,7 +22,7 @@ BEGIN
 			'have a connection string'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
-	-- PL/Proxy would connect all roles as this user, and each of them can read the strings.
+	-- Reject credentials: PL/Proxy would use them for every role, and every role can read them.
 	IF EXISTS (SELECT FROM unnest(connections) c
 		WHERE c ~ '(user|password|\mapplication_name)\s*=|^\s*postgres(ql)?://')
 	THEN
@@ -42,23 +42,24 @@ BEGIN
 		EXECUTE 'ALTER SERVER jobq OPTIONS (' || options || ')';
 		RETURN;
 	END IF;
-	-- A shard that has not answered for a minute counts as lost.
+	-- Treat a shard as unreachable if it doesn't respond within a minute.
 	EXECUTE 'CREATE SERVER jobq FOREIGN DATA WRAPPER plproxy OPTIONS (query_timeout ''60'', '
 		|| options || ')';
 	CREATE USER MAPPING FOR PUBLIC SERVER jobq;
 	GRANT USAGE ON FOREIGN SERVER jobq TO PUBLIC;
-	-- This makes check_owners() look at all objects again, before any role can call them.
+	-- Make check_owners() recheck all objects before we give other roles access to them.
 	EXECUTE format('ALTER SCHEMA jobq_router OWNER TO %s', 10::regrole);
 	GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 END
 $$;
 
--- PL/Proxy needs USAGE on the server, and with that privilege a role can write its own user
--- mapping. The option user would make it another role on the shards.
+-- PL/Proxy requires USAGE on the foreign server, but that privilege also lets a role create its own
+-- user mapping. Forbid the "user" option, with which it could impersonate another role on the
+-- shards.
 --
--- The snapshot can be older than the server, or than a change of the role. pg_user_mappings then
--- hides the mapping or its options, so the check passes only if it sees a password and no more.
--- pg_has_role() needs no snapshot, and 10 is the bootstrap superuser.
+-- If our snapshot predates the foreign server or a change to the role, pg_user_mappings hides the
+-- mapping or its options. To be safe, accept a mapping only if we can see a password and no other
+-- option. pg_has_role() doesn't depend on the snapshot. OID 10 is the bootstrap superuser.
 CREATE FUNCTION jobq_router.check_user_mapping() RETURNS event_trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -83,9 +84,9 @@ CREATE EVENT TRIGGER jobq_router_user_mapping ON ddl_command_end
 	EXECUTE FUNCTION jobq_router.check_user_mapping();
 ALTER EVENT TRIGGER jobq_router_user_mapping ENABLE ALWAYS;
 
--- No role needs to call the functions of PL/Proxy itself, and plproxy_fdw_validator() crashes the
--- server if an option has no value. The options of a statement always have one. So this trigger
--- takes back what a statement such as GRANT ON ALL FUNCTIONS IN SCHEMA has given.
+-- Revoke any grants on PL/Proxy's own functions, such as those made by GRANT ON ALL FUNCTIONS IN
+-- SCHEMA. Nobody needs to call these directly, and plproxy_fdw_validator() crashes the server when
+-- passed an option without a value. DDL commands are safe, since their options always have values.
 CREATE FUNCTION jobq_router.close_plproxy() RETURNS event_trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -107,10 +108,11 @@ CREATE EVENT TRIGGER jobq_router_plproxy ON ddl_command_end WHEN TAG IN ('GRANT'
 	EXECUTE FUNCTION jobq_router.close_plproxy();
 ALTER EVENT TRIGGER jobq_router_plproxy ENABLE ALWAYS;
 
--- This statement changes nothing, but it fires the trigger.
+-- This GRANT is a no-op whose only purpose is to fire the trigger.
 GRANT EXECUTE ON FUNCTION jobq_router.close_plproxy TO PUBLIC;
 
--- The server outlives DROP EXTENSION, and its mappings were not checked since then.
+-- The foreign server survives DROP EXTENSION. Don't reuse it, because nothing has been checking its
+-- user mappings in the meantime.
 DO $do$
 BEGIN
 	IF EXISTS (SELECT FROM pg_catalog.pg_foreign_server s WHERE s.srvname = 'jobq') THEN
@@ -121,8 +123,8 @@ BEGIN
 END
 $do$;
 
--- What the catalog of a shard says. The owner of its database can set the search_path, so each
--- query for a shard qualifies all names.
+-- Return a shard's jobq version and DateStyle. Queries that run on a shard must schema-qualify
+-- every name, because the shard's database owner controls search_path.
 CREATE FUNCTION jobq_router.inspect_catalog(at int)
 	RETURNS TABLE (version text, datestyle text)
 	LANGUAGE plproxy
@@ -140,7 +142,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1;
 	FROM jobq_internal.job_block_seq s;
 $$;
 
--- Checks each shard, and returns one row per problem.
+-- Check every shard's configuration, and return one row per problem.
 CREATE FUNCTION jobq_router.check() RETURNS TABLE (shard int, problem text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -153,7 +155,7 @@ BEGIN
 	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
 			SELECT * INTO c FROM jobq_router.inspect_catalog(i);
-			-- Without the extension, a schema jobq can belong to any role.
+			-- If the extension isn't installed, its schemas could belong to anyone, so stop here.
 			IF c.version IS NULL THEN
 				RETURN QUERY SELECT i, 'The jobq extension is not installed on this shard.'::text;
 				CONTINUE;
@@ -198,8 +200,8 @@ AS $$ CLUSTER 'jobq'; RUN ON $1;
 		WHERE s.name OPERATOR(pg_catalog.=) $2 AND s.paused);
 $$;
 
--- The shard that has a schedule. If none has, one that the role may ask. Fails if one does not
--- answer and may have it.
+-- Find the shard that stores a schedule. If the schedule doesn't exist, return any shard that the
+-- role can access. Raises an error if the schedule was not found and a shard is unreachable.
 CREATE FUNCTION jobq_router.of_schedule(schedule text) RETURNS int
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -216,7 +218,7 @@ BEGIN
 			other := p;
 		EXCEPTION
 			WHEN insufficient_privilege THEN
-				NULL; -- the role has privileges on other shards
+				NULL; -- the role may still have privileges on other shards
 			WHEN OTHERS THEN
 				IF NOT jobq_router.unreachable(SQLSTATE) THEN
 					RAISE;
@@ -237,9 +239,10 @@ $$;
 REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect_catalog, jobq_router.inspect,
 	jobq_router.check FROM PUBLIC;
 
--- The relay, for a database that has jobq itself. An application enqueues there, in its own
--- transaction. The relay is the handler of the queue: it brings each job to its shard, once. The
--- jobs of a group come in the order of their commits, as the handler gets them one after the other.
+-- The relay, for a router database that also has jobq installed. The application enqueues jobs
+-- locally, as part of its own transaction. The relay runs as the queue's in-database handler and
+-- forwards each job to its shard exactly once. A group's jobs arrive in commit order, because the
+-- handler receives them one at a time.
 CREATE FUNCTION jobq_router.enqueue_relayed(
 	at int, key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE plproxy
@@ -247,13 +250,13 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue_relayed($2, $3, $4,
 
 DO $do$
 BEGIN
-	-- Without the extension, a schema jobq can belong to any role.
+	-- If the extension isn't installed, a schema named "jobq" could belong to anyone. Don't use it.
 	IF NOT EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'jobq') THEN
 		RETURN;
 	END IF;
 	CREATE FUNCTION jobq_router.forward(d jobq.delivery) RETURNS jsonb
 		LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-		SET IntervalStyle = postgres -- every session of a shard reads this style in the same way
+		SET IntervalStyle = postgres -- parses correctly regardless of the shard's IntervalStyle
 	AS $$
 	DECLARE
 		j record;
@@ -270,15 +273,16 @@ BEGIN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN
 			RAISE;
 		END IF;
-		-- This costs the job no attempt. Meanwhile the jobs of the other shards continue.
+		-- Retry later without using an attempt. Jobs for other shards can proceed in the meantime.
 		PERFORM jobq.release(d.job_id, d.token, '15 s', SQLERRM);
 		RETURN NULL;
 	END
 	$$;
 
-	-- The arguments of enqueue() that make a job again on its shard, for the roles that can read
-	-- the job. These are its columns of the same names, except for what it has waited for here.
-	-- source names this database in the keys of relayed jobs.
+	-- The enqueue() arguments needed to re-create each job on its shard, visible to roles that can
+	-- read the job. They come from the job's columns of the same name, except for the start time
+	-- and dependencies, which have already been handled locally. "source" identifies this database
+	-- in the deduplication keys of relayed jobs.
 	CREATE VIEW jobq_router.options WITH (security_barrier) AS
 	SELECT j.id, i.id AS source,
 		(SELECT q.name FROM jobq_internal.queue q WHERE q.id = j.queue_id) AS queue,
@@ -299,12 +303,12 @@ BEGIN
 	WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 	GRANT SELECT ON jobq_router.options TO PUBLIC;
 
-	-- Relays all jobs of a queue to their shards from now on.
+	-- Start forwarding a queue's jobs to their shards.
 	CREATE FUNCTION jobq_router.relay(queue text, concurrency int DEFAULT 1) RETURNS void
 		LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	AS $$
 	BEGIN
-		-- If a shard hangs, its call times out before the handler does.
+		-- Use a long timeout, so that a call to a hung shard times out before the handler does.
 		PERFORM jobq.set_handler(queue, 'jobq_router.forward', concurrency => concurrency,
 			timeout => '5 min');
 	END

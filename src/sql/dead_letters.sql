@@ -1,4 +1,4 @@
--- The functions and views that show and redrive dead letters.
+-- Functions and views for inspecting and redriving dead jobs.
 
 CREATE VIEW jobq_internal.dead_letter_kind AS
 SELECT d.*, jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS kind

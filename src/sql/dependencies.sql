@@ -1,4 +1,4 @@
--- The views and functions that show what jobs wait for, and how their dependencies have ended.
+-- Functions and views for inspecting dependencies, batches and their outcomes.
 
 CREATE FUNCTION jobq_internal.is_ending(job_id bigint)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_ending';
@@ -6,8 +6,9 @@ COMMENT ON FUNCTION jobq_internal.is_ending IS
 'Internal: tells the views whether the current transaction has finished this job (deleting it does
 not count). Dependent jobs are not updated until commit.';
 
--- A job that was known when it was named, and now is neither live nor has an outcome, was deleted
--- by hand, or with its queue. An unknown job stays so, because no privilege on it was checked.
+-- If a job existed when it was referenced, but now has neither a job row nor an outcome, it must
+-- have been deleted manually or dropped with its queue. We never look up members marked "unknown",
+-- because no privileges were checked when they were referenced.
 CREATE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
@@ -33,9 +34,10 @@ COMMENT ON VIEW jobq_internal.member_full IS
 'Adds each job''s state to jobq_internal.member. Used by the dependencies view, batch() and
 members().';
 
--- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. It
--- can then end again before the row learns of that. The second part has the jobs without such a
--- row, which is deleted when on_job completes, and when the job that has waited starts anew.
+-- An uppercase dependency.ended means that the dependent stays pending in case on_job is redriven.
+-- A redriven job can be running, or even finish again, before that row is updated, so we check its
+-- current state. The second UNION branch covers pairs that no longer have a dependency row, either
+-- because on_job completed or because the dependent started over.
 CREATE VIEW jobq.dependencies WITH (security_barrier) AS
 SELECT u.job_id, u.queue, u.on_job, u.state, u.waits, u.result
 FROM (

@@ -1,18 +1,19 @@
--- The end of the script, with all privileges. PUBLIC gets the functions and views that check the
--- privileges on a queue, and grant_queue() gives a role USAGE on the schema. The other functions
--- need a GRANT.
+-- Last part of the extension script, which sets all privileges. Functions and views that check
+-- queue privileges themselves are granted to PUBLIC, and grant_queue() gives a role USAGE on the
+-- schema. All other functions require an explicit GRANT.
 
--- The launcher learns of this database when the transaction commits.
+-- The launcher is notified about this database when the transaction commits.
 CREATE FUNCTION jobq_internal.register_database()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_register_database';
 COMMENT ON FUNCTION jobq_internal.register_database IS
 'Internal: registers this database with the launcher. CREATE EXTENSION calls it.';
 
--- This revokes what the server grants by default. ALTER DEFAULT PRIVILEGES is meant for the objects
--- of the application. Here it would let a role read the jobs of all queues.
+-- Start by revoking all default privileges. That includes those from ALTER DEFAULT PRIVILEGES,
+-- which are intended for the application's objects and would let a role read every queue's jobs.
 --
--- The owner of the database administers jobq, and can dump it. So no function may do more for its
--- caller than this role may do. The owner passes these privileges on (src/hooks/owner_grants.c).
+-- The database owner administers jobq and must be able to dump it, so it is granted access to every
+-- object. Consequently, no function may let its caller do more than a database owner should be able
+-- to. The owner can grant these privileges to other roles (see src/hooks/owner_grants.c).
 DO $do$
 DECLARE
 	roles text := (
@@ -38,12 +39,14 @@ BEGIN
 END
 $do$;
 
--- Each object that PUBLIC gets must be safe for a role that has nothing, not even USAGE on the
--- schema. test/t/075_strangers.pl calls all of them. These are for producers.
+-- Everything granted to PUBLIC must be safe for a role with no privileges at all, not even USAGE on
+-- the schema. test/t/075_strangers.pl checks every such object.
+--
+-- Functions for producers.
 GRANT EXECUTE ON ROUTINE jobq.enqueue, jobq.enqueue_many, jobq._enqueue, jobq._enqueue_json,
 	jobq._enqueue_relayed, jobq.open_batch, jobq.close_batch, jobq.rerun, jobq.cancel, jobq.signal,
 	jobq._can_create_queue TO PUBLIC;
--- These are for workers.
+-- Functions for workers.
 GRANT EXECUTE ON ROUTINE jobq.dequeue, jobq.dequeue_any, jobq._dequeue_any, jobq.complete,
 	jobq.ack, jobq.fail, jobq.nack, jobq.release, jobq.extend, jobq.complete_many,
 	jobq._complete_many, jobq.fail_many, jobq.release_many, jobq.extend_many,
@@ -51,25 +54,25 @@ GRANT EXECUTE ON ROUTINE jobq.dequeue, jobq.dequeue_any, jobq._dequeue_any, jobq
 	jobq.suspend, jobq.spawn, jobq.await, jobq.assert_lease, jobq.wait,
 	jobq.report_worker, jobq._held_back, jobq._result_fits,
 	jobq.fence, jobq.once, jobq.once_done TO PUBLIC;
--- These manage a queue.
+-- Queue management functions.
 GRANT EXECUTE ON ROUTINE jobq.alter_queue, jobq.pause_queue, jobq.resume_queue,
 	jobq.purge_queue, jobq.rename_queue, jobq.drop_queue, jobq.grant_queue, jobq.revoke_queue,
 	jobq.alter_job, jobq.run_now, jobq.delete_jobs, jobq.redrive,
 	jobq.end_leases, jobq.alter_group, jobq.pause_group, jobq.resume_group,
 	jobq.unblock_group, jobq.set_handler, jobq.drop_handler, jobq.schedule, jobq.unschedule,
 	jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule TO PUBLIC;
--- These only read.
+-- Read-only functions.
 GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.find_job, jobq.wait_job,
 	jobq.batch, jobq.members, jobq.explain_job, jobq.explain_queue, jobq.problems,
 	jobq.list_jobs, jobq.events, jobq.metric_values, jobq.schedule_next, jobq.clock TO PUBLIC;
--- These read for the dashboard and jobq-top.
+-- Read-only functions for the dashboard and jobq-top.
 GRANT EXECUTE ON ROUTINE jobq._timeline, jobq._list_groups, jobq._list_errors, jobq._error_kind,
 	jobq._list_jobs, jobq._list_failures, jobq._live_state, jobq._is_retryable, jobq._dashboard,
 	jobq._search, jobq._job_stats, jobq._queue_flow, jobq._problems, jobq._graph TO PUBLIC;
 GRANT SELECT ON jobq.status, jobq.queues, jobq.grants, jobq.jobs, jobq.dependencies,
 	jobq.steps, jobq.signals, jobq.dead_letters, jobq.failures, jobq.groups, jobq.biggest_groups,
 	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
--- The views call these with the privileges of the current user.
+-- Functions used in views. PostgreSQL checks EXECUTE against the current user, not the view owner.
 GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
 	jobq_internal.queue_privileges, jobq_internal.is_ending, jobq_internal.unnest_failures,
 	jobq_internal.queue_counts, jobq_internal.oldest_ready_age, jobq_internal.joining,
@@ -77,15 +80,15 @@ GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
 	jobq_internal.handler_progress, jobq_internal.long_backlogs, jobq_internal.lease_counts,
 		jobq_internal.reported_workers
 	TO PUBLIC;
--- These are for the tests of applications.
+-- Functions for application tests.
 GRANT EXECUTE ON ROUTINE jobq.test_clock, jobq.test_settle, jobq.wait_idle, jobq._next_start
 	TO PUBLIC;
 
 GRANT USAGE ON SCHEMA jobq TO pg_monitor;
 GRANT EXECUTE ON ROUTINE jobq.metrics TO pg_monitor;
 
--- The planner would use statistics of these columns for a query on a view, and the estimates of
--- EXPLAIN would show the values in the queues of other roles.
+-- Disable statistics on these columns. The planner would use them for queries on our views, so
+-- EXPLAIN's row estimates could leak values from other roles' queues.
 DO $do$
 DECLARE
 	command text;

@@ -1,8 +1,8 @@
--- Failed attempts, whatever became of their jobs.
+-- Functions and views for inspecting failed attempts, regardless of the job's current state.
 --
--- An unfinished job's failures are rows in jobq_internal.failure. When the job finishes or dies,
--- they move into a JSON array in its history or dead_letter row. Everything here reads those three
--- places, so retention and erasure need no special handling.
+-- An unfinished job's failures are rows in jobq_internal.failure. When the job finishes or is
+-- marked dead, they move into a JSON array in its history or dead_letter row. We read directly from
+-- those three places, so retention and erasure need no special handling.
 
 -- The planner expects 100 rows from jsonb_to_recordset(). This alias has a realistic estimate.
 CREATE FUNCTION jobq_internal.unnest_failures(failures jsonb)
@@ -74,10 +74,10 @@ COMMENT ON COLUMN jobq.failures.error_kind IS
 COMMENT ON COLUMN jobq.failures.job_state IS
 'The job''s current state, as in the jobs view. `completed` means that it recovered.';
 
--- This follows the conventions of lists.sql. Part 0 has the dead and finished jobs, by finish time,
--- and part 1 has the unfinished jobs. In this order, a job that finishes between two calls can be
--- missed, but is not counted twice. Index entries of jobs outside the period do not count toward
--- max_failures, because skipping them takes no heap access.
+-- See lists.sql for how pagination works. Part 0 covers dead and finished jobs in order of finish
+-- time, and part 1 covers unfinished jobs. This order means that a job that finishes between two
+-- calls may be missed, but is never counted twice. Jobs outside the time range don't count toward
+-- max_failures, because the index scan can skip them without visiting the heap.
 CREATE FUNCTION jobq_internal.failure_page(of_queue int, start_at timestamptz, stop_at timestamptz,
 	start_after text, max_failures int)
 	RETURNS TABLE (job_id bigint, name text, job_state text, failed_at timestamptz, error text,
@@ -85,9 +85,9 @@ CREATE FUNCTION jobq_internal.failure_page(of_queue int, start_at timestamptz, s
 	LANGUAGE sql STABLE
 BEGIN ATOMIC
 WITH scanned AS MATERIALIZED (
-	-- A job is repeated for each of its failures, so that LIMIT counts failures without splitting a
-	-- job between pages. Only the first copy carries the array. Each 2 kB of an error counts as
-	-- another failure, going by the job's last one.
+	-- Emit each job once per failure, so that LIMIT counts failures without splitting a job across
+	-- pages. Only the first copy carries the array. Every 2 kB of error text counts as an extra
+	-- failure, using the length of the job's last error as an estimate for all of them.
 	SELECT p.part, j.finished, j.id, j.name, j.state,
 		CASE WHEN c.copy = 1 THEN j.failures END AS failures, row_number() OVER () AS position
 	FROM jobq_internal.parts_left(ARRAY[0, 1], format('failures/%s/', of_queue), start_after) p,
@@ -102,7 +102,7 @@ WITH scanned AS MATERIALIZED (
 			(SELECT NULL, f.job_id, (SELECT j.name FROM jobq_internal.job j WHERE j.id = f.job_id),
 				'unfinished', jsonb_agg(jsonb_build_object('finished_at', f.at, 'error', f.error))
 			FROM jobq_internal.failure f
-			-- Not queue_id = of_queue, because the planner could then pick the index on job_id.
+			-- Avoid writing queue_id = of_queue, which would let the planner use the job_id index.
 			WHERE p.part = 1 AND (f.queue_id, f.job_id) > (of_queue, coalesce(p.b, 0))
 				AND f.queue_id <= of_queue AND f.at >= start_at AND f.at < stop_at
 			GROUP BY f.queue_id, f.job_id

@@ -1,4 +1,4 @@
--- The functions and views of groups.
+-- Functions and views for managing and inspecting groups.
 
 CREATE FUNCTION jobq.alter_group(queue text, group_key text, weight int DEFAULT NULL,
 	lease interval DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
@@ -49,13 +49,13 @@ COMMENT ON FUNCTION jobq.unblock_group IS
 Errors: 55000 if the group is not blocked. `retry` also raises 55000 if the dead job no longer
 exists, another job has its unique key, or another transaction is changing it.';
 
--- The table that contains the ticket of a group determines its state. Idle groups have no row in
--- job_group, so those with settings come from group_setting.
+-- A group's state is determined by which table holds its ticket. Idle groups have no job_group row,
+-- so we get those that have their own settings from group_setting.
 --
--- OFFSET 0 makes the planner look for each group in the indexes. These tables are often empty when
--- they are analyzed. The planner would then compare all groups with all tickets. The leases have no
--- index on the group. So when a query first meets a group that can have one, it reads all of them
--- into a JSON object, which has the tokens of each group.
+-- OFFSET 0 forces an index lookup per group. These tables are often empty when they are analyzed,
+-- and the planner would otherwise compare every group with every ticket. Leases are not indexed by
+-- group, so the first time a query needs one, it reads them all into a JSON object that maps group
+-- IDs to tokens.
 CREATE VIEW jobq_internal.group_full AS
 SELECT q.id AS queue_id,
 	q.name AS queue,
@@ -205,8 +205,7 @@ COMMENT ON COLUMN jobq.groups.blocked_reason IS
 both. A group paused while a worker holds it shows `paused` here while its state is still
 `leased`.';
 
--- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
--- jobs.
+-- This finds every group that fills two index pages, which takes fewer than 500 jobs.
 CREATE FUNCTION jobq_internal.long_backlogs()
 	RETURNS TABLE (queue_id int, group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
@@ -215,10 +214,10 @@ COMMENT ON FUNCTION jobq_internal.long_backlogs IS
 group_backlog index page, and the number of such pages. This includes every group with a long
 backlog. Errors: 55000 if the extension has changed.';
 
--- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
--- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
--- only some. The subqueries with OFFSET 0 make the planner use the indexes. The view groups is read
--- once for all keys, because it can read all leases each time.
+-- Find the longest backlogs without counting every group's jobs. long_backlogs() reports every
+-- group that fills two index pages, which takes fewer than 500 jobs; only some of the smaller
+-- groups are considered. OFFSET 0 forces index lookups. We query the groups view once for all the
+-- keys, because each scan of that view may read all leases.
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
 FROM jobq_internal.queue q

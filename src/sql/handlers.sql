@@ -1,4 +1,4 @@
--- Handlers: functions in this database that run the jobs of a queue.
+-- Functions and views for managing in-database handlers, which run jobs inside the server.
 
 CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
 	concurrency int DEFAULT 1, timeout interval DEFAULT NULL)
@@ -53,8 +53,8 @@ stopped.';
 CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	SELECT q.name AS queue, h.name, h.handler, h.role::text, h.concurrency, h.timeout,
 		h.search_path,
-		-- to_regprocedure() would fail for a reader who may not use the schema of the function. The
-		-- quotes of an identity depend on the reader's quote_all_identifiers.
+		-- We can't use to_regprocedure(), which fails if the user lacks USAGE on the function's
+		-- schema. Ignore quotes when comparing, because they depend on quote_all_identifiers.
 		h.confirmed AND EXISTS (SELECT FROM pg_proc p
 				WHERE strpos(h.handler, replace(p.proname, '"', '""')) > 0
 					AND replace((pg_identify_object(p.tableoid, p.oid, 0)).identity, '"', '')
@@ -73,8 +73,9 @@ COMMENT ON COLUMN jobq.handlers.usable IS
 'False if the function or role no longer exists, or if the handler needs to be confirmed after a
 restore or ownership change.';
 
--- to_regprocedure() would fail for a restored signature that is malformed. The pattern takes the
--- name of the function, with or without quotes, so that the search can use an index.
+-- We can't use to_regprocedure(), which would fail on a malformed signature restored from a dump.
+-- The regular expression extracts the (possibly quoted) function name, so that the pg_proc lookup
+-- can use an index.
 CREATE VIEW jobq_internal.used_function AS
 SELECT u.signature, u.role, r.oid AS role_oid, u.confirmed, p.oid AS function,
 	NOT pg_has_role(p.proowner, r.oid, 'USAGE') AS wrong_owner,

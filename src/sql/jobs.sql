@@ -1,4 +1,4 @@
--- The functions and views that change, show and find jobs.
+-- Functions and views for modifying, inspecting and searching for jobs.
 
 CREATE FUNCTION jobq.cancel(job_id bigint)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cancel';
@@ -105,39 +105,38 @@ job, which is not deleted. If another transaction has locked a job, the call wai
 
 Errors: same as run_now().';
 
--- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
--- returns its id, in the transaction that has enqueued it.
+-- A grouped job has no ticket or backlog row until its transaction commits. This function lets the
+-- enqueueing transaction see such jobs in the views.
 CREATE FUNCTION jobq_internal.joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
 COMMENT ON FUNCTION jobq_internal.joining IS
 'Internal: returns the IDs of jobs that will join a group backlog when this transaction commits.
 Used by the jobs view.';
 
--- If another transaction has locked the row of a lease, extend() notes the new end in shared
--- memory.
+-- When another transaction has locked a lease's row, extend() stores the new expiry time in shared
+-- memory instead.
 CREATE FUNCTION jobq_internal.lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
 COMMENT ON FUNCTION jobq_internal.lease_end IS
 'Internal: returns a lease''s effective expiry, for the views. This is later than the row''s
 lease_until if the lease was extended while another transaction had the row locked.';
 
--- Returns the progress that a handler has stored in its own transaction, which is still open.
 CREATE FUNCTION jobq_internal.handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
 COMMENT ON FUNCTION jobq_internal.handler_progress IS
 'Internal: returns a running in-database handler''s uncommitted progress. Used by the jobs view.';
 
--- All jobs with all their data, for the view jobs. The function job() returns the same for one job
--- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,
--- which are few. A query that does not use the column failures does not read the failures.
+-- The basis of the jobs view. job() returns the same data for a single job (see
+-- src/monitoring/job_info.c). A lookup by job_id uses an index in every UNION branch except the one
+-- for leases, of which there are few. The failures column is computed only if the query uses it.
 --
--- Each part joins the queue itself, to a table with an index by queue. The planner can push a
--- filter on the queue name down into a UNION ALL, but not a join. A part with several states joins
--- a UNION ALL of constants. Unlike with CASE or VALUES, the planner then drops the whole part when
--- a query asks for other states.
+-- The planner can push a filter on the queue name down into a UNION ALL, but not a join, so each
+-- branch has its own join between the queue and a table that is indexed by queue ID. Branches that
+-- cover several states get the state from a UNION ALL of constants. Unlike CASE or VALUES, this
+-- lets the planner prune the whole branch when a query selects other states.
 CREATE VIEW jobq_internal.job_full AS
 SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
-	-- as in src/jobs/attempts.h; the history has the result already
+	-- Keep this in sync with src/jobs/attempts.h. History rows already store the final value.
 	greatest(coalesce(u.max_attempts, u.queue_attempts) + coalesce(u.free_attempts, 0),
 		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
 		AS max_attempts,
@@ -156,7 +155,7 @@ SELECT u.job_id, u.queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 	u.deadline, u.reason, u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
 	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost
 FROM (
-	-- new jobs: no attempts, so no failures
+	-- New jobs, which have never been attempted and so have no failures.
 	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
 		j.group_key, r.attempt, j.max_attempts, j.free_attempts, NULL::timestamptz AS run_at,
 		NULL::timestamptz AS lease_until, NULL::text AS worker, NULL::jsonb AS progress,
@@ -172,7 +171,7 @@ FROM (
 			AND r.seq = j.id
 		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
 	UNION ALL
-	-- returned jobs and suspects
+	-- Requeued jobs and suspected poison jobs.
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
@@ -184,7 +183,7 @@ FROM (
 		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 		LEFT JOIN jobq_internal.queue q ON q.id = r.queue_id
 	UNION ALL
-	-- in the backlog of a group, whatever the group waits for
+	-- Jobs in a group's backlog. Their state does not depend on whether the group can run.
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
 		j.max_attempts, j.free_attempts, nullif(n.not_before, '9999-01-01Z'),
 		NULL, NULL, NULL,
@@ -201,7 +200,8 @@ FROM (
 		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
 		LEFT JOIN jobq_internal.queue q ON q.id = g.queue_id
 	UNION ALL
-	-- about to join a backlog at commit; each counted attempt has left a failure
+	-- Jobs that will join a backlog at commit. They have no ticket yet, so we derive the attempt
+	-- count from their failure records.
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
 		greatest((SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id), 0),
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
@@ -230,7 +230,8 @@ FROM (
 			s (suspended, state) ON s.suspended = coalesce(d.suspended, false)
 	WHERE d.visible_at < 'infinity' OR d.suspended
 	UNION ALL
-	-- separate from the delayed jobs, so that a query for one state does not read the other
+	-- Pending jobs. A separate branch lets queries read these without scanning the delayed jobs,
+	-- and vice versa.
 	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
 		j.max_attempts, j.free_attempts, j.run_at, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
@@ -243,7 +244,7 @@ FROM (
 		LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
 	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
 	UNION ALL
-	-- a lease also lists the jobs that have ended, or have left it
+	-- Active jobs. The join filters out entries in job_ids that have finished or left the lease.
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
 		NULL, jobq_internal.lease_end(l.token, l.lease_until), l.worker,
@@ -258,7 +259,7 @@ FROM (
 		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost,
 		q.name, q.max_attempts
 	FROM jobq_internal.live_lease l
-		-- In this form, the planner cannot use the token to search the leases once for each job.
+		-- IS NOT TRUE keeps the planner from scanning the lease index by token once per job.
 		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
 		LEFT JOIN jobq_internal.queue q ON q.id = l.queue_id
 	UNION ALL
@@ -348,8 +349,7 @@ COMMENT ON COLUMN jobq.jobs.progress IS 'Latest value that the worker passed to 
 COMMENT ON COLUMN jobq.jobs.finished_at IS 'When the job finished or was marked dead.';
 COMMENT ON COLUMN jobq.jobs.result IS 'Result stored when the job completed.';
 
--- job() does not use the view job_full: to plan a query on this view takes far longer than to read
--- the tables.
+-- job() reads the tables directly, which takes far less time than planning a query on job_full.
 CREATE FUNCTION jobq.job(job_id bigint)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, group_key text, attempt int,
 		max_attempts int, enqueued_at timestamptz, last_error text, payload jsonb, worker text,

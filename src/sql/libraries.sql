@@ -1,9 +1,9 @@
--- The functions that the libraries call, most of them for each job.
+-- Internal functions for the client libraries. Most of them are called for every job.
 --
--- The libraries do not prepare statements behind a pooler or on an application's connection.
--- Parsing and planning a query with default arguments, casts and many columns then takes much
--- longer than running it. The per-job functions therefore have no defaults and return a single text
--- value. Each shares its code and required privilege with the public function it is named after.
+-- The libraries don't use prepared statements behind a pooler or on an application's connection,
+-- and a query with default arguments, casts and many columns takes much longer to parse and plan
+-- than to execute. The per-job functions therefore have no defaults and return a single text value.
+-- Each shares its implementation and privilege check with the public function it is named after.
 
 CREATE FUNCTION jobq._enqueue(queue text, payload text, name text, options text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';

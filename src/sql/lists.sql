@@ -1,14 +1,15 @@
--- The statements of list_jobs(), _list_groups(), _list_errors() and _search(). They check no
--- privileges: src/monitoring/lists.c does that, and runs them as the owner of jobq.
+-- The queries behind list_jobs(), _list_groups(), _list_errors() and _search(). They don't check
+-- privileges; src/monitoring/lists.c does that before running them as jobq's owner.
 --
--- A list consists of numbered parts, and each part follows an index. A call looks at 20,000 rows at
--- most, and its last row says where the next call resumes. So the last page costs as much as the
--- first one, and no filter makes a call read a whole table. But index entries of deleted rows do
--- not count, so a call passes all those that an old snapshot keeps.
+-- We use keyset pagination. A list consists of numbered parts, each of which is read in index
+-- order. A call examines at most 20,000 rows, and its last row carries a cursor for the next call.
+-- The last page is therefore as cheap as the first, and no filter can cause a full table scan. Dead
+-- index entries don't count toward the limit, however, so a call has to skip over any that an old
+-- snapshot keeps from being vacuumed.
 --
--- These tables are often empty when they are analyzed. So the planner gets no choice: lists.c
--- turns off sequential scans and sorts, and ORDER BY, LIMIT or OFFSET keeps each subquery apart.
--- The parts of a UNION ALL return their rows one after the other, and only as many as are needed.
+-- These tables are often empty when they are analyzed, so we force the plan: lists.c disables
+-- sequential scans and sorts, and ORDER BY, LIMIT or OFFSET keeps each subquery from being
+-- flattened. We rely on UNION ALL to run its branches in order and fetch only the rows needed.
 
 CREATE FUNCTION jobq_internal.place(part int, key text, at timestamptz, a bigint, b bigint)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_place';
@@ -47,7 +48,7 @@ WITH walk AS (
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
 				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
 	FROM jobq_internal.parts_left(CASE in_state
-			-- The parts of the ready jobs have the numbers of their lanes.
+			-- For ready jobs, the part number is the lane number.
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
 			WHEN 'all' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
 				|| ARRAY[5, 6, 7, 8, 9, 10]
@@ -57,11 +58,12 @@ WITH walk AS (
 			WHEN 'active' THEN ARRAY[8]
 			WHEN 'dead' THEN ARRAY[9]
 			ELSE ARRAY[10] END, format('jobs/%s/%s/', of_queue, in_state), start_after) p,
-		-- Each row has its place. Its id is NULL unless it stands for a job in this state.
+		-- Every row carries its sort keys for the cursor, but id is NULL unless the row represents
+		-- a job in the requested state.
 		LATERAL (
 			SELECT t.key, t.at, t.a, t.b, t.token, j.*
 			FROM (
-				-- ready, and in no group
+				-- Ready jobs that have no group.
 				(SELECT NULL AS key, NULL::timestamptz AS at, r.priority::bigint AS a, r.seq AS b,
 					NULL::bigint AS token, r.job_id, r.job_tid
 				FROM jobq_internal.ready r
@@ -69,7 +71,7 @@ WITH walk AS (
 					AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
 				ORDER BY r.priority, r.seq)
 				UNION ALL
-				-- ready in the backlog of a group
+				-- Ready jobs in group backlogs.
 				SELECT g.group_key, NULL, g.id, coalesce(n.group_seq, 9223372036854775807), NULL,
 					CASE WHEN n.not_before IS NULL THEN n.job_id END, n.job_tid
 				FROM (SELECT g.group_key, g.id
@@ -85,7 +87,7 @@ WITH walk AS (
 						ORDER BY n.group_seq) n ON true
 				WHERE in_group IS NULL OR g.group_key = in_group
 				UNION ALL
-				-- delayed, suspended or pending; a group waits for the first job of its backlog
+				-- Delayed, suspended or pending jobs. A group's row represents its first job.
 				(SELECT NULL, d.visible_at, NULL, d.job_id, NULL,
 					CASE WHEN d.group_id > 0 THEN (
 						SELECT CASE WHEN n.not_before IS NOT NULL
@@ -105,7 +107,8 @@ WITH walk AS (
 						CASE p.part WHEN 5 THEN timestamptz '9999-01-01Z' ELSE 'infinity' END
 				ORDER BY d.visible_at, d.job_id)
 				UNION ALL
-				-- active; the leases of other queues are few, and do not count
+				-- Active jobs. Other queues' leases are few, so we skip them without counting them
+				-- toward the row limit.
 				SELECT NULL, NULL, l.token, i.n, l.token, i.job_id, NULL
 				FROM (SELECT l.token, l.job_ids
 						FROM jobq_internal.lease l
@@ -114,7 +117,7 @@ WITH walk AS (
 					unnest(l.job_ids) WITH ORDINALITY i (job_id, n)
 				WHERE (l.token = p.a AND i.n <= p.b) IS NOT TRUE
 			) t
-				-- The job is probably still at job_tid, which is cheaper to read than the index.
+				-- Try job_tid first: it is usually still valid, and saves an index lookup.
 				LEFT JOIN LATERAL (SELECT j.id, j.created, j.name, j.group_key, j.payload
 					FROM jobq_internal.job j
 					WHERE j.ctid = t.job_tid AND (j.id = t.job_id) IS TRUE
@@ -124,21 +127,21 @@ WITH walk AS (
 					WHERE j.id = t.job_id AND (j.left_token >= t.token) IS NOT TRUE
 					LIMIT 1) j ON true
 			UNION ALL
-			-- dead
+			-- Dead jobs.
 			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
 			FROM jobq_internal.dead_letter d
 			WHERE p.part = 9 AND of_kind IS NULL AND d.queue_id = of_queue
 				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
 			ORDER BY d.died DESC, d.id DESC)
 			UNION ALL
-			-- dead of one kind of error, which has an index of its own
+			-- Dead jobs filtered by error kind, which uses a different index.
 			(SELECT NULL, d.died, NULL, d.id, NULL, d.id, d.created, d.name, d.group_key, d.payload
 			FROM jobq_internal.dead_letter_kind d
 			WHERE p.part = 9 AND d.queue_id = of_queue AND d.kind = of_kind
 				AND (d.died, d.id) < (coalesce(p.at, 'infinity'), coalesce(p.b, 0))
 			ORDER BY d.died DESC, d.id DESC)
 			UNION ALL
-			-- finished
+			-- Finished jobs.
 			(SELECT NULL, NULL, h.id, NULL, NULL,
 				CASE WHEN h.state = CASE in_state
 						WHEN 'completed' THEN 'c' WHEN 'cancelled' THEN 'x' WHEN 'expired' THEN 'e'
@@ -146,12 +149,12 @@ WITH walk AS (
 					THEN h.id END,
 				h.created, h.name, h.group_key, h.payload
 			FROM jobq_internal.history h
-			-- Not queue_id = of_queue, because the planner could then pick the index on id alone.
+			-- Avoid writing queue_id = of_queue, which would let the planner use the index on id.
 			WHERE p.part = 10 AND h.queue_id >= of_queue
 				AND (h.queue_id, h.id) < (of_queue, coalesce(p.a, 9223372036854775807))
 			ORDER BY h.queue_id DESC, h.id DESC)
 		) w
-		-- In a search for text, each 500 bytes of a payload count as one more row.
+		-- To bound the cost of a text search, count every 500 bytes of payload as an extra row.
 		LEFT JOIN LATERAL (SELECT generate_series(0, octet_length(w.payload::text) / 500)
 			WHERE has_text IS NOT NULL) extra (n) ON true
 	LIMIT 20000
@@ -182,7 +185,7 @@ WITH q AS (
 	SELECT p.part, w.key, w.at, w.a, w.b, coalesce(w.listed_key, g.group_key) AS group_key,
 		row_number() OVER () AS looked
 	FROM jobq_internal.parts_left(CASE
-			-- The parts of the ready groups have the numbers of their lanes.
+			-- For ready groups, the part number is the lane number.
 			WHEN in_state = 'ready' THEN ARRAY[2, 3, 5]
 			WHEN in_state = 'wait' THEN ARRAY[6]
 			WHEN in_state = 'blocked' THEN ARRAY[7]
@@ -191,9 +194,10 @@ WITH q AS (
 				AND (SELECT q.group_concurrency FROM q) IS NOT NULL THEN ARRAY[0]
 			WHEN in_state <> 'full' THEN ARRAY[8] END,
 			format('groups/%s/%s/', of_queue, in_state), start_after) p
-		-- Each row has its place. If it stands for a group in this state, it has its key or its id.
+		-- Every row carries its sort keys for the cursor, but group_id or listed_key is set only if
+		-- the row represents a group in the requested state.
 		CROSS JOIN LATERAL (
-			-- all groups that have jobs, or the parallel groups whose tickets are parked
+			-- All groups that have jobs or, when filtering by state, parked parallel groups.
 			SELECT g.group_key AS key, NULL::timestamptz AS at, NULL::bigint AS a,
 				NULL::bigint AS b, NULL::bigint AS group_id,
 				CASE WHEN in_state IS NULL OR in_state = (
@@ -215,14 +219,14 @@ WITH q AS (
 				LIMIT CASE WHEN in_state IS NULL THEN max_groups ELSE 20000 END) g
 			WHERE starts_with(g.group_key, coalesce(begins, ''))
 			UNION ALL
-			-- ready, in the order in which workers take them
+			-- Ready groups, in dequeue order.
 			(SELECT NULL, NULL, r.priority, r.seq, r.group_id, NULL
 			FROM jobq_internal.ready r
 			WHERE p.part IN (2, 3, 5) AND r.queue_id = of_queue AND r.lane = p.part
 				AND (r.priority, r.seq) > (coalesce(p.a, -32769), coalesce(p.b, 0))
 			ORDER BY r.priority, r.seq)
 			UNION ALL
-			-- waiting, by the time when they continue
+			-- Waiting groups, by wakeup time.
 			(SELECT NULL, d.visible_at, NULL, d.job_id,
 				CASE d.job_id WHEN d.group_id THEN d.group_id END, NULL
 			FROM jobq_internal.delayed d
@@ -230,21 +234,22 @@ WITH q AS (
 				AND (d.visible_at, d.job_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
 			ORDER BY d.visible_at, d.job_id)
 			UNION ALL
-			-- blocked, those first that have waited longest
+			-- Blocked groups, longest wait first.
 			(SELECT NULL, h.since, NULL, h.group_id, h.group_id, NULL
 			FROM jobq_internal.blocked_group h
 			WHERE p.part = 7 AND h.queue_id = of_queue
 				AND (h.since, h.group_id) > (coalesce(p.at, '-infinity'), coalesce(p.b, 0))
 			ORDER BY h.since, h.group_id)
 			UNION ALL
-			-- leased or migrating; the leases of other queues are few, and do not count
+			-- Leased or migrating groups. Other queues' leases are few, so we skip them without
+			-- counting them toward the row limit.
 			(SELECT NULL, NULL, l.token, NULL,
 				CASE WHEN l.draining = (in_state = 'migrating') THEN l.group_id END, NULL
 			FROM jobq_internal.lease l
 			WHERE p.part = 8 AND l.token > coalesce(p.a, 0) AND l.queue_id = of_queue
 			ORDER BY l.token)
 			UNION ALL
-			-- idle, and with settings
+			-- Idle groups that have their own settings.
 			(SELECT s.group_key, NULL, NULL, NULL, NULL,
 				CASE WHEN NOT EXISTS (SELECT FROM jobq_internal.job_group g
 					WHERE g.queue_id = of_queue AND g.group_key = s.group_key
@@ -287,7 +292,8 @@ FROM page p
 END;
 COMMENT ON FUNCTION jobq_internal.group_page IS 'Internal: reads one page of _list_groups().';
 
--- The recursion jumps from one kind to the next. Its first row stands for the page before.
+-- The recursive CTE emulates a skip scan over the distinct error kinds. Its seed row holds the
+-- previous page's last kind, and is not returned.
 CREATE FUNCTION jobq_internal.error_page(of_queue int, start_after text, max_errors int)
 	RETURNS TABLE (error_kind text, jobs bigint, first_finished_at timestamptz,
 		last_finished_at timestamptz, last_job_id bigint, last_error text, outdated bigint,
@@ -300,7 +306,8 @@ WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 	UNION ALL
 	SELECT e.kind, c.*, k.n + 1, k.looked + c.jobs
 	FROM k,
-		-- No text lies between a text and this extension of it. The first kind can be empty.
+		-- Appending \x01 gives the next possible string. This lets us use >= rather than >, which
+		-- would skip an empty error kind on the first page.
 		LATERAL (SELECT d.kind
 			FROM jobq_internal.dead_letter_kind d
 			WHERE d.queue_id = of_queue AND d.kind >= coalesce(k.kind || E'\x01', '')
@@ -327,7 +334,7 @@ WHERE k.n > 0;
 END;
 COMMENT ON FUNCTION jobq_internal.error_page IS 'Internal: reads one page of _list_errors().';
 
--- The indexes find a text only at the beginning of a key.
+-- Unique keys and group keys are matched by prefix only, so that the search can use their indexes.
 CREATE FUNCTION jobq_internal.search_rows(word text, seen int[], readable int[])
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
 	LANGUAGE sql STABLE

@@ -1,4 +1,4 @@
--- Metrics and events, for monitoring systems. The functions read shared memory, and a limited
+-- Metrics and events for monitoring systems. These functions read only shared memory and a bounded
 -- number of rows.
 
 CREATE FUNCTION jobq.metrics()

@@ -1,10 +1,10 @@
--- Jobs that other databases enqueue. An application whose server has no jobq writes them to a table
--- of its own (tools/jobq-outbox.sql). They come here by logical replication, and a trigger
--- enqueues them.
+-- The receiving side of the outbox. An application whose server doesn't have jobq writes its jobs
+-- to a local table (see tools/jobq-outbox.sql). Logical replication delivers the rows here, and a
+-- trigger enqueues them.
 --
--- The other database decides what it publishes, and a superuser applies it here. So nothing that
--- arrives is trusted. The subscription has no table but outbox, it can only insert there, and each
--- job is enqueued by the role that receive_outbox() has named.
+-- The sender controls what is published, and the changes are applied as a superuser, so we must
+-- treat them as untrusted. The subscription is restricted to inserting into jobq.outbox, and each
+-- job is enqueued as the role passed to receive_outbox().
 
 CREATE TABLE jobq_internal.outbox_sender (
 	name text PRIMARY KEY,
@@ -29,7 +29,7 @@ CREATE TABLE jobq.outbox (
 	PRIMARY KEY (source, id, enqueued_at, sender)
 );
 CREATE INDEX outbox_error ON jobq.outbox (sender, received_at) WHERE error IS NOT NULL;
--- A sender chooses how long its keys are, so these indexes have their hashes.
+-- Index hashes of the keys, because a sender could supply a key that is too long for an index.
 CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received_at)
 	WHERE error IS NOT NULL;
 CREATE INDEX outbox_refused_key ON jobq.outbox (hashtext(options ->> 'unique_key'), received_at)
@@ -50,7 +50,7 @@ Columns:
 If a job reserved its key with unique_for, the row also retains its unique_key and unique_for
 options.';
 
--- Raises 23000 if a job would overtake a refused one with the same group or unique key.
+-- Raise 23000 if the job would overtake a rejected job with the same group or unique key.
 CREATE FUNCTION jobq_internal.check_received_order(o jobq.outbox, sender_role text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -80,13 +80,13 @@ $$;
 COMMENT ON FUNCTION jobq_internal.check_received_order IS
 'Internal: rejects a job that would overtake a rejected job with the same group or unique key.';
 
--- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
--- The times count from the call of the application. So does unique_for, however late or close
--- together the calls arrive. A duplicate is no mistake that could be corrected, so it is dropped
--- even with on_conflict 'error'.
+-- Enqueue a received job with the sender's options, and return the row to store in jobq.outbox. All
+-- times, including unique_for, are measured from the application's enqueue() call, so replication
+-- lag does not affect them. Duplicates are dropped even with on_conflict 'error', since there would
+-- be nothing for an administrator to fix.
 --
--- A sender can claim any source. So here and below, it finds only the rows of senders with its own
--- role. Its options mean the same in whichever session they are read.
+-- A sender can forge the source column, so all lookups on its behalf are restricted to senders with
+-- the same role. The SET clauses ensure that every session parses the options the same way.
 CREATE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	SET DateStyle = 'ISO, YMD' SET IntervalStyle = postgres SET TimeZone = 'UTC'
@@ -145,7 +145,7 @@ BEGIN
 	o.job_id := jobq._enqueue_json(o.queue, o.payload,
 		coalesce(o.options - 'expires_at', '{}') || jsonb_build_object('headers', o.headers,
 			'on_conflict', on_conflict, 'unique_for', unique_for, 'after', after)
-		-- A job that has expired on the way is still enqueued, and then expires here.
+		-- A job that expired in transit is still enqueued, and then expires in the normal way.
 		|| CASE WHEN o.options ? 'expires_at' THEN jsonb_build_object('expires_in',
 				greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms'))
 			ELSE '{}' END);
@@ -157,8 +157,8 @@ BEGIN
 	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
 	RETURN o;
 EXCEPTION WHEN OTHERS THEN
-	-- A job that cannot be enqueued must not stop the others. But a server that is out of disk, for
-	-- example, tries again.
+	-- Record errors caused by the job itself, so that one bad job doesn't stall replication.
+	-- Rethrow anything else, such as a full disk, so that the transaction is retried.
 	IF left(SQLSTATE, 2) NOT IN ('0A', '22', '23', '42', '54', 'JQ') THEN
 		RAISE;
 	END IF;
@@ -171,8 +171,8 @@ $$;
 COMMENT ON FUNCTION jobq_internal.enqueue_received IS
 'Internal: enqueues a job received from another database and returns its updated row.';
 
--- Runs in the transaction in which the server notes how much it has received. So each job is
--- enqueued once. publish_outbox() sends rows again, and those known are left out.
+-- This trigger runs in the same transaction that records replication progress, so each job is
+-- enqueued exactly once. publish_outbox() resends rows, so we skip any that we already have.
 CREATE FUNCTION jobq_internal.receive_job() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -183,7 +183,8 @@ DECLARE
 		WHERE w.pid = pg_backend_pid() AND s.subpublications @> '{jobq_outbox}');
 	sender_role text;
 BEGIN
-	-- The change comes from a dump, from a replica of the whole database, or from jobq itself.
+	-- Allow changes that don't come from an outbox subscription, such as those made by a restore,
+	-- by whole-database replication or by jobq itself.
 	IF subscription IS NULL THEN
 		RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
 	END IF;
@@ -198,7 +199,7 @@ BEGIN
 			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() to assign a '
 				'role.';
 	END IF;
-	-- A copy of this server must not take jobs away from the original.
+	-- Don't let a disabled clone of this server consume jobs that are meant for the original.
 	IF NOT current_setting('jobq.enabled')::boolean THEN
 		RAISE EXCEPTION 'cannot receive outbox jobs because jobq.enabled is off'
 			USING ERRCODE = 'object_not_in_prerequisite_state';
@@ -210,11 +211,12 @@ BEGIN
 	THEN
 		RETURN NULL;
 	END IF;
-	-- The table of the sender can have these columns, too.
+	-- Overwrite any values that the sender supplied for these columns.
 	NEW.sender := subscription;
 	NEW.received_at := clock_timestamp();
 	NEW.job_id := NULL;
-	-- The scheduler deletes known rows after this time (trim_history.c).
+	-- The scheduler deletes received rows after 30 days (see trim_history.c), so we can't tell
+	-- whether an older job is a duplicate.
 	IF NEW.enqueued_at < NEW.received_at - interval '30 days' THEN
 		NEW.error := 'the job is older than 30 days, so it may have come before';
 		RETURN NEW;
@@ -280,7 +282,7 @@ CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAUL
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	PERFORM jobq.metrics(); -- raises an error if jobq cannot work here
+	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
 	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
 		RAISE EXCEPTION 'connection, role and name must not be null'
 			USING ERRCODE = 'null_value_not_allowed';
@@ -303,13 +305,14 @@ BEGIN
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
 		WHERE s.subname = name AND d.datname = current_database())
 	THEN
-		-- Without a slot name, this leaves the other server alone, and can run in a transaction.
+		-- Detach the slot first, so that DROP SUBSCRIPTION doesn't contact the publisher and can
+		-- run inside a transaction.
 		EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name);
 		EXECUTE format('ALTER SUBSCRIPTION %I SET (slot_name = NONE)', name);
 		EXECUTE format('DROP SUBSCRIPTION %I', name);
 	END IF;
-	-- publish_outbox() sends what is already there, in its order. A copy of the table would have
-	-- none. Transactions that are applied before they commit would come in another order, too.
+	-- Disable the initial table copy and streaming of in-progress transactions, since neither
+	-- preserves the order of the jobs. publish_outbox() resends the existing rows in order.
 	EXECUTE format('CREATE SUBSCRIPTION %I CONNECTION %L PUBLICATION jobq_outbox'
 		' WITH (create_slot = false, slot_name = %L, copy_data = false, streaming = off)',
 		name, connection, name);
@@ -344,7 +347,7 @@ SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
 FROM pg_subscription s
 	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
 	LEFT JOIN jobq_internal.outbox_sender o ON o.name = s.subname
-	-- Without this row, the subscription is connected, but leaves out the table.
+	-- A subscription that isn't replicating the outbox table does not count as connected.
 	LEFT JOIN pg_subscription_rel r
 		ON r.srsubid = s.oid AND r.srrelid = 'jobq.outbox'::regclass AND r.srsubstate = 'r'
 	LEFT JOIN pg_stat_subscription w

@@ -1,4 +1,4 @@
--- The privileges of roles on queues.
+-- Per-queue privileges.
 
 CREATE FUNCTION jobq.grant_queue(queue text, role text, privileges text[])
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_queue';
@@ -27,9 +27,9 @@ grant_queue(). Revoking a privilege that was never granted is harmless.
 The change applies from the role''s next call, even in open sessions. A role left with no privileges
 on any queue also loses USAGE on the schema.';
 
--- The views read with the privileges of their owner. These functions limit them to what the current
--- user has privileges on. With enqueued_by, may_read() is also true for the jobs that this user
--- has enqueued. Views repeat the check around each confidential column; README.md explains why.
+-- Views read their tables with the view owner's privileges, so they call these functions to filter
+-- rows for the current user. If enqueued_by is given, may_read() also accepts the user's own jobs.
+-- Views repeat the check around each confidential column; README.md explains why.
 CREATE FUNCTION jobq_internal.may_read(queue_id int, enqueued_by jobq_internal.role DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
 COMMENT ON FUNCTION jobq_internal.may_read IS
@@ -43,7 +43,6 @@ COMMENT ON FUNCTION jobq_internal.may_see IS
 'Internal: tells the views whether the current user has any privilege on a queue or is a member of
 pg_monitor.';
 
--- Returns what the current user may do on a queue.
 CREATE FUNCTION jobq_internal.queue_privileges(queue_id int)
 	RETURNS text[] LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_queue_privileges';
 COMMENT ON FUNCTION jobq_internal.queue_privileges IS

@@ -1,4 +1,4 @@
--- What keeps jobs from running, and the statement that fixes it.
+-- Diagnostic functions and views that explain why jobs are not running, and suggest fixes.
 
 CREATE VIEW jobq_internal.horizon (since, age, unused, holder, remedy) AS
 SELECT a.xact_start, greatest(age(a.backend_xmin), age(a.backend_xid)), false,
@@ -105,8 +105,8 @@ COMMENT ON FUNCTION jobq._problems IS
 - paused_by, pause_reason: Who paused the queue or group, and why.
 - summary: A general sentence if you cannot read the details, and otherwise NULL.';
 
--- The view reads what problems() has found, so the two cannot disagree. It has few columns, so that
--- it fits into 120 characters with a name of 40.
+-- This view is built on problems(), so the two always agree. Keep it narrow: a row should fit in
+-- 120 columns with a 40-character queue name.
 CREATE VIEW jobq.status WITH (security_barrier) AS
 WITH problem AS MATERIALIZED (
 	SELECT p.kind, p.queue, p.ordinality FROM jobq.problems() WITH ORDINALITY p

@@ -1,4 +1,4 @@
--- The functions that manage queues, and the view queues.
+-- Queue management functions and the queues view.
 
 CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, on_crash text DEFAULT NULL,
@@ -173,8 +173,8 @@ group.
 Errors: 22023 if a state is unknown or `active`, or max_jobs is less than 1; 22004 if max_jobs or a
 state is NULL.';
 
--- Returns the counts of one queue from shared memory. Counts the rows of the tables only if these
--- are not known, as after a start of the server.
+-- The counts normally come from shared memory. We fall back to counting table rows only if the
+-- counters are not initialized, for example right after server startup.
 CREATE FUNCTION jobq_internal.queue_counts(queue_id int)
 	RETURNS TABLE (ready bigint, delayed bigint, suspended bigint, pending bigint,
 		active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,

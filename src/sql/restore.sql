@@ -1,5 +1,5 @@
--- The checks on SQL statements that write jobq's tables, such as those of a restore. jobq writes
--- most rows without the executor, so these checks cost a job nothing.
+-- Triggers and constraints that check direct SQL writes to jobq's tables, such as during a restore.
+-- jobq itself bypasses the executor for most writes, so these checks add no per-job overhead.
 
 CREATE FUNCTION jobq_internal.write_guard()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_write_guard';
@@ -39,7 +39,8 @@ CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.handler FOR EACH ROW
 	EXECUTE FUNCTION jobq_internal.unconfirm();
 ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER restore;
 
--- A dump with INSERT statements begins with this table. jobq notices a COPY into any table.
+-- Detect the restore of a dump that uses INSERT statements, which loads announced_queue first. A
+-- restore that uses COPY is detected without this trigger, whichever table it starts with.
 CREATE FUNCTION jobq_internal.queue_announced()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_queue_announced';
 COMMENT ON FUNCTION jobq_internal.queue_announced IS
@@ -48,8 +49,8 @@ CREATE TRIGGER restore AFTER INSERT ON jobq_internal.announced_queue
 	FOR EACH ROW EXECUTE FUNCTION jobq_internal.queue_announced();
 ALTER TABLE jobq_internal.announced_queue ENABLE ALWAYS TRIGGER restore;
 
--- A publication of all tables also sends the identity of the original. With it, a subscriber could
--- take itself for the original, and run the same jobs.
+-- A FOR ALL TABLES publication includes the publisher's identity row. Discard that row, or the
+-- subscriber could mistake itself for the original database and run the same jobs.
 CREATE FUNCTION jobq_internal.skip_row() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -63,8 +64,8 @@ CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.identity FOR EACH ROW
 	WHEN (pg_replication_origin_session_is_setup()) EXECUTE FUNCTION jobq_internal.skip_row();
 ALTER TABLE jobq_internal.identity ENABLE ALWAYS TRIGGER restore;
 
--- The C code decides by these values, uses them as positions in arrays, or copies them into
--- buffers. The tables of the history have their constraint in tables.sql.
+-- Validate the values that the C code branches on, uses as array indexes or copies into buffers.
+-- The history tables get their constraint in tables.sql.
 ALTER TABLE jobq_internal.queue ADD CONSTRAINT well_formed CHECK (
 	id > 0 AND octet_length(name) BETWEEN 1 AND 128
 	AND backoff IN ('fixed', 'linear', 'exponential', 'exponential_jitter')
@@ -93,8 +94,8 @@ ALTER TABLE jobq_internal.step ADD CONSTRAINT well_formed CHECK (
 ALTER TABLE jobq_internal.dead_letter ADD CONSTRAINT well_formed CHECK (
 	reason IN ('max_attempts', 'rejected', 'crashed', 'expired', 'lease_expired',
 		'claim_rolled_back'));
--- A superuser enqueues the jobs of a schedule, so its options must name no other jobs. The casts
--- fail for a value that the view schedules could not show. enqueue() checks the rest.
+-- Scheduled jobs are enqueued as a superuser, so their options must not reference other jobs. The
+-- casts reject values that would make the schedules view fail. enqueue() validates the rest.
 ALTER TABLE jobq_internal.schedule ADD CONSTRAINT well_formed CHECK (
 	missed IN ('skip', 'last', 'all') AND overlap IN ('allow', 'skip')
 	AND last_outcome IN ('enqueued', 'skipped', 'missed', 'failed')

@@ -1,4 +1,4 @@
--- Cron schedules. The scheduler enqueues their jobs at the times that cron and timezone give.
+-- Functions and views for cron schedules. The scheduler enqueues a job whenever a schedule is due.
 
 CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
 	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
@@ -46,7 +46,7 @@ schedule does not exist or you cannot read it.
 
 Errors: 42501 if you can read the schedule but lack `manage` on its queue.';
 
--- STABLE and not IMMUTABLE, because the rules of time zones can change.
+-- This is STABLE rather than IMMUTABLE, because time zone rules can change.
 CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
 	start_after timestamptz DEFAULT now(), n int DEFAULT 5)
 	RETURNS SETOF timestamptz LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_schedule_next';
@@ -54,7 +54,7 @@ COMMENT ON FUNCTION jobq.schedule_next IS
 'Previews a cron expression by returning up to `n` (1 to 100,000) run times after start_after. It is
 read-only and works on a standby.';
 
--- Unlike schedule(), the next three functions do not change the owner of the schedule.
+-- Unlike schedule(), the next three functions do not change the schedule's owner.
 CREATE FUNCTION jobq.run_schedule(name text)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
 COMMENT ON FUNCTION jobq.run_schedule IS
@@ -101,11 +101,12 @@ COMMENT ON VIEW jobq_internal.last_outcome IS
 dead job is being retried. dismissed means that a user cancelled or deleted the dead job, or that a
 later run superseded it.';
 
--- ORDER BY and LIMIT cannot cross a security barrier. The barrier is therefore in these two views,
--- and the public views look up jobs above it, only for the rows that a query returns.
+-- The planner can't push ORDER BY or LIMIT through a security barrier. We therefore put the barrier
+-- in these two inner views, so that the public views built on them look up jobs only for the rows
+-- that a query returns.
 --
--- nullif() tells the planner that nearly all rows pass, so that it prefers an index to sorting. The
--- subquery keeps the view from being updatable.
+-- nullif() makes the planner assume that nearly all rows pass the filter, so that it prefers an
+-- index scan to a sort. The subquery keeps the view from being automatically updatable.
 CREATE VIEW jobq_internal.readable_schedule WITH (security_barrier) AS
 SELECT * FROM (TABLE jobq_internal.schedule) s
 WHERE nullif(jobq_internal.may_read(s.queue_id), false) IS NOT NULL
@@ -210,12 +211,12 @@ COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'The error for a failed run, the unfinished job for a skipped run, or the start of the gap for
 missed runs. For a manual pause, resume or run, the role that made the call.';
 
--- A run that was missed, or whose job has died or expired, counts until a later job has completed.
--- A run by hand or a redrive makes up for it at once. A later job that was cancelled or deleted
--- does not. Nor does a dead letter count that a user has cancelled or deleted.
+-- A missed run, or a run whose job is dead or expired, is reported until a later job completes. A
+-- manual run or a redrive clears the problem immediately, as does cancelling or deleting the dead
+-- job. Later jobs that were cancelled or deleted are ignored.
 --
--- Three indexes supply the schedules that may have a problem, so healthy ones are never read.
--- ORDER BY steers the planner to the two partial indexes when it has no statistics.
+-- We find the candidate schedules through three indexes, so healthy schedules are never read. ORDER
+-- BY steers the planner to the two partial indexes when it has no statistics.
 CREATE FUNCTION jobq_internal.schedule_problems(queue_ids int[])
 	RETURNS TABLE (name text, queue_id int, queue text, kind text, since timestamptz, detail text,
 		job_id bigint, last_job bigint)

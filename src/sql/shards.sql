@@ -1,5 +1,6 @@
--- The functions of a database that is a shard. A router (src/router) finds the shard of a job in
--- its id, which is shard << 45 | number. Ids come in blocks of 256.
+-- Functions for using this database as a shard. Job IDs have the form shard << 45 | number, which
+-- is how a router (src/router) locates a job. IDs are allocated in blocks of 256, so a block number
+-- has the shard at bit 37.
 
 CREATE FUNCTION jobq.set_shard(number int) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -9,8 +10,9 @@ DECLARE
 		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END
 		FROM jobq_internal.job_block_seq s);
 BEGIN
-	PERFORM jobq.metrics(); -- raises an error if jobq cannot work here
-	-- ALTER SEQUENCE would fail, but a rollback does not undo setval().
+	PERFORM jobq.metrics(); -- raises an error if jobq is not usable in this database
+	-- Check ownership up front. ALTER SEQUENCE checks it too, but by then we would have called
+	-- setval(), which cannot be rolled back.
 	IF NOT pg_has_role((SELECT relowner FROM pg_class
 		WHERE oid = 'jobq_internal.job'::regclass), 'USAGE')
 	THEN
@@ -33,7 +35,7 @@ BEGIN
 		UPDATE jobq_internal.origin
 		SET id_floor = (number::bigint << 45) + id_floor % (1::bigint << 45);
 	END IF;
-	-- The ids of the next shard must not come here, too.
+	-- Keep the sequence from running into the next shard's ID range.
 	EXECUTE format('ALTER SEQUENCE jobq_internal.job_block_seq MAXVALUE %s',
 		((number::bigint + 1) << 37) - 1);
 END

@@ -1,4 +1,4 @@
--- Durable workflows: the steps of a job, the signals for which it waits, and its children.
+-- Functions and views for durable workflows: steps, signals and child jobs.
 
 CREATE FUNCTION jobq.step(job_id bigint, token bigint, name text, result jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep')
@@ -186,9 +186,9 @@ COMMENT ON COLUMN jobq.signals.timeout_at IS
 COMMENT ON COLUMN jobq.signals.wait IS
 'Name of the suspend() wait. NULL for a signal that has not been consumed yet.';
 
--- The steps and waits of a job are rows of jobq_internal.step. When it ends, they move into its
--- dead letter or into the history (store_steps_take). No row says when a run began that ended in a
--- wait, except for the steps that it has stored.
+-- An unfinished job's steps and waits are stored in jobq_internal.step. When the job finishes, they
+-- move into its dead_letter or history row (see store_steps_extract()). If a run ended by suspending
+-- the job, its start time is recorded only in the steps that it saved.
 CREATE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
 		finished_at timestamptz, state text, worker text, error text, result jsonb)
@@ -201,7 +201,7 @@ WITH job AS MATERIALIZED (
 	FROM job, jsonb_to_recordset(job.failures)
 		f (attempt int, started_at timestamptz, finished_at timestamptz, worker text, error text)
 ), stored AS (
-	-- A wait is over when its signal has come, also if no run has read it yet.
+	-- A wait counts as resolved once its signal arrives, even if the job hasn't read it yet.
 	SELECT s.kind::text, coalesce(s.signal, s.name) AS name, s.started, coalesce(m.at, s.at) AS at,
 		s.until, CASE WHEN m.at IS NULL THEN s.outcome::text ELSE 's' END AS outcome, s.value
 	FROM jobq_internal.step s, job, LATERAL (

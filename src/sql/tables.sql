@@ -1,9 +1,10 @@
 \echo Use "CREATE EXTENSION jobq" to load this file. \quit
 SET LOCAL search_path TO pg_catalog, pg_temp;
 
--- This script runs as a superuser, also for a user who is none. Whoever owns a schema, or has an
--- object in it, could have the script and jobq's processes run their code. So the schemas are
--- always new. Tools that restore a database may have created empty ones.
+-- This script runs as a superuser even when a non-superuser installs the extension. Anyone who
+-- owned one of our schemas, or an object in it, could trick the script or jobq's background workers
+-- into running their code, so we always create the schemas from scratch. Restore tools may have
+-- created them already, so drop them first if they are empty.
 DO $do$
 DECLARE
 	name text;
@@ -24,19 +25,20 @@ CREATE SCHEMA jobq_internal;
 COMMENT ON SCHEMA jobq_internal IS
 'jobq''s tables and private views and functions. They can change in any release.';
 
--- The tables. The table that contains the ticket of a job determines the state of the job: ready,
--- delayed, or lease for an active job. The row in jobq_internal.job stays the same.
--- src/store/store.h has the columns in the same order, so a new column comes last.
+-- A job's state is determined by which table holds its ticket: ready, delayed, or (for an active
+-- job) lease. Its row in jobq_internal.job is not updated when the ticket moves.
+--
+-- Column order must match src/store/store.h, so always add new columns at the end.
 
--- An index of jobq_internal.dead_letter needs this function.
+-- This is defined here because an index on jobq_internal.dead_letter uses it.
 CREATE FUNCTION jobq._error_kind(error text)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_error_kind';
 COMMENT ON FUNCTION jobq._error_kind IS
 'Internal: normalizes an error message for grouping. Returns the first line, replacing each word
 that contains a digit or @ with a question mark. Error codes such as HTTP 503 are preserved.';
 
--- The tables refer to roles by this type (src/base/role_ref.c). Statements use a value as its text.
--- The cast to bytea lends it the operators that indexes and logical replication need.
+-- The type used for role references in our tables (see src/base/role_ref.c). Queries treat it as
+-- text. The binary cast to bytea provides the operators that indexes and logical replication need.
 CREATE TYPE jobq_internal.role;
 CREATE FUNCTION jobq_internal.role_in(cstring)
 	RETURNS jobq_internal.role LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_in';
@@ -122,8 +124,8 @@ COMMENT ON TABLE jobq_internal.queue_acl IS
 'Privileges from grant_queue(), per queue and role. public means all roles. Rows for nonexistent
 roles are ignored.';
 
--- Job ids and the numbers of tickets come in blocks. A value of this sequence stands for the 256
--- numbers from value * 256 on.
+-- Job IDs and ticket sequence numbers are allocated in blocks. Each value of this sequence reserves
+-- the 256 numbers starting at value * 256.
 CREATE SEQUENCE jobq_internal.job_block_seq AS bigint CACHE 1;
 CREATE TABLE jobq_internal.job (
 	id               bigint NOT NULL,
@@ -203,7 +205,7 @@ CREATE TABLE jobq_internal.ready (
 );
 CREATE INDEX ready_scan ON jobq_internal.ready (queue_id, lane, priority, seq);
 CREATE INDEX ready_job ON jobq_internal.ready (job_id) WHERE lane <> 1;
--- Tickets have no key. Without this, a logical subscriber would keep each ticket for ever.
+-- The table has no primary key, so logical replication needs this in order to replicate deletes.
 ALTER TABLE jobq_internal.ready REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.ready IS
 'Tickets available for dequeuing. A ticket is the queue entry for one job or one group.
@@ -311,8 +313,8 @@ COMMENT ON TABLE jobq_internal.unique_window IS
 'Unique key reservations made by unique_for. A key has at most two: the current reservation and the
 one that follows it.';
 
--- Jobs that wait for other jobs. The ticket of such a job is in jobq_internal.delayed, due at
--- infinity, until no dependency keeps it pending.
+-- While a job has outstanding dependencies, its ticket stays in jobq_internal.delayed with
+-- visible_at set to infinity.
 CREATE TABLE jobq_internal.dependency (
 	job_id   bigint NOT NULL,
 	on_job   bigint NOT NULL,
@@ -326,7 +328,7 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 CREATE INDEX dependency_queue ON jobq_internal.dependency (queue_id);
 -- Lets explain_job() and _graph() find a dead member without reading the rest of its batch.
 CREATE INDEX dependency_failed ON jobq_internal.dependency (job_id, on_job) WHERE ended IS NOT NULL;
--- After one large batch or fan-out, the planner would expect that each id has that many rows.
+-- Otherwise, a single large batch or fan-out would inflate the row estimates for every job ID.
 ALTER TABLE jobq_internal.dependency
 	ALTER job_id SET (n_distinct = -0.1), ALTER on_job SET (n_distinct = -0.1);
 COMMENT ON TABLE jobq_internal.dependency IS
@@ -337,7 +339,8 @@ depends on itself, which keeps its callback pending.
 - since: A number from the job ID sequence that dates the row when job_id does not. See
   jobq_internal.outcome.';
 
--- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.
+-- A committing transaction resolves a limited number of dependents, and defers the rest to the
+-- scheduler through this table.
 CREATE TABLE jobq_internal.unresolved (
 	seq      bigint NOT NULL,
 	job_id   bigint NOT NULL,
@@ -356,10 +359,10 @@ COMMENT ON TABLE jobq_internal.unresolved IS
 - since: With cancels, the seq of the cancellation''s first row. Otherwise it marks a cancelled
   batch that may have gained members.';
 
--- A row of jobq_internal.dependency is deleted as soon as possible, because commits search these
--- rows. What a dependent learns about its dependencies comes from the next two tables. No commit
--- deletes their rows. At check_at the scheduler deletes a row, or sets a later time if it is still
--- needed.
+-- Rows in jobq_internal.dependency are deleted as early as possible, because transactions scan that
+-- table at commit. The member and outcome tables retain what a job needs to know about its
+-- dependencies afterward. They are cleaned up by the scheduler rather than at commit: once a row's
+-- check_at has passed, the scheduler deletes it, or postpones check_at if the row is still needed.
 CREATE TABLE jobq_internal.member (
 	batch    bigint NOT NULL,
 	job_id   bigint NOT NULL,
@@ -397,8 +400,8 @@ CREATE TABLE jobq_internal.outcome (
 );
 CREATE INDEX outcome_job ON jobq_internal.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
--- Scheduled jobs that died or expired, for schedule_problems(). With job_id < 0 as the condition,
--- the planner could pick outcome_job instead, and read every scheduled job.
+-- Lets schedule_problems() find scheduled jobs that are dead or expired. If the predicate were
+-- written as job_id < 0, the planner could pick outcome_job instead and read every scheduled job.
 CREATE INDEX outcome_bad_run ON jobq_internal.outcome (queue_id)
 	WHERE -job_id > 0 AND state IN ('d', 'e') AND revived IS NULL;
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
@@ -417,11 +420,13 @@ redrive. A completion takes precedence, and otherwise the latest row does.
 A schedule run''s row uses the negated ID, with revived set to 1 if a user cancelled or deleted the
 dead job, or once the scheduler has seen that a later run of the schedule supersedes it.';
 
--- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
--- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
--- group_seq, which they get at commit. A commit locks the row of the group to decide where the
--- ticket belongs, but not to add jobs. Settings and rates have rows of
--- their own, so that a change of them does not wait for commits.
+-- A group has a job_group row for as long as it has a ticket in ready, delayed, blocked_group or
+-- lease. An idle group has neither a row nor a ticket. The group's jobs wait in group_backlog,
+-- ordered by group_seq, which is assigned at commit.
+--
+-- A committing transaction locks the job_group row to decide where the ticket belongs, but doesn't
+-- need the lock just to add jobs. Settings and rate limit state are kept in separate tables, so
+-- that updating them never waits for that lock.
 CREATE TABLE jobq_internal.job_group (
 	id        bigint NOT NULL,
 	queue_id  int NOT NULL,
@@ -434,9 +439,9 @@ COMMENT ON TABLE jobq_internal.job_group IS
 'Groups that are blocked, or have backlogged or leased jobs. A group gets a new, higher ID after
 being idle.';
 
--- Each time a job returns to the backlog, it gets a new row with its old group_seq and a higher
--- version. The index has the newest version first. So a search for the first job reads one entry,
--- even if an old snapshot keeps vacuum from removing the dead ones.
+-- Each time a job returns to the backlog, it gets a new row with the same group_seq and a higher
+-- version. The index sorts the newest version first, so finding the group's first job reads just
+-- one index entry, even if an old snapshot keeps VACUUM from removing the dead ones.
 CREATE TABLE jobq_internal.group_backlog (
 	group_id   bigint NOT NULL,
 	group_seq  bigint NOT NULL,
@@ -478,7 +483,8 @@ CREATE INDEX blocked_group_since ON jobq_internal.blocked_group (queue_id, since
 COMMENT ON TABLE jobq_internal.blocked_group IS
 'Tickets for groups that are paused or blocked by a dead job.';
 
--- Each change writes a new row with a higher version, for the same reason as in group_backlog.
+-- As in group_backlog, each change inserts a row with a higher version, so that lookups don't have
+-- to skip over dead index entries.
 CREATE TABLE jobq_internal.group_use (
 	group_id bigint NOT NULL,
 	version  bigint NOT NULL,
@@ -513,8 +519,8 @@ CREATE TABLE jobq_internal.group_setting (
 COMMENT ON TABLE jobq_internal.group_setting IS
 'Per-group overrides, including for idle groups. NULL means the queue''s setting.';
 
--- The key is not unique. The transaction that has taken the ticket of the group inserts a new row
--- and deletes the old one. If there are two, the later time counts.
+-- There is no unique key. The transaction that claims a group's ticket inserts a new row and
+-- deletes the old one. If a group has two rows, the later next_at wins.
 CREATE TABLE jobq_internal.group_rate (
 	queue_id  int NOT NULL,
 	group_key text COLLATE "C" NOT NULL,
@@ -537,7 +543,7 @@ COMMENT ON TABLE jobq_internal.cool_down IS
 'Expiry times set by cool_down(). group_key is empty for a queue. If several rows apply, the latest
 wins.';
 
--- A queue can have several rows, because workers only add rows. The latest time counts.
+-- Workers only ever insert into this table, so a queue can have several rows. The latest time wins.
 CREATE TABLE jobq_internal.queue_rate (
 	queue_id   int NOT NULL,
 	used_until timestamptz NOT NULL,
@@ -584,7 +590,7 @@ finishes.
 - retry_at: When the backoff after this failure ends. A job that is delayed until any other time was
   snoozed or rescheduled. NULL for attempts before a redrive.';
 
--- A row is updated in place, so pages keep some space for new versions of their rows.
+-- These rows get updated, so use a low fillfactor to leave space for HOT updates.
 CREATE TABLE jobq_internal.step (
 	job_id     bigint NOT NULL,
 	kind       "char" NOT NULL,
@@ -594,9 +600,9 @@ CREATE TABLE jobq_internal.step (
 	until      timestamptz,
 	outcome    "char",
 	value      jsonb,
-	bytes      int, -- of the result of a step, as its limit counts them
+	bytes      int, -- size of a step's result, as counted against the size limit
 	wait       text COLLATE "C",
-	started    timestamptz, -- of the run that has stored a step, or of a wait
+	started    timestamptz, -- start time of the wait, or of the run that saved the step
 	signal     text COLLATE "C",
 	unique_key text COLLATE "C",
 	names      text[] COLLATE "C",
@@ -661,10 +667,11 @@ CREATE INDEX dead_letter_error ON jobq_internal.dead_letter
 	(queue_id, (jobq._error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 CREATE INDEX dead_letter_key ON jobq_internal.dead_letter (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND NOT outdated;
--- Those that need a person, for problems().
+-- Lets problems() find the dead jobs that still need attention.
 CREATE INDEX dead_letter_open ON jobq_internal.dead_letter (queue_id, died)
 	WHERE NOT outdated OR reason = 'expired';
--- For schedule(). The header is hashed because a producer can make it too long for an index.
+-- Lets schedule() find a schedule's dead jobs. We index a hash because a producer could supply a
+-- header that is too long for an index.
 CREATE INDEX dead_letter_schedule ON jobq_internal.dead_letter (jsonb_hash(headers -> 'schedule'))
 	WHERE headers -> 'schedule' IS NOT NULL;
 COMMENT ON TABLE jobq_internal.dead_letter IS
@@ -672,9 +679,9 @@ COMMENT ON TABLE jobq_internal.dead_letter IS
 keep_dead elapses. started and worker describe the last attempt. token is set if that attempt''s
 lease expired, in which case its worker can still finish the job.';
 
--- Finished jobs are in 32 tables, by the period in which they expire (src/store/store_history.c).
--- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are
--- in history_far, from which they are deleted row by row.
+-- Finished jobs are partitioned into 32 tables by expiry time (see src/store/store_history.c), so
+-- that a table can simply be truncated once its time range has passed. Jobs retained for more than
+-- 35 days go into history_far instead, where they are deleted row by row.
 DO $do$
 DECLARE
 	part text;
@@ -710,7 +717,7 @@ BEGIN
 				crashes      int,
 				cost         int,
 				log          jsonb,
-				-- What the producer has given, for rerun().
+				-- The original enqueue() options, needed by rerun().
 				given_attempts int,
 				given_cost     int,
 				timeout        interval,
@@ -724,7 +731,7 @@ BEGIN
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq_internal.%I '
 			'(queue_id, finished, id, created) WHERE failures IS NOT NULL',
 			part || '_failed', part);
-		-- a publication of all tables needs this to delete rows of a table without a key
+		-- With no primary key, deletes would otherwise fail under a FOR ALL TABLES publication.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
 			'Finished jobs by time of expiry. state: c completed, x cancelled, e expired.');
@@ -735,7 +742,8 @@ END
 $do$;
 CREATE INDEX history_far_expiry ON jobq_internal.history_far (expiry);
 
--- The rows have no key, so that no completion waits for another one. The latest time counts.
+-- There is no unique key, so that transactions completing jobs never block each other here. If a
+-- history table has several rows, the latest expiry wins.
 CREATE TABLE jobq_internal.history_expiry (
 	part   smallint NOT NULL CHECK (part BETWEEN 0 AND 31),
 	expiry timestamptz NOT NULL
@@ -754,7 +762,7 @@ COMMENT ON TABLE jobq_internal.lost_job IS
 'Jobs whose ticket was found after a user or tool deleted their jobq_internal.job row. problems()
 and verify() report them until purge_queue() clears them.';
 
--- All history tables as one. part is the number of the table; 32 stands for history_far.
+-- Combine the history tables into one view. "part" is the table number, or 32 for history_far.
 DO $do$
 BEGIN
 	EXECUTE (
@@ -769,8 +777,8 @@ COMMENT ON VIEW jobq_internal.history IS
 'The union of all history tables, for other views. part is the table number, or 32 for
 history_far.';
 
--- A dump contains origin, but not identity. Where the two differ, the database is a copy, which
--- runs no jobs until adopt() is called.
+-- Dumps include the origin table but not the identity table. If the two differ, the database is a
+-- copy, and runs no jobs until adopt() is called.
 CREATE TABLE jobq_internal.identity (
 	id     uuid NOT NULL,
 	db_oid oid NOT NULL
@@ -792,9 +800,9 @@ COMMENT ON TABLE jobq_internal.origin IS
 'A copy of identity.id that is included in dumps, written when the first queue is created. The floor
 columns tell a logical subscriber how far job IDs and tokens have advanced.';
 
--- Rows of jobq_internal.queue can conflict with those that a database already has, and pg_restore
--- continues after such an error. This table has no unique key, so its rows always arrive. They also
--- arrive first, because pg_dump sorts the tables by name.
+-- Restoring jobq_internal.queue can fail because of conflicts with existing queues, and pg_restore
+-- carries on after such an error. This table has no unique key, so it is always restored. It is
+-- also restored first, because pg_dump sorts tables by name.
 CREATE TABLE jobq_internal.announced_queue (
 	queue_id int NOT NULL,
 	created  timestamptz NOT NULL,
@@ -805,8 +813,8 @@ COMMENT ON TABLE jobq_internal.announced_queue IS
 'One row per queue, which lets adopt() check that a dump''s queues were all restored, and whether
 the database already had others. origin is the ID in jobq_internal.origin.';
 
--- The parts of tokens, which src/store/ids_and_tokens.c explains. They are sequences, because a
--- rollback does not undo a change of a sequence.
+-- State for generating fencing tokens; see src/store/ids_and_tokens.c. We use sequences because
+-- changes to them survive a rollback.
 CREATE SEQUENCE jobq_internal.token_block_seq AS bigint CACHE 1;
 CREATE SEQUENCE jobq_internal.token_base AS bigint MINVALUE 0 START 0;
 CREATE SEQUENCE jobq_internal.token_generation AS bigint MINVALUE 0 START 0;
@@ -834,8 +842,8 @@ COMMENT ON TABLE jobq_internal.once_record IS
 'Keys claimed by once(), kept until `expires`. once_done() sets done and result. role is empty,
 except in rows that record a job enqueued by a relay as that role.';
 
--- Handlers: functions in this database that run the jobs of a queue. The table contains the names
--- of functions, not their oids, so that a dump can be restored before these exist.
+-- Handler functions are stored by name rather than by OID, so that this table can be restored
+-- before the functions exist.
 CREATE TABLE jobq_internal.handler (
 	queue_id    int NOT NULL,
 	name        text COLLATE "C" NOT NULL,
@@ -852,7 +860,7 @@ COMMENT ON TABLE jobq_internal.handler IS
 their own. After a restore or ownership change, confirmed is false and the queue''s handlers do not
 run until set_handler() confirms the role.';
 
--- Not part of a dump, so a restored database runs its handlers when it has been adopted.
+-- This table is not dumped, so a restored database starts its handlers as soon as it is adopted.
 CREATE TABLE jobq_internal.handlers_stopped (
 	at       timestamptz NOT NULL,
 	only_one boolean PRIMARY KEY DEFAULT true CHECK (only_one)
@@ -860,9 +868,9 @@ CREATE TABLE jobq_internal.handlers_stopped (
 COMMENT ON TABLE jobq_internal.handlers_stopped IS
 'Contains a row while stop_handlers() is in effect.';
 
--- Each run replaces the row by one with a higher version. So a search for (name, version) reads one
--- index entry, even if an old snapshot keeps vacuum from removing the dead ones. schedule() makes
--- sure that a name has only one row.
+-- Each run replaces the schedule's row with a new row that has a higher version. A lookup by (name,
+-- version) therefore reads just one index entry, even if an old snapshot keeps VACUUM from removing
+-- the dead ones. schedule() ensures that there is only one row per name.
 CREATE TABLE jobq_internal.schedule (
 	name             text COLLATE "C" NOT NULL,
 	queue_id         int NOT NULL,
@@ -894,10 +902,10 @@ CREATE TABLE jobq_internal.schedule (
 );
 CREATE INDEX schedule_due ON jobq_internal.schedule (next_run, name) WHERE next_run IS NOT NULL;
 CREATE INDEX schedule_queue ON jobq_internal.schedule (queue_id, owner bytea_ops);
--- Every row has a queue. The predicate keeps a lookup by name alone from scanning this index, which
--- looks as cheap as the primary key while the table is small.
+-- The predicate is always true. It only keeps the planner from using this index for lookups by name
+-- alone, where it looks as cheap as the primary key while the table is small.
 CREATE INDEX schedule_list ON jobq_internal.schedule (queue, name) WHERE queue IS NOT NULL;
--- schedule_problems() repeats this predicate.
+-- Keep this predicate in sync with schedule_problems().
 CREATE INDEX schedule_trouble ON jobq_internal.schedule (queue_id, paused)
 	WHERE paused OR enabled AND (has_missed OR last_outcome <> 'enqueued'
 		OR next_run IS NULL AND NOT finished);
@@ -947,7 +955,7 @@ BEGIN
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq_internal.' || obj, '');
 	END LOOP;
-	-- Each job writes and deletes rows here, so vacuum starts early and runs at full speed.
+	-- These tables have very high churn, so make autovacuum start early and run unthrottled.
 	FOREACH obj IN ARRAY ARRAY['job', 'ready', 'delayed', 'lease', 'step', 'job_group',
 		'group_backlog', 'blocked_group', 'group_rate', 'unique_window', 'dependency',
 		'unresolved', 'group_use'] LOOP
@@ -959,12 +967,13 @@ BEGIN
 END
 $do$;
 
--- Queries name a queue, so the planner never sees its ID and assumes a queue of average size. If
--- one queue has most of the rows, it would scan the whole table for any queue. Telling it that
--- queues and groups are small makes it use the indexes, which cost in proportion to the real size.
+-- Queries filter by queue name, so the planner never sees the queue ID and assumes a queue of
+-- average size. If one queue has most of the rows, it would then use a sequential scan for every
+-- queue. Override n_distinct to make queues and groups look small, so that we get index scans,
+-- whose cost is proportional to the queue's actual size.
 --
--- In most tables, a queue is assumed to have ten rows. In the largest, the estimate grows with the
--- table. Otherwise, reading a huge queue would look cheaper than finding a list of jobs by ID.
+-- For most tables, we assume ten rows per queue. For the largest tables, the estimate must grow
+-- with the table, or scanning a huge queue would look cheaper than fetching a list of jobs by ID.
 DO $do$
 DECLARE
 	obj regclass;
@@ -981,12 +990,13 @@ BEGIN
 	END LOOP;
 END
 $do$;
--- With fewer groups per queue, reading them all would look cheaper than finding a job by its ID.
+-- Assume 50 groups per queue. With a lower estimate, scanning all of a queue's groups would look
+-- cheaper than looking up a job by ID.
 ALTER TABLE jobq_internal.job_group ALTER queue_id SET (n_distinct = -0.02);
 ALTER TABLE jobq_internal.group_backlog ALTER group_id SET (n_distinct = -0.5);
 
--- Any change of these tables makes all sessions read the settings again when it commits, and this
--- session when it is rolled back.
+-- Invalidate the cached settings whenever one of the tables below changes: in all sessions on
+-- commit, or in just the current session on rollback.
 CREATE FUNCTION jobq_internal.settings_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
 COMMENT ON FUNCTION jobq_internal.settings_changed IS
@@ -1003,7 +1013,7 @@ BEGIN
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_truncated AFTER TRUNCATE
 			ON jobq_internal.%I
 			FOR EACH STATEMENT EXECUTE FUNCTION jobq_internal.settings_changed()', obj);
-		-- ALWAYS also runs the trigger for changes that logical replication makes.
+		-- ENABLE ALWAYS makes the triggers fire for logical replication, too.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I
 			ENABLE ALWAYS TRIGGER settings_changed,
 			ENABLE ALWAYS TRIGGER settings_truncated', obj);
@@ -1041,8 +1051,8 @@ BEGIN
 END
 $do$;
 
--- With pglz, the default, four fifths of the server's work for a large job are compression. So the
--- columns get lz4, unless an administrator has chosen a method.
+-- With the default pglz, compression accounts for about 80% of the server's work on a large job.
+-- Use lz4 for the jsonb columns instead, unless default_toast_compression was set explicitly.
 DO $do$
 DECLARE
 	obj record;

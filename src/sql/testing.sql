@@ -1,6 +1,6 @@
 -- Helper functions for application tests.
 
--- The time of jobq's clock. Views use it, so that they agree with test_clock().
+-- Views get the current time from this function, so that they honor test_clock().
 CREATE FUNCTION jobq.clock()
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_clock_time';
 COMMENT ON FUNCTION jobq.clock IS

@@ -1,22 +1,23 @@
--- verify() checks the rules that jobq's tables always follow. It returns one row per violation, so
--- no rows if all is well. The tests call it after everything they do.
+-- verify() checks the invariants of jobq's tables, and returns one row per violation. The test
+-- suites call it after every scenario.
 --
--- One statement reads all tables, so with one snapshot. A transaction that commits meanwhile is
--- seen completely or not at all, and cannot look like a violation. Sequences have no snapshot, but
--- they only grow, so they can be read later.
+-- All tables are read by a single statement, and thus with a single snapshot, so concurrent commits
+-- cannot cause false positives. Sequences are not covered by the snapshot, but they only increase,
+-- so it is safe to read them later.
 --
--- The counters in shared memory have no snapshot either. verify() compares them only if no
--- transaction can have changed them between the snapshot and the reading:
--- - the snapshot has no transaction in progress
--- - no transaction is just ending: it keeps the lock on its id until it has changed the counters
--- - after the reading, the next transaction id is still that of the snapshot, so age() returns 0.
---   age() reads this id once per transaction, so the call must be the first statement of its
---   transaction
+-- The shared-memory counters are not covered by the snapshot either. We check them only if no
+-- transaction could have changed them since the snapshot was taken, which requires that:
+-- - The snapshot has no transactions in progress.
+-- - No transaction is in the middle of committing or aborting. Such a transaction holds its XID
+--   lock until it has updated the counters.
+-- - After we read the counters, the next XID still equals the snapshot's xmax, so that age()
+--   returns 0. age() fetches the next XID only once per transaction, so verify() must be the
+--   transaction's first statement.
 --
--- A transaction that has changed jobs of a group sees this group without a ticket until it commits.
--- So it should not call verify().
+-- A transaction that has modified a group's jobs should not call verify(), because the group may
+-- appear to have no ticket until commit.
 --
--- The statement reads all rows, so hash joins are best, whatever the statistics say.
+-- The query reads every row, so hash joins are best regardless of the statistics.
 CREATE FUNCTION jobq.verify()
 	RETURNS TABLE (rule text, detail text)
 	LANGUAGE sql STABLE SECURITY DEFINER ROWS 10
@@ -25,7 +26,7 @@ CREATE FUNCTION jobq.verify()
 	SET jit = off
 BEGIN ATOMIC
 	WITH RECURSIVE
-	-- the state of each live job; leases also list jobs that have ended, or have left them
+	-- The state of each live job. Ignore lease entries for jobs that finished or left the lease.
 	job_state AS MATERIALIZED (
 		SELECT 'ready' AS kind, CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS job_id,
 			r.queue_id, r.priority, r.attempt
@@ -46,12 +47,13 @@ BEGIN ATOMIC
 			FROM jobq_internal.lease l) h
 			JOIN jobq_internal.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
 	),
-	-- The scheduler has yet to bring the rows of these jobs in jobq_internal.dependency up to date.
+	-- Jobs whose dependency rows the scheduler has not updated yet.
 	unresolved AS MATERIALIZED (
 		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq_internal.unresolved u
 		WHERE NOT u.cancels
 	),
-	-- the jobs that wait for other jobs: pending ones, and those that await() has suspended
+	-- Jobs that are waiting for other jobs. behind_leaving has those that must wait for an outdated
+	-- job with the same unique key, and waiter has all that are pending or suspended in await().
 	behind_leaving AS (
 		SELECT j.id AS job_id, o.id AS leaving
 		FROM jobq_internal.job o
@@ -63,7 +65,7 @@ BEGIN ATOMIC
 		SELECT d.job_id FROM jobq_internal.delayed d
 		WHERE d.visible_at = 'infinity' AND coalesce(d.group_id, 0) = 0
 	),
-	-- dependencies that keep a job pending
+	-- Dependencies that are keeping a job pending.
 	awaited AS MATERIALIZED (
 		SELECT d.job_id, d.on_job, d.ended FROM jobq_internal.dependency d
 		WHERE d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')
@@ -74,7 +76,7 @@ BEGIN ATOMIC
 			JOIN jobq_internal.queue q ON q.id = g.queue_id
 		WHERE q.group_concurrency IS NOT NULL
 	),
-	-- the ticket of each group, or what stands for it
+	-- Each group's ticket, or the row that currently takes its place.
 	group_ticket AS MATERIALIZED (
 		SELECT 'ready' AS kind, r.group_id, r.job_id, r.queue_id, r.from_group_seq, r.leases
 		FROM jobq_internal.ready r WHERE r.group_id IS NOT NULL
@@ -94,7 +96,8 @@ BEGIN ATOMIC
 		SELECT 'group_use', u.group_id, u.group_id, u.queue_id, NULL, NULL
 		FROM jobq_internal.group_use u WHERE u.parked
 	),
-	-- the leases of each parallel group: those that exist, and those that its counters show
+	-- For each parallel group, the actual number of leases and the number according to its
+	-- counters.
 	parallel_use AS MATERIALIZED (
 		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads,
 			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS receipts,
@@ -111,7 +114,7 @@ BEGIN ATOMIC
 			LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq_internal.delayed d
 				WHERE d.group_id <> d.job_id GROUP BY d.group_id) r ON r.group_id = u.group_id
 	),
-	-- unfinished jobs of group leases
+	-- Unfinished jobs in group leases.
 	leased AS MATERIALIZED (
 		SELECT h.group_id, h.job_id, h.group_seq
 		FROM (
@@ -174,7 +177,7 @@ BEGIN ATOMIC
 				FROM jobq_internal.dead_letter d
 				GROUP BY d.queue_id) d ON d.queue_id = q.id
 	),
-	-- has a row only if the counters can be compared
+	-- Returns a row only if it is safe to check the shared-memory counters.
 	quiet AS MATERIALIZED (
 		SELECT pg_snapshot_xmax(pg_current_snapshot())::xid AS next_xid
 		WHERE now() = statement_timestamp()
@@ -183,13 +186,13 @@ BEGIN ATOMIC
 			AND NOT EXISTS (SELECT FROM pg_locks l
 				WHERE l.locktype = 'transactionid' AND l.mode = 'ExclusiveLock' AND l.granted)
 	),
-	-- queue_counts() is in the select list, so that it runs after quiet
+	-- Call queue_counts() in the select list, so that it is evaluated after the "quiet" check.
 	counts AS MATERIALIZED (
 		SELECT q.id AS queue_id, jobq_internal.queue_counts(q.id) AS c, quiet.next_xid
 		FROM quiet, jobq_internal.queue q
 	)
 
-	-- A live job has exactly one state. Before the commit that adds it to a backlog, it has none.
+	-- A live job must have exactly one state, or none if it is about to join a backlog at commit.
 	SELECT 'job_state',
 		format('Job %s has %s states instead of one: '
 			'ready %s, delayed %s, pending %s, backlog %s, lease %s.',
@@ -200,7 +203,7 @@ BEGIN ATOMIC
 		LEFT JOIN jobq_internal.joining() g (job_id) ON g.job_id = j.id
 	WHERE coalesce(s.n, 0) <> CASE WHEN g.job_id IS NULL THEN 1 ELSE 0 END
 	UNION ALL
-	-- Each ticket belongs to a live job.
+	-- Every job ticket must reference a live job.
 	SELECT 'ticket_without_job',
 		format('A %s row in queue %s references job %s, which does not exist.',
 		s.kind, s.queue_id, coalesce(s.job_id::text, 'NULL'))
@@ -208,7 +211,7 @@ BEGIN ATOMIC
 		LEFT JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.id IS NULL
 	UNION ALL
-	-- It has the same queue and priority as the job.
+	-- A ticket must have the same queue and priority as its job.
 	SELECT 'ticket_differs',
 		format('Job %s has queue %s and priority %s, but its row in %s has '
 		'queue %s and priority %s.',
@@ -217,7 +220,8 @@ BEGIN ATOMIC
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
 	UNION ALL
-	-- Jobs have lanes 0, 1 and 4, groups 2, 3 and 5. The seq of a new job is its id.
+	-- Job tickets use lanes 0, 1 and 4, and group tickets use lanes 2, 3 and 5. A new job's seq
+	-- must equal its ID.
 	SELECT 'ticket_lane',
 		format('Ready ticket %s has an invalid combination of lane %s and job ID %s.',
 		r.seq, r.lane, coalesce(r.job_id::text, 'NULL'))
@@ -232,7 +236,8 @@ BEGIN ATOMIC
 	FROM jobq_internal.job j
 	WHERE j.crashes < 0 OR j.free_attempts < 0
 	UNION ALL
-	-- Claims recognize a suspect by its lane, or by its row in the backlog.
+	-- dequeue() identifies suspected poison jobs by their lane or backlog row, so these must agree
+	-- with the job's crash count.
 	SELECT 'crashes',
 		format('Job %s has %s consecutive crashes, which is inconsistent with its row in %s.',
 		j.id, coalesce(j.crashes, 0), t.kind)
@@ -245,8 +250,8 @@ BEGIN ATOMIC
 		JOIN jobq_internal.job j ON j.id = t.job_id
 	WHERE t.suspect <> (coalesce(j.crashes, 0) >= 2)
 	UNION ALL
-	-- A suspect has a lease of its own, unless a handler in the database runs it. A step can end
-	-- its crashes while it has this lease.
+	-- A suspected poison job must be leased alone, unless an in-database handler is running it.
+	-- Note that saving a step can reset the job's crash count to 0 during the lease.
 	SELECT 'suspect_lease',
 		format('Lease %s (%s jobs, %s crashes) is inconsistent with the '
 		'suspect status of job %s (%s crashes).',
@@ -265,7 +270,7 @@ BEGIN ATOMIC
 	GROUP BY r.seq
 	HAVING count(*) > 1
 	UNION ALL
-	-- A job is live, finished or dead, and only once.
+	-- A job must appear exactly once across the job, history and dead_letter tables.
 	SELECT 'job_twice',
 		format('Job %s is stored %s times (live: %s, history: %s, dead letters: %s).',
 		f.id, count(*),
@@ -287,7 +292,8 @@ BEGIN ATOMIC
 	FROM jobq_internal.history h
 	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
 	UNION ALL
-	-- A history table is emptied as a whole, at the latest of its times in history_expiry.
+	-- A history table is truncated at its latest time in history_expiry, so none of its jobs may
+	-- expire later than that.
 	SELECT 'history_expiry',
 		format('Job %s should be retained until %s, but the expiry time of history_%s is %s.',
 		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'NULL'))
@@ -316,7 +322,7 @@ BEGIN ATOMIC
 		OR array_position(l.attempts, NULL) IS NOT NULL
 		OR cardinality(l.job_ids) < 64 AND l.cancel >> cardinality(l.job_ids) <> 0
 	UNION ALL
-	-- A group with a row in job_group has exactly one ticket.
+	-- Every group in job_group must have exactly one ticket.
 	SELECT 'group_ticket', format('Group %s has %s tickets instead of one: %s.',
 		g.id, count(t.kind), coalesce(string_agg(t.kind, ', '), 'none'))
 	FROM jobq_internal.job_group g
@@ -324,7 +330,7 @@ BEGIN ATOMIC
 	GROUP BY g.id
 	HAVING count(t.kind) <> 1
 	UNION ALL
-	-- Without such a row, it has none.
+	-- Every group ticket must have a matching job_group row.
 	SELECT 'group_ticket',
 		format('A %s ticket in queue %s references group %s, which does not exist.',
 		t.kind, t.queue_id, t.group_id)
@@ -332,14 +338,14 @@ BEGIN ATOMIC
 		LEFT JOIN jobq_internal.job_group g ON g.id = t.group_id AND g.queue_id = t.queue_id
 	WHERE g.id IS NULL
 	UNION ALL
-	-- The index on job_id finds the ticket of a group, too.
+	-- A group ticket must repeat the group ID in job_id, so that the job_id index can find it.
 	SELECT 'group_ticket',
 		format('The %s ticket for group %s has job ID %s instead of the group''s ID.',
 		t.kind, t.group_id, coalesce(t.job_id::text, 'NULL'))
 	FROM group_ticket t
 	WHERE t.job_id IS DISTINCT FROM t.group_id
 	UNION ALL
-	-- Only jobs can be pending.
+	-- visible_at = infinity means pending, which is valid for jobs but not for groups.
 	SELECT 'group_ticket', format('The delayed ticket for group %s will never become due.',
 		d.group_id)
 	FROM jobq_internal.delayed d
@@ -351,9 +357,10 @@ BEGIN ATOMIC
 	GROUP BY g.queue_id, g.group_key
 	HAVING count(*) > 1
 	UNION ALL
-	-- A group has a job, unless a dead job blocks it. A delayed ticket may wait for the scheduler
-	-- to delete the group. If a worker had taken the ticket when the last job left, and has rolled
-	-- back, the ticket waits for the next worker. A receipt also calls the scheduler.
+	-- A group must have a job, unless it is blocked by a dead job or is awaiting cleanup. The
+	-- scheduler cleans up groups that have a delayed ticket or a recheck request. A ready ticket
+	-- can be left over if the last job was removed while a worker was claiming the ticket, and the
+	-- worker then rolled back. The next worker cleans that up.
 	SELECT 'group_empty', format('Group %s has a ticket in %s, but no jobs.', t.group_id, t.kind)
 	FROM group_ticket t
 		LEFT JOIN backlog b ON b.group_id = t.group_id
@@ -381,7 +388,8 @@ BEGIN ATOMIC
 	FROM parallel_use u
 	WHERE u.counted <> u.leases + u.receipts
 	UNION ALL
-	-- Only the end of a lease would let such a group continue, or a receipt for all groups.
+	-- A parked group is woken only when one of its leases is released, or by a queue-wide recheck
+	-- request. Absent such a request, it must be at its limit, or hold a lease and have no backlog.
 	SELECT 'group_parked',
 		format('Group %s should not be parked: it is using %s of %s leases and has %s.',
 		u.group_id, u.counted, u.concurrency,
@@ -392,7 +400,8 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d
 			WHERE d.queue_id = u.queue_id AND d.group_id = 9223372036854775807)
 	UNION ALL
-	-- A search finds each job of a parallel group, among those of its priority.
+	-- Every job in a parallel group must be reachable from the scan start position for its
+	-- priority.
 	SELECT 'group_heads',
 		format('Job %s in group %s (priority %s, group_seq %s) is unreachable '
 		'from the scan start positions %s.',
@@ -417,7 +426,8 @@ BEGIN ATOMIC
 		JOIN jobq_internal.job j ON j.id = n.job_id
 	WHERE (n.timeout IS NULL) <> (j.timeout IS NULL)
 	UNION ALL
-	-- The scheduler looks only at the first job, and only when a row of the group is due.
+	-- The scheduler promotes only the first job in a backlog, and only when the group has a due row
+	-- in the delayed table. Any other delayed job would never become ready.
 	SELECT 'group_backlog_wait',
 		format('Job %s in group %s is delayed until %s, but is not scheduled to become ready.',
 		n.job_id, n.group_id, n.not_before)
@@ -443,7 +453,7 @@ BEGIN ATOMIC
 	GROUP BY n.group_id, n.group_seq
 	HAVING count(*) > 1
 	UNION ALL
-	-- The leased jobs of an ordered group come before all jobs in its backlog.
+	-- In a FIFO group, the leased jobs must precede all jobs in the backlog.
 	SELECT 'group_backlog_order',
 		format('Group %s has a leased job with group_seq %s, but its backlog begins at %s.',
 		w.group_id, w.last, b.first)
@@ -470,7 +480,7 @@ BEGIN ATOMIC
 				OR EXISTS (SELECT FROM generate_subscripts(l.group_seqs, 1) i
 					WHERE l.group_seqs[i] >= l.group_seqs[i + 1]))
 	UNION ALL
-	-- Only leases on groups are drained. These come from the lanes of groups.
+	-- A lease's lane must match its type (job or group), and only group leases can be draining.
 	SELECT 'lease_lane',
 		format('Lease %s on group %s has an invalid lane or drain state (lane %s, draining %s).',
 		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
@@ -487,7 +497,7 @@ BEGIN ATOMIC
 		OR h.reason = 'blocked' AND (h.dead_job IS NULL OR h.dead_group_seq IS NULL)
 		OR h.reason = 'paused' AND (h.dead_job IS NOT NULL OR h.dead_group_seq IS NOT NULL)
 	UNION ALL
-	-- Nothing would ever unblock such a group.
+	-- If a ticket is marked as paused but its group is not, nothing will ever resume the group.
 	SELECT 'blocked_group',
 		format('Group %s is stuck: its ticket is marked as paused, but group "%s" is not paused.',
 		h.group_id, g.group_key)
@@ -502,7 +512,7 @@ BEGIN ATOMIC
 	FROM jobq_internal.blocked_group h
 		JOIN jobq_internal.job j ON j.id = h.dead_job AND j.queue_id = h.queue_id
 	UNION ALL
-	-- The dead job comes before all jobs in the backlog.
+	-- The dead job that is blocking a group must precede all jobs in the backlog.
 	SELECT 'group_backlog_order',
 		format('Group %s is blocked at group_seq %s, but its backlog begins at %s.',
 		h.group_id, h.dead_group_seq, b.first)
@@ -538,7 +548,8 @@ BEGIN ATOMIC
 	FROM jobq_internal.lease l
 	WHERE l.lease_until > l.deadline
 	UNION ALL
-	-- Only attempts that have ended are free. An active job has the number of the running one.
+	-- free_attempts cannot exceed the number of finished attempts. For an active job, the attempt
+	-- number includes the running attempt, so subtract one.
 	SELECT 'attempt',
 		format('The %s row for job %s has attempt number %s, which is too low for %s free '
 			'attempts.',
@@ -547,7 +558,8 @@ BEGIN ATOMIC
 		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.attempt - (s.kind = 'lease')::int < coalesce(j.free_attempts, 0)
 	UNION ALL
-	-- Failures from before a redrive have the numbers 0 and less.
+	-- A failure must belong to a live job and an attempt that has started. There is no lower bound,
+	-- because failures from before a redrive are numbered 0 and below.
 	SELECT 'failure', format('A failure is recorded for attempt %s of job %s, which %s.',
 		f.attempt, f.job_id,
 		CASE WHEN j.id IS NULL THEN 'is not live' ELSE format('is only on attempt %s',
@@ -557,7 +569,7 @@ BEGIN ATOMIC
 		LEFT JOIN job_state s ON s.job_id = f.job_id
 	WHERE j.id IS NULL OR f.attempt > s.attempt
 	UNION ALL
-	-- What is kept of an expired lease is complete, or there is nothing.
+	-- If a failed attempt records a token or a worker, it must also record a start time.
 	SELECT f.kind,
 		format('Attempt %s of job %s has incomplete lease details (token %s, '
 		'start time %s, worker %s).',
@@ -583,7 +595,7 @@ BEGIN ATOMIC
 		CASE WHEN j.id IS NULL THEN 'is not live' ELSE 'is live' END)
 	FROM jobq_internal.step p
 		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
-	-- A signal that comes while its job ends leaves a row behind, for some time.
+	-- A signal that races with the job finishing can leave orphaned rows behind temporarily.
 	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'm', 'w'))
 		OR p.kind NOT IN ('p', 's', 'i', 'm', 'w', 'c', 'l')
 		OR (p.kind IN ('c', 'i', 'p')) <> (p.name = '')
@@ -596,7 +608,7 @@ BEGIN ATOMIC
 		OR (p.kind = 'm') <> (p.signal IS NOT NULL AND p.name ~ '^[0-9]{12}$')
 		OR (p.kind NOT IN ('i', 'm') AND p.wait IS NOT NULL)
 	UNION ALL
-	-- A wait that a signal has answered has read one signal, and any other wait has read none.
+	-- A wait resolved by a signal must have consumed exactly one signal, and any other wait none.
 	SELECT 'step', format('Wait "%s" in job %s was satisfied %s times, but consumed %s signals.',
 		coalesce(p.wait, p.name), p.job_id, count(p.outcome), count(p.wait))
 	FROM jobq_internal.step p
@@ -605,7 +617,7 @@ BEGIN ATOMIC
 	GROUP BY p.job_id, coalesce(p.wait, p.name)
 	HAVING count(p.outcome) <> count(p.wait)
 	UNION ALL
-	-- A suspended job has a wait for which no signal has come, unless it waits for other jobs.
+	-- Unless it is in await(), a suspended job must be waiting for a signal that hasn't arrived.
 	SELECT 'suspended', format('Job %s is suspended, but is not waiting for a signal.', u.job_id)
 	FROM (
 		SELECT d.job_id, d.visible_at AS until FROM jobq_internal.delayed d
@@ -651,7 +663,7 @@ BEGIN ATOMIC
 		LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 	WHERE q.id IS NULL
 	UNION ALL
-	-- Otherwise, the next pause could show the role and the reason of an earlier one.
+	-- A leftover pause row could make the next pause show the wrong role and reason.
 	SELECT 'pause',
 		format('Queue %s%s is not paused, but has a leftover pause record (by %s at %s).',
 		q.id, ', group "' || nullif(p.group_key, '') || '",', p.paused_by, p.since)
@@ -661,8 +673,9 @@ BEGIN ATOMIC
 		ELSE NOT EXISTS (SELECT FROM jobq_internal.group_setting s
 			WHERE s.queue_id = p.queue_id AND s.group_key = p.group_key AND s.paused) END
 	UNION ALL
-	-- A job is pending exactly while a dependency or a leaving job keeps it so. If another
-	-- transaction has locked its ticket, the scheduler checks the job again later.
+	-- A job must be pending if and only if it is waiting for a dependency or for an outdated job
+	-- with its unique key. Skip tickets locked by another transaction, which the scheduler will
+	-- recheck later.
 	SELECT 'pending_without_dependency',
 		format('Job %s is pending, but has no dependency.', s.job_id)
 	FROM waiter s
@@ -689,7 +702,7 @@ BEGIN ATOMIC
 	WHERE j.id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
-	-- ended agrees with the after_dead of the job.
+	-- dependency.ended must be consistent with the job's after_dead policy.
 	SELECT 'dependency_ended',
 		format('Job %s (after_dead %s) has a dependency on job %s with invalid outcome code %s.',
 		d.job_id, coalesce(j.after_dead::text, 'none'), d.on_job, d.ended)
@@ -701,7 +714,8 @@ BEGIN ATOMIC
 			ELSE true END)
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
-	-- Nothing would ever resolve such a dependency.
+	-- A job must not be left waiting for a dependency that has already finished, since nothing
+	-- would ever wake it.
 	SELECT 'dependency_unresolved', format('Job %s is still waiting for job %s, which %s.',
 		a.job_id, a.on_job, coalesce(e.state, 'does not exist'))
 	FROM awaited a
@@ -714,7 +728,7 @@ BEGIN ATOMIC
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.on_job AND NOT u.dependent)
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
-	-- Otherwise the outcome of the dependency would be deleted while the job needs it.
+	-- Every dependency needs a member row, which keeps its outcome from being deleted too early.
 	SELECT 'member',
 		format('Job %s depends on job %s, but the matching jobq_internal.member row is missing.',
 		d.job_id, d.on_job)
@@ -723,7 +737,7 @@ BEGIN ATOMIC
 		LEFT JOIN jobq_internal.member m ON m.batch = d.job_id AND m.job_id = d.on_job
 	WHERE m.batch IS NULL AND d.on_job <> d.job_id
 	UNION ALL
-	-- A completion is the last end of a job.
+	-- Completion is final, so a live job cannot have a "completed" outcome.
 	SELECT 'outcome', format('Job %s has an unexpected outcome with state %s%s.', o.job_id, o.state,
 		CASE WHEN j.id IS NOT NULL THEN ' while it is still live' END)
 	FROM jobq_internal.outcome o
@@ -780,7 +794,7 @@ BEGIN ATOMIC
 	FROM dead_letter_chain c
 	WHERE c.id = c.start
 	UNION ALL
-	-- No number is greater than those already allocated, so none is allocated twice.
+	-- No stored ID may be ahead of the sequence, or it could be allocated a second time.
 	SELECT 'id_sequence',
 		format('Table %s contains ID %s, which is beyond the last allocated block (%s) of '
 			'job_block_seq.',

@@ -1,4 +1,4 @@
--- The functions that manage workers, and the view workers.
+-- Worker management functions and the workers view.
 
 CREATE FUNCTION jobq.report_worker(worker text, queues text[], slots int[] DEFAULT NULL,
 	library text DEFAULT NULL, version text DEFAULT NULL, uptime interval DEFAULT NULL,
@@ -73,7 +73,6 @@ another transaction, whose jobs are about to finish.
 
 Errors: 42501 if you lack `manage` on the queue.';
 
--- Returns the leases that the current user can see, and the number of live jobs of each.
 CREATE FUNCTION jobq_internal.lease_counts(silent boolean)
 	RETURNS TABLE (queue_id int, worker text, started timestamptz, lease_until timestamptz,
 		draining boolean, jobs int, last_heartbeat timestamptz)
@@ -91,8 +90,9 @@ COMMENT ON FUNCTION jobq_internal.reported_workers IS
 'Internal: returns worker reports and executors for queues the current user can read. Used by the
 workers view.';
 
--- Two roles can report the same name for a queue. The later report counts. A worker that does not
--- report itself may extend a long lease seldom, so only problems() can tell whether it is silent.
+-- If two roles report the same worker name for a queue, the most recent report wins. Workers that
+-- don't call report_worker() are never shown as silent, because they may have long leases that they
+-- rarely extend. Only problems() can tell whether those are unresponsive.
 CREATE VIEW jobq.workers WITH (security_barrier) AS
 WITH l AS (
 	SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
