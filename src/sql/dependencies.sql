@@ -3,8 +3,8 @@
 CREATE FUNCTION jobq_internal.is_ending(job_id bigint)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_ending';
 COMMENT ON FUNCTION jobq_internal.is_ending IS
-'Internal: tells the views whether the current transaction has finished this job (deleting it does
-not count). Dependent jobs are not updated until commit.';
+'Internal: returns true if the current transaction has finished this job (deleting it does not
+count). Dependent jobs are not updated until commit.';
 
 -- If a job existed when it was referenced, but now has neither a job row nor an outcome, it must
 -- have been deleted manually or dropped with its queue. We never look up members marked "unknown",

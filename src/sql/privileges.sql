@@ -33,14 +33,14 @@ on any queue also loses USAGE on the schema.';
 CREATE FUNCTION jobq_internal.may_read(queue_id int, enqueued_by jobq_internal.role DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
 COMMENT ON FUNCTION jobq_internal.may_read IS
-'Internal: tells the views whether the current user can read a queue''s jobs, as its owner or
+'Internal: returns true if the current user can read a queue''s jobs, as its owner or
 through read, consume or manage. With enqueued_by, it checks access to that role''s jobs, for which
 a member of the role needs only the enqueue privilege.';
 
 CREATE FUNCTION jobq_internal.may_see(queue_id int)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_see';
 COMMENT ON FUNCTION jobq_internal.may_see IS
-'Internal: tells the views whether the current user has any privilege on a queue or is a member of
+'Internal: returns true if the current user has any privilege on a queue or is a member of
 pg_monitor.';
 
 CREATE FUNCTION jobq_internal.queue_privileges(queue_id int)

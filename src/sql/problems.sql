@@ -98,12 +98,12 @@ CREATE FUNCTION jobq._problems(min_wait interval DEFAULT '1 min', queue text DEF
 COMMENT ON FUNCTION jobq._problems IS
 'Internal: like problems(), but with more columns for the dashboard. Their text is not escaped.
 - description: The message without the job''s error, the number of waiting jobs, and `harm`.
-- harm: A sentence about what else the fix would affect, or NULL.
+- harm: A warning about the fix''s side effects, or NULL.
 - more_jobs, more_waiting: True if `jobs` or `waiting`, respectively, is only a lower bound.
 - began_earlier: True if the problem may have started before began_at.
-- last_at: When the last of the jobs died.
+- last_at: When the most recent of the jobs was marked dead.
 - paused_by, pause_reason: Who paused the queue or group, and why.
-- summary: A general sentence if you cannot read the details, and otherwise NULL.';
+- summary: A generic description if you cannot read the details, and otherwise NULL.';
 
 -- This view is built on problems(), so the two always agree. Keep it narrow: a row should fit in
 -- 120 columns with a 40-character queue name.

@@ -187,7 +187,7 @@ counters below, NULL means false or 0.
 - cost: Rate limit cost per attempt. NULL means 1.
 - max_attempts, timeout: NULL means the queue''s setting.
 - dependent: Enqueued with `after` or by open_batch().
-- was_dead: The job has been dead before.';
+- was_dead: The job was previously marked dead.';
 
 CREATE TABLE jobq_internal.ready (
 	seq            bigint NOT NULL,
@@ -287,7 +287,7 @@ above the lease''s token.
 - length: In microseconds, how long an extension lasts for a group lease, or the duration at the
   last extension for other leases. NULL means the queue''s setting.
 - draining: The worker must release the group.
-- drain_told: extend() has passed that request on. NULL means false.
+- drain_told: extend() has notified the worker of that request. NULL means false.
 - extended_late: The lease was extended to its deadline during its second half, so expiry counts as
   a timeout rather than a crash.
 - crashes, holder: For a suspected poison job, which is leased alone, its crash count and a hash of
@@ -336,8 +336,8 @@ COMMENT ON TABLE jobq_internal.dependency IS
 depends on itself, which keeps its callback pending.
 - ended: Any other outcome: d dead, x cancelled, e expired, r deleted. Uppercase means that the job
   stays pending in case of a redrive, and lowercase that it has stopped waiting.
-- since: A number from the job ID sequence that dates the row when job_id does not. See
-  jobq_internal.outcome.';
+- since: A logical timestamp from the job ID sequence, set if job_id does not reflect the row''s
+  age. It is compared with jobq_internal.outcome.revived.';
 
 -- A committing transaction resolves a limited number of dependents, and defers the rest to the
 -- scheduler through this table.
@@ -413,7 +413,7 @@ redrive. A completion takes precedence, and otherwise the latest row does.
 - state: c completed, x cancelled, e expired, d dead, r deleted.
 - result, error: Cleared once the job is deleted and has no live or dead dependent.
 - revived: When a dead job was redriven or completed, as a number from the job ID sequence. Set if
-  some dependents had not yet seen it die, an open transaction might have added dependents, or a
+  some dependents had not been updated yet, an open transaction might have added dependents, or a
   cancellation was in progress. Older rows in jobq_internal.dependency and jobq_internal.unresolved
   still treat the job as dead.
 
@@ -500,7 +500,7 @@ ALTER TABLE jobq_internal.group_use REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.group_use IS
 'Concurrency accounting for each parallel group in job_group.
 - started: Leases started, unless the group''s ticket in ready or delayed has a higher count.
-- ended: Leases finished, excluding receipts still in delayed.
+- ended: Leases finished, excluding those whose recheck requests are still in the delayed table.
 - parked: This row replaces the ticket, because the group is empty or at its limit.
 - heads: A lower bound on group_seq for each priority that may have waiting jobs.
 - partial: There were too many priorities, so heads holds only the first.';
@@ -618,7 +618,7 @@ dead job keeps kinds i, m and w. The kinds are:
 - p: Progress for the attempt with this number, which can span several leases. The name is empty.
 - s: A completed step and its result.
 - m: A signal, named by its sequence number. `wait` is the wait that consumed it.
-- w: A wait for any of `names`, with its deadline. outcome is s if `value` holds the answer, or t
+- w: A wait for any of `names`, with its deadline. outcome is s if `value` holds the signal, or t
   after a timeout.
 - i: The inbox, which serves as the lock for signals and waits. `wait` is where the job last
   suspended.
@@ -734,7 +734,7 @@ BEGIN
 		-- With no primary key, deletes would otherwise fail under a FOR ALL TABLES publication.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
-			'Finished jobs by time of expiry. state: c completed, x cancelled, e expired.');
+			'Finished jobs, partitioned by expiry time. state: c completed, x cancelled, e expired.');
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq_internal.' || part, '');
 	END LOOP;
