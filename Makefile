@@ -77,7 +77,7 @@ PG_PROVE_FLAGS += -I test/lib --jobs 4
 PROVE := bash test/lib/prove.sh $(top_srcdir)/src/test/perl $(PROVE)
 else
 all install installcheck clean:
-	@echo "the server's build files (PGXS) were not found; set PG_CONFIG or run: bash scripts/install-deps.sh demo" >&2; exit 1
+	@echo "could not find the PostgreSQL server development files (PGXS); set PG_CONFIG or run: bash scripts/install-deps.sh demo" >&2; exit 1
 endif
 
 # Objects are rebuilt when a header or the build type (DEBUG, WERROR) changes.

@@ -32,7 +32,7 @@ if ($check eq 'list')
 	print "$_\n" for sort keys %checks;
 	exit 0;
 }
-die "no check named $check\n" unless $checks{$check};
+die "unknown check \"$check\"; see \"conventions.pl list\"\n" unless $checks{$check};
 $checks{$check}->();
 exit($bad ? 1 : 0);
 
@@ -92,7 +92,7 @@ sub version_ifs
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: PG_VERSION_NUM belongs in src/base/compat.h") if /PG_VERSION_NUM/;
+			breach("$file:$n: use PG_VERSION_NUM only in src/base/compat.h") if /PG_VERSION_NUM/;
 		}
 	}
 }
@@ -109,7 +109,8 @@ sub double_calls
 		while ($code =~ /\bM(?:in|ax)(\((?:[^()]++|(?1))*\))/g)
 		{
 			my $arguments = $1;
-			breach("$file: use min_int64() or max_int64() for $arguments")
+			breach(
+				"$file: Min()/Max() may evaluate $arguments twice; use min_int64() or max_int64()")
 			  if $arguments =~ /\b(?!$pure)[a-z]\w*\(/;
 		}
 	}
@@ -137,7 +138,7 @@ sub sizes
 				{
 					if ($length > 100)
 					{
-						breach("$file:$start: $name() has $length lines (at most 100)");
+						breach("$file:$start: $name() has $length lines (maximum is 100)");
 					}
 					elsif ($length > 80) { print "note: $file:$start: $name() has $length lines\n" }
 				}
@@ -158,7 +159,7 @@ sub words
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: unfinished work: $1") if /\b($words)(?!\w)/;
+			breach("$file:$n: leftover $1 marker") if /\b($words)(?!\w)/;
 		}
 	}
 }
@@ -170,15 +171,15 @@ sub whitespace
 		next if $file =~ m{(^|/)expected/|\.patch$|\.diff$};    # verbatim program output
 		next if $file =~ /\.([cm]?[jt]s|css|go)$/;              # Prettier and gofmt check these
 		my $text = slurp($file);
-		breach("$file: no newline at the end") if $text ne '' && $text !~ /\n\z/;
-		breach("$file: empty line at the end") if $text =~ /\n\n\z/;
-		breach("$file: carriage return") if $text =~ /\r/;
+		breach("$file: missing newline at end of file") if $text ne '' && $text !~ /\n\z/;
+		breach("$file: blank line at end of file") if $text =~ /\n\n\z/;
+		breach("$file: contains carriage returns; use LF line endings") if $text =~ /\r/;
 		my $n = 0;
 		for (split /\n/, $text)
 		{
 			$n++;
-			breach("$file:$n: space at the end of the line") if /[ \t]$/ && $file !~ /\.md$/;
-			breach("$file:$n: indented with spaces")
+			breach("$file:$n: trailing whitespace") if /[ \t]$/ && $file !~ /\.md$/;
+			breach("$file:$n: indented with spaces instead of tabs")
 			  if /^ {4}/ && $file =~ m{^(src/.*\.[ch]|src/sql/.*\.sql)$};
 		}
 	}
@@ -220,8 +221,8 @@ sub c_functions
 		my $text = slurp($file);
 		$c{$1} = $file while $text =~ /^PG_FUNCTION_INFO_V1\((\w+)\)/gm;
 	}
-	for (sort keys %sql) { breach("$sql{$_}: $_ is in no C file") unless $c{$_} }
-	for (sort keys %c) { breach("$c{$_}: $_ is in no SQL file") unless $sql{$_} }
+	for (sort keys %sql) { breach("$sql{$_}: $_ is not defined in any C file") unless $c{$_} }
+	for (sort keys %c) { breach("$c{$_}: $_ is not declared in any SQL file") unless $sql{$_} }
 }
 
 # Every test must have an expected output file, and vice versa.
@@ -234,13 +235,15 @@ sub expected_files
 		for my $in (sort glob("$dir/*.$ext"))
 		{
 			my ($name) = $in =~ m{([^/]+)\.$ext$};
-			breach("$in: no $expected/$name.out") unless -e "$expected/$name.out";
+			breach("$in: missing expected output $expected/$name.out")
+			  unless -e "$expected/$name.out";
 		}
 		for my $out (sort glob("$expected/*.out"))
 		{
 			my ($name) = $out =~ m{([^/]+)\.out$};
 			(my $base = $name) =~ s/_\d$//;
-			breach("$out: no $dir/$name.$ext") unless -e "$dir/$name.$ext" || -e "$dir/$base.$ext";
+			breach("$out: missing test file $dir/$name.$ext")
+			  unless -e "$dir/$name.$ext" || -e "$dir/$base.$ext";
 		}
 	}
 }
@@ -250,7 +253,7 @@ sub expected_files
 sub versions
 {
 	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m
-	  or die "jobq.control: no default_version\n";
+	  or die "jobq.control: default_version is missing\n";
 	my %others = (
 		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
 		'debian/changelog' => qr/\Ajobq \(([^)]+)/,
@@ -269,13 +272,13 @@ sub versions
 	{
 		my $wanted = $spelled{$file} // $version;
 		my @found = slurp($file) =~ /$others{$file}/g;
-		breach("$file: version $_, but jobq.control asks for $wanted")
+		breach("$file: version is $_, but must be $wanted to match jobq.control")
 		  for grep { $_ ne $wanted } @found ? @found : 'none';
 	}
 	require JSON::PP;
 	my $meta = eval { JSON::PP::decode_json(slurp('META.json')) } or return breach("META.json: $@");
 	my $status = $version =~ /-/ ? 'testing' : 'stable';
-	breach("META.json: the release_status of $version is $status")
+	breach("META.json: release_status must be \"$status\" for version $version")
 	  if $meta->{release_status} ne $status;
 }
 
@@ -287,7 +290,7 @@ sub elog
 	{
 		$n += () = slurp($file) =~ /\belog\(\s*(?:ERROR|FATAL|PANIC)/g;
 	}
-	print "note: $n elog(ERROR) in src\n";
+	print "note: $n elog(ERROR) calls in src\n";
 }
 
 # The directories of src/ form layers, listed here from top to bottom; subdirectories belong to
@@ -304,24 +307,30 @@ sub layers
 	{
 		my ($path, $name) = $file =~ m{^(.*)/(\w+)\.[ch]$} or next;
 		my $dir = (split m{/}, $path)[1] // '';
-		breach("$file:1: $name is also the name of a file in $dir_of{$name}")
+		breach("$file:1: file name $name is already used in $dir_of{$name}")
 		  if ($dir_of{$name} // $path) ne $path;
 		$dir_of{$name} = $path;
-		breach("$path/README.md: does not name $name")
+		breach("$path/README.md: missing an entry for $name")
 		  if $dir ne '' && slurp("$path/README.md") !~ /`\Q$name\E(\.[ch])?`/;
-		breach("$file:1: $dir is in no layer of src/") unless $dir eq '' || defined $level{$dir};
+		breach("$file:1: src/$dir is missing from the layer list in conventions.pl")
+		  unless $dir eq '' || defined $level{$dir};
 		my $n = 0;
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: functions for SQL belong in api, admin or monitoring")
+			breach("$file:$n: SQL-callable functions belong in api, admin or monitoring")
 			  if /^PG_FUNCTION_INFO_V1/
 			  && $dir !~ /^(api|admin|monitoring)$/
 			  && $file ne 'src/jobq.c';
 			my ($included, $other, $header) = m{^#include "((\w+)/(?:\w+/)?(\w+)\.h)"} or next;
 			next unless $dir ne '' && -e "src/$included";
 			if ($other eq $dir) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
-			elsif ($level{$other} <= $level{$dir}) { breach("$file:$n: $other is not below $dir") }
+			elsif ($level{$other} <= $level{$dir})
+			{
+				breach(
+					"$file:$n: $dir cannot include headers from $other, which is not a lower layer"
+				);
+			}
 		}
 	}
 	for my $start (sort keys %uses)
@@ -332,7 +341,7 @@ sub layers
 		{
 			for my $next (sort keys %{ $uses{ $at->[0] } // {} })
 			{
-				breach("$uses{$at->[0]}{$next}: a cycle: $at->[1] $next") if $next eq $start;
+				breach("$uses{$at->[0]}{$next}: include cycle: $at->[1] $next") if $next eq $start;
 				push @path, [ $next, "$at->[1] $next" ] unless $seen{$next}++;
 			}
 		}
@@ -355,7 +364,7 @@ sub columns
 		{
 			$n++;
 			1 while $line =~ s/^([^\t]*)\t/$1 . ' ' x (4 - length($1) % 4)/e;
-			breach("$file:$n: " . length($line) . ' columns')
+			breach("$file:$n: line too long (" . length($line) . " > $limit columns)")
 			  if length($line) > $limit && $line !~ /^\|/;
 		}
 	}
@@ -375,7 +384,7 @@ sub registries
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: names the package registry $1")
+			breach("$file:$n: do not hard-code the package registry $1")
 			  if /\b($hosts)\b/ && !/org\.apache\.maven/;
 		}
 	}
@@ -410,11 +419,11 @@ sub named_tests
 				{
 					$file = sprintf $where{$1}, $2;
 					$text = -e $file ? $flat->(slurp($file)) : undef;
-					breach("$document:$number: there is no $file") unless defined $text;
+					breach("$document:$number: $file does not exist") unless defined $text;
 				}
 				elsif (defined $text && index($text, $flat->($3)) < 0)
 				{
-					breach("$document:$number: $file does not say \"$3\"");
+					breach("$document:$number: $file does not contain \"$3\"");
 				}
 			}
 		}
@@ -435,12 +444,14 @@ sub fixes
 			for my $function ($1 =~ /"(\w+)"/g)
 			{
 				$found++;
-				breach("tools/web/page/fixes.js: has no case for $function(), which $file names")
+				breach(
+					"tools/web/page/fixes.js: missing a case for $function(), suggested in $file")
 				  unless $fixes =~ /\bcase '$function':/;
 			}
 		}
 	}
-	breach('src/monitoring: names no functions') if $found < 10;
+	breach('src/monitoring: found too few suggested fixes; update the pattern in conventions.pl')
+	  if $found < 10;
 }
 
 # No SQL function returns the event names, so these files hard-code them. Each list must include
@@ -459,7 +470,7 @@ sub events
 	for my $file (sort keys %lists)
 	{
 		my ($list) = slurp($file) =~ $lists{$file};
-		breach("$file: does not list the events of src/base/event_kind.c: $events")
+		breach("$file: event list must match src/base/event_kind.c: $events")
 		  unless $list && $chosen->($list =~ /\w+/g) eq $events;
 	}
 }
@@ -479,6 +490,7 @@ sub interface
 		print "note: $count{$_} public $_\n";
 		breach("src/sql: has $count{$_} public $_, but at most $most{$_} are allowed")
 		  if $count{$_} > $most{$_};
-		breach("src/sql: this check finds no public $_") if $count{$_} == 0;
+		breach("src/sql: found no public $_; update the pattern in conventions.pl")
+		  if $count{$_} == 0;
 	}
 }

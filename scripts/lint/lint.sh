@@ -46,7 +46,7 @@ mapfile -t shell_files < <(files -name '*.sh' -o -path ./.ci/run -o -path './too
 
 c_format()
 {
-	"$venv/bin/clang-format" --dry-run --Werror "${c_files[@]}" || { echo 'to format: make format'; return 1; }
+	"$venv/bin/clang-format" --dry-run --Werror "${c_files[@]}" || { echo 'run "make format" to fix this'; return 1; }
 }
 
 # perl_format OPTION...: runs perltidy on each file. Skipped unless perltidy is the version in
@@ -54,7 +54,7 @@ c_format()
 perl_format()
 {
 	if [[ $(perltidy --version 2>/dev/null) != *v20220613* ]]; then
-		echo 'note: skipped: formatting Perl needs perltidy 20220613'
+		echo 'note: skipped: formatting Perl requires perltidy 20220613'
 		return
 	fi
 	printf '%s\n' "${perl_files[@]}" | xargs -n 1 -P "$(nproc)" perltidy --standard-error-output "$@"
@@ -124,7 +124,7 @@ image_files()
 	dir=$(mktemp -d)
 	copied=$(sed -nE 's/^COPY ([^-].*) [^ ]+$/\1/p' Dockerfile | sort -u)
 	for file in $copied; do
-		grep -qxF "!$file" .dockerignore || { echo ".dockerignore leaves out $file"; rc=1; }
+		grep -qxF "!$file" .dockerignore || { echo "the Dockerfile copies $file, but .dockerignore excludes it"; rc=1; }
 		mkdir -p "$dir/$(dirname "$file")" && cp -R "$file" "$dir/$file"
 	done
 	find "$dir" -name '*.o' -delete
@@ -160,7 +160,7 @@ done
 check 'Go in examples/workers (golangci-lint)' lint_go clients/go examples/workers/worker.go
 check 'Go format outside modules (gofmt)' diff /dev/null <(gofmt -s -l bench scripts tools/web 2>&1)
 check 'GitHub workflows (actionlint)' lint_workflows
-check 'the files of the Docker image' image_files
+check 'Docker build context' image_files
 conventions=$(perl scripts/lint/conventions.pl list) || exit 1
 for name in $conventions; do
 	check "$name" perl scripts/lint/conventions.pl "$name"

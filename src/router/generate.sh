@@ -10,11 +10,11 @@ jobq_sql 'CREATE EXTENSION jobq'
 made=$(mktemp)
 trap 'rm -f "$made"; jobq_cleanup' EXIT
 {
-	echo '-- Made by generate.sh from the functions of jobq. Do not edit.'
+	echo '-- Generated from the jobq extension by generate.sh. Do not edit.'
 	psql -XAtq -v ON_ERROR_STOP=1 -f "$here/generate.sql"
 } >"$made"
 if [ "${1:-}" != --check ]; then
 	cp "$made" "$here/generated.sql"
 elif ! diff -u "$here/generated.sql" "$made"; then
-	jobq_die "the functions of jobq have changed: run src/router/generate.sh"
+	jobq_die "src/router/generated.sql is out of date; run \"make generate\""
 fi
