@@ -187,8 +187,8 @@ COMMENT ON COLUMN jobq.signals.wait IS
 'Name of the suspend() wait. NULL for a signal that has not been consumed yet.';
 
 -- An unfinished job's steps and waits are stored in jobq_internal.step. When the job finishes, they
--- move into its dead_letter or history row (see store_steps_extract()). If a run ended by suspending
--- the job, its start time is recorded only in the steps that it saved.
+-- move into its dead_letter or history row (see store_steps_extract()). If a run ended by
+-- suspending the job, its start time is recorded only in the steps that it saved.
 CREATE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
 		finished_at timestamptz, state text, worker text, error text, result jsonb)
