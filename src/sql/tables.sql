@@ -734,7 +734,7 @@ BEGIN
 		-- With no primary key, deletes would otherwise fail under a FOR ALL TABLES publication.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq_internal.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq_internal.%I IS %L', part,
-			'Finished jobs, partitioned by expiry time. state: c completed, x cancelled, e expired.');
+			'Finished jobs, partitioned by expiry. state: c completed, x cancelled, e expired.');
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq_internal.' || part, '');
 	END LOOP;
