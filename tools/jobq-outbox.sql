@@ -163,7 +163,8 @@ BEGIN
 		RETURN value;
 	END IF;
 	IF value @? 'strict $.**{1000} ? (@.type() == "array" || @.type() == "object")' THEN
-		RAISE EXCEPTION '% is nested more than 1000 levels deep', what USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION '% exceeds the maximum nesting depth of 1000', what
+			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	too_large := EXISTS (
 		SELECT FROM (
@@ -207,7 +208,7 @@ DECLARE
 		'after_dead', after_dead, 'group_lease', group_lease, 'max_delay', max_delay));
 BEGIN
 	IF batch IS NOT NULL THEN
-		RAISE EXCEPTION 'batches are not supported in an outbox'
+		RAISE EXCEPTION 'batches are not supported through an outbox'
 			USING ERRCODE = 'feature_not_supported',
 				HINT = 'Use the "after" argument, or enqueue the jobs directly on the jobq server.';
 	END IF;
@@ -216,13 +217,15 @@ BEGIN
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use on_conflict => ''keep''.';
 	END IF;
 	IF delay IS NOT NULL AND run_at IS NOT NULL THEN
-		RAISE EXCEPTION 'cannot specify both delay and run_at' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'cannot specify both delay and run_at' USING ERRCODE = 'invalid_parameter_value',
+			HINT = 'Use delay for a relative start time, or run_at for an absolute one.';
 	END IF;
 	IF queue IS NULL OR payloads IS NULL THEN
 		RAISE EXCEPTION 'queue and payload must not be null' USING ERRCODE = 'null_value_not_allowed';
 	END IF;
 	IF octet_length(queue) > 128 THEN
-		RAISE EXCEPTION 'queue name must not be longer than 128 bytes' USING ERRCODE = 'invalid_parameter_value';
+		RAISE EXCEPTION 'queue name is too long' USING ERRCODE = 'invalid_parameter_value',
+			DETAIL = format('The name is %s bytes long, but the maximum is 128 bytes.', octet_length(queue));
 	END IF;
 	IF jsonb_typeof(payloads) <> 'array' OR jsonb_typeof(headers) <> 'array' THEN
 		RAISE EXCEPTION 'payloads and headers must be JSON arrays' USING ERRCODE = 'invalid_parameter_value';

@@ -218,7 +218,7 @@ BEGIN
 	-- The scheduler deletes received rows after 30 days (see trim_history.c), so we can't tell
 	-- whether an older job is a duplicate.
 	IF NEW.enqueued_at < NEW.received_at - interval '30 days' THEN
-		NEW.error := 'the job is older than 30 days, so it may have come before';
+		NEW.error := 'the job is older than 30 days, so it may be a duplicate';
 		RETURN NEW;
 	END IF;
 	RETURN jobq_internal.enqueue_received(NEW);

@@ -334,7 +334,7 @@ subtest 'trimming old outbox rows' => sub {
 	);
 	arrived('a resent job older than 30 days is received', 1);
 	is( sql(q{SELECT payload, error FROM jobq.outbox WHERE error IS NOT NULL}),
-		'6|the job is older than 30 days, so it may have come before',
+		'6|the job is older than 30 days, so it may be a duplicate',
 		'a job too old to deduplicate is rejected');
 	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});
 };
