@@ -1,12 +1,12 @@
 #!/bin/bash
-# Finds errors that the other suites can miss: clang's static analyzer reads the source, and then suites run with the address and the
-# undefined behaviour sanitizer on a server that has assertions.
+# Runs clang's static analyzer, and then runs test suites with AddressSanitizer and
+# UndefinedBehaviorSanitizer on an assertion-enabled server.
 #
-#	test/sanitize.sh                       the analyzer, regress and isolation
-#	test/sanitize.sh sql/groups*.sql       only these suites or files, as for test/check.sh
+#	test/sanitize.sh                   the analyzer, then regress, isolation and sql-long
+#	test/sanitize.sh sql/groups*.sql   only these suites or files, as for test/check.sh
 #
-# The last line is "N passed, N failed". An error that a sanitizer finds ends the process with a report in the server's log. The server
-# restarts, and the test fails.
+# The last line of output is "N passed, N failed". A sanitizer error aborts the backend and writes a
+# report to the server log. The server then restarts, and the test fails.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 bash scripts/install-deps.sh sanitize || exit 1
@@ -14,7 +14,7 @@ bash scripts/install-deps.sh sanitize || exit 1
 passed=0
 failed=0
 
-# scan-build sets CC to a program that compiles and analyzes. Assertions tell it what cannot happen.
+# scan-build points CC at its analyzing wrapper. Enable assertions to rule out impossible paths.
 analyze()
 {
 	local dir rc
@@ -41,12 +41,12 @@ if [ $# = 0 ]; then
 	set -- regress isolation sql-long
 fi
 
-# Each call of a function has a stack frame of its own, because the server measures how deep its stack is. The server frees much memory only
-# by exiting, which is no leak.
+# Disable use-after-return detection, because its fake stack frames break the server's stack depth
+# check. Disable leak detection, because the server leaves much of its memory allocated at exit.
 export ASAN_OPTIONS=abort_on_error=1:detect_leaks=0:detect_stack_use_after_return=0
 export UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1
 PG_CONFIG=$(bash test/lib/sanitized-server.sh) || { echo "$PG_CONFIG"; exit 1; }
-# With optimization, the build takes several times as long.
+# Use -O0, because an optimized build takes several times as long.
 export PG_CONFIG COPT='-O0 -U_FORTIFY_SOURCE -g -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all'
 export JOBQ_TIMEOUT_SCALE=${JOBQ_TIMEOUT_SCALE:-4}
 log=$(mktemp)

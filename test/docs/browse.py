@@ -1,4 +1,4 @@
-"""Uses the built site, whose directory is the argument, in a browser."""
+"""Tests the built site in a browser. The only argument is the site's directory."""
 
 import sys
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Runs the manual's code examples, as README.md describes. examples.sh prepares what they need."""
+"""Runs the manual's code examples; see README.md. examples.sh sets up the environment."""
 
 import argparse
 import os
@@ -40,7 +40,7 @@ def execute(database, statement):
 
 
 def shell(command, directory=WORK, env=None, until=None):
-    """Returns whether the command succeeded, and its output. Leaves no process behind."""
+    """Runs a shell command and returns (success, output). Kills any leftover processes."""
     with tempfile.NamedTemporaryFile(dir=WORK) as log:
         output = Path(log.name).read_text
         process = subprocess.Popen(
@@ -106,7 +106,7 @@ def is_runnable(block):
 
 
 def language_of(block):
-    """Returns the language in whose run the block takes part."""
+    """Returns the language of the Run that the block belongs to."""
     return block.tab or (block.language if block.language in TABS.values() else "sql")
 
 

@@ -15,7 +15,7 @@ FENCE = re.compile(r"^( *`{3,})(.*)\n((?:.*\n)*?)\1$", re.M)
 @dataclass
 class Block:
     page: Path
-    line: int  # of the opening fence
+    line: int  # line number of the opening fence
     language: str
     options: dict[str, str]
     code: str

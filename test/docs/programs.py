@@ -1,4 +1,4 @@
-"""Joins a page's code blocks into a program whose line numbers are those of the page."""
+"""Joins a page's code blocks into a program, preserving the page's line numbers."""
 
 import re
 from pathlib import Path
@@ -23,7 +23,7 @@ def python(blocks):
 
 
 def typescript(blocks):
-    """Each block opens a new scope. Imports move to the end, which is the top level again."""
+    """Nests each block in a new scope, and moves imports to the top level after the last block."""
     imports = {"import * as jobq from 'jobq';", "import assert from 'node:assert/strict';"}
 
     def move(statement):

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Follows the README's quick start as it is printed, runs the programs at the top of the README, and
-# follows the manual's installation steps. The last line is "N passed, N failed".
+# Runs the README's quick start verbatim, the programs at the top of the README, and the manual's
+# installation steps. The last line of output is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
@@ -13,7 +13,7 @@ server=$JOBQ_TMP/server
 export PYTHONUNBUFFERED=1 COPT='-O0 -g0 -U_FORTIFY_SOURCE' # for a quicker build
 trap 'tools/jobq-dev stop --dir "$server"; jobq_cleanup' EXIT
 
-# until_welcome COMMAND...: runs a worker until it has greeted the user, and then presses Ctrl-C.
+# until_welcome COMMAND...: runs a worker until it prints the welcome message, then sends SIGINT.
 until_welcome()
 {
 	local log=$JOBQ_TMP/worker.log status=0
@@ -25,7 +25,7 @@ until_welcome()
 	return $status
 }
 
-# The only changes are a temporary directory for the server, and Ctrl-C for the worker.
+# Runs the quick start, changed only to use a temporary server directory and to stop the worker.
 quick_start()
 {
 	export -f until_welcome becomes
@@ -42,7 +42,7 @@ quick_start()
 	END
 }
 
-# program LANGUAGE INTERPRETER FILE: the README's program adds a user, and runs the job.
+# program LANGUAGE INTERPRETER FILE: checks that the README's program adds a user and runs the job.
 program()
 {
 	blocks README.md jobq "$1" >"$3"

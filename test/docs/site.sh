@@ -1,6 +1,6 @@
 #!/bin/bash
-# Builds the manual as a site, and uses it in a browser without a web server. The last line is
-# "N passed, N failed".
+# Builds the documentation site and tests it in a browser, using file: URLs. The last line of output
+# is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 bash scripts/install-deps.sh venv dashboard || exit 1

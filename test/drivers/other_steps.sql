@@ -11,7 +11,7 @@ FROM pg_proc p
 		('timestamptz', 'time 2020-02-03T04:05:06Z'), ('text[]', 'texts a'), ('bigint[]', 'bigints 1'))
 		v (type, value) USING (type)
 WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname !~ '^_'
-	AND p.proname <> 'discard_outbox' -- It is for superusers, and takes a uuid.
+	AND p.proname <> 'discard_outbox' -- superuser-only, and takes a uuid
 	AND strpos(:'called', 'jobq.' || p.proname || '(') = 0
 GROUP BY p.proname
 ORDER BY p.proname;

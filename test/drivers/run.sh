@@ -1,15 +1,16 @@
 #!/bin/bash
-# Tests five drivers, directly and through PgBouncer in transaction mode. Each runs its worker of
-# examples/workers. psycopg and JDBC, which send the types of their parameters, also run steps.txt.
-# Installs what is missing. The last line is "N passed, N failed".
+# Tests five database drivers, both directly and through PgBouncer in transaction mode. Each driver
+# runs its example worker from examples/workers. psycopg and JDBC send explicit parameter types, so
+# they also run steps.txt. Missing dependencies are installed automatically. The last line of output
+# is "N passed, N failed".
 #
-#	bash test/drivers/run.sh              all
-#	bash test/drivers/run.sh python go    some: python, node, go, java, c
+#	bash test/drivers/run.sh              all drivers
+#	bash test/drivers/run.sh python go    selected drivers: python, node, go, java, c
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
-unset PYTHONDONTWRITEBYTECODE # psycopg is compiled once, in the cache
+unset PYTHONDONTWRITEBYTECODE # let Python cache psycopg's bytecode
 
 langs=("$@")
 [ $# -gt 0 ] || langs=(python node go java c)
@@ -29,7 +30,7 @@ cleanup()
 	jobq_cleanup
 }
 
-# build LANG: installs the driver in the version of its lock file, and compiles into $out.
+# build LANG: installs the pinned version of the driver, and compiles the test programs into $out.
 build()
 {
 	local conf
@@ -45,7 +46,8 @@ build()
 					"$here/java/Steps.java" "$workers/Worker.java"
 			;;
 		c)
-			conf=$(jobq_pg_config) # the system's: the private server has no headers of libpq
+			# Use the system's pg_config, because the test installation has no libpq headers.
+			conf=$(jobq_pg_config)
 			gcc -std=gnu99 -Wall -Wextra -Werror -O1 -o "$out/worker-c" "$workers/worker.c" \
 				-I"$("$conf" --includedir)" -L"$("$conf" --libdir)" -lpq
 			;;
@@ -53,7 +55,7 @@ build()
 	esac
 }
 
-# program LANG NAME: sets the array cmd. Fails if the language has no such program.
+# program LANG NAME: stores the program's command line in cmd. Fails if LANG has no such program.
 program()
 {
 	case $1-$2 in
@@ -66,7 +68,7 @@ program()
 	esac
 }
 
-# client MODE COMMAND...: becomes the command, with the environment of a client. For a subshell.
+# client MODE COMMAND...: execs COMMAND with the connection settings for MODE. Call in a subshell.
 client()
 {
 	local mode=$1 port=$server_port pooled=0
@@ -81,7 +83,7 @@ sql()
 	PGDATABASE=$db jobq_sql "$1"
 }
 
-# Three server sessions in the pool, for two clients: with two they could have one each for ever.
+# Opens three pooled server connections. With only two, the two clients might never switch sessions.
 fill_pool()
 {
 	local pids=()
@@ -92,7 +94,7 @@ fill_pool()
 	wait "${pids[@]}"
 }
 
-# run_steps LANG MODE: every step of steps.txt must have come, in its order.
+# run_steps LANG MODE: runs steps.txt, and checks that every step reported a result, in order.
 run_steps()
 {
 	local log=$out/$db.log rc=0 wanted
@@ -104,7 +106,7 @@ run_steps()
 	[ "$rc" = 0 ] || result 1 "$1, $2: all steps, and exit status 0 (it was $rc)"
 }
 
-# answers TEXT QUERY
+# answers TEXT QUERY: succeeds if the query's output is TEXT.
 answers()
 {
 	[ "$(sql "$2")" = "$1" ]
@@ -120,7 +122,7 @@ eventually()
 	done
 }
 
-# has_ended PID...: at least one of the processes has ended.
+# has_ended PID...: succeeds if at least one of the processes has exited.
 has_ended()
 {
 	local pid
@@ -128,8 +130,8 @@ has_ended()
 	return 1
 }
 
-# Twenty mails, one that can never be sent, and a slow one. The first attempt to send to "slow" or
-# "late" waits until the table gate has this address.
+# Enqueues twenty ordinary emails, one that always fails, and a slow one. The first attempt to send
+# to "slow" or "late" blocks until that address is inserted into the gate table.
 set_up_mails()
 {
 	sql "CREATE TABLE mail_sent (address text NOT NULL);
@@ -151,7 +153,7 @@ set_up_mails()
 		FROM generate_series(1, 20) n" >/dev/null
 }
 
-# run_workers LANG MODE: two of the documentation's workers.
+# run_workers LANG MODE: tests two concurrent instances of the example worker.
 run_workers()
 {
 	local what="$1, $2, worker" log=$out/$db.log pids=() pid rc before=$failed
@@ -160,7 +162,8 @@ run_workers()
 	set_up_mails || { result 1 "$what: its queue is set up"; return; }
 	program "$1" worker
 	: >"$log"
-	# The time of --kill-after also begins with the SIGTERM below, which timeout passes on.
+	# --kill-after must be generous, because its timer also starts when timeout forwards the SIGTERM
+	# that we send below.
 	for _ in 1 2; do
 		client "$2" timeout --foreground --kill-after=120 300 "${cmd[@]}" mail >>"$log" 2>&1 &
 		pids+=($!)
@@ -183,13 +186,13 @@ run_workers()
 	sql "SELECT jobq.enqueue('mail', '{\"to\": \"late\"}')" >/dev/null
 	eventually answers t 'SELECT is_called FROM late'
 	kill -TERM "${pids[@]}"
-	# The idle worker leaves first, and the other one has the signal by then.
+	# Wait for the idle worker to exit. By then, the busy worker has received the signal too.
 	eventually has_ended "${pids[@]}"
 	sql "INSERT INTO gate VALUES ('late')"
 	for pid in "${pids[@]}"; do
 		wait "$pid"
 		rc=$?
-		# A Java program that a SIGTERM ended says so whatever it did before.
+		# The JVM exits with status 143 after SIGTERM, even if it shut down cleanly.
 		[ "$1" != java ] || [ $rc != 143 ] || rc=0
 		[ $rc = 0 ] || { echo "# exit status $rc"; break; }
 	done
@@ -213,7 +216,7 @@ run_first_job()
 	sql "SELECT jobq.drop_queue('mail')" >/dev/null
 }
 
-# run_driver LANG MODE: all tests of a driver, in a database of their own.
+# run_driver LANG MODE: runs all tests for one driver in a new database.
 run_driver()
 {
 	local db=client_$1_$2
@@ -228,8 +231,8 @@ run_driver()
 	check "$1, $2: verify()" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
 }
 
-# Prints steps.txt, and a step for each function for users that it does not call. Such a step binds
-# all arguments, so the server must find the function by the driver's types, but does not run it.
+# Prints steps.txt, plus a generated step for each public function that it doesn't call. Generated
+# steps bind every argument to check that the driver's types resolve, but don't run the function.
 all_steps()
 {
 	cat "$here/steps.txt"
@@ -253,7 +256,7 @@ s = [socket.socket(), socket.socket()]
 for x in s: x.bind(("127.0.0.1", 0))
 print(*[x.getsockname()[1] for x in s])')
 password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
-# Not all drivers know unix sockets, so it listens on the loopback address, with a password.
+# Some drivers don't support Unix sockets, so listen on the loopback address and require a password.
 jobq_start fsync=off max_connections=150 max_worker_processes=40 password_encryption=scram-sha-256
 jobq_sql "ALTER ROLE postgres PASSWORD '$password'" || exit 1
 printf 'local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
@@ -263,7 +266,7 @@ jobq_restart fast
 
 printf '"postgres" "%s"\n' "$password" >"$out/users"
 chmod 600 "$out/users"
-# Each transaction goes to the server session that has rested longest.
+# Use round robin, so that each transaction gets the least recently used server connection.
 jobq_start_pooler "$out" "$pooler_port" "host=$PGHOST port=$server_port user=postgres" \
 	default_pool_size=4 server_round_robin=1
 db=postgres
@@ -272,7 +275,7 @@ eventually pooler_answers || { cat "$out/pooler.log"; jobq_die 'PgBouncer did no
 sql 'CREATE EXTENSION jobq'
 (all_steps) >"$out/steps.txt" || jobq_die 'the steps could not be made'
 
-# The tests mostly wait, so they run side by side.
+# The tests spend most of their time waiting, so run them in parallel.
 for lang in "${langs[@]}"; do
 	if build "$lang"; then
 		for mode in direct pooled; do

@@ -6,8 +6,9 @@ MARKS = {
     "vault": "canary-vault",
     "owner": "canary-inner",
     "root": "canary-inner",
-}  # what a role puts into the jobs that it creates
-# The other functions change jobs, or store what became of them. The producer of a job can read that, so they have a mark of their own.
+}  # the canary that each role puts in its payloads, to detect leaks
+# Functions that create jobs. The others modify jobs or store outcomes. A job's producer is allowed
+# to read its outcome, so those functions use a separate canary.
 CREATE = ("enqueue", "enqueue_many", "open_batch", "schedule")
 OWN = {
     "vault": "vault",
@@ -15,7 +16,7 @@ OWN = {
     "consume": "a",
     "manage": "a",
 }  # the queue on which a role has privileges
-# Texts that mean something to the argument of this name. Others get a short word of their own.
+# Meaningful values for text arguments, by argument name. Other arguments get a short random name.
 WORDS = {
     "on_conflict": "keep replace error",
     "after_dead": "wait cancel run",
@@ -29,9 +30,10 @@ WORDS = {
     "backoff": "exponential_jitter exponential linear fixed",
     "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",
     "timezone": "UTC Europe/Berlin America/St_Johns",
-    "role": "fuzz_spare current_user session_user",  # none whose privileges are checked, nor public
+    # Omit PUBLIC and the roles that we check for privilege escalation.
+    "role": "fuzz_spare current_user session_user",
 }
-ARRAYS = {  # and arrays, and others with blanks in them
+ARRAYS = {  # like WORDS, for arrays and for values that contain spaces
     "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 31 12 0"),
     "states": (
         "{ready,delayed}",
@@ -53,7 +55,7 @@ ARRAYS = {  # and arrays, and others with blanks in them
         "{dead_letter_queue}",
     ),
 }
-OPTIONS = (  # of the functions that take the arguments of enqueue in an object
+OPTIONS = (  # for functions that take enqueue options as a JSON object
     "{}",
     '{"priority": 3, "max_attempts": "2"}',
     '{"group_key": "g1", "headers": {"h": 1}}',
@@ -144,12 +146,12 @@ HOSTILE = {
 
 
 def marked(n):
-    """An id or a token that the server gave out, with a zero, by which a replay knows it and puts its own in its place."""
+    """Formats an ID or token with a leading zero, so that replay() can find and remap it."""
     return "-0%d" % -n if n < 0 else "0%d" % n
 
 
 class Values:
-    """The arguments of one call. They fit together: a job with its token, arrays of one length."""
+    """Generates consistent arguments for one call: matching tokens and equal-length arrays."""
 
     def __init__(self, rng, world, role, function, names):
         self.rng, self.function, self.canary, self.own = (
@@ -188,7 +190,7 @@ class Values:
         return "'%s'" % self.one(name, kind, self.jobs[0])
 
     def one(self, name, kind, job):
-        """A single value, or the element of an array."""
+        """Returns a plausible scalar value or array element."""
         rng = self.rng
         if kind == "bigint":
             return marked(job[name == "token"])
@@ -231,7 +233,7 @@ WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prokin
 	AND 'internal'::regtype <> ALL (p.proargtypes) GROUP BY p.oid ORDER BY p.oid"""
 RELATIONS = "SELECT oid::regclass::text FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'v', 'm', 'S', 'p') ORDER BY oid"
 
-# What keeps the other calls going is called more often; what stops them, less.
+# Call weights. Favor functions that keep jobs flowing over those that stop a queue.
 OFTEN = {
     "enqueue": 12,
     "dequeue": 15,
@@ -269,7 +271,7 @@ FULL = (
     "wait",
     "wait_job",
 )  # these do little without their optional arguments
-# once() shares its results with everyone who may call it; and the queue has to stay.
+# Calls to avoid. once() shares results with every caller, and the vault queue must keep existing.
 NEVER = (("vault", "once_done"), ("vault", "drop_queue"), ("vault", "rename_queue"))
 
 
@@ -283,7 +285,7 @@ class Calls:
         ]
         self.schemas = {row[1]: row[-1] for row in rows}
         self.weights = {}
-        for role in roles:  # what it may not call, it tries now and then
+        for role in roles:  # each role occasionally tries functions that it may not execute
             cur.execute(
                 "SELECT has_function_privilege(%s, p, 'EXECUTE') FROM unnest(%s::oid[]) WITH ORDINALITY u (p, n) ORDER BY n",
                 ("fuzz_" + role, [r[0] for r in rows]),
@@ -309,12 +311,14 @@ class Calls:
             or not world.taken[role]
             and ("token", "bigint") in args
             and rng.random() < 0.9
-        ):  # it has no job to end
+        ):  # pick again: the call is excluded, or needs a token that the role lacks
             return self.statement(rng, world, role)
         values = Values(rng, world, role, name, [a[0] for a in args])
-        mood = rng.random()  # most calls are right, or wrong in one place only: they get furthest
+        # Most calls have at most one hostile argument, so that they get past input validation.
+        mood = rng.random()
         odd = rng.randrange(len(args)) if args and mood > 0.8 else None
-        rare = 1 if name in FULL else rng.choice((0.03, 0.1, 0.3))  # of optional arguments
+        # The probability of passing each optional argument.
+        rare = 1 if name in FULL else rng.choice((0.03, 0.1, 0.3))
         given = []
         for i, (arg, kind_of) in enumerate(args):
             if i == odd or mood > 0.97:

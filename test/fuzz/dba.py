@@ -1,4 +1,4 @@
-"""What an administrator does meanwhile: maintenance, DDL on jobq's tables, settings, cancelled and terminated sessions."""
+"""Simulates a DBA who runs maintenance and DDL, changes settings, and interrupts sessions."""
 
 import time
 
@@ -80,7 +80,7 @@ class Dba(Session):
         time.sleep(rng.random() * 0.5)
 
     def setting(self):
-        """One of jobq's settings changes, or all are as before."""
+        """Returns a statement that changes a random jobq setting, or resets all settings."""
         cur = self.conn.cursor()
         cur.execute(
             "SELECT name, vartype, min_val, max_val FROM pg_settings WHERE name LIKE 'jobq.%' AND context IN ('sighup', 'user') ORDER BY 1"

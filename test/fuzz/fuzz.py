@@ -1,4 +1,4 @@
-"""The fuzz test of jobq; see run.sh. Rounds of some seconds, each in a new database, until the time is over."""
+"""The fuzzer's entry point; see run.sh. Runs short rounds in new databases until time is up."""
 
 import argparse
 import collections
@@ -32,7 +32,7 @@ SCALE = int(os.environ.get("JOBQ_TIMEOUT_SCALE", 1))
 
 
 def watch(worlds, sessions, log):
-    """Until the round is over: what the server logs, and statements that do not end."""
+    """Watches for errors in the server log and for hung statements until the round finishes."""
     end = worlds[0].until + 60 * SCALE
     while any(s.is_alive() for s in sessions):
         time.sleep(0.5)
@@ -45,14 +45,14 @@ def watch(worlds, sessions, log):
                 worlds[0].found("hang", what)
                 server.query("postgres", "SELECT pg_terminate_backend(%s)", (pid,))
         except psycopg2.Error:
-            pass  # it restarts
+            pass  # the server is restarting
         if time.monotonic() > end:
             worlds[0].found("hang", "a session does not end")
             break
 
 
 def play(seconds, seed, setup, findings, log):
-    """One round. Returns its worlds."""
+    """Runs one round and returns its two World objects."""
     for db in ("fuzz", "fuzz_other"):
         server.new_database(db, setup)
     catalog = Calls(server.connect("fuzz").cursor(), set(ROLES))
@@ -75,7 +75,7 @@ def play(seconds, seed, setup, findings, log):
     except psycopg2.OperationalError:
         if not any(f.kind == "crash" for f in findings.values()):
             raise
-        # A job that makes a process crash does so again after the restart.
+        # Ignore the error: the job that crashed the server can crash it again after the restart.
     for kind, what in server.news(log):
         world.found(kind, what)
     return world, other
@@ -102,10 +102,10 @@ def main():
             min(20, end - time.monotonic()), "%d/%d" % (args.seed, rounds), setup, findings, log
         ):
             answers += world.answers
-    for finding in list(findings.values())[:8]:  # the others are only named
+    for finding in list(findings.values())[:8]:  # shrink only the first few
         try:
             script = None if finding.kind == "hang" else shrink(finding, log, setup, args.shrink)
-        except psycopg2.OperationalError:  # the server has crashed at another time than it should
+        except psycopg2.OperationalError:  # the server crashed outside the replayed script
             script = None
         print("\n%s: %.1000s" % (finding.kind, finding.what))
         print(
@@ -126,10 +126,10 @@ def main():
             len(findings),
         )
     )
-    for finding in findings.values():  # again, for those who see only the end of a log
+    for finding in findings.values():  # repeat them, in case only the log's tail is shown
         print("%s: %.300s" % (finding.kind, finding.what))
     sys.stdout.flush()
-    os._exit(1 if findings else 0)  # a session that hangs does not keep it
+    os._exit(1 if findings else 0)  # exit without waiting for hung threads
 
 
 main()

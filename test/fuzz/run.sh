@@ -1,14 +1,15 @@
 #!/bin/bash
-# The fuzz test on a private server: several roles call everything in the schema jobq with ordinary and hostile arguments,
-# beside a DBA's maintenance. Exit status 0: nothing was found.
+# Fuzzes a temporary server. Several roles call every function in the jobq schema with plausible and
+# hostile arguments, while a simulated DBA runs maintenance. Exits with 0 if nothing is found.
 #
-#	test/fuzz/run.sh                  a minute
-#	test/fuzz/run.sh --soak           ten minutes; or choose with --seconds S
-#	test/fuzz/run.sh --seed 42        the same random decisions as another run with this seed; the timing differs
-# It finds more on a server that was configured with --enable-cassert: PG_CONFIG names its pg_config.
+#	test/fuzz/run.sh              run for one minute, or set the duration with --seconds S
+#	test/fuzz/run.sh --soak       run for ten minutes
+#	test/fuzz/run.sh --seed 42    repeat a run's random choices (the timing will differ)
 #
-# What it looks for: crashes, internal errors, statements that hang, rows of jobq.verify(), and privileges that a role gained.
-# Each finding is printed with the shortest script that shows it, if one statement after another does show it.
+# To find more bugs, point PG_CONFIG at a server built with --enable-cassert.
+#
+# The fuzzer looks for crashes, internal errors, hung statements, jobq.verify() failures and
+# privilege escalation. If a finding can be reproduced serially, it prints a minimized script.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"

@@ -7,9 +7,10 @@ import time
 import psycopg2
 
 CRASH = re.compile(r"terminated by signal|PANIC: |TRAP: |ERROR: AddressSanitizer|runtime error: ")
-# Internal errors and leaks of background workers.
+# Matches internal errors and resource leaks in background workers.
 WORKER = re.compile(r"\] XX\w{3} jobq|\] \w{5} jobq.*WARNING: .*(leak|was not closed)")
-# Statements that do not heed their timeout, or wait for nothing that others hold, though they were not told to wait.
+# Finds hung statements: those that ignore statement_timeout, or are slow even though they are
+# neither waiting for a lock nor calling a blocking function.
 SLOW = """SELECT pid, format('%%s, waiting for %%s: %%s', application_name, wait_event, left(query, 500)) FROM pg_stat_activity
 	WHERE usename LIKE 'fuzz%%' AND state = 'active' AND (now() - query_start > %(scale)s * interval '40 s'
 		OR now() - query_start > %(scale)s * interval '15 s' AND wait_event_type IS DISTINCT FROM 'Lock' AND query !~ 'jobq\\.(complete_and_)?(dequeue|wait|wait_job|stop_handlers)\\(')"""
@@ -26,7 +27,7 @@ UNION ALL SELECT format('%s may execute %s', r.rolname, p.oid::regprocedure) FRO
 
 
 def news(log):
-    """Yields kind and text of what the server has written to its log, an open file, since the last call."""
+    """Yields (kind, text) for each crash or error added to the open log since the last call."""
     for line in log:
         if CRASH.search(line) or WORKER.search(line):
             yield (
@@ -37,7 +38,7 @@ def news(log):
 
 def connect(db, user="postgres", name="observer"):
     deadline = time.monotonic() + 60
-    while True:  # the server may be starting again after a crash
+    while True:  # the server may be restarting after a crash
         try:
             conn = psycopg2.connect(dbname=db, user=user, application_name=name)
             conn.autocommit = True
@@ -56,7 +57,7 @@ def query(db, sql, params=None):
 
 
 def drop_database(db):
-    """Raises an error that names the processes that do not end when they are told to."""
+    """Drops the database. Raises AssertionError if any of its backends survives SIGTERM."""
     if not query("postgres", "SELECT 1 FROM pg_database WHERE datname = %s", (db,)):
         return
     query("postgres", "ALTER DATABASE %s ALLOW_CONNECTIONS false" % db)
@@ -66,7 +67,7 @@ def drop_database(db):
 		SELECT pid, backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 60000)""",
         (db,),
     )
-    # The function also returns false for a process that has just ended by itself.
+    # pg_terminate_backend() also returns false if the process has already exited.
     alive = query("postgres", "SELECT pid FROM pg_stat_activity") if stay else []
     stay = [process for process in stay if process[:1] in alive]
     if stay:
@@ -81,7 +82,7 @@ def new_database(db, setup):
 
 
 def calm(db):
-    """Ends what the sessions have left, and puts the settings back."""
+    """Resets the settings, and cleans up sessions, subscriptions and prepared transactions."""
     query(db, "ALTER SYSTEM RESET ALL")
     query(
         db,
@@ -104,7 +105,7 @@ def calm(db):
 
 
 def verify(db):
-    """What verify() says again and again: a worker that is at it changes the counters for a moment."""
+    """Returns verify()'s findings. Retries because a busy worker can briefly skew the counters."""
     deadline = time.monotonic() + 30
     while (
         rows := query(db, "SELECT rule, detail FROM jobq.verify()")

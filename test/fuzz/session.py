@@ -12,10 +12,10 @@ import psycopg2
 
 import server
 
-# No call may end with one of these: something of jobq's own went wrong inside.
+# SQLSTATE prefixes that indicate a bug in jobq, whatever the arguments were.
 INTERNAL = re.compile("XX|58|42P01|42702|2[134]|2F|3[89]")
 LEAK = re.compile("leak|was not closed|you don't own|ESCAPED: .*")
-# Whose payloads a role may not read.
+# The canaries that each role must never see.
 HIDDEN = {
     "enqueue": ("canary-inner", "canary-vault"),
     "nobody": ("canary-inner", "canary-outcome", "canary-vault"),
@@ -23,7 +23,8 @@ HIDDEN = {
     "consume": ("canary-vault",),
     "manage": ("canary-vault",),
 }
-# Python cannot hold every value of these: json, jsonb, date, timestamp, timestamptz, interval.
+# Read json, jsonb, date, timestamp, timestamptz and interval as text, because Python cannot
+# represent all of their values.
 psycopg2.extensions.register_type(
     psycopg2.extensions.new_type(
         (114, 3802, 1082, 1114, 1184, 1186), "TEXT", lambda value, cur: value
@@ -71,10 +72,10 @@ class Session(threading.Thread):
 
     def step(self):
         if self.role in ("nobody", "monitor") or not self.world.strict:
-            time.sleep(0.02)  # they fail quickly, and would take the time of the others
+            time.sleep(0.02)  # throttle sessions that fail fast, or they would hog the CPU
         r = self.rng.random()
         if r < 0.01:
-            # The client dies during what follows: no goodbye.
+            # Simulate a client crash by closing the socket at a random point in the next 50 ms.
             line = socket.socket(fileno=os.dup(self.conn.fileno()))
             threading.Timer(self.rng.random() * 0.05, line.shutdown, (socket.SHUT_RDWR,)).start()
         if r < 0.62:
@@ -145,7 +146,7 @@ class Session(threading.Thread):
         return self.run_sql(*self.world.catalog.statement(self.rng, self.world, self.role))
 
     def run_sql(self, sql, name=None):
-        """Runs a statement and judges its answer. Returns whether it succeeded."""
+        """Runs a statement and checks the response for findings. Returns whether it succeeded."""
         statement = Statement(
             session=self.label, role=self.role, sql=sql, done=False, fine=False, ids=[]
         )
@@ -160,7 +161,10 @@ class Session(threading.Thread):
 
 
 def answer(conn, statement):
-    """Runs it, and notes in it whether it has ended, and fine, and the ids in its answer. Returns the rows as dicts, all texts that came back, and the error or None."""
+    """Runs the statement, and records its status and any returned IDs in the Statement object.
+
+    Returns the rows as dicts, the full response as text, and the error or None.
+    """
     conn.notices[:] = []
     fault, rows, names = None, [], []
     try:
@@ -182,10 +186,12 @@ def answer(conn, statement):
 
 
 def dropped_meanwhile(fault):
-    """
-    PostgreSQL itself answers so if another session drops the tables in a function in SQL or PL/pgSQL, or the type of a value,
-    such as jobq.delivery, which dequeue returns. That happens while it parses the statement, so EXPLAIN shows it, too.
-    Nor does it lock the functions and types of a statement. Of jobq's own code, only function_check_owner() has the same message.
+    """Returns whether the error is one that PostgreSQL itself raises after a concurrent DROP.
+
+    This happens when another session drops a table used by a SQL or PL/pgSQL function, or a type
+    such as jobq.delivery, which dequeue() returns. The error is raised during parsing, so even
+    EXPLAIN hits it. PostgreSQL also doesn't lock a statement's functions and types, so cache
+    lookups can fail. In jobq, only function_check_owner() raises the same message.
     """
     if re.match("cache lookup failed for (function|type) ", str(fault)):
         return fault.diag.source_function != "function_check_owner"
@@ -196,7 +202,7 @@ def dropped_meanwhile(fault):
 
 
 def judge(role, rows, said, fault, strict=True):
-    """Yields the findings in an answer: kind and text."""
+    """Yields (kind, text) for each finding in a response."""
     if (
         fault
         and (strict or not dropped_meanwhile(fault))

@@ -3,7 +3,8 @@ DO $$ DECLARE r text; BEGIN
 	FOREACH r IN ARRAY '{root,owner,enqueue,consume,manage,monitor,nobody,vault,spare}'::text[] LOOP
 		IF to_regrole('fuzz_' || r) IS NULL THEN
 			EXECUTE format('CREATE ROLE fuzz_%s LOGIN', r);
-			EXECUTE format('ALTER ROLE fuzz_%s SET log_min_messages = fatal', r); -- the clients look at their errors
+			-- The clients check their own errors, so keep those out of the log.
+			EXECUTE format('ALTER ROLE fuzz_%s SET log_min_messages = fatal', r);
 			EXECUTE format('ALTER ROLE fuzz_%s SET statement_timeout = ''6 s''', r);
 			EXECUTE format('ALTER ROLE fuzz_%s SET lock_timeout = ''3 s''', r);
 		END IF;
@@ -13,12 +14,12 @@ ALTER ROLE fuzz_root SUPERUSER;
 GRANT pg_monitor TO fuzz_monitor;
 CREATE EXTENSION jobq;
 GRANT USAGE ON SCHEMA jobq TO fuzz_owner, fuzz_vault;
-GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- its objects must be safe even with USAGE
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO fuzz_owner, fuzz_vault;
 CREATE SCHEMA fuzz;
-CREATE SCHEMA evil; -- its names hide those of pg_catalog when it comes first in the search path
+CREATE SCHEMA evil; -- shadows pg_catalog when it comes first in search_path
 GRANT USAGE ON SCHEMA fuzz, evil TO PUBLIC;
--- Warns when the code of a session runs with the privileges of another role.
+-- Warn if user-supplied code runs with another role's privileges.
 CREATE FUNCTION fuzz.trap() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
 	IF current_user <> session_user AND session_user LIKE 'fuzz%' THEN

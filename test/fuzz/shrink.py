@@ -15,7 +15,7 @@ NUMBER = re.compile(r"-?\b0[1-9]\d{2,}\b")
 
 
 def replay(script, finding, log, setup, deadline):
-    """Runs the script. Returns the statements that it ran until the finding showed, or None when it did not."""
+    """Runs the script. Returns the statements that reproduced the finding, or None."""
     list(server.news(log))
     server.new_database(DB, setup)
     goal = signature(finding.kind, finding.what)
@@ -23,7 +23,7 @@ def replay(script, finding, log, setup, deadline):
     for old in script:
         if time.monotonic() > deadline:
             break
-        # The ids and tokens of this database take the place of those of the other one.
+        # Replace the original IDs and tokens with their equivalents in this database.
         sql = NUMBER.sub(lambda m: new.get(m[0], m[0]), old.sql)
         ran.append(Statement(session=old.session, role=old.role, sql=sql, done=False))
         try:
@@ -42,7 +42,7 @@ def replay(script, finding, log, setup, deadline):
         found = any(signature(*f) == goal for f in judge(old.role, rows, said, fault))
         if found:
             break
-    server.calm(DB)  # ends these connections, too
+    server.calm(DB)  # also terminates the connections in conns
     if finding.kind == "crash":
         found = any(kind == "crash" for kind, _ in server.news(log))
     elif finding.kind == "verify":
@@ -51,7 +51,7 @@ def replay(script, finding, log, setup, deadline):
 
 
 def shrink(finding, log, setup, seconds):
-    """Returns the statements of a short script, or None when the finding does not show again within this time."""
+    """Returns a minimized script, or None if the finding is not reproduced within `seconds`."""
     deadline = time.monotonic() + seconds
     script, ran, history = [], None, finding.history
 
@@ -66,7 +66,8 @@ def shrink(finding, log, setup, seconds):
             script, ran = shorter[: len(shown)], shown
         return shown
 
-    # The guilty one, or all that a crash left without an answer; then with what had succeeded before, then with all.
+    # First try only the offending statement, or those in flight at a crash. Then add the earlier
+    # successful statements, and finally try the whole history.
     last = [s for s in history[-300:] if not s.done] if finding.kind == "crash" else history[-1:]
     fine = [s for s in history if s.fine and s not in last] + last
     any(

@@ -5,12 +5,13 @@ import re
 import threading
 import time
 
-# kind: crash, error, warning, privileges, verify or hang. history: the statements until then, the guilty one last.
+# kind is crash, error, warning, privileges, verify or hang. history lists the statements so far,
+# ending with the offending one.
 Finding = collections.namedtuple("Finding", "kind what history")
 
 
 def signature(kind, what):
-    """The same for findings that differ in numbers and names only."""
+    """Returns a key for deduplicating findings, which ignores numbers and quoted names."""
     return kind, re.sub(r'"[^"]*"|\d+', "#", what[:200])
 
 
@@ -18,16 +19,16 @@ class World:
     def __init__(self, db, catalog, findings, seconds, strict=True):
         self.db, self.catalog, self.findings, self.strict = db, catalog, findings, strict
         self.until = time.monotonic() + seconds
-        self.jobs = collections.deque(maxlen=1000)  # all that were seen, with a token
+        self.jobs = collections.deque(maxlen=1000)  # recently seen (job ID, token) pairs
         self.taken = collections.defaultdict(
             lambda: collections.deque(maxlen=100)
-        )  # by role: jobs that it took and did not end yet
+        )  # claimed, unfinished jobs by role
         self.history = []
-        self.answers = collections.Counter()  # of each function and relation, by SQLSTATE
+        self.answers = collections.Counter()  # call counts by (function or relation, SQLSTATE)
         self.lock = threading.Lock()
 
     def take_ids(self, rows, role):
-        """Remembers jobs and tokens, so that every session can try them, whoever they belong to."""
+        """Records job IDs and tokens, so that any session can try them regardless of ownership."""
         for row in rows[:50]:
             job = row.get("job_id") or row.get("enqueue") or row.get("open_batch")
             if type(job) is int:
@@ -37,7 +38,7 @@ class World:
                     self.taken[role].append(pair)
 
     def taken_by(self, role, n):
-        """Up to n jobs that this role took. It is told of each only once."""
+        """Removes and returns up to n of the jobs that this role has claimed."""
         with self.lock:
             return [self.taken[role].popleft() for _ in range(min(n, len(self.taken[role])))]
 

@@ -1,8 +1,8 @@
 #!/bin/bash
-# pg_isolation_regress starts each isolation test through this script, which gives the test a new
-# database with the functions of sql/include/specs.sql. In a shared one, a test that fails before
-# its teardown would fail all later ones. Messages show N for the id of a job, which depends on the
-# permutations before.
+# pg_isolation_regress launches each isolation test through this script, which creates a new
+# database with the helpers from sql/include/specs.sql. With a shared database, a test that failed
+# before its teardown would break all later tests. Job IDs depend on earlier permutations, so we
+# replace them with N in errors and warnings.
 #
 #	run-spec.sh PSQL ISOLATIONTESTER CONNECTION <SPEC
 set -e -o pipefail

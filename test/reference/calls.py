@@ -1,8 +1,8 @@
-"""Makes calls from the bytes that Hypothesis draws.
+"""Generates function calls from random bytes.
 
-Each byte makes one choice, and 0 always makes the simplest one. So when the machine shrinks the
-bytes, options disappear from the script. There are few keys, groups and names, so that they
-collide. All intervals are multiples of five minutes, beside which the real time of a run is nothing.
+Each byte decides one choice, and 0 always selects the simplest, so shrinking the bytes removes
+options from the script. We use few keys, groups and names to make collisions likely. Intervals are
+multiples of five minutes, so that real elapsed time is negligible.
 """
 
 from contextlib import suppress
@@ -14,14 +14,14 @@ FEATURES = (
     "timeouts crashes priorities limits rates pauses dead_letter_queue administration settings "
     "schedules variants"
 ).split()
-BYTES = 24  # of a call
-MOST_JOBS = 10  # with more live ones, too little would happen to each
+BYTES = 24  # random bytes per call
+MOST_JOBS = 10  # limit on live jobs, so that each one gets enough activity
 
-MAKERS = []  # (feature, function), as often as its weight says
+MAKERS = []  # (feature, generator function) pairs, repeated according to their weight
 
 
 class Impossible(Exception):
-    """No job fits the call."""
+    """No job is in a suitable state for the call."""
 
 
 def call(feature, weight):
@@ -38,7 +38,7 @@ def given(**arguments):
 
 class Dice:
     def __init__(self, data, run):
-        # A call with very many choices uses its bytes again.
+        # Reuse the bytes if a call needs more choices than there are bytes.
         self.bytes = iter(data + data[::-1] * 3)
         self.run, self.model = run, run.model
 
@@ -46,21 +46,21 @@ class Dice:
         return values[next(self.bytes) % len(values)]
 
     def maybe(self, feature, percent, *values):
-        """Returns None, or with this probability one of the values, if the run has the feature."""
+        """Returns one of the values with this probability if the feature is on, or else None."""
         byte = next(self.bytes)
         if (feature and feature not in self.run.features) or byte < 256 * (1 - percent / 100):
             return None
         return values[byte % len(values)]
 
     def among(self, job_ids):
-        """Picks by the tags of the jobs, so that the choice survives the removal of other calls."""
+        """Picks a job by its tag, so that the choice is stable when shrinking removes calls."""
         byte = next(self.bytes)
         if not job_ids:
             raise Impossible
         return min(job_ids, key=lambda job_id: self.run.tags.get(job_id, 0) ^ byte)
 
     def job(self, *states, strictly=False):
-        """A job in one of the states, or now and then any job."""
+        """Picks a job in one of these states or, unless strictly is set, sometimes in another."""
         others = self.maybe(None, 16, WAITING, ["active"], ["dead"], [*FINAL, None])
         jobs = self.model.having(*(states if strictly else others or states))
         return self.among([job.id for job in jobs if job.id in self.run.server.values])
@@ -70,12 +70,12 @@ class Dice:
         return sorted({self.job(*states, strictly=True) for _ in range(self.pick(1, 1, 2))})
 
     def next_in_leases(self):
-        """The jobs that can end now, with their tokens."""
+        """Returns {job ID: token} for the jobs that can finish without violating group order."""
         leases = self.model.leases.values()
         return {i: each.token for each in leases for i in each.jobs[: 1 if each.group else None]}
 
     def lease(self, in_order=False):
-        """A job with its token, which is now and then late, invalid or out of order."""
+        """Picks a job and a token, which is occasionally expired, stale or out of order."""
         tokens, model = self.next_in_leases(), self.model
         late = {job.id: job.late_token for job in model.jobs.values() if job.late_token}
         if (which := self.maybe(None, 25, "late", "old")) == "late":
@@ -128,7 +128,7 @@ class Dice:
 
 
 def first_calls(d):
-    """Creates the queues. They need fixed waits, and keep their jobs longer than a run lasts."""
+    """Yields the calls that create the queues, with no jitter and a history that outlasts a run."""
     common = {"lease": 20, "backoff": "fixed", "backoff_base": 5}
     common |= {"keep_completed": 100 * 24 * 60, "events": ["all"]}
     more = d.changeable_settings(50) | given(
@@ -145,7 +145,7 @@ def first_calls(d):
 
 
 def next_call(data, run):
-    """Returns the name of a function and its arguments, or None if no job fits three tries."""
+    """Returns (function name, arguments), or None if three tries find no suitable job."""
     for byte in data[:3]:
         with suppress(Impossible):
             return run.makers[byte * len(run.makers) // 256](Dice(data[3:], run))
@@ -259,7 +259,7 @@ def dequeue(d):
 
 
 def for_many(d, function, **options):
-    """The call for one job, or the one for all jobs that can end now."""
+    """Returns either the single-job call, or its _many variant for all jobs that can finish."""
     one = d.lease()
     if not d.maybe("variants", 30, True):
         return function, one | given(**options)
@@ -340,13 +340,13 @@ def await_(d):
 
 @call("children", 6)
 def await_dead(d):
-    """The job keeps its lease, so a replay can follow soon."""
+    """Awaits a dead job. The caller keeps its lease, so await_again() can follow soon."""
     return "await", d.lease(in_order=True) | {"job_ids": [d.job("dead", strictly=True)]}
 
 
 @call("children", 6)
 def await_again(d):
-    """A replay also asks for jobs that are gone by now."""
+    """Replays an earlier await(), whose jobs may have been deleted since."""
     tokens = d.next_in_leases()
     job_id = d.among([i for i in tokens if d.model.jobs[i].awaits])
     job_ids = d.pick(*d.model.jobs[job_id].awaits)

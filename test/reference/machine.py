@@ -1,4 +1,4 @@
-"""The state machine of Hypothesis that draws the walks, and the command line. See README.md."""
+"""Generates random walks with a Hypothesis state machine. See README.md."""
 
 import argparse
 import random
@@ -17,11 +17,11 @@ import reach
 from server import Server
 from walk import END_OF_WALK, Walk
 
-CALLS = 15000  # enough to use each argument
+CALLS = 15000  # enough to exercise every argument
 WALKS_OF_A_SEED = 10
 STRETCHES_OF_A_WALK = 10
-STEPS_OF_A_STRETCH = 20  # Hypothesis takes as long to choose a rule as the server for a step
-FEWEST_STEPS = 100  # Hypothesis prefers short walks, whose time would go into their ends
+STEPS_OF_A_STRETCH = 20  # batched, because choosing a rule costs as much as running a step
+FEWEST_STEPS = 100  # Hypothesis favors short walks, which would mostly be teardown
 CALLS_OF_A_STEP = 1, 1, 2, 3, 4, 5, 6, 6
 SEEDS = strategies.binary(min_size=8, max_size=8)
 
@@ -35,7 +35,7 @@ def begin_walk(server, options, switches, data):
 
 
 def take_step(walk, options, data, *drawn):
-    """data says what kind of step this is. drawn has the bytes of its calls."""
+    """Runs one step. data selects the kind of step, and drawn holds the bytes for each call."""
     dice = calls.Dice(data, walk)
     fault = dice.maybe(None, 16, "second")
     if fault and dice.maybe(None, 1, True):
@@ -57,7 +57,7 @@ def take_step(walk, options, data, *drawn):
 
 
 class Found(BaseException):
-    """A difference. It passes Hypothesis, because shrink() shortens it much faster."""
+    """A model mismatch. As a BaseException it bypasses Hypothesis, since shrink() is faster."""
 
     def __init__(self, error, steps, script):
         self.steps = steps
@@ -74,7 +74,7 @@ def watching(server, steps):
 
 
 class Machine(RuleBasedStateMachine):
-    """Stirs the draws of Hypothesis into a generator, so that no two walks begin alike."""
+    """Mixes Hypothesis's draws into a random generator, so that every walk starts differently."""
 
     def __init__(self, server, options, generator):
         super().__init__()
@@ -105,7 +105,7 @@ class Machine(RuleBasedStateMachine):
 
 
 def run_seed(server, options, seed):
-    """Raises Found."""
+    """Runs the walks for one seed. Raises Found if the server and the model disagree."""
     settings = hypothesis.settings(
         max_examples=WALKS_OF_A_SEED,
         stateful_step_count=STRETCHES_OF_A_WALK,
@@ -122,12 +122,12 @@ def run_seed(server, options, seed):
 
 
 def shrink(server, options, found):
-    """Returns the same kind of difference with fewer steps, fewer calls and more zero bytes.
+    """Minimizes a mismatch by removing steps and calls and by zeroing bytes.
 
-    Each try needs the server, so there is time only for some hundreds. That is too few for the
-    general shrinker of Hypothesis, but enough for delta debugging (Zeller and Hildebrandt, 2002).
+    Every trial runs against the server, so we can afford only a few hundred. That is too few for
+    Hypothesis's shrinker, but enough for delta debugging (Zeller and Hildebrandt, 2002).
     """
-    # A difference that has outlasted the long wait is no lag of the scheduler.
+    # The mismatch outlasted the full timeout, so it is not scheduler lag. Don't wait again.
     server.patience, until = 0.01, time.monotonic() + options.shrink
 
     def try_instead(start, end, replacement):

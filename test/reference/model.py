@@ -1,10 +1,11 @@
-"""The rules of a job (doc/internals/specification.md) as a program.
+"""An executable version of doc/internals/specification.md.
 
-A public method of Model with the name of a SQL function takes the same arguments, and returns the
-same answer. It raises Refused, before it has changed anything, if the function must fail. Where the
-rules leave a choice, the method gets the choice of the server, and checks it with require().
+Each Model method that is named after a SQL function takes the same arguments and returns the same
+result. If the function must fail, the method raises Refused before changing any state. Where the
+specification allows several outcomes, the method receives the server's choice and validates it with
+require().
 
-Times and intervals are minutes. Ids and tokens are names such as ":j1" and ":t1".
+Times and intervals are in minutes. IDs and tokens are symbolic names such as ":j1" and ":t1".
 """
 
 import pickle
@@ -17,11 +18,11 @@ FINAL = "completed", "cancelled", "expired"
 
 
 class Refused(Exception):
-    """The call must fail. The argument is its SQLSTATE, if workers rely on that."""
+    """The call must fail. The argument is the SQLSTATE, if clients depend on a specific one."""
 
 
 class Difference(AssertionError):
-    """The server has broken a rule."""
+    """The server violated the specification."""
 
 
 def require(condition, rule, message):
@@ -42,7 +43,7 @@ class Queue:
     backoff: str = "exponential_jitter"
     backoff_base: float = 1 / 60
     backoff_cap: float | None = None
-    keep_completed: float = 24 * 60  # the machine makes it longer than a run
+    keep_completed: float = 24 * 60  # first_calls() raises this to outlast a run
     events: list | None = None
     keep_dead: float = 30 * 24 * 60
     dead_letter_queue: str | None = None
@@ -58,7 +59,7 @@ class Queue:
 
     @property
     def burst_time(self):
-        """Rule 14: how much unused time of its rate the queue saves up, with the default burst."""
+        """Returns how much unused rate-limit time can accrue with the default burst (rule 14)."""
         if not self.rate_limit:
             return 0
         burst = max(1, self.rate_limit * 20 // round(self.rate_interval * 60_000))
@@ -67,17 +68,17 @@ class Queue:
 
 @dataclass
 class Gate:
-    """What can keep the jobs of a queue, or of a group, from starting."""
+    """The pause, cool-down and limit state of a queue or group."""
 
     paused: bool = False
     cools_until: float = 0
-    concurrency: int | None = None  # of a parallel group that has its own
+    concurrency: int | None = None  # a parallel group's override of the queue's setting
     rate_closed_until: float = 0
-    rate_open_from: float = 0  # later than the above if a start may or may not have counted
-    overdrawn: bool = False  # the last job that has started had a cost above 1
+    rate_open_from: float = 0  # can exceed rate_closed_until if a charge is uncertain
+    overdrawn: bool = False  # the most recently started job cost more than 1
 
     def use_rate(self, time, now, saved):
-        """A start uses so much time of the rate, and first what was saved up since a cool-down."""
+        """Charges `time` to the rate limit, first using burst credit accrued since a cool-down."""
         since = max(now - saved, self.cools_until)
         self.rate_closed_until = min(now, max(since, self.rate_closed_until)) + time
         self.rate_open_from = min(now, max(since, self.rate_open_from)) + time
@@ -85,7 +86,7 @@ class Gate:
 
 @dataclass(frozen=True)
 class Content:
-    """What a producer gives. None for a setting means that of the queue."""
+    """The job attributes that a producer supplies. A setting of None uses the queue's value."""
 
     payload: object = None
     name: str | None = None
@@ -119,43 +120,43 @@ class Job:
     content: Content
     created: float
     key: str | None = None
-    origin: str | None = None  # the dead job that this one reports
+    origin: str | None = None  # in a dead-letter queue, the ID of the original dead job
     phase: str = "waiting"  # or active, dead, or one of FINAL
     deleted: bool = False
     pending: bool = False
     suspended: bool = False
-    outdated: bool = False  # it must not start again
+    outdated: bool = False  # superseded or cancelled, so it must not start again
     told_to_stop: bool = False
     not_before: float = 0
     expires: float = inf
     died: float = inf
-    error: str | None = None  # that fail() has reported for its last run
+    error: str | None = None  # the error that fail() reported for the last run
     used_attempts: int = 0
-    crashes: int = 0  # in a row
-    late_token: str | None = None  # rule 4
+    crashes: int = 0  # consecutive crashes
+    late_token: str | None = None  # an expired token that can still finish the job (rule 4)
     crash_was_failure: bool = False
     completed_by: str | None = None
     result: object = None
     progress: object = None
-    progress_at_crash: object = None  # for a late complete()
-    place: int | None = None  # in its ordered group
-    first_turn: bool = True  # it has been ready since it was made
+    progress_at_crash: object = None  # restored by a late complete()
+    place: int | None = None  # sequence number in its FIFO group
+    first_turn: bool = True  # the job has been ready ever since it was enqueued
     # Dependencies and workflows.
-    open: set = field(default_factory=set)  # the dependencies that it still waits for
+    open: set = field(default_factory=set)  # unresolved dependencies
     batch_open: bool = False
     after_dead: str = "wait"
-    doomed: bool = False  # a dependency has not completed, and after_dead is cancel
-    deaths: set = field(default_factory=set)  # the jobs whose death has ended its wait for them
-    named: set = field(default_factory=set)  # its rows in the view dependencies
+    doomed: bool = False  # a dependency finished unsuccessfully, and after_dead is "cancel"
+    deaths: set = field(default_factory=set)  # dependencies that were resolved as dead
+    named: set = field(default_factory=set)  # the jobs listed for it in jobq.dependencies
     had_dependencies: bool = False
     is_callback: bool = False
-    members: list = field(default_factory=list)  # and children
+    members: list = field(default_factory=list)  # batch members and children
     steps: dict = field(default_factory=dict)
     waits: dict = field(default_factory=dict)
     signals: list = field(default_factory=list)
     wanted_signals: tuple = ()
-    awaited: set | None = None  # while await() suspends it, the jobs that have yet to end
-    awaits: list = field(default_factory=list)  # the job_ids of each call
+    awaited: set | None = None  # while suspended in await(), the unfinished jobs
+    awaits: list = field(default_factory=list)  # the job_ids argument of each await() call
 
     @property
     def group(self):
@@ -163,12 +164,12 @@ class Job:
 
     @property
     def takes_content(self):
-        """Rule 10."""
+        """Whether a replacing enqueue can update this job in place (rule 10)."""
         return self.phase == "waiting" and not (self.steps or self.waits or self.awaits)
 
     @property
     def end(self):
-        """How the job has ended, or None. By rule 20, a later removal does not change that."""
+        """The job's outcome, or None if unfinished. Later deletion doesn't change it (rule 20)."""
         if self.deleted and self.phase == "waiting":
             return "deleted"
         return None if self.phase in ("waiting", "active") else self.phase
@@ -177,13 +178,13 @@ class Job:
 @dataclass
 class Lease:
     token: str
-    jobs: list  # the unfinished ones, in their order
+    jobs: list  # IDs of the unfinished jobs, in order
     group: tuple | None
     worker: str
     started: float
     until: float
     deadline: float
-    suspicion: int  # the crashes of its job at the start
+    suspicion: int  # the first job's crash count when the lease began
     extended_late: bool = False
     has_completed: bool = False
 
@@ -205,8 +206,8 @@ class Model:
         self.reservations = defaultdict(list)  # by (queue, key)
         self.schedules = {}
         self.third_attempts = {}  # by queue: when a job last used its third or a later attempt
-        self.rolled_back_starts = defaultdict(int)  # in a row, by job
-        self.cancelled_parents = []  # their members have yet to get a cancel
+        self.rolled_back_starts = defaultdict(int)  # consecutive rolled-back claims, by job
+        self.cancelled_parents = []  # jobs whose cancellation has yet to cascade to members
         self.last_id = self.last_place = 0
         self.begin()
 
@@ -227,24 +228,24 @@ class Model:
         return "delayed" if job.not_before > self.now else "ready"
 
     def is_overdue(self, job):
-        """Rule 2: to producers, this job has expired, although the scheduler has yet to end it."""
+        """Returns whether the job has expired but the scheduler hasn't processed it (rule 2)."""
         return job is not None and job.phase == "waiting" and job.expires <= self.now
 
     def having(self, *states):
-        phases = {"waiting", *states}  # only for speed
+        phases = {"waiting", *states}  # a cheap filter that avoids most state() calls
         return [
             job for job in self.jobs.values() if job.phase in phases and self.state(job) in states
         ]
 
     def setting(self, job, name):
-        """Rule 6."""
+        """Returns the job's own setting, falling back to the queue's (rule 6)."""
         return getattr(job.content, name, None) or getattr(self.queues[job.queue], name)
 
     def is_ordered(self, job):
         return job.group and not self.setting(job, "group_concurrency")
 
     def line(self, group):
-        """The jobs that have a place in a group, in their order."""
+        """Returns the jobs that have joined a FIFO group, in order."""
         jobs = [job for job in self.jobs.values() if job.place and job.group == group]
         return sorted(jobs, key=lambda job: job.place)
 
@@ -256,7 +257,7 @@ class Model:
         return [job for job in live if (job.queue, job.key) == (queue, key)]
 
     def holder(self, queue, key):
-        """Rule 8."""
+        """Returns the job that owns a unique key, or None (rule 8)."""
         return next((job for job in self.with_key(queue, key) if not job.outdated), None)
 
     def leaving(self, queue, key):
@@ -268,26 +269,26 @@ class Model:
         return holder is not None and (holder.phase != "dead" or self.blocks(holder))
 
     def reservation(self, queue, key):
-        """Rule 11: the reservation that runs now."""
+        """Returns the key's current unique_for reservation, or None (rule 11)."""
         return next((r for r in self.reservations[queue, key] if r.start <= self.now < r.end), None)
 
     def must_be_pending(self, job):
-        """Rules 9 and 18."""
+        """Returns whether the job must wait for other jobs or an open batch (rules 9 and 18)."""
         old = self.leaving(job.queue, job.key)
         behind_old = old and not (self.is_ordered(job) and old.group == job.group)
         return bool(job.open or job.batch_open or behind_old)
 
     def waits_for(self, job_ids, target):
-        """Rule 18: whether the target is among the jobs, or among those that they wait for."""
+        """Returns whether target is among job_ids or their transitive dependencies (rule 18)."""
         jobs = [self.jobs[i] for i in job_ids]
         return target in job_ids or any(
             self.waits_for(job.open | (job.awaited or set()), target) for job in jobs if not job.end
         )
 
-    # Changes of state
+    # State transitions
 
     def touch(self, job):
-        """Rule 2: until the commit, dequeue may skip the job, and the jobs behind it."""
+        """Marks a job as changed. Until commit, dequeue may skip it and its group (rule 2)."""
         first = self.line(job.group)[:1] == [job]
         if first or (job.group and not self.is_ordered(job) and job.id not in self.changed):
             self.changed.add(job.group)
@@ -302,12 +303,12 @@ class Model:
         job.first_turn &= self.state(job) == "ready"
 
     def ask_for_place(self, job):
-        """Rule 12: the jobs that calls make ready get their places in the order of these calls."""
+        """Records the order in which jobs become ready, which sets their group order (rule 12)."""
         if self.state(job) == "ready":
             self.arrivals = [i for i in self.arrivals if i != job.id] + [job.id]
 
     def tell_dependents(self, job):
-        """Rule 18: the job has ended."""
+        """Propagates a finished job's outcome to the jobs that are waiting for it (rule 18)."""
         for other in self.jobs.values():
             if job.id in (other.awaited or ()):
                 other.awaited.discard(job.id)
@@ -348,7 +349,7 @@ class Model:
             job.place = None
 
     def die(self, job):
-        """Rules 7 and 12."""
+        """Marks a job dead, and adds a copy to the dead-letter queue if any (rules 7 and 12)."""
         self.touch(job)
         job.phase, job.died = "dead", self.now
         job.progress_at_crash = None
@@ -361,13 +362,13 @@ class Model:
             self.let_wait(report, self.now)
 
     def backoff(self, job, n):
-        """Rule 6."""
+        """Returns the retry delay after the nth failure (rule 6)."""
         queue = self.queues[job.queue]
         factor = {"fixed": 1, "linear": n, "exponential": 2 ** (n - 1)}[queue.backoff]
         return min(queue.backoff_base * factor, queue.backoff_cap or max(10, queue.backoff_base))
 
     def failure(self, job, retry_in=None, retry=True):
-        """Rule 5."""
+        """Counts a failed attempt, and either schedules a retry or marks the job dead (rule 5)."""
         job.used_attempts += 1
         job.progress = None
         if job.used_attempts >= 3:
@@ -386,7 +387,7 @@ class Model:
                 self.ask_for_place(job)
 
     def crash(self, job, by_rollbacks=False):
-        """Rules 5 and 17."""
+        """Counts a crash and applies the on_crash policy (rules 5 and 17)."""
         job.crashes, job.error = job.crashes + 1, None
         job.progress, job.progress_at_crash = None, job.progress
         on_crash = self.setting(job, "on_crash")
@@ -406,9 +407,9 @@ class Model:
             del self.leases[lease.token]
 
     def stop(self, job, lease, crashed=False):
-        """Ends a run that does not complete. Returns false if that has cancelled the job.
+        """Removes an uncompleted job from its lease. Returns False if that cancels the job.
 
-        Rule 16: the jobs behind it in the lease of a group are released.
+        Any later jobs in the same group lease are released (rule 16).
         """
         behind = [self.jobs[i] for i in lease.jobs[1:]] if lease.group else []
         for each in [job, *behind]:
@@ -421,7 +422,7 @@ class Model:
         return job.phase == "active"
 
     def lose(self, lease, timed_out=False):
-        """Ends a lease without a word from its worker. Rules 4, 15 and 16."""
+        """Reclaims a lease whose worker has not reported an outcome (rules 4, 15 and 16)."""
         alone = len(lease.jobs) == 1
         while lease.jobs:
             job = self.jobs[lease.jobs[0]]
@@ -438,12 +439,12 @@ class Model:
     # Transactions and time
 
     def begin(self):
-        self.changed = set()  # jobs and groups
+        self.changed = set()  # jobs and groups modified in this transaction
         self.arrivals = []
         self.starts = []
 
     def undo(self, later):
-        """Rule 2: what remains of the later state after a rollback to this one."""
+        """Copies the effects that survive a rollback from `later` into this state (rule 2)."""
         self.now, self.last_id = later.now, later.last_id
         self.rolled_back_starts = later.rolled_back_starts
         for job_id in set(later.starts[len(self.starts) :]) & set(self.jobs):
@@ -453,7 +454,7 @@ class Model:
             mine.rate_open_from = max(mine.rate_open_from, gate.rate_open_from)
 
     def next_effect(self, job):
-        """What the ends of other jobs, or the time, have yet to do to a job."""
+        """Returns the transition that is due because of dependencies or elapsed time, or None."""
         if self.state(job) not in WAITING:
             return None
         if job.doomed and not job.open and not job.batch_open:
@@ -471,10 +472,11 @@ class Model:
             self.let_wait(job, job.not_before if effect == "resolve" else self.now)
 
     def settle(self, seen):
-        """Does all that the commit and the scheduler have to do, except to give places.
+        """Applies all commit-time and scheduler work, except for assigning group positions.
 
-        seen has the states on the server. They decide whether a job that could also be cancelled
-        has expired, and whether an old dead job is gone already.
+        seen maps jobs to their states on the server. It resolves two ambiguities: whether a job
+        expired or was cancelled when both were due, and whether an old dead job has been purged
+        yet.
         """
         for job_id in self.starts:
             self.rolled_back_starts.pop(job_id, None)
@@ -517,7 +519,7 @@ class Model:
         return bool(due)
 
     def give_places(self, order):
-        """Rule 12. order has the numbers by which the server sorts the jobs of each group."""
+        """Appends ready jobs to their groups in the server's order, and checks it (rule 12)."""
         jobs = [job for job in self.having("ready") if self.is_ordered(job) and not job.place]
         for job in sorted(jobs, key=lambda job: order.get(job.id) or inf):
             job.place = self.last_place = self.last_place + 1
@@ -527,7 +529,7 @@ class Model:
             require(called == sorted(called, key=new.get), 12, f"{called} must be in this order")
 
     def adopt(self):
-        """Rule 2."""
+        """Releases all leases and invalidates their tokens, as after a restore (rule 2)."""
         for lease in list(self.leases.values()):
             while lease.jobs:
                 self.release(lease.jobs[0], lease.token)
@@ -562,7 +564,7 @@ class Model:
         gate = self.change_gate(queue, group_key)
         gate.paused, gate.cools_until = False, 0
         if gate.overdrawn:
-            gate.rate_closed_until = 0  # rule 14: a debt, if it is not paid yet, is cleared
+            gate.rate_closed_until = 0  # resuming clears any outstanding debt (rule 14)
 
     pause_queue, resume_queue = pause_group, resume_group
 
@@ -584,7 +586,8 @@ class Model:
     def make_job(self, queue, content, **more):
         self.last_id += 1
         job = Job(f":j{self.last_id}", queue, content, self.now, **more)
-        # Calls take jobs in the order of their ids, and a second transaction commits its own late.
+        # Keep the jobs sorted by ID, the order in which calls process them. The second transaction
+        # can commit lower IDs after higher ones.
         self.jobs = dict(sorted([*self.jobs.items(), (job.id, job)], key=lambda j: int(j[0][2:])))
         self.changed.add(job.id)
         return job
@@ -605,7 +608,7 @@ class Model:
         batch_open=False,
         **content,
     ):
-        """Rules 8 to 11, and 18."""
+        """Adds a job, applying unique keys (rules 8 to 11) and dependencies (rule 18)."""
         content, callback = Content(**content), self.jobs.get(batch)
         holder, reservation = self.holder(queue, unique_key), self.reservation(queue, unique_key)
         overdue, holder = (holder, None) if self.is_overdue(holder) else (None, holder)
@@ -643,21 +646,21 @@ class Model:
         was_pending = job.pending
         self.let_wait(job, due)
         if after or was_pending:
-            job.pending, job.first_turn = True, False  # at the latest until the commit
+            job.pending, job.first_turn = True, False  # re-evaluated by commit time
         if self.state(job) != "ready":
             job.place = None
         self.ask_for_place(job)
         return job.id
 
     def original(self, queue, key):
-        """Rule 8. Returns the id of the job of which a new one with this key is a duplicate."""
+        """Returns the ID of the job that a new job with this key would duplicate (rule 8)."""
         holder, reservation = self.holder(queue, key), self.reservation(queue, key)
         if self.is_busy(queue, key) and not self.is_overdue(holder):
             return holder.id
         return reservation and reservation.job
 
     def take_key(self, holder, content, max_delay):
-        """Rule 10. Returns the holder if it gets the new content, and otherwise ends its hold."""
+        """Updates the key's owner in place and returns it, or else frees the key (rule 10)."""
         if holder.phase != "waiting":
             return self.outdate(holder)
         if not holder.takes_content:
@@ -672,7 +675,7 @@ class Model:
         return holder
 
     def reserve(self, job, running, length):
-        """Rule 11. Returns when the reservation begins."""
+        """Reserves the job's unique key, and returns the reservation's start time (rule 11)."""
         if running and running.job != job.id:
             both = [running, Reservation(job.id, running.end, running.end + length)]
             self.reservations[job.queue, job.key] = both
@@ -691,20 +694,20 @@ class Model:
         return was_open
 
     def rerun(self, job_id, **new):
-        """Rule 1."""
+        """Enqueues a copy of a finished job (rule 1)."""
         job = self.jobs[job_id]
         refuse_if(self.state(job) not in FINAL or job.had_dependencies)
         content = vars(job.content) | new
         return self.enqueue(job.queue, unique_key=job.key, on_conflict="error", **content)
 
     def find_job(self, queue, unique_key):
-        """Rules 8 and 11."""
+        """Returns the ID of the job that holds or has reserved the key (rules 8 and 11)."""
         job = self.holder(queue, unique_key) or self.leaving(queue, unique_key)
         reservation = self.reservation(queue, unique_key)
         return job.id if job else reservation and reservation.job
 
     def signal(self, job_id, name, payload, unique_key=None):
-        """Rule 21."""
+        """Stores a signal, and wakes the job if it is waiting for that signal (rule 21)."""
         job = self.jobs[job_id]
         if job.deleted or job.phase in FINAL or self.is_overdue(job):
             return "not_found"
@@ -717,10 +720,10 @@ class Model:
         self.ask_for_place(job)
         return "woken"
 
-    # Starts
+    # Claiming jobs
 
     def gates_of(self, job):
-        """The gates that a job must pass, each with the time that its start uses of the rate."""
+        """Returns the job's queue and group gates, each with the rate-limit time to charge."""
         queue = self.queues[job.queue]
         rates = [((job.queue, None), queue.rate_limit, queue.rate_interval)]
         if job.group:
@@ -731,7 +734,10 @@ class Model:
         ]
 
     def obstacle(self, job, worker=None, lease=None):
-        """The rule that keeps a job from starting, and why. lease: it would join this one."""
+        """Returns (rule, reason) if the job cannot start, or None if it can.
+
+        lease is the existing lease that the job would join, if any.
+        """
         queue = self.queues[job.queue]
         if self.state(job) != "ready" or job.expires <= self.now:
             return 1, "state"
@@ -760,9 +766,9 @@ class Model:
         return None
 
     def startable(self, queue, worker=None):
-        """The jobs that dequeue must not overlook."""
+        """Returns the jobs that are certainly eligible to be dequeued."""
         ready = [job for job in self.having("ready") if job.queue == queue]
-        # A suspect for which the worker has no room keeps other jobs behind it.
+        # A suspect that exceeds the worker's suspect quota can block the jobs behind it.
         held_up = [job for job in ready if self.obstacle(job, worker) == (17, "suspects")]
         return [
             job
@@ -783,7 +789,8 @@ class Model:
         require(len(rows) <= max_jobs, 14, "too many jobs have started")
         started = {row["job_id"] for row in rows}
         passed = [job for job in startable if job.id not in started and not job.group]
-        passed = [job for job in passed if job.crashes < 2]  # the call may have used their room
+        # Exempt suspects, because this call may have used up the worker's suspect quota.
+        passed = [job for job in passed if job.crashes < 2]
         for row in rows:
             job = self.jobs[row["job_id"]]
             require(job.queue == queue, 1, f"{job.id} belongs to another queue")
@@ -828,7 +835,7 @@ class Model:
     # Workers
 
     def held(self, job_id, token, in_order=False):
-        """Rules 3 and 16. Returns the job and its lease."""
+        """Validates the token, and returns the job and its lease (rules 3 and 16)."""
         lease = self.leases.get(token)
         refuse_if(not lease or job_id not in lease.jobs, "JQ001")
         refuse_if(in_order and lease.group and lease.jobs[0] != job_id, "JQ002")
@@ -889,7 +896,7 @@ class Model:
         job.progress = value
 
     def step(self, job_id, token, name, result, on_conflict="keep"):
-        """Rules 5, 17 and 20."""
+        """Saves a step result. A new step resets attempts and crashes (rules 5, 17 and 20)."""
         job, _ = self.held(job_id, token)
         if name not in job.steps:
             job.used_attempts = job.crashes = 0
@@ -902,7 +909,7 @@ class Model:
         return True
 
     def spawn(self, job_id, token, step, jobs):
-        """Rule 8."""
+        """Enqueues child jobs once per step, checking their unique keys (rule 8)."""
         job, _ = self.held(job_id, token)
         if step not in job.steps:
             for child in jobs:
@@ -920,14 +927,15 @@ class Model:
         if not self.stop(job, lease):
             return "cancelled"
         self.let_wait(job, until)
-        awaited = awaited and {i for i in awaited if not self.jobs[i].end}  # rule 16 can end them
+        # Filter again, because stop() may have cancelled some of the awaited jobs (rule 16).
+        awaited = awaited and {i for i in awaited if not self.jobs[i].end}
         job.suspended, job.wanted_signals, job.awaited, job.crashes = True, signals, awaited, 0
         if self.setting(job, "on_retry") == "pass":
             job.place = None
         return "suspended"
 
     def suspend(self, job_id, token, name, timeout=inf, any_of=None):
-        """Rule 21."""
+        """Returns a matching signal or a timeout, or else suspends the job (rule 21)."""
         job, lease = self.held(job_id, token, in_order=True)
         wait, names = job.waits.setdefault(name, Wait(self.now + timeout)), any_of or [name]
         for s in job.signals:
@@ -939,7 +947,7 @@ class Model:
         return wait.answer or (self.put_aside(job, lease, wait.deadline, signals=names), None)
 
     def await_(self, job_id, token, job_ids):
-        """Rules 13, 18 and 20."""
+        """Returns the jobs' outcomes, or suspends until they finish (rules 13, 18 and 20)."""
         job, lease = self.held(job_id, token, in_order=True)
         refuse_if(self.is_ordered(job) and self.setting(job, "on_retry") != "pass")
         refuse_if(self.waits_for(job_ids, job_id))
@@ -977,14 +985,14 @@ class Model:
             if job.suspended:
                 self.drop_dependencies(job)
             self.let_wait(job, run_at)
-            job.pending |= before == "pending"  # at the latest until the commit
+            job.pending |= before == "pending"  # re-evaluated by commit time
             if run_at > self.now:
                 job.place = None
             elif before != "ready":
                 self.ask_for_place(job)
 
     def drop_dependencies(self, job):
-        """Rule 20: a person ends the wait for other jobs."""
+        """Stops waiting for other jobs, at an administrator's request (rule 20)."""
         if job.pending or job.awaited is not None:
             job.open, job.batch_open, job.doomed, job.deaths = set(), False, False, set()
 
@@ -1017,7 +1025,7 @@ class Model:
         return len(self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue]))
 
     def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None, max_jobs=inf):
-        """Rules 7 and 20."""
+        """Requeues dead jobs, and returns how many it requeued (rules 7 and 20)."""
         count = 0
         for job in self.having("dead"):
             if job.queue != queue or (job.outdated if job_ids is None else job.id not in job_ids):

@@ -2,9 +2,9 @@
 
 from fnmatch import fnmatch
 
-# Each public function and each of its arguments is used by a walk, or is listed here with the
-# reason. "f" stands for a whole function, and "f(a)" for an argument. * is any text. A function
-# that is not volatile only reads, and need not be listed.
+# Every public function and argument must either be exercised by a walk or be listed here with a
+# reason. "f" means a whole function, "f(a)" means one argument, and * is a wildcard. Non-volatile
+# functions are read-only, so they don't need to be listed.
 LEFT_OUT = {
     "It only reads, or waits. views.py has those that report a state.": """
         metric* clock events explain_queue problems wait* *(wait)""",
@@ -36,7 +36,7 @@ ARGUMENTS = """
         LEFT JOIN unnest(proargnames[:pronargs]) name ON true
     WHERE pronamespace = 'jobq'::regnamespace AND proname !~ '^_' AND provolatile = 'v'"""
 
-# These functions share the code that reads their arguments, so one use counts for all of them.
+# Functions in a family share their argument parsing, so covering one covers them all.
 FAMILIES = (
     {"enqueue", "enqueue_many", "open_batch", "schedule"},
     {"dequeue", "dequeue_any", "complete_and_dequeue"},

@@ -17,17 +17,17 @@ INTERVALS = (
 JSON = "payload payloads result value lines jobs".split()
 NAME = re.compile(r":[jt]\d+")
 
-# The names that the model's queues, groups, workers and schedule have on the server. Only that of
-# a queue cannot have a line feed.
+# On the server, queues, groups, workers and schedules get hostile names to test quoting. All but
+# queue names also contain a newline, which queue names don't allow.
 HOSTILE = "'); \" \\q :x \u202e\u00e4\\"
 LONG_NAMES = {name: f"{name}{HOSTILE}" for name in ("q", "other")}
 LONG_NAMES |= {name: f"{name}\n{HOSTILE}" for name in "ghvws"}
 SHORT_NAMES = {long: short for short, long in LONG_NAMES.items()}
 
-# The SQLSTATEs with which a function can refuse a call. Any other error is a difference.
+# SQLSTATEs that a function may use to reject a call. Any other error is a mismatch.
 REFUSALS = "JQ001 JQ002 0A000 22023 42704 42710 55000 55006".split()
 
-# The columns of the answer, for the functions that return rows.
+# The columns to select from functions that return rows.
 DELIVERY = "job_id, token, payload, attempt, max_attempts, steps"
 COLUMNS = {
     "enqueue_many": "job_id",
@@ -38,9 +38,9 @@ COLUMNS = {
     **dict.fromkeys(["run_now", "delete_jobs"], "job_id, status"),
 }
 
-# This query reads internal tables, but it only says when to compare, and not what. While a
-# second transaction is open ($2), the scheduler keeps looking at the groups that it has locked.
-# After a change of their limits, it keeps looking at all groups, and counts that in attempt.
+# This query reads internal tables, but only to decide when to compare. It ignores two kinds of
+# rechecks that the scheduler keeps repeating: those that wait for a transaction (recheck_xid), and,
+# while the second transaction is open ($2), those for groups that it may have locked.
 SCHEDULER_IS_IDLE = """
     SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
             AND (group_id NOT IN (0, job_id)
@@ -49,8 +49,8 @@ SCHEDULER_IS_IDLE = """
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'jobq scheduler'
             AND wait_event_type = 'Extension' AND state_change > $1)"""
 
-# The C code writes rows without checking their constraints, but a restore checks them. This query
-# returns one that names the tables with a row which could not be restored.
+# The C code writes rows without evaluating CHECK constraints, but a restore does evaluate them.
+# This query generates another query, which lists the tables that contain violating rows.
 FIND_VIOLATIONS = """
     SELECT string_agg(format('SELECT %L FROM %1$s WHERE NOT %s', conrelid::regclass,
         pg_get_expr(conbin, conrelid)), ' UNION ')
@@ -58,7 +58,7 @@ FIND_VIOLATIONS = """
 
 
 def replaced(value, names):
-    """Replaces the names in a value, at any depth."""
+    """Recursively substitutes values using the `names` mapping."""
     if isinstance(value, list | tuple):
         return type(value)(replaced(item, names) for item in value)
     if isinstance(value, dict):
@@ -97,7 +97,7 @@ class Session:
         return self.cursor.fetchall() if self.cursor.description else None
 
     def query(self, statement, *values):
-        """Prepares the statement, because the views take much longer to plan than to read."""
+        """Runs a prepared statement, because planning the views costs more than reading them."""
         if statement not in self.prepared:
             self.execute(f"PREPARE s{len(self.prepared)} AS {statement}")
             self.prepared[statement] = f"EXECUTE s{len(self.prepared)}"
@@ -106,12 +106,12 @@ class Session:
 
 
 class Server:
-    """A database of the server that run.sh has started."""
+    """The test database, on the server that run.sh started."""
 
     def __init__(self):
         self.database = "reference"
         self.walks = 0
-        self.patience = 20  # seconds for which the scheduler may lag
+        self.patience = 20  # maximum scheduler lag in seconds
         self.create_database()
         self.session.execute("CREATE EXTENSION jobq")
         [(self.find_violations,)] = self.query(FIND_VIOLATIONS)
@@ -131,7 +131,7 @@ class Server:
         try:
             self.second.execute("ROLLBACK")
             self.first.execute("ROLLBACK")
-        except psycopg2.Error:  # The last run has crashed the server.
+        except psycopg2.Error:  # The previous walk crashed the server.
             self.eventually(self.connect, psycopg2.OperationalError, seconds=60)
         self.first.execute("SELECT jobq.test_reset()")
         for (queue,) in self.query("SELECT queue FROM jobq.queues ORDER BY 1 DESC"):
@@ -148,7 +148,7 @@ class Server:
         return [tuple(SHORT_NAMES.get(v, v) if type(v) is str else v for v in row) for row in rows]
 
     def eventually(self, check, failure=AssertionError, seconds=None):
-        """Repeats a function until it does not raise the failure, and returns its result."""
+        """Retries check() until it stops raising `failure`, and returns its result."""
         began = time.monotonic()
         while True:
             try:
@@ -160,16 +160,18 @@ class Server:
                 time.sleep(0.0005 + waited / 4)
 
     def commit(self):
-        """Commits, and notes the id of the transaction for check_nothing_deferred()."""
+        """Commits, saving the transaction ID for check_nothing_deferred()."""
         self.session.execute(
             "SELECT set_config('reference.xid', pg_current_xact_id_if_assigned()::text, false);"
             " COMMIT"
         )
 
     def check_nothing_deferred(self):
-        """A walk reaches no limit of a commit, so only a lock can leave work to the scheduler.
+        """Checks that the last commit deferred no work to the scheduler.
 
-        The scheduler writes such rows for itself, too, if it meets the locks of the commit.
+        Walks never reach the per-commit limits, so only a lock conflict could justify deferring. We
+        filter by xmin because the scheduler also inserts these rows when it runs into the commit's
+        locks.
         """
         left = self.query(
             "SELECT job_id FROM jobq_internal.unresolved"
@@ -194,11 +196,11 @@ class Server:
         self.values[name], self.names[value] = value, name
 
     def named(self, value):
-        """Replaces the ids, tokens and long names in an answer by their names in the model."""
+        """Translates the IDs, tokens and hostile names in a result into the model's names."""
         return replaced(value, self.names)
 
     def call(self, function, arguments, now, expected=None):
-        """Returns the answer in the terms of the model, and gives new ids the expected names."""
+        """Calls a function and translates its result, binding new IDs to the expected names."""
         listed = ", ".join(f"{k} => {literal(k, v, now)}" for k, v in arguments.items())
         source, columns = f"jobq.{function}({listed})", COLUMNS.get(function)
         if isinstance(expected, Refused):
@@ -227,12 +229,12 @@ class Server:
         return None if answer == "" else self.named(answer)
 
     def run_fix(self, fix, function, expected):
-        """Runs a statement of problems(), and gives a new id the expected name."""
+        """Runs a fix suggested by problems(), and binds any new job ID to the expected name."""
         answer = self.run(fix.removesuffix(";"))[0][0]
         self.keep([function], [expected], [answer], fix.removeprefix("SELECT ").removesuffix(";"))
 
     def keep(self, expressions, names, values, source):
-        """Binds the new ones among the names, and lets the last line of the script do the same."""
+        """Binds any new names, and rewrites the script's last line to set them in psql too."""
         targets = []
         for expression, name, value in zip(expressions, names, values):
             if isinstance(name, str) and NAME.match(name) and name not in self.values and value:
@@ -259,7 +261,7 @@ class Server:
         self.run(f"SELECT jobq.test_clock('{self.minutes} min')")
 
     def crash(self):
-        """Flushes the WAL first, because test/t has the tests of commits that a crash undoes."""
+        """Crashes and restarts the server. Flushes WAL first, as test/t covers lost commits."""
         self.first.execute("SELECT pg_logical_emit_message(true, '', '')")
         self.write("-- The server crashes and starts again.")
         data = os.environ["PGDATA"]

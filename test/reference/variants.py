@@ -5,7 +5,7 @@ from model import Model, Refused
 
 class ModelWithVariants(Model):
     def call(self, function, arguments):
-        """Returns the answer to a call, or its Refused."""
+        """Returns the call's result, or the Refused exception that it raised."""
         try:
             return getattr(self, function.replace("await", "await_"))(**arguments)
         except Refused as refused:
@@ -17,7 +17,7 @@ class ModelWithVariants(Model):
         last = {key: n for n, key in enumerate(unique_keys) if key}
         replaces = options.get("on_conflict") == "replace"
         counts = [last[key] if key and replaces else n for n, key in enumerate(unique_keys)]
-        # The copy comes first, because a refused element must leave the model as it was.
+        # Do a dry run on a copy first, so that a rejected element leaves the model unchanged.
         for model in self.copy(), self:
             job_ids = {n: model.enqueue(queue, **jobs[n], **options) for n in sorted(set(counts))}
         return [job_ids[n] for n in counts]

@@ -1,4 +1,4 @@
-"""Compares what jobq says about its jobs with the model: rules 22 and 23."""
+"""Compares jobq's views and diagnostic functions with the model (rules 22 and 23)."""
 
 from collections import Counter, namedtuple
 from math import inf
@@ -23,7 +23,7 @@ COLUMNS = {
 Row = namedtuple("Row", COLUMNS)
 SELECT = f"SELECT {', '.join(COLUMNS.values())}"
 
-# The kinds of explain_job() that can name each obstacle of the model.
+# Maps each reason from Model.obstacle() to the explain_job() kinds that can report it.
 REASONS = {
     "pause": {"queue_paused", "group_paused"},
     "cool-down": {"cool_down", "group_cool_down"},
@@ -33,12 +33,12 @@ REASONS = {
     "group concurrency": {"group_full"},
 }
 
-# The fixes about which a person must decide.
+# Fixes that require a human decision.
 DECISIONS = "cancel", "purge_queue", "alter_queue", "adopt", "run_now", "close_batch", "signal"
 
 
 def read_jobs(server, job_ids=None):
-    """Returns the whole view jobs by id, or only some jobs, which is much faster."""
+    """Returns jobs by ID: all of jobq.jobs, or only job_ids, which is much faster."""
     if job_ids is None:
         rows = server.query(f"{SELECT} FROM jobq.jobs ORDER BY 1")
     else:
@@ -54,7 +54,7 @@ def same(what, shown, expected, rule=22):
 def check_job(model, job, row, source):
     state = model.state(job)
     if job.deleted and job.end == "completed" and source == "job()" and row and row.payload is None:
-        # Rule 20: the result of a dependency outlives it.
+        # A dependency's result remains available after the job is deleted (rule 20).
         return same(f"the result of the deleted {job.id}", row.result, job.result, rule=20)
     same(f"in {source}, the state of {job.id}", row and row.state, state, rule=1)
     if state is None:
@@ -77,7 +77,7 @@ def check_job(model, job, row, source):
 
 
 def check_jobs(server, model, rows, job_ids, source="job()"):
-    """The checks after each step. rows has the jobs of the server, by their names."""
+    """Runs the checks that follow every step. rows holds the server's jobs by symbolic name."""
     same("the set of unknown jobs", set(rows) - set(model.jobs), set(), rule=1)
     for job_id in job_ids:
         check_job(model, model.jobs[job_id], rows.get(job_id), source)
@@ -97,7 +97,7 @@ def check_counts(server, model, source, query):
 
 
 def check_everything(server, model):
-    """The checks that take too long for each step."""
+    """Runs the checks that are too slow to run after every step."""
     rows = {server.named(i): row for i, row in read_jobs(server).items()}
     check_jobs(server, model, rows, model.jobs, "jobq.jobs")
     check_counts(server, model, "metric_values()", COUNTS_OF_METRICS)
@@ -133,7 +133,7 @@ def check_functions(server, model):
 
 
 def check_groups(server, model):
-    """Each group is listed under its state."""
+    """Checks that _list_groups() lists each group under its current state."""
     query = """SELECT group_key, s, state FROM unnest('{ready,wait,leased,full,blocked}'::text[]) s,
         jobq._list_groups($1, state => s)"""
     in_groups = [job for job in model.having("ready", "active") if job.group and job.queue == "q"]
@@ -144,7 +144,7 @@ def check_groups(server, model):
 
 
 def check_events(server, model, events):
-    """events has the last event of each job."""
+    """Checks that each job's latest event, given in `events`, agrees with its state."""
     named_alike = "active", "dead", *FINAL
     for job in model.having(*COUNTED, *FINAL):
         event, state = events.get(job.id), model.state(job)
@@ -182,7 +182,7 @@ def check_reasons(server, model):
     for why, job in obstacles.items():
         rows = server.query("SELECT kind FROM jobq.explain_job($1)", server.values[job.id])
         kinds = {kind for (kind,) in rows}
-        # A job can have several obstacles, and one is enough.
+        # A job can be blocked for several reasons, so accept any of them.
         named = kinds & set().union(*REASONS.values())
         require(named, 23, f"explain_job() of {job.id} has {kinds}, and not the {why}")
 
@@ -193,7 +193,7 @@ def read_problems(server):
 
 
 def needs_decision(model, function, arguments):
-    """Rule 23. Returns whether a fix must be a comment."""
+    """Returns whether problems() must print this fix commented out (rule 23)."""
     if function in ("redrive", "unblock_group"):
         jobs = [model.jobs[i] for i in arguments.get("job_ids", [])]
         passed = any(model.is_ordered(job) and not model.blocks(job) for job in jobs)
@@ -219,7 +219,7 @@ def check_problems(server, model):
     unseen = {job.queue for job in model.having("dead") if not job.outdated} - reported
     same("the set of queues whose dead letters are not reported", unseen, set(), rule=23)
     for kind, _, _, fix, function, arguments in problems:
-        # The model has no heartbeats or usual run times, so it cannot tell which leases are well.
+        # The model doesn't track heartbeats or run times, so it can't tell if a lease is healthy.
         if function and (function != "end_leases" or not arguments["worker"]):
             comment = needs_decision(model, function, arguments)
             same(f"whether {fix} is a comment", fix.startswith("-- "), comment, 23)

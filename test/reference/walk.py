@@ -1,4 +1,4 @@
-"""One walk: gives the same calls to the model and to the server, and compares them."""
+"""A random walk, which sends the same calls to the model and the server and compares them."""
 
 from collections import Counter
 
@@ -8,28 +8,28 @@ from model import FINAL, WAITING, Refused, require
 from server import COLUMNS, DELIVERY
 from variants import ModelWithVariants
 
-# The model's time for a call, so that it knows which of two times at the same minute comes first.
+# Each call advances the model's clock by this much, to order events within the same minute.
 MOMENT = 1e-6
 
 END_OF_WALK = "-- From here on, all jobs are brought to an end."
 
-# The functions that the second transaction does not call, because they concern all jobs.
+# Suffixes of the functions that the second transaction avoids, because they can affect any job.
 FOR_ALL_JOBS = "dequeue", "_queue", "_group", "cool_down", "schedule", "end_leases"
 
 
 class Walk:
-    totals = Counter()  # of all walks: calls, and the cells of the table of states
+    totals = Counter()  # call counts and state table coverage across all walks
     used = set()  # (function, argument)
 
     def __init__(self, server, features):
         server.reset()
         self.server, self.features, self.model = server, features, ModelWithVariants()
         self.makers = calls.makers_for(features)
-        self.finished = set()  # the jobs that were final or deleted at the last comparison
-        self.tags = {}  # a byte for each job, by which calls choose it
-        self.deliveries = []  # all pairs of a job and a token so far
+        self.finished = set()  # jobs that were finished or deleted at the last comparison
+        self.tags = {}  # one byte per job, which Dice.among() uses to pick jobs
+        self.deliveries = []  # every (job, token) pair dequeued so far
         self.events, self.last_event = {}, None
-        self.second = None  # the open transaction of the second session
+        self.second = None  # the second session's open transaction
 
     def call(self, function, arguments):
         model, server = self.model, self.server
@@ -75,7 +75,7 @@ class Walk:
                 self.totals[event, "leaving" if leaving else job.phase] += 1
 
     def draw_call(self, data):
-        """Returns a function and its arguments, or None if the bytes make no call."""
+        """Returns (function, arguments), or None if the bytes don't produce a usable call."""
         self.model.now += MOMENT
         return calls.next_call(data, self)
 
@@ -84,7 +84,7 @@ class Walk:
             self.tags[job_id] = (byte + 101 * n) % 256
 
     def transaction(self, drawn, undone=(), commits=True):
-        """Makes a call of each element of drawn. Those at the positions in undone are rolled back."""
+        """Runs one call per element of drawn, rolling back those whose indexes are in undone."""
         server, lines = self.server, len(self.server.script)
         before = None if commits and not undone else self.model.copy()
         server.run("BEGIN")
@@ -102,8 +102,8 @@ class Walk:
                 self.roll_back("ROLLBACK TO s", savepoint)
                 crashed = {i for i, count in self.model.rolled_back_starts.items() if count >= 3}
                 if crashed:
-                    # The scheduler counts this crash at any moment, so also before a commit
-                    # that makes the job the first one of its group (rule 16).
+                    # The scheduler may count this crash before or after our commit. Roll back if
+                    # committing would change whether the job heads its group (rule 16).
                     commits &= first_jobs(before, crashed) == first_jobs(self.model, crashed)
                     break
         if commits:
@@ -120,7 +120,7 @@ class Walk:
         self.settle()
 
     def alone(self, function, **arguments):
-        """Makes one call in a transaction of its own."""
+        """Runs one call in its own transaction."""
         self.model.now += MOMENT
         self.server.session.execute("BEGIN")
         answer = self.call(function, arguments)
@@ -134,7 +134,7 @@ class Walk:
         self.model = earlier
 
     def follow_early_effects(self):
-        """Rule 2: these effects may wait for the commit. Applies those that have not waited."""
+        """Mirrors effects that the server has applied before commit, as rule 2 allows."""
         model, server = self.model, self.server
         for job in model.having(*WAITING):
             if (effect := model.next_effect(job)) and job.id in server.values:
@@ -174,7 +174,7 @@ class Walk:
         watched = [i for i in model.jobs if i not in self.finished or i in model.changed]
         rows = views.read_jobs(server, [server.values[i] for i in watched if i in server.values])
         model.settle({server.named(i): row.state for i, row in rows.items()})
-        # No call returns the id of a job that reports a death.
+        # No call returns the IDs of jobs added to a dead-letter queue, so match them by origin.
         new_names, unnamed = {}, [job for job in model.jobs.values() if job.id not in server.values]
         rows = views.read_jobs(server) if unnamed else rows
         for job in unnamed:
@@ -209,7 +209,7 @@ class Walk:
         self.settle()
 
     def restart(self, restores):
-        """Rule 2: a crash of the server, or a dump with a restore."""
+        """Crashes the server, or dumps and restores the database (rule 2)."""
         self.totals["restores" if restores else "crashes"] += 1
         model, self.second = self.model, None
         if restores:
@@ -217,12 +217,12 @@ class Walk:
             model.adopt()
         else:
             self.server.crash()
-        # Only shared memory had these.
+        # The server keeps this state only in shared memory, so it is lost.
         model.rolled_back_starts.clear()
         model.third_attempts.clear()
         self.events, self.last_event = {}, None
         for gate in model.gates.values():
-            gate.rate_open_from += 5  # jobq saves the starts of a rate in advance
+            gate.rate_open_from += 5  # jobq persists rate-limit usage in advance
         self.settle()
 
     def begin_second(self, drawn):
@@ -258,7 +258,7 @@ class Walk:
         self.settle(had_locks=True)
 
     def drain(self):
-        """Rule 24. Only the fixes of problems() may help a job that needs a person."""
+        """Finishes all jobs, unblocking them only with fixes from problems() (rule 24)."""
         self.end_second(commits=True)
         self.check_everything()
         self.server.write(END_OF_WALK)
@@ -291,9 +291,9 @@ class Walk:
         return jobs
 
     def apply_fix(self):
-        """Rule 23. Runs the statement of a fix, and decides for it if it is a comment.
+        """Applies one fix from problems(), even if it is commented out (rule 23).
 
-        The fix of a limit is left out, because a person has to choose the number.
+        Skips fixes that raise a limit, because a person has to choose the new value.
         """
         for problem in views.read_problems(self.server):
             kind, _, _, fix, function, arguments = problem
@@ -313,17 +313,17 @@ class Walk:
 
 
 class OpenTransaction:
-    """The calls of the second session. For the model, they all happen at their commit.
+    """The second session's calls, which the model applies all at once when they commit.
 
-    That is right as long as the first session leaves their jobs and keys alone, and does not change
-    their answers. It must never wait then. test/isolation/specs has the races in which it does.
+    This is valid as long as the first session doesn't touch their jobs and keys or affect their
+    results, in which case it must never block. test/isolation/specs covers the races that do block.
     """
 
     def __init__(self):
         self.calls = []
-        self.written = set()  # the jobs that it has changed
-        self.locked = set()  # these, and all else that it may have locked
-        self.changed = set()  # these, and their groups
+        self.written = set()  # jobs that this transaction has modified
+        self.locked = set()  # written, plus anything else that it may have locked
+        self.changed = set()  # locked, plus the locked jobs' groups
 
     def note(self, before, after, function, arguments, answer):
         if not isinstance(answer, Refused):
@@ -335,7 +335,7 @@ class OpenTransaction:
             self.changed |= self.locked | groups - {None}
 
     def replay(self, model):
-        """Returns whether the calls have the same answers as before."""
+        """Applies the calls to the model, and returns whether their results are unchanged."""
         now, last_id, same = model.now, model.last_id, True
         for model.now, model.last_id, function, arguments, answer in self.calls:
             same = same and model.call(function, arguments) == answer
@@ -365,13 +365,13 @@ def named_jobs(arguments):
 
 
 def first_jobs(model, ids):
-    """Those of these jobs that are the first ones of their ordered groups."""
+    """Returns the subset of ids that are at the head of their FIFO groups."""
     jobs = [model.jobs[i] for i in ids if i in model.jobs]
     return {job.id for job in jobs if job.place and model.line(job.group)[0] is job}
 
 
 def footprint(before, after, arguments):
-    """The jobs, keys and leases that a call may lock."""
+    """Returns the jobs, keys and leases that a call may lock."""
     jobs = (after.changed & set(after.jobs)) | set(named_jobs(arguments))
     jobs |= {arguments["batch"]} if "batch" in arguments else set()
     awaited = [*arguments.get("after", []), *arguments.get("job_ids", [])]
@@ -383,7 +383,7 @@ def footprint(before, after, arguments):
             tokens.add(token)
     keys = {arguments.get("unique_key"), *arguments.get("unique_keys", [])}
     keys |= {child.get("unique_key") for child in arguments.get("jobs", [])}
-    # The end of a lease locks it, also against a call for a job that has left it before.
+    # Deleting a lease locks it, which also blocks calls for jobs that already left that lease.
     pairs = zip(named_jobs(arguments), arguments.get("tokens", [arguments.get("token")]))
     tokens |= {t for i, t in pairs if t in before.leases and i not in before.leases[t].jobs}
     tokens |= set(before.leases) - set(after.leases)
@@ -391,7 +391,7 @@ def footprint(before, after, arguments):
 
 
 def rule_of(function):
-    """The rule that says most about the answer of a function."""
+    """Returns the rule to cite when a function's result is wrong."""
     rules = {"enqueue": 8, "find_job": 8, "redrive": 7, "fail": 5, "complete": 3, "extend": 3}
     rules |= {"signal": 21, "suspend": 21, "step": 20, "await": 20, "unblock_group": 13}
     return rules.get(function.removesuffix("_many"), 1)

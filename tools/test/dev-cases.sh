@@ -1,8 +1,8 @@
 #!/bin/bash
-# The cases of dev.sh, for one user. They change their checkout, and each builds on those before it.
+# The test cases that dev.sh runs as each user. They modify the checkout and must run in order.
 #
-#	dev-cases.sh all         also the cases that need other programs, or a second build
-#	dev-cases.sh defaults    with the default directory, which is in HOME
+#	dev-cases.sh all         include the cases that need other programs or a second build
+#	dev-cases.sh defaults    use the default server directory under HOME
 # shellcheck disable=SC2016 # for other shells
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -27,7 +27,7 @@ sql()
 	(eval "$(dev env)" && psql -XAtqc "$1")
 }
 
-# refuses TEXT COMMAND...: the command fails with this text, and prints nothing to stdout.
+# refuses TEXT COMMAND...: checks that COMMAND fails with TEXT on stderr and nothing on stdout.
 refuses()
 {
 	local output
@@ -35,7 +35,7 @@ refuses()
 		[ -z "$output" ] && grep -q "$1" "$JOBQ_TMP/error"
 }
 
-# The server starts without a build, has its first URL, and still has its job.
+# Checks that the server restarts without rebuilding, and keeps its URL and its job.
 comes_back()
 {
 	[ "$(dev start 2>"$JOBQ_TMP/error")" = "$(<"$JOBQ_TMP/url")" ] && ! grep building "$JOBQ_TMP/error" &&
@@ -81,7 +81,7 @@ taken_port()
 		comes_back
 }
 
-# The shell has the variables of a server that runs, and must not keep them.
+# A failed "env" must overwrite any variables that still point to a running server.
 failed_env()
 {
 	eval "$(dev env)"
@@ -111,7 +111,7 @@ killed_server()
 	kill -KILL "$pid" && becomes eval "! as_pg test -e /proc/$pid/cwd" && comes_back
 }
 
-# After a reboot, the id in the file is that of another process of the same user.
+# Simulates a reboot, after which the PID file names an unrelated process owned by the same user.
 stale_pid_file()
 {
 	local pid
@@ -121,7 +121,7 @@ stale_pid_file()
 	dev stop && comes_back && kill "$pid"
 }
 
-# other_data FILE EDIT TEXT: while the file has this change, a start fails with this text.
+# other_data FILE EDIT TEXT: checks that "start" fails with TEXT while FILE is modified by sed EDIT.
 other_data()
 {
 	local status
@@ -161,7 +161,7 @@ run_passes_input_and_status()
 	[[ $? == 7 && $output == on ]] && nothing_is_left
 }
 
-# Each command waits for the other one, and creates the same table.
+# Both commands create the same table and wait for each other, so they need separate servers.
 runs_at_once()
 {
 	local script='psql -Xc "CREATE TABLE t ()" && touch "$1" && until [ -e "$2" ]; do sleep 0.05; done'
@@ -169,7 +169,8 @@ runs_at_once()
 	timeout 120 tools/jobq-dev run sh -c "$script" - "$JOBQ_TMP"/{b,a} && wait $! && nothing_is_left
 }
 
-# run_with_signal SIGNAL STATUS: the command still has its server when it handles the signal.
+# run_with_signal SIGNAL STATUS: signals "jobq-dev run", and checks its exit status and cleanup. The
+# server must stay up while the command is handling the signal.
 run_with_signal()
 {
 	local status
@@ -183,7 +184,7 @@ run_with_signal()
 	[ "$status" = "$2" ] && if [ "$1" = KILL ]; then becomes nothing_is_left; else nothing_is_left; fi
 }
 
-# The last step of "When the checkout changes" in the manual, which lets the jobs run again.
+# Tests the last step of "When the checkout changes" in the manual: restored jobs can run again.
 takes_data_along()
 {
 	eval "$(dev env)"
@@ -199,7 +200,7 @@ changed_checkout()
 		[ "$(sql 'SELECT count(*) FROM jobq.jobs')" = 1 ]
 }
 
-# The drivers of the three libraries connect by DATABASE_URL alone. jobq-run has the one of Go.
+# Checks that each library's driver can connect using only DATABASE_URL. jobq-run stands in for Go.
 libraries()
 {
 	eval "$(dev env)"
@@ -212,7 +213,7 @@ with psycopg.connect(os.environ["DATABASE_URL"]) as db: db.execute("SELECT jobq.
 		[ "$(jobq-run q --until-empty -- sh -c 'echo ran >>"$0"' "$JOBQ_TMP/ran" && wc -l <"$JOBQ_TMP/ran")" = 3 ]
 }
 
-# types PAGE SECTION...: runs the shell blocks of these sections, on a new server.
+# types PAGE SECTION...: runs the shell blocks in these sections against a new server.
 types()
 {
 	local section

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The suite dev: tools/jobq-dev. As root, it runs dev-cases.sh as root and
-# then as an ordinary user. Both use a copy of the checkout that no other user can read.
+# The "dev" suite, which tests tools/jobq-dev. When started as root, it runs dev-cases.sh both as
+# root and as an ordinary user. Each run uses a copy of the checkout that no other user can read.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 . scripts/lib/server.sh
@@ -9,7 +9,7 @@ jobq_tmp
 # The build is much quicker without optimization.
 export COPT='-O0 -g0 -U_FORTIFY_SOURCE' JOBQ_TMP_PARENT=$JOBQ_TMP
 
-# copy NAME USER: makes a home directory with a checkout, and sets "home".
+# copy NAME USER: creates a home directory containing a checkout, and stores its path in $home.
 copy()
 {
 	home="$JOBQ_TMP/home of $1"

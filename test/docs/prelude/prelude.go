@@ -1,4 +1,4 @@
-// Package page holds what the manual's Go examples can use without defining it. The runner copies
+// Package page predefines variables and helpers for the manual's Go examples. The runner copies
 // everything below the imports into each page's package.
 package page
 
@@ -39,7 +39,7 @@ func check(err error, what string) {
 	}
 }
 
-// expect waits until the query returns the wanted value. Several rows are joined with commas.
+// expect polls until the query returns want. Multiple rows are joined with commas.
 func expect(query string, want any) {
 	var got string
 	joined := "SELECT array_to_string(ARRAY(" + query + ")::text[], ',')"

@@ -1,4 +1,4 @@
-// What the manual's Node.js examples can use without defining it.
+// Predefined variables and helpers for the manual's Node.js examples.
 import { setTimeout } from 'node:timers/promises';
 import { Worker } from 'jobq';
 import pg from 'pg';
@@ -7,7 +7,7 @@ export const url = process.env.DATABASE_URL;
 export const db = new pg.Pool({ connectionString: url });
 export const worker = new Worker(url, { queues: { '*': 10 } });
 
-/** Waits until the query returns the wanted value. Several rows are joined with commas. */
+/** Polls until the query returns `want`. Multiple rows are joined with commas. */
 export async function expect(query: string, want: string | number) {
 	let got = '';
 	for (let i = 0; i < 1200; i++) {

@@ -1,4 +1,4 @@
-"""What the manual's Python examples can use without defining it."""
+"""Predefined variables and helpers for the manual's Python examples."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ db = psycopg.connect(url, autocommit=True)
 
 
 def expect(query: str, want: str | int) -> None:
-    """Waits until the query returns the wanted value. Several rows are joined with commas."""
+    """Polls until the query returns `want`. Multiple rows are joined with commas."""
     for _ in range(1200):
         [(got,)] = db.execute(f"SELECT array_to_string(ARRAY({query})::text[], ',')")
         if got == str(want):

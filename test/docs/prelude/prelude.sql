@@ -2,8 +2,8 @@
 \set VERBOSITY verbose
 \set SHOW_CONTEXT never
 
--- CALL expect(query, want) waits until the query returns the wanted value. Several rows are joined
--- with commas.
+-- CALL expect(query, want) polls until the query returns the expected value. Multiple rows are
+-- joined with commas.
 CREATE PROCEDURE expect(query text, want text) LANGUAGE plpgsql AS $$
 DECLARE
 	got text;

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Takes code from a page of the manual. Source this file.
+# Extracts code blocks from the manual. Source this file.
 
-# block PAGE N: prints the Nth block of code of the page.
+# block PAGE N: prints the page's Nth code block.
 block()
 {
 	awk -v wanted="$2" '/^```/ { count += !inside; inside = !inside; next }

@@ -1,5 +1,5 @@
 <?php
-// A Laravel application with the driver of doc/frameworks/laravel.md. It enqueues jobs, or is artisan.
+// Tests the driver in doc/frameworks/laravel.md. This application enqueues jobs or runs artisan.
 require 'Illuminate/autoload.php';
 
 use Illuminate\Contracts;

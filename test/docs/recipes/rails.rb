@@ -40,7 +40,7 @@ class Mark < ActiveJob::Base
       raise "no luck"
     when "hang"
       attempt = JobqAdapter.query("SELECT attempt FROM jobq.job($1)", provider_job_id)["attempt"]
-      # The first attempt outlives its lease, which only the heartbeat can have extended.
+      # Run the first attempt past its initial lease, to prove that the heartbeat extends it.
       sleep 0.1 until attempt > 1 || JobqAdapter.query(<<~SQL, provider_job_id)
         SELECT 1 FROM jobq.job($1) WHERE started_at < now() - interval '4 s' AND state = 'active'
       SQL

@@ -1,6 +1,7 @@
 #!/bin/bash
-# Runs the code of doc/frameworks/rails.md and doc/frameworks/laravel.md in a small application each, with Debian's
-# packages and a role that is no superuser. The last line is "N passed, N failed".
+# Tests the code in doc/frameworks/rails.md and doc/frameworks/laravel.md. Each runs in a small
+# application, using Debian's packages and a non-superuser role. The last line of output is "N
+# passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh
@@ -34,8 +35,8 @@ new_database()
 	jobq_sql 'CREATE EXTENSION jobq; CREATE TABLE marks (id serial, mark text)' || exit 1
 }
 
-# The applications enqueue the same jobs, and each of these writes a mark.
-# check_jobs NAME COMMAND...: the command is a worker.
+# check_jobs NAME COMMAND...: starts a worker with COMMAND and runs the checks common to both
+# frameworks. Both applications enqueue the same jobs, which record their runs in the marks table.
 check_jobs()
 {
 	local name=$1 worker

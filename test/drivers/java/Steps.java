@@ -29,7 +29,7 @@ import org.postgresql.util.PGInterval;
 import org.postgresql.util.PSQLException;
 import org.postgresql.util.ServerErrorMessage;
 
-/** The steps of ../steps.txt with the JDBC driver. Usage: java Steps STEPS; JOBQ_POOLED=1 behind a pooler. */
+/** Runs ../steps.txt with JDBC. Usage: java Steps STEPS. Set JOBQ_POOLED=1 behind a pooler. */
 public class Steps {
 	private static final boolean POOLED = "1".equals(System.getenv("JOBQ_POOLED"));
 
@@ -38,7 +38,7 @@ public class Steps {
 		return DriverManager.getConnection(POOLED ? url + "?prepareThreshold=0" : url, System.getenv("PGUSER"), System.getenv("PGPASSWORD"));
 	}
 
-	/** A parameter of a type that setObject does not tell from the value: jsonb, interval. The server finds the type. */
+	/** A jsonb or interval parameter. setObject can't infer these types, so the server does. */
 	private record Untyped(String text) { }
 
 	private static void bind(PreparedStatement statement, Object... args) throws SQLException {
@@ -85,7 +85,7 @@ public class Steps {
 		return List.of(Arrays.stream(values).map(Steps::shown).collect(Collectors.joining("|")));
 	}
 
-	// Calls
+	// "call" steps
 
 	private static class Step {
 		boolean written, direct;
@@ -129,13 +129,13 @@ public class Steps {
 		return seen;
 	}
 
-	// Steps written out
+	// "do" steps
 
 	private interface Written {
 		List<String> take(Connection a, Connection b) throws Exception;
 	}
 
-	/** Waits until a session waits for a job, for at most a minute. */
+	/** Waits up to a minute for another session to block in dequeue(). */
 	private static void waiting(Connection conn) throws Exception {
 		long limit = System.nanoTime() + 60_000_000_000L;
 		while (!(boolean) value(conn, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Extension'"
@@ -230,7 +230,7 @@ public class Steps {
 	}
 
 	private static List<String> manySessions(Connection a, Connection b) throws SQLException {
-		// The driver prepares a statement at its fifth execution.
+		// The driver switches to a server-side prepared statement on the fifth execution.
 		String sql = "SELECT jobq.enqueue(?, ?, priority => ?)";
 		try (PreparedStatement onA = a.prepareStatement(sql); PreparedStatement onB = b.prepareStatement(sql)) {
 			b.setAutoCommit(false);

@@ -1,4 +1,4 @@
-"""The steps of ../steps.txt with psycopg 3. Usage: steps.py STEPS; JOBQ_POOLED=1 behind a pooler."""
+"""Runs ../steps.txt with psycopg 3. Usage: steps.py STEPS. Set JOBQ_POOLED=1 behind a pooler."""
 
 import datetime
 import json
@@ -22,7 +22,7 @@ def connect():
 
 
 def query(conn, sql, args=None):
-    """Rows of the last result; none when the statement has no rows."""
+    """Runs a statement and returns its rows, or an empty list if it has no result set."""
     cur = conn.execute(sql, args)
     return cur.fetchall() if cur.description else []
 
@@ -39,7 +39,7 @@ def row(*values):
     return ["|".join(shown(v) for v in values)]
 
 
-# Calls
+# "call" steps
 
 
 def array(text, element):
@@ -61,7 +61,7 @@ BIND = {
 
 
 def bind(kind, text):
-    # before 3.11 fromisoformat knows no Z
+    # Before Python 3.11, fromisoformat() doesn't accept the Z suffix.
     return BIND[kind](text.replace("Z", "+00:00") if kind == "time" else text)
 
 
@@ -83,11 +83,11 @@ def call(conn, step, kept):
     return [row(*r)[0] for r in rows]
 
 
-# Steps written out
+# "do" steps
 
 
 def waiting(conn):
-    """Waits until a session waits for a job, for at most a minute."""
+    """Waits up to a minute for another session to block in dequeue()."""
     limit = time.monotonic() + 60
     while not value(
         conn,

@@ -1,14 +1,14 @@
 """Compares schedule_next() with croniter. Called by run.sh.
 
-croniter handles clock changes differently from jobq, so it supplies only wall clock times without
-a zone. This script maps them to a zone with zoneinfo, following "Daylight saving time and clock
-changes" in doc/internals/specification.md:
+croniter handles clock changes differently from jobq, so it supplies only naive local times. This
+script maps them to a zone with zoneinfo, following "Daylight saving time and clock changes" in
+doc/internals/specification.md:
 
-        fixed hours    once: at its first occurrence, or, where the clock jumps over it, at the moment of the jump
-        in a series    the same, and at its second occurrence, too
-        hours with *   at every moment at which the wall clock reads so
+- A fixed time fires once: on its first occurrence, or at the transition if the clock skips it.
+- A time in a series also fires on its second occurrence.
+- With * in the hour field, a time fires whenever the local clock shows it.
 
-So every day is compared, those of the changes too.
+This lets us compare every day, including the days on which the clocks change.
 """
 
 import argparse
@@ -23,23 +23,23 @@ import psycopg2
 DAYS = 400
 UTC = datetime.timezone.utc
 
-# Zone, first day. Each range holds what is odd about its zone.
+# (zone, start date) pairs. Each date range covers the zone's unusual behavior.
 ZONES = [
     ("UTC", "2027-06-01"),
     ("Europe/Berlin", "2027-06-01"),
     ("America/New_York", "2027-06-01"),
-    ("Asia/Kathmandu", "2027-06-01"),  # 5 h 45 min
+    ("Asia/Kathmandu", "2027-06-01"),  # UTC+5:45
     ("Australia/Lord_Howe", "2027-06-01"),  # shifts by half an hour
-    ("Pacific/Chatham", "2027-06-01"),  # 12 h 45 min, shifts at 2:45
+    ("Pacific/Chatham", "2027-06-01"),  # UTC+12:45, shifts at 2:45
     ("America/Santiago", "2027-06-01"),  # shifts at midnight
-    ("Africa/Cairo", "2027-06-01"),  # forward at midnight, back from it
-    ("Asia/Beirut", "2027-06-01"),  # the same
-    ("America/St_Johns", "2027-06-01"),  # 3 h 30 min behind
-    ("Pacific/Apia", "2011-06-01"),  # leaves out 30 December 2011
-    ("America/Sao_Paulo", "2017-06-01"),  # shifts at midnight, and then no more
+    ("Africa/Cairo", "2027-06-01"),  # shifts at midnight in both directions
+    ("Asia/Beirut", "2027-06-01"),  # shifts at midnight in both directions
+    ("America/St_Johns", "2027-06-01"),  # UTC-3:30
+    ("Pacific/Apia", "2011-06-01"),  # skips December 30, 2011
+    ("America/Sao_Paulo", "2017-06-01"),  # shifted at midnight; later abolished DST
 ]
 
-# Expression, and how croniter writes it where that differs.
+# Each entry is an expression, followed by croniter's syntax for it if that differs.
 FIXED = [
     ("*/20 0-3 * * *",),
     ("0 1,9-11 * * *",),
@@ -96,7 +96,8 @@ def random_expressions(rng, n):
     for _ in range(n):
         minute = str(rng.randint(0, 59)) if rng.random() < 0.8 else "*/%d" % rng.choice([20, 25])
         hour = values(0, 23) if rng.random() < 0.8 else rng.choice(["*", "*/5"])
-        # no * with a step, nor a range of all days, beside the other kind of day: there we follow cron, croniter does not
+        # Avoid */N and full ranges in the day fields. When they are combined with the other day
+        # field, jobq follows cron and croniter does not.
         day = values(1, 28) if rng.random() < 0.5 else "*"
         month = values(1, 12) if rng.random() < 0.4 else "*"
         weekday = values(1, 6) if rng.random() < 0.4 else "*"
@@ -104,7 +105,7 @@ def random_expressions(rng, n):
 
 
 class Zone:
-    """Where the wall clock times of a range lie."""
+    """Maps local times to UTC instants, for one time zone and date range."""
 
     def __init__(self, name, first):
         self.name = name
@@ -118,7 +119,7 @@ class Zone:
         return moment.astimezone(self.info).replace(tzinfo=None)
 
     def moments(self, wall):
-        """Every moment at which the wall clock reads so, the first one first."""
+        """Returns the zero, one or two instants that have this local time, in order."""
         found = self.known.get(wall)
         if found is None:
             both = {wall.replace(tzinfo=self.info, fold=fold).astimezone(UTC) for fold in (0, 1)}
@@ -126,7 +127,7 @@ class Zone:
         return found
 
     def jump_over(self, wall):
-        """The moment of the jump that leaves out a wall clock time."""
+        """Returns the instant of the transition that skips this local time."""
         lo = wall.replace(tzinfo=UTC) - datetime.timedelta(days=2)
         hi = wall.replace(tzinfo=UTC) + datetime.timedelta(days=2)
         while hi - lo > datetime.timedelta(seconds=1):
@@ -151,7 +152,7 @@ class Zone:
 
 
 def wall_times(expression, first):
-    """croniter's wall clock times from two days before the range to two days after it."""
+    """Returns croniter's local times for the date range, with a two-day margin on each side."""
     at = first - datetime.timedelta(days=2)
     end = first + datetime.timedelta(days=DAYS + 2)
     walk = croniter.croniter(

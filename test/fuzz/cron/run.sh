@@ -1,9 +1,9 @@
 #!/bin/bash
-# Compares schedule_next() with croniter, a library that reads the same expressions, over 400 days in 12 time zones.
-# The last line is "N passed, N failed".
+# Compares schedule_next() with the croniter library over 400 days in 12 time zones. The last line
+# of output is "N passed, N failed".
 #
-#	test/fuzz/cron/run.sh              the usual expressions
-#	test/fuzz/cron/run.sh --seed 42    other random expressions
+#	test/fuzz/cron/run.sh              use the default seed
+#	test/fuzz/cron/run.sh --seed 42    generate different random expressions
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null

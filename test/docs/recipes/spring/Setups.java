@@ -1,4 +1,4 @@
-// Starts the adapter without JPA in one setup after another, and prints the results for run.sh.
+// Starts the adapter in several configurations without JPA, and prints the results for run.sh.
 package com.example.shop;
 
 import com.example.shop.JobqWorker.Handler;

@@ -1,4 +1,4 @@
-// The application of run.sh, which appends the example of doc/frameworks/spring-boot.md to this file.
+// The test application. run.sh appends the example from doc/frameworks/spring-boot.md to this file.
 package com.example.shop;
 
 import com.example.shop.JobqWorker.Handler;
@@ -49,7 +49,7 @@ public class Shop {
 		});
 	}
 
-	/** Has no transaction, but open-in-view holds a connection for the lazy collection. */
+	/** Runs outside a transaction, while open-in-view holds a connection for lazy loading. */
 	@PostMapping("/enqueue")
 	void enqueue(@RequestParam String name, @RequestParam long account, @RequestParam int jobs) {
 		accounts.save(new Account(account));
@@ -58,7 +58,7 @@ public class Shop {
 			jobq.enqueue("bookings", name, new Booking(account, booked + i), "account-" + account);
 	}
 
-	/** Writes the booking, and waits as long as the file hold-AMOUNT exists. */
+	/** Writes the booking, then blocks while the file hold-AMOUNT exists. */
 	private void bookAndHold(Job job) throws Exception {
 		book.run(job);
 		accounts.flush();
@@ -68,7 +68,7 @@ public class Shop {
 		while (Files.exists(hold)) Thread.sleep(20);
 	}
 
-	/** Makes the booking, and then has the trouble in its first attempt. */
+	/** Returns a handler that writes the booking, then injects a fault on the first attempt. */
 	private Handler once(Handler trouble) {
 		return job -> {
 			book.run(job);
@@ -118,7 +118,7 @@ public class Shop {
 		return once(job -> db.sql("INSERT INTO checked_at_commit VALUES (1), (1)").update());
 	}
 
-	/** Another session ends the lease, too late for a heartbeat to notice it. */
+	/** Fails the job from another session, too late for a heartbeat to notice the lost lease. */
 	@Bean Handler late() {
 		return once(job -> CompletableFuture.runAsync(() -> transaction.executeWithoutResult(
 			status -> db.sql("SELECT jobq.fail(?, ?, 'taken away')").params(job.id(), job.token())

@@ -1,8 +1,10 @@
 #!/bin/bash
-# Runs the code of doc/frameworks/spring-boot.md in a Spring Boot application with JPA, with a role that is no
-# superuser. The last line is "N passed, N failed".
+# Tests the code in doc/frameworks/spring-boot.md in a Spring Boot application that uses JPA and a
+# non-superuser role. The last line of output is "N passed, N failed".
 #
-#	bash test/docs/recipes/spring/run.sh [PAGE]   PAGE is a changed copy, to see that a fault is found
+#	bash test/docs/recipes/spring/run.sh [PAGE]
+#
+# To check that the tests catch a bug, pass a modified copy of the page as PAGE.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
@@ -42,20 +44,20 @@ becomes()
 		! jobq_sql "SELECT name, state, attempt, left(last_error, 80) FROM jobq.jobs LIMIT 20"
 }
 
-# logged COUNT TEXT: the running application has printed the line at least so often.
+# logged COUNT TEXT: succeeds if the application has printed this line at least COUNT times.
 logged()
 {
 	[ "$(grep -acxF "$2" "$app/log")" -ge "$1" ]
 }
 
-# booked ACCOUNT COUNT: the account has the amounts from 1 to COUNT, once and in order.
+# booked ACCOUNT COUNT: succeeds if the account's amounts are exactly 1 to COUNT, in order.
 booked()
 {
 	is_true "SELECT ARRAY(SELECT amounts FROM account_amounts WHERE account_id = $1 ORDER BY place)
 		= ARRAY(SELECT generate_series(1, $2))"
 }
 
-# ends JOB CONDITION ACCOUNT COUNT: the job meets the condition, and its account has these bookings.
+# ends JOB CONDITION ACCOUNT COUNT: waits for the job to meet CONDITION, then checks the bookings.
 ends()
 {
 	becomes "SELECT $2 FROM jobq.job($1)" && booked "$3" "$4"
@@ -66,15 +68,15 @@ post()
 	curl -fsS --noproxy '*' -m 60 -X POST "http://127.0.0.1:$(<"$app/port")/$1"
 }
 
-# enqueue NAME ACCOUNT [ARGUMENTS]: makes the account, and prints the id of a job without a group.
+# enqueue NAME ACCOUNT [ARGUMENTS]: creates the account and an ungrouped job, and prints the job ID.
 enqueue()
 {
 	jobq_sql "INSERT INTO account VALUES ($2); SELECT jobq.enqueue('bookings',
 		'{\"account\": $2, \"amount\": 1}', name => '$1' ${3:+, $3})"
 }
 
-# Five handlers fill the application's pool, and the sixth thread takes a job whose lease expires.
-# Without auto-commit, a call that the adapter makes outside of a transaction is lost.
+# Five handlers exhaust the connection pool, leaving a sixth thread to claim any job whose lease
+# expires. Auto-commit is off, so any call that the adapter makes outside a transaction is lost.
 start_application()
 {
 	rm -f "$app/port"
@@ -108,7 +110,7 @@ block "$page" 4 >"$app/JobqWorker.java"
 javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -parameters -proc:none \
 	-cp "$jars/*" -d "$app/classes" "$app"/*.java "$here/Setups.java" || exit 1
 
-# JDBC needs TCP, where only the application's role gets in.
+# JDBC requires TCP. Allow TCP connections only for the application's role.
 jobq_start fsync=off
 password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
 port=$("$PYTHON" -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])')
@@ -167,7 +169,7 @@ check "the handler's lock on its job does not block the heartbeat" becomes "SELE
 rm "$app/hold-1"
 check 'that job completes' ends "$job" "state = 'completed' AND attempt = 1" 33 1
 
-# Each of five groups has 40 jobs, and stops with uncommitted writes at three of them.
+# Run five groups of 40 jobs. In each group, jobs 10, 20 and 30 block with uncommitted writes.
 touch "$app"/hold-{10,20,30}
 for account in 1 2 3 4 5; do
 	post "enqueue?name=step&account=$account&jobs=40"
