@@ -87,9 +87,9 @@ def is_runnable(block):
     elif "file" in options:
         source = Path(options["file"]).read_text()
         same = "\n".join(tidy(block.code)) in "\n".join(tidy(source))
-        report(same, block, f"this differs from {options['file']}")
+        report(same, block, f"the block does not match {options['file']}")
     elif "suite" in options:
-        report(options["suite"] in SUITES, block, "there is no such suite")
+        report(options["suite"] in SUITES, block, "the suite is not listed in test/suites.txt")
     elif "untested" in options:
         pass
     elif block.page == Path("README.md") and block.language == "sh":
@@ -202,10 +202,10 @@ class Run:
             failure = r"^(?:ERROR|FATAL): +(\w{5}):|^invalid command|^error: |for \\gset$"
             expected = {block.options["error"]} if "error" in block.options else set()
             if set(re.findall(failure, error, re.M)) != expected:
-                report(False, block, error or "the block did not fail")
+                report(False, block, error or "the block succeeded, but was expected to fail")
             else:
                 same = block.output is None or tidy(output) == tidy(block.output)
-                report(same, block, f"it prints:\n{output}")
+                report(same, block, f"unexpected output:\n{output}")
 
 
 def compile_programs(language, runs):

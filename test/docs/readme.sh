@@ -61,16 +61,18 @@ installs()
 	env -C .. bash -e jobq/typed </dev/null
 }
 
-check 'the quick start' quick_start
+check 'the README quick start produces the expected output' quick_start
 eval "$(tools/jobq-dev env --dir "$server")" || exit 1
-check 'the Python program' program python .venv/bin/python welcome.py
+check 'the Python program in the README adds a user and runs its job' \
+	program python .venv/bin/python welcome.py
 
 bash clients/conformance/install.sh node "$PWD/app/node_modules/jobq" || exit 1
 ln -s jobq/node_modules/postgres app/node_modules/
-check 'the Node.js program' program js node app/welcome.mjs
+check 'the Node.js program in the README adds a user and runs its job' \
+	program js node app/welcome.mjs
 
 for page in doc/get-started/{quick-start,tutorial}.md; do
-	check "the installation steps in $page" installs "$page"
+	check "the installation steps in $page work" installs "$page"
 done
 
 echo "$passed passed, $failed failed"

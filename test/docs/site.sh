@@ -21,11 +21,11 @@ llms_links_work()
 	pages=$(grep -oP '(?<=\]\()[^)#]+' "$site/llms.txt") && env -C "$site" xargs ls <<<"$pages"
 }
 
-check 'the site is built' bash scripts/docs/site.sh "$site"
+check 'the site builds' bash scripts/docs/site.sh "$site"
 [ "$failed" = 0 ] || exit 1
-check 'it names no other host' names_no_other_host
-check 'llms.txt links to the pages' llms_links_work
-check 'its home page, search, tabs and diagrams work' \
+check 'the site does not reference external hosts' names_no_other_host
+check 'every link in llms.txt resolves' llms_links_work
+check 'the home page, search, tabs and diagrams work in a browser' \
 	env PYTHONPATH=tools/web/test /usr/bin/python3 -B test/docs/browse.py "$site"
 
 echo "$passed passed, $failed failed"

@@ -1,7 +1,7 @@
 -- Prints a step for each public function that steps.txt does not call (see all_steps() in run.sh).
 -- The drivers reject generated steps for procedures, or with types not listed here, so those need a
 -- handwritten step in steps.txt.
-SELECT format(E'\ncall %1$s, found\n\tsql SELECT 1 FROM jobq.%1$I(%s) WHERE false\n%s\tnone', p.proname,
+SELECT format(E'\ncall %1$s resolves\n\tsql SELECT 1 FROM jobq.%1$I(%s) WHERE false\n%s\tnone', p.proname,
 	string_agg('$' || a.n, ', ' ORDER BY a.n),
 	string_agg(E'\targ ' || coalesce(v.value, a.type::text) || E'\n', '' ORDER BY a.n))
 FROM pg_proc p

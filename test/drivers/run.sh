@@ -103,7 +103,7 @@ run_steps()
 	cat "$log"
 	wanted=$(sed -nE 's/^(call|do( direct)?) //p' "$out/steps.txt")
 	[ "$(sed -nE 's/^(not )?ok [0-9]+ - //; T; s/ # SKIP.*//; p' "$log")" = "$wanted" ] || rc=1
-	[ "$rc" = 0 ] || result 1 "$1, $2: all steps, and exit status 0 (it was $rc)"
+	[ "$rc" = 0 ] || result 1 "$1, $2: all steps run and the program exits with 0 (got $rc)"
 }
 
 # answers TEXT QUERY: succeeds if the query's output is TEXT.
@@ -159,7 +159,7 @@ run_workers()
 	local what="$1, $2, worker" log=$out/$db.log pids=() pid rc before=$failed
 	local mails="FROM jobq.jobs WHERE queue = 'mail'"
 	local open="SELECT count(*) $mails AND state NOT IN ('completed', 'dead')"
-	set_up_mails || { result 1 "$what: its queue is set up"; return; }
+	set_up_mails || { result 1 "$what: the test queue can be created"; return; }
 	program "$1" worker
 	: >"$log"
 	# --kill-after must be generous, because its timer also starts when timeout forwards the SIGTERM
@@ -171,17 +171,17 @@ run_workers()
 	eventually answers '1|t' "SELECT ($open), is_called FROM slow" &&
 		sql "SELECT jobq.end_leases(worker) $mails AND state = 'active'" >/dev/null &&
 		eventually answers 0 "$open"
-	result $? "$what: all jobs end"
+	result $? "$what: all jobs finish"
 	answers 21 "SELECT count(*) $mails AND result ->> 'sent' = payload ->> 'to'"
-	result $? "$what: results are kept"
+	result $? "$what: results are stored"
 	answers '2|t' "SELECT attempt, length(last_error) > 3 FROM jobq.dead_letters
 		WHERE payload ? 'address'"
-	result $? "$what: a job that cannot be done is dead after its attempts, with the error"
+	result $? "$what: a failing job becomes dead after its last attempt, with its error stored"
 	answers 2 'SELECT last_value FROM slow'
-	result $? "$what: a job whose lease ended is done by the other one"
+	result $? "$what: the other worker retries a job whose lease was revoked"
 	sql "INSERT INTO gate VALUES ('slow')"
 	eventually grep -q lost "$log"
-	result $? "$what: says that it lost a lease"
+	result $? "$what: a lost lease is logged"
 
 	sql "SELECT jobq.enqueue('mail', '{\"to\": \"late\"}')" >/dev/null
 	eventually answers t 'SELECT is_called FROM late'
@@ -196,11 +196,11 @@ run_workers()
 		[ "$1" != java ] || [ $rc != 143 ] || rc=0
 		[ $rc = 0 ] || { echo "# exit status $rc"; break; }
 	done
-	result $rc "$what: leaves on SIGTERM"
+	result $rc "$what: exits cleanly on SIGTERM"
 	answers '1|0' "SELECT count(*), ($open) FROM mail_sent WHERE address = 'late'"
-	result $? "$what: after the job that it has claimed"
+	result $? "$what: finishes its running job before exiting"
 	answers '22|22' 'SELECT count(*), count(DISTINCT address) FROM mail_sent'
-	result $? "$what: what they write is there once"
+	result $? "$what: each job's write commits exactly once"
 	[ "$failed" = "$before" ] || sed 's/^/# /' "$log"
 }
 
@@ -212,7 +212,7 @@ run_first_job()
 	program python first_job
 	[ "$(client direct timeout --foreground 120 "${cmd[@]}" 2>&1)" = 'send a mail to ada@example.org' ] || rc=1
 	[ "$(sql "SELECT state FROM jobq.jobs WHERE queue = 'mail'")" = completed ] || rc=1
-	result $rc 'python, the first job'
+	result $rc 'python: the first_job example completes its job'
 	sql "SELECT jobq.drop_queue('mail')" >/dev/null
 }
 
@@ -221,14 +221,14 @@ run_driver()
 {
 	local db=client_$1_$2
 	if ! { jobq_sql "CREATE DATABASE $db" && sql 'CREATE EXTENSION jobq'; }; then
-		result 1 "$1, $2: its database"
+		result 1 "$1, $2: the test database can be created"
 		return
 	fi
 	[ "$2" = direct ] || fill_pool
 	[ "$1 $2" != 'python direct' ] || run_first_job
 	run_steps "$1" "$2"
 	run_workers "$1" "$2"
-	check "$1, $2: verify()" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
+	check "$1, $2: verify() finds no problems" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
 }
 
 # Prints steps.txt, plus a generated step for each public function that it doesn't call. Generated
@@ -273,7 +273,7 @@ db=postgres
 eventually pooler_answers || { cat "$out/pooler.log"; jobq_die 'PgBouncer did not start'; }
 
 sql 'CREATE EXTENSION jobq'
-(all_steps) >"$out/steps.txt" || jobq_die 'the steps could not be made'
+(all_steps) >"$out/steps.txt" || jobq_die 'could not generate the steps'
 
 # The tests spend most of their time waiting, so run them in parallel.
 for lang in "${langs[@]}"; do
@@ -282,7 +282,7 @@ for lang in "${langs[@]}"; do
 			run_driver "$lang" $mode >"$out/$lang-$mode.out" 2>&1 &
 		done
 	else
-		result 1 "$lang: installed and built"
+		result 1 "$lang: the driver installs and the test programs build"
 	fi
 done
 wait

@@ -47,7 +47,7 @@ def watch(worlds, sessions, log):
         except psycopg2.Error:
             pass  # the server is restarting
         if time.monotonic() > end:
-            worlds[0].found("hang", "a session does not end")
+            worlds[0].found("hang", "a session is still running long after the round finished")
             break
 
 
@@ -83,7 +83,7 @@ def play(seconds, seed, setup, findings, log):
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--log", required=True, help="the server's log")
+    parser.add_argument("--log", required=True, help="path to the server log")
     parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--soak", dest="seconds", action="store_const", const=600)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**9))
@@ -109,9 +109,9 @@ def main():
             script = None
         print("\n%s: %.1000s" % (finding.kind, finding.what))
         print(
-            "after test/fuzz/setup.sql, this shows it:"
+            "to reproduce, run test/fuzz/setup.sql and then:"
             if script
-            else 'not repeated; the last statements, "..." without an answer:'
+            else 'not reproduced; the last statements were ("..." means no response):'
         )
         for s in (script or finding.history[-12:])[:40]:
             print("  %s:%s %.600s;" % (s.session, "" if s.done else " ...", s.sql), flush=True)

@@ -13,7 +13,8 @@
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../scripts/lib/server.sh"
-"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null ||
+	jobq_die "python3-psycopg2 is not installed; run scripts/install-deps.sh test"
 
 jobq_start fsync=off jit=off restart_after_crash=on max_prepared_transactions=20 max_connections=60 deadlock_timeout=200ms \
 	autovacuum_naptime=5s 'log_line_prefix=%m [%p] %e %b %q%a '

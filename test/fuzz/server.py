@@ -71,7 +71,7 @@ def drop_database(db):
     alive = query("postgres", "SELECT pid FROM pg_stat_activity") if stay else []
     stay = [process for process in stay if process[:1] in alive]
     if stay:
-        raise AssertionError("not ended by SIGTERM: %s" % stay)
+        raise AssertionError("processes still running after SIGTERM: %s" % stay)
     query("postgres", "DROP DATABASE %s WITH (FORCE)" % db)
 
 

@@ -214,7 +214,8 @@ def judge(role, rows, said, fault, strict=True):
             columns = {name for row in rows for name, value in row.items() if mark in str(value)}
             yield (
                 "privileges",
-                "%s reads %s in %s" % (role, mark, ", ".join(sorted(columns)) or "a message"),
+                "role %s can read %s in %s"
+                % (role, mark, ", ".join(sorted(columns)) or "a message"),
             )
     for leak in re.findall("WARNING: .*", said.replace("\\n", "\n")):
         if LEAK.search(leak):

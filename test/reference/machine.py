@@ -166,14 +166,14 @@ def shrink(server, options, found):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--calls", type=int, default=CALLS, help="begin new seeds until so many calls are made")
+    add("--calls", type=int, default=CALLS, help="keep trying seeds until this many calls have run")
     add("--seed", default="1", help="the first seed, or random")
-    add("--faults", action="store_true", help="with a second transaction, crashes and restores")
-    add("--always", nargs="*", default=[], choices=calls.FEATURES, help="features of each walk")
-    add("--without", nargs="*", default=[], choices=calls.FEATURES, help="features of no walk")
-    add("--differences", type=int, default=1, help="stop after so many differences")
-    add("--shrink", type=float, default=60, help="seconds to look for a shorter script")
-    add("--patience", type=float, default=20, help="seconds for which the scheduler may lag")
+    add("--faults", action="store_true", help="add concurrent transactions, crashes and restores")
+    add("--always", nargs="*", default=[], choices=calls.FEATURES, help="features to force on")
+    add("--without", nargs="*", default=[], choices=calls.FEATURES, help="features to turn off")
+    add("--differences", type=int, default=1, help="stop after this many mismatches")
+    add("--shrink", type=float, default=60, help="seconds to spend minimizing a failing script")
+    add("--patience", type=float, default=20, help="maximum scheduler lag in seconds")
     options = parser.parse_args()
     server, kinds, passed, failed = Server(), set(), 0, 0
     seed = random.randrange(10**9) if options.seed == "random" else int(options.seed)
@@ -187,19 +187,21 @@ def main():
         if found and found.kind not in kinds:
             kinds.add(found.kind)
             totals = Walk.totals.copy()
-            print(f"difference after {totals['calls']} calls: {found.kind}", flush=True)
+            print(f"mismatch after {totals['calls']} calls: {found.kind}", flush=True)
             print("\\set ON_ERROR_ROLLBACK on", *shrink(server, options, found).script, sep="\n")
             Walk.totals = totals
         if found:
             print(f"not ok - seed {seed}: {found.kind}", flush=True)
         seed, passed, failed = seed + 1, passed + (not found), failed + bool(found)
     print(", ".join(f"{n} {what}" for what, n in Walk.totals.items() if isinstance(what, str)))
-    print("cells of the table of states that no walk reached:", reach.unreached_cells(Walk.totals))
+    print("state table cells not covered by any walk:", reach.unreached_cells(Walk.totals))
     if Walk.totals["calls"] >= CALLS and not options.without:
         server.reset()
         unused = reach.unused(server, Walk.used)
         print(
-            f"not ok - no walk uses {unused}" if unused else "ok - each argument is accounted for"
+            f"not ok - no walk uses {unused}"
+            if unused
+            else "ok - every argument is covered or exempt"
         )
         passed, failed = passed + (not unused), failed + bool(unused)
     print(f"{passed} passed, {failed} failed")

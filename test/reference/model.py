@@ -526,7 +526,7 @@ class Model:
         for group in {job.group for job in jobs}:
             new = {job.id: job.place for job in jobs if job.group == group}
             called = [i for i in self.arrivals if i in new]
-            require(called == sorted(called, key=new.get), 12, f"{called} must be in this order")
+            require(called == sorted(called, key=new.get), 12, f"expected group order {called}")
 
     def adopt(self):
         """Releases all leases and invalidates their tokens, as after a restore (rule 2)."""
@@ -785,8 +785,8 @@ class Model:
     def dequeue(self, rows, queue, worker, max_jobs=1, lease=None, group_batch=1):
         """Checks the rows that the server has returned, and starts their jobs."""
         startable = self.startable(queue, worker)
-        require(rows or not startable, 24, f"none of {[job.id for job in startable]} has started")
-        require(len(rows) <= max_jobs, 14, "too many jobs have started")
+        require(rows or not startable, 24, f"dequeue missed {[job.id for job in startable]}")
+        require(len(rows) <= max_jobs, 14, "dequeue returned more than max_jobs jobs")
         started = {row["job_id"] for row in rows}
         passed = [job for job in startable if job.id not in started and not job.group]
         # Exempt suspects, because this call may have used up the worker's suspect quota.
@@ -798,17 +798,21 @@ class Model:
                 urgency = job.content.priority - other.content.priority
                 older = other.first_turn and job.first_turn and other.created < job.created
                 overtakes = urgency > 0 or (urgency == 0 and older)
-                require(job.group or not overtakes, 10, f"{job.id} has overtaken {other.id}")
+                require(job.group or not overtakes, 10, f"{job.id} started ahead of {other.id}")
             self.start(job, row, worker, lease, group_batch)
 
     def start(self, job, row, worker, length, group_batch):
         lease = self.leases.get(row["token"])
         rule, why = self.obstacle(job, worker, lease) or (None, None)
-        require(not why, rule, f"{job.id} has started in spite of its {why}")
-        require(row["payload"] == job.content.payload, 10, f"{job.id} has another payload")
+        require(not why, rule, f"{job.id} started despite being blocked by: {why}")
+        require(row["payload"] == job.content.payload, 10, f"{job.id} has the wrong payload")
         require((row["steps"] or {}) == job.steps, 20, f"{job.id} must have the steps {job.steps}")
         left = max(self.setting(job, "max_attempts") - job.used_attempts - 1, 0)
-        require(row["max_attempts"] - row["attempt"] == left, 5, f"{job.id} has {left} retries")
+        require(
+            row["max_attempts"] - row["attempt"] == left,
+            5,
+            f"{job.id} should have {left} retries left",
+        )
         deadline = self.now + (self.setting(job, "timeout") or inf)
         if not lease:
             length = length or (job.group and job.content.group_lease) or self.setting(job, "lease")
@@ -819,9 +823,9 @@ class Model:
             self.leases[lease.token] = lease
         elif job.group:
             require(max(lease.suspicion, job.crashes) < 2, 17, "a suspect shares a lease")
-            require(len(lease.jobs) < group_batch, 13, "the lease has too many jobs")
-        require(lease.group == job.group, 13, "a lease has the jobs of two groups")
-        require(lease.deadline == deadline, 15, "the jobs of a lease have different timeouts")
+            require(len(lease.jobs) < group_batch, 13, "the lease exceeds group_batch")
+        require(lease.group == job.group, 13, "a lease contains jobs from two groups")
+        require(lease.deadline == deadline, 15, "jobs in one lease have different timeouts")
         lease.jobs.append(job.id)
         job.phase, job.late_token, job.told_to_stop, job.first_turn = "active", None, False, False
         self.starts.append(job.id)

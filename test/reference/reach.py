@@ -6,29 +6,29 @@ from fnmatch import fnmatch
 # reason. "f" means a whole function, "f(a)" means one argument, and * is a wildcard. Non-volatile
 # functions are read-only, so they don't need to be listed.
 LEFT_OUT = {
-    "It only reads, or waits. views.py has those that report a state.": """
+    "Only reads or waits. views.py checks the functions that report state.": """
         metric* clock events explain_queue problems wait* *(wait)""",
-    "The machine calls it between its steps.": "adopt drop_queue test_clock test_reset",
-    "It changes no job.": """
+    "Called by the harness between steps.": "adopt drop_queue test_clock test_reset",
+    "Does not modify any job.": """
         fence once once_done grant_queue revoke_queue rename_queue report_worker set_shard
         pause_queue(reason) log(seq) create_queue(on_conflict) *(notify) *(alert_dead*)""",
-    "A background process makes the same calls, at moments that a walk cannot choose.": """
+    "Runs in a background process, whose timing a walk cannot control.": """
         *_handler *_handlers *_outbox drain_worker undrain_worker""",
-    "Its transaction cannot commit.": "test_settle",
-    "It is about the times of a schedule, which test/fuzz/cron checks.": """
+    "Prevents its transaction from committing.": "test_settle",
+    "Affects only when a schedule fires, which test/fuzz/cron covers.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",
-    "It chooses among the jobs that may start, which the rules leave open.": """
+    "Chooses among eligible jobs, which the specification leaves open.": """
         *(aging) *(isolate_above) *(groups) *(weight)""",
-    "The walks have only a fixed rate with a burst of 1. sql/costs.sql and others have the rest.": """
+    "Walks use only a fixed rate with a burst of 1. See sql/costs.sql and related tests.": """
         set_cost *(rate_burst) *(limit_name) alter_group(rate_*)""",
-    "It is about what a job carries or leaves behind, and not about its state.": """
+    "Affects a job's stored data, but not its state.": """
         *(headers) *(keep_payload) *(max_payload_bytes)""",
-    "It is another way to give a value that the walks give in one way.": """
+    "An alternative way to pass a value that the walks already cover.": """
         *_many(results) *_many(errors) *_many(retry_ins) *_many(retries) *_queue(group_lease)
         alter_group(lease)
         alter_group(reset) suspend(run_at) schedule(job_name)""",
-    "It adds some seconds to a delay, by chance. sql/problems.sql checks them.": "*(no_handler)",
-    "It only divides the work into several calls.": "purge_queue(max_jobs) redrive(max_jobs)",
+    "Adds a few random seconds to a delay. Covered by sql/problems.sql.": "*(no_handler)",
+    "Only splits the work across several calls.": "purge_queue(max_jobs) redrive(max_jobs)",
 }
 
 ARGUMENTS = """

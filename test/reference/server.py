@@ -177,12 +177,12 @@ class Server:
             "SELECT job_id FROM jobq_internal.unresolved"
             " WHERE xmin::text = current_setting('reference.xid', true)"
         )
-        require(not left, 2, f"the commit has left {self.named(left)} to the scheduler")
+        require(not left, 2, f"the commit deferred {self.named(left)} to the scheduler")
 
     def check_idle(self):
         second_is_open = bool(self.second.cursor.connection.info.transaction_status)
         idle = self.query(SCHEDULER_IS_IDLE, self.clock_changed, second_is_open)[0][0]
-        require(idle, 24, "the scheduler does not finish its work")
+        require(idle, 24, "the scheduler did not become idle")
 
     def write(self, line):
         self.script.append(line if self.session is self.first else f"/* session 2 */ {line}")
@@ -192,7 +192,7 @@ class Server:
         return self.session.execute(NAME.sub(lambda m: str(self.values[m[0]]), statement))
 
     def bind(self, name, value):
-        require(value not in self.names, 1, f"{name} is not new, but {self.names.get(value)}")
+        require(value not in self.names, 1, f"{name} reuses the value of {self.names.get(value)}")
         self.values[name], self.names[value] = value, name
 
     def named(self, value):
@@ -247,7 +247,7 @@ class Server:
     def deliveries(self, rows, source):
         tokens = [row[1] for row in rows]
         old = [value for name, value in self.values.items() if name.startswith(":t")]
-        require(all(token > max(old, default=0) for token in tokens), 3, "tokens do not grow")
+        require(all(token > max(old, default=0) for token in tokens), 3, "tokens did not increase")
         names = [f":t{len(old) + 1 + sorted(set(tokens)).index(token)}" for token in tokens]
         self.keep([f"(array_agg(token))[{n + 1}]" for n in range(len(rows))], names, tokens, source)
         self.script.append(
@@ -263,7 +263,7 @@ class Server:
     def crash(self):
         """Crashes and restarts the server. Flushes WAL first, as test/t covers lost commits."""
         self.first.execute("SELECT pg_logical_emit_message(true, '', '')")
-        self.write("-- The server crashes and starts again.")
+        self.write("-- The server crashes and restarts.")
         data = os.environ["PGDATA"]
         command = [
             "pg_ctl",
@@ -285,6 +285,6 @@ class Server:
         if restored.returncode != 0:
             self.create_database()  # for the next walk
             self.session.execute("CREATE EXTENSION jobq")
-        require(restored.returncode == 0, 2, f"the restore fails: {restored.stderr.decode()}")
+        require(restored.returncode == 0, 2, f"the restore failed: {restored.stderr.decode()}")
         self.move_clock(0)
         self.run("SELECT jobq.adopt()")

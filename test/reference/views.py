@@ -48,7 +48,7 @@ def read_jobs(server, job_ids=None):
 
 def same(what, shown, expected, rule=22):
     if shown != expected:
-        raise Difference(f"rule {rule}: {what} is {shown}, but must be {expected}")
+        raise Difference(f"rule {rule}: {what} is {shown}, expected {expected}")
 
 
 def check_job(model, job, row, source):
@@ -66,14 +66,14 @@ def check_job(model, job, row, source):
         (job.queue, content.payload, content.name, content.priority, content.group_key),
         rule=1,
     )
-    same(f"in {source}, outdated of {job.id}", row.outdated, job.outdated, rule=8)
+    same(f"in {source}, the outdated flag of {job.id}", row.outdated, job.outdated, rule=8)
     same(f"in {source}, the result of {job.id}", row.result, job.result, rule=1)
     same(f"in {source}, the progress of {job.id}", row.progress, job.progress, rule=5)
     if state in WAITING:
-        same(f"in {source}, crashes of {job.id}", row.crashes, job.crashes, rule=17)
+        same(f"in {source}, the crash count of {job.id}", row.crashes, job.crashes, rule=17)
     if state in ("delayed", "suspended") and job.not_before < inf:
         shown, expected = 5 * round((row.due_in or 0) / 5), round(job.not_before - model.now)
-        same(f"in {source}, the wait of {job.id} in minutes", shown, expected, rule=6)
+        same(f"in {source}, the delay of {job.id} in minutes", shown, expected, rule=6)
 
 
 def check_jobs(server, model, rows, job_ids, source="job()"):
@@ -93,7 +93,7 @@ def check_counts(server, model, source, query):
     counts = Counter((job.queue, model.state(job)) for job in model.jobs.values())
     for queue, *shown in server.query(query):
         for state, count in zip(COUNTED, shown):
-            same(f"in {source}, {state} of {queue}", count, counts[queue, state])
+            same(f"in {source}, the {state} count of {queue}", count, counts[queue, state])
 
 
 def check_everything(server, model):
@@ -124,7 +124,7 @@ def check_functions(server, model):
         jobq.list_jobs(q, s, max_jobs => 1000) WHERE state = s OR s = 'finished'"""
     listed = server.query(query, [*COUNTED, "finished"], list(model.queues))
     rows = {server.named(row[0]): Row(*row) for row in listed}
-    same("the number of rows of list_jobs()", len(listed), len(rows))
+    same("the row count from list_jobs()", len(listed), len(rows))
     for job in jobs:
         check_job(model, job, rows.get(job.id), "list_jobs()")
     for job in {model.state(job): job for job in jobs}.values():
@@ -174,7 +174,7 @@ def check_dependencies(server, model):
             expected.add((job.id, job.id, "open", True, None))
     query = "SELECT job_id, on_job, state, waits, result FROM jobq.dependencies"
     shown = server.named(server.query(query))
-    same("the view dependencies", Counter(shown), Counter(expected), rule=20)
+    same("the content of jobq.dependencies", Counter(shown), Counter(expected), rule=20)
 
 
 def check_reasons(server, model):
@@ -184,7 +184,7 @@ def check_reasons(server, model):
         kinds = {kind for (kind,) in rows}
         # A job can be blocked for several reasons, so accept any of them.
         named = kinds & set().union(*REASONS.values())
-        require(named, 23, f"explain_job() of {job.id} has {kinds}, and not the {why}")
+        require(named, 23, f"explain_job({job.id}) returned {kinds}, expected a {why} reason")
 
 
 def read_problems(server):
@@ -217,12 +217,12 @@ def check_problems(server, model):
     about_deaths = "dead_jobs", "dead_schedule", "group_blocked"
     reported = {queue for kind, queue, _ in shown if kind in about_deaths}
     unseen = {job.queue for job in model.having("dead") if not job.outdated} - reported
-    same("the set of queues whose dead letters are not reported", unseen, set(), rule=23)
+    same("the set of queues with unreported dead jobs", unseen, set(), rule=23)
     for kind, _, _, fix, function, arguments in problems:
         # The model doesn't track heartbeats or run times, so it can't tell if a lease is healthy.
         if function and (function != "end_leases" or not arguments["worker"]):
             comment = needs_decision(model, function, arguments)
-            same(f"whether {fix} is a comment", fix.startswith("-- "), comment, 23)
+            same(f"whether {fix} is commented out", fix.startswith("-- "), comment, 23)
         if function == "redrive":
             outdated = [i for i in arguments.get("job_ids", ()) if model.jobs[i].outdated]
-            require(not outdated, 23, f"the fix of {kind} redrives the outdated jobs {outdated}")
+            require(not outdated, 23, f"the fix for {kind} redrives the outdated jobs {outdated}")

@@ -11,7 +11,7 @@ from variants import ModelWithVariants
 # Each call advances the model's clock by this much, to order events within the same minute.
 MOMENT = 1e-6
 
-END_OF_WALK = "-- From here on, all jobs are brought to an end."
+END_OF_WALK = "-- The remaining statements drain the queues."
 
 # Suffixes of the functions that the second transaction avoids, because they can affect any job.
 FOR_ALL_JOBS = "dequeue", "_queue", "_group", "cool_down", "schedule", "end_leases"
@@ -37,9 +37,9 @@ class Walk:
         if COLUMNS.get(function) == DELIVERY:
             rows = server.call(function, arguments, model.now)
             for row in rows:
-                require(row["job_id"] in model.jobs, 1, "an unknown job has started")
+                require(row["job_id"] in model.jobs, 1, "dequeue returned an unknown job")
                 locked = self.second and row["job_id"] in self.second.written
-                require(not locked, 2, "a job has started that another transaction has changed")
+                require(not locked, 2, "dequeue returned a job modified by an open transaction")
             self.deliveries += [(row["job_id"], row["token"]) for row in rows]
             return model.call(function, arguments | {"rows": rows})
         expected = model.call(function, arguments)
@@ -48,7 +48,7 @@ class Walk:
             fits = expected.args[0] not in ("JQ001", "JQ002") or answer.args == expected.args
         else:
             fits = answer == expected
-        require(fits, rule_of(function), f"{function} answers {answer!r}, and not {expected!r}")
+        require(fits, rule_of(function), f"{function} returned {answer!r}, expected {expected!r}")
         return expected
 
     def count(self, function, arguments):
@@ -264,7 +264,7 @@ class Walk:
         self.server.write(END_OF_WALK)
         idle = 0
         while waiting := self.model.having(*WAITING, "active"):
-            require(idle < 4, 24, f"{[job.id for job in waiting]} are left waiting")
+            require(idle < 4, 24, f"{[job.id for job in waiting]} are stranded")
             if self.work() or self.send_signals() or self.apply_fix():
                 idle = 0
             else:
@@ -273,9 +273,9 @@ class Walk:
         if overdue := {job.id for job in self.model.overdue_dead_jobs()}:
             self.pass_time(65)
             left = overdue & {job.id for job in self.model.overdue_dead_jobs()}
-            require(not left, 1, f"{left} are kept for longer than keep_dead")
+            require(not left, 1, f"{left} were retained for longer than keep_dead")
         findings = self.server.query("SELECT * FROM jobq.verify()")
-        require(not findings, 22, f"verify() finds {findings}")
+        require(not findings, 22, f"verify() reported {findings}")
 
     def work(self):
         for queue in self.model.queues:
@@ -301,13 +301,15 @@ class Walk:
                 self.count(function, arguments)
                 self.model.now += MOMENT
                 answer = self.model.call(function, arguments)
-                require(not isinstance(answer, Refused), 23, f"the fix of {kind} fails")
+                require(
+                    not isinstance(answer, Refused), 23, f"the model rejects the fix for {kind}"
+                )
                 self.server.session.execute("BEGIN")
                 self.server.run_fix(fix.removeprefix("-- "), function, answer)
                 self.server.commit()
                 self.settle()
                 remains = problem in views.read_problems(self.server)
-                require(not remains, 23, f"the fix of {kind} does not remove it")
+                require(not remains, 23, f"the fix for {kind} did not resolve the problem")
                 return True
         return False
 

@@ -223,37 +223,41 @@ types()
 	dev stop && rm -r "$dir" && timeout 600 bash -e -o pipefail "$JOBQ_TMP/typed" "${where[@]}" </dev/null
 }
 
-check 'a first start can be interrupted' interrupted_first_start
-check 'of two starts at once, one succeeds' two_starts_at_once
-check 'the URL works, and can create databases' url_works
-check 'other users cannot get in' keeps_others_out
-check 'stop and start keep the URL and the jobs' eval 'dev stop && comes_back'
-check 'a taken port' taken_port
-check 'a failed env leads to no server' failed_env
-check 'env twice, in sh' env_twice
-check 'the file of the password cannot run a command' password_is_no_command
-check 'a killed server' killed_server
-check 'a stale pid file' stale_pid_file
-check 'data of other SQL' other_data src/sql/tables.sql '1a -- changed' 'different SQL objects'
-check 'data of another jobq' other_data jobq.control "s/^default_version = '/&9/" 'this checkout is 9'
-check 'data of another PostgreSQL' other_data "$dir/data/PG_VERSION" 's/.*/14/' 'by PostgreSQL 14'
-check 'a directory with other files' other_files
-check 'run passes input and status' run_passes_input_and_status
-check 'two runs at once' runs_at_once
-check 'run passes SIGTERM' run_with_signal TERM 9
-check 'run passes SIGINT' run_with_signal INT 9
-check 'run leaves nothing after SIGKILL' run_with_signal KILL 137
+check 'an interrupted first start leaves the directory marked as unfinished' interrupted_first_start
+check 'exactly one of two concurrent starts succeeds' two_starts_at_once
+check 'the printed URL connects as a role that can create databases' url_works
+check 'other users cannot connect or read the password' keeps_others_out
+check 'a restart preserves the URL and the jobs' eval 'dev stop && comes_back'
+check 'start reports a port that is already in use' taken_port
+check 'a failed env command invalidates the connection variables' failed_env
+check 'evaluating env twice in sh does not duplicate PATH entries' env_twice
+check 'the password file cannot inject shell commands' password_is_no_command
+check 'start recovers after the server is killed' killed_server
+check 'a stale PID file does not block start or get an unrelated process killed' stale_pid_file
+check 'start rejects data created with different SQL objects' \
+	other_data src/sql/tables.sql '1a -- changed' 'different SQL objects'
+check 'start rejects data from another jobq version' \
+	other_data jobq.control "s/^default_version = '/&9/" 'this checkout is 9'
+check 'start rejects data from another PostgreSQL version' \
+	other_data "$dir/data/PG_VERSION" 's/.*/14/' 'by PostgreSQL 14'
+check 'start rejects a directory that contains unrelated files' other_files
+check 'run forwards standard input and the exit status' run_passes_input_and_status
+check 'concurrent runs get separate servers' runs_at_once
+check 'run forwards SIGTERM to the command' run_with_signal TERM 9
+check 'run forwards SIGINT to the command' run_with_signal INT 9
+check 'run leaves no files or processes behind after SIGKILL' run_with_signal KILL 137
 if [ "$(id -u)" = 0 ]; then
-	check "a directory that the server cannot reach" refuses 'cannot access' dev start --dir "$PWD/server"
-	check 'a link of another user' foreign_link
+	check "start rejects a directory that the server cannot access" \
+		refuses 'cannot access' dev start --dir "$PWD/server"
+	check 'start rejects a symlink owned by another user' foreign_link
 elif [ -z "${PG_CONFIG:-}" ]; then
-	check 'a missing package' missing_package
+	check 'run explains how to install a missing package' missing_package
 fi
 if [ "$1" = all ]; then
-	check 'a dump takes the data to a new server' takes_data_along
-	check 'a changed checkout is built again' changed_checkout
-	check 'the URL works in the libraries' libraries
-	check 'the examples of the manual' types doc/get-started/local-development.md \
+	check 'jobs can be dumped and restored to a new server' takes_data_along
+	check 'start rebuilds a modified checkout and keeps the jobs' changed_checkout
+	check 'the Python, Node.js and Go drivers accept DATABASE_URL' libraries
+	check 'the local development examples run' types doc/get-started/local-development.md \
 		'Start a development server' 'Run tests against a temporary server'
 fi
 ((failed == 0))

@@ -21,12 +21,12 @@ copy()
 
 copy first "$(id -un)"
 JOBQ_CACHE="$JOBQ_TMP/the cache" bash "$home/jobq/tools/test/dev-cases.sh" all | tee "$JOBQ_TMP/results"
-result "${PIPESTATUS[0]}" "the cases as $(id -un)" >>"$JOBQ_TMP/results"
+result "${PIPESTATUS[0]}" "all cases pass as $(id -un)" >>"$JOBQ_TMP/results"
 if [ "$(id -u)" = 0 ]; then
 	copy second "$JOBQ_OS_USER"
 	as_pg env -u XDG_STATE_HOME -u XDG_CACHE_HOME HOME="$home" PATH=/usr/bin:/bin \
 		bash "$home/jobq/tools/test/dev-cases.sh" defaults | tee -a "$JOBQ_TMP/results"
-	result "${PIPESTATUS[0]}" "the cases as $JOBQ_OS_USER" >>"$JOBQ_TMP/results"
+	result "${PIPESTATUS[0]}" "all cases pass as $JOBQ_OS_USER" >>"$JOBQ_TMP/results"
 fi
 failed=$(grep -c '^not ok' "$JOBQ_TMP/results")
 echo "$(grep -c '^ok' "$JOBQ_TMP/results") passed, $failed failed"

@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . test/docs/recipes/block.sh
 
 if ! { ruby -e 'require "rails"' && [ -e /usr/share/php/Illuminate/autoload.php ]; } 2>/dev/null; then
-	echo "Debian's packages of Rails and Laravel are missing"
+	echo "Debian's Rails and Laravel packages are not installed"
 	exit 77
 fi
 
@@ -41,34 +41,34 @@ check_jobs()
 {
 	local name=$1 worker
 	shift
-	check "$name: a rollback removes its job" becomes \
+	check "$name: a rolled-back enqueue leaves no job" becomes \
 		"SELECT count(*) = 0 FROM jobq.jobs WHERE payload::text ~ 'rolled-back'"
 	jobq_sql "SELECT jobq.create_queue('graveyard');
 		SELECT jobq.alter_queue('default', dead_letter_queue => 'graveyard')" >/dev/null
 	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
 	worker=$!
 	check "$name: arguments arrive unchanged" marked exact exact
-	check "$name: the framework retries an error" marked retry 'retry-1 retry-2'
-	check "$name: a job that it gives up on is a dead letter" becomes "SELECT count(*) = 1
+	check "$name: the framework retries a failed job" marked retry 'retry-1 retry-2'
+	check "$name: a job becomes dead when the framework gives up on it" becomes "SELECT count(*) = 1
 		FROM jobq.jobs WHERE state = 'dead' AND name = 'Mark' AND last_error ~ '^Runtime\w+: no luck'"
 	check "$name: a delayed job waits on the server" becomes "SELECT count(*) = 1 FROM jobq.jobs
 		WHERE state = 'delayed' AND run_at - now() BETWEEN '50 min' AND '61 min'"
-	check "$name: the last job runs" marked hang hang-1
+	check "$name: the long-running job starts" marked hang hang-1
 	{ kill -KILL $worker && wait $worker; } 2>/dev/null
 	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
 	worker=$!
-	check "$name: the job of a killed worker runs again" marked hang 'hang-1 hang-2'
-	check "$name: the report of a death does not run the job" becomes "SELECT count(*) > 0
+	check "$name: a killed worker's job is retried" marked hang 'hang-1 hang-2'
+	check "$name: a job in the dead-letter queue is not run" becomes "SELECT count(*) > 0
 		FROM jobq.jobs j, jobq.explain_job(j.job_id) e
 		WHERE j.queue = 'graveyard' AND e.message ~ 'no handler for jobs named'"
 	jobq_sql "SELECT jobq.redrive('default')" >/dev/null
 	check "$name: a redriven job runs" becomes \
 		"SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'graveyard'"
-	check "$name: all other jobs are completed" becomes \
+	check "$name: the queues drain with exactly one crash recorded" becomes \
 		'SELECT sum(ready + active) = 0 AND sum(crashes_total) = 1 FROM jobq.queues'
 	kill $worker
 	wait $worker
-	result $? "$name: SIGTERM ends the worker"
+	result $? "$name: the worker exits cleanly on SIGTERM"
 	check "$name: jobq.verify() finds nothing" becomes 'SELECT count(*) = 0 FROM jobq.verify()'
 	[ "$failed" = 0 ] || cat "$JOBQ_TMP/$name.log"
 }
@@ -101,7 +101,7 @@ check 'Rails: the worker refuses to start inside the executor' rejects_runner
 check 'Rails: jobs are enqueued' in_rails enqueue_jobs
 jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
 check_jobs Rails env -C "$RECIPE" "${rails_worker[@]}" other graveyard
-check 'Rails: a smaller priority starts first' marked rank 'rank-a rank-b rank-c'
+check 'Rails: lower priority numbers run first' marked rank 'rank-a rank-b rank-c'
 check 'Rails: Current is reset between jobs' marked tenant 'tenant-none tenant-none'
 in_rails Shutdown.perform_later >/dev/null
 check 'Rails: the worker exits after its current job' \

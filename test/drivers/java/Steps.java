@@ -140,7 +140,7 @@ public class Steps {
 		long limit = System.nanoTime() + 60_000_000_000L;
 		while (!(boolean) value(conn, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Extension'"
 				+ " AND query LIKE '%dequeue%' AND state = 'active')")) {
-			if (System.nanoTime() > limit) throw new IllegalStateException("no session waits");
+			if (System.nanoTime() > limit) throw new IllegalStateException("no session blocked in dequeue()");
 			Thread.sleep(20);
 		}
 	}
@@ -268,15 +268,15 @@ public class Steps {
 	}
 
 	private static final Map<String, Written> WRITTEN = Map.of(
-		"own types", Steps::ownTypes,
-		"dequeue waits", Steps::dequeueWaits,
-		"cancel of a running query", Steps::cancelQuery,
-		"write and completion together", Steps::together,
-		"enqueue rolled back", Steps::rolledBack,
-		"what an error holds", Steps::errorParts,
-		"same statement, many sessions", Steps::manySessions,
-		"listen", Steps::listen,
-		"listen to events", Steps::listenEvents);
+		"enqueue accepts native interval and integer types", Steps::ownTypes,
+		"a blocked dequeue receives a new job", Steps::dequeueWaits,
+		"the driver can cancel a blocked dequeue", Steps::cancelQuery,
+		"a write commits or rolls back together with complete", Steps::together,
+		"a rolled-back enqueue leaves no job", Steps::rolledBack,
+		"errors expose the SQLSTATE, message and hint", Steps::errorParts,
+		"a repeated statement works across server sessions", Steps::manySessions,
+		"an enqueue notifies a listening session", Steps::listen,
+		"queue events reach a listening session", Steps::listenEvents);
 
 	private static List<Step> readSteps(Path path) throws IOException {
 		List<Step> list = new ArrayList<>();
@@ -318,7 +318,7 @@ public class Steps {
 		for (Step step : list) {
 			n++;
 			if (step.direct && POOLED) {
-				System.out.println("ok " + n + " - " + step.name + " # SKIP needs a session of its own");
+				System.out.println("ok " + n + " - " + step.name + " # SKIP requires a direct connection");
 				continue;
 			}
 			List<String> seen, wanted = step.state != null ? List.of("error " + step.state) : step.see;

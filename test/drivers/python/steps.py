@@ -94,7 +94,7 @@ def waiting(conn):
         "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Extension' AND query LIKE '%dequeue%' AND state = 'active')",
     ):
         if time.monotonic() > limit:
-            raise TimeoutError("no session waits")
+            raise TimeoutError("no session blocked in dequeue()")
         time.sleep(0.02)
 
 
@@ -243,15 +243,15 @@ def listen_events(a, b):
 
 
 DO = {
-    "own types": own_types,
-    "dequeue waits": dequeue_waits,
-    "cancel of a running query": cancel_query,
-    "write and completion together": together,
-    "enqueue rolled back": rolled_back,
-    "what an error holds": error_parts,
-    "same statement, many sessions": many_sessions,
-    "listen": listen,
-    "listen to events": listen_events,
+    "enqueue accepts native interval and integer types": own_types,
+    "a blocked dequeue receives a new job": dequeue_waits,
+    "the driver can cancel a blocked dequeue": cancel_query,
+    "a write commits or rolls back together with complete": together,
+    "a rolled-back enqueue leaves no job": rolled_back,
+    "errors expose the SQLSTATE, message and hint": error_parts,
+    "a repeated statement works across server sessions": many_sessions,
+    "an enqueue notifies a listening session": listen,
+    "queue events reach a listening session": listen_events,
 }
 
 
@@ -297,7 +297,7 @@ def main(path):
     kept, calls, bad = {}, 0, 0
     for n, step in enumerate(steps, 1):
         if step["direct"] and POOLED:
-            print(f"ok {n} - {step['name']} # SKIP needs a session of its own")
+            print(f"ok {n} - {step['name']} # SKIP requires a direct connection")
             continue
         wanted = ["error " + step["error"]] if step["error"] else step["see"]
         try:

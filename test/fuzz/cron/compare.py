@@ -206,7 +206,7 @@ def main():
                 continue
             failed += 1
             print(
-                "not ok - '%s' in %s: missing %s, too many %s"
+                "not ok - '%s' in %s: missing %s, unexpected %s"
                 % (
                     expression[0],
                     zone.name,

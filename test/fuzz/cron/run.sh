@@ -10,7 +10,8 @@ exec </dev/null
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 
 . scripts/lib/server.sh
-"$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run scripts/install-deps.sh test first"
+"$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null ||
+	jobq_die "python3-croniter is not installed; run scripts/install-deps.sh test"
 
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC
 "$PYTHON" test/fuzz/cron/compare.py "$@"

@@ -99,7 +99,7 @@ kill_application()
 	pid=
 }
 
-install_once "$jars" "$(cat "$here/pom.xml")" install_jars || jobq_die 'Maven has failed'
+install_once "$jars" "$(cat "$here/pom.xml")" install_jars || jobq_die 'Maven could not install the dependencies'
 jobq_tmp
 trap 'kill_application; jobq_cleanup' EXIT
 app=$JOBQ_TMP/shop
@@ -154,10 +154,10 @@ check 'cancel rolls back a handler that ignores the interrupt' \
 	ends "$job" "state = 'cancelled'" 30 0
 job=$(enqueue stubborn 31 "timeout => '3 s', max_attempts => 1")
 check 'a timeout interrupts the handler' eventually logged 1 "ignores the interrupt of job $job"
-check 'a timeout rolls its writes back' ends "$job" "state = 'dead'" 31 0
+check 'a timed-out handler is rolled back' ends "$job" "state = 'dead'" 31 0
 unknown=$(enqueue unknown 32)
 for left in "job_id = $unknown" "queue = 'graveyard'"; do
-	check "the job with $left is left to other workers" becomes "SELECT count(*) > 0
+	check "the job with $left is released for lack of a handler" becomes "SELECT count(*) > 0
 		FROM jobq.jobs j, jobq.explain_job(j.job_id) e WHERE j.$left AND e.message ~ 'no handler'"
 done
 
@@ -167,7 +167,8 @@ check "the handler's lock on its job does not block the heartbeat" becomes "SELE
 	FROM pg_stat_activity WHERE state = 'idle' AND query ~ 'extend_many'
 		AND query_start > '$(jobq_sql 'SELECT now()')'"
 rm "$app/hold-1"
-check 'that job completes' ends "$job" "state = 'completed' AND attempt = 1" 33 1
+check 'a handler that locks its own job completes on the first attempt' \
+	ends "$job" "state = 'completed' AND attempt = 1" 33 1
 
 # Run five groups of 40 jobs. In each group, jobs 10, 20 and 30 block with uncommitted writes.
 touch "$app"/hold-{10,20,30}
@@ -181,15 +182,15 @@ start_application
 check 'after SIGKILL, the groups reach job 20' eventually logged 5 'holds step 20'
 jobq_restart immediate
 rm "$app/hold-20"
-check 'after a crash of the server, the groups reach job 30' eventually logged 5 'holds step 30'
-check 'their leases are extended while the pool is full' becomes "SELECT count(*) = 5 FROM jobq.jobs
+check 'after a server crash, the groups reach job 30' eventually logged 5 'holds step 30'
+check 'leases are renewed while the pool is exhausted' becomes "SELECT count(*) = 5 FROM jobq.jobs
 	WHERE name = 'step' AND state = 'active' AND attempt = 1
 		AND now() > '$(jobq_sql "SELECT now() + '7 s'")'"
 rm "$app/hold-30"
-check '200 jobs are completed' becomes "SELECT count(*) = 0 FROM jobq.jobs WHERE name = 'step'
+check 'all 200 grouped jobs complete' becomes "SELECT count(*) = 0 FROM jobq.jobs WHERE name = 'step'
 	AND state <> 'completed'"
 for account in 1 2 3 4 5; do
-	check "group $account has each effect once and in order" booked $account 40
+	check "group $account commits each write exactly once and in order" booked $account 40
 done
 
 touch "$app/hold-1"
@@ -200,9 +201,9 @@ check 'after SIGTERM, the worker stops claiming and keeps its lease' becomes "SE
 		AND count(*) FILTER (WHERE state = 'active' AND query ~ 'dequeue_any') = 0
 	FROM pg_stat_activity WHERE pid <> pg_backend_pid()"
 rm "$app/hold-1"
-check 'SIGTERM interrupts no job' ends "$job" "state = 'completed' AND attempt = 1" 40 1
+check 'a running job completes after SIGTERM' ends "$job" "state = 'completed' AND attempt = 1" 40 1
 timeout 60 tail --pid="$pid" -s 0.1 -f /dev/null && pid=
-result $? 'the application then ends'
+result $? 'after SIGTERM, the application exits once its job completes'
 
 timeout 120 java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$app/classes:$jars/*" \
 	-Dspring.datasource.{url="jdbc:postgresql://127.0.0.1:$PGPORT/shop",username=shop} \
@@ -212,7 +213,7 @@ for line in 'list: runs' {empty,test}': rests' {Asynchronous,Separate,Isolated}'
 	{manager,listener,afterCommit}': The transaction has ended' 'beforeCommit: accepted'; do
 	check "without JPA, $line" grep -aq "^$line" "$app/log"
 done
-check 'each enqueue that was accepted has left a job' is_true \
+check 'only the accepted enqueue creates a job' is_true \
 	"SELECT array_agg(name) = '{beforeCommit}' FROM jobq.jobs WHERE queue = 'setups'"
 check 'jobq.verify() finds nothing' is_true 'SELECT count(*) = 0 FROM jobq.verify()'
 
