@@ -28,7 +28,7 @@ void _PG_init(void);
 
 /*
  * Called when the server loads the library. Does nothing if this is not at server start. pg_upgrade
- * loads the library without preloading it, so this must not raise an error. call_check() does it
+ * loads the library without preloading it, so this must not raise an error. check_call_allowed() does it
  * later.
  */
 void
@@ -39,8 +39,8 @@ _PG_init(void)
 	guc_init();
 	shmem_init();
 	installation_init();
-	commit_init();
-	utility_init();
+	commit_hooks_init();
+	utility_hooks_init();
 	if (!IsBinaryUpgrade)
 		launcher_register();
 }
@@ -52,7 +52,7 @@ _PG_init(void)
 Datum
 jobq_register_database(PG_FUNCTION_ARGS)
 {
-	(void) call_check("register_database", CALL_WRITES);
+	(void) check_call_allowed("register_database", CALL_WRITES);
 	(void) installation_lock_creation(true); /* no scheduler frees the slot before the commit */
 	xact_register_database(installation_extension_oid(false));
 	PG_RETURN_VOID();
@@ -63,7 +63,7 @@ Datum
 jobq_settings_changed(PG_FUNCTION_ARGS)
 {
 	if (installation_extension_oid(true) != InvalidOid)
-		installation_settings_changed();
+		installation_invalidate_settings();
 	PG_RETURN_POINTER(NULL);
 }
 

@@ -102,7 +102,7 @@ sub version_ifs
 sub double_calls
 {
 	my $pure =
-	  qr/(?:sizeof|lengthof|list_length|str\w+|hash_\w+|timestamp_add|rate_usecs|to_unix)\(/;
+	  qr/(?:sizeof|lengthof|list_length|str\w+|hash_\w+|timestamp_add|rate_cost_to_usecs|to_unix)\(/;
 	for my $file (c_files())
 	{
 		my $code = slurp($file);
@@ -439,7 +439,7 @@ sub fixes
 	for my $file (glob 'src/monitoring/*.c')
 	{
 		my $source = slurp($file);
-		while ($source =~ /\breason_fix\(\s*[^,;]+,([^,;]+),/g)
+		while ($source =~ /\breason_set_fix\(\s*[^,;]+,([^,;]+),/g)
 		{
 			for my $function ($1 =~ /"(\w+)"/g)
 			{

@@ -32,16 +32,16 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /* Each adopt() and each promotion begins a generation. */
-#define UNSEEN_GENERATIONS 16
+#define GENERATION_SAFETY_MARGIN 16
 
 /*
  * Returns the unfinished jobs of a lease to their queue, or cancels those that are leaving.
@@ -51,47 +51,47 @@ static void
 requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 {
 	QueueInfo *queue = queue_by_id(lease->queue_id);
-	GroupLeaseEnd e;
+	GroupReleaseState release;
 
 	if (queue && lease->group_id > 0)
-		group_lease_end_begin(&e, tables, queue, lease);
+		group_lease_begin_release(&release, tables, queue, lease);
 	for (int i = 0; queue && i < lease->njobs; i++)
 	{
-		Attempt attempt = transition_attempt(lease, i);
+		JobAttempt attempt = attempt_from_lease(lease, i);
 
 		if (store_lease_lock_job(tables->job, lease, i, job, LEASE_EXCLUSIVE, true) != TM_Ok)
 			continue;
-		xact_count(queue, COUNT_ACTIVE, -1);
+		xact_add_count(queue, COUNT_ACTIVE, -1);
 		if (lease->group_id > 0)
 		{
-			group_lease_return(&e, i, job, &attempt);
+			group_lease_return_unstarted(&release, i, job, &attempt);
 			continue;
 		}
-		attempt.attempt--;
+		attempt.number--;
 		attempt.uncounted = true;
-		if (leaving_check(tables->job, lease, i, job))
+		if (outgoing_job_check(tables->job, lease, i, job))
 			(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED, &attempt);
 		else
-			transition_requeue(tables, queue, job, attempt.attempt, tables->now);
+			transition_requeue(tables, queue, job, attempt.number, tables->now);
 	}
 	if (queue && lease->group_id > 0)
-		group_lease_end(&e);
+		group_lease_finish_release(&release);
 }
 
 /* Ends all leases in the database. */
 static void
-end_leases(void)
+revoke_all_leases(void)
 {
 	StoreTable *table = store_open(TABLE_LEASE);
-	TupleTableSlot *slot = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *slot = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
 	StoreFullScan *scan = store_full_scan_begin(table, snapshot);
 	Lease *lease = palloc(sizeof(Lease));
 	TupleTableSlot *job;
 	JobTables tables;
 
 	transition_begin(&tables);
-	job = store_read_slot(tables.job);
+	job = store_create_slot(tables.job);
 	while (store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -104,25 +104,25 @@ end_leases(void)
 	transition_end(&tables);
 	ExecDropSingleTupleTableSlot(job);
 	ExecDropSingleTupleTableSlot(slot);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
 }
 
 /* Forgets the tokens of expired leases, with which workers of the original could complete jobs. */
 static void
-forget_lost_leases(void)
+clear_expired_lease_tokens(void)
 {
-	static SpiStatement live = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
-									   " WHERE token IS NOT NULL",
-								.result = SPI_OK_UPDATE};
-	static SpiStatement dead = {
+	static SpiStatement update_failures = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
+												  " WHERE token IS NOT NULL",
+										   .expected = SPI_OK_UPDATE};
+	static SpiStatement update_dead_jobs = {
 		.sql = "UPDATE jobq_internal.dead_letter SET token = NULL WHERE token IS NOT NULL",
-		.result = SPI_OK_UPDATE};
+		.expected = SPI_OK_UPDATE};
 	SpiScope scope;
 
 	spi_begin(&scope);
-	spi_run(&live, NULL, NULL);
-	spi_run(&dead, NULL, NULL);
+	spi_run(&update_failures, NULL, NULL);
+	spi_run(&update_dead_jobs, NULL, NULL);
 	spi_end(&scope);
 }
 
@@ -134,9 +134,9 @@ forget_lost_leases(void)
  * publisher has come. That happens with copy_data = false, so it leaves more room.
  */
 static void
-raise_numbers(void)
+advance_ids_and_tokens(void)
 {
-	static SpiStatement look = {
+	static SpiStatement max_values_query = {
 		.sql = "SELECT greatest((SELECT max(id) FROM jobq_internal.job), (SELECT max(seq)"
 			   " FROM jobq_internal.ready), (SELECT max(id)"
 			   " FROM jobq_internal.dead_letter), (SELECT max(id)"
@@ -158,17 +158,18 @@ raise_numbers(void)
 			   " (SELECT max(token_floor) FROM jobq_internal.origin), 0),"
 			   " (SELECT bool_and(o.id = i.id AND i.db_oid = 0) IS TRUE"
 			   " FROM jobq_internal.origin o, jobq_internal.identity i)",
-		.result = SPI_OK_SELECT};
-	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
-											" (SELECT greatest((SELECT max(id)"
-											" FROM jobq_internal.queue), (SELECT max(queue_id)"
-											" FROM jobq_internal.queue_acl), (SELECT max(queue_id)"
-											" FROM jobq_internal.dead_letter),"
-											" (SELECT max(queue_id)"
-											" FROM jobq_internal.history)) AS id) m,"
-											" jobq_internal.queue_id_seq s"
-											" WHERE m.id >= s.last_value",
-									 .result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
+	static SpiStatement advance_queue_ids = {
+		.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
+			   " (SELECT greatest((SELECT max(id)"
+			   " FROM jobq_internal.queue), (SELECT max(queue_id)"
+			   " FROM jobq_internal.queue_acl), (SELECT max(queue_id)"
+			   " FROM jobq_internal.dead_letter),"
+			   " (SELECT max(queue_id)"
+			   " FROM jobq_internal.history)) AS id) m,"
+			   " jobq_internal.queue_id_seq s"
+			   " WHERE m.id >= s.last_value",
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int64 id;
 	int64 token;
@@ -176,57 +177,58 @@ raise_numbers(void)
 	bool isnull;
 
 	spi_begin(&scope);
-	spi_run(&look, NULL, NULL);
+	spi_run(&max_values_query, NULL, NULL);
 	id = DatumGetInt64(spi_value(0, 1, &isnull));
 	token = DatumGetInt64(spi_value(0, 2, &isnull));
 	own_origin = DatumGetBool(spi_value(0, 3, &isnull));
-	spi_run(&queue_ids, NULL, NULL);
-	token_raise_generation(id, token, own_origin ? UNSEEN_GENERATIONS : 0);
+	spi_run(&advance_queue_ids, NULL, NULL);
+	token_advance_generation(id, token, own_origin ? GENERATION_SAFETY_MARGIN : 0);
 	spi_end(&scope);
 }
 
 /*
  * Gives this database a new identity. The old rows may have come with the copy. db_oid: InvalidOid
- * marks a subscriber, whose identity is its present origin, for raise_numbers().
+ * marks a subscriber, whose identity is its present origin, for advance_ids_and_tokens().
  */
 static void
 write_identity(Oid db_oid)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.identity",
-								  .result = SPI_OK_DELETE};
-	static SpiStatement make = {.sql = "INSERT INTO jobq_internal.identity"
-									   " SELECT coalesce((SELECT id FROM jobq_internal.origin"
-									   " WHERE $1 = 0 LIMIT 1), gen_random_uuid()), $1",
-								.result = SPI_OK_INSERT,
-								.nargs = 1,
-								.argtypes = {OIDOID}};
+	static SpiStatement delete_identity = {.sql = "DELETE FROM jobq_internal.identity",
+										   .expected = SPI_OK_DELETE};
+	static SpiStatement insert_identity = {
+		.sql = "INSERT INTO jobq_internal.identity"
+			   " SELECT coalesce((SELECT id FROM jobq_internal.origin"
+			   " WHERE $1 = 0 LIMIT 1), gen_random_uuid()), $1",
+		.expected = SPI_OK_INSERT,
+		.nargs = 1,
+		.argtypes = {OIDOID}};
 	Datum db = ObjectIdGetDatum(db_oid);
 
-	(void) spi_run_alone(&forget, NULL, NULL);
+	(void) spi_run_standalone(&delete_identity, NULL, NULL);
 	/* The trigger of the table takes such a session for a worker of logical replication. */
-	if (spi_run_alone(&make, &db, NULL) == 0)
+	if (spi_run_standalone(&insert_identity, &db, NULL) == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot adopt or initialize jobq in a session that has a "
 							   "replication origin"),
 						errhint("Call pg_replication_origin_session_reset() first.")));
-	installation_settings_changed();
+	installation_invalidate_settings();
 }
 
 /* Makes this database the origin of its jobs. */
 static void
 write_origin(void)
 {
-	static SpiStatement clear = {.sql = "DELETE FROM jobq_internal.origin",
-								 .result = SPI_OK_DELETE};
-	static SpiStatement note = {
+	static SpiStatement delete_origin = {.sql = "DELETE FROM jobq_internal.origin",
+										 .expected = SPI_OK_DELETE};
+	static SpiStatement insert_origin = {
 		.sql = "WITH q AS (UPDATE jobq_internal.announced_queue SET origin = id"
 			   " FROM jobq_internal.identity) INSERT INTO jobq_internal.origin SELECT id"
 			   " FROM jobq_internal.identity",
-		.result = SPI_OK_INSERT};
+		.expected = SPI_OK_INSERT};
 
-	(void) spi_run_alone(&clear, NULL, NULL);
-	(void) spi_run_alone(&note, NULL, NULL);
-	numbers_publish();
+	(void) spi_run_standalone(&delete_origin, NULL, NULL);
+	(void) spi_run_standalone(&insert_origin, NULL, NULL);
+	id_save_high_water_marks();
 }
 
 /*
@@ -241,7 +243,7 @@ is_subscribed(void)
 
 /* Called when a subscription was created or changed. Marks this database if it is a subscriber. */
 void
-adopt_note_subscription(void)
+adopt_after_subscription_change(void)
 {
 	CommandCounterIncrement();
 	if (!is_subscribed())
@@ -262,9 +264,9 @@ adopt_note_subscription(void)
  * subscriber, only the subscription shows that it is one. So this function writes the mark again.
  */
 void
-adopt_renew_subscriber_mark(void)
+adopt_restore_subscriber_marker(void)
 {
-	if (!XactReadOnly && is_subscribed() && !installation_has_row(TABLE_IDENTITY, 0))
+	if (!XactReadOnly && is_subscribed() && !installation_table_has_rows(TABLE_IDENTITY, 0))
 		write_identity(InvalidOid);
 }
 
@@ -273,16 +275,16 @@ adopt_renew_subscriber_mark(void)
  * Otherwise its queues or jobs can have met others with the same ids.
  */
 static void
-check_queues(void)
+check_restored_queues(void)
 {
-	static SpiStatement wrong = {
+	static SpiStatement mismatch_query = {
 		.sql = "SELECT FROM (SELECT queue_id, created FROM jobq_internal.announced_queue"
 			   " EXCEPT ALL SELECT id, created FROM jobq_internal.queue) missing"
 			   " UNION ALL SELECT"
 			   " FROM jobq_internal.announced_queue HAVING count(DISTINCT origin) > 1",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 
-	if (spi_run_alone(&wrong, NULL, NULL) > 0)
+	if (spi_run_standalone(&mismatch_query, NULL, NULL) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("queues in this database do not match the restored dump"),
@@ -294,12 +296,12 @@ check_queues(void)
 
 /* Raises a warning for each function that waits for a confirmation. Needs spi_begin(). */
 static void
-report_unconfirmed(void)
+report_unconfirmed_handlers(void)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT function, message FROM jobq_internal.unconfirmed_handler ORDER BY message",
-		.result = SPI_OK_SELECT};
-	uint64 n = spi_run(&find, NULL, NULL);
+		.expected = SPI_OK_SELECT};
+	uint64 n = spi_run(&query, NULL, NULL);
 	bool isnull;
 
 	for (uint64 i = 0; i < n; i++)
@@ -314,16 +316,16 @@ report_unconfirmed(void)
  * roles of these queues could read and take the jobs of the dump.
  */
 void
-adopt_note_copy(Oid relid)
+adopt_detect_restore(Oid relid)
 {
-	static SpiStatement mark = {.sql =
-									"INSERT INTO jobq_internal.origin SELECT id"
-									" FROM jobq_internal.identity"
-									" WHERE ARRAY[id] = ARRAY(SELECT id FROM jobq_internal.origin)",
-								.result = SPI_OK_INSERT};
+	static SpiStatement insert_origin = {
+		.sql = "INSERT INTO jobq_internal.origin SELECT id"
+			   " FROM jobq_internal.identity"
+			   " WHERE ARRAY[id] = ARRAY(SELECT id FROM jobq_internal.origin)",
+		.expected = SPI_OK_INSERT};
 
 	if (extension_has_member(RelationRelationId, relid) && installation_is_complete() &&
-		spi_run_alone(&mark, NULL, NULL) > 0)
+		spi_run_standalone(&insert_origin, NULL, NULL) > 0)
 		ereport(WARNING, (errmsg("jobs will not run in this database while jobq is being restored"),
 						  errhint("Call jobq.adopt() when the restore is complete.")));
 }
@@ -334,7 +336,7 @@ Datum
 jobq_queue_announced(PG_FUNCTION_ARGS)
 {
 	if (CALLED_AS_TRIGGER(fcinfo) && jobq_shared && !InLocalUserIdChange())
-		adopt_note_copy(RelationGetRelid(((TriggerData *) fcinfo->context)->tg_relation));
+		adopt_detect_restore(RelationGetRelid(((TriggerData *) fcinfo->context)->tg_relation));
 	PG_RETURN_POINTER(NULL);
 }
 
@@ -351,8 +353,8 @@ jobq_adopt(PG_FUNCTION_ARGS)
 {
 	SpiScope scope;
 
-	(void) call_check("adopt", CALL_ADOPTS);
-	if (!privileges_has_all())
+	(void) check_call_allowed("adopt", CALL_ADOPTS);
+	if (!privileges_is_admin())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied to adopt this database's jobs"),
@@ -364,8 +366,8 @@ jobq_adopt(PG_FUNCTION_ARGS)
 						errmsg("cannot adopt jobs while a subscription is replicating into jobq's "
 							   "tables"),
 						errhint("Wait for the subscription to catch up, then drop it.")));
-	check_queues();
-	if (!installation_has_row(TABLE_QUEUE, 0))
+	check_restored_queues();
+	if (!installation_table_has_rows(TABLE_QUEUE, 0))
 		ereport(WARNING,
 				(errmsg("this database has no queues"),
 				 errhint("If you restored a dump that contains queues, check the restore's "
@@ -373,25 +375,25 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	/* Replication has changed the tables without shared memory, so that begins as after a start. */
 	if (installation_is_subscriber())
 		shmem_db_free(MyDatabaseId);
-	xact_call_begin(installation_db());
+	xact_call_begin(installation_db_slot());
 	if (!installation_is_adopted())
 	{
-		raise_numbers();
-		steps_were_restored();
-		end_leases();
-		forget_lost_leases();
+		advance_ids_and_tokens();
+		steps_invalidate_usage();
+		revoke_all_leases();
+		clear_expired_lease_tokens();
 		/* With --no-owner, a restore gives all functions to its user. */
-		code_unconfirm("changes_role");
+		mark_handlers_unconfirmed("changes_role");
 		write_identity(MyDatabaseId);
 		write_origin();
 		spi_begin(&scope);
 		schema_usage_grant(NULL); /* pg_restore --no-privileges has left it out */
-		report_unconfirmed();
+		report_unconfirmed_handlers();
 		spi_end(&scope);
-		tell_scheduler(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
+		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
 		xact_register_database(installation_extension_oid(false));
 	}
-	tell_scheduler(TASK_RECOUNT_JOBS, DT_NOBEGIN);
+	scheduler_request_task(TASK_RECOUNT_JOBS, DT_NOBEGIN);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -2,8 +2,8 @@
 #ifndef JOBQ_ADOPT_H
 #define JOBQ_ADOPT_H
 
-extern void adopt_note_copy(Oid relid);
-extern void adopt_note_subscription(void);
-extern void adopt_renew_subscriber_mark(void);
+extern void adopt_detect_restore(Oid relid);
+extern void adopt_after_subscription_change(void);
+extern void adopt_restore_subscriber_marker(void);
 
 #endif

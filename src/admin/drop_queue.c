@@ -48,19 +48,19 @@
  * grants_lock().
  */
 static void
-refuse_if_routed_to(const text *name, int32 id)
+check_not_dead_letter_queue(const text *name, int32 queue_id)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT name FROM jobq_internal.queue WHERE dead_letter_queue = $1 AND id <> $1"
 			   " ORDER BY name",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	Datum value = Int32GetDatum(id);
+	Datum value = Int32GetDatum(queue_id);
 	bool isnull;
 	char *other;
 
-	if (spi_run(&find, &value, NULL) == 0)
+	if (spi_run(&query, &value, NULL) == 0)
 		return;
 	other = TextDatumGetCString(spi_value(0, 1, &isnull));
 	ereport(ERROR,
@@ -74,9 +74,9 @@ refuse_if_routed_to(const text *name, int32 id)
 
 /* Raises 55006 if the queue has jobs or dead letters. Needs spi_begin(). */
 static void
-refuse_if_in_use(const text *name, int32 id)
+check_queue_is_empty(const text *name, int32 queue_id)
 {
-	static SpiStatement look = {
+	static SpiStatement query = {
 		.sql = "WITH b AS (SELECT l.not_before, l.suspended FROM jobq_internal.job_group g"
 			   " JOIN jobq_internal.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
 			   " SELECT EXISTS (SELECT 1 FROM jobq_internal.ready"
@@ -96,56 +96,56 @@ refuse_if_in_use(const text *name, int32 id)
 			   " JOIN jobq_internal.job j ON j.id = ANY (l.job_ids)"
 			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = $1),"
 			   " EXISTS (SELECT 1 FROM jobq_internal.dead_letter WHERE queue_id = $1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	static const char *const states[] = {"ready jobs",   "delayed jobs", "suspended jobs",
 										 "pending jobs", "active jobs",  "dead letters"};
-	Datum value = Int32GetDatum(id);
-	StringInfoData has;
+	Datum value = Int32GetDatum(queue_id);
+	StringInfoData detail;
 	bool isnull;
 
-	spi_use_indexes();
-	spi_run(&look, &value, NULL);
-	initStringInfo(&has);
+	spi_force_index_scans();
+	spi_run(&query, &value, NULL);
+	initStringInfo(&detail);
 	for (int i = 0; i < lengthof(states); i++)
 		if (DatumGetBool(spi_value(0, i + 1, &isnull)))
-			appendStringInfo(&has, "%s%s", has.len > 0 ? " and " : "", states[i]);
-	if (has.len > 0)
+			appendStringInfo(&detail, "%s%s", detail.len > 0 ? " and " : "", states[i]);
+	if (detail.len > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("cannot drop queue \"%s\" because it still has jobs",
 							   text_to_cstring(name)),
-						errdetail("The queue contains %s.", has.data),
+						errdetail("The queue contains %s.", detail.data),
 						errhint("To permanently delete the jobs, call jobq.purge_queue() first or "
 								"pass force => true.")));
 }
 
 /* Deletes the rows of a queue from a table. Needs spi_begin(). */
 static void
-delete_from(const char *table, int32 id)
+delete_queue_rows(const char *table, int32 queue_id)
 {
 	Oid type = INT4OID;
-	Datum value = Int32GetDatum(id);
+	Datum value = Int32GetDatum(queue_id);
 
-	(void) spi_run_once(psprintf("DELETE FROM jobq_internal.%s WHERE queue_id = $1", table),
-						SPI_OK_DELETE, 1, &type, &value, NULL);
+	(void) spi_run_uncached(psprintf("DELETE FROM jobq_internal.%s WHERE queue_id = $1", table),
+							SPI_OK_DELETE, 1, &type, &value, NULL);
 }
 
 /* Raises 2BP01 if a schedule enqueues to the queue. Needs spi_begin(). */
 static void
-refuse_if_scheduled(const text *name, int32 id)
+check_no_schedules(const text *name, int32 queue_id)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT min(name), count(*) FROM jobq_internal.schedule WHERE queue_id = $1"
 			   " HAVING count(*) > 0",
-		.indexed = true,
-		.result = SPI_OK_SELECT,
+		.force_index_scan = true,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	Datum value = Int32GetDatum(id);
+	Datum value = Int32GetDatum(queue_id);
 	bool isnull;
 
-	if (spi_run(&find, &value, NULL) == 0)
+	if (spi_run(&query, &value, NULL) == 0)
 		return;
 	ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
 					errmsg("cannot drop queue \"%s\" because schedule \"%s\" depends on it",
@@ -164,23 +164,23 @@ refuse_if_scheduled(const text *name, int32 id)
  * deadlock.
  */
 static void
-delete_schedules(int32 id)
+delete_schedules(int32 queue_id)
 {
 	static SpiStatement schedules = {
 		.sql = "WITH s AS (DELETE FROM jobq_internal.schedule WHERE queue_id = $1 RETURNING name)"
 			   " SELECT ARRAY(TABLE s)",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	/* A separate statement also sees the runs of a scheduler that the first one has waited for. */
 	static SpiStatement runs = {
 		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = ANY ($1)",
-		.result = SPI_OK_DELETE,
-		.indexed = true,
+		.expected = SPI_OK_DELETE,
+		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {TEXTARRAYOID}};
-	Datum value = Int32GetDatum(id);
+	Datum value = Int32GetDatum(queue_id);
 	bool isnull;
 
 	(void) spi_run(&schedules, &value, NULL);
@@ -196,25 +196,25 @@ delete_schedules(int32 id)
  * granted something, and wait for the drop when it commits its jobs.
  */
 static void
-delete_grants(int32 id)
+delete_grants(int32 queue_id)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT role::text FROM jobq_internal.queue_acl WHERE queue_id = $1"
 			   " UNION SELECT owner::text FROM jobq_internal.queue WHERE id = $1 ORDER BY role",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	Datum value = Int32GetDatum(id);
-	int n = (int) spi_run(&find, &value, NULL);
+	Datum value = Int32GetDatum(queue_id);
+	int n = (int) spi_run(&query, &value, NULL);
 	char **roles = palloc(Max(n, 1) * sizeof(char *));
 	bool isnull;
 
 	for (int i = 0; i < n; i++)
 		roles[i] = TextDatumGetCString(spi_value(i, 1, &isnull));
 	for (int i = 0; i < n; i++)
-		schema_usage_revoke(roles[i], id);
+		schema_usage_revoke(roles[i], queue_id);
 	if (n > 0)
-		delete_from("queue_acl", id);
+		delete_queue_rows("queue_acl", queue_id);
 }
 
 /*
@@ -222,11 +222,11 @@ delete_grants(int32 id)
  * accepts a lease that is damaged. Needs spi_begin().
  */
 static void
-lock_jobs_of(TupleTableSlot *lease)
+lock_leased_jobs(TupleTableSlot *lease)
 {
 	static SpiStatement lock = {
 		.sql = "SELECT FROM jobq_internal.job WHERE id = ANY ($1) ORDER BY id FOR UPDATE",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8ARRAYOID}};
 	Datum ids = slot_value(lease, Anum_lease_job_ids);
@@ -240,21 +240,21 @@ lock_jobs_of(TupleTableSlot *lease)
  * Returns the number of rows found, including those that another transaction deleted first.
  */
 static int64
-delete_visible(JobqTable which, int32 id, Snapshot snapshot)
+delete_visible_rows(JobqTable table_id, int32 queue_id, Snapshot snapshot)
 {
-	StoreTable *table = store_open(which);
+	StoreTable *table = store_open(table_id);
 	QueueScan scan;
 	int64 n = 0;
 
-	store_queue_scan(&scan, table, snapshot, id);
-	for (; store_queue_next(&scan); n++)
+	store_queue_scan_begin(&scan, table, snapshot, queue_id);
+	for (; store_queue_scan_next(&scan); n++)
 	{
-		if (!store_take(table, &scan.slot->tts_tid, snapshot))
+		if (!store_try_delete(table, &scan.slot->tts_tid, snapshot))
 			(void) store_delete(table, &scan.slot->tts_tid, true);
-		if (which == TABLE_LEASE)
-			lock_jobs_of(scan.slot);
+		if (table_id == TABLE_LEASE)
+			lock_leased_jobs(scan.slot);
 	}
-	store_queue_end(&scan);
+	store_queue_scan_end(&scan);
 	store_close(table);
 	return n;
 }
@@ -263,38 +263,38 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot)
 static List *
 add_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
 {
-	TransactionId xid = store_blocker(table, &row->tts_tid, LEASE_EXCLUSIVE);
+	TransactionId xid = store_get_blocking_xid(table, &row->tts_tid, LEASE_EXCLUSIVE);
 
 	return TransactionIdIsValid(xid) ? list_append_unique_oid(lockers, xid) : lockers;
 }
 
 /* Does the same for all of a queue's rows in a table. */
 static List *
-add_lockers(List *lockers, JobqTable which, int32 id)
+add_lockers(List *lockers, JobqTable table_id, int32 queue_id)
 {
-	StoreTable *table = store_open_read(which);
-	Snapshot snapshot = store_snapshot();
+	StoreTable *table = store_open_read(table_id);
+	Snapshot snapshot = store_get_snapshot();
 	QueueScan scan;
 
-	store_queue_scan(&scan, table, snapshot, id);
-	while (store_queue_next(&scan))
+	store_queue_scan_begin(&scan, table, snapshot, queue_id);
+	while (store_queue_scan_next(&scan))
 		lockers = add_locker(lockers, table, scan.slot);
-	store_queue_end(&scan);
-	store_snapshot_done(snapshot);
+	store_queue_scan_end(&scan);
+	store_release_snapshot(snapshot);
 	store_close(table);
 	return lockers;
 }
 
 /* Does the same for jobq_internal.job, which cannot be scanned by queue. */
 static List *
-add_job_lockers(List *lockers, int32 id)
+add_job_lockers(List *lockers, int32 queue_id)
 {
 	StoreTable *table = store_open_read(TABLE_JOB);
-	Snapshot snapshot = store_snapshot();
-	ArrayBuildState *jobs = store_ids_begin();
+	Snapshot snapshot = store_get_snapshot();
+	ArrayBuildState *jobs = store_id_list_create();
 
-	store_make_read_slot(table);
-	store_queue_jobs(snapshot, id, jobs);
+	store_ensure_read_slot(table);
+	store_queue_collect_job_ids(snapshot, queue_id, jobs);
 	for (int i = 0; i < jobs->nelems; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -302,7 +302,7 @@ add_job_lockers(List *lockers, int32 id)
 							table->read_slot))
 			lockers = add_locker(lockers, table, table->read_slot);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
 	return lockers;
 }
@@ -312,37 +312,37 @@ add_job_lockers(List *lockers, int32 id)
  * have. Locks nothing. queue_drop_begin() must follow.
  */
 void
-drop_queue_wait(QueueInfo *queue)
+drop_queue_wait_for_lockers(QueueInfo *queue)
 {
-	int32 id = queue->id;
-	List *lockers = add_job_lockers(add_lockers(NIL, TABLE_LEASE, id), id);
+	int32 queue_id = queue->id;
+	List *lockers = add_job_lockers(add_lockers(NIL, TABLE_LEASE, queue_id), queue_id);
 	ListCell *lc;
 
 	if (lockers != NIL)
 	{
 		queue_drop_stop_claims(queue);
-		executor_slot_cancel_queue(MyDatabaseId, id);
+		executor_slot_cancel_queue(MyDatabaseId, queue_id);
 	}
-	lockers = add_lockers(lockers, TABLE_READY, id);
-	lockers = add_lockers(lockers, TABLE_DELAYED, id);
-	lockers = add_lockers(lockers, TABLE_BLOCKED_GROUP, id);
-	lockers = add_lockers(lockers, TABLE_DEAD_LETTER, id);
+	lockers = add_lockers(lockers, TABLE_READY, queue_id);
+	lockers = add_lockers(lockers, TABLE_DELAYED, queue_id);
+	lockers = add_lockers(lockers, TABLE_BLOCKED_GROUP, queue_id);
+	lockers = add_lockers(lockers, TABLE_DEAD_LETTER, queue_id);
 	foreach (lc, lockers)
 		XactLockTableWait(lfirst_oid(lc), NULL, NULL, XLTW_None);
 	list_free(lockers);
 }
 
-/* Does what delete_visible() does for the backlogs of a queue. */
+/* Does what delete_visible_rows() does for the backlogs of a queue. */
 static int64
-delete_backlogs(int32 id, Snapshot snapshot)
+delete_backlogs(int32 queue_id, Snapshot snapshot)
 {
 	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
 	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
 	QueueScan groups;
 	int64 n = 0;
 
-	store_queue_scan(&groups, job_group, snapshot, id);
-	while (store_queue_next(&groups))
+	store_queue_scan_begin(&groups, job_group, snapshot, queue_id);
+	while (store_queue_scan_next(&groups))
 	{
 		StoreScan rows;
 
@@ -355,7 +355,7 @@ delete_backlogs(int32 id, Snapshot snapshot)
 		}
 		store_scan_end(&rows);
 	}
-	store_queue_end(&groups);
+	store_queue_scan_end(&groups);
 	store_close(backlog);
 	store_close(job_group);
 	return n;
@@ -367,7 +367,7 @@ delete_backlogs(int32 id, Snapshot snapshot)
  * of them. Adds the jobs' IDs to the list.
  */
 static void
-delete_tickets(int32 id, ArrayBuildState *jobs)
+delete_tickets(int32 queue_id, ArrayBuildState *jobs)
 {
 	int64 n;
 
@@ -376,47 +376,47 @@ delete_tickets(int32 id, ArrayBuildState *jobs)
 		Snapshot snapshot;
 
 		CommandCounterIncrement();
-		snapshot = store_snapshot();
-		store_queue_jobs(snapshot, id, jobs);
-		n = delete_visible(TABLE_READY, id, snapshot) +
-			delete_visible(TABLE_DELAYED, id, snapshot) +
-			delete_visible(TABLE_LEASE, id, snapshot) +
-			delete_visible(TABLE_BLOCKED_GROUP, id, snapshot);
-		n += delete_backlogs(id, snapshot);
-		store_snapshot_done(snapshot);
+		snapshot = store_get_snapshot();
+		store_queue_collect_job_ids(snapshot, queue_id, jobs);
+		n = delete_visible_rows(TABLE_READY, queue_id, snapshot) +
+			delete_visible_rows(TABLE_DELAYED, queue_id, snapshot) +
+			delete_visible_rows(TABLE_LEASE, queue_id, snapshot) +
+			delete_visible_rows(TABLE_BLOCKED_GROUP, queue_id, snapshot);
+		n += delete_backlogs(queue_id, snapshot);
+		store_release_snapshot(snapshot);
 	} while (n > 0);
 }
 
 /*
  * Deletes a queue's unfinished jobs, given the IDs from delete_tickets(), and its dead jobs.
- * Needs spi_begin(). erase_noted_jobs() must follow.
+ * Needs spi_begin(). erase_flush_jobs() must follow.
  */
 static void
 delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT id, after_dead IS NOT NULL, was_dead IS TRUE FROM jobq_internal.job"
 			   " WHERE id = ANY ($2 || ARRAY(SELECT jobq_internal.joining())) AND queue_id = $1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, INT8ARRAYOID},
-		.generic = true};
+		.generic_plan = true};
 	static SpiStatement delete = {
 		.sql = "WITH f AS (DELETE FROM jobq_internal.failure WHERE job_id = ANY ($2)),"
 			   " s AS (DELETE FROM jobq_internal.step WHERE job_id = ANY"
 			   " ($2 || ARRAY(SELECT id FROM jobq_internal.dead_letter WHERE queue_id = $1)))"
 			   " DELETE FROM jobq_internal.job WHERE id = ANY ($2) RETURNING id",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {INT4OID, INT8ARRAYOID},
-		.generic = true};
+		.generic_plan = true};
 	static SpiStatement delete_dead = {
 		.sql = "DELETE FROM jobq_internal.dead_letter WHERE queue_id = $1 RETURNING id",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	Datum values[] = {Int32GetDatum(queue->id), makeArrayResult(ids, CurrentMemoryContext)};
-	ArrayBuildState *found = store_ids_begin();
+	ArrayBuildState *found = store_id_list_create();
 	bool isnull;
 
 	/*
@@ -424,45 +424,45 @@ delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 	 * other transactions can still add such dependencies. So note all jobs, and let the commit find
 	 * them.
 	 */
-	for (uint64 i = spi_run(&find, values, NULL); i > 0; i--)
+	for (uint64 i = spi_run(&query, values, NULL); i > 0; i--)
 	{
-		int64 job_id = spi_number(i - 1, 1);
+		int64 job_id = spi_int64(i - 1, 1);
 
-		store_ids_add(found, Int64GetDatum(job_id));
-		outcome_note_deleted(queue, job_id, DatumGetBool(spi_value(i - 1, 3, &isnull)));
+		store_id_list_append(found, Int64GetDatum(job_id));
+		outcome_record_deletion(queue, job_id, DatumGetBool(spi_value(i - 1, 3, &isnull)));
 		if (DatumGetBool(spi_value(i - 1, 2, &isnull)))
-			dependency_note(DEPENDENCY_LEFT, job_id, 0);
+			dependency_record_action(DEP_ACTION_STOP_WAITING, job_id, 0);
 	}
 	values[1] = makeArrayResult(found, CurrentMemoryContext);
 	for (uint64 i = spi_run(&delete, values, NULL); i > 0; i--)
-		erase_note(spi_number(i - 1, 1));
+		erase_add_job(spi_int64(i - 1, 1));
 	for (uint64 i = spi_run(&delete_dead, values, NULL); i > 0; i--)
-		erase_note(spi_number(i - 1, 1));
+		erase_add_job(spi_int64(i - 1, 1));
 }
 
 /* Deletes a queue's groups. Needs spi_begin(). */
 static void
-delete_groups(int32 id)
+delete_groups(int32 queue_id)
 {
 	static SpiStatement groups = {
 		.sql = "WITH g AS (DELETE FROM jobq_internal.job_group WHERE queue_id = $1 RETURNING id)"
 			   " SELECT ARRAY(TABLE g)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	static SpiStatement uses = {.sql =
-									"DELETE FROM jobq_internal.group_use WHERE group_id = ANY ($1)",
-								.result = SPI_OK_DELETE,
-								.nargs = 1,
-								.argtypes = {INT8ARRAYOID},
-								.generic = true};
-	Datum value = Int32GetDatum(id);
+	static SpiStatement delete_usage = {
+		.sql = "DELETE FROM jobq_internal.group_use WHERE group_id = ANY ($1)",
+		.expected = SPI_OK_DELETE,
+		.nargs = 1,
+		.argtypes = {INT8ARRAYOID},
+		.generic_plan = true};
+	Datum value = Int32GetDatum(queue_id);
 	bool isnull;
 
 	(void) spi_run(&groups, &value, NULL);
 	value = spi_value(0, 1, &isnull);
 	/* A separate statement, to see the rows of commits that the first one has waited for. */
-	(void) spi_run(&uses, &value, NULL);
+	(void) spi_run(&delete_usage, &value, NULL);
 }
 
 /*
@@ -471,78 +471,78 @@ delete_groups(int32 id)
  * new jobs into the queue.
  */
 void
-drop_queue_jobs(QueueInfo *queue)
+drop_queue_delete_jobs(QueueInfo *queue)
 {
-	int32 id = queue->id;
-	ArrayBuildState *jobs = store_ids_begin();
+	int32 queue_id = queue->id;
+	ArrayBuildState *jobs = store_id_list_create();
 
-	spi_use_indexes();
-	delete_tickets(id, jobs);
-	delete_groups(id);
-	delete_tickets(id, jobs); /* A commit that had locked a group may have left a receipt. */
+	spi_force_index_scans();
+	delete_tickets(queue_id, jobs);
+	delete_groups(queue_id);
+	delete_tickets(queue_id, jobs); /* A commit that had locked a group may have left a receipt. */
 	delete_job_rows(queue, jobs);
-	delete_from("group_rate", id);
-	delete_from("cool_down", id);
-	delete_from("unique_window", id);
+	delete_queue_rows("group_rate", queue_id);
+	delete_queue_rows("cool_down", queue_id);
+	delete_queue_rows("unique_window", queue_id);
 	CommandCounterIncrement();
 	(void) purge_table(queue, TABLE_LOST_JOB, true, PG_INT64_MAX);
-	for (JobqTable which = TABLE_HISTORY; which <= TABLE_HISTORY_FAR; which++)
-		(void) purge_table(queue, which, true, PG_INT64_MAX);
-	erase_noted_jobs();
-	wake_ended_jobs = PG_UINT64_MAX;
+	for (JobqTable table_id = TABLE_HISTORY; table_id <= TABLE_HISTORY_FAR; table_id++)
+		(void) purge_table(queue, table_id, true, PG_INT64_MAX);
+	erase_flush_jobs();
+	wake_job_slot_mask = PG_UINT64_MAX;
 }
 
 /* A call of drop_queue(). */
-typedef struct Drop
+typedef struct DropQueueState
 {
 	text *name;
 	int32 id;
 	bool force;
-	int patience;   /* how long this try waits for a lock, in milliseconds */
-	bool gives_way; /* LockTimeout is the patience, and not the user's setting */
-} Drop;
+	int lock_timeout_ms;   /* how long this try waits for a lock, in milliseconds */
+	bool retry_on_timeout; /* LockTimeout is the patience, and not the user's setting */
+} DropQueueState;
 
 /* Begins the drop and deletes the jobs, in a subtransaction. The caller restores LockTimeout. */
 static bool
-try_to_empty(void *arg)
+try_empty_queue(void *arg)
 {
-	Drop *drop = arg;
+	DropQueueState *drop = arg;
 	QueueInfo *queue = queue_by_id(drop->id);
 	SpiScope scope;
 
 	spi_begin(&scope);
 	queue_drop_begin(queue);
-	refuse_if_routed_to(drop->name, drop->id);
+	check_not_dead_letter_queue(drop->name, drop->id);
 	if (!drop->force)
-		refuse_if_in_use(drop->name, drop->id);
-	drop->gives_way = LockTimeout == 0 || drop->patience < LockTimeout;
-	if (drop->gives_way)
-		LockTimeout = drop->patience;
-	drop_queue_jobs(queue);
+		check_queue_is_empty(drop->name, drop->id);
+	drop->retry_on_timeout = LockTimeout == 0 || drop->lock_timeout_ms < LockTimeout;
+	if (drop->retry_on_timeout)
+		LockTimeout = drop->lock_timeout_ms;
+	drop_queue_delete_jobs(queue);
 	spi_end(&scope);
 	return true;
 }
 
 /*
  * Does the same until it succeeds. A try ends before the server would report a deadlock. But its
- * patience grows, because drop_queue_wait() does not see all locks.
+ * patience grows, because drop_queue_wait_for_lockers() does not see all locks.
  */
 static void
-empty_queue(Drop *drop)
+empty_queue(DropQueueState *drop)
 {
-	int timeout = LockTimeout;
+	int save_lock_timeout = LockTimeout;
 	ErrorData *error = NULL;
 
-	drop->patience = Max(DeadlockTimeout / 16, 1);
+	drop->lock_timeout_ms = Max(DeadlockTimeout / 16, 1);
 	do
 	{
 		if (drop->force)
-			drop_queue_wait(queue_by_id(drop->id));
-		drop->gives_way = false;
-		(void) subtransaction_run(try_to_empty, drop, &error);
-		LockTimeout = timeout;
-		drop->patience = Min(drop->patience, INT_MAX / 2) * 2;
-	} while (error && drop->gives_way && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
+			drop_queue_wait_for_lockers(queue_by_id(drop->id));
+		drop->retry_on_timeout = false;
+		(void) subtransaction_run(try_empty_queue, drop, &error);
+		LockTimeout = save_lock_timeout;
+		drop->lock_timeout_ms = Min(drop->lock_timeout_ms, INT_MAX / 2) * 2;
+	} while (error && drop->retry_on_timeout && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
 	if (error)
 		ReThrowError(error);
 }
@@ -563,50 +563,51 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	static SpiStatement drop = {
 		.sql = "WITH q AS (DELETE FROM jobq_internal.queue WHERE id = $1 RETURNING id, created)"
 			   " DELETE FROM jobq_internal.announced_queue WHERE (queue_id, created) IN (TABLE q)",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	DbSlot *db = call_check("drop_queue", CALL_WRITES);
+	DbSlot *db = check_call_allowed("drop_queue", CALL_WRITES);
 	QueueInfo *queue;
 	text *name;
 	SpiScope scope;
 	Datum value;
-	int32 id;
+	int32 queue_id;
 
 	arg_not_null(fcinfo, 0, "queue");
 	arg_not_null(fcinfo, 1, "force");
 	name = PG_GETARG_TEXT_PP(0);
 
-	(void) privileges_queue(name, PRIVILEGE_OWN);
+	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
 	xact_call_begin(db);
-	queue_lock_with_grants(name);
-	(void) privileges_queue(name, PRIVILEGE_OWN); /* the name may belong to another queue by now */
+	queue_lock_name_and_grants(name);
+	(void) privileges_require_queue(
+		name, PRIVILEGE_OWNER); /* the name may belong to another queue by now */
 	spi_begin(&scope);
-	id = queue_id_by_name(name);
-	if (id == 0)
-		queue_not_found(name);
-	queue = queue_by_id(id);
+	queue_id = queue_id_by_name(name);
+	if (queue_id == 0)
+		queue_not_found_error(name);
+	queue = queue_by_id(queue_id);
 	if (queue == NULL)
-		queue_not_found(name);
+		queue_not_found_error(name);
 	if (PG_GETARG_BOOL(1))
-		delete_schedules(id);
+		delete_schedules(queue_id);
 	else
-		refuse_if_scheduled(name, id);
-	delete_grants(id);
+		check_no_schedules(name, queue_id);
+	delete_grants(queue_id);
 	if (PG_GETARG_BOOL(1))
-		refuse_if_routed_to(name, id); /* before any handler is interrupted */
+		check_not_dead_letter_queue(name, queue_id); /* before any handler is interrupted */
 	spi_end(&scope);
-	empty_queue(&(Drop){.name = name, .id = id, .force = PG_GETARG_BOOL(1)});
+	empty_queue(&(DropQueueState){.name = name, .id = queue_id, .force = PG_GETARG_BOOL(1)});
 	spi_begin(&scope);
-	delete_from("group_setting", id);
-	delete_from("handler", id);
-	value = Int32GetDatum(id);
+	delete_queue_rows("group_setting", queue_id);
+	delete_queue_rows("handler", queue_id);
+	value = Int32GetDatum(queue_id);
 	spi_run(&drop, &value, NULL);
-	delete_from("pause", id);
+	delete_queue_rows("pause", queue_id);
 	/* Not earlier, because the scheduler locks the queue's row while it saves the rate. */
-	delete_from("queue_rate", id);
+	delete_queue_rows("queue_rate", queue_id);
 	spi_end(&scope);
-	xact_dropped_queue(queue);
+	xact_record_queue_drop(queue);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -4,7 +4,7 @@
 
 #include "cache/queue_cache.h"
 
-extern void drop_queue_wait(QueueInfo *queue);
-extern void drop_queue_jobs(QueueInfo *queue);
+extern void drop_queue_wait_for_lockers(QueueInfo *queue);
+extern void drop_queue_delete_jobs(QueueInfo *queue);
 
 #endif

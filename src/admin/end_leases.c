@@ -20,26 +20,26 @@
 #include "jobs/claims/expired_lease.h"
 #include "transaction/xact.h"
 
-#define MAX_LEASES 1000 /* in one call */
+#define MAX_LEASES_PER_CALL 1000 /* in one call */
 
 /*
  * Returns true if the call must end the lease in the slot. Leaves out those of handlers in the
  * database, which end with their processes.
  */
 static bool
-is_wanted(TupleTableSlot *slot, const text *worker, const QueueInfo *queue)
+lease_matches(TupleTableSlot *slot, const text *worker, const QueueInfo *queue)
 {
 	int32 queue_id = DatumGetInt32(slot_value(slot, Anum_lease_queue_id));
 	bool isnull;
 	int64 session = DatumGetInt64(slot_datum(slot, Anum_lease_session, &isnull));
 
-	if ((!isnull && session < 0) || !same_text(slot_text(slot, Anum_lease_worker), worker))
+	if ((!isnull && session < 0) || !text_equals(slot_text(slot, Anum_lease_worker), worker))
 		return false;
-	return queue ? queue->id == queue_id : privileges_has_id(queue_id, PRIVILEGE_MANAGE);
+	return queue ? queue->id == queue_id : privileges_held_on_queue_id(queue_id, PRIVILEGE_MANAGE);
 }
 
 /*
- * end_leases(worker, queue): ends up to MAX_LEASES leases of a worker, and returns how many jobs
+ * end_leases(worker, queue): ends up to MAX_LEASES_PER_CALL leases of a worker, and returns how many jobs
  * they had. worker '': workers that gave no name. queue '*': all queues that the current user
  * manages. Skips leases that another transaction has locked, since their jobs are about to end.
  *
@@ -49,41 +49,42 @@ PG_FUNCTION_INFO_V1(jobq_end_leases);
 Datum
 jobq_end_leases(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("end_leases", CALL_WRITES);
+	DbSlot *db = check_call_allowed("end_leases", CALL_WRITES);
 	text *worker =
 		arg_name_or_none(fcinfo, 0, "worker", "Pass an empty string to select unnamed workers.");
 	QueueInfo *queue = NULL;
-	Lease *rows = palloc(MAX_LEASES * sizeof(Lease));
-	StoreTable *lease;
+	Lease *rows = palloc(MAX_LEASES_PER_CALL * sizeof(Lease));
+	StoreTable *lease_table;
 	TupleTableSlot *slot;
 	Snapshot snapshot;
 	StoreFullScan *scan;
-	int64 jobs;
+	int64 njobs;
 	int n = 0;
 
-	arg_check_scope(fcinfo, 1, "queue", "Omit the argument to select all queues that you manage.");
-	if (!same_text(PG_GETARG_TEXT_PP(1), cstring_to_text("*")))
-		queue = privileges_queue_arg(fcinfo, 1, PRIVILEGE_MANAGE);
+	arg_require_filter(fcinfo, 1, "queue",
+					   "Omit the argument to select all queues that you manage.");
+	if (!text_equals(PG_GETARG_TEXT_PP(1), cstring_to_text("*")))
+		queue = privileges_require_queue_arg(fcinfo, 1, PRIVILEGE_MANAGE);
 	else
 		privileges_check_any_queue("end_leases", PRIVILEGE_MANAGE);
 	xact_call_begin(db);
-	lease = store_open(TABLE_LEASE);
-	slot = store_read_slot(lease);
-	snapshot = store_snapshot();
-	scan = store_full_scan_begin(lease, snapshot);
-	while (n < MAX_LEASES && store_full_scan_next(scan, slot))
+	lease_table = store_open(TABLE_LEASE);
+	slot = store_create_slot(lease_table);
+	snapshot = store_get_snapshot();
+	scan = store_full_scan_begin(lease_table, snapshot);
+	while (n < MAX_LEASES_PER_CALL && store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!is_wanted(slot, worker, queue))
+		if (!lease_matches(slot, worker, queue))
 			continue;
 		store_lease_read(slot, &rows[n]);
-		n += expired_lease_lock_orphans(lease, &rows[n], 1, NULL);
+		n += expired_lease_lock_orphans(lease_table, &rows[n], 1, NULL);
 	}
 	store_full_scan_end(scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
-	jobs = expired_lease_end(lease, rows, n, NULL);
-	store_close(lease);
+	njobs = expired_lease_reclaim(lease_table, rows, n, NULL);
+	store_close(lease_table);
 	xact_call_end(false);
-	PG_RETURN_INT64(jobs);
+	PG_RETURN_INT64(njobs);
 }

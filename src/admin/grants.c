@@ -33,30 +33,30 @@ PG_FUNCTION_INFO_V1(jobq_may_see);
 typedef struct GrantArgs
 {
 	QueueInfo *queue;
-	char *role; /* a name, or "public" */
-	Oid oid;    /* InvalidOid: "public", or there is no such role */
-	bool exists;
-	Datum names;       /* the privileges, as the array that the caller passed */
-	uint32 privileges; /* the same as bits */
+	char *role_name; /* a name, or "public" */
+	Oid role_oid;    /* InvalidOid: "public", or there is no such role */
+	bool role_exists;
+	Datum privilege_names; /* the privileges, as the array that the caller passed */
+	uint32 privileges;     /* the same as bits */
 } GrantArgs;
 
 /*
  * Finds the role that the argument names: by its name, or as public, current_user or session_user.
  */
 static void
-read_role(const text *given, GrantArgs *args)
+resolve_role(const text *name, GrantArgs *args)
 {
-	args->role = text_to_cstring(given);
-	if (strcmp(args->role, "current_user") == 0)
-		args->role = GetUserNameFromId(GetUserId(), false);
-	else if (strcmp(args->role, "session_user") == 0)
-		args->role = GetUserNameFromId(GetSessionUserId(), false);
-	args->oid = InvalidOid;
-	args->exists = strcmp(args->role, "public") == 0;
-	if (args->exists)
+	args->role_name = text_to_cstring(name);
+	if (strcmp(args->role_name, "current_user") == 0)
+		args->role_name = GetUserNameFromId(GetUserId(), false);
+	else if (strcmp(args->role_name, "session_user") == 0)
+		args->role_name = GetUserNameFromId(GetSessionUserId(), false);
+	args->role_oid = InvalidOid;
+	args->role_exists = strcmp(args->role_name, "public") == 0;
+	if (args->role_exists)
 		return;
-	args->oid = get_role_oid(args->role, true);
-	args->exists = OidIsValid(args->oid);
+	args->role_oid = get_role_oid(args->role_name, true);
+	args->role_exists = OidIsValid(args->role_oid);
 }
 
 /*
@@ -64,7 +64,7 @@ read_role(const text *given, GrantArgs *args)
  * empty or has an unknown privilege.
  */
 static void
-read_privileges(ArrayType *array, GrantArgs *args)
+parse_privileges(ArrayType *array, GrantArgs *args)
 {
 	Datum *elements;
 	bool *nulls;
@@ -79,26 +79,26 @@ read_privileges(ArrayType *array, GrantArgs *args)
 	args->privileges = 0;
 	for (int i = 0; i < n; i++)
 	{
-		char *word;
+		char *name;
 		uint32 privilege;
 
 		if (nulls[i])
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 							errmsg("privileges must not contain nulls")));
-		word = TextDatumGetCString(elements[i]);
-		privilege = privileges_named(word);
+		name = TextDatumGetCString(elements[i]);
+		privilege = privileges_from_name(name);
 		if (privilege == 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("unrecognized privilege \"%s\"", word),
+							errmsg("unrecognized privilege \"%s\"", name),
 							errhint("Valid privileges are \"enqueue\", \"consume\", \"manage\", "
 									"and \"read\".")));
 		args->privileges |= privilege;
 	}
-	args->names = PointerGetDatum(array);
+	args->privilege_names = PointerGetDatum(array);
 }
 
 static void
-no_such_role(const char *role)
+report_missing_role(const char *role)
 {
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("role \"%s\" does not exist", role),
 					errhint("Specify a role name, \"public\", current_user, or session_user. Role "
@@ -110,18 +110,18 @@ no_such_role(const char *role)
  * name of the queue, so that no other transaction can change them until this one ends.
  */
 static void
-privileges_begin(FunctionCallInfo fcinfo, const char *function_name, GrantArgs *args)
+begin_grant_or_revoke(FunctionCallInfo fcinfo, const char *function_name, GrantArgs *args)
 {
-	DbSlot *db = call_check(function_name, CALL_WRITES);
+	DbSlot *db = check_call_allowed(function_name, CALL_WRITES);
 
 	arg_not_null(fcinfo, 1, "role");
 	arg_not_null(fcinfo, 2, "privileges");
-	(void) privileges_queue_arg(fcinfo, 0, PRIVILEGE_OWN);
-	read_privileges(PG_GETARG_ARRAYTYPE_P(2), args);
+	(void) privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_OWNER);
+	parse_privileges(PG_GETARG_ARRAYTYPE_P(2), args);
 	xact_call_begin(db);
-	queue_lock_with_grants(PG_GETARG_TEXT_PP(0));
-	args->queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_OWN);
-	read_role(PG_GETARG_TEXT_PP(1), args);
+	queue_lock_name_and_grants(PG_GETARG_TEXT_PP(0));
+	args->queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_OWNER);
+	resolve_role(PG_GETARG_TEXT_PP(1), args);
 }
 
 /*
@@ -133,7 +133,7 @@ privileges_begin(FunctionCallInfo fcinfo, const char *function_name, GrantArgs *
 Datum
 jobq_grant_queue(PG_FUNCTION_ARGS)
 {
-	static SpiStatement add = {
+	static SpiStatement upsert = {
 		.sql = "INSERT INTO jobq_internal.queue_acl AS a (queue_id, role, privileges, grantor)"
 			   " SELECT $1, $2, array_agg(p ORDER BY n), $4"
 			   " FROM unnest('{enqueue,consume,manage,read}'::text[]) WITH ORDINALITY u (p, n)"
@@ -142,23 +142,23 @@ jobq_grant_queue(PG_FUNCTION_ARGS)
 			   " privileges = ARRAY(SELECT p"
 			   " FROM unnest('{enqueue,consume,manage,read}'::text[]) WITH ORDINALITY u (p, n)"
 			   " WHERE p = ANY (a.privileges || excluded.privileges) ORDER BY n)",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 4,
 		.argtypes = {INT4OID, TEXTOID, TEXTARRAYOID, TEXTOID}};
 	GrantArgs args;
 	Datum values[4];
 	SpiScope scope;
 
-	privileges_begin(fcinfo, "grant_queue", &args);
-	if (!args.exists)
-		no_such_role(args.role);
+	begin_grant_or_revoke(fcinfo, "grant_queue", &args);
+	if (!args.role_exists)
+		report_missing_role(args.role_name);
 	values[0] = Int32GetDatum(args.queue->id);
-	values[1] = CStringGetTextDatum(args.role);
-	values[2] = args.names;
+	values[1] = CStringGetTextDatum(args.role_name);
+	values[2] = args.privilege_names;
 	values[3] = CStringGetTextDatum(GetUserNameFromId(GetUserId(), false));
 	spi_begin(&scope);
-	(void) spi_run(&add, values, NULL);
-	schema_usage_grant(args.role);
+	(void) spi_run(&upsert, values, NULL);
+	schema_usage_grant(args.role_name);
 	spi_end(&scope);
 	xact_call_end(false);
 	PG_RETURN_VOID();
@@ -169,22 +169,22 @@ jobq_grant_queue(PG_FUNCTION_ARGS)
  * Needs spi_begin().
  */
 static void
-report_handlers(const GrantArgs *args, Datum *values)
+report_remaining_handlers(const GrantArgs *args, Datum *values)
 {
-	static SpiStatement look = {
+	static SpiStatement count_query = {
 		.sql = "SELECT count(*) FROM jobq_internal.handler WHERE queue_id = $1 AND role = $2",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	bool isnull;
 	int64 n;
 
-	(void) spi_run(&look, values, NULL);
+	(void) spi_run(&count_query, values, NULL);
 	n = DatumGetInt64(spi_value(0, 1, &isnull));
 	if (n > 0)
 		ereport(NOTICE, (errmsg("queue \"%s\" still has handlers that run as role \"%s\" "
 								"(" INT64_FORMAT " in total)",
-								args->queue->name, args->role, n),
+								args->queue->name, args->role_name, n),
 						 errhint("Remove them with jobq.drop_handler().")));
 }
 
@@ -193,27 +193,28 @@ report_handlers(const GrantArgs *args, Datum *values)
  * needs the privileges of the role that created it, at each of its times. Needs spi_begin().
  */
 static void
-report_schedules(const GrantArgs *args, Datum *values)
+report_affected_schedules(const GrantArgs *args, Datum *values)
 {
-	static SpiStatement look = {
+	static SpiStatement count_query = {
 		.sql = "SELECT count(*) FROM jobq_internal.schedule"
 			   " WHERE queue_id = $1 AND owner = $2 AND enabled AND NOT finished",
-		.indexed = true,
-		.result = SPI_OK_SELECT,
+		.force_index_scan = true,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	bool isnull;
 	int64 n;
 
-	if (!OidIsValid(args->oid) ||
-		(privileges_of(queue_by_id(args->queue->id), args->oid) & PRIVILEGES_FIRE) != 0)
+	if (!OidIsValid(args->role_oid) ||
+		(privileges_for_role(queue_by_id(args->queue->id), args->role_oid) &
+		 PRIVILEGES_TO_SCHEDULE) != 0)
 		return;
-	(void) spi_run(&look, values, NULL);
+	(void) spi_run(&count_query, values, NULL);
 	n = DatumGetInt64(spi_value(0, 1, &isnull));
 	if (n > 0)
 		ereport(NOTICE, (errmsg("queue \"%s\" has schedules owned by role \"%s\" that can no "
 								"longer enqueue jobs (" INT64_FORMAT " in total)",
-								args->queue->name, args->role, n),
+								args->queue->name, args->role_name, n),
 						 errhint("Recreate the schedules as another role with jobq.schedule(), or "
 								 "remove them with jobq.unschedule().")));
 }
@@ -228,41 +229,41 @@ report_schedules(const GrantArgs *args, Datum *values)
 Datum
 jobq_revoke_queue(PG_FUNCTION_ARGS)
 {
-	static SpiStatement take = {
+	static SpiStatement remove_privileges = {
 		.sql = "UPDATE jobq_internal.queue_acl SET privileges = ARRAY(SELECT p"
 			   " FROM unnest(privileges) WITH ORDINALITY u (p, n) WHERE p <> ALL ($3) ORDER BY n)"
 			   " WHERE queue_id = $1 AND role = $2",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {INT4OID, TEXTOID, TEXTARRAYOID}};
-	static SpiStatement forget = {
+	static SpiStatement delete_empty_acl = {
 		.sql = "DELETE FROM jobq_internal.queue_acl WHERE queue_id = $1 AND role = $2"
 			   " AND privileges = '{}'",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	GrantArgs args;
 	Datum values[3];
 	SpiScope scope;
 
-	privileges_begin(fcinfo, "revoke_queue", &args);
+	begin_grant_or_revoke(fcinfo, "revoke_queue", &args);
 	values[0] = Int32GetDatum(args.queue->id);
-	values[1] = CStringGetTextDatum(args.role);
-	values[2] = args.names;
+	values[1] = CStringGetTextDatum(args.role_name);
+	values[2] = args.privilege_names;
 	spi_begin(&scope);
-	if (spi_run(&take, values, NULL) == 0 && !args.exists)
-		no_such_role(args.role);
-	(void) spi_run(&forget, values, NULL);
+	if (spi_run(&remove_privileges, values, NULL) == 0 && !args.role_exists)
+		report_missing_role(args.role_name);
+	(void) spi_run(&delete_empty_acl, values, NULL);
 	if (args.privileges & PRIVILEGE_MANAGE)
-		report_handlers(&args, values);
-	report_schedules(&args, values);
-	schema_usage_revoke(args.role, 0);
+		report_remaining_handlers(&args, values);
+	report_affected_schedules(&args, values);
+	schema_usage_revoke(args.role_name, 0);
 	spi_end(&scope);
-	if (OidIsValid(args.oid) && !superuser_arg(args.oid) &&
-		(privileges_of(queue_by_id(args.queue->id), args.oid) & args.privileges) != 0)
+	if (OidIsValid(args.role_oid) && !superuser_arg(args.role_oid) &&
+		(privileges_for_role(queue_by_id(args.queue->id), args.role_oid) & args.privileges) != 0)
 		ereport(WARNING, (errmsg("role \"%s\" still has some of the revoked privileges on queue "
 								 "\"%s\"",
-								 args.role, args.queue->name),
+								 args.role_name, args.queue->name),
 						  errhint("The privileges come from ownership, membership in another role, "
 								  "or a grant to public. See the jobq.grants view.")));
 	xact_call_end(false);
@@ -270,31 +271,32 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 }
 
 /* The last answer of may_read() or may_see(), for the next rows of the same statement. */
-typedef struct FilterMemo
+typedef struct PrivilegeCheckMemo
 {
 	int32 queue_id;
-	bool answer;
-} FilterMemo;
+	bool allowed;
+} PrivilegeCheckMemo;
 
 /*
  * Returns true if the current user has one of the privileges on a queue. The argument is the id of
  * the queue, or null if the queue was dropped.
  */
 static bool
-filter(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
+has_queue_privilege_cached(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
 {
-	FilterMemo *memo = fcinfo->flinfo->fn_extra;
+	PrivilegeCheckMemo *memo = fcinfo->flinfo->fn_extra;
 	int32 id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT32(0);
 
 	if (memo && memo->queue_id == id)
-		return memo->answer;
-	(void) call_check(function_name, CALL_READS);
+		return memo->allowed;
+	(void) check_call_allowed(function_name, CALL_READS);
 	if (memo == NULL)
 		memo = fcinfo->flinfo->fn_extra =
-			MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(FilterMemo));
-	memo->answer = id == 0 ? privileges_has(NULL, privileges) : privileges_has_id(id, privileges);
+			MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(PrivilegeCheckMemo));
+	memo->allowed =
+		id == 0 ? privileges_held(NULL, privileges) : privileges_held_on_queue_id(id, privileges);
 	memo->queue_id = id;
-	return memo->answer;
+	return memo->allowed;
 }
 
 /*
@@ -304,10 +306,11 @@ filter(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
 Datum
 jobq_may_read(PG_FUNCTION_ARGS)
 {
-	if (filter(fcinfo, "may_read", PRIVILEGES_READ))
+	if (has_queue_privilege_cached(fcinfo, "may_read", PRIVILEGES_TO_READ))
 		PG_RETURN_BOOL(true);
-	PG_RETURN_BOOL(!PG_ARGISNULL(0) && !PG_ARGISNULL(1) &&
-				   privileges_has_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
+	PG_RETURN_BOOL(
+		!PG_ARGISNULL(0) && !PG_ARGISNULL(1) &&
+		privileges_held_on_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
 }
 
 /*
@@ -316,7 +319,7 @@ jobq_may_read(PG_FUNCTION_ARGS)
 Datum
 jobq_may_see(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL(filter(fcinfo, "may_see", PRIVILEGES_SEE));
+	PG_RETURN_BOOL(has_queue_privilege_cached(fcinfo, "may_see", PRIVILEGES_TO_LIST));
 }
 
 /*
@@ -335,17 +338,17 @@ jobq_queue_privileges(PG_FUNCTION_ARGS)
 				 {PRIVILEGE_CONSUME, "consume"},
 				 {PRIVILEGE_MANAGE, "manage"},
 				 {PRIVILEGE_READ, "read"},
-				 {PRIVILEGE_OWN, "own"}};
-	Datum words[lengthof(names)];
+				 {PRIVILEGE_OWNER, "own"}};
+	Datum elems[lengthof(names)];
 	uint32 privileges;
 	int n = 0;
 
-	(void) call_check("queue_privileges", CALL_READS);
+	(void) check_call_allowed("queue_privileges", CALL_READS);
 	if (PG_ARGISNULL(0))
 		PG_RETURN_NULL();
-	privileges = privileges_of(queue_by_id(PG_GETARG_INT32(0)), GetUserId());
+	privileges = privileges_for_role(queue_by_id(PG_GETARG_INT32(0)), GetUserId());
 	for (int i = 0; i < lengthof(names); i++)
 		if (privileges & names[i].privilege)
-			words[n++] = CStringGetTextDatum(names[i].name);
-	PG_RETURN_ARRAYTYPE_P(construct_array(words, n, TEXTOID, -1, false, TYPALIGN_INT));
+			elems[n++] = CStringGetTextDatum(names[i].name);
+	PG_RETURN_ARRAYTYPE_P(construct_array(elems, n, TEXTOID, -1, false, TYPALIGN_INT));
 }

@@ -31,11 +31,11 @@
 #include "transaction/xact.h"
 
 /* The group that the arguments queue and group_key name. */
-typedef struct GroupArg
+typedef struct GroupRef
 {
 	QueueInfo *queue;
 	text *key;
-} GroupArg;
+} GroupRef;
 
 /*
  * Reads the arguments queue and group_key, and calls xact_call_begin(). The queue cannot be dropped
@@ -43,29 +43,29 @@ typedef struct GroupArg
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad key.
  */
-static GroupArg
-group_arg(FunctionCallInfo fcinfo, DbSlot *db)
+static GroupRef
+begin_group_command(FunctionCallInfo fcinfo, DbSlot *db)
 {
-	GroupArg group;
+	GroupRef group;
 
-	group.queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	group.queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	arg_not_null(fcinfo, 1, "group_key");
 	group.key = arg_text(fcinfo, 1, "group_key", JOBQ_MAX_NAME);
 	xact_call_begin(db);
 	queue_drop_lock(group.queue->id, ShareLock);
 	/* look it up again, because it may have been dropped before this function got the lock */
-	group.queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	group.queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	return group;
 }
 
 /* The settings that alter_group changes, in the order of its arguments. */
 enum
 {
-	GROUP_WEIGHT,
-	GROUP_LEASE,
-	GROUP_RATE_LIMIT,
-	GROUP_RATE_INTERVAL,
-	GROUP_CONCURRENCY,
+	GROUP_SETTING_WEIGHT,
+	GROUP_SETTING_LEASE,
+	GROUP_SETTING_RATE_LIMIT,
+	GROUP_SETTING_RATE_INTERVAL,
+	GROUP_SETTING_CONCURRENCY,
 	NUM_GROUP_SETTINGS
 };
 static const char *const setting_names[NUM_GROUP_SETTINGS] = {"weight", "lease", "rate_limit",
@@ -77,19 +77,19 @@ static const char *const setting_names[NUM_GROUP_SETTINGS] = {"weight", "lease",
  * set, and 22004 if a name is null.
  */
 static void
-read_reset(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
+parse_reset_arg(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
 {
-	char **words;
+	char **names;
 	int n;
 
 	for (int s = 0; s < NUM_GROUP_SETTINGS; s++)
 		reset[s] = BoolGetDatum(false);
 	if (PG_ARGISNULL(argno))
 		return;
-	words = array_words(PG_GETARG_ARRAYTYPE_P(argno), "reset", &n);
+	names = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P(argno), "reset", &n);
 	for (int i = 0; i < n; i++)
 	{
-		char *name = words[i];
+		char *name = names[i];
 		int s = 0;
 
 		while (s < NUM_GROUP_SETTINGS && strcmp(setting_names[s], name) != 0)
@@ -113,15 +113,15 @@ read_reset(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
 static void
 drop_empty_settings(Datum *group)
 {
-	static SpiStatement forget = {
+	static SpiStatement delete_stmt = {
 		.sql = "DELETE FROM jobq_internal.group_setting WHERE queue_id = $1 AND group_key = $2"
 			   " AND NOT paused AND weight IS NULL AND lease IS NULL"
 			   " AND rate_limit IS NULL AND rate_interval IS NULL AND concurrency IS NULL",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 
-	(void) spi_run(&forget, group, NULL);
+	(void) spi_run(&delete_stmt, group, NULL);
 }
 
 /*
@@ -135,23 +135,23 @@ PG_FUNCTION_INFO_V1(jobq_alter_group);
 Datum
 jobq_alter_group(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("alter_group", CALL_WRITES);
+	DbSlot *db = check_call_allowed("alter_group", CALL_WRITES);
 	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID,     INT4OID, INTERVALOID,
 													INT4OID, INTERVALOID, INT4OID, BOOLOID,
 													BOOLOID, BOOLOID,     BOOLOID, BOOLOID};
 	Datum values[2 + 2 * NUM_GROUP_SETTINGS];
 	char nulls[2 + 2 * NUM_GROUP_SETTINGS];
-	GroupArg group = group_arg(fcinfo, db);
+	GroupRef group = begin_group_command(fcinfo, db);
 	SpiScope scope;
 
 	memset(nulls, ' ', sizeof(nulls));
-	(void) arg_int32_range(fcinfo, 2 + GROUP_WEIGHT, "weight", 1, 1, JOBQ_MAX_WEIGHT);
-	(void) arg_interval(fcinfo, 2 + GROUP_LEASE, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
-	(void) arg_int32_range(fcinfo, 2 + GROUP_RATE_LIMIT, "rate_limit", 1, 1, PG_INT32_MAX);
-	(void) arg_interval(fcinfo, 2 + GROUP_RATE_INTERVAL, "rate_interval", 0, 1000,
+	(void) arg_int32_range(fcinfo, 2 + GROUP_SETTING_WEIGHT, "weight", 1, 1, JOBQ_MAX_WEIGHT);
+	(void) arg_interval(fcinfo, 2 + GROUP_SETTING_LEASE, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
+	(void) arg_int32_range(fcinfo, 2 + GROUP_SETTING_RATE_LIMIT, "rate_limit", 1, 1, PG_INT32_MAX);
+	(void) arg_interval(fcinfo, 2 + GROUP_SETTING_RATE_INTERVAL, "rate_interval", 0, 1000,
 						JOBQ_MAX_DELAY_USECS);
-	if (arg_int32_range(fcinfo, 2 + GROUP_CONCURRENCY, "concurrency", 0, 1, JOBQ_MAX_CONCURRENCY) >
-			0 &&
+	if (arg_int32_range(fcinfo, 2 + GROUP_SETTING_CONCURRENCY, "concurrency", 0, 1,
+						JOBQ_MAX_CONCURRENCY) > 0 &&
 		!queue_is_parallel(group.queue))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("cannot set a group's concurrency because queue \"%s\" uses "
@@ -166,10 +166,10 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 		values[2 + s] = PG_ARGISNULL(2 + s) ? (Datum) 0 : PG_GETARG_DATUM(2 + s);
 		nulls[2 + s] = PG_ARGISNULL(2 + s) ? 'n' : ' ';
 	}
-	read_reset(fcinfo, 2 + NUM_GROUP_SETTINGS, nulls + 2, values + 2 + NUM_GROUP_SETTINGS);
+	parse_reset_arg(fcinfo, 2 + NUM_GROUP_SETTINGS, nulls + 2, values + 2 + NUM_GROUP_SETTINGS);
 
 	spi_begin(&scope);
-	(void) spi_run_once(
+	(void) spi_run_uncached(
 		"INSERT INTO jobq_internal.group_setting AS s"
 		" (queue_id, group_key, weight, lease, rate_limit, rate_interval, concurrency)"
 		" VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (queue_id, group_key) DO UPDATE SET"
@@ -184,28 +184,28 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 		SPI_OK_INSERT, lengthof(types), types, values, nulls);
 	drop_empty_settings(values);
 	spi_end(&scope);
-	backlog_recheck(group.queue, group.key);
+	backlog_request_recheck(group.queue, group.key);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
 /* Does the work of pause_group and resume_group. */
 static void
-set_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
+set_group_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 {
 	static SpiStatement pause = {
 		.sql = "INSERT INTO jobq_internal.group_setting AS s (queue_id, group_key, paused)"
 			   " VALUES ($1, $2, true)"
 			   " ON CONFLICT (queue_id, group_key) DO UPDATE SET paused = true WHERE NOT s.paused",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	static SpiStatement resume = {.sql = "UPDATE jobq_internal.group_setting SET paused = false"
 										 " WHERE queue_id = $1 AND group_key = $2 AND paused",
-								  .result = SPI_OK_UPDATE,
+								  .expected = SPI_OK_UPDATE,
 								  .nargs = 2,
 								  .argtypes = {INT4OID, TEXTOID}};
-	GroupArg group = group_arg(fcinfo, db);
+	GroupRef group = begin_group_command(fcinfo, db);
 	Datum values[2] = {Int32GetDatum(group.queue->id), PointerGetDatum(group.key)};
 	const char *role = GetUserNameFromId(GetUserId(), false);
 	SpiScope scope;
@@ -214,18 +214,18 @@ set_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 	spi_begin(&scope);
 	changed = spi_run(paused ? &pause : &resume, values, NULL) > 0;
 	if (changed && paused)
-		pause_note(group.queue->id, group.key, role, NULL);
+		record_pause(group.queue->id, group.key, role, NULL);
 	else if (changed)
-		pause_forget(group.queue->id, group.key);
+		delete_pause_record(group.queue->id, group.key);
 	if (!paused)
 		drop_empty_settings(values);
 	spi_end(&scope);
 	if (!paused)
 		cool_down_end(group.queue, group.key);
 	if (!paused && group_rate_clear_debt(group.queue, group.key))
-		backlog_recheck(group.queue, group.key);
+		backlog_request_recheck(group.queue, group.key);
 	if (paused || !group_lease_unpause(group.queue, group.key))
-		backlog_recheck(group.queue, group.key);
+		backlog_request_recheck(group.queue, group.key);
 	xact_call_end(false);
 }
 
@@ -238,7 +238,7 @@ PG_FUNCTION_INFO_V1(jobq_pause_group);
 Datum
 jobq_pause_group(PG_FUNCTION_ARGS)
 {
-	set_paused(fcinfo, call_check("pause_group", CALL_WRITES), true);
+	set_group_paused(fcinfo, check_call_allowed("pause_group", CALL_WRITES), true);
 	PG_RETURN_VOID();
 }
 
@@ -247,7 +247,7 @@ PG_FUNCTION_INFO_V1(jobq_resume_group);
 Datum
 jobq_resume_group(PG_FUNCTION_ARGS)
 {
-	set_paused(fcinfo, call_check("resume_group", CALL_WRITES), false);
+	set_group_paused(fcinfo, check_call_allowed("resume_group", CALL_WRITES), false);
 	PG_RETURN_VOID();
 }
 
@@ -263,8 +263,8 @@ PG_FUNCTION_INFO_V1(jobq_unblock_group);
 Datum
 jobq_unblock_group(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("unblock_group", CALL_WRITES);
-	GroupArg group = group_arg(fcinfo, db);
+	DbSlot *db = check_call_allowed("unblock_group", CALL_WRITES);
+	GroupRef group = begin_group_command(fcinfo, db);
 	const char *head = PG_ARGISNULL(2) ? "retry" : text_to_cstring(PG_GETARG_TEXT_PP(2));
 	bool retry = strcmp(head, "retry") == 0;
 	BlockedGroup blocked;

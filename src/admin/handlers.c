@@ -30,7 +30,7 @@
 #include "cache/spi.h"
 #include "shmem/executor_slots.h"
 #include "transaction/queue_drop.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_set_handler);
@@ -39,21 +39,21 @@ PG_FUNCTION_INFO_V1(jobq_handlers_changed);
 PG_FUNCTION_INFO_V1(jobq_stop_handlers);
 PG_FUNCTION_INFO_V1(jobq_start_handlers);
 
-#define MAX_CONCURRENCY 1024
+#define MAX_HANDLER_CONCURRENCY 1024
 /* After its timeout, stop_handlers() waits this long for interrupted handlers to end. */
-#define STOP_SPARE (2 * USECS_PER_SEC)
+#define STOP_GRACE_USECS (2 * USECS_PER_SEC)
 
 /*
  * Returns the function that a user names, with or without its arguments. Raises error 42883 if
  * there is none, 42725 if there are several, and 42602 if the text is not a name.
  */
 static Oid
-find_named(const char *name)
+lookup_handler_function(const char *name)
 {
 	static const char *const arguments[] = {"", "pg_catalog.jsonb", "jobq.delivery"};
 	Oid found = InvalidOid;
 
-	if (*function_arguments(name) == '(')
+	if (*signature_find_args(name) == '(')
 		return function_by_signature(name, false);
 	for (int i = 0; i < (int) lengthof(arguments); i++)
 	{
@@ -78,10 +78,10 @@ find_named(const char *name)
 
 /* Returns the name of the jobs that a handler is for. '*' stands for all other names. */
 static text *
-name_arg(FunctionCallInfo fcinfo, int argno)
+get_job_name_arg(FunctionCallInfo fcinfo, int argno)
 {
-	arg_check_scope(fcinfo, argno, "name",
-					"Omit the argument to select the queue's default handler.");
+	arg_require_filter(fcinfo, argno, "name",
+					   "Omit the argument to select the queue's default handler.");
 	return arg_text(fcinfo, argno, "name", JOBQ_MAX_NAME);
 }
 
@@ -96,36 +96,36 @@ name_arg(FunctionCallInfo fcinfo, int argno)
 Datum
 jobq_set_handler(PG_FUNCTION_ARGS)
 {
-	static SpiStatement set = {
+	static SpiStatement upsert = {
 		.sql = "INSERT INTO jobq_internal.handler AS h"
 			   " (queue_id, name, handler, role, search_path, concurrency, timeout)"
 			   " VALUES ($1, $2, $3, $4, $5, $6, $7)"
 			   " ON CONFLICT (queue_id, name) DO UPDATE SET handler = excluded.handler,"
 			   " role = excluded.role, search_path = excluded.search_path,"
 			   " concurrency = excluded.concurrency, timeout = excluded.timeout, confirmed = true",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 7,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT4OID, INTERVALOID}};
-	DbSlot *db = call_check("set_handler", CALL_WRITES);
-	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
-	text *name = name_arg(fcinfo, 2);
-	int concurrency = arg_int32_range(fcinfo, 3, "concurrency", 1, 1, MAX_CONCURRENCY);
+	DbSlot *db = check_call_allowed("set_handler", CALL_WRITES);
+	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	text *name = get_job_name_arg(fcinfo, 2);
+	int concurrency = arg_int32_range(fcinfo, 3, "concurrency", 1, 1, MAX_HANDLER_CONCURRENCY);
 	Datum values[7];
-	char *given;
+	char *function_name;
 	char *signature;
 	Oid function;
 
 	arg_not_null(fcinfo, 1, "handler");
 	(void) arg_interval(fcinfo, 4, "timeout", 0, 1000, JOBQ_MAX_LEASE_USECS);
-	given = text_to_cstring(check_text(PG_GETARG_TEXT_PP(1), "handler", 1024));
-	function = find_named(given);
-	(void) handler_check(function, GetUserId(), given);
+	function_name = text_to_cstring(check_text_arg(PG_GETARG_TEXT_PP(1), "handler", 1024));
+	function = lookup_handler_function(function_name);
+	(void) handler_validate_function(function, GetUserId(), function_name);
 	role_session_check_access(GetUserId());
 	signature = function_signature(function);
 
 	xact_call_begin(db);
 	queue_drop_lock(queue->id, ShareLock);
-	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(name);
 	values[2] = CStringGetTextDatum(signature);
@@ -133,7 +133,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	values[4] = CStringGetTextDatum(GetConfigOption("search_path", false, false));
 	values[5] = Int32GetDatum(concurrency);
 	values[6] = PG_GETARG_DATUM(4);
-	(void) spi_run_alone(&set, values, PG_ARGISNULL(4) ? "      n" : NULL);
+	(void) spi_run_standalone(&upsert, values, PG_ARGISNULL(4) ? "      n" : NULL);
 	xact_call_end(false);
 	if (concurrency > jobq_max_executors)
 		ereport(NOTICE,
@@ -154,18 +154,18 @@ jobq_drop_handler(PG_FUNCTION_ARGS)
 {
 	static SpiStatement drop = {.sql = "DELETE FROM jobq_internal.handler"
 									   " WHERE queue_id = $1 AND name = $2",
-								.result = SPI_OK_DELETE,
+								.expected = SPI_OK_DELETE,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTOID}};
-	DbSlot *db = call_check("drop_handler", CALL_WRITES);
-	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	DbSlot *db = check_call_allowed("drop_handler", CALL_WRITES);
+	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	Datum values[2];
 	uint64 dropped;
 
 	values[0] = Int32GetDatum(queue->id);
-	values[1] = PointerGetDatum(name_arg(fcinfo, 1));
+	values[1] = PointerGetDatum(get_job_name_arg(fcinfo, 1));
 	xact_call_begin(db);
-	dropped = spi_run_alone(&drop, values, NULL);
+	dropped = spi_run_standalone(&drop, values, NULL);
 	xact_call_end(false);
 	PG_RETURN_BOOL(dropped > 0);
 }
@@ -180,8 +180,8 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 	if (jobq_shared && installation_extension_oid(true) != InvalidOid)
 	{
 		/* Call xact_call_begin() here, because a user can also change the tables by hand. */
-		xact_call_begin(installation_db());
-		tell_scheduler(TASK_READ_HANDLERS, DT_NOBEGIN);
+		xact_call_begin(installation_db_slot());
+		scheduler_request_task(TASK_READ_HANDLERS, DT_NOBEGIN);
 		xact_call_end(false);
 	}
 	PG_RETURN_POINTER(NULL);
@@ -198,25 +198,25 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 Datum
 jobq_stop_handlers(PG_FUNCTION_ARGS)
 {
-	static SpiStatement mark = {
+	static SpiStatement set_stopped = {
 		.sql = "INSERT INTO jobq_internal.handlers_stopped (at) VALUES (clock_timestamp())"
 			   " ON CONFLICT DO NOTHING",
-		.result = SPI_OK_INSERT};
-	DbSlot *db = call_check("stop_handlers", CALL_WRITES);
+		.expected = SPI_OK_INSERT};
+	DbSlot *db = check_call_allowed("stop_handlers", CALL_WRITES);
 	int64 timeout = arg_interval(fcinfo, 0, "timeout", 30 * USECS_PER_SEC, 0, JOBQ_MAX_LEASE_USECS);
-	TimestampTz until;
-	int left;
+	TimestampTz deadline;
+	int nrunning;
 
-	if (executor_slot_is_mine())
+	if (executor_slot_am_executor())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot call jobq.stop_handlers() from within a handler"),
 						errhint("Use jobq.pause_queue() to stop a queue from starting new jobs.")));
 	xact_call_begin(db);
-	(void) spi_run_alone(&mark, NULL, NULL);
+	(void) spi_run_standalone(&set_stopped, NULL, NULL);
 	executor_slot_prevent_starts(db);
-	until = timestamp_add(GetCurrentTimestamp(), timeout);
-	while ((left = executor_slot_ask_to_leave(MyDatabaseId, until)) > 0 &&
-		   GetCurrentTimestamp() < timestamp_add(until, STOP_SPARE))
+	deadline = timestamp_add(GetCurrentTimestamp(), timeout);
+	while ((nrunning = executor_slot_request_exit_all(MyDatabaseId, deadline)) > 0 &&
+		   GetCurrentTimestamp() < timestamp_add(deadline, STOP_GRACE_USECS))
 	{
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 10,
 						 wait_event_compat());
@@ -224,7 +224,7 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 		CHECK_FOR_INTERRUPTS();
 	}
 	xact_call_end(false);
-	PG_RETURN_INT32(left);
+	PG_RETURN_INT32(nrunning);
 }
 
 /*
@@ -233,13 +233,13 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 Datum
 jobq_start_handlers(PG_FUNCTION_ARGS)
 {
-	static SpiStatement unmark = {.sql = "DELETE FROM jobq_internal.handlers_stopped",
-								  .result = SPI_OK_DELETE};
-	DbSlot *db = call_check("start_handlers", CALL_WRITES);
+	static SpiStatement clear_stopped = {.sql = "DELETE FROM jobq_internal.handlers_stopped",
+										 .expected = SPI_OK_DELETE};
+	DbSlot *db = check_call_allowed("start_handlers", CALL_WRITES);
 	uint64 n;
 
 	xact_call_begin(db);
-	n = spi_run_alone(&unmark, NULL, NULL);
+	n = spi_run_standalone(&clear_stopped, NULL, NULL);
 	xact_call_end(false);
 	PG_RETURN_BOOL(n > 0);
 }

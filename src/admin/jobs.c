@@ -7,7 +7,7 @@
  * locked the ticket, run_now skips the job. The others wait for that transaction, and then search
  * again. So a job that was reported as cancelled never starts.
  *
- * delete_jobs takes jobs in the order of unique_sort_for_locks(), so that calls do not deadlock.
+ * delete_jobs takes jobs in the order of sort_jobs_in_lock_order(), so that calls do not deadlock.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,136 +35,139 @@
 #include "jobs/claims/late_completion.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
-#include "jobs/take_waiting.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
+#include "jobs/waiting_job.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/erase.h"
 #include "jobs/workflows/outcome.h"
 #include "store/store.h"
 #include "transaction/xact.h"
 
-/* What a call works with. Tables are opened when they are first needed, until work_end(). */
-typedef struct Work
+/* What a call works with. Tables are opened when they are first needed, until job_admin_end(). */
+typedef struct JobAdminState
 {
 	JobTables tables;
-	StoreTable *lease;
-	EndedSearch ended;
-	TupleTableSlot *job; /* the job's row */
+	StoreTable *lease_table;
+	FinishedJobLookup finished;
+	TupleTableSlot *job_slot; /* the job's row */
 	QueueInfo *queue;
-	Waited waited;   /* where the job waited, if this transaction has taken it */
-	Lease lease_row; /* the lease of the job, if it is active */
-	int position;    /* of the job in it */
-	bool own;        /* the current user may change the jobs that it has enqueued */
-} Work;
+	WaitingJobLocation location; /* where the job waited, if this transaction has taken it */
+	Lease lease_row;             /* the lease of the job, if it is active */
+	int lease_index;             /* of the job in it */
+	bool allow_own_jobs;         /* the current user may change the jobs that it has enqueued */
+} JobAdminState;
 
 /* What find_job() has found. */
-typedef enum LiveState
+typedef enum LiveJobStatus
 {
-	LIVE_WAITING, /* this transaction owns the job now: see waited */
-	LIVE_ACTIVE,  /* see lease_row and position */
-	LIVE_NONE     /* no live job */
-} LiveState;
+	LIVE_JOB_WAITING,  /* this transaction owns the job now: see waited */
+	LIVE_JOB_ACTIVE,   /* see lease_row and position */
+	LIVE_JOB_NOT_FOUND /* no live job */
+} LiveJobStatus;
 
 static void
-work_begin(Work *w, bool own)
+job_admin_begin(JobAdminState *admin, bool allow_own_jobs)
 {
-	memset(w, 0, sizeof(*w));
-	w->own = own;
-	transition_begin(&w->tables);
-	w->job = store_read_slot(w->tables.job);
+	memset(admin, 0, sizeof(*admin));
+	admin->allow_own_jobs = allow_own_jobs;
+	transition_begin(&admin->tables);
+	admin->job_slot = store_create_slot(admin->tables.job);
 }
 
 static void
-work_end(Work *w)
+job_admin_end(JobAdminState *admin)
 {
-	transition_end(&w->tables); /* may still read the job's row */
-	ExecDropSingleTupleTableSlot(w->job);
-	store_close(w->lease);
-	store_ended_close(&w->ended);
+	transition_end(&admin->tables); /* may still read the job's row */
+	ExecDropSingleTupleTableSlot(admin->job_slot);
+	store_close(admin->lease_table);
+	store_finished_close(&admin->finished);
 }
 
 /* Reads the row of a live job. Returns false if there is no such job. */
 static bool
-read_job(Work *w, Snapshot snapshot, int64 id)
+read_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 {
-	if (!store_job_fetch(w->tables.job, snapshot, id, NULL, w->job))
+	if (!store_job_fetch(admin->tables.job, snapshot, id, NULL, admin->job_slot))
 		return false;
-	w->queue = queue_by_id(DatumGetInt32(slot_value(w->job, Anum_job_queue_id)));
-	return w->queue != NULL;
+	admin->queue = queue_by_id(DatumGetInt32(slot_value(admin->job_slot, Anum_job_queue_id)));
+	return admin->queue != NULL;
 }
 
 /* Does what privileges_may_change_job() does, for the job that was read. */
 static bool
-may_change(const Work *w)
+can_modify_job(const JobAdminState *admin)
 {
-	return privileges_may_change_job(w->queue, DatumGetInt64(slot_value(w->job, Anum_job_id)),
-									 slot_text(w->job, Anum_job_enqueued_by), w->own);
+	return privileges_may_change_job(
+		admin->queue, DatumGetInt64(slot_value(admin->job_slot, Anum_job_id)),
+		slot_text(admin->job_slot, Anum_job_enqueued_by), admin->allow_own_jobs);
 }
 
 /*
  * Looks for a live job that the current user may change, and takes it if it waits. Waits for other
  * transactions that have locked it.
  */
-static LiveState
-find_job(Work *w, int64 id)
+static LiveJobStatus
+acquire_live_job(JobAdminState *admin, int64 id)
 {
-	WaitingResult result = WAITING_BUSY;
+	JobRemoveResult result = JOB_REMOVE_BUSY;
 
-	while (result == WAITING_BUSY)
+	while (result == JOB_REMOVE_BUSY)
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
 		CHECK_FOR_INTERRUPTS();
-		if (!read_job(w, snapshot, id) || !may_change(w))
+		if (!read_job(admin, snapshot, id) || !can_modify_job(admin))
 		{
-			store_snapshot_done(snapshot);
-			return LIVE_NONE;
+			store_release_snapshot(snapshot);
+			return LIVE_JOB_NOT_FOUND;
 		}
-		result = take_waiting(&w->tables, w->queue, w->job, snapshot, true, &w->waited);
-		if (result == WAITING_NOT &&
-			!store_lease_of_job(store_open_once(&w->lease, TABLE_LEASE), snapshot, w->job,
-								&w->lease_row, &w->position))
-			store_damaged_job(id, "has neither a ticket nor a lease");
-		store_snapshot_done(snapshot);
+		result = waiting_job_remove(&admin->tables, admin->queue, admin->job_slot, snapshot, true,
+									&admin->location);
+		if (result == JOB_REMOVE_NOT_WAITING &&
+			!store_lease_find_by_job(store_ensure_open(&admin->lease_table, TABLE_LEASE), snapshot,
+									 admin->job_slot, &admin->lease_row, &admin->lease_index))
+			store_report_corrupt_job(id, "has neither a ticket nor a lease");
+		store_release_snapshot(snapshot);
 	}
-	return result == WAITING_NOT ? LIVE_ACTIVE : LIVE_WAITING;
+	return result == JOB_REMOVE_NOT_WAITING ? LIVE_JOB_ACTIVE : LIVE_JOB_WAITING;
 }
 
-typedef enum Finished
+typedef enum FinishedLookupResult
 {
-	FINISHED_FOUND,
-	FINISHED_NOT_FOUND,
-	FINISHED_LIVE /* the job is live, so search again */
-} Finished;
+	FINISHED_JOB_FOUND,
+	FINISHED_JOB_NOT_FOUND,
+	FINISHED_JOB_RECHECK /* the job is live, so search again */
+} FinishedLookupResult;
 
 /*
  * Deletes the row of a job that has ended. If it is a dead letter that blocks its group, the group
  * continues. Returns false if another transaction has deleted or redriven the job.
  */
 static bool
-delete_ended(Work *w, int64 id)
+delete_finished_job(JobAdminState *admin, int64 id)
 {
-	EndedSearch *job = &w->ended;
+	FinishedJobLookup *job = &admin->finished;
 	bool dead = job->outcome == OUTCOME_DEAD;
-	StoreTable *t = store_open_once(
-		dead ? &w->tables.dead : &w->tables.history[job->table - TABLE_HISTORY], job->table);
+	StoreTable *table = store_ensure_open(
+		dead ? &admin->tables.dead_letter : &admin->tables.history[job->found_in - TABLE_HISTORY],
+		job->found_in);
 	QueueInfo *queue = queue_by_id(job->queue_id);
 	ItemPointerData tid = job->row->tts_tid;
 	BlockedGroup blocked;
 	bool isnull;
 	Datum key;
 
-	if (store_delete(t, &tid, true) != TM_Ok)
+	if (store_delete(table, &tid, true) != TM_Ok)
 		return false;
-	erase_note(id);
+	erase_add_job(id);
 	if (!dead)
-		outcome_keep_deleted(job->row);
+		outcome_save_before_delete(job->row);
 	else if (queue)
 	{
-		xact_count(queue, COUNT_DEAD, -1);
-		outcome_dismiss(job->row);
+		xact_add_count(queue, COUNT_DEAD, -1);
+		outcome_record_dismissal(job->row);
 		key = slot_datum(job->row, Anum_dead_letter_group_key, &isnull);
 		if (!isnull)
 			(void) group_lease_unblock(queue, DatumGetTextPP(key), id, &blocked);
@@ -174,14 +177,14 @@ delete_ended(Work *w, int64 id)
 
 /* Outdates a job that has ended if it is dead. Returns false if it has changed meanwhile. */
 static bool
-cancel_ended(Work *w, int64 id)
+cancel_if_dead(JobAdminState *admin, int64 id)
 {
-	if (w->ended.outcome != OUTCOME_DEAD)
+	if (admin->finished.outcome != OUTCOME_DEAD)
 		return true;
-	if (!cancel_dead(store_open_once(&w->tables.dead, TABLE_DEAD_LETTER),
-					 queue_by_id(w->ended.queue_id), w->ended.row))
+	if (!cancel_dead_job(store_ensure_open(&admin->tables.dead_letter, TABLE_DEAD_LETTER),
+						 queue_by_id(admin->finished.queue_id), admin->finished.row))
 		return false;
-	outcome_dismiss(w->ended.row);
+	outcome_record_dismissal(admin->finished.row);
 	return true;
 }
 
@@ -189,23 +192,23 @@ cancel_ended(Work *w, int64 id)
  * Looks for a job that has ended, and calls change() for it, unless that is NULL. Jobs that the
  * current user may not read are not found. Raises 42501 for those that it may only read.
  */
-static Finished
-find_finished(Work *w, int64 id, bool (*change)(Work *w, int64 id))
+static FinishedLookupResult
+find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState *w, int64 id))
 {
-	Snapshot snapshot = store_snapshot();
-	Finished result = FINISHED_NOT_FOUND;
+	Snapshot snapshot = store_get_snapshot();
+	FinishedLookupResult result = FINISHED_JOB_NOT_FOUND;
 
 	/* a single snapshot for all tables, because a redrive moves the job from one to another */
-	if (read_job(w, snapshot, id))
+	if (read_job(admin, snapshot, id))
 	{
-		if (may_change(w))
-			result = FINISHED_LIVE;
+		if (can_modify_job(admin))
+			result = FINISHED_JOB_RECHECK;
 	}
-	else if (store_ended_find(&w->ended, snapshot, id) != OUTCOME_NONE &&
-			 privileges_may_change_job(queue_by_id(w->ended.queue_id), id, w->ended.enqueued_by,
-									   w->own))
-		result = !change || change(w, id) ? FINISHED_FOUND : FINISHED_LIVE;
-	store_snapshot_done(snapshot);
+	else if (store_finished_find(&admin->finished, snapshot, id) != OUTCOME_NONE &&
+			 privileges_may_change_job(queue_by_id(admin->finished.queue_id), id,
+									   admin->finished.enqueued_by, admin->allow_own_jobs))
+		result = !callback || callback(admin, id) ? FINISHED_JOB_FOUND : FINISHED_JOB_RECHECK;
+	store_release_snapshot(snapshot);
 	return result;
 }
 
@@ -222,45 +225,47 @@ PG_FUNCTION_INFO_V1(jobq_cancel);
 Datum
 jobq_cancel(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("cancel", CALL_WRITES);
+	DbSlot *db = check_call_allowed("cancel", CALL_WRITES);
 	int64 id;
-	const char *answer = NULL;
-	Work w;
+	const char *status = NULL;
+	JobAdminState admin;
 
 	if (PG_ARGISNULL(0))
 		PG_RETURN_TEXT_P(cstring_to_text("not_found"));
 	id = PG_GETARG_INT64(0);
 	xact_call_begin(db);
-	work_begin(&w, true);
-	while (answer == NULL)
+	job_admin_begin(&admin, true);
+	while (status == NULL)
 	{
-		Attempt attempt;
-		Finished finished;
+		JobAttempt attempt;
+		FinishedLookupResult finished;
 
-		switch (find_job(&w, id))
+		switch (acquire_live_job(&admin, id))
 		{
-			case LIVE_WAITING:
+			case LIVE_JOB_WAITING:
 				memset(&attempt, 0, sizeof(attempt));
-				attempt.attempt = w.waited.attempt;
-				(void) transition_finish(&w.tables, w.queue, w.job, OUTCOME_CANCELLED, &attempt);
-				answer = "cancelled";
+				attempt.number = admin.location.attempt;
+				(void) transition_finish(&admin.tables, admin.queue, admin.job_slot,
+										 OUTCOME_CANCELLED, &attempt);
+				status = "cancelled";
 				break;
-			case LIVE_ACTIVE:
-				if (cancel_active(&w.tables, w.lease, &w.lease_row, w.position, w.job, true))
-					answer = "active";
+			case LIVE_JOB_ACTIVE:
+				if (cancel_active_job(&admin.tables, admin.lease_table, &admin.lease_row,
+									  admin.lease_index, admin.job_slot, true))
+					status = "active";
 				break;
-			case LIVE_NONE:
-				finished = find_finished(&w, id, cancel_ended);
-				if (finished == FINISHED_FOUND)
+			case LIVE_JOB_NOT_FOUND:
+				finished = find_finished_job(&admin, id, cancel_if_dead);
+				if (finished == FINISHED_JOB_FOUND)
 					dependency_cancel_members(id, false);
-				if (finished != FINISHED_LIVE)
-					answer = finished == FINISHED_FOUND ? "finished" : "not_found";
+				if (finished != FINISHED_JOB_RECHECK)
+					status = finished == FINISHED_JOB_FOUND ? "finished" : "not_found";
 				break;
 		}
 	}
-	work_end(&w);
+	job_admin_end(&admin);
 	xact_call_end(false);
-	PG_RETURN_TEXT_P(cstring_to_text(answer));
+	PG_RETURN_TEXT_P(cstring_to_text(status));
 }
 
 /*
@@ -269,20 +274,20 @@ jobq_cancel(PG_FUNCTION_ARGS)
  * has become live since the caller searched for it. The caller then searches again.
  */
 static void
-refuse(Work *w, int64 id, LiveState state)
+report_cannot_alter_job(JobAdminState *admin, int64 id, LiveJobStatus state)
 {
-	Finished finished;
+	FinishedLookupResult finished;
 
-	if (state == LIVE_ACTIVE)
+	if (state == LIVE_JOB_ACTIVE)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot modify job " INT64_FORMAT " in queue \"%s\" while it is "
 							   "active",
-							   id, w->queue->name),
+							   id, admin->queue->name),
 						errhint("Wait for the job to finish, or cancel it with jobq.cancel().")));
-	finished = find_finished(w, id, NULL);
-	if (finished == FINISHED_LIVE)
+	finished = find_finished_job(admin, id, NULL);
+	if (finished == FINISHED_JOB_RECHECK)
 		return;
-	if (finished == FINISHED_FOUND)
+	if (finished == FINISHED_JOB_FOUND)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("job " INT64_FORMAT " has already finished", id),
 						errhint("Use jobq.rerun() to enqueue a copy of it.")));
@@ -294,19 +299,19 @@ refuse(Work *w, int64 id, LiveState state)
 
 /* Returns true if the job that was taken was pending. */
 static bool
-is_pending(const Work *w)
+is_pending(const JobAdminState *admin)
 {
-	return TIMESTAMP_IS_NOEND(w->waited.visible_at);
+	return TIMESTAMP_IS_NOEND(admin->location.visible_at);
 }
 
 /* The new values of a job. NULL leaves a value as it is. */
-typedef struct Change
+typedef struct JobChanges
 {
 	const int32 *priority;
 	const int32 *max_attempts;
 	const Jsonb *payload;
 	const TimestampTz *run_at;
-} Change;
+} JobChanges;
 
 /*
  * Replaces the row of the job that was taken by a changed one, if the change concerns it. Only a
@@ -314,24 +319,24 @@ typedef struct Change
  * call.
  */
 static TupleTableSlot *
-change_row(Work *w, const Change *change)
+update_job_row(JobAdminState *admin, const JobChanges *change)
 {
-	StoreTable *table = w->tables.job;
+	StoreTable *table = admin->tables.job;
 	TupleTableSlot *slot;
 
-	if (!change->priority && !change->max_attempts && !change->payload && !is_pending(w))
-		return w->job;
-	if (!store_delete_newest(table, w->job))
-		store_damaged_job(DatumGetInt64(slot_value(w->job, Anum_job_id)),
-						  "was deleted, but its ticket still exists");
-	slot = store_slot_copy(table, w->job, Natts_job);
+	if (!change->priority && !change->max_attempts && !change->payload && !is_pending(admin))
+		return admin->job_slot;
+	if (!store_delete_latest(table, admin->job_slot))
+		store_report_corrupt_job(DatumGetInt64(slot_value(admin->job_slot, Anum_job_id)),
+								 "was deleted, but its ticket still exists");
+	slot = store_copy_to_insert_slot(table, admin->job_slot, Natts_job);
 	if (change->priority)
 		slot_set(slot, Anum_job_priority, Int16GetDatum((int16) *change->priority));
 	if (change->max_attempts)
 		slot_set(slot, Anum_job_max_attempts, Int32GetDatum(*change->max_attempts));
 	if (change->payload)
 		slot_set(slot, Anum_job_payload, JsonbPGetDatum(change->payload));
-	if (change->run_at && is_pending(w))
+	if (change->run_at && is_pending(admin))
 		slot_set(slot, Anum_job_run_at, TimestampTzGetDatum(*change->run_at));
 	store_insert(table, &slot, 1);
 	return slot;
@@ -343,25 +348,25 @@ change_row(Work *w, const Change *change)
  * the change has a start time.
  */
 static bool
-change_dead_letter(Work *w, int64 id, const Change *change)
+alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
 {
-	StoreTable *table = store_open_once(&w->tables.dead, TABLE_DEAD_LETTER);
-	TupleTableSlot *row = store_read_slot(table);
+	StoreTable *table = store_ensure_open(&admin->tables.dead_letter, TABLE_DEAD_LETTER);
+	TupleTableSlot *row = store_create_slot(table);
 	bool found;
 	bool changed = false;
 
 	do
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
 		CHECK_FOR_INTERRUPTS();
-		found = store_ended_find(&w->ended, snapshot, id) == OUTCOME_DEAD &&
-				privileges_has_id(w->ended.queue_id, PRIVILEGE_MANAGE);
-		if (found && store_lock(table, &w->ended.row->tts_tid, snapshot, row,
+		found = store_finished_find(&admin->finished, snapshot, id) == OUTCOME_DEAD &&
+				privileges_held_on_queue_id(admin->finished.queue_id, PRIVILEGE_MANAGE);
+		if (found && store_lock(table, &admin->finished.row->tts_tid, snapshot, row,
 								LockTupleNoKeyExclusive, true) == TM_Ok)
 		{
-			QueueInfo *queue = queue_by_id(w->ended.queue_id);
-			TupleTableSlot *slot = store_slot_copy(table, row, Natts_dead_letter);
+			QueueInfo *queue = queue_by_id(admin->finished.queue_id);
+			TupleTableSlot *slot = store_copy_to_insert_slot(table, row, Natts_dead_letter);
 
 			if (change->run_at)
 				ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -382,7 +387,7 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 				slot_set(slot, Anum_dead_letter_payload, JsonbPGetDatum(change->payload));
 			changed = store_update(table, &row->tts_tid, slot) == TM_Ok;
 		}
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	} while (found && !changed);
 	ExecDropSingleTupleTableSlot(row);
 	return found;
@@ -393,7 +398,7 @@ change_dead_letter(Work *w, int64 id, const Change *change)
  * such job.
  */
 static int64
-job_id_arg(FunctionCallInfo fcinfo)
+get_job_id_arg(FunctionCallInfo fcinfo)
 {
 	if (PG_ARGISNULL(0))
 		ereport(ERROR,
@@ -404,12 +409,12 @@ job_id_arg(FunctionCallInfo fcinfo)
 
 /* Raises 22023 if a job expires before the time run_at. */
 static void
-check_not_expired(TupleTableSlot *job, TimestampTz run_at)
+check_starts_before_expiry(TupleTableSlot *job, TimestampTz run_at)
 {
-	bool never;
-	Datum expires = slot_datum(job, Anum_job_expires, &never);
+	bool isnull;
+	Datum expires = slot_datum(job, Anum_job_expires, &isnull);
 
-	if (!never && run_at >= DatumGetTimestampTz(expires))
+	if (!isnull && run_at >= DatumGetTimestampTz(expires))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("job would expire before its start time"),
 						errhint("Choose an earlier time, or enqueue a new job.")));
@@ -417,41 +422,42 @@ check_not_expired(TupleTableSlot *job, TimestampTz run_at)
 
 /* Changes the job that was taken, and lets it wait again. */
 static void
-change_waiting(Work *w, const Change *change)
+alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 {
-	Waited *waited = &w->waited;
+	WaitingJobLocation *location = &admin->location;
 	TupleTableSlot *job;
 	int64 delay;
 
 	if (change->payload)
-		queue_check_json(w->queue, change->payload, "payload");
+		queue_check_json(admin->queue, change->payload, "payload");
 	if (change->run_at)
-		check_not_expired(w->job, *change->run_at);
-	if (change->run_at && waited->suspended)
+		check_starts_before_expiry(admin->job_slot, *change->run_at);
+	if (change->run_at && location->suspended)
 	{
 		/* A new time wakes the job, also from await(). */
 		ereport(NOTICE,
 				(errmsg("changing run_at does not cancel a suspended job's wait"),
 				 errdetail("The job will run at the new time and then resume waiting."),
 				 errhint("If the job is waiting for a signal, send it with jobq.signal().")));
-		dependency_left(w->job);
-		waited->suspended = false;
-		waited->visible_at = *change->run_at;
+		dependency_stop_waiting(admin->job_slot);
+		location->suspended = false;
+		location->visible_at = *change->run_at;
 	}
-	job = change_row(w, change);
-	late_completion_forget(w->job);
-	if (!change->run_at || is_pending(w))
+	job = update_job_row(admin, change);
+	late_completion_revoke_token(admin->job_slot);
+	if (!change->run_at || is_pending(admin))
 	{
-		take_waiting_return(&w->tables, w->queue, job, waited);
+		waiting_job_restore(&admin->tables, admin->queue, job, location);
 		return;
 	}
-	delay = Max(*change->run_at, w->tables.now) - w->tables.now;
-	if (delay == 0 && (waited->has_group_seq || waited->joins))
-		take_waiting_wake(&w->tables, w->queue, job, waited);
+	delay = Max(*change->run_at, admin->tables.now) - admin->tables.now;
+	if (delay == 0 && (location->in_backlog || location->joins_at_commit))
+		waiting_job_make_ready(&admin->tables, admin->queue, job, location);
 	else
-		transition_wait(&w->tables, w->queue, job, waited->attempt, *change->run_at, false);
-	event_job(w->queue, EVENT_WAITING, job, waited->attempt, delay > 0 ? delay : EVENT_NO_DELAY,
-			  NULL);
+		transition_to_waiting(&admin->tables, admin->queue, job, location->attempt, *change->run_at,
+							  false);
+	event_emit_job(admin->queue, EVENT_WAITING, job, location->attempt,
+				   delay > 0 ? delay : EVENT_NO_DELAY, NULL);
 }
 
 /*
@@ -471,17 +477,17 @@ PG_FUNCTION_INFO_V1(jobq_alter_job);
 Datum
 jobq_alter_job(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("alter_job", CALL_WRITES);
-	int64 id = job_id_arg(fcinfo);
+	DbSlot *db = check_call_allowed("alter_job", CALL_WRITES);
+	int64 id = get_job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
 	int32 max_attempts = arg_int32_range(fcinfo, 4, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
 	TimestampTz run_at = PG_ARGISNULL(3) ? 0 : arg_run_at(fcinfo, 3, clock_now());
-	Change change = {.payload = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1),
-					 .priority = PG_ARGISNULL(2) ? NULL : &priority,
-					 .max_attempts = PG_ARGISNULL(4) ? NULL : &max_attempts,
-					 .run_at = PG_ARGISNULL(3) ? NULL : &run_at};
-	LiveState state;
-	Work w;
+	JobChanges change = {.payload = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1),
+						 .priority = PG_ARGISNULL(2) ? NULL : &priority,
+						 .max_attempts = PG_ARGISNULL(4) ? NULL : &max_attempts,
+						 .run_at = PG_ARGISNULL(3) ? NULL : &run_at};
+	LiveJobStatus state;
+	JobAdminState admin;
 
 	if (!change.payload && !change.priority && !change.max_attempts && !change.run_at)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -489,13 +495,13 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 						errhint("Specify at least one of payload, priority, max_attempts, or "
 								"run_at.")));
 	xact_call_begin(db);
-	work_begin(&w, false);
-	while ((state = find_job(&w, id)) != LIVE_WAITING &&
-		   (state == LIVE_ACTIVE || !change_dead_letter(&w, id, &change)))
-		refuse(&w, id, state);
-	if (state == LIVE_WAITING)
-		change_waiting(&w, &change);
-	work_end(&w);
+	job_admin_begin(&admin, false);
+	while ((state = acquire_live_job(&admin, id)) != LIVE_JOB_WAITING &&
+		   (state == LIVE_JOB_ACTIVE || !alter_dead_job(&admin, id, &change)))
+		report_cannot_alter_job(&admin, id, state);
+	if (state == LIVE_JOB_WAITING)
+		alter_waiting_job(&admin, &change);
+	job_admin_end(&admin);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }
@@ -505,24 +511,28 @@ jobq_alter_job(PG_FUNCTION_ARGS)
  * for run_now().
  */
 static const char *
-wake(Work *w, Snapshot snapshot, int64 id)
+wake_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 {
-	const char *status = w->waited.suspended ? "replayed" : "ok";
-	bool behind = is_pending(w) && leaving_ahead_of(w->tables.job, snapshot, w->queue, w->job) != 0;
+	const char *status = admin->location.suspended ? "replayed" : "ok";
+	bool blocked_by_key =
+		is_pending(admin) &&
+		outgoing_job_find_blocker(admin->tables.job, snapshot, admin->queue, admin->job_slot) != 0;
 
-	if (behind)
+	if (blocked_by_key)
 	{
 		/* The commit would keep the dependencies of a job that is still pending. */
 		dependency_delete_rows(id);
-		store_job_set_run_at(w->tables.job, w->job, w->tables.now);
-		transition_requeue(&w->tables, w->queue, w->job, w->waited.attempt, DT_NOEND);
+		store_job_set_run_at(admin->tables.job, admin->job_slot, admin->tables.now);
+		transition_requeue(&admin->tables, admin->queue, admin->job_slot, admin->location.attempt,
+						   DT_NOEND);
 		return "pending";
 	}
-	if (is_pending(w))
-		dependency_left(w->job);
-	late_completion_forget(w->job);
-	take_waiting_wake(&w->tables, w->queue, w->job, &w->waited);
-	event_job(w->queue, EVENT_WAITING, w->job, w->waited.attempt, EVENT_NO_DELAY, NULL);
+	if (is_pending(admin))
+		dependency_stop_waiting(admin->job_slot);
+	late_completion_revoke_token(admin->job_slot);
+	waiting_job_make_ready(&admin->tables, admin->queue, admin->job_slot, &admin->location);
+	event_emit_job(admin->queue, EVENT_WAITING, admin->job_slot, admin->location.attempt,
+				   EVENT_NO_DELAY, NULL);
 	return status;
 }
 
@@ -531,69 +541,73 @@ wake(Work *w, Snapshot snapshot, int64 id)
  * the current user may change.
  */
 static const char *
-run_live(Work *w, int64 id)
+run_live_job_now(JobAdminState *admin, int64 id)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	const char *status = NULL;
 
-	if (read_job(w, snapshot, id) && may_change(w))
+	if (read_job(admin, snapshot, id) && can_modify_job(admin))
 	{
-		switch (take_waiting_delayed(&w->tables, w->queue, w->job, snapshot, false, &w->waited))
+		switch (waiting_job_remove_delayed(&admin->tables, admin->queue, admin->job_slot, snapshot,
+										   false, &admin->location))
 		{
-			case WAITING_TAKEN:
-				status = wake(w, snapshot, id);
+			case JOB_REMOVE_OK:
+				status = wake_job(admin, snapshot, id);
 				break;
-			case WAITING_BUSY:
+			case JOB_REMOVE_BUSY:
 				status = "locked";
 				break;
-			case WAITING_NOT:
-				status = store_lease_of_job(store_open_once(&w->lease, TABLE_LEASE), snapshot,
-											w->job, &w->lease_row, &w->position)
+			case JOB_REMOVE_NOT_WAITING:
+				status = store_lease_find_by_job(
+							 store_ensure_open(&admin->lease_table, TABLE_LEASE), snapshot,
+							 admin->job_slot, &admin->lease_row, &admin->lease_index)
 							 ? "active"
 							 : "ready";
 				break;
 		}
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return status;
 }
 
 /* Does the same for a job in any state. Returns NULL for a dead letter, which it leaves alone. */
 static const char *
-run_job(Work *w, int64 id)
+run_job_now(JobAdminState *admin, int64 id)
 {
 	const char *status;
 
-	while ((status = run_live(w, id)) == NULL)
+	while ((status = run_live_job_now(admin, id)) == NULL)
 	{
-		Finished finished = find_finished(w, id, NULL);
+		FinishedLookupResult finished = find_finished_job(admin, id, NULL);
 
-		if (finished == FINISHED_NOT_FOUND)
+		if (finished == FINISHED_JOB_NOT_FOUND)
 			return "not_found";
-		if (finished == FINISHED_FOUND)
-			return w->ended.outcome == OUTCOME_DEAD ? NULL : "finished";
+		if (finished == FINISHED_JOB_FOUND)
+			return admin->finished.outcome == OUTCOME_DEAD ? NULL : "finished";
 	}
 	return status;
 }
 
 /* Deletes a waiting or finished job, or a dead letter. Returns its status for delete_jobs(). */
 static const char *
-delete_job(Work *w, int64 id)
+delete_job(JobAdminState *admin, int64 id)
 {
 	for (;;)
 	{
-		Finished finished;
+		FinishedLookupResult finished;
 
-		switch (find_job(w, id))
+		switch (acquire_live_job(admin, id))
 		{
-			case LIVE_WAITING:
-				return transition_delete(&w->tables, w->queue, w->job) ? "ok" : "not_found";
-			case LIVE_ACTIVE:
+			case LIVE_JOB_WAITING:
+				return transition_delete(&admin->tables, admin->queue, admin->job_slot)
+						   ? "ok"
+						   : "not_found";
+			case LIVE_JOB_ACTIVE:
 				return "active";
-			case LIVE_NONE:
-				finished = find_finished(w, id, delete_ended);
-				if (finished != FINISHED_LIVE)
-					return finished == FINISHED_FOUND ? "ok" : "not_found";
+			case LIVE_JOB_NOT_FOUND:
+				finished = find_finished_job(admin, id, delete_finished_job);
+				if (finished != FINISHED_JOB_RECHECK)
+					return finished == FINISHED_JOB_FOUND ? "ok" : "not_found";
 				break;
 		}
 	}
@@ -601,10 +615,10 @@ delete_job(Work *w, int64 id)
 
 /* Sorts the ids of jobs in any state for a call that waits for their locks. */
 static void
-sort_for_locks(Work *w, int64 *ids, int n)
+sort_in_lock_order(JobAdminState *admin, int64 *ids, int n)
 {
 	JobToLock *jobs = MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(JobToLock));
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
 	for (int i = 0; i < n; i++)
 	{
@@ -612,40 +626,40 @@ sort_for_locks(Work *w, int64 *ids, int n)
 
 		CHECK_FOR_INTERRUPTS();
 		jobs[i] = (JobToLock){.id = ids[i]};
-		if (read_job(w, snapshot, ids[i]))
+		if (read_job(admin, snapshot, ids[i]))
 		{
-			jobs[i].queue_id = DatumGetInt32(slot_value(w->job, Anum_job_queue_id));
-			key = slot_text(w->job, Anum_job_unique_key);
+			jobs[i].queue_id = DatumGetInt32(slot_value(admin->job_slot, Anum_job_queue_id));
+			key = slot_text(admin->job_slot, Anum_job_unique_key);
 		}
-		else if (store_ended_find(&w->ended, snapshot, ids[i]) != OUTCOME_NONE)
+		else if (store_finished_find(&admin->finished, snapshot, ids[i]) != OUTCOME_NONE)
 		{
-			jobs[i].queue_id = w->ended.queue_id;
-			key = slot_text(w->ended.row, w->ended.outcome == OUTCOME_DEAD
-											  ? Anum_dead_letter_unique_key
-											  : Anum_history_unique_key);
+			jobs[i].queue_id = admin->finished.queue_id;
+			key = slot_text(admin->finished.row, admin->finished.outcome == OUTCOME_DEAD
+													 ? Anum_dead_letter_unique_key
+													 : Anum_history_unique_key);
 		}
 		if (key)
 			jobs[i].key = DatumGetTextPCopy(PointerGetDatum(key));
 	}
-	store_snapshot_done(snapshot);
-	unique_sort_for_locks(jobs, n);
+	store_release_snapshot(snapshot);
+	sort_jobs_in_lock_order(jobs, n);
 	for (int i = 0; i < n; i++)
 		ids[i] = jobs[i].id;
 	pfree(jobs);
 }
 
 /* What a call has done with a job. */
-typedef struct Answer
+typedef struct JobStatusEntry
 {
 	int64 id;
 	const char *status;
-} Answer;
+} JobStatusEntry;
 
 static int
-compare_answers(const void *a, const void *b)
+compare_status_entries(const void *a, const void *b)
 {
-	int64 x = ((const Answer *) a)->id;
-	int64 y = ((const Answer *) b)->id;
+	int64 x = ((const JobStatusEntry *) a)->id;
+	int64 y = ((const JobStatusEntry *) b)->id;
 
 	return (x > y) - (x < y);
 }
@@ -655,24 +669,25 @@ compare_answers(const void *a, const void *b)
  * n jobs in ids, which can have any order, have these statuses. There is no job with the id null.
  */
 static Datum
-status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, int n)
+emit_status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, int n)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Answer *answers = palloc(n * sizeof(Answer));
-	int ngiven;
-	int64 *given = arg_bigints(fcinfo, 0, "job_ids", PG_INT64_MIN, &ngiven);
+	JobStatusEntry *entries = palloc(n * sizeof(JobStatusEntry));
+	int ninputs;
+	int64 *input_ids = arg_int64_array(fcinfo, 0, "job_ids", PG_INT64_MIN, &ninputs);
 
 	for (int i = 0; i < n; i++)
-		answers[i] = (Answer){ids[i], statuses[i]};
-	qsort(answers, n, sizeof(Answer), compare_answers);
-	result_begin(fcinfo);
-	for (int i = 0; i < ngiven; i++)
+		entries[i] = (JobStatusEntry){ids[i], statuses[i]};
+	qsort(entries, n, sizeof(JobStatusEntry), compare_status_entries);
+	result_set_init(fcinfo);
+	for (int i = 0; i < ninputs; i++)
 	{
-		Answer key = {.id = given[i]};
-		const Answer *answer = bsearch(&key, answers, n, sizeof(Answer), compare_answers);
-		text *status = cstring_to_text(answer ? answer->status : "not_found");
-		Datum values[2] = {Int64GetDatum(given[i]), PointerGetDatum(status)};
-		bool nulls[2] = {answer == NULL, false};
+		JobStatusEntry key = {.id = input_ids[i]};
+		const JobStatusEntry *entry =
+			bsearch(&key, entries, n, sizeof(JobStatusEntry), compare_status_entries);
+		text *status = cstring_to_text(entry ? entry->status : "not_found");
+		Datum values[2] = {Int64GetDatum(input_ids[i]), PointerGetDatum(status)};
+		bool nulls[2] = {entry == NULL, false};
 
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 		pfree(status);
@@ -689,23 +704,23 @@ PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum
 jobq_run_now(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("run_now", CALL_WRITES);
+	DbSlot *db = check_call_allowed("run_now", CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
 	const char **statuses = palloc(n * sizeof(char *));
-	Work w;
+	JobAdminState admin;
 
 	xact_call_begin(db);
-	work_begin(&w, false);
+	job_admin_begin(&admin, false);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		statuses[i] = run_job(&w, ids[i]);
+		statuses[i] = run_job_now(&admin, ids[i]);
 	}
-	work_end(&w);
+	job_admin_end(&admin);
 	redrive_jobs(ids, statuses, n);
 	xact_call_end(false);
-	return status_rows(fcinfo, ids, statuses, n);
+	return emit_status_rows(fcinfo, ids, statuses, n);
 }
 
 /*
@@ -717,23 +732,23 @@ PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum
 jobq_delete_jobs(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("delete_jobs", CALL_WRITES);
+	DbSlot *db = check_call_allowed("delete_jobs", CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
 	const char **statuses = palloc(n * sizeof(char *));
-	Work w;
+	JobAdminState admin;
 
 	xact_call_begin(db);
-	work_begin(&w, false);
+	job_admin_begin(&admin, false);
 	if (n > 1)
-		sort_for_locks(&w, ids, n);
+		sort_in_lock_order(&admin, ids, n);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		statuses[i] = delete_job(&w, ids[i]);
+		statuses[i] = delete_job(&admin, ids[i]);
 	}
-	work_end(&w);
-	erase_noted_jobs();
+	job_admin_end(&admin);
+	erase_flush_jobs();
 	xact_call_end(false);
-	return status_rows(fcinfo, ids, statuses, n);
+	return emit_status_rows(fcinfo, ids, statuses, n);
 }

@@ -25,7 +25,7 @@ orphan_can_take_over(const text *name)
 {
 	QueueInfo *queue = queue_find(name);
 
-	return queue && !OidIsValid(role_ref_oid(queue->owner)) && privileges_has_all();
+	return queue && !OidIsValid(role_ref_oid(queue->owner)) && privileges_is_admin();
 }
 
 /*
@@ -42,12 +42,12 @@ orphan_take_over(const text *name)
 			   " WHERE queue_id = $1 AND to_regrole(quote_ident(owner)) IS NULL)"
 			   " UPDATE jobq_internal.handler SET confirmed = false"
 			   " WHERE queue_id = $1 AND to_regrole(quote_ident(role)) IS NULL",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	const char *user = GetUserNameFromId(GetUserId(), false);
 	Datum values[] = {Int32GetDatum(queue_by_name(name)->id), CStringGetTextDatum(user)};
-	bool unconfirmed = spi_run_alone(&update, values, NULL) > 0;
+	bool unconfirmed = spi_run_standalone(&update, values, NULL) > 0;
 
 	CommandCounterIncrement();
 	ereport(

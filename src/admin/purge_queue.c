@@ -40,18 +40,18 @@ typedef struct PurgeStates
  * Reads the argument states. Raises 22023 for an unknown state or 'active', and 22004 for a null.
  */
 static void
-read_states(FunctionCallInfo fcinfo, PurgeStates *states)
+parse_states_arg(FunctionCallInfo fcinfo, PurgeStates *states)
 {
-	char **words;
+	char **names;
 	int n;
 
 	memset(states, 0, sizeof(*states));
 	if (PG_ARGISNULL(1))
 		return;
-	words = array_words(PG_GETARG_ARRAYTYPE_P(1), "states", &n);
+	names = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P(1), "states", &n);
 	for (int i = 0; i < n; i++)
 	{
-		char *state = words[i];
+		char *state = names[i];
 
 		if (strcmp(state, "ready") == 0)
 			states->ready = true;
@@ -86,18 +86,19 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
  * deleted.
  */
 static int64
-delete_jobs_of(JobTables *tables, QueueInfo *queue, TupleTableSlot *slot, Ticket *tickets, int n)
+delete_jobs_for_tickets(JobTables *tables, QueueInfo *queue, TupleTableSlot *slot, Ticket *tickets,
+						int n)
 {
-	Snapshot snapshot = store_snapshot(); /* newer than the deletion of the tickets */
-	int64 deleted = 0;
+	Snapshot snapshot = store_get_snapshot(); /* newer than the deletion of the tickets */
+	int64 ndeleted = 0;
 
 	for (int i = 0; i < n; i++)
 		if (store_job_fetch(tables->job, snapshot, tickets[i].job_id, &tickets[i].job_tid, slot) &&
 			transition_delete(tables, queue, slot))
-			deleted++;
+			ndeleted++;
 	ExecClearTuple(slot);
-	store_snapshot_done(snapshot);
-	return deleted;
+	store_release_snapshot(snapshot);
+	return ndeleted;
 }
 
 /*
@@ -106,46 +107,46 @@ delete_jobs_of(JobTables *tables, QueueInfo *queue, TupleTableSlot *slot, Ticket
  * at most.
  */
 static int64
-purge_waiting(QueueInfo *queue, JobqCounter state, int64 max)
+purge_waiting_jobs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 {
-	JobqTable which = state == COUNT_READY ? TABLE_READY : TABLE_DELAYED;
-	StoreTable *table = store_open(which);
-	Snapshot snapshot = store_snapshot();
-	Ticket *tickets = palloc(STORE_BATCH * sizeof(Ticket));
+	JobqTable table_id = state == COUNT_READY ? TABLE_READY : TABLE_DELAYED;
+	StoreTable *table = store_open(table_id);
+	Snapshot snapshot = store_get_snapshot();
+	Ticket *tickets = palloc(STORE_BATCH_SIZE * sizeof(Ticket));
 	TupleTableSlot *slot;
 	JobTables tables;
 	QueueScan scan;
 	int n = 0;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
 	transition_begin(&tables);
-	slot = store_read_slot(tables.job);
-	store_queue_scan(&scan, table, snapshot, queue->id);
-	while (deleted + n < max && store_queue_next(&scan))
+	slot = store_create_slot(tables.job);
+	store_queue_scan_begin(&scan, table, snapshot, queue->id);
+	while (ndeleted + n < max_jobs && store_queue_scan_next(&scan))
 	{
 		Ticket *ticket = &tickets[n];
 
-		store_ticket_read(which, scan.slot, ticket);
-		if (ticket_counter(which, ticket) != state)
+		store_ticket_read(table_id, scan.slot, ticket);
+		if (ticket_counter(table_id, ticket) != state)
 			continue;
-		if (ticket->group_id > 0 || !store_take(table, &ticket->tid, snapshot))
+		if (ticket->group_id > 0 || !store_try_delete(table, &ticket->tid, snapshot))
 			continue; /* The commit deletes the ticket of a group that has no jobs left. */
-		xact_count(queue, state, -1);
-		if (which == TABLE_READY)
-			xact_took_ready(queue, ticket->lane, ticket->priority, ticket->seq);
-		if (++n == STORE_BATCH)
+		xact_add_count(queue, state, -1);
+		if (table_id == TABLE_READY)
+			xact_record_removed_ticket(queue, ticket->lane, ticket->priority, ticket->seq);
+		if (++n == STORE_BATCH_SIZE)
 		{
-			deleted += delete_jobs_of(&tables, queue, slot, tickets, n);
+			ndeleted += delete_jobs_for_tickets(&tables, queue, slot, tickets, n);
 			n = 0;
 		}
 	}
-	store_queue_end(&scan);
-	deleted += delete_jobs_of(&tables, queue, slot, tickets, n);
+	store_queue_scan_end(&scan);
+	ndeleted += delete_jobs_for_tickets(&tables, queue, slot, tickets, n);
 	ExecDropSingleTupleTableSlot(slot);
 	transition_end(&tables);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
-	return deleted;
+	return ndeleted;
 }
 
 /*
@@ -154,87 +155,87 @@ purge_waiting(QueueInfo *queue, JobqCounter state, int64 max)
  */
 static int64
 purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot snapshot,
-			  int64 group_id, const text *key, JobqCounter state, int64 max)
+			  int64 group_id, const text *key, JobqCounter state, int64 max_jobs)
 {
-	TupleTableSlot *job = store_read_slot(tables->job);
+	TupleTableSlot *job = store_create_slot(tables->job);
 	StoreScan scan;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
 	store_backlog_scan(&scan, backlog, snapshot, group_id, PG_INT64_MIN);
-	while (deleted < max && store_scan_next(&scan))
+	while (ndeleted < max_jobs && store_scan_next(&scan))
 	{
 		BacklogRow row;
-		Snapshot later;
+		Snapshot fresh_snapshot;
 
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
 		if (state != COUNT_READY && row.not_before == 0)
 			break; /* All jobs behind a ready one are ready. */
-		if (backlog_counter(&row) != state || !store_take(backlog, &row.tid, snapshot))
+		if (backlog_counter(&row) != state || !store_try_delete(backlog, &row.tid, snapshot))
 			continue;
-		xact_count(queue, state, -1);
-		backlog_changed(queue, key, false);
-		later = store_snapshot();
-		if (store_job_fetch(tables->job, later, row.job_id, &row.job_tid, job) &&
+		xact_add_count(queue, state, -1);
+		backlog_record_change(queue, key, false);
+		fresh_snapshot = store_get_snapshot();
+		if (store_job_fetch(tables->job, fresh_snapshot, row.job_id, &row.job_tid, job) &&
 			transition_delete(tables, queue, job))
-			deleted++;
-		store_snapshot_done(later);
+			ndeleted++;
+		store_release_snapshot(fresh_snapshot);
 	}
 	store_scan_end(&scan);
 	ExecDropSingleTupleTableSlot(job);
-	return deleted;
+	return ndeleted;
 }
 
 /* Does the same for all groups of a queue. */
 static int64
-purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max)
+purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 {
 	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
 	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	JobTables tables;
 	QueueScan scan;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
 	transition_begin(&tables);
-	store_queue_scan(&scan, job_group, snapshot, queue->id);
-	while (deleted < max && store_queue_next(&scan))
-		deleted += purge_backlog(queue, backlog, &tables, snapshot,
-								 DatumGetInt64(slot_value(scan.slot, Anum_job_group_id)),
-								 DatumGetTextPP(slot_value(scan.slot, Anum_job_group_group_key)),
-								 state, max - deleted);
-	store_queue_end(&scan);
+	store_queue_scan_begin(&scan, job_group, snapshot, queue->id);
+	while (ndeleted < max_jobs && store_queue_scan_next(&scan))
+		ndeleted += purge_backlog(queue, backlog, &tables, snapshot,
+								  DatumGetInt64(slot_value(scan.slot, Anum_job_group_id)),
+								  DatumGetTextPP(slot_value(scan.slot, Anum_job_group_group_key)),
+								  state, max_jobs - ndeleted);
+	store_queue_scan_end(&scan);
 	transition_end(&tables);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(backlog);
 	store_close(job_group);
-	return deleted;
+	return ndeleted;
 }
 
 /* Does the same for the jobs that would join their groups when this transaction commits. */
 static int64
-purge_joining(QueueInfo *queue, int64 max)
+purge_deferred_group_jobs(QueueInfo *queue, int64 max_jobs)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	int64 *ids;
-	int n = backlog_joining(&ids);
+	int n = backlog_get_joining_jobs(&ids);
 	JobTables tables;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
 	transition_begin(&tables);
-	for (int i = 0; i < n && deleted < max; i++)
+	for (int i = 0; i < n && ndeleted < max_jobs; i++)
 	{
 		TupleTableSlot *job = transition_read_job(&tables, snapshot, ids[i], NULL);
 		BacklogRow row;
 
 		CHECK_FOR_INTERRUPTS();
 		if (job && DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue->id &&
-			backlog_forget(ids[i], &row))
-			deleted += transition_delete(&tables, queue, job);
+			backlog_cancel_join(ids[i], &row))
+			ndeleted += transition_delete(&tables, queue, job);
 	}
 	transition_end(&tables);
-	store_snapshot_done(snapshot);
-	return deleted;
+	store_release_snapshot(snapshot);
+	return ndeleted;
 }
 
 /*
@@ -242,26 +243,26 @@ purge_joining(QueueInfo *queue, int64 max)
  * many it has deleted, which is max at most.
  */
 static int64
-purge_dead(QueueInfo *queue, int64 max)
+purge_dead_jobs(QueueInfo *queue, int64 max_jobs)
 {
 	StoreTable *table = store_open(TABLE_DEAD_LETTER);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	QueueScan scan;
 	BlockedGroup blocked;
 	Datum key_datum;
 	bool isnull;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
-	store_queue_scan(&scan, table, snapshot, queue->id);
-	while (deleted < max && store_queue_next(&scan))
+	store_queue_scan_begin(&scan, table, snapshot, queue->id);
+	while (ndeleted < max_jobs && store_queue_scan_next(&scan))
 	{
 		ItemPointerData tid = scan.slot->tts_tid;
 
-		if (!store_take(table, &tid, snapshot))
+		if (!store_try_delete(table, &tid, snapshot))
 			continue;
-		deleted++;
-		outcome_dismiss(scan.slot);
-		erase_note(DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)));
+		ndeleted++;
+		outcome_record_dismissal(scan.slot);
+		erase_add_job(DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)));
 		key_datum = slot_datum(scan.slot, Anum_dead_letter_group_key, &isnull);
 		/* If the dead letter blocks its group, the group continues. */
 		if (!isnull)
@@ -269,47 +270,47 @@ purge_dead(QueueInfo *queue, int64 max)
 									   DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)),
 									   &blocked);
 	}
-	store_queue_end(&scan);
-	store_snapshot_done(snapshot);
+	store_queue_scan_end(&scan);
+	store_release_snapshot(snapshot);
 	store_close(table);
-	xact_count(queue, COUNT_DEAD, -deleted);
-	return deleted;
+	xact_add_count(queue, COUNT_DEAD, -ndeleted);
+	return ndeleted;
 }
 
 /*
  * Deletes up to max of a queue's jobs from a history table or from jobq_internal.lost_job, and
- * returns their number. Skips locked rows unless wait is true. erase_noted_jobs() must follow.
+ * returns their number. Skips locked rows unless wait is true. erase_flush_jobs() must follow.
  */
 int64
-purge_table(QueueInfo *queue, JobqTable which, bool wait, int64 max)
+purge_table(QueueInfo *queue, JobqTable table_id, bool wait, int64 max_jobs)
 {
-	Snapshot snapshot = store_snapshot();
-	StoreTable *table = store_open(which);
+	Snapshot snapshot = store_get_snapshot();
+	StoreTable *table = store_open(table_id);
 	QueueScan scan;
-	int64 deleted = 0;
+	int64 ndeleted = 0;
 
-	store_queue_scan(&scan, table, snapshot, queue->id);
-	while (deleted < max && store_queue_next(&scan))
+	store_queue_scan_begin(&scan, table, snapshot, queue->id);
+	while (ndeleted < max_jobs && store_queue_scan_next(&scan))
 	{
 		TupleTableSlot *slot = scan.slot;
 		int64 job_id = DatumGetInt64(slot_value(slot, 1)); /* the first column in both tables */
-		bool taken = store_take(table, &slot->tts_tid, snapshot);
+		bool removed = store_try_delete(table, &slot->tts_tid, snapshot);
 
-		if (!taken && wait)
-			taken = store_delete(table, &slot->tts_tid, true) == TM_Ok;
-		if (!taken)
+		if (!removed && wait)
+			removed = store_delete(table, &slot->tts_tid, true) == TM_Ok;
+		if (!removed)
 			continue;
-		deleted++;
-		if (which == TABLE_LOST_JOB)
+		ndeleted++;
+		if (table_id == TABLE_LOST_JOB)
 			store_failures_delete(job_id);
 		else
-			outcome_keep_deleted(slot);
-		erase_note(job_id);
+			outcome_save_before_delete(slot);
+		erase_add_job(job_id);
 	}
-	store_queue_end(&scan);
+	store_queue_scan_end(&scan);
 	store_close(table);
-	store_snapshot_done(snapshot);
-	return deleted;
+	store_release_snapshot(snapshot);
+	return ndeleted;
 }
 
 /*
@@ -324,41 +325,41 @@ PG_FUNCTION_INFO_V1(jobq_purge_queue);
 Datum
 jobq_purge_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("purge_queue", CALL_WRITES);
-	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	DbSlot *db = check_call_allowed("purge_queue", CALL_WRITES);
+	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	PurgeStates states;
-	int64 max = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
-	int64 left = max; /* how many more jobs the call may delete */
+	int64 max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
+	int64 remaining = max_jobs; /* how many more jobs the call may delete */
 
-	read_states(fcinfo, &states);
-	arg_check_scope(fcinfo, 2, "max_jobs",
-					"Omit the argument to delete all jobs in the specified states.");
+	parse_states_arg(fcinfo, &states);
+	arg_require_filter(fcinfo, 2, "max_jobs",
+					   "Omit the argument to delete all jobs in the specified states.");
 	xact_call_begin(db);
 	if (states.ready)
 	{
-		left -= purge_waiting(queue, COUNT_READY, left);
-		left -= purge_backlogs(queue, COUNT_READY, left);
-		left -= purge_joining(queue, left);
+		remaining -= purge_waiting_jobs(queue, COUNT_READY, remaining);
+		remaining -= purge_backlogs(queue, COUNT_READY, remaining);
+		remaining -= purge_deferred_group_jobs(queue, remaining);
 	}
 	if (states.delayed)
 	{
-		left -= purge_waiting(queue, COUNT_DELAYED, left);
-		left -= purge_backlogs(queue, COUNT_DELAYED, left);
+		remaining -= purge_waiting_jobs(queue, COUNT_DELAYED, remaining);
+		remaining -= purge_backlogs(queue, COUNT_DELAYED, remaining);
 	}
 	if (states.suspended)
 	{
-		left -= purge_waiting(queue, COUNT_SUSPENDED, left);
-		left -= purge_backlogs(queue, COUNT_SUSPENDED, left);
+		remaining -= purge_waiting_jobs(queue, COUNT_SUSPENDED, remaining);
+		remaining -= purge_backlogs(queue, COUNT_SUSPENDED, remaining);
 	}
 	if (states.pending)
-		left -= purge_waiting(queue, COUNT_PENDING, left);
+		remaining -= purge_waiting_jobs(queue, COUNT_PENDING, remaining);
 	if (states.dead)
-		left -= purge_dead(queue, left);
-	for (JobqTable which = TABLE_HISTORY; states.completed && which < NUM_TABLES; which++)
-		left -= purge_table(queue, which, false, left);
+		remaining -= purge_dead_jobs(queue, remaining);
+	for (JobqTable table_id = TABLE_HISTORY; states.completed && table_id < NUM_TABLES; table_id++)
+		remaining -= purge_table(queue, table_id, false, remaining);
 	if (states.lost)
-		left -= purge_table(queue, TABLE_LOST_JOB, false, left);
-	erase_noted_jobs();
+		remaining -= purge_table(queue, TABLE_LOST_JOB, false, remaining);
+	erase_flush_jobs();
 	xact_call_end(false);
-	PG_RETURN_INT64(max - left);
+	PG_RETURN_INT64(max_jobs - remaining);
 }

@@ -5,6 +5,6 @@
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 
-extern int64 purge_table(QueueInfo *queue, JobqTable which, bool wait, int64 max);
+extern int64 purge_table(QueueInfo *queue, JobqTable table_id, bool wait, int64 max_jobs);
 
 #endif

@@ -27,7 +27,7 @@
  * The settings. create_queue() and alter_queue() have an argument for each of them. The defaults
  * are the same as those of jobq_internal.queue, and a regression test compares the two.
  */
-const SettingInfo setting_info[NUM_SETTINGS] = {
+const QueueSettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_MAX_ATTEMPTS] = {"max_attempts", INT4OID, "25", 1, JOBQ_MAX_ATTEMPTS},
 	[SETTING_LEASE] = {"lease", INTERVALOID, "30 s", 1000, JOBQ_MAX_LEASE_USECS},
 	[SETTING_TIMEOUT] = {"timeout", INTERVALOID, NULL, 1000, JOBQ_MAX_DELAY_USECS},
@@ -66,24 +66,24 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
  * Raises 22004 if the name is null, and 22023 if it is empty, too long or has control characters.
  */
 char *
-queue_settings_check_name(text *name, const char *what)
+queue_settings_check_name(text *name, const char *argname)
 {
 	char *result;
 
 	if (name == NULL)
-		arg_null_error(what);
+		arg_null_error(argname);
 	if (VARSIZE_ANY_EXHDR(name) > JOBQ_MAX_QUEUE_NAME)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", argname),
 						errdetail("The name is %d bytes long, but the maximum is %d bytes.",
 								  (int) VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME)));
-	result = text_to_cstring(check_text(name, what, JOBQ_MAX_QUEUE_NAME));
+	result = text_to_cstring(check_text_arg(name, argname, JOBQ_MAX_QUEUE_NAME));
 	for (const unsigned char *c = (const unsigned char *) result; *c; c++)
 		if (*c < ' ' || *c == 0x7f)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("%s must not contain control characters", what)));
-	if (queue_is_pattern(name))
+							errmsg("%s must not contain control characters", argname)));
+	if (queue_name_is_pattern(name))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must not end with an asterisk", what),
+						errmsg("%s must not end with an asterisk", argname),
 						errhint("A trailing asterisk is reserved for queue name patterns in "
 								"jobq.dequeue_any().")));
 	return result;
@@ -91,16 +91,17 @@ queue_settings_check_name(text *name, const char *what)
 
 /* Returns the default of a setting, in the current memory context. */
 static Datum
-standard_value(Setting s, bool *isnull)
+get_default_value(QueueSettingId s, bool *isnull)
 {
 	Oid input;
 	Oid ioparam;
 
-	*isnull = setting_info[s].standard == NULL;
+	*isnull = setting_info[s].default_value == NULL;
 	if (*isnull)
 		return (Datum) 0;
 	getTypeInputInfo(setting_info[s].type, &input, &ioparam);
-	return OidInputFunctionCall(input, unconstify(char *, setting_info[s].standard), ioparam, -1);
+	return OidInputFunctionCall(input, unconstify(char *, setting_info[s].default_value), ioparam,
+								-1);
 }
 
 /*
@@ -113,7 +114,7 @@ void
 queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text **dead_letter_queue)
 {
 	*dead_letter_queue = NULL;
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 	{
 		int arg = s + 1;
 
@@ -133,21 +134,21 @@ queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text 
 
 /* Sets all settings to their defaults. */
 void
-queue_settings_defaults(QueueSettings *settings)
+queue_settings_set_defaults(QueueSettings *settings)
 {
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
-		settings->value[s] = standard_value(s, &settings->isnull[s]);
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
+		settings->value[s] = get_default_value(s, &settings->isnull[s]);
 }
 
 /* Sets the settings that a call has given, and leaves the others. */
 void
-queue_settings_apply(QueueSettings *settings, const QueueSettings *given)
+queue_settings_apply(QueueSettings *settings, const QueueSettings *specified)
 {
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 	{
-		if (given->isnull[s])
+		if (specified->isnull[s])
 			continue;
-		settings->value[s] = given->value[s];
+		settings->value[s] = specified->value[s];
 		settings->isnull[s] = false;
 	}
 }
@@ -157,15 +158,15 @@ queue_settings_apply(QueueSettings *settings, const QueueSettings *given)
  * 22023 if a name is unknown or is also given, and 22004 if a name is null.
  */
 void
-queue_settings_reset(QueueSettings *settings, const QueueSettings *given, ArrayType *names)
+queue_settings_reset(QueueSettings *settings, const QueueSettings *specified, ArrayType *names)
 {
 	int n;
-	char **words = array_words(names, "reset", &n);
+	char **elems = text_array_to_cstrings(names, "reset", &n);
 
 	for (int i = 0; i < n; i++)
 	{
-		char *name = words[i];
-		Setting s;
+		char *name = elems[i];
+		QueueSettingId s;
 
 		for (s = 0; s < NUM_SETTINGS && strcmp(setting_info[s].name, name) != 0; s++)
 			;
@@ -174,29 +175,29 @@ queue_settings_reset(QueueSettings *settings, const QueueSettings *given, ArrayT
 							errmsg("unrecognized queue setting \"%s\"", name),
 							errhint("Settings have the same names as the arguments of "
 									"jobq.alter_queue().")));
-		if (!given->isnull[s])
+		if (!specified->isnull[s])
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("cannot both set and reset \"%s\"", name)));
-		settings->value[s] = standard_value(s, &settings->isnull[s]);
+		settings->value[s] = get_default_value(s, &settings->isnull[s]);
 		/* A setting that cannot exist without this one goes with it. */
-		if (s == SETTING_RATE_LIMIT && given->isnull[SETTING_RATE_BURST])
+		if (s == SETTING_RATE_LIMIT && specified->isnull[SETTING_RATE_BURST])
 			settings->isnull[SETTING_RATE_BURST] = true;
-		if (s == SETTING_ALERT_DEAD && given->isnull[SETTING_ALERT_DEAD_INTERVAL])
+		if (s == SETTING_ALERT_DEAD && specified->isnull[SETTING_ALERT_DEAD_INTERVAL])
 			settings->isnull[SETTING_ALERT_DEAD_INTERVAL] = true;
 	}
 }
 
 /* Raises an error if the value of a setting is out of range. */
 static void
-check_range(const QueueSettings *settings, Setting s)
+check_range(const QueueSettings *settings, QueueSettingId s)
 {
-	const SettingInfo *info = &setting_info[s];
+	const QueueSettingInfo *info = &setting_info[s];
 	Datum value = settings->value[s];
 
 	if (settings->isnull[s])
 		return;
 	if (info->type == INTERVALOID)
-		(void) interval_usecs(DatumGetIntervalP(value), info->name, info->min, info->max);
+		(void) interval_to_usecs(DatumGetIntervalP(value), info->name, info->min, info->max);
 	else if (info->type == INT4OID &&
 			 (DatumGetInt32(value) < info->min || DatumGetInt32(value) > info->max))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -205,21 +206,22 @@ check_range(const QueueSettings *settings, Setting s)
 }
 
 static void
-check_choice(const QueueSettings *settings, Setting s, const char *one, const char *other)
+check_choice(const QueueSettings *settings, QueueSettingId s, const char *choice1,
+			 const char *choice2)
 {
 	char *value = TextDatumGetCString(settings->value[s]);
 
-	if (strcmp(value, one) != 0 && strcmp(value, other) != 0)
+	if (strcmp(value, choice1) != 0 && strcmp(value, choice2) != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("invalid value for %s: \"%s\"", setting_info[s].name, value),
-						errhint("Valid values are \"%s\" and \"%s\".", one, other)));
+						errhint("Valid values are \"%s\" and \"%s\".", choice1, choice2)));
 }
 
 static void
 check_events(const QueueSettings *settings)
 {
 	if (!settings->isnull[SETTING_EVENTS])
-		(void) event_mask(DatumGetArrayTypeP(settings->value[SETTING_EVENTS]));
+		(void) event_mask_from_names(DatumGetArrayTypeP(settings->value[SETTING_EVENTS]));
 	if (settings->isnull[SETTING_ALERT_DEAD] && !settings->isnull[SETTING_ALERT_DEAD_INTERVAL])
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("alert_dead_interval requires alert_dead"),
@@ -229,7 +231,7 @@ check_events(const QueueSettings *settings)
 
 /* Returns true if two lists have the same value for a setting. */
 bool
-queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s)
+queue_setting_equal(const QueueSettings *a, const QueueSettings *b, QueueSettingId s)
 {
 	int16 length;
 	bool byval;
@@ -242,17 +244,17 @@ queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s)
 
 /* Returns true if a setting has its default. */
 static bool
-is_default(const QueueSettings *settings, Setting s)
+is_default(const QueueSettings *settings, QueueSettingId s)
 {
-	QueueSettings standard;
+	QueueSettings defaults;
 
-	standard.value[s] = standard_value(s, &standard.isnull[s]);
-	return queue_settings_agree(settings, &standard, s);
+	defaults.value[s] = get_default_value(s, &defaults.isnull[s]);
+	return queue_setting_equal(settings, &defaults, s);
 }
 
 /* Raises 22023 if the groups are parallel, because setting s would have no effect on them. */
 static void
-check_ordered(const QueueSettings *settings, Setting s)
+require_ordered_groups(const QueueSettings *settings, QueueSettingId s)
 {
 	if (!settings->isnull[SETTING_GROUP_CONCURRENCY])
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -268,20 +270,21 @@ check_ordered(const QueueSettings *settings, Setting s)
  * has afterwards.
  */
 void
-queue_settings_check_given(const QueueSettings *given, const QueueSettings *settings)
+queue_settings_check_applicable(const QueueSettings *specified, const QueueSettings *settings)
 {
-	static const Setting rates[][2] = {{SETTING_RATE_INTERVAL, SETTING_RATE_LIMIT},
-									   {SETTING_GROUP_RATE_INTERVAL, SETTING_GROUP_RATE_LIMIT}};
+	static const QueueSettingId rates[][2] = {
+		{SETTING_RATE_INTERVAL, SETTING_RATE_LIMIT},
+		{SETTING_GROUP_RATE_INTERVAL, SETTING_GROUP_RATE_LIMIT}};
 
 	for (size_t i = 0; i < lengthof(rates); i++)
-		if (!given->isnull[rates[i][0]] && !is_default(given, rates[i][0]) &&
+		if (!specified->isnull[rates[i][0]] && !is_default(specified, rates[i][0]) &&
 			settings->isnull[rates[i][1]])
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("%s requires %s", setting_info[rates[i][0]].name,
 								   setting_info[rates[i][1]].name)));
-	for (Setting s = SETTING_ON_RETRY; s <= SETTING_ON_DEAD; s++)
-		if (!given->isnull[s] && is_default(given, s))
-			check_ordered(settings, s);
+	for (QueueSettingId s = SETTING_ON_RETRY; s <= SETTING_ON_DEAD; s++)
+		if (!specified->isnull[s] && is_default(specified, s))
+			require_ordered_groups(settings, s);
 }
 
 static void
@@ -306,28 +309,28 @@ check_limits(const QueueSettings *settings)
  * others. Does not check whether dead_letter_queue exists.
  */
 void
-queue_settings_check(const QueueSettings *settings)
+queue_settings_validate(const QueueSettings *settings)
 {
 	const char *on_crash;
 	const char *backoff;
 
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 		check_range(settings, s);
 	check_limits(settings);
 	if (!settings->isnull[SETTING_ISOLATE_ABOVE])
-		check_ordered(settings, SETTING_ISOLATE_ABOVE);
+		require_ordered_groups(settings, SETTING_ISOLATE_ABOVE);
 	check_events(settings);
 	check_choice(settings, SETTING_ON_RETRY, "hold", "pass");
 	check_choice(settings, SETTING_ON_DEAD, "block", "skip");
 
 	on_crash = TextDatumGetCString(settings->value[SETTING_ON_CRASH]);
-	if (queue_on_crash(on_crash) < 0)
+	if (queue_parse_on_crash(on_crash) < 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("invalid value for on_crash: \"%s\"", on_crash),
 						errhint("Valid values are \"auto\", \"retry\", and \"fail\".")));
 
 	backoff = TextDatumGetCString(settings->value[SETTING_BACKOFF]);
-	if (queue_backoff_kind(backoff) < 0)
+	if (queue_parse_backoff(backoff) < 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("unrecognized backoff strategy \"%s\"", backoff),
 						errhint("Valid strategies are \"fixed\", \"linear\", \"exponential\", and "

@@ -8,7 +8,7 @@
 /*
  * All settings, in the order of the arguments of create_queue() and alter_queue() after the name.
  */
-typedef enum Setting
+typedef enum QueueSettingId
 {
 	SETTING_MAX_ATTEMPTS,
 	SETTING_LEASE,
@@ -40,16 +40,16 @@ typedef enum Setting
 	SETTING_ALERT_DEAD,
 	SETTING_ALERT_DEAD_INTERVAL,
 	NUM_SETTINGS
-} Setting;
+} QueueSettingId;
 
-typedef struct SettingInfo
+typedef struct QueueSettingInfo
 {
-	const char *name;     /* of the argument and of the column of jobq_internal.queue */
-	Oid type;             /* of the column */
-	const char *standard; /* default, as text; NULL: null */
-	int64 min;            /* of an int, or of an interval in microseconds */
+	const char *name;          /* of the argument and of the column of jobq_internal.queue */
+	Oid type;                  /* of the column */
+	const char *default_value; /* default, as text; NULL: null */
+	int64 min;                 /* of an int, or of an interval in microseconds */
 	int64 max;
-} SettingInfo;
+} QueueSettingInfo;
 
 /*
  * The values of all settings, as in the columns of jobq_internal.queue. That of dead_letter_queue
@@ -61,17 +61,18 @@ typedef struct QueueSettings
 	bool isnull[NUM_SETTINGS];
 } QueueSettings;
 
-extern const SettingInfo setting_info[NUM_SETTINGS];
+extern const QueueSettingInfo setting_info[NUM_SETTINGS];
 
-extern char *queue_settings_check_name(text *name, const char *what);
+extern char *queue_settings_check_name(text *name, const char *argname);
 extern void queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings,
 									 text **dead_letter_queue);
-extern void queue_settings_defaults(QueueSettings *settings);
-extern void queue_settings_apply(QueueSettings *settings, const QueueSettings *given);
-extern void queue_settings_reset(QueueSettings *settings, const QueueSettings *given,
+extern void queue_settings_set_defaults(QueueSettings *settings);
+extern void queue_settings_apply(QueueSettings *settings, const QueueSettings *specified);
+extern void queue_settings_reset(QueueSettings *settings, const QueueSettings *specified,
 								 ArrayType *names);
-extern bool queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s);
-extern void queue_settings_check_given(const QueueSettings *given, const QueueSettings *settings);
-extern void queue_settings_check(const QueueSettings *settings);
+extern bool queue_setting_equal(const QueueSettings *a, const QueueSettings *b, QueueSettingId s);
+extern void queue_settings_check_applicable(const QueueSettings *specified,
+											const QueueSettings *settings);
+extern void queue_settings_validate(const QueueSettings *settings);
 
 #endif

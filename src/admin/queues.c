@@ -46,9 +46,9 @@
 #include "transaction/xact.h"
 
 /* The objsubid of locks on the names of queues. Other files use other numbers. */
-#define LOCK_NAME 1
+#define QUEUE_NAME_LOCK_SUBID 1
 
-#define MAX_PAUSE_REASON 1000 /* bytes */
+#define MAX_PAUSE_REASON_BYTES 1000 /* bytes */
 
 /* If two names have the same hash, their transactions only wait for each other. */
 static uint32
@@ -64,7 +64,8 @@ name_hash(const text *name)
 void
 queue_lock_name(const text *name, LOCKMODE mode)
 {
-	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), name_hash(name), LOCK_NAME, mode);
+	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), name_hash(name), QUEUE_NAME_LOCK_SUBID,
+					   mode);
 }
 
 /*
@@ -72,12 +73,12 @@ queue_lock_name(const text *name, LOCKMODE mode)
  * it waits for the name, because the transaction that has changed the queue may need it next.
  */
 void
-queue_lock_with_grants(const text *name)
+queue_lock_name_and_grants(const text *name)
 {
 	LOCKTAG tag;
 
 	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE), name_hash(name),
-					   LOCK_NAME);
+					   QUEUE_NAME_LOCK_SUBID);
 	grants_lock();
 	while (LockAcquire(&tag, ExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
 	{
@@ -95,10 +96,10 @@ queue_lock_with_grants(const text *name)
  * would deadlock.
  */
 static void
-lock_for_settings(const text *name, const QueueSettings *given)
+lock_for_settings(const text *name, const QueueSettings *specified)
 {
-	if (!given->isnull[SETTING_DEAD_LETTER_QUEUE] || !given->isnull[SETTING_LIMIT_NAME])
-		queue_lock_with_grants(name);
+	if (!specified->isnull[SETTING_DEAD_LETTER_QUEUE] || !specified->isnull[SETTING_LIMIT_NAME])
+		queue_lock_name_and_grants(name);
 	else
 		queue_lock_name(name, ExclusiveLock);
 }
@@ -107,29 +108,29 @@ lock_for_settings(const text *name, const QueueSettings *given)
 int32
 queue_id_by_name(const text *name)
 {
-	static SpiStatement find = {.sql = "SELECT id FROM jobq_internal.queue WHERE name = $1",
-								.result = SPI_OK_SELECT,
-								.nargs = 1,
-								.argtypes = {TEXTOID}};
+	static SpiStatement query = {.sql = "SELECT id FROM jobq_internal.queue WHERE name = $1",
+								 .expected = SPI_OK_SELECT,
+								 .nargs = 1,
+								 .argtypes = {TEXTOID}};
 	Datum value = PointerGetDatum(name);
 	bool isnull;
 
-	return spi_run(&find, &value, NULL) ? DatumGetInt32(spi_value(0, 1, &isnull)) : 0;
+	return spi_run(&query, &value, NULL) ? DatumGetInt32(spi_value(0, 1, &isnull)) : 0;
 }
 
 /* Returns a text argument, or NULL. */
 static text *
-text_arg(FunctionCallInfo fcinfo, int n)
+optional_text_arg(FunctionCallInfo fcinfo, int argno)
 {
-	return PG_ARGISNULL(n) ? NULL : PG_GETARG_TEXT_PP(n);
+	return PG_ARGISNULL(argno) ? NULL : PG_GETARG_TEXT_PP(argno);
 }
 
 /* Returns the name of a queue that must exist. Raises 22004 if it is null. */
 static text *
-name_arg(FunctionCallInfo fcinfo, int n, const char *what)
+required_text_arg(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
-	arg_not_null(fcinfo, n, what);
-	return PG_GETARG_TEXT_PP(n);
+	arg_not_null(fcinfo, argno, argname);
+	return PG_GETARG_TEXT_PP(argno);
 }
 
 /*
@@ -143,13 +144,13 @@ name_arg(FunctionCallInfo fcinfo, int n, const char *what)
 static void
 set_dead_letter_queue(QueueSettings *settings, const text *target, const text *name, int32 id)
 {
-	static SpiStatement loop = {
+	static SpiStatement cycle_query = {
 		.sql = "WITH RECURSIVE chain (id) AS ("
 			   " SELECT $1 UNION"
 			   " SELECT q.dead_letter_queue FROM chain c JOIN jobq_internal.queue q ON q.id = c.id"
 			   " WHERE q.dead_letter_queue IS NOT NULL) "
 			   "SELECT 1 FROM chain WHERE id = $2",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, INT4OID}};
 	int32 target_id;
@@ -157,17 +158,17 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 
 	grants_lock();
 	target_id = queue_id_by_name(target);
-	if (target_id == 0 && same_text(target, name))
+	if (target_id == 0 && text_equals(target, name))
 		target_id = id;
 	else if (target_id == 0)
-		queue_not_found(target);
+		queue_not_found_error(target);
 	if (target_id == id)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("queue \"%s\" cannot be its own dead-letter queue",
 							   text_to_cstring(name))));
 	values[0] = Int32GetDatum(target_id);
 	values[1] = Int32GetDatum(id);
-	if (id != 0 && spi_run(&loop, values, NULL) > 0)
+	if (id != 0 && spi_run(&cycle_query, values, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("using \"%s\" as the dead-letter queue for \"%s\" would create a "
 							   "cycle",
@@ -185,32 +186,32 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
  * spi_begin().
  */
 static void
-note_origin(void)
+ensure_origin_row(void)
 {
-	static SpiStatement look = {
+	static SpiStatement query = {
 		.sql = "SELECT 1 FROM jobq_internal.origin UNION ALL SELECT 1 FROM jobq_internal.queue"
 			   " LIMIT 1",
-		.result = SPI_OK_SELECT};
-	static SpiStatement own = {
+		.expected = SPI_OK_SELECT};
+	static SpiStatement reset_identity = {
 		.sql = "WITH other AS (DELETE FROM jobq_internal.identity WHERE db_oid <> $1)"
 			   " INSERT INTO jobq_internal.identity SELECT gen_random_uuid(), $1"
 			   " WHERE NOT EXISTS (SELECT FROM jobq_internal.identity WHERE db_oid = $1)",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
-	static SpiStatement note = {.sql = "INSERT INTO jobq_internal.origin SELECT id"
-									   " FROM jobq_internal.identity",
-								.result = SPI_OK_INSERT};
+	static SpiStatement insert_stmt = {.sql = "INSERT INTO jobq_internal.origin SELECT id"
+											  " FROM jobq_internal.identity",
+									   .expected = SPI_OK_INSERT};
 	Datum db = ObjectIdGetDatum(MyDatabaseId);
 
-	if (spi_run(&look, NULL, NULL) > 0)
+	if (spi_run(&query, NULL, NULL) > 0)
 		return;
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
-	if (spi_run(&look, NULL, NULL) > 0)
+	if (spi_run(&query, NULL, NULL) > 0)
 		return;
-	spi_run(&own, &db, NULL);
-	spi_run(&note, NULL, NULL);
-	numbers_publish();
+	spi_run(&reset_identity, &db, NULL);
+	spi_run(&insert_stmt, NULL, NULL);
+	id_save_high_water_marks();
 }
 
 /*
@@ -218,10 +219,10 @@ note_origin(void)
  * become new jobs there. Raises 42704 if there is no such queue.
  */
 static void
-check_route(const text *dead_letter_queue)
+check_dead_letter_privilege(const text *dead_letter_queue)
 {
-	if (dead_letter_queue && !privileges_has_all())
-		(void) privileges_queue(dead_letter_queue, PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE);
+	if (dead_letter_queue && !privileges_is_admin())
+		(void) privileges_require_queue(dead_letter_queue, PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE);
 }
 
 /*
@@ -232,23 +233,24 @@ check_route(const text *dead_letter_queue)
  * with the same hash. So this compares the hashes.
  */
 static void
-check_limit(const QueueSettings *given, Oid role)
+check_shared_limit_privilege(const QueueSettings *specified, Oid role)
 {
-	static SpiStatement sharers = {
+	static SpiStatement shared_limit_query = {
 		.sql = "SELECT id FROM jobq_internal.queue"
 			   " WHERE hashtextextended(limit_name, 0) = hashtextextended($1, 0)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
-	Datum name = given->value[SETTING_LIMIT_NAME];
-	uint64 n = given->isnull[SETTING_LIMIT_NAME] ? 0 : spi_run(&sharers, &name, NULL);
+	Datum name = specified->value[SETTING_LIMIT_NAME];
+	uint64 n =
+		specified->isnull[SETTING_LIMIT_NAME] ? 0 : spi_run(&shared_limit_query, &name, NULL);
 	bool isnull;
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		QueueInfo *queue = queue_by_id(DatumGetInt32(spi_value(i, 1, &isnull)));
 
-		if ((privileges_of(queue, role) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
+		if ((privileges_for_role(queue, role) & (PRIVILEGE_MANAGE | PRIVILEGE_OWNER)) == 0)
 			ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 							errmsg("permission denied for limit \"%s\"", TextDatumGetCString(name)),
 							errhint("You need the \"manage\" privilege on every queue that shares "
@@ -273,7 +275,7 @@ write_queue(const char *format, int result, const text *name, const char *owner,
 
 	initStringInfo(&columns);
 	initStringInfo(&parameters);
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 	{
 		appendStringInfo(&columns, ", %s", setting_info[s].name);
 		appendStringInfo(&parameters, ", $%d", s + 3);
@@ -281,8 +283,8 @@ write_queue(const char *format, int result, const text *name, const char *owner,
 		values[s + 2] = settings->value[s];
 		nulls[s + 2] = settings->isnull[s] ? 'n' : ' ';
 	}
-	return spi_run_once(psprintf(format, columns.data, parameters.data), result, NUM_SETTINGS + 2,
-						types, values, nulls);
+	return spi_run_uncached(psprintf(format, columns.data, parameters.data), result,
+							NUM_SETTINGS + 2, types, values, nulls);
 }
 
 /*
@@ -291,11 +293,11 @@ write_queue(const char *format, int result, const text *name, const char *owner,
  * wait. Needs spi_begin().
  */
 static void
-check_group_kind(const QueueSettings *settings, int32 id)
+check_group_mode_change(const QueueSettings *settings, int32 id)
 {
-	static SpiStatement look = {
+	static SpiStatement query = {
 		.sql = "SELECT group_key FROM jobq_internal.job_group WHERE queue_id = $1 LIMIT 1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	QueueInfo *queue = queue_by_id(id);
@@ -306,10 +308,10 @@ check_group_kind(const QueueSettings *settings, int32 id)
 	if (queue == NULL || queue_is_parallel(queue) != settings->isnull[SETTING_GROUP_CONCURRENCY])
 		return;
 	/* A call that must fail anyway does not make producers queue behind it. */
-	has_groups = spi_run(&look, &value, NULL) > 0;
+	has_groups = spi_run(&query, &value, NULL) > 0;
 	if (!has_groups)
 		(void) group_lock_queue(id, ExclusiveLock, true);
-	if (has_groups || spi_run(&look, &value, NULL) > 0)
+	if (has_groups || spi_run(&query, &value, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot %s group_concurrency while queue \"%s\" contains grouped "
 							   "jobs",
@@ -324,34 +326,34 @@ check_group_kind(const QueueSettings *settings, int32 id)
  * write_queue() and spi_end().
  */
 static void
-apply_change(const text *name)
+propagate_settings_change(const text *name)
 {
-	static SpiStatement sharers = {.sql = "SELECT id FROM jobq_internal.queue"
-										  " WHERE limit_name IS NOT NULL",
-								   .result = SPI_OK_SELECT};
+	static SpiStatement shared_limit_query = {.sql = "SELECT id FROM jobq_internal.queue"
+													 " WHERE limit_name IS NOT NULL",
+											  .expected = SPI_OK_SELECT};
 	QueueInfo *queue;
 	SpiScope scope;
 	bool isnull;
 
 	CommandCounterIncrement();
 	queue = queue_by_name(name);
-	cool_down_join(queue);
-	xact_count(queue, COUNT_DEAD, 0); /* it may already have more than its new alert_dead */
-	xact_wake_all(queue);             /* a limit may have room now, also in other queues */
+	cool_down_inherit(queue);
+	xact_add_count(queue, COUNT_DEAD, 0); /* it may already have more than its new alert_dead */
+	xact_request_wake_all(queue);         /* a limit may have room now, also in other queues */
 	spi_begin(&scope);
-	for (uint64 i = spi_run(&sharers, NULL, NULL); i > 0; i--)
+	for (uint64 i = spi_run(&shared_limit_query, NULL, NULL); i > 0; i--)
 	{
 		QueueInfo *other = queue_by_id(DatumGetInt32(spi_value(i - 1, 1, &isnull)));
 
 		if (other)
-			xact_wake_all(other);
+			xact_request_wake_all(other);
 	}
 	spi_end(&scope);
 	group_recheck_all(queue);
 }
 
 static void
-queue_exists(const text *name)
+report_duplicate_queue(const text *name)
 {
 	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 					errmsg("queue \"%s\" already exists", text_to_cstring(name)),
@@ -364,17 +366,17 @@ queue_exists(const text *name)
  * of one of them, and so its jobs. Needs spi_begin().
  */
 static void
-refuse_during_restore(void)
+check_no_restore_in_progress(void)
 {
-	static SpiStatement look = {.sql = "SELECT WHERE NOT EXISTS (SELECT FROM jobq_internal.origin"
-									   " JOIN jobq_internal.identity USING (id))"
-									   " AND (EXISTS (TABLE jobq_internal.announced_queue)"
-									   " OR EXISTS (TABLE jobq_internal.job)"
-									   " OR EXISTS (TABLE jobq_internal.dead_letter)"
-									   " OR EXISTS (TABLE jobq_internal.history))",
-								.result = SPI_OK_SELECT};
+	static SpiStatement query = {.sql = "SELECT WHERE NOT EXISTS (SELECT FROM jobq_internal.origin"
+										" JOIN jobq_internal.identity USING (id))"
+										" AND (EXISTS (TABLE jobq_internal.announced_queue)"
+										" OR EXISTS (TABLE jobq_internal.job)"
+										" OR EXISTS (TABLE jobq_internal.dead_letter)"
+										" OR EXISTS (TABLE jobq_internal.history))",
+								 .expected = SPI_OK_SELECT};
 
-	if (!installation_has_row(TABLE_QUEUE, 0) && spi_run(&look, NULL, NULL) > 0)
+	if (!installation_table_has_rows(TABLE_QUEUE, 0) && spi_run(&query, NULL, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot create a queue while jobq is being restored"),
 						errhint("Wait for the restore to finish, then call jobq.adopt().")));
@@ -384,9 +386,9 @@ refuse_during_restore(void)
 static bool
 insert_queue(const text *name, const char *owner, const QueueSettings *settings, Oid role)
 {
-	check_limit(settings, role);
-	refuse_during_restore();
-	note_origin();
+	check_shared_limit_privilege(settings, role);
+	check_no_restore_in_progress();
+	ensure_origin_row();
 	/* An INSERT by hand may have added a queue of this name in the meantime. */
 	return write_queue("WITH q AS (INSERT INTO jobq_internal.queue (name, owner%s)"
 					   " VALUES ($1, $2%s) ON CONFLICT (name) DO NOTHING RETURNING id, created)"
@@ -406,9 +408,9 @@ PG_FUNCTION_INFO_V1(jobq_can_create_queue);
 Datum
 jobq_can_create_queue(PG_FUNCTION_ARGS)
 {
-	(void) call_check("_can_create_queue", CALL_READS);
-	PG_RETURN_BOOL(queue_find(name_arg(fcinfo, 0, "queue")) == NULL &&
-				   privileges_may_create(GetUserId()));
+	(void) check_call_allowed("_can_create_queue", CALL_READS);
+	PG_RETURN_BOOL(queue_find(required_text_arg(fcinfo, 0, "queue")) == NULL &&
+				   privileges_may_create_queue(GetUserId()));
 }
 
 /*
@@ -426,14 +428,14 @@ load_queue_row(const text *name, bool lock, QueueSettings *settings)
 
 	initStringInfo(&sql);
 	appendStringInfoString(&sql, "SELECT id");
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 		appendStringInfo(&sql, ", %s", setting_info[s].name);
 	appendStringInfo(&sql, " FROM jobq_internal.queue WHERE name = $1%s",
 					 lock ? " FOR UPDATE" : "");
-	if (spi_run_once(sql.data, SPI_OK_SELECT, 1, &type, &value, NULL) == 0)
-		queue_not_found(name);
+	if (spi_run_uncached(sql.data, SPI_OK_SELECT, 1, &type, &value, NULL) == 0)
+		queue_not_found_error(name);
 	id = DatumGetInt32(spi_value(0, 1, &isnull));
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
 	{
 		int16 length;
 		bool byval;
@@ -460,7 +462,7 @@ name_is_taken(const text *name, bool any_owner)
 	if (queue == NULL || any_owner)
 		return queue != NULL;
 	owner = role_ref_oid(queue->owner);
-	if (!OidIsValid(owner) && !privileges_has_all())
+	if (!OidIsValid(owner) && !privileges_is_admin())
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
@@ -478,71 +480,71 @@ name_is_taken(const text *name, bool any_owner)
 
 /* Returns true if two lists differ in a setting that queues with the same limit_name share. */
 static bool
-changes_limits(const QueueSettings *a, const QueueSettings *b)
+shared_limits_changed(const QueueSettings *a, const QueueSettings *b)
 {
-	for (Setting s = SETTING_CONCURRENCY; s <= SETTING_RATE_BURST; s++)
-		if (!queue_settings_agree(a, b, s))
+	for (QueueSettingId s = SETTING_CONCURRENCY; s <= SETTING_RATE_BURST; s++)
+		if (!queue_setting_equal(a, b, s))
 			return true;
-	return !queue_settings_agree(a, b, SETTING_LIMIT_NAME);
+	return !queue_setting_equal(a, b, SETTING_LIMIT_NAME);
 }
 
 /* Returns true if the groups can have a limit by the settings a, which b changes. */
 static bool
-changes_group_limits(const QueueSettings *a, const QueueSettings *b)
+group_limits_changed(const QueueSettings *a, const QueueSettings *b)
 {
 	return (!a->isnull[SETTING_GROUP_CONCURRENCY] &&
-			!queue_settings_agree(a, b, SETTING_GROUP_CONCURRENCY)) ||
+			!queue_setting_equal(a, b, SETTING_GROUP_CONCURRENCY)) ||
 		   (!a->isnull[SETTING_GROUP_RATE_LIMIT] &&
-			!queue_settings_agree(a, b, SETTING_GROUP_RATE_LIMIT)) ||
-		   !queue_settings_agree(a, b, SETTING_GROUP_RATE_INTERVAL) ||
-		   (!a->isnull[SETTING_ISOLATE_ABOVE] &&
-			!queue_settings_agree(a, b, SETTING_ISOLATE_ABOVE));
+			!queue_setting_equal(a, b, SETTING_GROUP_RATE_LIMIT)) ||
+		   !queue_setting_equal(a, b, SETTING_GROUP_RATE_INTERVAL) ||
+		   (!a->isnull[SETTING_ISOLATE_ABOVE] && !queue_setting_equal(a, b, SETTING_ISOLATE_ABOVE));
 }
 
 static bool
-has_any(const QueueSettings *given)
+any_setting_specified(const QueueSettings *specified)
 {
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
-		if (!given->isnull[s])
+	for (QueueSettingId s = 0; s < NUM_SETTINGS; s++)
+		if (!specified->isnull[s])
 			return true;
 	return false;
 }
 
 /*
  * Gives a queue the settings of a call, and the defaults of those in reset, which can be NULL. The
- * caller has called check_route() and lock_for_settings().
+ * caller has called check_dead_letter_privilege() and lock_for_settings().
  */
 static void
-change_queue(const text *name, const QueueSettings *given, const text *dead_letter_queue,
-			 ArrayType *reset)
+alter_queue_internal(const text *name, const QueueSettings *specified,
+					 const text *dead_letter_queue, ArrayType *reset)
 {
-	QueueSettings before;
+	QueueSettings old_settings;
 	QueueSettings settings;
 	SpiScope scope;
 	int32 id;
 	bool recheck_groups;
 
-	(void) privileges_queue(name, PRIVILEGE_MANAGE);
+	(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
 	spi_begin(&scope);
-	id = load_queue_row(name, true, &before);
-	settings = before;
-	queue_settings_apply(&settings, given);
+	id = load_queue_row(name, true, &old_settings);
+	settings = old_settings;
+	queue_settings_apply(&settings, specified);
 	if (reset)
-		queue_settings_reset(&settings, given, reset);
-	queue_settings_check(&settings);
-	queue_settings_check_given(given, &settings);
-	if (changes_limits(&before, &settings))
-		check_limit(&settings, scope.userid);
-	check_group_kind(&settings, id);
+		queue_settings_reset(&settings, specified, reset);
+	queue_settings_validate(&settings);
+	queue_settings_check_applicable(specified, &settings);
+	if (shared_limits_changed(&old_settings, &settings))
+		check_shared_limit_privilege(&settings, scope.userid);
+	check_group_mode_change(&settings, id);
 	if (dead_letter_queue)
 		set_dead_letter_queue(&settings, dead_letter_queue, name, id);
 	(void) write_queue("UPDATE jobq_internal.queue SET (name%s) = ROW($1%s)"
 					   " WHERE name = $1",
 					   SPI_OK_UPDATE, name, "", &settings);
-	recheck_groups = changes_group_limits(&before, &settings); /* spi_end() frees their values */
+	recheck_groups =
+		group_limits_changed(&old_settings, &settings); /* spi_end() frees their values */
 	spi_end(&scope);
-	apply_change(name);
-	xact_changed_limits();
+	propagate_settings_change(name);
+	xact_record_limit_change();
 	if (recheck_groups)
 		group_recheck_after_commit(queue_by_name(name));
 }
@@ -552,67 +554,67 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
  * cannot see the queue must not learn its settings by trying, so it then lacks all of them.
  */
 static bool
-lacks_settings(const text *name, const QueueSettings *given, const text *dead_letter_queue,
-			   ArrayType *reset)
+queue_needs_update(const text *name, const QueueSettings *specified, const text *dead_letter_queue,
+				   ArrayType *reset)
 {
 	QueueSettings wanted;
 	QueueSettings stored;
 	SpiScope scope;
-	bool lacks = false;
+	bool differs = false;
 
-	if (!has_any(given) && reset == NULL)
+	if (!any_setting_specified(specified) && reset == NULL)
 		return false;
-	if (privileges_of(queue_by_name(name), GetUserId()) == 0)
+	if (privileges_for_role(queue_by_name(name), GetUserId()) == 0)
 		return true;
 	spi_begin(&scope);
 	(void) load_queue_row(name, false, &stored);
 	wanted = stored;
-	queue_settings_apply(&wanted, given);
+	queue_settings_apply(&wanted, specified);
 	if (reset)
-		queue_settings_reset(&wanted, given, reset);
+		queue_settings_reset(&wanted, specified, reset);
 	if (dead_letter_queue)
 		wanted.value[SETTING_DEAD_LETTER_QUEUE] =
 			Int32GetDatum(queue_id_by_name(dead_letter_queue));
-	for (Setting s = 0; s < NUM_SETTINGS && !lacks; s++)
-		lacks = !queue_settings_agree(&wanted, &stored, s);
-	if (!lacks)
-		queue_settings_check_given(given, &stored);
+	for (QueueSettingId s = 0; s < NUM_SETTINGS && !differs; s++)
+		differs = !queue_setting_equal(&wanted, &stored, s);
+	if (!differs)
+		queue_settings_check_applicable(specified, &stored);
 	spi_end(&scope);
-	return lacks;
+	return differs;
 }
 
 /*
  * Creates a queue with the given settings, and the defaults for all others. Returns false if it
- * exists after all. The caller has called check_route() and lock_for_settings().
+ * exists after all. The caller has called check_dead_letter_privilege() and lock_for_settings().
  */
 static bool
-add_queue(const text *name, const QueueSettings *given, const text *dead_letter_queue,
-		  ArrayType *reset)
+create_queue_internal(const text *name, const QueueSettings *specified,
+					  const text *dead_letter_queue, ArrayType *reset)
 {
 	char *owner = GetUserNameFromId(GetUserId(), false);
 	QueueSettings settings;
 	SpiScope scope;
-	bool made;
+	bool created;
 
-	queue_settings_defaults(&settings);
-	queue_settings_apply(&settings, given);
+	queue_settings_set_defaults(&settings);
+	queue_settings_apply(&settings, specified);
 	if (reset)
-		queue_settings_reset(&settings, given, reset); /* only checks the names */
-	queue_settings_check(&settings);
-	queue_settings_check_given(given, &settings);
+		queue_settings_reset(&settings, specified, reset); /* only checks the names */
+	queue_settings_validate(&settings);
+	queue_settings_check_applicable(specified, &settings);
 	spi_begin(&scope);
 	if (dead_letter_queue)
 		set_dead_letter_queue(&settings, dead_letter_queue, name, 0);
-	made = insert_queue(name, owner, &settings, scope.userid);
+	created = insert_queue(name, owner, &settings, scope.userid);
 	spi_end(&scope);
-	if (made && !settings.isnull[SETTING_LIMIT_NAME])
-		apply_change(name);
-	return made;
+	if (created && !settings.isnull[SETTING_LIMIT_NAME])
+		propagate_settings_change(name);
+	return created;
 }
 
 /* Reads the names of the settings to reset. Returns NULL if there are none. */
 static ArrayType *
-reset_arg(FunctionCallInfo fcinfo, int argno)
+get_reset_arg(FunctionCallInfo fcinfo, int argno)
 {
 	ArrayType *names = PG_ARGISNULL(argno) ? NULL : PG_GETARG_ARRAYTYPE_P(argno);
 
@@ -621,7 +623,7 @@ reset_arg(FunctionCallInfo fcinfo, int argno)
 
 /* Reads on_conflict of create_queue(). null replaces the settings that the call names. */
 static OnConflict
-on_conflict_arg(FunctionCallInfo fcinfo, int argno)
+get_on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 {
 	char *value;
 
@@ -651,40 +653,42 @@ PG_FUNCTION_INFO_V1(jobq_create_queue);
 Datum
 jobq_create_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("create_queue", CALL_WRITES);
-	text *name = text_arg(fcinfo, 0);
-	OnConflict on_conflict = on_conflict_arg(fcinfo, NUM_SETTINGS + 1);
-	ArrayType *reset = reset_arg(fcinfo, NUM_SETTINGS + 2);
-	bool keeps = on_conflict == CONFLICT_KEEP;
-	QueueSettings given;
+	DbSlot *db = check_call_allowed("create_queue", CALL_WRITES);
+	text *name = optional_text_arg(fcinfo, 0);
+	OnConflict on_conflict = get_on_conflict_arg(fcinfo, NUM_SETTINGS + 1);
+	ArrayType *reset = get_reset_arg(fcinfo, NUM_SETTINGS + 2);
+	bool keep_existing = on_conflict == CONFLICT_KEEP;
+	QueueSettings specified;
 	text *dead_letter_queue;
-	bool made;
+	bool created;
 
 	(void) queue_settings_check_name(name, "queue");
-	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
-	check_route(dead_letter_queue);
+	queue_settings_from_args(fcinfo, &specified, &dead_letter_queue);
+	check_dead_letter_privilege(dead_letter_queue);
 
 	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
-	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keeps))
+	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keep_existing))
 	{
-		if (keeps || (!orphan_can_take_over(name) &&
-					  !lacks_settings(name, &given, dead_letter_queue, reset)))
+		if (keep_existing || (!orphan_can_take_over(name) &&
+							  !queue_needs_update(name, &specified, dead_letter_queue, reset)))
 			PG_RETURN_BOOL(false);
-		(void) privileges_queue(name, PRIVILEGE_MANAGE);
+		(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
 	}
 	xact_call_begin(db);
-	lock_for_settings(name, &given);
-	made = !name_is_taken(name, keeps) && add_queue(name, &given, dead_letter_queue, reset);
-	if (made)
-		xact_created_queue(queue_by_name(name));
-	if (!made && on_conflict == CONFLICT_ERROR)
-		queue_exists(name);
-	if (!keeps && orphan_can_take_over(name))
+	lock_for_settings(name, &specified);
+	created = !name_is_taken(name, keep_existing) &&
+			  create_queue_internal(name, &specified, dead_letter_queue, reset);
+	if (created)
+		xact_record_queue_create(queue_by_name(name));
+	if (!created && on_conflict == CONFLICT_ERROR)
+		report_duplicate_queue(name);
+	if (!keep_existing && orphan_can_take_over(name))
 		orphan_take_over(name);
-	if (!made && !keeps && lacks_settings(name, &given, dead_letter_queue, reset))
-		change_queue(name, &given, dead_letter_queue, reset);
+	if (!created && !keep_existing &&
+		queue_needs_update(name, &specified, dead_letter_queue, reset))
+		alter_queue_internal(name, &specified, dead_letter_queue, reset);
 	xact_call_end(false);
-	PG_RETURN_BOOL(made);
+	PG_RETURN_BOOL(created);
 }
 
 /*
@@ -698,23 +702,23 @@ PG_FUNCTION_INFO_V1(jobq_alter_queue);
 Datum
 jobq_alter_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("alter_queue", CALL_WRITES);
-	text *name = name_arg(fcinfo, 0, "queue");
-	ArrayType *reset = reset_arg(fcinfo, NUM_SETTINGS + 1);
-	QueueSettings given;
+	DbSlot *db = check_call_allowed("alter_queue", CALL_WRITES);
+	text *name = required_text_arg(fcinfo, 0, "queue");
+	ArrayType *reset = get_reset_arg(fcinfo, NUM_SETTINGS + 1);
+	QueueSettings specified;
 	text *dead_letter_queue;
 
-	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
-	(void) privileges_queue(name, PRIVILEGE_MANAGE);
-	if (!has_any(&given) && reset == NULL)
+	queue_settings_from_args(fcinfo, &specified, &dead_letter_queue);
+	(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
+	if (!any_setting_specified(&specified) && reset == NULL)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("no changes specified for queue \"%s\"", text_to_cstring(name)),
 						errhint("Passing NULL leaves a setting unchanged. To remove a limit, reset "
 								"it, for example with reset => '{concurrency}'.")));
-	check_route(dead_letter_queue);
+	check_dead_letter_privilege(dead_letter_queue);
 	xact_call_begin(db);
-	lock_for_settings(name, &given);
-	change_queue(name, &given, dead_letter_queue, reset);
+	lock_for_settings(name, &specified);
+	alter_queue_internal(name, &specified, dead_letter_queue, reset);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }
@@ -730,26 +734,26 @@ Datum
 jobq_rename_queue(PG_FUNCTION_ARGS)
 {
 	static SpiStatement rename = {.sql = "UPDATE jobq_internal.queue SET name = $2 WHERE name = $1",
-								  .result = SPI_OK_UPDATE,
+								  .expected = SPI_OK_UPDATE,
 								  .nargs = 2,
 								  .argtypes = {TEXTOID, TEXTOID}};
 	static SpiStatement rename_in_schedules = {
 		.sql = "UPDATE jobq_internal.schedule SET queue = $2, version = version + 1"
 			   " WHERE queue = $1",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TEXTOID}};
-	DbSlot *db = call_check("rename_queue", CALL_WRITES);
-	text *name = name_arg(fcinfo, 0, "queue");
-	text *new_name = text_arg(fcinfo, 1);
+	DbSlot *db = check_call_allowed("rename_queue", CALL_WRITES);
+	text *name = required_text_arg(fcinfo, 0, "queue");
+	text *new_name = optional_text_arg(fcinfo, 1);
 	bool ascending;
 	Datum values[2];
 	SpiScope scope;
 
 	(void) queue_settings_check_name(new_name, "new_name");
-	(void) privileges_queue(name, PRIVILEGE_OWN);
-	if (!privileges_may_create(GetUserId()))
+	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
+	if (!privileges_may_create_queue(GetUserId()))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to rename queue \"%s\"", text_to_cstring(name)),
 						errhint("Renaming a queue also requires the EXECUTE privilege on "
@@ -758,10 +762,10 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 	ascending = name_hash(name) < name_hash(new_name); /* so that two renames cannot deadlock */
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);
 	queue_lock_name(ascending ? new_name : name, ExclusiveLock);
-	(void) privileges_queue(name, PRIVILEGE_OWN);
+	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
 	spi_begin(&scope);
 	if (queue_id_by_name(name) == 0)
-		queue_not_found(name);
+		queue_not_found_error(name);
 	if (queue_id_by_name(new_name) != 0)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("cannot rename queue \"%s\": queue \"%s\" already exists",
@@ -780,15 +784,15 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
  * If it was noted before, only a new reason counts. Needs spi_begin().
  */
 void
-pause_note(int32 queue_id, const text *group_key, const char *role, const text *reason)
+record_pause(int32 queue_id, const text *group_key, const char *role, const text *reason)
 {
-	static SpiStatement note = {
+	static SpiStatement insert_stmt = {
 		.sql = "INSERT INTO jobq_internal.pause AS p (queue_id, group_key, since, paused_by,"
 			   " reason) VALUES ($1, coalesce($2, ''), $3, $4, $5)"
 			   " ON CONFLICT (queue_id, group_key) DO UPDATE SET since = excluded.since,"
 			   " paused_by = excluded.paused_by, reason = excluded.reason"
 			   " WHERE excluded.reason IS NOT NULL",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 5,
 		.argtypes = {INT4OID, TEXTOID, TIMESTAMPTZOID, TEXTOID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), PointerGetDatum(group_key),
@@ -796,30 +800,31 @@ pause_note(int32 queue_id, const text *group_key, const char *role, const text *
 					  PointerGetDatum(reason)};
 	char nulls[] = {' ', group_key ? ' ' : 'n', ' ', ' ', reason ? ' ' : 'n'};
 
-	(void) spi_run(&note, values, nulls);
+	(void) spi_run(&insert_stmt, values, nulls);
 }
 
-/* Forgets what pause_note() has noted. Needs spi_begin(). */
+/* Forgets what record_pause() has noted. Needs spi_begin(). */
 void
-pause_forget(int32 queue_id, const text *group_key)
+delete_pause_record(int32 queue_id, const text *group_key)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.pause"
-										 " WHERE queue_id = $1 AND group_key = coalesce($2, '')",
-								  .result = SPI_OK_DELETE,
-								  .nargs = 2,
-								  .argtypes = {INT4OID, TEXTOID}};
+	static SpiStatement delete_stmt = {.sql =
+										   "DELETE FROM jobq_internal.pause"
+										   " WHERE queue_id = $1 AND group_key = coalesce($2, '')",
+									   .expected = SPI_OK_DELETE,
+									   .nargs = 2,
+									   .argtypes = {INT4OID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), PointerGetDatum(group_key)};
 
-	(void) spi_run(&forget, values, group_key ? NULL : " n");
+	(void) spi_run(&delete_stmt, values, group_key ? NULL : " n");
 }
 
 /* Does the work of pause_queue and resume_queue. */
 static void
-set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
+set_queue_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 {
 	static SpiStatement update = {
 		.sql = "UPDATE jobq_internal.queue SET paused = $2 WHERE name = $1 AND paused <> $2",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, BOOLOID}};
 	const char *role = GetUserNameFromId(GetUserId(), false);
@@ -827,28 +832,28 @@ set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 	Datum values[2];
 	int32 id;
 
-	(void) privileges_queue(name, PRIVILEGE_MANAGE);
+	(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
 	xact_call_begin(db);
 	queue_lock_name(name, ExclusiveLock);
-	(void) privileges_queue(name, PRIVILEGE_MANAGE);
+	(void) privileges_require_queue(name, PRIVILEGE_MANAGE);
 	spi_begin(&scope);
 	id = queue_id_by_name(name);
 	if (id == 0)
-		queue_not_found(name);
+		queue_not_found_error(name);
 	values[0] = PointerGetDatum(name);
 	values[1] = BoolGetDatum(paused);
 	spi_run(&update, values, NULL);
 	if (paused)
-		pause_note(id, NULL, role, reason);
+		record_pause(id, NULL, role, reason);
 	else
-		pause_forget(id, NULL);
+		delete_pause_record(id, NULL);
 	spi_end(&scope);
-	xact_changed_limits();
+	xact_record_limit_change();
 	if (!paused)
 	{
 		cool_down_end(queue_by_name(name), NULL);
 		rate_clear_debt(queue_by_name(name));
-		xact_wake_all(queue_by_name(name));
+		xact_request_wake_all(queue_by_name(name));
 	}
 	xact_call_end(false);
 }
@@ -862,10 +867,10 @@ PG_FUNCTION_INFO_V1(jobq_pause_queue);
 Datum
 jobq_pause_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("pause_queue", CALL_WRITES);
-	text *name = name_arg(fcinfo, 0, "queue");
+	DbSlot *db = check_call_allowed("pause_queue", CALL_WRITES);
+	text *name = required_text_arg(fcinfo, 0, "queue");
 
-	set_paused(db, name, true, arg_text(fcinfo, 1, "reason", MAX_PAUSE_REASON));
+	set_queue_paused(db, name, true, arg_text(fcinfo, 1, "reason", MAX_PAUSE_REASON_BYTES));
 	PG_RETURN_VOID();
 }
 
@@ -874,8 +879,8 @@ PG_FUNCTION_INFO_V1(jobq_resume_queue);
 Datum
 jobq_resume_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("resume_queue", CALL_WRITES);
+	DbSlot *db = check_call_allowed("resume_queue", CALL_WRITES);
 
-	set_paused(db, name_arg(fcinfo, 0, "queue"), false, NULL);
+	set_queue_paused(db, required_text_arg(fcinfo, 0, "queue"), false, NULL);
 	PG_RETURN_VOID();
 }

@@ -7,9 +7,10 @@
 #include "storage/lockdefs.h"
 
 extern void queue_lock_name(const text *name, LOCKMODE mode);
-extern void queue_lock_with_grants(const text *name);
+extern void queue_lock_name_and_grants(const text *name);
 extern int32 queue_id_by_name(const text *name);
-extern void pause_note(int32 queue_id, const text *group_key, const char *role, const text *reason);
-extern void pause_forget(int32 queue_id, const text *group_key);
+extern void record_pause(int32 queue_id, const text *group_key, const char *role,
+						 const text *reason);
+extern void delete_pause_record(int32 queue_id, const text *group_key);
 
 #endif

@@ -46,35 +46,35 @@
 #include "transaction/xact.h"
 
 /* A call that redrives dead jobs. */
-typedef struct Redrive
+typedef struct RedriveState
 {
 	QueueInfo *queue;
-	StoreTable *dead;
+	StoreTable *dead_table;
 	JobTables tables;
-	MemoryContext row; /* reset after each dead letter */
-	int64 count;
+	MemoryContext row_context; /* reset after each dead letter */
+	int64 nredriven;
 	int64 limit;
 	const text *error_kind; /* NULL: all kinds */
-	bool forget_steps;
-	int nkeys_taken;        /* number of dead letters that were skipped for their unique keys */
-	bool pending;           /* the job that was inserted last must wait for a leaving one */
-	TupleTableSlot *locked; /* for store_lock() and store_fetch() */
-	Snapshot snapshot;      /* the one in which the dead letters were found */
-	const BlockedGroup *blocked; /* for unblock_group(): the ticket of the group; else NULL */
-} Redrive;
+	bool discard_steps;
+	int nkey_conflicts;    /* number of dead letters that were skipped for their unique keys */
+	bool last_job_pending; /* the job that was inserted last must wait for a leaving one */
+	TupleTableSlot *scratch_slot;      /* for store_lock() and store_fetch_by_id() */
+	Snapshot snapshot;                 /* the one in which the dead letters were found */
+	const BlockedGroup *blocked_group; /* for unblock_group(): the ticket of the group; else NULL */
+} RedriveState;
 
 /* Returns a member of a JSON object, or NULL. */
 static JsonbValue *
-member(JsonbContainer *object, const char *key)
+get_json_field(JsonbContainer *object, const char *key)
 {
 	return getKeyJsonValueFromContainer(object, key, strlen(key), NULL);
 }
 
 /* Returns a member that is a string, or NULL. */
 static text *
-text_member(JsonbContainer *object, const char *key)
+get_json_text_field(JsonbContainer *object, const char *key)
 {
-	JsonbValue *value = member(object, key);
+	JsonbValue *value = get_json_field(object, key);
 
 	return value && value->type == jbvString
 			   ? cstring_to_text_with_len(value->val.string.val, value->val.string.len)
@@ -95,40 +95,40 @@ parse_time(const text *time)
  * last one gets 0.
  */
 static void
-restore_failure(int32 queue_id, const Origin *origin, JsonbValue *failure)
+restore_failure(int32 queue_id, const DeadJobOrigin *origin, JsonbValue *failure)
 {
 	JsonbContainer *object;
 	JsonbValue *attempt;
 	LostLease lease = {0};
-	text *at;
+	text *finished_at;
 	text *started;
 	int32 number;
 
 	if (failure->type != jbvBinary || !JsonContainerIsObject(failure->val.binary.data))
 		return;
 	object = failure->val.binary.data;
-	attempt = member(object, "attempt");
-	at = text_member(object, "finished_at");
-	if (attempt == NULL || attempt->type != jbvNumeric || at == NULL)
+	attempt = get_json_field(object, "attempt");
+	finished_at = get_json_text_field(object, "finished_at");
+	if (attempt == NULL || attempt->type != jbvNumeric || finished_at == NULL)
 		return;
-	started = text_member(object, "started_at");
+	started = get_json_text_field(object, "started_at");
 	lease.started = started ? parse_time(started) : 0;
-	lease.worker = text_member(object, "worker");
+	lease.worker = get_json_text_field(object, "worker");
 	number =
 		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(attempt->val.numeric)));
 	store_failure_insert(&(FailureRow){
 		.job_id = origin->job_id,
 		.queue_id = queue_id,
 		.attempt = number - origin->attempts,
-		.at = parse_time(at),
-		.error = text_member(object, "error"),
+		.at = parse_time(finished_at),
+		.error = get_json_text_field(object, "error"),
 		.lease = started ? &lease : NULL,
 	});
 }
 
 /* Inserts all failed attempts of a dead letter into jobq_internal.failure. */
 static void
-restore_failures(int32 queue_id, const Origin *origin, TupleTableSlot *dead)
+restore_failures(int32 queue_id, const DeadJobOrigin *origin, TupleTableSlot *dead)
 {
 	bool isnull;
 	Datum datum = slot_datum(dead, Anum_dead_letter_failures, &isnull);
@@ -149,41 +149,41 @@ restore_failures(int32 queue_id, const Origin *origin, TupleTableSlot *dead)
  * valid until the next call.
  */
 static TupleTableSlot *
-revive(Redrive *r, TupleTableSlot *dead, Origin *origin)
+build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOrigin *origin)
 {
-	TupleTableSlot *job = store_slot(r->tables.job, 0);
+	TupleTableSlot *job = store_insert_slot(state->tables.job, 0);
 	bool isnull;
 	Datum headers;
 
 	slot_getallattrs(dead);
-	slot_copy(job, Anum_job_id, dead, Anum_dead_letter_id);
-	slot_copy(job, Anum_job_created, dead, Anum_dead_letter_created);
-	slot_set(job, Anum_job_queue_id, Int32GetDatum(r->queue->id));
-	slot_copy(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
-	slot_copy(job, Anum_job_dependent, dead, Anum_dead_letter_dependent);
-	slot_copy(job, Anum_job_left_token, dead, Anum_dead_letter_left_token);
-	slot_copy(job, Anum_job_priority, dead, Anum_dead_letter_priority);
-	slot_copy(job, Anum_job_timeout, dead, Anum_dead_letter_timeout);
-	slot_copy(job, Anum_job_name, dead, Anum_dead_letter_name);
-	slot_copy(job, Anum_job_group_key, dead, Anum_dead_letter_group_key);
-	slot_copy(job, Anum_job_group_lease, dead, Anum_dead_letter_group_lease);
-	slot_copy(job, Anum_job_unique_key, dead, Anum_dead_letter_unique_key);
-	if (!r->forget_steps)
-		slot_copy(job, Anum_job_awaited, dead, Anum_dead_letter_awaited);
-	slot_copy(job, Anum_job_payload, dead, Anum_dead_letter_payload);
-	slot_copy(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
-	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
-	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
+	slot_copy_attr(job, Anum_job_id, dead, Anum_dead_letter_id);
+	slot_copy_attr(job, Anum_job_created, dead, Anum_dead_letter_created);
+	slot_set(job, Anum_job_queue_id, Int32GetDatum(state->queue->id));
+	slot_copy_attr(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
+	slot_copy_attr(job, Anum_job_dependent, dead, Anum_dead_letter_dependent);
+	slot_copy_attr(job, Anum_job_left_token, dead, Anum_dead_letter_left_token);
+	slot_copy_attr(job, Anum_job_priority, dead, Anum_dead_letter_priority);
+	slot_copy_attr(job, Anum_job_timeout, dead, Anum_dead_letter_timeout);
+	slot_copy_attr(job, Anum_job_name, dead, Anum_dead_letter_name);
+	slot_copy_attr(job, Anum_job_group_key, dead, Anum_dead_letter_group_key);
+	slot_copy_attr(job, Anum_job_group_lease, dead, Anum_dead_letter_group_lease);
+	slot_copy_attr(job, Anum_job_unique_key, dead, Anum_dead_letter_unique_key);
+	if (!state->discard_steps)
+		slot_copy_attr(job, Anum_job_awaited, dead, Anum_dead_letter_awaited);
+	slot_copy_attr(job, Anum_job_payload, dead, Anum_dead_letter_payload);
+	slot_copy_attr(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
+	slot_copy_attr(job, Anum_job_batch, dead, Anum_dead_letter_batch);
+	slot_copy_attr(job, Anum_job_cost, dead, Anum_dead_letter_cost);
 	slot_set(job, Anum_job_was_dead, BoolGetDatum(true));
 
-	origin->queue = r->queue->name;
+	origin->queue_name = state->queue->name;
 	origin->job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
 	origin->attempts = DatumGetInt32(slot_value(dead, Anum_dead_letter_attempt));
 	origin->reason = TextDatumGetCString(slot_value(dead, Anum_dead_letter_reason));
 	origin->error = NULL; /* it is among the failures */
-	origin->died = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
+	origin->died_at = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
 	headers = slot_datum(dead, Anum_dead_letter_headers, &isnull);
-	slot_set(job, Anum_job_headers, transition_origin_headers(headers, isnull, origin));
+	slot_set(job, Anum_job_headers, transition_add_origin_header(headers, isnull, origin));
 	return job;
 }
 
@@ -193,61 +193,63 @@ revive(Redrive *r, TupleTableSlot *dead, Origin *origin)
  * block a group.
  */
 static bool
-return_to_backlog(Redrive *r, TupleTableSlot *job)
+return_to_backlog(RedriveState *state, TupleTableSlot *job)
 {
 	bool isnull;
 	Datum key = slot_datum(job, Anum_job_group_key, &isnull);
 	int64 id = DatumGetInt64(slot_value(job, Anum_job_id));
 	BlockedGroup blocked = {0};
-	BacklogRow row = store_backlog_row(job, 0, 0);
+	BacklogRow row = store_backlog_make_row(job, 0, 0);
 
 	if (isnull)
 		return false;
-	if (r->blocked)
-		blocked = *r->blocked;
-	else if (!group_lease_unblock(r->queue, DatumGetTextPP(key), id, &blocked))
+	if (state->blocked_group)
+		blocked = *state->blocked_group;
+	else if (!group_lease_unblock(state->queue, DatumGetTextPP(key), id, &blocked))
 		return false;
 	row.group_id = blocked.group_id;
 	row.group_seq = blocked.dead_group_seq;
-	backlog_put_back(r->queue, DatumGetTextPP(key), &row);
+	backlog_restore_job(state->queue, DatumGetTextPP(key), &row);
 	return true;
 }
 
 /*
- * Inserts the row of a job, which is in a slot of store_slot(). Returns false if another job has
+ * Inserts the row of a job, which is in a slot of store_insert_slot(). Returns false if another job has
  * its unique key, or if the key depends on a transaction that has not ended yet.
  *
  * The keys come in any order, so two calls that wait for each other's keys would deadlock. So only
  * unblock_group(), which has a single job, waits for such a transaction.
  */
 static bool
-insert_job(Redrive *r, TupleTableSlot *job)
+insert_job(RedriveState *state, TupleTableSlot *job)
 {
 	bool inserted = false;
-	UniqueWork unique;
-	int64 holder;
+	UniqueKeyContext unique;
+	int64 owner_id;
 	text *key;
 	int64 id;
 
-	r->pending = false;
+	state->last_job_pending = false;
 	ExecStoreVirtualTuple(job);
 	key = slot_text(job, Anum_job_unique_key);
 	id = DatumGetInt64(slot_value(job, Anum_job_id));
 	if (key == NULL)
 	{
-		store_insert(r->tables.job, &job, 1);
+		store_insert(state->tables.job, &job, 1);
 		return true;
 	}
-	unique_begin(&unique, r->queue, r->tables.job, r->blocked != NULL);
-	unique.redriven = id;
-	while (!inserted && unique_is_free(&unique, key, &holder) && unique_lock_traces(&unique))
+	unique_key_begin(&unique, state->queue, state->tables.job, state->blocked_group != NULL);
+	unique.redriven_job_id = id;
+	while (!inserted && unique_key_is_free(&unique, key, &owner_id) &&
+		   unique_key_lock_conflicts(&unique))
 	{
 		CHECK_FOR_INTERRUPTS();
-		inserted = unique_insert(&unique, job);
+		inserted = unique_key_insert_owner(&unique, job);
 	}
-	r->pending = inserted && unique_must_wait(&unique, slot_text(job, Anum_job_group_key));
-	unique_end(&unique);
-	r->nkeys_taken += !inserted;
+	state->last_job_pending =
+		inserted && unique_key_must_wait(&unique, slot_text(job, Anum_job_group_key));
+	unique_key_end(&unique);
+	state->nkey_conflicts += !inserted;
 	return inserted;
 }
 
@@ -256,53 +258,55 @@ insert_job(Redrive *r, TupleTableSlot *job)
  * transaction has locked the dead letter, or if another job has its unique key.
  */
 static TupleTableSlot *
-take_dead(Redrive *r, TupleTableSlot *dead)
+restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 {
-	bool plain = slot_attisnull(dead, Anum_dead_letter_unique_key);
+	bool unkeyed = slot_attisnull(dead, Anum_dead_letter_unique_key);
 	bool no_steps;
 	TupleTableSlot *job;
-	Origin origin;
+	DeadJobOrigin origin;
 	Datum steps;
 
-	if (plain && !store_take(r->dead, &dead->tts_tid, r->snapshot))
+	if (unkeyed && !store_try_delete(state->dead_table, &dead->tts_tid, state->snapshot))
 		return NULL;
 	/* If it has a unique key, it may have to stay a dead letter. So only lock it at first. */
-	if (!plain && store_lock(r->dead, &dead->tts_tid, r->snapshot, r->locked, LockTupleExclusive,
-							 false) != TM_Ok)
+	if (!unkeyed && store_lock(state->dead_table, &dead->tts_tid, state->snapshot,
+							   state->scratch_slot, LockTupleExclusive, false) != TM_Ok)
 		return NULL;
-	job = revive(r, dead, &origin);
-	if (!insert_job(r, job) || (!plain && store_delete(r->dead, &dead->tts_tid, true) != TM_Ok))
+	job = build_job_from_dead_letter(state, dead, &origin);
+	if (!insert_job(state, job) ||
+		(!unkeyed && store_delete(state->dead_table, &dead->tts_tid, true) != TM_Ok))
 		return NULL;
-	xact_count(r->queue, COUNT_DEAD, -1);
-	outcome_revive(r->queue, dead);
-	restore_failures(r->queue->id, &origin, dead);
+	xact_add_count(state->queue, COUNT_DEAD, -1);
+	outcome_record_revival(state->queue, dead);
+	restore_failures(state->queue->id, &origin, dead);
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
-	if (!no_steps && !r->forget_steps)
-		steps_restore(r->queue, origin.job_id, steps);
+	if (!no_steps && !state->discard_steps)
+		steps_restore(state->queue, origin.job_id, steps);
 	if (!slot_attisnull(dead, Anum_dead_letter_log))
-		steps_restore_log(r->queue, origin.job_id, slot_value(dead, Anum_dead_letter_log));
-	signals_redrive(r->queue, origin.job_id, r->forget_steps);
+		steps_restore_log(state->queue, origin.job_id, slot_value(dead, Anum_dead_letter_log));
+	signals_redrive(state->queue, origin.job_id, state->discard_steps);
 	return job;
 }
 
 /* Redrives a dead letter, if this is possible. */
 static void
-redrive_row(Redrive *r, TupleTableSlot *dead)
+redrive_row(RedriveState *state, TupleTableSlot *dead)
 {
-	MemoryContext caller = MemoryContextSwitchTo(r->row);
+	MemoryContext oldcontext = MemoryContextSwitchTo(state->row_context);
 	TupleTableSlot *job;
 
 	CHECK_FOR_INTERRUPTS();
-	job = take_dead(r, dead);
+	job = restore_dead_job(state, dead);
 	if (job)
 	{
-		event_job(r->queue, EVENT_WAITING, job, 0, EVENT_NO_DELAY, NULL);
-		if (r->pending || !return_to_backlog(r, job))
-			transition_requeue(&r->tables, r->queue, job, 0, r->pending ? DT_NOEND : r->tables.now);
+		event_emit_job(state->queue, EVENT_WAITING, job, 0, EVENT_NO_DELAY, NULL);
+		if (state->last_job_pending || !return_to_backlog(state, job))
+			transition_requeue(&state->tables, state->queue, job, 0,
+							   state->last_job_pending ? DT_NOEND : state->tables.now);
 	}
-	r->count += job != NULL;
-	MemoryContextSwitchTo(caller);
-	MemoryContextReset(r->row);
+	state->nredriven += job != NULL;
+	MemoryContextSwitchTo(oldcontext);
+	MemoryContextReset(state->row_context);
 }
 
 /*
@@ -310,22 +314,22 @@ redrive_row(Redrive *r, TupleTableSlot *dead)
  * first. Leaves out those that are outdated.
  */
 static void
-redrive_oldest(Redrive *r)
+redrive_oldest(RedriveState *state)
 {
-	const text *error_kind = r->error_kind;
+	const text *error_kind = state->error_kind;
 	ScanKeyData keys[2];
 	StoreScan scan;
 
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(r->queue->id));
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(state->queue->id));
 	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ, PointerGetDatum(error_kind));
-	store_scan_begin(&scan, r->dead,
-					 error_kind ? INDEX_DEAD_LETTER_ERROR : INDEX_DEAD_LETTER_QUEUE_ID, r->snapshot,
-					 keys, error_kind ? 2 : 1);
-	while (r->count < r->limit && store_scan_next(&scan))
+	store_scan_begin(&scan, state->dead_table,
+					 error_kind ? INDEX_DEAD_LETTER_ERROR : INDEX_DEAD_LETTER_QUEUE_ID,
+					 state->snapshot, keys, error_kind ? 2 : 1);
+	while (state->nredriven < state->limit && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!slot_flag(scan.slot, Anum_dead_letter_outdated))
-			redrive_row(r, scan.slot);
+		if (!slot_bool(scan.slot, Anum_dead_letter_outdated))
+			redrive_row(state, scan.slot);
 	}
 	store_scan_end(&scan);
 }
@@ -335,74 +339,75 @@ redrive_oldest(Redrive *r)
  * snapshot of the caller's statement. The statement may have chosen it because it was not outdated.
  */
 static bool
-outdated_unseen(Redrive *r, TupleTableSlot *dead)
+concurrently_outdated(RedriveState *state, TupleTableSlot *dead)
 {
 	bool isnull;
 	Datum xmin;
 
-	if (!slot_flag(dead, Anum_dead_letter_outdated))
+	if (!slot_bool(dead, Anum_dead_letter_outdated))
 		return false;
 	xmin = slot_getsysattr(dead, MinTransactionIdAttributeNumber, &isnull);
 	return !TransactionIdIsCurrentTransactionId(DatumGetTransactionId(xmin)) &&
-		   !table_tuple_satisfies_snapshot(r->dead->rel, dead, GetActiveSnapshot());
+		   !table_tuple_satisfies_snapshot(state->dead_table->rel, dead, GetActiveSnapshot());
 }
 
 static bool
 has_error_kind(TupleTableSlot *dead, const text *error_kind)
 {
 	return DatumGetBool(DirectFunctionCall2Coll(
-		texteq, C_COLLATION_OID, PointerGetDatum(store_error_kind(store_dead_error(dead))),
+		texteq, C_COLLATION_OID, PointerGetDatum(store_error_kind(store_dead_letter_error(dead))),
 		PointerGetDatum(error_kind)));
 }
 
 /* Redrives the dead letter with this id, if it belongs to the queue and has the kind of error. */
 static void
-redrive_id(Redrive *r, int64 id)
+redrive_by_id(RedriveState *state, int64 id)
 {
 	StoreScan scan;
 
 	/* An earlier job of the call may have taken the key of this one, and so changed its row. */
-	store_snapshot_done(r->snapshot);
-	r->snapshot = store_snapshot();
-	store_scan_id(&scan, r->dead, INDEX_DEAD_LETTER_PKEY, r->snapshot, id);
+	store_release_snapshot(state->snapshot);
+	state->snapshot = store_get_snapshot();
+	store_scan_by_id(&scan, state->dead_table, INDEX_DEAD_LETTER_PKEY, state->snapshot, id);
 	if (store_scan_next(&scan) &&
-		DatumGetInt32(slot_value(scan.slot, Anum_dead_letter_queue_id)) == r->queue->id &&
-		(!r->error_kind || has_error_kind(scan.slot, r->error_kind)) &&
-		!outdated_unseen(r, scan.slot))
-		redrive_row(r, scan.slot);
+		DatumGetInt32(slot_value(scan.slot, Anum_dead_letter_queue_id)) == state->queue->id &&
+		(!state->error_kind || has_error_kind(scan.slot, state->error_kind)) &&
+		!concurrently_outdated(state, scan.slot))
+		redrive_row(state, scan.slot);
 	store_scan_end(&scan);
 }
 
 /* Prepares a Redrive, with its snapshot. redrive_end() must follow. */
 static void
-redrive_begin(Redrive *r, QueueInfo *queue, int64 limit, const BlockedGroup *blocked)
+redrive_begin(RedriveState *state, QueueInfo *queue, int64 limit, const BlockedGroup *blocked)
 {
-	memset(r, 0, sizeof(*r));
-	r->queue = queue;
-	r->limit = limit;
-	r->blocked = blocked;
-	r->dead = store_open(TABLE_DEAD_LETTER);
-	r->locked = store_read_slot(r->dead);
-	transition_begin(&r->tables);
+	memset(state, 0, sizeof(*state));
+	state->queue = queue;
+	state->limit = limit;
+	state->blocked_group = blocked;
+	state->dead_table = store_open(TABLE_DEAD_LETTER);
+	state->scratch_slot = store_create_slot(state->dead_table);
+	transition_begin(&state->tables);
 	/* These tables and their slots must outlive the memory context of a row. */
-	(void) store_slot(r->tables.job, 0);
-	(void) store_slot(store_open_once(&r->tables.ready, TABLE_READY), 0);
-	(void) store_slot(store_open_once(&r->tables.delayed, TABLE_DELAYED), 0);
-	store_make_read_slot(r->tables.job);
-	store_make_read_slot(r->tables.ready);
-	store_make_read_slot(r->tables.delayed);
-	r->row = AllocSetContextCreate(CurrentMemoryContext, "jobq redrive", ALLOCSET_DEFAULT_SIZES);
-	r->snapshot = store_snapshot();
+	(void) store_insert_slot(state->tables.job, 0);
+	(void) store_insert_slot(store_ensure_open(&state->tables.ready, TABLE_READY), 0);
+	(void) store_insert_slot(store_ensure_open(&state->tables.delayed, TABLE_DELAYED), 0);
+	store_ensure_read_slot(state->tables.job);
+	store_ensure_read_slot(state->tables.ready);
+	store_ensure_read_slot(state->tables.delayed);
+	state->row_context =
+		AllocSetContextCreate(CurrentMemoryContext, "jobq redrive", ALLOCSET_DEFAULT_SIZES);
+	state->snapshot = store_get_snapshot();
 }
 
 static void
-redrive_end(Redrive *r)
+redrive_end(RedriveState *state)
 {
-	store_snapshot_done(r->snapshot);
-	transition_end(&r->tables);
-	ExecDropSingleTupleTableSlot(r->locked);
-	store_close(r->dead);
-	MemoryContextDelete(r->row);
+	store_release_snapshot(state->snapshot);
+	transition_end(&state->tables);
+	ExecDropSingleTupleTableSlot(state->scratch_slot);
+	store_close(state->dead_table);
+	MemoryContextDelete(state->row_context);
 }
 
 /*
@@ -413,17 +418,17 @@ redrive_end(Redrive *r)
 bool
 redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked)
 {
-	Redrive r;
+	RedriveState state;
 
-	redrive_begin(&r, queue, 1, blocked);
-	redrive_id(&r, blocked->dead_job);
-	redrive_end(&r);
-	return r.count > 0;
+	redrive_begin(&state, queue, 1, blocked);
+	redrive_by_id(&state, blocked->dead_job);
+	redrive_end(&state);
+	return state.nredriven > 0;
 }
 
 /* Keeps a queue from being dropped before the jobs are committed. Returns false if it is gone. */
 static bool
-lock_queue(const QueueInfo *queue)
+lock_queue_against_drop(const QueueInfo *queue)
 {
 	queue_drop_lock(queue->id, ShareLock);
 	return queue_by_id(queue->id) != NULL;
@@ -437,24 +442,28 @@ lock_queue(const QueueInfo *queue)
 void
 redrive_jobs(const int64 *ids, const char **statuses, int n)
 {
-	Redrive r;
+	RedriveState state;
 
-	redrive_begin(&r, NULL, n, NULL);
+	redrive_begin(&state, NULL, n, NULL);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (statuses[i])
 			continue;
-		r.count = r.nkeys_taken = 0;
-		if (store_fetch(r.dead, INDEX_DEAD_LETTER_PKEY, r.snapshot, ids[i], r.locked))
+		state.nredriven = state.nkey_conflicts = 0;
+		if (store_fetch_by_id(state.dead_table, INDEX_DEAD_LETTER_PKEY, state.snapshot, ids[i],
+							  state.scratch_slot))
 		{
-			r.queue = queue_by_id(DatumGetInt32(slot_value(r.locked, Anum_dead_letter_queue_id)));
-			if (r.queue && lock_queue(r.queue))
-				redrive_id(&r, ids[i]);
+			state.queue = queue_by_id(
+				DatumGetInt32(slot_value(state.scratch_slot, Anum_dead_letter_queue_id)));
+			if (state.queue && lock_queue_against_drop(state.queue))
+				redrive_by_id(&state, ids[i]);
 		}
-		statuses[i] = r.count > 0 ? "ok" : r.nkeys_taken > 0 ? "key_taken" : "locked";
+		statuses[i] = state.nredriven > 0        ? "ok"
+					  : state.nkey_conflicts > 0 ? "key_taken"
+												 : "locked";
 	}
-	redrive_end(&r);
+	redrive_end(&state);
 }
 
 #define DEFAULT_MAX_JOBS 1000
@@ -476,43 +485,44 @@ PG_FUNCTION_INFO_V1(jobq_redrive);
 Datum
 jobq_redrive(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("redrive", CALL_WRITES);
+	DbSlot *db = check_call_allowed("redrive", CALL_WRITES);
 	int n = 0;
 	int64 *ids = arg_id_set(fcinfo, 1, "job_ids", &n);
-	bool any_id = n == 1 && ids[0] == 0 && ARR_LBOUND(PG_GETARG_ARRAYTYPE_P(1))[0] == 0;
+	bool all_jobs = n == 1 && ids[0] == 0 && ARR_LBOUND(PG_GETARG_ARRAYTYPE_P(1))[0] == 0;
 	QueueInfo *queue;
 	int32 max_jobs;
-	Redrive r;
+	RedriveState state;
 
 	arg_not_null(fcinfo, 0, "queue");
-	max_jobs = arg_int32_range(fcinfo, 3, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
-	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	max_jobs =
+		arg_int32_range(fcinfo, 3, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_ARRAY_LENGTH);
+	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	if (PG_ARGISNULL(2))
 		PG_RETURN_INT64(0);
 
 	xact_call_begin(db);
-	if (!lock_queue(queue))
-		queue_not_found(PG_GETARG_TEXT_PP(0));
-	redrive_begin(&r, queue, max_jobs, NULL);
-	r.forget_steps = !PG_ARGISNULL(4) && !PG_GETARG_BOOL(4);
+	if (!lock_queue_against_drop(queue))
+		queue_not_found_error(PG_GETARG_TEXT_PP(0));
+	redrive_begin(&state, queue, max_jobs, NULL);
+	state.discard_steps = !PG_ARGISNULL(4) && !PG_GETARG_BOOL(4);
 	if (strcmp(text_to_cstring(PG_GETARG_TEXT_PP(2)), "@any") != 0)
-		r.error_kind = PG_GETARG_TEXT_PP(2);
-	if (any_id)
-		redrive_oldest(&r);
+		state.error_kind = PG_GETARG_TEXT_PP(2);
+	if (all_jobs)
+		redrive_oldest(&state);
 	else
-		for (int i = 0; i < n && r.count < r.limit; i++)
+		for (int i = 0; i < n && state.nredriven < state.limit; i++)
 		{
 			CHECK_FOR_INTERRUPTS();
-			redrive_id(&r, ids[i]);
+			redrive_by_id(&state, ids[i]);
 		}
-	redrive_end(&r);
-	if (r.nkeys_taken > 0)
+	redrive_end(&state);
+	if (state.nkey_conflicts > 0)
 		ereport(WARNING,
 				(errmsg("some dead jobs were not redriven because their unique keys are in "
 						"use (%d skipped)",
-						r.nkeys_taken),
+						state.nkey_conflicts),
 				 errhint("Call jobq.redrive() again after the jobs holding those keys have "
 						 "finished.")));
 	xact_call_end(false);
-	PG_RETURN_INT64(r.count);
+	PG_RETURN_INT64(state.nredriven);
 }

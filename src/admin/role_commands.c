@@ -27,17 +27,17 @@
 #include "cache/spi.h"
 
 /* A function that is new, or has got another owner. */
-typedef struct OwnerChange
+typedef struct FunctionOwnerChange
 {
 	Oid function;
 	Oid old_owner; /* InvalidOid: the function is new */
-} OwnerChange;
+} FunctionOwnerChange;
 
-/* The changes since the last role_commands_follow(), in TopMemoryContext. */
+/* The changes since the last role_commands_post_utility(), in TopMemoryContext. */
 static List *owner_changes = NIL;
 
 static void
-report_unconfirmed(void)
+report_unconfirmed_handlers(void)
 {
 	ereport(NOTICE, (errmsg("some handlers will not run until they are confirmed"),
 					 errhint("Use jobq.problems() to list the handlers and jobq.set_handler() to "
@@ -45,68 +45,68 @@ report_unconfirmed(void)
 }
 
 static Datum
-name_of(const RoleSpec *role)
+role_name_datum(const RoleSpec *role)
 {
 	return CStringGetTextDatum(GetUserNameFromId(get_rolespec_oid(role, false), false));
 }
 
 /* Gives the queues, handlers and schedules of some roles to another one. */
 static void
-reassign(const ReassignOwnedStmt *statement)
+reassign_owned_objects(const ReassignOwnedStmt *statement)
 {
 	static SpiStatement update = {
 		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2 WHERE owner = $1),"
 			   " s AS (UPDATE jobq_internal.schedule SET owner = $2, version = version + 1"
 			   " WHERE owner = $1)"
 			   " UPDATE jobq_internal.handler SET role = $2, confirmed = false WHERE role = $1",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TEXTOID}};
-	Datum heir = name_of(statement->newrole);
+	Datum new_owner = role_name_datum(statement->newrole);
 	bool unconfirmed = false;
 	SpiScope scope;
 	ListCell *lc;
 
 	foreach (lc, statement->roles)
 	{
-		Datum values[] = {name_of(lfirst(lc)), heir};
+		Datum values[] = {role_name_datum(lfirst(lc)), new_owner};
 
 		if (get_rolespec_oid(lfirst(lc), false) != get_rolespec_oid(statement->newrole, false))
-			unconfirmed |= spi_run_alone(&update, values, NULL) > 0;
+			unconfirmed |= spi_run_standalone(&update, values, NULL) > 0;
 	}
 	spi_begin(&scope);
-	schema_usage_grant(TextDatumGetCString(heir));
+	schema_usage_grant(TextDatumGetCString(new_owner));
 	spi_end(&scope);
 	if (unconfirmed)
-		report_unconfirmed();
+		report_unconfirmed_handlers();
 }
 
 /*
  * Called when the server has created or changed a function, before this is visible in its caches.
- * Notes a new owner for role_commands_follow(). A new function of a superuser suits every role.
+ * Notes a new owner for role_commands_post_utility(). A new function of a superuser suits every role.
  */
 void
-role_commands_note_function(Oid function)
+role_commands_record_owner_change(Oid function)
 {
 	Oid old_owner = GetSysCacheOid1(PROCOID, Anum_pg_proc_proowner, ObjectIdGetDatum(function));
-	MemoryContext caller;
-	OwnerChange *change;
+	MemoryContext oldcontext;
+	FunctionOwnerChange *change;
 	Oid schema;
 
-	if ((!OidIsValid(old_owner) && superuser()) || !OidIsValid(extension_if_complete()) ||
-		old_owner == object_owner(ProcedureRelationId, function, &schema) ||
+	if ((!OidIsValid(old_owner) && superuser()) || !OidIsValid(extension_oid_if_installed()) ||
+		old_owner == get_object_owner(ProcedureRelationId, function, &schema) ||
 		extension_has_member(ProcedureRelationId, function))
 		return;
-	caller = MemoryContextSwitchTo(TopMemoryContext);
-	change = palloc(sizeof(OwnerChange));
-	*change = (OwnerChange){function, old_owner};
+	oldcontext = MemoryContextSwitchTo(TopMemoryContext);
+	change = palloc(sizeof(FunctionOwnerChange));
+	*change = (FunctionOwnerChange){function, old_owner};
 	owner_changes = lappend(owner_changes, change);
-	MemoryContextSwitchTo(caller);
+	MemoryContextSwitchTo(oldcontext);
 }
 
 /* Lets the rows of jobq_internal.used_function that meet a condition wait for a confirmation. */
 void
-code_unconfirm(const char *condition)
+mark_handlers_unconfirmed(const char *condition)
 {
 	char *find = psprintf("SELECT signature, role FROM jobq_internal.used_function"
 						  " WHERE confirmed AND (%s)",
@@ -116,20 +116,20 @@ code_unconfirm(const char *condition)
 
 	spi_begin(&scope);
 	/* An UPDATE makes all sessions read their settings again, even if it changes no row. */
-	found = spi_run_once(find, SPI_OK_SELECT, 0, NULL, NULL, NULL) > 0;
+	found = spi_run_uncached(find, SPI_OK_SELECT, 0, NULL, NULL, NULL) > 0;
 	if (found)
-		(void) spi_run_once(psprintf("UPDATE jobq_internal.handler SET confirmed = false"
-									 " WHERE (handler, role::text) IN (%s)",
-									 find),
-							SPI_OK_UPDATE, 0, NULL, NULL, NULL);
+		(void) spi_run_uncached(psprintf("UPDATE jobq_internal.handler SET confirmed = false"
+										 " WHERE (handler, role::text) IN (%s)",
+										 find),
+								SPI_OK_UPDATE, 0, NULL, NULL, NULL);
 	spi_end(&scope);
 	if (found)
-		report_unconfirmed();
+		report_unconfirmed_handlers();
 }
 
 /* Returns true if a function exists, and has the arguments of a handler. */
 bool
-function_may_be_used(Oid function)
+function_has_handler_signature(Oid function)
 {
 	Oid *types;
 	int n;
@@ -147,21 +147,21 @@ function_may_be_used(Oid function)
  * restore with --no-owner would let it.
  */
 static void
-follow_owner(const OwnerChange *change)
+process_owner_change(const FunctionOwnerChange *change)
 {
 	Oid schema;
 
 	/* The statement that has made the change may have failed. */
-	if (!function_may_be_used(change->function) ||
-		object_owner(ProcedureRelationId, change->function, &schema) == change->old_owner ||
+	if (!function_has_handler_signature(change->function) ||
+		get_object_owner(ProcedureRelationId, change->function, &schema) == change->old_owner ||
 		!installation_is_complete())
 		return;
 	if (OidIsValid(change->old_owner))
-		code_unconfirm(psprintf("function = %u AND (wrong_owner OR changes_role"
-								" OR NOT pg_has_role(%u::oid, role_oid, 'USAGE'))",
-								change->function, change->old_owner));
+		mark_handlers_unconfirmed(psprintf("function = %u AND (wrong_owner OR changes_role"
+										   " OR NOT pg_has_role(%u::oid, role_oid, 'USAGE'))",
+										   change->function, change->old_owner));
 	else
-		code_unconfirm(psprintf("function = %u AND wrong_owner", change->function));
+		mark_handlers_unconfirmed(psprintf("function = %u AND wrong_owner", change->function));
 }
 
 /*
@@ -169,10 +169,10 @@ follow_owner(const OwnerChange *change)
  * and there are queues, because the statement would drop them with all their jobs.
  */
 void
-role_commands_prepare_drop(const DropOwnedStmt *statement)
+role_commands_pre_drop_owned(const DropOwnedStmt *statement)
 {
 	Oid schema;
-	Oid owner = object_owner(ExtensionRelationId, extension_if_complete(), &schema);
+	Oid owner = get_object_owner(ExtensionRelationId, extension_oid_if_installed(), &schema);
 	ListCell *lc;
 
 	if (!OidIsValid(owner) || XactReadOnly || IsInParallelMode())
@@ -180,7 +180,7 @@ role_commands_prepare_drop(const DropOwnedStmt *statement)
 	foreach (lc, statement->roles)
 	{
 		if (get_rolespec_oid(lfirst(lc), false) == owner && has_privs_of_role(GetUserId(), owner) &&
-			installation_is_complete() && installation_has_row(TABLE_QUEUE, 0))
+			installation_is_complete() && installation_table_has_rows(TABLE_QUEUE, 0))
 			ereport(ERROR,
 					(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
 					 errmsg("DROP OWNED would delete all jobq queues and jobs"),
@@ -193,17 +193,17 @@ role_commands_prepare_drop(const DropOwnedStmt *statement)
 
 /* Revokes the privileges of some roles on all queues. Their own queues stay, with their jobs. */
 static void
-revoke_all(const DropOwnedStmt *statement)
+revoke_all_queue_privileges(const DropOwnedStmt *statement)
 {
 	static SpiStatement revoke = {.sql = "DELETE FROM jobq_internal.queue_acl WHERE role = $1",
-								  .result = SPI_OK_DELETE,
+								  .expected = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};
 	ListCell *lc;
 
 	foreach (lc, statement->roles)
 	{
-		Datum name = name_of(lfirst(lc));
+		Datum name = role_name_datum(lfirst(lc));
 		SpiScope scope;
 
 		grants_lock();
@@ -226,17 +226,17 @@ revoke_all(const DropOwnedStmt *statement)
  * FUNCTION, and so has checked the privileges.
  */
 void
-role_commands_follow(Node *statement)
+role_commands_post_utility(Node *statement)
 {
 	ListCell *lc;
 
 	CommandCounterIncrement();
 	if (IsA(statement, ReassignOwnedStmt) && installation_is_complete())
-		reassign((ReassignOwnedStmt *) statement);
+		reassign_owned_objects((ReassignOwnedStmt *) statement);
 	else if (IsA(statement, DropOwnedStmt) && installation_is_complete())
-		revoke_all((DropOwnedStmt *) statement);
+		revoke_all_queue_privileges((DropOwnedStmt *) statement);
 	foreach (lc, owner_changes)
-		follow_owner(lfirst(lc));
+		process_owner_change(lfirst(lc));
 	list_free_deep(owner_changes);
 	owner_changes = NIL;
 }

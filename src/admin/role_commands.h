@@ -4,10 +4,10 @@
 
 #include "nodes/parsenodes.h"
 
-extern bool function_may_be_used(Oid function);
-extern void code_unconfirm(const char *condition);
-extern void role_commands_note_function(Oid function);
-extern void role_commands_prepare_drop(const DropOwnedStmt *statement);
-extern void role_commands_follow(Node *statement);
+extern bool function_has_handler_signature(Oid function);
+extern void mark_handlers_unconfirmed(const char *condition);
+extern void role_commands_record_owner_change(Oid function);
+extern void role_commands_pre_drop_owned(const DropOwnedStmt *statement);
+extern void role_commands_post_utility(Node *statement);
 
 #endif

@@ -43,29 +43,31 @@
 #include "cache/extension_members.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /*
  * Maximum number of sync_role() calls per transaction. Each grant uses an entry in the lock table,
  * and each search for a role's rows has to skip those that the transaction has deleted.
  */
-#define MAX_SYNCS 50
+#define MAX_SYNCS_PER_XACT 50
 
 /* The objsubid of the lock on a row type's ACL. PostgreSQL's own locks on types use 0. */
-#define LOCK_ACL 1
+#define ACL_LOCK_SUBID 1
 
 /* A table whose rows belong to roles. */
 typedef struct OwnedTable
 {
 	const char *name;
-	const char *column;
+	const char *owner_column;
 } OwnedTable;
 
-static const OwnedTable tables[] = {{"queue", "owner"}, {"schedule", "owner"}, {"handler", "role"}};
+static const OwnedTable owned_tables[] = {{"queue", "owner"},
+										  {"schedule", "owner"},
+										  {"handler", "role"}};
 
 static Oid
-row_type(const OwnedTable *table)
+get_row_type(const OwnedTable *table)
 {
 	return get_rel_type_id(
 		get_relname_relid(table->name, get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)));
@@ -73,16 +75,16 @@ row_type(const OwnedTable *table)
 
 /* Returns false for InvalidOid, and for the roles that initdb creates. */
 static bool
-is_droppable(Oid role)
+role_is_droppable(Oid role)
 {
 	return role >= FirstNormalObjectId;
 }
 
 /* Returns the roles that have a dependency for a table. */
 static List *
-recorded_roles(const OwnedTable *table)
+get_roles_with_dependency(const OwnedTable *table)
 {
-	HeapTuple tuple = SearchSysCache1(TYPEOID, ObjectIdGetDatum(row_type(table)));
+	HeapTuple tuple = SearchSysCache1(TYPEOID, ObjectIdGetDatum(get_row_type(table)));
 	List *roles = NIL;
 	Datum value;
 	bool isnull;
@@ -95,7 +97,7 @@ recorded_roles(const OwnedTable *table)
 		Acl *acl = DatumGetAclP(value);
 
 		for (int i = 0; i < ACL_NUM(acl); i++)
-			if (is_droppable(ACL_DAT(acl)[i].ai_grantee))
+			if (role_is_droppable(ACL_DAT(acl)[i].ai_grantee))
 				roles = lappend_oid(roles, ACL_DAT(acl)[i].ai_grantee);
 	}
 	ReleaseSysCache(tuple);
@@ -103,9 +105,9 @@ recorded_roles(const OwnedTable *table)
 }
 
 static bool
-is_recorded(const OwnedTable *table, Oid role)
+role_has_dependency(const OwnedTable *table, Oid role)
 {
-	return list_member_oid(recorded_roles(table), role);
+	return list_member_oid(get_roles_with_dependency(table), role);
 }
 
 /*
@@ -114,37 +116,37 @@ is_recorded(const OwnedTable *table, Oid role)
  * a superuser.
  */
 static bool
-set_recorded(const OwnedTable *table, Oid role, bool recorded, bool wait)
+set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
 {
-	Oid type = row_type(table);
-	char *sql = psprintf("%s USAGE ON TYPE jobq_internal.%s %s %s", recorded ? "GRANT" : "REVOKE",
-						 table->name, recorded ? "TO" : "FROM",
+	Oid type = get_row_type(table);
+	char *sql = psprintf("%s USAGE ON TYPE jobq_internal.%s %s %s", is_grant ? "GRANT" : "REVOKE",
+						 table->name, is_grant ? "TO" : "FROM",
 						 quote_identifier(GetUserNameFromId(role, false)));
 	LOCKTAG tag;
 	Oid schema;
-	Oid user;
-	int security;
+	Oid save_userid;
+	int save_sec_context;
 
-	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, TypeRelationId, type, LOCK_ACL);
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, TypeRelationId, type, ACL_LOCK_SUBID);
 	if (LockAcquire(&tag, ExclusiveLock, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
 		return false;
 	AcceptInvalidationMessages();
-	if (row_type(table) != type)
+	if (get_row_type(table) != type)
 		return true; /* the extension was dropped meanwhile */
 
 	/* After an error, the end of the transaction or subtransaction restores the user. */
-	GetUserIdAndSecContext(&user, &security);
-	SetUserIdAndSecContext(object_owner(TypeRelationId, type, &schema),
-						   security | SECURITY_LOCAL_USERID_CHANGE);
+	GetUserIdAndSecContext(&save_userid, &save_sec_context);
+	SetUserIdAndSecContext(get_object_owner(TypeRelationId, type, &schema),
+						   save_sec_context | SECURITY_LOCAL_USERID_CHANGE);
 	ExecuteGrantStmt(castNode(GrantStmt, linitial_node(RawStmt, pg_parse_query(sql))->stmt));
-	SetUserIdAndSecContext(user, security);
+	SetUserIdAndSecContext(save_userid, save_sec_context);
 	CommandCounterIncrement();
 	return true;
 }
 
 /* Returns true if a role owns rows in a table, whether they store its OID or its name. */
 static bool
-owns_rows(const OwnedTable *table, Oid role)
+role_owns_rows(const OwnedTable *table, Oid role)
 {
 	Oid types[] = {BYTEAOID, BYTEAOID};
 	Datum values[] = {PointerGetDatum(role_ref_make(role)),
@@ -153,11 +155,11 @@ owns_rows(const OwnedTable *table, Oid role)
 	bool found;
 
 	spi_begin(&scope);
-	spi_use_indexes();
-	found =
-		spi_run_once(psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) LIMIT 1",
-							  table->name, table->column),
-					 SPI_OK_SELECT, 2, types, values, NULL) > 0;
+	spi_force_index_scans();
+	found = spi_run_uncached(
+				psprintf("SELECT FROM jobq_internal.%s WHERE %s::bytea IN ($1, $2) LIMIT 1",
+						 table->name, table->owner_column),
+				SPI_OK_SELECT, 2, types, values, NULL) > 0;
 	spi_end(&scope);
 	return found;
 }
@@ -166,14 +168,14 @@ owns_rows(const OwnedTable *table, Oid role)
 bool
 role_owns_anything(Oid role)
 {
-	for (int i = 0; i < (int) lengthof(tables); i++)
-		if (owns_rows(&tables[i], role))
+	for (int i = 0; i < (int) lengthof(owned_tables); i++)
+		if (role_owns_rows(&owned_tables[i], role))
 			return true;
 	return false;
 }
 
 /* Gives a role a dependency if it owns rows in a table, and otherwise removes it. Never waits. */
-static SyncResult
+static RoleSyncResult
 sync_role(const OwnedTable *table, Oid role)
 {
 	static TransactionId counted_xid = InvalidTransactionId;
@@ -185,35 +187,35 @@ sync_role(const OwnedTable *table, Oid role)
 		counted_xid = GetTopTransactionId();
 		count = 0;
 	}
-	if (count == MAX_SYNCS)
-		return SYNC_MORE;
+	if (count == MAX_SYNCS_PER_XACT)
+		return ROLE_SYNC_INCOMPLETE;
 	count++;
-	owns = owns_rows(table, role);
-	if (owns != is_recorded(table, role) && !set_recorded(table, role, owns, false))
-		return SYNC_LOCKED;
-	return SYNC_DONE;
+	owns = role_owns_rows(table, role);
+	if (owns != role_has_dependency(table, role) && !set_role_dependency(table, role, owns, false))
+		return ROLE_SYNC_LOCKED;
+	return ROLE_SYNC_DONE;
 }
 
 /* Returns the roles whose dependency for a table is missing or obsolete. */
 static List *
 roles_out_of_sync(const OwnedTable *table)
 {
-	List *recorded = recorded_roles(table);
+	List *recorded = get_roles_with_dependency(table);
 	List *owners = NIL;
 	SpiScope scope;
 	bool isnull;
 	uint64 n;
 
 	spi_begin(&scope);
-	n = spi_run_once(
-		psprintf("SELECT DISTINCT %s::bytea FROM jobq_internal.%s", table->column, table->name),
-		SPI_OK_SELECT, 0, NULL, NULL, NULL);
-	MemoryContextSwitchTo(scope.caller);
+	n = spi_run_uncached(psprintf("SELECT DISTINCT %s::bytea FROM jobq_internal.%s",
+								  table->owner_column, table->name),
+						 SPI_OK_SELECT, 0, NULL, NULL, NULL);
+	MemoryContextSwitchTo(scope.caller_context);
 	for (uint64 i = 0; i < n; i++)
 	{
 		Oid role = role_ref_oid(PG_DETOAST_DATUM_PACKED(spi_value(i, 1, &isnull)));
 
-		if (is_droppable(role))
+		if (role_is_droppable(role))
 			owners = lappend_oid(owners, role);
 	}
 	spi_end(&scope);
@@ -222,23 +224,23 @@ roles_out_of_sync(const OwnedTable *table)
 }
 
 /* Brings the dependencies of all roles up to date, as far as one transaction can. Never waits. */
-SyncResult
+RoleSyncResult
 role_dependencies_sync(void)
 {
 	bool locked = false;
 
-	for (int i = 0; i < (int) lengthof(tables); i++)
+	for (int i = 0; i < (int) lengthof(owned_tables); i++)
 	{
-		List *roles = roles_out_of_sync(&tables[i]);
-		SyncResult result = SYNC_DONE;
+		List *roles = roles_out_of_sync(&owned_tables[i]);
+		RoleSyncResult result = ROLE_SYNC_DONE;
 
-		for (int r = 0; r < list_length(roles) && result == SYNC_DONE; r++)
-			result = sync_role(&tables[i], list_nth_oid(roles, r));
-		if (result == SYNC_MORE)
-			return SYNC_MORE;
-		locked |= result == SYNC_LOCKED;
+		for (int r = 0; r < list_length(roles) && result == ROLE_SYNC_DONE; r++)
+			result = sync_role(&owned_tables[i], list_nth_oid(roles, r));
+		if (result == ROLE_SYNC_INCOMPLETE)
+			return ROLE_SYNC_INCOMPLETE;
+		locked |= result == ROLE_SYNC_LOCKED;
 	}
-	return locked ? SYNC_LOCKED : SYNC_DONE;
+	return locked ? ROLE_SYNC_LOCKED : ROLE_SYNC_DONE;
 }
 
 /*
@@ -251,14 +253,14 @@ role_dependencies_drop(const DropOwnedStmt *statement)
 {
 	ListCell *lc;
 
-	for (int i = 0; i < (int) lengthof(tables); i++)
+	for (int i = 0; i < (int) lengthof(owned_tables); i++)
 	{
 		foreach (lc, statement->roles)
 		{
 			Oid role = get_rolespec_oid(lfirst(lc), false);
 
-			if (has_privs_of_role(GetUserId(), role) && is_recorded(&tables[i], role))
-				(void) set_recorded(&tables[i], role, false, true);
+			if (has_privs_of_role(GetUserId(), role) && role_has_dependency(&owned_tables[i], role))
+				(void) set_role_dependency(&owned_tables[i], role, false, true);
 		}
 	}
 }
@@ -267,40 +269,41 @@ role_dependencies_drop(const DropOwnedStmt *statement)
 static void
 sync_or_defer(const OwnedTable *table, Oid role)
 {
-	xact_call_begin(installation_db());
+	xact_call_begin(installation_db_slot());
 	/* In another extension's script, a grant would become one of the type's initial privileges. */
-	if (creating_extension || sync_role(table, role) != SYNC_DONE)
-		tell_scheduler(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
+	if (creating_extension || sync_role(table, role) != ROLE_SYNC_DONE)
+		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
 	xact_call_end(false);
 }
 
 /* Returns the owner of a trigger's row, or InvalidOid if that role does not exist. */
 static Oid
-row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row)
+get_row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row)
 {
 	TupleDesc desc = RelationGetDescr(trigger->tg_relation);
 	bool isnull;
-	Datum value = heap_getattr(row, SPI_fnumber(desc, table->column), desc, &isnull);
+	Datum value = heap_getattr(row, SPI_fnumber(desc, table->owner_column), desc, &isnull);
 
 	return isnull ? InvalidOid : role_ref_oid(PG_DETOAST_DATUM_PACKED(value));
 }
 
 static void
-follow_row(const OwnedTable *table, const TriggerData *trigger)
+sync_changed_row(const OwnedTable *table, const TriggerData *trigger)
 {
 	Oid old_owner = InvalidOid;
 	Oid new_owner = InvalidOid;
 
 	if (TRIGGER_FIRED_BY_INSERT(trigger->tg_event))
-		new_owner = row_owner(table, trigger, trigger->tg_trigtuple);
+		new_owner = get_row_owner(table, trigger, trigger->tg_trigtuple);
 	else
-		old_owner = row_owner(table, trigger, trigger->tg_trigtuple);
+		old_owner = get_row_owner(table, trigger, trigger->tg_trigtuple);
 	if (TRIGGER_FIRED_BY_UPDATE(trigger->tg_event))
-		new_owner = row_owner(table, trigger, trigger->tg_newtuple);
+		new_owner = get_row_owner(table, trigger, trigger->tg_newtuple);
 
-	if (is_droppable(new_owner) && !is_recorded(table, new_owner))
+	if (role_is_droppable(new_owner) && !role_has_dependency(table, new_owner))
 		sync_or_defer(table, new_owner);
-	if (is_droppable(old_owner) && old_owner != new_owner && is_recorded(table, old_owner))
+	if (role_is_droppable(old_owner) && old_owner != new_owner &&
+		role_has_dependency(table, old_owner))
 		sync_or_defer(table, old_owner);
 }
 
@@ -313,8 +316,8 @@ jobq_owner_changed(PG_FUNCTION_ARGS)
 
 	if (CALLED_AS_TRIGGER(fcinfo) && TRIGGER_FIRED_FOR_ROW(trigger->tg_event) && jobq_shared &&
 		OidIsValid(installation_extension_oid(true)))
-		for (int i = 0; i < (int) lengthof(tables); i++)
-			if (trigger->tg_relation->rd_rel->reltype == row_type(&tables[i]))
-				follow_row(&tables[i], trigger);
+		for (int i = 0; i < (int) lengthof(owned_tables); i++)
+			if (trigger->tg_relation->rd_rel->reltype == get_row_type(&owned_tables[i]))
+				sync_changed_row(&owned_tables[i], trigger);
 	PG_RETURN_POINTER(NULL);
 }

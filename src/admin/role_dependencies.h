@@ -4,15 +4,15 @@
 
 #include "nodes/parsenodes.h"
 
-typedef enum SyncResult
+typedef enum RoleSyncResult
 {
-	SYNC_DONE,
-	SYNC_MORE,  /* call again in a new transaction */
-	SYNC_LOCKED /* another transaction is changing the dependencies: call again later */
-} SyncResult;
+	ROLE_SYNC_DONE,
+	ROLE_SYNC_INCOMPLETE, /* call again in a new transaction */
+	ROLE_SYNC_LOCKED      /* another transaction is changing the dependencies: call again later */
+} RoleSyncResult;
 
 extern bool role_owns_anything(Oid role);
-extern SyncResult role_dependencies_sync(void);
+extern RoleSyncResult role_dependencies_sync(void);
 extern void role_dependencies_drop(const DropOwnedStmt *statement);
 
 #endif

@@ -18,7 +18,7 @@
 
 /* Returns the value for a role name. Raises 42622 if the name is too long. */
 static RoleRef *
-from_name(const char *name)
+role_ref_from_name(const char *name)
 {
 	Oid role;
 
@@ -33,7 +33,7 @@ PG_FUNCTION_INFO_V1(jobq_role_in);
 Datum
 jobq_role_in(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_POINTER(from_name(PG_GETARG_CSTRING(0)));
+	PG_RETURN_POINTER(role_ref_from_name(PG_GETARG_CSTRING(0)));
 }
 
 /* The output function. */
@@ -52,7 +52,8 @@ jobq_role_recv(PG_FUNCTION_ARGS)
 	StringInfo message = (StringInfo) PG_GETARG_POINTER(0);
 	int length;
 
-	PG_RETURN_POINTER(from_name(pq_getmsgtext(message, message->len - message->cursor, &length)));
+	PG_RETURN_POINTER(
+		role_ref_from_name(pq_getmsgtext(message, message->len - message->cursor, &length)));
 }
 
 /* The binary output function. */

@@ -25,7 +25,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /*
@@ -44,7 +44,7 @@ enum
 	ARG_JITTER,
 	ARG_ENABLED,
 	ARG_ON_CONFLICT,
-	VALUE_OWNER = ARG_ON_CONFLICT, /* the statements do not need that argument */
+	PARAM_OWNER = ARG_ON_CONFLICT, /* the statements do not need that argument */
 	ARG_JOB_NAME,
 	ARG_PRIORITY,
 	ARG_EXPIRES_IN,
@@ -54,71 +54,72 @@ enum
 	ARG_HEADERS,
 	ARG_GROUP_KEY,
 	NUM_ARGS,
-	VALUE_ENABLED = NUM_ARGS,
-	VALUE_NEXT_RUN,
-	VALUE_NOW,
-	VALUE_VERSION,
-	NUM_VALUES
+	PARAM_ENABLED = NUM_ARGS,
+	PARAM_NEXT_RUN,
+	PARAM_NOW,
+	PARAM_VERSION,
+	NUM_PARAMS
 };
 
 /* The columns that the arguments set, and their parameters. */
-#define COLUMNS                                                                                  \
+#define SCHEDULE_COLUMNS_SQL                                                                     \
 	"name, cron, queue_id, payload, timezone, missed, overlap, jitter, declared_enabled, owner," \
 	" options"
-#define PARAMETERS                                                                              \
+#define SCHEDULE_PARAMS_SQL                                                                     \
 	"$1, $2, $3, $4, $5, $6, $7, $8, $9, $10,"                                                  \
 	" jsonb_build_object('name', $11, 'priority', $12, 'expires_in', $13, 'max_attempts', $14," \
 	" 'timeout', $15, 'cost', $16, 'headers', $17, 'group_key', $18)"
-#define UNIQUE_KEY SCHEDULE_KEY("$1")
+#define UNIQUE_KEY_SQL SCHEDULE_KEY_SQL("$1")
 
 /* A call of schedule(). */
-typedef struct Definition
+typedef struct ScheduleDefinition
 {
-	Datum values[NUM_VALUES];
-	char nulls[NUM_VALUES];
+	Datum values[NUM_PARAMS];
+	char nulls[NUM_PARAMS];
 	CronExpr expr;
 	pg_tz *tz;
 	OnConflict on_conflict;
-} Definition;
+} ScheduleDefinition;
 
 /* The schedule that has the name already. */
-typedef struct OldSchedule
+typedef struct ExistingSchedule
 {
-	bool unchanged;       /* it has the settings of the call, and is not broken */
-	bool enabled;         /* after the call */
-	bool same_times;      /* it is enabled and not broken, and its times stay the same */
-	TimestampTz next_run; /* DT_NOEND: none */
-	TimestampTz last_run; /* DT_NOBEGIN: none */
+	bool unchanged;        /* it has the settings of the call, and is not broken */
+	bool enabled;          /* after the call */
+	bool timing_unchanged; /* it is enabled and not broken, and its times stay the same */
+	TimestampTz next_run;  /* DT_NOEND: none */
+	TimestampTz last_run;  /* DT_NOBEGIN: none */
 	int64 version;
-} OldSchedule;
+} ExistingSchedule;
 
 /* A statement whose parameters are the values of the call. */
-#define STATEMENT(text, code)                                                                \
-	{                                                                                        \
-		.sql = (text), .result = (code), .indexed = true, .nargs = NUM_VALUES, .argtypes = { \
-			VALUE_TYPES                                                                      \
-		}                                                                                    \
+#define SCHEDULE_STATEMENT(text, code)                                                    \
+	{                                                                                     \
+		.sql = (text), .expected = (code), .force_index_scan = true, .nargs = NUM_PARAMS, \
+		.argtypes = {                                                                     \
+			SCHEDULE_PARAM_TYPES                                                          \
+		}                                                                                 \
 	}
-#define VALUE_TYPES                                                                                \
+#define SCHEDULE_PARAM_TYPES                                                                       \
 	TEXTOID, TEXTOID, INT4OID, JSONBOID, TEXTOID, TEXTOID, TEXTOID, INTERVALOID, BOOLOID, TEXTOID, \
 		TEXTOID, INT4OID, INTERVALOID, INT4OID, INTERVALOID, INT4OID, JSONBOID, TEXTOID, BOOLOID,  \
 		TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID
 
 /* Runs such a statement. Needs spi_begin(). */
 static uint64
-run(Definition *d, SpiStatement *statement)
+execute_statement(ScheduleDefinition *def, SpiStatement *statement)
 {
 	/* Other sessions read the options, and all of them read this style in the same way. */
 	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	return spi_run(statement, d->values, d->nulls);
+	return spi_run(statement, def->values, def->nulls);
 }
 
 static void
-set_value(Definition *d, int position, Datum value)
+set_param(ScheduleDefinition *def, int position, Datum value)
 {
-	d->values[position] = value;
-	d->nulls[position] = ' ';
+	def->values[position] = value;
+	def->nulls[position] = ' ';
 }
 
 /*
@@ -126,24 +127,24 @@ set_value(Definition *d, int position, Datum value)
  * any other word.
  */
 static const char *
-word_arg(FunctionCallInfo fcinfo, int argno, const char *what, const char *const *words,
-		 const char *hint)
+get_enum_arg(FunctionCallInfo fcinfo, int argno, const char *argname, const char *const *choices,
+			 const char *hint)
 {
-	char *given;
+	char *value;
 
 	if (PG_ARGISNULL(argno))
-		return words[0];
-	given = text_to_cstring(PG_GETARG_TEXT_PP(argno));
-	for (int i = 0; words[i]; i++)
-		if (strcmp(given, words[i]) == 0)
-			return words[i];
+		return choices[0];
+	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	for (int i = 0; choices[i]; i++)
+		if (strcmp(value, choices[i]) == 0)
+			return choices[i];
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("invalid value for %s: \"%s\"", what, given), errhint("%s", hint)));
+					errmsg("invalid value for %s: \"%s\"", argname, value), errhint("%s", hint)));
 }
 
 /* Checks the arguments that describe the job. Raises 22004, 22023 or JQ004. */
 static void
-check_job(FunctionCallInfo fcinfo, QueueInfo *queue)
+check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
 {
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
@@ -155,53 +156,54 @@ check_job(FunctionCallInfo fcinfo, QueueInfo *queue)
 	(void) arg_interval(fcinfo, ARG_EXPIRES_IN, "expires_in", 0, 1000, JOBQ_MAX_DELAY_USECS);
 	(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
 	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
-	queue_check_json(queue, arg_object(fcinfo, ARG_HEADERS, "headers"), "headers");
+	queue_check_json(queue, arg_json_object(fcinfo, ARG_HEADERS, "headers"), "headers");
 }
 
 /* Checks all arguments, and fills in *d. */
 static void
-read_definition(FunctionCallInfo fcinfo, Definition *d)
+read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 {
-	static const char *const missed_words[] = {"skip", "last", "all", NULL};
-	static const char *const overlap_words[] = {"allow", "skip", NULL};
+	static const char *const missed_choices[] = {"skip", "last", "all", NULL};
+	static const char *const overlap_choices[] = {"allow", "skip", NULL};
 	QueueInfo *queue;
 
-	memset(d->nulls, 'n', sizeof(d->nulls));
+	memset(def->nulls, 'n', sizeof(def->nulls));
 	for (int i = 0; i < NUM_ARGS; i++)
 		if (!PG_ARGISNULL(i))
-			set_value(d, i, PG_GETARG_DATUM(i));
-	d->on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
+			set_param(def, i, PG_GETARG_DATUM(i));
+	def->on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
 	arg_not_null(fcinfo, ARG_NAME, "name");
 	(void) arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_NAME);
-	schedule_cron_args(fcinfo, ARG_CRON, ARG_TIMEZONE, &d->expr, &d->tz);
+	schedule_parse_cron_args(fcinfo, ARG_CRON, ARG_TIMEZONE, &def->expr, &def->tz);
 	/* The server's name for an offset has both signs, so such a zone stays as it was given. */
-	if (pg_get_timezone_name(d->tz)[0] != '<')
-		set_value(d, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(d->tz)));
-	set_value(d, ARG_MISSED,
-			  CStringGetTextDatum(word_arg(fcinfo, ARG_MISSED, "missed", missed_words,
-										   "Valid values are \"skip\", \"last\", and \"all\".")));
-	set_value(d, ARG_OVERLAP,
-			  CStringGetTextDatum(word_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_words,
-										   "Valid values are \"allow\" and \"skip\".")));
-	if (strcmp(TextDatumGetCString(d->values[ARG_OVERLAP]), "skip") == 0 &&
-		strcmp(TextDatumGetCString(d->values[ARG_MISSED]), "all") == 0)
+	if (pg_get_timezone_name(def->tz)[0] != '<')
+		set_param(def, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(def->tz)));
+	set_param(
+		def, ARG_MISSED,
+		CStringGetTextDatum(get_enum_arg(fcinfo, ARG_MISSED, "missed", missed_choices,
+										 "Valid values are \"skip\", \"last\", and \"all\".")));
+	set_param(def, ARG_OVERLAP,
+			  CStringGetTextDatum(get_enum_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_choices,
+											   "Valid values are \"allow\" and \"skip\".")));
+	if (strcmp(TextDatumGetCString(def->values[ARG_OVERLAP]), "skip") == 0 &&
+		strcmp(TextDatumGetCString(def->values[ARG_MISSED]), "all") == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("overlap 'skip' cannot be combined with missed 'all'"),
 				 errdetail("Every missed run after the first would be skipped as overlapping."),
 				 errhint("Use missed => 'last', or allow overlap and set a group_key to run "
 						 "the jobs one at a time.")));
-	set_value(d, ARG_ENABLED,
+	set_param(def, ARG_ENABLED,
 			  BoolGetDatum(PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED)));
-	set_value(d, VALUE_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
-	queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
-	set_value(d, ARG_QUEUE, Int32GetDatum(queue->id));
-	check_job(fcinfo, queue);
+	set_param(def, PARAM_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
+	queue = privileges_require_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
+	set_param(def, ARG_QUEUE, Int32GetDatum(queue->id));
+	check_job_args(fcinfo, queue);
 }
 
 /* The argument enabled counts only when it changes, and never ends a pause. */
-#define FIND_OLD                                                                       \
-	"SELECT (" COLUMNS ") IS NOT DISTINCT FROM (" PARAMETERS ")"                       \
+#define FIND_EXISTING_SQL                                                              \
+	"SELECT (" SCHEDULE_COLUMNS_SQL ") IS NOT DISTINCT FROM (" SCHEDULE_PARAMS_SQL ")" \
 	" AND (next_run IS NOT NULL OR finished OR NOT enabled),"                          \
 	" NOT paused AND CASE declared_enabled WHEN $9 THEN enabled ELSE $9 END,"          \
 	" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished)," \
@@ -215,36 +217,38 @@ read_definition(FunctionCallInfo fcinfo, Definition *d)
  * Raises 42501 if the current user does not manage it, and 42710 if on_conflict is 'error'.
  */
 static bool
-find_old(Definition *d, bool lock, OldSchedule *old)
+find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old)
 {
-	static SpiStatement find = STATEMENT(FIND_OLD, SPI_OK_SELECT);
-	static SpiStatement find_locked = STATEMENT(FIND_OLD " FOR UPDATE", SPI_OK_SELECT);
-	Datum name = d->values[ARG_NAME];
+	static SpiStatement query = SCHEDULE_STATEMENT(FIND_EXISTING_SQL, SPI_OK_SELECT);
+	static SpiStatement find_locked =
+		SCHEDULE_STATEMENT(FIND_EXISTING_SQL " FOR UPDATE", SPI_OK_SELECT);
+	Datum name = def->values[ARG_NAME];
 	SpiScope scope;
 	bool isnull;
 	bool exists;
 
-	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]),
-						 .next_run = DT_NOEND,
-						 .last_run = DT_NOBEGIN};
+	*old = (ExistingSchedule){.enabled = DatumGetBool(def->values[ARG_ENABLED]),
+							  .next_run = DT_NOEND,
+							  .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
 	if (lock)
 		schedule_lock(name);
 	if ((schedule_privileges(name, scope.userid, PRIVILEGE_MANAGE) & PRIVILEGE_MANAGE) == 0)
-		schedule_denied(name, "A schedule with this name already exists on a queue that you do not "
-							  "manage. Choose a different name.");
-	exists = run(d, lock ? &find_locked : &find) > 0;
+		schedule_permission_error(
+			name, "A schedule with this name already exists on a queue that you do not "
+				  "manage. Choose a different name.");
+	exists = execute_statement(def, lock ? &find_locked : &query) > 0;
 	if (exists)
 	{
 		old->unchanged = DatumGetBool(spi_value(0, 1, &isnull));
 		old->enabled = DatumGetBool(spi_value(0, 2, &isnull));
-		old->same_times = DatumGetBool(spi_value(0, 3, &isnull));
+		old->timing_unchanged = DatumGetBool(spi_value(0, 3, &isnull));
 		old->next_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
 		old->last_run = DatumGetTimestampTz(spi_value(0, 5, &isnull));
 		old->version = DatumGetInt64(spi_value(0, 6, &isnull));
 	}
 	spi_end(&scope);
-	if (exists && d->on_conflict == CONFLICT_ERROR)
+	if (exists && def->on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("schedule \"%s\" already exists", TextDatumGetCString(name)),
 						errhint("Use on_conflict => 'keep' to leave the existing schedule "
@@ -258,7 +262,7 @@ find_old(Definition *d, bool lock, OldSchedule *old)
  * 22023 if a new time has already passed.
  */
 static TimestampTz
-plan(const Definition *d, const OldSchedule *old)
+choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
 {
 	TimestampTz next;
 
@@ -268,16 +272,16 @@ plan(const Definition *d, const OldSchedule *old)
 	 * A schedule whose times stay the same keeps its next time. So no due time is lost, and the
 	 * only time of "at" does not come twice.
 	 */
-	if (old->same_times)
+	if (old->timing_unchanged)
 		return old->next_run;
-	if (schedule_plan(&d->expr, d->tz, clock_now(), old->last_run, &next))
+	if (schedule_compute_next_run(&def->expr, def->tz, clock_now(), old->last_run, &next))
 		return old->next_run <= clock_now() ? old->next_run : next;
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					errmsg("schedule time \"%s\" is in the past or more than 100 years in the "
 						   "future",
-						   TextDatumGetCString(d->values[ARG_CRON])),
+						   TextDatumGetCString(def->values[ARG_CRON])),
 					errdetail("The schedule's time zone is \"%s\".",
-							  TextDatumGetCString(d->values[ARG_TIMEZONE])),
+							  TextDatumGetCString(def->values[ARG_TIMEZONE])),
 					errhint("To run a job immediately, use jobq.enqueue().")));
 }
 
@@ -293,46 +297,47 @@ plan(const Definition *d, const OldSchedule *old)
  * outlived its run.
  */
 static void
-write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
+write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz next)
 {
-	static SpiStatement upsert = STATEMENT(
+	static SpiStatement upsert = SCHEDULE_STATEMENT(
 		"INSERT INTO jobq_internal.schedule AS s"
-		" (" COLUMNS ", enabled, next_run, finished, created, changed, version, queue)"
-		" VALUES (" PARAMETERS ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
+		" (" SCHEDULE_COLUMNS_SQL ", enabled, next_run, finished, created, changed, version, queue)"
+		" VALUES (" SCHEDULE_PARAMS_SQL ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
 		" $21, $21, $22, (SELECT name FROM jobq_internal.queue WHERE id = $3))"
-		" ON CONFLICT (name, version) DO UPDATE SET (" COLUMNS ") = (" PARAMETERS "),"
+		" ON CONFLICT (name, version) DO UPDATE SET (" SCHEDULE_COLUMNS_SQL
+		") = (" SCHEDULE_PARAMS_SQL "),"
 		" enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
 		" queue = excluded.queue, changed = $21, version = s.version + 1, last_error = NULL,"
 		" earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
 		" THEN ARRAY(SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs"
 		" || ARRAY(SELECT r.job_id FROM jobq_internal.schedule_run r WHERE r.schedule = $1))"
 		" UNION SELECT j.id FROM jobq_internal.job j WHERE j.queue_id = s.queue_id"
-		" AND j.unique_key = " UNIQUE_KEY " AND j.outdated IS NOT TRUE"
+		" AND j.unique_key = " UNIQUE_KEY_SQL " AND j.outdated IS NOT TRUE"
 		" UNION SELECT j.id FROM jobq_internal.job j WHERE s.has_old_jobs"
 		" AND j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
 		" ELSE s.earlier_jobs END",
 		SPI_OK_INSERT);
 	/* "+ 0" rules out the indexes that would read all of the queue's dead letters. */
-	static SpiStatement outdate =
-		STATEMENT("UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL,"
-				  " unique_key = " UNIQUE_KEY " WHERE $7 = 'skip' AND queue_id + 0 = $3"
-				  " AND unique_key IS NULL AND headers -> 'schedule' = to_jsonb($1)"
-				  " AND jsonb_hash(headers -> 'schedule') = jsonb_hash(to_jsonb($1))"
-				  " AND NOT EXISTS (SELECT FROM jobq_internal.blocked_group b"
-				  " WHERE b.queue_id = $3 AND b.dead_job = d.id OFFSET 0)",
-				  SPI_OK_UPDATE);
+	static SpiStatement mark_outdated = SCHEDULE_STATEMENT(
+		"UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL,"
+		" unique_key = " UNIQUE_KEY_SQL " WHERE $7 = 'skip' AND queue_id + 0 = $3"
+		" AND unique_key IS NULL AND headers -> 'schedule' = to_jsonb($1)"
+		" AND jsonb_hash(headers -> 'schedule') = jsonb_hash(to_jsonb($1))"
+		" AND NOT EXISTS (SELECT FROM jobq_internal.blocked_group b"
+		" WHERE b.queue_id = $3 AND b.dead_job = d.id OFFSET 0)",
+		SPI_OK_UPDATE);
 	SpiScope scope;
 
-	set_value(d, VALUE_ENABLED, BoolGetDatum(old->enabled));
-	set_value(d, VALUE_NEXT_RUN, TimestampTzGetDatum(next));
-	set_value(d, VALUE_NOW, TimestampTzGetDatum(clock_now()));
-	set_value(d, VALUE_VERSION, Int64GetDatum(old->version));
+	set_param(def, PARAM_ENABLED, BoolGetDatum(old->enabled));
+	set_param(def, PARAM_NEXT_RUN, TimestampTzGetDatum(next));
+	set_param(def, PARAM_NOW, TimestampTzGetDatum(clock_now()));
+	set_param(def, PARAM_VERSION, Int64GetDatum(old->version));
 	spi_begin(&scope);
-	(void) run(d, &upsert);
-	(void) run(d, &outdate);
+	(void) execute_statement(def, &upsert);
+	(void) execute_statement(def, &mark_outdated);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))
-		tell_scheduler(TASK_FIRE_SCHEDULES, next);
+		scheduler_request_task(TASK_FIRE_SCHEDULES, next);
 }
 
 /*
@@ -349,25 +354,25 @@ PG_FUNCTION_INFO_V1(jobq_schedule);
 Datum
 jobq_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("schedule", CALL_WRITES);
-	Definition d;
-	OldSchedule old;
+	DbSlot *db = check_call_allowed("schedule", CALL_WRITES);
+	ScheduleDefinition def;
+	ExistingSchedule old;
 	TimestampTz next;
 
-	read_definition(fcinfo, &d);
-	if (find_old(&d, false, &old) && d.on_conflict == CONFLICT_KEEP)
+	read_definition(fcinfo, &def);
+	if (find_existing_schedule(&def, false, &old) && def.on_conflict == CONFLICT_KEEP)
 		PG_RETURN_NULL();
 	next = old.next_run;
 	if (!old.unchanged)
 	{
 		xact_call_begin(db);
 		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that it is not dropped */
-		read_definition(fcinfo, &d); /* the name may belong to another queue by now */
+		read_definition(fcinfo, &def); /* the name may belong to another queue by now */
 		next = DT_NOEND;
-		if (!find_old(&d, true, &old) || d.on_conflict == CONFLICT_REPLACE)
+		if (!find_existing_schedule(&def, true, &old) || def.on_conflict == CONFLICT_REPLACE)
 		{
-			next = plan(&d, &old);
-			write_schedule(&d, &old, next);
+			next = choose_next_run(&def, &old);
+			write_schedule(&def, &old, next);
 		}
 		xact_call_end(false);
 	}

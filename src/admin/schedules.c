@@ -29,25 +29,25 @@
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
 #include "jobs/unique_key.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-#define MAX_CRON 1024
-#define MAX_PREVIEW 100000
+#define MAX_CRON_LENGTH 1024
+#define MAX_PREVIEW_RUNS 100000
 
 /*
  * Sets *next to the time when a schedule is due next. It is later than now, and later than
  * last_run, the last due time that the scheduler has processed. If last_run is more than
- * SCHEDULE_CLOCK_ERROR in the future, the clock was wrong then, and last_run is ignored. Returns
+ * SCHEDULE_MAX_SKEW_USECS in the future, the clock was wrong then, and last_run is ignored. Returns
  * false if the schedule is never due again.
  */
 bool
-schedule_plan(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last_run,
-			  TimestampTz *next)
+schedule_compute_next_run(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last_run,
+						  TimestampTz *next)
 {
-	return cron_next(
-		expr, tz, last_run <= timestamp_add(now, SCHEDULE_CLOCK_ERROR) ? Max(now, last_run) : now,
-		next);
+	return cron_next_match(
+		expr, tz,
+		last_run <= timestamp_add(now, SCHEDULE_MAX_SKEW_USECS) ? Max(now, last_run) : now, next);
 }
 
 /*
@@ -64,12 +64,12 @@ schedule_lock(Datum name)
 {
 	static SpiStatement insert = {
 		.sql = "INSERT INTO jobq_internal.schedule_lock VALUES ($1) RETURNING ctid",
-		.result = SPI_OK_INSERT_RETURNING,
+		.expected = SPI_OK_INSERT_RETURNING,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
 	static SpiStatement remove = {.sql = "DELETE FROM jobq_internal.schedule_lock WHERE ctid = $1",
-								  .result = SPI_OK_DELETE,
-								  .indexed = true,
+								  .expected = SPI_OK_DELETE,
+								  .force_index_scan = true,
 								  .nargs = 1,
 								  .argtypes = {TIDOID}};
 	bool isnull;
@@ -85,12 +85,12 @@ schedule_lock(Datum name)
  * null, and 22023 if one of them is not valid.
  */
 void
-schedule_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, CronExpr *expr,
-				   pg_tz **tz)
+schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, CronExpr *expr,
+						 pg_tz **tz)
 {
 	arg_not_null(fcinfo, cron_arg, "cron");
-	cron_parse(text_to_cstring(arg_text(fcinfo, cron_arg, "cron", MAX_CRON)), expr);
-	*tz = cron_timezone(
+	cron_parse(text_to_cstring(arg_text(fcinfo, cron_arg, "cron", MAX_CRON_LENGTH)), expr);
+	*tz = cron_lookup_timezone(
 		PG_ARGISNULL(timezone_arg)
 			? "UTC"
 			: text_to_cstring(arg_text(fcinfo, timezone_arg, "timezone", JOBQ_MAX_NAME)));
@@ -101,24 +101,24 @@ schedule_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, Cron
  * name. Needs spi_begin().
  */
 uint32
-schedule_privileges(Datum name, Oid role, uint32 missing)
+schedule_privileges(Datum name, Oid role, uint32 if_missing)
 {
-	static SpiStatement look = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
-									   " WHERE name = $1",
-								.result = SPI_OK_SELECT,
-								.indexed = true,
-								.nargs = 1,
-								.argtypes = {TEXTOID}};
+	static SpiStatement query = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
+										" WHERE name = $1",
+								 .expected = SPI_OK_SELECT,
+								 .force_index_scan = true,
+								 .nargs = 1,
+								 .argtypes = {TEXTOID}};
 	bool isnull;
 
-	if (spi_run(&look, &name, NULL) == 0)
-		return missing;
-	return privileges_of(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
+	if (spi_run(&query, &name, NULL) == 0)
+		return if_missing;
+	return privileges_for_role(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
 }
 
 /* Raises 42501 for a schedule. */
 void
-schedule_denied(Datum name, const char *hint)
+schedule_permission_error(Datum name, const char *hint)
 {
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("permission denied for schedule \"%s\"", TextDatumGetCString(name)),
@@ -130,24 +130,25 @@ schedule_denied(Datum name, const char *hint)
  * raises 42501. Needs spi_begin().
  */
 static bool
-manages(Datum name, Oid role)
+can_manage_schedule(Datum name, Oid role)
 {
 	uint32 privileges = schedule_privileges(name, role, 0);
 
-	if ((privileges & PRIVILEGES_READ) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
-		schedule_denied(name, "Ask the queue's owner to grant you the \"manage\" privilege with "
-							  "jobq.grant_queue().");
+	if ((privileges & PRIVILEGES_TO_READ) != 0 && (privileges & PRIVILEGE_MANAGE) == 0)
+		schedule_permission_error(
+			name, "Ask the queue's owner to grant you the \"manage\" privilege with "
+				  "jobq.grant_queue().");
 	return (privileges & PRIVILEGE_MANAGE) != 0;
 }
 
 /* Does the same, and locks the name of the schedule if the role manages it. */
 static bool
-lock_if_managed(Datum name, Oid role)
+lock_schedule_if_permitted(Datum name, Oid role)
 {
-	if (!manages(name, role))
+	if (!can_manage_schedule(name, role))
 		return false;
 	schedule_lock(name);
-	return manages(name, role); /* the name may belong to another schedule by now */
+	return can_manage_schedule(name, role); /* the name may belong to another schedule by now */
 }
 
 /*
@@ -160,18 +161,19 @@ PG_FUNCTION_INFO_V1(jobq_unschedule);
 Datum
 jobq_unschedule(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.schedule WHERE name = $1",
-								  .result = SPI_OK_DELETE,
-								  .indexed = true,
-								  .nargs = 1,
-								  .argtypes = {TEXTOID}};
-	static SpiStatement forget_runs = {.sql = "DELETE FROM jobq_internal.schedule_run"
+	static SpiStatement delete_schedule = {.sql =
+											   "DELETE FROM jobq_internal.schedule WHERE name = $1",
+										   .expected = SPI_OK_DELETE,
+										   .force_index_scan = true,
+										   .nargs = 1,
+										   .argtypes = {TEXTOID}};
+	static SpiStatement delete_runs = {.sql = "DELETE FROM jobq_internal.schedule_run"
 											  " WHERE schedule = $1",
-									   .result = SPI_OK_DELETE,
-									   .indexed = true,
+									   .expected = SPI_OK_DELETE,
+									   .force_index_scan = true,
 									   .nargs = 1,
 									   .argtypes = {TEXTOID}};
-	DbSlot *db = call_check("unschedule", CALL_WRITES);
+	DbSlot *db = check_call_allowed("unschedule", CALL_WRITES);
 	SpiScope scope;
 	Datum name;
 	bool found;
@@ -180,9 +182,10 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 	name = PG_GETARG_DATUM(0);
 	xact_call_begin(db);
 	spi_begin(&scope);
-	found = lock_if_managed(name, scope.userid) && spi_run(&forget, &name, NULL) > 0;
+	found = lock_schedule_if_permitted(name, scope.userid) &&
+			spi_run(&delete_schedule, &name, NULL) > 0;
 	if (found)
-		(void) spi_run(&forget_runs, &name, NULL);
+		(void) spi_run(&delete_runs, &name, NULL);
 	spi_end(&scope);
 	xact_call_end(false);
 	PG_RETURN_BOOL(found);
@@ -194,7 +197,7 @@ typedef struct LockedSchedule
 	Datum name;
 	bool enabled;
 	bool paused;
-	bool has_next;
+	bool has_next_run;
 	bool broken; /* it is enabled, but its next time could not be computed */
 	TimestampTz next_run;
 	TimestampTz last_run; /* DT_NOBEGIN: none */
@@ -209,38 +212,41 @@ typedef struct LockedSchedule
  * read. spi_end() and xact_call_end() must follow.
  */
 static void
-begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedule *s)
+begin_schedule_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
+					  LockedSchedule *schedule)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT paused, enabled, next_run, last_run, cron, timezone, version,"
 			   " enabled AND next_run IS NULL AND NOT finished"
 			   " FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
 			   " FOR UPDATE",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
 	bool isnull;
 
 	arg_not_null(fcinfo, 0, "name");
-	s->name = PointerGetDatum(PG_GETARG_TEXT_PP(0));
+	schedule->name = PointerGetDatum(PG_GETARG_TEXT_PP(0));
 	xact_call_begin(db);
 	spi_begin(scope);
-	if (!lock_if_managed(s->name, scope->userid) || spi_run(&find, &s->name, NULL) == 0)
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("schedule \"%s\" does not exist", TextDatumGetCString(s->name)),
-						errhint("Check the name in the jobq.schedules view.")));
-	s->enabled = DatumGetBool(spi_value(0, 2, &isnull));
-	s->next_run = DatumGetTimestampTz(spi_value(0, 3, &isnull));
-	s->has_next = !isnull;
-	s->last_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
+	if (!lock_schedule_if_permitted(schedule->name, scope->userid) ||
+		spi_run(&query, &schedule->name, NULL) == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("schedule \"%s\" does not exist", TextDatumGetCString(schedule->name)),
+				 errhint("Check the name in the jobq.schedules view.")));
+	schedule->enabled = DatumGetBool(spi_value(0, 2, &isnull));
+	schedule->next_run = DatumGetTimestampTz(spi_value(0, 3, &isnull));
+	schedule->has_next_run = !isnull;
+	schedule->last_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
 	if (isnull)
-		s->last_run = DT_NOBEGIN;
-	s->cron = TextDatumGetCString(spi_value(0, 5, &isnull));
-	s->timezone = TextDatumGetCString(spi_value(0, 6, &isnull));
-	s->version = DatumGetInt64(spi_value(0, 7, &isnull));
-	s->broken = DatumGetBool(spi_value(0, 8, &isnull));
-	s->paused = DatumGetBool(spi_value(0, 1, &isnull));
+		schedule->last_run = DT_NOBEGIN;
+	schedule->cron = TextDatumGetCString(spi_value(0, 5, &isnull));
+	schedule->timezone = TextDatumGetCString(spi_value(0, 6, &isnull));
+	schedule->version = DatumGetInt64(spi_value(0, 7, &isnull));
+	schedule->broken = DatumGetBool(spi_value(0, 8, &isnull));
+	schedule->paused = DatumGetBool(spi_value(0, 1, &isnull));
 }
 
 /*
@@ -249,7 +255,7 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
  * schedule, whose row has this version, and has called spi_begin().
  */
 void
-schedule_trim_runs(Datum name, int64 version, int added)
+schedule_trim_runs(Datum name, int64 version, int nadded)
 {
 	static SpiStatement trim = {
 		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE ctid = ANY (ARRAY("
@@ -259,11 +265,11 @@ schedule_trim_runs(Datum name, int64 version, int added)
 			   " WHERE name = $1 AND version = $2 AND NOT has_old_jobs AND EXISTS (SELECT FROM old"
 			   " WHERE (SELECT true FROM jobq_internal.job WHERE id = old.job_id)"
 			   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = old.job_id))",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT8OID, INT4OID}};
-	Datum values[] = {name, Int64GetDatum(version), Int32GetDatum(added)};
+	Datum values[] = {name, Int64GetDatum(version), Int32GetDatum(nadded)};
 
 	(void) spi_run(&trim, values, NULL);
 }
@@ -273,26 +279,27 @@ schedule_trim_runs(Datum name, int64 version, int added)
  * written the next version of its row. job_id is 0 if there is no job. Needs spi_begin().
  */
 static void
-note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, const char *outcome,
-			int64 job_id)
+record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, TimestampTz now,
+					 const char *outcome, int64 job_id)
 {
-	static SpiStatement note = {
+	static SpiStatement insert_run = {
 		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
 			   " detail) VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 5,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, INT8OID, TEXTOID}};
 	const char *role = GetUserNameFromId(scope->userid, false);
 	Datum values[] = {
-		s->name, TimestampTzGetDatum(now), CStringGetTextDatum(outcome), Int64GetDatum(job_id),
+		schedule->name, TimestampTzGetDatum(now), CStringGetTextDatum(outcome),
+		Int64GetDatum(job_id),
 		CStringGetTextDatum(psprintf("%s by %s", job_id == 0 ? outcome : "run", role))};
 
-	(void) spi_run(&note, values, NULL);
-	schedule_trim_runs(s->name, s->version + 1, 1);
+	(void) spi_run(&insert_run, values, NULL);
+	schedule_trim_runs(schedule->name, schedule->version + 1, 1);
 }
 
 /* The unique key of the jobs of the schedule s, if they must not overlap. */
-#define UNIQUE_KEY "CASE s.overlap WHEN 'skip' THEN " SCHEDULE_KEY("s.name") " END"
+#define UNIQUE_KEY_SQL "CASE s.overlap WHEN 'skip' THEN " SCHEDULE_KEY_SQL("s.name") " END"
 
 /*
  * Returns true if a new job would overlap with a live one, and the schedule does not allow this.
@@ -302,34 +309,34 @@ note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, con
 bool
 schedule_overlaps(Datum name, int64 version, int64 *job_id)
 {
-	static SpiStatement look = {
-		.sql = "SELECT s.queue_id, " UNIQUE_KEY ","
+	static SpiStatement query = {
+		.sql = "SELECT s.queue_id, " UNIQUE_KEY_SQL ","
 			   " coalesce((SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs)"
 			   " LIMIT 1), 0)"
 			   " FROM jobq_internal.schedule s WHERE s.name = $1 AND s.version = $2"
 			   " AND s.overlap = 'skip'",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, INT8OID}};
 	Datum values[] = {name, Int64GetDatum(version)};
 	QueueInfo *queue;
 	StoreTable *job;
-	UniqueWork u;
+	UniqueKeyContext unique;
 	bool isnull;
 	bool is_free;
 
-	if (spi_run(&look, values, NULL) == 0)
+	if (spi_run(&query, values, NULL) == 0)
 		return false;
 	*job_id = DatumGetInt64(spi_value(0, 3, &isnull));
 	queue = queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull)));
 	if (*job_id != 0 || queue == NULL)
 		return *job_id != 0;
 	job = store_open(TABLE_JOB);
-	unique_begin(&u, queue, job, false);
-	is_free = unique_is_free(&u, DatumGetTextPP(spi_value(0, 2, &isnull)), job_id) &&
-			  unique_lock_traces(&u);
-	unique_end(&u);
+	unique_key_begin(&unique, queue, job, false);
+	is_free = unique_key_is_free(&unique, DatumGetTextPP(spi_value(0, 2, &isnull)), job_id) &&
+			  unique_key_lock_conflicts(&unique);
+	unique_key_end(&unique);
 	store_close(job);
 	return !is_free;
 }
@@ -340,23 +347,23 @@ schedule_overlaps(Datum name, int64 version, int64 *job_id)
  * enqueue().
  */
 int64
-schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
+schedule_enqueue(Datum name, int64 version, TimestampTz scheduled_at, bool jitter)
 {
 	static SpiStatement enqueue = {
 		.sql = "SELECT jobq._enqueue_json(q.name, s.payload, s.options || jsonb_build_object("
 			   "'delay', d.delay, 'expires_in', (s.options ->> 'expires_in')::interval + d.delay,"
-			   " 'unique_key', " UNIQUE_KEY ", 'on_conflict', 'error',"
+			   " 'unique_key', " UNIQUE_KEY_SQL ", 'on_conflict', 'error',"
 			   " 'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')"
 			   " || jsonb_build_object('schedule', s.name, 'scheduled_at', $3)))"
 			   " FROM jobq_internal.schedule s,"
 			   " LATERAL (SELECT name FROM jobq_internal.queue WHERE id = s.queue_id LIMIT 1) q,"
 			   " LATERAL (SELECT coalesce(s.jitter * $4, '0') AS delay) d"
 			   " WHERE s.name = $1 AND s.version = $2",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, FLOAT8OID}};
-	Datum values[] = {name, Int64GetDatum(version), TimestampTzGetDatum(instant),
+	Datum values[] = {name, Int64GetDatum(version), TimestampTzGetDatum(scheduled_at),
 					  Float8GetDatum(jitter ? pg_prng_double(&pg_global_prng_state) : 0)};
 	bool isnull;
 
@@ -375,39 +382,39 @@ PG_FUNCTION_INFO_V1(jobq_run_schedule);
 Datum
 jobq_run_schedule(PG_FUNCTION_ARGS)
 {
-	static SpiStatement change = {
+	static SpiStatement update = {
 		.sql = "UPDATE jobq_internal.schedule SET last_job = $2, last_outcome = 'enqueued',"
 			   " last_error = CASE WHEN $3 THEN last_error END, version = version + 1"
 			   " WHERE name = $1",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT8OID, BOOLOID}};
-	DbSlot *db = call_check("run_schedule", CALL_WRITES);
-	LockedSchedule s;
+	DbSlot *db = check_call_allowed("run_schedule", CALL_WRITES);
+	LockedSchedule schedule;
 	TimestampTz now;
 	Datum values[3];
 	SpiScope scope;
 	int64 job_id;
 
-	begin_change(fcinfo, db, &scope, &s);
+	begin_schedule_change(fcinfo, db, &scope, &schedule);
 	now = clock_now();
-	if (schedule_overlaps(s.name, s.version, &job_id))
+	if (schedule_overlaps(schedule.name, schedule.version, &job_id))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("cannot run schedule \"%s\" because its previous job has not "
 							   "finished",
-							   TextDatumGetCString(s.name)),
+							   TextDatumGetCString(schedule.name)),
 						job_id != 0
 							? errdetail("Job " INT64_FORMAT " is still waiting or running.", job_id)
 							: 0,
 						errhint("This schedule does not allow overlapping runs. Wait for the "
 								"previous job to finish, or cancel it.")));
-	job_id = schedule_enqueue(s.name, s.version, now, false);
-	values[0] = s.name;
+	job_id = schedule_enqueue(schedule.name, schedule.version, now, false);
+	values[0] = schedule.name;
 	values[1] = Int64GetDatum(job_id);
-	values[2] = BoolGetDatum(s.broken);
-	(void) spi_run(&change, values, NULL);
-	note_change(&s, &scope, now, "enqueued", job_id);
+	values[2] = BoolGetDatum(schedule.broken);
+	(void) spi_run(&update, values, NULL);
+	record_manual_action(&schedule, &scope, now, "enqueued", job_id);
 	spi_end(&scope);
 	xact_call_end(false);
 	PG_RETURN_INT64(job_id);
@@ -418,24 +425,25 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
  * which role has done so. Needs spi_begin().
  */
 static void
-enable_schedule(const LockedSchedule *s, const SpiScope *scope, bool enabled, TimestampTz next_run)
+set_schedule_enabled(const LockedSchedule *schedule, const SpiScope *scope, bool enabled,
+					 TimestampTz next_run)
 {
-	static SpiStatement change = {
+	static SpiStatement update = {
 		.sql = "UPDATE jobq_internal.schedule SET enabled = $2, paused = NOT $2,"
 			   " next_run = nullif($3, 'infinity'),"
 			   " finished = $2 AND $3 = 'infinity', changed = $4, version = version + 1,"
 			   " last_error = CASE WHEN last_outcome = 'enqueued' THEN NULL ELSE last_error END"
 			   " WHERE name = $1",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, BOOLOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	TimestampTz now = clock_now();
-	Datum values[] = {s->name, BoolGetDatum(enabled), TimestampTzGetDatum(next_run),
+	Datum values[] = {schedule->name, BoolGetDatum(enabled), TimestampTzGetDatum(next_run),
 					  TimestampTzGetDatum(now)};
 
-	(void) spi_run(&change, values, NULL);
-	note_change(s, scope, now, enabled ? "resumed" : "paused", 0);
+	(void) spi_run(&update, values, NULL);
+	record_manual_action(schedule, scope, now, enabled ? "resumed" : "paused", 0);
 }
 
 /*
@@ -446,13 +454,13 @@ PG_FUNCTION_INFO_V1(jobq_pause_schedule);
 Datum
 jobq_pause_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("pause_schedule", CALL_WRITES);
-	LockedSchedule s;
+	DbSlot *db = check_call_allowed("pause_schedule", CALL_WRITES);
+	LockedSchedule schedule;
 	SpiScope scope;
 
-	begin_change(fcinfo, db, &scope, &s);
-	if (!s.paused)
-		enable_schedule(&s, &scope, false, DT_NOEND);
+	begin_schedule_change(fcinfo, db, &scope, &schedule);
+	if (!schedule.paused)
+		set_schedule_enabled(&schedule, &scope, false, DT_NOEND);
 	spi_end(&scope);
 	xact_call_end(false);
 	PG_RETURN_VOID();
@@ -467,29 +475,31 @@ PG_FUNCTION_INFO_V1(jobq_resume_schedule);
 Datum
 jobq_resume_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("resume_schedule", CALL_WRITES);
-	LockedSchedule s;
+	DbSlot *db = check_call_allowed("resume_schedule", CALL_WRITES);
+	LockedSchedule schedule;
 	SpiScope scope;
 
-	begin_change(fcinfo, db, &scope, &s);
-	if (!s.enabled || s.broken)
+	begin_schedule_change(fcinfo, db, &scope, &schedule);
+	if (!schedule.enabled || schedule.broken)
 	{
 		CronExpr expr;
 
-		cron_parse(s.cron, &expr);
+		cron_parse(schedule.cron, &expr);
 		/* The only time of "at" gets its job, however late. */
-		s.has_next = schedule_plan(&expr, cron_timezone(s.timezone),
-								   expr.kind == CRON_AT ? Max(s.last_run, 0) : clock_now(),
-								   s.last_run, &s.next_run);
-		enable_schedule(&s, &scope, true, s.has_next ? s.next_run : DT_NOEND);
+		schedule.has_next_run = schedule_compute_next_run(
+			&expr, cron_lookup_timezone(schedule.timezone),
+			expr.kind == CRON_AT ? Max(schedule.last_run, 0) : clock_now(), schedule.last_run,
+			&schedule.next_run);
+		set_schedule_enabled(&schedule, &scope, true,
+							 schedule.has_next_run ? schedule.next_run : DT_NOEND);
 	}
 	spi_end(&scope);
-	if (s.has_next)
-		tell_scheduler(TASK_FIRE_SCHEDULES, s.next_run);
+	if (schedule.has_next_run)
+		scheduler_request_task(TASK_FIRE_SCHEDULES, schedule.next_run);
 	xact_call_end(false);
-	if (!s.has_next)
+	if (!schedule.has_next_run)
 		PG_RETURN_NULL();
-	PG_RETURN_TIMESTAMPTZ(s.next_run);
+	PG_RETURN_TIMESTAMPTZ(schedule.next_run);
 }
 
 /*
@@ -501,26 +511,26 @@ Datum
 jobq_schedule_next(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	int n = arg_int32_range(fcinfo, 3, "n", 5, 1, MAX_PREVIEW);
+	int n = arg_int32_range(fcinfo, 3, "n", 5, 1, MAX_PREVIEW_RUNS);
 	TimestampTz after = PG_ARGISNULL(2) ? clock_now() : PG_GETARG_TIMESTAMPTZ(2);
 	CronExpr expr;
-	CronWalk walk;
+	CronIterator iter;
 	pg_tz *tz;
 	Datum value;
 	bool isnull = false;
-	TimestampTz instant;
+	TimestampTz scheduled_at;
 
-	(void) call_check("schedule_next", CALL_READS);
-	schedule_cron_args(fcinfo, 0, 1, &expr, &tz);
+	(void) check_call_allowed("schedule_next", CALL_READS);
+	schedule_parse_cron_args(fcinfo, 0, 1, &expr, &tz);
 	if (TIMESTAMP_NOT_FINITE(after))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be finite")));
-	result_begin(fcinfo);
-	cron_walk_begin(&walk, &expr, tz, after);
-	while (n-- > 0 && cron_walk_next(&walk, &instant))
+	result_set_init(fcinfo);
+	cron_iterator_init(&iter, &expr, tz, after);
+	while (n-- > 0 && cron_iterator_next(&iter, &scheduled_at))
 	{
 		CHECK_FOR_INTERRUPTS();
-		value = TimestampTzGetDatum(instant);
+		value = TimestampTzGetDatum(scheduled_at);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, &value, &isnull);
 	}
 	return (Datum) 0;

@@ -47,7 +47,7 @@ grants_unlock(void)
  * view of the user instead.
  */
 static void
-run_grant(const char *sql)
+execute_grant(const char *sql)
 {
 	grants_lock();
 	ExecuteGrantStmt(castNode(GrantStmt, linitial_node(RawStmt, pg_parse_query(sql))->stmt));
@@ -61,7 +61,7 @@ run_grant(const char *sql)
 void
 schema_usage_grant(const char *name)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT string_agg(quote_ident(u.name), ', ')"
 			   " FROM (SELECT role::text FROM jobq_internal.queue_acl"
 			   " UNION SELECT owner::text FROM jobq_internal.queue) u (name)"
@@ -70,17 +70,17 @@ schema_usage_grant(const char *name)
 			   " WHERE $1 IN ('', u.name) AND r.oid NOT IN (SELECT a.grantee"
 			   " FROM pg_namespace n, aclexplode(n.nspacl) a"
 			   " WHERE n.nspname = 'jobq' AND a.privilege_type = 'USAGE')",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
 	Datum value = CStringGetTextDatum(name ? name : "");
 	Datum roles;
-	bool none;
+	bool isnull;
 
-	(void) spi_run(&find, &value, NULL);
-	roles = spi_value(0, 1, &none);
-	if (!none)
-		run_grant(psprintf("GRANT USAGE ON SCHEMA jobq TO %s", TextDatumGetCString(roles)));
+	(void) spi_run(&query, &value, NULL);
+	roles = spi_value(0, 1, &isnull);
+	if (!isnull)
+		execute_grant(psprintf("GRANT USAGE ON SCHEMA jobq TO %s", TextDatumGetCString(roles)));
 }
 
 /*
@@ -89,21 +89,23 @@ schema_usage_grant(const char *name)
  * Needs grants_lock() and spi_begin().
  */
 void
-schema_usage_revoke(const char *name, int32 dropped)
+schema_usage_revoke(const char *name, int32 dropped_queue_id)
 {
-	static SpiStatement needs = {
+	static SpiStatement still_needed_query = {
 		.sql = "SELECT FROM jobq_internal.queue WHERE owner = $1 AND id <> $2"
 			   " UNION ALL SELECT FROM jobq_internal.queue_acl WHERE role = $1 AND queue_id <> $2"
 			   " UNION ALL SELECT FROM pg_proc p, aclexplode(p.proacl) a"
 			   " WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = $3"
 			   " UNION ALL SELECT FROM pg_class c, aclexplode(c.relacl) a"
 			   " WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee = $3 LIMIT 1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT4OID, OIDOID}};
 	Oid role = get_role_oid(name, true);
-	Datum values[] = {CStringGetTextDatum(name), Int32GetDatum(dropped), ObjectIdGetDatum(role)};
+	Datum values[] = {CStringGetTextDatum(name), Int32GetDatum(dropped_queue_id),
+					  ObjectIdGetDatum(role)};
 
-	if (OidIsValid(role) && !privileges_may_create(role) && spi_run(&needs, values, NULL) == 0)
-		run_grant(psprintf("REVOKE USAGE ON SCHEMA jobq FROM %s", quote_identifier(name)));
+	if (OidIsValid(role) && !privileges_may_create_queue(role) &&
+		spi_run(&still_needed_query, values, NULL) == 0)
+		execute_grant(psprintf("REVOKE USAGE ON SCHEMA jobq FROM %s", quote_identifier(name)));
 }

@@ -5,6 +5,6 @@
 extern void grants_lock(void);
 extern void grants_unlock(void);
 extern void schema_usage_grant(const char *name);
-extern void schema_usage_revoke(const char *name, int32 dropped);
+extern void schema_usage_revoke(const char *name, int32 dropped_queue_id);
 
 #endif

@@ -20,7 +20,7 @@
 #include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/queue_drop.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /*
@@ -35,32 +35,32 @@ reset_clock(DbSlot *db)
 {
 	static SpiStatement lock = {.sql =
 									"SELECT FROM jobq_internal.schedule ORDER BY name FOR UPDATE",
-								.result = SPI_OK_SELECT};
-	static SpiStatement replan = {
+								.expected = SPI_OK_SELECT};
+	static SpiStatement reschedule = {
 		.sql = "UPDATE jobq_internal.schedule SET version = version + 1,"
 			   " next_run = least(next_run, (SELECT jobq.schedule_next(cron, timezone, $1, 1)))"
 			   " WHERE enabled AND (next_run > $1 OR finished AND last_run > $1)",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
-	static SpiStatement forget_runs = {
+	static SpiStatement clear_runs = {
 		.sql = "WITH r AS (DELETE FROM jobq_internal.schedule_run) UPDATE jobq_internal.schedule"
 			   " SET last_run = NULL, last_job = NULL, last_outcome = NULL, finished = false,"
 			   " has_missed = false, version = version + 1 WHERE last_run > $1",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	Datum now;
 
 	/* Wait for a scheduler that is still firing schedules by the old clock. */
 	if (spi_run(&lock, NULL, NULL) > 0)
-		tell_scheduler(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
-	test_clock_use(db);
-	test_clock_end_local();
+		scheduler_request_task(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
+	test_clock_attach(db);
+	test_clock_reset_local();
 	test_clock_set(0, false);
 	now = TimestampTzGetDatum(clock_now());
-	(void) spi_run(&replan, &now, NULL);
-	(void) spi_run(&forget_runs, &now, NULL);
+	(void) spi_run(&reschedule, &now, NULL);
+	(void) spi_run(&clear_runs, &now, NULL);
 }
 
 /*
@@ -72,14 +72,15 @@ reset_queue(QueueInfo *queue)
 {
 	int64 reserved;
 
-	drop_queue_wait(queue);
+	drop_queue_wait_for_lockers(queue);
 	queue_drop_begin(queue);
-	drop_queue_jobs(queue);
-	rate_forget_starts(queue);
+	drop_queue_delete_jobs(queue);
+	rate_reset_usage(queue);
 	/* The scheduler counts all jobs again, but a limit must not have to wait for that. */
 	if (queue->slot)
-		xact_count(queue, COUNT_ACTIVE,
-				   -(queue->slot->counts[COUNT_ACTIVE] + xact_active(queue, &reserved)));
+		xact_add_count(
+			queue, COUNT_ACTIVE,
+			-(queue->slot->counts[COUNT_ACTIVE] + xact_get_active_delta(queue, &reserved)));
 }
 
 /*
@@ -92,25 +93,25 @@ PG_FUNCTION_INFO_V1(jobq_test_reset);
 Datum
 jobq_test_reset(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {
+	static SpiStatement clear_tables = {
 		.sql = "WITH o AS (DELETE FROM jobq_internal.once_record),"
 			   " f AS (DELETE FROM jobq_internal.resource_fence),"
 			   " m AS (DELETE FROM jobq_internal.member), c AS (DELETE FROM jobq_internal.outcome),"
 			   " u AS (DELETE FROM jobq_internal.unresolved)"
 			   " DELETE FROM jobq_internal.dependency",
-		.result = SPI_OK_DELETE};
-	DbSlot *db = call_check("test_reset", CALL_TESTS);
+		.expected = SPI_OK_DELETE};
+	DbSlot *db = check_call_allowed("test_reset", CALL_TEST_ONLY);
 	SpiScope scope;
 	int32 *ids;
 	int n;
 
-	if (!privileges_has_all())
+	if (!privileges_is_admin())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied to delete jobs from all queues"),
 				 errhint("Only a superuser or the database owner can call jobq.test_reset().")));
 	xact_call_begin(db);
-	n = queue_ids(CurrentMemoryContext, &ids);
+	n = queue_list_ids(CurrentMemoryContext, &ids);
 	spi_begin(&scope);
 	/* This comes first, because the scheduler enqueues while it has locked a schedule. */
 	reset_clock(db);
@@ -121,10 +122,10 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 		if (queue)
 			reset_queue(queue);
 	}
-	(void) spi_run(&forget, NULL, NULL);
+	(void) spi_run(&clear_tables, NULL, NULL);
 	spi_end(&scope);
-	test_transaction_drop_notes(); /* they are about jobs that are gone */
-	tell_scheduler(TASK_RECOUNT_JOBS, DT_NOBEGIN);
+	test_transaction_stash_actions(); /* they are about jobs that are gone */
+	scheduler_request_task(TASK_RECOUNT_JOBS, DT_NOBEGIN);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

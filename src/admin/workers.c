@@ -30,32 +30,32 @@
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "store/store.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-#define MAX_STEP 10000
+#define MAX_DRAIN_STEP 10000
 
 /* Sets or removes the mark of a group lease. Returns false if another transaction has locked it. */
 static bool
-set_draining(StoreTable *lease, Lease *row, bool draining)
+set_draining(StoreTable *lease_table, Lease *row, bool draining)
 {
 	QueueInfo *queue;
 
-	if (store_lease_lock(lease, row, LEASE_NO_KEY, false) != TM_Ok)
+	if (store_lease_lock(lease_table, row, LEASE_NO_KEY_UPDATE, false) != TM_Ok)
 		return false;
 	row->draining = draining;
-	if (store_lease_update(lease, row) != TM_Ok)
+	if (store_lease_update(lease_table, row) != TM_Ok)
 		return false;
 	queue = queue_by_id(row->queue_id);
 	if (queue)
-		xact_count(queue, COUNT_GROUPS_MIGRATING, draining ? 1 : -1);
+		xact_add_count(queue, COUNT_GROUPS_MIGRATING, draining ? 1 : -1);
 	return true;
 }
 
 /* Returns true if a lease keeps other workers from its group. */
 static bool
-holds_group(const Lease *row)
+is_ordered_group_lease(const Lease *row)
 {
 	QueueInfo *queue = row->group_id != 0 ? queue_by_id(row->queue_id) : NULL;
 
@@ -64,14 +64,14 @@ holds_group(const Lease *row)
 
 /* Reads the next lease of a worker on an ordered group that began no later than until. */
 static bool
-next_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
-		   Lease *row)
+next_worker_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz cutoff,
+				  Lease *row)
 {
 	while (store_full_scan_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(slot, row);
-		if (holds_group(row) && row->started <= until && row->worker != NULL &&
+		if (is_ordered_group_lease(row) && row->started <= cutoff && row->worker != NULL &&
 			VARSIZE(row->worker) == VARSIZE_ANY_EXHDR(worker) + VARHDRSZ &&
 			memcmp(VARDATA(row->worker), VARDATA_ANY(worker), VARSIZE_ANY_EXHDR(worker)) == 0)
 			return true;
@@ -85,13 +85,13 @@ next_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker, Timest
  * leases the worker has in all.
  */
 static int64
-mark_leases(const text *worker, int step, TimestampTz until)
+mark_leases_draining(const text *worker, int step, TimestampTz cutoff)
 {
-	StoreTable *lease = store_open(TABLE_LEASE);
-	TupleTableSlot *slot = store_read_slot(lease);
+	StoreTable *lease_table = store_open(TABLE_LEASE);
+	TupleTableSlot *slot = store_create_slot(lease_table);
 	Lease *row = palloc(sizeof(Lease));
-	int64 leases = 0;
-	int marked = 0;
+	int64 nleases = 0;
+	int nmarked = 0;
 
 	/*
 	 * The first pass counts all leases and those that are marked already. The second one marks
@@ -99,25 +99,25 @@ mark_leases(const text *worker, int step, TimestampTz until)
 	 */
 	for (int pass = 0; pass < 2; pass++)
 	{
-		Snapshot snapshot = store_snapshot();
-		StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
+		Snapshot snapshot = store_get_snapshot();
+		StoreFullScan *scan = store_full_scan_begin(lease_table, snapshot);
 
-		while ((pass == 0 || marked < step) && next_lease(scan, slot, worker, until, row))
+		while ((pass == 0 || nmarked < step) && next_worker_lease(scan, slot, worker, cutoff, row))
 		{
 			if (pass == 0)
 			{
-				leases++;
-				marked += row->draining;
+				nleases++;
+				nmarked += row->draining;
 			}
 			else if (!row->draining)
-				marked += set_draining(lease, row, true);
+				nmarked += set_draining(lease_table, row, true);
 		}
 		store_full_scan_end(scan);
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	}
 	ExecDropSingleTupleTableSlot(slot);
-	store_close(lease);
-	return leases;
+	store_close(lease_table);
+	return nleases;
 }
 
 /*
@@ -129,21 +129,21 @@ mark_leases(const text *worker, int step, TimestampTz until)
  * process that uses the old name, so they do not count.
  */
 int64
-worker_drain_some(text *worker, int step, TimestampTz requested)
+worker_drain_step(text *worker, int step, TimestampTz requested_at)
 {
-	static SpiStatement done = {.sql = "UPDATE jobq_internal.draining_worker SET pause = NULL"
-									   " WHERE worker = $1 AND requested = $2",
-								.result = SPI_OK_UPDATE,
-								.nargs = 2,
-								.argtypes = {TEXTOID, TIMESTAMPTZOID}};
-	Datum values[2] = {PointerGetDatum(worker), TimestampTzGetDatum(requested)};
+	static SpiStatement mark_done = {.sql = "UPDATE jobq_internal.draining_worker SET pause = NULL"
+											" WHERE worker = $1 AND requested = $2",
+									 .expected = SPI_OK_UPDATE,
+									 .nargs = 2,
+									 .argtypes = {TEXTOID, TIMESTAMPTZOID}};
+	Datum values[2] = {PointerGetDatum(worker), TimestampTzGetDatum(requested_at)};
 	/* Sessions start by the server's clock, leases by that of jobq, which a test can set ahead. */
-	int64 ahead = clock_now() - GetCurrentTimestamp();
-	int64 leases = mark_leases(worker, step, timestamp_add(requested, ahead));
+	int64 clock_offset = clock_now() - GetCurrentTimestamp();
+	int64 nleases = mark_leases_draining(worker, step, timestamp_add(requested_at, clock_offset));
 
-	if (leases == 0)
-		(void) spi_run(&done, values, NULL);
-	return leases;
+	if (nleases == 0)
+		(void) spi_run(&mark_done, values, NULL);
+	return nleases;
 }
 
 /*
@@ -152,21 +152,21 @@ worker_drain_some(text *worker, int step, TimestampTz requested)
  * group.
  */
 static void
-unmark_leases(const text *worker)
+clear_draining_flags(const text *worker)
 {
-	StoreTable *lease = store_open(TABLE_LEASE);
-	TupleTableSlot *slot = store_read_slot(lease);
-	Snapshot snapshot = store_snapshot();
-	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
+	StoreTable *lease_table = store_open(TABLE_LEASE);
+	TupleTableSlot *slot = store_create_slot(lease_table);
+	Snapshot snapshot = store_get_snapshot();
+	StoreFullScan *scan = store_full_scan_begin(lease_table, snapshot);
 	Lease *row = palloc(sizeof(Lease));
 
-	while (next_lease(scan, slot, worker, DT_NOEND, row))
+	while (next_worker_lease(scan, slot, worker, DT_NOEND, row))
 		if (row->draining && !row->drain_told)
-			(void) set_draining(lease, row, false);
+			(void) set_draining(lease_table, row, false);
 	store_full_scan_end(scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
-	store_close(lease);
+	store_close(lease_table);
 }
 
 /*
@@ -175,16 +175,16 @@ unmark_leases(const text *worker)
  * marks stay.
  */
 static void
-forget_old_marks(void)
+delete_stale_drain_requests(void)
 {
-	static SpiStatement forget = {
+	static SpiStatement delete_request = {
 		.sql = "DELETE FROM jobq_internal.draining_worker d WHERE d.pause IS NULL AND NOT EXISTS"
 			   " (SELECT FROM pg_stat_activity a WHERE a.datname = current_database()"
 			   " AND (a.backend_start IS NULL OR a.backend_type = 'client backend'"
 			   " AND a.backend_start <= d.requested))",
-		.result = SPI_OK_DELETE};
+		.expected = SPI_OK_DELETE};
 
-	(void) spi_run(&forget, NULL, NULL);
+	(void) spi_run(&delete_request, NULL, NULL);
 }
 
 /*
@@ -208,16 +208,16 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 			   " SET step = excluded.step, pause = excluded.pause, requested ="
 			   " CASE WHEN d.pause IS NULL THEN excluded.requested ELSE d.requested END"
 			   " RETURNING requested",
-		.result = SPI_OK_INSERT_RETURNING,
+		.expected = SPI_OK_INSERT_RETURNING,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT4OID, INTERVALOID, TIMESTAMPTZOID}};
-	DbSlot *db = call_check("drain_worker", CALL_WRITES);
-	int step = arg_int32_range(fcinfo, 1, "step", 5, 1, MAX_STEP);
+	DbSlot *db = check_call_allowed("drain_worker", CALL_WRITES);
+	int step = arg_int32_range(fcinfo, 1, "step", 5, 1, MAX_DRAIN_STEP);
 	int64 pause = arg_interval(fcinfo, 2, "pause", USECS_PER_SEC, 1000, JOBQ_MAX_LEASE_USECS);
 	Datum values[4];
 	SpiScope scope;
 	text *worker;
-	int64 leases;
+	int64 nleases;
 	bool isnull;
 
 	arg_not_null(fcinfo, 0, "worker");
@@ -231,15 +231,15 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 					: PG_GETARG_DATUM(2);
 	values[3] = TimestampTzGetDatum(GetCurrentTimestamp());
 	spi_begin(&scope);
-	forget_old_marks();
+	delete_stale_drain_requests();
 	(void) spi_run(&request, values, NULL);
-	leases = worker_drain_some(worker, step, DatumGetTimestampTz(spi_value(0, 1, &isnull)));
+	nleases = worker_drain_step(worker, step, DatumGetTimestampTz(spi_value(0, 1, &isnull)));
 	spi_end(&scope);
-	wake_note_drain(db);
-	if (leases > 0)
-		tell_scheduler(TASK_DRAIN_WORKERS, timestamp_add(clock_now(), pause));
+	wake_record_drain(db);
+	if (nleases > 0)
+		scheduler_request_task(TASK_DRAIN_WORKERS, timestamp_add(clock_now(), pause));
 	xact_call_end(false);
-	PG_RETURN_INT64(leases);
+	PG_RETURN_INT64(nleases);
 }
 
 /*
@@ -252,12 +252,12 @@ PG_FUNCTION_INFO_V1(jobq_undrain_worker);
 Datum
 jobq_undrain_worker(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.draining_worker"
-										 " WHERE worker = $1",
-								  .result = SPI_OK_DELETE,
-								  .nargs = 1,
-								  .argtypes = {TEXTOID}};
-	DbSlot *db = call_check("undrain_worker", CALL_WRITES);
+	static SpiStatement delete_request = {.sql = "DELETE FROM jobq_internal.draining_worker"
+												 " WHERE worker = $1",
+										  .expected = SPI_OK_DELETE,
+										  .nargs = 1,
+										  .argtypes = {TEXTOID}};
+	DbSlot *db = check_call_allowed("undrain_worker", CALL_WRITES);
 	Datum value;
 	text *worker;
 	bool found;
@@ -266,11 +266,11 @@ jobq_undrain_worker(PG_FUNCTION_ARGS)
 	worker = arg_text(fcinfo, 0, "worker", JOBQ_MAX_NAME);
 	xact_call_begin(db);
 	value = PointerGetDatum(worker);
-	found = spi_run_alone(&forget, &value, NULL) > 0;
+	found = spi_run_standalone(&delete_request, &value, NULL) > 0;
 	if (found)
 	{
-		unmark_leases(worker);
-		wake_note_drain(db);
+		clear_draining_flags(worker);
+		wake_record_drain(db);
 	}
 	xact_call_end(false);
 	PG_RETURN_BOOL(found);

@@ -4,6 +4,6 @@
 
 #include "datatype/timestamp.h"
 
-extern int64 worker_drain_some(text *worker, int step, TimestampTz requested);
+extern int64 worker_drain_step(text *worker, int step, TimestampTz requested_at);
 
 #endif

@@ -51,18 +51,18 @@ enum
  * Locks the job, so that a second call with the same token waits for this one. Returns its queue.
  */
 static QueueInfo *
-check_waiter(int64 job_id, int64 token)
+lock_awaiting_job(int64 job_id, int64 token)
 {
 	LeaseItem item = {.job_id = job_id, .token = token};
 	QueueInfo *queue;
 	const Lease *lease;
 	LeaseList list;
 
-	lease_acquire(&list, &item, 1, LEASE_USE_FIND);
-	lease = &item.token_items->lease;
-	queue = item.status == ITEM_LISTED ? queue_by_id(lease->queue_id) : NULL;
-	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY))
-		lease_lost(job_id);
+	lease_list_acquire(&list, &item, 1, LEASE_INTENT_READ);
+	lease = &item.entry->lease;
+	queue = item.status == ITEM_MATCHED ? queue_by_id(lease->queue_id) : NULL;
+	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY_UPDATE))
+		report_lease_lost(job_id);
 	if (lease->group_id > 0 && !queue->pass_on_retry)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("job " INT64_FORMAT " cannot wait for other jobs because it is in "
@@ -71,28 +71,28 @@ check_waiter(int64 job_id, int64 token)
 						errdetail("Waiting would block all later jobs in the group."),
 						errhint("Enqueue the job without a group_key, or use a queue with on_retry "
 								"=> 'pass' or group_concurrency.")));
-	lease_close(&list);
+	lease_list_close(&list);
 	return queue;
 }
 
 /* Notes that a job has begun a workflow, so that it gets no new content. Its row is locked. */
 static void
-note_awaited(int64 job_id)
+set_awaited_flag(int64 job_id)
 {
 	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *job = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
 
 	if (store_job_fetch(table, snapshot, job_id, NULL, job) &&
 		!slot_attisnull(job, Anum_job_unique_key))
 		store_job_set_flag(table, job, Anum_job_awaited);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
 }
 
 static void
-return_status(ReturnSetInfo *rsinfo, const char *status)
+emit_status_row(ReturnSetInfo *rsinfo, const char *status)
 {
 	Datum values[NUM_AWAIT_COLUMNS] = {CStringGetTextDatum(status)};
 	bool nulls[NUM_AWAIT_COLUMNS] = {false, true, true, true, true};
@@ -105,10 +105,11 @@ return_status(ReturnSetInfo *rsinfo, const char *status)
  * job's children, even if they have ended in another queue, or their queue was dropped.
  */
 static bool
-may_read(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter, int64 id)
+can_read_outcome(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter_id,
+				 int64 id)
 {
-	return privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, row->enqueued_by) ||
-		   store_is_child(snapshot, waiter, id);
+	return privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ, row->enqueued_by) ||
+		   store_is_child(snapshot, waiter_id, id);
 }
 
 /*
@@ -116,15 +117,15 @@ may_read(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter,
  * current user may not read, because the caller would take a null for the result.
  */
 static void
-return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, int64 waiter,
-			   int64 id)
+emit_outcome_row(ReturnSetInfo *rsinfo, OutcomeLookup *search, Snapshot snapshot, int64 waiter_id,
+				 int64 id)
 {
 	Datum values[NUM_AWAIT_COLUMNS] = {CStringGetTextDatum("ended"), Int64GetDatum(id)};
 	bool nulls[NUM_AWAIT_COLUMNS] = {false};
 	OutcomeRow row = {0};
 	const char *state;
-	MemberRow member;
-	bool was_named = store_member_find(snapshot, waiter, id, &member);
+	MemberFlags member;
+	bool has_member_row = store_member_find(snapshot, waiter_id, id, &member);
 
 	/* An unknown job stays so, even if another transaction has committed something about it. */
 	if (!member.unknown && outcome_find(search, snapshot, id))
@@ -133,8 +134,9 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 		row = search->row;
 	}
 	else
-		state = was_named && !member.unknown ? "deleted" : "unknown";
-	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
+		state = has_member_row && !member.unknown ? "deleted" : "unknown";
+	if ((row.result || row.error) &&
+		!can_read_outcome(&row, search->queue_id, snapshot, waiter_id, id))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to read the result of job " INT64_FORMAT, id),
 						errhint("You can read a job's result if you enqueued the job or have the "
@@ -149,23 +151,24 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 
 /* Returns a row for each job. Results can be large, so only some are in memory at a time. */
 static void
-return_outcomes(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter, const int64 *ids, int n)
+emit_outcome_rows(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter_id, const int64 *ids,
+				  int n)
 {
 	MemoryContext context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq outcomes", ALLOCSET_DEFAULT_SIZES);
-	MemoryContext caller = MemoryContextSwitchTo(context);
+	MemoryContext oldcontext = MemoryContextSwitchTo(context);
 
-	for (int first = 0; first < n; first += STORE_BATCH)
+	for (int first = 0; first < n; first += STORE_BATCH_SIZE)
 	{
-		OutcomeSearch search = {.only_reads = true};
+		OutcomeLookup search = {.read_only = true};
 
 		CHECK_FOR_INTERRUPTS();
-		for (int i = first; i < Min(n, first + STORE_BATCH); i++)
-			return_outcome(rsinfo, &search, snapshot, waiter, ids[i]);
-		outcome_close(&search);
+		for (int i = first; i < Min(n, first + STORE_BATCH_SIZE); i++)
+			emit_outcome_row(rsinfo, &search, snapshot, waiter_id, ids[i]);
+		outcome_lookup_close(&search);
 		MemoryContextReset(context);
 	}
-	MemoryContextSwitchTo(caller);
+	MemoryContextSwitchTo(oldcontext);
 	MemoryContextDelete(context);
 }
 
@@ -181,13 +184,13 @@ return_outcomes(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter, const in
 Datum
 jobq_await(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("await", CALL_USES_TOKEN);
+	DbSlot *db = check_call_allowed("await", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
-	int64 token = token_arg(fcinfo, 1);
+	int64 token = get_token_arg(fcinfo, 1);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Snapshot snapshot;
 	QueueInfo *queue;
-	After after;
+	DependencySpec deps;
 	int64 *ids;
 	int n;
 
@@ -196,36 +199,36 @@ jobq_await(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 						errmsg("job_ids must not contain nulls")));
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
-	result_begin(fcinfo);
+	result_set_init(fcinfo);
 	xact_call_begin(db);
-	queue = check_waiter(job_id, token);
+	queue = lock_awaiting_job(job_id, token);
 	for (;;)
 	{
-		uint32 watches = dependency_watches();
+		uint32 watch_generation = dependency_watch_generation();
 
-		snapshot = store_snapshot();
-		enqueue_after_find_live(snapshot, job_id, ids, n, &after);
-		if (dependency_watches() == watches && !after.look_again)
+		snapshot = store_get_snapshot();
+		enqueue_after_lookup_awaited(snapshot, job_id, ids, n, &deps);
+		if (dependency_watch_generation() == watch_generation && !deps.snapshot_stale)
 			break;
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	}
 	/* The children of a cancelled job may have ended only because of that. */
-	if (after.n == 0 && extend_look(job_id, token) != ITEM_CANCEL)
+	if (deps.ndeps == 0 && extend_peek_status(job_id, token) != ITEM_CANCEL_REQUESTED)
 	{
-		ids = arg_bigints(fcinfo, 2, "job_ids", 0, &n);
-		return_outcomes(rsinfo, snapshot, job_id, ids, n);
-		note_awaited(job_id);
-		enqueue_after_attach(&after, queue, &job_id, 1);
+		ids = arg_int64_array(fcinfo, 2, "job_ids", 0, &n);
+		emit_outcome_rows(rsinfo, snapshot, job_id, ids, n);
+		set_awaited_flag(job_id);
+		enqueue_after_insert_rows(&deps, queue, &job_id, 1);
 	}
 	else if (finish_suspend_one(job_id, token, DT_NOEND))
 	{
 		dependency_delete_rows(job_id);
-		enqueue_after_attach(&after, queue, &job_id, 1);
-		return_status(rsinfo, "suspended");
+		enqueue_after_insert_rows(&deps, queue, &job_id, 1);
+		emit_status_row(rsinfo, "suspended");
 	}
 	else
-		return_status(rsinfo, "cancelled");
-	store_snapshot_done(snapshot);
+		emit_status_row(rsinfo, "cancelled");
+	store_release_snapshot(snapshot);
 	xact_call_end(false);
 	return (Datum) 0;
 }

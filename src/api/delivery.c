@@ -29,28 +29,28 @@
 
 /* Lets the jobs become the rows that the SQL function returns. */
 void
-deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo)
+delivery_begin_rows(DeliveryWriter *out, FunctionCallInfo fcinfo)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
-	result_begin(fcinfo);
-	out->rows = rsinfo->setResult;
-	out->desc = rsinfo->setDesc;
-	out->durable = false;
+	result_set_init(fcinfo);
+	out->tupstore = rsinfo->setResult;
+	out->tupdesc = rsinfo->setDesc;
+	out->needs_sync_commit = false;
 }
 
 /* Lets the jobs become a text in the current memory context. */
 void
-deliveries_begin_json(Deliveries *out)
+delivery_begin_json(DeliveryWriter *out)
 {
-	out->rows = NULL;
-	out->durable = false;
+	out->tupstore = NULL;
+	out->needs_sync_commit = false;
 	initStringInfo(&out->json);
 	appendStringInfoSpaces(&out->json, VARHDRSZ); /* room for the header of the text */
 }
 
 static inline void
-append(StringInfo json, const char *string)
+append_string(StringInfo json, const char *string)
 {
 	appendBinaryStringInfo(json, string, (int) strlen(string));
 }
@@ -113,11 +113,11 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
  * worker can count from when it has sent the claim, and is never later than the server.
  */
 static void
-append_elapsed(StringInfo json)
+append_elapsed_ms(StringInfo json)
 {
 	int64 usecs = GetCurrentTimestamp() - GetCurrentStatementStartTimestamp();
 
-	append(json, "[");
+	append_string(json, "[");
 	append_integer(json, Max(usecs, 0) / 1000);
 }
 
@@ -132,46 +132,46 @@ append_job(StringInfo json, const Datum *values, const bool *nulls)
 	TimestampTz now;
 
 	if (json->len == VARHDRSZ)
-		append_elapsed(json);
+		append_elapsed_ms(json);
 	now = clock_now();
-	append(json, ",\n[");
+	append_string(json, ",\n[");
 	for (int i = 0; i < lengthof(columns); i++)
 	{
 		if (i > 0)
-			append(json, ",\t");
+			append_string(json, ",\t");
 		if (nulls[columns[i]])
-			append(json, "null");
+			append_string(json, "null");
 		else
 			append_column(json, columns[i], values[columns[i]], now);
 	}
-	append(json, "]");
+	append_string(json, "]");
 }
 
 /*
- * Adds a job of this queue. The arrays have NUM_DELIVERY elements, of which this function sets
+ * Adds a job of this queue. The arrays have NUM_DELIVERY_COLUMNS elements, of which this function sets
  * the last. Raises 54000 if the text would exceed 1 GB.
  */
 void
-deliveries_add(Deliveries *out, const char *queue, Datum *values, bool *nulls)
+delivery_add_job(DeliveryWriter *out, const char *queue, Datum *values, bool *nulls)
 {
 	nulls[DELIVERY_QUEUE] = false;
-	if (out->rows == NULL)
+	if (out->tupstore == NULL)
 	{
 		values[DELIVERY_QUEUE] = CStringGetDatum(queue);
 		append_job(&out->json, values, nulls);
 		return;
 	}
 	values[DELIVERY_QUEUE] = CStringGetTextDatum(queue);
-	tuplestore_putvalues(out->rows, out->desc, values, nulls);
+	tuplestore_putvalues(out->tupstore, out->tupdesc, values, nulls);
 }
 
 /* Returns the text, or NULL if it has no job. */
 text *
-deliveries_end_json(Deliveries *out)
+delivery_finish_json(DeliveryWriter *out)
 {
 	if (out->json.len == VARHDRSZ)
 		return NULL;
-	append(&out->json, "]");
+	append_string(&out->json, "]");
 	SET_VARSIZE(out->json.data, out->json.len);
 	return (text *) out->json.data;
 }

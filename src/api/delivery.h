@@ -24,21 +24,21 @@ enum
 	DELIVERY_DEADLINE,
 	DELIVERY_STEPS,
 	DELIVERY_QUEUE,
-	NUM_DELIVERY
+	NUM_DELIVERY_COLUMNS
 };
 
 /* Where a claim puts its jobs. */
-typedef struct Deliveries
+typedef struct DeliveryWriter
 {
-	Tuplestorestate *rows; /* NULL: the jobs go to json */
-	TupleDesc desc;        /* of the rows */
+	Tuplestorestate *tupstore; /* NULL: the jobs go to json */
+	TupleDesc tupdesc;         /* of the rows */
 	StringInfoData json;
-	bool durable; /* a crash must not undo the call; see xact_call_end() */
-} Deliveries;
+	bool needs_sync_commit; /* a crash must not undo the call; see xact_call_end() */
+} DeliveryWriter;
 
-extern void deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo);
-extern void deliveries_begin_json(Deliveries *out);
-extern void deliveries_add(Deliveries *out, const char *queue, Datum *values, bool *nulls);
-extern text *deliveries_end_json(Deliveries *out);
+extern void delivery_begin_rows(DeliveryWriter *out, FunctionCallInfo fcinfo);
+extern void delivery_begin_json(DeliveryWriter *out);
+extern void delivery_add_job(DeliveryWriter *out, const char *queue, Datum *values, bool *nulls);
+extern text *delivery_finish_json(DeliveryWriter *out);
 
 #endif

@@ -4,7 +4,7 @@
  *		jobq.dequeue(), jobq.complete_and_dequeue(), jobq.dequeue_any() and jobq._dequeue_any().
  *
  * Each function claims jobs from a set of queues, and waits if none are available. The first two
- * accept a single queue name and no patterns. take.c does the claiming for each queue.
+ * accept a single queue name and no patterns. claim_jobs.c does the claiming for each queue.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,9 +14,9 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 
+#include "api/claim_jobs.h"
 #include "api/finish.h"
 #include "api/queue_set.h"
-#include "api/take.h"
 #include "api/wait.h"
 #include "base/args.h"
 #include "base/limits.h"
@@ -33,52 +33,53 @@ PG_FUNCTION_INFO_V1(jobq_dequeue_any);
 PG_FUNCTION_INFO_V1(jobq_dequeue_any_json);
 
 /* A call of one of these functions. It is not zeroed as a whole, because its arrays are large. */
-typedef struct Dequeue
+typedef struct DequeueState
 {
 	const char *function_name;
 	ClaimRequest request; /* max_jobs is for all queues together */
-	int64 wait;           /* longest wait in microseconds */
-	int expired;          /* request.expired points here */
+	int64 wait_usecs;     /* longest wait in microseconds */
+	int nexpired;         /* request.expired points here */
 	bool held_back;       /* request.held_back points here */
-	Deliveries out;
-	QueueSet set;
-	int group_batch[JOBQ_MAX_ANY_QUEUES]; /* for each name of the set */
-	int32 max_bytes;                      /* only set if the request has a budget */
-} Dequeue;
+	DeliveryWriter out;
+	QueueSet queue_set;
+	int group_batch[JOBQ_MAX_DEQUEUE_QUEUES]; /* for each name of the set */
+	int32 max_bytes;                          /* only set if the request has a budget */
+} DequeueState;
 
 /* Checks that the function can run here and now. The caller sets the names of d->set next. */
 static void
-check_call(Dequeue *d, const char *function_name)
+dequeue_init(DequeueState *state, const char *function_name)
 {
-	d->function_name = function_name;
-	d->request = (ClaimRequest){.db = call_check(function_name, CALL_TAKES),
-								.expired = &d->expired,
-								.held_back = &d->held_back};
-	d->expired = 0;
-	d->held_back = false;
+	state->function_name = function_name;
+	state->request = (ClaimRequest){.db = check_call_allowed(function_name, CALL_CLAIMS),
+									.nexpired = &state->nexpired,
+									.group_deferred = &state->held_back};
+	state->nexpired = 0;
+	state->held_back = false;
 }
 
 /*
  * Finds the queues, checks the privileges, and reads the arguments that all functions have. They
- * begin with max_jobs, which has the number first_arg. take_or_wait() must follow.
+ * begin with max_jobs, which has the number first_arg. claim_or_wait() must follow.
  */
 static void
-begin_call(Dequeue *d, FunctionCallInfo fcinfo, int first_arg)
+dequeue_begin(DequeueState *state, FunctionCallInfo fcinfo, int first_arg)
 {
-	ClaimRequest *request = &d->request;
+	ClaimRequest *request = &state->request;
 
-	queue_set_resolve(&d->set);
-	if (d->set.n == 0)
-		privileges_check_any_queue(d->function_name, PRIVILEGE_CONSUME);
+	queue_set_resolve(&state->queue_set);
+	if (state->queue_set.nqueues == 0)
+		privileges_check_any_queue(state->function_name, PRIVILEGE_CONSUME);
 	request->max_jobs = arg_int32_range(fcinfo, first_arg, "max_jobs", 1, 1, JOBQ_MAX_BATCH);
-	request->lease = arg_interval(fcinfo, first_arg + 1, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
+	request->lease_usecs =
+		arg_interval(fcinfo, first_arg + 1, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
 	request->worker = arg_text(fcinfo, first_arg + 2, "worker", JOBQ_MAX_NAME);
-	d->wait = arg_interval(fcinfo, first_arg + 3, "wait", 0, 0, WAIT_MAX_USECS);
+	state->wait_usecs = arg_interval(fcinfo, first_arg + 3, "wait", 0, 0, WAIT_MAX_USECS);
 	request->group_batch =
 		arg_int32_range(fcinfo, first_arg + 4, "group_batch", 1, 1, JOBQ_MAX_LEASE_JOBS);
-	request->groups = arg_groups(fcinfo, first_arg + 5);
-	for (int i = 0; i < d->set.nnames; i++)
-		d->group_batch[i] = request->group_batch;
+	request->group_filter = arg_group_filter(fcinfo, first_arg + 5);
+	for (int i = 0; i < state->queue_set.nnames; i++)
+		state->group_batch[i] = request->group_batch;
 	liveness_watch_client();
 	xact_call_begin(request->db);
 }
@@ -88,63 +89,64 @@ begin_call(Dequeue *d, FunctionCallInfo fcinfo, int first_arg)
  * it has taken any, or has changed something else that the caller should commit soon.
  */
 static bool
-take_from_queues(Dequeue *d)
+claim_from_queues(DequeueState *state)
 {
-	int taken = 0;
-	int taken_of_name = 0;
+	int nclaimed = 0;
+	int nclaimed_for_name = 0;
 
-	if (d->request.budget)
-		d->request.budget->bytes = d->max_bytes;
-	for (int i = 0; i < d->set.n && taken < d->request.max_jobs; i++)
+	if (state->request.budget)
+		state->request.budget->bytes_remaining = state->max_bytes;
+	for (int i = 0; i < state->queue_set.nqueues && nclaimed < state->request.max_jobs; i++)
 	{
-		ClaimRequest one = d->request;
-		int name = d->set.name_of[i];
+		ClaimRequest queue_request = state->request;
+		int name_index = state->queue_set.name_indexes[i];
 		int n;
 
-		if (claim_budget_spent(d->request.budget))
+		if (claim_budget_exhausted(state->request.budget))
 			break;
-		if (i > 0 && name != d->set.name_of[i - 1])
-			taken_of_name = 0;
-		one.queue = d->set.queues[i];
-		one.group_batch = d->group_batch[name];
-		one.max_jobs = Min(d->set.max_jobs[name] - taken_of_name, d->request.max_jobs - taken);
-		n = one.max_jobs > 0 ? take_jobs(&one, &d->out) : 0;
-		taken += n;
-		taken_of_name += n;
+		if (i > 0 && name_index != state->queue_set.name_indexes[i - 1])
+			nclaimed_for_name = 0;
+		queue_request.queue = state->queue_set.queues[i];
+		queue_request.group_batch = state->group_batch[name_index];
+		queue_request.max_jobs = Min(state->queue_set.max_jobs[name_index] - nclaimed_for_name,
+									 state->request.max_jobs - nclaimed);
+		n = queue_request.max_jobs > 0 ? claim_jobs(&queue_request, &state->out) : 0;
+		nclaimed += n;
+		nclaimed_for_name += n;
 	}
 	/* CALL wait() may have reported a queue that the loop above never reached. */
-	for (int i = 0; i < d->set.n; i++)
-		if (d->set.queues[i]->slot)
-			queue_waits_finish_handover(&d->set.queues[i]->slot->waits);
-	return taken > 0 || d->expired > 0 || d->held_back;
+	for (int i = 0; i < state->queue_set.nqueues; i++)
+		if (state->queue_set.queues[i]->slot)
+			queue_waiters_finish_handover(&state->queue_set.queues[i]->slot->waiters);
+	return nclaimed > 0 || state->nexpired > 0 || state->held_back;
 }
 
 /* Checks the call again after a sleep. Returns true if the worker may get jobs. */
 static bool
-is_undrained(void *arg)
+worker_may_claim(void *arg)
 {
-	Dequeue *d = arg;
+	DequeueState *state = arg;
 
-	d->request.db = call_check(d->function_name, CALL_TAKES);
-	return !worker_is_drained(d->request.db, d->request.worker);
+	state->request.db = check_call_allowed(state->function_name, CALL_CLAIMS);
+	return !worker_is_drained(state->request.db, state->request.worker);
 }
 
 /* Tries again to take jobs after a sleep. Returns true if the wait is over. */
 static bool
-take_again(void *arg)
+retry_claim(void *arg)
 {
-	Dequeue *d = arg;
+	DequeueState *state = arg;
 
 	/* The commit that drains the worker wakes all sessions, so this one uses up no wake-up. */
-	if (!is_undrained(d))
+	if (!worker_may_claim(state))
 		return true;
-	queue_set_resolve(&d->set);
-	return take_from_queues(d);
+	queue_set_resolve(&state->queue_set);
+	return claim_from_queues(state);
 }
 
 /* Returns false if max_each allows no job at all, so that there is nothing to wait for. */
 static bool
-wants_jobs(const QueueSet *set)
+any_jobs_requested(const QueueSet *set)
 {
 	for (int i = 0; i < set->nnames; i++)
 		if (set->max_jobs[i] > 0)
@@ -154,33 +156,34 @@ wants_jobs(const QueueSet *set)
 
 /* Takes jobs, waits for one if there is none, and ends the call. */
 static void
-take_or_wait(Dequeue *d)
+claim_or_wait(DequeueState *state)
 {
-	ClaimRequest *request = &d->request;
-	bool waits = d->wait > 0;
-	bool last_try;
+	ClaimRequest *request = &state->request;
+	bool blocking = state->wait_usecs > 0;
+	bool try_once_more;
 
 	/*
 	 * With with_groups, a claim can lock tickets of groups until the commit. They must not stay
 	 * locked while the session waits. So a session that has waited in vain tries a last time.
 	 */
-	request->with_groups = !waits;
+	request->maintain_groups = !blocking;
 	/* A drained worker waits all the same, because it would call again and again otherwise. */
 	if (worker_is_drained(request->db, request->worker))
-		last_try = waits && wait_unwoken(d->wait, is_undrained, d);
-	else if (take_from_queues(d) || !waits || !wants_jobs(&d->set))
-		last_try = false;
+		try_once_more = blocking && wait_by_polling(state->wait_usecs, worker_may_claim, state);
+	else if (claim_from_queues(state) || !blocking || !any_jobs_requested(&state->queue_set))
+		try_once_more = false;
 	else
-		last_try = !wait_for_set(&d->set, request->groups, d->wait, take_again, d, NULL);
-	if (last_try)
+		try_once_more = !wait_for_queue_set(&state->queue_set, request->group_filter,
+											state->wait_usecs, retry_claim, state, NULL);
+	if (try_once_more)
 	{
-		request->with_groups = true;
-		(void) take_again(d);
+		request->maintain_groups = true;
+		(void) retry_claim(state);
 	}
-	xact_call_end(!d->out.durable);
+	xact_call_end(!state->out.needs_sync_commit);
 
-	wait_after_drain = worker_is_drained(request->db, request->worker);
-	if (wait_after_drain)
+	worker_was_drained = worker_is_drained(request->db, request->worker);
+	if (worker_was_drained)
 		ereport(NOTICE, (errmsg("worker \"%s\" has been drained and will not receive jobs",
 								text_to_cstring(request->worker)),
 						 errhint("Stop the worker, or call jobq.undrain_worker() to let it receive "
@@ -197,15 +200,15 @@ take_or_wait(Dequeue *d)
 Datum
 jobq_dequeue(PG_FUNCTION_ARGS)
 {
-	Dequeue d;
+	DequeueState state;
 
-	check_call(&d, "dequeue");
+	dequeue_init(&state, "dequeue");
 	arg_not_null(fcinfo, 0, "queue");
-	queue_set_of_name(&d.set, PG_GETARG_TEXT_PP(0));
-	begin_call(&d, fcinfo, 1);
-	deliveries_begin_rows(&d.out, fcinfo);
-	take_or_wait(&d);
-	xact_delivered();
+	queue_set_from_name(&state.queue_set, PG_GETARG_TEXT_PP(0));
+	dequeue_begin(&state, fcinfo, 1);
+	delivery_begin_rows(&state.out, fcinfo);
+	claim_or_wait(&state);
+	xact_record_delivery();
 	return (Datum) 0;
 }
 
@@ -219,23 +222,23 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 Datum
 jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 {
-	Dequeue d;
+	DequeueState state;
 
-	check_call(&d, "complete_and_dequeue");
+	dequeue_init(&state, "complete_and_dequeue");
 	arg_not_null(fcinfo, 2, "queue");
-	queue_set_of_name(&d.set, PG_GETARG_TEXT_PP(2));
-	begin_call(&d, fcinfo, 4);
-	deliveries_begin_rows(&d.out, fcinfo);
+	queue_set_from_name(&state.queue_set, PG_GETARG_TEXT_PP(2));
+	dequeue_begin(&state, fcinfo, 4);
+	delivery_begin_rows(&state.out, fcinfo);
 	if ((!PG_ARGISNULL(0) || !PG_ARGISNULL(1)) &&
-		finish_complete_one(arg_int64(fcinfo, 0, "job_id"), token_arg(fcinfo, 1),
+		finish_complete_one(arg_int64(fcinfo, 0, "job_id"), get_token_arg(fcinfo, 1),
 							PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3)))
 	{
-		d.out.durable = true;
-		d.wait = 0;
+		state.out.needs_sync_commit = true;
+		state.wait_usecs = 0;
 		CommandCounterIncrement();
 	}
-	take_or_wait(&d);
-	xact_delivered();
+	claim_or_wait(&state);
+	xact_record_delivery();
 	return (Datum) 0;
 }
 
@@ -248,14 +251,14 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 Datum
 jobq_dequeue_any(PG_FUNCTION_ARGS)
 {
-	Dequeue d;
+	DequeueState state;
 
-	check_call(&d, "dequeue_any");
-	queue_set_of_arg(&d.set, fcinfo, 0);
-	begin_call(&d, fcinfo, 1);
-	deliveries_begin_rows(&d.out, fcinfo);
-	take_or_wait(&d);
-	xact_delivered();
+	dequeue_init(&state, "dequeue_any");
+	queue_set_from_arg(&state.queue_set, fcinfo, 0);
+	dequeue_begin(&state, fcinfo, 1);
+	delivery_begin_rows(&state.out, fcinfo);
+	claim_or_wait(&state);
+	xact_record_delivery();
 	return (Datum) 0;
 }
 
@@ -264,8 +267,8 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
  * number, values stays as it is.
  */
 static void
-read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *set, int min,
-		  int max, int *values)
+read_per_queue_arg(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *set,
+				   int min, int max, int *values)
 {
 	ArrayType *array;
 	Datum *elements;
@@ -298,22 +301,24 @@ read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *
 Datum
 jobq_dequeue_any_json(PG_FUNCTION_ARGS)
 {
-	Dequeue d;
+	DequeueState state;
 	ClaimBudget budget = {0};
 	text *jobs;
 
-	check_call(&d, "dequeue_any");
-	queue_set_of_arg(&d.set, fcinfo, 0);
-	read_each(fcinfo, 7, "max_each", &d.set, 0, PG_INT32_MAX, d.set.max_jobs);
-	begin_call(&d, fcinfo, 1);
-	read_each(fcinfo, 9, "group_batch_each", &d.set, 1, JOBQ_MAX_LEASE_JOBS, d.group_batch);
-	d.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
-	budget.share = d.max_bytes / d.request.max_jobs;
-	d.request.budget = d.max_bytes > 0 ? &budget : NULL;
-	deliveries_begin_json(&d.out);
-	take_or_wait(&d);
-	jobs = deliveries_end_json(&d.out);
-	xact_delivered();
+	dequeue_init(&state, "dequeue_any");
+	queue_set_from_arg(&state.queue_set, fcinfo, 0);
+	read_per_queue_arg(fcinfo, 7, "max_each", &state.queue_set, 0, PG_INT32_MAX,
+					   state.queue_set.max_jobs);
+	dequeue_begin(&state, fcinfo, 1);
+	read_per_queue_arg(fcinfo, 9, "group_batch_each", &state.queue_set, 1, JOBQ_MAX_LEASE_JOBS,
+					   state.group_batch);
+	state.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
+	budget.bytes_per_job = state.max_bytes / state.request.max_jobs;
+	state.request.budget = state.max_bytes > 0 ? &budget : NULL;
+	delivery_begin_json(&state.out);
+	claim_or_wait(&state);
+	jobs = delivery_finish_json(&state.out);
+	xact_record_delivery();
 	if (jobs == NULL)
 		PG_RETURN_NULL();
 	PG_RETURN_TEXT_P(jobs);

@@ -32,21 +32,21 @@ PG_FUNCTION_INFO_V1(jobq_open_batch);
 
 /* Adds a job without a unique key, and sets input->id. */
 static void
-add_job(const JobTemplate *t, JobInput *input)
+insert_unkeyed_job(const JobTemplate *tmpl, JobInput *input)
 {
 	StoreTable *job = store_open(TABLE_JOB);
-	TupleTableSlot *row = store_slot(job, 0);
+	TupleTableSlot *row = store_insert_slot(job, 0);
 
-	input->id = id_allocate_jobs(t->db, 1);
-	enqueue_fill(row, t, input);
+	input->id = id_allocate_for_jobs(tmpl->db, 1);
+	enqueue_fill_job_slot(row, tmpl, input);
 	store_insert(job, &row, 1);
-	enqueue_complete_job(t, input, row);
+	enqueue_write_ticket_and_deps(tmpl, input, row);
 	store_close(job);
 }
 
 /* Prepares a call of enqueue_one() from C. All NUM_ENQUEUE_ARGS arguments are null. */
 void
-enqueue_init_call(FunctionCallInfo call)
+enqueue_init_fcinfo(FunctionCallInfo call)
 {
 	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
@@ -58,14 +58,15 @@ enqueue_init_call(FunctionCallInfo call)
  * new job's parent.
  */
 Datum
-enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, const After *child_of)
+enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
+			const DependencySpec *parent)
 {
-	JobTemplate t;
+	JobTemplate tmpl;
 	JobInput input = {0};
 
-	enqueue_read(fcinfo, function_name, opens, &t);
-	if (child_of)
-		t.after = *child_of;
+	enqueue_parse_args(fcinfo, function_name, opens_batch, &tmpl);
+	if (parent)
+		tmpl.deps = *parent;
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	input.cost = fcinfo->args[ARG_COST];
@@ -73,18 +74,18 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, cons
 		(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
-	input.headers = arg_object(fcinfo, ARG_HEADERS, "headers");
-	if (!enqueue_measure(t.queue, &input))
+	input.headers = arg_json_object(fcinfo, ARG_HEADERS, "headers");
+	if (!enqueue_precheck_size(tmpl.queue, &input))
 	{
-		queue_check_json(t.queue, input.payload, "payload");
-		queue_check_json(t.queue, input.headers, "headers");
+		queue_check_json(tmpl.queue, input.payload, "payload");
+		queue_check_json(tmpl.queue, input.headers, "headers");
 	}
 
 	if (input.unique_key == NULL)
-		add_job(&t, &input);
-	else if (enqueue_unique(&t, &input) == ENQUEUED_DUPLICATE)
-		fcinfo->isnull = t.on_conflict == CONFLICT_SKIP;
-	id_jobs_done();
+		insert_unkeyed_job(&tmpl, &input);
+	else if (enqueue_unique(&tmpl, &input) == ENQUEUE_DUPLICATE)
+		fcinfo->isnull = tmpl.on_conflict == CONFLICT_SKIP;
+	id_clear_inflight();
 	xact_call_end(false);
 	PG_RETURN_INT64(input.id);
 }
@@ -94,7 +95,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, cons
  * id of that job, or null with on_conflict 'skip'.
  *
  * Errors: 22004, 22023 bad argument; 42501, 42704 queue; JQ004 payload or headers too large; 42710
- * if the key is taken and on_conflict is 'error'; those of enqueue_after_read().
+ * if the key is taken and on_conflict is 'error'; those of enqueue_after_parse_args().
  */
 Datum
 jobq_enqueue(PG_FUNCTION_ARGS)

@@ -6,8 +6,8 @@
 
 #include "api/enqueue_after.h"
 
-extern void enqueue_init_call(FunctionCallInfo call);
-extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens,
-						 const After *child_of);
+extern void enqueue_init_fcinfo(FunctionCallInfo call);
+extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
+						 const DependencySpec *parent);
 
 #endif

@@ -35,51 +35,51 @@
 PG_FUNCTION_INFO_V1(jobq_close_batch);
 
 /* The class of the advisory locks of batches that are being closed. See also job_lock.c. */
-#define CLOSE_LOCK 0x4a53
+#define BATCH_CLOSE_LOCK_CLASS 0x4a53
 /* A transaction that closes more batches does not lock the others, to spare the lock table. */
-#define MAX_CLOSE_LOCKS 1000
+#define MAX_BATCH_CLOSE_LOCKS 1000
 
 /*
  * What a search for jobs needs. One snapshot is used for all tables, because a job can move from
  * one to another.
  */
-typedef struct Look
+typedef struct JobLookup
 {
 	Snapshot snapshot;
-	StoreTable *job;
-	StoreTable *delayed;
-	StoreTable *dependency;
-	TupleTableSlot *slot; /* for rows of job */
-	EndedSearch ended;
-	OutcomeSearch found;
-} Look;
+	StoreTable *job_table;
+	StoreTable *delayed_table;
+	StoreTable *dependency_table;
+	TupleTableSlot *job_slot; /* for rows of job */
+	FinishedJobLookup finished_lookup;
+	OutcomeLookup outcome_lookup;
+} JobLookup;
 
 static void
-look_begin(Look *look)
+job_lookup_begin(JobLookup *lookup)
 {
-	memset(look, 0, sizeof(*look));
-	look->snapshot = store_snapshot();
-	look->job = store_open(TABLE_JOB);
-	look->delayed = store_open(TABLE_DELAYED);
-	look->dependency = store_open(TABLE_DEPENDENCY);
-	look->slot = store_read_slot(look->job);
+	memset(lookup, 0, sizeof(*lookup));
+	lookup->snapshot = store_get_snapshot();
+	lookup->job_table = store_open(TABLE_JOB);
+	lookup->delayed_table = store_open(TABLE_DELAYED);
+	lookup->dependency_table = store_open(TABLE_DEPENDENCY);
+	lookup->job_slot = store_create_slot(lookup->job_table);
 }
 
 static void
-look_end(Look *look)
+job_lookup_end(JobLookup *lookup)
 {
-	outcome_close(&look->found);
-	store_ended_close(&look->ended);
-	ExecDropSingleTupleTableSlot(look->slot);
-	store_close(look->dependency);
-	store_close(look->delayed);
-	store_close(look->job);
-	store_snapshot_done(look->snapshot);
+	outcome_lookup_close(&lookup->outcome_lookup);
+	store_finished_close(&lookup->finished_lookup);
+	ExecDropSingleTupleTableSlot(lookup->job_slot);
+	store_close(lookup->dependency_table);
+	store_close(lookup->delayed_table);
+	store_close(lookup->job_table);
+	store_release_snapshot(lookup->snapshot);
 }
 
 /* Returns the policy that after_dead names. */
-static AfterDead
-policy_arg(FunctionCallInfo fcinfo, int argno)
+static AfterDeadPolicy
+parse_after_dead_arg(FunctionCallInfo fcinfo, int argno)
 {
 	char *value;
 
@@ -103,9 +103,9 @@ policy_arg(FunctionCallInfo fcinfo, int argno)
  * queue, or NULL if it was dropped.
  */
 static QueueInfo *
-check_privilege(int64 id, int32 queue_id)
+check_dependency_privilege(int64 id, int32 queue_id)
 {
-	if (!privileges_has_id(queue_id, PRIVILEGES_GRANTED))
+	if (!privileges_held_on_queue_id(queue_id, PRIVILEGES_GRANTABLE))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied for job " INT64_FORMAT, id),
 						errhint("To depend on a job, you need a privilege on its queue. The "
@@ -115,10 +115,10 @@ check_privilege(int64 id, int32 queue_id)
 
 /* Returns true if a job is live now, or will be when an open transaction commits. */
 static bool
-may_be_live(int64 id)
+job_exists_dirty(int64 id)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	SnapshotData dirty;
 	bool found;
 
@@ -131,32 +131,32 @@ may_be_live(int64 id)
 
 /* Returns true if a new snapshot shows a job, or how it has ended. */
 static bool
-is_known_now(int64 id)
+job_visible_to_new_snapshot(int64 id)
 {
-	OutcomeSearch search = {.only_reads = true};
-	Snapshot snapshot = store_snapshot();
+	OutcomeLookup search = {.read_only = true};
+	Snapshot snapshot = store_get_snapshot();
 	bool known = outcome_find(&search, snapshot, id);
 
-	outcome_close(&search);
-	store_snapshot_done(snapshot);
+	outcome_lookup_close(&search);
+	store_release_snapshot(snapshot);
 	return known;
 }
 
 /*
- * Handles a dependency of which the caller's snapshot shows nothing. Sets a->look_again if its
+ * Handles a dependency of which the caller's snapshot shows nothing. Sets a->schedule_recheck if its
  * enqueue has committed since. Otherwise raises 22023 if there was never such a job, and else
  * 42704. But with the policy to run, it does not matter how the job has ended.
  */
 static void
-handle_missing(After *a, int64 id, AfterDead policy)
+handle_missing_dependency(DependencySpec *spec, int64 id, AfterDeadPolicy policy)
 {
 	/* The checks follow a job through its life, so that it cannot slip between two of them. */
-	bool allocated = id_was_allocated(installation_db(), id);
-	bool live = id_is_new_job(installation_db(), id) || may_be_live(id);
+	bool allocated = id_was_allocated(installation_db_slot(), id);
+	bool live = id_is_inflight(installation_db_slot(), id) || job_exists_dirty(id);
 
-	if (is_known_now(id))
+	if (job_visible_to_new_snapshot(id))
 	{
-		a->look_again = true;
+		spec->snapshot_stale = true;
 		return;
 	}
 	if (!allocated)
@@ -184,14 +184,14 @@ handle_missing(After *a, int64 id, AfterDead policy)
  * end, too. queue is NULL if it is gone.
  */
 static void
-watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
+watch_dependency(DependencySpec *spec, int64 id, QueueInfo *queue, const OutcomeLookup *found)
 {
-	if (!found->mine)
-		outcome_note_named(id, found->queue_id);
+	if (!found->is_own_job)
+		outcome_record_reference(id, found->queue_id);
 	if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
-		dependency_watch(queue, !found->mine);
-	else if (found->outcome == OUTCOME_NONE && !may_be_live(id))
-		a->look_again = true;
+		dependency_watch_queue(queue, !found->is_own_job);
+	else if (found->outcome == OUTCOME_NONE && !job_exists_dirty(id))
+		spec->snapshot_stale = true;
 }
 
 /*
@@ -199,72 +199,75 @@ watch_job(After *a, int64 id, QueueInfo *queue, const OutcomeSearch *found)
  * Returns false if the job is no longer kept. From now on, commits that end jobs of its queue look
  * for dependents (dependency.c).
  *
- * Errors: 42501; those of handle_missing().
+ * Errors: 42501; those of handle_missing_dependency().
  */
 static bool
-find_end(Look *look, After *a, int64 id, Outcome *end, bool *own)
+lookup_dependency_outcome(JobLookup *lookup, DependencySpec *spec, int64 id, JobOutcome *outcome,
+						  bool *in_own_xact)
 {
-	OutcomeSearch *found = &look->found;
-	const DependencyNote *ended;
+	OutcomeLookup *found = &lookup->outcome_lookup;
+	const DependencyAction *finished;
 
-	*own = false;
-	if (outcome_find(found, look->snapshot, id))
+	*in_own_xact = false;
+	if (outcome_find(found, lookup->snapshot, id))
 	{
 		/* Another transaction may have dropped the queue since the snapshot. */
-		watch_job(a, id, check_privilege(id, found->queue_id), found);
-		*own = found->mine;
-		*end = found->outcome;
+		watch_dependency(spec, id, check_dependency_privilege(id, found->queue_id), found);
+		*in_own_xact = found->is_own_job;
+		*outcome = found->outcome;
 		return true;
 	}
-	ended = dependency_ended_here(id);
-	if (ended == NULL)
+	finished = dependency_find_finish_action(id);
+	if (finished == NULL)
 	{
-		handle_missing(a, id, a->policy);
+		handle_missing_dependency(spec, id, spec->after_dead);
 		return false;
 	}
-	(void) check_privilege(id, ended->queue_id);
-	outcome_keep(&found->kept, ended);
-	*end = ended->outcome;
+	(void) check_dependency_privilege(id, finished->queue_id);
+	outcome_save(&found->outcome_table, finished);
+	*outcome = finished->outcome;
 	return true;
 }
 
 /* Empties the lists of dependencies, and gives them room for n jobs. */
 static void
-begin_lists(After *a, int n)
+init_dependency_arrays(DependencySpec *spec, int n)
 {
-	a->named = palloc(n * sizeof(int64));
-	a->unknown = palloc(n * sizeof(bool));
-	a->on_jobs = palloc(n * sizeof(int64));
-	a->ends = palloc(n * sizeof(Outcome));
-	a->own = palloc(n * sizeof(bool));
-	a->nnamed = a->n = 0;
-	a->look_again = false;
+	spec->referenced_ids = palloc(n * sizeof(int64));
+	spec->is_unknown = palloc(n * sizeof(bool));
+	spec->dep_ids = palloc(n * sizeof(int64));
+	spec->dep_outcomes = palloc(n * sizeof(JobOutcome));
+	spec->dep_in_own_xact = palloc(n * sizeof(bool));
+	spec->nreferenced = spec->ndeps = 0;
+	spec->snapshot_stale = false;
 }
 
 /* Adds a job to those that get a row in jobq_internal.member. */
 static void
-add_named(After *a, int64 id, bool known)
+add_referenced_job(DependencySpec *spec, int64 id, bool known)
 {
-	a->named[a->nnamed] = id;
-	a->unknown[a->nnamed++] = !known;
+	spec->referenced_ids[spec->nreferenced] = id;
+	spec->is_unknown[spec->nreferenced++] = !known;
 }
 
 /* Finds out which of the n jobs in after are known, and which of them have not completed. */
 static void
-find_unfinished(Look *look, const int64 *ids, int n, After *a)
+collect_unmet_dependencies(JobLookup *lookup, const int64 *ids, int n, DependencySpec *spec)
 {
-	begin_lists(a, n);
+	init_dependency_arrays(spec, n);
 	for (int i = 0; i < n; i++)
 	{
-		Outcome end;
-		bool known = find_end(look, a, ids[i], &end, &a->own[a->n]);
+		JobOutcome outcome;
+		bool known = lookup_dependency_outcome(lookup, spec, ids[i], &outcome,
+											   &spec->dep_in_own_xact[spec->ndeps]);
 
 		CHECK_FOR_INTERRUPTS();
-		add_named(a, ids[i], known);
-		if (!known || end == OUTCOME_COMPLETED)
+		add_referenced_job(spec, ids[i], known);
+		if (!known || outcome == OUTCOME_COMPLETED)
 			continue;
-		a->ends[a->n] = a->policy == AFTER_DEAD_WAIT ? OUTCOME_NONE : end;
-		a->on_jobs[a->n++] = ids[i];
+		spec->dep_outcomes[spec->ndeps] =
+			spec->after_dead == AFTER_DEAD_WAIT ? OUTCOME_NONE : outcome;
+		spec->dep_ids[spec->ndeps++] = ids[i];
 	}
 }
 
@@ -283,16 +286,16 @@ has_pending_ticket(StoreTable *delayed, Snapshot snapshot, int64 id)
 
 /* Returns true if a job is a pending callback, and its time to live is not over. */
 static bool
-is_pending(Look *look, int64 id, int32 queue_id)
+batch_callback_is_pending(JobLookup *lookup, int64 id, int32 queue_id)
 {
 	TimestampTz now = 0;
 	Ticket ticket;
 
-	return store_job_fetch(look->job, look->snapshot, id, NULL, look->slot) &&
-		   !slot_attisnull(look->slot, Anum_job_after_dead) &&
-		   !transition_job_expired(look->slot, &now) &&
-		   store_ticket_find(TABLE_DELAYED, look->delayed, look->snapshot, id, queue_id, 0,
-							 &ticket) &&
+	return store_job_fetch(lookup->job_table, lookup->snapshot, id, NULL, lookup->job_slot) &&
+		   !slot_attisnull(lookup->job_slot, Anum_job_after_dead) &&
+		   !job_ttl_expired(lookup->job_slot, &now) &&
+		   store_ticket_find(TABLE_DELAYED, lookup->delayed_table, lookup->snapshot, id, queue_id,
+							 0, &ticket) &&
 		   TIMESTAMP_IS_NOEND(ticket.visible_at) && !ticket.suspended;
 }
 
@@ -302,19 +305,19 @@ is_pending(Look *look, int64 id, int32 queue_id)
  * for others cannot be a batch.
  */
 static int32
-batch_queue(Look *look, int64 id)
+get_batch_queue_id(JobLookup *lookup, int64 id)
 {
 	int32 queue_id = 0;
 
-	if (store_job_fetch(look->job, look->snapshot, id, NULL, look->slot))
+	if (store_job_fetch(lookup->job_table, lookup->snapshot, id, NULL, lookup->job_slot))
 	{
-		if (slot_flag(look->slot, Anum_job_dependent) ||
-			!slot_attisnull(look->slot, Anum_job_after_dead))
-			queue_id = DatumGetInt32(slot_value(look->slot, Anum_job_queue_id));
+		if (slot_bool(lookup->job_slot, Anum_job_dependent) ||
+			!slot_attisnull(lookup->job_slot, Anum_job_after_dead))
+			queue_id = DatumGetInt32(slot_value(lookup->job_slot, Anum_job_queue_id));
 	}
-	else if (store_ended_find(&look->ended, look->snapshot, id) != OUTCOME_NONE)
-		queue_id = look->ended.queue_id;
-	if (queue_id == 0 || !privileges_has_id(queue_id, PRIVILEGE_ENQUEUE))
+	else if (store_finished_find(&lookup->finished_lookup, lookup->snapshot, id) != OUTCOME_NONE)
+		queue_id = lookup->finished_lookup.queue_id;
+	if (queue_id == 0 || !privileges_held_on_queue_id(queue_id, PRIVILEGE_ENQUEUE))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("batch " INT64_FORMAT " does not exist", id),
 						errhint("Pass the ID returned by jobq.open_batch().")));
@@ -323,18 +326,19 @@ batch_queue(Look *look, int64 id)
 
 /* Reads the argument batch. Raises 55000 if the callback of the batch is not pending any more. */
 static void
-read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
+parse_batch_arg(FunctionCallInfo fcinfo, int argno, JobLookup *lookup, DependencySpec *spec)
 {
 	if (PG_ARGISNULL(argno))
 		return;
-	a->batch = PG_GETARG_INT64(argno);
-	a->batch_queue_id = batch_queue(look, a->batch);
-	if (!is_pending(look, a->batch, a->batch_queue_id))
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", a->batch),
-						errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
-								"batch that is still running.")));
-	a->own_batch = slot_is_mine(look->slot);
+	spec->batch_id = PG_GETARG_INT64(argno);
+	spec->batch_queue_id = get_batch_queue_id(lookup, spec->batch_id);
+	if (!batch_callback_is_pending(lookup, spec->batch_id, spec->batch_queue_id))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("batch " INT64_FORMAT " is no longer accepting jobs", spec->batch_id),
+				 errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
+						 "batch that is still running.")));
+	spec->batch_in_own_xact = slot_inserted_by_my_xact(lookup->job_slot);
 }
 
 /*
@@ -343,7 +347,7 @@ read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
  * and problems() shows the cycle.
  */
 static bool
-leads_to(Snapshot snapshot, int64 *ids, int n, int64 target)
+dependency_path_exists(Snapshot snapshot, int64 *ids, int n, int64 target)
 {
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	StoreTable *delayed = store_open(TABLE_DELAYED);
@@ -363,10 +367,10 @@ leads_to(Snapshot snapshot, int64 *ids, int n, int64 target)
 		todo = list_delete_last(todo);
 		if (!has_pending_ticket(delayed, snapshot, id))
 			continue;
-		store_dependencies_of(&scan, dependency, snapshot, id);
+		store_dependencies_scan(&scan, dependency, snapshot, id);
 		while (store_scan_next(&scan))
 		{
-			Dependency row;
+			DependencyRow row;
 			bool found;
 			int64 *entry;
 
@@ -395,15 +399,15 @@ leads_to(Snapshot snapshot, int64 *ids, int n, int64 target)
  * no members any more.
  */
 void
-enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
+enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch, DependencySpec *spec)
 {
-	Look look;
+	JobLookup lookup;
 	int64 *ids;
 	int n;
 
-	memset(a, 0, sizeof(*a));
-	a->opens = a->waits = a->given = a->dependent = opens;
-	a->policy = policy_arg(fcinfo, argno + 1);
+	memset(spec, 0, sizeof(*spec));
+	spec->opens_batch = spec->is_pending = spec->specified = spec->is_dependent = opens_batch;
+	spec->after_dead = parse_after_dead_arg(fcinfo, argno + 1);
 	if (PG_ARGISNULL(argno) && PG_ARGISNULL(argno + 2))
 		return;
 	if (!PG_ARGISNULL(argno) && array_contains_nulls(PG_GETARG_ARRAYTYPE_P(argno)))
@@ -413,172 +417,176 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	ids = arg_id_set(fcinfo, argno, "after", &n);
 	for (;;)
 	{
-		uint32 watches = dependency_watches();
+		uint32 watch_generation = dependency_watch_generation();
 
-		look_begin(&look);
+		job_lookup_begin(&lookup);
 		DEBUG_POINT("after-snapshot");
-		find_unfinished(&look, ids, n, a);
-		if (dependency_watches() == watches && !a->look_again)
+		collect_unmet_dependencies(&lookup, ids, n, spec);
+		if (dependency_watch_generation() == watch_generation && !spec->snapshot_stale)
 			break;
-		look_end(&look);
+		job_lookup_end(&lookup);
 	}
-	read_batch(fcinfo, argno + 2, &look, a);
-	if (a->batch != 0 && a->n > 0 && leads_to(look.snapshot, a->on_jobs, a->n, a->batch))
+	parse_batch_arg(fcinfo, argno + 2, &lookup, spec);
+	if (spec->batch_id != 0 && spec->ndeps > 0 &&
+		dependency_path_exists(lookup.snapshot, spec->dep_ids, spec->ndeps, spec->batch_id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("a member of batch " INT64_FORMAT " cannot wait for the batch itself",
-						a->batch)));
-	look_end(&look);
-	a->waits = opens || a->n > 0;
-	a->dependent = opens || n > 0;
-	a->given = true;
+						spec->batch_id)));
+	job_lookup_end(&lookup);
+	spec->is_pending = opens_batch || spec->ndeps > 0;
+	spec->is_dependent = opens_batch || n > 0;
+	spec->specified = true;
 }
 
 /*
- * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
+ * Looks up jobs for await(), as enqueue_after_parse_args() does for after, but a dead job has ended.
  * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet.
  *
  * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
  * 42704 for a job whose enqueue has not committed.
  */
 void
-enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, After *a)
+enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int n,
+							 DependencySpec *spec)
 {
-	OutcomeSearch found = {0};
+	OutcomeLookup found = {0};
 
-	memset(a, 0, sizeof(*a));
-	begin_lists(a, n);
+	memset(spec, 0, sizeof(*spec));
+	init_dependency_arrays(spec, n);
 	for (int i = 0; i < n; i++)
 	{
 		bool known = outcome_find(&found, snapshot, ids[i]);
-		MemberRow member;
+		MemberFlags member;
 
 		CHECK_FOR_INTERRUPTS();
 		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
-		if (!store_member_find(snapshot, waiter, ids[i], &member))
+		if (!store_member_find(snapshot, waiter_id, ids[i], &member))
 		{
 			if (known)
-				(void) check_privilege(ids[i], found.queue_id);
-			add_named(a, ids[i], known);
+				(void) check_dependency_privilege(ids[i], found.queue_id);
+			add_referenced_job(spec, ids[i], known);
 		}
 		else if (member.unknown)
 			continue; /* No privilege was checked, so the waiter must not learn more. */
 		if (!known)
 		{
-			const DependencyNote *ended = dependency_ended_here(ids[i]);
+			const DependencyAction *finished = dependency_find_finish_action(ids[i]);
 
-			if (ended && ended->outcome != OUTCOME_DELETED && !ended->outcome_kept)
+			if (finished && finished->outcome != OUTCOME_DELETED && !finished->outcome_saved)
 			{
-				outcome_keep(&found.kept, ended);
-				a->look_again = true;
+				outcome_save(&found.outcome_table, finished);
+				spec->snapshot_stale = true;
 			}
 			else
-				handle_missing(a, ids[i], AFTER_DEAD_RUN);
+				handle_missing_dependency(spec, ids[i], AFTER_DEAD_RUN);
 			continue;
 		}
-		watch_job(a, ids[i], queue_by_id(found.queue_id), &found);
+		watch_dependency(spec, ids[i], queue_by_id(found.queue_id), &found);
 		if (found.outcome != OUTCOME_NONE)
 			continue;
-		a->ends[a->n] = OUTCOME_NONE;
-		a->own[a->n] = found.mine;
-		a->on_jobs[a->n++] = ids[i];
+		spec->dep_outcomes[spec->ndeps] = OUTCOME_NONE;
+		spec->dep_in_own_xact[spec->ndeps] = found.is_own_job;
+		spec->dep_ids[spec->ndeps++] = ids[i];
 	}
-	outcome_close(&found);
-	if (a->look_again)
+	outcome_lookup_close(&found);
+	if (spec->snapshot_stale)
 	{
 		CommandCounterIncrement();
 		return;
 	}
-	if (a->n > 0)
-		a->since = id_allocate(installation_db());
-	a->given = true;
-	if (a->n > 0 && leads_to(snapshot, a->on_jobs, a->n, waiter))
+	if (spec->ndeps > 0)
+		spec->wait_seq = id_allocate(installation_db_slot());
+	spec->specified = true;
+	if (spec->ndeps > 0 && dependency_path_exists(snapshot, spec->dep_ids, spec->ndeps, waiter_id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("job " INT64_FORMAT " cannot wait for itself", waiter),
+				 errmsg("job " INT64_FORMAT " cannot wait for itself", waiter_id),
 				 errdetail("The awaited jobs include this job or a job that depends on it.")));
 }
 
 /* Rows of one table that are inserted together. */
-typedef struct Rows
+typedef struct InsertBuffer
 {
 	StoreTable *table;
-	int n;
-} Rows;
+	int nrows;
+} InsertBuffer;
 
 static void
-flush_rows(Rows *rows)
+insert_buffer_flush(InsertBuffer *buffer)
 {
-	if (rows->n > 0)
-		store_insert(rows->table, rows->table->slots, rows->n);
-	rows->n = 0;
+	if (buffer->nrows > 0)
+		store_insert(buffer->table, buffer->table->insert_slots, buffer->nrows);
+	buffer->nrows = 0;
 }
 
 /* Returns the slot for the next row. */
 static TupleTableSlot *
-next_row(Rows *rows)
+insert_buffer_next_slot(InsertBuffer *buffer)
 {
-	if (rows->n == STORE_BATCH)
-		flush_rows(rows);
-	return store_slot(rows->table, rows->n++);
+	if (buffer->nrows == STORE_BATCH_SIZE)
+		insert_buffer_flush(buffer);
+	return store_insert_slot(buffer->table, buffer->nrows++);
 }
 
 /* Writes the rows that keep the new jobs, and their batch, pending. */
 static void
-write_dependencies(const After *a, int32 queue_id, const int64 *ids, int n)
+write_dependencies(const DependencySpec *spec, int32 queue_id, const int64 *ids, int n)
 {
-	Rows rows = {.table = store_open(TABLE_DEPENDENCY)};
+	InsertBuffer buffer = {.table = store_open(TABLE_DEPENDENCY)};
 
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		for (int k = 0; k < a->n; k++)
+		for (int k = 0; k < spec->ndeps; k++)
 		{
-			TupleTableSlot *row = next_row(&rows);
+			TupleTableSlot *row = insert_buffer_next_slot(&buffer);
 
-			store_dependency_fill(row, queue_id, ids[i], a->on_jobs[k], a->ends[k], false);
-			if (a->since != 0)
-				slot_set(row, Anum_dependency_since, Int64GetDatum(a->since));
+			store_dependency_fill(row, queue_id, ids[i], spec->dep_ids[k], spec->dep_outcomes[k],
+								  false);
+			if (spec->wait_seq != 0)
+				slot_set(row, Anum_dependency_since, Int64GetDatum(spec->wait_seq));
 		}
-		if (a->opens)
-			store_dependency_fill(next_row(&rows), queue_id, ids[i], ids[i], OUTCOME_NONE, true);
-		if (a->batch != 0)
-			store_dependency_fill(next_row(&rows), a->batch_queue_id, a->batch, ids[i],
+		if (spec->opens_batch)
+			store_dependency_fill(insert_buffer_next_slot(&buffer), queue_id, ids[i], ids[i],
 								  OUTCOME_NONE, true);
+		if (spec->batch_id != 0)
+			store_dependency_fill(insert_buffer_next_slot(&buffer), spec->batch_queue_id,
+								  spec->batch_id, ids[i], OUTCOME_NONE, true);
 	}
-	flush_rows(&rows);
-	store_close(rows.table);
+	insert_buffer_flush(&buffer);
+	store_close(buffer.table);
 }
 
 /* Writes the rows that keep the outcomes for the new jobs, and for their batch. */
 static void
-write_members(const After *a, int32 queue_id, const int64 *ids, int n)
+write_members(const DependencySpec *spec, int32 queue_id, const int64 *ids, int n)
 {
-	Rows rows = {.table = store_open(TABLE_MEMBER)};
-	TimestampTz check_at = outcome_check_at(TASK_DELETE_UNUSED_MEMBERS);
+	InsertBuffer buffer = {.table = store_open(TABLE_MEMBER)};
+	TimestampTz check_at = outcome_schedule_cleanup(TASK_DELETE_UNUSED_MEMBERS);
 
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		for (int k = 0; k < a->nnamed; k++)
+		for (int k = 0; k < spec->nreferenced; k++)
 		{
-			TupleTableSlot *row = next_row(&rows);
+			TupleTableSlot *row = insert_buffer_next_slot(&buffer);
 
-			store_member_fill(row, queue_id, ids[i], a->named[k], true, check_at);
-			if (a->unknown[k])
+			store_member_fill(row, queue_id, ids[i], spec->referenced_ids[k], true, check_at);
+			if (spec->is_unknown[k])
 				slot_set(row, Anum_member_unknown, BoolGetDatum(true));
 		}
-		if (a->batch != 0)
+		if (spec->batch_id != 0)
 		{
-			TupleTableSlot *row = next_row(&rows);
+			TupleTableSlot *row = insert_buffer_next_slot(&buffer);
 
-			store_member_fill(row, a->batch_queue_id, a->batch, ids[i], false, check_at);
-			if (a->children)
+			store_member_fill(row, spec->batch_queue_id, spec->batch_id, ids[i], false, check_at);
+			if (spec->batch_is_parent)
 				slot_set(row, Anum_member_child, BoolGetDatum(true));
 		}
 	}
-	flush_rows(&rows);
-	store_close(rows.table);
+	insert_buffer_flush(&buffer);
+	store_close(buffer.table);
 }
 
 /*
@@ -586,40 +594,41 @@ write_members(const After *a, int32 queue_id, const int64 *ids, int n)
  * the rows of the jobs. queue is theirs. Raises 22023 if there would be too many dependencies.
  */
 void
-enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
+enqueue_after_insert_rows(const DependencySpec *spec, QueueInfo *queue, const int64 *ids, int n)
 {
-	int64 first = PG_INT64_MAX;
-	int each = Max(a->nnamed, a->n); /* the rows of a job in the larger of the two tables */
-	int open = 0;
+	int64 min_job_id = PG_INT64_MAX;
+	int rows_per_job =
+		Max(spec->nreferenced, spec->ndeps); /* the rows of a job in the larger of the two tables */
+	int nunfinished = 0;
 
-	if (n == 0 || !a->given)
+	if (n == 0 || !spec->specified)
 		return;
-	if ((int64) n * each > JOBQ_MAX_MANY)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("too many dependencies: %d jobs would each depend on %d jobs", n, each),
-				 errhint("Enqueue one intermediate job with these dependencies, and make "
-						 "the other jobs depend on it.")));
-	if (a->nnamed > 0 || a->batch != 0)
-		write_members(a, queue->id, ids, n);
-	if (a->children)
+	if ((int64) n * rows_per_job > JOBQ_MAX_ARRAY_LENGTH)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("too many dependencies: %d jobs would each depend on %d jobs", n,
+							   rows_per_job),
+						errhint("Enqueue one intermediate job with these dependencies, and make "
+								"the other jobs depend on it.")));
+	if (spec->nreferenced > 0 || spec->batch_id != 0)
+		write_members(spec, queue->id, ids, n);
+	if (spec->batch_is_parent)
 		return;
-	write_dependencies(a, queue->id, ids, n);
+	write_dependencies(spec, queue->id, ids, n);
 	for (int i = 0; i < n; i++)
-		first = Min(first, ids[i]);
-	for (int k = 0; k < a->n; k++)
+		min_job_id = Min(min_job_id, ids[i]);
+	for (int k = 0; k < spec->ndeps; k++)
 	{
-		open += a->ends[k] == OUTCOME_NONE;
-		if (a->ends[k] == OUTCOME_NONE && !a->own[k])
-			dependency_note(DEPENDENCY_NAMED, first, a->on_jobs[k]);
+		nunfinished += spec->dep_outcomes[k] == OUTCOME_NONE;
+		if (spec->dep_outcomes[k] == OUTCOME_NONE && !spec->dep_in_own_xact[k])
+			dependency_record_action(DEP_ACTION_ADD_DEPENDENT, min_job_id, spec->dep_ids[k]);
 	}
-	for (int i = 0; i < n && a->n > 0 && open == 0; i++)
-		dependency_note(DEPENDENCY_CHECK, ids[i], 0);
-	if (a->batch != 0)
-		dependency_watch(queue, false);
+	for (int i = 0; i < n && spec->ndeps > 0 && nunfinished == 0; i++)
+		dependency_record_action(DEP_ACTION_CHECK_READY, ids[i], 0);
+	if (spec->batch_id != 0)
+		dependency_watch_queue(queue, false);
 	/* No other transaction can end a batch whose row this one has written. */
-	if (a->batch != 0 && !a->own_batch)
-		dependency_note(DEPENDENCY_MEMBER, a->batch, ids[0]);
+	if (spec->batch_id != 0 && !spec->batch_in_own_xact)
+		dependency_record_action(DEP_ACTION_ADD_MEMBER, spec->batch_id, ids[0]);
 }
 
 /*
@@ -627,26 +636,27 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
  * this one has ended. So a batch is closed by one transaction, and only this one returns true.
  */
 static void
-lock_for_close(int64 batch)
+lock_batch_for_close(int64 batch)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32) (batch >> 32), (uint32) batch, CLOSE_LOCK);
+	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32) (batch >> 32), (uint32) batch,
+						 BATCH_CLOSE_LOCK_CLASS);
 	(void) LockAcquire(&tag, ExclusiveLock, false, false);
 }
 
 /* Returns true if this transaction has closed the batch. Sets *closed to the number it closed. */
 static bool
-is_closed_here(int64 batch, int *closed)
+batch_closed_in_xact(int64 batch, int *nclosed)
 {
-	*closed = 0;
-	for (int i = 0; i < dependency_notes.n; i++)
+	*nclosed = 0;
+	for (int i = 0; i < dependency_actions.nitems; i++)
 	{
-		if (DEPENDENCY_NOTE(i)->kind != DEPENDENCY_CLOSE)
+		if (DEPENDENCY_ACTION(i)->kind != DEP_ACTION_CLOSE_BATCH)
 			continue;
-		if (DEPENDENCY_NOTE(i)->job == batch)
+		if (DEPENDENCY_ACTION(i)->job_id == batch)
 			return true;
-		(*closed)++;
+		(*nclosed)++;
 	}
 	return false;
 }
@@ -661,28 +671,28 @@ is_closed_here(int64 batch, int *closed)
 Datum
 jobq_close_batch(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("close_batch", CALL_WRITES);
+	DbSlot *db = check_call_allowed("close_batch", CALL_WRITES);
 	int64 batch = arg_int64(fcinfo, 0, "batch");
-	bool open;
-	int closed;
-	Look look;
+	bool is_open;
+	int nclosed;
+	JobLookup lookup;
 
 	xact_call_begin(db);
-	look_begin(&look);
-	(void) batch_queue(&look, batch);
-	open = !is_closed_here(batch, &closed) &&
-		   has_pending_ticket(look.delayed, look.snapshot, batch) &&
-		   store_batch_is_open(look.dependency, look.snapshot, batch, NULL);
-	look_end(&look);
-	if (open && closed < MAX_CLOSE_LOCKS)
+	job_lookup_begin(&lookup);
+	(void) get_batch_queue_id(&lookup, batch);
+	is_open = !batch_closed_in_xact(batch, &nclosed) &&
+			  has_pending_ticket(lookup.delayed_table, lookup.snapshot, batch) &&
+			  store_batch_is_open(lookup.dependency_table, lookup.snapshot, batch, NULL);
+	job_lookup_end(&lookup);
+	if (is_open && nclosed < MAX_BATCH_CLOSE_LOCKS)
 	{
-		lock_for_close(batch);
-		look_begin(&look);
-		open = store_batch_is_open(look.dependency, look.snapshot, batch, NULL);
-		look_end(&look);
+		lock_batch_for_close(batch);
+		job_lookup_begin(&lookup);
+		is_open = store_batch_is_open(lookup.dependency_table, lookup.snapshot, batch, NULL);
+		job_lookup_end(&lookup);
 	}
-	if (open)
-		dependency_note(DEPENDENCY_CLOSE, batch, 0);
+	if (is_open)
+		dependency_record_action(DEP_ACTION_CLOSE_BATCH, batch, 0);
 	xact_call_end(false);
-	PG_RETURN_BOOL(open);
+	PG_RETURN_BOOL(is_open);
 }

@@ -40,11 +40,11 @@ static struct
 {
 	NameData name;
 	Oid type;
-} arguments[NUM_ENQUEUE_ARGS];
+} enqueue_args[NUM_ENQUEUE_ARGS];
 
 /* Fills in arguments[]. */
 static void
-read_signature(void)
+load_enqueue_signature(void)
 {
 	Oid schema = get_namespace_oid("jobq", false);
 	CatCList *list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("enqueue"));
@@ -54,36 +54,36 @@ read_signature(void)
 
 	for (int i = 0; i < list->n_members && names == NULL; i++)
 	{
-		HeapTuple row = &list->members[i]->tuple;
-		Form_pg_proc function = (Form_pg_proc) GETSTRUCT(row);
+		HeapTuple tuple = &list->members[i]->tuple;
+		Form_pg_proc function = (Form_pg_proc) GETSTRUCT(tuple);
 
 		if (function->pronamespace == schema && function->pronargs == NUM_ENQUEUE_ARGS &&
-			function->proowner == spi_owner())
-			(void) get_func_arg_info(row, &types, &names, &modes);
+			function->proowner == spi_table_owner())
+			(void) get_func_arg_info(tuple, &types, &names, &modes);
 	}
 	ReleaseSysCacheList(list);
 	if (names == NULL)
 		elog(ERROR, "could not find function jobq.enqueue");
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
 	{
-		namestrcpy(&arguments[i].name, names[i]);
-		arguments[i].type = types[i];
+		namestrcpy(&enqueue_args[i].name, names[i]);
+		enqueue_args[i].type = types[i];
 	}
 }
 
 /* Returns the position of an argument. Raises 22023 if there is none, or if it is refused. */
 static int
-argument_of(const JsonbValue *key, const char *what, uint64 refused)
+lookup_arg_position(const JsonbValue *key, const char *object_name, uint64 disallowed_args)
 {
 	char *name = pnstrdup(key->val.string.val, key->val.string.len);
 	int argno = 0;
 
-	while (argno < NUM_ENQUEUE_ARGS && strcmp(NameStr(arguments[argno].name), name) != 0)
+	while (argno < NUM_ENQUEUE_ARGS && strcmp(NameStr(enqueue_args[argno].name), name) != 0)
 		argno++;
-	if (argno == NUM_ENQUEUE_ARGS || (refused & ARG_BIT(argno)) != 0)
+	if (argno == NUM_ENQUEUE_ARGS || (disallowed_args & ARG_BIT(argno)) != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("%s must not contain the key \"%s\"", what, name),
+				 errmsg("%s must not contain the key \"%s\"", object_name, name),
 				 argno == NUM_ENQUEUE_ARGS
 					 ? errhint("Keys must be argument names of jobq.enqueue(), such as \"name\" "
 							   "or \"priority\".")
@@ -93,11 +93,11 @@ argument_of(const JsonbValue *key, const char *what, uint64 refused)
 
 /* Converts a JSON value to a type. Raises 22023, or the error of the type, if it does not fit. */
 static Datum
-convert(JsonbValue *value, Oid type, const char *name)
+jsonb_value_to_datum(JsonbValue *value, Oid type, const char *name)
 {
 	Oid element_type;
-	Oid input;
-	Oid parameter;
+	Oid typinput;
+	Oid typioparam;
 	char *string;
 
 	if (type == JSONBOID)
@@ -112,7 +112,7 @@ convert(JsonbValue *value, Oid type, const char *name)
 			JsonbValue *element = getIthJsonbValueFromContainer(value->val.binary.data, i);
 
 			CHECK_FOR_INTERRUPTS();
-			(void) accumArrayResult(array, convert(element, element_type, name), false,
+			(void) accumArrayResult(array, jsonb_value_to_datum(element, element_type, name), false,
 									element_type, CurrentMemoryContext);
 		}
 		return makeArrayResult(array, CurrentMemoryContext);
@@ -130,60 +130,62 @@ convert(JsonbValue *value, Oid type, const char *name)
 	else
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("%s must be a string or a number", name)));
-	getTypeInputInfo(type, &input, &parameter);
-	return OidInputFunctionCall(input, string, parameter, -1);
+	getTypeInputInfo(type, &typinput, &typioparam);
+	return OidInputFunctionCall(typinput, string, typioparam, -1);
 }
 
 /*
- * Sets the arguments that a JSON object names, in a call that enqueue_init_call() has prepared. A
+ * Sets the arguments that a JSON object names, in a call that enqueue_init_fcinfo() has prepared. A
  * JSON null is a null, except as the payload. what names the object in messages. The caller has
- * called call_check().
+ * called check_call_allowed().
  *
  * Errors: 22023 for a key that is no argument, is in the set refused, or names an argument that the
  * call has already; class 22 for a value that does not fit its argument.
  */
 void
-enqueue_json_read(FunctionCallInfo call, JsonbContainer *object, const char *what, uint64 refused)
+enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char *object_name,
+					  uint64 disallowed_args)
 {
 	JsonbIterator *it = JsonbIteratorInit(object);
 	JsonbIteratorToken token;
 	JsonbValue key;
 	JsonbValue value;
 
-	if (!OidIsValid(arguments[0].type))
-		read_signature();
+	if (!OidIsValid(enqueue_args[0].type))
+		load_enqueue_signature();
 	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
 		if (!call->args[i].isnull)
-			refused |= ARG_BIT(i);
+			disallowed_args |= ARG_BIT(i);
 	while ((token = JsonbIteratorNext(&it, &key, true)) != WJB_DONE)
 		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)
 		{
-			int n = argument_of(&key, what, refused);
+			int argno = lookup_arg_position(&key, object_name, disallowed_args);
 
-			if (value.type != jbvNull || n == ARG_PAYLOAD)
-				call->args[n] = (NullableDatum){
-					.value = convert(&value, arguments[n].type, NameStr(arguments[n].name))};
+			if (value.type != jbvNull || argno == ARG_PAYLOAD)
+				call->args[argno] = (NullableDatum){
+					.value = jsonb_value_to_datum(&value, enqueue_args[argno].type,
+												  NameStr(enqueue_args[argno].name))};
 		}
 }
 
 /*
  * Enqueues a job whose queue and payload are in the call, and whose other arguments are in options,
- * which can be NULL. Errors: 22023 if it is no object; those of enqueue_json_read() and enqueue().
+ * which can be NULL. Errors: 22023 if it is no object; those of enqueue_json_set_args() and enqueue().
  */
 Datum
-enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 refused)
+enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 disallowed_args)
 {
 	if (options && !JB_ROOT_IS_OBJECT(options))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("options must be a JSON object")));
 	if (options)
-		enqueue_json_read(call, &options->root, "options",
-						  refused | ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
+		enqueue_json_set_args(call, &options->root, "options",
+							  disallowed_args | ARG_BIT(ARG_QUEUE) | ARG_BIT(ARG_PAYLOAD));
 	return enqueue_one(call, "enqueue", false, NULL);
 }
 
 static Jsonb *
-parse(const text *json)
+parse_jsonb(const text *json)
 {
 	return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(text_to_cstring(json))));
 }
@@ -201,16 +203,17 @@ jobq_enqueue_text(PG_FUNCTION_ARGS)
 	char digits[MAXINT8LEN + 1];
 	Datum id;
 
-	(void) call_check("enqueue", CALL_WRITES);
+	(void) check_call_allowed("enqueue", CALL_WRITES);
 	arg_not_null(fcinfo, ARG_QUEUE, "queue");
-	if (queue_find(PG_GETARG_TEXT_PP(ARG_QUEUE)) == NULL && privileges_may_create(GetUserId()))
+	if (queue_find(PG_GETARG_TEXT_PP(ARG_QUEUE)) == NULL &&
+		privileges_may_create_queue(GetUserId()))
 		PG_RETURN_NULL();
-	enqueue_init_call(call);
+	enqueue_init_fcinfo(call);
 	for (int i = 0; i <= ARG_NAME; i++)
 		call->args[i] = fcinfo->args[i];
 	if (!PG_ARGISNULL(ARG_PAYLOAD))
-		call->args[ARG_PAYLOAD].value = JsonbPGetDatum(parse(PG_GETARG_TEXT_PP(ARG_PAYLOAD)));
-	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse(PG_GETARG_TEXT_PP(3)), 0);
+		call->args[ARG_PAYLOAD].value = JsonbPGetDatum(parse_jsonb(PG_GETARG_TEXT_PP(ARG_PAYLOAD)));
+	id = enqueue_with_options(call, PG_ARGISNULL(3) ? NULL : parse_jsonb(PG_GETARG_TEXT_PP(3)), 0);
 	(void) pg_lltoa(call->isnull ? 0 : DatumGetInt64(id), digits);
 	PG_RETURN_TEXT_P(cstring_to_text(digits));
 }
@@ -222,8 +225,8 @@ jobq_enqueue_json(PG_FUNCTION_ARGS)
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 	Datum id;
 
-	(void) call_check("enqueue", CALL_WRITES);
-	enqueue_init_call(call);
+	(void) check_call_allowed("enqueue", CALL_WRITES);
+	enqueue_init_fcinfo(call);
 	for (int i = 0; i <= ARG_PAYLOAD; i++)
 		call->args[i] = fcinfo->args[i];
 	id = enqueue_with_options(call, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2), 0);

@@ -9,8 +9,8 @@
 /* An argument of enqueue() as a member of a set. */
 #define ARG_BIT(argno) (UINT64CONST(1) << (argno))
 
-extern void enqueue_json_read(FunctionCallInfo call, JsonbContainer *object, const char *what,
-							  uint64 refused);
-extern Datum enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 refused);
+extern void enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object,
+								  const char *object_name, uint64 disallowed_args);
+extern Datum enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 disallowed_args);
 
 #endif

@@ -48,42 +48,43 @@
 PG_FUNCTION_INFO_V1(jobq_enqueue_many);
 
 /* Goes through the elements of a JSON array. n is their number. */
-typedef struct ArrayWalk
+typedef struct JsonArrayIterator
 {
 	JsonbIterator *it;
-	int n;
-} ArrayWalk;
+	int nelems;
+} JsonArrayIterator;
 
 /*
  * Starts before the first element. Raises 22023 if this is not an array, or if it has too many
  * elements. what is the name of the argument.
  */
 static void
-walk_begin(ArrayWalk *walk, Jsonb *array, const char *what)
+json_iter_begin(JsonArrayIterator *iter, Jsonb *array, const char *argname)
 {
 	JsonbValue v;
 
 	if (!JB_ROOT_IS_ARRAY(array) || JB_ROOT_IS_SCALAR(array))
 		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s must be a JSON array", what),
-				 errhint("Pass one element per job.")));
-	walk->n = JB_ROOT_COUNT(array);
-	if (walk->n > JOBQ_MAX_MANY)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must not have more than %d elements", what, JOBQ_MAX_MANY)));
-	walk->it = JsonbIteratorInit(&array->root);
-	(void) JsonbIteratorNext(&walk->it, &v, true);
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s must be a JSON array", argname), errhint("Pass one element per job.")));
+	iter->nelems = JB_ROOT_COUNT(array);
+	if (iter->nelems > JOBQ_MAX_ARRAY_LENGTH)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s must not have more than %d elements", argname, JOBQ_MAX_ARRAY_LENGTH)));
+	iter->it = JsonbIteratorInit(&array->root);
+	(void) JsonbIteratorNext(&iter->it, &v, true);
 }
 
 /* Returns the next element. With null_is_none, returns NULL for a JSON null. */
 static Jsonb *
-walk_next(ArrayWalk *walk, bool null_is_none)
+json_iter_next(JsonArrayIterator *iter, bool json_null_as_null)
 {
 	JsonbValue v;
 
-	if (JsonbIteratorNext(&walk->it, &v, true) != WJB_ELEM)
+	if (JsonbIteratorNext(&iter->it, &v, true) != WJB_ELEM)
 		elog(ERROR, "unexpected end of JSON array");
-	if (null_is_none && v.type == jbvNull)
+	if (json_null_as_null && v.type == jbvNull)
 		return NULL;
 	return JsonbValueToJsonb(&v);
 }
@@ -93,7 +94,8 @@ walk_next(ArrayWalk *walk, bool null_is_none)
  * does not have njobs elements. The argument is not null.
  */
 static Datum *
-elements_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs, bool **nulls)
+get_per_job_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, int njobs,
+					  bool **nulls)
 {
 	ArrayType *array = PG_GETARG_ARRAYTYPE_P(argno);
 	Datum *elements;
@@ -106,7 +108,7 @@ elements_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs, bo
 	deconstruct_array(array, ARR_ELEMTYPE(array), typlen, typbyval, typalign, &elements, nulls, &n);
 	if (ARR_NDIM(array) > 1 || n != njobs)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s has %d elements but payloads has %d", what, n, njobs)));
+						errmsg("%s has %d elements but payloads has %d", argname, n, njobs)));
 	return elements;
 }
 
@@ -115,7 +117,7 @@ elements_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs, bo
  * returns NULL. Raises 22023 if it does not have njobs elements, or if a key is empty or too long.
  */
 static text **
-keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
+get_key_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, int njobs)
 {
 	Datum *elements;
 	bool *nulls;
@@ -123,153 +125,160 @@ keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
 
 	if (PG_ARGISNULL(argno))
 		return NULL;
-	elements = elements_arg(fcinfo, argno, what, njobs, &nulls);
+	elements = get_per_job_array_arg(fcinfo, argno, argname, njobs, &nulls);
 	keys = palloc(Max(njobs, 1) * sizeof(text *));
 	for (int i = 0; i < njobs; i++)
-		keys[i] = nulls[i] ? NULL : check_text(DatumGetTextPP(elements[i]), what, JOBQ_MAX_NAME);
+		keys[i] =
+			nulls[i] ? NULL : check_text_arg(DatumGetTextPP(elements[i]), argname, JOBQ_MAX_NAME);
 	return keys;
 }
 
 /* Raises the errors of enqueue() for the payload and the headers of the job at a position. */
 static void
-check_input(const QueueInfo *queue, JobInput *input, int job)
+check_job_input(const QueueInfo *queue, JobInput *input, int job_index)
 {
 	if (input->headers && !JB_ROOT_IS_OBJECT(input->headers))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("headers of element %d must be a JSON object or null", job + 1)));
-	if (enqueue_measure(queue, input))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("headers of element %d must be a JSON object or null", job_index + 1)));
+	if (enqueue_precheck_size(queue, input))
 		return;
-	if (json_fit(input->payload, queue->max_payload_bytes) != JSON_FITS)
-		queue_check_json(queue, input->payload, psprintf("payload of element %d", job + 1));
-	if (input->headers && json_fit(input->headers, queue->max_payload_bytes) != JSON_FITS)
-		queue_check_json(queue, input->headers, psprintf("headers of element %d", job + 1));
+	if (json_check_limits(input->payload, queue->max_payload_bytes) != JSON_WITHIN_LIMITS)
+		queue_check_json(queue, input->payload, psprintf("payload of element %d", job_index + 1));
+	if (input->headers &&
+		json_check_limits(input->headers, queue->max_payload_bytes) != JSON_WITHIN_LIMITS)
+		queue_check_json(queue, input->headers, psprintf("headers of element %d", job_index + 1));
 }
 
 /* A unique key, and the position in the call of a job that asks for it. */
-typedef struct KeyOrder
+typedef struct KeySortItem
 {
 	const text *key;
-	int job;
-	int rank; /* of the jobs with the same key, that with the lowest rank counts */
-} KeyOrder;
+	int job_index;
+	int tiebreaker; /* of the jobs with the same key, that with the lowest rank counts */
+} KeySortItem;
 
 /* A call of enqueue_many(). Jobs are numbered by their position in the call, from 0. */
-typedef struct Many
+typedef struct EnqueueManyState
 {
-	JobTemplate t;
-	int n;
+	JobTemplate tmpl;
+	int njobs;
 	Datum payloads;
 	Datum headers; /* only if with_headers is true */
-	bool with_headers;
+	bool has_headers;
 	Datum *costs; /* NULL: no job has one */
-	bool *no_costs;
+	bool *cost_nulls;
 	text **group_keys;
 	text **unique_keys; /* NULL: none. Then the fields from order to deadlocks are not used */
 	int64 first_id;     /* of the n that the call has allocated */
 	int64 *ids;
-	const char **status; /* NULL: the job was or will be inserted */
-	KeyOrder *order;     /* the unique keys, sorted */
+	const char **status;      /* NULL: the job was or will be inserted */
+	KeySortItem *sorted_keys; /* the unique keys, sorted */
 	int nkeys;
-	int settled;           /* so many of them are done, and are not looked up again */
-	ItemPointerData *tids; /* addresses of the inserted rows */
-	bool any_alone;        /* a job was enqueued before its turn */
-	int deadlocks;
-	StoreTable *job;
-	StoreTable *tickets;
-} Many;
+	int nkeys_done;             /* so many of them are done, and are not looked up again */
+	ItemPointerData *tids;      /* addresses of the inserted rows */
+	bool enqueued_out_of_order; /* a job was enqueued before its turn */
+	int ndeadlocks;
+	StoreTable *job_table;
+	StoreTable *ticket_table;
+} EnqueueManyState;
 
-#define MAX_DEADLOCKS 10
+#define MAX_DEADLOCK_RETRIES 10
 
-static const char duplicate[] = "duplicate";
-static const char replaced[] = "replaced";
-static const char added[] = "inserted"; /* by enqueue_unique() */
+static const char status_duplicate[] = "duplicate";
+static const char status_replaced[] = "replaced";
+static const char status_inserted[] = "inserted"; /* by enqueue_unique() */
 
 /* Goes through the payloads and headers of the jobs. */
-typedef struct ManyWalk
+typedef struct JobInputIterator
 {
-	ArrayWalk payloads;
-	ArrayWalk headers;
-	bool with_headers;
-} ManyWalk;
+	JsonArrayIterator payloads;
+	JsonArrayIterator headers;
+	bool has_headers;
+} JobInputIterator;
 
 /*
  * Starts before the first job. Returns the number of jobs. Raises 22023 if payloads and headers
  * differ in length.
  */
 static int
-open_walk(const Many *m, ManyWalk *walk)
+input_iter_begin(const EnqueueManyState *state, JobInputIterator *iter)
 {
-	walk_begin(&walk->payloads, DatumGetJsonbP(m->payloads), "payloads");
-	walk->with_headers = m->with_headers;
-	if (!walk->with_headers)
-		return walk->payloads.n;
-	walk_begin(&walk->headers, DatumGetJsonbP(m->headers), "headers");
-	if (walk->headers.n != walk->payloads.n)
+	json_iter_begin(&iter->payloads, DatumGetJsonbP(state->payloads), "payloads");
+	iter->has_headers = state->has_headers;
+	if (!iter->has_headers)
+		return iter->payloads.nelems;
+	json_iter_begin(&iter->headers, DatumGetJsonbP(state->headers), "headers");
+	if (iter->headers.nelems != iter->payloads.nelems)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("headers has %d elements but payloads has %d", walk->headers.n,
-							   walk->payloads.n)));
-	return walk->payloads.n;
+						errmsg("headers has %d elements but payloads has %d", iter->headers.nelems,
+							   iter->payloads.nelems)));
+	return iter->payloads.nelems;
 }
 
 /* Reads the argument costs. Raises 22023 if it has a wrong length or a negative element. */
 static void
-read_costs(FunctionCallInfo fcinfo, Many *m)
+read_costs(FunctionCallInfo fcinfo, EnqueueManyState *state)
 {
 	if (PG_ARGISNULL(ARG_COST))
 		return;
-	m->costs = elements_arg(fcinfo, ARG_COST, "costs", m->n, &m->no_costs);
-	for (int i = 0; i < m->n; i++)
-		if (!m->no_costs[i] && DatumGetInt32(m->costs[i]) < 0)
+	state->costs =
+		get_per_job_array_arg(fcinfo, ARG_COST, "costs", state->njobs, &state->cost_nulls);
+	for (int i = 0; i < state->njobs; i++)
+		if (!state->cost_nulls[i] && DatumGetInt32(state->costs[i]) < 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("cost of element %d must not be negative", i + 1)));
 }
 
 static NullableDatum
-cost_of(const Many *m, int job)
+get_job_cost(const EnqueueManyState *state, int job_index)
 {
-	if (m->costs == NULL)
+	if (state->costs == NULL)
 		return (NullableDatum){.isnull = true};
-	return (NullableDatum){.value = m->costs[job], .isnull = m->no_costs[job]};
+	return (NullableDatum){.value = state->costs[job_index],
+						   .isnull = state->cost_nulls[job_index]};
 }
 
 /* Reads the next job. job is its position. */
 static void
-next_input(const Many *m, ManyWalk *walk, int job, JobInput *input)
+input_iter_next(const EnqueueManyState *state, JobInputIterator *iter, int job_index,
+				JobInput *input)
 {
-	input->payload = walk_next(&walk->payloads, false);
-	input->headers = walk->with_headers ? walk_next(&walk->headers, true) : NULL;
-	input->group_key = m->group_keys ? m->group_keys[job] : NULL;
-	input->unique_key = m->unique_keys ? m->unique_keys[job] : NULL;
-	input->cost = cost_of(m, job);
-	input->id = m->ids[job];
-	input->bytes = 0;
+	input->payload = json_iter_next(&iter->payloads, false);
+	input->headers = iter->has_headers ? json_iter_next(&iter->headers, true) : NULL;
+	input->group_key = state->group_keys ? state->group_keys[job_index] : NULL;
+	input->unique_key = state->unique_keys ? state->unique_keys[job_index] : NULL;
+	input->cost = get_job_cost(state, job_index);
+	input->id = state->ids[job_index];
+	input->size_bound = 0;
 }
 
 static int
-by_key(const void *a, const void *b)
+compare_key_items(const void *a, const void *b)
 {
-	const KeyOrder *x = a;
-	const KeyOrder *y = b;
+	const KeySortItem *x = a;
+	const KeySortItem *y = b;
 	int result = compare_keys(x->key, y->key);
 
-	return result != 0 ? result : x->rank - y->rank;
+	return result != 0 ? result : x->tiebreaker - y->tiebreaker;
 }
 
 /* Sorts the unique keys of the jobs. */
 static void
-order_keys(Many *m)
+sort_unique_keys(EnqueueManyState *state)
 {
-	m->tids = palloc(Max(m->n, 1) * sizeof(ItemPointerData));
-	m->order = palloc(Max(m->n, 1) * sizeof(KeyOrder));
-	for (int i = 0; i < m->n; i++)
+	state->tids = palloc(Max(state->njobs, 1) * sizeof(ItemPointerData));
+	state->sorted_keys = palloc(Max(state->njobs, 1) * sizeof(KeySortItem));
+	for (int i = 0; i < state->njobs; i++)
 	{
-		if (m->unique_keys[i] == NULL)
+		if (state->unique_keys[i] == NULL)
 			continue;
-		m->order[m->nkeys].key = m->unique_keys[i];
-		m->order[m->nkeys].rank = m->t.on_conflict == CONFLICT_REPLACE ? -i : i;
-		m->order[m->nkeys++].job = i;
+		state->sorted_keys[state->nkeys].key = state->unique_keys[i];
+		state->sorted_keys[state->nkeys].tiebreaker =
+			state->tmpl.on_conflict == CONFLICT_REPLACE ? -i : i;
+		state->sorted_keys[state->nkeys++].job_index = i;
 	}
-	qsort(m->order, m->nkeys, sizeof(KeyOrder), by_key);
+	qsort(state->sorted_keys, state->nkeys, sizeof(KeySortItem), compare_key_items);
 }
 
 /*
@@ -280,88 +289,89 @@ order_keys(Many *m)
  * some lookups. If many keys are in the index, the call looks up the next ones singly for a while,
  * and then searches again.
  */
-typedef struct UsedKey
+typedef struct KeyLookahead
 {
-	text *key;
-	bool none;          /* no other key of the call is in the index */
-	int skipped;        /* number of lookups that the last search was used for */
-	int single_lookups; /* number of keys to look up without a search */
-} UsedKey;
+	text *next_key;
+	bool exhausted;   /* no other key of the call is in the index */
+	int nskipped;     /* number of lookups that the last search was used for */
+	int backoff_keys; /* number of keys to look up without a search */
+} KeyLookahead;
 
-#define MIN_SKIPPED 8
-#define SINGLE_LOOKUPS 64
+#define LOOKAHEAD_MIN_SKIPPED 8
+#define LOOKAHEAD_BACKOFF_KEYS 64
 
 /*
  * Returns false if a key is not in the index, so that no lookup is necessary. Keys must come in
  * their sort order. last is the last key of the call.
  */
 static bool
-may_be_used(UniqueWork *u, UsedKey *used, const text *key, const text *last)
+key_may_exist(UniqueKeyContext *unique, KeyLookahead *lookahead, const text *key, const text *last)
 {
-	if (used->none || used->single_lookups-- > 0)
-		return !used->none;
-	if (used->key && compare_keys(used->key, key) < 0)
+	if (lookahead->exhausted || lookahead->backoff_keys-- > 0)
+		return !lookahead->exhausted;
+	if (lookahead->next_key && compare_keys(lookahead->next_key, key) < 0)
 	{
-		pfree(used->key);
-		used->key = NULL;
-		if (used->skipped < MIN_SKIPPED)
+		pfree(lookahead->next_key);
+		lookahead->next_key = NULL;
+		if (lookahead->nskipped < LOOKAHEAD_MIN_SKIPPED)
 		{
-			used->single_lookups = SINGLE_LOOKUPS;
+			lookahead->backoff_keys = LOOKAHEAD_BACKOFF_KEYS;
 			return true;
 		}
 	}
-	if (used->key == NULL)
+	if (lookahead->next_key == NULL)
 	{
-		used->key = unique_next(u, key, last);
-		used->none = used->key == NULL;
-		used->skipped = 0;
+		lookahead->next_key = unique_key_next_in_range(unique, key, last);
+		lookahead->exhausted = lookahead->next_key == NULL;
+		lookahead->nskipped = 0;
 	}
-	used->skipped++;
-	return !used->none && same_key(used->key, key);
+	lookahead->nskipped++;
+	return !lookahead->exhausted && keys_equal(lookahead->next_key, key);
 }
 
 /* Enqueues a job by itself. */
 static void
-enqueue_alone(Many *m, int job)
+enqueue_individually(EnqueueManyState *state, int job_index)
 {
 	MemoryContext context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq enqueue alone", ALLOCSET_DEFAULT_SIZES);
-	MemoryContext old = MemoryContextSwitchTo(context);
-	JobInput input = {.group_key = m->group_keys ? m->group_keys[job] : NULL,
-					  .unique_key = m->unique_keys[job],
-					  .cost = cost_of(m, job),
-					  .id = m->ids[job]};
-	Enqueued result;
+	MemoryContext oldcontext = MemoryContextSwitchTo(context);
+	JobInput input = {.group_key = state->group_keys ? state->group_keys[job_index] : NULL,
+					  .unique_key = state->unique_keys[job_index],
+					  .cost = get_job_cost(state, job_index),
+					  .id = state->ids[job_index]};
+	EnqueueResult result;
 	JsonbValue *headers =
-		m->with_headers ? getIthJsonbValueFromContainer(&DatumGetJsonbP(m->headers)->root, job)
-						: NULL;
+		state->has_headers
+			? getIthJsonbValueFromContainer(&DatumGetJsonbP(state->headers)->root, job_index)
+			: NULL;
 
-	input.payload =
-		JsonbValueToJsonb(getIthJsonbValueFromContainer(&DatumGetJsonbP(m->payloads)->root, job));
+	input.payload = JsonbValueToJsonb(
+		getIthJsonbValueFromContainer(&DatumGetJsonbP(state->payloads)->root, job_index));
 	input.headers = headers && headers->type != jbvNull ? JsonbValueToJsonb(headers) : NULL;
-	check_input(m->t.queue, &input, job);
-	result = enqueue_unique(&m->t, &input);
-	m->status[job] = result == ENQUEUED_NEW        ? added
-					 : result == ENQUEUED_REPLACED ? replaced
-												   : duplicate;
-	m->any_alone |= result != ENQUEUED_DUPLICATE;
-	m->ids[job] = input.id;
-	MemoryContextSwitchTo(old);
+	check_job_input(state->tmpl.queue, &input, job_index);
+	result = enqueue_unique(&state->tmpl, &input);
+	state->status[job_index] = result == ENQUEUE_INSERTED   ? status_inserted
+							   : result == ENQUEUE_REPLACED ? status_replaced
+															: status_duplicate;
+	state->enqueued_out_of_order |= result != ENQUEUE_DUPLICATE;
+	state->ids[job_index] = input.id;
+	MemoryContextSwitchTo(oldcontext);
 	MemoryContextDelete(context);
 }
 
 /* Enqueues the jobs up to this position in m->order, one by one. Their keys were looked up. */
 static void
-settle_keys(Many *m, int last)
+enqueue_keys_up_to(EnqueueManyState *state, int last)
 {
-	for (; m->settled <= last; m->settled++)
+	for (; state->nkeys_done <= last; state->nkeys_done++)
 	{
-		KeyOrder *key = &m->order[m->settled];
+		KeySortItem *key = &state->sorted_keys[state->nkeys_done];
 
-		if (m->status[key->job] == NULL)
-			enqueue_alone(m, key->job);
-		else if (m->settled > 0 && same_key(key[-1].key, key->key))
-			m->ids[key->job] = m->ids[key[-1].job];
+		if (state->status[key->job_index] == NULL)
+			enqueue_individually(state, key->job_index);
+		else if (state->nkeys_done > 0 && keys_equal(key[-1].key, key->key))
+			state->ids[key->job_index] = state->ids[key[-1].job_index];
 	}
 }
 
@@ -371,109 +381,113 @@ settle_keys(Many *m, int last)
  * with on_conflict 'replace' the last one. Raises the error of enqueue_check_duplicate().
  */
 static void
-look_up_keys(Many *m)
+check_key_conflicts(EnqueueManyState *state)
 {
-	bool replaces = m->t.on_conflict == CONFLICT_REPLACE;
-	UsedKey used = {0};
-	UniqueWork u;
+	bool replace = state->tmpl.on_conflict == CONFLICT_REPLACE;
+	KeyLookahead lookahead = {0};
+	UniqueKeyContext unique;
 
-	unique_begin(&u, m->t.queue, m->job, true);
-	unique_expect(&u, m->nkeys);
-	for (int i = m->settled; i < m->nkeys; i++)
+	unique_key_begin(&unique, state->tmpl.queue, state->job_table, true);
+	unique_key_prepare_lookups(&unique, state->nkeys);
+	for (int i = state->nkeys_done; i < state->nkeys; i++)
 	{
-		KeyOrder *key = &m->order[i];
-		bool repeated = i > 0 && same_key(key[-1].key, key->key);
-		int64 holder;
+		KeySortItem *key = &state->sorted_keys[i];
+		bool repeated = i > 0 && keys_equal(key[-1].key, key->key);
+		int64 owner_id;
 
 		if (repeated)
-			holder = m->ids[key[-1].job];
-		else if (!may_be_used(&u, &used, key->key, m->order[m->nkeys - 1].key) &&
-				 !unique_find_traces(&u, key->key))
+			owner_id = state->ids[key[-1].job_index];
+		else if (!key_may_exist(&unique, &lookahead, key->key,
+								state->sorted_keys[state->nkeys - 1].key) &&
+				 !unique_key_find_conflicts(&unique, key->key))
 			continue;
 		else
 		{
-			bool is_free = enqueue_key_is_free(&m->t, &u, key->key, &holder);
+			bool is_free = enqueue_key_is_free(&state->tmpl, &unique, key->key, &owner_id);
 
-			if (is_free && u.traces.dead == 0 && u.traces.leaving == 0)
+			if (is_free && unique.conflicts.dead_job_id == 0 &&
+				unique.conflicts.outgoing_job_id == 0)
 				continue;
-			if (is_free || replaces)
+			if (is_free || replace)
 			{
-				store_unique_end(&u.lookup);
-				settle_keys(m, i);
+				store_unique_end(&unique.lookup);
+				enqueue_keys_up_to(state, i);
 				continue;
 			}
 		}
-		enqueue_check_duplicate(&m->t, repeated ? NULL : &u, key->key, holder);
-		m->status[key->job] = duplicate;
-		m->ids[key->job] = holder;
+		enqueue_check_duplicate(&state->tmpl, repeated ? NULL : &unique, key->key, owner_id);
+		state->status[key->job_index] = status_duplicate;
+		state->ids[key->job_index] = owner_id;
 	}
-	unique_end(&u);
+	unique_key_end(&unique);
 }
 
 /* Inserts the next n jobs, from position first on, with their tickets. */
 static void
-insert_batch(Many *m, ManyWalk *walk, int first, int n)
+insert_batch(EnqueueManyState *state, JobInputIterator *iter, int first, int n)
 {
-	JobInput inputs[STORE_BATCH];
-	int positions[STORE_BATCH];
-	int kept = 0;
+	JobInput inputs[STORE_BATCH_SIZE];
+	int positions[STORE_BATCH_SIZE];
+	int ninserts = 0;
 
 	for (int i = 0; i < n; i++)
 	{
-		JobInput *input = &inputs[kept];
+		JobInput *input = &inputs[ninserts];
 
-		next_input(m, walk, first + i, input);
-		check_input(m->t.queue, input, first + i);
-		if (m->status[first + i] == NULL)
-			positions[kept++] = first + i;
+		input_iter_next(state, iter, first + i, input);
+		check_job_input(state->tmpl.queue, input, first + i);
+		if (state->status[first + i] == NULL)
+			positions[ninserts++] = first + i;
 	}
-	if (kept == 0)
+	if (ninserts == 0)
 		return;
-	for (int i = 0; i < kept; i++)
-		enqueue_fill(store_slot(m->job, i), &m->t, &inputs[i]);
-	store_insert(m->job, m->job->slots, kept);
-	for (int i = 0; i < kept && m->tids; i++)
-		m->tids[positions[i]] = m->job->slots[i]->tts_tid;
-	enqueue_write_tickets(&m->t, m->tickets, inputs, m->job->slots, kept);
+	for (int i = 0; i < ninserts; i++)
+		enqueue_fill_job_slot(store_insert_slot(state->job_table, i), &state->tmpl, &inputs[i]);
+	store_insert(state->job_table, state->job_table->insert_slots, ninserts);
+	for (int i = 0; i < ninserts && state->tids; i++)
+		state->tids[positions[i]] = state->job_table->insert_slots[i]->tts_tid;
+	enqueue_write_tickets(&state->tmpl, state->ticket_table, inputs, state->job_table->insert_slots,
+						  ninserts);
 }
 
 /* Inserts all jobs, in batches. */
 static void
-insert_all(Many *m)
+insert_all_jobs(EnqueueManyState *state)
 {
-	MemoryContext batch =
+	MemoryContext batch_context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq enqueue batch", ALLOCSET_DEFAULT_SIZES);
-	MemoryContext old;
-	ManyWalk walk;
+	MemoryContext oldcontext;
+	JobInputIterator iter;
 
-	(void) open_walk(m, &walk);
+	(void) input_iter_begin(state, &iter);
 	/* The slots must outlive the memory context of a batch. */
-	store_make_slots(m->job, Min(m->n, STORE_BATCH));
-	store_make_slots(m->tickets, Min(m->n, STORE_BATCH));
-	for (int i = 0; i < m->n; i += STORE_BATCH)
+	store_init_insert_slots(state->job_table, Min(state->njobs, STORE_BATCH_SIZE));
+	store_init_insert_slots(state->ticket_table, Min(state->njobs, STORE_BATCH_SIZE));
+	for (int i = 0; i < state->njobs; i += STORE_BATCH_SIZE)
 	{
 		CHECK_FOR_INTERRUPTS();
-		old = MemoryContextSwitchTo(batch);
-		insert_batch(m, &walk, i, Min(STORE_BATCH, m->n - i));
-		MemoryContextSwitchTo(old);
-		MemoryContextReset(batch);
+		oldcontext = MemoryContextSwitchTo(batch_context);
+		insert_batch(state, &iter, i, Min(STORE_BATCH_SIZE, state->njobs - i));
+		MemoryContextSwitchTo(oldcontext);
+		MemoryContextReset(batch_context);
 	}
-	MemoryContextDelete(batch);
+	MemoryContextDelete(batch_context);
 }
 
 static void
-open_tables(Many *m)
+open_tables(EnqueueManyState *state)
 {
-	m->job = store_open(TABLE_JOB);
-	m->tickets = store_open(m->t.visible_at > m->t.now ? TABLE_DELAYED : TABLE_READY);
+	state->job_table = store_open(TABLE_JOB);
+	state->ticket_table =
+		store_open(state->tmpl.visible_at > state->tmpl.now ? TABLE_DELAYED : TABLE_READY);
 }
 
 static void
-close_tables(Many *m)
+close_tables(EnqueueManyState *state)
 {
-	store_close(m->tickets);
-	store_close(m->job);
-	m->tickets = m->job = NULL;
+	store_close(state->ticket_table);
+	store_close(state->job_table);
+	state->ticket_table = state->job_table = NULL;
 }
 
 /*
@@ -482,52 +496,53 @@ close_tables(Many *m)
  * since then (unique_key.c).
  */
 static bool
-enter_keys(Many *m)
+insert_key_index_entries(EnqueueManyState *state)
 {
-	TupleTableSlot *slot = store_slot(m->job, 0);
-	bool came = false;
-	UniqueWork u;
+	TupleTableSlot *slot = store_insert_slot(state->job_table, 0);
+	bool conflict = false;
+	UniqueKeyContext unique;
 
-	slot_set(slot, Anum_job_queue_id, Int32GetDatum(m->t.queue->id));
-	for (int i = 0; i < m->nkeys; i++)
+	slot_set(slot, Anum_job_queue_id, Int32GetDatum(state->tmpl.queue->id));
+	for (int i = 0; i < state->nkeys; i++)
 	{
-		KeyOrder *key = &m->order[i];
+		KeySortItem *key = &state->sorted_keys[i];
 
-		if (m->status[key->job])
+		if (state->status[key->job_index])
 			continue;
 		CHECK_FOR_INTERRUPTS();
 		slot_set(slot, Anum_job_unique_key, PointerGetDatum(key->key));
-		store_enter_deferred(m->job, slot, &m->tids[key->job]);
+		store_insert_deferred_entry(state->job_table, slot, &state->tids[key->job_index]);
 	}
-	unique_begin(&u, m->t.queue, m->job, true);
-	unique_expect(&u, m->nkeys);
-	for (int i = 0; i < m->nkeys && !came; i++)
+	unique_key_begin(&unique, state->tmpl.queue, state->job_table, true);
+	unique_key_prepare_lookups(&unique, state->nkeys);
+	for (int i = 0; i < state->nkeys && !conflict; i++)
 	{
-		KeyOrder *key = &m->order[i];
+		KeySortItem *key = &state->sorted_keys[i];
 
-		if (m->status[key->job])
+		if (state->status[key->job_index])
 			continue;
 		CHECK_FOR_INTERRUPTS();
-		came = unique_find_traces(&u, key->key);
-		if (!came && m->t.unique_for > 0)
-			unique_reserve(&u, key->key, m->ids[key->job], m->t.now, m->t.unique_for);
+		conflict = unique_key_find_conflicts(&unique, key->key);
+		if (!conflict && state->tmpl.unique_for > 0)
+			unique_key_reserve(&unique, key->key, state->ids[key->job_index], state->tmpl.now,
+							   state->tmpl.unique_for);
 	}
-	unique_end(&u);
-	return !came;
+	unique_key_end(&unique);
+	return !conflict;
 }
 
 /* Returns false if another transaction has inserted one of the keys. */
 static bool
-try_insert(void *arg)
+try_insert_keyed_jobs(void *arg)
 {
-	Many *m = arg;
+	EnqueueManyState *state = arg;
 	bool written;
 
-	open_tables(m);
-	m->job->deferred = INDEX_JOB_UNIQUE_KEY;
-	insert_all(m);
-	written = enter_keys(m);
-	close_tables(m);
+	open_tables(state);
+	state->job_table->deferred_index = INDEX_JOB_UNIQUE_KEY;
+	insert_all_jobs(state);
+	written = insert_key_index_entries(state);
+	close_tables(state);
 	return written;
 }
 
@@ -536,25 +551,26 @@ try_insert(void *arg)
  * one of the keys since then. The subtransaction is rolled back then, and nothing is inserted.
  */
 static bool
-insert_unique(Many *m)
+insert_keyed_jobs_in_subxact(EnqueueManyState *state)
 {
 	char *index = get_rel_name(installation_index_oid(TABLE_JOB, INDEX_JOB_UNIQUE_KEY));
 	ErrorData *error;
-	bool written = subtransaction_run(try_insert, m, &error);
+	bool written = subtransaction_run(try_insert_keyed_jobs, state, &error);
 
 	if (error)
 	{
 		/* REINDEX CONCURRENTLY adds a suffix to the name of the index. */
-		bool again = error->sqlerrcode == ERRCODE_UNIQUE_VIOLATION && error->constraint_name &&
+		bool retry = error->sqlerrcode == ERRCODE_UNIQUE_VIOLATION && error->constraint_name &&
 					 strncmp(error->constraint_name, index, strlen(index)) == 0;
 
 		/*
 		 * If the table has indexes that are not jobq's own, the rows enter all indexes at once, in
 		 * the order of the jobs. So two calls can deadlock, and this one tries again.
 		 */
-		if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED && m->job && m->job->generic)
-			again = m->deadlocks++ < MAX_DEADLOCKS;
-		if (!again)
+		if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED && state->job_table &&
+			state->job_table->exec_state)
+			retry = state->ndeadlocks++ < MAX_DEADLOCK_RETRIES;
+		if (!retry)
 			ReThrowError(error);
 		FreeErrorData(error);
 	}
@@ -563,75 +579,76 @@ insert_unique(Many *m)
 
 /* Gives each job that has no status its own id, so that the ids have the order of the array. */
 static void
-assign_ids(Many *m)
+assign_ids(EnqueueManyState *state)
 {
-	for (int i = 0; i < m->n; i++)
-		if (m->status[i] == NULL)
-			m->ids[i] = m->first_id + i;
+	for (int i = 0; i < state->njobs; i++)
+		if (state->status[i] == NULL)
+			state->ids[i] = state->first_id + i;
 }
 
 /* Inserts jobs of which some have unique keys. */
 static void
-enqueue_with_keys(Many *m)
+enqueue_with_keys(EnqueueManyState *state)
 {
-	order_keys(m);
+	sort_unique_keys(state);
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
-		open_tables(m);
-		look_up_keys(m);
-		close_tables(m);
+		open_tables(state);
+		check_key_conflicts(state);
+		close_tables(state);
 		DEBUG_POINT("keys-looked-at");
-		if (insert_unique(m))
+		if (insert_keyed_jobs_in_subxact(state))
 			break;
 		/* The results of the lookups may be out of date, so forget them. */
-		for (int i = m->settled; i < m->nkeys; i++)
-			m->status[m->order[i].job] = NULL;
-		assign_ids(m);
+		for (int i = state->nkeys_done; i < state->nkeys; i++)
+			state->status[state->sorted_keys[i].job_index] = NULL;
+		assign_ids(state);
 	}
 }
 
 /* Lets the jobs join their groups in the order of the array, and not in that of their keys. */
 static void
-restore_order(Many *m)
+restore_group_order(EnqueueManyState *state)
 {
-	for (int i = 0; i < m->n; i++)
+	for (int i = 0; i < state->njobs; i++)
 	{
 		BacklogRow row;
 
 		CHECK_FOR_INTERRUPTS();
-		if (m->status[i] == duplicate || !m->group_keys[i] || !backlog_forget(m->ids[i], &row))
+		if (state->status[i] == status_duplicate || !state->group_keys[i] ||
+			!backlog_cancel_join(state->ids[i], &row))
 			continue;
 		row.group_seq = 0;
-		backlog_join(m->t.queue, m->group_keys[i], &row);
+		backlog_record_join(state->tmpl.queue, state->group_keys[i], &row);
 	}
 }
 
 /* Writes what the inserted jobs wait for, and that their batch waits for them. */
 static void
-attach(Many *m)
+insert_dependency_rows(EnqueueManyState *state)
 {
-	int64 *ids = MemoryContextAllocHuge(CurrentMemoryContext, Max(m->n, 1) * sizeof(int64));
+	int64 *ids = MemoryContextAllocHuge(CurrentMemoryContext, Max(state->njobs, 1) * sizeof(int64));
 	int n = 0;
 
-	for (int i = 0; i < m->n; i++)
-		if (m->status[i] == NULL)
-			ids[n++] = m->ids[i];
-	enqueue_after_attach(&m->t.after, m->t.queue, ids, n);
+	for (int i = 0; i < state->njobs; i++)
+		if (state->status[i] == NULL)
+			ids[n++] = state->ids[i];
+	enqueue_after_insert_rows(&state->tmpl.deps, state->tmpl.queue, ids, n);
 	pfree(ids);
 }
 
 /* Returns a row (ord, job_id, status) for each job. */
 static void
-return_rows(Many *m, ReturnSetInfo *rsinfo)
+emit_result_rows(EnqueueManyState *state, ReturnSetInfo *rsinfo)
 {
 	Datum inserted = CStringGetTextDatum("inserted");
 
-	for (int i = 0; i < m->n; i++)
+	for (int i = 0; i < state->njobs; i++)
 	{
-		const char *status = m->status[i];
-		bool has_id = status != duplicate || m->t.on_conflict != CONFLICT_SKIP;
-		Datum values[3] = {Int32GetDatum(i + 1), Int64GetDatum(m->ids[i]), inserted};
+		const char *status = state->status[i];
+		bool has_id = status != status_duplicate || state->tmpl.on_conflict != CONFLICT_SKIP;
+		Datum values[3] = {Int32GetDatum(i + 1), Int64GetDatum(state->ids[i]), inserted};
 		bool nulls[3] = {false, !has_id, false};
 
 		if (status)
@@ -652,40 +669,40 @@ return_rows(Many *m, ReturnSetInfo *rsinfo)
 Datum
 jobq_enqueue_many(PG_FUNCTION_ARGS)
 {
-	ManyWalk walk;
-	Many m;
+	JobInputIterator iter;
+	EnqueueManyState state;
 
-	memset(&m, 0, sizeof(m));
-	enqueue_read(fcinfo, "enqueue_many", false, &m.t);
+	memset(&state, 0, sizeof(state));
+	enqueue_parse_args(fcinfo, "enqueue_many", false, &state.tmpl);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payloads");
-	m.payloads = JsonbPGetDatum(PG_GETARG_JSONB_P(ARG_PAYLOAD));
-	m.with_headers = !PG_ARGISNULL(ARG_HEADERS);
-	if (m.with_headers)
-		m.headers = JsonbPGetDatum(PG_GETARG_JSONB_P(ARG_HEADERS));
-	m.n = open_walk(&m, &walk);
-	m.group_keys = keys_arg(fcinfo, ARG_GROUP_KEY, "group_keys", m.n);
-	m.unique_keys = keys_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", m.n);
-	read_costs(fcinfo, &m);
-	result_begin(fcinfo);
+	state.payloads = JsonbPGetDatum(PG_GETARG_JSONB_P(ARG_PAYLOAD));
+	state.has_headers = !PG_ARGISNULL(ARG_HEADERS);
+	if (state.has_headers)
+		state.headers = JsonbPGetDatum(PG_GETARG_JSONB_P(ARG_HEADERS));
+	state.njobs = input_iter_begin(&state, &iter);
+	state.group_keys = get_key_array_arg(fcinfo, ARG_GROUP_KEY, "group_keys", state.njobs);
+	state.unique_keys = get_key_array_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", state.njobs);
+	read_costs(fcinfo, &state);
+	result_set_init(fcinfo);
 
-	m.ids = palloc(Max(m.n, 1) * sizeof(int64));
-	m.status = palloc0(Max(m.n, 1) * sizeof(char *));
-	if (m.n > 0)
-		m.first_id = id_allocate_jobs(m.t.db, m.n);
-	assign_ids(&m);
-	if (m.unique_keys)
-		enqueue_with_keys(&m);
+	state.ids = palloc(Max(state.njobs, 1) * sizeof(int64));
+	state.status = palloc0(Max(state.njobs, 1) * sizeof(char *));
+	if (state.njobs > 0)
+		state.first_id = id_allocate_for_jobs(state.tmpl.db, state.njobs);
+	assign_ids(&state);
+	if (state.unique_keys)
+		enqueue_with_keys(&state);
 	else
 	{
-		open_tables(&m);
-		insert_all(&m);
-		close_tables(&m);
+		open_tables(&state);
+		insert_all_jobs(&state);
+		close_tables(&state);
 	}
-	id_jobs_done();
-	if (m.any_alone && m.group_keys)
-		restore_order(&m);
-	attach(&m);
-	return_rows(&m, (ReturnSetInfo *) fcinfo->resultinfo);
+	id_clear_inflight();
+	if (state.enqueued_out_of_order && state.group_keys)
+		restore_group_order(&state);
+	insert_dependency_rows(&state);
+	emit_result_rows(&state, (ReturnSetInfo *) fcinfo->resultinfo);
 	xact_call_end(false);
 	return (Datum) 0;
 }

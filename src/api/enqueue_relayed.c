@@ -25,10 +25,10 @@
 
 PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
 
-#define KEEP_KEYS (3 * USECS_PER_DAY)
+#define RELAY_KEY_TTL_USECS (3 * USECS_PER_DAY)
 
 /* These would name jobs of the other database. */
-#define REFUSED (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_BATCH))
+#define RELAY_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_BATCH))
 
 /*
  * _enqueue_relayed(key, queue, payload, options): returns the id of the job. If the current user
@@ -40,26 +40,27 @@ Datum
 jobq_enqueue_relayed(PG_FUNCTION_ARGS)
 {
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
-	DbSlot *db = call_check("_enqueue_relayed", CALL_WRITES);
+	DbSlot *db = check_call_allowed("_enqueue_relayed", CALL_WRITES);
 	text *key = arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
 	const char *role = GetUserNameFromId(GetUserId(), false);
 	JsonbValue id = {.type = jbvNumeric};
-	Jsonb *known;
+	Jsonb *stored_id;
 	int64 job_id;
 
 	arg_not_null(fcinfo, 0, "key");
-	(void) privileges_queue_arg(fcinfo, 1, PRIVILEGE_ENQUEUE);
-	if (!once_begin(db, key, role, KEEP_KEYS, &known))
+	(void) privileges_require_queue_arg(fcinfo, 1, PRIVILEGE_ENQUEUE);
+	if (!once_acquire_key(db, key, role, RELAY_KEY_TTL_USECS, &stored_id))
 	{
-		if (known == NULL)
+		if (stored_id == NULL)
 			elog(ERROR, "deduplication record for relayed job has no job ID");
-		return DirectFunctionCall1(jsonb_int8, JsonbPGetDatum(known));
+		return DirectFunctionCall1(jsonb_int8, JsonbPGetDatum(stored_id));
 	}
-	enqueue_init_call(call);
+	enqueue_init_fcinfo(call);
 	call->args[ARG_QUEUE] = fcinfo->args[1];
 	call->args[ARG_PAYLOAD] = fcinfo->args[2];
-	job_id = DatumGetInt64(enqueue_with_options(call, arg_object(fcinfo, 3, "options"), REFUSED));
+	job_id = DatumGetInt64(
+		enqueue_with_options(call, arg_json_object(fcinfo, 3, "options"), RELAY_DISALLOWED_ARGS));
 	id.val.numeric = int64_to_numeric(job_id);
-	once_store(db, key, role, JsonbValueToJsonb(&id));
+	once_store_result(db, key, role, JsonbValueToJsonb(&id));
 	PG_RETURN_INT64(job_id);
 }

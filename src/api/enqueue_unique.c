@@ -26,66 +26,68 @@
 #include "base/minmax.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_settings.h"
-#include "jobs/leaving.h"
-#include "jobs/take_waiting.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
+#include "jobs/waiting_job.h"
 #include "jobs/workflows/step.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 /* A call of enqueue_unique(). */
-typedef struct Keyed
+typedef struct UniqueEnqueueState
 {
-	const JobTemplate *asked;
+	const JobTemplate *tmpl;
 	JobInput *input;
 	JobTables tables;
-	UniqueWork unique;
-	TupleTableSlot *old; /* the row of the holder that is replaced */
-} Keyed;
+	UniqueKeyContext unique;
+	TupleTableSlot *old_job; /* the row of the holder that is replaced */
+} UniqueEnqueueState;
 
 /*
  * Returns the template of the call with the start that follows from the traces of the key. created
  * is when the job was first enqueued.
  */
 static JobTemplate
-plan_start(const Keyed *k, TimestampTz created, bool pending)
+adjust_start_time(const UniqueEnqueueState *state, TimestampTz created, bool pending)
 {
-	JobTemplate t = *k->asked;
+	JobTemplate tmpl = *state->tmpl;
 
-	if (t.on_conflict == CONFLICT_REPLACE)
-		t.run_at = Min(t.run_at, timestamp_add(created, t.max_delay));
-	if (t.unique_for > 0)
-		t.run_at = max_int64(t.run_at, unique_reserved_until(&k->unique, k->input->id));
-	t.visible_at =
-		pending || unique_must_wait(&k->unique, k->input->group_key) ? DT_NOEND : t.run_at;
-	if (t.run_at >= t.expires)
+	if (tmpl.on_conflict == CONFLICT_REPLACE)
+		tmpl.run_at = Min(tmpl.run_at, timestamp_add(created, tmpl.max_delay));
+	if (tmpl.unique_for > 0)
+		tmpl.run_at =
+			max_int64(tmpl.run_at, unique_key_reserved_until(&state->unique, state->input->id));
+	tmpl.visible_at = pending || unique_key_must_wait(&state->unique, state->input->group_key)
+						  ? DT_NOEND
+						  : tmpl.run_at;
+	if (tmpl.run_at >= tmpl.expires_at)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("job would expire before its start time"),
 						errdetail("Another job has reserved the unique key until after this job's "
 								  "expiration time."),
 						errhint("Make expires_in longer than unique_for.")));
-	return t;
+	return tmpl;
 }
 
 /* Adds a new job, after a lookup has found no live holder. */
-static Enqueued
-add_job(Keyed *k)
+static EnqueueResult
+insert_keyed_job(UniqueEnqueueState *state)
 {
-	TupleTableSlot *row = store_slot(k->tables.job, 0);
-	JobTemplate t;
+	TupleTableSlot *row = store_insert_slot(state->tables.job, 0);
+	JobTemplate tmpl;
 
 	DEBUG_POINT("key-looked-at");
-	if (!unique_lock_traces(&k->unique))
-		return ENQUEUED_NOT_YET;
+	if (!unique_key_lock_conflicts(&state->unique))
+		return ENQUEUE_RETRY;
 	/* Allocate the id only now, so that duplicates do not use up ids. */
-	if (k->input->id == 0)
-		k->input->id = id_allocate_jobs(k->asked->db, 1);
-	t = plan_start(k, k->asked->now, k->asked->after.waits);
-	enqueue_fill(row, &t, k->input);
-	if (!unique_insert(&k->unique, row))
-		return ENQUEUED_NOT_YET;
-	enqueue_complete_job(&t, k->input, row);
-	return ENQUEUED_NEW;
+	if (state->input->id == 0)
+		state->input->id = id_allocate_for_jobs(state->tmpl->db, 1);
+	tmpl = adjust_start_time(state, state->tmpl->now, state->tmpl->deps.is_pending);
+	enqueue_fill_job_slot(row, &tmpl, state->input);
+	if (!unique_key_insert_owner(&state->unique, row))
+		return ENQUEUE_RETRY;
+	enqueue_write_ticket_and_deps(&tmpl, state->input, row);
+	return ENQUEUE_INSERTED;
 }
 
 /*
@@ -95,17 +97,18 @@ add_job(Keyed *k)
  * could hold up the group for ever.
  */
 static bool
-keeps_turn(const Keyed *k, const Waited *w, TimestampTz created)
+can_keep_position(const UniqueEnqueueState *state, const WaitingJobLocation *location,
+				  TimestampTz created)
 {
-	const JobTemplate *t = k->asked;
-	text *old_group = slot_text(k->old, Anum_job_group_key);
-	text *group = k->input->group_key;
+	const JobTemplate *tmpl = state->tmpl;
+	text *old_group = slot_text(state->old_job, Anum_job_group_key);
+	text *group = state->input->group_key;
 
 	if (!old_group && !group)
-		return w->ticket.seq != 0 && w->ticket.lane != LANE_SUSPECT;
-	return w->has_group_seq && w->visible_at <= t->now && group && old_group &&
-		   same_key(group, old_group) &&
-		   (queue_is_parallel(t->queue) || timestamp_add(created, t->max_delay) <= t->now);
+		return location->ticket.seq != 0 && location->ticket.lane != LANE_SUSPECT;
+	return location->in_backlog && location->visible_at <= tmpl->now && group && old_group &&
+		   keys_equal(group, old_group) &&
+		   (queue_is_parallel(tmpl->queue) || timestamp_add(created, tmpl->max_delay) <= tmpl->now);
 }
 
 /*
@@ -113,7 +116,7 @@ keeps_turn(const Keyed *k, const Waited *w, TimestampTz created)
  * end when a child gets new content, which can be that of another role.
  */
 static void
-hide_from_parent(TupleTableSlot *job, int64 id)
+revoke_parent_access(TupleTableSlot *job, int64 id)
 {
 	if (!slot_attisnull(job, Anum_job_batch))
 		store_member_unset_child(DatumGetInt64(slot_value(job, Anum_job_batch)), id);
@@ -121,104 +124,106 @@ hide_from_parent(TupleTableSlot *job, int64 id)
 
 /* Gives the holder the new content. This transaction has taken it from where it waited. */
 static void
-replace_content(Keyed *k, Waited *waited)
+replace_content(UniqueEnqueueState *state, WaitingJobLocation *location)
 {
-	TimestampTz created = DatumGetTimestampTz(slot_value(k->old, Anum_job_created));
-	TupleTableSlot *row = store_slot(k->tables.job, 0);
-	JobTemplate t;
+	TimestampTz created = DatumGetTimestampTz(slot_value(state->old_job, Anum_job_created));
+	TupleTableSlot *row = store_insert_slot(state->tables.job, 0);
+	JobTemplate tmpl;
 
-	k->input->id = DatumGetInt64(slot_value(k->old, Anum_job_id));
-	if (!store_delete_newest(k->tables.job, k->old))
-		store_damaged_job(k->input->id, "was deleted, but its ticket still exists");
-	unique_expect(&k->unique, 1);
-	(void) unique_find_traces(&k->unique, k->input->unique_key);
-	t = plan_start(k, created, TIMESTAMP_IS_NOEND(waited->visible_at));
+	state->input->id = DatumGetInt64(slot_value(state->old_job, Anum_job_id));
+	if (!store_delete_latest(state->tables.job, state->old_job))
+		store_report_corrupt_job(state->input->id, "was deleted, but its ticket still exists");
+	unique_key_prepare_lookups(&state->unique, 1);
+	(void) unique_key_find_conflicts(&state->unique, state->input->unique_key);
+	tmpl = adjust_start_time(state, created, TIMESTAMP_IS_NOEND(location->visible_at));
 
-	enqueue_fill(row, &t, k->input);
-	slot_getallattrs(k->old);
-	slot_copy(row, Anum_job_created, k->old, Anum_job_created);
-	slot_copy(row, Anum_job_after_dead, k->old, Anum_job_after_dead);
-	slot_copy(row, Anum_job_left_token, k->old, Anum_job_left_token);
-	slot_copy(row, Anum_job_batch, k->old, Anum_job_batch);
-	slot_copy(row, Anum_job_dependent, k->old, Anum_job_dependent);
-	store_insert(k->tables.job, &row, 1);
-	store_failures_delete(k->input->id);
-	step_clear_progress(t.queue, k->input->id);
-	hide_from_parent(k->old, k->input->id);
+	enqueue_fill_job_slot(row, &tmpl, state->input);
+	slot_getallattrs(state->old_job);
+	slot_copy_attr(row, Anum_job_created, state->old_job, Anum_job_created);
+	slot_copy_attr(row, Anum_job_after_dead, state->old_job, Anum_job_after_dead);
+	slot_copy_attr(row, Anum_job_left_token, state->old_job, Anum_job_left_token);
+	slot_copy_attr(row, Anum_job_batch, state->old_job, Anum_job_batch);
+	slot_copy_attr(row, Anum_job_dependent, state->old_job, Anum_job_dependent);
+	store_insert(state->tables.job, &row, 1);
+	store_failures_delete(state->input->id);
+	step_clear_progress(tmpl.queue, state->input->id);
+	revoke_parent_access(state->old_job, state->input->id);
 
-	waited->attempt = waited->ticket.attempt = 0;
-	if (t.visible_at <= k->tables.now && keeps_turn(k, waited, created))
-		take_waiting_wake(&k->tables, t.queue, row, waited);
+	location->attempt = location->ticket.attempt = 0;
+	if (tmpl.visible_at <= state->tables.now && can_keep_position(state, location, created))
+		waiting_job_make_ready(&state->tables, tmpl.queue, row, location);
 	else
-		transition_requeue(&k->tables, t.queue, row, 0, t.visible_at);
-	if (!TIMESTAMP_IS_NOEND(t.visible_at))
-		event_job(t.queue, EVENT_WAITING, row, 0,
-				  t.visible_at > t.now ? t.visible_at - t.now : EVENT_NO_DELAY, NULL);
+		transition_requeue(&state->tables, tmpl.queue, row, 0, tmpl.visible_at);
+	if (!TIMESTAMP_IS_NOEND(tmpl.visible_at))
+		event_emit_job(tmpl.queue, EVENT_WAITING, row, 0,
+					   tmpl.visible_at > tmpl.now ? tmpl.visible_at - tmpl.now : EVENT_NO_DELAY,
+					   NULL);
 }
 
 /* Gives a live holder the new content, or takes the key from it. Waits if it is locked. */
-static Enqueued
-meet_holder(Keyed *k, Snapshot snapshot, int64 holder)
+static EnqueueResult
+replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 {
-	QueueInfo *queue = k->asked->queue;
-	Waited waited;
+	QueueInfo *queue = state->tmpl->queue;
+	WaitingJobLocation location;
 
-	if (!store_job_fetch(k->tables.job, snapshot, holder, NULL, k->old) ||
-		slot_flag(k->old, Anum_job_outdated))
-		return ENQUEUED_NOT_YET;
-	switch (take_waiting(&k->tables, queue, k->old, snapshot, true, &waited))
+	if (!store_job_fetch(state->tables.job, snapshot, owner_id, NULL, state->old_job) ||
+		slot_bool(state->old_job, Anum_job_outdated))
+		return ENQUEUE_RETRY;
+	switch (waiting_job_remove(&state->tables, queue, state->old_job, snapshot, true, &location))
 	{
-		case WAITING_BUSY:
+		case JOB_REMOVE_BUSY:
 			break;
-		case WAITING_NOT:
+		case JOB_REMOVE_NOT_WAITING:
 			DEBUG_POINT("holder-active");
-			(void) leaving_mark(k->tables.job, k->old, true);
+			(void) outgoing_job_mark(state->tables.job, state->old_job, true);
 			break;
-		case WAITING_TAKEN:
-			if (!slot_flag(k->old, Anum_job_awaited) && !steps_or_waits_exist(queue, holder))
+		case JOB_REMOVE_OK:
+			if (!slot_bool(state->old_job, Anum_job_awaited) &&
+				!steps_or_waits_exist(queue, owner_id))
 			{
-				replace_content(k, &waited);
-				return ENQUEUED_REPLACED;
+				replace_content(state, &location);
+				return ENQUEUE_REPLACED;
 			}
-			(void) transition_finish(&k->tables, queue, k->old, OUTCOME_CANCELLED,
-									 &(Attempt){.attempt = waited.attempt});
+			(void) transition_finish(&state->tables, queue, state->old_job, OUTCOME_CANCELLED,
+									 &(JobAttempt){.number = location.attempt});
 			CommandCounterIncrement();
 			break;
 	}
-	return ENQUEUED_NOT_YET;
+	return ENQUEUE_RETRY;
 }
 
-static Enqueued
-try_replace(Keyed *k)
+static EnqueueResult
+try_replace(UniqueEnqueueState *state)
 {
 	Snapshot snapshot;
-	Enqueued result;
-	int64 holder;
+	EnqueueResult result;
+	int64 owner_id;
 
-	if (enqueue_key_is_free(k->asked, &k->unique, k->input->unique_key, &holder) ||
-		k->unique.found.job_id == 0)
-		return add_job(k);
-	store_unique_end(&k->unique.lookup);
-	k->old = store_read_slot(k->tables.job);
-	snapshot = store_snapshot();
-	result = meet_holder(k, snapshot, holder);
-	store_snapshot_done(snapshot);
-	ExecDropSingleTupleTableSlot(k->old);
+	if (enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id) ||
+		state->unique.owner.job_id == 0)
+		return insert_keyed_job(state);
+	store_unique_end(&state->unique.lookup);
+	state->old_job = store_create_slot(state->tables.job);
+	snapshot = store_get_snapshot();
+	result = replace_key_owner(state, snapshot, owner_id);
+	store_release_snapshot(snapshot);
+	ExecDropSingleTupleTableSlot(state->old_job);
 	return result;
 }
 
-static Enqueued
-try_add(Keyed *k)
+static EnqueueResult
+try_insert(UniqueEnqueueState *state)
 {
-	int64 holder;
+	int64 owner_id;
 
-	if (enqueue_key_is_free(k->asked, &k->unique, k->input->unique_key, &holder))
-		return add_job(k);
-	if (holder == 0)
-		return ENQUEUED_NOT_YET;
-	enqueue_check_duplicate(k->asked, &k->unique, k->input->unique_key, holder);
-	k->input->id = holder;
-	return ENQUEUED_DUPLICATE;
+	if (enqueue_key_is_free(state->tmpl, &state->unique, state->input->unique_key, &owner_id))
+		return insert_keyed_job(state);
+	if (owner_id == 0)
+		return ENQUEUE_RETRY;
+	enqueue_check_duplicate(state->tmpl, &state->unique, state->input->unique_key, owner_id);
+	state->input->id = owner_id;
+	return ENQUEUE_DUPLICATE;
 }
 
 /*
@@ -229,33 +234,34 @@ try_add(Keyed *k)
  * Errors: 22023 if the job would expire while it waits for the reservation of another one; 55P03 if
  * a child would have to wait; those of enqueue_check_duplicate().
  */
-Enqueued
-enqueue_unique(const JobTemplate *t, JobInput *input)
+EnqueueResult
+enqueue_unique(const JobTemplate *tmpl, JobInput *input)
 {
-	Keyed k = {.asked = t, .input = input};
-	Enqueued result = ENQUEUED_NOT_YET;
+	UniqueEnqueueState state = {.tmpl = tmpl, .input = input};
+	EnqueueResult result = ENQUEUE_RETRY;
 
-	transition_begin(&k.tables);
+	transition_begin(&state.tables);
 	/*
 	 * spawn() has locked the parent, and takes keys in the order of the children, so a wait could
 	 * deadlock. It would seldom help, because no child can have a key that another job gets.
 	 */
-	unique_begin(&k.unique, t->queue, k.tables.job, !t->after.children);
-	while (result == ENQUEUED_NOT_YET)
+	unique_key_begin(&state.unique, tmpl->queue, state.tables.job, !tmpl->deps.batch_is_parent);
+	while (result == ENQUEUE_RETRY)
 	{
 		CHECK_FOR_INTERRUPTS();
-		result = t->on_conflict == CONFLICT_REPLACE ? try_replace(&k) : try_add(&k);
-		if (result == ENQUEUED_NOT_YET && !k.unique.wait)
+		result = tmpl->on_conflict == CONFLICT_REPLACE ? try_replace(&state) : try_insert(&state);
+		if (result == ENQUEUE_RETRY && !state.unique.wait)
 			ereport(ERROR,
 					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 					 errmsg("unique key \"%s\" in queue \"%s\" is locked by another "
 							"transaction",
-							text_to_cstring(input->unique_key), t->queue->name),
+							text_to_cstring(input->unique_key), tmpl->queue->name),
 					 errhint("Try again after the other transaction commits or rolls back.")));
 	}
-	if (t->unique_for > 0 && result != ENQUEUED_DUPLICATE)
-		unique_reserve(&k.unique, input->unique_key, input->id, t->now, t->unique_for);
-	unique_end(&k.unique);
-	transition_end(&k.tables);
+	if (tmpl->unique_for > 0 && result != ENQUEUE_DUPLICATE)
+		unique_key_reserve(&state.unique, input->unique_key, input->id, tmpl->now,
+						   tmpl->unique_for);
+	unique_key_end(&state.unique);
+	transition_end(&state.tables);
 	return result;
 }

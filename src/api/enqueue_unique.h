@@ -4,14 +4,14 @@
 
 #include "api/enqueue_template.h"
 
-typedef enum Enqueued
+typedef enum EnqueueResult
 {
-	ENQUEUED_NOT_YET, /* the holder of the key has changed, so the key is looked up again */
-	ENQUEUED_NEW,
-	ENQUEUED_REPLACED,
-	ENQUEUED_DUPLICATE
-} Enqueued;
+	ENQUEUE_RETRY, /* the holder of the key has changed, so the key is looked up again */
+	ENQUEUE_INSERTED,
+	ENQUEUE_REPLACED,
+	ENQUEUE_DUPLICATE
+} EnqueueResult;
 
-extern Enqueued enqueue_unique(const JobTemplate *t, JobInput *input);
+extern EnqueueResult enqueue_unique(const JobTemplate *tmpl, JobInput *input);
 
 #endif

@@ -27,20 +27,20 @@
 #include "jobs/claims/lease.h"
 #include "jobs/claims/session_liveness.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/workflows/step.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
 #include "store/store_log.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /*
  * How often one call waits for leases that are locked and have expired, and for how long, in
  * microseconds.
  */
-#define LATE_PAUSES 50
-#define LATE_PAUSE 2000
+#define MAX_EXTEND_RETRIES 50
+#define EXTEND_RETRY_DELAY_USECS 2000
 
 PG_FUNCTION_INFO_V1(jobq_extend);
 PG_FUNCTION_INFO_V1(jobq_extend_many);
@@ -55,49 +55,51 @@ PG_FUNCTION_INFO_V1(jobq_assert_lease);
  * if the job has ended. Returns the number of pairs that are not lost.
  */
 static int
-check_items(TokenItems *t, StoreTable *job)
+set_item_statuses(LeaseEntry *entry, StoreTable *job_table)
 {
-	Snapshot snapshot = store_snapshot();
-	TupleTableSlot *slot = store_read_slot(job);
-	int live = 0;
+	Snapshot snapshot = store_get_snapshot();
+	TupleTableSlot *slot = store_create_slot(job_table);
+	int nlive = 0;
 
-	for (int i = 0; i < t->n; i++)
+	for (int i = 0; i < entry->nitems; i++)
 	{
-		LeaseItem *item = t->items[i];
+		LeaseItem *item = entry->items[i];
 
-		item->position = lease_position(&t->lease, item->job_id);
+		item->position = lease_job_position(&entry->lease, item->job_id);
 		item->status = ITEM_LOST;
-		if (item->position < 0 || !store_lease_job(job, snapshot, &t->lease, item->position, slot))
+		if (item->position < 0 ||
+			!store_lease_fetch_job(job_table, snapshot, &entry->lease, item->position, slot))
 			continue;
-		item->status = leaving_is_cancelled(&t->lease, item->position, slot) ? ITEM_CANCEL
-					   : t->lease.drain_told                                 ? ITEM_DRAIN
-																			 : ITEM_OK;
-		live++;
+		item->status = job_cancel_requested(&entry->lease, item->position, slot)
+						   ? ITEM_CANCEL_REQUESTED
+					   : entry->lease.drain_told ? ITEM_DRAIN_REQUESTED
+												 : ITEM_OK;
+		nlive++;
 	}
 	ExecDropSingleTupleTableSlot(slot);
-	store_snapshot_done(snapshot);
-	return live;
+	store_release_snapshot(snapshot);
+	return nlive;
 }
 
 /*
  * If drain_worker() has marked the lease, reports this to the worker: sets the status of its pairs
- * to ITEM_DRAIN, and notes this in t->lease. From then on, complete() returns the rest of the
+ * to ITEM_DRAIN_REQUESTED, and notes this in t->lease. From then on, complete() returns the rest of the
  * lease. It must not do so before, because the worker would continue with the next job. Returns
  * true if the caller must write the lease, which it has locked.
  */
 static bool
-tell_drain(TokenItems *t)
+deliver_drain_request(LeaseEntry *entry)
 {
-	if (!t->lease.draining || t->lease.drain_told)
+	if (!entry->lease.draining || entry->lease.drain_told)
 		return false;
-	for (int i = 0; i < t->n; i++)
+	for (int i = 0; i < entry->nitems; i++)
 	{
-		if (t->items[i]->status != ITEM_OK)
+		if (entry->items[i]->status != ITEM_OK)
 			continue;
-		t->items[i]->status = ITEM_DRAIN;
-		t->lease.drain_told = true;
+		entry->items[i]->status = ITEM_DRAIN_REQUESTED;
+		entry->lease.drain_told = true;
 	}
-	return t->lease.drain_told;
+	return entry->lease.drain_told;
 }
 
 /*
@@ -105,53 +107,55 @@ tell_drain(TokenItems *t)
  * now in microseconds. 0 means the usual length, or 30 seconds if the queue was dropped.
  */
 static TimestampTz
-new_end(const Lease *row, int64 lease)
+compute_lease_expiry(const Lease *row, int64 lease_usecs)
 {
 	QueueInfo *queue = queue_by_id(row->queue_id);
 
-	if (lease == 0 && queue == NULL)
-		lease = 30 * USECS_PER_SEC;
-	else if (lease == 0)
-		lease = lease_length(queue, 0, row->group_id, row->length);
-	return min_int64(timestamp_add(clock_now(), lease), row->deadline);
+	if (lease_usecs == 0 && queue == NULL)
+		lease_usecs = 30 * USECS_PER_SEC;
+	else if (lease_usecs == 0)
+		lease_usecs = lease_choose_duration(queue, 0, row->group_id, row->length);
+	return min_int64(timestamp_add(clock_now(), lease_usecs), row->deadline);
 }
 
 /* Finds a lease. Returns false if there is none, or if the user has no privilege on its queue. */
 static bool
-find_lease(LeaseList *list, TokenItems *t)
+find_lease(LeaseList *list, LeaseEntry *entry)
 {
 	CHECK_FOR_INTERRUPTS();
-	t->lease.token = t->items[0]->token;
-	return store_lease_reread(list->lease, &t->lease) &&
-		   lease_item_allowed(t->items[0], t->lease.queue_id);
+	entry->lease.token = entry->items[0]->token;
+	return store_lease_reread(list->lease_table, &entry->lease) &&
+		   lease_item_allowed(entry->items[0], entry->lease.queue_id);
 }
 
 /* Notes in shared memory that a lease lasts until `until`. */
 static LeaseExtensionResult
-note_extension(const Lease *row, TimestampTz until)
+record_extension_in_shmem(const Lease *row, TimestampTz until)
 {
-	return lease_extension_note(row->token, row->queue_id,
-								max_int64(row->lease_until, liveness_grace(row)), until,
-								row->extended_late);
+	return lease_extension_record(row->token, row->queue_id,
+								  max_int64(row->lease_until, liveness_grace_deadline(row)), until,
+								  row->extended_late);
 }
 
 /* Returns true if another transaction is changing the job of one of the pairs. */
 static bool
-has_locked_job(TokenItems *t, StoreTable *job)
+has_locked_job(LeaseEntry *entry, StoreTable *job_table)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool locked = false;
 
-	store_make_read_slot(job);
-	for (int i = 0; i < t->n && !locked; i++)
+	store_ensure_read_slot(job_table);
+	for (int i = 0; i < entry->nitems && !locked; i++)
 	{
-		int position = lease_position(&t->lease, t->items[i]->job_id);
+		int position = lease_job_position(&entry->lease, entry->items[i]->job_id);
 
 		locked = position >= 0 &&
-				 store_lease_job(job, snapshot, &t->lease, position, job->read_slot) &&
-				 TransactionIdIsValid(store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY));
+				 store_lease_fetch_job(job_table, snapshot, &entry->lease, position,
+									   job_table->read_slot) &&
+				 TransactionIdIsValid(store_get_blocking_xid(
+					 job_table, &job_table->read_slot->tts_tid, LEASE_NO_KEY_UPDATE));
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return locked;
 }
 
@@ -162,24 +166,25 @@ has_locked_job(TokenItems *t, StoreTable *job)
  * for the job next. So the lease counts as locked then, if a note in shared memory can do the work.
  */
 static TM_Result
-lock_lease(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease)
+try_lock_lease(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs)
 {
-	Lease *row = &t->lease;
+	Lease *row = &entry->lease;
 	TM_Result result = TM_WouldBlock;
 	bool in_use;
 
 	if (row->group_id == 0)
-		return store_lease_lock(leases, row, LEASE_NO_KEY, false);
-	store_guard(leases, row->token);
-	in_use = TransactionIdIsValid(store_blocker(leases, &row->tid, LEASE_EXCLUSIVE)) ||
-			 has_locked_job(t, job);
+		return store_lease_lock(leases, row, LEASE_NO_KEY_UPDATE, false);
+	store_guard_acquire(leases, row->token);
+	in_use = TransactionIdIsValid(store_get_blocking_xid(leases, &row->tid, LEASE_EXCLUSIVE)) ||
+			 has_locked_job(entry, job_table);
 	/* Under the guard, nobody begins to end the lease. So even an expired one can get a note. */
-	if (!in_use || !store_can_lock(leases, &row->tid, LEASE_NO_KEY) ||
-		(check_items(t, job) > 0 &&
-		 lease_extension_note(row->token, row->queue_id, DT_NOEND, new_end(row, lease),
-							  row->extended_late) != LEASE_EXTENSION_NOTED))
-		result = store_lease_lock(leases, row, LEASE_NO_KEY, false);
-	store_unguard(leases, row->token);
+	if (!in_use || !store_can_lock(leases, &row->tid, LEASE_NO_KEY_UPDATE) ||
+		(set_item_statuses(entry, job_table) > 0 &&
+		 lease_extension_record(row->token, row->queue_id, DT_NOEND,
+								compute_lease_expiry(row, lease_usecs),
+								row->extended_late) != LEASE_EXTENSION_RECORDED))
+		result = store_lease_lock(leases, row, LEASE_NO_KEY_UPDATE, false);
+	store_guard_release(leases, row->token);
 	return result;
 }
 
@@ -189,19 +194,19 @@ lock_lease(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease)
  * transaction has the expiry lock.
  */
 static bool
-extend_locked(StoreTable *leases, const Lease *row, TimestampTz until, bool expiring)
+extend_locked_lease(StoreTable *leases, const Lease *row, TimestampTz until, bool expiring)
 {
-	LeaseExtensionResult result = note_extension(row, until);
+	LeaseExtensionResult result = record_extension_in_shmem(row, until);
 
 	if (result == LEASE_EXTENSION_TOO_LATE && !expiring)
 	{
 		Lease newest = *row;
 
 		/* The other one may have extended it. If it rolls back now, the guard keeps the lease. */
-		store_guard(leases, row->token);
-		store_lease_add_uncommitted(leases, &newest);
-		result = note_extension(&newest, until);
-		store_unguard(leases, row->token);
+		store_guard_acquire(leases, row->token);
+		store_lease_merge_uncommitted(leases, &newest);
+		result = record_extension_in_shmem(&newest, until);
+		store_guard_release(leases, row->token);
 	}
 	if (result != LEASE_EXTENSION_FULL || until <= row->lease_until)
 		return result != LEASE_EXTENSION_TOO_LATE;
@@ -232,11 +237,11 @@ must_record_heartbeat(const Lease *row, TimestampTz now)
  * is new, so that the caller must write the lease.
  */
 static bool
-note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
+record_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 {
 	if (row->extended_late || now - row->started < row->deadline - now ||
 		(Max(until, row->lease_until) < row->deadline &&
-		 lease_extension_until(row->token, NULL) < row->deadline))
+		 lease_extension_get_expiry(row->token, NULL) < row->deadline))
 		return false;
 	row->extended_late = true;
 	return true;
@@ -253,7 +258,7 @@ write_extension(StoreTable *leases, Lease *row)
 	PG_CATCH();
 	{
 		if (geterrcode() == ERRCODE_DISK_FULL)
-			liveness_disk_full(xact_db());
+			liveness_record_disk_full(xact_get_db_slot());
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
@@ -262,12 +267,14 @@ write_extension(StoreTable *leases, Lease *row)
 /*
  * Tries once to extend a lease that was found. Returns TM_Ok if its items have their status,
  * TM_Updated if the row has changed, TM_Deleted if the lease is lost, and TM_WouldBlock if it is
- * locked and has expired. expiring is as for extend_locked().
+ * locked and has expired. expiring is as for extend_locked_lease().
  */
 static TM_Result
-try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool expiring)
+try_extend(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs,
+		   bool expiring)
 {
-	TM_Result result = expiring ? TM_WouldBlock : lock_lease(leases, t, job, lease);
+	TM_Result result =
+		expiring ? TM_WouldBlock : try_lock_lease(leases, entry, job_table, lease_usecs);
 	bool locked = result == TM_Ok;
 	TimestampTz until;
 	TimestampTz now;
@@ -275,26 +282,26 @@ try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool
 
 	if (!locked && result != TM_WouldBlock)
 		return result;
-	if (check_items(t, job) == 0)
+	if (set_item_statuses(entry, job_table) == 0)
 		return TM_Ok;
-	until = new_end(&t->lease, lease);
+	until = compute_lease_expiry(&entry->lease, lease_usecs);
 	now = clock_now();
 	if (until <= now)
 		return TM_Deleted;
-	changed = locked && tell_drain(t);
-	changed |= note_late_heartbeat(&t->lease, until, now);
-	if (until <= t->lease.lease_until && !changed &&
-		!(locked && must_record_heartbeat(&t->lease, now)))
+	changed = locked && deliver_drain_request(entry);
+	changed |= record_late_heartbeat(&entry->lease, until, now);
+	if (until <= entry->lease.lease_until && !changed &&
+		!(locked && must_record_heartbeat(&entry->lease, now)))
 		return TM_Ok;
-	until = Max(until, t->lease.lease_until);
-	if (!locked && !extend_locked(leases, &t->lease, until, expiring))
+	until = Max(until, entry->lease.lease_until);
+	if (!locked && !extend_locked_lease(leases, &entry->lease, until, expiring))
 		return TM_WouldBlock;
-	t->lease.lease_until = until;
-	if (t->lease.group_id == 0 && t->lease.session == 0)
-		t->lease.length = until - now;
+	entry->lease.lease_until = until;
+	if (entry->lease.group_id == 0 && entry->lease.session == 0)
+		entry->lease.length = until - now;
 	if (locked)
-		write_extension(leases, &t->lease);
-	tell_scheduler(TASK_END_EXPIRED_LEASES, until);
+		write_extension(leases, &entry->lease);
+	scheduler_request_task(TASK_RECLAIM_EXPIRED_LEASES, until);
 	return TM_Ok;
 }
 
@@ -310,27 +317,29 @@ try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool
  * While another transaction has locked the lease, the worker does not learn that it is drained.
  */
 static void
-extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *pauses)
+extend_lease(LeaseList *list, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs,
+			 int *retries_left)
 {
-	while (find_lease(list, t))
+	while (find_lease(list, entry))
 	{
-		bool shared = lease_is_shared(&t->lease);
-		bool expiring = shared && !store_expiry_try_lock(list->lease, t->lease.token, ShareLock);
-		TM_Result result = try_extend(list->lease, t, job, lease, expiring);
+		bool shared = lease_is_shared(&entry->lease);
+		bool expiring =
+			shared && !store_expiry_try_lock(list->lease_table, entry->lease.token, ShareLock);
+		TM_Result result = try_extend(list->lease_table, entry, job_table, lease_usecs, expiring);
 
 		if (shared && !expiring)
-			store_expiry_unlock(list->lease, t->lease.token, ShareLock);
+			store_expiry_unlock(list->lease_table, entry->lease.token, ShareLock);
 		if (result == TM_Ok)
 			return;
 		if (result == TM_Updated)
 			continue;
-		if (result != TM_WouldBlock || *pauses == 0)
+		if (result != TM_WouldBlock || *retries_left == 0)
 			break;
-		(*pauses)--;
-		pg_usleep(LATE_PAUSE);
+		(*retries_left)--;
+		pg_usleep(EXTEND_RETRY_DELAY_USECS);
 	}
-	for (int i = 0; i < t->n; i++)
-		t->items[i]->status = ITEM_LOST;
+	for (int i = 0; i < entry->nitems; i++)
+		entry->items[i]->status = ITEM_LOST;
 }
 
 /*
@@ -338,21 +347,21 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
  * may undo this. It must not if the call has asked a worker to give up a group.
  */
 static bool
-extend_list(LeaseItem *items, int n, int64 lease)
+extend_leases(LeaseItem *items, int n, int64 lease_usecs)
 {
 	LeaseList list;
-	StoreTable *job = store_open(TABLE_JOB);
-	int pauses = LATE_PAUSES;
-	bool may_be_lost = true;
+	StoreTable *job_table = store_open(TABLE_JOB);
+	int retries_left = MAX_EXTEND_RETRIES;
+	bool async_ok = true;
 
-	lease_open(&list, items, n);
-	for (int i = 0; i < list.ntokens; i++)
-		extend_lease(&list, &list.tokens[i], job, lease, &pauses);
+	lease_list_open(&list, items, n);
+	for (int i = 0; i < list.nentries; i++)
+		extend_lease(&list, &list.entries[i], job_table, lease_usecs, &retries_left);
 	for (int i = 0; i < n; i++)
-		may_be_lost &= items[i].status != ITEM_DRAIN;
-	lease_close(&list);
-	store_close(job);
-	return may_be_lost;
+		async_ok &= items[i].status != ITEM_DRAIN_REQUESTED;
+	lease_list_close(&list);
+	store_close(job_table);
+	return async_ok;
 }
 
 /*
@@ -365,17 +374,17 @@ extend_list(LeaseItem *items, int n, int64 lease)
 Datum
 jobq_extend(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("extend", CALL_USES_TOKEN);
-	int64 lease = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
-	bool may_be_lost;
+	DbSlot *db = check_call_allowed("extend", CALL_USES_TOKEN);
+	int64 lease_usecs = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
+	bool async_ok;
 
 	xact_call_begin(db);
-	may_be_lost = extend_list(&item, 1, lease);
+	async_ok = extend_leases(&item, 1, lease_usecs);
 	if (item.status == ITEM_LOST)
-		lease_lost(item.job_id);
-	xact_call_end(may_be_lost);
-	return CStringGetTextDatum(item_status_name(item.status));
+		report_lease_lost(item.job_id);
+	xact_call_end(async_ok);
+	return CStringGetTextDatum(lease_item_status_name(item.status));
 }
 
 /*
@@ -385,17 +394,17 @@ jobq_extend(PG_FUNCTION_ARGS)
 Datum
 jobq_extend_many(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("extend_many", CALL_USES_TOKEN);
-	int64 lease = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
+	DbSlot *db = check_call_allowed("extend_many", CALL_USES_TOKEN);
+	int64 lease_usecs = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
 	int n;
-	LeaseItem *items = lease_items_args(fcinfo, &n);
-	bool may_be_lost;
+	LeaseItem *items = lease_items_from_args(fcinfo, &n);
+	bool async_ok;
 
-	result_begin(fcinfo);
+	result_set_init(fcinfo);
 	xact_call_begin(db);
-	may_be_lost = extend_list(items, n, lease);
-	lease_items_result(fcinfo, items, n);
-	xact_call_end(may_be_lost);
+	async_ok = extend_leases(items, n, lease_usecs);
+	lease_items_emit_rows(fcinfo, items, n);
+	xact_call_end(async_ok);
 	return (Datum) 0;
 }
 
@@ -405,75 +414,75 @@ jobq_extend_many(PG_FUNCTION_ARGS)
  * xact_call_begin() and xact_call_end().
  */
 TimestampTz
-extend_one(int64 job_id, int64 token, int64 lease)
+extend_job_lease(int64 job_id, int64 token, int64 lease_usecs)
 {
-	LeaseItem item = {.job_id = job_id, .token = token, .trusted = true};
+	LeaseItem item = {.job_id = job_id, .token = token, .skip_privilege_check = true};
 
-	(void) extend_list(&item, 1, lease);
-	return item.status == ITEM_LOST ? DT_NOBEGIN : item.token_items->lease.lease_until;
+	(void) extend_leases(&item, 1, lease_usecs);
+	return item.status == ITEM_LOST ? DT_NOBEGIN : item.entry->lease.lease_until;
 }
 
 /*
- * Returns what extend() would now return for a job: ITEM_OK, ITEM_CANCEL, ITEM_DRAIN or ITEM_LOST.
+ * Returns what extend() would now return for a job: ITEM_OK, ITEM_CANCEL_REQUESTED, ITEM_DRAIN_REQUESTED or ITEM_LOST.
  * Locks nothing, because executors call it before most runs. Does not check the privileges of the
  * user.
  */
-ItemStatus
-extend_look(int64 job_id, int64 token)
+LeaseItemStatus
+extend_peek_status(int64 job_id, int64 token)
 {
-	StoreTable *lease = store_open_read(TABLE_LEASE);
-	StoreTable *job = store_open_read(TABLE_JOB);
-	Snapshot snapshot = store_snapshot();
+	StoreTable *lease_table = store_open_read(TABLE_LEASE);
+	StoreTable *job_table = store_open_read(TABLE_JOB);
+	Snapshot snapshot = store_get_snapshot();
 	LeaseItem item = {.job_id = job_id, .token = token, .status = ITEM_LOST};
 	LeaseItem *items = &item;
-	TokenItems t = {.items = &items, .n = 1};
+	LeaseEntry entry = {.items = &items, .nitems = 1};
 
-	if (store_lease_find(lease, snapshot, token, &t.lease))
-		(void) check_items(&t, job);
-	store_snapshot_done(snapshot);
-	store_close(job);
-	store_close(lease);
+	if (store_lease_find(lease_table, snapshot, token, &entry.lease))
+		(void) set_item_statuses(&entry, job_table);
+	store_release_snapshot(snapshot);
+	store_close(job_table);
+	store_close(lease_table);
 	return item.status;
 }
 
 /*
  * Finds the lease of a job. Raises JQ001 if the lease is lost, or if the job has ended. The caller
- * must lock the job, which checks this again, and call lease_close().
+ * must lock the job, which checks this again, and call lease_list_close().
  */
 void
-extend_assert(LeaseList *list, LeaseItem *item)
+require_lease(LeaseList *list, LeaseItem *item)
 {
-	StoreTable *job = store_open(TABLE_JOB);
+	StoreTable *job_table = store_open(TABLE_JOB);
 
-	lease_acquire(list, item, 1, LEASE_USE_FIND);
-	if (item->status != ITEM_LISTED || check_items(item->token_items, job) == 0)
-		lease_lost(item->job_id);
-	store_close(job);
+	lease_list_acquire(list, item, 1, LEASE_INTENT_READ);
+	if (item->status != ITEM_MATCHED || set_item_statuses(item->entry, job_table) == 0)
+		report_lease_lost(item->job_id);
+	store_close(job_table);
 }
 
 /* Keeps a job in its lease until the transaction ends. Raises JQ001 if it is not there. */
 void
-extend_keep(int64 job_id, int64 token)
+require_lease_and_lock_job(int64 job_id, int64 token)
 {
 	LeaseItem item = {.job_id = job_id, .token = token};
 	LeaseList list;
 
-	extend_assert(&list, &item);
-	if (!step_lock_job(&item.token_items->lease, item.position, LEASE_KEY_SHARE))
-		lease_lost(job_id);
-	lease_close(&list);
+	require_lease(&list, &item);
+	if (!step_lock_job(&item.entry->lease, item.position, LEASE_KEY_SHARE))
+		report_lease_lost(job_id);
+	lease_list_close(&list);
 }
 
-/* Does what extend_assert() does, and returns the queue of the job. */
+/* Does what require_lease() does, and returns the queue of the job. */
 static QueueInfo *
-assert_queue(LeaseList *list, LeaseItem *item)
+require_lease_queue(LeaseList *list, LeaseItem *item)
 {
 	QueueInfo *queue;
 
-	extend_assert(list, item);
-	queue = queue_by_id(item->token_items->lease.queue_id);
+	require_lease(list, item);
+	queue = queue_by_id(item->entry->lease.queue_id);
 	if (queue == NULL)
-		lease_lost(item->job_id);
+		report_lease_lost(item->job_id);
 	return queue;
 }
 
@@ -488,19 +497,19 @@ assert_queue(LeaseList *list, LeaseItem *item)
 Datum
 jobq_progress(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("progress", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	DbSlot *db = check_call_allowed("progress", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 	LeaseList list;
 	QueueInfo *queue;
 
 	arg_not_null(fcinfo, 2, "value");
 	xact_call_begin(db);
-	queue = assert_queue(&list, &item);
+	queue = require_lease_queue(&list, &item);
 	queue_check_json(queue, PG_GETARG_JSONB_P(2), "progress");
-	if (!step_write_progress(queue, &item.token_items->lease, item.position, PG_GETARG_JSONB_P(2)))
-		lease_lost(item.job_id);
+	if (!step_write_progress(queue, &item.entry->lease, item.position, PG_GETARG_JSONB_P(2)))
+		report_lease_lost(item.job_id);
 	executor_slot_set_progress(item.job_id, item.token, (struct varlena *) PG_GETARG_JSONB_P(2));
-	lease_close(&list);
+	lease_list_close(&list);
 	xact_call_end(true);
 	PG_RETURN_VOID();
 }
@@ -514,18 +523,18 @@ jobq_progress(PG_FUNCTION_ARGS)
 Datum
 jobq_set_cost(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("set_cost", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	DbSlot *db = check_call_allowed("set_cost", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 	int32 cost = arg_int32_range(fcinfo, 2, "cost", 0, 0, PG_INT32_MAX);
 	LeaseList list;
 	QueueInfo *queue;
 
 	arg_not_null(fcinfo, 2, "cost");
 	xact_call_begin(db);
-	queue = assert_queue(&list, &item);
-	if (!step_write_cost(queue, &item.token_items->lease, item.position, cost))
-		lease_lost(item.job_id);
-	lease_close(&list);
+	queue = require_lease_queue(&list, &item);
+	if (!step_write_cost(queue, &item.entry->lease, item.position, cost))
+		report_lease_lost(item.job_id);
+	lease_list_close(&list);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }
@@ -540,8 +549,8 @@ jobq_set_cost(PG_FUNCTION_ARGS)
 Datum
 jobq_log(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("log", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	DbSlot *db = check_call_allowed("log", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 	int64 seq = arg_int32_range(fcinfo, 3, "seq", LOG_NO_SEQ, 0, PG_INT32_MAX);
 	LeaseList list;
 	QueueInfo *queue;
@@ -554,22 +563,22 @@ jobq_log(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("lines must be a JSON array"),
 				 errhint("Pass one element per line.")));
 	xact_call_begin(db);
-	queue = assert_queue(&list, &item);
+	queue = require_lease_queue(&list, &item);
 	queue_check_json(queue, lines, "lines");
 	if (JB_ROOT_COUNT(lines) > 0 &&
-		!step_write_log(queue, &item.token_items->lease, item.position, lines, seq))
-		lease_lost(item.job_id);
-	lease_close(&list);
+		!step_write_log(queue, &item.entry->lease, item.position, lines, seq))
+		report_lease_lost(item.job_id);
+	lease_list_close(&list);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
 /* Raises an error if a step was not stored, unless the job has one of this name. */
 void
-extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
+check_step_write_result(StepWriteResult result, int64 job_id, const QueueInfo *queue)
 {
 	if (result == STEP_NO_JOB)
-		lease_lost(job_id);
+		report_lease_lost(job_id);
 	if (result == STEP_TOO_MANY)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
 						errmsg("job " INT64_FORMAT " has reached the limit of %d steps", job_id,
@@ -582,7 +591,7 @@ extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 				 errmsg("step results for job " INT64_FORMAT " exceed the size limit", job_id),
 				 errdetail("A job's step results are limited to " INT64_FORMAT " bytes in "
 						   "total (%d times the queue's max_payload_bytes, up to 128 MB).",
-						   steps_max_bytes(queue), STEPS_MAX_PAYLOADS),
+						   steps_max_bytes(queue), STEPS_PAYLOAD_MULTIPLIER),
 				 errhint("Store large results in your own table, and save only a reference "
 						 "in the step.")));
 }
@@ -601,33 +610,33 @@ extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 Datum
 jobq_step(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("step", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	DbSlot *db = check_call_allowed("step", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 	text *name = arg_text(fcinfo, 2, "name", JOBQ_MAX_NAME);
 	Jsonb *result = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
 	OnConflict on_conflict = arg_on_conflict(fcinfo, 4, CONFLICT_KEEP, false);
-	StepWrite written;
+	StepWriteResult write_result;
 	LeaseList list;
 	QueueInfo *queue;
 
 	if (name == NULL)
 		arg_null_error("name");
 	xact_call_begin(db);
-	queue = assert_queue(&list, &item);
+	queue = require_lease_queue(&list, &item);
 	if (result)
 		queue_check_json(queue, result, "result");
-	written = step_write(queue, &item.token_items->lease, item.position, name, result,
-						 on_conflict == CONFLICT_REPLACE);
-	extend_check_step(written, item.job_id, queue);
-	if (written == STEP_EXISTS && on_conflict == CONFLICT_ERROR)
+	write_result = step_write(queue, &item.entry->lease, item.position, name, result,
+							  on_conflict == CONFLICT_REPLACE);
+	check_step_write_result(write_result, item.job_id, queue);
+	if (write_result == STEP_EXISTS && on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("job " INT64_FORMAT " already has a step named \"%s\"", item.job_id,
 							   text_to_cstring(name)),
 						errhint("Use a different step name, or pass on_conflict => 'keep' or "
 								"'replace'.")));
-	lease_close(&list);
+	lease_list_close(&list);
 	xact_call_end(false);
-	PG_RETURN_BOOL(written != STEP_EXISTS);
+	PG_RETURN_BOOL(write_result != STEP_EXISTS);
 }
 
 /*
@@ -639,11 +648,11 @@ jobq_step(PG_FUNCTION_ARGS)
 Datum
 jobq_assert_lease(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("assert_lease", CALL_USES_TOKEN);
+	DbSlot *db = check_call_allowed("assert_lease", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
 
 	xact_call_begin(db);
-	extend_keep(job_id, token_arg(fcinfo, 1));
+	require_lease_and_lock_job(job_id, get_token_arg(fcinfo, 1));
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

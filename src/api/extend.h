@@ -5,10 +5,10 @@
 #include "jobs/claims/lease.h"
 #include "store/store_step.h"
 
-extern TimestampTz extend_one(int64 job_id, int64 token, int64 lease);
-extern ItemStatus extend_look(int64 job_id, int64 token);
-extern void extend_keep(int64 job_id, int64 token);
-extern void extend_assert(LeaseList *list, LeaseItem *item);
-extern void extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue);
+extern TimestampTz extend_job_lease(int64 job_id, int64 token, int64 lease_usecs);
+extern LeaseItemStatus extend_peek_status(int64 job_id, int64 token);
+extern void require_lease_and_lock_job(int64 job_id, int64 token);
+extern void require_lease(LeaseList *list, LeaseItem *item);
+extern void check_step_write_result(StepWriteResult result, int64 job_id, const QueueInfo *queue);
 
 #endif

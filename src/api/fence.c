@@ -29,12 +29,12 @@ PG_FUNCTION_INFO_V1(jobq_fence);
 Datum
 jobq_fence(PG_FUNCTION_ARGS)
 {
-	static SpiStatement store = {
+	static SpiStatement upsert = {
 		.sql = "INSERT INTO jobq_internal.resource_fence AS f (resource, token, at)"
 			   " VALUES ($1, $2, clock_timestamp()) ON CONFLICT (resource) DO UPDATE"
 			   " SET token = greatest(f.token, $2), at = excluded.at WHERE f.token <> $2"
 			   " RETURNING f.token",
-		.result = SPI_OK_INSERT_RETURNING,
+		.expected = SPI_OK_INSERT_RETURNING,
 		.nargs = 2,
 		.argtypes = {TEXTOID, INT8OID}};
 	Datum values[2];
@@ -43,14 +43,14 @@ jobq_fence(PG_FUNCTION_ARGS)
 	int64 highest;
 	bool isnull;
 
-	(void) call_check("fence", CALL_WRITES);
+	(void) check_call_allowed("fence", CALL_WRITES);
 	privileges_check_any_queue("fence", PRIVILEGE_CONSUME);
 	arg_not_null(fcinfo, 0, "resource");
 	token = arg_int64(fcinfo, 1, "token");
 	values[0] = PointerGetDatum(arg_text(fcinfo, 0, "resource", JOBQ_MAX_NAME));
 	values[1] = Int64GetDatum(token);
 	spi_begin(&scope);
-	highest = spi_run(&store, values, NULL) > 0 ? DatumGetInt64(spi_value(0, 1, &isnull)) : token;
+	highest = spi_run(&upsert, values, NULL) > 0 ? DatumGetInt64(spi_value(0, 1, &isnull)) : token;
 	spi_end(&scope);
 	if (highest > token)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST),

@@ -15,10 +15,11 @@
 #include "store/store.h"
 
 static int64
-find_in(JobqTable which, int index, Snapshot snapshot, const QueueInfo *queue, const text *key)
+find_job_by_key(JobqTable table_id, int index, Snapshot snapshot, const QueueInfo *queue,
+				const text *key)
 {
-	StoreTable *table = store_open_read(which);
-	int64 id = store_unique_job(table, index, snapshot, queue->id, key, NULL);
+	StoreTable *table = store_open_read(table_id);
+	int64 id = store_unique_find_job(table, index, snapshot, queue->id, key, NULL);
 
 	store_close(table);
 	return id;
@@ -54,20 +55,20 @@ jobq_find_job(PG_FUNCTION_ARGS)
 	Snapshot snapshot;
 	int64 id;
 
-	(void) call_check("find_job", CALL_READS);
-	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_GRANTED);
+	(void) check_call_allowed("find_job", CALL_READS);
+	queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGES_GRANTABLE);
 	key = arg_text(fcinfo, 1, "unique_key", JOBQ_MAX_NAME);
 	if (key == NULL)
 		PG_RETURN_NULL();
-	snapshot = store_snapshot();
-	id = find_in(TABLE_JOB, INDEX_JOB_UNIQUE_KEY, snapshot, queue, key);
+	snapshot = store_get_snapshot();
+	id = find_job_by_key(TABLE_JOB, INDEX_JOB_UNIQUE_KEY, snapshot, queue, key);
 	if (id == 0)
-		id = find_in(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_KEY, snapshot, queue, key);
+		id = find_job_by_key(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_KEY, snapshot, queue, key);
 	if (id == 0)
-		id = find_in(TABLE_JOB, INDEX_JOB_LEAVING, snapshot, queue, key);
+		id = find_job_by_key(TABLE_JOB, INDEX_JOB_LEAVING, snapshot, queue, key);
 	if (id == 0)
 		id = find_reservation(snapshot, queue, key);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	if (id == 0)
 		PG_RETURN_NULL();
 	PG_RETURN_INT64(id);

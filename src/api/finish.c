@@ -3,7 +3,7 @@
  * finish.c
  *		Functions that finish an attempt: complete, fail, nack, release, and their _many forms.
  *
- * The functions for one job pass a list of one to finish_list(), and raise an error where the
+ * The functions for one job pass a list of one to finish_leased_jobs(), and raise an error where the
  * others return a status.
  *
  *-------------------------------------------------------------------------
@@ -39,31 +39,31 @@ PG_FUNCTION_INFO_V1(jobq_fail_many);
 PG_FUNCTION_INFO_V1(jobq_release_many);
 
 /* Returns how an attempt has failed of which the worker says this. The error can be NULL. */
-static Failure
-worker_failure(const text *error, int64 retry_in, bool retry)
+static JobFailure
+make_worker_failure(const text *error, int64 retry_in, bool retry)
 {
-	Failure failure = {.error = error,
-					   .reason = retry ? "max_attempts" : "rejected",
-					   .retry_in = retry_in,
-					   .retry = retry};
+	JobFailure failure = {.error = error,
+						  .reason = retry ? "max_attempts" : "rejected",
+						  .retry_in_usecs = retry_in,
+						  .retryable = retry};
 
 	return failure;
 }
 
 /*
- * Ends the work on a single job, as finish_list() does, and returns its status.
+ * Ends the work on a single job, as finish_leased_jobs() does, and returns its status.
  *
  * Errors: JQ001 if the lease is lost; JQ002 if an earlier job of the group is not finished; JQ004
  * if the result is too large.
  */
-static ItemStatus
-finish_one(const FinishCall *call, LeaseItem *item)
+static LeaseItemStatus
+finish_one(const FinishRequest *request, LeaseItem *item)
 {
-	finish_list(call, item, 1);
-	if (item->status == ITEM_TOO_LARGE)
-		queue_check_json(queue_by_id(item->token_items->lease.queue_id), item->result, "result");
+	finish_leased_jobs(request, item, 1);
+	if (item->status == ITEM_RESULT_TOO_LARGE)
+		queue_check_json(queue_by_id(item->entry->lease.queue_id), item->result, "result");
 	if (item->status == ITEM_LOST)
-		lease_lost(item->job_id);
+		report_lease_lost(item->job_id);
 	if (item->status == ITEM_OUT_OF_ORDER)
 		ereport(ERROR,
 				(errcode(ERRCODE_JOBQ_OUT_OF_ORDER),
@@ -82,10 +82,10 @@ finish_one(const FinishCall *call, LeaseItem *item)
 bool
 finish_complete_one(int64 job_id, int64 token, Jsonb *result)
 {
-	FinishCall call = {.function = FINISH_COMPLETE};
+	FinishRequest request = {.action = FINISH_COMPLETE};
 	LeaseItem item = {.job_id = job_id, .token = token, .result = result};
 
-	return finish_one(&call, &item) == ITEM_OK;
+	return finish_one(&request, &item) == ITEM_OK;
 }
 
 /*
@@ -96,14 +96,15 @@ finish_complete_one(int64 job_id, int64 token, Jsonb *result)
  * Errors: JQ001, JQ002, JQ004; 57014 if another transaction has cancelled the job.
  */
 void
-finish_run(int64 job_id, int64 token, Jsonb *result, TimestampTz began)
+finish_handler_run(int64 job_id, int64 token, Jsonb *result, TimestampTz started_at)
 {
-	FinishCall call = {.function = FINISH_COMPLETE, .began = began};
-	LeaseItem item = {.job_id = job_id, .token = token, .result = result, .trusted = true};
+	FinishRequest request = {.action = FINISH_COMPLETE, .handler_started_at = started_at};
+	LeaseItem item = {
+		.job_id = job_id, .token = token, .result = result, .skip_privilege_check = true};
 
-	if (xact_cancelled_here(job_id))
-		call.function = FINISH_RELEASE;
-	(void) finish_one(&call, &item);
+	if (xact_has_cancel_request(job_id))
+		request.action = FINISH_RELEASE;
+	(void) finish_one(&request, &item);
 }
 
 /*
@@ -113,21 +114,22 @@ finish_run(int64 job_id, int64 token, Jsonb *result, TimestampTz began)
 void
 finish_fail_one(int64 job_id, int64 token, const text *error)
 {
-	FinishCall call = {.function = FINISH_FAIL};
-	Failure failure = worker_failure(error, RETRY_IN_DEFAULT, true);
-	LeaseItem item = {.job_id = job_id, .token = token, .failure = &failure, .trusted = true};
+	FinishRequest request = {.action = FINISH_FAIL};
+	JobFailure failure = make_worker_failure(error, RETRY_IN_DEFAULT, true);
+	LeaseItem item = {
+		.job_id = job_id, .token = token, .failure = &failure, .skip_privilege_check = true};
 
-	(void) finish_one(&call, &item);
+	(void) finish_one(&request, &item);
 }
 
 /* Returns a job to its queue without counting the attempt, for an executor. */
 void
 finish_release_one(int64 job_id, int64 token)
 {
-	FinishCall call = {.function = FINISH_RELEASE};
-	LeaseItem item = {.job_id = job_id, .token = token, .trusted = true};
+	FinishRequest request = {.action = FINISH_RELEASE};
+	LeaseItem item = {.job_id = job_id, .token = token, .skip_privilege_check = true};
 
-	(void) finish_one(&call, &item);
+	(void) finish_one(&request, &item);
 }
 
 /*
@@ -137,20 +139,20 @@ finish_release_one(int64 job_id, int64 token)
 bool
 finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
 {
-	FinishCall call = {.function = FINISH_RELEASE, .until = until};
+	FinishRequest request = {.action = FINISH_RELEASE, .suspend_until = until};
 	LeaseItem item = {.job_id = job_id, .token = token};
 
-	return finish_one(&call, &item) != ITEM_CANCELLED;
+	return finish_one(&request, &item) != ITEM_CANCELLED;
 }
 
 /* Does the same, but only delays the job, by so many microseconds. */
 bool
-finish_delay_one(int64 job_id, int64 token, int64 delay)
+finish_delay_one(int64 job_id, int64 token, int64 delay_usecs)
 {
-	FinishCall call = {.function = FINISH_RELEASE, .delay = delay};
+	FinishRequest request = {.action = FINISH_RELEASE, .delay_usecs = delay_usecs};
 	LeaseItem item = {.job_id = job_id, .token = token};
 
-	return finish_one(&call, &item) != ITEM_CANCELLED;
+	return finish_one(&request, &item) != ITEM_CANCELLED;
 }
 
 /*
@@ -162,15 +164,16 @@ finish_delay_one(int64 job_id, int64 token, int64 delay)
 Datum
 jobq_complete(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("complete", CALL_USES_TOKEN);
+	DbSlot *db = check_call_allowed("complete", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
-	bool now;
+	bool newly_completed;
 
 	xact_call_begin(db);
-	now = finish_complete_one(job_id, token_arg(fcinfo, 1),
-							  PG_NARGS() > 2 && !PG_ARGISNULL(2) ? PG_GETARG_JSONB_P(2) : NULL);
+	newly_completed =
+		finish_complete_one(job_id, get_token_arg(fcinfo, 1),
+							PG_NARGS() > 2 && !PG_ARGISNULL(2) ? PG_GETARG_JSONB_P(2) : NULL);
 	xact_call_end(false);
-	PG_RETURN_BOOL(now);
+	PG_RETURN_BOOL(newly_completed);
 }
 
 /*
@@ -182,30 +185,31 @@ jobq_result_fits(PG_FUNCTION_ARGS)
 {
 	QueueInfo *queue;
 
-	(void) call_check("_result_fits", CALL_READS);
+	(void) check_call_allowed("_result_fits", CALL_READS);
 	arg_not_null(fcinfo, 0, "queue");
 	arg_not_null(fcinfo, 1, "result");
 	queue = queue_find(PG_GETARG_TEXT_PP(0));
-	if (queue == NULL || !privileges_has(queue, PRIVILEGE_CONSUME))
+	if (queue == NULL || !privileges_held(queue, PRIVILEGE_CONSUME))
 		PG_RETURN_NULL();
-	PG_RETURN_BOOL(json_fit(PG_GETARG_JSONB_P(1), queue->max_payload_bytes) == JSON_FITS);
+	PG_RETURN_BOOL(json_check_limits(PG_GETARG_JSONB_P(1), queue->max_payload_bytes) ==
+				   JSON_WITHIN_LIMITS);
 }
 
 /* Does the work of fail() and nack(). */
 static Datum
-fail_one(FunctionCallInfo fcinfo, const char *function_name, const Failure *failure)
+fail_common(FunctionCallInfo fcinfo, const char *function_name, const JobFailure *failure)
 {
-	DbSlot *db = call_check(function_name, CALL_USES_TOKEN);
-	FinishCall call = {.function = FINISH_FAIL};
+	DbSlot *db = check_call_allowed(function_name, CALL_USES_TOKEN);
+	FinishRequest request = {.action = FINISH_FAIL};
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"),
-					  .token = token_arg(fcinfo, 1),
+					  .token = get_token_arg(fcinfo, 1),
 					  .failure = failure};
-	ItemStatus status;
+	LeaseItemStatus status;
 
 	xact_call_begin(db);
-	status = finish_one(&call, &item);
+	status = finish_one(&request, &item);
 	xact_call_end(false);
-	return CStringGetTextDatum(item_status_name(status));
+	return CStringGetTextDatum(lease_item_status_name(status));
 }
 
 /*
@@ -218,30 +222,30 @@ fail_one(FunctionCallInfo fcinfo, const char *function_name, const Failure *fail
 Datum
 jobq_fail(PG_FUNCTION_ARGS)
 {
-	Failure failure = worker_failure(
+	JobFailure failure = make_worker_failure(
 		PG_ARGISNULL(2) ? NULL : PG_GETARG_TEXT_PP(2),
 		arg_interval(fcinfo, 3, "retry_in", RETRY_IN_DEFAULT, 0, JOBQ_MAX_DELAY_USECS),
 		PG_ARGISNULL(4) || PG_GETARG_BOOL(4));
 
-	return fail_one(fcinfo, "fail", &failure);
+	return fail_common(fcinfo, "fail", &failure);
 }
 
 /* nack(job_id, token): the same as fail(), but workers can take the job again at once. */
 Datum
 jobq_nack(PG_FUNCTION_ARGS)
 {
-	Failure failure = worker_failure(NULL, 0, true);
+	JobFailure failure = make_worker_failure(NULL, 0, true);
 
-	return fail_one(fcinfo, "nack", &failure);
+	return fail_common(fcinfo, "nack", &failure);
 }
 
 /* Reads the arguments that release() and release_many() have after the jobs and their tokens. */
 static void
-read_release(FunctionCallInfo fcinfo, FinishCall *call)
+read_release_args(FunctionCallInfo fcinfo, FinishRequest *request)
 {
-	call->delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
-	call->reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
-	call->no_handler = !PG_ARGISNULL(4) && PG_GETARG_BOOL(4);
+	request->delay_usecs = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
+	request->reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
+	request->no_handler = !PG_ARGISNULL(4) && PG_GETARG_BOOL(4);
 }
 
 /*
@@ -254,15 +258,15 @@ read_release(FunctionCallInfo fcinfo, FinishCall *call)
 Datum
 jobq_release(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.function = FINISH_RELEASE};
-	DbSlot *db = call_check("release", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	FinishRequest request = {.action = FINISH_RELEASE};
+	DbSlot *db = check_call_allowed("release", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 
-	read_release(fcinfo, &call);
+	read_release_args(fcinfo, &request);
 	xact_call_begin(db);
-	(void) finish_one(&call, &item);
+	(void) finish_one(&request, &item);
 	xact_call_end(false);
-	return CStringGetTextDatum(item_status_name(item.status));
+	return CStringGetTextDatum(lease_item_status_name(item.status));
 }
 
 /*
@@ -296,55 +300,55 @@ read_failures(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
 	const text *error = PG_ARGISNULL(2) ? NULL : PG_GETARG_TEXT_PP(2);
 	int64 retry_in = arg_interval(fcinfo, 3, "retry_in", RETRY_IN_DEFAULT, 0, JOBQ_MAX_DELAY_USECS);
-	bool *no_error;
-	bool *no_retry_in;
-	bool *no_retry;
-	Datum *errors = arg_each(fcinfo, 4, "errors", n, &no_error);
-	Datum *retry_ins = arg_each(fcinfo, 5, "retry_ins", n, &no_retry_in);
-	Datum *retries = arg_each(fcinfo, 6, "retries", n, &no_retry);
-	Failure *failures = palloc(Max(n, 1) * sizeof(Failure));
+	bool *error_nulls;
+	bool *retry_in_nulls;
+	bool *retry_nulls;
+	Datum *errors = arg_per_job_array(fcinfo, 4, "errors", n, &error_nulls);
+	Datum *retry_ins = arg_per_job_array(fcinfo, 5, "retry_ins", n, &retry_in_nulls);
+	Datum *retries = arg_per_job_array(fcinfo, 6, "retries", n, &retry_nulls);
+	JobFailure *failures = palloc(Max(n, 1) * sizeof(JobFailure));
 
 	for (int i = 0; i < n; i++)
 	{
-		failures[i] =
-			worker_failure(no_error[i] ? error : DatumGetTextPP(errors[i]),
-						   no_retry_in[i] ? retry_in
-										  : interval_usecs(DatumGetIntervalP(retry_ins[i]),
-														   "retry_ins", 0, JOBQ_MAX_DELAY_USECS),
-						   no_retry[i] || DatumGetBool(retries[i]));
+		failures[i] = make_worker_failure(
+			error_nulls[i] ? error : DatumGetTextPP(errors[i]),
+			retry_in_nulls[i] ? retry_in
+							  : interval_to_usecs(DatumGetIntervalP(retry_ins[i]), "retry_ins", 0,
+												  JOBQ_MAX_DELAY_USECS),
+			retry_nulls[i] || DatumGetBool(retries[i]));
 		items[i].failure = &failures[i];
 	}
 }
 
 /* Ends the work on the jobs of a list, as a call of its own, and sets the status of each item. */
 static void
-finish_many(DbSlot *db, const FinishCall *call, LeaseItem *items, int n)
+finish_many(DbSlot *db, const FinishRequest *request, LeaseItem *items, int n)
 {
 	xact_call_begin(db);
-	finish_list(call, items, n);
+	finish_leased_jobs(request, items, n);
 	xact_call_end(false);
 }
 
 /* Returns a row for each item from an SQL function. */
 static Datum
-status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
+emit_status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
-	result_begin(fcinfo);
-	lease_items_result(fcinfo, items, n);
+	result_set_init(fcinfo);
+	lease_items_emit_rows(fcinfo, items, n);
 	return (Datum) 0;
 }
 
 /* Does the work of complete_many() and _complete_many(). Returns the items, and sets *n. */
 static LeaseItem *
-complete_many(FunctionCallInfo fcinfo, int *n)
+complete_many_common(FunctionCallInfo fcinfo, int *n)
 {
-	FinishCall call = {.function = FINISH_COMPLETE};
-	DbSlot *db = call_check("complete_many", CALL_USES_TOKEN);
-	LeaseItem *items = lease_items_args(fcinfo, n);
+	FinishRequest request = {.action = FINISH_COMPLETE};
+	DbSlot *db = check_call_allowed("complete_many", CALL_USES_TOKEN);
+	LeaseItem *items = lease_items_from_args(fcinfo, n);
 
 	if (!PG_ARGISNULL(2))
 		read_results(PG_GETARG_JSONB_P(2), items, *n);
-	finish_many(db, &call, items, *n);
+	finish_many(db, &request, items, *n);
 	return items;
 }
 
@@ -359,9 +363,9 @@ Datum
 jobq_complete_many(PG_FUNCTION_ARGS)
 {
 	int n;
-	LeaseItem *items = complete_many(fcinfo, &n);
+	LeaseItem *items = complete_many_common(fcinfo, &n);
 
-	return status_rows(fcinfo, items, n);
+	return emit_status_rows(fcinfo, items, n);
 }
 
 /*
@@ -373,8 +377,8 @@ jobq_complete_many(PG_FUNCTION_ARGS)
 Datum
 jobq_complete_many_json(PG_FUNCTION_ARGS)
 {
-	int saved = LockTimeout;
-	int timeout = arg_int32_range(fcinfo, 3, "lock_timeout", saved, 1, INT_MAX);
+	int save_lock_timeout = LockTimeout;
+	int timeout = arg_int32_range(fcinfo, 3, "lock_timeout", save_lock_timeout, 1, INT_MAX);
 	int n;
 	LeaseItem *items;
 	StringInfoData json;
@@ -382,20 +386,20 @@ jobq_complete_many_json(PG_FUNCTION_ARGS)
 	LockTimeout = timeout;
 	PG_TRY();
 	{
-		items = complete_many(fcinfo, &n);
+		items = complete_many_common(fcinfo, &n);
 	}
 	PG_FINALLY();
 	{
-		LockTimeout = saved;
+		LockTimeout = save_lock_timeout;
 	}
 	PG_END_TRY();
-	commit_wait_limit(timeout);
+	commit_wait_set_timeout(timeout);
 
 	initStringInfo(&json);
 	for (int i = 0; i < n; i++)
 		if (items[i].status != ITEM_OK)
 			appendStringInfo(&json, "%s[%d, \"%s\"]", json.len == 0 ? "[" : ", ", i + 1,
-							 item_status_name(items[i].status));
+							 lease_item_status_name(items[i].status));
 	if (json.len == 0)
 		PG_RETURN_NULL();
 	appendStringInfoChar(&json, ']');
@@ -413,14 +417,14 @@ jobq_complete_many_json(PG_FUNCTION_ARGS)
 Datum
 jobq_fail_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.function = FINISH_FAIL};
-	DbSlot *db = call_check("fail_many", CALL_USES_TOKEN);
+	FinishRequest request = {.action = FINISH_FAIL};
+	DbSlot *db = check_call_allowed("fail_many", CALL_USES_TOKEN);
 	int n;
-	LeaseItem *items = lease_items_args(fcinfo, &n);
+	LeaseItem *items = lease_items_from_args(fcinfo, &n);
 
 	read_failures(fcinfo, items, n);
-	finish_many(db, &call, items, n);
-	return status_rows(fcinfo, items, n);
+	finish_many(db, &request, items, n);
+	return emit_status_rows(fcinfo, items, n);
 }
 
 /*
@@ -430,12 +434,12 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 Datum
 jobq_release_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.function = FINISH_RELEASE};
-	DbSlot *db = call_check("release_many", CALL_USES_TOKEN);
+	FinishRequest request = {.action = FINISH_RELEASE};
+	DbSlot *db = check_call_allowed("release_many", CALL_USES_TOKEN);
 	int n;
-	LeaseItem *items = lease_items_args(fcinfo, &n);
+	LeaseItem *items = lease_items_from_args(fcinfo, &n);
 
-	read_release(fcinfo, &call);
-	finish_many(db, &call, items, n);
-	return status_rows(fcinfo, items, n);
+	read_release_args(fcinfo, &request);
+	finish_many(db, &request, items, n);
+	return emit_status_rows(fcinfo, items, n);
 }

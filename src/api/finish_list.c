@@ -38,7 +38,7 @@
 #include "jobs/claims/lease.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
 #include "transaction/xact.h"
@@ -48,10 +48,10 @@
  * without one keeps them, because workers also release jobs that they have never started.
  */
 static void
-forget_crashes(const FinishCall *call, JobTables *r, TupleTableSlot *job)
+maybe_reset_crash_count(const FinishRequest *request, JobTables *tables, TupleTableSlot *job)
 {
-	if (call->until != 0 || call->delay != 0 || call->no_handler)
-		store_job_set_crashes(r->job, job, 0, 0);
+	if (request->suspend_until != 0 || request->delay_usecs != 0 || request->no_handler)
+		store_job_set_crashes(tables->job, job, 0, 0);
 }
 
 /*
@@ -63,9 +63,9 @@ static int64
 no_handler_delay(TupleTableSlot *job, TimestampTz now)
 {
 	int64 age = now - DatumGetTimestampTz(slot_value(job, Anum_job_created));
-	int64 least = Min(Max(age / 100, USECS_PER_SEC / 4), 10 * USECS_PER_SEC);
+	int64 min_delay = Min(Max(age / 100, USECS_PER_SEC / 4), 10 * USECS_PER_SEC);
 
-	return (int64) pg_prng_uint64_range(&pg_global_prng_state, least, 2 * least);
+	return (int64) pg_prng_uint64_range(&pg_global_prng_state, min_delay, 2 * min_delay);
 }
 
 /* Returns the reason for a release with no_handler, if the worker gives none. */
@@ -84,23 +84,23 @@ no_handler_reason(TupleTableSlot *job)
  * lease, or NULL.
  */
 static void
-release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
-			const Attempt *attempt, GroupLeaseEnd *e, int position)
+release_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+			const JobAttempt *attempt, GroupReleaseState *release, int position)
 {
-	TimestampTz at = timestamp_add(r->now, call->delay);
+	TimestampTz visible_at = timestamp_add(tables->now, request->delay_usecs);
 
-	if (call->no_handler)
-		at = timestamp_add(at, no_handler_delay(job, r->now));
-	if (call->reason || call->no_handler)
-		transition_write_reason(r, job, attempt,
-								call->reason ? call->reason : no_handler_reason(job),
-								call->no_handler, at);
-	if (e)
-		group_lease_put_back(e, position, job, attempt->attempt - 1, at, false);
+	if (request->no_handler)
+		visible_at = timestamp_add(visible_at, no_handler_delay(job, tables->now));
+	if (request->reason || request->no_handler)
+		transition_set_release_reason(tables, job, attempt,
+									  request->reason ? request->reason : no_handler_reason(job),
+									  request->no_handler, visible_at);
+	if (release)
+		group_lease_requeue_job(release, position, job, attempt->number - 1, visible_at, false);
 	else
-		transition_requeue(r, queue, job, attempt->attempt - 1, at);
-	event_job(queue, EVENT_WAITING, job, attempt->attempt - 1,
-			  at > r->now ? at - r->now : EVENT_NO_DELAY, NULL);
+		transition_requeue(tables, queue, job, attempt->number - 1, visible_at);
+	event_emit_job(queue, EVENT_WAITING, job, attempt->number - 1,
+				   visible_at > tables->now ? visible_at - tables->now : EVENT_NO_DELAY, NULL);
 }
 
 /*
@@ -109,21 +109,26 @@ release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSl
  * job waits for other jobs, which await() does not allow if the group would wait.
  */
 static void
-suspend_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
-			const Attempt *attempt, GroupLeaseEnd *e, int position)
+suspend_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+			const JobAttempt *attempt, GroupReleaseState *release, int position)
 {
-	if (TIMESTAMP_IS_NOEND(call->until))
-		store_job_set_awaiting(r->job, job, r->now);
-	if (e && !queue->pass_on_retry)
-		group_lease_put_back(e, position, job, attempt->attempt - 1, call->until, true);
+	if (TIMESTAMP_IS_NOEND(request->suspend_until))
+		store_job_set_awaiting(tables->job, job, tables->now);
+	if (release && !queue->pass_on_retry)
+		group_lease_requeue_job(release, position, job, attempt->number - 1, request->suspend_until,
+								true);
 	else
-		transition_wait(r, queue, job, attempt->attempt - 1, call->until, true);
-	event_job(queue, EVENT_SUSPENDED, job, attempt->attempt - 1,
-			  call->until >= JOBQ_NO_TIMEOUT ? EVENT_NO_DELAY : Max(call->until - r->now, 0), NULL);
+		transition_to_waiting(tables, queue, job, attempt->number - 1, request->suspend_until,
+							  true);
+	event_emit_job(queue, EVENT_SUSPENDED, job, attempt->number - 1,
+				   request->suspend_until >= JOBQ_NO_TIMEOUT
+					   ? EVENT_NO_DELAY
+					   : Max(request->suspend_until - tables->now, 0),
+				   NULL);
 }
 
 static int
-by_job(const void *a, const void *b)
+compare_items_by_job_id(const void *a, const void *b)
 {
 	const LeaseItem *x = *(LeaseItem *const *) a;
 	const LeaseItem *y = *(LeaseItem *const *) b;
@@ -133,118 +138,123 @@ by_job(const void *a, const void *b)
 
 /* Keeps the order of locks (jobs/locks.md). Reads no column, so jobs without keys do not pay. */
 static inline void
-lock_if_keyed(const FinishCall *call, LeaseList *list, JobTables *r, TupleTableSlot *job)
+lock_jobs_if_keyed(const FinishRequest *request, LeaseList *list, JobTables *tables,
+				   TupleTableSlot *job)
 {
 	if (!list->jobs_locked &&
 		!heap_attisnull(((HeapTupleTableSlot *) job)->tuple, Anum_job_unique_key, NULL))
-		lease_lock_jobs(list, r->job, call->function == FINISH_COMPLETE);
+		lease_lock_jobs(list, tables->job, request->action == FINISH_COMPLETE);
 }
 
 /*
  * Completes a job. Raises 57014 if a handler has run the job, and cancel() was called for it.
- * Returns ITEM_LOST if the row of the job is gone. finish_list() then finds out whether the job was
+ * Returns ITEM_LOST if the row of the job is gone. finish_leased_jobs() then finds out whether the job was
  * completed before.
  */
-static ItemStatus
-complete_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
-			 LeaseItem *item, Attempt *attempt)
+static LeaseItemStatus
+complete_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+			 LeaseItem *item, JobAttempt *attempt)
 {
 	bool cancelled;
 
 	attempt->result = item->result;
-	attempt->began = call->began;
-	if (!transition_finish(r, queue, job, OUTCOME_COMPLETED, attempt))
+	attempt->handler_started_at = request->handler_started_at;
+	if (!transition_finish(tables, queue, job, OUTCOME_COMPLETED, attempt))
 		return ITEM_LOST;
 	/* Only now is it certain that the slot has the last version of the row. */
-	cancelled = leaving_is_cancelled(&item->token_items->lease, item->position, job);
-	if (cancelled && call->began != 0)
+	cancelled = job_cancel_requested(&item->entry->lease, item->position, job);
+	if (cancelled && request->handler_started_at != 0)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
 						errmsg("job " INT64_FORMAT " was cancelled", item->job_id)));
 	if (cancelled)
 		ereport(NOTICE, (errmsg("job " INT64_FORMAT " completed despite a cancellation request",
 								item->job_id)));
-	xact_done(queue, item->job_id, item->token);
+	xact_record_completion(queue, item->job_id, item->token);
 	return ITEM_OK;
 }
 
 /* Cancels a leaving job that the call fails, releases or suspends. */
-static ItemStatus
-cancel_job(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const LeaseItem *item,
-		   const Attempt *attempt)
+static LeaseItemStatus
+cancel_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const LeaseItem *item,
+		   const JobAttempt *attempt)
 {
 	const text *error = item->failure ? item->failure->error : NULL;
 
-	return transition_leave(r, queue, job, attempt, error) ? ITEM_CANCELLED : ITEM_LOST;
+	return transition_cancel_outgoing(tables, queue, job, attempt, error) ? ITEM_CANCELLED
+																		  : ITEM_LOST;
 }
 
 /* Ends a job without a group, as the call requests. */
-static ItemStatus
-finish_job(const FinishCall *call, LeaseList *list, JobTables *r, TupleTableSlot *job,
+static LeaseItemStatus
+finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, TupleTableSlot *job,
 		   LeaseItem *item)
 {
-	Lease *lease = &item->token_items->lease;
+	Lease *lease = &item->entry->lease;
 	QueueInfo *queue = queue_by_id(lease->queue_id);
-	Attempt attempt = transition_attempt(lease, item->position);
-	ItemStatus status;
+	JobAttempt attempt = attempt_from_lease(lease, item->position);
+	LeaseItemStatus status;
 
-	if (queue == NULL || store_job_has_left(job, lease->token))
+	if (queue == NULL || store_job_left_lease(job, lease->token))
 		return ITEM_LOST;
-	lock_if_keyed(call, list, r, job);
+	lock_jobs_if_keyed(request, list, tables, job);
 	/* If the lease of a single job was locked, cancel() may have been setting its bit. */
-	if ((call->function != FINISH_COMPLETE || (lease->njobs == 1 && !item->token_items->deleted)) &&
-		!lease_take_job(list, r->job, item, job))
+	if ((request->action != FINISH_COMPLETE || (lease->njobs == 1 && !item->entry->deleted)) &&
+		!lease_lock_item_job(list, tables->job, item, job))
 		return ITEM_LOST;
-	if (call->function == FINISH_COMPLETE)
-		status = complete_job(call, r, queue, job, item, &attempt);
-	else if (leaving_check(r->job, lease, item->position, job))
-		status = cancel_job(r, queue, job, item, &attempt);
-	else if (call->function == FINISH_RELEASE)
+	if (request->action == FINISH_COMPLETE)
+		status = complete_job(request, tables, queue, job, item, &attempt);
+	else if (outgoing_job_check(tables->job, lease, item->position, job))
+		status = cancel_job(tables, queue, job, item, &attempt);
+	else if (request->action == FINISH_RELEASE)
 	{
-		forget_crashes(call, r, job);
-		if (call->until != 0)
-			suspend_job(call, r, queue, job, &attempt, NULL, 0);
+		maybe_reset_crash_count(request, tables, job);
+		if (request->suspend_until != 0)
+			suspend_job(request, tables, queue, job, &attempt, NULL, 0);
 		else
-			release_job(call, r, queue, job, &attempt, NULL, 0);
+			release_job(request, tables, queue, job, &attempt, NULL, 0);
 		status = ITEM_OK;
 	}
 	else
 	{
-		FailResult result = transition_fail(r, queue, job, &attempt, item->failure, NULL);
+		FailResult result = transition_fail(tables, queue, job, &attempt, item->failure, NULL);
 
 		status = result == FAIL_RETRY ? ITEM_RETRY : ITEM_DEAD;
 	}
 	if (status != ITEM_LOST)
-		xact_count(queue, COUNT_ACTIVE, -1);
+		xact_add_count(queue, COUNT_ACTIVE, -1);
 	return status;
 }
 
 /* Ends the first unfinished job of a group lease, as the call requests. */
-static ItemStatus
-finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, LeaseItem *item)
+static LeaseItemStatus
+finish_group_job(const FinishRequest *request, GroupReleaseState *release, TupleTableSlot *job,
+				 LeaseItem *item)
 {
-	Attempt attempt = transition_attempt(e->lease, item->position);
+	JobAttempt attempt = attempt_from_lease(release->lease, item->position);
 
-	if (call->function == FINISH_COMPLETE)
-		return complete_job(call, e->tables, e->queue, job, item, &attempt);
-	if (leaving_check(e->tables->job, e->lease, item->position, job))
-		return cancel_job(e->tables, e->queue, job, item, &attempt);
-	if (call->function == FINISH_RELEASE)
+	if (request->action == FINISH_COMPLETE)
+		return complete_job(request, release->tables, release->queue, job, item, &attempt);
+	if (outgoing_job_check(release->tables->job, release->lease, item->position, job))
+		return cancel_job(release->tables, release->queue, job, item, &attempt);
+	if (request->action == FINISH_RELEASE)
 	{
-		forget_crashes(call, e->tables, job);
-		if (call->until != 0)
-			suspend_job(call, e->tables, e->queue, job, &attempt, e, item->position);
+		maybe_reset_crash_count(request, release->tables, job);
+		if (request->suspend_until != 0)
+			suspend_job(request, release->tables, release->queue, job, &attempt, release,
+						item->position);
 		else
-			release_job(call, e->tables, e->queue, job, &attempt, e, item->position);
+			release_job(request, release->tables, release->queue, job, &attempt, release,
+						item->position);
 		return ITEM_OK;
 	}
-	switch (group_lease_fail(e, item->position, job, &attempt, item->failure))
+	switch (group_lease_fail_job(release, item->position, job, &attempt, item->failure))
 	{
 		case FAIL_RETRY:
 			return ITEM_RETRY;
 		case FAIL_BLOCKED:
 			return ITEM_BLOCKED;
 		case FAIL_DEAD:
-		case FAIL_OUTDATED:
+		case FAIL_EXPIRED:
 			break;
 	}
 	return ITEM_DEAD;
@@ -259,82 +269,83 @@ finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, 
  * keeps the lease.
  */
 static void
-finish_group_lease(const FinishCall *call, LeaseList *list, JobTables *r, Snapshot snapshot,
-				   TokenItems *t)
+finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tables,
+				   Snapshot snapshot, LeaseEntry *entry)
 {
-	Lease *lease = &t->lease;
+	Lease *lease = &entry->lease;
 	LeaseItem *items[JOBQ_MAX_LEASE_JOBS] = {NULL};
 	QueueInfo *queue = queue_by_id(lease->queue_id);
-	GroupLeaseEnd e;
-	bool ends = false;
-	int done = 0;
-	int left = 0;
+	GroupReleaseState release;
+	bool must_release = false;
+	int nfinished = 0;
+	int nremaining = 0;
 
-	if (lease_listed_items(t) == 0)
+	if (lease_count_matched_items(entry) == 0)
 		return; /* this transaction has not locked the lease */
-	for (int i = 0; i < t->n; i++)
+	for (int i = 0; i < entry->nitems; i++)
 	{
-		if (t->items[i]->status != ITEM_LISTED)
+		if (entry->items[i]->status != ITEM_MATCHED)
 			continue;
 		if (queue)
-			items[t->items[i]->position] = t->items[i];
-		t->items[i]->status = ITEM_LOST; /* until its job is found */
+			items[entry->items[i]->position] = entry->items[i];
+		entry->items[i]->status = ITEM_LOST; /* until its job is found */
 	}
 	if (queue == NULL)
 		return;
-	group_lease_end_begin(&e, r, queue, lease);
+	group_lease_begin_release(&release, tables, queue, lease);
 	for (int p = 0; p < lease->njobs; p++)
 	{
 		TupleTableSlot *job =
-			transition_read_job(r, snapshot, lease->job_ids[p], &lease->job_tids[p]);
+			transition_read_job(tables, snapshot, lease->job_ids[p], &lease->job_tids[p]);
 		LeaseItem *item = items[p];
 
 		if (job == NULL)
 			continue; /* completed before, or deleted by hand */
-		lock_if_keyed(call, list, r, job);
-		group_lease_read_key(&e, job);
-		if (ends || (lease->drain_told && done > 0 && item == NULL))
+		lock_jobs_if_keyed(request, list, tables, job);
+		group_lease_remember_key(&release, job);
+		if (must_release || (lease->drain_told && nfinished > 0 && item == NULL))
 		{
-			Attempt attempt = transition_attempt(lease, p);
-			ItemStatus status = group_lease_return(&e, p, job, &attempt) ? ITEM_OK : ITEM_CANCELLED;
+			JobAttempt attempt = attempt_from_lease(lease, p);
+			LeaseItemStatus status =
+				group_lease_return_unstarted(&release, p, job, &attempt) ? ITEM_OK : ITEM_CANCELLED;
 
-			ends = true;
+			must_release = true;
 			if (item)
-				item->status = call->function == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : status;
-			xact_count(queue, COUNT_ACTIVE, -1);
+				item->status = request->action == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : status;
+			xact_add_count(queue, COUNT_ACTIVE, -1);
 		}
-		else if (left == 0 && item)
+		else if (nremaining == 0 && item)
 		{
-			item->status = finish_group_job(call, &e, job, item);
+			item->status = finish_group_job(request, &release, job, item);
 			if (item->status == ITEM_LOST)
 				continue;
-			ends = call->function != FINISH_COMPLETE;
-			done++;
-			xact_count(queue, COUNT_ACTIVE, -1);
+			must_release = request->action != FINISH_COMPLETE;
+			nfinished++;
+			xact_add_count(queue, COUNT_ACTIVE, -1);
 		}
 		else
 		{
-			left++;
+			nremaining++;
 			if (item)
 				item->status = ITEM_OUT_OF_ORDER;
 		}
 	}
-	if (ends || left == 0)
+	if (must_release || nremaining == 0)
 	{
-		t->ended = true;
-		group_lease_end(&e);
+		entry->needs_delete = true;
+		group_lease_finish_release(&release);
 	}
 }
 
 /*
  * Finds the lost pairs whose job was completed with the same token before, as far as the history
- * still has it. They become ITEM_ALREADY.
+ * still has it. They become ITEM_ALREADY_COMPLETED.
  */
 static void
-find_in_history(LeaseItem *items, int n)
+mark_already_completed(LeaseItem *items, int n)
 {
-	EndedSearch search = {0};
-	Snapshot snapshot = store_snapshot();
+	FinishedJobLookup search = {0};
+	Snapshot snapshot = store_get_snapshot();
 
 	for (int i = 0; i < n; i++)
 	{
@@ -342,22 +353,22 @@ find_in_history(LeaseItem *items, int n)
 
 		CHECK_FOR_INTERRUPTS();
 		if (items[i].status == ITEM_LOST &&
-			store_ended_find(&search, snapshot, items[i].job_id) == OUTCOME_COMPLETED &&
+			store_finished_find(&search, snapshot, items[i].job_id) == OUTCOME_COMPLETED &&
 			DatumGetInt64(slot_datum(search.row, Anum_history_token, &isnull)) == items[i].token &&
 			!isnull && lease_item_allowed(&items[i], search.queue_id))
-			items[i].status = ITEM_ALREADY;
+			items[i].status = ITEM_ALREADY_COMPLETED;
 	}
-	store_ended_close(&search);
-	store_snapshot_done(snapshot);
+	store_finished_close(&search);
+	store_release_snapshot(snapshot);
 }
 
 /*
  * Finds the lost pairs whose job was completed with the same token before: by this transaction, by
- * what this server remembers, or by the history. They become ITEM_ALREADY. Completes the others if
+ * what this server remembers, or by the history. They become ITEM_ALREADY_COMPLETED. Completes the others if
  * their lease has expired and the job still waits for its next attempt.
  */
 static void
-complete_lost(JobTables *r, LeaseItem *items, int n)
+handle_late_completions(JobTables *tables, LeaseItem *items, int n)
 {
 	bool lost = false;
 
@@ -368,93 +379,94 @@ complete_lost(JobTables *r, LeaseItem *items, int n)
 		if (items[i].status != ITEM_LOST)
 			continue;
 		CHECK_FOR_INTERRUPTS();
-		if (xact_done_here(items[i].job_id, items[i].token) ||
-			(shmem_done_known(MyDatabaseId, items[i].job_id, items[i].token, &queue_id) &&
+		if (xact_has_completed_job(items[i].job_id, items[i].token) ||
+			(shmem_completion_lookup(MyDatabaseId, items[i].job_id, items[i].token, &queue_id) &&
 			 lease_item_allowed(&items[i], queue_id)))
-			items[i].status = ITEM_ALREADY;
+			items[i].status = ITEM_ALREADY_COMPLETED;
 		else
 			lost = true;
 	}
 	if (!lost)
 		return;
-	find_in_history(items, n);
+	mark_already_completed(items, n);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (items[i].status == ITEM_LOST)
-			items[i].status = xact_done_here(items[i].job_id, items[i].token)
-								  ? ITEM_ALREADY
-								  : late_completion(r, &items[i]);
+			items[i].status = xact_has_completed_job(items[i].job_id, items[i].token)
+								  ? ITEM_ALREADY_COMPLETED
+								  : late_completion_apply(tables, &items[i]);
 	}
 }
 
 /* Fails the jobs of lost pairs if their lease has expired and they wait for their next attempt. */
 static void
-fail_lost(JobTables *r, LeaseItem *items, int n)
+handle_late_failures(JobTables *tables, LeaseItem *items, int n)
 {
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (items[i].status == ITEM_LOST)
-			items[i].status = late_completion(r, &items[i]);
+			items[i].status = late_completion_apply(tables, &items[i]);
 	}
 }
 
 /* Notes the jobs whose lease has ended although they are not completed. */
 static void
-note_returned(LeaseItem *items, int n)
+record_returned_jobs(LeaseItem *items, int n)
 {
 	for (int i = 0; i < n; i++)
 		if (items[i].status != ITEM_LOST && items[i].status != ITEM_OUT_OF_ORDER)
-			xact_returned(items[i].job_id, items[i].token);
+			xact_record_release(items[i].job_id, items[i].token);
 }
 
 /* Does all four steps for a list, and sets the status of each item. */
 void
-finish_list(const FinishCall *call, LeaseItem *items, int n)
+finish_leased_jobs(const FinishRequest *request, LeaseItem *items, int n)
 {
 	LeaseList list;
-	LeaseItem **order = palloc(Max(n, 1) * sizeof(LeaseItem *));
-	JobTables r;
+	LeaseItem **sorted = palloc(Max(n, 1) * sizeof(LeaseItem *));
+	JobTables tables;
 	Snapshot snapshot;
 
-	lease_acquire(&list, items, n,
-				  call->function == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_END);
-	step_write_noted_progress();
+	lease_list_acquire(&list, items, n,
+					   request->action == FINISH_COMPLETE ? LEASE_INTENT_COMPLETE
+														  : LEASE_INTENT_FINISH);
+	step_flush_deferred_progress();
 	DEBUG_POINT("finish-leased");
-	snapshot = store_snapshot();
-	transition_begin(&r);
-	r.batched = true;
+	snapshot = store_get_snapshot();
+	transition_begin(&tables);
+	tables.batch_history = true;
 	for (int i = 0; i < n; i++)
-		order[i] = &items[i];
+		sorted[i] = &items[i];
 	if (n > 1)
-		qsort(order, n, sizeof(LeaseItem *), by_job);
+		qsort(sorted, n, sizeof(LeaseItem *), compare_items_by_job_id);
 	for (int i = 0; i < n; i++)
 	{
-		LeaseItem *item = order[i];
+		LeaseItem *item = sorted[i];
 		TupleTableSlot *job;
 
 		CHECK_FOR_INTERRUPTS();
-		if (item->status != ITEM_LISTED || item->token_items->lease.group_id > 0)
+		if (item->status != ITEM_MATCHED || item->entry->lease.group_id > 0)
 			continue;
-		job = transition_read_job(&r, snapshot, item->job_id,
-								  &item->token_items->lease.job_tids[item->position]);
-		item->status = job ? finish_job(call, &list, &r, job, item) : ITEM_LOST;
+		job = transition_read_job(&tables, snapshot, item->job_id,
+								  &item->entry->lease.job_tids[item->position]);
+		item->status = job ? finish_job(request, &list, &tables, job, item) : ITEM_LOST;
 	}
-	for (int i = 0; i < list.ntokens; i++)
-		if (list.tokens[i].lease.group_id > 0)
-			finish_group_lease(call, &list, &r, snapshot, &list.tokens[i]);
-	store_snapshot_done(snapshot);
-	lease_delete_empty(&list, r.job);
-	if (call->function == FINISH_COMPLETE)
-		complete_lost(&r, items, n);
+	for (int i = 0; i < list.nentries; i++)
+		if (list.entries[i].lease.group_id > 0)
+			finish_group_lease(request, &list, &tables, snapshot, &list.entries[i]);
+	store_release_snapshot(snapshot);
+	lease_delete_empty(&list, tables.job);
+	if (request->action == FINISH_COMPLETE)
+		handle_late_completions(&tables, items, n);
 	else
 	{
-		if (call->function == FINISH_FAIL)
-			fail_lost(&r, items, n);
-		note_returned(items, n);
+		if (request->action == FINISH_FAIL)
+			handle_late_failures(&tables, items, n);
+		record_returned_jobs(items, n);
 	}
-	transition_end(&r);
-	lease_close(&list);
-	pfree(order);
+	transition_end(&tables);
+	lease_list_close(&list);
+	pfree(sorted);
 }

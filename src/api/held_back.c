@@ -33,7 +33,7 @@ jobq_held_back(PG_FUNCTION_ARGS)
 	static SpiStatement find = {
 		.sql = "SELECT queue FROM jobq.queues WHERE queue = ANY ($1) AND ready > 0 AND NOT paused"
 			   " AND coalesce(rate_limit, group_rate_limit) IS NOT NULL ORDER BY queue",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTARRAYOID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
@@ -44,13 +44,13 @@ jobq_held_back(PG_FUNCTION_ARGS)
 	Datum value;
 	uint64 n;
 
-	(void) call_check("_held_back", CALL_READS);
-	queues = queue_set_consumable(fcinfo, 0);
+	(void) check_call_allowed("_held_back", CALL_READS);
+	queues = get_consumable_queues(fcinfo, 0);
 	foreach (cell, queues)
 		accumArrayResult(names, CStringGetTextDatum(((QueueInfo *) lfirst(cell))->name), false,
 						 TEXTOID, CurrentMemoryContext);
 	value = makeArrayResult(names, CurrentMemoryContext);
-	result_begin(fcinfo);
+	result_set_init(fcinfo);
 	spi_begin(&scope);
 	n = spi_run(&find, &value, NULL);
 	for (uint64 i = 0; i < n; i++)

@@ -5,6 +5,6 @@
 #include "api/delivery.h"
 #include "jobs/claims/claim.h"
 
-extern int lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, Deliveries *out);
+extern int lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, DeliveryWriter *out);
 
 #endif

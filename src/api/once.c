@@ -36,7 +36,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "store/store.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_once);
@@ -52,12 +52,12 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
  * Begins a statement that writes the record of key $1 and role $2, at time $3 and until $4. An
  * UPDATE would search for the row, and so take predicate locks (store/store_scan.c).
  */
-#define INSERT_RECORD                                                          \
+#define INSERT_RECORD_SQL                                                      \
 	"INSERT INTO jobq_internal.once_record AS r (key, role, created, expires)" \
 	" VALUES ($1, $2, $3, $4) ON CONFLICT (key, role) DO "
 
 static text *
-key_arg(FunctionCallInfo fcinfo)
+get_key_arg(FunctionCallInfo fcinfo)
 {
 	arg_not_null(fcinfo, 0, "key");
 	return arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
@@ -69,31 +69,31 @@ key_arg(FunctionCallInfo fcinfo)
  * returns false if it commits.
  */
 static bool
-make(OnceRecord found, Datum *values)
+insert_or_renew_record(OnceRecordState found, Datum *values)
 {
-	static SpiStatement insert = {.sql = INSERT_RECORD "NOTHING",
-								  .result = SPI_OK_INSERT,
+	static SpiStatement insert = {.sql = INSERT_RECORD_SQL "NOTHING",
+								  .expected = SPI_OK_INSERT,
 								  .nargs = 4,
 								  .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
-	static SpiStatement renew = {.sql = INSERT_RECORD
+	static SpiStatement renew = {.sql = INSERT_RECORD_SQL
 								 "UPDATE SET created = $3, expires = $4, done = NULL, result = NULL"
 								 " WHERE r.expires <= $3",
-								 .result = SPI_OK_INSERT,
+								 .expected = SPI_OK_INSERT,
 								 .nargs = 4,
 								 .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 
-	return spi_run_alone(found == ONCE_NONE ? &insert : &renew, values, NULL) > 0;
+	return spi_run_standalone(found == ONCE_NONE ? &insert : &renew, values, NULL) > 0;
 }
 
 /*
  * Returns true if this transaction is the first with this key of this role, and keeps the key for
- * ttl microseconds. Otherwise sets *result to what once_store() has stored, or to NULL.
+ * ttl microseconds. Otherwise sets *result to what once_store_result() has stored, or to NULL.
  */
 bool
-once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
+once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
 {
 	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role)};
-	OnceRecord found;
+	OnceRecordState found;
 
 	*result = NULL;
 	xact_call_begin(db);
@@ -105,20 +105,20 @@ once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **res
 		args[2] = TimestampTzGetDatum(now);
 		args[3] = TimestampTzGetDatum(timestamp_add(now, ttl));
 		found = store_once_find(key, role, now, result);
-	} while (found != ONCE_LIVE && !make(found, args));
+	} while (found != ONCE_LIVE && !insert_or_renew_record(found, args));
 	if (found != ONCE_LIVE)
-		tell_scheduler(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[3]));
+		scheduler_request_task(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[3]));
 	xact_call_end(false);
 	return found != ONCE_LIVE;
 }
 
 /* Stores a result, which can be NULL. Raises 42704 if there is no live record of the key. */
 void
-once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
+once_store_result(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 {
-	static SpiStatement store = {
-		.sql = INSERT_RECORD "UPDATE SET done = $3, result = $5",
-		.result = SPI_OK_INSERT,
+	static SpiStatement upsert = {
+		.sql = INSERT_RECORD_SQL "UPDATE SET done = $3, result = $5",
+		.expected = SPI_OK_INSERT,
 		.nargs = 5,
 		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, JSONBOID}};
 	TimestampTz now = clock_now();
@@ -132,7 +132,7 @@ once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 							   text_to_cstring(key)),
 						errhint("Call jobq.once() with this key first, and store the result before "
 								"its ttl elapses.")));
-	(void) spi_run_alone(&store, args, result ? NULL : "    n");
+	(void) spi_run_standalone(&upsert, args, result ? NULL : "    n");
 	xact_call_end(false);
 }
 
@@ -146,8 +146,8 @@ once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 Datum
 jobq_once(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("once", CALL_WRITES);
-	text *key = key_arg(fcinfo);
+	DbSlot *db = check_call_allowed("once", CALL_WRITES);
+	text *key = get_key_arg(fcinfo);
 	int64 ttl = arg_interval(fcinfo, 1, "ttl", 30 * USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Jsonb *result;
@@ -155,8 +155,8 @@ jobq_once(PG_FUNCTION_ARGS)
 	bool nulls[2] = {false};
 
 	privileges_check_any_queue("once", PRIVILEGE_CONSUME);
-	result_begin(fcinfo);
-	row[0] = BoolGetDatum(once_begin(db, key, ALL_ROLES, ttl, &result));
+	result_set_init(fcinfo);
+	row[0] = BoolGetDatum(once_acquire_key(db, key, ALL_ROLES, ttl, &result));
 	row[1] = PointerGetDatum(result);
 	nulls[1] = result == NULL;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, row, nulls);
@@ -172,13 +172,13 @@ jobq_once(PG_FUNCTION_ARGS)
 Datum
 jobq_once_done(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("once_done", CALL_WRITES);
-	text *key = key_arg(fcinfo);
+	DbSlot *db = check_call_allowed("once_done", CALL_WRITES);
+	text *key = get_key_arg(fcinfo);
 	Jsonb *result = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1);
 
 	privileges_check_any_queue("once_done", PRIVILEGE_CONSUME);
 	if (result)
-		json_check(result, MAX_RESULT_BYTES, "result", NULL);
-	once_store(db, key, ALL_ROLES, result);
+		json_enforce_limits(result, MAX_RESULT_BYTES, "result", NULL);
+	once_store_result(db, key, ALL_ROLES, result);
 	PG_RETURN_VOID();
 }

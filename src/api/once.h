@@ -6,7 +6,8 @@
 
 #include "shmem/shmem.h"
 
-extern bool once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result);
-extern void once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result);
+extern bool once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl,
+							 Jsonb **result);
+extern void once_store_result(DbSlot *db, const text *key, const char *role, const Jsonb *result);
 
 #endif

@@ -22,97 +22,97 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 
-/* The ids of the queues that patterns can match, and installation_changes when they were read. */
-static int32 *candidates = NULL;
+/* The ids of the queues that patterns can match, and installation_generation when they were read. */
+static int32 *candidate_ids = NULL;
 static int ncandidates = 0;
-static uint32 candidates_changes = 0;
+static uint32 candidates_generation = 0;
 
 static void
-begin_set(QueueSet *set, int nnames, bool literal)
+queue_set_init(QueueSet *set, int nnames, bool exact_names)
 {
 	set->nnames = set->capacity = nnames;
-	set->literal = literal;
-	set->n = 0;
+	set->exact_names = exact_names;
+	set->nqueues = 0;
 	set->queues = palloc(nnames * sizeof(QueueInfo *));
-	set->name_of = palloc(nnames * sizeof(int));
+	set->name_indexes = palloc(nnames * sizeof(int));
 	for (int i = 0; i < nnames; i++)
 		set->max_jobs[i] = PG_INT32_MAX;
 }
 
 /* Makes a set of one queue, in the current memory context. */
 void
-queue_set_of_name(QueueSet *set, text *name)
+queue_set_from_name(QueueSet *set, text *name)
 {
 	set->names[0] = name;
-	begin_set(set, 1, true);
+	queue_set_init(set, 1, true);
 }
 
-/* Does the same for an array of names and patterns. Raises the errors of arg_queues(). */
+/* Does the same for an array of names and patterns. Raises the errors of arg_queue_names(). */
 void
-queue_set_of_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
+queue_set_from_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
 {
-	begin_set(set, arg_queues(fcinfo, argno, set->names), false);
+	queue_set_init(set, arg_queue_names(fcinfo, argno, set->names), false);
 }
 
 static void
-add_queue(QueueSet *set, QueueInfo *queue, int name)
+add_queue(QueueSet *set, QueueInfo *queue, int name_index)
 {
-	if (set->max_jobs[name] == 0)
+	if (set->max_jobs[name_index] == 0)
 		return;
-	if (set->n == set->capacity)
+	if (set->nqueues == set->capacity)
 	{
 		set->capacity *= 2;
 		set->queues = repalloc(set->queues, set->capacity * sizeof(QueueInfo *));
-		set->name_of = repalloc(set->name_of, set->capacity * sizeof(int));
+		set->name_indexes = repalloc(set->name_indexes, set->capacity * sizeof(int));
 	}
-	set->queues[set->n] = queue;
-	set->name_of[set->n++] = name;
+	set->queues[set->nqueues] = queue;
+	set->name_indexes[set->nqueues++] = name_index;
 }
 
 static void
-read_candidates(void)
+refresh_candidates(void)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT id FROM jobq_internal.queue EXCEPT SELECT dead_letter_queue"
 			   " FROM jobq_internal.queue"
 			   " EXCEPT SELECT queue_id FROM jobq_internal.handler ORDER BY 1",
-		.result = SPI_OK_SELECT};
-	uint32 changes = installation_changes; /* from before the table is read */
-	int32 *old = candidates;
+		.expected = SPI_OK_SELECT};
+	uint32 generation = installation_generation; /* from before the table is read */
+	int32 *old = candidate_ids;
 	SpiScope scope;
 	bool isnull;
 	int n;
 
-	if (candidates_changes == changes)
+	if (candidates_generation == generation)
 		return;
 	spi_begin(&scope);
 	n = (int) spi_run(&statement, NULL, NULL);
-	candidates = MemoryContextAlloc(CacheMemoryContext, Max(n, 1) * sizeof(int32));
+	candidate_ids = MemoryContextAlloc(CacheMemoryContext, Max(n, 1) * sizeof(int32));
 	for (ncandidates = 0; ncandidates < n; ncandidates++)
-		candidates[ncandidates] = DatumGetInt32(spi_value(ncandidates, 1, &isnull));
+		candidate_ids[ncandidates] = DatumGetInt32(spi_value(ncandidates, 1, &isnull));
 	spi_end(&scope);
 	if (old)
 		pfree(old);
-	candidates_changes = changes;
+	candidates_generation = generation;
 }
 
 /* Returns the position of the most specific element that matches a queue, or -1 if none does. */
 static int
-best_match(const QueueSet *set, const char *queue)
+find_best_match(const QueueSet *set, const char *queue)
 {
 	int best = -1;
 	int longest = -1;
 
 	for (int i = 0; i < set->nnames; i++)
 	{
-		bool pattern = queue_is_pattern(set->names[i]);
-		int length = VARSIZE_ANY_EXHDR(set->names[i]) - pattern;
+		bool is_pattern = queue_name_is_pattern(set->names[i]);
+		int length = VARSIZE_ANY_EXHDR(set->names[i]) - is_pattern;
 
 		if (length > 0 && strncmp(queue, VARDATA_ANY(set->names[i]), length) != 0)
 			continue;
-		if (!pattern && queue[length] == '\0')
+		if (!is_pattern && queue[length] == '\0')
 			return i;
-		if (pattern && length > longest)
+		if (is_pattern && length > longest)
 		{
 			best = i;
 			longest = length;
@@ -123,20 +123,20 @@ best_match(const QueueSet *set, const char *queue)
 
 /* Adds the queues of the pattern at this position, in a random order so that none has to wait. */
 static void
-add_matches(QueueSet *set, int name)
+add_matching_queues(QueueSet *set, int name_index)
 {
-	int first = set->n;
+	int first = set->nqueues;
 
-	read_candidates();
+	refresh_candidates();
 	for (int i = 0; i < ncandidates; i++)
 	{
-		QueueInfo *queue = queue_by_id(candidates[i]);
+		QueueInfo *queue = queue_by_id(candidate_ids[i]);
 
-		if (queue && best_match(set, queue->name) == name &&
-			privileges_has(queue, PRIVILEGE_CONSUME))
-			add_queue(set, queue, name);
+		if (queue && find_best_match(set, queue->name) == name_index &&
+			privileges_held(queue, PRIVILEGE_CONSUME))
+			add_queue(set, queue, name_index);
 	}
-	for (int i = set->n - 1; i > first; i--)
+	for (int i = set->nqueues - 1; i > first; i--)
 	{
 		int other = (int) pg_prng_uint64_range(&pg_global_prng_state, first, i);
 		QueueInfo *queue = set->queues[i];
@@ -147,7 +147,7 @@ add_matches(QueueSet *set, int name)
 }
 
 /*
- * Finds the queues that belong to the set now. The caller has called call_check().
+ * Finds the queues that belong to the set now. The caller has called check_call_allowed().
  *
  * Raises 42501 if the user may not take jobs from a queue that the set names. A name without a
  * queue counts as an empty queue if the user may create it. Otherwise, and in a literal set, this
@@ -156,22 +156,23 @@ add_matches(QueueSet *set, int name)
 void
 queue_set_resolve(QueueSet *set)
 {
-	set->n = 0;
-	set->open = false;
-	set->changes = installation_changes;
+	set->nqueues = 0;
+	set->can_grow = false;
+	set->generation = installation_generation;
 	for (int i = 0; i < set->nnames; i++)
 	{
 		text *name = set->names[i];
 
-		if (!set->literal && queue_is_pattern(name))
+		if (!set->exact_names && queue_name_is_pattern(name))
 		{
-			add_matches(set, i);
-			set->open = true;
+			add_matching_queues(set, i);
+			set->can_grow = true;
 		}
-		else if (!set->literal && queue_find(name) == NULL && privileges_may_create(GetUserId()))
-			set->open = true;
+		else if (!set->exact_names && queue_find(name) == NULL &&
+				 privileges_may_create_queue(GetUserId()))
+			set->can_grow = true;
 		else
-			add_queue(set, privileges_queue(name, PRIVILEGE_CONSUME), i);
+			add_queue(set, privileges_require_queue(name, PRIVILEGE_CONSUME), i);
 	}
 }
 
@@ -180,14 +181,14 @@ queue_set_resolve(QueueSet *set)
  * array argument names or matches. The array can have any length. Raises 22004 for nulls.
  */
 List *
-queue_set_consumable(FunctionCallInfo fcinfo, int argno)
+get_consumable_queues(FunctionCallInfo fcinfo, int argno)
 {
 	List *queues = NIL;
 	char **names;
 	int n;
 
 	arg_not_null(fcinfo, argno, "queues");
-	names = array_words(PG_GETARG_ARRAYTYPE_P(argno), "queues", &n);
+	names = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P(argno), "queues", &n);
 	for (int i = 0; i < n; i++)
 	{
 		text *name = cstring_to_text(names[i]);
@@ -195,12 +196,12 @@ queue_set_consumable(FunctionCallInfo fcinfo, int argno)
 		QueueInfo *queue;
 
 		CHECK_FOR_INTERRUPTS();
-		queue_set_of_name(&set, name);
-		if (queue_is_pattern(name))
-			add_matches(&set, 0);
-		else if ((queue = queue_find(name)) && privileges_has(queue, PRIVILEGE_CONSUME))
+		queue_set_from_name(&set, name);
+		if (queue_name_is_pattern(name))
+			add_matching_queues(&set, 0);
+		else if ((queue = queue_find(name)) && privileges_held(queue, PRIVILEGE_CONSUME))
 			add_queue(&set, queue, 0);
-		for (int j = 0; j < set.n; j++)
+		for (int j = 0; j < set.nqueues; j++)
 			queues = list_append_unique_ptr(queues, set.queues[j]);
 	}
 	return queues;

@@ -11,22 +11,23 @@
 typedef struct QueueSet
 {
 	int nnames;
-	text *names[JOBQ_MAX_ANY_QUEUES];
-	int max_jobs[JOBQ_MAX_ANY_QUEUES]; /* for all queues of the name together; 0: leave them out */
-	bool literal;                      /* each name must be that of a queue */
+	text *names[JOBQ_MAX_DEQUEUE_QUEUES];
+	int max_jobs
+		[JOBQ_MAX_DEQUEUE_QUEUES]; /* for all queues of the name together; 0: leave them out */
+	bool exact_names;              /* each name must be that of a queue */
 
 	/* Set by queue_set_resolve(). */
-	bool open;      /* a queue that is created later can belong to the set */
-	uint32 changes; /* installation_changes at that time */
-	int n;
+	bool can_grow;     /* a queue that is created later can belong to the set */
+	uint32 generation; /* installation_generation at that time */
+	int nqueues;
 	int capacity;
 	QueueInfo **queues; /* in the order of their names */
-	int *name_of;       /* for each queue, the position of its name */
+	int *name_indexes;  /* for each queue, the position of its name */
 } QueueSet;
 
-extern void queue_set_of_name(QueueSet *set, text *name);
-extern void queue_set_of_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno);
+extern void queue_set_from_name(QueueSet *set, text *name);
+extern void queue_set_from_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno);
 extern void queue_set_resolve(QueueSet *set);
-extern List *queue_set_consumable(FunctionCallInfo fcinfo, int argno);
+extern List *get_consumable_queues(FunctionCallInfo fcinfo, int argno);
 
 #endif

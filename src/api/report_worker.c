@@ -27,28 +27,28 @@
 
 PG_FUNCTION_INFO_V1(jobq_report_worker);
 
-#define MAX_NAMES 10000
-#define MAX_SLOTS 100000 /* of one name; so their sum is an int */
+#define MAX_QUEUE_NAMES 10000
+#define MAX_SLOTS_PER_NAME 100000 /* of one name; so their sum is an int */
 
 /* The arguments of report_worker(). */
 enum
 {
-	REPORT_WORKER,
-	REPORT_QUEUES,
-	REPORT_SLOTS,
-	REPORT_LIBRARY,
-	REPORT_VERSION,
-	REPORT_UPTIME,
-	REPORT_STOPPED
+	REPORT_ARG_WORKER,
+	REPORT_ARG_QUEUES,
+	REPORT_ARG_SLOTS,
+	REPORT_ARG_LIBRARY,
+	REPORT_ARG_VERSION,
+	REPORT_ARG_UPTIME,
+	REPORT_ARG_STOPPED
 };
 
 /* Copies a text argument, and cuts it to fit. Null becomes empty. */
 static void
 copy_label(FunctionCallInfo fcinfo, int argno, char *label, int size)
 {
-	char *given = PG_ARGISNULL(argno) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	char *value = PG_ARGISNULL(argno) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(argno));
 
-	strlcpy(label, given, utf8_clip(given, strlen(given), size - 1) + 1);
+	strlcpy(label, value, utf8_clip(value, strlen(value), size - 1) + 1);
 }
 
 /* Adds a queue to the report, unless it has that queue already or is full. */
@@ -58,7 +58,7 @@ add_queue(WorkerReport *report, const QueueInfo *queue, int32 slots)
 	for (int i = 0; i < report->nqueues; i++)
 		if (report->queues[i].id == queue->id)
 			return;
-	if (report->nqueues == REPORT_QUEUES_MAX)
+	if (report->nqueues == MAX_QUEUES_PER_REPORT)
 		return;
 	report->queues[report->nqueues].id = queue->id;
 	report->queues[report->nqueues++].slots = slots;
@@ -66,54 +66,55 @@ add_queue(WorkerReport *report, const QueueInfo *queue, int32 slots)
 
 /* Adds the queues that a name or pattern stands for, as far as the user may take their jobs. */
 static void
-add_name(WorkerReport *report, text *name, int32 slots)
+add_matching_queues(WorkerReport *report, text *name, int32 slots)
 {
 	QueueInfo *queue;
 	QueueSet set;
 
-	if (queue_is_pattern(name))
+	if (queue_name_is_pattern(name))
 	{
-		queue_set_of_name(&set, name);
-		set.literal = false;
+		queue_set_from_name(&set, name);
+		set.exact_names = false;
 		queue_set_resolve(&set);
-		for (int i = 0; i < set.n; i++)
+		for (int i = 0; i < set.nqueues; i++)
 			add_queue(report, set.queues[i], slots);
 	}
-	else if ((queue = queue_find(name)) != NULL && privileges_has(queue, PRIVILEGE_CONSUME))
+	else if ((queue = queue_find(name)) != NULL && privileges_held(queue, PRIVILEGE_CONSUME))
 		add_queue(report, queue, slots);
 }
 
 /* Reads the arguments queues and slots. Raises 22004 or 22023 if they are not valid. */
 static void
-read_queues(FunctionCallInfo fcinfo, WorkerReport *report)
+read_queue_args(FunctionCallInfo fcinfo, WorkerReport *report)
 {
 	Datum *slots = NULL;
-	bool *no_slots = NULL;
+	bool *slot_nulls = NULL;
 	char **names;
 	int nslots = 0;
 	int n;
 
-	arg_not_null(fcinfo, REPORT_QUEUES, "queues");
-	names = array_words(PG_GETARG_ARRAYTYPE_P(REPORT_QUEUES), "queues", &n);
-	if (!PG_ARGISNULL(REPORT_SLOTS))
-		deconstruct_array(PG_GETARG_ARRAYTYPE_P(REPORT_SLOTS), INT4OID, sizeof(int32), true,
-						  TYPALIGN_INT, &slots, &no_slots, &nslots);
-	if (n > MAX_NAMES)
+	arg_not_null(fcinfo, REPORT_ARG_QUEUES, "queues");
+	names = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P(REPORT_ARG_QUEUES), "queues", &n);
+	if (!PG_ARGISNULL(REPORT_ARG_SLOTS))
+		deconstruct_array(PG_GETARG_ARRAYTYPE_P(REPORT_ARG_SLOTS), INT4OID, sizeof(int32), true,
+						  TYPALIGN_INT, &slots, &slot_nulls, &nslots);
+	if (n > MAX_QUEUE_NAMES)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("queues must not have more than %d names", MAX_NAMES)));
-	if (!PG_ARGISNULL(REPORT_SLOTS) && nslots != n)
+						errmsg("queues must not have more than %d names", MAX_QUEUE_NAMES)));
+	if (!PG_ARGISNULL(REPORT_ARG_SLOTS) && nslots != n)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("queues has %d elements but slots has %d", n, nslots)));
 	for (int i = 0; i < n; i++)
 	{
-		int32 number = nslots > 0 ? DatumGetInt32(slots[i]) : 0;
+		int32 queue_slots = nslots > 0 ? DatumGetInt32(slots[i]) : 0;
 
 		CHECK_FOR_INTERRUPTS();
-		if (nslots > 0 && (no_slots[i] || number < 1))
+		if (nslots > 0 && (slot_nulls[i] || queue_slots < 1))
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("each element of slots must be at least 1")));
-		report->slots += Min(number, MAX_SLOTS);
-		add_name(report, cstring_to_text(names[i]), Min(number, MAX_SLOTS));
+		report->slots += Min(queue_slots, MAX_SLOTS_PER_NAME);
+		add_matching_queues(report, cstring_to_text(names[i]),
+							Min(queue_slots, MAX_SLOTS_PER_NAME));
 	}
 }
 
@@ -127,27 +128,27 @@ read_queues(FunctionCallInfo fcinfo, WorkerReport *report)
 Datum
 jobq_report_worker(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("report_worker", CALL_WRITES);
+	DbSlot *db = check_call_allowed("report_worker", CALL_WRITES);
 	WorkerReport report = {.db_oid = MyDatabaseId, .ext_oid = db->ext_oid, .role = GetUserId()};
-	int64 uptime = arg_interval(fcinfo, REPORT_UPTIME, "uptime", -1, 0, JOBQ_MAX_DELAY_USECS);
+	int64 uptime = arg_interval(fcinfo, REPORT_ARG_UPTIME, "uptime", -1, 0, JOBQ_MAX_DELAY_USECS);
 
-	arg_not_null(fcinfo, REPORT_WORKER, "worker");
-	arg_not_null(fcinfo, REPORT_STOPPED, "stopped");
-	text_to_cstring_buffer(arg_text(fcinfo, REPORT_WORKER, "worker", JOBQ_MAX_NAME), report.name,
-						   sizeof(report.name));
-	copy_label(fcinfo, REPORT_LIBRARY, report.library, sizeof(report.library));
-	copy_label(fcinfo, REPORT_VERSION, report.version, sizeof(report.version));
-	read_queues(fcinfo, &report);
-	if (PG_GETARG_BOOL(REPORT_STOPPED))
+	arg_not_null(fcinfo, REPORT_ARG_WORKER, "worker");
+	arg_not_null(fcinfo, REPORT_ARG_STOPPED, "stopped");
+	text_to_cstring_buffer(arg_text(fcinfo, REPORT_ARG_WORKER, "worker", JOBQ_MAX_NAME),
+						   report.name, sizeof(report.name));
+	copy_label(fcinfo, REPORT_ARG_LIBRARY, report.library, sizeof(report.library));
+	copy_label(fcinfo, REPORT_ARG_VERSION, report.version, sizeof(report.version));
+	read_queue_args(fcinfo, &report);
+	if (PG_GETARG_BOOL(REPORT_ARG_STOPPED))
 		report.nqueues = 0;
-	report.heartbeat = clock_now();
-	report.started = uptime < 0 ? DT_NOBEGIN : GetCurrentTimestamp() - uptime;
+	report.last_heartbeat_at = clock_now();
+	report.started_at = uptime < 0 ? DT_NOBEGIN : GetCurrentTimestamp() - uptime;
 	for (int i = 0; i < report.nqueues && report.version[0] != '\0'; i++)
 	{
 		const QueueInfo *queue = queue_by_id(report.queues[i].id);
 
 		if (queue && queue->slot)
-			queue_versions_record(queue->slot, report.version, report.heartbeat, uptime,
+			queue_versions_record(queue->slot, report.version, report.last_heartbeat_at, uptime,
 								  queue->predates_restart);
 	}
 	PG_RETURN_BOOL(worker_report_store(&report));

@@ -28,7 +28,7 @@ static const struct
 {
 	int argument;
 	int column;
-} copied[] = {
+} history_arg_map[] = {
 	{ARG_PAYLOAD, Anum_history_payload},
 	{ARG_NAME, Anum_history_name},
 	{ARG_GROUP_KEY, Anum_history_group_key},
@@ -42,13 +42,14 @@ static const struct
 
 /* Returns true if there is a live job with this id that the current user may read. */
 static bool
-is_live(Snapshot snapshot, int64 job_id)
+is_readable_live_job(Snapshot snapshot, int64 job_id)
 {
 	StoreTable *table = store_open_read(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	bool live = store_job_fetch(table, snapshot, job_id, NULL, job) &&
-				privileges_has_job(queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id))),
-								   PRIVILEGES_READ, slot_text(job, Anum_job_enqueued_by));
+	TupleTableSlot *job = store_create_slot(table);
+	bool live =
+		store_job_fetch(table, snapshot, job_id, NULL, job) &&
+		privileges_held_on_job(queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id))),
+							   PRIVILEGES_TO_READ, slot_text(job, Anum_job_enqueued_by));
 
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
@@ -60,19 +61,19 @@ is_live(Snapshot snapshot, int64 job_id)
  * 42704 if there is no such job that the current user may read.
  */
 static QueueInfo *
-find_finished(EndedSearch *search, int64 job_id)
+find_finished_job(FinishedJobLookup *lookup, int64 job_id)
 {
-	Snapshot snapshot = store_snapshot();
-	bool live = is_live(snapshot, job_id);
-	Outcome outcome = store_ended_find(search, snapshot, job_id);
-	QueueInfo *queue = outcome != OUTCOME_NONE ? queue_by_id(search->queue_id) : NULL;
+	Snapshot snapshot = store_get_snapshot();
+	bool live = is_readable_live_job(snapshot, job_id);
+	JobOutcome outcome = store_finished_find(lookup, snapshot, job_id);
+	QueueInfo *queue = outcome != OUTCOME_NONE ? queue_by_id(lookup->queue_id) : NULL;
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	if (live)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("job " INT64_FORMAT " has not finished", job_id),
 						errhint("To start a waiting job immediately, call jobq.run_now().")));
-	if (queue == NULL || !privileges_has_job(queue, PRIVILEGES_READ, search->enqueued_by))
+	if (queue == NULL || !privileges_held_on_job(queue, PRIVILEGES_TO_READ, lookup->enqueued_by))
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("job " INT64_FORMAT " does not exist", job_id),
@@ -86,11 +87,11 @@ find_finished(EndedSearch *search, int64 job_id)
 
 /* Raises 55000 if a finished job had dependencies, or a batch of its own. */
 static void
-check_independent(TupleTableSlot *row)
+check_no_dependencies(TupleTableSlot *row)
 {
 	Datum id = slot_value(row, Anum_history_id);
 
-	if (slot_flag(row, Anum_history_dependent))
+	if (slot_bool(row, Anum_history_dependent))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot rerun job " INT64_FORMAT " because it depended on other "
@@ -104,7 +105,7 @@ check_independent(TupleTableSlot *row)
 
 /* Returns true if the headers say that this job itself has died before. */
 static bool
-is_own_origin(Datum headers, int64 job_id)
+origin_header_matches_job(Datum headers, int64 job_id)
 {
 	char *origin = psprintf("{\"jobq_origin\": {\"job_id\": " INT64_FORMAT "}}", job_id);
 
@@ -116,7 +117,7 @@ is_own_origin(Datum headers, int64 job_id)
  * rerun(job_id, payload): enqueues a new job like one that was completed, cancelled or has expired,
  * and returns its id. payload null: that of the finished job.
  *
- * Errors: those of find_finished(), check_independent() and enqueue(); 55000 also if the payload
+ * Errors: those of find_finished_job(), check_no_dependencies() and enqueue(); 55000 also if the payload
  * was not kept.
  */
 Datum
@@ -124,26 +125,26 @@ jobq_rerun(PG_FUNCTION_ARGS)
 {
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 	NullableDatum *headers = &call->args[ARG_HEADERS];
-	EndedSearch search = {0};
+	FinishedJobLookup lookup = {0};
 	QueueInfo *queue;
 	Datum new_id;
 
-	(void) call_check("rerun", CALL_WRITES);
-	queue = find_finished(&search, arg_int64(fcinfo, 0, "job_id"));
-	check_independent(search.row);
-	enqueue_init_call(call);
-	for (int i = 0; i < lengthof(copied); i++)
+	(void) check_call_allowed("rerun", CALL_WRITES);
+	queue = find_finished_job(&lookup, arg_int64(fcinfo, 0, "job_id"));
+	check_no_dependencies(lookup.row);
+	enqueue_init_fcinfo(call);
+	for (int i = 0; i < lengthof(history_arg_map); i++)
 	{
-		NullableDatum *argument = &call->args[copied[i].argument];
+		NullableDatum *argument = &call->args[history_arg_map[i].argument];
 
-		argument->value = slot_datum(search.row, copied[i].column, &argument->isnull);
+		argument->value = slot_datum(lookup.row, history_arg_map[i].column, &argument->isnull);
 	}
 	call->args[ARG_QUEUE] = (NullableDatum){.value = CStringGetTextDatum(queue->name)};
 	call->args[ARG_ON_CONFLICT] = (NullableDatum){.value = CStringGetTextDatum("error")};
 	call->args[ARG_PRIORITY] = (NullableDatum){
-		.value = Int32GetDatum(DatumGetInt16(slot_value(search.row, Anum_history_priority)))};
+		.value = Int32GetDatum(DatumGetInt16(slot_value(lookup.row, Anum_history_priority)))};
 	/* The copy has never died. But the copy of a report of a death is such a report, too. */
-	if (!headers->isnull && is_own_origin(headers->value, PG_GETARG_INT64(0)))
+	if (!headers->isnull && origin_header_matches_job(headers->value, PG_GETARG_INT64(0)))
 		headers->value =
 			DirectFunctionCall2(jsonb_delete, headers->value, CStringGetTextDatum("jobq_origin"));
 	if (!PG_ARGISNULL(1))
@@ -157,6 +158,6 @@ jobq_rerun(PG_FUNCTION_ARGS)
 								  "false."),
 						errhint("Pass the payload as the second argument.")));
 	new_id = enqueue_one(call, "rerun", false, NULL);
-	store_ended_close(&search);
+	store_finished_close(&lookup);
 	return new_id;
 }

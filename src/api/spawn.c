@@ -31,22 +31,22 @@
 PG_FUNCTION_INFO_V1(jobq_spawn);
 
 /* The arguments of enqueue() that a child cannot have: its batch is that of the parent. */
-#define REFUSED (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
+#define CHILD_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
 
 /* What the call works with. */
-typedef struct Spawn
+typedef struct SpawnState
 {
-	After parent;
-	Datum queue; /* the name of the parent's queue */
-	int element; /* the number of the element that is being read, from 1 */
-} Spawn;
+	DependencySpec parent;
+	Datum queue_name;   /* the name of the parent's queue */
+	int element_number; /* the number of the element that is being read, from 1 */
+} SpawnState;
 
 /*
  * Enqueues the child that an element of the argument jobs describes, and returns its id. If another
  * child of the parent has its unique key, returns the id of that one.
  */
 static int64
-enqueue_child(const Spawn *s, JsonbValue *element)
+enqueue_child(const SpawnState *spawn, JsonbValue *element)
 {
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 	OnConflict on_conflict;
@@ -55,8 +55,8 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("each child job must be a JSON object"),
 						errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
-	enqueue_init_call(call);
-	enqueue_json_read(call, element->val.binary.data, "child job", REFUSED);
+	enqueue_init_fcinfo(call);
+	enqueue_json_set_args(call, element->val.binary.data, "child job", CHILD_DISALLOWED_ARGS);
 	/* Each element needs an id, and no job may get new content without becoming a child. */
 	on_conflict = arg_on_conflict(call, ARG_ON_CONFLICT, CONFLICT_KEEP, true);
 	if (on_conflict == CONFLICT_SKIP || on_conflict == CONFLICT_REPLACE)
@@ -65,56 +65,58 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 						errhint("Use 'keep' to return the existing child job's ID, or 'error' to "
 								"reject duplicates.")));
 	if (call->args[ARG_QUEUE].isnull)
-		call->args[ARG_QUEUE] = (NullableDatum){.value = s->queue};
+		call->args[ARG_QUEUE] = (NullableDatum){.value = spawn->queue_name};
 	if (call->args[ARG_PAYLOAD].isnull)
 		call->args[ARG_PAYLOAD] =
 			(NullableDatum){.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
-	return DatumGetInt64(enqueue_one(call, "spawn", false, &s->parent));
+	return DatumGetInt64(enqueue_one(call, "spawn", false, &spawn->parent));
 }
 
 static void
-name_element(void *arg)
+spawn_error_callback(void *arg)
 {
-	errcontext("element %d of the \"jobs\" array", ((Spawn *) arg)->element);
+	errcontext("element %d of the \"jobs\" array", ((SpawnState *) arg)->element_number);
 }
 
 /* Enqueues the children, and returns their ids as a JSON array. */
 static Jsonb *
-enqueue_children(Spawn *s, Jsonb *jobs)
+enqueue_children(SpawnState *spawn, Jsonb *jobs)
 {
 	MemoryContext context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq child", ALLOCSET_DEFAULT_SIZES);
-	ErrorContextCallback callback = {error_context_stack, name_element, s};
+	ErrorContextCallback callback = {error_context_stack, spawn_error_callback, spawn};
 	JsonbInState state = {0};
 
 	error_context_stack = &callback;
 	jsonb_push(&state, WJB_BEGIN_ARRAY);
-	for (s->element = 1; s->element <= JB_ROOT_COUNT(jobs); s->element++)
+	for (spawn->element_number = 1; spawn->element_number <= JB_ROOT_COUNT(jobs);
+		 spawn->element_number++)
 	{
-		MemoryContext caller = MemoryContextSwitchTo(context);
-		int64 id = enqueue_child(s, getIthJsonbValueFromContainer(&jobs->root, s->element - 1));
+		MemoryContext oldcontext = MemoryContextSwitchTo(context);
+		int64 id = enqueue_child(
+			spawn, getIthJsonbValueFromContainer(&jobs->root, spawn->element_number - 1));
 
-		MemoryContextSwitchTo(caller);
+		MemoryContextSwitchTo(oldcontext);
 		MemoryContextReset(context);
-		jsonb_push_element(&state, id);
+		jsonb_push_number_element(&state, id);
 		CHECK_FOR_INTERRUPTS();
 	}
 	error_context_stack = callback.previous;
 	MemoryContextDelete(context);
-	return jsonb_push_last(&state, WJB_END_ARRAY);
+	return jsonb_push_finish(&state, WJB_END_ARRAY);
 }
 
 static bool
-is_array(const Jsonb *value)
+is_jsonb_array(const Jsonb *value)
 {
 	return value && JB_ROOT_IS_ARRAY(value) && !JB_ROOT_IS_SCALAR(value);
 }
 
 /* Converts the result of the step to a bigint[]. Raises 42710 if it is no array of numbers. */
 static ArrayType *
-ids_of_step(Jsonb *ids, int64 job_id, const text *step)
+step_result_to_id_array(Jsonb *ids, int64 job_id, const text *step)
 {
-	bool valid = is_array(ids);
+	bool valid = is_jsonb_array(ids);
 	int n = valid ? JB_ROOT_COUNT(ids) : 0;
 	Datum *elements = palloc(Max(n, 1) * sizeof(Datum));
 
@@ -146,10 +148,11 @@ ids_of_step(Jsonb *ids, int64 job_id, const text *step)
 Datum
 jobq_spawn(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("spawn", CALL_USES_TOKEN);
-	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	DbSlot *db = check_call_allowed("spawn", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = get_token_arg(fcinfo, 1)};
 	text *step = arg_text(fcinfo, 2, "step", JOBQ_MAX_NAME);
-	Spawn s = {.parent = {.given = true, .children = true, .batch = item.job_id}};
+	SpawnState spawn = {
+		.parent = {.specified = true, .batch_is_parent = true, .batch_id = item.job_id}};
 	LeaseList list;
 	QueueInfo *queue;
 	Lease *lease;
@@ -159,27 +162,27 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	arg_not_null(fcinfo, 2, "step");
 	arg_not_null(fcinfo, 3, "jobs");
 	jobs = PG_GETARG_JSONB_P(3);
-	if (!is_array(jobs) || JB_ROOT_COUNT(jobs) > JOBQ_MAX_SPAWN)
+	if (!is_jsonb_array(jobs) || JB_ROOT_COUNT(jobs) > JOBQ_MAX_SPAWN)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("jobs must be a JSON array of at most %d objects", JOBQ_MAX_SPAWN),
 						errhint("To create more child jobs, call jobq.spawn() several times with "
 								"different step names.")));
 	xact_call_begin(db);
-	extend_assert(&list, &item);
-	lease = &item.token_items->lease;
+	require_lease(&list, &item);
+	lease = &item.entry->lease;
 	queue = queue_by_id(lease->queue_id);
-	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY))
-		lease_lost(item.job_id);
+	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY_UPDATE))
+		report_lease_lost(item.job_id);
 	if (!store_step_find(item.job_id, step, &ids))
 	{
-		s.parent.batch_queue_id = queue->id;
-		s.queue = CStringGetTextDatum(queue->name);
-		ids = enqueue_children(&s, jobs);
+		spawn.parent.batch_queue_id = queue->id;
+		spawn.queue_name = CStringGetTextDatum(queue->name);
+		ids = enqueue_children(&spawn, jobs);
 		xact_call_begin(db); /* Each child was a call of its own. */
-		extend_check_step(step_write(queue, lease, item.position, step, ids, false), item.job_id,
-						  queue);
+		check_step_write_result(step_write(queue, lease, item.position, step, ids, false),
+								item.job_id, queue);
 	}
-	lease_close(&list);
+	lease_list_close(&list);
 	xact_call_end(false);
-	PG_RETURN_ARRAYTYPE_P(ids_of_step(ids, item.job_id, step));
+	PG_RETURN_ARRAYTYPE_P(step_result_to_id_array(ids, item.job_id, step));
 }

@@ -25,8 +25,8 @@ PG_FUNCTION_INFO_V1(jobq_cool_down);
 Datum
 jobq_cool_down(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("cool_down", CALL_WRITES);
-	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_CONSUME);
+	DbSlot *db = check_call_allowed("cool_down", CALL_WRITES);
+	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_CONSUME);
 	int64 delay = arg_interval(fcinfo, 1, "delay", 0, 0, COOL_DOWN_MAX_USECS);
 	text *key = arg_name_or_none(fcinfo, 2, "group_key",
 								 "Omit the argument to apply the cool-down to the whole queue.");

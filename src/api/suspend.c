@@ -31,21 +31,21 @@
 #include "base/subtransaction.h"
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
-#include "jobs/take_waiting.h"
 #include "jobs/transition.h"
+#include "jobs/waiting_job.h"
 #include "jobs/workflows/signal.h"
 #include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
 /* After so many microseconds, a job asks again that could not wait for the sender of a signal. */
-#define ASK_AGAIN (100 * 1000)
+#define SUSPEND_RETRY_DELAY_USECS (100 * 1000)
 
 PG_FUNCTION_INFO_V1(jobq_suspend);
 PG_FUNCTION_INFO_V1(jobq_signal);
 
 /* Returns the name of a signal, which must not be null. */
 static text *
-name_arg(FunctionCallInfo fcinfo, int argno)
+get_signal_name_arg(FunctionCallInfo fcinfo, int argno)
 {
 	arg_not_null(fcinfo, argno, "name");
 	return arg_text(fcinfo, argno, "name", JOBQ_MAX_NAME);
@@ -53,7 +53,7 @@ name_arg(FunctionCallInfo fcinfo, int argno)
 
 /* Returns when a wait ends without a signal, from the arguments timeout and run_at. */
 static TimestampTz
-until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
+get_deadline_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 {
 	TimestampTz now = clock_now();
 
@@ -74,7 +74,7 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 }
 
 static int
-by_name(const void *a, const void *b)
+compare_names(const void *a, const void *b)
 {
 	return strcmp(*(char *const *) a, *(char *const *) b);
 }
@@ -84,23 +84,23 @@ by_name(const void *a, const void *b)
  * Raises 22023 if it has no name or too many, and 22004 if one is null.
  */
 static int
-any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
+get_any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
 {
-	int given;
-	char **words = array_words(PG_GETARG_ARRAYTYPE_P(argno), "any_of", &given);
+	int nelems;
+	char **elems = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P(argno), "any_of", &nelems);
 	int n = 0;
 
-	if (given < 1 || given > JOBQ_MAX_ANY_OF)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("any_of must contain between 1 and %d signal names", JOBQ_MAX_ANY_OF),
-				 errhint("To distinguish many events, use a single signal name and identify "
-						 "the event in the payload.")));
-	qsort(words, given, sizeof(char *), by_name);
-	for (int i = 0; i < given; i++)
-		if (i == 0 || strcmp(words[i - 1], words[i]) != 0)
+	if (nelems < 1 || nelems > JOBQ_MAX_SIGNALS_PER_WAIT)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("any_of must contain between 1 and %d signal names",
+							   JOBQ_MAX_SIGNALS_PER_WAIT),
+						errhint("To distinguish many events, use a single signal name and identify "
+								"the event in the payload.")));
+	qsort(elems, nelems, sizeof(char *), compare_names);
+	for (int i = 0; i < nelems; i++)
+		if (i == 0 || strcmp(elems[i - 1], elems[i]) != 0)
 			names[n++] =
-				PointerGetDatum(check_text(cstring_to_text(words[i]), "any_of", JOBQ_MAX_NAME));
+				PointerGetDatum(check_text_arg(cstring_to_text(elems[i]), "any_of", JOBQ_MAX_NAME));
 	return n;
 }
 
@@ -110,52 +110,53 @@ any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
  * moment.
  */
 static QueueInfo *
-queue_of_job(int64 job_id)
+get_job_queue(int64 job_id)
 {
 	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *job = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
 	QueueInfo *queue = NULL;
 
 	if (store_job_fetch(table, snapshot, job_id, NULL, job))
 		queue = queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id)));
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
-	if (queue == NULL || !privileges_has(queue, PRIVILEGE_CONSUME))
-		lease_lost(job_id);
+	if (queue == NULL || !privileges_held(queue, PRIVILEGE_CONSUME))
+		report_lease_lost(job_id);
 	return queue;
 }
 
 /* A call of suspend() for a wait that has no answer yet. */
-typedef struct Suspension
+typedef struct SuspendState
 {
 	SignalWait *wait;
 	int32 queue_id;
 	int64 token;
-	SignalOutcome foreseen;
-	bool may_wait; /* for the inbox: the transaction had locked no row before the call */
+	SignalOutcome expected_outcome;
+	bool may_block; /* for the inbox: the transaction had locked no row before the call */
 	bool cancelled;
-} Suspension;
+} SuspendState;
 
 /*
  * Locks a job as step() does, or with to_end takes all locks that the end of its run needs. Raises
  * JQ001 if the lease is lost.
  */
 static void
-lock_run(int64 job_id, int64 token, bool to_end)
+lock_active_job(int64 job_id, int64 token, bool for_release)
 {
 	StoreTable *table = store_open(TABLE_JOB);
 	LeaseItem item = {.job_id = job_id, .token = token};
 	LeaseList list;
 
-	lease_acquire(&list, &item, 1, to_end ? LEASE_USE_OWN : LEASE_USE_FIND);
-	if (to_end)
+	lease_list_acquire(&list, &item, 1, for_release ? LEASE_INTENT_LOCK : LEASE_INTENT_READ);
+	if (for_release)
 		lease_lock_jobs(&list, table, false);
-	if (item.status != ITEM_LISTED || !step_lock_job(&item.token_items->lease, item.position,
-													 to_end ? LEASE_EXCLUSIVE : LEASE_NO_KEY))
-		lease_lost(job_id);
-	lease_close(&list);
+	if (item.status != ITEM_MATCHED ||
+		!step_lock_job(&item.entry->lease, item.position,
+					   for_release ? LEASE_EXCLUSIVE : LEASE_NO_KEY_UPDATE))
+		report_lease_lost(job_id);
+	lease_list_close(&list);
 	store_close(table);
 }
 
@@ -163,65 +164,66 @@ lock_run(int64 job_id, int64 token, bool to_end)
 static bool
 try_suspend(void *arg)
 {
-	Suspension *s = arg;
-	int64 job_id = s->wait->job_id;
-	bool has_inbox = false;
+	SuspendState *state = arg;
+	int64 job_id = state->wait->job_id;
+	bool inbox_locked = false;
 
-	lock_run(job_id, s->token, s->foreseen == SIGNAL_OPEN);
-	if (s->foreseen == SIGNAL_OPEN)
+	lock_active_job(job_id, state->token, state->expected_outcome == SIGNAL_WAITING);
+	if (state->expected_outcome == SIGNAL_WAITING)
 	{
-		has_inbox = signals_try_lock(job_id);
-		if (!has_inbox && s->may_wait)
+		inbox_locked = signals_try_lock(job_id);
+		if (!inbox_locked && state->may_block)
 			return false;
 	}
-	signal_wait(s->queue_id, s->token, s->wait, has_inbox);
-	if (s->wait->outcome == SIGNAL_OPEN)
-		s->cancelled = has_inbox ? !finish_suspend_one(job_id, s->token, s->wait->until)
-								 : !finish_delay_one(job_id, s->token, ASK_AGAIN);
+	signal_register_wait(state->queue_id, state->token, state->wait, inbox_locked);
+	if (state->wait->outcome == SIGNAL_WAITING)
+		state->cancelled = inbox_locked
+							   ? !finish_suspend_one(job_id, state->token, state->wait->deadline)
+							   : !finish_delay_one(job_id, state->token, SUSPEND_RETRY_DELAY_USECS);
 	return true;
 }
 
 /* Waits until the inbox is free. Returns false, so that its subtransaction keeps no lock. */
 static bool
-wait_for_inbox(void *arg)
+wait_for_inbox_lock(void *arg)
 {
-	Suspension *s = arg;
+	SuspendState *state = arg;
 
-	if (!signals_try_lock(s->wait->job_id))
-		signals_lock(queue_of_job(s->wait->job_id), s->wait->job_id);
+	if (!signals_try_lock(state->wait->job_id))
+		signals_lock(get_job_queue(state->wait->job_id), state->wait->job_id);
 	return false;
 }
 
 /* Does the work of suspend(). Returns false if the job was cancelled instead. */
 static bool
-answer_or_suspend(SignalWait *wait, int64 token)
+resolve_wait_or_suspend(SignalWait *wait, int64 token)
 {
-	QueueInfo *queue = queue_of_job(wait->job_id);
-	Suspension s = {.wait = wait,
-					.queue_id = queue->id,
-					.token = token,
-					.may_wait = !TransactionIdIsValid(GetTopTransactionIdIfAny())};
+	QueueInfo *queue = get_job_queue(wait->job_id);
+	SuspendState state = {.wait = wait,
+						  .queue_id = queue->id,
+						  .token = token,
+						  .may_block = !TransactionIdIsValid(GetTopTransactionIdIfAny())};
 	ErrorData *error = NULL;
 
-	steps_expect(queue);
+	steps_mark_in_use(queue);
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
-		s.foreseen = signal_foresee(wait);
+		state.expected_outcome = signal_peek_outcome(wait);
 		/* An answer never changes, so a run that repeats the wait only checks its lease. */
-		if (wait->outcome != SIGNAL_OPEN)
+		if (wait->outcome != SIGNAL_WAITING)
 		{
-			extend_keep(wait->job_id, token);
+			require_lease_and_lock_job(wait->job_id, token);
 			return true;
 		}
 		/* Only a sender that has the inbox already can have come by a deadline that has passed. */
-		if (s.may_wait && s.foreseen == SIGNAL_TIMED_OUT)
-			(void) subtransaction_run(wait_for_inbox, &s, &error);
-		if (error == NULL &&
-			(s.may_wait ? subtransaction_run(try_suspend, &s, &error) : try_suspend(&s)))
-			return !s.cancelled;
+		if (state.may_block && state.expected_outcome == SIGNAL_TIMED_OUT)
+			(void) subtransaction_run(wait_for_inbox_lock, &state, &error);
+		if (error == NULL && (state.may_block ? subtransaction_run(try_suspend, &state, &error)
+											  : try_suspend(&state)))
+			return !state.cancelled;
 		if (error == NULL)
-			(void) subtransaction_run(wait_for_inbox, &s, &error);
+			(void) subtransaction_run(wait_for_inbox_lock, &state, &error);
 		if (error)
 			ReThrowError(error);
 	}
@@ -243,52 +245,53 @@ answer_or_suspend(SignalWait *wait, int64 token)
 Datum
 jobq_suspend(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("suspend", CALL_USES_TOKEN);
+	DbSlot *db = check_call_allowed("suspend", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
-	int64 token = token_arg(fcinfo, 1);
-	text *name = name_arg(fcinfo, 2);
-	Datum names[JOBQ_MAX_ANY_OF] = {PointerGetDatum(name)};
-	SignalWait wait = {.job_id = job_id, .name = name, .names = names, .started = clock_now()};
+	int64 token = get_token_arg(fcinfo, 1);
+	text *name = get_signal_name_arg(fcinfo, 2);
+	Datum names[JOBQ_MAX_SIGNALS_PER_WAIT] = {PointerGetDatum(name)};
+	SignalWait wait = {
+		.job_id = job_id, .name = name, .signal_names = names, .started_at = clock_now()};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	const char *status;
 	Datum values[2];
 	bool nulls[2] = {false, false};
 
-	wait.until = until_arg(fcinfo, 3, 4);
+	wait.deadline = get_deadline_arg(fcinfo, 3, 4);
 	wait.any_of = !PG_ARGISNULL(5);
-	wait.nnames = wait.any_of ? any_of_arg(fcinfo, 5, names) : 1;
-	result_begin(fcinfo);
+	wait.nsignal_names = wait.any_of ? get_any_of_arg(fcinfo, 5, names) : 1;
+	result_set_init(fcinfo);
 	xact_call_begin(db);
-	if (!answer_or_suspend(&wait, token))
+	if (!resolve_wait_or_suspend(&wait, token))
 		status = "cancelled";
-	else if (wait.outcome == SIGNAL_OPEN)
+	else if (wait.outcome == SIGNAL_WAITING)
 		status = "suspended";
 	else
-		status = wait.outcome == SIGNAL_CAME ? "signal" : "timeout";
+		status = wait.outcome == SIGNAL_RECEIVED ? "signal" : "timeout";
 	values[0] = CStringGetTextDatum(status);
-	values[1] = JsonbPGetDatum(wait.answer);
-	nulls[1] = wait.answer == NULL;
+	values[1] = JsonbPGetDatum(wait.result);
+	nulls[1] = wait.result == NULL;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	xact_call_end(false);
 	return (Datum) 0;
 }
 
 /* What signal() works with. Tables are opened when they are first needed. */
-typedef struct Target
+typedef struct SignalTarget
 {
 	int64 job_id;
 	JobTables tables;
-	EndedSearch ended;
-	TupleTableSlot *job;
+	FinishedJobLookup finished_lookup;
+	TupleTableSlot *job_slot;
 	QueueInfo *queue;
-} Target;
+} SignalTarget;
 
 /*
  * Returns true if the job that was read waits, and can only expire, because its time to live is
  * over.
  */
 static bool
-has_expired(Target *t, Snapshot snapshot)
+target_has_expired(SignalTarget *target, Snapshot snapshot)
 {
 	StoreTable *leases;
 	TimestampTz now = 0;
@@ -296,10 +299,10 @@ has_expired(Target *t, Snapshot snapshot)
 	int position;
 	bool active;
 
-	if (!transition_job_expired(t->job, &now))
+	if (!job_ttl_expired(target->job_slot, &now))
 		return false;
 	leases = store_open_read(TABLE_LEASE);
-	active = store_lease_of_job(leases, snapshot, t->job, &lease, &position);
+	active = store_lease_find_by_job(leases, snapshot, target->job_slot, &lease, &position);
 	store_close(leases);
 	return !active;
 }
@@ -309,54 +312,60 @@ has_expired(Target *t, Snapshot snapshot)
  * Raises 42501 if the user may only read the job.
  */
 static bool
-find_target(Target *t)
+find_target(SignalTarget *target)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	text *enqueued_by = NULL;
 
-	t->queue = NULL;
-	if (store_job_fetch(t->tables.job, snapshot, t->job_id, NULL, t->job))
+	target->queue = NULL;
+	if (store_job_fetch(target->tables.job, snapshot, target->job_id, NULL, target->job_slot))
 	{
-		if (!has_expired(t, snapshot))
-			t->queue = queue_by_id(DatumGetInt32(slot_value(t->job, Anum_job_queue_id)));
-		enqueued_by = slot_text(t->job, Anum_job_enqueued_by);
+		if (!target_has_expired(target, snapshot))
+			target->queue =
+				queue_by_id(DatumGetInt32(slot_value(target->job_slot, Anum_job_queue_id)));
+		enqueued_by = slot_text(target->job_slot, Anum_job_enqueued_by);
 	}
-	else if (store_ended_find(&t->ended, snapshot, t->job_id) == OUTCOME_DEAD)
+	else if (store_finished_find(&target->finished_lookup, snapshot, target->job_id) ==
+			 OUTCOME_DEAD)
 	{
-		t->queue = queue_by_id(t->ended.queue_id);
-		enqueued_by = t->ended.enqueued_by;
+		target->queue = queue_by_id(target->finished_lookup.queue_id);
+		enqueued_by = target->finished_lookup.enqueued_by;
 	}
-	store_snapshot_done(snapshot);
-	return t->queue && privileges_may_change_job(t->queue, t->job_id, enqueued_by, true);
+	store_release_snapshot(snapshot);
+	return target->queue &&
+		   privileges_may_change_job(target->queue, target->job_id, enqueued_by, true);
 }
 
 /*
- * Makes the job ready if it waits for a signal. Returns WAITING_BUSY if another transaction has
+ * Makes the job ready if it waits for a signal. Returns JOB_REMOVE_BUSY if another transaction has
  * moved it, so that the caller must look again.
  */
-static WaitingResult
-end_wait(Target *t, Snapshot snapshot)
+static JobRemoveResult
+try_wake_target(SignalTarget *target, Snapshot snapshot)
 {
-	WaitingResult result;
+	JobRemoveResult result;
 	BacklogRow row;
 	Ticket ticket;
-	Waited waited;
-	bool waits;
+	WaitingJobLocation location;
+	bool awaits_signal;
 
-	if (store_ticket_find(TABLE_DELAYED, store_open_once(&t->tables.delayed, TABLE_DELAYED),
-						  snapshot, t->job_id, 0, 0, &ticket))
-		waits = ticket.suspended && !TIMESTAMP_IS_NOEND(ticket.visible_at);
+	if (store_ticket_find(TABLE_DELAYED, store_ensure_open(&target->tables.delayed, TABLE_DELAYED),
+						  snapshot, target->job_id, 0, 0, &ticket))
+		awaits_signal = ticket.suspended && !TIMESTAMP_IS_NOEND(ticket.visible_at);
 	else
-		waits = store_backlog_of_job(store_open_once(&t->tables.backlog, TABLE_GROUP_BACKLOG),
-									 snapshot, t->job_id, &row) &&
-				row.suspended;
-	if (!waits)
-		return WAITING_NOT;
-	result = take_waiting_delayed(&t->tables, t->queue, t->job, snapshot, true, &waited);
-	if (result == WAITING_TAKEN)
+		awaits_signal =
+			store_backlog_find_job(store_ensure_open(&target->tables.backlog, TABLE_GROUP_BACKLOG),
+								   snapshot, target->job_id, &row) &&
+			row.suspended;
+	if (!awaits_signal)
+		return JOB_REMOVE_NOT_WAITING;
+	result = waiting_job_remove_delayed(&target->tables, target->queue, target->job_slot, snapshot,
+										true, &location);
+	if (result == JOB_REMOVE_OK)
 	{
-		take_waiting_wake(&t->tables, t->queue, t->job, &waited);
-		event_job(t->queue, EVENT_WAITING, t->job, waited.attempt, EVENT_NO_DELAY, NULL);
+		waiting_job_make_ready(&target->tables, target->queue, target->job_slot, &location);
+		event_emit_job(target->queue, EVENT_WAITING, target->job_slot, location.attempt,
+					   EVENT_NO_DELAY, NULL);
 	}
 	return result;
 }
@@ -366,46 +375,48 @@ end_wait(Target *t, Snapshot snapshot)
  * has woken the job.
  */
 static bool
-wake_target(Target *t)
+wake_target(SignalTarget *target)
 {
-	WaitingResult result = WAITING_BUSY;
+	JobRemoveResult result = JOB_REMOVE_BUSY;
 
-	while (result == WAITING_BUSY)
+	while (result == JOB_REMOVE_BUSY)
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
 		CHECK_FOR_INTERRUPTS();
-		result = store_job_fetch(t->tables.job, snapshot, t->job_id, NULL, t->job)
-					 ? end_wait(t, snapshot)
-					 : WAITING_NOT;
-		store_snapshot_done(snapshot);
+		result =
+			store_job_fetch(target->tables.job, snapshot, target->job_id, NULL, target->job_slot)
+				? try_wake_target(target, snapshot)
+				: JOB_REMOVE_NOT_WAITING;
+		store_release_snapshot(snapshot);
 	}
-	return result == WAITING_TAKEN;
+	return result == JOB_REMOVE_OK;
 }
 
 /* Does the work of signal(), and returns its answer. */
 static const char *
-send_signal(Target *t, text *name, const Jsonb *payload, text *unique_key)
+send_signal(SignalTarget *target, text *name, const Jsonb *payload, text *unique_key)
 {
 	Snapshot snapshot;
 	SignalWait wait;
 	TimestampTz now;
 	bool awaited;
 
-	if (!find_target(t))
+	if (!find_target(target))
 		return "not_found";
-	queue_check_json(t->queue, payload, "payload");
-	signals_lock(t->queue, t->job_id);
+	queue_check_json(target->queue, payload, "payload");
+	signals_lock(target->queue, target->job_id);
 	/* The job may have ended before this transaction had the lock. */
-	if (!find_target(t))
+	if (!find_target(target))
 		return "not_found";
 	now = clock_now();
-	snapshot = store_snapshot();
-	awaited = signal_current_wait(snapshot, t->job_id, &wait) && signal_answers(&wait, name, now);
-	store_snapshot_done(snapshot);
-	if (!signal_append(t->queue->id, t->job_id, name, payload, unique_key, now))
+	snapshot = store_get_snapshot();
+	awaited = signal_get_current_wait(snapshot, target->job_id, &wait) &&
+			  signal_matches_wait(&wait, name, now);
+	store_release_snapshot(snapshot);
+	if (!signal_append(target->queue->id, target->job_id, name, payload, unique_key, now))
 		return "duplicate";
-	return awaited && wake_target(t) ? "woken" : "kept";
+	return awaited && wake_target(target) ? "woken" : "kept";
 }
 
 /*
@@ -421,22 +432,22 @@ send_signal(Target *t, text *name, const Jsonb *payload, text *unique_key)
 Datum
 jobq_signal(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("signal", CALL_WRITES);
-	text *name = name_arg(fcinfo, 1);
+	DbSlot *db = check_call_allowed("signal", CALL_WRITES);
+	text *name = get_signal_name_arg(fcinfo, 1);
 	text *unique_key = arg_text(fcinfo, 3, "unique_key", JOBQ_MAX_NAME);
-	Target t = {0};
-	const char *answer;
+	SignalTarget target = {0};
+	const char *status;
 
 	if (PG_ARGISNULL(0))
 		PG_RETURN_TEXT_P(cstring_to_text("not_found"));
-	t.job_id = PG_GETARG_INT64(0);
+	target.job_id = PG_GETARG_INT64(0);
 	xact_call_begin(db);
-	transition_begin(&t.tables);
-	t.job = store_read_slot(t.tables.job);
-	answer = send_signal(&t, name, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2), unique_key);
-	transition_end(&t.tables);
-	ExecDropSingleTupleTableSlot(t.job);
-	store_ended_close(&t.ended);
+	transition_begin(&target.tables);
+	target.job_slot = store_create_slot(target.tables.job);
+	status = send_signal(&target, name, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2), unique_key);
+	transition_end(&target.tables);
+	ExecDropSingleTupleTableSlot(target.job_slot);
+	store_finished_close(&target.finished_lookup);
 	xact_call_end(false);
-	PG_RETURN_TEXT_P(cstring_to_text(answer));
+	PG_RETURN_TEXT_P(cstring_to_text(status));
 }

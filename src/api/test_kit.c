@@ -38,33 +38,33 @@ PG_FUNCTION_INFO_V1(jobq_wait_idle);
 PG_FUNCTION_INFO_V1(jobq_clock_time);
 
 /* Time between two looks of wait_idle(), in milliseconds. */
-#define IDLE_SLEEP_MS 5
+#define IDLE_POLL_INTERVAL_MS 5
 
 /* If it does not move the clock, wait_idle() waits so long for a rate limit. */
-#define RATE_PATIENCE USECS_PER_SEC
+#define MAX_RATE_LIMIT_WAIT_USECS USECS_PER_SEC
 
 /*
  * The rows of the table delayed that are worth waiting for. The receipt of group_recheck.c repeats
  * as long as an older transaction is open.
  */
-#define IS_WORK "recheck_xid IS NULL"
+#define DELAYED_WORK_QUAL "recheck_xid IS NULL"
 
-/* Does the same as call_check() for a call that changes the state of a test. Also raises 42501. */
+/* Does the same as check_call_allowed() for a call that changes the state of a test. Also raises 42501. */
 static DbSlot *
 test_call_check(const char *function_name)
 {
-	DbSlot *db = call_check(function_name, CALL_TESTS);
+	DbSlot *db = check_call_allowed(function_name, CALL_TEST_ONLY);
 
-	privileges_check_any_queue(function_name, PRIVILEGES_CHANGE);
+	privileges_check_any_queue(function_name, PRIVILEGES_TO_MODIFY);
 	return db;
 }
 
 static void
-set_clock(DbSlot *db, int64 ahead, bool local)
+set_clock_offset(DbSlot *db, int64 offset_usecs, bool local)
 {
 	xact_call_begin(db);
-	test_clock_use(db);
-	test_clock_set(ahead, local);
+	test_clock_attach(db);
+	test_clock_set(offset_usecs, local);
 	xact_call_end(false);
 }
 
@@ -79,11 +79,11 @@ Datum
 jobq_test_clock(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = test_call_check("test_clock");
-	int64 ahead;
+	int64 offset_usecs;
 
 	arg_not_null(fcinfo, 0, "ahead");
-	ahead = arg_interval(fcinfo, 0, "ahead", 0, 0, JOBQ_MAX_DELAY_USECS);
-	set_clock(db, ahead, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
+	offset_usecs = arg_interval(fcinfo, 0, "ahead", 0, 0, JOBQ_MAX_DELAY_USECS);
+	set_clock_offset(db, offset_usecs, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }
 
@@ -104,21 +104,22 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 
 /* Returns when the first ticket of a queue is due that is due after a time, or DT_NOEND. */
 static TimestampTz
-next_due(const QueueInfo *queue, TimestampTz after)
+get_next_due_time(const QueueInfo *queue, TimestampTz after)
 {
-	static SpiStatement find = {.sql = "SELECT coalesce(min(visible_at), 'infinity')"
-									   " FROM jobq_internal.delayed"
-									   " WHERE queue_id = $1 AND visible_at > $2 AND " IS_WORK,
-								.result = SPI_OK_SELECT,
-								.nargs = 2,
-								.argtypes = {INT4OID, TIMESTAMPTZOID}};
+	static SpiStatement query = {
+		.sql = "SELECT coalesce(min(visible_at), 'infinity')"
+			   " FROM jobq_internal.delayed"
+			   " WHERE queue_id = $1 AND visible_at > $2 AND " DELAYED_WORK_QUAL,
+		.expected = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4OID, TIMESTAMPTZOID}};
 	Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(after)};
 	SpiScope scope;
 	TimestampTz due;
 	bool isnull;
 
 	spi_begin(&scope);
-	(void) spi_run(&find, values, NULL);
+	(void) spi_run(&query, values, NULL);
 	due = DatumGetTimestampTz(spi_value(0, 1, &isnull));
 	spi_end(&scope);
 	return due;
@@ -139,18 +140,19 @@ jobq_next_start(PG_FUNCTION_ARGS)
 	List *queues;
 	ListCell *cell;
 
-	(void) call_check("_next_start", CALL_READS);
+	(void) check_call_allowed("_next_start", CALL_READS);
 	arg_not_null(fcinfo, 1, "start_after");
 	arg_not_null(fcinfo, 2, "stop_at");
 	after = PG_GETARG_TIMESTAMPTZ(1);
-	queues = queue_set_consumable(fcinfo, 0);
+	queues = get_consumable_queues(fcinfo, 0);
 	foreach (cell, queues)
 	{
 		QueueInfo *queue = lfirst(cell);
-		TimestampTz free = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
-		TimestampTz due = next_due(queue, after);
+		TimestampTz next_start =
+			limit_has_capacity(queue) ? DT_NOBEGIN : limit_next_start_time(queue);
+		TimestampTz due = get_next_due_time(queue, after);
 
-		next = Min(next, free > after ? Min(free, due) : due);
+		next = Min(next, next_start > after ? Min(next_start, due) : due);
 	}
 	if (TIMESTAMP_IS_NOEND(next) || next > PG_GETARG_TIMESTAMPTZ(2))
 		PG_RETURN_NULL();
@@ -166,9 +168,9 @@ jobq_next_start(PG_FUNCTION_ARGS)
  * A single snapshot decides, because a job can enqueue another one in the transaction that ends it.
  */
 static TimestampTz
-next_work(char **names, int n, bool clock_moves)
+get_next_work_time(char **names, int n, bool advance_clock)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT min(least("
 			   "(SELECT q.free FROM jobq_internal.ready WHERE queue_id = q.id LIMIT 1),"
 			   " (SELECT timestamptz '-infinity' FROM jobq_internal.lease l"
@@ -176,10 +178,10 @@ next_work(char **names, int n, bool clock_moves)
 			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = q.id LIMIT 1),"
 			   " (SELECT timestamptz '-infinity' FROM jobq_internal.unresolved LIMIT 1),"
 			   " (SELECT min(visible_at) FROM jobq_internal.delayed WHERE queue_id = q.id"
-			   " AND " IS_WORK "),"
+			   " AND " DELAYED_WORK_QUAL "),"
 			   " (SELECT min(next_run) FROM jobq_internal.schedule WHERE queue_id = q.id)))"
 			   " FROM unnest($1, $2) q (id, free)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZARRAYOID}};
 	Datum *ids = palloc(Max(n, 1) * sizeof(Datum));
@@ -191,21 +193,21 @@ next_work(char **names, int n, bool clock_moves)
 
 	for (int i = 0; i < n; i++)
 	{
-		QueueInfo *queue = privileges_queue(cstring_to_text(names[i]), PRIVILEGES_SEE);
-		TimestampTz free;
+		QueueInfo *queue = privileges_require_queue(cstring_to_text(names[i]), PRIVILEGES_TO_LIST);
+		TimestampTz next_start;
 
 		ids[i] = Int32GetDatum(queue->id);
-		free = queue->paused ? DT_NOEND : limit_settled_free_at(queue);
-		if (!clock_moves && free <= clock_now() + RATE_PATIENCE)
-			free = DT_NOBEGIN;
-		times[i] = TimestampTzGetDatum(free);
+		next_start = queue->paused ? DT_NOEND : limit_stable_next_start_time(queue);
+		if (!advance_clock && next_start <= clock_now() + MAX_RATE_LIMIT_WAIT_USECS)
+			next_start = DT_NOBEGIN;
+		times[i] = TimestampTzGetDatum(next_start);
 	}
 	values[0] =
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 	values[1] = PointerGetDatum(construct_array(times, n, TIMESTAMPTZOID, sizeof(TimestampTz),
 												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
 	spi_begin(&scope);
-	(void) spi_run(&find, values, NULL);
+	(void) spi_run(&query, values, NULL);
 	values[0] = spi_value(0, 1, &isnull);
 	next = isnull ? DT_NOEND : DatumGetTimestampTz(values[0]);
 	spi_end(&scope);
@@ -219,17 +221,18 @@ next_work(char **names, int n, bool clock_moves)
  * snapshot or a lock.
  */
 static bool
-look(char **names, int n, TimestampTz until)
+poll_queues_idle(char **names, int n, TimestampTz until)
 {
-	bool clock_moves = !TIMESTAMP_IS_NOBEGIN(until);
-	DbSlot *db = clock_moves ? test_call_check("wait_idle") : call_check("wait_idle", CALL_WAITS);
+	bool advance_clock = !TIMESTAMP_IS_NOBEGIN(until);
+	DbSlot *db =
+		advance_clock ? test_call_check("wait_idle") : check_call_allowed("wait_idle", CALL_WAITS);
 	TimestampTz now = clock_now();
 	TimestampTz next;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
-	next = next_work(names, n, clock_moves);
+	next = get_next_work_time(names, n, advance_clock);
 	if (Min(next, until) > clock_now())
-		set_clock(db, Min(next, until) - GetCurrentTimestamp(), false);
+		set_clock_offset(db, Min(next, until) - GetCurrentTimestamp(), false);
 	PopActiveSnapshot();
 	SPI_commit();
 	return next > Max(now, until);
@@ -247,9 +250,9 @@ Datum
 jobq_wait_idle(PG_FUNCTION_ARGS)
 {
 	MemoryContext context;
-	MemoryContext old;
+	MemoryContext oldcontext;
 	TimestampTz until = PG_ARGISNULL(2) ? DT_NOBEGIN : PG_GETARG_TIMESTAMPTZ(2);
-	TimestampTz end;
+	TimestampTz deadline;
 	char **names;
 	int64 timeout;
 	TupleDesc desc;
@@ -258,32 +261,32 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	Datum value;
 	int n;
 
-	(void) call_check("wait_idle", CALL_WAITS);
-	wait_check_call(fcinfo, "wait_idle", "Call the procedure in autocommit mode.");
+	(void) check_call_allowed("wait_idle", CALL_WAITS);
+	wait_require_nonatomic(fcinfo, "wait_idle", "Call the procedure in autocommit mode.");
 	arg_not_null(fcinfo, 0, "queues");
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	if (until > timestamp_add(GetCurrentTimestamp(), JOBQ_MAX_DELAY_USECS))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("stop_at must not be more than 100 years in the future")));
-	old = MemoryContextSwitchTo(PortalContext);
-	names = array_words(PG_GETARG_ARRAYTYPE_P_COPY(0), "queues", &n);
-	MemoryContextSwitchTo(old);
-	desc = wait_begin_call(fcinfo);
+	oldcontext = MemoryContextSwitchTo(PortalContext);
+	names = text_array_to_cstrings(PG_GETARG_ARRAYTYPE_P_COPY(0), "queues", &n);
+	MemoryContextSwitchTo(oldcontext);
+	desc = wait_procedure_begin(fcinfo);
 	context = AllocSetContextCreate(PortalContext, "jobq wait", ALLOCSET_DEFAULT_SIZES);
-	end = timestamp_add(GetCurrentTimestamp(), timeout);
+	deadline = timestamp_add(GetCurrentTimestamp(), timeout);
 	for (;;)
 	{
 		MemoryContextReset(context);
 		MemoryContextSwitchTo(context);
-		idle = look(names, n, until);
-		if (idle || GetCurrentTimestamp() >= end)
+		idle = poll_queues_idle(names, n, until);
+		if (idle || GetCurrentTimestamp() >= deadline)
 			break;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_SLEEP_MS,
-						 wait_event_compat());
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						 IDLE_POLL_INTERVAL_MS, wait_event_compat());
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
-	wait_end_call();
+	wait_procedure_end();
 	value = BoolGetDatum(idle);
 	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(desc, &value, &isnull)));
 }
@@ -293,6 +296,6 @@ Datum
 jobq_clock_time(PG_FUNCTION_ARGS)
 {
 	if (jobq_test)
-		(void) call_check("clock", CALL_READS); /* finds out how far the clock is ahead */
+		(void) check_call_allowed("clock", CALL_READS); /* finds out how far the clock is ahead */
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }

@@ -40,99 +40,99 @@
 PG_FUNCTION_INFO_V1(jobq_wait);
 
 /* The longest sleeps, in milliseconds: */
-#define JOB_SLEEP_MS 5000     /* for the end of a job */
-#define NO_SLOT_SLEEP_MS 100  /* for a queue without a slot, which wakes no session */
-#define UNKNOWN_SLEEP_MS 1000 /* for a queue that is paused, or whose next due time is unknown */
-#define DUE_SLEEP_MS 50       /* for a due ticket that another session makes ready */
-#define SUSPECT_SLEEP_MS 100  /* for room for a suspect, which no other session announces */
-#define DRAINED_SLEEP_MS 1000 /* for a drained worker, which no other session wakes */
+#define JOB_FINISH_POLL_MS 5000 /* for the end of a job */
+#define NO_SLOT_POLL_MS 100     /* for a queue without a slot, which wakes no session */
+#define FALLBACK_POLL_MS 1000   /* for a queue that is paused, or whose next due time is unknown */
+#define DUE_TICKET_POLL_MS 50   /* for a due ticket that another session makes ready */
+#define SUSPECT_POLL_MS 100     /* for room for a suspect, which no other session announces */
+#define DRAINED_WORKER_POLL_MS 1000 /* for a drained worker, which no other session wakes */
 
-bool wait_after_drain = false;
+bool worker_was_drained = false;
 
 /* How many microseconds the client has for its dequeue before another session is woken. */
-#define TAKE_TIME (100 * 1000)
+#define CLAIM_GRACE_USECS (100 * 1000)
 
 /* What a session waits for, and where it is woken. */
-typedef struct WaitPoint
+typedef struct WaiterState
 {
 	WaitList *list;
 	WaitSet *set;       /* to which the list belongs; NULL: to none */
 	QueueInfo **queues; /* NULL: it waits for the end of a job */
 	int nqueues;
-	long longest_sleep;    /* in milliseconds */
-	bool slept;            /* it may have used up a wake-up, which an error must pass on */
-	bool on_duty;          /* see wait_timer_begin_check() */
-	QueueSlot *next_claim; /* the queue whose next claim hands over the timer; NULL: none */
-} WaitPoint;
+	long max_sleep_ms;        /* in milliseconds */
+	bool has_slept;           /* it may have used up a wake-up, which an error must pass on */
+	bool owns_timer;          /* see wait_timer_begin_check() */
+	QueueSlot *handover_slot; /* the queue whose next claim hands over the timer; NULL: none */
+} WaiterState;
 
 /* Removes the session from the waiters. Passes on the timer, and any unused wake-up. */
 static void
-leave_waiters(int code, Datum arg)
+unregister_waiter(int code, Datum arg)
 {
-	WaitPoint *point = (WaitPoint *) DatumGetPointer(arg);
+	WaiterState *waiter = (WaiterState *) DatumGetPointer(arg);
 
-	/* With next_claim, watch_job() makes up for a missed wake-up. */
-	condition_variable_cancel_compat(&point->list->wake, point->next_claim != NULL);
+	/* With next_claim, schedule_fallback_wakeup() makes up for a missed wake-up. */
+	condition_variable_cancel_compat(&waiter->list->cv, waiter->handover_slot != NULL);
 	/* The server takes a wake-up for used as soon as the sleep has returned. */
-	if (point->slept)
-		ConditionVariableSignal(&point->list->wake);
-	if (wait_timer_resign(&point->list->timer, point->on_duty))
+	if (waiter->has_slept)
+		ConditionVariableSignal(&waiter->list->cv);
+	if (wait_timer_release(&waiter->list->timer, waiter->owns_timer))
 	{
-		if (point->next_claim)
-			queue_waits_defer_handover(&point->next_claim->waits);
+		if (waiter->handover_slot)
+			queue_waiters_defer_handover(&waiter->handover_slot->waiters);
 		else
-			wait_list_wake_successors(point->list);
+			wait_list_wake_successors(waiter->list);
 	}
-	if (point->set)
-		wait_set_leave(point->set);
+	if (waiter->set)
+		wait_set_leave(waiter->set);
 	else
-		pg_atomic_fetch_sub_u32(&point->list->waiters, 1);
+		pg_atomic_fetch_sub_u32(&waiter->list->nwaiters, 1);
 }
 
 /* Returns how many milliseconds of a wait are left. Changes of the system's clock do not matter. */
 static long
-wait_left(instr_time begin, int64 usecs)
+remaining_wait_ms(instr_time start_time, int64 usecs)
 {
 	instr_time elapsed;
 
 	INSTR_TIME_SET_CURRENT(elapsed);
-	INSTR_TIME_SUBTRACT(elapsed, begin);
+	INSTR_TIME_SUBTRACT(elapsed, start_time);
 	usecs -= (int64) INSTR_TIME_GET_MICROSEC(elapsed);
 	return usecs > 0 ? (long) ((usecs + 999) / 1000) : 0;
 }
 
 /* Returns after how many milliseconds a queue must be checked again, even without a wake-up. */
 static long
-queue_sleep(QueueInfo *queue)
+queue_recheck_delay_ms(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 	TimestampTz due;
 	long ms;
 
 	if (queue->slot == NULL)
-		return NO_SLOT_SLEEP_MS;
+		return NO_SLOT_POLL_MS;
 	SpinLockAcquire(&queue->slot->mutex);
-	due = queue->slot->next_due;
+	due = queue->slot->next_due_at;
 	SpinLockRelease(&queue->slot->mutex);
 	/* The scheduler wakes sessions for due tickets. Without one, retry_at has the exact time. */
 	if (!TIMESTAMP_NOT_FINITE(due))
-		due += SCHEDULER_GRACE;
+		due += SCHEDULER_GRACE_USECS;
 	/* resume_queue() wakes this session shortly before it can see the change, so look again soon */
-	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused || limit_cools_down(queue))
-		ms = UNKNOWN_SLEEP_MS;
+	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused || limit_in_cool_down(queue))
+		ms = FALLBACK_POLL_MS;
 	else if (due <= now)
-		ms = DUE_SLEEP_MS;
+		ms = DUE_TICKET_POLL_MS;
 	else
-		ms = wait_timer_delay(now, due);
+		ms = wait_timer_delay_ms(now, due);
 	/*
 	 * A claim that has reserved more than it takes returns the rest without a wake-up, and a queue
 	 * without a slot wakes no session of its limit.
 	 */
-	if (queue->concurrency > 0 && (queue->limit_reserved || queue->lacks_slot))
-		ms = Min(ms, UNKNOWN_SLEEP_MS);
-	if (queue->suspects_left && !queue->paused)
-		ms = Min(ms, SUSPECT_SLEEP_MS);
-	return min_int64(ms, wait_timer_delay(now, queue->retry_at));
+	if (queue->concurrency > 0 && (queue->limit_has_reservations || queue->lacks_slot))
+		ms = Min(ms, FALLBACK_POLL_MS);
+	if (queue->skipped_suspects && !queue->paused)
+		ms = Min(ms, SUSPECT_POLL_MS);
+	return min_int64(ms, wait_timer_delay_ms(now, queue->retry_at));
 }
 
 /*
@@ -143,24 +143,24 @@ queue_sleep(QueueInfo *queue)
  * the session uses its own timeout, and wakes any sessions that were relying on it.
  */
 static long
-plan_sleep(WaitPoint *point)
+prepare_to_sleep(WaiterState *waiter)
 {
 	long ms = WAIT_FOREVER;
-	bool shares = true;
+	bool can_share_timer = true;
 
-	for (int i = 0; i < point->nqueues; i++)
+	for (int i = 0; i < waiter->nqueues; i++)
 	{
-		QueueInfo *queue = point->queues[i];
+		QueueInfo *queue = waiter->queues[i];
 
-		ms = min_int64(ms, queue_sleep(queue));
-		shares &= queue->slot != NULL && (!queue->suspects_left || queue->paused);
+		ms = min_int64(ms, queue_recheck_delay_ms(queue));
+		can_share_timer &= queue->slot != NULL && (!queue->skipped_suspects || queue->paused);
 	}
-	if (shares)
-		ms = wait_timer_arm(&point->list->timer, ms);
-	else if (point->on_duty)
-		wait_list_wake(point->list, PG_INT32_MAX);
-	point->on_duty = false;
-	return Min(ms, point->longest_sleep);
+	if (can_share_timer)
+		ms = wait_timer_arm(&waiter->list->timer, ms);
+	else if (waiter->owns_timer)
+		wait_list_wake(waiter->list, PG_INT32_MAX);
+	waiter->owns_timer = false;
+	return Min(ms, waiter->max_sleep_ms);
 }
 
 /*
@@ -169,7 +169,7 @@ plan_sleep(WaitPoint *point)
  * on.
  */
 static void
-check_client(void)
+check_client_connection(void)
 {
 	if (client_is_connected_compat())
 		return;
@@ -183,16 +183,16 @@ check_client(void)
  * session, and the wake-up goes to the next waiter.
  */
 static void
-sleep_at(WaitPoint *point, long ms)
+waiter_sleep(WaiterState *waiter, long ms)
 {
-	point->slept = true;
+	waiter->has_slept = true;
 	/*
 	 * Whatever ran since the last sleep may have reset the latch, and with it a wake-up that has
 	 * taken this session off the list of sleepers. A set latch makes the server look at the list.
 	 */
 	SetLatch(MyLatch);
-	(void) ConditionVariableTimedSleep(&point->list->wake, ms, wait_event_compat());
-	check_client();
+	(void) ConditionVariableTimedSleep(&waiter->list->cv, ms, wait_event_compat());
+	check_client_connection();
 }
 
 /*
@@ -203,43 +203,43 @@ sleep_at(WaitPoint *point, long ms)
  * nothing in between that can fail.
  */
 static bool
-wait_at(WaitPoint *point, int64 usecs, WaitCheck check, void *arg)
+wait_loop(WaiterState *waiter, int64 usecs, WaitCheckCallback check, void *arg)
 {
-	MemoryContext old = CurrentMemoryContext;
+	MemoryContext oldcontext = CurrentMemoryContext;
 	MemoryContext context;
 	bool done = false;
-	instr_time begin;
+	instr_time start_time;
 
-	INSTR_TIME_SET_CURRENT(begin);
-	PG_ENSURE_ERROR_CLEANUP(leave_waiters, PointerGetDatum(point));
+	INSTR_TIME_SET_CURRENT(start_time);
+	PG_ENSURE_ERROR_CLEANUP(unregister_waiter, PointerGetDatum(waiter));
 	{
-		context = AllocSetContextCreate(old, "jobq wait", ALLOCSET_DEFAULT_SIZES);
+		context = AllocSetContextCreate(oldcontext, "jobq wait", ALLOCSET_DEFAULT_SIZES);
 		MemoryContextSwitchTo(context);
-		ConditionVariablePrepareToSleep(&point->list->wake);
+		ConditionVariablePrepareToSleep(&waiter->list->cv);
 		for (;;)
 		{
 			long ms;
-			long left;
+			long remaining;
 
-			point->on_duty = wait_timer_begin_check(&point->list->timer);
+			waiter->owns_timer = wait_timer_begin_check(&waiter->list->timer);
 			done = check(arg);
 			if (done)
 				break;
 			DEBUG_POINT("wait-checked");
 			/* Even if the wait is over, a successor may need the deadline from this check. */
-			ms = plan_sleep(point);
-			left = wait_left(begin, usecs);
-			if (left == 0)
+			ms = prepare_to_sleep(waiter);
+			remaining = remaining_wait_ms(start_time, usecs);
+			if (remaining == 0)
 				break;
 			CHECK_FOR_INTERRUPTS();
 			MemoryContextReset(context);
-			sleep_at(point, Min(left, ms));
+			waiter_sleep(waiter, Min(remaining, ms));
 		}
-		point->slept = false;
+		waiter->has_slept = false;
 	}
-	PG_END_ENSURE_ERROR_CLEANUP(leave_waiters, PointerGetDatum(point));
-	leave_waiters(0, PointerGetDatum(point));
-	MemoryContextSwitchTo(old);
+	PG_END_ENSURE_ERROR_CLEANUP(unregister_waiter, PointerGetDatum(waiter));
+	unregister_waiter(0, PointerGetDatum(waiter));
+	MemoryContextSwitchTo(oldcontext);
 	MemoryContextDelete(context);
 	return done;
 }
@@ -258,18 +258,18 @@ compare_pointers(const void *a, const void *b)
  * database wakes the session, too. Returns NULL if there is no such set.
  */
 static WaitSet *
-join_set(QueueInfo **queues, int n, bool open, GroupChoice groups)
+join_wait_set(QueueInfo **queues, int n, bool can_grow, GroupFilter groups)
 {
-	QueueWaits *waits[MAX_SET_QUEUES];
+	QueueWaiters *waits[MAX_QUEUES_PER_WAIT_SET];
 	int nwaits = 0;
 
-	if (n >= MAX_SET_QUEUES)
+	if (n >= MAX_QUEUES_PER_WAIT_SET)
 		return NULL;
-	if (open)
-		waits[nwaits++] = &installation_db()->settings_waits;
+	if (can_grow)
+		waits[nwaits++] = &installation_db_slot()->new_queue_waiters;
 	for (int i = 0; i < n; i++)
 		if (queues[i]->slot)
-			waits[nwaits++] = &queues[i]->slot->waits;
+			waits[nwaits++] = &queues[i]->slot->waiters;
 	if (nwaits == 0)
 		return NULL;
 	qsort(waits, nwaits, sizeof(*waits), compare_pointers);
@@ -278,56 +278,56 @@ join_set(QueueInfo **queues, int n, bool open, GroupChoice groups)
 }
 
 /* A wait for the queues that belonged to a set when the wait began. */
-typedef struct SetWait
+typedef struct QueueSetWaitState
 {
 	QueueSet *set;
-	uint32 changes; /* set->changes at that time */
-	WaitPoint *point;
-	WaitCheck check;
+	uint32 generation; /* set->changes at that time */
+	WaiterState *waiter;
+	WaitCheckCallback check;
 	void *arg;
-	QueueSlot **next_claim;
+	QueueSlot **handover_slot;
 	bool done; /* the last result of check() */
-} SetWait;
+} QueueSetWaitState;
 
 static bool
-done_or_changed(void *arg)
+wait_done_or_set_changed(void *arg)
 {
-	SetWait *w = arg;
+	QueueSetWaitState *state = arg;
 
-	w->done = w->check(w->arg);
-	if (w->set->changes != w->changes)
+	state->done = state->check(state->arg);
+	if (state->set->generation != state->generation)
 		return true;
-	if (w->done && w->next_claim)
-		w->point->next_claim = *w->next_claim;
-	return w->done;
+	if (state->done && state->handover_slot)
+		state->waiter->handover_slot = *state->handover_slot;
+	return state->done;
 }
 
 /* Waits for the set's current queues, until check() returns true or the set may have changed. */
 static void
-wait_for_queues(SetWait *w, GroupChoice groups, int64 usecs)
+wait_for_queues(QueueSetWaitState *state, GroupFilter groups, int64 usecs)
 {
-	int n = w->set->n;
+	int n = state->set->nqueues;
 	Size size = n * sizeof(QueueInfo *);
-	QueueInfo **queues = memcpy(palloc(size), w->set->queues, size);
+	QueueInfo **queues = memcpy(palloc(size), state->set->queues, size);
 	WaitList private_list;
-	WaitPoint point = {.queues = queues, .nqueues = n, .longest_sleep = WAIT_FOREVER};
+	WaiterState waiter = {.queues = queues, .nqueues = n, .max_sleep_ms = WAIT_FOREVER};
 
-	if (n == 1 && queues[0]->slot && !w->set->open)
-		point.list = &queues[0]->slot->waits.lists[groups];
-	else if ((point.set = join_set(queues, n, w->set->open, groups)) != NULL)
-		point.list = &point.set->list;
+	if (n == 1 && queues[0]->slot && !state->set->can_grow)
+		waiter.list = &queues[0]->slot->waiters.lists[groups];
+	else if ((waiter.set = join_wait_set(queues, n, state->set->can_grow, groups)) != NULL)
+		waiter.list = &waiter.set->list;
 	else
 	{
 		wait_list_init(&private_list);
-		point.list = &private_list;
-		point.longest_sleep = NO_SLOT_SLEEP_MS;
+		waiter.list = &private_list;
+		waiter.max_sleep_ms = NO_SLOT_POLL_MS;
 	}
-	if (point.set == NULL)
-		pg_atomic_fetch_add_u32(&point.list->waiters, 1);
-	w->changes = w->set->changes;
-	w->point = &point;
-	(void) wait_at(&point, usecs, done_or_changed, w);
-	w->point = NULL;
+	if (waiter.set == NULL)
+		pg_atomic_fetch_add_u32(&waiter.list->nwaiters, 1);
+	state->generation = state->set->generation;
+	state->waiter = &waiter;
+	(void) wait_loop(&waiter, usecs, wait_done_or_set_changed, state);
+	state->waiter = NULL;
 	pfree(queues);
 }
 
@@ -337,22 +337,24 @@ wait_for_queues(SetWait *w, GroupChoice groups, int64 usecs)
  * wait follows changes to its queues.
  *
  * Pass NULL for next_claim if check() claims jobs. If it only reports a job, it can set *next_claim
- * to that queue's slot to defer the timer's handover. The caller must then call watch_job().
+ * to that queue's slot to defer the timer's handover. The caller must then call schedule_fallback_wakeup().
  */
 bool
-wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg,
-			 QueueSlot **next_claim)
+wait_for_queue_set(QueueSet *set, GroupFilter groups, int64 usecs, WaitCheckCallback check,
+				   void *arg, QueueSlot **handover_slot)
 {
-	SetWait w = {.set = set, .check = check, .arg = arg, .next_claim = next_claim};
-	int64 left = usecs;
-	instr_time begin;
+	QueueSetWaitState state = {
+		.set = set, .check = check, .arg = arg, .handover_slot = handover_slot};
+	int64 remaining = usecs;
+	instr_time start_time;
 
-	INSTR_TIME_SET_CURRENT(begin);
+	INSTR_TIME_SET_CURRENT(start_time);
 	do
 	{
-		wait_for_queues(&w, groups, left);
-	} while (!w.done && (left = wait_left(begin, usecs) * INT64CONST(1000)) > 0);
-	return w.done;
+		wait_for_queues(&state, groups, remaining);
+	} while (!state.done &&
+			 (remaining = remaining_wait_ms(start_time, usecs) * INT64CONST(1000)) > 0);
+	return state.done;
 }
 
 /*
@@ -360,30 +362,30 @@ wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, vo
  * looks again every second.
  */
 bool
-wait_unwoken(int64 usecs, WaitCheck check, void *arg)
+wait_by_polling(int64 usecs, WaitCheckCallback check, void *arg)
 {
 	WaitList private_list;
-	WaitPoint point = {.list = &private_list, .longest_sleep = DRAINED_SLEEP_MS};
+	WaiterState waiter = {.list = &private_list, .max_sleep_ms = DRAINED_WORKER_POLL_MS};
 
 	wait_list_init(&private_list);
-	pg_atomic_fetch_add_u32(&point.list->waiters, 1);
-	return wait_at(&point, usecs, check, arg);
+	pg_atomic_fetch_add_u32(&waiter.list->nwaiters, 1);
+	return wait_loop(&waiter, usecs, check, arg);
 }
 
 /* Waits until check() returns true. The end of the job wakes the session. */
 bool
-wait_for_job(int64 job_id, int64 usecs, WaitCheck check, void *arg)
+wait_for_job(int64 job_id, int64 usecs, WaitCheckCallback check, void *arg)
 {
-	WaitPoint point = {.list = &jobq_shared->job_waits[wake_job_slot(job_id)],
-					   .longest_sleep = JOB_SLEEP_MS};
+	WaiterState waiter = {.list = &jobq_shared->job_wait_lists[wake_job_slot(job_id)],
+						  .max_sleep_ms = JOB_FINISH_POLL_MS};
 
-	pg_atomic_fetch_add_u32(&point.list->waiters, 1);
-	return wait_at(&point, usecs, check, arg);
+	pg_atomic_fetch_add_u32(&waiter.list->nwaiters, 1);
+	return wait_loop(&waiter, usecs, check, arg);
 }
 
 /* Raises 25001 if a procedure that ends transactions was called inside a transaction block. */
 void
-wait_check_call(FunctionCallInfo fcinfo, const char *procedure, const char *hint)
+wait_require_nonatomic(FunctionCallInfo fcinfo, const char *procedure, const char *hint)
 {
 	if (fcinfo->context == NULL || !IsA(fcinfo->context, CallContext) ||
 		castNode(CallContext, fcinfo->context)->atomic)
@@ -398,44 +400,45 @@ wait_check_call(FunctionCallInfo fcinfo, const char *procedure, const char *hint
  * description of the result row.
  */
 TupleDesc
-wait_begin_call(FunctionCallInfo fcinfo)
+wait_procedure_begin(FunctionCallInfo fcinfo)
 {
-	MemoryContext old;
+	MemoryContext oldcontext;
 	TupleDesc desc;
 
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)
 		elog(ERROR, "return type must be a row type");
-	old = MemoryContextSwitchTo(PortalContext);
+	oldcontext = MemoryContextSwitchTo(PortalContext);
 	desc = BlessTupleDesc(CreateTupleDescCopy(desc));
-	MemoryContextSwitchTo(old);
+	MemoryContextSwitchTo(oldcontext);
 	SPI_connect_ext(SPI_OPT_NONATOMIC);
 	SPI_commit();
 	return desc;
 }
 
-/* Ends what wait_begin_call() has begun. Memory that was allocated since then is freed. */
+/* Ends what wait_procedure_begin() has begun. Memory that was allocated since then is freed. */
 void
-wait_end_call(void)
+wait_procedure_end(void)
 {
 	SPI_finish();
 	EnsurePortalSnapshotExists();
 }
 
 /* What CALL jobq.wait() waits for. */
-typedef struct WantedJob
+typedef struct WaitRequest
 {
 	QueueSet set;
-	GroupChoice groups;
-	bool suspects;         /* suspects count as jobs that the worker can take */
-	QueueInfo *found;      /* the first queue that probably has a job */
-	QueueSlot *next_claim; /* its slot, if a scheduler can step in for a client that never claims */
-} WantedJob;
+	GroupFilter groups;
+	bool include_suspects;  /* suspects count as jobs that the worker can take */
+	QueueInfo *ready_queue; /* the first queue that probably has a job */
+	QueueSlot
+		*handover_slot; /* its slot, if a scheduler can step in for a client that never claims */
+} WaitRequest;
 
 /* Returns true if the scheduler is running, or has only exited because it was idle. */
 static bool
 scheduler_available(DbSlot *db)
 {
-	return db->scheduler_latch != NULL || (!db->wanted && !RecoveryInProgress());
+	return db->scheduler_latch != NULL || (!db->scheduler_requested && !RecoveryInProgress());
 }
 
 /*
@@ -446,29 +449,29 @@ scheduler_available(DbSlot *db)
  * second look on. Otherwise a worker without room would call wait and dequeue without a rest.
  */
 static bool
-job_is_possible(void *arg)
+job_may_be_available(void *arg)
 {
-	WantedJob *wanted = arg;
-	DbSlot *db = call_check("wait", CALL_WAITS);
-	bool possible = false;
+	WaitRequest *request = arg;
+	DbSlot *db = check_call_allowed("wait", CALL_WAITS);
+	bool available = false;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
-	queue_set_resolve(&wanted->set);
-	for (int i = 0; i < wanted->set.n && !possible; i++)
+	queue_set_resolve(&request->set);
+	for (int i = 0; i < request->set.nqueues && !available; i++)
 	{
-		QueueInfo *queue = wanted->set.queues[i];
+		QueueInfo *queue = request->set.queues[i];
 
 		queue->retry_at = DT_NOEND;
-		queue->suspects_left = false;
-		possible = !queue->paused && limit_is_free(queue) &&
-				   claim_possible(db, queue, wanted->groups, wanted->suspects);
-		wanted->found = queue;
-		wanted->next_claim = scheduler_available(db) ? queue->slot : NULL;
+		queue->skipped_suspects = false;
+		available = !queue->paused && limit_has_capacity(queue) &&
+					claim_would_find_job(db, queue, request->groups, request->include_suspects);
+		request->ready_queue = queue;
+		request->handover_slot = scheduler_available(db) ? queue->slot : NULL;
 	}
-	wanted->suspects = true;
+	request->include_suspects = true;
 	PopActiveSnapshot();
 	SPI_commit();
-	return possible;
+	return available;
 }
 
 /*
@@ -476,14 +479,15 @@ job_is_possible(void *arg)
  * things to do, or die.
  */
 static void
-watch_job(QueueInfo *queue)
+schedule_fallback_wakeup(QueueInfo *queue)
 {
-	if (queue->slot && queue_waits_count(&queue->slot->waits) > 0)
-		shmem_tell_scheduler(installation_db(), TASK_WAKE_NEXT_WAITER, clock_now() + TAKE_TIME);
+	if (queue->slot && queue_waiters_count(&queue->slot->waiters) > 0)
+		shmem_request_task(installation_db_slot(), TASK_WAKE_NEXT_WAITER,
+						   clock_now() + CLAIM_GRACE_USECS);
 }
 
 static bool
-never(void *arg)
+always_false(void *arg)
 {
 	return false;
 }
@@ -502,34 +506,34 @@ never(void *arg)
 Datum
 jobq_wait(PG_FUNCTION_ARGS)
 {
-	WantedJob wanted;
-	MemoryContext old;
+	WaitRequest request;
+	MemoryContext oldcontext;
 	int64 timeout;
 	TupleDesc desc;
 	Datum queue;
 	bool timed_out;
 
-	(void) call_check("wait", CALL_WAITS);
-	wait_check_call(fcinfo, "wait",
-					"Call the procedure in autocommit mode, or use "
-					"jobq.dequeue_any(queues, wait => ...).");
-	old = MemoryContextSwitchTo(PortalContext);
+	(void) check_call_allowed("wait", CALL_WAITS);
+	wait_require_nonatomic(fcinfo, "wait",
+						   "Call the procedure in autocommit mode, or use "
+						   "jobq.dequeue_any(queues, wait => ...).");
+	oldcontext = MemoryContextSwitchTo(PortalContext);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
-	wanted.groups = arg_groups(fcinfo, 2);
-	wanted.suspects = timeout == 0;
-	queue_set_of_arg(&wanted.set, fcinfo, 0);
-	for (int i = 0; i < wanted.set.nnames; i++)
-		wanted.set.names[i] = DatumGetTextPCopy(PointerGetDatum(wanted.set.names[i]));
-	MemoryContextSwitchTo(old);
-	queue_set_resolve(&wanted.set);
-	desc = wait_begin_call(fcinfo);
-	if (wait_after_drain)
-		(void) wait_unwoken(Min(timeout, USECS_PER_SEC), never, NULL);
-	timed_out = !wait_for_set(&wanted.set, wanted.groups, timeout, job_is_possible, &wanted,
-							  &wanted.next_claim);
+	request.groups = arg_group_filter(fcinfo, 2);
+	request.include_suspects = timeout == 0;
+	queue_set_from_arg(&request.set, fcinfo, 0);
+	for (int i = 0; i < request.set.nnames; i++)
+		request.set.names[i] = DatumGetTextPCopy(PointerGetDatum(request.set.names[i]));
+	MemoryContextSwitchTo(oldcontext);
+	queue_set_resolve(&request.set);
+	desc = wait_procedure_begin(fcinfo);
+	if (worker_was_drained)
+		(void) wait_by_polling(Min(timeout, USECS_PER_SEC), always_false, NULL);
+	timed_out = !wait_for_queue_set(&request.set, request.groups, timeout, job_may_be_available,
+									&request, &request.handover_slot);
 	if (!timed_out)
-		watch_job(wanted.found);
-	wait_end_call();
-	queue = timed_out ? (Datum) 0 : CStringGetTextDatum(wanted.found->name);
+		schedule_fallback_wakeup(request.ready_queue);
+	wait_procedure_end();
+	queue = timed_out ? (Datum) 0 : CStringGetTextDatum(request.ready_queue->name);
 	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(desc, &queue, &timed_out)));
 }

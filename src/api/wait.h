@@ -12,18 +12,19 @@
 #define WAIT_MAX_USECS (INT64CONST(24) * USECS_PER_HOUR)
 
 /* True if the last dequeue of this session got nothing because its worker is drained. */
-extern bool wait_after_drain;
+extern bool worker_was_drained;
 
 /* Returns true if the session need not wait any longer. */
-typedef bool (*WaitCheck)(void *arg);
+typedef bool (*WaitCheckCallback)(void *arg);
 
-extern bool wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg,
-						 QueueSlot **next_claim);
-extern bool wait_unwoken(int64 usecs, WaitCheck check, void *arg);
-extern bool wait_for_job(int64 job_id, int64 usecs, WaitCheck check, void *arg);
+extern bool wait_for_queue_set(QueueSet *set, GroupFilter groups, int64 usecs,
+							   WaitCheckCallback check, void *arg, QueueSlot **handover_slot);
+extern bool wait_by_polling(int64 usecs, WaitCheckCallback check, void *arg);
+extern bool wait_for_job(int64 job_id, int64 usecs, WaitCheckCallback check, void *arg);
 
-extern void wait_check_call(FunctionCallInfo fcinfo, const char *procedure, const char *hint);
-extern TupleDesc wait_begin_call(FunctionCallInfo fcinfo);
-extern void wait_end_call(void);
+extern void wait_require_nonatomic(FunctionCallInfo fcinfo, const char *procedure,
+								   const char *hint);
+extern TupleDesc wait_procedure_begin(FunctionCallInfo fcinfo);
+extern void wait_procedure_end(void);
 
 #endif

@@ -31,41 +31,41 @@ PG_FUNCTION_INFO_V1(jobq_wait_job);
  * What is known about a job. state is NULL if there is no such job or the user may not read it, and
  * for a live job until look() has found out its state.
  */
-typedef struct JobState
+typedef struct WaitJobState
 {
 	int64 job_id;
 	const char *state;
 	bool was_live;         /* at an earlier look */
-	bool ended;            /* true also if the user can see no such job */
+	bool finished;         /* true also if the user can see no such job */
 	Jsonb *result;         /* of an ended job, allocated in context; or NULL */
 	MemoryContext context; /* outlives the transactions of look() */
-} JobState;
+} WaitJobState;
 
 /* Sets the end of a job, if the user may read it. Otherwise its state stays NULL. */
 static void
-set_ended(JobState *job, const OutcomeRow *row)
+set_job_outcome(WaitJobState *job, const OutcomeRow *row)
 {
-	MemoryContext old;
+	MemoryContext oldcontext;
 
-	job->ended = true;
+	job->finished = true;
 	if (row->outcome == OUTCOME_NONE ||
-		!privileges_has_job(queue_by_id(row->queue_id), PRIVILEGES_READ, row->enqueued_by))
+		!privileges_held_on_job(queue_by_id(row->queue_id), PRIVILEGES_TO_READ, row->enqueued_by))
 		return;
 	job->state = store_outcome_name(row->outcome);
-	old = MemoryContextSwitchTo(job->context);
+	oldcontext = MemoryContextSwitchTo(job->context);
 	job->result = row->result ? DatumGetJsonbPCopy(JsonbPGetDatum(row->result)) : NULL;
-	MemoryContextSwitchTo(old);
+	MemoryContextSwitchTo(oldcontext);
 }
 
 /* Looks for the job among those that have ended. */
 static void
-find_ended(JobState *job, Snapshot snapshot)
+check_finished_job(WaitJobState *job, Snapshot snapshot)
 {
-	EndedSearch search = {0};
-	OutcomeRow row = {.outcome = store_ended_find(&search, snapshot, job->job_id)};
+	FinishedJobLookup lookup = {0};
+	OutcomeRow row = {.outcome = store_finished_find(&lookup, snapshot, job->job_id)};
 
-	row.queue_id = search.queue_id;
-	row.enqueued_by = search.enqueued_by;
+	row.queue_id = lookup.queue_id;
+	row.enqueued_by = lookup.enqueued_by;
 	if (row.outcome == OUTCOME_NONE && job->was_live)
 	{
 		/* Only a final state is certainly the last one. */
@@ -73,16 +73,16 @@ find_ended(JobState *job, Snapshot snapshot)
 			row.outcome = OUTCOME_NONE;
 	}
 	else if (row.outcome == OUTCOME_NONE)
-		(void) store_awaited_find(snapshot, job->job_id, &row);
-	else if (row.outcome != OUTCOME_DEAD && !slot_attisnull(search.row, Anum_history_result))
-		row.result = DatumGetJsonbP(slot_value(search.row, Anum_history_result));
-	set_ended(job, &row);
-	store_ended_close(&search);
+		(void) store_outcome_find_awaited(snapshot, job->job_id, &row);
+	else if (row.outcome != OUTCOME_DEAD && !slot_attisnull(lookup.row, Anum_history_result))
+		row.result = DatumGetJsonbP(slot_value(lookup.row, Anum_history_result));
+	set_job_outcome(job, &row);
+	store_finished_close(&lookup);
 }
 
 /* Returns the state of a live job. */
 static const char *
-live_state(TupleTableSlot *job, Snapshot snapshot)
+get_live_job_state(TupleTableSlot *job, Snapshot snapshot)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	StoreTable *lease = store_open_read(TABLE_LEASE);
@@ -90,16 +90,17 @@ live_state(TupleTableSlot *job, Snapshot snapshot)
 	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	const char *state = "ready";
 	Lease *row = palloc(sizeof(Lease));
-	BacklogRow place;
+	BacklogRow backlog_row;
 	Ticket ticket;
 	int position;
 
-	if (store_lease_of_job(lease, snapshot, job, row, &position))
+	if (store_lease_find_by_job(lease, snapshot, job, row, &position))
 		state = "active";
 	else if (store_ticket_find(TABLE_DELAYED, delayed, snapshot, job_id, 0, 0, &ticket))
 		state = ticket_delayed_state(&ticket);
-	else if (store_backlog_of_job(backlog, snapshot, job_id, &place) && place.not_before != 0)
-		state = place.suspended ? "suspended" : "delayed";
+	else if (store_backlog_find_job(backlog, snapshot, job_id, &backlog_row) &&
+			 backlog_row.not_before != 0)
+		state = backlog_row.suspended ? "suspended" : "delayed";
 	store_close(backlog);
 	store_close(delayed);
 	store_close(lease);
@@ -109,53 +110,53 @@ live_state(TupleTableSlot *job, Snapshot snapshot)
 
 /* Does the work of look() for a live job. */
 static void
-look_at_live(JobState *job, Snapshot snapshot, TupleTableSlot *row, bool live)
+check_live_job(WaitJobState *job, Snapshot snapshot, TupleTableSlot *row, bool need_state)
 {
 	int32 queue_id = DatumGetInt32(slot_value(row, Anum_job_queue_id));
 	text *enqueued_by = slot_text(row, Anum_job_enqueued_by);
 
 	job->was_live = true;
-	if (!privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, enqueued_by))
-		job->ended = true; /* as if there were no such job */
-	else if (live)
-		job->state = live_state(row, snapshot);
+	if (!privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ, enqueued_by))
+		job->finished = true; /* as if there were no such job */
+	else if (need_state)
+		job->state = get_live_job_state(row, snapshot);
 }
 
 /*
  * Looks at the job and ends the transaction, so that the session then sleeps without a snapshot or
  * a lock. With live = true, also finds out the state of a live job. Call it after
- * wait_begin_call().
+ * wait_procedure_begin().
  */
 static void
-look(JobState *job, bool live)
+poll_job(WaitJobState *job, bool need_state)
 {
 	StoreTable *table;
 	Snapshot snapshot;
 	TupleTableSlot *slot;
 
-	(void) call_check("wait_job", CALL_WAITS);
+	(void) check_call_allowed("wait_job", CALL_WAITS);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	table = store_open_read(TABLE_JOB);
-	snapshot = store_snapshot(); /* a single one, because a redrive moves the job */
-	slot = store_read_slot(table);
+	snapshot = store_get_snapshot(); /* a single one, because a redrive moves the job */
+	slot = store_create_slot(table);
 	if (!store_job_fetch(table, snapshot, job->job_id, NULL, slot))
-		find_ended(job, snapshot);
+		check_finished_job(job, snapshot);
 	else
-		look_at_live(job, snapshot, slot, live);
+		check_live_job(job, snapshot, slot, need_state);
 	ExecDropSingleTupleTableSlot(slot);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
 	PopActiveSnapshot();
 	SPI_commit();
 }
 
 static bool
-has_ended(void *arg)
+job_has_finished(void *arg)
 {
-	JobState *job = arg;
+	WaitJobState *job = arg;
 
-	look(job, false);
-	return job->ended;
+	poll_job(job, false);
+	return job->finished;
 }
 
 /*
@@ -171,23 +172,23 @@ has_ended(void *arg)
 Datum
 jobq_wait_job(PG_FUNCTION_ARGS)
 {
-	JobState job = {.context = PortalContext};
+	WaitJobState job = {.context = PortalContext};
 	int64 timeout;
 	TupleDesc desc;
 	Datum values[2] = {0};
 	bool nulls[2];
 
-	(void) call_check("wait_job", CALL_WAITS);
-	wait_check_call(fcinfo, "wait_job",
-					"Call the procedure in autocommit mode, or use jobq.job() to check the "
-					"job's state without waiting.");
+	(void) check_call_allowed("wait_job", CALL_WAITS);
+	wait_require_nonatomic(fcinfo, "wait_job",
+						   "Call the procedure in autocommit mode, or use jobq.job() to check the "
+						   "job's state without waiting.");
 	/* No job has the id 0. */
 	job.job_id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT64(0);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
-	desc = wait_begin_call(fcinfo);
-	if (!wait_for_job(job.job_id, timeout, has_ended, &job))
-		look(&job, true);
-	wait_end_call();
+	desc = wait_procedure_begin(fcinfo);
+	if (!wait_for_job(job.job_id, timeout, job_has_finished, &job))
+		poll_job(&job, true);
+	wait_procedure_end();
 
 	nulls[0] = job.state == NULL;
 	if (job.state)

@@ -34,27 +34,27 @@
 #include "shmem/executor_slots.h"
 
 /* The server waits as long for the sessions of a database to end. */
-#define SESSIONS_WAIT (5 * USECS_PER_SEC)
+#define SESSION_EXIT_TIMEOUT_USECS (5 * USECS_PER_SEC)
 #define POLL_MS 10
 
-typedef enum Command
+typedef enum DatabaseCommandKind
 {
 	COMMAND_DROP,
 	COMMAND_COPY,
 	COMMAND_RENAME,
 	COMMAND_MOVE
-} Command;
+} DatabaseCommandKind;
 
 /* A statement that needs a database without other processes. */
-typedef struct Request
+typedef struct DatabaseCommand
 {
-	Command command;
-	const char *database;
+	DatabaseCommandKind kind;
+	const char *dbname;
 	bool force; /* the server will terminate the sessions */
-} Request;
+} DatabaseCommand;
 
 static DefElem *
-option_named(List *options, const char *name)
+find_option(List *options, const char *name)
 {
 	ListCell *lc;
 
@@ -65,36 +65,37 @@ option_named(List *options, const char *name)
 }
 
 /* Returns what a statement needs. database is NULL if it is not one of these commands. */
-static Request
-read_statement(Node *statement)
+static DatabaseCommand
+classify_statement(Node *statement)
 {
 	if (IsA(statement, DropdbStmt))
 	{
 		DropdbStmt *drop = (DropdbStmt *) statement;
 
-		return (Request){COMMAND_DROP, drop->dbname, option_named(drop->options, "force") != NULL};
+		return (DatabaseCommand){COMMAND_DROP, drop->dbname,
+								 find_option(drop->options, "force") != NULL};
 	}
 	if (IsA(statement, CreatedbStmt))
 	{
-		DefElem *option = option_named(((CreatedbStmt *) statement)->options, "template");
+		DefElem *option = find_option(((CreatedbStmt *) statement)->options, "template");
 
-		return (Request){COMMAND_COPY, option && option->arg ? defGetString(option) : "template1",
-						 false};
+		return (DatabaseCommand){COMMAND_COPY,
+								 option && option->arg ? defGetString(option) : "template1", false};
 	}
 	if (IsA(statement, RenameStmt) && ((RenameStmt *) statement)->renameType == OBJECT_DATABASE)
-		return (Request){COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
+		return (DatabaseCommand){COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
 	if (IsA(statement, AlterDatabaseStmt) &&
-		option_named(((AlterDatabaseStmt *) statement)->options, "tablespace"))
-		return (Request){COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
-	return (Request){.database = NULL};
+		find_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
+		return (DatabaseCommand){COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
+	return (DatabaseCommand){.dbname = NULL};
 }
 
 /* Returns true if the server lets the current user run the command on the database. */
 static bool
-is_allowed(Command command, Oid db_oid, bool top_level)
+command_is_allowed(DatabaseCommandKind command, Oid db_oid, bool top_level)
 {
 	HeapTuple tuple;
-	bool owns;
+	bool is_owner;
 	bool template;
 
 	if (XactReadOnly || (command != COMMAND_RENAME && IsInTransactionBlock(top_level)) ||
@@ -103,14 +104,14 @@ is_allowed(Command command, Oid db_oid, bool top_level)
 	tuple = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(db_oid));
 	if (!HeapTupleIsValid(tuple))
 		return false;
-	owns = has_privs_of_role(GetUserId(), ((Form_pg_database) GETSTRUCT(tuple))->datdba);
+	is_owner = has_privs_of_role(GetUserId(), ((Form_pg_database) GETSTRUCT(tuple))->datdba);
 	template = ((Form_pg_database) GETSTRUCT(tuple))->datistemplate;
 	ReleaseSysCache(tuple);
 	if (command == COMMAND_COPY)
-		return (owns || template) && may_create_databases_compat();
+		return (is_owner || template) && have_createdb_privilege_compat();
 	if (command == COMMAND_RENAME)
-		return owns && may_create_databases_compat();
-	return owns && !(command == COMMAND_DROP && template);
+		return is_owner && have_createdb_privilege_compat();
+	return is_owner && !(command == COMMAND_DROP && template);
 }
 
 /*
@@ -118,18 +119,18 @@ is_allowed(Command command, Oid db_oid, bool top_level)
  * of other sessions of clients there.
  */
 static List *
-find_processes(Oid db_oid, int *sessions)
+find_jobq_processes(Oid db_oid, int *nsessions)
 {
 	List *pids = NIL;
 
-	*sessions = 0;
+	*nsessions = 0;
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
 		const PgBackendStatus *process = backend_status_compat(i);
 
-		*sessions += process->st_databaseid == db_oid && process->st_procpid != MyProcPid &&
-					 process->st_backendType == B_BACKEND;
+		*nsessions += process->st_databaseid == db_oid && process->st_procpid != MyProcPid &&
+					  process->st_backendType == B_BACKEND;
 	}
 	pgstat_clear_backend_activity_snapshot();
 	/* A process that exits leaves pg_stat_activity before it stops being in the way. */
@@ -156,35 +157,35 @@ find_processes(Oid db_oid, int *sessions)
  * function waits for them as the server would, and raises the server's error 55006 if they stay.
  */
 static void
-end_processes(const Request *request, Oid db_oid)
+terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 {
-	TimestampTz began = GetCurrentTimestamp();
-	int64 longest = SESSIONS_WAIT + jobq_stop_timeout * INT64CONST(1000) + EXECUTOR_LONGEST_EXIT;
-	List *signalled = NIL;
+	TimestampTz start_time = GetCurrentTimestamp();
+	int64 timeout_usecs = SESSION_EXIT_TIMEOUT_USECS + jobq_stop_timeout * INT64CONST(1000) +
+						  EXECUTOR_EXIT_TIMEOUT_USECS;
+	List *signaled = NIL;
 	List *pids;
-	int sessions;
+	int nsessions;
 
-	while ((pids = find_processes(db_oid, &sessions)) != NIL &&
-		   GetCurrentTimestamp() - began < longest)
+	while ((pids = find_jobq_processes(db_oid, &nsessions)) != NIL &&
+		   GetCurrentTimestamp() - start_time < timeout_usecs)
 	{
 		ListCell *lc;
 
-		if (sessions == 0 || request->force)
+		if (nsessions == 0 || cmd->force)
 		{
 			/* A second signal would not leave a scheduler the time to save its state. */
 			foreach (lc, pids)
-				if (!list_member_int(signalled, lfirst_int(lc)) &&
+				if (!list_member_int(signaled, lfirst_int(lc)) &&
 					kill(lfirst_int(lc), SIGTERM) == 0)
-					signalled = lappend_int(signalled, lfirst_int(lc));
+					signaled = lappend_int(signaled, lfirst_int(lc));
 		}
-		else if (GetCurrentTimestamp() - began >= SESSIONS_WAIT)
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_IN_USE),
-					 errmsg("%sdatabase \"%s\" is being accessed by other users",
-							request->command == COMMAND_COPY ? "source " : "", request->database),
-					 errdetail_plural("There is %d other session using the database.",
-									  "There are %d other sessions using the database.", sessions,
-									  sessions)));
+		else if (GetCurrentTimestamp() - start_time >= SESSION_EXIT_TIMEOUT_USECS)
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+							errmsg("%sdatabase \"%s\" is being accessed by other users",
+								   cmd->kind == COMMAND_COPY ? "source " : "", cmd->dbname),
+							errdetail_plural("There is %d other session using the database.",
+											 "There are %d other sessions using the database.",
+											 nsessions, nsessions)));
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 wait_event_compat());
 		ResetLatch(MyLatch);
@@ -200,19 +201,19 @@ end_processes(const Request *request, Oid db_oid)
 Oid
 database_commands_prepare(Node *statement, bool top_level)
 {
-	Request request = read_statement(statement);
-	Oid db_oid = request.database ? get_database_oid(request.database, true) : InvalidOid;
-	LOCKMODE mode = request.command == COMMAND_COPY ? ShareLock : AccessExclusiveLock;
+	DatabaseCommand cmd = classify_statement(statement);
+	Oid db_oid = cmd.dbname ? get_database_oid(cmd.dbname, true) : InvalidOid;
+	LOCKMODE mode = cmd.kind == COMMAND_COPY ? ShareLock : AccessExclusiveLock;
 
-	if (!OidIsValid(db_oid) || !is_allowed(request.command, db_oid, top_level))
+	if (!OidIsValid(db_oid) || !command_is_allowed(cmd.kind, db_oid, top_level))
 		return InvalidOid;
 	LockSharedObject(DatabaseRelationId, db_oid, 0, mode);
-	if (get_database_oid(request.database, true) != db_oid)
+	if (get_database_oid(cmd.dbname, true) != db_oid)
 	{
 		/* Another session has dropped or renamed it meanwhile. */
 		UnlockSharedObject(DatabaseRelationId, db_oid, 0, mode);
 		return database_commands_prepare(statement, top_level);
 	}
-	end_processes(&request, db_oid);
-	return request.command == COMMAND_DROP ? db_oid : InvalidOid;
+	terminate_jobq_processes(&cmd, db_oid);
+	return cmd.kind == COMMAND_DROP ? db_oid : InvalidOid;
 }

@@ -24,7 +24,7 @@
 #include "background/databases.h"
 
 /* The databases that allowed no connections at the last databases_list(), and the time of that. */
-static List *closed = NIL;
+static List *closed_databases = NIL;
 static TimestampTz listed_at = 0;
 
 /* Returns all databases, in TopMemoryContext. The caller frees them with list_free_deep(). */
@@ -41,26 +41,26 @@ databases_list(void)
 	pgstat_report_activity(STATE_RUNNING, "list databases");
 	StartTransactionCommand();
 	(void) GetTransactionSnapshot();
-	list_free(closed);
-	closed = NIL;
+	list_free(closed_databases);
+	closed_databases = NIL;
 	listed_at = GetCurrentTimestamp();
 	rel = table_open(DatabaseRelationId, AccessShareLock);
 	scan = table_beginscan_catalog(rel, 0, NULL);
 	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT(tuple);
-		Database *database;
+		DatabaseInfo *database;
 
 		if (form->datconnlimit == -2) /* DROP DATABASE was interrupted */
 			continue;
 		MemoryContextSwitchTo(TopMemoryContext);
-		database = palloc(sizeof(Database));
+		database = palloc(sizeof(DatabaseInfo));
 		database->oid = form->oid;
-		database->open = form->datallowconn;
-		database->template = form->datistemplate;
+		database->allows_connections = form->datallowconn;
+		database->is_template = form->datistemplate;
 		databases = lappend(databases, database);
-		if (!database->open)
-			closed = lappend_oid(closed, database->oid);
+		if (!database->allows_connections)
+			closed_databases = lappend_oid(closed_databases, database->oid);
 	}
 	table_endscan(scan);
 	table_close(rel, AccessShareLock);
@@ -71,20 +71,20 @@ databases_list(void)
 }
 
 /* Returns the database with this oid from such a list, or NULL. */
-Database *
+DatabaseInfo *
 databases_find(List *databases, Oid oid)
 {
 	ListCell *lc;
 
 	foreach (lc, databases)
-		if (((Database *) lfirst(lc))->oid == oid)
+		if (((DatabaseInfo *) lfirst(lc))->oid == oid)
 			return lfirst(lc);
 	return NULL;
 }
 
 /* Returns true if a new process would have to wait for the lock on the database. */
 static bool
-is_locked(Oid oid)
+database_is_locked(Oid oid)
 {
 	MemoryContext context = CurrentMemoryContext;
 	LOCKTAG tag;
@@ -107,17 +107,19 @@ database_state(Oid oid)
 {
 	int64 age = GetCurrentTimestamp() - listed_at;
 	List *databases;
-	Database *database;
+	DatabaseInfo *database;
 	DatabaseState state;
 
 	/* The launcher asks about each closed database again and again. One list answers for all. */
-	if (age >= 0 && age < DATABASE_CLOSED_PAUSE / 2 && list_member_oid(closed, oid))
+	if (age >= 0 && age < DATABASE_CLOSED_RETRY_USECS / 2 && list_member_oid(closed_databases, oid))
 		return DATABASE_CLOSED;
-	if (is_locked(oid))
+	if (database_is_locked(oid))
 		return DATABASE_LOCKED;
 	databases = databases_list();
 	database = databases_find(databases, oid);
-	state = database == NULL ? DATABASE_GONE : database->open ? DATABASE_OPEN : DATABASE_CLOSED;
+	state = database == NULL               ? DATABASE_DROPPED
+			: database->allows_connections ? DATABASE_OPEN
+										   : DATABASE_CLOSED;
 	list_free_deep(databases);
 	return state;
 }

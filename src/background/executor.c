@@ -41,11 +41,11 @@
 #include "utils/tuplestore.h"
 #include "utils/typcache.h"
 
+#include "api/claim_jobs.h"
 #include "api/extend.h"
 #include "api/finish.h"
-#include "api/take.h"
+#include "background/claim_size.h"
 #include "background/handler_run.h"
-#include "background/pace.h"
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/compat.h"
@@ -65,72 +65,74 @@
 #include "transaction/xact.h"
 
 /* A lease lasts this much longer than the longest run that the handlers may have. */
-#define LEASE_SPARE (15 * USECS_PER_SEC)
+#define LEASE_MARGIN_USECS (15 * USECS_PER_SEC)
 /* Pause before the next try, while another session changes or drops the extension. */
-#define PAUSE_MS 200
+#define LOCK_RETRY_DELAY_MS 200
 #define HANDLER_WAIT_MS 1000
 /* Longest sleep while a limit or a lock holds jobs back. */
-#define HELD_BACK_SLEEP_MS 1000
+#define THROTTLED_SLEEP_MS 1000
 /* Delay before retrying a write that failed because the disk is full. */
 #define DISK_FULL_DELAY_MS 1000
 /* Pause before the next executor starts, while the database is read-only. */
-#define READ_ONLY_PAUSE USECS_PER_SEC
+#define READ_ONLY_BACKOFF_USECS USECS_PER_SEC
 /* As long as an executor has jobs of its role, it works at least this long before it exits. */
-#define SHORTEST_LIFE USECS_PER_SEC
+#define MIN_LIFETIME_USECS USECS_PER_SEC
 
 /* A job that this process has taken. */
-typedef struct Delivery
+typedef struct ExecutorJob
 {
 	int64 job_id;
 	int64 token;
 	char *name; /* NULL: none */
-	Datum values[NUM_DELIVERY];
-	bool nulls[NUM_DELIVERY];
-	int64 timeout;   /* the job's own, in microseconds; 0: none */
-	uint32 handler;  /* number of the handler; 0 if the queue has only one */
-	int concurrency; /* of the handler */
-	TimeLimit limit; /* how long the run may take; the lease lasts longer */
-	bool recheck;    /* some time has passed since the claim, so check the lease before the run */
-	bool skipped;    /* the job must not run here and now, for example because it is cancelled */
-	bool recording;  /* jobq is recording the outcome, so an error is not the handler's */
-	bool done;       /* nothing is left to do for this job */
-} Delivery;
+	Datum values[NUM_DELIVERY_COLUMNS];
+	bool nulls[NUM_DELIVERY_COLUMNS];
+	int64 timeout_usecs;         /* the job's own, in microseconds; 0: none */
+	uint32 handler_id;           /* number of the handler; 0 if the queue has only one */
+	int concurrency;             /* of the handler */
+	HandlerTimeLimit time_limit; /* how long the run may take; the lease lasts longer */
+	bool
+		needs_lease_recheck; /* some time has passed since the claim, so check the lease before the run */
+	bool skipped; /* the job must not run here and now, for example because it is cancelled */
+	bool recording_outcome; /* jobq is recording the outcome, so an error is not the handler's */
+	bool done;              /* nothing is left to do for this job */
+} ExecutorJob;
 
 static int my_slot;
 static Oid ext_oid;
 static DbSlot *db = NULL;
-static int64 my_key; /* marks the leases of this process */
+static int64 my_liveness_key; /* marks the leases of this process */
 static text *my_name;
-static bool entered = false;
-static bool may_have_leases = false; /* run_jobs() has not ended all the jobs that it took */
-static MemoryContext batch_context;  /* for the jobs of one claim */
+static bool slot_attached = false;
+static bool may_have_leases =
+	false; /* claim_and_run_jobs() has not ended all the jobs that it took */
+static MemoryContext batch_context; /* for the jobs of one claim */
 static TupleDesc delivery_desc;
-static bool others_wait = false;         /* there are jobs that only another process can run */
-static TimestampTz try_again = DT_NOEND; /* when a rate limit or a lock may allow a claim */
-static bool on_duty = false;             /* see wait_timer_begin_check() */
+static bool need_new_process = false;         /* there are jobs that only another process can run */
+static TimestampTz retry_claim_at = DT_NOEND; /* when a rate limit or a lock may allow a claim */
+static bool owns_timer = false;               /* see wait_timer_begin_check() */
 
 /* Passes the shared timer to an idle executor, before this process runs jobs or exits. */
 static void
 hand_over_timer(void)
 {
-	if (wait_timer_resign(&db->executor_timer, on_duty))
+	if (wait_timer_release(&db->executor_timer, owns_timer))
 		executor_slot_wake_successors(db);
-	on_duty = false;
+	owns_timer = false;
 }
 
 /* Frees the slot when the process exits, and asks the scheduler to end the leases that are left. */
 static void
 executor_exit(int code, Datum arg)
 {
-	if (!entered)
+	if (!slot_attached)
 		return;
-	entered = false;
+	slot_attached = false;
 	if (code != 0)
-		executor_slot_note_failure(db);
+		executor_slot_record_failure(db);
 	(void) executor_slot_free(my_slot, MyProcPid);
 	hand_over_timer();
 	if (may_have_leases)
-		shmem_tell_scheduler(db, TASK_END_LEASES_OF_ENDED_SESSIONS, DT_NOBEGIN);
+		shmem_request_task(db, TASK_RECLAIM_ORPHANED_LEASES, DT_NOBEGIN);
 	shmem_wake_launcher();
 }
 
@@ -139,16 +141,16 @@ executor_exit(int code, Datum arg)
  * dropped. commit() ends the transaction. Returns INSTALLATION_LOCKED. Any other result says why
  * the lock is not possible, and then there is no transaction.
  */
-static InstallationLock
-begin_at(const char *activity, int isolation_level)
+static InstallationLockResult
+begin_xact_with_isolation(const char *activity, int isolation_level)
 {
-	InstallationLock lock;
+	InstallationLockResult lock;
 
 	SetCurrentStatementStartTimestamp();
 	pgstat_report_activity(STATE_RUNNING, activity);
-	background_worker_begin();
+	background_worker_begin_xact();
 	XactIsoLevel = isolation_level;
-	lock = installation_lock(ext_oid);
+	lock = installation_try_lock(ext_oid);
 	if (lock != INSTALLATION_LOCKED)
 	{
 		AbortCurrentTransaction();
@@ -159,14 +161,14 @@ begin_at(const char *activity, int isolation_level)
 }
 
 /* Does the same for the executor's own work. */
-static InstallationLock
-begin(const char *activity)
+static InstallationLockResult
+begin_xact(const char *activity)
 {
-	return begin_at(activity, XACT_READ_COMMITTED);
+	return begin_xact_with_isolation(activity, XACT_READ_COMMITTED);
 }
 
 static void
-commit(void)
+commit_xact(void)
 {
 	PopActiveSnapshot();
 	CommitTransactionCommand();
@@ -184,7 +186,7 @@ sleep_for(long ms)
 	ResetLatch(MyLatch);
 	QueryCancelPending = false; /* the cancel was meant for a handler that has ended */
 	CHECK_FOR_INTERRUPTS();
-	background_worker_reload();
+	background_worker_reload_config();
 }
 
 /* Sleeps for DISK_FULL_DELAY_MS even if the latch is set, unless the process must exit. */
@@ -194,7 +196,7 @@ disk_full_backoff(void)
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), DISK_FULL_DELAY_MS);
 	long remaining = DISK_FULL_DELAY_MS;
 
-	while (remaining > 0 && !handler_run_stopping())
+	while (remaining > 0 && !handler_run_should_exit())
 	{
 		sleep_for(remaining);
 		remaining = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
@@ -209,7 +211,7 @@ disk_full_backoff(void)
 static bool
 wait_if_disk_full(void)
 {
-	if (geterrcode() != ERRCODE_DISK_FULL || handler_run_stopping())
+	if (geterrcode() != ERRCODE_DISK_FULL || handler_run_should_exit())
 		return false;
 	HOLD_INTERRUPTS();
 	EmitErrorReport();
@@ -217,7 +219,7 @@ wait_if_disk_full(void)
 	MemoryContextSwitchTo(batch_context);
 	FlushErrorState();
 	RESUME_INTERRUPTS();
-	liveness_disk_full(db);
+	liveness_record_disk_full(db);
 	disk_full_backoff();
 	return true;
 }
@@ -226,60 +228,61 @@ wait_if_disk_full(void)
  * Reads the n jobs of a claim into batch_context. lease is the length of their lease in
  * microseconds.
  */
-static Delivery *
-read_deliveries(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
+static ExecutorJob *
+read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 {
-	Delivery *deliveries = MemoryContextAllocZero(batch_context, n * sizeof(Delivery));
+	ExecutorJob *jobs = MemoryContextAllocZero(batch_context, n * sizeof(ExecutorJob));
 	TupleTableSlot *slot = MakeSingleTupleTableSlot(delivery_desc, &TTSOpsMinimalTuple);
-	bool several = handler_count(queue) > 1;
+	bool multiple_handlers = handler_count(queue) > 1;
 	MemoryContext old = MemoryContextSwitchTo(batch_context);
 
 	for (int i = 0; i < n && tuplestore_gettupleslot(store, true, false, slot); i++)
 	{
-		Delivery *d = &deliveries[i];
-		const Handler *handler;
+		ExecutorJob *job = &jobs[i];
+		const HandlerInfo *handler;
 
 		slot_getallattrs(slot);
-		for (int a = 0; a < NUM_DELIVERY; a++)
+		for (int a = 0; a < NUM_DELIVERY_COLUMNS; a++)
 		{
 			Form_pg_attribute attr = TupleDescAttr(delivery_desc, a);
 
-			d->nulls[a] = slot->tts_isnull[a];
-			if (d->nulls[a])
+			job->nulls[a] = slot->tts_isnull[a];
+			if (job->nulls[a])
 				continue;
 			/* A pointer into the TOAST table is valid only in the transaction that has read it. */
-			d->values[a] = attr->attlen == -1
-							   ? PointerGetDatum(PG_DETOAST_DATUM_COPY(slot->tts_values[a]))
-							   : datumCopy(slot->tts_values[a], attr->attbyval, attr->attlen);
+			job->values[a] = attr->attlen == -1
+								 ? PointerGetDatum(PG_DETOAST_DATUM_COPY(slot->tts_values[a]))
+								 : datumCopy(slot->tts_values[a], attr->attbyval, attr->attlen);
 		}
-		d->job_id = DatumGetInt64(d->values[DELIVERY_JOB_ID]);
-		d->token = DatumGetInt64(d->values[DELIVERY_TOKEN]);
+		job->job_id = DatumGetInt64(job->values[DELIVERY_JOB_ID]);
+		job->token = DatumGetInt64(job->values[DELIVERY_TOKEN]);
 		/* the deadline minus the start of the lease */
-		if (!d->nulls[DELIVERY_DEADLINE])
-			d->timeout = DatumGetTimestampTz(d->values[DELIVERY_DEADLINE]) -
-						 (DatumGetTimestampTz(d->values[DELIVERY_LEASE_UNTIL]) - lease);
-		d->name = d->nulls[DELIVERY_NAME] ? NULL : TextDatumGetCString(d->values[DELIVERY_NAME]);
-		handler = handler_find(queue, d->name);
+		if (!job->nulls[DELIVERY_DEADLINE])
+			job->timeout_usecs = DatumGetTimestampTz(job->values[DELIVERY_DEADLINE]) -
+								 (DatumGetTimestampTz(job->values[DELIVERY_LEASE_UNTIL]) - lease);
+		job->name =
+			job->nulls[DELIVERY_NAME] ? NULL : TextDatumGetCString(job->values[DELIVERY_NAME]);
+		handler = handler_find(queue, job->name);
 		if (handler == NULL)
 			continue; /* the attempt will fail */
-		d->limit = handler_time_limit(handler, queue, d->timeout);
-		if (several)
+		job->time_limit = handler_time_limit(handler, queue, job->timeout_usecs);
+		if (multiple_handlers)
 		{
-			d->handler = handler->number;
-			d->concurrency = handler->concurrency;
+			job->handler_id = handler->id;
+			job->concurrency = handler->concurrency;
 		}
 	}
 	MemoryContextSwitchTo(old);
 	ExecDropSingleTupleTableSlot(slot);
-	return deliveries;
+	return jobs;
 }
 
 /* Takes jobs of a queue in a transaction that waits for the disk. Returns their number. */
 static int
-claim_jobs(QueueSlot *slot, Delivery **deliveries)
+claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 {
 	static bool may_run = false; /* A later stop_handlers() asks this process to leave. */
-	InstallationLock lock = begin("claim jobs");
+	InstallationLockResult lock = begin_xact("claim jobs");
 	ClaimRequest request;
 	Tuplestorestate *store;
 	MemoryContext old;
@@ -289,9 +292,9 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	{
 		/* The launcher counts on this process, so it must not sleep while the jobs wait. */
 		if (lock == INSTALLATION_BLOCKED)
-			try_again = min_int64(try_again, clock_now() + PAUSE_MS * 1000);
+			retry_claim_at = min_int64(retry_claim_at, clock_now() + LOCK_RETRY_DELAY_MS * 1000);
 		else
-			others_wait = true;
+			need_new_process = true;
 		return 0;
 	}
 	/* a handler may crash the server, so the attempt must be on disk, but not on a standby */
@@ -299,47 +302,47 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 								 GUC_ACTION_LOCAL, true, 0, false);
 	memset(&request, 0, sizeof(request));
-	request.db = call_check("executor", CALL_TAKES);
+	request.db = check_call_allowed("executor", CALL_CLAIMS);
 	request.queue = queue_by_id(slot->queue_id);
 	/* The scheduler may not have read the latest change of the handlers yet. */
 	may_run = may_run || !handlers_stopped();
 	if (!may_run || request.queue == NULL || handler_count(request.queue) == 0 ||
-		handler_any(request.queue, handler_is_unconfirmed))
+		handler_any_matches(request.queue, handler_is_unconfirmed))
 	{
-		commit();
+		commit_xact();
 		return 0;
 	}
-	if (!handler_any(request.queue, handler_run_fits))
+	if (!handler_any_matches(request.queue, handler_run_role_matches))
 	{
-		others_wait = true;
-		commit();
+		need_new_process = true;
+		commit_xact();
 		return 0;
 	}
-	request.max_jobs = pace_batch_size(slot);
+	request.max_jobs = claim_size_choose(slot);
 	request.group_batch = request.max_jobs;
-	request.lease = handler_longest_timeout(request.queue) + LEASE_SPARE;
+	request.lease_usecs = handler_max_timeout(request.queue) + LEASE_MARGIN_USECS;
 	request.worker = my_name;
-	request.executor = my_key;
+	request.executor_key = my_liveness_key;
 	old = MemoryContextSwitchTo(batch_context);
 	store = tuplestore_begin_heap(false, false, work_mem);
 	MemoryContextSwitchTo(old);
 	xact_call_begin(request.db);
-	n = take_jobs(&request, &(Deliveries){.rows = store, .desc = delivery_desc});
+	n = claim_jobs(&request, &(DeliveryWriter){.tupstore = store, .tupdesc = delivery_desc});
 	xact_call_end(false);
 	if (n == 0)
 	{
 		DEBUG_POINT("executor-claimed-nothing");
-		try_again = Min(try_again, request.queue->retry_at);
+		retry_claim_at = Min(retry_claim_at, request.queue->retry_at);
 	}
 	else
 	{
 		hand_over_timer();
-		*deliveries = read_deliveries(store, request.queue, request.lease, n);
+		*jobs = read_claimed_jobs(store, request.queue, request.lease_usecs, n);
 		/* Do this before the commit, because cancel() can find the lease from then on. */
-		executor_slot_begin_job(my_slot, (*deliveries)[0].job_id);
+		executor_slot_begin_job(my_slot, (*jobs)[0].job_id);
 	}
 	tuplestore_end(store);
-	commit();
+	commit_xact();
 	return n;
 }
 
@@ -349,45 +352,45 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
  * if the lease is lost.
  */
 static void
-end_attempt(Delivery *d, const text *error)
+fail_or_release_job(ExecutorJob *job, const text *error)
 {
-	InstallationLock lock;
+	InstallationLockResult lock;
 
-	while ((lock = begin(error ? "record a failed attempt" : "release a job")) ==
+	while ((lock = begin_xact(error ? "record a failed attempt" : "release a job")) ==
 		   INSTALLATION_BLOCKED)
-		sleep_for(PAUSE_MS);
+		sleep_for(LOCK_RETRY_DELAY_MS);
 	if (lock != INSTALLATION_LOCKED)
 		return;
-	xact_call_begin(call_check("executor", CALL_WRITES));
+	xact_call_begin(check_call_allowed("executor", CALL_WRITES));
 	if (error)
-		finish_fail_one(d->job_id, d->token, error);
+		finish_fail_one(job->job_id, job->token, error);
 	else
-		finish_release_one(d->job_id, d->token);
+		finish_release_one(job->job_id, job->token);
 	xact_call_end(false);
-	commit();
+	commit_xact();
 }
 
 /*
- * Calls end_attempt() and catches its errors. If the lease is lost, there is nothing left to do.
+ * Calls fail_or_release_job() and catches its errors. If the lease is lost, there is nothing left to do.
  * Retries while the disk is full. After any other error the process exits.
  */
 static void
-end_attempt_safely(Delivery *d, const text *error)
+fail_or_release_with_retry(ExecutorJob *job, const text *error)
 {
 	MemoryContext context = CurrentMemoryContext;
 
 	do
 	{
-		d->done = true;
+		job->done = true;
 		PG_TRY();
 		{
-			end_attempt(d, error);
+			fail_or_release_job(job, error);
 		}
 		PG_CATCH();
 		{
 			MemoryContextSwitchTo(context);
 			if (wait_if_disk_full())
-				d->done = false;
+				job->done = false;
 			else
 			{
 				bool lost = geterrcode() == ERRCODE_JOBQ_LEASE_LOST;
@@ -400,7 +403,7 @@ end_attempt_safely(Delivery *d, const text *error)
 				{
 					ereport(LOG,
 							(errmsg("jobq executor could not %s job " INT64_FORMAT,
-									error ? "record a failed attempt for" : "release", d->job_id),
+									error ? "record a failed attempt for" : "release", job->job_id),
 							 errdetail("The executor will exit, and the scheduler will "
 									   "reclaim its leases.")));
 					proc_exit(1);
@@ -408,7 +411,7 @@ end_attempt_safely(Delivery *d, const text *error)
 			}
 		}
 		PG_END_TRY();
-	} while (!d->done);
+	} while (!job->done);
 	MemoryContextSwitchTo(context);
 }
 
@@ -417,28 +420,28 @@ end_attempt_safely(Delivery *d, const text *error)
  * the job is checked again before it runs.
  */
 static void
-try_extend_lease(Delivery *d)
+try_extend_lease(ExecutorJob *job)
 {
-	TimestampTz until = DatumGetTimestampTz(d->values[DELIVERY_LEASE_UNTIL]);
+	TimestampTz until = DatumGetTimestampTz(job->values[DELIVERY_LEASE_UNTIL]);
 	TimestampTz now = clock_now();
 
-	if (until - now >= d->limit.usecs + LEASE_SPARE / 3)
+	if (until - now >= job->time_limit.usecs + LEASE_MARGIN_USECS / 3)
 		return;
-	if (begin("extend a lease") != INSTALLATION_LOCKED)
+	if (begin_xact("extend a lease") != INSTALLATION_LOCKED)
 		return;
-	xact_call_begin(call_check("executor", CALL_WRITES));
-	until = extend_one(d->job_id, d->token, d->limit.usecs + LEASE_SPARE);
+	xact_call_begin(check_call_allowed("executor", CALL_WRITES));
+	until = extend_job_lease(job->job_id, job->token, job->time_limit.usecs + LEASE_MARGIN_USECS);
 	xact_call_end(true);
-	commit();
+	commit_xact();
 	if (TIMESTAMP_IS_NOBEGIN(until))
-		d->recheck = true;
+		job->needs_lease_recheck = true;
 	else
-		d->values[DELIVERY_LEASE_UNTIL] = TimestampTzGetDatum(until);
+		job->values[DELIVERY_LEASE_UNTIL] = TimestampTzGetDatum(until);
 }
 
 /* Like try_extend_lease(), but retries while the disk is full. */
 static void
-extend_lease(Delivery *d)
+extend_lease(ExecutorJob *job)
 {
 	volatile bool done = false;
 
@@ -446,7 +449,7 @@ extend_lease(Delivery *d)
 	{
 		PG_TRY();
 		{
-			try_extend_lease(d);
+			try_extend_lease(job);
 			done = true;
 		}
 		PG_CATCH();
@@ -461,20 +464,20 @@ extend_lease(Delivery *d)
 /*
  * Returns the handler of a job. Raises 42704 if there is none, and JQ001 if the queue was dropped.
  */
-static const Handler *
-find_handler(const Delivery *d, QueueInfo *queue)
+static const HandlerInfo *
+find_handler(const ExecutorJob *job, QueueInfo *queue)
 {
-	const Handler *handler;
+	const HandlerInfo *handler;
 
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_LEASE_LOST), errmsg("the job's queue was dropped")));
-	handler = handler_find(queue, d->name);
+	handler = handler_find(queue, job->name);
 	if (handler == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						d->name ? errmsg("queue \"%s\" has no handler for jobs named \"%s\"",
-										 queue->name, d->name)
-								: errmsg("queue \"%s\" has no handler for jobs without a name",
-										 queue->name),
+						job->name ? errmsg("queue \"%s\" has no handler for jobs named \"%s\"",
+										   queue->name, job->name)
+								  : errmsg("queue \"%s\" has no handler for jobs without a name",
+										   queue->name),
 						errhint("Register a handler with jobq.set_handler(). Omit the job name to "
 								"make it the queue's default handler.")));
 	return handler;
@@ -486,11 +489,11 @@ find_handler(const Delivery *d, QueueInfo *queue)
  * new one sees a change by ALTER DATABASE.
  */
 static bool
-pause_if_read_only(void)
+back_off_if_read_only(void)
 {
 	if (!role_session_database_is_read_only())
 		return false;
-	if (executor_slot_pause(db, READ_ONLY_PAUSE))
+	if (executor_slot_back_off(db, READ_ONLY_BACKOFF_USECS))
 		ereport(LOG, (errmsg("jobq handlers are paused because database \"%s\" is read-only",
 							 get_database_name(MyDatabaseId)),
 					  errdetail("Handlers will resume when default_transaction_read_only is turned "
@@ -499,9 +502,9 @@ pause_if_read_only(void)
 }
 
 static text *
-group_key_of(const Delivery *d)
+get_group_key(const ExecutorJob *job)
 {
-	return d->nulls[DELIVERY_GROUP_KEY] ? NULL : DatumGetTextPP(d->values[DELIVERY_GROUP_KEY]);
+	return job->nulls[DELIVERY_GROUP_KEY] ? NULL : DatumGetTextPP(job->values[DELIVERY_GROUP_KEY]);
 }
 
 /*
@@ -513,83 +516,85 @@ group_key_of(const Delivery *d)
  * returned false or null. Returns the result of begin(): if it is not INSTALLATION_LOCKED, the
  * handler was not called. With INSTALLATION_BLOCKED the caller tries again.
  */
-static InstallationLock
-run_and_end(Delivery *d, QueueSlot *slot)
+static InstallationLockResult
+run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 {
-	InstallationLock lock = begin_at("run a handler", DefaultXactIsoLevel);
+	InstallationLockResult lock = begin_xact_with_isolation("run a handler", DefaultXactIsoLevel);
 	QueueInfo *queue;
-	const Handler *handler;
-	TimestampTz began;
+	const HandlerInfo *handler;
+	TimestampTz start_time;
 	Jsonb *result;
-	bool refused;
-	TimeLimit limit;
+	bool reported_failure;
+	HandlerTimeLimit limit;
 
 	if (lock != INSTALLATION_LOCKED)
 		return lock;
-	(void) call_check("executor", CALL_WRITES);
+	(void) check_call_allowed("executor", CALL_WRITES);
 	queue = queue_by_id(slot->queue_id);
 	/*
 	 * The last handler may have been dropped since the claim. The job may be cancelled, or an
 	 * earlier one may have failed or begun a cool-down.
 	 */
 	if ((queue && handler_count(queue) == 0) ||
-		(d->recheck && (extend_look(d->job_id, d->token) != ITEM_OK ||
-						(queue && cool_down_applies(queue, group_key_of(d))))))
+		(job->needs_lease_recheck && (extend_peek_status(job->job_id, job->token) != ITEM_OK ||
+									  (queue && cool_down_is_active(queue, get_group_key(job))))))
 	{
-		d->skipped = true;
-		commit();
+		job->skipped = true;
+		commit_xact();
 		return lock;
 	}
-	handler = find_handler(d, queue);
-	if (!handler->confirmed || !handler_run_fits(handler))
+	handler = find_handler(job, queue);
+	if (!handler->confirmed || !handler_run_role_matches(handler))
 	{
-		d->skipped = others_wait = true;
-		commit();
+		job->skipped = need_new_process = true;
+		commit_xact();
 		return lock;
 	}
 	if (handler_run_start_session(handler))
 	{
 		/* The settings of the role apply from the next transaction on. */
-		commit();
-		return run_and_end(d, slot);
+		commit_xact();
+		return run_and_finish_job(job, slot);
 	}
-	if (pause_if_read_only())
+	if (back_off_if_read_only())
 	{
-		d->skipped = true;
-		commit();
+		job->skipped = true;
+		commit_xact();
 		return lock;
 	}
-	limit = handler_time_limit(handler, queue, d->timeout);
+	limit = handler_time_limit(handler, queue, job->timeout_usecs);
 	/* The lease is long enough only for the limit that the job had at the claim. */
-	if (d->limit.usecs == 0 || limit.usecs < d->limit.usecs)
-		d->limit = limit;
-	if (role_session_time_limit(d->limit.usecs) < d->limit.usecs)
-		d->limit = (TimeLimit){role_session_time_limit(d->limit.usecs), "statement_timeout"};
+	if (job->time_limit.usecs == 0 || limit.usecs < job->time_limit.usecs)
+		job->time_limit = limit;
+	if (role_session_clamp_timeout(job->time_limit.usecs) < job->time_limit.usecs)
+		job->time_limit = (HandlerTimeLimit){role_session_clamp_timeout(job->time_limit.usecs),
+											 "statement_timeout"};
 	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " in queue \"%s\": %s",
-												   d->job_id, queue->name, handler->signature));
-	began = clock_now();
-	d->values[DELIVERY_DEADLINE] = TimestampTzGetDatum(timestamp_add(began, d->limit.usecs));
-	d->nulls[DELIVERY_DEADLINE] = false;
-	result = handler_run(handler, d->values[DELIVERY_PAYLOAD],
-						 heap_form_tuple(delivery_desc, d->values, d->nulls), delivery_desc,
-						 d->limit.usecs, &refused);
-	d->recording = true;
-	if (!xact_ended_here(d->job_id, d->token))
+												   job->job_id, queue->name, handler->signature));
+	start_time = clock_now();
+	job->values[DELIVERY_DEADLINE] =
+		TimestampTzGetDatum(timestamp_add(start_time, job->time_limit.usecs));
+	job->nulls[DELIVERY_DEADLINE] = false;
+	result = handler_run(handler, job->values[DELIVERY_PAYLOAD],
+						 heap_form_tuple(delivery_desc, job->values, job->nulls), delivery_desc,
+						 job->time_limit.usecs, &reported_failure);
+	job->recording_outcome = true;
+	if (!xact_has_released_lease(job->job_id, job->token))
 	{
-		if (refused && !xact_cancelled_here(d->job_id))
+		if (reported_failure && !xact_has_cancel_request(job->job_id))
 			ereport(ERROR, (errcode(ERRCODE_RAISE_EXCEPTION),
 							errmsg("the handler returned %s", result ? "false" : "null"),
 							errhint("A handler that returns boolean must return true to complete "
 									"the job.")));
-		xact_call_begin(call_check("complete", CALL_WRITES));
-		finish_run(d->job_id, d->token, result, began);
+		xact_call_begin(check_call_allowed("complete", CALL_WRITES));
+		finish_handler_run(job->job_id, job->token, result, start_time);
 		xact_call_end(false);
 	}
 	/* Deferred triggers are the handler's work, so run them apart from the rest of the commit. */
-	d->recording = false;
+	job->recording_outcome = false;
 	AfterTriggerFireDeferred();
-	d->recording = true;
-	commit();
+	job->recording_outcome = true;
+	commit_xact();
 	return INSTALLATION_LOCKED;
 }
 
@@ -599,16 +604,16 @@ run_and_end(Delivery *d, QueueSlot *slot)
  * is then unchanged, and the caller tries again.
  */
 static bool
-run_job(Delivery *d, QueueSlot *slot)
+run_job(ExecutorJob *job, QueueSlot *slot)
 {
-	volatile HandlerInterrupt why = HANDLER_RAN;
-	volatile InstallationLock lock = INSTALLATION_LOCKED;
+	volatile HandlerInterrupt interrupt = HANDLER_NOT_INTERRUPTED;
+	volatile InstallationLockResult lock = INSTALLATION_LOCKED;
 	volatile bool disk_full = false;
 	text *volatile error = NULL;
 
 	PG_TRY();
 	{
-		lock = run_and_end(d, slot);
+		lock = run_and_finish_job(job, slot);
 	}
 	PG_CATCH();
 	{
@@ -620,34 +625,34 @@ run_job(Delivery *d, QueueSlot *slot)
 		FlushErrorState();
 		AbortOutOfAnyTransaction();
 		MemoryContextSwitchTo(batch_context);
-		why = handler_run_end();
-		if (why == HANDLER_RAN && handler_run_hit_shutdown(edata))
-			why = HANDLER_STOPPED;
+		interrupt = handler_run_end();
+		if (interrupt == HANDLER_NOT_INTERRUPTED && handler_run_is_shutdown_error(edata))
+			interrupt = HANDLER_STOPPED;
 		/* The handler's own errors always count, because it may be what fills the disk. */
-		disk_full = d->recording && edata->sqlerrcode == ERRCODE_DISK_FULL;
-		error = handler_run_error(edata, why, d->limit);
+		disk_full = job->recording_outcome && edata->sqlerrcode == ERRCODE_DISK_FULL;
+		error = handler_run_format_error(edata, interrupt, job->time_limit);
 		ereport(disk_full ? LOG : DEBUG1,
-				(errmsg("job " INT64_FORMAT " failed: %s", d->job_id, edata->message)));
+				(errmsg("job " INT64_FORMAT " failed: %s", job->job_id, edata->message)));
 		FreeErrorData(edata);
 		RESUME_INTERRUPTS();
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(batch_context);
-	handler_run_reset();
+	handler_run_reset_session();
 	if (lock == INSTALLATION_BLOCKED)
 	{
-		sleep_for(PAUSE_MS);
+		sleep_for(LOCK_RETRY_DELAY_MS);
 		return false;
 	}
 	if (lock != INSTALLATION_LOCKED)
 		proc_exit(0); /* the extension was dropped, and its jobs with it */
-	d->done = true;
+	job->done = true;
 	if (disk_full)
 		disk_full_backoff();
-	if (d->skipped || disk_full || why == HANDLER_STOPPED || why == HANDLER_CANCELLED)
-		end_attempt_safely(d, NULL);
+	if (job->skipped || disk_full || interrupt == HANDLER_STOPPED || interrupt == HANDLER_CANCELLED)
+		fail_or_release_with_retry(job, NULL);
 	else if (error)
-		end_attempt_safely(d, error);
+		fail_or_release_with_retry(job, error);
 	else if (db->executor_failures > 0)
 		db->executor_failures = 0; /* this process works, whatever ended earlier ones */
 	return true;
@@ -655,56 +660,56 @@ run_job(Delivery *d, QueueSlot *slot)
 
 /* Waits until the handler's concurrency allows this run. Returns false to end the process. */
 static bool
-wait_for_handler(Delivery *d)
+wait_for_handler_capacity(ExecutorJob *job)
 {
-	if (d->handler == 0)
+	if (job->handler_id == 0)
 		return true;
-	while (!executor_slot_take_handler(my_slot, d->handler, d->concurrency))
+	while (!executor_slot_acquire_handler(my_slot, job->handler_id, job->concurrency))
 	{
-		if (handler_run_stopping())
+		if (handler_run_should_exit())
 			return false;
-		d->recheck = true;
+		job->needs_lease_recheck = true;
 		sleep_for(HANDLER_WAIT_MS);
-		extend_lease(d);
+		extend_lease(job);
 	}
 	return true;
 }
 
 /* Takes jobs of a queue and runs them. Returns false if there were none. */
 static bool
-run_jobs(QueueSlot *slot)
+claim_and_run_jobs(QueueSlot *slot)
 {
-	Delivery *deliveries = NULL;
+	ExecutorJob *jobs = NULL;
 	MemoryContext old;
 	int n;
 
 	MemoryContextReset(batch_context);
 	old = MemoryContextSwitchTo(batch_context);
 	may_have_leases = true;
-	n = claim_jobs(slot, &deliveries);
-	for (int i = 0; i < n && !handler_run_stopping(); i++)
+	n = claim_next_batch(slot, &jobs);
+	for (int i = 0; i < n && !handler_run_should_exit(); i++)
 	{
-		Delivery *d = &deliveries[i];
-		TimestampTz began = GetCurrentTimestamp();
+		ExecutorJob *job = &jobs[i];
+		TimestampTz start_time = GetCurrentTimestamp();
 
 		MemoryContextSwitchTo(batch_context);
-		d->recheck = i > 0;
+		job->needs_lease_recheck = i > 0;
 		if (i > 0)
-			executor_slot_begin_job(my_slot, d->job_id);
-		if (!wait_for_handler(d))
+			executor_slot_begin_job(my_slot, job->job_id);
+		if (!wait_for_handler_capacity(job))
 			break;
-		extend_lease(d);
-		while (!run_job(d, slot) && !handler_run_stopping())
+		extend_lease(job);
+		while (!run_job(job, slot) && !handler_run_should_exit())
 			;
-		if (d->handler)
-			executor_slot_leave_handler(my_slot);
-		pace_note_run(slot->queue_id, began);
-		background_worker_reload();
+		if (job->handler_id)
+			executor_slot_release_handler(my_slot);
+		claim_size_record_run(slot->queue_id, start_time);
+		background_worker_reload_config();
 	}
 	/* the process must exit: release the jobs that have not run */
 	for (int i = 0; i < n; i++)
-		if (!deliveries[i].done)
-			end_attempt_safely(&deliveries[i], NULL);
+		if (!jobs[i].done)
+			fail_or_release_with_retry(&jobs[i], NULL);
 	may_have_leases = false;
 	MemoryContextSwitchTo(old);
 	return n > 0;
@@ -714,14 +719,14 @@ run_jobs(QueueSlot *slot)
 static bool
 may_have_work(QueueSlot *slot)
 {
-	bool may;
+	bool result;
 
-	if (slot->db_oid != MyDatabaseId || pg_atomic_read_u32(&slot->handlers) == 0)
+	if (slot->db_oid != MyDatabaseId || pg_atomic_read_u32(&slot->max_executors) == 0)
 		return false;
 	SpinLockAcquire(&slot->mutex);
-	may = !slot->exact || slot->counts[COUNT_READY] > 0;
+	result = !slot->counts_exact || slot->counts[COUNT_READY] > 0;
 	SpinLockRelease(&slot->mutex);
-	return may;
+	return result;
 }
 
 /*
@@ -730,41 +735,41 @@ may_have_work(QueueSlot *slot)
  * job.
  */
 static bool
-visit_queues(void)
+serve_next_queue(void)
 {
-	int last = db->last_queue;
-	bool worked = false;
+	int last = db->last_served_queue;
+	bool did_work = false;
 
-	try_again = DT_NOEND;
-	on_duty |= wait_timer_begin_check(&db->executor_timer);
-	for (int i = 0; i < jobq_max_queues && !handler_run_stopping(); i++)
+	retry_claim_at = DT_NOEND;
+	owns_timer |= wait_timer_begin_check(&db->executor_timer);
+	for (int i = 0; i < jobq_max_queues && !handler_run_should_exit(); i++)
 	{
 		QueueSlot *slot = &jobq_queues[(last + 1 + i) % jobq_max_queues];
 
-		if (!may_have_work(slot) || !executor_share_take_queue(my_slot, slot))
+		if (!may_have_work(slot) || !executor_share_assign_queue(my_slot, slot))
 			continue;
-		db->last_queue = slot - jobq_queues;
-		handler_run_watch(true);
-		worked = run_jobs(slot);
-		executor_slot_leave_queue(my_slot);
-		if (worked)
+		db->last_served_queue = slot - jobq_queues;
+		handler_run_set_watchdog(true);
+		did_work = claim_and_run_jobs(slot);
+		executor_slot_release_queue(my_slot);
+		if (did_work)
 			break;
 	}
-	return worked;
+	return did_work;
 }
 
 /*
  * Enters the slot of this process. Returns false if the database has no extension or was not
  * adopted, or if the process started too late and the slot was freed. Raises 55P03 if a table
- * stays locked for START_LOCK_TIMEOUT.
+ * stays locked for STARTUP_LOCK_TIMEOUT.
  */
 static bool
-enter_slot(void)
+attach_to_slot(void)
 {
 	bool found;
 
-	background_worker_begin();
-	(void) set_config_option("lock_timeout", START_LOCK_TIMEOUT, PGC_USERSET, PGC_S_SESSION,
+	background_worker_begin_xact();
+	(void) set_config_option("lock_timeout", STARTUP_LOCK_TIMEOUT, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	(void) GetTransactionSnapshot();
 	ext_oid = installation_extension_oid(true);
@@ -777,35 +782,35 @@ enter_slot(void)
 		delivery_desc = CreateTupleDescCopyConstr(desc);
 		MemoryContextSwitchTo(old);
 		ReleaseTupleDesc(desc);
-		if (delivery_desc->natts != NUM_DELIVERY)
+		if (delivery_desc->natts != NUM_DELIVERY_COLUMNS)
 			elog(ERROR, "jobq.delivery has %d columns instead of %d", delivery_desc->natts,
-				 NUM_DELIVERY);
-		db = installation_db();
-		my_key = -(((int64) MyProcPid << 31 ^ id_allocate(db)) & PG_INT64_MAX) - 1;
+				 NUM_DELIVERY_COLUMNS);
+		db = installation_db_slot();
+		my_liveness_key = -(((int64) MyProcPid << 31 ^ id_allocate(db)) & PG_INT64_MAX) - 1;
 	}
 	CommitTransactionCommand();
-	if (!found || !executor_slot_enter(my_slot, my_key))
+	if (!found || !executor_slot_attach(my_slot, my_liveness_key))
 		return false;
-	entered = true;
+	slot_attached = true;
 	return true;
 }
 
 /* Arms the shared timer, and returns how many milliseconds to sleep, or 0 if it is time to exit. */
 static long
-plan_sleep(TimestampTz now, TimestampTz last_work)
+prepare_to_sleep(TimestampTz now, TimestampTz last_work_at)
 {
-	TimestampTz exit_at = last_work + jobq_executor_idle_timeout * USECS_PER_SEC;
-	long ms = wait_timer_arm(&db->executor_timer, wait_timer_delay(now, try_again));
+	TimestampTz exit_at = last_work_at + jobq_executor_idle_timeout * USECS_PER_SEC;
+	long ms = wait_timer_arm(&db->executor_timer, wait_timer_delay_ms(now, retry_claim_at));
 
-	on_duty = false;
-	if (TIMESTAMP_IS_NOEND(try_again))
+	owns_timer = false;
+	if (TIMESTAMP_IS_NOEND(retry_claim_at))
 		return TimestampDifferenceMilliseconds(now, exit_at);
-	return Min(ms, HELD_BACK_SLEEP_MS);
+	return Min(ms, THROTTLED_SLEEP_MS);
 }
 
 /*
  * Sleeps for up to ms milliseconds. While jobs are held back, a set latch alone does not end the
- * sleep: each claim leaves an alarm from handler_run_watch() behind, which would trigger the next.
+ * sleep: each claim leaves an alarm from handler_run_set_watchdog() behind, which would trigger the next.
  */
 static void
 sleep_while_idle(long ms)
@@ -816,9 +821,9 @@ sleep_while_idle(long ms)
 	{
 		sleep_for(ms);
 		ms = TimestampDifferenceMilliseconds(clock_now(), end);
-		if (ms > HELD_BACK_SLEEP_MS)
+		if (ms > THROTTLED_SLEEP_MS)
 			break; /* nothing is held back, or the clock was set back */
-	} while (ms > 0 && !TIMESTAMP_IS_NOEND(try_again) && !handler_run_stopping() &&
+	} while (ms > 0 && !TIMESTAMP_IS_NOEND(retry_claim_at) && !handler_run_should_exit() &&
 			 pg_atomic_read_u32(&jobq_executors[my_slot].idle) != 0);
 }
 
@@ -827,7 +832,7 @@ void
 jobq_executor_main(Datum arg)
 {
 	TimestampTz started = clock_now();
-	TimestampTz last_work;
+	TimestampTz last_work_at;
 	char name[64];
 
 	my_slot = DatumGetInt32(arg);
@@ -835,55 +840,55 @@ jobq_executor_main(Datum arg)
 	before_shmem_exit(executor_exit, (Datum) 0);
 	handler_run_init(&jobq_executors[my_slot]);
 	role_session_connect();
-	handler_run_watch(true);
+	handler_run_set_watchdog(true);
 
 	batch_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq claimed jobs", ALLOCSET_DEFAULT_SIZES);
-	snprintf(name, sizeof(name), EXECUTOR_NAME, MyProcPid);
+	snprintf(name, sizeof(name), EXECUTOR_NAME_FORMAT, MyProcPid);
 	my_name = cstring_to_text(name);
-	if (!jobq_enabled || !enter_slot())
+	if (!jobq_enabled || !attach_to_slot())
 		proc_exit(0);
-	last_work = clock_now();
-	while (!handler_run_stopping() && !test_clock_missed())
+	last_work_at = clock_now();
+	while (!handler_run_should_exit() && !test_clock_is_stale())
 	{
 		pg_atomic_uint32 *idle = &jobq_executors[my_slot].idle;
 		TimestampTz now;
 		long ms;
 
-		others_wait = false;
-		if (visit_queues())
+		need_new_process = false;
+		if (serve_next_queue())
 		{
-			last_work = clock_now();
-			if ((last_work < started || last_work - started > SHORTEST_LIFE) &&
-				(others_wait || executor_share_give_up(my_slot, false)))
+			last_work_at = clock_now();
+			if ((last_work_at < started || last_work_at - started > MIN_LIFETIME_USECS) &&
+				(need_new_process || executor_share_maybe_yield(my_slot, false)))
 				break;
 			continue;
 		}
-		if (others_wait || executor_share_give_up(my_slot, true))
+		if (need_new_process || executor_share_maybe_yield(my_slot, true))
 			break;
 		/*
 		 * From here on, a commit with a new job wakes this process. A commit before this has called
-		 * executor_slot_want() instead, so look at its note.
+		 * executor_slot_flag_demand() instead, so look at its note.
 		 */
 		pg_atomic_write_u32(idle, 1);
 		pg_memory_barrier();
-		if (executor_slot_clear_want(db))
+		if (executor_slot_clear_demand(db))
 		{
 			pg_atomic_write_u32(idle, 0);
 			continue;
 		}
 		now = clock_now();
-		if (last_work > now)
-			last_work = now; /* the clock was set back */
-		ms = plan_sleep(now, last_work);
+		if (last_work_at > now)
+			last_work_at = now; /* the clock was set back */
+		ms = prepare_to_sleep(now, last_work_at);
 		if (ms == 0)
 			break;
 		pgstat_report_activity(STATE_IDLE, NULL);
 		(void) pgstat_report_stat(true);
-		handler_run_watch(false);
+		handler_run_set_watchdog(false);
 		sleep_while_idle(ms);
 		pg_atomic_write_u32(idle, 0);
 	}
-	handler_run_watch(true); /* the exit can commit, and so wait for a standby */
+	handler_run_set_watchdog(true); /* the exit can commit, and so wait for a standby */
 	proc_exit(0);
 }

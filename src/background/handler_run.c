@@ -21,7 +21,7 @@
  * A commit that waits for a synchronous standby is not cancelled, because other sessions would then
  * see what a failover can still lose. Only SIGTERM ends that wait, and the process with it.
  *
- * After a run, handler_run_reset() removes what the handler has left in the session.
+ * After a run, handler_run_reset_session() removes what the handler has left in the session.
  *
  *-------------------------------------------------------------------------
  */
@@ -65,18 +65,19 @@
  * If a handler still runs this many ticks after the first cancel, the process exits. A process that
  * must exit has the same time to record how its last job ended.
  */
-#define TICKS_TO_EXIT 250
+#define MAX_OVERDUE_TICKS 250
 
 static ExecutorSlot *my_slot = NULL;
-static TimeoutId timer;
-static volatile sig_atomic_t terminated = false; /* the process has received SIGTERM */
-static volatile TimestampTz terminated_at = 0;
-static volatile sig_atomic_t by_handler = false; /* the SIGTERM came from the handler that runs */
-static volatile sig_atomic_t running = false;
+static TimeoutId watchdog_timer;
+static volatile sig_atomic_t got_sigterm = false; /* the process has received SIGTERM */
+static volatile TimestampTz sigterm_at = 0;
+static volatile sig_atomic_t sigterm_from_handler =
+	false; /* the SIGTERM came from the handler that runs */
+static volatile sig_atomic_t handler_running = false;
 static volatile sig_atomic_t committing = false; /* the transaction can no longer be cancelled */
-static volatile sig_atomic_t interrupted = HANDLER_RAN; /* a HandlerInterrupt */
+static volatile sig_atomic_t interrupt_reason = HANDLER_NOT_INTERRUPTED; /* a HandlerInterrupt */
 static volatile TimestampTz deadline = 0;
-static volatile int ticks_too_late = 0; /* since the run, or the process, had to end */
+static volatile int overdue_ticks = 0; /* since the run, or the process, had to end */
 
 /*
  * Handles SIGTERM. The run can still finish, within jobq.stop_timeout. If the signal comes from
@@ -84,50 +85,50 @@ static volatile int ticks_too_late = 0; /* since the run, or the process, had to
  * that terminates its own process would do so each time it runs, without an end.
  */
 static void
-terminate(int signo, siginfo_t *info, void *context)
+handle_sigterm(int signo, siginfo_t *info, void *context)
 {
 	int save_errno = errno;
 
-	if (!terminated)
+	if (!got_sigterm)
 	{
-		terminated_at = GetCurrentTimestamp();
-		by_handler = running && info->si_pid == MyProcPid;
+		sigterm_at = GetCurrentTimestamp();
+		sigterm_from_handler = handler_running && info->si_pid == MyProcPid;
 	}
-	terminated = true;
+	got_sigterm = true;
 	SetLatch(MyLatch);
 	errno = save_errno;
 }
 
 /* Returns true if the process must exit. */
 bool
-handler_run_stopping(void)
+handler_run_should_exit(void)
 {
-	return terminated || my_slot->leave || !jobq_enabled;
+	return got_sigterm || my_slot->exit_requested || !jobq_enabled;
 }
 
 /* Returns true if the process must exit now, even if a handler runs. Called by a signal handler. */
 static bool
 must_interrupt(TimestampTz now)
 {
-	if (terminated && now - terminated_at >= jobq_stop_timeout * INT64CONST(1000))
+	if (got_sigterm && now - sigterm_at >= jobq_stop_timeout * INT64CONST(1000))
 		return true;
-	if (!my_slot->leave)
+	if (!my_slot->exit_requested)
 		return false;
 	pg_read_barrier(); /* pairs with executor_slot_request_exit() */
 	return now >= my_slot->interrupt_at;
 }
 
-/* Returns why the run must be interrupted now, or HANDLER_RAN. Called by a signal handler. */
+/* Returns why the run must be interrupted now, or HANDLER_NOT_INTERRUPTED. Called by a signal handler. */
 static HandlerInterrupt
-reason_to_interrupt(TimestampTz now)
+get_interrupt_reason(TimestampTz now)
 {
-	if (my_slot->cancel)
+	if (my_slot->cancel_requested)
 		return HANDLER_CANCELLED;
 	if (now >= deadline)
 		return HANDLER_TIMED_OUT;
 	if (must_interrupt(now))
-		return by_handler ? HANDLER_KILLED_US : HANDLER_STOPPED;
-	return HANDLER_RAN;
+		return sigterm_from_handler ? HANDLER_SELF_TERMINATED : HANDLER_STOPPED;
+	return HANDLER_NOT_INTERRUPTED;
 }
 
 /*
@@ -135,22 +136,22 @@ reason_to_interrupt(TimestampTz now)
  * runs, it never cancels anything, because a job may be about to be recorded as ended.
  */
 static void
-tick(void)
+watchdog_tick(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (running && interrupted == HANDLER_RAN)
+	if (handler_running && interrupt_reason == HANDLER_NOT_INTERRUPTED)
 	{
-		interrupted = reason_to_interrupt(now);
-		ticks_too_late = 0;
+		interrupt_reason = get_interrupt_reason(now);
+		overdue_ticks = 0;
 	}
-	if (committing && !(terminated && must_interrupt(now)))
+	if (committing && !(got_sigterm && must_interrupt(now)))
 		return;
-	if (running ? interrupted == HANDLER_RAN : !must_interrupt(now))
+	if (handler_running ? interrupt_reason == HANDLER_NOT_INTERRUPTED : !must_interrupt(now))
 		return;
-	if (ticks_too_late++ > TICKS_TO_EXIT)
+	if (overdue_ticks++ > MAX_OVERDUE_TICKS)
 		ProcDiePending = true;
-	else if (!running || committing)
+	else if (!handler_running || committing)
 		return;
 	QueryCancelPending = true;
 	InterruptPending = true;
@@ -161,10 +162,10 @@ tick(void)
 void
 handler_run_init(ExecutorSlot *slot)
 {
-	struct sigaction action = {.sa_sigaction = terminate, .sa_flags = SA_RESTART | SA_SIGINFO};
+	struct sigaction action = {.sa_sigaction = handle_sigterm, .sa_flags = SA_RESTART | SA_SIGINFO};
 
 	my_slot = slot;
-	timer = RegisterTimeout(USER_TIMEOUT, tick);
+	watchdog_timer = RegisterTimeout(USER_TIMEOUT, watchdog_tick);
 	sigemptyset(&action.sa_mask);
 	(void) sigaction(SIGTERM, &action, NULL); /* pqsignal() does not report the sender */
 	pqsignal(SIGINT, StatementCancelHandler);
@@ -176,13 +177,13 @@ handler_run_init(ExecutorSlot *slot)
  * so a wake-up alone must not start it again.
  */
 void
-handler_run_watch(bool on)
+handler_run_set_watchdog(bool on)
 {
-	ticks_too_late = 0;
+	overdue_ticks = 0;
 	if (on)
-		enable_timeout_every(timer, GetCurrentTimestamp() + TICK_MS * 1000, TICK_MS);
+		enable_timeout_every(watchdog_timer, GetCurrentTimestamp() + TICK_MS * 1000, TICK_MS);
 	else
-		disable_timeout(timer, false);
+		disable_timeout(watchdog_timer, false);
 }
 
 /*
@@ -201,7 +202,7 @@ handler_run_set_committing(bool on)
 
 /* Converts the value that a handler returned to the result of its job. NULL: no result. */
 static Jsonb *
-as_result(Datum value, bool isnull, Oid type)
+result_to_jsonb(Datum value, bool isnull, Oid type)
 {
 	LOCAL_FCINFO(fcinfo, 1);
 	FmgrInfo flinfo;
@@ -226,7 +227,7 @@ as_result(Datum value, bool isnull, Oid type)
 
 /* Returns false if the process has run code of another role, so it must not run this handler. */
 bool
-handler_run_fits(const Handler *handler)
+handler_run_role_matches(const HandlerInfo *handler)
 {
 	Oid role = OidIsValid(my_slot->role) ? role_ref_oid(handler->role) : InvalidOid;
 
@@ -237,16 +238,16 @@ handler_run_fits(const Handler *handler)
 /*
  * Makes the process like a session of the handler's role, and returns true. The caller then
  * commits, and calls handler_run_end(). Returns false if an earlier call has done this.
- * handler_run_fits() has returned true for this handler.
+ * handler_run_role_matches() has returned true for this handler.
  */
 bool
-handler_run_start_session(const Handler *handler)
+handler_run_start_session(const HandlerInfo *handler)
 {
 	static bool started = false;
 
 	if (started)
 		return false;
-	my_slot->role = handler_role(handler);
+	my_slot->role = handler_resolve_role(handler);
 	role_session_start(my_slot->role);
 	started = true;
 	return true;
@@ -262,25 +263,25 @@ handler_run_start_session(const Handler *handler)
  *
  * The role stays the current user until the end of the transaction. The caller calls
  * handler_run_end() after the commit, and also after an error, when it has aborted the transaction.
- * handler_run_fits() has returned true for this handler, and handler_run_start_session() false.
+ * handler_run_role_matches() has returned true for this handler, and handler_run_start_session() false.
  *
  * Raises any error of the handler; 57014 if the run was interrupted; and errors of
- * handler_function() if the role cannot call the function.
+ * handler_resolve_function() if the role cannot call the function.
  */
 Jsonb *
-handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
-			int64 timeout, bool *refused)
+handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
+			int64 timeout, bool *reported_failure)
 {
 	LOCAL_FCINFO(fcinfo, 1);
 	FmgrInfo flinfo;
 	HandlerFunction function;
-	Oid role = handler_role(handler);
+	Oid role = handler_resolve_role(handler);
 	bool read_only = DefaultXactReadOnly;
 	Jsonb *result;
 	Datum value;
 
-	function = handler_function(handler, role);
-	background_worker_become(role);
+	function = handler_resolve_function(handler, role);
+	background_worker_set_role(role);
 	(void) set_config_option("search_path", handler->search_path, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	fmgr_info(function.oid, &flinfo);
@@ -291,19 +292,19 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	fcinfo->args[0].isnull = false;
 
 	QueryCancelPending = false;
-	interrupted = HANDLER_RAN;
+	interrupt_reason = HANDLER_NOT_INTERRUPTED;
 	deadline = GetCurrentTimestamp() + timeout;
-	running = true;
+	handler_running = true;
 	XactReadOnly = read_only;
 	InvokeFunctionExecuteHook(function.oid);
 	value = FunctionCallInvoke(fcinfo);
-	result = as_result(value, fcinfo->isnull, function.result_type);
+	result = result_to_jsonb(value, fcinfo->isnull, function.result_type);
 	if (read_only)
 		XactReadOnly = false; /* to complete the job */
-	*refused =
+	*reported_failure =
 		getBaseType(function.result_type) == BOOLOID && (fcinfo->isnull || !DatumGetBool(value));
 	/* the handler has caught the cancel and continued */
-	if (interrupted == HANDLER_TIMED_OUT || interrupted == HANDLER_CANCELLED)
+	if (interrupt_reason == HANDLER_TIMED_OUT || interrupt_reason == HANDLER_CANCELLED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
 						errmsg("handler ignored a cancellation request")));
 	return result;
@@ -316,15 +317,15 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 HandlerInterrupt
 handler_run_end(void)
 {
-	HandlerInterrupt why;
+	HandlerInterrupt reason;
 
-	running = false; /* first, because a tick can come between any two of these lines */
-	why = interrupted;
-	interrupted = HANDLER_RAN;
-	ticks_too_late = 0;
+	handler_running = false; /* first, because a tick can come between any two of these lines */
+	reason = interrupt_reason;
+	interrupt_reason = HANDLER_NOT_INTERRUPTED;
+	overdue_ticks = 0;
 	QueryCancelPending = false;
-	background_worker_become_self();
-	return why;
+	background_worker_reset_role();
+	return reason;
 }
 
 /*
@@ -332,9 +333,9 @@ handler_run_end(void)
  * parallel workers immediately, without waiting for jobq.stop_timeout.
  */
 bool
-handler_run_hit_shutdown(const ErrorData *error)
+handler_run_is_shutdown_error(const ErrorData *error)
 {
-	return terminated && !by_handler && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
+	return got_sigterm && !sigterm_from_handler && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
 }
 
 /*
@@ -342,7 +343,7 @@ handler_run_hit_shutdown(const ErrorData *error)
  * database encoding, writes them and all later non-ASCII bytes as \x and two hex digits.
  */
 static void
-add_text(StringInfo buf, const char *label, const char *text)
+append_error_field(StringInfo buf, const char *label, const char *text)
 {
 	int len;
 	int valid;
@@ -360,24 +361,24 @@ add_text(StringInfo buf, const char *label, const char *text)
 
 /* Returns the text that the failed attempt stores for an error. Needs no transaction. */
 text *
-handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit)
+handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, HandlerTimeLimit limit)
 {
 	StringInfoData buf;
 
 	initStringInfo(&buf);
-	if (why == HANDLER_TIMED_OUT)
-		appendStringInfo(&buf, "handler timed out after %s (%s)", interval_text(limit.usecs),
-						 limit.setting);
-	else if (why == HANDLER_KILLED_US)
+	if (reason == HANDLER_TIMED_OUT)
+		appendStringInfo(&buf, "handler timed out after %s (%s)", format_duration(limit.usecs),
+						 limit.source);
+	else if (reason == HANDLER_SELF_TERMINATED)
 		appendStringInfoString(&buf, "the handler terminated its own process");
 	else
 	{
-		add_text(&buf, "", error->message ? error->message : "no message");
+		append_error_field(&buf, "", error->message ? error->message : "no message");
 		appendStringInfo(&buf, " (SQLSTATE %s)", unpack_sql_state(error->sqlerrcode));
-		add_text(&buf, "\nDETAIL: ", error->detail);
-		add_text(&buf, "\nHINT: ", error->hint);
+		append_error_field(&buf, "\nDETAIL: ", error->detail);
+		append_error_field(&buf, "\nHINT: ", error->hint);
 	}
-	add_text(&buf, "\nCONTEXT: ", error->context);
+	append_error_field(&buf, "\nCONTEXT: ", error->context);
 	return cstring_to_text_with_len(buf.data, buf.len);
 }
 
@@ -387,7 +388,7 @@ handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit)
  * only if there are temporary tables.
  */
 void
-handler_run_reset(void)
+handler_run_reset_session(void)
 {
 	Oid temp;
 	Oid temp_toast;
@@ -402,7 +403,7 @@ handler_run_reset(void)
 	GetTempNamespaceState(&temp, &temp_toast);
 	if (OidIsValid(temp))
 	{
-		background_worker_begin();
+		background_worker_begin_xact();
 		ResetTempTableNamespace();
 		CommitTransactionCommand();
 	}

@@ -11,24 +11,25 @@
 /* Why a run was interrupted. */
 typedef enum HandlerInterrupt
 {
-	HANDLER_RAN, /* it was not interrupted */
+	HANDLER_NOT_INTERRUPTED, /* it was not interrupted */
 	HANDLER_TIMED_OUT,
-	HANDLER_CANCELLED, /* cancel() was called for its job */
-	HANDLER_STOPPED,   /* the process must exit */
-	HANDLER_KILLED_US  /* the same, because the handler itself has terminated the process */
+	HANDLER_CANCELLED,      /* cancel() was called for its job */
+	HANDLER_STOPPED,        /* the process must exit */
+	HANDLER_SELF_TERMINATED /* the same, because the handler itself has terminated the process */
 } HandlerInterrupt;
 
 extern void handler_run_init(ExecutorSlot *slot);
-extern void handler_run_watch(bool on);
+extern void handler_run_set_watchdog(bool on);
 extern void handler_run_set_committing(bool on);
-extern bool handler_run_stopping(void);
-extern bool handler_run_fits(const Handler *handler);
-extern bool handler_run_start_session(const Handler *handler);
-extern Jsonb *handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
-						  int64 timeout, bool *refused);
+extern bool handler_run_should_exit(void);
+extern bool handler_run_role_matches(const HandlerInfo *handler);
+extern bool handler_run_start_session(const HandlerInfo *handler);
+extern Jsonb *handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery,
+						  TupleDesc desc, int64 timeout, bool *reported_failure);
 extern HandlerInterrupt handler_run_end(void);
-extern bool handler_run_hit_shutdown(const ErrorData *error);
-extern text *handler_run_error(const ErrorData *error, HandlerInterrupt why, TimeLimit limit);
-extern void handler_run_reset(void);
+extern bool handler_run_is_shutdown_error(const ErrorData *error);
+extern text *handler_run_format_error(const ErrorData *error, HandlerInterrupt reason,
+									  HandlerTimeLimit limit);
+extern void handler_run_reset_session(void);
 
 #endif

@@ -27,22 +27,22 @@
 #include "shmem/executor_slots.h"
 
 /* How often the launcher looks again while jobs wait for an executor. */
-#define RETRY_PAUSE (200 * 1000)
+#define RETRY_DELAY_USECS (200 * 1000)
 /* A database asks others for a slot at most this often, because each change costs a new process. */
-#define ASK_PAUSE USECS_PER_SEC
+#define SLOT_REQUEST_INTERVAL_USECS USECS_PER_SEC
 
 /* What a database needs. */
-typedef struct Demand
+typedef struct ExecutorDemand
 {
 	DbSlot *db;
 	Oid db_oid;
-	int executors; /* it has so many */
-	int missing;   /* so many more could work now */
-	ExecutorNeed need;
-} Demand;
+	int nrunning; /* it has so many */
+	int nneeded;  /* so many more could work now */
+	ExecutorUrgency urgency;
+} ExecutorDemand;
 
 /* The process in each executor slot, if this launcher has started it; otherwise NULL. */
-static BackgroundWorkerHandle **handles = NULL;
+static BackgroundWorkerHandle **executor_handles = NULL;
 
 /*
  * Forgets the executors that have ended, and frees the slots of those that never entered them. This
@@ -51,38 +51,40 @@ static BackgroundWorkerHandle **handles = NULL;
 static void
 reap_executors(void)
 {
-	if (handles == NULL)
-		handles = MemoryContextAllocZero(TopMemoryContext, jobq_max_executors * sizeof(*handles));
+	if (executor_handles == NULL)
+		executor_handles = MemoryContextAllocZero(TopMemoryContext,
+												  jobq_max_executors * sizeof(*executor_handles));
 	for (int i = 0; i < jobq_max_executors; i++)
 	{
 		Oid db_oid = jobq_executors[i].db_oid;
 		DbSlot *db;
 		pid_t pid;
 
-		if (handles[i] && GetBackgroundWorkerPid(handles[i], &pid) != BGWH_STOPPED)
+		if (executor_handles[i] &&
+			GetBackgroundWorkerPid(executor_handles[i], &pid) != BGWH_STOPPED)
 			continue;
-		if (handles[i])
-			pfree(handles[i]);
-		handles[i] = NULL;
+		if (executor_handles[i])
+			pfree(executor_handles[i]);
+		executor_handles[i] = NULL;
 		if (!OidIsValid(db_oid) || !executor_slot_free(i, 0))
 			continue;
 		db = shmem_db_find(db_oid);
 		if (db)
-			executor_slot_note_failure(db);
+			executor_slot_record_failure(db);
 	}
 }
 
 /* Returns the entry of a database in the list. Adds one if there is none. */
-static Demand *
-demand_of(List **demands, DbSlot *db)
+static ExecutorDemand *
+find_or_add_demand(List **demands, DbSlot *db)
 {
-	Demand *demand;
+	ExecutorDemand *demand;
 	ListCell *lc;
 
 	foreach (lc, *demands)
-		if (((Demand *) lfirst(lc))->db == db)
+		if (((ExecutorDemand *) lfirst(lc))->db == db)
 			return lfirst(lc);
-	demand = palloc0(sizeof(Demand));
+	demand = palloc0(sizeof(ExecutorDemand));
 	demand->db = db;
 	demand->db_oid = db->db_oid;
 	*demands = lappend(*demands, demand);
@@ -94,7 +96,7 @@ demand_of(List **demands, DbSlot *db)
  * such jobs has no executor, and may not have one now.
  */
 static List *
-find_demands(bool *held_back)
+collect_demands(bool *starved)
 {
 	List *demands = NIL;
 	ListCell *lc;
@@ -104,41 +106,41 @@ find_demands(bool *held_back)
 	 * An executor that is about to sleep would have seen the flag, so it is woken instead.
 	 */
 	for (int i = 0; i < jobq_max_databases; i++)
-		if (jobq_dbs[i].executors_wanted && executor_slot_clear_want(&jobq_dbs[i]))
+		if (jobq_dbs[i].executors_needed && executor_slot_clear_demand(&jobq_dbs[i]))
 			executor_slot_wake_all(jobq_dbs[i].db_oid);
 	for (int q = 0; q < jobq_max_queues; q++)
 	{
 		QueueSlot *slot = &jobq_queues[q];
-		ExecutorNeed need;
-		Demand *demand;
+		ExecutorUrgency urgency;
+		ExecutorDemand *demand;
 		DbSlot *db;
 		int64 ready;
 		int capacity;
 
-		if (pg_atomic_read_u32(&slot->handlers) == 0)
+		if (pg_atomic_read_u32(&slot->max_executors) == 0)
 			continue;
 		SpinLockAcquire(&slot->mutex);
-		ready = slot->exact ? slot->counts[COUNT_READY] : Max(slot->counts[COUNT_READY], 1);
+		ready = slot->counts_exact ? slot->counts[COUNT_READY] : Max(slot->counts[COUNT_READY], 1);
 		SpinLockRelease(&slot->mutex);
 		db = ready > 0 ? shmem_db_find(slot->db_oid) : NULL;
-		if (db == NULL || db->ext_oid != slot->ext_oid || db->stopping > 0)
+		if (db == NULL || db->ext_oid != slot->ext_oid || db->executor_start_blockers > 0)
 			continue;
 		capacity = executor_share_capacity(slot);
-		need = executor_share_need(slot);
-		*held_back |= capacity == 0 && need != NEED_MORE;
+		urgency = executor_share_urgency(slot);
+		*starved |= capacity == 0 && urgency != URGENCY_SCALE_UP;
 		if (capacity == 0)
 			continue;
-		demand = demand_of(&demands, db);
-		demand->missing += (int) Min(capacity, ready);
-		demand->need = Max(demand->need, need);
+		demand = find_or_add_demand(&demands, db);
+		demand->nneeded += (int) Min(capacity, ready);
+		demand->urgency = Max(demand->urgency, urgency);
 	}
 	foreach (lc, demands)
 	{
-		Demand *demand = lfirst(lc);
+		ExecutorDemand *demand = lfirst(lc);
 		ExecutorSlotCount count = executor_slot_count(demand->db_oid);
 
-		demand->executors = count.ours;
-		demand->missing -= count.without_queue;
+		demand->nrunning = count.num_in_database;
+		demand->nneeded -= count.num_unassigned;
 	}
 	return demands;
 }
@@ -147,18 +149,18 @@ find_demands(bool *held_back)
  * Returns the database that is next in turn, or NULL: that with the fewest executors, and among
  * these the one that has waited longest.
  */
-static Demand *
-most_urgent(List *demands)
+static ExecutorDemand *
+most_urgent_demand(List *demands)
 {
-	Demand *best = NULL;
+	ExecutorDemand *best = NULL;
 	ListCell *lc;
 
 	foreach (lc, demands)
 	{
-		Demand *d = lfirst(lc);
+		ExecutorDemand *d = lfirst(lc);
 
-		if (d->missing > 0 && (best == NULL || d->executors < best->executors ||
-							   (d->executors == best->executors &&
+		if (d->nneeded > 0 && (best == NULL || d->nrunning < best->nrunning ||
+							   (d->nrunning == best->nrunning &&
 								d->db->last_executor_start < best->db->last_executor_start)))
 			best = d;
 	}
@@ -167,13 +169,13 @@ most_urgent(List *demands)
 
 /* Starts an executor in a free slot. Returns false if the server has no worker slot for it. */
 static bool
-start_executor(Demand *demand, int slot)
+start_executor(ExecutorDemand *demand, int slot)
 {
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
 	bool started;
 
 	executor_slot_reserve(slot, demand->db_oid);
-	started = worker_slots_start(WORKER_EXECUTOR, demand->db_oid, slot, &handles[slot]);
+	started = worker_slots_start(WORKER_EXECUTOR, demand->db_oid, slot, &executor_handles[slot]);
 	MemoryContextSwitchTo(old);
 	if (started)
 		demand->db->last_executor_start = GetCurrentTimestamp();
@@ -187,7 +189,7 @@ start_executor(Demand *demand, int slot)
  * microseconds ahead, because then the clock was set back.
  */
 static bool
-is_ahead(TimestampTz t, int64 limit)
+is_in_near_future(TimestampTz t, int64 limit)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
@@ -196,13 +198,13 @@ is_ahead(TimestampTz t, int64 limit)
 
 /* Gives a database one more executor. Returns false if it has to wait. */
 static bool
-serve(Demand *demand)
+try_add_executor(ExecutorDemand *demand)
 {
 	DbSlot *db = demand->db;
 	bool exiting = false;
 	int slot = -1;
 
-	if (is_ahead(db->executor_pause, EXECUTOR_LONGEST_PAUSE))
+	if (is_in_near_future(db->executor_backoff_until, EXECUTOR_MAX_BACKOFF_USECS))
 		return false;
 	if (!worker_slots_have_scheduler())
 	{
@@ -213,7 +215,7 @@ serve(Demand *demand)
 	{
 		if (OidIsValid(jobq_executors[i].db_oid))
 			continue;
-		if (handles[i] == NULL)
+		if (executor_handles[i] == NULL)
 			slot = i;
 		else
 			exiting = true;
@@ -222,8 +224,9 @@ serve(Demand *demand)
 		return false;
 	if (slot >= 0 && start_executor(demand, slot))
 		return true;
-	if (!exiting && !is_ahead(db->last_executor_start + ASK_PAUSE, ASK_PAUSE))
-		executor_share_ask(demand->db_oid, demand->need);
+	if (!exiting && !is_in_near_future(db->last_executor_start + SLOT_REQUEST_INTERVAL_USECS,
+									   SLOT_REQUEST_INTERVAL_USECS))
+		executor_share_request_slot(demand->db_oid, demand->urgency);
 	return false;
 }
 
@@ -233,26 +236,26 @@ launch_executors(void)
 {
 	bool waiting = false;
 	List *demands;
-	Demand *demand;
+	ExecutorDemand *demand;
 
 	if (jobq_max_executors == 0)
 		return DT_NOEND;
 	reap_executors();
-	executor_share_forget_request();
-	demands = find_demands(&waiting);
-	while ((demand = most_urgent(demands)) != NULL)
+	executor_share_cancel_request();
+	demands = collect_demands(&waiting);
+	while ((demand = most_urgent_demand(demands)) != NULL)
 	{
-		if (serve(demand))
+		if (try_add_executor(demand))
 		{
-			demand->executors++;
-			demand->missing--;
+			demand->nrunning++;
+			demand->nneeded--;
 			continue;
 		}
 		/* With the flag set, further commits do not wake the launcher. */
-		(void) executor_slot_want(demand->db);
-		demand->missing = 0;
+		(void) executor_slot_flag_demand(demand->db);
+		demand->nneeded = 0;
 		waiting = true;
 	}
 	list_free_deep(demands);
-	return waiting ? clock_now() + RETRY_PAUSE : DT_NOEND;
+	return waiting ? clock_now() + RETRY_DELAY_USECS : DT_NOEND;
 }

@@ -43,31 +43,31 @@
 #include "shmem/shmem.h"
 
 /* A scheduler starts this much earlier than its next task is due. */
-#define HEAD_START (250 * 1000)
+#define STARTUP_LEAD_USECS (250 * 1000)
 /* Limits the delay when the clock is set forward while the launcher sleeps. */
-#define LONGEST_SLEEP (60 * USECS_PER_SEC)
-#define BACKOFF_LONGEST (60 * USECS_PER_SEC)
-#define PROBE_TRIES 5
+#define MAX_SLEEP_USECS (60 * USECS_PER_SEC)
+#define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
+#define MAX_PROBE_ATTEMPTS 5
 
 /* A database that still needs a probe. */
-typedef struct Probe
+typedef struct DatabaseProbe
 {
 	Oid db_oid;
-	int tries;
+	int nattempts;
 	TimestampTz not_before;
-} Probe;
+} DatabaseProbe;
 
 /* A scheduler that this process has started. */
-typedef struct Child
+typedef struct SchedulerProcess
 {
 	Oid db_oid;
-	int probe; /* index into JobqShared.probed, or -1 */
+	int probe_slot; /* index into JobqShared.probed, or -1 */
 	BackgroundWorkerHandle *handle;
-} Child;
+} SchedulerProcess;
 
-static List *probes = NIL;
-static List *children = NIL;
-static bool probes_listed = false;
+static List *pending_probes = NIL;
+static List *schedulers = NIL;
+static bool probe_list_built = false;
 
 /* Registers the launcher. _PG_init() calls it while the server loads its preloaded libraries. */
 void
@@ -75,7 +75,7 @@ launcher_register(void)
 {
 	BackgroundWorker worker;
 
-	background_worker_describe(&worker, "launcher");
+	background_worker_init(&worker, "launcher");
 	worker.bgw_restart_time = 5;
 	RegisterBackgroundWorker(&worker);
 }
@@ -91,7 +91,7 @@ launcher_exit(int code, Datum arg)
 
 /* Notes that every database needs a probe, except templates. */
 static void
-list_probes(void)
+build_probe_list(void)
 {
 	List *databases = databases_list();
 	MemoryContext context = MemoryContextSwitchTo(TopMemoryContext);
@@ -99,19 +99,19 @@ list_probes(void)
 
 	foreach (lc, databases)
 	{
-		Database *database = lfirst(lc);
-		Probe *probe;
+		DatabaseInfo *database = lfirst(lc);
+		DatabaseProbe *probe;
 
-		if (database->template)
+		if (database->is_template)
 			continue;
-		probe = palloc0(sizeof(Probe));
+		probe = palloc0(sizeof(DatabaseProbe));
 		probe->db_oid = database->oid;
 		probe->not_before = DT_NOBEGIN;
-		probes = lappend(probes, probe);
+		pending_probes = lappend(pending_probes, probe);
 	}
 	MemoryContextSwitchTo(context);
 	list_free_deep(databases);
-	probes_listed = true;
+	probe_list_built = true;
 }
 
 /*
@@ -145,7 +145,7 @@ free_dropped_databases(void)
  * found no free slot: a scheduler frees the slot if its database no longer has the extension.
  */
 static void
-want_all_schedulers(void)
+request_all_schedulers(void)
 {
 	jobq_shared->dbs_overflowed = false;
 	for (int i = 0; i < jobq_max_databases; i++)
@@ -154,37 +154,37 @@ want_all_schedulers(void)
 
 		SpinLockAcquire(&db->mutex);
 		if (OidIsValid(db->db_oid) && db->scheduler_pid == 0)
-			db->wanted = true;
+			db->scheduler_requested = true;
 		SpinLockRelease(&db->mutex);
 	}
 }
 
-static Child *
-find_child(Oid db_oid)
+static SchedulerProcess *
+find_scheduler(Oid db_oid)
 {
 	ListCell *lc;
 
-	foreach (lc, children)
-		if (((Child *) lfirst(lc))->db_oid == db_oid)
+	foreach (lc, schedulers)
+		if (((SchedulerProcess *) lfirst(lc))->db_oid == db_oid)
 			return lfirst(lc);
 	return NULL;
 }
 
-static Probe *
+static DatabaseProbe *
 find_probe(Oid db_oid)
 {
 	ListCell *lc;
 
-	foreach (lc, probes)
-		if (((Probe *) lfirst(lc))->db_oid == db_oid)
+	foreach (lc, pending_probes)
+		if (((DatabaseProbe *) lfirst(lc))->db_oid == db_oid)
 			return lfirst(lc);
 	return NULL;
 }
 
 static void
-drop_probe(Probe *probe)
+drop_probe(DatabaseProbe *probe)
 {
-	probes = list_delete_ptr(probes, probe);
+	pending_probes = list_delete_ptr(pending_probes, probe);
 	pfree(probe);
 }
 
@@ -193,30 +193,30 @@ drop_probe(Probe *probe)
  * not keep other probes from starting.
  */
 static void
-probe_answered(Child *child)
+check_probe_completion(SchedulerProcess *scheduler)
 {
-	Probe *probe = find_probe(child->db_oid);
-	bool answered;
+	DatabaseProbe *probe = find_probe(scheduler->db_oid);
+	bool completed;
 
 	SpinLockAcquire(&jobq_shared->launcher_mutex);
-	answered = jobq_shared->probed[child->probe] == child->db_oid;
+	completed = jobq_shared->probed_dbs[scheduler->probe_slot] == scheduler->db_oid;
 	SpinLockRelease(&jobq_shared->launcher_mutex);
-	if (!answered)
+	if (!completed)
 		return;
-	child->probe = -1;
+	scheduler->probe_slot = -1;
 	if (probe)
 		drop_probe(probe);
 }
 
 /* Notes when to try a probe again that has ended without an answer. */
 static void
-probe_failed(Child *child)
+handle_probe_failure(SchedulerProcess *scheduler)
 {
-	Probe *probe = find_probe(child->db_oid);
+	DatabaseProbe *probe = find_probe(scheduler->db_oid);
 
 	if (probe == NULL)
 		return;
-	if (++probe->tries >= PROBE_TRIES)
+	if (++probe->nattempts >= MAX_PROBE_ATTEMPTS)
 	{
 		ereport(LOG, (errmsg("could not determine whether jobq is installed in database %u",
 							 probe->db_oid),
@@ -225,36 +225,36 @@ probe_failed(Child *child)
 		drop_probe(probe);
 	}
 	else
-		probe->not_before = clock_now() + (USECS_PER_SEC << (probe->tries - 1));
+		probe->not_before = clock_now() + (USECS_PER_SEC << (probe->nattempts - 1));
 }
 
 /* Removes the schedulers that have ended from the list, and the probes that were answered. */
 static void
-reap_children(void)
+reap_schedulers(void)
 {
 	ListCell *lc;
 
-	foreach (lc, children)
+	foreach (lc, schedulers)
 	{
-		Child *child = lfirst(lc);
+		SchedulerProcess *scheduler = lfirst(lc);
 		pid_t pid;
-		bool stopped = GetBackgroundWorkerPid(child->handle, &pid) == BGWH_STOPPED;
+		bool stopped = GetBackgroundWorkerPid(scheduler->handle, &pid) == BGWH_STOPPED;
 
-		if (child->probe >= 0)
-			probe_answered(child);
+		if (scheduler->probe_slot >= 0)
+			check_probe_completion(scheduler);
 		if (!stopped)
 			continue;
-		if (child->probe >= 0)
-			probe_failed(child);
-		children = foreach_delete_current (children, lc);
-		pfree(child->handle);
-		pfree(child);
+		if (scheduler->probe_slot >= 0)
+			handle_probe_failure(scheduler);
+		schedulers = foreach_delete_current (schedulers, lc);
+		pfree(scheduler->handle);
+		pfree(scheduler);
 	}
 }
 
 /* Notes in the slot of a database, if it has one, that a scheduler was started for it. */
 static void
-note_start(Oid db_oid)
+record_scheduler_start(Oid db_oid)
 {
 	DbSlot *db;
 
@@ -263,8 +263,8 @@ note_start(Oid db_oid)
 	if (db)
 	{
 		SpinLockAcquire(&db->mutex);
-		db->last_start = clock_now();
-		db->failures = Min(db->failures + 1, 16);
+		db->scheduler_started_at = clock_now();
+		db->scheduler_failures = Min(db->scheduler_failures + 1, 16);
 		SpinLockRelease(&db->mutex);
 	}
 	LWLockRelease(&jobq_shared->lock);
@@ -275,42 +275,42 @@ note_start(Oid db_oid)
  * false if there is no free background worker slot.
  */
 static bool
-start_child(Oid db_oid, int probe)
+start_scheduler(Oid db_oid, int probe)
 {
 	MemoryContext context = MemoryContextSwitchTo(TopMemoryContext);
-	Child *child = palloc0(sizeof(Child));
+	SchedulerProcess *scheduler = palloc0(sizeof(SchedulerProcess));
 
-	child->db_oid = db_oid;
-	child->probe = probe;
+	scheduler->db_oid = db_oid;
+	scheduler->probe_slot = probe;
 	if (probe >= 0)
 	{
 		SpinLockAcquire(&jobq_shared->launcher_mutex);
-		jobq_shared->probed[probe] = InvalidOid;
+		jobq_shared->probed_dbs[probe] = InvalidOid;
 		SpinLockRelease(&jobq_shared->launcher_mutex);
 	}
-	if (!worker_slots_start(WORKER_SCHEDULER, db_oid, probe, &child->handle))
+	if (!worker_slots_start(WORKER_SCHEDULER, db_oid, probe, &scheduler->handle))
 	{
-		pfree(child);
+		pfree(scheduler);
 		MemoryContextSwitchTo(context);
 		return false;
 	}
-	children = lappend(children, child);
+	schedulers = lappend(schedulers, scheduler);
 	MemoryContextSwitchTo(context);
-	note_start(db_oid);
+	record_scheduler_start(db_oid);
 	return true;
 }
 
 /* Returns an index into JobqShared.probed that no running probe uses, or -1. */
 static int
-free_probe(void)
+find_free_probe_slot(void)
 {
-	for (int i = 0; i < LAUNCHER_PROBES; i++)
+	for (int i = 0; i < MAX_CONCURRENT_PROBES; i++)
 	{
 		ListCell *lc;
 		bool used = false;
 
-		foreach (lc, children)
-			used |= ((Child *) lfirst(lc))->probe == i;
+		foreach (lc, schedulers)
+			used |= ((SchedulerProcess *) lfirst(lc))->probe_slot == i;
 		if (!used)
 			return i;
 	}
@@ -322,14 +322,14 @@ static bool
 has_scheduler(Oid db_oid)
 {
 	DbSlot *db;
-	bool has = false;
+	bool found = false;
 
 	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
 	db = shmem_db_find(db_oid);
 	if (db)
-		has = db->scheduler_pid != 0;
+		found = db->scheduler_pid != 0;
 	LWLockRelease(&jobq_shared->lock);
-	return has;
+	return found;
 }
 
 /* Starts the probes that are due. Returns when the next one is due. */
@@ -339,29 +339,29 @@ start_probes(void)
 	TimestampTz next = DT_NOEND;
 	ListCell *lc;
 
-	foreach (lc, probes)
+	foreach (lc, pending_probes)
 	{
-		Probe *probe = lfirst(lc);
-		int index = free_probe();
+		DatabaseProbe *probe = lfirst(lc);
+		int index = find_free_probe_slot();
 		DatabaseState state;
 
 		if (index < 0)
 			break; /* the launcher wakes up when one of them ends */
-		if (find_child(probe->db_oid))
+		if (find_scheduler(probe->db_oid))
 			continue;
 		state = database_state(probe->db_oid);
-		if (has_scheduler(probe->db_oid) || state == DATABASE_GONE)
+		if (has_scheduler(probe->db_oid) || state == DATABASE_DROPPED)
 		{
-			probes = foreach_delete_current (probes, lc);
+			pending_probes = foreach_delete_current (pending_probes, lc);
 			pfree(probe);
 		}
 		else if (state == DATABASE_LOCKED)
-			next = min_int64(next, clock_now() + DATABASE_LOCKED_PAUSE);
+			next = min_int64(next, clock_now() + DATABASE_LOCKED_RETRY_USECS);
 		else if (state == DATABASE_CLOSED)
-			next = min_int64(next, clock_now() + DATABASE_CLOSED_PAUSE);
+			next = min_int64(next, clock_now() + DATABASE_CLOSED_RETRY_USECS);
 		else if (probe->not_before > clock_now())
 			next = Min(next, probe->not_before);
-		else if (!start_child(probe->db_oid, index))
+		else if (!start_scheduler(probe->db_oid, index))
 			break;
 	}
 	return next;
@@ -372,29 +372,29 @@ start_probes(void)
  * The caller holds db->mutex.
  */
 static TimestampTz
-earliest_start(DbSlot *db)
+earliest_start_time(DbSlot *db)
 {
-	int64 pause = USECS_PER_SEC;
+	int64 backoff = USECS_PER_SEC;
 
-	if (db->failures == 0 && db->last_start == 0)
+	if (db->scheduler_failures == 0 && db->scheduler_started_at == 0)
 		return DT_NOBEGIN;
-	if (db->failures > 1)
-		pause = Min(USECS_PER_SEC << Min(db->failures - 1, 10), BACKOFF_LONGEST);
+	if (db->scheduler_failures > 1)
+		backoff = Min(USECS_PER_SEC << Min(db->scheduler_failures - 1, 10), MAX_BACKOFF_USECS);
 	/* if the last start is in the future, the clock was set back */
-	return db->last_start > clock_now() ? DT_NOBEGIN : db->last_start + pause;
+	return db->scheduler_started_at > clock_now() ? DT_NOBEGIN : db->scheduler_started_at + backoff;
 }
 
 /* Delays the scheduler of a database that was dropped. Returns the new start time. */
 static TimestampTz
-postpone(DbSlot *db)
+postpone_scheduler(DbSlot *db)
 {
 	TimestampTz now = clock_now();
 
 	SpinLockAcquire(&db->mutex);
-	db->last_start = now;
-	db->failures = 16;
+	db->scheduler_started_at = now;
+	db->scheduler_failures = 16;
 	SpinLockRelease(&db->mutex);
-	return now + BACKOFF_LONGEST;
+	return now + MAX_BACKOFF_USECS;
 }
 
 /*
@@ -402,25 +402,27 @@ postpone(DbSlot *db)
  * back.
  */
 static TimestampTz
-scheduler_due(DbSlot *db, bool set_back)
+scheduler_due_time(DbSlot *db, bool clock_went_back)
 {
 	TimestampTz due = DT_NOEND;
 
-	if (set_back)
-		shmem_set_replanned(db, 0);
+	if (clock_went_back)
+		shmem_set_replan_time(db, 0);
 	SpinLockAcquire(&db->mutex);
 	if (OidIsValid(db->db_oid) && db->scheduler_pid == 0)
 	{
 		/* a schedule may now be due before wake_at */
-		if (set_back && !TIMESTAMP_IS_NOEND(db->wake_at))
-			db->wake_at = DT_NOBEGIN;
-		if (!TIMESTAMP_IS_NOEND(db->wake_at))
-			due = TIMESTAMP_IS_NOBEGIN(db->wake_at) ? db->wake_at : db->wake_at - HEAD_START;
-		if (db->wanted)
+		if (clock_went_back && !TIMESTAMP_IS_NOEND(db->scheduler_restart_at))
+			db->scheduler_restart_at = DT_NOBEGIN;
+		if (!TIMESTAMP_IS_NOEND(db->scheduler_restart_at))
+			due = TIMESTAMP_IS_NOBEGIN(db->scheduler_restart_at)
+					  ? db->scheduler_restart_at
+					  : db->scheduler_restart_at - STARTUP_LEAD_USECS;
+		if (db->scheduler_requested)
 			due = DT_NOBEGIN;
 		if (!TIMESTAMP_IS_NOEND(due))
 		{
-			TimestampTz earliest = earliest_start(db);
+			TimestampTz earliest = earliest_start_time(db);
 
 			due = Max(due, earliest);
 		}
@@ -434,49 +436,49 @@ scheduler_due(DbSlot *db, bool set_back)
  * longest time. Returns when to call this function again.
  */
 static TimestampTz
-start_wanted(void)
+start_due_schedulers(void)
 {
-	static TimestampTz last_look = 0;
+	static TimestampTz last_check_at = 0;
 	TimestampTz next = DT_NOEND;
 	TimestampTz now = clock_now();
-	bool set_back = now < last_look - USECS_PER_SEC;
-	List *wanted = NIL;
+	bool clock_went_back = now < last_check_at - USECS_PER_SEC;
+	List *due_dbs = NIL;
 	ListCell *lc;
 
-	last_look = now;
+	last_check_at = now;
 	for (int i = 0; i < jobq_max_databases; i++)
 	{
-		TimestampTz due = scheduler_due(&jobq_dbs[i], set_back);
+		TimestampTz due = scheduler_due_time(&jobq_dbs[i], clock_went_back);
 
-		if (TIMESTAMP_IS_NOEND(due) || find_child(jobq_dbs[i].db_oid))
+		if (TIMESTAMP_IS_NOEND(due) || find_scheduler(jobq_dbs[i].db_oid))
 			continue; /* the launcher wakes up when that scheduler ends */
 		if (due > now)
 			next = Min(next, due);
 		else
-			wanted = lappend(wanted, &jobq_dbs[i]);
+			due_dbs = lappend(due_dbs, &jobq_dbs[i]);
 	}
-	list_sort(wanted, worker_slots_compare_starts);
-	foreach (lc, wanted)
+	list_sort(due_dbs, worker_slots_cmp_start_time);
+	foreach (lc, due_dbs)
 	{
 		DbSlot *db = lfirst(lc);
 		Oid db_oid = db->db_oid;
 		DatabaseState state = database_state(db_oid);
-		TimestampTz again = DT_NOEND;
+		TimestampTz retry_at = DT_NOEND;
 
-		if (state == DATABASE_GONE)
-			again = postpone(db);
+		if (state == DATABASE_DROPPED)
+			retry_at = postpone_scheduler(db);
 		else if (state == DATABASE_CLOSED)
-			again = now + DATABASE_CLOSED_PAUSE;
+			retry_at = now + DATABASE_CLOSED_RETRY_USECS;
 		else if (state == DATABASE_LOCKED)
-			again = now + DATABASE_LOCKED_PAUSE;
-		else if (!start_child(db_oid, -1))
+			retry_at = now + DATABASE_LOCKED_RETRY_USECS;
+		else if (!start_scheduler(db_oid, -1))
 		{
-			worker_slots_also_missing(list_length(wanted) - foreach_current_index(lc) - 1);
+			worker_slots_add_shortfall(list_length(due_dbs) - foreach_current_index(lc) - 1);
 			break;
 		}
-		next = Min(next, again);
+		next = Min(next, retry_at);
 	}
-	list_free(wanted);
+	list_free(due_dbs);
 	return next;
 }
 
@@ -485,29 +487,29 @@ static TimestampTz
 check_databases(void)
 {
 	/* A free worker slot goes to the first of these that needs it. */
-	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes, start_wanted,
-												 worker_slots_make_room};
+	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes,
+												 start_due_schedulers, worker_slots_reclaim};
 	TimestampTz next = DT_NOEND;
 
-	reap_children();
+	reap_schedulers();
 	if (!jobq_enabled)
 	{
 		/* an executor reads the changed setting only after its handler has ended */
-		(void) executor_slot_ask_to_leave(
+		(void) executor_slot_request_exit_all(
 			InvalidOid, timestamp_add(GetCurrentTimestamp(), jobq_stop_timeout * INT64CONST(1000)));
 		return DT_NOEND;
 	}
-	if (jobq_shared->dbs_overflowed || !probes_listed)
+	if (jobq_shared->dbs_overflowed || !probe_list_built)
 		free_dropped_databases();
 	if (jobq_shared->dbs_overflowed)
-		want_all_schedulers();
-	if (!probes_listed)
-		list_probes();
+		request_all_schedulers();
+	if (!probe_list_built)
+		build_probe_list();
 	for (int i = 0; i < lengthof(steps); i++)
 	{
-		TimestampTz again = steps[i]();
+		TimestampTz retry_at = steps[i]();
 
-		next = Min(next, again);
+		next = Min(next, retry_at);
 	}
 	return next;
 }
@@ -545,14 +547,15 @@ jobq_launcher_main(Datum arg)
 			proc_exit(1);
 		}
 		CHECK_FOR_INTERRUPTS();
-		background_worker_reload();
+		background_worker_reload_config();
 		if (jobq_enabled && !was_enabled)
 			jobq_shared->enabled_since = clock_now();
 		next = check_databases();
 		now = clock_now();
 		if (!TIMESTAMP_IS_NOEND(next))
-			ms = next <= now ? 0
-							 : TimestampDifferenceMilliseconds(now, Min(next, now + LONGEST_SLEEP));
+			ms = next <= now
+					 ? 0
+					 : TimestampDifferenceMilliseconds(now, Min(next, now + MAX_SLEEP_USECS));
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH | (ms >= 0 ? WL_TIMEOUT : 0),
 						 ms, wait_event_compat());
 	}

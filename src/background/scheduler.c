@@ -37,17 +37,18 @@
 #include "shmem/test_clock.h"
 
 /* Limits the delay when the clock is set forward while the scheduler sleeps. */
-#define LONGEST_SLEEP (60 * USECS_PER_SEC)
+#define MAX_SLEEP_USECS (60 * USECS_PER_SEC)
 /* Pauses before the next try, while another session changes or drops the extension. */
-#define BLOCKED_FIRST (20 * 1000)
-#define BLOCKED_LONGEST USECS_PER_SEC
+#define MIN_BACKOFF_USECS (20 * 1000)
+#define MAX_BACKOFF_USECS USECS_PER_SEC
 /* A busy scheduler goes on for this long when its worker slot is needed. */
-#define TIME_TO_MAKE_ROOM USECS_PER_SEC
+#define YIELD_GRACE_USECS USECS_PER_SEC
 
-static TaskRun task_run;
-static int probe; /* index into JobqShared.probed for the answer to the launcher; -1: none */
-static uint32 requests_seen; /* DbSlot.requests before this process looked at the extension */
-static bool entered = false; /* this process is in the slot of its database */
+static TaskContext task_context;
+static int
+	my_probe_slot; /* index into JobqShared.probed for the answer to the launcher; -1: none */
+static uint32 requests_seen;       /* DbSlot.requests before this process looked at the extension */
+static bool slot_attached = false; /* this process is in the slot of its database */
 
 /*
  * These settings replace those of ALTER ROLE, ALTER DATABASE and the configuration file, which must
@@ -94,20 +95,20 @@ static const BackgroundWorkerSetting fixed_settings[] = {
 static void
 scheduler_exit(int code, Datum arg)
 {
-	DbSlot *db = task_run.db;
+	DbSlot *db = task_context.db;
 
-	if (!entered)
+	if (!slot_attached)
 		return;
-	entered = false;
+	slot_attached = false;
 	if (code != 0)
-		scheduler_tasks_undo(&task_run);
+		scheduler_tasks_undo(&task_context);
 	SpinLockAcquire(&db->mutex);
 	if (db->scheduler_pid == MyProcPid)
 	{
 		db->scheduler_latch = NULL;
 		db->scheduler_pid = 0;
 		if (code != 0 && db->db_oid == MyDatabaseId)
-			db->wanted = true;
+			db->scheduler_requested = true;
 	}
 	SpinLockRelease(&db->mutex);
 	shmem_wake_launcher();
@@ -115,22 +116,22 @@ scheduler_exit(int code, Datum arg)
 
 /* Enters the slot of the database. Returns false if it already has a scheduler. */
 static bool
-take_slot(DbSlot *db)
+attach_to_slot(DbSlot *db)
 {
-	bool taken;
+	bool attached;
 
 	SpinLockAcquire(&db->mutex);
-	taken = db->scheduler_pid == 0;
-	if (taken)
+	attached = db->scheduler_pid == 0;
+	if (attached)
 	{
 		db->scheduler_pid = MyProcPid;
-		db->refused = db->make_room = false;
+		db->start_failure_logged = db->yield_requested = false;
 		db->scheduler_latch = MyLatch;
-		db->wanted = false;
-		db->wake_at = DT_NOEND;
+		db->scheduler_requested = false;
+		db->scheduler_restart_at = DT_NOEND;
 	}
 	SpinLockRelease(&db->mutex);
-	return taken;
+	return attached;
 }
 
 /*
@@ -138,14 +139,14 @@ take_slot(DbSlot *db)
  * launcher can then use the same index for the next probe, so this process answers only once.
  */
 static void
-answer_probe(void)
+report_probe_done(void)
 {
-	if (probe >= 0 && probe < LAUNCHER_PROBES)
+	if (my_probe_slot >= 0 && my_probe_slot < MAX_CONCURRENT_PROBES)
 	{
 		SpinLockAcquire(&jobq_shared->launcher_mutex);
-		jobq_shared->probed[probe] = MyDatabaseId;
+		jobq_shared->probed_dbs[my_probe_slot] = MyDatabaseId;
 		SpinLockRelease(&jobq_shared->launcher_mutex);
-		probe = -1;
+		my_probe_slot = -1;
 		shmem_wake_launcher();
 	}
 }
@@ -164,26 +165,26 @@ find_slot(void)
 
 /* Notes which requests for a scheduler this process answers. */
 static void
-see_requests(void)
+save_request_count(void)
 {
 	DbSlot *db = find_slot();
 
 	if (db == NULL)
 		return;
 	SpinLockAcquire(&db->mutex);
-	requests_seen = db->requests;
+	requests_seen = db->num_start_requests;
 	SpinLockRelease(&db->mutex);
 }
 
 /*
- * Logs why the scheduler cannot run, and cancels the requests for one that see_requests() has seen.
+ * Logs why the scheduler cannot run, and cancels the requests for one that save_request_count() has seen.
  * Repeated tries log this only at DEBUG1. Needs a transaction.
  *
  * A later request stays, because it can come from a commit that has removed the reason, such as
  * that of adopt() or CREATE EXTENSION.
  */
 static void
-refuse(const char *why)
+report_cannot_run(const char *reason)
 {
 	DbSlot *db = find_slot();
 	bool first = true;
@@ -194,14 +195,14 @@ refuse(const char *why)
 	if (db)
 	{
 		SpinLockAcquire(&db->mutex);
-		if (db->requests == requests_seen)
-			db->wanted = false;
-		first = !db->refused;
-		db->refused = true;
+		if (db->num_start_requests == requests_seen)
+			db->scheduler_requested = false;
+		first = !db->start_failure_logged;
+		db->start_failure_logged = true;
 		SpinLockRelease(&db->mutex);
 	}
 	ereport(first ? LOG : DEBUG1, (errmsg("jobq scheduler cannot run in database \"%s\": %s",
-										  get_database_name(MyDatabaseId), why)));
+										  get_database_name(MyDatabaseId), reason)));
 }
 
 /*
@@ -212,7 +213,7 @@ refuse(const char *why)
  * the slot alone.
  */
 static void
-free_slot(void)
+free_slot_if_uninstalled(void)
 {
 	Assert(IsTransactionState());
 
@@ -232,18 +233,18 @@ find_installation(Oid *ext_oid)
 	StartTransactionCommand();
 	(void) GetTransactionSnapshot();
 	*ext_oid = installation_extension_oid(true);
-	answer_probe();
+	report_probe_done();
 	if (OidIsValid(*ext_oid))
 	{
-		db = installation_db();
+		db = installation_db_slot();
 		if (!installation_is_adopted())
 		{
-			refuse("the database is a copy, and jobq.adopt() has not been called");
+			report_cannot_run("the database is a copy, and jobq.adopt() has not been called");
 			db = NULL;
 		}
 	}
 	else
-		free_slot(); /* the extension may have been dropped */
+		free_slot_if_uninstalled(); /* the extension may have been dropped */
 	CommitTransactionCommand();
 	return db;
 }
@@ -253,7 +254,7 @@ find_installation(Oid *ext_oid)
  * logs this and returns NULL.
  */
 static DbSlot *
-try_installation(Oid *ext_oid)
+try_find_installation(Oid *ext_oid)
 {
 	MemoryContext context = CurrentMemoryContext;
 	DbSlot *db = NULL;
@@ -272,9 +273,9 @@ try_installation(Oid *ext_oid)
 		AbortCurrentTransaction();
 		if (error->sqlerrcode != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE)
 			ReThrowError(error);
-		answer_probe();
+		report_probe_done();
 		StartTransactionCommand();
-		refuse(error->message);
+		report_cannot_run(error->message);
 		CommitTransactionCommand();
 		db = NULL;
 	}
@@ -287,16 +288,16 @@ try_installation(Oid *ext_oid)
  * A second signal ends the process at once.
  */
 static void
-terminate(SIGNAL_ARGS)
+handle_sigterm(SIGNAL_ARGS)
 {
 	int save_errno = errno;
 
-	if (task_run.terminated)
+	if (task_context.got_sigterm)
 	{
 		ProcDiePending = true;
 		InterruptPending = true;
 	}
-	task_run.terminated = true;
+	task_context.got_sigterm = true;
 	scheduler_tasks_interrupt();
 	SetLatch(MyLatch);
 	errno = save_errno;
@@ -307,12 +308,12 @@ terminate(SIGNAL_ARGS)
  * for a new scheduler.
  */
 static void
-check_for_end(void)
+exit_if_terminated(void)
 {
-	if (task_run.terminated)
+	if (task_context.got_sigterm)
 	{
 		QueryCancelPending = false;
-		save_last_rates(&task_run);
+		save_rates_at_shutdown(&task_context);
 		ereport(DEBUG1, (errmsg("terminating jobq scheduler due to administrator command")));
 		proc_exit(1);
 	}
@@ -328,7 +329,8 @@ sleep_until(TimestampTz next)
 
 	pgstat_report_activity(STATE_IDLE, NULL);
 	if (!TIMESTAMP_IS_NOEND(next))
-		ms = next <= now ? 0 : TimestampDifferenceMilliseconds(now, Min(next, now + LONGEST_SLEEP));
+		ms = next <= now ? 0
+						 : TimestampDifferenceMilliseconds(now, Min(next, now + MAX_SLEEP_USECS));
 	if (ms != 0)
 	{
 		(void) pgstat_report_stat(true);
@@ -336,8 +338,8 @@ sleep_until(TimestampTz next)
 						 ms, wait_event_compat());
 	}
 	ResetLatch(MyLatch);
-	check_for_end();
-	background_worker_reload();
+	exit_if_terminated();
+	background_worker_reload_config();
 }
 
 /*
@@ -346,24 +348,24 @@ sleep_until(TimestampTz next)
  * freed.
  */
 static void
-leave_for(TaskLeave why)
+exit_with_reason(SchedulerExitReason reason)
 {
-	DbSlot *db = task_run.db;
-	bool ours;
+	DbSlot *db = task_context.db;
+	bool owns_slot;
 
-	if (why == LEAVE_FAILED)
+	if (reason == SCHEDULER_EXIT_FAILED)
 		proc_exit(1);
 	SpinLockAcquire(&db->mutex);
-	ours = db->db_oid == MyDatabaseId && db->ext_oid == task_run.ext_oid;
+	owns_slot = db->db_oid == MyDatabaseId && db->ext_oid == task_context.ext_oid;
 	db->scheduler_latch = NULL;
 	db->scheduler_pid = 0;
 	if (db->db_oid == MyDatabaseId)
-		db->wanted = true;
+		db->scheduler_requested = true;
 	SpinLockRelease(&db->mutex);
-	if (why == LEAVE_GONE && ours)
+	if (reason == SCHEDULER_EXIT_DROPPED && owns_slot)
 	{
 		StartTransactionCommand();
-		free_slot();
+		free_slot_if_uninstalled();
 		CommitTransactionCommand();
 	}
 	proc_exit(0);
@@ -376,48 +378,48 @@ leave_for(TaskLeave why)
  * slot, and then checks once more.
  */
 static void
-leave_idle(TimestampTz next)
+exit_if_still_idle(TimestampTz next)
 {
-	DbSlot *db = task_run.db;
-	bool stay;
+	DbSlot *db = task_context.db;
+	bool keep_running;
 
 	SpinLockAcquire(&db->mutex);
 	db->scheduler_latch = NULL;
-	db->wake_at = test_clock_to_server(next);
+	db->scheduler_restart_at = test_clock_to_server(next);
 	SpinLockRelease(&db->mutex);
-	stay = scheduler_tasks_next(&task_run) < next;
+	keep_running = scheduler_tasks_next_due(&task_context) < next;
 	SpinLockAcquire(&db->mutex);
-	stay |= db->wanted;
-	if (stay)
+	keep_running |= db->scheduler_requested;
+	if (keep_running)
 	{
 		db->scheduler_latch = MyLatch;
-		db->wanted = false;
-		db->wake_at = DT_NOEND;
+		db->scheduler_requested = false;
+		db->scheduler_restart_at = DT_NOEND;
 	}
 	SpinLockRelease(&db->mutex);
-	if (!stay)
+	if (!keep_running)
 		proc_exit(0);
 }
 
 /* Exits, and asks the launcher for a new scheduler. It starts one while jobq.enabled is on. */
 static void
-leave_for_successor(void)
+exit_and_request_restart(void)
 {
-	SpinLockAcquire(&task_run.db->mutex);
-	task_run.db->wanted = true;
-	SpinLockRelease(&task_run.db->mutex);
+	SpinLockAcquire(&task_context.db->mutex);
+	task_context.db->scheduler_requested = true;
+	SpinLockRelease(&task_context.db->mutex);
 	proc_exit(0);
 }
 
 /* Notes that this process works, whatever ended earlier ones. */
 static void
-forget_failures(void)
+reset_failure_count(void)
 {
-	if (task_run.db->failures == 0)
+	if (task_context.db->scheduler_failures == 0)
 		return;
-	SpinLockAcquire(&task_run.db->mutex);
-	task_run.db->failures = 0;
-	SpinLockRelease(&task_run.db->mutex);
+	SpinLockAcquire(&task_context.db->mutex);
+	task_context.db->scheduler_failures = 0;
+	SpinLockRelease(&task_context.db->mutex);
 }
 
 /*
@@ -425,68 +427,68 @@ forget_failures(void)
  * a while, although there is still work.
  */
 static bool
-must_make_room(void)
+check_yield_request(void)
 {
-	static TimestampTz asked = 0;
+	static TimestampTz requested_at = 0;
 
-	if (!task_run.db->make_room)
+	if (!task_context.db->yield_requested)
 		return false;
-	forget_failures();
-	if (asked == 0)
-		asked = GetCurrentTimestamp();
-	else if (GetCurrentTimestamp() - asked >= TIME_TO_MAKE_ROOM)
-		leave_for_successor();
+	reset_failure_count();
+	if (requested_at == 0)
+		requested_at = GetCurrentTimestamp();
+	else if (GetCurrentTimestamp() - requested_at >= YIELD_GRACE_USECS)
+		exit_and_request_restart();
 	return true;
 }
 
 static void
 main_loop(void)
 {
-	TimestampTz last_work = clock_now();
-	int64 blocked = 0;
+	TimestampTz last_work_at = clock_now();
+	int64 backoff = 0;
 	bool trimmed = false; /* TASK_TRIM_HISTORY has run a last time, so this process can exit */
 
 	for (;;)
 	{
 		int64 idle_timeout = jobq_scheduler_idle_timeout * USECS_PER_SEC;
-		bool ran;
+		bool did_work;
 		TimestampTz next;
 		TimestampTz now;
 
-		if (!jobq_enabled || test_clock_missed())
-			leave_for_successor();
-		next = scheduler_tasks_run(&task_run, &ran);
-		check_for_end();
-		if (task_run.leave != LEAVE_NOT)
-			leave_for(task_run.leave);
-		if (must_make_room())
+		if (!jobq_enabled || test_clock_is_stale())
+			exit_and_request_restart();
+		next = scheduler_tasks_run(&task_context, &did_work);
+		exit_if_terminated();
+		if (task_context.exit_reason != SCHEDULER_EXIT_NONE)
+			exit_with_reason(task_context.exit_reason);
+		if (check_yield_request())
 			idle_timeout = 0;
 		now = clock_now();
-		if (task_run.blocked)
+		if (task_context.blocked_by_ddl)
 		{
-			task_run.blocked = false;
-			blocked = blocked == 0 ? BLOCKED_FIRST : Min(blocked * 2, BLOCKED_LONGEST);
-			sleep_until(now + blocked);
+			task_context.blocked_by_ddl = false;
+			backoff = backoff == 0 ? MIN_BACKOFF_USECS : Min(backoff * 2, MAX_BACKOFF_USECS);
+			sleep_until(now + backoff);
 			continue;
 		}
-		blocked = 0;
-		if (ran || last_work > now)
+		backoff = 0;
+		if (did_work || last_work_at > now)
 		{
-			last_work = now;
+			last_work_at = now;
 			trimmed = false;
 		}
-		if (next > now && next - now > idle_timeout && now - last_work >= idle_timeout)
+		if (next > now && next - now > idle_timeout && now - last_work_at >= idle_timeout)
 		{
 			if (trimmed)
-				leave_idle(next);
+				exit_if_still_idle(next);
 			else
-				shmem_tell_scheduler(task_run.db, TASK_TRIM_HISTORY, DT_NOBEGIN);
+				shmem_request_task(task_context.db, TASK_TRIM_HISTORY, DT_NOBEGIN);
 			trimmed = !trimmed;
 			continue;
 		}
 		if (next > now)
-			forget_failures();
-		sleep_until(next > now && next - now > idle_timeout ? last_work + idle_timeout : next);
+			reset_failure_count();
+		sleep_until(next > now && next - now > idle_timeout ? last_work_at + idle_timeout : next);
 	}
 }
 
@@ -494,24 +496,24 @@ main_loop(void)
 void
 jobq_scheduler_main(Datum arg)
 {
-	probe = DatumGetInt32(arg);
+	my_probe_slot = DatumGetInt32(arg);
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	before_shmem_exit(scheduler_exit, (Datum) 0);
 	background_worker_connect(fixed_settings, lengthof(fixed_settings));
 
-	see_requests();
-	task_run.db = try_installation(&task_run.ext_oid);
-	if (task_run.db == NULL)
+	save_request_count();
+	task_context.db = try_find_installation(&task_context.ext_oid);
+	if (task_context.db == NULL)
 		proc_exit(0);
 	if (!jobq_enabled)
-		leave_for_successor();
-	pqsignal(SIGTERM, terminate);
-	if (!take_slot(task_run.db))
+		exit_and_request_restart();
+	pqsignal(SIGTERM, handle_sigterm);
+	if (!attach_to_slot(task_context.db))
 		proc_exit(0);
-	entered = true;
+	slot_attached = true;
 	shmem_wake_launcher(); /* executors can start now, or this process must make room */
-	task_run.cycle =
+	task_context.run_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq maintenance", ALLOCSET_DEFAULT_SIZES);
 	main_loop();
 }

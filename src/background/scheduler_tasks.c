@@ -15,22 +15,22 @@
 #include "base/clock.h"
 #include "base/guc.h"
 
-#define FAILURE_LONGEST (60 * USECS_PER_SEC) /* longest pause after a failure */
-#define SINGLE_RUNS 100 /* runs with one item per transaction, after a failure */
+#define MAX_BACKOFF_USECS (60 * USECS_PER_SEC) /* longest pause after a failure */
+#define NUM_SINGLE_ITEM_RUNS 100 /* runs with one item per transaction, after a failure */
 
-typedef struct TaskState
+typedef struct TaskRetryState
 {
-	int failures;           /* failed runs in a row */
-	int single_runs;        /* number of further runs with one item per transaction */
-	TimestampTz not_before; /* the task does not run before this time */
-} TaskState;
+	int consecutive_failures;  /* failed runs in a row */
+	int single_item_runs_left; /* number of further runs with one item per transaction */
+	TimestampTz not_before;    /* the task does not run before this time */
+} TaskRetryState;
 
 static const SchedulerTask *const tasks[NUM_TASKS] = {
-	[TASK_MAKE_DUE_JOBS_READY] = &make_due_jobs_ready,
+	[TASK_PROMOTE_DUE_JOBS] = &promote_due_jobs,
 	[TASK_FIRE_SCHEDULES] = &fire_schedules,
-	[TASK_END_EXPIRED_LEASES] = &end_expired_leases,
+	[TASK_RECLAIM_EXPIRED_LEASES] = &reclaim_expired_leases,
 	[TASK_EXPIRE_JOBS] = &expire_jobs,
-	[TASK_END_LEASES_OF_ENDED_SESSIONS] = &end_leases_of_ended_sessions,
+	[TASK_RECLAIM_ORPHANED_LEASES] = &reclaim_orphaned_leases,
 	[TASK_DRAIN_WORKERS] = &drain_workers,
 	[TASK_COUNT_ROLLED_BACK_CLAIMS] = &count_rolled_back_claims,
 	[TASK_READ_HANDLERS] = &read_handlers,
@@ -41,7 +41,7 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_RESOLVE_DEPENDENTS] = &resolve_dependents,
 	[TASK_RECHECK_DEPENDENCIES] = &recheck_dependencies,
 	[TASK_RAISE_DEAD_ALERTS] = &raise_dead_alerts,
-	[TASK_LOG_DEATHS] = &log_deaths,
+	[TASK_LOG_DEAD_JOBS] = &log_dead_jobs,
 	[TASK_SEND_EVENTS] = &send_events,
 	[TASK_SAVE_RATES] = &save_rates,
 	[TASK_RECOUNT_JOBS] = &recount_jobs,
@@ -53,18 +53,18 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_DELETE_UNUSED_OUTCOMES] = &delete_unused_outcomes,
 };
 
-static TaskState states[NUM_TASKS];
-static volatile sig_atomic_t running = false; /* a task runs */
-static TimestampTz last_now = 0;              /* time of the last watch_clock() */
+static TaskRetryState retry_states[NUM_TASKS];
+static volatile sig_atomic_t task_running = false; /* a task runs */
+static TimestampTz last_clock_reading = 0;         /* time of the last check_for_clock_jump() */
 
 /* Undoes a run that failed, or that could not begin. Cannot fail. */
 static void
-undo_run(TaskRun *task)
+undo_run(TaskContext *task)
 {
 	if (tasks[task->id]->undo)
 		tasks[task->id]->undo(task);
-	task_put_back(task);
-	running = false;
+	task_restore_requests(task);
+	task_running = false;
 }
 
 /*
@@ -73,71 +73,72 @@ undo_run(TaskRun *task)
  * take one item per transaction, to find it. If this does not help either, the task pauses.
  */
 static void
-task_failed(TaskRun *task)
+handle_task_failure(TaskContext *task)
 {
-	TaskState *state = &states[task->id];
-	bool waited = geterrcode() == ERRCODE_LOCK_NOT_AVAILABLE;
+	TaskRetryState *state = &retry_states[task->id];
+	bool lock_timed_out = geterrcode() == ERRCODE_LOCK_NOT_AVAILABLE;
 
 	HOLD_INTERRUPTS();
-	if (!task->terminated || geterrcode() != ERRCODE_QUERY_CANCELED)
+	if (!task->got_sigterm || geterrcode() != ERRCODE_QUERY_CANCELED)
 		EmitErrorReport();
 	AbortOutOfAnyTransaction();
 	FlushErrorState();
 	undo_run(task);
-	if (task_item() == 0 && task->begun && state->single_runs == 0)
-		state->single_runs = SINGLE_RUNS;
-	else if (task_item() == 0 || !task_skip_item(waited))
+	if (task_current_item() == 0 && task->xact_started && state->single_item_runs_left == 0)
+		state->single_item_runs_left = NUM_SINGLE_ITEM_RUNS;
+	else if (task_current_item() == 0 || !task_skip_item(lock_timed_out))
 	{
-		state->failures = Min(state->failures + 1, 16);
-		state->not_before =
-			clock_now() + Min((USECS_PER_SEC / 2) << state->failures, FAILURE_LONGEST);
+		state->consecutive_failures = Min(state->consecutive_failures + 1, 16);
+		state->not_before = clock_now() + Min((USECS_PER_SEC / 2) << state->consecutive_failures,
+											  MAX_BACKOFF_USECS);
 	}
 	/* if this task could not start a transaction, the others cannot either */
-	if (!task->begun && task->leave == LEAVE_NOT)
-		task->leave = LEAVE_FAILED;
+	if (!task->xact_started && task->exit_reason == SCHEDULER_EXIT_NONE)
+		task->exit_reason = SCHEDULER_EXIT_FAILED;
 	RESUME_INTERRUPTS();
-	MemoryContextSwitchTo(task->cycle);
+	MemoryContextSwitchTo(task->run_context);
 }
 
 /* Adds the name of the task to its error messages. */
 static void
-error_context(void *arg)
+task_error_callback(void *arg)
 {
-	errcontext("jobq maintenance: %s", ((TaskRun *) arg)->name);
+	errcontext("jobq maintenance: %s", ((TaskContext *) arg)->name);
 }
 
 /* Runs a task once. Catches its errors. */
 static void
-run_task(TaskRun *task, TaskId id)
+run_task(TaskContext *task, TaskId id)
 {
-	TaskState *state = &states[id];
+	TaskRetryState *state = &retry_states[id];
 	ErrorContextCallback context;
 
-	task_prepare(task, id, tasks[id]->name, state->single_runs > 0);
-	running = true;
-	context.callback = error_context;
+	task_prepare(task, id, tasks[id]->name, state->single_item_runs_left > 0);
+	task_running = true;
+	context.callback = task_error_callback;
 	context.arg = task;
 	context.previous = error_context_stack;
 	error_context_stack = &context;
 	PG_TRY();
 	{
-		if (task->terminated) /* just before running was set */
+		if (task->got_sigterm) /* just before running was set */
 			scheduler_tasks_interrupt();
 		CHECK_FOR_INTERRUPTS();
 		tasks[id]->run(task);
-		if (task->blocked || task->leave != LEAVE_NOT)
+		if (task->blocked_by_ddl || task->exit_reason != SCHEDULER_EXIT_NONE)
 			undo_run(task);
 		else
 			task_finish(task);
-		running = false;
-		state->failures = 0;
-		state->single_runs = Max(state->single_runs - 1, 0);
-		state->not_before = task->pause > 0 ? clock_now() + task->pause : DT_NOBEGIN;
+		task_running = false;
+		state->consecutive_failures = 0;
+		state->single_item_runs_left = Max(state->single_item_runs_left - 1, 0);
+		state->not_before =
+			task->min_delay_usecs > 0 ? clock_now() + task->min_delay_usecs : DT_NOBEGIN;
 	}
 	PG_CATCH();
 	{
 		error_context_stack = context.previous;
-		task_failed(task);
+		handle_task_failure(task);
 	}
 	PG_END_TRY();
 	error_context_stack = context.previous;
@@ -145,60 +146,60 @@ run_task(TaskRun *task, TaskId id)
 
 /* Has every task run if the clock was set back, because the times that they wait for are wrong. */
 static void
-watch_clock(TaskRun *task)
+check_for_clock_jump(TaskContext *task)
 {
 	TimestampTz now = clock_now();
-	bool set_back = now < last_now - USECS_PER_SEC;
+	bool clock_went_back = now < last_clock_reading - USECS_PER_SEC;
 
-	last_now = now;
-	if (!set_back)
+	last_clock_reading = now;
+	if (!clock_went_back)
 		return;
 	for (int i = 0; i < NUM_TASKS; i++)
-		states[i].not_before = DT_NOBEGIN;
+		retry_states[i].not_before = DT_NOBEGIN;
 	task_retry_skipped();
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		SpinLockAcquire(&jobq_queues[i].mutex);
-		if (task_slot_is_ours(task, &jobq_queues[i]))
-			jobq_queues[i].next_due = DT_NOBEGIN;
+		if (task_owns_slot(task, &jobq_queues[i]))
+			jobq_queues[i].next_due_at = DT_NOBEGIN;
 		SpinLockRelease(&jobq_queues[i].mutex);
 	}
 	SpinLockAcquire(&task->db->mutex);
-	task->db->next_rescan = DT_NOBEGIN;
+	task->db->next_rescan_at = DT_NOBEGIN;
 	SpinLockRelease(&task->db->mutex);
-	task_run_all(task);
-	shmem_tell_scheduler(task->db, TASK_FIRE_SCHEDULES, DT_NOBEGIN);
+	task_request_all(task);
+	shmem_request_task(task->db, TASK_FIRE_SCHEDULES, DT_NOBEGIN);
 }
 
 /* Returns when a task runs next. */
 static TimestampTz
-task_due(TaskRun *task, TaskId id)
+task_due_time(TaskContext *task, TaskId id)
 {
 	TimestampTz due;
 
 	SpinLockAcquire(&task->db->mutex);
-	due = task->db->tasks[id].next;
+	due = task->db->tasks[id].next_run_at;
 	SpinLockRelease(&task->db->mutex);
 	if (!TIMESTAMP_NOT_FINITE(due))
-		due = timestamp_add(due, tasks[id]->delay);
-	if (tasks[id]->due)
+		due = timestamp_add(due, tasks[id]->delay_usecs);
+	if (tasks[id]->due_time)
 	{
-		TimestampTz own = tasks[id]->due(task);
+		TimestampTz callback_due = tasks[id]->due_time(task);
 
-		due = Min(due, own);
+		due = Min(due, callback_due);
 	}
-	return TIMESTAMP_IS_NOEND(due) ? due : Max(due, states[id].not_before);
+	return TIMESTAMP_IS_NOEND(due) ? due : Max(due, retry_states[id].not_before);
 }
 
 /* Returns when the next task is due. */
 TimestampTz
-scheduler_tasks_next(TaskRun *task)
+scheduler_tasks_next_due(TaskContext *task)
 {
 	TimestampTz next = DT_NOEND;
 
 	for (int i = 0; i < NUM_TASKS; i++)
 	{
-		TimestampTz due = task_due(task, i);
+		TimestampTz due = task_due_time(task, i);
 
 		next = Min(next, due);
 	}
@@ -212,29 +213,29 @@ scheduler_tasks_next(TaskRun *task)
  * caller must respond to them.
  */
 TimestampTz
-scheduler_tasks_run(TaskRun *task, bool *worked)
+scheduler_tasks_run(TaskContext *task, bool *did_work)
 {
-	*worked = false;
-	watch_clock(task);
+	*did_work = false;
+	check_for_clock_jump(task);
 	for (int i = 0; i < NUM_TASKS; i++)
 	{
-		if (task->terminated)
+		if (task->got_sigterm)
 			return DT_NOBEGIN;
-		if (task_due(task, i) > clock_now())
+		if (task_due_time(task, i) > clock_now())
 			continue;
 		run_task(task, i);
-		if (task->leave != LEAVE_NOT || task->blocked)
+		if (task->exit_reason != SCHEDULER_EXIT_NONE || task->blocked_by_ddl)
 			return DT_NOBEGIN;
-		*worked |= !tasks[i]->is_tidying;
+		*did_work |= !tasks[i]->allows_idle_exit;
 	}
-	return scheduler_tasks_next(task);
+	return scheduler_tasks_next_due(task);
 }
 
 /* Ends the run of a task with an error, if one runs. Called by a signal handler. */
 void
 scheduler_tasks_interrupt(void)
 {
-	if (!running)
+	if (!task_running)
 		return;
 	QueryCancelPending = true;
 	InterruptPending = true;
@@ -242,8 +243,8 @@ scheduler_tasks_interrupt(void)
 
 /* Undoes the run of a task for a process that ends during it. Cannot fail. */
 void
-scheduler_tasks_undo(TaskRun *task)
+scheduler_tasks_undo(TaskContext *task)
 {
-	if (running)
+	if (task_running)
 		undo_run(task);
 }

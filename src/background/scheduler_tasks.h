@@ -4,9 +4,9 @@
 
 #include "maintenance/task.h"
 
-extern TimestampTz scheduler_tasks_run(TaskRun *task, bool *worked);
-extern TimestampTz scheduler_tasks_next(TaskRun *task);
-extern void scheduler_tasks_undo(TaskRun *task);
+extern TimestampTz scheduler_tasks_run(TaskContext *task, bool *did_work);
+extern TimestampTz scheduler_tasks_next_due(TaskContext *task);
+extern void scheduler_tasks_undo(TaskContext *task);
 extern void scheduler_tasks_interrupt(void);
 
 #endif

@@ -25,19 +25,20 @@
 #include "shmem/shmem.h"
 
 /* The launcher is not told when processes of other libraries end, so it tries again this often. */
-#define RETRY_PAUSE USECS_PER_SEC
+#define RETRY_DELAY_USECS USECS_PER_SEC
 /* If no process of a kind could start for this long, the log gets a warning. */
-#define WARN_AFTER (2 * USECS_PER_SEC)
+#define WARN_AFTER_USECS (2 * USECS_PER_SEC)
 
-typedef struct Shortage
+typedef struct WorkerSlotShortage
 {
-	int missing;       /* processes that could not start since worker_slots_make_room() */
-	TimestampTz since; /* all starts have failed since this time; 0: there is no shortage */
-	TimestampTz last;  /* when the last one failed */
+	int shortfall; /* processes that could not start since worker_slots_reclaim() */
+	TimestampTz
+		first_failure_at; /* all starts have failed since this time; 0: there is no shortage */
+	TimestampTz last_failure_at; /* when the last one failed */
 	bool warned;
-} Shortage;
+} WorkerSlotShortage;
 
-static Shortage shortages[NUM_WORKER_KINDS];
+static WorkerSlotShortage shortages[NUM_WORKER_KINDS];
 
 /* Returns true if a scheduler runs in any database. */
 bool
@@ -50,7 +51,7 @@ worker_slots_have_scheduler(void)
 }
 
 static void
-warn(WorkerKind kind)
+warn_no_free_slot(WorkerKind kind)
 {
 	if (kind == WORKER_SCHEDULER)
 		ereport(WARNING, (errmsg("could not start jobq scheduler: out of background worker slots"),
@@ -69,46 +70,47 @@ warn(WorkerKind kind)
  * Logs when such a shortage has lasted for a while, and when it ends.
  */
 bool
-worker_slots_start(WorkerKind kind, Oid db_oid, int number, BackgroundWorkerHandle **handle)
+worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg, BackgroundWorkerHandle **handle)
 {
 	const char *name = kind == WORKER_SCHEDULER ? "scheduler" : "executor";
-	Shortage *shortage = &shortages[kind];
+	WorkerSlotShortage *shortage = &shortages[kind];
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (background_worker_start(name, db_oid, number, handle))
+	if (background_worker_start(name, db_oid, main_arg, handle))
 	{
 		if (shortage->warned)
 			ereport(LOG, (errmsg("background worker slots are available for jobq again")));
-		shortage->since = 0;
+		shortage->first_failure_at = 0;
 		shortage->warned = false;
 		return true;
 	}
-	shortage->missing++;
+	shortage->shortfall++;
 	/* After a longer time without a try, this is a new shortage. */
-	if (shortage->since == 0 || now < shortage->last || now - shortage->last > 5 * RETRY_PAUSE)
-		shortage->since = now;
-	shortage->last = now;
-	if (!shortage->warned && now - shortage->since >= WARN_AFTER)
+	if (shortage->first_failure_at == 0 || now < shortage->last_failure_at ||
+		now - shortage->last_failure_at > 5 * RETRY_DELAY_USECS)
+		shortage->first_failure_at = now;
+	shortage->last_failure_at = now;
+	if (!shortage->warned && now - shortage->first_failure_at >= WARN_AFTER_USECS)
 	{
 		shortage->warned = true;
-		warn(kind);
+		warn_no_free_slot(kind);
 	}
 	return false;
 }
 
 /* Notes that further schedulers wait behind one that could not start. */
 void
-worker_slots_also_missing(int schedulers)
+worker_slots_add_shortfall(int nschedulers)
 {
-	shortages[WORKER_SCHEDULER].missing += schedulers;
+	shortages[WORKER_SCHEDULER].shortfall += nschedulers;
 }
 
 /* Sorts a list of DbSlots by the last start of their schedulers, the earliest first. */
 int
-worker_slots_compare_starts(const ListCell *a, const ListCell *b)
+worker_slots_cmp_start_time(const ListCell *a, const ListCell *b)
 {
-	return timestamp_cmp_internal(((DbSlot *) lfirst(a))->last_start,
-								  ((DbSlot *) lfirst(b))->last_start);
+	return timestamp_cmp_internal(((DbSlot *) lfirst(a))->scheduler_started_at,
+								  ((DbSlot *) lfirst(b))->scheduler_started_at);
 }
 
 /*
@@ -116,22 +118,22 @@ worker_slots_compare_starts(const ListCell *a, const ListCell *b)
  * keep_one, the youngest one stays in any case.
  */
 static void
-ask_schedulers(int n, bool keep_one)
+ask_schedulers_to_yield(int n, bool keep_one)
 {
 	List *running = NIL;
 
 	for (int i = 0; i < jobq_max_databases; i++)
 		if (jobq_dbs[i].scheduler_pid != 0)
 			running = lappend(running, &jobq_dbs[i]);
-	list_sort(running, worker_slots_compare_starts);
+	list_sort(running, worker_slots_cmp_start_time);
 	for (int i = 0; i < Min(n, list_length(running) - keep_one); i++)
 	{
 		DbSlot *db = list_nth(running, i);
 		Latch *latch;
 
 		SpinLockAcquire(&db->mutex);
-		latch = db->make_room ? NULL : db->scheduler_latch;
-		db->make_room = true;
+		latch = db->yield_requested ? NULL : db->scheduler_latch;
+		db->yield_requested = true;
 		SpinLockRelease(&db->mutex);
 		if (latch)
 			SetLatch(latch);
@@ -144,19 +146,19 @@ ask_schedulers(int n, bool keep_one)
  * to start them.
  */
 TimestampTz
-worker_slots_make_room(void)
+worker_slots_reclaim(void)
 {
-	int schedulers = shortages[WORKER_SCHEDULER].missing;
-	int missing = 0;
+	int nschedulers = shortages[WORKER_SCHEDULER].shortfall;
+	int shortfall = 0;
 
 	for (int kind = 0; kind < NUM_WORKER_KINDS; kind++)
 	{
-		missing += shortages[kind].missing;
-		shortages[kind].missing = 0;
+		shortfall += shortages[kind].shortfall;
+		shortages[kind].shortfall = 0;
 	}
-	jobq_shared->worker_slots_full = missing > 0;
-	if (missing == 0)
+	jobq_shared->worker_slots_full = shortfall > 0;
+	if (shortfall == 0)
 		return DT_NOEND;
-	ask_schedulers(missing, schedulers == 0);
-	return clock_now() + RETRY_PAUSE;
+	ask_schedulers_to_yield(shortfall, nschedulers == 0);
+	return clock_now() + RETRY_DELAY_USECS;
 }

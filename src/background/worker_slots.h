@@ -13,11 +13,11 @@ typedef enum WorkerKind
 	NUM_WORKER_KINDS
 } WorkerKind;
 
-extern bool worker_slots_start(WorkerKind kind, Oid db_oid, int number,
+extern bool worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg,
 							   BackgroundWorkerHandle **handle);
-extern void worker_slots_also_missing(int schedulers);
+extern void worker_slots_add_shortfall(int nschedulers);
 extern bool worker_slots_have_scheduler(void);
-extern int worker_slots_compare_starts(const ListCell *a, const ListCell *b);
-extern TimestampTz worker_slots_make_room(void);
+extern int worker_slots_cmp_start_time(const ListCell *a, const ListCell *b);
+extern TimestampTz worker_slots_reclaim(void);
 
 #endif

@@ -30,9 +30,10 @@
 
 /* Reports that a value which is required is null. */
 void
-arg_null_error(const char *what)
+arg_null_error(const char *argname)
 {
-	ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("%s must not be null", what)));
+	ereport(ERROR,
+			(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("%s must not be null", argname)));
 }
 
 /*
@@ -40,34 +41,35 @@ arg_null_error(const char *what)
  * form in UTF-8.
  */
 text *
-check_text(text *value, const char *what, int max_bytes)
+check_text_arg(text *value, const char *argname, int max_bytes)
 {
 	int bytes = VARSIZE_ANY_EXHDR(value);
 
 	if (bytes == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s must not be empty", what)));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s must not be empty", argname)));
 	if (bytes > max_bytes)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", argname),
 						errdetail("The value is %d bytes long, but the maximum is %d bytes.", bytes,
 								  max_bytes)));
-	if (!utf8_is_certain() && !utf8_can_hold(VARDATA_ANY(value), bytes))
-		utf8_error(what);
+	if (!utf8_always_convertible() && !utf8_is_convertible(VARDATA_ANY(value), bytes))
+		utf8_conversion_error(argname);
 	return value;
 }
 
-/* Returns a text argument, or NULL. Raises the errors of check_text(). */
+/* Returns a text argument, or NULL. Raises the errors of check_text_arg(). */
 text *
-arg_text(FunctionCallInfo fcinfo, int argno, const char *what, int max_bytes)
+arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes)
 {
-	return PG_ARGISNULL(argno) ? NULL : check_text(PG_GETARG_TEXT_PP(argno), what, max_bytes);
+	return PG_ARGISNULL(argno) ? NULL
+							   : check_text_arg(PG_GETARG_TEXT_PP(argno), argname, max_bytes);
 }
 
 /* Returns a bigint argument. Raises 22004 if it is null. */
 int64
-arg_int64(FunctionCallInfo fcinfo, int argno, const char *what)
+arg_int64(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
-	arg_not_null(fcinfo, argno, what);
+	arg_not_null(fcinfo, argno, argname);
 	return PG_GETARG_INT64(argno);
 }
 
@@ -76,22 +78,22 @@ arg_int64(FunctionCallInfo fcinfo, int argno, const char *what)
  * has found nothing, so it must not mean "all". The hint says how to ask for that.
  */
 void
-arg_check_scope(FunctionCallInfo fcinfo, int argno, const char *what, const char *hint)
+arg_require_filter(FunctionCallInfo fcinfo, int argno, const char *argname, const char *hint)
 {
 	if (PG_ARGISNULL(argno))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-						errmsg("%s must not be null", what), errhint("%s", hint)));
+						errmsg("%s must not be null", argname), errhint("%s", hint)));
 }
 
 /* Does the same for a name, and returns it. Returns NULL for '', which is not a valid name. */
 text *
-arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *what, const char *hint)
+arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *argname, const char *hint)
 {
 	text *name;
 
-	arg_check_scope(fcinfo, argno, what, hint);
+	arg_require_filter(fcinfo, argno, argname, hint);
 	name = PG_GETARG_TEXT_PP(argno);
-	return VARSIZE_ANY_EXHDR(name) == 0 ? NULL : check_text(name, what, JOBQ_MAX_NAME);
+	return VARSIZE_ANY_EXHDR(name) == 0 ? NULL : check_text_arg(name, argname, JOBQ_MAX_NAME);
 }
 
 /*
@@ -99,17 +101,17 @@ arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *what, const cha
  * range.
  */
 int32
-arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *what, int32 otherwise, int32 min,
-				int32 max)
+arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *argname, int32 default_value,
+				int32 min, int32 max)
 {
 	int32 value;
 
 	if (PG_ARGISNULL(argno))
-		return otherwise;
+		return default_value;
 	value = PG_GETARG_INT32(argno);
 	if (value < min || value > max)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must be between %d and %d", what, min, max)));
+						errmsg("%s must be between %d and %d", argname, min, max)));
 	return value;
 }
 
@@ -118,29 +120,29 @@ arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *what, int32 othe
  * if it is out of range.
  */
 int64
-arg_interval(FunctionCallInfo fcinfo, int argno, const char *what, int64 otherwise, int64 min,
-			 int64 max)
+arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname, int64 default_value,
+			 int64 min, int64 max)
 {
 	if (PG_ARGISNULL(argno))
-		return otherwise;
-	return interval_usecs(PG_GETARG_INTERVAL_P(argno), what, min, max);
+		return default_value;
+	return interval_to_usecs(PG_GETARG_INTERVAL_P(argno), argname, min, max);
 }
 
 /* Reads the argument groups of the functions that take jobs. Raises 22023 for an unknown word. */
-GroupChoice
-arg_groups(FunctionCallInfo fcinfo, int argno)
+GroupFilter
+arg_group_filter(FunctionCallInfo fcinfo, int argno)
 {
-	char *word;
+	char *value;
 
 	if (PG_ARGISNULL(argno))
 		return GROUPS_ALL;
-	word = text_to_cstring(PG_GETARG_TEXT_PP(argno));
-	if (strcmp(word, "small") != 0 && strcmp(word, "big") != 0)
+	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	if (strcmp(value, "small") != 0 && strcmp(value, "big") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("invalid value for groups: \"%s\"", word),
+						errmsg("invalid value for groups: \"%s\"", value),
 						errhint("Valid values are \"small\" and \"big\". Pass NULL to dequeue any "
 								"job.")));
-	return strcmp(word, "small") == 0 ? GROUPS_SMALL : GROUPS_BIG;
+	return strcmp(value, "small") == 0 ? GROUPS_SMALL : GROUPS_BIG;
 }
 
 /* Returns the argument run_at. Raises 22023 if it is infinite or too far away. */
@@ -164,30 +166,30 @@ arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now)
  * one of them is null.
  */
 char **
-array_words(ArrayType *array, const char *what, int *n)
+text_array_to_cstrings(ArrayType *array, const char *argname, int *n)
 {
 	Datum *elements;
 	bool *nulls;
-	char **words;
+	char **strings;
 
 	deconstruct_array(array, TEXTOID, -1, false, TYPALIGN_INT, &elements, &nulls, n);
-	words = palloc(Max(*n, 1) * sizeof(char *));
+	strings = palloc(Max(*n, 1) * sizeof(char *));
 	for (int i = 0; i < *n; i++)
 	{
 		if (nulls[i])
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-							errmsg("%s must not contain nulls", what)));
-		words[i] = TextDatumGetCString(elements[i]);
+							errmsg("%s must not contain nulls", argname)));
+		strings[i] = TextDatumGetCString(elements[i]);
 	}
-	return words;
+	return strings;
 }
 
 /*
  * Sets names to the elements of the argument queues, and returns their number, which is 1 ..
- * JOBQ_MAX_ANY_QUEUES. Raises 22004 for nulls and 22023 for another number.
+ * JOBQ_MAX_DEQUEUE_QUEUES. Raises 22004 for nulls and 22023 for another number.
  */
 int
-arg_queues(FunctionCallInfo fcinfo, int argno, text **names)
+arg_queue_names(FunctionCallInfo fcinfo, int argno, text **names)
 {
 	ArrayType *array;
 	Datum *elements;
@@ -197,10 +199,10 @@ arg_queues(FunctionCallInfo fcinfo, int argno, text **names)
 	arg_not_null(fcinfo, argno, "queues");
 	array = PG_GETARG_ARRAYTYPE_P(argno);
 	deconstruct_array(array, TEXTOID, -1, false, TYPALIGN_INT, &elements, &nulls, &n);
-	if (ARR_NDIM(array) != 1 || n > JOBQ_MAX_ANY_QUEUES)
+	if (ARR_NDIM(array) != 1 || n > JOBQ_MAX_DEQUEUE_QUEUES)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("queues must be a one-dimensional array with 1 to %d names",
-							   JOBQ_MAX_ANY_QUEUES)));
+							   JOBQ_MAX_DEQUEUE_QUEUES)));
 	for (int i = 0; i < n; i++)
 	{
 		if (nulls[i])
@@ -214,10 +216,10 @@ arg_queues(FunctionCallInfo fcinfo, int argno, text **names)
 /*
  * Returns the elements of a bigint[] argument, with null_value for those that are null, and sets *n
  * to their number. A null array counts as empty. Raises 22023 if the array has more than one
- * dimension or more than JOBQ_MAX_MANY elements.
+ * dimension or more than JOBQ_MAX_ARRAY_LENGTH elements.
  */
 int64 *
-arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_value, int *n)
+arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname, int64 null_value, int *n)
 {
 	ArrayType *array;
 	Datum *elements;
@@ -230,12 +232,13 @@ arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_val
 	array = PG_GETARG_ARRAYTYPE_P(argno);
 	if (ARR_NDIM(array) > 1)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must be a one-dimensional array", what)));
+						errmsg("%s must be a one-dimensional array", argname)));
 	deconstruct_array(array, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE, &elements,
 					  &nulls, n);
-	if (*n > JOBQ_MAX_MANY)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must not have more than %d elements", what, JOBQ_MAX_MANY)));
+	if (*n > JOBQ_MAX_ARRAY_LENGTH)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s must not have more than %d elements", argname, JOBQ_MAX_ARRAY_LENGTH)));
 	result = palloc(Max(*n, 1) * sizeof(int64));
 	for (int i = 0; i < *n; i++)
 		result[i] = nulls[i] ? null_value : DatumGetInt64(elements[i]);
@@ -250,14 +253,14 @@ arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_val
  * length or more than one dimension.
  */
 Datum *
-arg_each(FunctionCallInfo fcinfo, int argno, const char *what, int n, bool **nulls)
+arg_per_job_array(FunctionCallInfo fcinfo, int argno, const char *argname, int n, bool **nulls)
 {
 	ArrayType *array;
 	Datum *elements;
 	int16 typlen;
 	bool typbyval;
 	char typalign;
-	int given;
+	int nelems;
 
 	if (PG_ARGISNULL(argno))
 	{
@@ -268,13 +271,13 @@ arg_each(FunctionCallInfo fcinfo, int argno, const char *what, int n, bool **nul
 	array = PG_GETARG_ARRAYTYPE_P(argno);
 	get_typlenbyvalalign(ARR_ELEMTYPE(array), &typlen, &typbyval, &typalign);
 	deconstruct_array(array, ARR_ELEMTYPE(array), typlen, typbyval, typalign, &elements, nulls,
-					  &given);
+					  &nelems);
 	if (ARR_NDIM(array) > 1)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must be a one-dimensional array", what)));
-	if (given != n)
+						errmsg("%s must be a one-dimensional array", argname)));
+	if (nelems != n)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("job_ids has %d elements but %s has %d", n, what, given)));
+						errmsg("job_ids has %d elements but %s has %d", n, argname, nelems)));
 	return elements;
 }
 
@@ -289,18 +292,18 @@ compare_ids(const void *a, const void *b)
 
 /*
  * Returns the ids in a bigint[] argument in ascending order, without duplicates and nulls, and sets
- * *n to their number. Raises the errors of arg_bigints().
+ * *n to their number. Raises the errors of arg_int64_array().
  */
 int64 *
-arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n)
+arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n)
 {
-	int given;
-	int64 *ids = arg_bigints(fcinfo, argno, what, PG_INT64_MIN, &given);
+	int nelems;
+	int64 *ids = arg_int64_array(fcinfo, argno, argname, PG_INT64_MIN, &nelems);
 
 	*n = 0;
-	if (given > 1)
-		qsort(ids, given, sizeof(int64), compare_ids);
-	for (int i = 0; i < given; i++)
+	if (nelems > 1)
+		qsort(ids, nelems, sizeof(int64), compare_ids);
+	for (int i = 0; i < nelems; i++)
 		if (ids[i] != PG_INT64_MIN && (*n == 0 || ids[i] != ids[*n - 1]))
 			ids[(*n)++] = ids[i];
 	return ids;
@@ -311,38 +314,38 @@ arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n)
  * not valid.
  */
 OnConflict
-arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise, bool may_skip)
+arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value, bool allow_skip)
 {
 	char *value;
 
 	if (PG_ARGISNULL(argno))
-		return otherwise;
+		return default_value;
 	value = text_to_cstring(PG_GETARG_TEXT_PP(argno));
 	if (strcmp(value, "keep") == 0)
 		return CONFLICT_KEEP;
 	if (strcmp(value, "replace") == 0)
 		return CONFLICT_REPLACE;
-	if (may_skip && strcmp(value, "skip") == 0)
+	if (allow_skip && strcmp(value, "skip") == 0)
 		return CONFLICT_SKIP;
 	if (strcmp(value, "error") != 0)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("invalid value for on_conflict: \"%s\"", value),
-			 errhint(may_skip ? "Valid values are \"keep\", \"skip\", \"replace\", and \"error\"."
-							  : "Valid values are \"keep\", \"replace\", and \"error\".")));
+			 errhint(allow_skip ? "Valid values are \"keep\", \"skip\", \"replace\", and \"error\"."
+								: "Valid values are \"keep\", \"replace\", and \"error\".")));
 	return CONFLICT_ERROR;
 }
 
 /* Returns an argument that is a JSON object, or NULL. Raises 22023 for another JSON value. */
 Jsonb *
-arg_object(FunctionCallInfo fcinfo, int argno, const char *what)
+arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
 	Jsonb *object = PG_ARGISNULL(argno) ? NULL : PG_GETARG_JSONB_P(argno);
 
 	if (object && !JB_ROOT_IS_OBJECT(object))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must be a JSON object", what)));
+						errmsg("%s must be a JSON object", argname)));
 	return object;
 }
 
@@ -351,7 +354,7 @@ arg_object(FunctionCallInfo fcinfo, int argno, const char *what)
  * text if it is only a name.
  */
 const char *
-function_arguments(const char *signature)
+signature_find_args(const char *signature)
 {
 	bool quoted = false;
 
@@ -368,7 +371,7 @@ function_arguments(const char *signature)
 Oid
 function_by_signature(const char *signature, bool missing_ok)
 {
-	const char *arguments = function_arguments(signature);
+	const char *arguments = signature_find_args(signature);
 	LOCAL_FCINFO(fcinfo, 1);
 	Datum oid;
 

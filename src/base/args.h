@@ -20,44 +20,46 @@ typedef enum OnConflict
 	CONFLICT_ERROR
 } OnConflict;
 
-JOBQ_NORETURN extern void arg_null_error(const char *what);
-extern void arg_check_scope(FunctionCallInfo fcinfo, int argno, const char *what, const char *hint);
-extern text *arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *what,
+JOBQ_NORETURN extern void arg_null_error(const char *argname);
+extern void arg_require_filter(FunctionCallInfo fcinfo, int argno, const char *argname,
+							   const char *hint);
+extern text *arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *argname,
 							  const char *hint);
-extern text *check_text(text *value, const char *what, int max_bytes);
-extern text *arg_text(FunctionCallInfo fcinfo, int argno, const char *what, int max_bytes);
-extern int64 arg_int64(FunctionCallInfo fcinfo, int argno, const char *what);
-extern int32 arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *what, int32 otherwise,
-							 int32 min, int32 max);
-extern int64 arg_interval(FunctionCallInfo fcinfo, int argno, const char *what, int64 otherwise,
-						  int64 min, int64 max);
-extern GroupChoice arg_groups(FunctionCallInfo fcinfo, int argno);
+extern text *check_text_arg(text *value, const char *argname, int max_bytes);
+extern text *arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes);
+extern int64 arg_int64(FunctionCallInfo fcinfo, int argno, const char *argname);
+extern int32 arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *argname,
+							 int32 default_value, int32 min, int32 max);
+extern int64 arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname,
+						  int64 default_value, int64 min, int64 max);
+extern GroupFilter arg_group_filter(FunctionCallInfo fcinfo, int argno);
 extern TimestampTz arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now);
-extern char **array_words(ArrayType *array, const char *what, int *n);
-extern int arg_queues(FunctionCallInfo fcinfo, int argno, text **names);
-extern Datum *arg_each(FunctionCallInfo fcinfo, int argno, const char *what, int n, bool **nulls);
-extern int64 *arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_value,
-						  int *n);
-extern int64 *arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n);
-extern Jsonb *arg_object(FunctionCallInfo fcinfo, int argno, const char *what);
-extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise,
-								  bool may_skip);
-extern const char *function_arguments(const char *signature);
+extern char **text_array_to_cstrings(ArrayType *array, const char *argname, int *n);
+extern int arg_queue_names(FunctionCallInfo fcinfo, int argno, text **names);
+extern Datum *arg_per_job_array(FunctionCallInfo fcinfo, int argno, const char *argname, int n,
+								bool **nulls);
+extern int64 *arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname,
+							  int64 null_value, int *n);
+extern int64 *arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n);
+extern Jsonb *arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname);
+extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value,
+								  bool allow_skip);
+extern const char *signature_find_args(const char *signature);
 extern Oid function_by_signature(const char *signature, bool missing_ok);
 extern char *function_signature(Oid function);
 extern void function_check_owner(Oid function, Oid role);
 
 /* Raises 22004 if the argument is null. */
 static inline void
-arg_not_null(FunctionCallInfo fcinfo, int argno, const char *what)
+arg_not_null(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
 	if (PG_ARGISNULL(argno))
-		arg_null_error(what);
+		arg_null_error(argname);
 }
 
 /* Returns true if the texts have the same bytes, or if both are NULL. */
 static inline bool
-same_text(const text *a, const text *b)
+text_equals(const text *a, const text *b)
 {
 	if (a == NULL || b == NULL)
 		return a == b;

@@ -16,15 +16,16 @@
 
 #include "base/background_worker.h"
 
-static Oid own_user = InvalidOid; /* while the process runs with the privileges of another role */
-static int own_context;
+static Oid saved_userid =
+	InvalidOid; /* while the process runs with the privileges of another role */
+static int saved_sec_context;
 
 /*
  * Fills in the fields that are the same for all background workers. kind is launcher, scheduler or
  * executor. They start when the server accepts writes, so on a standby after its promotion.
  */
 void
-background_worker_describe(BackgroundWorker *worker, const char *kind)
+background_worker_init(BackgroundWorker *worker, const char *kind)
 {
 	memset(worker, 0, sizeof(*worker));
 	worker->bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION;
@@ -42,13 +43,13 @@ background_worker_describe(BackgroundWorker *worker, const char *kind)
  * false if no worker slot is free.
  */
 bool
-background_worker_start(const char *kind, Oid db_oid, int number, BackgroundWorkerHandle **handle)
+background_worker_start(const char *kind, Oid db_oid, int main_arg, BackgroundWorkerHandle **handle)
 {
 	BackgroundWorker worker;
 
-	background_worker_describe(&worker, kind);
+	background_worker_init(&worker, kind);
 	snprintf(worker.bgw_name, sizeof(worker.bgw_name), "jobq %s for database %u", kind, db_oid);
-	worker.bgw_main_arg = Int32GetDatum(number);
+	worker.bgw_main_arg = Int32GetDatum(main_arg);
 	worker.bgw_notify_pid = MyProcPid;
 	memcpy(worker.bgw_extra, &db_oid, sizeof(db_oid));
 	return RegisterDynamicBackgroundWorker(&worker, handle);
@@ -56,7 +57,7 @@ background_worker_start(const char *kind, Oid db_oid, int number, BackgroundWork
 
 /* Applies settings for the life of the process. RESET returns to these values. */
 static void
-fix_settings(const BackgroundWorkerSetting *settings, int n)
+override_settings(const BackgroundWorkerSetting *settings, int n)
 {
 	for (int i = 0; i < n; i++)
 		if (GetConfigOption(settings[i].name, true, false) != NULL)
@@ -66,7 +67,7 @@ fix_settings(const BackgroundWorkerSetting *settings, int n)
 /*
  * Connects a background worker to its database, and applies the settings, which ALTER ROLE or ALTER
  * DATABASE may have changed. Skips settings that this server version does not have.
- * Raises 55P03 if a catalog stays locked for START_LOCK_TIMEOUT.
+ * Raises 55P03 if a catalog stays locked for STARTUP_LOCK_TIMEOUT.
  */
 void
 background_worker_connect(const BackgroundWorkerSetting *settings, int n)
@@ -76,16 +77,16 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 	memcpy(&db_oid, MyBgworkerEntry->bgw_extra, sizeof(db_oid));
 	BackgroundWorkerUnblockSignals();
 	/* SetConfigOption() would ask for the current user, and there is none yet. */
-	(void) set_config_option_ext("lock_timeout", START_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
+	(void) set_config_option_ext("lock_timeout", STARTUP_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
 								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
 	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
-	fix_settings(settings, n);
+	override_settings(settings, n);
 }
 
 /* Reads the configuration files again if SIGHUP has arrived. Call it outside of a transaction. */
 void
-background_worker_reload(void)
+background_worker_reload_config(void)
 {
 	Assert(!IsTransactionState());
 
@@ -97,7 +98,7 @@ background_worker_reload(void)
 
 /* Starts a transaction for jobq's own work, whatever the settings say about new transactions. */
 void
-background_worker_begin(void)
+background_worker_begin_xact(void)
 {
 	Assert(!IsTransactionState());
 
@@ -112,12 +113,12 @@ background_worker_begin(void)
  * transaction can change to another role.
  */
 void
-background_worker_become(Oid role)
+background_worker_set_role(Oid role)
 {
-	GetUserIdAndSecContext(&own_user, &own_context);
+	GetUserIdAndSecContext(&saved_userid, &saved_sec_context);
 	(void) set_config_option("session_authorization", GetUserNameFromId(role, false), PGC_USERSET,
 							 PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
-	SetUserIdAndSecContext(role, own_context | SECURITY_LOCAL_USERID_CHANGE);
+	SetUserIdAndSecContext(role, saved_sec_context | SECURITY_LOCAL_USERID_CHANGE);
 }
 
 /*
@@ -129,8 +130,8 @@ background_worker_become(Oid role)
  * a process that continues calls this function a second time after the transaction.
  */
 void
-background_worker_become_self(void)
+background_worker_reset_role(void)
 {
-	if (OidIsValid(own_user))
-		SetUserIdAndSecContext(own_user, own_context);
+	if (OidIsValid(saved_userid))
+		SetUserIdAndSecContext(saved_userid, saved_sec_context);
 }

@@ -8,7 +8,7 @@
  * How long a process waits for a lock while it starts. It has a worker slot by then, but cannot yet
  * be asked to give it up for another database.
  */
-#define START_LOCK_TIMEOUT "2s"
+#define STARTUP_LOCK_TIMEOUT "2s"
 
 typedef struct BackgroundWorkerSetting
 {
@@ -16,15 +16,15 @@ typedef struct BackgroundWorkerSetting
 	const char *value;
 } BackgroundWorkerSetting;
 
-extern void background_worker_describe(BackgroundWorker *worker, const char *kind);
+extern void background_worker_init(BackgroundWorker *worker, const char *kind);
 
-extern bool background_worker_start(const char *kind, Oid db_oid, int number,
+extern bool background_worker_start(const char *kind, Oid db_oid, int main_arg,
 									BackgroundWorkerHandle **handle);
 extern void background_worker_connect(const BackgroundWorkerSetting *settings, int n);
-extern void background_worker_reload(void);
-extern void background_worker_begin(void);
-extern void background_worker_become(Oid role);
-extern void background_worker_become_self(void);
+extern void background_worker_reload_config(void);
+extern void background_worker_begin_xact(void);
+extern void background_worker_set_role(Oid role);
+extern void background_worker_reset_role(void);
 
 /* The main functions, in launcher.c, scheduler.c and executor.c. */
 extern PGDLLEXPORT void jobq_launcher_main(Datum arg);

@@ -45,7 +45,7 @@ saturating_mul(int64 a, int64 b)
  * 0 refuses negative intervals.
  */
 int64
-interval_usecs(const Interval *interval, const char *what, int64 min, int64 max)
+interval_to_usecs(const Interval *interval, const char *argname, int64 min, int64 max)
 {
 	int64 days = (int64) interval->month * DAYS_PER_MONTH + interval->day;
 	int64 result = saturating_mul(days, USECS_PER_DAY);
@@ -55,10 +55,10 @@ interval_usecs(const Interval *interval, const char *what, int64 min, int64 max)
 	if (result < min)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 min > 0 ? errmsg("%s must be at least " INT64_FORMAT " ms", what, min / 1000)
-						 : errmsg("%s must not be negative", what)));
+				 min > 0 ? errmsg("%s must be at least " INT64_FORMAT " ms", argname, min / 1000)
+						 : errmsg("%s must not be negative", argname)));
 	if (result > max)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", argname),
 						errdetail_plural("The maximum is " INT64_FORMAT " day.",
 										 "The maximum is " INT64_FORMAT " days.",
 										 max / USECS_PER_DAY, max / USECS_PER_DAY)));
@@ -67,7 +67,7 @@ interval_usecs(const Interval *interval, const char *what, int64 min, int64 max)
 
 /* Returns a text for an interval, such as "500 ms" or "2 min", under any IntervalStyle. */
 char *
-interval_text(int64 usecs)
+format_duration(int64 usecs)
 {
 	if (usecs % USECS_PER_HOUR == 0)
 		return psprintf(INT64_FORMAT " h", usecs / USECS_PER_HOUR);

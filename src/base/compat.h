@@ -222,7 +222,7 @@ push_jsonb_value_compat(JsonbInState *state, JsonbIteratorToken token, JsonbValu
 
 /* Returns true between the first and the last token of a jsonb value. */
 static inline bool
-jsonb_is_begun_compat(const JsonbInState *state)
+jsonb_in_progress_compat(const JsonbInState *state)
 {
 	return state->parseState != NULL;
 }
@@ -232,7 +232,7 @@ jsonb_is_begun_compat(const JsonbInState *state)
  * record.
  */
 static inline XLogRecPtr
-log_message_compat(const char *prefix, const char *message, size_t size)
+log_logical_message_compat(const char *prefix, const char *message, size_t size)
 {
 #if PG_VERSION_NUM >= 170000
 	return LogLogicalMessage(prefix, message, size, false, false);
@@ -275,7 +275,7 @@ extension_ownercheck_compat(Oid extension, Oid role)
 
 /* Returns true if the role has the privilege CONNECT on the current database. */
 static inline bool
-may_connect_compat(Oid role)
+has_connect_privilege_compat(Oid role)
 {
 #if PG_VERSION_NUM >= 160000
 	return object_aclcheck(DatabaseRelationId, MyDatabaseId, role, ACL_CONNECT) == ACLCHECK_OK;
@@ -298,7 +298,7 @@ guc_variables_compat(int *n)
 
 /* Returns true if the current user may create databases. */
 static inline bool
-may_create_databases_compat(void)
+have_createdb_privilege_compat(void)
 {
 #if PG_VERSION_NUM >= 160000
 	return have_createdb_privilege();
@@ -327,7 +327,7 @@ lock_held_by_me_compat(const LOCKTAG *tag, LOCKMODE mode)
 
 /* Returns the process that runs a transaction, or NULL if it has ended or is prepared. */
 static inline PGPROC *
-process_of_compat(VirtualTransactionId transaction)
+vxid_get_proc_compat(VirtualTransactionId transaction)
 {
 #if PG_VERSION_NUM >= 170000
 	return transaction.procNumber == INVALID_PROC_NUMBER

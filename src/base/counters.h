@@ -33,17 +33,17 @@ typedef enum JobqCounter
 /* The rates that the start of a job must find room in, and uses. */
 typedef enum RateKind
 {
-	RATE_OWN,    /* that of its queue */
-	RATE_SHARED, /* that of all queues with the same limit_name */
+	RATE_PER_QUEUE, /* that of its queue */
+	RATE_SHARED,    /* that of all queues with the same limit_name */
 	NUM_RATES
 } RateKind;
 
 /* Times of jobs. Each queue has a histogram for each. */
-typedef enum JobqTime
+typedef enum LatencyKind
 {
-	TIME_WAIT, /* from the time when a job is ready to its first start */
-	TIME_RUN,  /* from the start of the last attempt to its completion */
-	NUM_TIMES
-} JobqTime;
+	LATENCY_WAIT, /* from the time when a job is ready to its first start */
+	LATENCY_RUN,  /* from the start of the last attempt to its completion */
+	NUM_LATENCY_KINDS
+} LatencyKind;
 
 #endif

@@ -18,7 +18,7 @@
 #include "base/compat.h"
 #include "base/cron.h"
 
-#define LONGEST_EVERY (366 * SECS_PER_DAY)
+#define MAX_INTERVAL_SECS (366 * SECS_PER_DAY)
 
 typedef struct CronField
 {
@@ -26,7 +26,7 @@ typedef struct CronField
 	int min;
 	int max; /* the largest number that a user can write */
 	const char *const *names;
-	int first_name; /* value of names[0] */
+	int first_name_value; /* value of names[0] */
 	const char *hint;
 } CronField;
 
@@ -44,7 +44,7 @@ enum
 	NUM_FIELDS
 };
 
-static const CronField fields[NUM_FIELDS] = {
+static const CronField cron_fields[NUM_FIELDS] = {
 	[FIELD_MINUTE] = {"minute", 0, 59, NULL, 0,
 					  "Minutes range from 0 to 59. Use a value such as \"*\", \"5\", "
 					  "\"0-30\", \"*/15\", or \"10-50/20\", or a comma-separated list."},
@@ -65,36 +65,36 @@ static const CronField fields[NUM_FIELDS] = {
 };
 
 /* The values of a field while it is parsed. */
-typedef struct FieldSet
+typedef struct CronFieldValues
 {
-	uint64 set;
-	uint64 last; /* values with an L behind them */
+	uint64 mask;
+	uint64 last_weekday_mask; /* values with an L behind them */
 	bool last_day;
-	bool star; /* the field begins with * */
-} FieldSet;
+	bool starts_with_star; /* the field begins with * */
+} CronFieldValues;
 
 JOBQ_NORETURN static void
-bad_field(const char *whole, int field, const char *value, const char *why)
+report_invalid_field(const char *expr_text, int field, const char *value, const char *detail)
 {
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("invalid %s \"%s\" in cron expression \"%s\"", fields[field].name, value,
-						   whole),
-					why ? errdetail("%s", why) : 0, errhint("%s", fields[field].hint)));
+					errmsg("invalid %s \"%s\" in cron expression \"%s\"", cron_fields[field].name,
+						   value, expr_text),
+					detail ? errdetail("%s", detail) : 0, errhint("%s", cron_fields[field].hint)));
 }
 
 JOBQ_NORETURN static void
-bad_expression(const char *whole, const char *detail, const char *hint)
+report_invalid_expression(const char *expr_text, const char *detail, const char *hint)
 {
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("invalid cron expression \"%s\"", whole), errdetail("%s", detail),
+					errmsg("invalid cron expression \"%s\"", expr_text), errdetail("%s", detail),
 					errhint("%s", hint)));
 }
 
 /* Returns true if p is the L behind a day of the week, which means the last one of the month. */
 static bool
-is_last_mark(const CronField *f, const char *p)
+is_last_weekday_suffix(const CronField *f, const char *p)
 {
-	return f == &fields[FIELD_WEEKDAY] && toupper((unsigned char) p[0]) == 'L' && p[1] == '\0';
+	return f == &cron_fields[FIELD_WEEKDAY] && toupper((unsigned char) p[0]) == 'L' && p[1] == '\0';
 }
 
 /*
@@ -116,10 +116,10 @@ read_value(const char **p, const CronField *f, int *value)
 
 		if (pg_strncasecmp(*p, f->names[i], 3) != 0)
 			continue;
-		if (isalpha((unsigned char) rest[0]) && !is_last_mark(f, rest))
+		if (isalpha((unsigned char) rest[0]) && !is_last_weekday_suffix(f, rest))
 			return false;
 		*p = rest;
-		*value = f->first_name + i;
+		*value = f->first_name_value + i;
 		return true;
 	}
 	return false;
@@ -127,13 +127,13 @@ read_value(const char **p, const CronField *f, int *value)
 
 /* Parses one element of a field's list and adds its values to *result. Raises 22023. */
 static void
-parse_item(const char *whole, int field, const char *item, FieldSet *result)
+parse_item(const char *expr_text, int field, const char *item, CronFieldValues *result)
 {
-	const CronField *f = &fields[field];
+	const CronField *f = &cron_fields[field];
 	const char *p = item;
 	int lo = f->min;
 	int hi = field == FIELD_WEEKDAY ? 6 : f->max;
-	int all = hi - lo + 1;
+	int range_size = hi - lo + 1;
 	int step = 1;
 
 	if (field == FIELD_DAY && pg_strcasecmp(item, "L") == 0)
@@ -146,28 +146,30 @@ parse_item(const char *whole, int field, const char *item, FieldSet *result)
 	else
 	{
 		if (!read_value(&p, f, &lo))
-			bad_field(whole, field, item, NULL);
+			report_invalid_field(expr_text, field, item, NULL);
 		if (lo < f->min || lo > f->max)
-			bad_field(whole, field, item,
-					  psprintf("The value must be between %d and %d.", f->min, f->max));
-		if (is_last_mark(f, p))
+			report_invalid_field(expr_text, field, item,
+								 psprintf("The value must be between %d and %d.", f->min, f->max));
+		if (is_last_weekday_suffix(f, p))
 		{
-			result->last |= UINT64CONST(1) << (lo % 7);
+			result->last_weekday_mask |= UINT64CONST(1) << (lo % 7);
 			return;
 		}
 		if (*p == '-')
 		{
 			p++;
 			if (!read_value(&p, f, &hi))
-				bad_field(whole, field, item, NULL);
+				report_invalid_field(expr_text, field, item, NULL);
 			if (hi < f->min || hi > f->max)
-				bad_field(whole, field, item,
-						  psprintf("The value must be between %d and %d.", f->min, f->max));
+				report_invalid_field(
+					expr_text, field, item,
+					psprintf("The value must be between %d and %d.", f->min, f->max));
 			if (field == FIELD_WEEKDAY && hi == 0)
 				hi = 7; /* for sat-sun */
 			if (lo > hi)
-				bad_field(whole, field, item,
-						  "A range cannot wrap around. Split it into two comma-separated ranges.");
+				report_invalid_field(
+					expr_text, field, item,
+					"A range cannot wrap around. Split it into two comma-separated ranges.");
 		}
 		else if (*p != '/')
 			hi = lo; /* 5/15 means from 5 to the end */
@@ -178,23 +180,24 @@ parse_item(const char *whole, int field, const char *item, FieldSet *result)
 	{
 		p++;
 		if (!isdigit((unsigned char) *p) || !read_value(&p, f, &step))
-			bad_field(whole, field, item, "The step after \"/\" must be a number.");
-		if (step < 1 || step > all)
-			bad_field(whole, field, item, psprintf("The step must be between 1 and %d.", all));
+			report_invalid_field(expr_text, field, item, "The step after \"/\" must be a number.");
+		if (step < 1 || step > range_size)
+			report_invalid_field(expr_text, field, item,
+								 psprintf("The step must be between 1 and %d.", range_size));
 	}
 	if (*p != '\0')
-		bad_field(whole, field, item, NULL);
+		report_invalid_field(expr_text, field, item, NULL);
 	Assert(lo >= 0 && hi < 64); /* the bits of a set */
 	for (int n = lo; n <= hi; n += step)
-		result->set |= UINT64CONST(1) << (field == FIELD_WEEKDAY ? n % 7 : n);
+		result->mask |= UINT64CONST(1) << (field == FIELD_WEEKDAY ? n % 7 : n);
 }
 
 /* Parses a field. Changes the string that value points to. Raises 22023. */
 static void
-parse_field(const char *whole, int field, char *value, FieldSet *result)
+parse_field(const char *expr_text, int field, char *value, CronFieldValues *result)
 {
 	memset(result, 0, sizeof(*result));
-	result->star = value[0] == '*';
+	result->starts_with_star = value[0] == '*';
 	while (value)
 	{
 		char *comma = strchr(value, ',');
@@ -202,15 +205,15 @@ parse_field(const char *whole, int field, char *value, FieldSet *result)
 		if (comma)
 			*comma = '\0';
 		if (*value == '\0')
-			bad_field(whole, field, "", "The list contains an empty element.");
-		parse_item(whole, field, value, result);
+			report_invalid_field(expr_text, field, "", "The list contains an empty element.");
+		parse_item(expr_text, field, value, result);
 		value = comma ? comma + 1 : NULL;
 	}
 }
 
 /* Raises 22023 if no day can match, as with the 31st of February. */
 static void
-check_possible(const char *whole, const CronExpr *e)
+check_satisfiable(const char *expr_text, const CronExpr *e)
 {
 	/* If both kinds of days are fixed, a day of the week is enough, and every month has it. */
 	if (e->last_day || (!e->any_weekday && !e->any_day))
@@ -219,35 +222,36 @@ check_possible(const char *whole, const CronExpr *e)
 		if ((e->months & (1u << month)) &&
 			(e->days & ((UINT64CONST(1) << (day_tab[1][month - 1] + 1)) - 1)))
 			return;
-	bad_expression(whole, "The specified day never occurs in the specified month.",
-				   "Choose a day that exists in that month, or use \"L\" for the last day "
-				   "of the month.");
+	report_invalid_expression(
+		expr_text, "The specified day never occurs in the specified month.",
+		"Choose a day that exists in that month, or use \"L\" for the last day "
+		"of the month.");
 }
 
 static void
-parse_fields(const char *whole, char **words, CronExpr *e)
+parse_fields(const char *expr_text, char **words, CronExpr *e)
 {
-	FieldSet sets[NUM_FIELDS];
+	CronFieldValues sets[NUM_FIELDS];
 
 	for (int i = 0; i < NUM_FIELDS; i++)
-		parse_field(whole, i, words[i], &sets[i]);
+		parse_field(expr_text, i, words[i], &sets[i]);
 	e->kind = CRON_FIELDS;
-	e->minutes = sets[FIELD_MINUTE].set;
-	e->hours = (uint32) sets[FIELD_HOUR].set;
-	e->any_hour = sets[FIELD_HOUR].star || e->hours == (1u << HOURS_PER_DAY) - 1;
-	e->days = (uint32) sets[FIELD_DAY].set;
+	e->minutes = sets[FIELD_MINUTE].mask;
+	e->hours = (uint32) sets[FIELD_HOUR].mask;
+	e->any_hour = sets[FIELD_HOUR].starts_with_star || e->hours == (1u << HOURS_PER_DAY) - 1;
+	e->days = (uint32) sets[FIELD_DAY].mask;
 	e->last_day = sets[FIELD_DAY].last_day;
-	e->any_day = sets[FIELD_DAY].star;
-	e->months = (uint32) sets[FIELD_MONTH].set;
-	e->weekdays = (uint32) sets[FIELD_WEEKDAY].set;
-	e->last_weekdays = (uint32) sets[FIELD_WEEKDAY].last;
-	e->any_weekday = sets[FIELD_WEEKDAY].star;
-	check_possible(whole, e);
+	e->any_day = sets[FIELD_DAY].starts_with_star;
+	e->months = (uint32) sets[FIELD_MONTH].mask;
+	e->weekdays = (uint32) sets[FIELD_WEEKDAY].mask;
+	e->last_weekdays = (uint32) sets[FIELD_WEEKDAY].last_weekday_mask;
+	e->any_weekday = sets[FIELD_WEEKDAY].starts_with_star;
+	check_satisfiable(expr_text, e);
 }
 
 /* Parses @daily and the like. */
 static void
-parse_nickname(const char *whole, const char *word, CronExpr *e)
+parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 {
 	static const char *const nicknames[][6] = {
 		{"@hourly", "0", "*", "*", "*", "*"},   {"@daily", "0", "0", "*", "*", "*"},
@@ -263,16 +267,17 @@ parse_nickname(const char *whole, const char *word, CronExpr *e)
 
 			for (int f = 0; f < NUM_FIELDS; f++)
 				words[f] = pstrdup(nicknames[i][f + 1]);
-			parse_fields(whole, words, e);
+			parse_fields(expr_text, words, e);
 			return;
 		}
-	bad_expression(whole, psprintf("The shorthand \"%s\" is not recognized.", word),
-				   "Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
+	report_invalid_expression(
+		expr_text, psprintf("The shorthand \"%s\" is not recognized.", word),
+		"Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
 }
 
 /* Parses "every UNIT" or "every N UNIT". */
 static void
-parse_every(const char *whole, char **words, int n, CronExpr *e)
+parse_every(const char *expr_text, char **words, int n, CronExpr *e)
 {
 	static const struct
 	{
@@ -287,13 +292,14 @@ parse_every(const char *whole, char **words, int n, CronExpr *e)
 	int64 count = 1;
 
 	if (n < 2 || n > 3)
-		bad_expression(whole, "The word \"every\" must be followed by a number and a unit.", hint);
+		report_invalid_expression(
+			expr_text, "The word \"every\" must be followed by a number and a unit.", hint);
 	unit = words[n - 1];
 	if (n == 3)
 	{
 		if (strlen(words[1]) > 9 || strspn(words[1], "0123456789") != strlen(words[1]))
-			bad_expression(
-				whole,
+			report_invalid_expression(
+				expr_text,
 				psprintf("The count \"%s\" must be a positive integer with at most 9 digits.",
 						 words[1]),
 				hint);
@@ -302,12 +308,14 @@ parse_every(const char *whole, char **words, int n, CronExpr *e)
 	for (int i = 0; i < lengthof(units); i++)
 	{
 		if (strstr(units[i].names, psprintf(" %s ", unit)))
-			e->every = count * units[i].seconds;
+			e->interval_secs = count * units[i].seconds;
 	}
-	if (e->every == 0 && count > 0)
-		bad_expression(whole, psprintf("The unit \"%s\" is not recognized.", unit), hint);
-	if (e->every < 1 || e->every > LONGEST_EVERY)
-		bad_expression(whole, "The interval must be between 1 second and 366 days.", hint);
+	if (e->interval_secs == 0 && count > 0)
+		report_invalid_expression(expr_text, psprintf("The unit \"%s\" is not recognized.", unit),
+								  hint);
+	if (e->interval_secs < 1 || e->interval_secs > MAX_INTERVAL_SECS)
+		report_invalid_expression(expr_text, "The interval must be between 1 second and 366 days.",
+								  hint);
 	e->kind = CRON_EVERY;
 }
 
@@ -331,13 +339,13 @@ read_digits(const char **p, int digits)
  * false if it is something else. If there is no text left, sets *given to false.
  */
 static bool
-read_offset(const char *p, bool *given, int *seconds)
+read_offset(const char *p, bool *has_offset, int *seconds)
 {
 	int sign = *p == '-' ? -1 : 1;
 	int hours;
 	int minutes = 0;
 
-	*given = *p != '\0';
+	*has_offset = *p != '\0';
 	*seconds = 0;
 	if (*p == '\0' || pg_strcasecmp(p, "Z") == 0)
 		return true;
@@ -355,7 +363,7 @@ read_offset(const char *p, bool *given, int *seconds)
 
 /* Parses the words after "at": YYYY-MM-DD HH:MM[:SS][offset]. */
 static void
-parse_at(const char *whole, char **words, int n, CronExpr *e)
+parse_at(const char *expr_text, char **words, int n, CronExpr *e)
 {
 	const char *p = n > 0 ? words[0] : "";
 	int year = read_digits(&p, 4);
@@ -381,12 +389,13 @@ parse_at(const char *whole, char **words, int n, CronExpr *e)
 		 day <= day_tab[isleap(year)][month - 1] && hour >= 0 && hour <= 23 && minute >= 0 &&
 		 minute <= 59 && second >= 0 && second <= 59 && read_offset(p, &e->at_is_utc, &offset);
 	if (!ok)
-		bad_expression(whole, "The word \"at\" must be followed by a valid date and time.",
-					   "Use the format \"at 2027-01-01 10:00\", or \"at 2027-01-01 "
-					   "10:00:00+01:00\" to include a UTC offset.");
+		report_invalid_expression(expr_text,
+								  "The word \"at\" must be followed by a valid date and time.",
+								  "Use the format \"at 2027-01-01 10:00\", or \"at 2027-01-01 "
+								  "10:00:00+01:00\" to include a UTC offset.");
 	e->kind = CRON_AT;
-	e->at = (int64) (date2j(year, month, day) - UNIX_EPOCH_JDATE) * SECS_PER_DAY + hour * 3600 +
-			minute * 60 + second - offset;
+	e->at_unix_time = (int64) (date2j(year, month, day) - UNIX_EPOCH_JDATE) * SECS_PER_DAY +
+					  hour * 3600 + minute * 60 + second - offset;
 }
 
 /* Parses an expression into *e. Raises 22023 if it is not valid. */
@@ -420,14 +429,15 @@ cron_parse(const char *text, CronExpr *e)
 	else if (n == NUM_FIELDS)
 		parse_fields(text, words, e);
 	else
-		bad_expression(text, psprintf("Expected 5 fields, but found %d.", n),
-					   n == NUM_FIELDS + 1
-						   ? "The fields are minute, hour, day of month, month, and day of week. "
-							 "There is no seconds field; use an interval such as \"every 30 "
-							 "seconds\" instead."
-						   : "The fields are minute, hour, day of month, month, and day of week. "
-							 "You can also use forms such as \"@daily\", \"every 5 minutes\", or "
-							 "\"at 2027-01-01 10:00\".");
+		report_invalid_expression(
+			text, psprintf("Expected 5 fields, but found %d.", n),
+			n == NUM_FIELDS + 1
+				? "The fields are minute, hour, day of month, month, and day of week. "
+				  "There is no seconds field; use an interval such as \"every 30 "
+				  "seconds\" instead."
+				: "The fields are minute, hour, day of month, month, and day of week. "
+				  "You can also use forms such as \"@daily\", \"every 5 minutes\", or "
+				  "\"at 2027-01-01 10:00\".");
 	pfree(copy);
 }
 
@@ -489,7 +499,7 @@ is_posix_zone(const char *name)
  * if there is none.
  */
 pg_tz *
-cron_timezone(const char *name)
+cron_lookup_timezone(const char *name)
 {
 	pg_tz *tz = NULL;
 	int east;

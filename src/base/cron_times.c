@@ -27,14 +27,14 @@
  * The longest pause of a possible expression is shorter than this. It is that of a 29 February
  * which must be a certain day of the week.
  */
-#define HORIZON (INT64CONST(101) * 366 * SECS_PER_DAY)
+#define SEARCH_HORIZON_SECS (INT64CONST(101) * 366 * SECS_PER_DAY)
 /*
  * No clock is ever set back by more than this. A search starts so much earlier, to know which local
  * times have been reached before.
  */
-#define LONGEST_FOLD (3 * SECS_PER_DAY)
+#define MAX_CLOCK_SETBACK_SECS (3 * SECS_PER_DAY)
 
-#define EPOCH_SHIFT ((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)
+#define EPOCH_OFFSET_SECS ((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)
 
 /* Returns a / b, rounded down. */
 static inline int64
@@ -46,13 +46,13 @@ floor_div(int64 a, int64 b)
 static inline int64
 to_unix(TimestampTz t)
 {
-	return floor_div(t, USECS_PER_SEC) + EPOCH_SHIFT;
+	return floor_div(t, USECS_PER_SEC) + EPOCH_OFFSET_SECS;
 }
 
 static inline TimestampTz
 from_unix(int64 seconds)
 {
-	return (seconds - EPOCH_SHIFT) * USECS_PER_SEC;
+	return (seconds - EPOCH_OFFSET_SECS) * USECS_PER_SEC;
 }
 
 /*
@@ -71,7 +71,7 @@ day_matches(const CronExpr *e, int day, int days_in_month, int weekday)
 
 /* Returns the first matching minute of a day, not earlier than from, or -1 if there is none. */
 static int
-minute_of_day(const CronExpr *e, int from)
+next_matching_minute(const CronExpr *e, int from)
 {
 	int hour = from / MINS_PER_HOUR;
 	uint64 minutes = e->minutes & ~((UINT64CONST(1) << (from % MINS_PER_HOUR)) - 1);
@@ -87,7 +87,7 @@ minute_of_day(const CronExpr *e, int from)
 
 /* Finds the first matching local time in [from, end). Returns false if there is none. */
 static bool
-next_local(const CronExpr *e, int64 from, int64 end, int64 *local)
+next_matching_local_time(const CronExpr *e, int64 from, int64 end, int64 *local)
 {
 	int64 start = -floor_div(-from, SECS_PER_MINUTE); /* rounded up */
 	int64 jday = floor_div(start, MINS_PER_HOUR * HOURS_PER_DAY);
@@ -98,8 +98,8 @@ next_local(const CronExpr *e, int64 from, int64 end, int64 *local)
 
 	if (e->kind == CRON_AT)
 	{
-		*local = e->at;
-		return e->at >= from && e->at < end;
+		*local = e->at_unix_time;
+		return e->at_unix_time >= from && e->at_unix_time < end;
 	}
 	if (from >= end)
 		return false;
@@ -114,7 +114,7 @@ next_local(const CronExpr *e, int64 from, int64 end, int64 *local)
 			day = days_in_month;
 		}
 		else if (day_matches(e, day, days_in_month, j2day((int) jday + UNIX_EPOCH_JDATE)) &&
-				 (minute = minute_of_day(e, minute)) >= 0)
+				 (minute = next_matching_minute(e, minute)) >= 0)
 		{
 			*local = jday * SECS_PER_DAY + minute * SECS_PER_MINUTE;
 			return *local < end;
@@ -140,19 +140,19 @@ next_local(const CronExpr *e, int64 from, int64 end, int64 *local)
  * neighbouring hour, or more than twice in this one.
  */
 static bool
-runs_again(const CronExpr *e, int64 local)
+fires_in_repeated_hour(const CronExpr *e, int64 local)
 {
 	int hour = (int) ((local - floor_div(local, SECS_PER_DAY) * SECS_PER_DAY) / SECS_PER_HOUR);
-	uint32 neighbours =
+	uint32 adjacent_hours =
 		1u << (hour + 1) % HOURS_PER_DAY | 1u << (hour + HOURS_PER_DAY - 1) % HOURS_PER_DAY;
 
 	return e->kind == CRON_FIELDS &&
-		   (e->any_hour || (e->hours & neighbours) != 0 || pg_popcount64(e->minutes) > 2);
+		   (e->any_hour || (e->hours & adjacent_hours) != 0 || pg_popcount64(e->minutes) > 2);
 }
 
 /* Finds the segment that contains an instant. */
 static void
-find_segment(CronWalk *walk, int64 at)
+find_segment(CronIterator *iter, int64 at)
 {
 	pg_time_t t = at;
 	pg_time_t boundary;
@@ -161,10 +161,10 @@ find_segment(CronWalk *walk, int64 at)
 	int before_isdst;
 	int after_isdst;
 	int found =
-		pg_next_dst_boundary(&t, &before, &before_isdst, &boundary, &after, &after_isdst, walk->tz);
+		pg_next_dst_boundary(&t, &before, &before_isdst, &boundary, &after, &after_isdst, iter->tz);
 
-	walk->offset = before;
-	walk->segment_end = found == 1 && boundary > at ? boundary : PG_INT64_MAX;
+	iter->utc_offset = before;
+	iter->segment_end = found == 1 && boundary > at ? boundary : PG_INT64_MAX;
 }
 
 /*
@@ -172,93 +172,94 @@ find_segment(CronWalk *walk, int64 at)
  * fixed hours matches, and sets *instant to the moment when the clock is set.
  */
 static bool
-next_segment(CronWalk *walk, int64 *instant)
+next_segment(CronIterator *iter, int64 *instant)
 {
-	int64 start = walk->segment_end;
+	int64 start = iter->segment_end;
 	int64 local;
-	bool fixed = walk->expr->kind != CRON_FIELDS || !walk->expr->any_hour;
+	bool fixed = iter->expr->kind != CRON_FIELDS || !iter->expr->any_hour;
 	bool jumped = false;
 
-	walk->seen = Max(walk->seen, start + walk->offset);
-	find_segment(walk, start);
-	walk->position = start + walk->offset;
-	if (fixed && walk->seen < walk->position && start > walk->after)
+	iter->max_local_time = Max(iter->max_local_time, start + iter->utc_offset);
+	find_segment(iter, start);
+	iter->next_local_time = start + iter->utc_offset;
+	if (fixed && iter->max_local_time < iter->next_local_time && start > iter->after)
 	{
-		jumped = next_local(walk->expr, walk->seen, walk->position, &local);
+		jumped = next_matching_local_time(iter->expr, iter->max_local_time, iter->next_local_time,
+										  &local);
 		*instant = start;
 	}
 	if (jumped)
-		walk->position++; /* the first minute after the change is this same moment */
-	walk->position = Max(walk->position, walk->after + 1 + walk->offset);
+		iter->next_local_time++; /* the first minute after the change is this same moment */
+	iter->next_local_time = Max(iter->next_local_time, iter->after + 1 + iter->utc_offset);
 	return jumped;
 }
 
 /* Starts a search for the matching times after a given time. expr must live as long as the walk. */
 void
-cron_walk_begin(CronWalk *walk, const CronExpr *expr, pg_tz *tz, TimestampTz after)
+cron_iterator_init(CronIterator *iter, const CronExpr *expr, pg_tz *tz, TimestampTz after)
 {
 	int64 ignored;
 
-	walk->expr = expr;
-	walk->tz = tz;
-	walk->after = to_unix(after);
-	walk->end = Min(walk->after + HORIZON, to_unix(END_TIMESTAMP) - 1);
+	iter->expr = expr;
+	iter->tz = tz;
+	iter->after = to_unix(after);
+	iter->end = Min(iter->after + SEARCH_HORIZON_SECS, to_unix(END_TIMESTAMP) - 1);
 	if (expr->kind == CRON_EVERY || (expr->kind == CRON_AT && expr->at_is_utc))
 		return;
-	find_segment(walk, walk->after - LONGEST_FOLD);
-	walk->seen = walk->after - LONGEST_FOLD + walk->offset;
-	walk->position = walk->after + 1 + walk->offset;
-	while (walk->segment_end <= walk->after)
-		(void) next_segment(walk, &ignored);
+	find_segment(iter, iter->after - MAX_CLOCK_SETBACK_SECS);
+	iter->max_local_time = iter->after - MAX_CLOCK_SETBACK_SECS + iter->utc_offset;
+	iter->next_local_time = iter->after + 1 + iter->utc_offset;
+	while (iter->segment_end <= iter->after)
+		(void) next_segment(iter, &ignored);
 }
 
 /* Finds the next matching time. Returns false if there is none. */
 bool
-cron_walk_next(CronWalk *walk, TimestampTz *instant)
+cron_iterator_next(CronIterator *iter, TimestampTz *instant)
 {
-	const CronExpr *e = walk->expr;
+	const CronExpr *e = iter->expr;
 	int64 found;
 	int64 local;
 
 	if (e->kind == CRON_EVERY)
-		found = (floor_div(walk->after, e->every) + 1) * e->every;
+		found = (floor_div(iter->after, e->interval_secs) + 1) * e->interval_secs;
 	else if (e->kind == CRON_AT && e->at_is_utc)
-		found = e->at > walk->after ? e->at : PG_INT64_MAX;
+		found = e->at_unix_time > iter->after ? e->at_unix_time : PG_INT64_MAX;
 	else
 		for (;;)
 		{
-			int64 end = Min(walk->segment_end, walk->end + 1);
+			int64 end = Min(iter->segment_end, iter->end + 1);
 
-			if (next_local(e, walk->position, end + walk->offset, &local))
+			if (next_matching_local_time(e, iter->next_local_time, end + iter->utc_offset, &local))
 			{
-				found = local - walk->offset;
-				walk->position = local + 1;
-				if (local < walk->seen && !runs_again(e, local))
+				found = local - iter->utc_offset;
+				iter->next_local_time = local + 1;
+				if (local < iter->max_local_time && !fires_in_repeated_hour(e, local))
 					continue;
 				break;
 			}
-			if (walk->segment_end > walk->end)
+			if (iter->segment_end > iter->end)
 				return false;
-			if (next_segment(walk, &found))
+			if (next_segment(iter, &found))
 				break;
 		}
-	if (found > walk->end)
+	if (found > iter->end)
 		return false;
 	/* No other segment, and no later call, returns this time again. */
-	walk->after = found;
-	walk->end = Min(found + HORIZON, to_unix(END_TIMESTAMP) - 1);
+	iter->after = found;
+	iter->end = Min(found + SEARCH_HORIZON_SECS, to_unix(END_TIMESTAMP) - 1);
 	*instant = from_unix(found);
 	return true;
 }
 
 /* Finds the first matching time after a given time. Returns false if there is none. */
 bool
-cron_next(const CronExpr *expr, pg_tz *tz, TimestampTz after, TimestampTz *instant)
+cron_next_match(const CronExpr *expr, pg_tz *tz, TimestampTz after, TimestampTz *instant)
 {
-	CronWalk walk;
+	CronIterator iter;
 
-	cron_walk_begin(&walk, expr, tz, after);
-	return cron_walk_next(&walk, instant);
+	cron_iterator_init(&iter, expr, tz, after);
+	return cron_iterator_next(&iter, instant);
 }
 
 /*
@@ -267,8 +268,8 @@ cron_next(const CronExpr *expr, pg_tz *tz, TimestampTz after, TimestampTz *insta
  * few.
  */
 int
-cron_latest(const CronExpr *expr, pg_tz *tz, TimestampTz from, TimestampTz to,
-			TimestampTz *instants, int max)
+cron_latest_matches(const CronExpr *expr, pg_tz *tz, TimestampTz from, TimestampTz to,
+					TimestampTz *instants, int max)
 {
 	int64 window = USECS_PER_HOUR;
 
@@ -276,11 +277,11 @@ cron_latest(const CronExpr *expr, pg_tz *tz, TimestampTz from, TimestampTz to,
 	{
 		TimestampTz start = to - from <= window ? from : to - window;
 		TimestampTz instant;
-		CronWalk walk;
+		CronIterator iter;
 		int64 n = 0;
 
-		cron_walk_begin(&walk, expr, tz, start - 1);
-		while (cron_walk_next(&walk, &instant) && instant <= to)
+		cron_iterator_init(&iter, expr, tz, start - 1);
+		while (cron_iterator_next(&iter, &instant) && instant <= to)
 		{
 			if (n++ >= max)
 				memmove(instants, instants + 1, (max - 1) * sizeof(TimestampTz));

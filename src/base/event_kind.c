@@ -35,16 +35,16 @@ const char *const event_names[NUM_EVENTS] = {
  * can choose. Raises 22023 for an unknown name and 22004 for a null.
  */
 uint32
-event_mask(ArrayType *names)
+event_mask_from_names(ArrayType *names)
 {
 	int n;
-	char **words = array_words(names, "events", &n);
+	char **strings = text_array_to_cstrings(names, "events", &n);
 	uint32 mask = 0;
 
 	for (int i = 0; i < n; i++)
 	{
-		StringInfoData known;
-		char *name = words[i];
+		StringInfoData valid_names;
+		char *name = strings[i];
 		int kind = 0;
 
 		if (strcmp(name, "all") == 0)
@@ -59,12 +59,12 @@ event_mask(ArrayType *names)
 			mask |= 1u << kind;
 			continue;
 		}
-		initStringInfo(&known);
+		initStringInfo(&valid_names);
 		for (kind = 0; kind < NUM_QUEUE_EVENTS; kind++)
-			appendStringInfo(&known, "%s, ", event_names[kind]);
+			appendStringInfo(&valid_names, "%s, ", event_names[kind]);
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("unrecognized event type \"%s\"", name),
-						errhint("Valid event types are %sand all.", known.data)));
+						errhint("Valid event types are %sand all.", valid_names.data)));
 	}
 	return mask;
 }

@@ -26,6 +26,6 @@ typedef enum EventKind
 
 extern const char *const event_names[NUM_EVENTS];
 
-extern uint32 event_mask(ArrayType *names);
+extern uint32 event_mask_from_names(ArrayType *names);
 
 #endif

@@ -37,7 +37,7 @@ int jobq_debug_clock = 0;
 #ifdef JOBQ_DEBUG
 /* Defines the settings that only a debug build has. */
 static void
-debug_settings(void)
+define_debug_gucs(void)
 {
 	DefineCustomStringVariable(
 		"jobq.debug_point",
@@ -137,7 +137,7 @@ guc_init(void)
 		"queue that has none. 0 disables preemption.",
 		&jobq_preempt_after, 10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 #ifdef JOBQ_DEBUG
-	debug_settings();
+	define_debug_gucs();
 #endif
 	MarkGUCPrefixReserved("jobq");
 }

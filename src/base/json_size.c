@@ -22,14 +22,14 @@
 #include "base/utf8.h"
 
 /* The longest text of a byte in a string, as in \u0001. */
-#define ESCAPED_BYTES 6
+#define MAX_ESCAPE_LENGTH 6
 
 /* What the text of a value that nests too deep counts as. */
-#define TOO_DEEP PG_INT64_MAX
+#define LENGTH_TOO_DEEP PG_INT64_MAX
 
 /* Returns the nth word of a number, which need not be aligned. */
 static inline int16
-word_at(const char *data, int n)
+read_numeric_word(const char *data, int n)
 {
 	int16 word;
 
@@ -43,20 +43,20 @@ word_at(const char *data, int n)
  * 10,000, of which weight + 1 are before the decimal point.
  */
 static inline int64
-number_length(const char *numeric)
+numeric_text_length(const char *numeric)
 {
 	const char *data = VARDATA_ANY(numeric);
-	int header = word_at(data, 0);
+	int header = read_numeric_word(data, 0);
 	bool is_short = (header & 0x8000) != 0;
 	int places = is_short ? (header & 0x1F80) >> 7 : header & 0x3FFF;
-	int weight = is_short ? (header & 0x3F) - (header & 0x40) : word_at(data, 1);
+	int weight = is_short ? (header & 0x3F) - (header & 0x40) : read_numeric_word(data, 1);
 	int digits = is_short ? 1 : 2;
 	int64 length = 1;
 
 	/* Zero has no digits. */
 	if (weight >= 0 && VARSIZE_ANY_EXHDR(numeric) > digits * sizeof(int16))
 	{
-		int first = word_at(data, digits);
+		int first = read_numeric_word(data, digits);
 
 		length += 4 * weight + (first >= 10) + (first >= 100) + (first >= 1000);
 	}
@@ -67,19 +67,19 @@ number_length(const char *numeric)
 
 /* Returns the length of the text of a string, as escape_json() writes it. */
 static inline int64
-string_length(const char *string, uint32 bytes)
+escaped_string_length(const char *string, uint32 bytes)
 {
 	const char *end = string + bytes;
 	int64 length = (int64) bytes + 2;
 
 	for (; (string = json_next_escape(string, end)) < end; string++)
-		length += json_escape_letter(*string) == 'u' ? ESCAPED_BYTES - 1 : 1;
+		length += json_escape_letter(*string) == 'u' ? MAX_ESCAPE_LENGTH - 1 : 1;
 	return length;
 }
 
-/* Returns the length of the text of an array or object at this level, or TOO_DEEP. */
+/* Returns the length of the text of an array or object at this level, or LENGTH_TOO_DEEP. */
 static int64
-text_length(const JsonbContainer *container, int level)
+container_text_length(const JsonbContainer *container, int level)
 {
 	uint32 entries = json_count_entries(container);
 	const char *data = (const char *) &container->children[entries];
@@ -89,7 +89,7 @@ text_length(const JsonbContainer *container, int level)
 	int64 length = JsonContainerIsScalar(container) ? 0 : 2 * (int64) Max(entries, 1);
 
 	if (level > JOBQ_MAX_JSON_DEPTH)
-		return TOO_DEEP;
+		return LENGTH_TOO_DEEP;
 	for (uint32 i = 0; i < entries; i++)
 	{
 		JEntry entry = container->children[i];
@@ -97,15 +97,16 @@ text_length(const JsonbContainer *container, int level)
 
 		JBE_ADVANCE_OFFSET(end, entry);
 		if (JBE_ISSTRING(entry))
-			length += string_length(data + start, end - start);
+			length += escaped_string_length(data + start, end - start);
 		else if (JBE_ISNUMERIC(entry))
-			length += number_length(data + INTALIGN(start));
+			length += numeric_text_length(data + INTALIGN(start));
 		else if (JBE_ISCONTAINER(entry))
 		{
-			int64 inner = text_length((const JsonbContainer *) (data + INTALIGN(start)), level + 1);
+			int64 inner =
+				container_text_length((const JsonbContainer *) (data + INTALIGN(start)), level + 1);
 
-			if (inner == TOO_DEEP)
-				return TOO_DEEP;
+			if (inner == LENGTH_TOO_DEEP)
+				return LENGTH_TOO_DEEP;
 			length += inner;
 		}
 		else
@@ -116,10 +117,10 @@ text_length(const JsonbContainer *container, int level)
 
 /* Returns the length of the text of all numbers in an array or object that is not deep. */
 static int64
-numbers_length(const JsonbContainer *container)
+sum_numeric_text_lengths(const JsonbContainer *container)
 {
 	const JEntry *data = container->children + json_count_entries(container);
-	const JEntry *passed = container->children;
+	const JEntry *offset_entry = container->children;
 	uint32 offset = 0;
 	int64 length = 0;
 
@@ -130,13 +131,13 @@ numbers_length(const JsonbContainer *container)
 
 		if (JBE_ISSTRING(*entry))
 			continue;
-		for (; passed < entry; passed++)
-			JBE_ADVANCE_OFFSET(offset, *passed);
+		for (; offset_entry < entry; offset_entry++)
+			JBE_ADVANCE_OFFSET(offset, *offset_entry);
 		value = (const char *) data + INTALIGN(offset);
 		if (JBE_ISNUMERIC(*entry))
-			length += number_length(value);
+			length += numeric_text_length(value);
 		else if (JBE_ISCONTAINER(*entry))
-			length += numbers_length(value);
+			length += sum_numeric_text_lengths(value);
 	}
 	return length;
 }
@@ -145,9 +146,9 @@ numbers_length(const JsonbContainer *container)
 int64
 json_size(const Jsonb *json)
 {
-	int64 length = text_length(&json->root, 1);
+	int64 length = container_text_length(&json->root, 1);
 
-	return Max((int64) VARSIZE(json) - VARHDRSZ, length == TOO_DEEP ? 0 : length);
+	return Max((int64) VARSIZE(json) - VARHDRSZ, length == LENGTH_TOO_DEEP ? 0 : length);
 }
 
 /*
@@ -156,44 +157,46 @@ json_size(const Jsonb *json)
  * nest too deep: a level takes at least 8 bytes.
  */
 int64
-json_size_bound(const Jsonb *json)
+json_size_upper_bound(const Jsonb *json)
 {
-	int64 stored = VARSIZE(json) - VARHDRSZ;
+	int64 stored_size = VARSIZE(json) - VARHDRSZ;
 
-	if (stored >= JOBQ_MAX_JSON_DEPTH * 8)
+	if (stored_size >= JOBQ_MAX_JSON_DEPTH * 8)
 		return PG_INT32_MAX;
-	return stored * ESCAPED_BYTES + numbers_length(&json->root);
+	return stored_size * MAX_ESCAPE_LENGTH + sum_numeric_text_lengths(&json->root);
 }
 
 /* Returns whether a value has at most max_bytes, and at most JOBQ_MAX_JSON_DEPTH levels. */
-static inline JsonFit
-size_fit(const Jsonb *json, int32 max_bytes)
+static inline JsonCheckResult
+check_size_and_depth(const Jsonb *json, int32 max_bytes)
 {
-	int64 stored = VARSIZE(json) - VARHDRSZ;
+	int64 stored_size = VARSIZE(json) - VARHDRSZ;
 	int64 length;
 
-	if (json_size_bound(json) < max_bytes)
-		return JSON_FITS;
-	if (stored > max_bytes)
+	if (json_size_upper_bound(json) < max_bytes)
+		return JSON_WITHIN_LIMITS;
+	if (stored_size > max_bytes)
 		return JSON_TOO_LARGE;
-	length = text_length(&json->root, 1);
-	return length == TOO_DEEP ? JSON_TOO_DEEP : length > max_bytes ? JSON_TOO_LARGE : JSON_FITS;
+	length = container_text_length(&json->root, 1);
+	return length == LENGTH_TOO_DEEP ? JSON_TOO_DEEP
+		   : length > max_bytes      ? JSON_TOO_LARGE
+									 : JSON_WITHIN_LIMITS;
 }
 
-/* Like size_fit(), but also checks that the text of the value has a form in UTF-8. */
-JsonFit
-json_fit(const Jsonb *json, int32 max_bytes)
+/* Like check_size_and_depth(), but also checks that the text of the value has a form in UTF-8. */
+JsonCheckResult
+json_check_limits(const Jsonb *json, int32 max_bytes)
 {
-	JsonFit fit = size_fit(json, max_bytes);
+	JsonCheckResult result = check_size_and_depth(json, max_bytes);
 	StringInfoData string;
 
-	if (fit != JSON_FITS || utf8_is_certain())
-		return fit;
+	if (result != JSON_WITHIN_LIMITS || utf8_always_convertible())
+		return result;
 	initStringInfo(&string);
 	json_append(&string, &json->root);
-	fit = utf8_can_hold(string.data, string.len) ? JSON_FITS : JSON_NOT_UTF8;
+	result = utf8_is_convertible(string.data, string.len) ? JSON_WITHIN_LIMITS : JSON_NOT_UTF8;
 	pfree(string.data);
-	return fit;
+	return result;
 }
 
 /*
@@ -202,21 +205,21 @@ json_fit(const Jsonb *json, int32 max_bytes)
  * this is, or NULL.
  */
 void
-json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue)
+json_enforce_limits(const Jsonb *json, int32 max_bytes, const char *argname, const char *queue)
 {
-	JsonFit fit = json_fit(json, max_bytes);
+	JsonCheckResult result = json_check_limits(json, max_bytes);
 
-	if (fit == JSON_NOT_UTF8)
-		utf8_error(what);
-	if (fit == JSON_TOO_DEEP)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("%s exceeds the maximum nesting depth of %d", what, JOBQ_MAX_JSON_DEPTH)));
-	if (fit == JSON_TOO_LARGE)
+	if (result == JSON_NOT_UTF8)
+		utf8_conversion_error(argname);
+	if (result == JSON_TOO_DEEP)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s exceeds the maximum nesting depth of %d", argname,
+							   JOBQ_MAX_JSON_DEPTH)));
+	if (result == JSON_TOO_LARGE)
 		ereport(ERROR,
 				(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
-				 queue ? errmsg("%s is too large for queue \"%s\"", what, queue)
-					   : errmsg("%s is too large", what),
+				 queue ? errmsg("%s is too large for queue \"%s\"", argname, queue)
+					   : errmsg("%s is too large", argname),
 				 errdetail("The value is " INT64_FORMAT " bytes%s, but the maximum is %d "
 						   "bytes.",
 						   json_size(json),

@@ -7,17 +7,18 @@
 /* The deepest nesting of a value. Many JSON parsers refuse values that nest deeper. */
 #define JOBQ_MAX_JSON_DEPTH 1000
 
-typedef enum JsonFit
+typedef enum JsonCheckResult
 {
-	JSON_FITS,
+	JSON_WITHIN_LIMITS,
 	JSON_TOO_LARGE,
 	JSON_TOO_DEEP,
 	JSON_NOT_UTF8
-} JsonFit;
+} JsonCheckResult;
 
 extern int64 json_size(const Jsonb *json);
-extern int64 json_size_bound(const Jsonb *json);
-extern JsonFit json_fit(const Jsonb *json, int32 max_bytes);
-extern void json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue);
+extern int64 json_size_upper_bound(const Jsonb *json);
+extern JsonCheckResult json_check_limits(const Jsonb *json, int32 max_bytes);
+extern void json_enforce_limits(const Jsonb *json, int32 max_bytes, const char *argname,
+								const char *queue);
 
 #endif

@@ -18,7 +18,7 @@
 
 /* Like appendBinaryStringInfo(), but inline, and without a zero byte at the end. */
 static inline void
-append(StringInfo out, const char *data, int bytes)
+append_bytes(StringInfo out, const char *data, int bytes)
 {
 	if (unlikely(bytes >= out->maxlen - out->len))
 		enlargeStringInfo(out, bytes);
@@ -32,22 +32,22 @@ json_append_string(StringInfo out, const char *string, uint32 bytes)
 {
 	const char *end = string + bytes;
 
-	append(out, "\"", 1);
+	append_bytes(out, "\"", 1);
 	for (;;)
 	{
 		const char *special = json_next_escape(string, end);
 		char escape[2] = {'\\'};
 
-		append(out, string, (int) (special - string));
+		append_bytes(out, string, (int) (special - string));
 		if (special == end)
 			break;
 		escape[1] = json_escape_letter(*special);
-		append(out, escape, sizeof(escape));
+		append_bytes(out, escape, sizeof(escape));
 		if (escape[1] == 'u')
 			appendStringInfo(out, "%04x", *special);
 		string = special + 1;
 	}
-	append(out, "\"", 1);
+	append_bytes(out, "\"", 1);
 }
 
 /* Appends the key or value of an entry. *offset is where its data begins, and moves to its end. */
@@ -94,18 +94,18 @@ json_append(StringInfo out, const JsonbContainer *container)
 		append_entry(out, values[0], data, &value_offset);
 		return;
 	}
-	append(out, is_object ? "{" : "[", 1);
+	append_bytes(out, is_object ? "{" : "[", 1);
 	for (uint32 i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (i > 0)
-			append(out, ", ", 2);
+			append_bytes(out, ", ", 2);
 		if (is_object)
 		{
 			append_entry(out, container->children[i], data, &key_offset);
-			append(out, ": ", 2);
+			append_bytes(out, ": ", 2);
 		}
 		append_entry(out, values[i], data, &value_offset);
 	}
-	append(out, is_object ? "}" : "]", 1);
+	append_bytes(out, is_object ? "}" : "]", 1);
 }

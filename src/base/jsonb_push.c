@@ -3,7 +3,7 @@
  * jsonb_push.c
  *		Builds a jsonb value, which begins as JsonbInState state = {0}.
  *
- * The value refers to the strings until jsonb_push_last() copies them. So they must stay unchanged
+ * The value refers to the strings until jsonb_push_finish() copies them. So they must stay unchanged
  * until then.
  *
  *-------------------------------------------------------------------------
@@ -23,7 +23,7 @@ jsonb_push(JsonbInState *state, JsonbIteratorToken token)
 
 /* Ends the outermost object or array, and returns a copy of the whole. */
 Jsonb *
-jsonb_push_last(JsonbInState *state, JsonbIteratorToken token)
+jsonb_push_finish(JsonbInState *state, JsonbIteratorToken token)
 {
 	jsonb_push(state, token);
 	return JsonbValueToJsonb(state->result);
@@ -105,7 +105,7 @@ jsonb_push_json_element(JsonbInState *state, Jsonb *value)
 
 /* Adds a number to an array. */
 void
-jsonb_push_element(JsonbInState *state, int64 value)
+jsonb_push_number_element(JsonbInState *state, int64 value)
 {
 	JsonbValue v = {.type = jbvNumeric, .val.numeric = int64_to_numeric(value)};
 

@@ -31,19 +31,19 @@ lane_has_suspects(int lane)
 }
 
 /* Which jobs a worker takes: the argument groups of dequeue(). */
-typedef enum GroupChoice
+typedef enum GroupFilter
 {
 	GROUPS_ALL,
 	GROUPS_SMALL, /* all but those of LANE_BULK */
 	GROUPS_BIG,   /* only those of LANE_BULK */
-	NUM_GROUP_CHOICES
-} GroupChoice;
+	NUM_GROUP_FILTERS
+} GroupFilter;
 
 /* Returns true if a worker with this choice takes tickets of the lane. */
 static inline bool
-lane_is_chosen(GroupChoice choice, int lane)
+lane_matches_filter(GroupFilter filter, int lane)
 {
-	return choice == GROUPS_ALL || (choice == GROUPS_BIG) == (lane == LANE_BULK);
+	return filter == GROUPS_ALL || (filter == GROUPS_BIG) == (lane == LANE_BULK);
 }
 
 #endif

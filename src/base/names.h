@@ -6,6 +6,6 @@
 #define JOBQ_INTERNAL_SCHEMA "jobq_internal"
 
 /* The start of the unique key of the jobs of a schedule that must not overlap. */
-#define JOBQ_SCHEDULE_KEY "schedule:"
+#define JOBQ_SCHEDULE_KEY_PREFIX "schedule:"
 
 #endif

@@ -13,7 +13,7 @@
  * update of the extension may have added one since the statement has begun.
  */
 static inline void
-result_begin(FunctionCallInfo fcinfo)
+result_set_init(FunctionCallInfo fcinfo)
 {
 	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
 }

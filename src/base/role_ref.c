@@ -22,16 +22,16 @@
 #include "base/compat.h"
 #include "base/role_ref.h"
 
-#define OID_BYTES (1 + sizeof(Oid))
+#define OID_REF_SIZE (1 + sizeof(Oid))
 
 /* Returns a new value for a role. */
 RoleRef *
 role_ref_make(Oid role)
 {
-	char bytes[OID_BYTES] = {0};
+	char bytes[OID_REF_SIZE] = {0};
 
 	memcpy(bytes + 1, &role, sizeof(Oid));
-	return cstring_to_text_with_len(bytes, OID_BYTES);
+	return cstring_to_text_with_len(bytes, OID_REF_SIZE);
 }
 
 /* Returns the oid in a value, or InvalidOid if it contains a name. */
@@ -40,7 +40,7 @@ stored_oid(const RoleRef *ref)
 {
 	Oid role = InvalidOid;
 
-	if (VARSIZE_ANY_EXHDR(ref) == OID_BYTES && VARDATA_ANY(ref)[0] == '\0')
+	if (VARSIZE_ANY_EXHDR(ref) == OID_REF_SIZE && VARDATA_ANY(ref)[0] == '\0')
 		memcpy(&role, VARDATA_ANY(ref) + 1, sizeof(Oid));
 	return role;
 }

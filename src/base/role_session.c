@@ -36,7 +36,7 @@ static List *server_settings = NIL;
 
 /* Remembers the settings of the server. Call it before the process connects to its database. */
 static void
-note_server_settings(void)
+save_server_settings(void)
 {
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
 	int n;
@@ -79,7 +79,7 @@ restore_server_setting(struct config_generic *variable)
  * applies those for all roles, which include those of ALTER DATABASE. Needs a transaction.
  */
 static void
-apply_settings(Oid role)
+apply_role_settings(Oid role)
 {
 	Relation rel = table_open(DbRoleSettingRelationId, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetCatalogSnapshot(DbRoleSettingRelationId));
@@ -96,17 +96,17 @@ apply_settings(Oid role)
  * auditing, for example.
  */
 static void
-forget_own_role(void)
+reset_superuser_settings(void)
 {
 	struct config_generic **variables;
 	int n;
 
-	background_worker_begin();
+	background_worker_begin_xact();
 	variables = guc_variables_compat(&n);
 	for (int i = 0; i < n; i++)
 		if (variables[i]->source == PGC_S_USER || variables[i]->source == PGC_S_DATABASE_USER)
 			restore_server_setting(variables[i]);
-	apply_settings(InvalidOid);
+	apply_role_settings(InvalidOid);
 	CommitTransactionCommand();
 	MemoryContextSwitchTo(TopMemoryContext);
 }
@@ -127,9 +127,9 @@ role_session_connect(void)
 		{"transaction_timeout", "0"},
 	};
 
-	note_server_settings();
+	save_server_settings();
 	background_worker_connect(fixed, lengthof(fixed));
-	forget_own_role();
+	reset_superuser_settings();
 }
 
 /*
@@ -140,8 +140,8 @@ role_session_connect(void)
 void
 role_session_start(Oid role)
 {
-	apply_settings(role);
-	background_worker_become(role);
+	apply_role_settings(role);
+	background_worker_set_role(role);
 	process_session_preload_libraries();
 }
 
@@ -152,7 +152,7 @@ role_session_start(Oid role)
 void
 role_session_check_access(Oid role)
 {
-	if (!may_connect_compat(role))
+	if (!has_connect_privilege_compat(role))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("role \"%s\" does not have permission to connect to this database",
 							   GetUserNameFromId(role, false)),
@@ -180,7 +180,7 @@ role_session_database_is_read_only(void)
 
 /* Returns a time limit in microseconds, or statement_timeout if that is shorter. */
 int64
-role_session_time_limit(int64 limit)
+role_session_clamp_timeout(int64 limit)
 {
 	return StatementTimeout > 0 ? Min(limit, StatementTimeout * INT64CONST(1000)) : limit;
 }

@@ -8,6 +8,6 @@ extern void role_session_connect(void);
 extern void role_session_start(Oid role);
 extern void role_session_check_access(Oid role);
 extern bool role_session_database_is_read_only(void);
-extern int64 role_session_time_limit(int64 limit);
+extern int64 role_session_clamp_timeout(int64 limit);
 
 #endif

@@ -23,15 +23,15 @@ subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error)
 {
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
-	volatile bool done = false;
+	volatile bool succeeded = false;
 
 	*error = NULL;
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(context);
 	PG_TRY();
 	{
-		done = function(arg);
-		if (done)
+		succeeded = function(arg);
+		if (succeeded)
 			ReleaseCurrentSubTransaction();
 		else
 			RollbackAndReleaseCurrentSubTransaction();
@@ -42,17 +42,17 @@ subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error)
 		*error = CopyErrorData();
 		FlushErrorState();
 		RollbackAndReleaseCurrentSubTransaction();
-		done = false;
+		succeeded = false;
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
-	return done;
+	return succeeded;
 }
 
 /* Returns true if the cause of an error is the server or its state, and not the function. */
 static bool
-is_general(int sqlstate)
+is_server_state_error(int sqlstate)
 {
 	int class = ERRCODE_TO_CATEGORY(sqlstate);
 
@@ -73,7 +73,7 @@ subtransaction_try(bool (*function)(void *arg), void *arg)
 	ErrorData *error;
 
 	(void) subtransaction_run(function, arg, &error);
-	if (error && is_general(error->sqlerrcode))
+	if (error && is_server_state_error(error->sqlerrcode))
 		ReThrowError(error);
 	return error;
 }

@@ -20,7 +20,7 @@
 
 /* Returns true if a text of this database has a form in UTF-8. Needs a transaction. */
 bool
-utf8_can_hold(const char *data, int bytes)
+utf8_is_convertible(const char *data, int bytes)
 {
 	int encoding = GetDatabaseEncoding();
 	unsigned char converted[1024];
@@ -35,14 +35,14 @@ utf8_can_hold(const char *data, int bytes)
 		return true; /* no client of this database can read UTF-8 */
 	while (bytes > 0)
 	{
-		int done =
+		int nconverted =
 			pg_do_encoding_conversion_buf(conversion, encoding, PG_UTF8, (unsigned char *) data,
 										  bytes, converted, sizeof(converted), true);
 
-		if (done == 0)
+		if (nconverted == 0)
 			return false;
-		data += done;
-		bytes -= done;
+		data += nconverted;
+		bytes -= nconverted;
 		CHECK_FOR_INTERRUPTS();
 	}
 	return true;
@@ -116,11 +116,11 @@ utf8_clip_chars(const char *string, int max_chars)
 
 /* Raises 22021 for a text that has no form in UTF-8. what is the name of the argument. */
 void
-utf8_error(const char *what)
+utf8_conversion_error(const char *argname)
 {
 	ereport(ERROR, (errcode(ERRCODE_CHARACTER_NOT_IN_REPERTOIRE),
-					errmsg("%s contains a character that cannot be converted from %s to UTF8", what,
-						   GetDatabaseEncodingName()),
+					errmsg("%s contains a character that cannot be converted from %s to UTF8",
+						   argname, GetDatabaseEncodingName()),
 					errdetail("Jobs are delivered to workers in UTF-8."),
 					errhint("Fix the text's encoding, or use base64 for binary data.")));
 }

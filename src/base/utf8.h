@@ -9,18 +9,18 @@
 
 /* Returns true if each text of this database has a form in UTF-8, so that no check is needed. */
 static inline bool
-utf8_is_certain(void)
+utf8_always_convertible(void)
 {
 	int encoding = GetDatabaseEncoding();
 
 	return encoding == PG_UTF8 || encoding == PG_LATIN1;
 }
 
-extern bool utf8_can_hold(const char *data, int bytes);
+extern bool utf8_is_convertible(const char *data, int bytes);
 extern pg_wchar utf8_decode(const char *string, int *bytes);
 extern void utf8_append_escaped(StringInfo out, const char *data, int bytes);
 extern int utf8_clip(const char *data, int bytes, int max_bytes);
 extern int utf8_clip_chars(const char *string, int max_chars);
-JOBQ_NORETURN extern void utf8_error(const char *what);
+JOBQ_NORETURN extern void utf8_conversion_error(const char *argname);
 
 #endif

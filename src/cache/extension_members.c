@@ -27,7 +27,7 @@
  * pg_upgrade creates the members.
  */
 Oid
-extension_if_complete(void)
+extension_oid_if_installed(void)
 {
 	Oid extension = IsBinaryUpgrade ? InvalidOid : get_extension_oid("jobq", true);
 
@@ -40,12 +40,12 @@ extension_has_member(Oid catalog, Oid object)
 {
 	Oid extension = getExtensionOfObject(catalog, object);
 
-	return OidIsValid(extension) && extension == extension_if_complete();
+	return OidIsValid(extension) && extension == extension_oid_if_installed();
 }
 
 /* Returns the name of a relation with its schema, for messages. */
 char *
-relation_full_name(Oid relid)
+qualified_relation_name(Oid relid)
 {
 	return psprintf("%s.%s", get_namespace_name(get_rel_namespace(relid)), get_rel_name(relid));
 }
@@ -56,7 +56,7 @@ relation_full_name(Oid relid)
  * object access hook can call it.
  */
 Oid
-object_owner(Oid catalog, Oid object, Oid *schema)
+get_object_owner(Oid catalog, Oid object, Oid *schema)
 {
 	Oid owner = InvalidOid;
 	Relation rel;
@@ -93,7 +93,7 @@ object_owner(Oid catalog, Oid object, Oid *schema)
  * whether the bootstrap superuser is the only owner.
  */
 Oid
-extension_ordinary_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap)
+extension_nonsuperuser_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap)
 {
 	Relation rel = table_open(DependRelationId, AccessShareLock);
 	Oid owner = InvalidOid;
@@ -115,7 +115,7 @@ extension_ordinary_owner(Oid extension, ObjectAddress *member, bool *only_bootst
 		if (row->deptype != DEPENDENCY_EXTENSION)
 			continue;
 		ObjectAddressSet(*member, row->classid, row->objid);
-		owner = object_owner(row->classid, row->objid, &schema);
+		owner = get_object_owner(row->classid, row->objid, &schema);
 		if (OidIsValid(owner) && owner != BOOTSTRAP_SUPERUSERID)
 			*only_bootstrap = false;
 		if (superuser_arg(owner))

@@ -4,10 +4,10 @@
 
 #include "catalog/objectaddress.h"
 
-extern Oid extension_if_complete(void);
+extern Oid extension_oid_if_installed(void);
 extern bool extension_has_member(Oid catalog, Oid object);
-extern char *relation_full_name(Oid relid);
-extern Oid object_owner(Oid catalog, Oid object, Oid *schema);
-extern Oid extension_ordinary_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap);
+extern char *qualified_relation_name(Oid relid);
+extern Oid get_object_owner(Oid catalog, Oid object, Oid *schema);
+extern Oid extension_nonsuperuser_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap);
 
 #endif

@@ -35,21 +35,21 @@
 #include "cache/spi.h"
 
 /* Executors are few, so a run always has a limit. */
-#define DEFAULT_TIMEOUT (30 * USECS_PER_SEC)
+#define DEFAULT_TIMEOUT_USECS (30 * USECS_PER_SEC)
 /* The relay of the router only brings a job to its shard. The timeout of the job applies there. */
-#define RELAY "jobq_router.forward(jobq.delivery)"
+#define ROUTER_RELAY_SIGNATURE "jobq_router.forward(jobq.delivery)"
 
 /* The handlers of a queue. */
-typedef struct HandlerSet
+typedef struct HandlerCacheEntry
 {
-	int32 queue_id; /* hash key */
-	uint32 loads;   /* QueueInfo.loads when the handlers were read */
+	int32 queue_id;          /* hash key */
+	uint32 queue_generation; /* QueueInfo.loads when the handlers were read */
 	MemoryContext context;
-	Handler *handlers;
-	int n;
-} HandlerSet;
+	HandlerInfo *handlers;
+	int nhandlers;
+} HandlerCacheEntry;
 
-static HTAB *sets = NULL;
+static HTAB *handler_cache = NULL;
 
 /*
  * Returns the row type that a handler can have as its argument instead of the payload. Raises 55000
@@ -71,7 +71,7 @@ handler_delivery_type(void)
 }
 
 static char *
-text_column(uint64 row, int column, MemoryContext context)
+copy_text_column(uint64 row, int column, MemoryContext context)
 {
 	bool isnull;
 
@@ -80,39 +80,40 @@ text_column(uint64 row, int column, MemoryContext context)
 
 /* Reads the handlers of a queue from jobq_internal.handler into the memory context of the set. */
 static void
-read_handlers(HandlerSet *set)
+read_handlers(HandlerCacheEntry *entry)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT name, handler, role, search_path, concurrency, timeout, confirmed"
 			   " FROM jobq_internal.handler WHERE queue_id = $1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	Datum value = Int32GetDatum(set->queue_id);
+	Datum value = Int32GetDatum(entry->queue_id);
 	SpiScope scope;
 	bool isnull;
 
 	spi_begin(&scope);
-	set->n = (int) spi_run(&statement, &value, NULL);
-	set->handlers = MemoryContextAllocZero(set->context, Max(set->n, 1) * sizeof(Handler));
-	for (int i = 0; i < set->n; i++)
+	entry->nhandlers = (int) spi_run(&statement, &value, NULL);
+	entry->handlers =
+		MemoryContextAllocZero(entry->context, Max(entry->nhandlers, 1) * sizeof(HandlerInfo));
+	for (int i = 0; i < entry->nhandlers; i++)
 	{
-		Handler *h = &set->handlers[i];
+		HandlerInfo *h = &entry->handlers[i];
 		MemoryContext caller;
 		Datum timeout;
 
-		h->name = text_column(i, 1, set->context);
-		h->number = Max(string_hash(h->name, strlen(h->name) + 1), 1);
-		h->signature = text_column(i, 2, set->context);
-		caller = MemoryContextSwitchTo(set->context);
+		h->name = copy_text_column(i, 1, entry->context);
+		h->id = Max(string_hash(h->name, strlen(h->name) + 1), 1);
+		h->signature = copy_text_column(i, 2, entry->context);
+		caller = MemoryContextSwitchTo(entry->context);
 		h->role = PG_DETOAST_DATUM_COPY(spi_value(i, 3, &isnull));
 		MemoryContextSwitchTo(caller);
-		h->search_path = text_column(i, 4, set->context);
+		h->search_path = copy_text_column(i, 4, entry->context);
 		h->concurrency = DatumGetInt32(spi_value(i, 5, &isnull));
 		timeout = spi_value(i, 6, &isnull);
 		if (!isnull)
-			h->timeout =
-				interval_usecs(DatumGetIntervalP(timeout), "timeout", PG_INT64_MIN, PG_INT64_MAX);
+			h->timeout = interval_to_usecs(DatumGetIntervalP(timeout), "timeout", PG_INT64_MIN,
+										   PG_INT64_MAX);
 		h->confirmed = DatumGetBool(spi_value(i, 7, &isnull));
 	}
 	spi_end(&scope);
@@ -120,87 +121,89 @@ read_handlers(HandlerSet *set)
 
 /*
  * Returns the handlers of a queue. Reads them again if the settings of the queue have been read
- * since the last call. The caller has called call_check() in this transaction.
+ * since the last call. The caller has called check_call_allowed() in this transaction.
  */
-static HandlerSet *
-handlers_of(QueueInfo *queue)
+static HandlerCacheEntry *
+get_queue_handlers(QueueInfo *queue)
 {
-	HandlerSet *set;
+	HandlerCacheEntry *entry;
 	bool found;
 
-	if (sets == NULL)
+	if (handler_cache == NULL)
 	{
-		HASHCTL info = {
-			.keysize = sizeof(int32), .entrysize = sizeof(HandlerSet), .hcxt = TopMemoryContext};
+		HASHCTL info = {.keysize = sizeof(int32),
+						.entrysize = sizeof(HandlerCacheEntry),
+						.hcxt = TopMemoryContext};
 
-		sets = hash_create("jobq handlers", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		handler_cache =
+			hash_create("jobq handlers", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	}
-	set = hash_search(sets, &queue->id, HASH_ENTER, &found);
+	entry = hash_search(handler_cache, &queue->id, HASH_ENTER, &found);
 	if (!found)
-		set->context = NULL;
-	if (set->context && set->loads == queue->loads)
-		return set;
-	if (set->context)
-		MemoryContextReset(set->context);
+		entry->context = NULL;
+	if (entry->context && entry->queue_generation == queue->generation)
+		return entry;
+	if (entry->context)
+		MemoryContextReset(entry->context);
 	else
-		set->context = AllocSetContextCreate(TopMemoryContext, "jobq handlers of a queue",
-											 ALLOCSET_SMALL_SIZES);
-	set->n = 0;
-	set->loads = queue->loads - 1; /* read again after an error */
-	read_handlers(set);
-	set->loads = queue->loads;
-	return set;
+		entry->context = AllocSetContextCreate(TopMemoryContext, "jobq handlers of a queue",
+											   ALLOCSET_SMALL_SIZES);
+	entry->nhandlers = 0;
+	entry->queue_generation = queue->generation - 1; /* read again after an error */
+	read_handlers(entry);
+	entry->queue_generation = queue->generation;
+	return entry;
 }
 
 /*
  * Returns the handler for jobs with this name, which can be NULL. If there is none, returns the
  * default handler of the queue, or NULL if the queue has no default handler.
  */
-const Handler *
+const HandlerInfo *
 handler_find(QueueInfo *queue, const char *name)
 {
-	HandlerSet *set = handlers_of(queue);
-	const Handler *standard = NULL;
+	HandlerCacheEntry *entry = get_queue_handlers(queue);
+	const HandlerInfo *default_handler = NULL;
 
-	for (int i = 0; i < set->n; i++)
+	for (int i = 0; i < entry->nhandlers; i++)
 	{
-		if (name && strcmp(set->handlers[i].name, name) == 0)
-			return &set->handlers[i];
-		if (strcmp(set->handlers[i].name, "*") == 0)
-			standard = &set->handlers[i];
+		if (name && strcmp(entry->handlers[i].name, name) == 0)
+			return &entry->handlers[i];
+		if (strcmp(entry->handlers[i].name, "*") == 0)
+			default_handler = &entry->handlers[i];
 	}
-	return standard;
+	return default_handler;
 }
 
 /* Returns one of the handler_count() handlers of a queue. */
-const Handler *
-handler_at(QueueInfo *queue, int position)
+const HandlerInfo *
+handler_get_nth(QueueInfo *queue, int position)
 {
-	return &handlers_of(queue)->handlers[position];
+	return &get_queue_handlers(queue)->handlers[position];
 }
 
 /* Returns how many handlers the queue has. */
 int
 handler_count(QueueInfo *queue)
 {
-	return handlers_of(queue)->n;
+	return get_queue_handlers(queue)->nhandlers;
 }
 
 /* Returns true if the condition holds for at least one handler of the queue. */
 bool
-handler_any(QueueInfo *queue, bool (*condition)(const Handler *handler))
+handler_any_matches(QueueInfo *queue, bool (*predicate)(const HandlerInfo *handler))
 {
-	HandlerSet *set = handlers_of(queue);
+	HandlerCacheEntry *entry = get_queue_handlers(queue);
 
-	for (int i = 0; i < set->n; i++)
-		if (condition(&set->handlers[i]))
+	for (int i = 0; i < entry->nhandlers; i++)
+		if (predicate(&entry->handlers[i]))
 			return true;
 	return false;
 }
 
-/* A condition for handler_any(). */
+/* A condition for handler_any_matches(). */
 bool
-handler_is_unconfirmed(const Handler *handler)
+handler_is_unconfirmed(const HandlerInfo *handler)
 {
 	return !handler->confirmed;
 }
@@ -209,33 +212,33 @@ handler_is_unconfirmed(const Handler *handler)
  * Returns how long a handler may run a job. of_job is the job's own timeout in microseconds, or 0.
  * The most specific setting counts, whether it is shorter or longer than the others.
  */
-TimeLimit
-handler_time_limit(const Handler *handler, const QueueInfo *queue, int64 of_job)
+HandlerTimeLimit
+handler_time_limit(const HandlerInfo *handler, const QueueInfo *queue, int64 job_timeout)
 {
-	if (of_job > 0 && strcmp(handler->signature, RELAY) != 0)
-		return (TimeLimit){of_job, "job timeout"};
+	if (job_timeout > 0 && strcmp(handler->signature, ROUTER_RELAY_SIGNATURE) != 0)
+		return (HandlerTimeLimit){job_timeout, "job timeout"};
 	if (handler->timeout > 0)
-		return (TimeLimit){handler->timeout, "set_handler timeout"};
+		return (HandlerTimeLimit){handler->timeout, "set_handler timeout"};
 	if (queue->timeout > 0)
-		return (TimeLimit){queue->timeout, "queue timeout"};
-	return (TimeLimit){DEFAULT_TIMEOUT, "default timeout; change it with alter_queue"};
+		return (HandlerTimeLimit){queue->timeout, "queue timeout"};
+	return (HandlerTimeLimit){DEFAULT_TIMEOUT_USECS, "default timeout; change it with alter_queue"};
 }
 
 /* Returns the longest time limit for jobs without a timeout, or 0 if the queue has no handler. */
 int64
-handler_longest_timeout(QueueInfo *queue)
+handler_max_timeout(QueueInfo *queue)
 {
-	HandlerSet *set = handlers_of(queue);
+	HandlerCacheEntry *entry = get_queue_handlers(queue);
 	int64 longest = 0;
 
-	for (int i = 0; i < set->n; i++)
-		longest = max_int64(longest, handler_time_limit(&set->handlers[i], queue, 0).usecs);
+	for (int i = 0; i < entry->nhandlers; i++)
+		longest = max_int64(longest, handler_time_limit(&entry->handlers[i], queue, 0).usecs);
 	return longest;
 }
 
 /* Raises error 42501 if the role may not execute the function. */
 static void
-check_execute(Oid function, Oid role, const char *signature)
+check_execute_privilege(Oid function, Oid role, const char *signature)
 {
 	Oid schema = get_func_namespace(function);
 
@@ -258,7 +261,7 @@ check_execute(Oid function, Oid role, const char *signature)
  * 42501 if the role may not execute it, or if its owner does not have the privileges of the role.
  */
 HandlerFunction
-handler_check(Oid oid, Oid role, const char *signature)
+handler_validate_function(Oid oid, Oid role, const char *signature)
 {
 	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
 	Oid delivery = handler_delivery_type();
@@ -297,7 +300,7 @@ handler_check(Oid oid, Oid role, const char *signature)
 	function.oid = oid;
 	function.result_type = form->prorettype;
 	ReleaseSysCache(tuple);
-	check_execute(oid, role, signature);
+	check_execute_privilege(oid, role, signature);
 	function_check_owner(oid, role);
 	return function;
 }
@@ -307,7 +310,7 @@ handler_check(Oid oid, Oid role, const char *signature)
  * handler must not run as this role.
  */
 Oid
-handler_role(const Handler *handler)
+handler_resolve_role(const HandlerInfo *handler)
 {
 	Oid role = role_ref_oid(handler->role);
 
@@ -321,9 +324,9 @@ handler_role(const Handler *handler)
 	return role;
 }
 
-/* Returns the function of a stored handler. Raises the errors of handler_check(). */
+/* Returns the function of a stored handler. Raises the errors of handler_validate_function(). */
 HandlerFunction
-handler_function(const Handler *handler, Oid role)
+handler_resolve_function(const HandlerInfo *handler, Oid role)
 {
 	Oid oid = function_by_signature(handler->signature, true);
 
@@ -332,7 +335,7 @@ handler_function(const Handler *handler, Oid role)
 						errmsg("handler function %s no longer exists", handler->signature),
 						errhint("Recreate the function, or register a different one with "
 								"jobq.set_handler().")));
-	return handler_check(oid, role, handler->signature);
+	return handler_validate_function(oid, role, handler->signature);
 }
 
 /* Returns true if stop_handlers() has stopped the handlers of this database. Is not cached. */
@@ -340,7 +343,7 @@ bool
 handlers_stopped(void)
 {
 	static SpiStatement statement = {.sql = "SELECT FROM jobq_internal.handlers_stopped",
-									 .result = SPI_OK_SELECT};
+									 .expected = SPI_OK_SELECT};
 
-	return spi_run_alone(&statement, NULL, NULL) > 0;
+	return spi_run_standalone(&statement, NULL, NULL) > 0;
 }

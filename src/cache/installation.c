@@ -50,13 +50,13 @@
 #include "shmem/settings_commits.h"
 #include "shmem/test_clock.h"
 
-typedef struct TableName
+typedef struct TableAndIndexNames
 {
 	const char *name;
 	const char *indexes[MAX_INDEXES]; /* in the order of the index numbers in store.h */
-} TableName;
+} TableAndIndexNames;
 
-static const TableName table_names[TABLE_HISTORY] = {
+static const TableAndIndexNames table_names[TABLE_HISTORY] = {
 	[TABLE_QUEUE] = {"queue", {"queue_pkey", "queue_name_key"}},
 	[TABLE_JOB] = {"job", {"job_pkey", "job_unique_key", "job_expires", "job_leaving"}},
 	[TABLE_READY] = {"ready", {"ready_scan", "ready_job"}},
@@ -99,21 +99,21 @@ static const char *const sequence_names[NUM_SEQUENCES] = {
 
 static bool installation_stale = true;
 static bool adopted = false;
-static bool is_clone = false;      /* the identity was made for another database */
-static bool is_subscriber = false; /* the identity was made for no database */
-static bool is_mixed = false;      /* jobq_internal.origin has several rows */
-static uint32 adopted_changes = 0; /* installation_changes when `adopted` was determined */
+static bool is_clone = false;             /* the identity was made for another database */
+static bool is_subscriber = false;        /* the identity was made for no database */
+static bool has_multiple_origins = false; /* jobq_internal.origin has several rows */
+static uint32 adopted_generation = 0; /* installation_generation when `adopted` was determined */
 static Oid extension_oid = InvalidOid;
-static Oid owners_checked = InvalidOid; /* the extension, unless a role has changed since */
-static uint32 role_changes = 0;
-static bool settings_changed = false; /* by the current transaction */
-static bool is_old = false;           /* the SQL objects have JOBQ_OLD_VERSION */
+static Oid owner_verified_ext_oid = InvalidOid; /* the extension, unless a role has changed since */
+static uint32 role_inval_count = 0;
+static bool settings_changed = false;    /* by the current transaction */
+static bool is_previous_version = false; /* the SQL objects have JOBQ_OLD_VERSION */
 static Oid table_oids[NUM_TABLES];
 static Oid index_oids[NUM_TABLES][MAX_INDEXES];
 static Oid sequence_oids[NUM_SEQUENCES];
 static DbSlot *db_slot = NULL;
 
-uint32 installation_changes = 1;
+uint32 installation_generation = 1;
 
 /*
  * Relcache callback. It may only change flags and counters.
@@ -122,12 +122,12 @@ uint32 installation_changes = 1;
  * So each one then counts as a change of the settings.
  */
 static void
-relation_invalidated(Datum arg, Oid relid)
+relcache_callback(Datum arg, Oid relid)
 {
 	if (!OidIsValid(table_oids[TABLE_QUEUE]) || !OidIsValid(table_oids[TABLE_ORIGIN]))
 	{
 		installation_stale = true;
-		installation_changes++;
+		installation_generation++;
 		return;
 	}
 	for (int i = 0; i < NUM_TABLES; i++)
@@ -136,35 +136,35 @@ relation_invalidated(Datum arg, Oid relid)
 			continue;
 		installation_stale = true;
 		if (i == TABLE_QUEUE || i == TABLE_ORIGIN)
-			installation_changes++;
+			installation_generation++;
 	}
 }
 
 /* Syscache callback for changes of roles: an owner may have lost SUPERUSER. */
 static void
-role_invalidated(Datum arg, int cacheid, uint32 hashvalue)
+role_syscache_callback(Datum arg, int cacheid, uint32 hashvalue)
 {
-	owners_checked = InvalidOid;
-	role_changes++;
+	owner_verified_ext_oid = InvalidOid;
+	role_inval_count++;
 }
 
 /* Registers the callbacks. Called from _PG_init; touches no catalog. */
 void
 installation_init(void)
 {
-	CacheRegisterRelcacheCallback(relation_invalidated, (Datum) 0);
-	CacheRegisterSyscacheCallback(AUTHOID, role_invalidated, (Datum) 0);
+	CacheRegisterRelcacheCallback(relcache_callback, (Datum) 0);
+	CacheRegisterSyscacheCallback(AUTHOID, role_syscache_callback, (Datum) 0);
 }
 
 /* Calls owner_check(), and remembers its success until a role changes. */
 static void
 check_owners(void)
 {
-	uint32 changes = role_changes; /* from before the catalog is read */
+	uint32 generation = role_inval_count; /* from before the catalog is read */
 
 	owner_check(extension_oid);
-	if (changes == role_changes)
-		owners_checked = extension_oid;
+	if (generation == role_inval_count)
+		owner_verified_ext_oid = extension_oid;
 }
 
 /*
@@ -207,8 +207,8 @@ find_extension(bool missing_ok)
 						errmsg("extension \"jobq\" does not exist in this database"),
 						errhint("Run CREATE EXTENSION jobq.")));
 	}
-	is_old = strcmp(version, JOBQ_OLD_VERSION) == 0;
-	if (!is_old && strcmp(version, JOBQ_VERSION) != 0)
+	is_previous_version = strcmp(version, JOBQ_OLD_VERSION) == 0;
+	if (!is_previous_version && strcmp(version, JOBQ_VERSION) != 0)
 	{
 		bool updating = creating_extension && CurrentExtensionObject == extension_oid;
 
@@ -240,7 +240,7 @@ find_extension(bool missing_ok)
 static bool
 resolve_installation(bool missing_ok)
 {
-	if (!installation_stale && OidIsValid(extension_oid) && owners_checked == extension_oid)
+	if (!installation_stale && OidIsValid(extension_oid) && owner_verified_ext_oid == extension_oid)
 		return true;
 	installation_stale = false; /* an invalidation from now on sets it again */
 	memset(table_oids, 0, sizeof(table_oids));
@@ -251,7 +251,7 @@ resolve_installation(bool missing_ok)
 		installation_stale = true;
 		return false;
 	}
-	if (owners_checked != extension_oid)
+	if (owner_verified_ext_oid != extension_oid)
 		check_owners();
 	/* From now on, the callback recognises changes of these tables. */
 	(void) installation_table_oid(TABLE_QUEUE);
@@ -311,7 +311,7 @@ index_name(JobqTable table, int n, char *name)
 
 /* Returns true if the C code finds an index by this name. Reads no catalog. */
 bool
-installation_knows_index(const char *index)
+installation_is_builtin_index(const char *index)
 {
 	char name[NAMEDATALEN];
 
@@ -323,7 +323,7 @@ installation_knows_index(const char *index)
 }
 
 /*
- * Returns the oid of a table of jobq. The caller has called call_check() or another function that
+ * Returns the oid of a table of jobq. The caller has called check_call_allowed() or another function that
  * finds the extension.
  */
 Oid
@@ -336,9 +336,9 @@ installation_table_oid(JobqTable table)
 	return table_oids[table];
 }
 
-/* Raises 55000 for a relation that is gone since call_check(). Does not return. */
+/* Raises 55000 for a relation that is gone since check_call_allowed(). Does not return. */
 void
-installation_dropped(void)
+installation_dropped_error(void)
 {
 	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					errmsg("extension \"jobq\" was dropped during this call"),
@@ -347,13 +347,13 @@ installation_dropped(void)
 
 /*
  * Opens a table of jobq. Raises 55000 if another session has dropped the extension since the caller
- * called call_check(), for example while this session was waiting for the lock.
+ * called check_call_allowed(), for example while this session was waiting for the lock.
  *
  * Also updates the cached oids, so those of the table's indexes are valid while it is locked.
  * Without the lock, REINDEX CONCURRENTLY can replace an index, also between a call and its commit.
  */
 Relation
-installation_open(JobqTable table, LOCKMODE lockmode)
+installation_open_table(JobqTable table, LOCKMODE lockmode)
 {
 	Oid oid = installation_table_oid(table);
 	Relation rel;
@@ -367,7 +367,7 @@ installation_open(JobqTable table, LOCKMODE lockmode)
 	LockRelationOid(oid, lockmode);
 	rel = RelationIdGetRelation(oid);
 	if (!RelationIsValid(rel))
-		installation_dropped();
+		installation_dropped_error();
 	pgstat_init_relation(rel);
 	(void) resolve_installation(false);
 	return rel;
@@ -397,7 +397,7 @@ installation_index_oid(JobqTable table, int n)
 
 /*
  * Returns the oid of a sequence, and locks it as the server's functions for sequences do. Raises
- * 55000 like installation_open().
+ * 55000 like installation_open_table().
  */
 Oid
 installation_sequence_oid(JobqSequence sequence)
@@ -406,7 +406,7 @@ installation_sequence_oid(JobqSequence sequence)
 		sequence_oids[sequence] = find_relation(JOBQ_INTERNAL_SCHEMA, sequence_names[sequence]);
 	LockRelationOid(sequence_oids[sequence], RowExclusiveLock);
 	if (!SearchSysCacheExists1(RELOID, ObjectIdGetDatum(sequence_oids[sequence])))
-		installation_dropped();
+		installation_dropped_error();
 	return sequence_oids[sequence];
 }
 
@@ -437,12 +437,12 @@ installation_exists(Oid ext_oid)
 /*
  * Returns true if the SQL objects are those of the version before the library's, because ALTER
  * EXTENSION UPDATE has not run yet. All that version's functions work, and none of the new tables
- * and columns exist. The caller has called call_check().
+ * and columns exist. The caller has called check_call_allowed().
  */
 bool
-installation_is_old(void)
+installation_is_previous_version(void)
 {
-	return is_old;
+	return is_previous_version;
 }
 
 /*
@@ -464,11 +464,11 @@ installation_lock_creation(bool wait)
 
 /* Returns the slot of this database in shared memory. */
 DbSlot *
-installation_db(void)
+installation_db_slot(void)
 {
 	if (db_slot == NULL || db_slot->db_oid != MyDatabaseId || db_slot->ext_oid != extension_oid)
-		db_slot = shmem_db(MyDatabaseId, extension_oid);
-	test_clock_use(db_slot);
+		db_slot = shmem_get_db_slot(MyDatabaseId, extension_oid);
+	test_clock_attach(db_slot);
 	return db_slot;
 }
 
@@ -482,22 +482,22 @@ installation_db(void)
  * function would write in a logical subscriber.
  */
 DbSlot *
-call_check(const char *function_name, CallNeeds needs)
+check_call_allowed(const char *function_name, CallRequirements requirements)
 {
 	if (jobq_shared == NULL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("jobq must be loaded via shared_preload_libraries"),
 						errhint("Add jobq to shared_preload_libraries and restart the server.")));
-	if (needs & NEEDS_WRITES)
+	if (requirements & REQUIRE_WRITABLE)
 	{
-		char what[NAMEDATALEN];
+		char command_name[NAMEDATALEN];
 
-		snprintf(what, sizeof(what), "%s()", function_name);
-		PreventCommandIfReadOnly(what);
-		PreventCommandIfParallelMode(what);
-		PreventCommandDuringRecovery(what);
+		snprintf(command_name, sizeof(command_name), "%s()", function_name);
+		PreventCommandIfReadOnly(command_name);
+		PreventCommandIfParallelMode(command_name);
+		PreventCommandDuringRecovery(command_name);
 	}
-	if (needs & NEEDS_TAKES)
+	if (requirements & REQUIRE_CAN_CLAIM)
 	{
 		if (RecoveryInProgress())
 			ereport(ERROR, (errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
@@ -514,31 +514,31 @@ call_check(const char *function_name, CallNeeds needs)
 	AcceptInvalidationMessages();
 	(void) resolve_installation(false);
 
-	if ((needs & NEEDS_TAKES) && !jobq_enabled)
+	if ((requirements & REQUIRE_CAN_CLAIM) && !jobq_enabled)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("jobq is disabled on this server"),
 						errhint("Set jobq.enabled to on if this server should run jobs.")));
-	if ((needs & NEEDS_TEST) && !jobq_test)
+	if ((requirements & REQUIRE_TEST_MODE) && !jobq_test)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("testing functions are disabled because jobq.test is off"),
 						errhint("If this is a test database, run ALTER DATABASE ... SET jobq.test "
 								"= on as a superuser, then reconnect. If your tests create their "
 								"own databases, set it in the test server's postgresql.conf.")));
 	/* In a copy, tokens are invalid: the leases belong to workers of the original database. */
-	if ((needs & NEEDS_ADOPTED) && !installation_is_adopted())
+	if ((requirements & REQUIRE_ADOPTED) && !installation_is_adopted())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot run jobs because this database is a copy that has not been "
 							   "adopted"),
 						errhint("To run jobs here, call jobq.adopt(). If the original database is "
 								"still in use, the copied jobs will run in both.")));
-	if ((needs & CALL_ADOPTS) == NEEDS_WRITES && installation_is_subscriber())
+	if ((requirements & CALL_ADOPTS) == REQUIRE_WRITABLE && installation_is_subscriber())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot execute %s() on a logical replication subscriber", function_name),
 				 errdetail("Local changes could conflict with changes replicated from the "
 						   "publisher."),
 				 errhint("To use jobq here, drop the subscription and run SELECT jobq.adopt().")));
-	return installation_db();
+	return installation_db_slot();
 }
 
 /*
@@ -549,7 +549,7 @@ call_check(const char *function_name, CallNeeds needs)
 static bool
 read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
 {
-	Relation rel = installation_open(table, AccessShareLock);
+	Relation rel = installation_open_table(table, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
 	SysScanDesc scan = systable_beginscan(rel, InvalidOid, false, snapshot, 0, NULL);
 	HeapTuple tuple = systable_getnext(scan);
@@ -579,9 +579,9 @@ read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
  * by the first index of the table; 0: all rows.
  */
 bool
-installation_has_row(JobqTable table, int32 queue_id)
+installation_table_has_rows(JobqTable table, int32 queue_id)
 {
-	Relation rel = installation_open(table, AccessShareLock);
+	Relation rel = installation_open_table(table, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
 	/* Opening an index is costly for a new session, and many tables are empty. */
 	bool indexed = queue_id != 0 && RelationGetNumberOfBlocks(rel) > 0;
@@ -634,32 +634,34 @@ installation_is_adopted(void)
 	pg_uuid_t identity;
 	pg_uuid_t origin;
 	Oid db_oid = InvalidOid;
-	uint32 changes = installation_changes; /* from before the tables are read */
+	uint32 generation = installation_generation; /* from before the tables are read */
 
-	if (adopted_changes == changes)
+	if (adopted_generation == generation)
 		return adopted && (!is_clone || jobq_test);
 	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
 	is_clone = db_oid != MyDatabaseId;
 	/* Before a new copy of the data, administrators truncate all tables, and so the mark. */
 	is_subscriber = adopted ? !OidIsValid(db_oid) : installation_has_subscription();
-	is_mixed = false;
+	has_multiple_origins = false;
 	if (is_subscriber)
 		adopted = false;
 	else if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
 	{
-		is_mixed = memcmp(&(pg_uuid_t){0}, &origin, sizeof(origin)) == 0;
-		adopted = !is_mixed && memcmp(&identity, &origin, sizeof(origin)) == 0;
+		has_multiple_origins = memcmp(&(pg_uuid_t){0}, &origin, sizeof(origin)) == 0;
+		adopted = !has_multiple_origins && memcmp(&identity, &origin, sizeof(origin)) == 0;
 	}
 	else if (adopted)
 	{
 		/* A dump restores the tables in any order. If one has rows, a restore is in progress. */
-		adopted =
-			!installation_has_row(TABLE_QUEUE, 0) && !installation_has_row(TABLE_JOB, 0) &&
-			!installation_has_row(TABLE_READY, 0) && !installation_has_row(TABLE_DELAYED, 0) &&
-			!installation_has_row(TABLE_LEASE, 0) && !installation_has_row(TABLE_DEAD_LETTER, 0);
-		changes = 0; /* not cached, because the next row can change it */
+		adopted = !installation_table_has_rows(TABLE_QUEUE, 0) &&
+				  !installation_table_has_rows(TABLE_JOB, 0) &&
+				  !installation_table_has_rows(TABLE_READY, 0) &&
+				  !installation_table_has_rows(TABLE_DELAYED, 0) &&
+				  !installation_table_has_rows(TABLE_LEASE, 0) &&
+				  !installation_table_has_rows(TABLE_DEAD_LETTER, 0);
+		generation = 0; /* not cached, because the next row can change it */
 	}
-	adopted_changes = changes;
+	adopted_generation = generation;
 	return adopted && (!is_clone || jobq_test);
 }
 
@@ -672,21 +674,21 @@ installation_is_subscriber(void)
 
 /* Returns true if a dump was restored after this database had had queues, until it is adopted. */
 bool
-installation_is_mixed(void)
+installation_has_multiple_origins(void)
 {
-	return !installation_is_adopted() && is_mixed;
+	return !installation_is_adopted() && has_multiple_origins;
 }
 
 /* Returns true if a user who may drop the extension has locked it. */
 static bool
-owner_has_locked(const LOCKTAG *tag)
+is_locked_by_owner(const LOCKTAG *tag)
 {
 	VirtualTransactionId *holders = GetLockConflicts(tag, AccessShareLock, NULL);
 	bool found = false;
 
 	for (int i = 0; !found && VirtualTransactionIdIsValid(holders[i]); i++)
 	{
-		PGPROC *process = process_of_compat(holders[i]);
+		PGPROC *process = vxid_get_proc_compat(holders[i]);
 
 		found = process && extension_ownercheck_compat(extension_oid, process->roleId);
 	}
@@ -705,8 +707,8 @@ owner_has_locked(const LOCKTAG *tag)
  * for a moment with a DROP EXTENSION that is refused. They must not stop the background workers. In
  * this case, a lock on jobq_internal.queue has to do, which DROP EXTENSION needs, too.
  */
-InstallationLock
-installation_lock(Oid ext_oid)
+InstallationLockResult
+installation_try_lock(Oid ext_oid)
 {
 	LOCKTAG tag;
 	bool locked;
@@ -717,9 +719,9 @@ installation_lock(Oid ext_oid)
 	locked = LockAcquire(&tag, AccessShareLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
 	AcceptInvalidationMessages();
 	if (installation_extension_oid(true) != ext_oid)
-		return INSTALLATION_GONE;
+		return INSTALLATION_DROPPED;
 	if (!locked &&
-		(owner_has_locked(&tag) ||
+		(is_locked_by_owner(&tag) ||
 		 !ConditionalLockRelationOid(installation_table_oid(TABLE_QUEUE), AccessShareLock)))
 		return INSTALLATION_BLOCKED;
 	return installation_is_adopted() ? INSTALLATION_LOCKED : INSTALLATION_NOT_ADOPTED;
@@ -727,9 +729,9 @@ installation_lock(Oid ext_oid)
 
 /* Makes all sessions read the queues again: this session now, the others after the commit. */
 void
-installation_settings_changed(void)
+installation_invalidate_settings(void)
 {
-	installation_changes++;
+	installation_generation++;
 	settings_changed = true;
 	CacheInvalidateRelcacheByRelid(installation_table_oid(TABLE_QUEUE));
 }
@@ -743,7 +745,7 @@ installation_has_changed_settings(void)
 
 /* Called last before a commit. Cannot fail. */
 void
-installation_before_commit(void)
+installation_precommit(void)
 {
 	if (settings_changed)
 		settings_commit_begin(GetTopTransactionIdIfAny());
@@ -756,7 +758,7 @@ installation_before_commit(void)
  * the sessions that wait for new queues.
  */
 void
-installation_end_xact(bool committed)
+installation_at_xact_end(bool committed)
 {
 	if (committed && settings_changed && OidIsValid(table_oids[TABLE_QUEUE]))
 	{
@@ -769,7 +771,7 @@ installation_end_xact(bool committed)
 		SendSharedInvalidMessages(&message, 1);
 		pg_memory_barrier(); /* a session joins the waiters before it reads the queues */
 		if (db_slot)
-			queue_waits_wake_all(&db_slot->settings_waits);
+			queue_waiters_wake_all(&db_slot->new_queue_waiters);
 	}
 	settings_commit_end();
 	settings_changed = false;
@@ -779,7 +781,7 @@ installation_end_xact(bool committed)
 bool
 installation_is_complete(void)
 {
-	return OidIsValid(extension_if_complete()) &&
+	return OidIsValid(extension_oid_if_installed()) &&
 		   OidIsValid(get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)) &&
 		   OidIsValid(installation_extension_oid(true));
 }

@@ -10,7 +10,7 @@
 #include "shmem/shmem.h"
 
 /* Number of history tables in all rings together. */
-#define HISTORY_RING 32
+#define NUM_HISTORY_RING_TABLES 32
 
 /* The most indexes that jobq has on a table. */
 #define MAX_INDEXES 7
@@ -45,7 +45,8 @@ typedef enum JobqTable
 	TABLE_LOST_JOB,
 	TABLE_HISTORY_EXPIRY,
 	TABLE_HISTORY, /* first of the tables that are emptied as a whole; see store_history.c */
-	TABLE_HISTORY_FAR = TABLE_HISTORY + HISTORY_RING, /* for jobs that are kept longer than that */
+	TABLE_HISTORY_FAR =
+		TABLE_HISTORY + NUM_HISTORY_RING_TABLES, /* for jobs that are kept longer than that */
 	NUM_TABLES
 } JobqTable;
 
@@ -60,57 +61,57 @@ typedef enum JobqSequence
 } JobqSequence;
 
 /* What an SQL function can require from its transaction and its database. */
-#define NEEDS_WRITES 0x01    /* the transaction is not read-only, parallel or on a standby */
-#define NEEDS_ADOPTED 0x02   /* the database is not a copy, or was adopted */
-#define NEEDS_TAKES 0x04     /* jobq.enabled is on, and the isolation level READ COMMITTED */
-#define NEEDS_TEST 0x08      /* jobq.test is on */
-#define ENDS_SUBSCRIBER 0x10 /* the function may write in a logical subscriber */
+#define REQUIRE_WRITABLE 0x01    /* the transaction is not read-only, parallel or on a standby */
+#define REQUIRE_ADOPTED 0x02     /* the database is not a copy, or was adopted */
+#define REQUIRE_CAN_CLAIM 0x04   /* jobq.enabled is on, and the isolation level READ COMMITTED */
+#define REQUIRE_TEST_MODE 0x08   /* jobq.test is on */
+#define ALLOW_ON_SUBSCRIBER 0x10 /* the function may write in a logical subscriber */
 
-typedef enum CallNeeds
+typedef enum CallRequirements
 {
 	CALL_READS = 0,
-	CALL_WRITES = NEEDS_WRITES,
-	CALL_ADOPTS = NEEDS_WRITES | ENDS_SUBSCRIBER,
-	CALL_TESTS = NEEDS_WRITES | NEEDS_TEST,
-	CALL_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
-	CALL_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
-	CALL_TAKES = NEEDS_WRITES | NEEDS_ADOPTED | NEEDS_TAKES
-} CallNeeds;
+	CALL_WRITES = REQUIRE_WRITABLE,
+	CALL_ADOPTS = REQUIRE_WRITABLE | ALLOW_ON_SUBSCRIBER,
+	CALL_TEST_ONLY = REQUIRE_WRITABLE | REQUIRE_TEST_MODE,
+	CALL_USES_TOKEN = REQUIRE_WRITABLE | REQUIRE_ADOPTED,
+	CALL_WAITS = REQUIRE_ADOPTED | REQUIRE_CAN_CLAIM,
+	CALL_CLAIMS = REQUIRE_WRITABLE | REQUIRE_ADOPTED | REQUIRE_CAN_CLAIM
+} CallRequirements;
 
-typedef enum InstallationLock
+typedef enum InstallationLockResult
 {
 	INSTALLATION_LOCKED,
 	INSTALLATION_BLOCKED,    /* a session is changing or dropping the extension: try again later */
-	INSTALLATION_GONE,       /* the extension was dropped, or dropped and created again */
+	INSTALLATION_DROPPED,    /* the extension was dropped, or dropped and created again */
 	INSTALLATION_NOT_ADOPTED /* the database is a copy, so its jobs must not run */
-} InstallationLock;
+} InstallationLockResult;
 
 /* Changes when the queues and the identity of the database must be read again. */
-extern uint32 installation_changes;
+extern uint32 installation_generation;
 
 extern void installation_init(void);
-extern DbSlot *call_check(const char *function_name, CallNeeds needs);
-extern DbSlot *installation_db(void);
+extern DbSlot *check_call_allowed(const char *function_name, CallRequirements requirements);
+extern DbSlot *installation_db_slot(void);
 extern Oid installation_extension_oid(bool missing_ok);
 extern bool installation_exists(Oid ext_oid);
-extern bool installation_knows_index(const char *index);
+extern bool installation_is_builtin_index(const char *index);
 extern Oid installation_table_oid(JobqTable table);
-JOBQ_NORETURN extern void installation_dropped(void);
-extern Relation installation_open(JobqTable table, LOCKMODE lockmode);
+JOBQ_NORETURN extern void installation_dropped_error(void);
+extern Relation installation_open_table(JobqTable table, LOCKMODE lockmode);
 extern Oid installation_index_oid(JobqTable table, int n);
 extern Oid installation_sequence_oid(JobqSequence sequence);
-extern bool installation_has_row(JobqTable table, int32 queue_id);
+extern bool installation_table_has_rows(JobqTable table, int32 queue_id);
 extern bool installation_is_adopted(void);
 extern bool installation_has_subscription(void);
 extern bool installation_is_subscriber(void);
 extern bool installation_is_complete(void);
-extern bool installation_is_mixed(void);
-extern bool installation_is_old(void);
-extern InstallationLock installation_lock(Oid ext_oid);
+extern bool installation_has_multiple_origins(void);
+extern bool installation_is_previous_version(void);
+extern InstallationLockResult installation_try_lock(Oid ext_oid);
 extern bool installation_lock_creation(bool wait);
-extern void installation_settings_changed(void);
+extern void installation_invalidate_settings(void);
 extern bool installation_has_changed_settings(void);
-extern void installation_before_commit(void);
-extern void installation_end_xact(bool committed);
+extern void installation_precommit(void);
+extern void installation_at_xact_end(bool committed);
 
 #endif

@@ -29,23 +29,23 @@
 #include "shmem/shmem.h"
 
 /* The lock's sub-ID. PostgreSQL locks the extension itself with 0. */
-#define LOCK_OWNERS 1
+#define OWNER_LOCK_SUBID 1
 
-static bool has_checked = false;
-static bool has_altered = false; /* what this session sees may be uncommitted */
+static bool first_check_done = false;
+static bool members_altered = false; /* what this session sees may be uncommitted */
 
 static LOCKTAG
-owners_tag(Oid extension)
+owner_check_locktag(Oid extension)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, ExtensionRelationId, extension, LOCK_OWNERS);
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, ExtensionRelationId, extension, OWNER_LOCK_SUBID);
 	return tag;
 }
 
 /* Returns the extension whose members all belong to the bootstrap superuser, or InvalidOid. */
 static Oid
-read_record(void)
+get_verified_extension(void)
 {
 	Oid extension;
 	DbSlot *db;
@@ -54,14 +54,14 @@ read_record(void)
 		return InvalidOid;
 	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
 	db = shmem_db_find(MyDatabaseId);
-	extension = db ? db->bootstrap_owns : InvalidOid;
+	extension = db ? db->owner_verified_ext_oid : InvalidOid;
 	LWLockRelease(&jobq_shared->lock);
 	return extension;
 }
 
-/* Sets what read_record() returns, unless the database has no slot yet. */
+/* Sets what get_verified_extension() returns, unless the database has no slot yet. */
 static void
-write_record(Oid extension)
+set_verified_extension(Oid extension)
 {
 	DbSlot *db;
 
@@ -70,24 +70,24 @@ write_record(Oid extension)
 	LWLockAcquire(&jobq_shared->lock, LW_EXCLUSIVE);
 	db = shmem_db_find(MyDatabaseId);
 	if (db)
-		db->bootstrap_owns = extension;
+		db->owner_verified_ext_oid = extension;
 	LWLockRelease(&jobq_shared->lock);
 }
 
 /* Looks up the owner of every member, and updates the record. */
 static void
-check_members(Oid extension)
+check_member_owners(Oid extension)
 {
-	LOCKTAG tag = owners_tag(extension);
-	bool locked = !has_altered && !RecoveryInProgress() && !IsInParallelMode() &&
+	LOCKTAG tag = owner_check_locktag(extension);
+	bool locked = !members_altered && !RecoveryInProgress() && !IsInParallelMode() &&
 				  LockAcquire(&tag, ShareLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
 	ObjectAddress member;
 	bool only_bootstrap;
 	Oid owner;
 
 	InvalidateCatalogSnapshot(); /* The list of members must be newer than the lock. */
-	owner = extension_ordinary_owner(extension, &member, &only_bootstrap);
-	write_record(locked && only_bootstrap && !OidIsValid(owner) ? extension : InvalidOid);
+	owner = extension_nonsuperuser_owner(extension, &member, &only_bootstrap);
+	set_verified_extension(locked && only_bootstrap && !OidIsValid(owner) ? extension : InvalidOid);
 	if (locked)
 		LockRelease(&tag, ShareLock, false);
 	if (OidIsValid(owner))
@@ -107,18 +107,19 @@ check_members(Oid extension)
 void
 owner_check(Oid extension)
 {
-	if (has_checked || read_record() != extension || !superuser_arg(BOOTSTRAP_SUPERUSERID))
-		check_members(extension);
-	has_checked = true;
+	if (first_check_done || get_verified_extension() != extension ||
+		!superuser_arg(BOOTSTRAP_SUPERUSERID))
+		check_member_owners(extension);
+	first_check_done = true;
 }
 
 /* Called when this transaction has altered, added or removed a member. */
 void
 owner_check_invalidate(Oid extension)
 {
-	LOCKTAG tag = owners_tag(extension);
+	LOCKTAG tag = owner_check_locktag(extension);
 
-	has_altered = true;
+	members_altered = true;
 	(void) LockAcquire(&tag, RowExclusiveLock, false, false);
-	write_record(InvalidOid);
+	set_verified_extension(InvalidOid);
 }

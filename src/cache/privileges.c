@@ -46,7 +46,7 @@
 #include "cache/spi.h"
 
 /* How many pairs of role and queue a session caches. */
-#define MAX_KNOWN 10000
+#define MAX_CACHE_ENTRIES 10000
 
 /* Columns of jobq_internal.queue_acl. */
 enum
@@ -56,57 +56,59 @@ enum
 	Anum_acl_privileges
 };
 
-typedef struct KnownKey
+typedef struct PrivilegeCacheKey
 {
 	int32 queue_id;
 	Oid role;
-} KnownKey;
+} PrivilegeCacheKey;
 
 /* The cached privileges of a role on a queue. */
-typedef struct Known
+typedef struct PrivilegeCacheEntry
 {
-	KnownKey key;      /* hash key */
-	uint32 loads;      /* QueueInfo.loads when the privileges were computed */
-	uint32 generation; /* roles_generation at that time */
+	PrivilegeCacheKey key;   /* hash key */
+	uint32 queue_generation; /* QueueInfo.loads when the privileges were computed */
+	uint32 roles_generation; /* roles_generation at that time */
 	uint32 privileges;
-} Known;
+} PrivilegeCacheEntry;
 
-static HTAB *known = NULL;
+static HTAB *privilege_cache = NULL;
 static uint32 roles_generation = 0; /* changes with every role and membership */
 
 /* Syscache callback for changes of roles, of memberships and of the owner of the database. */
 static void
-roles_changed(Datum arg, int cacheid, uint32 hashvalue)
+role_syscache_callback(Datum arg, int cacheid, uint32 hashvalue)
 {
 	roles_generation++;
 }
 
 /* Creates the cache if there is none, or replaces it by an empty one if it is full. */
 static void
-known_init(void)
+init_privilege_cache(void)
 {
 	static bool registered = false;
-	HASHCTL info = {
-		.keysize = sizeof(KnownKey), .entrysize = sizeof(Known), .hcxt = CacheMemoryContext};
+	HASHCTL info = {.keysize = sizeof(PrivilegeCacheKey),
+					.entrysize = sizeof(PrivilegeCacheEntry),
+					.hcxt = CacheMemoryContext};
 
 	if (!registered)
 	{
-		CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, roles_changed, (Datum) 0);
-		CacheRegisterSyscacheCallback(AUTHOID, roles_changed, (Datum) 0);
-		CacheRegisterSyscacheCallback(DATABASEOID, roles_changed, (Datum) 0);
+		CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, role_syscache_callback, (Datum) 0);
+		CacheRegisterSyscacheCallback(AUTHOID, role_syscache_callback, (Datum) 0);
+		CacheRegisterSyscacheCallback(DATABASEOID, role_syscache_callback, (Datum) 0);
 		registered = true;
 	}
-	if (known && hash_get_num_entries(known) < MAX_KNOWN)
+	if (privilege_cache && hash_get_num_entries(privilege_cache) < MAX_CACHE_ENTRIES)
 		return;
-	if (known)
-		hash_destroy(known);
-	known = NULL;
-	known = hash_create("jobq privileges", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	if (privilege_cache)
+		hash_destroy(privilege_cache);
+	privilege_cache = NULL;
+	privilege_cache =
+		hash_create("jobq privileges", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
 /* Returns true if the role has the privileges of another one, if that exists. */
 static bool
-is_member(Oid role, const RoleRef *other)
+has_privs_of_role_ref(Oid role, const RoleRef *other)
 {
 	Oid oid = role_ref_oid(other);
 
@@ -115,7 +117,7 @@ is_member(Oid role, const RoleRef *other)
 
 /* Returns the bit of a queue privilege such as "enqueue", or 0 if there is no such privilege. */
 uint32
-privileges_named(const char *privilege)
+privileges_from_name(const char *privilege)
 {
 	if (strcmp(privilege, "enqueue") == 0)
 		return PRIVILEGE_ENQUEUE;
@@ -130,7 +132,7 @@ privileges_named(const char *privilege)
 
 /* Returns the bits for the array of privilege names in a row of jobq_internal.queue_acl. */
 static uint32
-privileges_of_array(ArrayType *array)
+privileges_from_array(ArrayType *array)
 {
 	uint32 privileges = 0;
 	Datum *elements;
@@ -140,7 +142,7 @@ privileges_of_array(ArrayType *array)
 	deconstruct_array(array, TEXTOID, -1, false, TYPALIGN_INT, &elements, &nulls, &n);
 	for (int i = 0; i < n; i++)
 		if (!nulls[i])
-			privileges |= privileges_named(TextDatumGetCString(elements[i]));
+			privileges |= privileges_from_name(TextDatumGetCString(elements[i]));
 	return privileges;
 }
 
@@ -149,9 +151,9 @@ privileges_of_array(ArrayType *array)
  * and to public.
  */
 static uint32
-granted(int32 queue_id, Oid role)
+get_granted_privileges(int32 queue_id, Oid role)
 {
-	Relation rel = installation_open(TABLE_QUEUE_ACL, AccessShareLock);
+	Relation rel = installation_open_table(TABLE_QUEUE_ACL, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
 	uint32 privileges = 0;
 	ScanKeyData key;
@@ -167,8 +169,8 @@ granted(int32 queue_id, Oid role)
 		RoleRef *grantee = PG_DETOAST_DATUM_PACKED(
 			heap_getattr(tuple, Anum_acl_role, RelationGetDescr(rel), &isnull));
 
-		if (strcmp(role_ref_name(grantee), "public") == 0 || is_member(role, grantee))
-			privileges |= privileges_of_array(DatumGetArrayTypeP(
+		if (strcmp(role_ref_name(grantee), "public") == 0 || has_privs_of_role_ref(role, grantee))
+			privileges |= privileges_from_array(DatumGetArrayTypeP(
 				heap_getattr(tuple, Anum_acl_privileges, RelationGetDescr(rel), &isnull)));
 	}
 	systable_endscan(scan);
@@ -179,59 +181,60 @@ granted(int32 queue_id, Oid role)
 
 /* Returns the privileges that a role has on all queues without a grant. */
 static uint32
-privileges_on_all(Oid role)
+get_implicit_privileges(Oid role)
 {
 	if (superuser_arg(role) || has_privs_of_role(role, ROLE_PG_DATABASE_OWNER) ||
-		has_privs_of_role(role, spi_owner()))
-		return PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
+		has_privs_of_role(role, spi_table_owner()))
+		return PRIVILEGES_GRANTABLE | PRIVILEGE_OWNER | PRIVILEGE_MONITOR;
 	return (has_privs_of_role(role, ROLE_PG_MONITOR) ? PRIVILEGE_MONITOR : 0) |
 		   (has_privs_of_role(role, ROLE_PG_READ_ALL_DATA) ? PRIVILEGE_READ : 0);
 }
 
 /*
  * Returns the privileges of a role on a queue. queue is NULL if the queue was dropped. The caller
- * has called call_check() in this transaction.
+ * has called check_call_allowed() in this transaction.
  */
 uint32
-privileges_of(QueueInfo *queue, Oid role)
+privileges_for_role(QueueInfo *queue, Oid role)
 {
-	KnownKey key;
-	Known *entry;
+	PrivilegeCacheKey key;
+	PrivilegeCacheEntry *entry;
 	uint32 generation;
 	uint32 privileges;
 
 	/* The server caches who is a superuser, so this is faster than a search in our cache. */
 	if (superuser_arg(role) || queue == NULL)
-		return privileges_on_all(role);
+		return get_implicit_privileges(role);
 	memset(&key, 0, sizeof(key));
 	key.queue_id = queue->id;
 	key.role = role;
-	entry = known ? hash_search(known, &key, HASH_FIND, NULL) : NULL;
-	if (entry && entry->loads == queue->loads && entry->generation == roles_generation)
+	entry = privilege_cache ? hash_search(privilege_cache, &key, HASH_FIND, NULL) : NULL;
+	if (entry && entry->queue_generation == queue->generation &&
+		entry->roles_generation == roles_generation)
 		return entry->privileges;
 
-	known_init();
+	init_privilege_cache();
 	generation = roles_generation; /* a change from now on makes the entry stale */
-	privileges = privileges_on_all(role);
-	if (is_member(role, queue->owner))
-		privileges |= PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
-	if ((privileges & PRIVILEGE_OWN) == 0)
-		privileges |= granted(queue->id, role);
+	privileges = get_implicit_privileges(role);
+	if (has_privs_of_role_ref(role, queue->owner))
+		privileges |= PRIVILEGES_GRANTABLE | PRIVILEGE_OWNER | PRIVILEGE_MONITOR;
+	if ((privileges & PRIVILEGE_OWNER) == 0)
+		privileges |= get_granted_privileges(queue->id, role);
 	/* The queue can have the jobs of another one, which had its id in the dump. */
-	if (installation_is_mixed())
-		privileges &= privileges_on_all(role) | PRIVILEGE_ENQUEUE;
-	entry = hash_search(known, &key, HASH_ENTER, NULL);
-	entry->loads = queue->loads;
-	entry->generation = generation;
+	if (installation_has_multiple_origins())
+		privileges &= get_implicit_privileges(role) | PRIVILEGE_ENQUEUE;
+	entry = hash_search(privilege_cache, &key, HASH_ENTER, NULL);
+	entry->queue_generation = queue->generation;
+	entry->roles_generation = generation;
 	entry->privileges = privileges;
 	return privileges;
 }
 
 /* Returns true if the current user has at least one of the given privileges, or owns the queue. */
 bool
-privileges_has(QueueInfo *queue, uint32 privileges)
+privileges_held(QueueInfo *queue, uint32 privileges)
 {
-	return (privileges_of(queue, GetUserId()) & (privileges | PRIVILEGE_OWN)) != 0;
+	return (privileges_for_role(queue, GetUserId()) & (privileges | PRIVILEGE_OWNER)) != 0;
 }
 
 /*
@@ -240,12 +243,12 @@ privileges_has(QueueInfo *queue, uint32 privileges)
  * NULL if the queue was dropped.
  */
 bool
-privileges_has_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_by)
+privileges_held_on_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_by)
 {
-	if (privileges_has(queue, privileges))
+	if (privileges_held(queue, privileges))
 		return true;
-	return enqueued_by && privileges_has(queue, PRIVILEGE_ENQUEUE) &&
-		   is_member(GetUserId(), enqueued_by);
+	return enqueued_by && privileges_held(queue, PRIVILEGE_ENQUEUE) &&
+		   has_privs_of_role_ref(GetUserId(), enqueued_by);
 }
 
 /*
@@ -254,11 +257,12 @@ privileges_has_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_
  * Otherwise raises 42501.
  */
 bool
-privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by, bool own)
+privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by,
+						  bool allow_enqueuer)
 {
-	if (privileges_has_job(queue, PRIVILEGE_MANAGE, own ? enqueued_by : NULL))
+	if (privileges_held_on_job(queue, PRIVILEGE_MANAGE, allow_enqueuer ? enqueued_by : NULL))
 		return true;
-	if (privileges_has_job(queue, PRIVILEGES_READ, enqueued_by))
+	if (privileges_held_on_job(queue, PRIVILEGES_TO_READ, enqueued_by))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied for job " INT64_FORMAT, id),
 						errhint("Ask the queue's owner to grant you the \"manage\" privilege with "
@@ -266,18 +270,18 @@ privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by
 	return false;
 }
 
-/* Does the same as privileges_has() for the id of a queue, which may have been dropped. */
+/* Does the same as privileges_held() for the id of a queue, which may have been dropped. */
 bool
-privileges_has_id(int32 queue_id, uint32 privileges)
+privileges_held_on_queue_id(int32 queue_id, uint32 privileges)
 {
-	return superuser() || privileges_has(queue_by_id(queue_id), privileges);
+	return superuser() || privileges_held(queue_by_id(queue_id), privileges);
 }
 
 /* Returns true if the current user has all privileges on all queues. */
 bool
-privileges_has_all(void)
+privileges_is_admin(void)
 {
-	return (privileges_on_all(GetUserId()) & PRIVILEGE_OWN) != 0;
+	return (get_implicit_privileges(GetUserId()) & PRIVILEGE_OWNER) != 0;
 }
 
 /* Returns true if a role has the privilege EXECUTE on a function of jobq. */
@@ -286,23 +290,23 @@ privileges_may_call(const char *function_name, Oid role)
 {
 	CatCList *list;
 	Oid schema = get_namespace_oid(JOBQ_SCHEMA, true);
-	bool may = false;
+	bool allowed = false;
 
 	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(function_name));
-	for (int i = 0; i < list->n_members && !may; i++)
+	for (int i = 0; i < list->n_members && !allowed; i++)
 	{
 		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&list->members[i]->tuple);
 
-		may = form->pronamespace == schema &&
-			  function_aclcheck_compat(form->oid, role) == ACLCHECK_OK;
+		allowed = form->pronamespace == schema &&
+				  function_aclcheck_compat(form->oid, role) == ACLCHECK_OK;
 	}
 	ReleaseSysCacheList(list);
-	return may;
+	return allowed;
 }
 
 /* Returns true if a role may create queues. */
 bool
-privileges_may_create(Oid role)
+privileges_may_create_queue(Oid role)
 {
 	return privileges_may_call("create_queue", role);
 }
@@ -326,22 +330,22 @@ privilege_name(uint32 privileges)
  * the user may know which queues exist.
  */
 QueueInfo *
-privileges_queue(const text *name, uint32 privileges)
+privileges_require_queue(const text *name, uint32 privileges)
 {
 	QueueInfo *queue = queue_find(name);
 	int length;
 
-	if (queue && privileges_has(queue, privileges))
+	if (queue && privileges_held(queue, privileges))
 		return queue;
 	/* A user who may create queues could find it out by trying. */
 	if (queue == NULL &&
-		(privileges_on_all(GetUserId()) != 0 || privileges_may_create(GetUserId())))
+		(get_implicit_privileges(GetUserId()) != 0 || privileges_may_create_queue(GetUserId())))
 		(void) queue_by_name(name); /* raises 42704 */
 	length = utf8_clip(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("permission denied for queue \"%.*s\"", length, VARDATA_ANY(name)),
-					privileges == PRIVILEGE_OWN
+					privileges == PRIVILEGE_OWNER
 						? errhint("Check the queue name. Only the queue's owner can perform this "
 								  "operation.")
 						: errhint("Check the queue name, or ask the queue's owner to grant you the "
@@ -352,10 +356,10 @@ privileges_queue(const text *name, uint32 privileges)
 
 /* Does the same for an argument of an SQL function. Raises 22004 if it is null. */
 QueueInfo *
-privileges_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges)
+privileges_require_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges)
 {
 	arg_not_null(fcinfo, argno, "queue");
-	return privileges_queue(PG_GETARG_TEXT_PP(argno), privileges);
+	return privileges_require_queue(PG_GETARG_TEXT_PP(argno), privileges);
 }
 
 /*
@@ -368,13 +372,14 @@ privileges_check_any_queue(const char *function_name, uint32 privileges)
 	static int32 last_found = 0; /* spares the next call the search */
 	int32 *ids;
 
-	if (privileges_has_all() || (last_found != 0 && privileges_has_id(last_found, privileges)) ||
-		privileges_may_create(GetUserId()))
+	if (privileges_is_admin() ||
+		(last_found != 0 && privileges_held_on_queue_id(last_found, privileges)) ||
+		privileges_may_create_queue(GetUserId()))
 		return;
-	for (int i = queue_ids(CurrentMemoryContext, &ids) - 1; i >= 0; i--)
+	for (int i = queue_list_ids(CurrentMemoryContext, &ids) - 1; i >= 0; i--)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (privileges_has_id(ids[i], privileges))
+		if (privileges_held_on_queue_id(ids[i], privileges))
 		{
 			last_found = ids[i];
 			return;

@@ -4,7 +4,7 @@
  *		The per-session cache of queue settings.
  *
  * A queue is read from jobq_internal.queue when it is first needed, and again after
- * installation_changes has changed. Its QueueInfo stays at the same address as long as the session
+ * installation_generation has changed. Its QueueInfo stays at the same address as long as the session
  * lives, so a call can keep a pointer to it.
  *
  *-------------------------------------------------------------------------
@@ -81,29 +81,29 @@ enum
 #define VALUE(col) v[Anum_queue_##col - 1]
 
 /* So many microseconds a claim waits for the invalidation of a commit that it has seen. */
-#define INVALIDATION_PAUSE 100
+#define INVALIDATION_WAIT_USECS 100
 
-typedef struct QueueName
+typedef struct QueueNameEntry
 {
 	char name[JOBQ_MAX_QUEUE_NAME + 1]; /* hash key */
 	QueueInfo *queue;
-} QueueName;
+} QueueNameEntry;
 
 static HTAB *queues_by_id = NULL;
 static HTAB *queues_by_name = NULL;
-static uint32 queues_changes = 0; /* installation_changes when the cached queues were read */
+static uint32 cache_generation = 0; /* installation_generation when the cached queues were read */
 
 /* Marks the cached queues as unknown if an invalidation has arrived since they were read. */
 static void
-drop_stale_queues(void)
+invalidate_stale_queues(void)
 {
 	HASH_SEQ_STATUS seq;
 	QueueInfo *queue;
-	QueueName *name;
+	QueueNameEntry *name;
 
-	if (queues_changes == installation_changes)
+	if (cache_generation == installation_generation)
 		return;
-	queues_changes = installation_changes;
+	cache_generation = installation_generation;
 	if (queues_by_id == NULL)
 		return;
 	hash_seq_init(&seq, queues_by_id);
@@ -116,16 +116,16 @@ drop_stale_queues(void)
 
 /* Returns an interval in microseconds, or `otherwise` if it is null. */
 static int64
-interval_or(Datum datum, bool isnull, int64 otherwise)
+interval_or_default(Datum datum, bool isnull, int64 default_value)
 {
 	if (isnull)
-		return otherwise;
-	return interval_usecs(DatumGetIntervalP(datum), "interval", PG_INT64_MIN, PG_INT64_MAX);
+		return default_value;
+	return interval_to_usecs(DatumGetIntervalP(datum), "interval", PG_INT64_MIN, PG_INT64_MAX);
 }
 
 /* Returns the BackoffKind with this name, or -1 if there is none. */
 int
-queue_backoff_kind(const char *name)
+queue_parse_backoff(const char *name)
 {
 	static const char *const names[] = {"fixed", "linear", "exponential", "exponential_jitter"};
 
@@ -135,9 +135,9 @@ queue_backoff_kind(const char *name)
 	return -1;
 }
 
-/* Returns the OnCrash with this name, or -1 if there is none. */
+/* Returns the CrashPolicy with this name, or -1 if there is none. */
 int
-queue_on_crash(const char *name)
+queue_parse_on_crash(const char *name)
 {
 	static const char *const names[] = {"auto", "retry", "fail"};
 
@@ -158,13 +158,13 @@ slot_belongs_to(const QueueSlot *slot, int32 queue_id)
  * last. If the queue shares nothing, that is only its own slot. *position begins at 0. Cannot fail.
  */
 QueueSlot *
-queue_next_member(const QueueInfo *queue, int *position)
+queue_next_limit_member(const QueueInfo *queue, int *position)
 {
-	if (queue->limit_group == 0)
+	if (queue->limit_name_hash == 0)
 		return (*position)++ == 0 ? queue->slot : NULL;
-	while (*position < queue->nmembers)
+	while (*position < queue->num_limit_members)
 	{
-		const LimitMember *member = &queue->members[(*position)++];
+		const SharedLimitMember *member = &queue->limit_members[(*position)++];
 
 		if (member->slot && slot_belongs_to(member->slot, member->queue_id))
 			return member->slot;
@@ -174,7 +174,7 @@ queue_next_member(const QueueInfo *queue, int *position)
 
 /* Returns the number of the limit with this name, which several queues can share. It is never 0. */
 static uint64
-limit_group(const text *name)
+hash_limit_name(const text *name)
 {
 	return Max(DatumGetUInt64(hash_any_extended((unsigned char *) VARDATA_ANY(name),
 												VARSIZE_ANY_EXHDR(name), 0)),
@@ -185,15 +185,15 @@ limit_group(const text *name)
  * The default burst is what a rate allows in so many microseconds. With a burst of 1, the time by
  * which a claim is late would be lost, and a worker would get only one job for each round trip.
  */
-#define DEFAULT_BURST_TIME INT64CONST(20000)
+#define DEFAULT_BURST_USECS INT64CONST(20000)
 
 /* Returns the rate that a row of jobq_internal.queue sets. */
-static Rate
-rate_of(const Datum *v, const bool *n)
+static RateLimit
+rate_from_row(const Datum *v, const bool *n)
 {
 	int32 limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
-	int64 interval = interval_or(COLUMN(rate_interval), USECS_PER_SEC);
-	int64 burst = n[Anum_queue_rate_burst - 1] ? limit * DEFAULT_BURST_TIME / Max(interval, 1)
+	int64 interval = interval_or_default(COLUMN(rate_interval), USECS_PER_SEC);
+	int64 burst = n[Anum_queue_rate_burst - 1] ? limit * DEFAULT_BURST_USECS / Max(interval, 1)
 											   : DatumGetInt32(VALUE(rate_burst));
 
 	return rate_make(limit, interval, Min(Max(burst, 1), PG_INT32_MAX));
@@ -204,43 +204,44 @@ rate_of(const Datum *v, const bool *n)
  * their rates, with the largest of their bursts. It keeps to the longest wait of each.
  */
 static void
-share_rate(Rate *shared, Rate rate)
+merge_shared_rate(RateLimit *shared, RateLimit rate)
 {
-	if (rate.gap == 0)
+	if (rate.usecs_per_unit == 0)
 		return;
-	if (shared->gap == 0)
+	if (shared->usecs_per_unit == 0)
 		*shared = rate;
-	shared->gap = Min(shared->gap, rate.gap);
-	shared->longest_wait = Min(shared->longest_wait, rate.longest_wait);
+	shared->usecs_per_unit = Min(shared->usecs_per_unit, rate.usecs_per_unit);
+	shared->max_wait_usecs = Min(shared->max_wait_usecs, rate.max_wait_usecs);
 	shared->burst = Max(shared->burst, rate.burst);
 }
 
 /* Adds a queue to the members of the limit of another one. */
 static void
-add_member(QueueInfo *queue, int32 id)
+add_limit_member(QueueInfo *queue, int32 id)
 {
-	QueueSlot *slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);
-	Size size = (queue->nmembers + 1) * sizeof(LimitMember);
+	QueueSlot *slot = shmem_get_queue_slot(MyDatabaseId, installation_extension_oid(false), id);
+	Size size = (queue->num_limit_members + 1) * sizeof(SharedLimitMember);
 
-	queue->members = queue->members ? repalloc(queue->members, size)
-									: MemoryContextAlloc(CacheMemoryContext, size);
-	queue->members[queue->nmembers++] = (LimitMember){.queue_id = id, .slot = slot};
+	queue->limit_members = queue->limit_members ? repalloc(queue->limit_members, size)
+												: MemoryContextAlloc(CacheMemoryContext, size);
+	queue->limit_members[queue->num_limit_members++] =
+		(SharedLimitMember){.queue_id = id, .slot = slot};
 	queue->lacks_slot |= slot == NULL;
 }
 
 /* Reads which queues share the limits of a queue, and the rate that they have together. */
 static void
-read_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
+read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 {
 	SysScanDesc scan;
 	HeapTuple tuple;
 	Datum *v;
 	bool *n;
 
-	queue->nmembers = 0;
+	queue->num_limit_members = 0;
 	queue->lacks_slot = queue->slot == NULL;
-	queue->rates[RATE_SHARED] = (Rate){0};
-	if (queue->limit_group == 0)
+	queue->rates[RATE_SHARED] = (RateLimit){0};
+	if (queue->limit_name_hash == 0)
 		return;
 	v = palloc(RelationGetDescr(rel)->natts * sizeof(Datum));
 	n = palloc(RelationGetDescr(rel)->natts * sizeof(bool));
@@ -249,10 +250,10 @@ read_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 	{
 		heap_deform_tuple(tuple, RelationGetDescr(rel), v, n);
 		if (n[Anum_queue_limit_name - 1] ||
-			limit_group(DatumGetTextPP(VALUE(limit_name))) != queue->limit_group)
+			hash_limit_name(DatumGetTextPP(VALUE(limit_name))) != queue->limit_name_hash)
 			continue;
-		add_member(queue, DatumGetInt32(VALUE(id)));
-		share_rate(&queue->rates[RATE_SHARED], rate_of(v, n));
+		add_limit_member(queue, DatumGetInt32(VALUE(id)));
+		merge_shared_rate(&queue->rates[RATE_SHARED], rate_from_row(v, n));
 	}
 	systable_endscan(scan);
 	pfree(v);
@@ -270,10 +271,10 @@ publish_limit(const QueueInfo *queue)
 
 	if (installation_has_changed_settings())
 		return;
-	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
+	for (int i = 0; (slot = queue_next_limit_member(queue, &i)) != NULL;)
 	{
-		slot->limited = queue->concurrency > 0 || queue->limit_group != 0;
-		slot->limit_group = queue->limit_group;
+		slot->concurrency_limited = queue->concurrency > 0 || queue->limit_name_hash != 0;
+		slot->limit_name_hash = queue->limit_name_hash;
 	}
 }
 
@@ -284,10 +285,10 @@ publish_limit(const QueueInfo *queue)
 static void
 read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 {
-	Relation rel = installation_open(TABLE_COOL_DOWN, AccessShareLock);
-	bool indexed = RelationGetNumberOfBlocks(rel) > 0; /* as in installation_has_row() */
+	Relation rel = installation_open_table(TABLE_COOL_DOWN, AccessShareLock);
+	bool indexed = RelationGetNumberOfBlocks(rel) > 0; /* as in installation_table_has_rows() */
 	TimestampTz until = 0;
-	bool of_group = false;
+	bool is_group_row = false;
 	SysScanDesc scan;
 	ScanKeyData key;
 	HeapTuple tuple;
@@ -297,21 +298,21 @@ read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 	scan =
 		systable_beginscan(rel, indexed ? installation_index_oid(TABLE_COOL_DOWN, 0) : InvalidOid,
 						   indexed, snapshot, 1, &key);
-	while (!of_group && HeapTupleIsValid(tuple = systable_getnext(scan)))
+	while (!is_group_row && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		TupleDesc desc = RelationGetDescr(rel);
 		bool isnull;
 		Datum group_key = heap_getattr(tuple, Anum_cool_down_group_key, desc, &isnull);
 		Datum time = heap_getattr(tuple, Anum_cool_down_until, desc, &isnull);
 
-		of_group = VARSIZE_ANY_EXHDR(DatumGetTextPP(group_key)) > 0;
-		if (!of_group)
+		is_group_row = VARSIZE_ANY_EXHDR(DatumGetTextPP(group_key)) > 0;
+		if (!is_group_row)
 			until = Max(until, DatumGetTimestampTz(time));
 	}
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);
 	queue->cool_down_until = until;
-	queue->group_cool_downs = of_group;
+	queue->has_group_cool_downs = is_group_row;
 }
 
 static void
@@ -333,7 +334,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	Datum *v = palloc(desc->natts * sizeof(Datum));
 	bool *n = palloc(desc->natts * sizeof(bool));
 	QueueInfo *queue;
-	QueueName *name;
+	QueueNameEntry *name;
 	bool found;
 	int32 id;
 
@@ -347,13 +348,13 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->paused = DatumGetBool(VALUE(paused));
 	queue->notify = DatumGetBool(VALUE(notify));
 	queue->max_attempts = DatumGetInt32(VALUE(max_attempts));
-	queue->lease = interval_or(COLUMN(lease), 0);
-	queue->timeout = interval_or(COLUMN(timeout), 0);
-	queue->backoff = queue_backoff_kind(TextDatumGetCString(VALUE(backoff)));
-	queue->backoff_base = interval_or(COLUMN(backoff_base), 0);
-	queue->backoff_cap = interval_or(COLUMN(backoff_cap), PG_INT64_MAX);
-	queue->keep_completed = interval_or(COLUMN(keep_completed), 0);
-	queue->predates_restart = DatumGetTimestampTz(VALUE(created)) < jobq_shared->started;
+	queue->lease = interval_or_default(COLUMN(lease), 0);
+	queue->timeout = interval_or_default(COLUMN(timeout), 0);
+	queue->backoff = queue_parse_backoff(TextDatumGetCString(VALUE(backoff)));
+	queue->backoff_base = interval_or_default(COLUMN(backoff_base), 0);
+	queue->backoff_cap = interval_or_default(COLUMN(backoff_cap), PG_INT64_MAX);
+	queue->keep_completed = interval_or_default(COLUMN(keep_completed), 0);
+	queue->predates_restart = DatumGetTimestampTz(VALUE(created)) < jobq_shared->started_at;
 	queue->keep_payload = DatumGetBool(VALUE(keep_payload));
 	queue->dead_letter_queue =
 		n[Anum_queue_dead_letter_queue - 1] ? 0 : DatumGetInt32(VALUE(dead_letter_queue));
@@ -364,30 +365,31 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 		queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_retry)), "pass") == 0;
 	queue->skip_on_dead =
 		queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_dead)), "skip") == 0;
-	queue->group_rate_interval = interval_or(COLUMN(group_rate_interval), USECS_PER_SEC);
+	queue->group_rate_interval = interval_or_default(COLUMN(group_rate_interval), USECS_PER_SEC);
 	queue->group_rate_limit =
 		n[Anum_queue_group_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(group_rate_limit));
-	queue->group_lease = interval_or(COLUMN(group_lease), 0);
+	queue->group_lease = interval_or_default(COLUMN(group_lease), 0);
 	queue->isolate_above =
 		n[Anum_queue_isolate_above - 1] ? 0 : DatumGetInt32(VALUE(isolate_above));
-	queue->events = n[Anum_queue_events - 1] ? 0 : event_mask(DatumGetArrayTypeP(VALUE(events)));
+	queue->events =
+		n[Anum_queue_events - 1] ? 0 : event_mask_from_names(DatumGetArrayTypeP(VALUE(events)));
 	queue->alert_dead = n[Anum_queue_alert_dead - 1] ? 0 : DatumGetInt32(VALUE(alert_dead));
-	queue->alert_dead_interval = interval_or(COLUMN(alert_dead_interval), 0);
+	queue->alert_dead_interval = interval_or_default(COLUMN(alert_dead_interval), 0);
 	queue->concurrency = n[Anum_queue_concurrency - 1] ? 0 : DatumGetInt32(VALUE(concurrency));
 	queue->rate_limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
-	queue->rates[RATE_OWN] = rate_of(v, n);
-	queue->limit_group =
-		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
+	queue->rates[RATE_PER_QUEUE] = rate_from_row(v, n);
+	queue->limit_name_hash =
+		n[Anum_queue_limit_name - 1] ? 0 : hash_limit_name(DatumGetTextPP(VALUE(limit_name)));
 	queue->aging = DatumGetBool(VALUE(aging));
-	queue->on_crash = queue_on_crash(TextDatumGetCString(VALUE(on_crash)));
-	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
+	queue->on_crash = queue_parse_on_crash(TextDatumGetCString(VALUE(on_crash)));
+	queue->has_group_settings = installation_table_has_rows(TABLE_GROUP_SETTING, id);
 	read_cool_downs(queue, snapshot);
-	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);
-	queue->slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);
-	read_members(queue, rel, snapshot);
+	queue->slots_freed_seen = pg_atomic_read_u32(&jobq_shared->num_slots_freed);
+	queue->slot = shmem_get_queue_slot(MyDatabaseId, installation_extension_oid(false), id);
+	read_limit_members(queue, rel, snapshot);
 	publish_limit(queue);
 	queue->exists = true;
-	queue->loads++;
+	queue->generation++;
 
 	name = hash_search(queues_by_name, queue->name, HASH_ENTER, &found);
 	name->queue = queue;
@@ -413,7 +415,7 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
 	if (queues_by_id == NULL)
 	{
 		HASHCTL info = {.keysize = JOBQ_MAX_QUEUE_NAME + 1,
-						.entrysize = sizeof(QueueName),
+						.entrysize = sizeof(QueueNameEntry),
 						.hcxt = CacheMemoryContext};
 
 		queues_by_name =
@@ -423,7 +425,7 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
 		queues_by_id =
 			hash_create("jobq queues by id", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	}
-	rel = installation_open(TABLE_QUEUE, AccessShareLock);
+	rel = installation_open_table(TABLE_QUEUE, AccessShareLock);
 	if (RelationGetDescr(rel)->natts < Natts_queue)
 		elog(ERROR,
 			 "jobq_internal.queue has %d columns instead of"
@@ -450,11 +452,11 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
  * queue again.
  */
 static QueueInfo *
-renew_slot(QueueInfo *queue)
+revalidate_slot(QueueInfo *queue)
 {
-	bool is_own = queue->slot == NULL || slot_belongs_to(queue->slot, queue->id);
+	bool slot_is_valid = queue->slot == NULL || slot_belongs_to(queue->slot, queue->id);
 
-	if (is_own && !queue_may_have_new_slots(queue))
+	if (slot_is_valid && !queue_should_retry_slot_alloc(queue))
 		return queue;
 	queue->exists = false;
 	return load_queue(0, Anum_queue_id, F_INT4EQ, Int32GetDatum(queue->id));
@@ -467,16 +469,16 @@ queue_find(const text *name)
 	char key[JOBQ_MAX_QUEUE_NAME + 1];
 	QueueInfo *queue = NULL;
 
-	drop_stale_queues();
+	invalidate_stale_queues();
 	if (VARSIZE_ANY_EXHDR(name) <= JOBQ_MAX_QUEUE_NAME)
 	{
-		QueueName *entry = NULL;
+		QueueNameEntry *entry = NULL;
 
 		memset(key, 0, sizeof(key));
 		memcpy(key, VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name));
 		if (queues_by_name)
 			entry = hash_search(queues_by_name, key, HASH_FIND, NULL);
-		queue = entry ? renew_slot(entry->queue)
+		queue = entry ? revalidate_slot(entry->queue)
 					  : load_queue(1, Anum_queue_name, F_TEXTEQ, PointerGetDatum(name));
 	}
 	return queue;
@@ -484,7 +486,7 @@ queue_find(const text *name)
 
 /* Raises 42704. Does not return. */
 void
-queue_not_found(const text *name)
+queue_not_found_error(const text *name)
 {
 	int length = utf8_clip(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 
@@ -501,7 +503,7 @@ queue_by_name(const text *name)
 	QueueInfo *queue = queue_find(name);
 
 	if (queue == NULL)
-		queue_not_found(name);
+		queue_not_found_error(name);
 	return queue;
 }
 
@@ -511,13 +513,13 @@ queue_by_id(int32 id)
 {
 	QueueInfo *queue = NULL;
 
-	drop_stale_queues();
+	invalidate_stale_queues();
 	if (queues_by_id)
 		queue = hash_search(queues_by_id, &id, HASH_FIND, NULL);
 	if (queue == NULL || !queue->exists)
 		queue = load_queue(0, Anum_queue_id, F_INT4EQ, Int32GetDatum(id));
 	else
-		queue = renew_slot(queue);
+		queue = revalidate_slot(queue);
 	return queue;
 }
 
@@ -528,18 +530,18 @@ queue_by_id(int32 id)
 bool
 queue_begin_claim(QueueInfo *queue)
 {
-	uint64 ended = settings_commits_ended();
+	uint64 nfinished = settings_commits_num_finished();
 
-	if (ended != queue->known_commits)
+	if (nfinished != queue->settings_commits_seen)
 	{
 		pg_read_barrier();
 		AcceptInvalidationMessages();
 		if (queue_by_id(queue->id) == NULL)
 			return false;
-		queue->known_commits = ended;
+		queue->settings_commits_seen = nfinished;
 	}
 	else if (queue->stale)
-		pg_usleep(INVALIDATION_PAUSE);
+		pg_usleep(INVALIDATION_WAIT_USECS);
 	queue->stale = false;
 	return true;
 }
@@ -549,10 +551,10 @@ queue_begin_claim(QueueInfo *queue)
  * Returns their number.
  */
 int
-queue_ids(MemoryContext context, int32 **ids)
+queue_list_ids(MemoryContext context, int32 **ids)
 {
 	static SpiStatement statement = {.sql = "SELECT id FROM jobq_internal.queue ORDER BY id",
-									 .result = SPI_OK_SELECT};
+									 .expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
 	int n;
@@ -567,12 +569,12 @@ queue_ids(MemoryContext context, int32 **ids)
 }
 
 /*
- * Raises the errors of json_check(), with the limit of the queue. json can be NULL. what is the
+ * Raises the errors of json_enforce_limits(), with the limit of the queue. json can be NULL. what is the
  * name of the argument.
  */
 void
-queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what)
+queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *argname)
 {
 	if (json)
-		json_check(json, queue->max_payload_bytes, what, queue->name);
+		json_enforce_limits(json, queue->max_payload_bytes, argname, queue->name);
 }

@@ -26,7 +26,7 @@ schedule_check_owner(const char *owner, int32 queue_id)
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the schedule's queue no longer exists")));
-	if ((privileges_of(queue, role) & PRIVILEGES_FIRE) == 0)
+	if ((privileges_for_role(queue, role) & PRIVILEGES_TO_SCHEDULE) == 0)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("schedule owner \"%s\" does not have permission to enqueue to "
 							   "queue \"%s\"",

@@ -12,7 +12,7 @@
  * compiling one can take a hundred times as long as running it.
  *
  * A statement sees everything that was committed before it began, whatever the isolation level.
- * Callers rely on locks, not on an old snapshot. Only spi_read() keeps the snapshot of its caller.
+ * Callers rely on locks, not on an old snapshot. Only spi_run_read_only() keeps the snapshot of its caller.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,14 +34,14 @@
 
 /* Returns the role that owns the tables of jobq. */
 Oid
-spi_owner(void)
+spi_table_owner(void)
 {
 	HeapTuple tuple =
 		SearchSysCache1(RELOID, ObjectIdGetDatum(installation_table_oid(TABLE_QUEUE)));
 	Oid owner;
 
 	if (!HeapTupleIsValid(tuple))
-		installation_dropped();
+		installation_dropped_error();
 	owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
 	ReleaseSysCache(tuple);
 	return owner;
@@ -61,14 +61,14 @@ spi_set_option(const char *name, const char *value)
  * a time when the tables were small.
  */
 void
-spi_use_indexes(void)
+spi_force_index_scans(void)
 {
 	spi_set_option("enable_seqscan", "off");
 	spi_set_option("enable_bitmapscan", "off");
 }
 
 /*
- * Begins a scope in which SQL statements can run. The caller has called call_check() in this
+ * Begins a scope in which SQL statements can run. The caller has called check_call_allowed() in this
  * transaction. Scopes cannot be nested.
  *
  * The statements find the tables by their names. So the extension must not be dropped from here on:
@@ -80,10 +80,10 @@ spi_begin(SpiScope *scope)
 	Assert(IsTransactionState());
 
 	LockRelationOid(installation_table_oid(TABLE_QUEUE), AccessShareLock);
-	scope->caller = CurrentMemoryContext;
+	scope->caller_context = CurrentMemoryContext;
 	GetUserIdAndSecContext(&scope->userid, &scope->sec_context);
-	SetUserIdAndSecContext(spi_owner(), scope->sec_context | SECURITY_LOCAL_USERID_CHANGE);
-	scope->nestlevel = NewGUCNestLevel();
+	SetUserIdAndSecContext(spi_table_owner(), scope->sec_context | SECURITY_LOCAL_USERID_CHANGE);
+	scope->guc_nestlevel = NewGUCNestLevel();
 	spi_set_option("search_path", "pg_catalog, pg_temp");
 	spi_set_option("jit", "off");
 	if (quote_all_identifiers)
@@ -98,14 +98,14 @@ spi_end(SpiScope *scope)
 {
 	if (SPI_finish() != SPI_OK_FINISH)
 		elog(ERROR, "SPI_finish failed");
-	AtEOXact_GUC(true, scope->nestlevel);
+	AtEOXact_GUC(true, scope->guc_nestlevel);
 	SetUserIdAndSecContext(scope->userid, scope->sec_context);
-	MemoryContextSwitchTo(scope->caller);
+	MemoryContextSwitchTo(scope->caller_context);
 }
 
 /* Runs a plan with a new snapshot. Returns the number of processed rows. */
 static uint64
-run_plan(SPIPlanPtr plan, const char *sql, int result, Datum *values, const char *nulls)
+run_plan(SPIPlanPtr plan, const char *sql, int expected, Datum *values, const char *nulls)
 {
 	Snapshot snapshot;
 	int code;
@@ -116,19 +116,19 @@ run_plan(SPIPlanPtr plan, const char *sql, int result, Datum *values, const char
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	code = SPI_execute_snapshot(plan, values, nulls, snapshot, InvalidSnapshot, false, true, 0);
 	UnregisterSnapshot(snapshot);
-	if (code != result)
+	if (code != expected)
 		elog(ERROR, "SPI returned %s instead of %s for statement: %s", SPI_result_code_string(code),
-			 SPI_result_code_string(result), sql);
+			 SPI_result_code_string(expected), sql);
 	return SPI_processed;
 }
 
 /* Returns the plan of a statement, which the session keeps. */
 static SPIPlanPtr
-kept_plan(SpiStatement *statement)
+get_cached_plan(SpiStatement *statement)
 {
 	if (statement->plan == NULL)
 	{
-		bool generic = statement->generic || statement->indexed;
+		bool generic = statement->generic_plan || statement->force_index_scan;
 		SPIPlanPtr plan = SPI_prepare_cursor(statement->sql, statement->nargs, statement->argtypes,
 											 generic ? CURSOR_OPT_GENERIC_PLAN : 0);
 
@@ -152,24 +152,25 @@ spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 	int nestlevel = 0;
 	uint64 processed;
 
-	if (statement->indexed)
+	if (statement->force_index_scan)
 	{
 		nestlevel = NewGUCNestLevel();
-		spi_use_indexes();
+		spi_force_index_scans();
 	}
-	processed = run_plan(kept_plan(statement), statement->sql, statement->result, values, nulls);
-	if (statement->indexed)
+	processed =
+		run_plan(get_cached_plan(statement), statement->sql, statement->expected, values, nulls);
+	if (statement->force_index_scan)
 		AtEOXact_GUC(true, nestlevel);
 	return processed;
 }
 
 /* Does the same for a SELECT, but with the active snapshot, as a stable function must. */
 uint64
-spi_read(SpiStatement *statement, Datum *values, const char *nulls)
+spi_run_read_only(SpiStatement *statement, Datum *values, const char *nulls)
 {
 	Assert(ActiveSnapshotSet());
 
-	if (SPI_execute_plan(kept_plan(statement), values, nulls, true, 0) != SPI_OK_SELECT)
+	if (SPI_execute_plan(get_cached_plan(statement), values, nulls, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "could not execute read-only query: %s", statement->sql);
 	return SPI_processed;
 }
@@ -179,7 +180,7 @@ spi_read(SpiStatement *statement, Datum *values, const char *nulls)
  * themselves cannot be read.
  */
 uint64
-spi_run_alone(SpiStatement *statement, Datum *values, const char *nulls)
+spi_run_standalone(SpiStatement *statement, Datum *values, const char *nulls)
 {
 	SpiScope scope;
 	uint64 processed;
@@ -192,8 +193,8 @@ spi_run_alone(SpiStatement *statement, Datum *values, const char *nulls)
 
 /* Does the same as spi_run() for a statement that is built at run time. Does not keep its plan. */
 uint64
-spi_run_once(const char *sql, int result, int nargs, Oid *argtypes, Datum *values,
-			 const char *nulls)
+spi_run_uncached(const char *sql, int expected, int nargs, Oid *argtypes, Datum *values,
+				 const char *nulls)
 {
 	SPIPlanPtr plan = SPI_prepare(sql, nargs, argtypes);
 	uint64 processed;
@@ -201,7 +202,7 @@ spi_run_once(const char *sql, int result, int nargs, Oid *argtypes, Datum *value
 	if (plan == NULL)
 		elog(ERROR, "could not prepare statement (%s): %s", SPI_result_code_string(SPI_result),
 			 sql);
-	processed = run_plan(plan, sql, result, values, nulls);
+	processed = run_plan(plan, sql, expected, values, nulls);
 	SPI_freeplan(plan);
 	return processed;
 }
@@ -230,7 +231,7 @@ spi_text(uint64 row, int column)
 
 /* Returns a bigint or timestamptz column, or 0 if it is null. */
 int64
-spi_number(uint64 row, int column)
+spi_int64(uint64 row, int column)
 {
 	bool isnull;
 	Datum datum = spi_value(row, column, &isnull);

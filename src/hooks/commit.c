@@ -23,8 +23,8 @@
 #include "hooks/commit.h"
 #include "jobs/claims/rate.h"
 #include "jobs/event_buffer.h"
+#include "jobs/groups/group_action.h"
 #include "jobs/groups/group_commit.h"
-#include "jobs/groups/group_note.h"
 #include "jobs/test_transaction.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/dependency_resolve.h"
@@ -50,35 +50,35 @@
  * Writes nothing if the transaction has dropped the extension, and the tables with it.
  */
 static void
-write_what_follows(bool prepare)
+perform_deferred_writes(bool prepare)
 {
 	test_transaction_check_commit();
-	if (xact_dropped_extension())
+	if (xact_has_dropped_extension())
 	{
-		xact_closed = true;
+		xact_commit_started = true;
 		return;
 	}
 	commit_wait_begin();
-	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
-	queue_drop_hold_off(prepare);
+	step_flush_deferred_progress(); /* It locks jobs, and they come before queues. */
+	queue_drop_precommit(prepare);
 	dependency_resolve(prepare, false);
-	if (named_jobs.n > 0)
-		outcome_renew_named(prepare);
-	outcome_keep_for_waiters(prepare);
-	xact_closed = true;
-	group_commit(prepare, false);
+	if (referenced_jobs.nitems > 0)
+		outcome_renew_referenced(prepare);
+	outcome_precommit(prepare);
+	xact_commit_started = true;
+	group_precommit(prepare, false);
 }
 
 static void
 after_commit(void)
 {
-	group_joins_withdraw();
-	installation_end_xact(true);
-	async_commit_restore(true);
-	rate_committed();
-	dependency_committed();
-	xact_committed(); /* the jobs first, then the events about them */
-	event_end(true);
+	group_joins_unpublish();
+	installation_at_xact_end(true);
+	async_commit_at_xact_end(true);
+	rate_at_commit();
+	dependency_at_commit();
+	xact_at_commit(); /* the jobs first, then the events about them */
+	event_at_xact_end(true);
 	wake_job_waiters();
 	wake_drained_workers();
 }
@@ -86,72 +86,72 @@ after_commit(void)
 static void
 after_abort(void)
 {
-	group_joins_withdraw();
-	id_jobs_done();
-	installation_end_xact(false);
-	async_commit_restore(false);
-	rate_aborted(InvalidSubTransactionId);
-	xact_aborted();
-	event_end(false);
-	wake_forget();
+	group_joins_unpublish();
+	id_clear_inflight();
+	installation_at_xact_end(false);
+	async_commit_at_xact_end(false);
+	rate_at_abort(InvalidSubTransactionId);
+	xact_at_abort();
+	event_at_xact_end(false);
+	wake_reset();
 }
 
 /* Called after a commit, a rollback or a PREPARE TRANSACTION. */
 static void
-forget_notes(void)
+reset_deferred_state(void)
 {
 	commit_wait_end();
-	test_transaction_end();
-	hanging_commits_unlist();
-	dependency_forget();
-	note_list_empty(&named_jobs);
-	note_list_empty(&erase_notes);
-	group_note_forget_all();
-	note_list_empty(&rate_notes);
+	test_transaction_reset();
+	hanging_commits_unregister();
+	dependency_reset();
+	deferred_list_reset(&referenced_jobs);
+	deferred_list_reset(&jobs_to_erase);
+	group_action_reset();
+	deferred_list_reset(&rate_changes);
 	executor_slot_allow_starts();
-	test_clock_end_local();
-	xact_closed = false;
+	test_clock_reset_local();
+	xact_commit_started = false;
 }
 
 static void
-carry_out_notes(XactEvent event)
+handle_xact_event(XactEvent event)
 {
-	if (!xact_used)
+	if (!xact_uses_jobq)
 	{
 		/*
 		 * Another library may call a function of jobq in its own callback after this one. What that
-		 * call notes would be lost, so xact_closed makes it fail.
+		 * call notes would be lost, so xact_commit_started makes it fail.
 		 */
-		xact_closed = event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE;
+		xact_commit_started = event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE;
 		return;
 	}
 	switch (event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
-			xact_committing();
-			write_what_follows(false);
-			async_commit_choose();
-			event_reserve();
-			installation_before_commit();
+			xact_precommit();
+			perform_deferred_writes(false);
+			async_commit_precommit();
+			event_precommit();
+			installation_precommit();
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			xact_check_prepare();
 			rate_check_prepare();
-			write_what_follows(true);
+			perform_deferred_writes(true);
 			break;
 		case XACT_EVENT_COMMIT:
 			after_commit();
-			forget_notes();
+			reset_deferred_state();
 			break;
 		case XACT_EVENT_ABORT:
 			after_abort();
-			forget_notes();
+			reset_deferred_state();
 			break;
 		case XACT_EVENT_PREPARE:
-			xact_prepared();
-			event_end(false);
-			wake_forget();
-			forget_notes();
+			xact_at_prepare();
+			event_at_xact_end(false);
+			wake_reset();
+			reset_deferred_state();
 			break;
 		default:
 			break;
@@ -162,8 +162,8 @@ static void
 xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
-		background_worker_become_self();
-	carry_out_notes(event);
+		background_worker_reset_role();
+	handle_xact_event(event);
 	handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }
 
@@ -172,26 +172,26 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 {
 	bool committed = event == SUBXACT_EVENT_COMMIT_SUB;
 
-	if (!xact_used || (!committed && event != SUBXACT_EVENT_ABORT_SUB))
+	if (!xact_uses_jobq || (!committed && event != SUBXACT_EVENT_ABORT_SUB))
 		return;
 	if (!committed)
 	{
-		id_jobs_aborted(subid);
-		rate_aborted(subid);
+		id_at_subxact_abort(subid);
+		rate_at_abort(subid);
 	}
-	test_transaction_end_subxact(subid, parent, committed);
-	xact_end_subxact(subid, parent, committed);
-	event_end_subxact(subid, parent, committed);
-	note_list_end_subxact(&dependency_notes, subid, parent, committed);
-	note_list_end_subxact(&named_jobs, subid, parent, committed);
-	note_list_end_subxact(&erase_notes, subid, parent, committed);
-	note_list_end_subxact(&rate_notes, subid, parent, committed);
-	group_note_end_subxact(subid, parent, committed);
+	test_transaction_at_subxact_end(subid, parent, committed);
+	xact_at_subxact_end(subid, parent, committed);
+	event_at_subxact_end(subid, parent, committed);
+	deferred_list_at_subxact_end(&dependency_actions, subid, parent, committed);
+	deferred_list_at_subxact_end(&referenced_jobs, subid, parent, committed);
+	deferred_list_at_subxact_end(&jobs_to_erase, subid, parent, committed);
+	deferred_list_at_subxact_end(&rate_changes, subid, parent, committed);
+	group_action_at_subxact_end(subid, parent, committed);
 }
 
 /* Registers the callbacks. Called once, from _PG_init. */
 void
-commit_init(void)
+commit_hooks_init(void)
 {
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);

@@ -2,6 +2,6 @@
 #ifndef JOBQ_COMMIT_H
 #define JOBQ_COMMIT_H
 
-extern void commit_init(void);
+extern void commit_hooks_init(void);
 
 #endif

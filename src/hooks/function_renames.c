@@ -24,55 +24,55 @@
 #include "cache/spi.h"
 #include "hooks/function_renames.h"
 
-typedef struct Rename
+typedef struct FunctionRename
 {
-	Oid function;
+	Oid function_oid;
 	char old_signature[FLEXIBLE_ARRAY_MEMBER];
-} Rename;
+} FunctionRename;
 
 /* Where the running statement collects its renames, or NULL if it can have none. */
-static Renames *noted = NULL;
+static FunctionRenameState *current_renames = NULL;
 
 /*
  * Called before each utility statement. function_renames_end() must follow, also if it fails.
  * Statements nest, because an event trigger can run others.
  */
 void
-function_renames_begin(Renames *renames, Node *statement)
+function_renames_begin(FunctionRenameState *renames, Node *statement)
 {
 	bool can_rename = (IsA(statement, RenameStmt) || IsA(statement, AlterObjectSchemaStmt)) &&
-					  OidIsValid(extension_if_complete());
+					  OidIsValid(extension_oid_if_installed());
 
-	*renames = (Renames){.outer = noted, .context = CurrentMemoryContext};
-	noted = can_rename ? renames : NULL;
+	*renames = (FunctionRenameState){.outer = current_renames, .context = CurrentMemoryContext};
+	current_renames = can_rename ? renames : NULL;
 }
 
 void
-function_renames_end(const Renames *renames)
+function_renames_end(const FunctionRenameState *renames)
 {
-	noted = renames->outer;
+	current_renames = renames->outer;
 }
 
 static void
-note_function(Oid function)
+record_function_rename(Oid function)
 {
-	MemoryContext caller;
+	MemoryContext oldcontext;
 	char *signature;
-	Rename *rename;
+	FunctionRename *rename;
 
-	if (!function_may_be_used(function))
+	if (!function_has_handler_signature(function))
 		return;
 	signature = function_signature(function);
-	caller = MemoryContextSwitchTo(noted->context);
-	rename = palloc(sizeof(Rename) + strlen(signature) + 1);
-	rename->function = function;
+	oldcontext = MemoryContextSwitchTo(current_renames->context);
+	rename = palloc(sizeof(FunctionRename) + strlen(signature) + 1);
+	rename->function_oid = function;
 	strcpy(rename->old_signature, signature);
-	noted->list = lappend(noted->list, rename);
-	MemoryContextSwitchTo(caller);
+	current_renames->entries = lappend(current_renames->entries, rename);
+	MemoryContextSwitchTo(oldcontext);
 }
 
 static void
-note_schema(Oid schema)
+record_schema_rename(Oid schema)
 {
 	Relation rel = table_open(ProcedureRelationId, AccessShareLock);
 	ScanKeyData key;
@@ -83,19 +83,19 @@ note_schema(Oid schema)
 				ObjectIdGetDatum(schema));
 	scan = systable_beginscan(rel, InvalidOid, false, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		note_function(((Form_pg_proc) GETSTRUCT(tuple))->oid);
+		record_function_rename(((Form_pg_proc) GETSTRUCT(tuple))->oid);
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);
 }
 
 /* Called when the server has changed an object, while its caches still have the old name. */
 void
-function_renames_note(Oid catalog, Oid object)
+function_renames_record(Oid catalog, Oid object)
 {
-	if (noted && catalog == ProcedureRelationId)
-		note_function(object);
-	else if (noted && catalog == NamespaceRelationId)
-		note_schema(object);
+	if (current_renames && catalog == ProcedureRelationId)
+		record_function_rename(object);
+	else if (current_renames && catalog == NamespaceRelationId)
+		record_schema_rename(object);
 }
 
 /*
@@ -104,26 +104,26 @@ function_renames_note(Oid catalog, Oid object)
  * function whose owner lacks its privileges, or that owner could lead it to any name.
  */
 static void
-follow(const Rename *rename)
+update_handler_signature(const FunctionRename *rename)
 {
 	static SpiStatement update = {
 		.sql = "WITH follower AS (SELECT r.rolname::text FROM pg_roles r, pg_proc p"
 			   " WHERE p.oid = $3 AND pg_has_role(p.proowner, r.oid, 'USAGE'))"
 			   " UPDATE jobq_internal.handler SET handler = $2"
 			   " WHERE handler = $1 AND role::text IN (TABLE follower)",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {TEXTOID, TEXTOID, OIDOID}};
-	char *signature = function_signature(rename->function);
+	char *signature = function_signature(rename->function_oid);
 	Datum values[] = {CStringGetTextDatum(rename->old_signature), CStringGetTextDatum(signature),
-					  ObjectIdGetDatum(rename->function)};
+					  ObjectIdGetDatum(rename->function_oid)};
 
 	if (strcmp(signature, rename->old_signature) == 0 || !installation_is_complete())
 		return;
-	code_unconfirm(
+	mark_handlers_unconfirmed(
 		psprintf("function = %u AND (wrong_owner OR NOT pg_has_role(%u::oid, role_oid, 'USAGE'))",
-				 rename->function, GetUserId()));
-	if (spi_run_alone(&update, values, NULL) > 0)
+				 rename->function_oid, GetUserId()));
+	if (spi_run_standalone(&update, values, NULL) > 0)
 		ereport(NOTICE,
 				(errmsg("jobq now calls %s instead of %s", signature, rename->old_signature),
 				 errhint("To use another function, call jobq.set_handler().")));
@@ -131,13 +131,13 @@ follow(const Rename *rename)
 
 /* Called after a statement that has succeeded. */
 void
-function_renames_follow(const Renames *renames)
+function_renames_apply(const FunctionRenameState *renames)
 {
 	ListCell *lc;
 
-	foreach (lc, renames->list)
+	foreach (lc, renames->entries)
 	{
 		CommandCounterIncrement();
-		follow(lfirst(lc));
+		update_handler_signature(lfirst(lc));
 	}
 }

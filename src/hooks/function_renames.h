@@ -5,16 +5,16 @@
 #include "nodes/pg_list.h"
 
 /* The functions that one statement has renamed. */
-typedef struct Renames
+typedef struct FunctionRenameState
 {
-	struct Renames *outer;
+	struct FunctionRenameState *outer;
 	MemoryContext context; /* of the list */
-	List *list;
-} Renames;
+	List *entries;
+} FunctionRenameState;
 
-extern void function_renames_begin(Renames *renames, Node *statement);
-extern void function_renames_note(Oid catalog, Oid object);
-extern void function_renames_end(const Renames *renames);
-extern void function_renames_follow(const Renames *renames);
+extern void function_renames_begin(FunctionRenameState *renames, Node *statement);
+extern void function_renames_record(Oid catalog, Oid object);
+extern void function_renames_end(const FunctionRenameState *renames);
+extern void function_renames_apply(const FunctionRenameState *renames);
 
 #endif

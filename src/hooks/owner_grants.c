@@ -28,7 +28,7 @@
 
 /* Returns the privilege that the owner may pass on for a kind of object, or NULL. */
 static char *
-own_privilege(ObjectType type)
+grantable_privilege(ObjectType type)
 {
 	switch (type)
 	{
@@ -48,9 +48,9 @@ own_privilege(ObjectType type)
 
 /* Removes all other privileges from a GRANT. Returns true if it has named one of them. */
 static bool
-keep_own_privilege(GrantStmt *grant)
+strip_ungrantable_privileges(GrantStmt *grant)
 {
-	char *own = own_privilege(grant->objtype);
+	char *grantable = grantable_privilege(grant->objtype);
 	bool removed = false;
 	ListCell *lc;
 
@@ -62,8 +62,8 @@ keep_own_privilege(GrantStmt *grant)
 		AccessPriv *privilege = lfirst_node(AccessPriv, lc);
 
 		if (privilege->priv_name == NULL)
-			privilege->priv_name = own;
-		if (strcmp(privilege->priv_name, own) != 0)
+			privilege->priv_name = grantable;
+		if (strcmp(privilege->priv_name, grantable) != 0)
 		{
 			grant->privileges = foreach_delete_current (grant->privileges, lc);
 			removed = true;
@@ -77,7 +77,7 @@ keep_own_privilege(GrantStmt *grant)
  * schema into its name, so that it means the same for another user and search path.
  */
 static bool
-qualify(const GrantStmt *grant, Node *object)
+qualify_if_jobq_object(const GrantStmt *grant, Node *object)
 {
 	char *schema;
 
@@ -107,9 +107,9 @@ qualify(const GrantStmt *grant, Node *object)
  * superuser may have revoked it, or added an object. The caller has called spi_begin().
  */
 static bool
-may_grant_all(void)
+owner_has_all_grant_options(void)
 {
-	static SpiStatement look = {
+	static SpiStatement statement = {
 		.sql = "SELECT FROM unnest('{jobq,jobq_internal}'::regnamespace[]) n WHERE NOT"
 			   " has_schema_privilege('pg_database_owner', n::oid, 'USAGE WITH GRANT OPTION')"
 			   " OR EXISTS (SELECT FROM pg_proc WHERE CASE WHEN pronamespace = n"
@@ -118,9 +118,9 @@ may_grant_all(void)
 			   " OR EXISTS (SELECT FROM pg_class WHERE CASE WHEN relnamespace = n"
 			   " AND relkind NOT IN ('i', 'c') THEN NOT has_table_privilege('pg_database_owner',"
 			   " oid, 'SELECT WITH GRANT OPTION') END)",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 
-	return spi_run(&look, NULL, NULL) == 0;
+	return spi_run(&statement, NULL, NULL) == 0;
 }
 
 /*
@@ -129,35 +129,35 @@ may_grant_all(void)
  * is all of a REVOKE, because the privilege may have either grantor.
  */
 PlannedStmt *
-owner_grants_execute(PlannedStmt *planned)
+owner_grants_execute(PlannedStmt *pstmt)
 {
-	GrantStmt *given = (GrantStmt *) planned->utilityStmt;
+	GrantStmt *original = (GrantStmt *) pstmt->utilityStmt;
 	GrantStmt *grant;
-	List *others = NIL;
+	List *other_objects = NIL;
 	SpiScope scope;
 	ListCell *lc;
-	bool partly;
+	bool partial_grant;
 	bool allowed;
 
-	if (!IsA(given, GrantStmt) || given->grantor || own_privilege(given->objtype) == NULL ||
-		XactReadOnly || IsInParallelMode() || superuser() ||
-		!has_privs_of_role(GetUserId(), ROLE_PG_DATABASE_OWNER) ||
+	if (!IsA(original, GrantStmt) || original->grantor ||
+		grantable_privilege(original->objtype) == NULL || XactReadOnly || IsInParallelMode() ||
+		superuser() || !has_privs_of_role(GetUserId(), ROLE_PG_DATABASE_OWNER) ||
 		!OidIsValid(get_extension_oid("jobq", true)))
-		return planned;
-	grant = copyObjectImpl(given);
+		return pstmt;
+	grant = copyObjectImpl(original);
 	grant->objects = NIL;
-	foreach (lc, given->objects)
+	foreach (lc, original->objects)
 	{
 		Node *object = copyObjectImpl(lfirst(lc));
 
-		if (qualify(grant, object))
+		if (qualify_if_jobq_object(grant, object))
 			grant->objects = lappend(grant->objects, object);
 		else
-			others = lappend(others, lfirst(lc));
+			other_objects = lappend(other_objects, lfirst(lc));
 	}
-	partly = grant->is_grant && keep_own_privilege(grant);
-	if (grant->objects == NIL || (partly && grant->privileges == NIL))
-		return planned;
+	partial_grant = grant->is_grant && strip_ungrantable_privileges(grant);
+	if (grant->objects == NIL || (partial_grant && grant->privileges == NIL))
+		return pstmt;
 	foreach (lc, grant->grantees)
 	{
 		RoleSpec *role = lfirst_node(RoleSpec, lc);
@@ -168,20 +168,20 @@ owner_grants_execute(PlannedStmt *planned)
 			role->rolename = GetUserNameFromId(GetUserId(), false);
 		}
 	}
-	(void) call_check("GRANT", CALL_READS);
+	(void) check_call_allowed("GRANT", CALL_READS);
 	grants_lock();
 	spi_begin(&scope);
-	allowed = !grant->is_grant || may_grant_all();
+	allowed = !grant->is_grant || owner_has_all_grant_options();
 	if (allowed)
 		ExecuteGrantStmt(grant);
 	spi_end(&scope);
 	CommandCounterIncrement();
 	if (!allowed || !grant->is_grant)
-		return planned;
-	if (partly)
+		return pstmt;
+	if (partial_grant)
 		ereport(WARNING, (errcode(ERRCODE_WARNING_PRIVILEGE_NOT_GRANTED),
 						  errmsg("not all privileges were granted on jobq objects")));
-	planned = copyObjectImpl(planned);
-	castNode(GrantStmt, planned->utilityStmt)->objects = others;
-	return others != NIL ? planned : NULL;
+	pstmt = copyObjectImpl(pstmt);
+	castNode(GrantStmt, pstmt->utilityStmt)->objects = other_objects;
+	return other_objects != NIL ? pstmt : NULL;
 }

@@ -4,6 +4,6 @@
 
 #include "nodes/plannodes.h"
 
-extern PlannedStmt *owner_grants_execute(PlannedStmt *planned);
+extern PlannedStmt *owner_grants_execute(PlannedStmt *pstmt);
 
 #endif

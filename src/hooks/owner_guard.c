@@ -24,7 +24,7 @@
 #include "hooks/owner_guard.h"
 
 static void
-refuse(Oid owner)
+report_invalid_owner(Oid owner)
 {
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("role \"%s\" cannot own jobq objects because it is not a superuser",
@@ -43,18 +43,18 @@ owner_guard_check_object(Oid catalog, Oid object)
 	Oid schema;
 	Oid owner;
 
-	if (!OidIsValid(extension_if_complete()))
+	if (!OidIsValid(extension_oid_if_installed()))
 		return;
-	owner = object_owner(catalog, object, &schema);
+	owner = get_object_owner(catalog, object, &schema);
 	if (superuser_arg(owner) && extension_has_member(catalog, object))
-		owner_check_invalidate(extension_if_complete());
+		owner_check_invalidate(extension_oid_if_installed());
 	/* The script of a trusted extension runs as a superuser, but its user chooses the schema. */
 	if (creating_extension && superuser_arg(owner))
 		owner = GetOuterUserId();
 	if (OidIsValid(owner) && !superuser_arg(owner) &&
 		(extension_has_member(catalog, object) ||
 		 extension_has_member(NamespaceRelationId, schema)))
-		refuse(owner);
+		report_invalid_owner(owner);
 }
 
 /*
@@ -68,16 +68,16 @@ owner_guard_check_members(const AlterExtensionContentsStmt *statement)
 	bool only_bootstrap;
 	Oid owner;
 
-	if (strcmp(statement->extname, "jobq") != 0 || !OidIsValid(extension_if_complete()))
+	if (strcmp(statement->extname, "jobq") != 0 || !OidIsValid(extension_oid_if_installed()))
 		return;
 	if (!superuser())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied to change the members of extension \"jobq\""),
 				 errhint("Only a superuser can add objects to the extension or remove them.")));
-	owner_check_invalidate(extension_if_complete());
+	owner_check_invalidate(extension_oid_if_installed());
 	CommandCounterIncrement();
-	owner = extension_ordinary_owner(extension_if_complete(), &member, &only_bootstrap);
+	owner = extension_nonsuperuser_owner(extension_oid_if_installed(), &member, &only_bootstrap);
 	if (OidIsValid(owner))
-		refuse(owner);
+		report_invalid_owner(owner);
 }

@@ -24,14 +24,14 @@
 #include "hooks/shard_guard.h"
 
 /* The beginning of the application_name of a router. PgBouncer can add the host. */
-#define ROUTER "jobq_router"
+#define ROUTER_APP_NAME "jobq_router"
 
 /*
  * Returns true if no schema can come before pg_catalog. Reads the text of search_path, because a
  * schema that it names can appear at any moment.
  */
 static bool
-catalog_comes_first(void)
+pg_catalog_is_first(void)
 {
 	List *names;
 
@@ -53,10 +53,10 @@ shard_guard_check(Oid schema)
 	Oid unused;
 
 	/* The functions that a query calls, also at its commit, choose their names themselves. */
-	if (strncmp(application_name, ROUTER, strlen(ROUTER)) != 0 || ActivePortal != NULL ||
-		InLocalUserIdChange())
+	if (strncmp(application_name, ROUTER_APP_NAME, strlen(ROUTER_APP_NAME)) != 0 ||
+		ActivePortal != NULL || InLocalUserIdChange())
 		return;
-	if (!catalog_comes_first())
+	if (!pg_catalog_is_first())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("pg_catalog must come first in a shard's search_path"),
@@ -64,7 +64,7 @@ shard_guard_check(Oid schema)
 						   "the router's users."),
 				 errhint("Remove pg_catalog from the search_path of the database or role.")));
 	/* The role that has created the extension can drop it, and make a schema with its name. */
-	if (!superuser_arg(object_owner(NamespaceRelationId, schema, &unused)))
+	if (!superuser_arg(get_object_owner(NamespaceRelationId, schema, &unused)))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("router cannot use a schema that is not owned by a superuser"),
 						errhint("On the shard, drop the \"jobq\" schema, which deletes everything "

@@ -28,7 +28,7 @@
 
 /* Returns true if this row of pg_subscription names the publication of an outbox. */
 static bool
-receives_outbox(HeapTuple row)
+subscribes_to_outbox(HeapTuple row)
 {
 	bool isnull;
 	Datum names =
@@ -43,16 +43,16 @@ receives_outbox(HeapTuple row)
 }
 
 static void
-check_table(HeapTuple row, Oid table)
+check_subscribed_table(HeapTuple row, Oid table)
 {
-	if (receives_outbox(row) && strcmp(relation_full_name(table), "jobq.outbox") != 0)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("publication \"jobq_outbox\" contains tables other than jobq.outbox"),
-			 errdetail("The publisher would be able to write to %s.", relation_full_name(table)),
-			 errhint("Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox on the "
-					 "publisher.")));
+	if (subscribes_to_outbox(row) && strcmp(qualified_relation_name(table), "jobq.outbox") != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("publication \"jobq_outbox\" contains tables other than jobq.outbox"),
+				 errdetail("The publisher would be able to write to %s.",
+						   qualified_relation_name(table)),
+				 errhint("Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox on the "
+						 "publisher.")));
 	if (!superuser_arg(((Form_pg_subscription) GETSTRUCT(row))->subowner) &&
 		extension_has_member(RelationRelationId, table))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
@@ -74,7 +74,7 @@ subscription_guard_check(Oid subscription)
 	Relation rel;
 	SysScanDesc scan;
 
-	if (!OidIsValid(extension_if_complete()))
+	if (!OidIsValid(extension_oid_if_installed()))
 		return;
 	CommandCounterIncrement();
 	row = SearchSysCacheCopy1(SUBSCRIPTIONOID, ObjectIdGetDatum(subscription));
@@ -87,7 +87,7 @@ subscription_guard_check(Oid subscription)
 		Form_pg_subscription_rel table = (Form_pg_subscription_rel) GETSTRUCT(tuple);
 
 		if (table->srsubid == subscription)
-			check_table(row, table->srrelid);
+			check_subscribed_table(row, table->srrelid);
 	}
 	systable_endscan(scan);
 	table_close(rel, AccessShareLock);

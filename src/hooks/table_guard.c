@@ -37,7 +37,7 @@ is_guarded(Oid relid)
 		return false;
 	if (get_rel_relkind(relid) == RELKIND_INDEX)
 		return extension_has_member(RelationRelationId, IndexGetRelation(relid, true)) &&
-			   installation_knows_index(get_rel_name(relid));
+			   installation_is_builtin_index(get_rel_name(relid));
 	return extension_has_member(RelationRelationId, relid);
 }
 
@@ -46,7 +46,7 @@ is_guarded(Oid relid)
  * relation, returns, because the server raises its own error then.
  */
 static void
-refuse(const RangeVar *relation, const char *action)
+reject_if_guarded(const RangeVar *relation, const char *action)
 {
 	Oid relid = relation ? RangeVarGetRelid(relation, NoLock, true) : InvalidOid;
 
@@ -54,7 +54,7 @@ refuse(const RangeVar *relation, const char *action)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot %s %s", action, relation_full_name(relid)),
+			 errmsg("cannot %s %s", action, qualified_relation_name(relid)),
 			 errdetail("The jobq extension accesses its tables directly and depends on "
 					   "their structure."),
 			 errhint("You can add ordinary indexes, and change storage parameters and tablespaces."
@@ -63,7 +63,7 @@ refuse(const RangeVar *relation, const char *action)
 
 /* Returns true if a part of ALTER TABLE changes only how or where the rows are stored. */
 static bool
-is_harmless(const AlterTableCmd *command)
+is_allowed_alter_command(const AlterTableCmd *command)
 {
 	switch (command->subtype)
 	{
@@ -105,12 +105,13 @@ check_alter_table(const AlterTableStmt *statement)
 	{
 		AlterTableCmd *command = lfirst_node(AlterTableCmd, cell);
 
-		if (!is_harmless(command))
-			refuse(statement->relation, "change the structure of");
+		if (!is_allowed_alter_command(command))
+			reject_if_guarded(statement->relation, "change the structure of");
 		if (command->subtype == AT_AddInherit)
-			refuse((RangeVar *) command->def, "inherit from");
+			reject_if_guarded((RangeVar *) command->def, "inherit from");
 		if (command->subtype == AT_AttachPartition)
-			refuse(castNode(PartitionCmd, command->def)->name, "create a partition from");
+			reject_if_guarded(castNode(PartitionCmd, command->def)->name,
+							  "create a partition from");
 	}
 }
 
@@ -118,7 +119,7 @@ static void
 check_rename(const RenameStmt *statement)
 {
 	if (statement->renameType != OBJECT_SCHEMA)
-		refuse(statement->relation, "rename any part of");
+		reject_if_guarded(statement->relation, "rename any part of");
 	else if (superuser() &&
 			 extension_has_member(NamespaceRelationId, get_namespace_oid(statement->subname, true)))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -141,29 +142,30 @@ check_statement(Node *statement)
 		case T_CreateStmt:
 		case T_CreateForeignTableStmt:
 			foreach (cell, ((CreateStmt *) statement)->inhRelations)
-				refuse(lfirst(cell), "inherit from");
+				reject_if_guarded(lfirst(cell), "inherit from");
 			break;
 		case T_CreatePolicyStmt:
-			refuse(((CreatePolicyStmt *) statement)->table, "create a policy on");
+			reject_if_guarded(((CreatePolicyStmt *) statement)->table, "create a policy on");
 			break;
 		case T_IndexStmt:
 			/* jobq would take a conflict there for one of a unique key. */
 			if (((IndexStmt *) statement)->unique)
-				refuse(((IndexStmt *) statement)->relation, "create a unique index on");
+				reject_if_guarded(((IndexStmt *) statement)->relation, "create a unique index on");
 			break;
 		case T_RuleStmt:
-			refuse(((RuleStmt *) statement)->relation, "create a rule on");
+			reject_if_guarded(((RuleStmt *) statement)->relation, "create a rule on");
 			break;
 		case T_RenameStmt:
 			check_rename((RenameStmt *) statement);
 			break;
 		case T_AlterObjectSchemaStmt:
-			refuse(((AlterObjectSchemaStmt *) statement)->relation, "change the schema of");
+			reject_if_guarded(((AlterObjectSchemaStmt *) statement)->relation,
+							  "change the schema of");
 			break;
 		case T_DropStmt:
 			if (((DropStmt *) statement)->removeType == OBJECT_INDEX)
 				foreach (cell, ((DropStmt *) statement)->objects)
-					refuse(makeRangeVarFromNameList(lfirst(cell)), "drop index");
+					reject_if_guarded(makeRangeVarFromNameList(lfirst(cell)), "drop index");
 			break;
 		default:
 			break;
@@ -190,7 +192,7 @@ enables_triggers(const AlterTableStmt *statement)
  * ordinary ones, so this undoes that after the statement.
  */
 static void
-keep_triggers_always(Oid relid)
+restore_enable_always_triggers(Oid relid)
 {
 	SpiScope scope;
 	char *sql;
@@ -204,7 +206,7 @@ keep_triggers_always(Oid relid)
 				 relid);
 	(void) installation_extension_oid(false);
 	spi_begin(&scope);
-	(void) spi_run_once(sql, SPI_OK_UTILITY, 0, NULL, NULL, NULL);
+	(void) spi_run_uncached(sql, SPI_OK_UTILITY, 0, NULL, NULL, NULL);
 	spi_end(&scope);
 }
 
@@ -230,7 +232,7 @@ table_guard_end(Oid relid)
 {
 	utility_depth--;
 	if (is_guarded(relid))
-		keep_triggers_always(relid);
+		restore_enable_always_triggers(relid);
 }
 
 /*
@@ -259,14 +261,14 @@ check_trigger(Oid trigger)
 		(row.tgisinternal && (row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE))
 		return;
 	if (OidIsValid(row.tgconstrrelid))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot create a foreign key referencing %s", relation_full_name(row.tgrelid)),
-			 errdetail("The jobq extension deletes rows without checking foreign keys."),
-			 errhint("Store the ID or name in a column without a foreign key constraint.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot create a foreign key referencing %s",
+						qualified_relation_name(row.tgrelid)),
+				 errdetail("The jobq extension deletes rows without checking foreign keys."),
+				 errhint("Store the ID or name in a column without a foreign key constraint.")));
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("cannot create a trigger on %s", relation_full_name(row.tgrelid)),
+					errmsg("cannot create a trigger on %s", qualified_relation_name(row.tgrelid)),
 					errdetail("The jobq extension writes to its tables without firing triggers."),
 					errhint("To track changes, use jobq.events() or logical replication. If you "
 							"are running pg_repack, pass --exclude-extension=jobq.")));
@@ -280,10 +282,11 @@ static void
 check_rewrite(Oid relid)
 {
 	if (utility_depth == 0 && is_guarded(relid))
-		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("cannot rewrite %s while it is in use", relation_full_name(relid)),
-						errdetail("Concurrent jobq calls would not see the rewritten rows."),
-						errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot rewrite %s while it is in use", qualified_relation_name(relid)),
+				 errdetail("Concurrent jobq calls would not see the rewritten rows."),
+				 errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
 }
 
 /* Called when an object was created or changed. Raises 0A000 if this is refused. */

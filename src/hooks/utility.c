@@ -28,8 +28,8 @@
 #include "hooks/write_guard.h"
 #include "shmem/shmem.h"
 
-static ProcessUtility_hook_type next_hook = NULL;
-static object_access_hook_type next_access_hook = NULL;
+static ProcessUtility_hook_type prev_utility_hook = NULL;
+static object_access_hook_type prev_object_access_hook = NULL;
 
 /*
  * Returns true for a statement of the extension's scripts that another superuser than the bootstrap
@@ -46,7 +46,7 @@ needs_bootstrap_superuser(void)
 
 /* Returns the table that a COPY FROM statement names, or InvalidOid. Takes no lock. */
 static Oid
-copy_target(const Node *statement)
+get_copy_target(const Node *statement)
 {
 	const CopyStmt *copy = (const CopyStmt *) statement;
 
@@ -57,18 +57,19 @@ copy_target(const Node *statement)
 
 /* Lets the server execute a statement, unless the guard of the tables refuses it. */
 static void
-execute(PlannedStmt *planned, const char *sql, bool read_only_tree, ProcessUtilityContext context,
-		ParamListInfo params, QueryEnvironment *environment, DestReceiver *dest,
-		QueryCompletion *completion)
+run_utility_statement(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
+					  ProcessUtilityContext context, ParamListInfo params,
+					  QueryEnvironment *environment, DestReceiver *dest,
+					  QueryCompletion *completion)
 {
-	Oid guarded = table_guard_begin(planned->utilityStmt);
-	Renames renames;
+	Oid guarded_relid = table_guard_begin(pstmt->utilityStmt);
+	FunctionRenameState renames;
 
-	function_renames_begin(&renames, planned->utilityStmt);
+	function_renames_begin(&renames, pstmt->utilityStmt);
 	PG_TRY();
 	{
-		(next_hook ? next_hook : standard_ProcessUtility)(planned, sql, read_only_tree, context,
-														  params, environment, dest, completion);
+		(prev_utility_hook ? prev_utility_hook : standard_ProcessUtility)(
+			pstmt, sql, read_only_tree, context, params, environment, dest, completion);
 	}
 	PG_CATCH();
 	{
@@ -78,76 +79,77 @@ execute(PlannedStmt *planned, const char *sql, bool read_only_tree, ProcessUtili
 	}
 	PG_END_TRY();
 	function_renames_end(&renames);
-	table_guard_end(guarded);
-	function_renames_follow(&renames);
+	table_guard_end(guarded_relid);
+	function_renames_apply(&renames);
 }
 
 static void
-process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
+process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 				ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
 				DestReceiver *dest, QueryCompletion *completion)
 {
-	NodeTag tag = nodeTag(planned->utilityStmt);
-	Oid copied;
-	Oid dropped;
+	NodeTag tag = nodeTag(pstmt->utilityStmt);
+	Oid copy_relid;
+	Oid dropped_db_oid;
 
 	if (needs_bootstrap_superuser())
 	{
 		Oid user;
-		int security;
+		int sec_context;
 
 		/* After an error, the end of the transaction or subtransaction restores the user. */
-		GetUserIdAndSecContext(&user, &security);
-		SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, security | SECURITY_LOCAL_USERID_CHANGE);
-		process_utility(planned, sql, read_only_tree, context, params, environment, dest,
-						completion);
-		SetUserIdAndSecContext(user, security);
+		GetUserIdAndSecContext(&user, &sec_context);
+		SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, sec_context | SECURITY_LOCAL_USERID_CHANGE);
+		process_utility(pstmt, sql, read_only_tree, context, params, environment, dest, completion);
+		SetUserIdAndSecContext(user, sec_context);
 		return;
 	}
-	planned = owner_grants_execute(planned);
-	if (planned == NULL)
+	pstmt = owner_grants_execute(pstmt);
+	if (pstmt == NULL)
 		return;
-	copied = copy_target(planned->utilityStmt);
-	if (OidIsValid(copied))
-		write_guard_check_copy(copied);
-	dropped = database_commands_prepare(planned->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
+	copy_relid = get_copy_target(pstmt->utilityStmt);
+	if (OidIsValid(copy_relid))
+		write_guard_check_copy(copy_relid);
+	dropped_db_oid =
+		database_commands_prepare(pstmt->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
 	if (tag == T_AlterSubscriptionStmt || tag == T_DropSubscriptionStmt)
-		adopt_renew_subscriber_mark();
+		adopt_restore_subscriber_marker();
 	if (tag == T_DropOwnedStmt)
-		role_commands_prepare_drop((DropOwnedStmt *) planned->utilityStmt);
-	execute(planned, sql, read_only_tree, context, params, environment, dest, completion);
+		role_commands_pre_drop_owned((DropOwnedStmt *) pstmt->utilityStmt);
+	run_utility_statement(pstmt, sql, read_only_tree, context, params, environment, dest,
+						  completion);
 
 	/* A statement that can end its transaction, such as CALL, may have been freed by now. */
 	if (tag == T_AlterExtensionContentsStmt)
-		owner_guard_check_members((AlterExtensionContentsStmt *) planned->utilityStmt);
+		owner_guard_check_members((AlterExtensionContentsStmt *) pstmt->utilityStmt);
 	if (tag == T_ReassignOwnedStmt || tag == T_DropOwnedStmt || tag == T_AlterOwnerStmt ||
 		tag == T_CreateFunctionStmt)
-		role_commands_follow(planned->utilityStmt);
-	if (OidIsValid(copied) && completion && completion->nprocessed > 0)
-		adopt_note_copy(copied);
+		role_commands_post_utility(pstmt->utilityStmt);
+	if (OidIsValid(copy_relid) && completion && completion->nprocessed > 0)
+		adopt_detect_restore(copy_relid);
 	if (tag == T_CreateSubscriptionStmt || tag == T_AlterSubscriptionStmt)
-		adopt_note_subscription();
+		adopt_after_subscription_change();
 	/* The files of the database are gone, so not even a rollback brings it back. */
-	if (OidIsValid(dropped))
-		shmem_db_free(dropped);
+	if (OidIsValid(dropped_db_oid))
+		shmem_db_free(dropped_db_oid);
 }
 
 static void
-object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *arg)
+on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *arg)
 {
-	if (next_access_hook)
-		next_access_hook(access, catalog, object, column, arg);
+	if (prev_object_access_hook)
+		prev_object_access_hook(access, catalog, object, column, arg);
 	if (access == OAT_POST_CREATE || access == OAT_POST_ALTER)
 	{
 		owner_guard_check_object(catalog, object);
 		table_guard_check_object(access, catalog, object);
 		if (catalog == ProcedureRelationId)
-			role_commands_note_function(object);
+			role_commands_record_owner_change(object);
 		if (catalog == SubscriptionRelationId)
 			subscription_guard_check(object);
 	}
 	if (access == OAT_POST_ALTER)
-		function_renames_note(catalog, object);
+		function_renames_record(catalog, object);
 	/* The flag is false while the server computes the search path. */
 	if (access == OAT_NAMESPACE_SEARCH &&
 		((ObjectAccessNamespaceSearch *) arg)->ereport_on_violation)
@@ -156,10 +158,10 @@ object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void
 
 /* Installs the hooks. Called once, from _PG_init. */
 void
-utility_init(void)
+utility_hooks_init(void)
 {
-	next_hook = ProcessUtility_hook;
+	prev_utility_hook = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
-	next_access_hook = object_access_hook;
-	object_access_hook = object_access;
+	prev_object_access_hook = object_access_hook;
+	object_access_hook = on_object_access;
 }

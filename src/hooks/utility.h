@@ -2,6 +2,6 @@
 #ifndef JOBQ_UTILITY_H
 #define JOBQ_UTILITY_H
 
-extern void utility_init(void);
+extern void utility_hooks_init(void);
 
 #endif

@@ -28,7 +28,7 @@ require_superuser(Oid relid, bool is_insert)
 		return;
 	ereport(ERROR,
 			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("permission denied to write to %s", relation_full_name(relid)),
+			 errmsg("permission denied to write to %s", qualified_relation_name(relid)),
 			 errdetail("Only a superuser can change jobq's tables directly."),
 			 is_insert
 				 ? errhint("Restore the dump as a superuser, or leave out queues and jobs with "

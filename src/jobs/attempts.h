@@ -21,16 +21,16 @@ static inline int32
 attempts_allowed(const QueueInfo *queue, TupleTableSlot *job)
 {
 	bool isnull;
-	Datum own = slot_datum(job, Anum_job_max_attempts, &isnull);
+	Datum job_max = slot_datum(job, Anum_job_max_attempts, &isnull);
 
-	return isnull ? queue->max_attempts : DatumGetInt32(own);
+	return isnull ? queue->max_attempts : DatumGetInt32(job_max);
 }
 
 /* Returns how many of a job's attempts, up to the one with this number, are not free. */
 static inline int32
 attempts_used(TupleTableSlot *job, int32 attempt)
 {
-	return attempt - slot_count(job, Anum_job_free_attempts);
+	return attempt - slot_int32_or_zero(job, Anum_job_free_attempts);
 }
 
 /*
@@ -38,16 +38,16 @@ attempts_used(TupleTableSlot *job, int32 attempt)
  * lowered below the attempts that the job has used, this attempt is the last one.
  */
 static inline int32
-attempts_last(const QueueInfo *queue, TupleTableSlot *job, int32 attempt)
+attempts_effective_max(const QueueInfo *queue, TupleTableSlot *job, int32 attempt)
 {
-	int32 last = attempts_allowed(queue, job) + slot_count(job, Anum_job_free_attempts);
+	int32 last = attempts_allowed(queue, job) + slot_int32_or_zero(job, Anum_job_free_attempts);
 
 	return Max(last, attempt);
 }
 
 /* Returns true if a crash uses an attempt of a job. */
 static inline bool
-attempts_count_crashes(const QueueInfo *queue, TupleTableSlot *job)
+attempts_include_crashes(const QueueInfo *queue, TupleTableSlot *job)
 {
 	if (queue->on_crash == ON_CRASH_AUTO)
 		return attempts_allowed(queue, job) == 1;

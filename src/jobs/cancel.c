@@ -11,7 +11,7 @@
  *
  * Cancellation does not affect dead members, so it must also spare a member that was redriven after
  * the cancellation began. That starting point, "since", is a number drawn from the job IDs, and the
- * rows and notes pass it down to every level. outcome_revive() draws a comparable number for the
+ * rows and notes pass it down to every level. outcome_record_revival() draws a comparable number for the
  * redrive.
  *
  *-------------------------------------------------------------------------
@@ -26,8 +26,8 @@
 
 #include "jobs/cancel.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
-#include "jobs/take_waiting.h"
+#include "jobs/outgoing_job.h"
+#include "jobs/waiting_job.h"
 #include "jobs/workflows/dependency.h"
 #include "shmem/executor_slots.h"
 #include "transaction/xact.h"
@@ -37,15 +37,15 @@
  * Does not wait, because the owner of the lease may wait for a job that this transaction has.
  */
 static TM_Result
-mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
-			  TupleTableSlot *job)
+request_cancel_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
+						TupleTableSlot *job)
 {
 	TM_Result result;
 
 	/* If another transaction is ending the job, the lock on the lease would be of no use. */
-	if (TransactionIdIsValid(store_blocker(tables->job, &job->tts_tid, LEASE_KEY_SHARE)))
+	if (TransactionIdIsValid(store_get_blocking_xid(tables->job, &job->tts_tid, LEASE_KEY_SHARE)))
 		return TM_WouldBlock;
-	result = store_lease_lock(leases, lease, LEASE_NO_KEY, false);
+	result = store_lease_lock(leases, lease, LEASE_NO_KEY_UPDATE, false);
 	/* The job may have ended before that, and without a group it still could. */
 	if (result == TM_Ok)
 		result = store_lease_lock_job(tables->job, lease, position, job, LEASE_KEY_SHARE, false);
@@ -55,9 +55,9 @@ mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 
 /* Notes the same in the row of the job. Returns as store_lock() does. */
 static TM_Result
-mark_in_row(JobTables *tables, TupleTableSlot *job, bool wait)
+request_cancel_in_job_row(JobTables *tables, TupleTableSlot *job, bool wait)
 {
-	TM_Result result = leaving_mark(tables->job, job, wait);
+	TM_Result result = outgoing_job_mark(tables->job, job, wait);
 
 	if (result == TM_Ok)
 		store_job_set_flag(tables->job, job, Anum_job_cancel_requested);
@@ -70,21 +70,21 @@ mark_in_row(JobTables *tables, TupleTableSlot *job, bool wait)
  * gives up after deadlock_timeout or lock_timeout.
  */
 static bool
-outwait_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lease *lease)
+wait_for_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lease *lease)
 {
-	TransactionId owner = store_blocker(leases, &lease->tid, LEASE_NO_KEY);
-	int patience = LockTimeout > 0 ? Min(LockTimeout, DeadlockTimeout) : DeadlockTimeout;
+	TransactionId lock_holder = store_get_blocking_xid(leases, &lease->tid, LEASE_NO_KEY_UPDATE);
+	int timeout_ms = LockTimeout > 0 ? Min(LockTimeout, DeadlockTimeout) : DeadlockTimeout;
 
-	if (!TransactionIdIsValid(owner))
+	if (!TransactionIdIsValid(lock_holder))
 		return store_can_lock(jobs, &job->tts_tid, LEASE_KEY_SHARE);
-	if (owner == store_blocker(jobs, &job->tts_tid, LEASE_NO_KEY))
+	if (lock_holder == store_get_blocking_xid(jobs, &job->tts_tid, LEASE_NO_KEY_UPDATE))
 		return false;
-	for (int i = 0; i < patience && TransactionIdIsInProgress(owner); i++)
+	for (int i = 0; i < timeout_ms && TransactionIdIsInProgress(lock_holder); i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		pg_usleep(1000);
 	}
-	return !TransactionIdIsInProgress(owner);
+	return !TransactionIdIsInProgress(lock_holder);
 }
 
 /*
@@ -96,32 +96,33 @@ outwait_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lea
  * transaction has locked it. The caller then searches again.
  */
 bool
-cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
-			  TupleTableSlot *job, bool wait)
+cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int position,
+				  TupleTableSlot *job, bool wait)
 {
 	int64 id = lease->job_ids[position];
 	bool has_key = !slot_attisnull(job, Anum_job_unique_key);
 	TM_Result result = TM_WouldBlock;
 
-	/* leaving.c says where the mark belongs. */
+	/* outgoing_job.c says where the mark belongs. */
 	if (!has_key && lease->njobs == 1)
-		result = mark_in_lease(tables, leases, lease, position, job);
+		result = request_cancel_in_lease(tables, leases, lease, position, job);
 	if (result == TM_WouldBlock)
-		result = mark_in_row(tables, job, false);
+		result = request_cancel_in_job_row(tables, job, false);
 	if (result == TM_WouldBlock && !has_key && lease->njobs > 1)
-		result = mark_in_lease(tables, leases, lease, position, job);
+		result = request_cancel_in_lease(tables, leases, lease, position, job);
 	if (result == TM_WouldBlock && wait)
 	{
 		/* The handler itself may have the lock, for example because of extend(). */
 		executor_slot_cancel(MyDatabaseId, id);
-		if (!has_key && outwait_heartbeat(tables->job, job, leases, lease))
+		if (!has_key && wait_for_heartbeat(tables->job, job, leases, lease))
 			return false;
-		result = mark_in_row(tables, job, true);
+		result = request_cancel_in_job_row(tables, job, true);
 	}
 	if (result != TM_Ok)
 		return false;
-	xact_cancelled(id);
-	dependency_note(DEPENDENCY_CANCEL, id, 0); /* It can still spawn children before the commit. */
+	xact_record_cancel_request(id);
+	dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, id,
+							 0); /* It can still spawn children before the commit. */
 	return true;
 }
 
@@ -130,9 +131,9 @@ cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
  * that have locked it. Returns false if its row has changed since the caller read it.
  */
 bool
-cancel_dead(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
+cancel_dead_job(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 {
-	TupleTableSlot *row = store_slot_copy(table, dead, Natts_dead_letter);
+	TupleTableSlot *row = store_copy_to_insert_slot(table, dead, Natts_dead_letter);
 	text *group = slot_text(dead, Anum_dead_letter_group_key);
 	BlockedGroup blocked;
 
@@ -149,14 +150,14 @@ cancel_dead(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 
 /* Cancels a job that the snapshot has shown without a ticket. Returns false if it is locked. */
 static bool
-cancel_leased(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
+cancel_leased_job(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 {
 	StoreTable *leases = store_open(TABLE_LEASE);
 	Lease lease;
 	int position;
 	/* A job that has no lease either is damaged, and verify() reports it. */
-	bool done = !store_lease_of_job(leases, snapshot, job, &lease, &position) ||
-				cancel_active(tables, leases, &lease, position, job, false);
+	bool done = !store_lease_find_by_job(leases, snapshot, job, &lease, &position) ||
+				cancel_active_job(tables, leases, &lease, position, job, false);
 
 	store_close(leases);
 	return done;
@@ -164,24 +165,24 @@ cancel_leased(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 
 /* Cancels the live job that the snapshot has shown. Returns false if it is locked. */
 static bool
-cancel_live(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot)
+cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot)
 {
 	ItemPointerData tid = job->tts_tid;
-	Waited waited;
-	WaitingResult result = take_waiting(tables, queue, job, snapshot, false, &waited);
+	WaitingJobLocation location;
+	JobRemoveResult result = waiting_job_remove(tables, queue, job, snapshot, false, &location);
 
-	if (result != WAITING_TAKEN)
-		return result == WAITING_NOT && cancel_leased(tables, job, snapshot);
+	if (result != JOB_REMOVE_OK)
+		return result == JOB_REMOVE_NOT_WAITING && cancel_leased_job(tables, job, snapshot);
 	/* Another transaction can have the row without the ticket, for example for a foreign key. */
-	store_make_read_slot(tables->job);
+	store_ensure_read_slot(tables->job);
 	if (store_lock(tables->job, &tid, snapshot, tables->job->read_slot, LockTupleExclusive,
 				   false) == TM_WouldBlock)
 	{
-		take_waiting_return(tables, queue, job, &waited);
+		waiting_job_restore(tables, queue, job, &location);
 		return false;
 	}
 	(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED,
-							 &(Attempt){.attempt = waited.attempt});
+							 &(JobAttempt){.number = location.attempt});
 	return true;
 }
 
@@ -190,11 +191,11 @@ cancel_live(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot s
  * those of the new run. Otherwise returns PG_INT64_MAX.
  */
 int64
-cancel_spared_from(Snapshot snapshot, int64 id, int64 since)
+cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
 {
-	int64 revived = since == CANCEL_NOW ? 0 : store_outcome_revived(snapshot, id);
+	int64 revive_seq = cancel_seq == CANCEL_SEQ_CURRENT ? 0 : store_last_revival(snapshot, id);
 
-	return revived > since ? revived : PG_INT64_MAX;
+	return revive_seq > cancel_seq ? revive_seq : PG_INT64_MAX;
 }
 
 /*
@@ -202,55 +203,56 @@ cancel_spared_from(Snapshot snapshot, int64 id, int64 since)
  * Returns false if it is locked. slot is for the row of the job.
  */
 bool
-cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id, int64 since)
+cancel_member_nowait(JobTables *tables, TupleTableSlot *slot, int64 id, int64 cancel_seq)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	QueueInfo *queue = NULL;
-	int first_note = dependency_notes.n;
+	int first_action = dependency_actions.nitems;
 	bool done = true;
 
 	if (store_job_fetch(tables->job, snapshot, id, NULL, slot))
 		queue = queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id)));
-	if (queue && cancel_spared_from(snapshot, id, since) == PG_INT64_MAX)
-		done = cancel_live(tables, queue, slot, snapshot);
+	if (queue && cancel_get_cutoff_id(snapshot, id, cancel_seq) == PG_INT64_MAX)
+		done = cancel_live_job(tables, queue, slot, snapshot);
 	else
 		dependency_cancel_members(id, false);
-	for (int i = first_note; i < dependency_notes.n; i++)
-		DEPENDENCY_NOTE(i)->since = since;
-	store_snapshot_done(snapshot);
+	for (int i = first_action; i < dependency_actions.nitems; i++)
+		DEPENDENCY_ACTION(i)->cancel_seq = cancel_seq;
+	store_release_snapshot(snapshot);
 	CommandCounterIncrement(); /* The next job can be in the same lease. */
 	return done;
 }
 
-/* What cancel_some_members() works with. */
-typedef struct Cancelling
+/* What cancel_deferred_members() works with. */
+typedef struct CancelMembersState
 {
-	CancelWork *work;
+	CancelProgress *progress;
 	JobTables tables;
 	TupleTableSlot *job;
-	int64 since; /* of the present row */
-} Cancelling;
+	int64 cancel_seq; /* of the present row */
+} CancelMembersState;
 
 /* Cancels a member, or leaves it for later. Returns true in the first case. */
 static bool
-cancel_member(Cancelling *c, int64 id)
+cancel_or_defer_member(CancelMembersState *state, int64 id)
 {
-	if ((c->work->begin_job == NULL || c->work->begin_job(id)) &&
-		cancel_member_now(&c->tables, c->job, id, c->since))
+	if ((state->progress->before_job_callback == NULL ||
+		 state->progress->before_job_callback(id)) &&
+		cancel_member_nowait(&state->tables, state->job, id, state->cancel_seq))
 		return true;
-	dependency_cancel_later(id, 0, c->since);
-	c->work->locked = true;
+	dependency_defer_cancel(id, 0, state->cancel_seq);
+	state->progress->skipped_locked = true;
 	return false;
 }
 
 /* Cancels the members of a batch from an id on, as far as the capacity allows. */
 static void
-cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
+cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, int64 from_job)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	StoreScan scan;
-	int64 spared = cancel_spared_from(snapshot, batch, c->since);
-	int seen = 0;
+	int64 cutoff_id = cancel_get_cutoff_id(snapshot, batch, state->cancel_seq);
+	int nscanned = 0;
 
 	store_members_scan(&scan, member, snapshot, batch, from_job);
 	while (store_scan_next(&scan))
@@ -258,16 +260,16 @@ cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
 
 		CHECK_FOR_INTERRUPTS();
-		if (id >= spared)
+		if (id >= cutoff_id)
 			break;
 		/* The caller has counted the first one. */
-		if (seen++ > 0 && c->work->capacity-- <= 0)
+		if (nscanned++ > 0 && state->progress->jobs_remaining-- <= 0)
 		{
-			dependency_cancel_later(batch, id, c->since);
+			dependency_defer_cancel(batch, id, state->cancel_seq);
 			break;
 		}
 		if (!DatumGetBool(slot_value(scan.slot, Anum_member_in_after)))
-			(void) cancel_member(c, id);
+			(void) cancel_or_defer_member(state, id);
 	}
 	store_scan_end(&scan);
 	store_close(member);
@@ -275,18 +277,18 @@ cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
 
 /* Does what a row of jobq_internal.unresolved asks for, which this transaction has deleted. */
 static void
-carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
+process_deferred_cancel(CancelMembersState *state, Snapshot snapshot, TupleTableSlot *row)
 {
 	int64 id = DatumGetInt64(slot_value(row, Anum_unresolved_job_id));
-	bool itself;
-	int64 from_job = DatumGetInt64(slot_datum(row, Anum_unresolved_from_job, &itself));
+	bool single_job;
+	int64 from_job = DatumGetInt64(slot_datum(row, Anum_unresolved_from_job, &single_job));
 
-	c->since = DatumGetInt64(slot_value(row, Anum_unresolved_since));
-	c->work->capacity--;
-	if (!itself)
-		cancel_batch(c, snapshot, id, from_job);
-	if (!itself || cancel_member(c, id))
-		c->work->advanced = true;
+	state->cancel_seq = DatumGetInt64(slot_value(row, Anum_unresolved_since));
+	state->progress->jobs_remaining--;
+	if (!single_job)
+		cancel_batch_members(state, snapshot, id, from_job);
+	if (!single_job || cancel_or_defer_member(state, id))
+		state->progress->made_progress = true;
 }
 
 /*
@@ -294,28 +296,28 @@ carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
  * for a locked job. Call it again as long as work->advanced or work->locked is set afterwards.
  */
 void
-cancel_some_members(CancelWork *work)
+cancel_deferred_members(CancelProgress *progress)
 {
 	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
-	Snapshot snapshot = store_snapshot();
-	Cancelling c = {.work = work};
+	Snapshot snapshot = store_get_snapshot();
+	CancelMembersState state = {.progress = progress};
 	StoreScan scan;
 
-	transition_begin(&c.tables);
-	c.job = store_read_slot(c.tables.job);
-	store_cancels_scan(&scan, unresolved, snapshot);
-	while (work->capacity > 0 && store_scan_next(&scan))
+	transition_begin(&state.tables);
+	state.job = store_create_slot(state.tables.job);
+	store_cancellations_scan(&scan, unresolved, snapshot);
+	while (progress->jobs_remaining > 0 && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (store_take(unresolved, &scan.slot->tts_tid, snapshot))
-			carry_out(&c, snapshot, scan.slot);
+		if (store_try_delete(unresolved, &scan.slot->tts_tid, snapshot))
+			process_deferred_cancel(&state, snapshot, scan.slot);
 		else
-			work->locked = true;
+			progress->skipped_locked = true;
 	}
 	store_scan_end(&scan);
-	transition_end(&c.tables);
-	ExecDropSingleTupleTableSlot(c.job);
-	store_snapshot_done(snapshot);
+	transition_end(&state.tables);
+	ExecDropSingleTupleTableSlot(state.job);
+	store_release_snapshot(snapshot);
 	store_close(unresolved);
 	CommandCounterIncrement();
 }

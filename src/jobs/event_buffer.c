@@ -28,39 +28,39 @@
 #include "base/utf8.h"
 #include "jobs/attempts.h"
 #include "jobs/event_buffer.h"
-#include "transaction/note_list.h"
+#include "transaction/deferred_list.h"
 #include "transaction/wake.h"
 
 /*
  * The most events that a transaction keeps. It only counts further ones, in up to 16 more notes:
  * one for each queue, and the last one for all remaining queues.
  */
-#define MAX_NOTED 4096
-#define MAX_LOST_NOTES 16
+#define MAX_XACT_EVENTS 4096
+#define MAX_OVERFLOW_RECORDS 16
 /* The longest time that readers wait for a commit, in microseconds. */
-#define STALL USECS_PER_SEC
+#define STALL_TIMEOUT_USECS USECS_PER_SEC
 /* The most events of its database that a reader passes while it holds event_lock. */
-#define READ_WALK 1024
+#define MAX_EVENTS_PER_SCAN 1024
 
-typedef struct NotedEvent
+typedef struct DeferredEvent
 {
 	SubTransactionId subid;
 	EventRecord record;
-} NotedEvent;
+} DeferredEvent;
 
-static NoteList events = {NULL, sizeof(NotedEvent), 0, 0};
-static int reserved = 0;          /* number of events that have places in the ring */
-static uint64 reserved_place = 0; /* the first of these places */
+static DeferredList deferred_events = {NULL, sizeof(DeferredEvent), 0, 0};
+static int nreserved = 0;             /* number of events that have places in the ring */
+static uint64 first_reserved_seq = 0; /* the first of these places */
 static DbSlot *events_db = NULL;
 
-#define EVENT(i) (&((NotedEvent *) events.items)[i])
-#define RING(place) (&jobq_event_ring[(place) % jobq_event_buffer])
+#define DEFERRED_EVENT(i) (&((DeferredEvent *) deferred_events.items)[i])
+#define RING_ENTRY(place) (&jobq_event_ring[(place) % jobq_event_buffer])
 
 /* Returns the most events that a transaction keeps. They never fill more than half of the ring. */
 static int
-max_noted(void)
+max_xact_events(void)
 {
-	return Min(MAX_NOTED, jobq_event_buffer / 2);
+	return Min(MAX_XACT_EVENTS, jobq_event_buffer / 2);
 }
 
 /*
@@ -68,14 +68,14 @@ max_noted(void)
  * bytes.
  */
 static int
-copy_text(char *to, int capacity, const text *from)
+copy_truncated_text(char *dest, int capacity, const text *src)
 {
 	int bytes;
 
-	if (from == NULL)
+	if (src == NULL)
 		return 0;
-	bytes = utf8_clip(VARDATA_ANY(from), VARSIZE_ANY_EXHDR(from), capacity);
-	memcpy(to, VARDATA_ANY(from), bytes);
+	bytes = utf8_clip(VARDATA_ANY(src), VARSIZE_ANY_EXHDR(src), capacity);
+	memcpy(dest, VARDATA_ANY(src), bytes);
 	return bytes;
 }
 
@@ -84,27 +84,28 @@ init_record(EventRecord *record, QueueInfo *queue, EventKind kind)
 {
 	record->db_oid = MyDatabaseId;
 	record->queue_id = queue->id;
-	record->slot = queue->slot ? queue->slot - jobq_queues : -1;
+	record->queue_slot_index = queue->slot ? queue->slot - jobq_queues : -1;
 	record->kind = kind;
 	record->attempt = record->max_attempts = -1;
-	record->delay = EVENT_NO_DELAY;
-	record->duration = EVENT_NO_DURATION;
+	record->delay_usecs = EVENT_NO_DELAY;
+	record->duration_usecs = EVENT_NO_DURATION;
 	record->count = -1;
 }
 
 /* Counts an event that the transaction does not keep. */
 static void
-count_lost(QueueInfo *queue)
+count_lost_event(QueueInfo *queue)
 {
-	int limit = max_noted();
+	int limit = max_xact_events();
 	EventRecord *record = NULL;
 
-	for (int i = limit; i < events.n; i++)
-		if (EVENT(i)->record.queue_id == queue->id || i == limit + MAX_LOST_NOTES - 1)
-			record = &EVENT(i)->record;
+	for (int i = limit; i < deferred_events.nitems; i++)
+		if (DEFERRED_EVENT(i)->record.queue_id == queue->id ||
+			i == limit + MAX_OVERFLOW_RECORDS - 1)
+			record = &DEFERRED_EVENT(i)->record;
 	if (record == NULL)
 	{
-		NotedEvent *event = note_list_add(&events);
+		DeferredEvent *event = deferred_list_append(&deferred_events);
 
 		event->subid = GetCurrentSubTransactionId();
 		record = &event->record;
@@ -116,24 +117,24 @@ count_lost(QueueInfo *queue)
 
 /* Adds an event to the notes of this transaction. Returns NULL if it has too many already. */
 static EventRecord *
-note(QueueInfo *queue, EventKind kind)
+add_deferred_event(QueueInfo *queue, EventKind kind)
 {
-	NotedEvent *event;
+	DeferredEvent *event;
 
-	events_db = installation_db();
-	if (events.n >= max_noted())
+	events_db = installation_db_slot();
+	if (deferred_events.nitems >= max_xact_events())
 	{
-		count_lost(queue);
+		count_lost_event(queue);
 		return NULL;
 	}
-	event = note_list_add(&events);
+	event = deferred_list_append(&deferred_events);
 	event->subid = GetCurrentSubTransactionId();
 	init_record(&event->record, queue, kind);
 	return &event->record;
 }
 
 static const text *
-text_of(TupleTableSlot *job, int attnum)
+get_text_column(TupleTableSlot *job, int attnum)
 {
 	bool isnull;
 	Datum datum = slot_datum(job, attnum, &isnull);
@@ -141,24 +142,25 @@ text_of(TupleTableSlot *job, int attnum)
 	return isnull ? NULL : DatumGetTextPP(datum);
 }
 
-/* Notes an event of a job. event_job() and event_job_end() describe the arguments. */
+/* Notes an event of a job. event_emit_job() and event_emit_attempt_end() describe the arguments. */
 void
-event_note_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt, int64 delay,
-			   int64 duration, const text *error, const Jsonb *result)
+event_record_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt, int64 delay,
+				 int64 duration, const text *error, const Jsonb *result)
 {
-	EventRecord *record = note(queue, kind);
+	EventRecord *record = add_deferred_event(queue, kind);
 
 	if (record == NULL)
 		return;
 	record->job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	record->attempt = attempt;
-	record->max_attempts = attempts_last(queue, job, attempt);
-	record->delay = delay;
-	record->duration = duration;
-	record->name_bytes = copy_text(record->name, sizeof(record->name), text_of(job, Anum_job_name));
-	record->key_bytes =
-		copy_text(record->key, sizeof(record->key), text_of(job, Anum_job_group_key));
-	record->error_bytes = copy_text(record->error, sizeof(record->error), error);
+	record->max_attempts = attempts_effective_max(queue, job, attempt);
+	record->delay_usecs = delay;
+	record->duration_usecs = duration;
+	record->name_bytes = copy_truncated_text(record->name, sizeof(record->name),
+											 get_text_column(job, Anum_job_name));
+	record->group_key_bytes = copy_truncated_text(record->group_key, sizeof(record->group_key),
+												  get_text_column(job, Anum_job_group_key));
+	record->error_bytes = copy_truncated_text(record->error, sizeof(record->error), error);
 	if (result && VARSIZE(result) <= sizeof(record->result))
 	{
 		record->result_bytes = VARSIZE(result);
@@ -166,32 +168,33 @@ event_note_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 atte
 	}
 }
 
-/* Notes an event of a group. event_group() describes the arguments. */
+/* Notes an event of a group. event_emit_group() describes the arguments. */
 void
-event_note_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead_job)
+event_record_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead_job)
 {
-	EventRecord *record = note(queue, kind);
+	EventRecord *record = add_deferred_event(queue, kind);
 
 	if (record == NULL)
 		return;
 	record->job_id = dead_job;
-	record->key_bytes = copy_text(record->key, sizeof(record->key), key);
+	record->group_key_bytes =
+		copy_truncated_text(record->group_key, sizeof(record->group_key), key);
 }
 
 /* Writes a record to the next place of the ring. The caller holds event_lock exclusively. */
 static void
-put(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
+ring_append(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
 {
-	EventRecord *old = RING(jobq_shared->event_next);
+	EventRecord *old = RING_ENTRY(jobq_shared->next_event_seq);
 
 	Assert(LWLockHeldByMeInMode(&jobq_shared->event_lock, LW_EXCLUSIVE));
 
-	if (old->db_oid != InvalidOid && old->state == EVENT_PUBLIC && old->slot >= 0 &&
-		jobq_queues[old->slot].queue_id == old->queue_id &&
-		jobq_queues[old->slot].db_oid == old->db_oid)
-		jobq_queues[old->slot].event_gone = old->position;
-	record->place = jobq_shared->event_next++;
-	record->position = db->event_next++;
+	if (old->db_oid != InvalidOid && old->state == EVENT_PUBLISHED && old->queue_slot_index >= 0 &&
+		jobq_queues[old->queue_slot_index].queue_id == old->queue_id &&
+		jobq_queues[old->queue_slot_index].db_oid == old->db_oid)
+		jobq_queues[old->queue_slot_index].last_evicted_event = old->position;
+	record->global_seq = jobq_shared->next_event_seq++;
+	record->position = db->next_event_pos++;
 	record->at = now;
 	record->state = state;
 	*old = *record;
@@ -199,7 +202,7 @@ put(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
 
 /* Publishes at once an event that belongs to no transaction. */
 void
-event_append(DbSlot *db, QueueInfo *queue, EventKind kind, int64 count)
+event_publish_now(DbSlot *db, QueueInfo *queue, EventKind kind, int64 count)
 {
 	EventRecord record;
 
@@ -207,26 +210,26 @@ event_append(DbSlot *db, QueueInfo *queue, EventKind kind, int64 count)
 	init_record(&record, queue, kind);
 	record.count = count;
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	put(db, &record, EVENT_PUBLIC, GetCurrentTimestamp());
+	ring_append(db, &record, EVENT_PUBLISHED, GetCurrentTimestamp());
 	LWLockRelease(&jobq_shared->event_lock);
-	shmem_tell_scheduler(db, TASK_SEND_EVENTS, DT_NOBEGIN);
+	shmem_request_task(db, TASK_SEND_EVENTS, DT_NOBEGIN);
 }
 
 /* Before a commit: reserves places in the ring for the events of this transaction. */
 void
-event_reserve(void)
+event_precommit(void)
 {
 	TimestampTz now;
 
-	if (events.n == 0)
+	if (deferred_events.nitems == 0)
 		return;
 	now = GetCurrentTimestamp();
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	reserved_place = jobq_shared->event_next;
-	for (int i = 0; i < events.n; i++)
-		put(events_db, &EVENT(i)->record, EVENT_RESERVED, now);
+	first_reserved_seq = jobq_shared->next_event_seq;
+	for (int i = 0; i < deferred_events.nitems; i++)
+		ring_append(events_db, &DEFERRED_EVENT(i)->record, EVENT_RESERVED, now);
 	LWLockRelease(&jobq_shared->event_lock);
-	reserved = events.n;
+	nreserved = deferred_events.nitems;
 }
 
 /*
@@ -234,51 +237,52 @@ event_reserve(void)
  * transaction has got a place meanwhile, its event gets a new one.
  */
 static void
-publish(bool committed)
+publish_or_discard_events(bool committed)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < events.n; i++)
+	for (int i = 0; i < deferred_events.nitems; i++)
 	{
-		EventRecord *record = i < reserved ? RING(reserved_place + i) : NULL;
+		EventRecord *record = i < nreserved ? RING_ENTRY(first_reserved_seq + i) : NULL;
 
-		if (record && record->place == reserved_place + i && record->state == EVENT_RESERVED)
-			record->state = committed ? EVENT_PUBLIC : EVENT_VOID;
+		if (record && record->global_seq == first_reserved_seq + i &&
+			record->state == EVENT_RESERVED)
+			record->state = committed ? EVENT_PUBLISHED : EVENT_DISCARDED;
 		else if (committed)
-			put(events_db, &EVENT(i)->record, EVENT_PUBLIC, now);
+			ring_append(events_db, &DEFERRED_EVENT(i)->record, EVENT_PUBLISHED, now);
 	}
 	LWLockRelease(&jobq_shared->event_lock);
-	shmem_tell_scheduler(events_db, TASK_SEND_EVENTS, DT_NOBEGIN);
+	shmem_request_task(events_db, TASK_SEND_EVENTS, DT_NOBEGIN);
 }
 
 static void
-forget_events(void)
+reset_deferred_events(void)
 {
-	events.n = 0;
-	reserved = 0;
+	deferred_events.nitems = 0;
+	nreserved = 0;
 	/* Few transactions have so many events, and an event is large. */
-	if (events.capacity > 128)
+	if (deferred_events.capacity > 128)
 	{
-		pfree(events.items);
-		events.items = NULL;
-		events.capacity = 0;
+		pfree(deferred_events.items);
+		deferred_events.items = NULL;
+		deferred_events.capacity = 0;
 	}
 }
 
 /* After a commit or an abort: publishes the events, or makes their places void. Cannot fail. */
 void
-event_end(bool committed)
+event_at_xact_end(bool committed)
 {
-	if (committed ? events.n > 0 : reserved > 0)
-		publish(committed);
-	forget_events();
+	if (committed ? deferred_events.nitems > 0 : nreserved > 0)
+		publish_or_discard_events(committed);
+	reset_deferred_events();
 }
 
 void
-event_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed)
+event_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed)
 {
-	note_list_end_subxact(&events, subid, parent, committed);
+	deferred_list_at_subxact_end(&deferred_events, subid, parent, committed);
 }
 
 /*
@@ -286,42 +290,44 @@ event_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committe
  * can begin. The caller holds event_lock.
  */
 static uint64
-find_place(const EventReader *r, uint64 position)
+find_scan_start(const EventReader *reader, uint64 position)
 {
-	uint64 next = jobq_shared->event_next;
+	uint64 next = jobq_shared->next_event_seq;
 	uint64 oldest = next > jobq_event_buffer ? next - jobq_event_buffer : 0;
 	/* The distance from the end, if there were no events of other databases between. */
-	uint64 behind = r->db->event_next - position;
-	uint64 place = next - oldest > behind ? next - behind : oldest;
+	uint64 behind = reader->db->next_event_pos - position;
+	uint64 global_seq = next - oldest > behind ? next - behind : oldest;
 
 	Assert(LWLockHeldByMe(&jobq_shared->event_lock));
 
-	while (place > oldest &&
-		   !(RING(place)->db_oid == MyDatabaseId && RING(place)->position <= position))
-		place--;
-	return place;
+	while (global_seq > oldest && !(RING_ENTRY(global_seq)->db_oid == MyDatabaseId &&
+									RING_ENTRY(global_seq)->position <= position))
+		global_seq--;
+	return global_seq;
 }
 
 /* Records in the reader that the events from first up to, but without, position are missing. */
 static void
-note_gap(EventReader *r, uint64 first, uint64 position)
+record_gap(EventReader *reader, uint64 first, uint64 position)
 {
 	if (position == first)
 		return;
 	/* The reader misses nothing if none of these events was of its queue. */
-	if (r->slot && r->slot->queue_id == r->queue_id && r->slot->event_gone < first)
+	if (reader->slot && reader->slot->queue_id == reader->queue_id &&
+		reader->slot->last_evicted_event < first)
 		return;
-	r->lost = true;
-	r->lost_count = position - first;
+	reader->events_lost = true;
+	reader->lost_count = position - first;
 }
 
 /* Makes a reserved place void, because its commit takes too long. */
 static void
-make_void(uint64 place)
+cancel_reservation(uint64 global_seq)
 {
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	if (RING(place)->place == place && RING(place)->state == EVENT_RESERVED)
-		RING(place)->state = EVENT_VOID;
+	if (RING_ENTRY(global_seq)->global_seq == global_seq &&
+		RING_ENTRY(global_seq)->state == EVENT_RESERVED)
+		RING_ENTRY(global_seq)->state = EVENT_DISCARDED;
 	LWLockRelease(&jobq_shared->event_lock);
 }
 
@@ -330,11 +336,11 @@ make_void(uint64 place)
  * changed meanwhile.
  */
 static bool
-is_hung(const EventRecord *record)
+reservation_timed_out(const EventRecord *record)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
-	return now - record->at > STALL || record->at - now > STALL;
+	return now - record->at > STALL_TIMEOUT_USECS || record->at - now > STALL_TIMEOUT_USECS;
 }
 
 /*
@@ -343,59 +349,62 @@ is_hung(const EventRecord *record)
  * again.
  */
 int
-event_read(EventReader *r, EventRecord *records, int max)
+event_read(EventReader *reader, EventRecord *records, int max)
 {
-	DbSlot *db = r->db;
-	bool begun = r->after == 0; /* the reader can miss nothing before its first event */
-	bool hung = false;
+	DbSlot *db = reader->db;
+	bool gap_checked =
+		reader->last_position == 0; /* the reader can miss nothing before its first event */
+	bool timed_out = false;
 	uint64 position;
-	uint64 place;
+	uint64 global_seq;
 	uint64 end;
-	int walked = 0;
+	int nscanned = 0;
 	int n = 0;
 
-	r->lost = r->stalled = r->more = false;
+	reader->events_lost = reader->stalled = reader->has_more = false;
 	LWLockAcquire(&jobq_shared->event_lock, LW_SHARED);
-	if (!begun && (r->after + 1 < db->event_first || r->after >= db->event_next))
+	if (!gap_checked && (reader->last_position + 1 < db->first_event_pos ||
+						 reader->last_position >= db->next_event_pos))
 	{
 		/* The position is from before the last start of the server. */
-		r->lost = begun = true;
-		r->lost_count = -1;
-		r->after = 0;
+		reader->events_lost = gap_checked = true;
+		reader->lost_count = -1;
+		reader->last_position = 0;
 	}
-	position = begun ? db->event_first : r->after + 1;
-	r->lost_before = db->event_next;
-	end = jobq_shared->event_next;
-	place = position < db->event_next ? find_place(r, position) : end;
-	for (; place < end; place++)
+	position = gap_checked ? db->first_event_pos : reader->last_position + 1;
+	reader->first_available = db->next_event_pos;
+	end = jobq_shared->next_event_seq;
+	global_seq = position < db->next_event_pos ? find_scan_start(reader, position) : end;
+	for (; global_seq < end; global_seq++)
 	{
-		EventRecord *record = RING(place);
+		EventRecord *record = RING_ENTRY(global_seq);
 
 		if (record->db_oid != MyDatabaseId || record->position < position)
 			continue;
-		if (r->lost_before > record->position)
-			r->lost_before = record->position;
-		if (!begun)
-			note_gap(r, position, record->position);
-		begun = true;
-		r->stalled = record->state == EVENT_RESERVED;
-		hung = r->stalled && is_hung(record);
-		r->more = n == max || ++walked > READ_WALK || hung;
-		if (r->stalled || r->more)
+		if (reader->first_available > record->position)
+			reader->first_available = record->position;
+		if (!gap_checked)
+			record_gap(reader, position, record->position);
+		gap_checked = true;
+		reader->stalled = record->state == EVENT_RESERVED;
+		timed_out = reader->stalled && reservation_timed_out(record);
+		reader->has_more = n == max || ++nscanned > MAX_EVENTS_PER_SCAN || timed_out;
+		if (reader->stalled || reader->has_more)
 			break;
-		r->after = record->position;
-		if (record->state == EVENT_PUBLIC && (r->queue_id == 0 || record->queue_id == r->queue_id))
+		reader->last_position = record->position;
+		if (record->state == EVENT_PUBLISHED &&
+			(reader->queue_id == 0 || record->queue_id == reader->queue_id))
 			records[n++] = *record;
 	}
-	if (!begun && position < db->event_next)
-		note_gap(r, position, db->event_next);
-	if (!begun || r->lost)
-		r->after = Max(r->after, r->lost_before - 1);
+	if (!gap_checked && position < db->next_event_pos)
+		record_gap(reader, position, db->next_event_pos);
+	if (!gap_checked || reader->events_lost)
+		reader->last_position = Max(reader->last_position, reader->first_available - 1);
 	LWLockRelease(&jobq_shared->event_lock);
-	if (hung)
+	if (timed_out)
 	{
-		make_void(place);
-		r->stalled = false;
+		cancel_reservation(global_seq);
+		reader->stalled = false;
 	}
 	return n;
 }

@@ -19,50 +19,50 @@
 #include "base/limits.h"
 #include "jobs/claims/due_ticket.h"
 #include "jobs/claims/expired_lease.h"
+#include "jobs/groups/group_action.h"
 #include "jobs/groups/group_commit.h"
-#include "jobs/groups/group_note.h"
 #include "jobs/test_transaction.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/dependency_resolve.h"
 #include "transaction/xact.h"
 
 /* Notes that were set aside. */
-typedef struct OldNotes
+typedef struct StashedActions
 {
 	SubTransactionId subid; /* that has set them aside */
 	bool was_test;          /* xact_is_test before that */
-	NoteList groups;
-	NoteList dependencies;
-} OldNotes;
+	DeferredList groups;
+	DeferredList dependencies;
+} StashedActions;
 
-static NoteList old_notes = {NULL, sizeof(OldNotes), 0, 0};
+static DeferredList stashed_actions = {NULL, sizeof(StashedActions), 0, 0};
 
-#define OLD_NOTES(i) (&((OldNotes *) old_notes.items)[i])
+#define STASHED_ACTIONS(i) (&((StashedActions *) stashed_actions.items)[i])
 
 /* Sets aside all notes about groups and dependencies, so that no commit carries them out. */
 void
-test_transaction_drop_notes(void)
+test_transaction_stash_actions(void)
 {
-	OldNotes *old = note_list_add(&old_notes);
+	StashedActions *stash = deferred_list_append(&stashed_actions);
 
-	old->subid = GetCurrentSubTransactionId();
-	old->was_test = xact_is_test;
-	group_note_unchain();
-	old->groups = note_list_take(&group_notes);
-	old->dependencies = note_list_take(&dependency_notes);
-	dependency_forget();
+	stash->subid = GetCurrentSubTransactionId();
+	stash->was_test = xact_is_test;
+	group_action_reset_chains();
+	stash->groups = deferred_list_detach(&group_actions);
+	stash->dependencies = deferred_list_detach(&dependency_actions);
+	dependency_reset();
 }
 
 /* Puts the latest notes that were set aside in the place of the present ones. Cannot fail. */
 static void
-restore_notes(void)
+restore_stashed_actions(void)
 {
-	OldNotes *old = OLD_NOTES(--old_notes.n);
+	StashedActions *stash = STASHED_ACTIONS(--stashed_actions.nitems);
 
-	xact_is_test = old->was_test;
-	group_note_unchain();
-	note_list_replace(&group_notes, &old->groups);
-	note_list_replace(&dependency_notes, &old->dependencies);
+	xact_is_test = stash->was_test;
+	group_action_reset_chains();
+	deferred_list_replace(&group_actions, &stash->groups);
+	deferred_list_replace(&dependency_actions, &stash->dependencies);
 }
 
 /*
@@ -72,11 +72,11 @@ restore_notes(void)
 void
 test_transaction_settle(void)
 {
-	if (xact_is_test && group_notes.n == 0 && dependency_notes.n == 0)
+	if (xact_is_test && group_actions.nitems == 0 && dependency_actions.nitems == 0)
 		return;
 	dependency_resolve(false, true);
-	group_commit(false, true);
-	test_transaction_drop_notes();
+	group_precommit(false, true);
+	test_transaction_stash_actions();
 	xact_is_test = true;
 }
 
@@ -90,8 +90,8 @@ test_transaction_catch_up(DbSlot *db, QueueInfo *queue)
 	int64 first_seq = PG_INT64_MAX;
 
 	test_transaction_settle();
-	(void) expired_lease_end_some(db, queue, JOBQ_MAX_BATCH, true, &first_seq);
-	due_ticket_make_some_ready(db, queue, JOBQ_MAX_BATCH, DT_NOBEGIN, true, &first_seq);
+	(void) expired_lease_reclaim_for_queue(db, queue, JOBQ_MAX_BATCH, true, &first_seq);
+	due_ticket_promote_for_claim(db, queue, JOBQ_MAX_BATCH, DT_NOBEGIN, true, &first_seq);
 	test_transaction_settle();
 }
 
@@ -108,17 +108,18 @@ test_transaction_check_commit(void)
 
 /* Ends a subtransaction. Call this before the lists of notes learn of the end. Cannot fail. */
 void
-test_transaction_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed)
+test_transaction_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed)
 {
-	while (!committed && old_notes.n > 0 && OLD_NOTES(old_notes.n - 1)->subid >= subid)
-		restore_notes();
-	note_list_end_subxact(&old_notes, subid, parent, committed);
+	while (!committed && stashed_actions.nitems > 0 &&
+		   STASHED_ACTIONS(stashed_actions.nitems - 1)->subid >= subid)
+		restore_stashed_actions();
+	deferred_list_at_subxact_end(&stashed_actions, subid, parent, committed);
 }
 
 /* Called when the transaction is over, before the lists of notes are emptied. Cannot fail. */
 void
-test_transaction_end(void)
+test_transaction_reset(void)
 {
-	while (old_notes.n > 0)
-		restore_notes();
+	while (stashed_actions.nitems > 0)
+		restore_stashed_actions();
 }

@@ -6,10 +6,10 @@
 
 extern void test_transaction_settle(void);
 extern void test_transaction_catch_up(DbSlot *db, QueueInfo *queue);
-extern void test_transaction_drop_notes(void);
+extern void test_transaction_stash_actions(void);
 extern void test_transaction_check_commit(void);
-extern void test_transaction_end_subxact(SubTransactionId subid, SubTransactionId parent,
-										 bool committed);
-extern void test_transaction_end(void);
+extern void test_transaction_at_subxact_end(SubTransactionId subid, SubTransactionId parent,
+											bool committed);
+extern void test_transaction_reset(void);
 
 #endif

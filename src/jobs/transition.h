@@ -19,7 +19,7 @@
 #include "base/clock.h"
 #include "cache/queue_cache.h"
 #include "store/store.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 
 /*
  * The tables that a transition can write. They are opened when they are first needed, and
@@ -30,101 +30,102 @@ typedef struct JobTables
 	StoreTable *job; /* opened by transition_begin() */
 	StoreTable *ready;
 	StoreTable *delayed;
-	StoreTable *dead;
+	StoreTable *dead_letter;
 	StoreTable *backlog;
-	StoreTable *window;
+	StoreTable *unique_window;
 	StoreTable *history[NUM_TABLES - TABLE_HISTORY];
-	int nhistory; /* history rows that are not written yet, all for history_table */
+	int nhistory_buffered; /* history rows that are not written yet, all for history_table */
 	JobqTable history_table;
 	TimestampTz now;
-	TupleTableSlot *read_slots[STORE_BATCH]; /* used by transition_read_job() in turn */
-	int next_read;
+	TupleTableSlot *read_slots[STORE_BATCH_SIZE]; /* used by transition_read_job() in turn */
+	int next_read_slot;
 	/* The caller reads jobs only with transition_read_job(). So history rows can be batched. */
-	bool batched;
+	bool batch_history;
 } JobTables;
 
 /* The attempt that ends, or none if token is 0. */
-typedef struct Attempt
+typedef struct JobAttempt
 {
 	int64 token;
-	int32 attempt;       /* its number; without a token, the number of attempts counted so far */
-	TimestampTz started; /* when the lease began */
-	TimestampTz began;   /* when the handler began; 0: no handler has run the job */
+	int32 number;          /* its number; without a token, the number of attempts counted so far */
+	TimestampTz leased_at; /* when the lease began */
+	TimestampTz handler_started_at; /* when the handler began; 0: no handler has run the job */
 	text *worker;
 	Jsonb *result;
-	bool expired;   /* it has crashed, but its token can still complete the job */
-	bool uncounted; /* it has a token but does not count, so attempt is the previous number */
-} Attempt;
+	bool lease_expired; /* it has crashed, but its token can still complete the job */
+	bool uncounted;     /* it has a token but does not count, so attempt is the previous number */
+} JobAttempt;
 
 #define RETRY_IN_DEFAULT INT64CONST(-1)
 
 /* Why an attempt has failed, and what happens to the job then. */
-typedef struct Failure
+typedef struct JobFailure
 {
-	const text *error;  /* NULL: none */
-	const char *reason; /* for the column jobq.dead_letters.reason, if the job dies */
-	int64 retry_in;     /* microseconds, or RETRY_IN_DEFAULT for the backoff of the queue */
-	bool retry;         /* false: the job dies, even if attempts are left */
-	bool crashed;       /* crash_count() has counted the attempt as a crash */
-	bool is_free;       /* and this crash uses no attempt */
-} Failure;
+	const text *error;    /* NULL: none */
+	const char *reason;   /* for the column jobq.dead_letters.reason, if the job dies */
+	int64 retry_in_usecs; /* microseconds, or RETRY_IN_DEFAULT for the backoff of the queue */
+	bool retryable;       /* false: the job dies, even if attempts are left */
+	bool crashed;         /* crash_record() has counted the attempt as a crash */
+	bool is_free_attempt; /* and this crash uses no attempt */
+} JobFailure;
 
 /* How a job has died. This is in its headers after a redrive, and in those of its report. */
-typedef struct Origin
+typedef struct DeadJobOrigin
 {
-	const char *queue;
+	const char *queue_name;
 	int64 job_id;
 	int32 attempts;
 	const char *reason;
 	const text *error; /* NULL: none */
-	TimestampTz died;
-} Origin;
+	TimestampTz died_at;
+} DeadJobOrigin;
 
 typedef enum FailResult
 {
 	FAIL_RETRY,
 	FAIL_DEAD,
-	FAIL_OUTDATED, /* dead, because it would expire before its next attempt */
+	FAIL_EXPIRED, /* dead, because it would expire before its next attempt */
 	FAIL_BLOCKED
 } FailResult;
 
-extern void transition_begin(JobTables *r);
-extern void transition_end(JobTables *r);
-extern Attempt transition_attempt(const Lease *lease, int position);
-extern TupleTableSlot *transition_read_job(JobTables *r, Snapshot snapshot, int64 job_id,
+extern void transition_begin(JobTables *tables);
+extern void transition_end(JobTables *tables);
+extern JobAttempt attempt_from_lease(const Lease *lease, int position);
+extern TupleTableSlot *transition_read_job(JobTables *tables, Snapshot snapshot, int64 job_id,
 										   ItemPointer hint);
-extern bool transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
-							  const Attempt *attempt);
-extern bool transition_leave(JobTables *r, QueueInfo *queue, TupleTableSlot *job,
-							 const Attempt *attempt, const text *error);
-extern void transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
-									 const Attempt *attempt);
-extern const text *transition_cut_error(const text *error);
-extern FailResult transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job,
-								  const Attempt *attempt, const Failure *failure,
+extern bool transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+							  JobOutcome outcome, const JobAttempt *attempt);
+extern bool transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+									   const JobAttempt *attempt, const text *error);
+extern void transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *dead,
+									 const JobAttempt *attempt);
+extern const text *transition_truncate_error(const text *error);
+extern FailResult transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+								  const JobAttempt *attempt, const JobFailure *failure,
 								  TimestampTz *retry_at);
-extern void transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attempt,
-									const text *reason, bool no_handler, TimestampTz since);
-extern void transition_wait(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
-							TimestampTz visible_at, bool suspended);
+extern void transition_set_release_reason(JobTables *tables, TupleTableSlot *job,
+										  const JobAttempt *attempt, const text *reason,
+										  bool no_handler, TimestampTz since);
+extern void transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+								  int32 attempt, TimestampTz visible_at, bool suspended);
 
 /* Does the same for a job that is not suspended. */
 static inline void
-transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
+transition_requeue(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
 				   TimestampTz visible_at)
 {
-	transition_wait(r, queue, job, attempt, visible_at, false);
+	transition_to_waiting(tables, queue, job, attempt, visible_at, false);
 }
 
 /* For a job that waits again: announces to the scheduler when its time to live ends. */
 static inline void
-transition_note_expiry(TupleTableSlot *job)
+transition_schedule_expiry(TupleTableSlot *job)
 {
 	bool isnull;
 	Datum expires = slot_datum(job, Anum_job_expires, &isnull);
 
 	if (!isnull)
-		tell_scheduler(TASK_EXPIRE_JOBS, DatumGetTimestampTz(expires));
+		scheduler_request_task(TASK_EXPIRE_JOBS, DatumGetTimestampTz(expires));
 }
 
 /*
@@ -133,7 +134,7 @@ transition_note_expiry(TupleTableSlot *job)
  * if one of its jobs has a time to live.
  */
 static inline bool
-transition_job_expired(TupleTableSlot *job, TimestampTz *now)
+job_ttl_expired(TupleTableSlot *job, TimestampTz *now)
 {
 	bool isnull;
 	Datum expires = slot_datum(job, Anum_job_expires, &isnull);
@@ -145,8 +146,8 @@ transition_job_expired(TupleTableSlot *job, TimestampTz *now)
 	return DatumGetTimestampTz(expires) <= *now;
 }
 
-extern void transition_lost(QueueInfo *queue, int64 job_id);
-extern bool transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job);
-extern Datum transition_origin_headers(Datum headers, bool isnull, const Origin *from);
+extern void transition_record_lost_job(QueueInfo *queue, int64 job_id);
+extern bool transition_delete(JobTables *tables, QueueInfo *queue, TupleTableSlot *job);
+extern Datum transition_add_origin_header(Datum headers, bool isnull, const DeadJobOrigin *source);
 
 #endif

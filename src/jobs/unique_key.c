@@ -22,15 +22,15 @@
 #include "base/clock.h"
 #include "jobs/cancel.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/unique_key.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 
 /* For fewer keys, a search whether the queue has any traces costs more than it can save. */
-#define MANY_KEYS 16
+#define MIN_KEYS_FOR_PRECHECK 16
 
 static int
-by_lock_order(const void *a, const void *b)
+compare_lock_order(const void *a, const void *b)
 {
 	const JobToLock *x = a;
 	const JobToLock *y = b;
@@ -47,35 +47,35 @@ by_lock_order(const void *a, const void *b)
  * then the others by queue and key.
  */
 void
-unique_sort_for_locks(JobToLock *jobs, int n)
+sort_jobs_in_lock_order(JobToLock *jobs, int n)
 {
-	qsort(jobs, n, sizeof(JobToLock), by_lock_order);
+	qsort(jobs, n, sizeof(JobToLock), compare_lock_order);
 }
 
 /*
- * Prepares lookups of keys in a queue. unique_end() must follow. With wait = false, nothing waits
+ * Prepares lookups of keys in a queue. unique_key_end() must follow. With wait = false, nothing waits
  * for transactions that decide whether a key is free.
  */
 void
-unique_begin(UniqueWork *u, QueueInfo *queue, StoreTable *job, bool wait)
+unique_key_begin(UniqueKeyContext *ctx, QueueInfo *queue, StoreTable *job, bool wait)
 {
-	*u = (UniqueWork){.queue = queue, .wait = wait};
-	store_unique_begin(&u->lookup, job);
-	u->dead = store_open(TABLE_DEAD_LETTER);
-	u->window = store_open(TABLE_UNIQUE_WINDOW);
-	u->dead_row = store_read_slot(u->dead);
-	u->leaving_row = store_read_slot(job);
-	unique_expect(u, 1);
+	*ctx = (UniqueKeyContext){.queue = queue, .wait = wait};
+	store_unique_begin(&ctx->lookup, job);
+	ctx->dead_letter = store_open(TABLE_DEAD_LETTER);
+	ctx->unique_window = store_open(TABLE_UNIQUE_WINDOW);
+	ctx->dead_row = store_create_slot(ctx->dead_letter);
+	ctx->outgoing_row = store_create_slot(job);
+	unique_key_prepare_lookups(ctx, 1);
 }
 
 void
-unique_end(UniqueWork *u)
+unique_key_end(UniqueKeyContext *ctx)
 {
-	store_unique_end(&u->lookup);
-	ExecDropSingleTupleTableSlot(u->leaving_row);
-	ExecDropSingleTupleTableSlot(u->dead_row);
-	store_close(u->window);
-	store_close(u->dead);
+	store_unique_end(&ctx->lookup);
+	ExecDropSingleTupleTableSlot(ctx->outgoing_row);
+	ExecDropSingleTupleTableSlot(ctx->dead_row);
+	store_close(ctx->unique_window);
+	store_close(ctx->dead_letter);
 }
 
 /*
@@ -83,42 +83,46 @@ unique_end(UniqueWork *u)
  * the others.
  */
 void
-unique_expect(UniqueWork *u, int nkeys)
+unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
 {
-	int32 queue_id = nkeys < MANY_KEYS ? 0 : u->queue->id;
+	int32 queue_id = nkeys < MIN_KEYS_FOR_PRECHECK ? 0 : ctx->queue->id;
 
-	u->any_dead = store_keys_exist(u->dead, INDEX_DEAD_LETTER_KEY, queue_id);
-	u->any_leaving = store_keys_exist(u->lookup.job, INDEX_JOB_LEAVING, queue_id);
-	u->any_reserved = store_keys_exist(u->window, INDEX_UNIQUE_WINDOW_PKEY, queue_id);
+	ctx->has_dead_jobs = store_keys_may_exist(ctx->dead_letter, INDEX_DEAD_LETTER_KEY, queue_id);
+	ctx->has_outgoing_jobs =
+		store_keys_may_exist(ctx->lookup.job_table, INDEX_JOB_LEAVING, queue_id);
+	ctx->has_reservations =
+		store_keys_may_exist(ctx->unique_window, INDEX_UNIQUE_WINDOW_PKEY, queue_id);
 }
 
 /*
  * Sets u->traces, and returns true if the key has any. The answer is certain if this transaction
- * had the key in the index at the last unique_expect().
+ * had the key in the index at the last unique_key_prepare_lookups().
  */
 bool
-unique_find_traces(UniqueWork *u, const text *key)
+unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 {
-	KeyTraces *traces = &u->traces;
-	int32 queue_id = u->queue->id;
+	UniqueKeyConflicts *conflicts = &ctx->conflicts;
+	int32 queue_id = ctx->queue->id;
 	Snapshot snapshot;
 
-	*traces = (KeyTraces){0};
-	if (!u->any_dead && !u->any_leaving && !u->any_reserved)
+	*conflicts = (UniqueKeyConflicts){0};
+	if (!ctx->has_dead_jobs && !ctx->has_outgoing_jobs && !ctx->has_reservations)
 		return false;
-	snapshot = store_snapshot();
-	if (u->any_dead)
-		traces->dead =
-			store_unique_job(u->dead, INDEX_DEAD_LETTER_KEY, snapshot, queue_id, key, u->dead_row);
-	if (traces->dead == u->redriven)
-		traces->dead = 0;
-	if (u->any_leaving)
-		traces->leaving = store_unique_job(u->lookup.job, INDEX_JOB_LEAVING, snapshot, queue_id,
-										   key, u->leaving_row);
-	if (u->any_reserved && u->redriven == 0)
-		traces->reserved = store_window_find(u->window, snapshot, queue_id, key, clock_now());
-	store_snapshot_done(snapshot);
-	return traces->dead != 0 || traces->leaving != 0 || traces->reserved.job_id != 0;
+	snapshot = store_get_snapshot();
+	if (ctx->has_dead_jobs)
+		conflicts->dead_job_id = store_unique_find_job(ctx->dead_letter, INDEX_DEAD_LETTER_KEY,
+													   snapshot, queue_id, key, ctx->dead_row);
+	if (conflicts->dead_job_id == ctx->redriven_job_id)
+		conflicts->dead_job_id = 0;
+	if (ctx->has_outgoing_jobs)
+		conflicts->outgoing_job_id = store_unique_find_job(
+			ctx->lookup.job_table, INDEX_JOB_LEAVING, snapshot, queue_id, key, ctx->outgoing_row);
+	if (ctx->has_reservations && ctx->redriven_job_id == 0)
+		conflicts->reservation =
+			store_window_find(ctx->unique_window, snapshot, queue_id, key, clock_now());
+	store_release_snapshot(snapshot);
+	return conflicts->dead_job_id != 0 || conflicts->outgoing_job_id != 0 ||
+		   conflicts->reservation.job_id != 0;
 }
 
 /*
@@ -126,9 +130,9 @@ unique_find_traces(UniqueWork *u, const text *key)
  * another transaction is just inserting or deleting. Returns NULL if there is none.
  */
 text *
-unique_next(UniqueWork *u, const text *from, const text *to)
+unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to)
 {
-	return store_unique_next(&u->lookup, u->queue->id, from, to);
+	return store_unique_next_key(&ctx->lookup, ctx->queue->id, from, to);
 }
 
 /*
@@ -137,33 +141,35 @@ unique_next(UniqueWork *u, const text *from, const text *to)
  * u->found, and u->traces if the key has no live holder.
  */
 bool
-unique_is_free(UniqueWork *u, const text *key, int64 *holder)
+unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
 {
-	UniqueKeyState state = store_unique_find(&u->lookup, u->queue->id, key, u->wait, &u->found);
+	UniqueKeyState state =
+		store_unique_find(&ctx->lookup, ctx->queue->id, key, ctx->wait, &ctx->owner);
 	text *group;
 
 	if (state != UNIQUE_KEY_TAKEN)
-		u->found.job_id = 0;
-	*holder = u->found.job_id;
+		ctx->owner.job_id = 0;
+	*owner_id = ctx->owner.job_id;
 	if (state != UNIQUE_KEY_FREE)
 		return false;
-	(void) unique_find_traces(u, key);
-	group = u->traces.dead != 0 ? slot_text(u->dead_row, Anum_dead_letter_group_key) : NULL;
-	*holder = group && group_lease_is_blocked_by(u->queue, group, u->traces.dead)
-				  ? u->traces.dead
-				  : u->traces.reserved.job_id;
-	return *holder == 0;
+	(void) unique_key_find_conflicts(ctx, key);
+	group = ctx->conflicts.dead_job_id != 0 ? slot_text(ctx->dead_row, Anum_dead_letter_group_key)
+											: NULL;
+	*owner_id = group && group_lease_is_blocked_by(ctx->queue, group, ctx->conflicts.dead_job_id)
+					? ctx->conflicts.dead_job_id
+					: ctx->conflicts.reservation.job_id;
+	return *owner_id == 0;
 }
 
 /* Locks the version of a row that the slot contains. Returns false if that is not possible. */
 static bool
 lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	ItemPointerData tid = row->tts_tid;
 	TM_Result result = store_lock(table, &tid, snapshot, row, LockTupleNoKeyExclusive, wait);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return result == TM_Ok;
 }
 
@@ -172,53 +178,59 @@ lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
  * them has changed since, or with wait = false is locked.
  */
 bool
-unique_lock_traces(UniqueWork *u)
+unique_key_lock_conflicts(UniqueKeyContext *ctx)
 {
-	return (u->traces.dead == 0 || lock_row(u->dead, u->dead_row, u->wait)) &&
-		   (u->traces.leaving == 0 || lock_row(u->lookup.job, u->leaving_row, u->wait));
+	return (ctx->conflicts.dead_job_id == 0 ||
+			lock_row(ctx->dead_letter, ctx->dead_row, ctx->wait)) &&
+		   (ctx->conflicts.outgoing_job_id == 0 ||
+			lock_row(ctx->lookup.job_table, ctx->outgoing_row, ctx->wait));
 }
 
 /* Returns true if a holder with this group key, or NULL, is pending by the last lookup. */
 bool
-unique_must_wait(const UniqueWork *u, const text *group_key)
+unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_key)
 {
-	return u->traces.leaving != 0 && leaving_holds_back(u->queue, u->leaving_row, group_key);
+	return ctx->conflicts.outgoing_job_id != 0 &&
+		   outgoing_job_blocks_successor(ctx->queue, ctx->outgoing_row, group_key);
 }
 
 /* Called by store_insert_unique() while the row is in the index, but can still be removed. */
 static bool
-may_stay(void *arg, TupleTableSlot *row)
+conflicts_unchanged(void *arg, TupleTableSlot *row)
 {
-	UniqueWork *u = arg;
-	KeyTraces before = u->traces;
+	UniqueKeyContext *ctx = arg;
+	UniqueKeyConflicts before = ctx->conflicts;
 
-	unique_expect(u, 1);
-	(void) unique_find_traces(u, slot_text(row, Anum_job_unique_key));
-	return u->traces.dead == 0 && u->traces.leaving == before.leaving &&
-		   u->traces.reserved.job_id == before.reserved.job_id &&
-		   u->traces.reserved.until == before.reserved.until;
+	unique_key_prepare_lookups(ctx, 1);
+	(void) unique_key_find_conflicts(ctx, slot_text(row, Anum_job_unique_key));
+	return ctx->conflicts.dead_job_id == 0 &&
+		   ctx->conflicts.outgoing_job_id == before.outgoing_job_id &&
+		   ctx->conflicts.reservation.job_id == before.reservation.job_id &&
+		   ctx->conflicts.reservation.until == before.reservation.until;
 }
 
 /*
- * Inserts the row of a new holder, which is in a slot of store_slot(), and outdates a dead one.
- * Call unique_lock_traces() first. Returns false if the key has got a holder or other traces since
+ * Inserts the row of a new holder, which is in a slot of store_insert_slot(), and outdates a dead one.
+ * Call unique_key_lock_conflicts() first. Returns false if the key has got a holder or other traces since
  * the lookup; no row is left behind then.
  */
 bool
-unique_insert(UniqueWork *u, TupleTableSlot *row)
+unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row)
 {
-	if (u->traces.dead != 0)
-		(void) cancel_dead(u->dead, u->queue, u->dead_row);
-	return store_insert_unique(u->lookup.job, INDEX_JOB_UNIQUE_KEY, row, may_stay, u);
+	if (ctx->conflicts.dead_job_id != 0)
+		(void) cancel_dead_job(ctx->dead_letter, ctx->queue, ctx->dead_row);
+	return store_insert_unique(ctx->lookup.job_table, INDEX_JOB_UNIQUE_KEY, row,
+							   conflicts_unchanged, ctx);
 }
 
 /* Returns until when another job has reserved the key by the last lookup, or else DT_NOBEGIN. */
 TimestampTz
-unique_reserved_until(const UniqueWork *u, int64 job_id)
+unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
 {
-	const UniqueWindow *running = &u->traces.reserved;
+	const UniqueWindow *reservation = &ctx->conflicts.reservation;
 
-	return running->job_id != 0 && running->job_id != job_id ? running->until : DT_NOBEGIN;
+	return reservation->job_id != 0 && reservation->job_id != job_id ? reservation->until
+																	 : DT_NOBEGIN;
 }
 
 /*
@@ -226,17 +238,18 @@ unique_reserved_until(const UniqueWork *u, int64 job_id)
  * job. This transaction has the key in the index, and has read its traces since.
  */
 void
-unique_reserve(UniqueWork *u, const text *key, int64 job_id, TimestampTz now, int64 length)
+unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, TimestampTz now,
+				   int64 duration_usecs)
 {
-	const UniqueWindow *running = &u->traces.reserved;
-	TimestampTz since = unique_reserved_until(u, job_id);
-	TimestampTz until = timestamp_add(Max(since, now), length);
+	const UniqueWindow *reservation = &ctx->conflicts.reservation;
+	TimestampTz since = unique_key_reserved_until(ctx, job_id);
+	TimestampTz until = timestamp_add(Max(since, now), duration_usecs);
 
-	if (running->job_id == job_id)
-		until = Max(until, running->until);
-	if (u->any_reserved)
-		store_windows_delete(u->window, u->queue->id, key,
-							 running->job_id == job_id ? 0 : running->job_id, true);
-	store_window_insert(u->window, u->queue->id, key, job_id, since, until);
-	tell_scheduler(TASK_DELETE_EXPIRED_UNIQUE_KEYS, until);
+	if (reservation->job_id == job_id)
+		until = Max(until, reservation->until);
+	if (ctx->has_reservations)
+		store_windows_delete(ctx->unique_window, ctx->queue->id, key,
+							 reservation->job_id == job_id ? 0 : reservation->job_id, true);
+	store_window_insert(ctx->unique_window, ctx->queue->id, key, job_id, since, until);
+	scheduler_request_task(TASK_DELETE_EXPIRED_UNIQUE_KEYS, until);
 }

@@ -8,32 +8,32 @@
 #include "store/store.h"
 
 /* What a key can have apart from a live holder. An id of 0 means none. */
-typedef struct KeyTraces
+typedef struct UniqueKeyConflicts
 {
-	int64 dead; /* its holder, if that is dead */
-	int64 leaving;
-	UniqueWindow reserved; /* the reservation that runs now */
-} KeyTraces;
+	int64 dead_job_id; /* its holder, if that is dead */
+	int64 outgoing_job_id;
+	UniqueWindow reservation; /* the reservation that runs now */
+} UniqueKeyConflicts;
 
 /* Looks up one key after another. */
-typedef struct UniqueWork
+typedef struct UniqueKeyContext
 {
 	QueueInfo *queue;
-	bool wait;      /* wait for other transactions if they decide whether a key is free */
-	int64 redriven; /* the dead job that is to get the key, or 0 */
+	bool wait;             /* wait for other transactions if they decide whether a key is free */
+	int64 redriven_job_id; /* the dead job that is to get the key, or 0 */
 	UniqueLookup lookup;
-	StoreTable *dead;
-	StoreTable *window;
-	bool any_dead; /* these three are false if no key has such a trace */
-	bool any_leaving;
-	bool any_reserved;
+	StoreTable *dead_letter;
+	StoreTable *unique_window;
+	bool has_dead_jobs; /* these three are false if no key has such a trace */
+	bool has_outgoing_jobs;
+	bool has_reservations;
 
 	/* What the last lookup has found. */
-	UniqueHolder found; /* job_id is 0 if the key has no live holder */
-	KeyTraces traces;
+	UniqueKeyOwner owner; /* job_id is 0 if the key has no live holder */
+	UniqueKeyConflicts conflicts;
 	TupleTableSlot *dead_row;
-	TupleTableSlot *leaving_row;
-} UniqueWork;
+	TupleTableSlot *outgoing_row;
+} UniqueKeyContext;
 
 /* A job that a call is going to lock. */
 typedef struct JobToLock
@@ -54,18 +54,18 @@ compare_keys(const text *x, const text *y)
 	return result != 0 ? result : xlen - ylen;
 }
 
-extern void unique_sort_for_locks(JobToLock *jobs, int n);
-extern void unique_begin(UniqueWork *u, QueueInfo *queue, StoreTable *job, bool wait);
-extern void unique_expect(UniqueWork *u, int nkeys);
-extern void unique_end(UniqueWork *u);
-extern bool unique_find_traces(UniqueWork *u, const text *key);
-extern bool unique_is_free(UniqueWork *u, const text *key, int64 *holder);
-extern text *unique_next(UniqueWork *u, const text *from, const text *to);
-extern bool unique_lock_traces(UniqueWork *u);
-extern bool unique_must_wait(const UniqueWork *u, const text *group_key);
-extern bool unique_insert(UniqueWork *u, TupleTableSlot *row);
-extern TimestampTz unique_reserved_until(const UniqueWork *u, int64 job_id);
-extern void unique_reserve(UniqueWork *u, const text *key, int64 job_id, TimestampTz now,
-						   int64 length);
+extern void sort_jobs_in_lock_order(JobToLock *jobs, int n);
+extern void unique_key_begin(UniqueKeyContext *ctx, QueueInfo *queue, StoreTable *job, bool wait);
+extern void unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys);
+extern void unique_key_end(UniqueKeyContext *ctx);
+extern bool unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key);
+extern bool unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id);
+extern text *unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to);
+extern bool unique_key_lock_conflicts(UniqueKeyContext *ctx);
+extern bool unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_key);
+extern bool unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row);
+extern TimestampTz unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id);
+extern void unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id,
+							   TimestampTz now, int64 duration_usecs);
 
 #endif

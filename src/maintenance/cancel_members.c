@@ -13,40 +13,43 @@
 #include "jobs/cancel.h"
 #include "maintenance/task.h"
 
-#define CANCEL_JOBS 500        /* jobs in one transaction */
-#define BUSY_FIRST (20 * 1000) /* first pause if only locked jobs are left */
-#define BUSY_LONGEST USECS_PER_SEC
+#define MAX_JOBS_PER_XACT 500         /* jobs in one transaction */
+#define MIN_BACKOFF_USECS (20 * 1000) /* first pause if only locked jobs are left */
+#define MAX_BACKOFF_USECS USECS_PER_SEC
 
-static int64 backoff = 0; /* the last such pause */
+static int64 backoff_usecs = 0; /* the last such pause */
 
 static bool
 begin_job(int64 id)
 {
 	TimestampTz until;
 
-	if (task_is_skipped(id, &until))
+	if (task_should_skip_item(id, &until))
 		return false;
-	task_working_on(id);
+	task_set_current_item(id);
 	return true;
 }
 
 static void
-run(TaskRun *task)
+cancel_members_run(TaskContext *task)
 {
-	CancelWork work = {.capacity = task_batch(CANCEL_JOBS), .begin_job = begin_job};
+	CancelProgress state = {.jobs_remaining = task_batch_size(MAX_JOBS_PER_XACT),
+							.before_job_callback = begin_job};
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	cancel_some_members(&work);
-	if (task_batch(CANCEL_JOBS) > 1)
-		task_working_on(0);
-	task_end(task);
-	task_working_on(0);
-	backoff = work.advanced || !work.locked ? 0 : Min(Max(backoff * 2, BUSY_FIRST), BUSY_LONGEST);
-	if (work.advanced)
-		task->next = DT_NOBEGIN;
-	else if (work.locked)
-		task->next = clock_now() + backoff;
+	cancel_deferred_members(&state);
+	if (task_batch_size(MAX_JOBS_PER_XACT) > 1)
+		task_set_current_item(0);
+	task_commit_xact(task);
+	task_set_current_item(0);
+	backoff_usecs = state.made_progress || !state.skipped_locked
+						? 0
+						: Min(Max(backoff_usecs * 2, MIN_BACKOFF_USECS), MAX_BACKOFF_USECS);
+	if (state.made_progress)
+		task->next_run_at = DT_NOBEGIN;
+	else if (state.skipped_locked)
+		task->next_run_at = clock_now() + backoff_usecs;
 }
 
-const SchedulerTask cancel_members = {.name = "cancel members", .run = run};
+const SchedulerTask cancel_members = {.name = "cancel members", .run = cancel_members_run};

@@ -16,44 +16,44 @@
 #include "base/minmax.h"
 #include "jobs/claims/crash.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/take_waiting.h"
 #include "jobs/transition.h"
+#include "jobs/waiting_job.h"
 #include "maintenance/task.h"
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define BUSY_PAUSE (50 * 1000) /* before a locked job is tried again */
+#define LOCK_RETRY_DELAY_USECS (50 * 1000) /* before a locked job is tried again */
 
 /*
  * Counts the crash of a job whose claims were rolled back too often, and returns how its attempt
  * has failed. The job waits for the backoff of its queue, because rollbacks can follow each other
  * much faster than leases expire.
  */
-static Failure
-rolled_back_attempt(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
-					const Attempt *attempt)
+static JobFailure
+record_rollback_crash(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+					  const JobAttempt *attempt)
 {
-	Failure failure = {.error = cstring_to_text("claim rolled back 3 times in a row"),
-					   .reason = "claim_rolled_back",
-					   .retry_in = RETRY_IN_DEFAULT,
-					   .retry = true};
+	JobFailure failure = {.error = cstring_to_text("claim rolled back 3 times in a row"),
+						  .reason = "claim_rolled_back",
+						  .retry_in_usecs = RETRY_IN_DEFAULT,
+						  .retryable = true};
 
-	crash_count(tables, queue, job, attempt, &failure);
+	crash_record(tables, queue, job, attempt, &failure);
 	return failure;
 }
 
 /* Counts a crash for a job that waits behind others of its group. It keeps its place. */
-static WaitingResult
-count_follower(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
+static JobRemoveResult
+record_follower_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
 {
-	Waited waited;
-	WaitingResult result = take_waiting(tables, queue, job, snapshot, false, &waited);
+	WaitingJobLocation location;
+	JobRemoveResult result = waiting_job_remove(tables, queue, job, snapshot, false, &location);
 
-	if (result == WAITING_TAKEN)
+	if (result == JOB_REMOVE_OK)
 	{
-		xact_claimed(queue, DatumGetInt64(slot_value(job, Anum_job_id)));
-		crash_count_follower(tables, queue, job);
-		take_waiting_return(tables, queue, job, &waited);
+		xact_record_claim(queue, DatumGetInt64(slot_value(job, Anum_job_id)));
+		crash_record_later_job(tables, queue, job);
+		waiting_job_restore(tables, queue, job, &location);
 	}
 	return result;
 }
@@ -63,7 +63,7 @@ count_follower(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTabl
  * job left its place before, the next one would be taken for a job that has run.
  */
 static void
-count_followers(JobTables *tables, QueueInfo *queue, Snapshot snapshot, const Lease *first)
+record_follower_crashes(JobTables *tables, QueueInfo *queue, Snapshot snapshot, const Lease *first)
 {
 	BacklogRow row = {.group_seq = first->group_seqs[0]};
 
@@ -74,58 +74,60 @@ count_followers(JobTables *tables, QueueInfo *queue, Snapshot snapshot, const Le
 		TupleTableSlot *job = transition_read_job(tables, snapshot, row.job_id, &row.job_tid);
 
 		if (job)
-			(void) count_follower(tables, queue, snapshot, job);
+			(void) record_follower_crash(tables, queue, snapshot, job);
 	}
 }
 
 /* Counts a crash for a job of an ordered group. */
-static WaitingResult
-count_in_backlog(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
+static JobRemoveResult
+record_ordered_group_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot,
+						   TupleTableSlot *job)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
-	GroupLeaseEnd e;
-	WaitingResult result = group_lease_take_head(&e, tables, queue, snapshot, job);
+	GroupReleaseState e;
+	JobRemoveResult result = group_lease_claim_head(&e, tables, queue, snapshot, job);
 
-	if (result == WAITING_TAKEN)
+	if (result == JOB_REMOVE_OK)
 	{
-		Attempt attempt = transition_attempt(e.lease, 0);
-		Failure failure = rolled_back_attempt(tables, queue, job, &attempt);
+		JobAttempt attempt = attempt_from_lease(e.lease, 0);
+		JobFailure failure = record_rollback_crash(tables, queue, job, &attempt);
 
-		xact_claimed(queue, job_id);
-		count_followers(tables, queue, snapshot, e.lease);
-		(void) group_lease_fail(&e, 0, job, &attempt, &failure);
-		group_lease_end(&e);
+		xact_record_claim(queue, job_id);
+		record_follower_crashes(tables, queue, snapshot, e.lease);
+		(void) group_lease_fail_job(&e, 0, job, &attempt, &failure);
+		group_lease_finish_release(&e);
 	}
-	return result == WAITING_NOT ? count_follower(tables, queue, snapshot, job) : result;
+	return result == JOB_REMOVE_NOT_WAITING ? record_follower_crash(tables, queue, snapshot, job)
+											: result;
 }
 
 /* Counts a crash for a job, if it still waits in this queue. */
-static WaitingResult
-count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
+static JobRemoveResult
+record_crash_if_waiting(JobTables *tables, int32 queue_id, int64 job_id)
 {
 	QueueInfo *queue = queue_by_id(queue_id);
-	TupleTableSlot *job = store_read_slot(tables->job);
-	Snapshot snapshot = store_snapshot();
-	WaitingResult result = WAITING_NOT;
-	Waited waited;
+	TupleTableSlot *job = store_create_slot(tables->job);
+	Snapshot snapshot = store_get_snapshot();
+	JobRemoveResult result = JOB_REMOVE_NOT_WAITING;
+	WaitingJobLocation location;
 
 	if (queue && store_job_fetch(tables->job, snapshot, job_id, NULL, job) &&
 		DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue_id)
 	{
-		bool alone = queue_is_parallel(queue) || slot_attisnull(job, Anum_job_group_key);
+		bool unordered = queue_is_parallel(queue) || slot_attisnull(job, Anum_job_group_key);
 
-		result = alone ? take_waiting(tables, queue, job, snapshot, false, &waited)
-					   : count_in_backlog(tables, queue, snapshot, job);
-		if (alone && result == WAITING_TAKEN)
+		result = unordered ? waiting_job_remove(tables, queue, job, snapshot, false, &location)
+						   : record_ordered_group_crash(tables, queue, snapshot, job);
+		if (unordered && result == JOB_REMOVE_OK)
 		{
-			Attempt attempt = {.attempt = waited.attempt + 1};
-			Failure failure = rolled_back_attempt(tables, queue, job, &attempt);
+			JobAttempt attempt = {.number = location.attempt + 1};
+			JobFailure failure = record_rollback_crash(tables, queue, job, &attempt);
 
-			xact_claimed(queue, job_id);
+			xact_record_claim(queue, job_id);
 			(void) transition_fail(tables, queue, job, &attempt, &failure, NULL);
 		}
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	return result;
 }
@@ -135,7 +137,7 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
  * Otherwise, a job that makes its workers fail before they commit their dequeue() runs forever.
  */
 static void
-run(TaskRun *task)
+count_rolled_back_claims_run(TaskContext *task)
 {
 	int position = 0;
 	int32 queue_id;
@@ -145,30 +147,31 @@ run(TaskRun *task)
 	while ((job_id = shmem_rollback_next(MyDatabaseId, ROLLBACK_LIMIT, &position, &queue_id)) != 0)
 	{
 		JobTables tables;
-		WaitingResult result;
+		JobRemoveResult result;
 		int count = shmem_rollback_count(MyDatabaseId, job_id);
 
 		CHECK_FOR_INTERRUPTS();
-		if (task_is_skipped(job_id, &until))
+		if (task_should_skip_item(job_id, &until))
 		{
-			task->next = Min(task->next, until);
+			task->next_run_at = Min(task->next_run_at, until);
 			continue;
 		}
-		if (!task_begin(task))
+		if (!task_begin_xact(task))
 			return;
-		task_working_on(job_id);
+		task_set_current_item(job_id);
 		DEBUG_POINT("claim-rolled-back");
 		transition_begin(&tables);
-		result = count_attempt(&tables, queue_id, job_id);
+		result = record_crash_if_waiting(&tables, queue_id, job_id);
 		transition_end(&tables);
-		task_end(task);
-		task_working_on(0);
+		task_commit_xact(task);
+		task_set_current_item(0);
 		/* if the crash was counted, the commit has cleared the rollbacks: new ones stay */
-		if (result == WAITING_NOT)
+		if (result == JOB_REMOVE_NOT_WAITING)
 			shmem_rollback_clear(MyDatabaseId, job_id, count);
-		else if (result == WAITING_BUSY)
-			task->next = min_int64(task->next, clock_now() + BUSY_PAUSE);
+		else if (result == JOB_REMOVE_BUSY)
+			task->next_run_at = min_int64(task->next_run_at, clock_now() + LOCK_RETRY_DELAY_USECS);
 	}
 }
 
-const SchedulerTask count_rolled_back_claims = {.name = "count rolled back claims", .run = run};
+const SchedulerTask count_rolled_back_claims = {.name = "count rolled back claims",
+												.run = count_rolled_back_claims_run};

@@ -19,37 +19,37 @@
 #include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 
-#define DELETE_DELAY (60 * USECS_PER_SEC) /* after the first row has expired */
-#define DELETE_ROWS 500                   /* rows in one transaction */
+#define DELETE_DELAY_USECS (60 * USECS_PER_SEC) /* after the first row has expired */
+#define MAX_ROWS_PER_XACT 500                   /* rows in one transaction */
 
 /* The statements for one kind of rows. */
-typedef struct Kind
+typedef struct CleanupStatements
 {
-	SpiStatement remove; /* deletes or renews at most $2 rows that have expired by $1 */
-	SpiStatement find;   /* returns when the earliest row expires */
-} Kind;
+	SpiStatement purge;       /* deletes or renews at most $2 rows that have expired by $1 */
+	SpiStatement next_expiry; /* returns when the earliest row expires */
+} CleanupStatements;
 
-static Kind once_records = {
-	.remove = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq_internal.once_record"
-					  " WHERE expires <= $1"
-					  " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
-					  " DELETE FROM jobq_internal.once_record r USING over"
-					  " WHERE r.key = over.key AND r.role = over.role",
-			   .result = SPI_OK_DELETE,
-			   .nargs = 2,
-			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT expires FROM jobq_internal.once_record ORDER BY expires LIMIT 1",
-			 .result = SPI_OK_SELECT}};
+static CleanupStatements once_record_cleanup = {
+	.purge = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq_internal.once_record"
+					 " WHERE expires <= $1"
+					 " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
+					 " DELETE FROM jobq_internal.once_record r USING over"
+					 " WHERE r.key = over.key AND r.role = over.role",
+			  .expected = SPI_OK_DELETE,
+			  .nargs = 2,
+			  .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.next_expiry = {.sql = "SELECT expires FROM jobq_internal.once_record ORDER BY expires LIMIT 1",
+					.expected = SPI_OK_SELECT}};
 
-static Kind windows = {
-	.remove = {.sql = "DELETE FROM jobq_internal.unique_window WHERE ctid = ANY (ARRAY("
-					  "SELECT ctid FROM jobq_internal.unique_window WHERE until <= $1"
-					  " ORDER BY until LIMIT $2 FOR UPDATE SKIP LOCKED))",
-			   .result = SPI_OK_DELETE,
-			   .nargs = 2,
-			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT until FROM jobq_internal.unique_window ORDER BY until LIMIT 1",
-			 .result = SPI_OK_SELECT}};
+static CleanupStatements unique_window_cleanup = {
+	.purge = {.sql = "DELETE FROM jobq_internal.unique_window WHERE ctid = ANY (ARRAY("
+					 "SELECT ctid FROM jobq_internal.unique_window WHERE until <= $1"
+					 " ORDER BY until LIMIT $2 FOR UPDATE SKIP LOCKED))",
+			  .expected = SPI_OK_DELETE,
+			  .nargs = 2,
+			  .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.next_expiry = {.sql = "SELECT until FROM jobq_internal.unique_window ORDER BY until LIMIT 1",
+					.expected = SPI_OK_SELECT}};
 
 /*
  * A statement for a table with the column check_at. until is an expression about a row r: when to
@@ -71,30 +71,30 @@ static Kind windows = {
  * finds a job that is kept, or a row that is not due. Deeper rows are due a little later, which
  * keeps the next search short.
  */
-static Kind members = {
-	.remove = {.sql = DELETE_OR_RENEW(
-				   "jobq_internal.member",
-				   "(WITH RECURSIVE up (id, check_at, lag) AS ("
-				   "SELECT r.batch, r.check_at, interval '0'"
-				   " UNION ALL SELECT m.batch, m.check_at, up.lag + interval '1 us'"
-				   " FROM up, LATERAL (SELECT * FROM jobq_internal.member WHERE job_id = up.id"
-				   " AND NOT in_after AND batch < job_id LIMIT 1) m WHERE NOT r.in_after)"
-				   " SELECT k.until FROM (SELECT up.lag + CASE"
-				   " WHEN up.check_at > $1 THEN up.check_at"
-				   " WHEN (SELECT true FROM jobq_internal.job WHERE id = up.id)"
-				   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = up.id)"
-				   " OR up.id IN (SELECT job_id FROM jobq_internal.unresolved"
-				   " WHERE cancels OR since <> 0) THEN $1 + interval '24 h'"
-				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h')"
-				   " FROM jobq_internal.history h"
-				   " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"
-				   " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)",
-				   ""),
-			   .result = SPI_OK_SELECT,
-			   .nargs = 2,
-			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
-			 .result = SPI_OK_SELECT}};
+static CleanupStatements member_cleanup = {
+	.purge = {.sql = DELETE_OR_RENEW(
+				  "jobq_internal.member",
+				  "(WITH RECURSIVE up (id, check_at, lag) AS ("
+				  "SELECT r.batch, r.check_at, interval '0'"
+				  " UNION ALL SELECT m.batch, m.check_at, up.lag + interval '1 us'"
+				  " FROM up, LATERAL (SELECT * FROM jobq_internal.member WHERE job_id = up.id"
+				  " AND NOT in_after AND batch < job_id LIMIT 1) m WHERE NOT r.in_after)"
+				  " SELECT k.until FROM (SELECT up.lag + CASE"
+				  " WHEN up.check_at > $1 THEN up.check_at"
+				  " WHEN (SELECT true FROM jobq_internal.job WHERE id = up.id)"
+				  " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = up.id)"
+				  " OR up.id IN (SELECT job_id FROM jobq_internal.unresolved"
+				  " WHERE cancels OR since <> 0) THEN $1 + interval '24 h'"
+				  " ELSE (SELECT least(h.expiry, $1 + interval '720 h')"
+				  " FROM jobq_internal.history h"
+				  " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"
+				  " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)",
+				  ""),
+			  .expected = SPI_OK_SELECT,
+			  .nargs = 2,
+			  .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.next_expiry = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
+					.expected = SPI_OK_SELECT}};
 
 /* Clears the result and error of an outcome t, unless they are still needed. */
 #define ERASE_UNUSED                                                                \
@@ -130,91 +130,91 @@ static Kind members = {
  * A renewed row keeps its result or error only while the job exists or a dependent can still run,
  * as in erase.c. Such a row is checked daily. Open transactions do not rely on a row that is due.
  */
-static Kind outcomes = {
-	.remove = {.sql = DELETE_OR_RENEW(
-				   "jobq_internal.outcome",
-				   "coalesce(CASE r.check_at WHEN '-infinity' THEN $1 + interval '1 h' END,"
-				   " (SELECT least(greatest(m.check_at, $1) + interval '2 min',"
-				   " CASE WHEN num_nonnulls(r.result, r.error) > 0 THEN $1 + interval '24 h' END)"
-				   " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
-				   " (SELECT $1 + greatest(interval '24 h',"
-				   " CASE WHEN r.error IS NULL THEN ($1 - r.ended) / 2 END)"
-				   " FROM jobq_internal.schedule_run s WHERE s.job_id = -r.job_id LIMIT 1),"
-				   " (SELECT max(least(o.check_at, $1 + interval '24 h'))"
-				   " FROM jobq_internal.outcome o"
-				   " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))",
-				   ERASE_UNUSED DISMISS_SUPERSEDED),
-			   .result = SPI_OK_SELECT,
-			   .nargs = 2,
-			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT check_at FROM jobq_internal.outcome ORDER BY check_at LIMIT 1",
-			 .result = SPI_OK_SELECT}};
+static CleanupStatements outcome_cleanup = {
+	.purge = {.sql = DELETE_OR_RENEW(
+				  "jobq_internal.outcome",
+				  "coalesce(CASE r.check_at WHEN '-infinity' THEN $1 + interval '1 h' END,"
+				  " (SELECT least(greatest(m.check_at, $1) + interval '2 min',"
+				  " CASE WHEN num_nonnulls(r.result, r.error) > 0 THEN $1 + interval '24 h' END)"
+				  " FROM jobq_internal.member m WHERE m.job_id = r.job_id LIMIT 1),"
+				  " (SELECT $1 + greatest(interval '24 h',"
+				  " CASE WHEN r.error IS NULL THEN ($1 - r.ended) / 2 END)"
+				  " FROM jobq_internal.schedule_run s WHERE s.job_id = -r.job_id LIMIT 1),"
+				  " (SELECT max(least(o.check_at, $1 + interval '24 h'))"
+				  " FROM jobq_internal.outcome o"
+				  " WHERE o.job_id = r.job_id AND o.state = 'd' AND o.check_at > $1))",
+				  ERASE_UNUSED DISMISS_SUPERSEDED),
+			  .expected = SPI_OK_SELECT,
+			  .nargs = 2,
+			  .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.next_expiry = {.sql = "SELECT check_at FROM jobq_internal.outcome ORDER BY check_at LIMIT 1",
+					.expected = SPI_OK_SELECT}};
 
-/* Deletes at most DELETE_ROWS rows that have expired, and sets when the task runs next. */
+/* Deletes at most MAX_ROWS_PER_XACT rows that have expired, and sets when the task runs next. */
 static void
-delete_expired(TaskRun *task, Kind *kind)
+delete_expired(TaskContext *task, CleanupStatements *statements)
 {
 	TimestampTz now = clock_now();
-	Datum args[2] = {TimestampTzGetDatum(now), Int32GetDatum(DELETE_ROWS)};
+	Datum args[2] = {TimestampTzGetDatum(now), Int32GetDatum(MAX_ROWS_PER_XACT)};
 	SpiScope scope;
 	bool isnull;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	spi_begin(&scope);
-	if (spi_run(&kind->remove, args, NULL) == DELETE_ROWS)
-		task->next = DT_NOBEGIN;
-	else if (spi_run(&kind->find, NULL, NULL) > 0)
+	if (spi_run(&statements->purge, args, NULL) == MAX_ROWS_PER_XACT)
+		task->next_run_at = DT_NOBEGIN;
+	else if (spi_run(&statements->next_expiry, NULL, NULL) > 0)
 	{
-		task->next = DatumGetTimestampTz(spi_value(0, 1, &isnull));
+		task->next_run_at = DatumGetTimestampTz(spi_value(0, 1, &isnull));
 		/* A transaction that uses the key has locked the row. */
-		task->next = Max(task->next, now);
+		task->next_run_at = Max(task->next_run_at, now);
 	}
 	spi_end(&scope);
-	task_end(task);
+	task_commit_xact(task);
 }
 
 static void
-delete_once_records(TaskRun *task)
+delete_once_records(TaskContext *task)
 {
-	delete_expired(task, &once_records);
+	delete_expired(task, &once_record_cleanup);
 }
 
 static void
-delete_windows(TaskRun *task)
+delete_unique_windows(TaskContext *task)
 {
-	delete_expired(task, &windows);
+	delete_expired(task, &unique_window_cleanup);
 }
 
 static void
-delete_members(TaskRun *task)
+delete_members(TaskContext *task)
 {
-	delete_expired(task, &members);
+	delete_expired(task, &member_cleanup);
 }
 
 static void
-delete_outcomes(TaskRun *task)
+delete_outcomes(TaskContext *task)
 {
-	TimestampTz held = outcome_held_until(task->db);
+	TimestampTz retain_until = outcome_retain_until(task->db);
 
-	if (held > clock_now())
-		task->next = held;
+	if (retain_until > clock_now())
+		task->next_run_at = retain_until;
 	else
-		delete_expired(task, &outcomes);
+		delete_expired(task, &outcome_cleanup);
 }
 
 const SchedulerTask delete_expired_once_records = {.name = "delete expired once records",
 												   .run = delete_once_records,
-												   .delay = DELETE_DELAY};
+												   .delay_usecs = DELETE_DELAY_USECS};
 
 const SchedulerTask delete_expired_unique_keys = {.name = "delete expired unique keys",
-												  .run = delete_windows,
-												  .delay = DELETE_DELAY};
+												  .run = delete_unique_windows,
+												  .delay_usecs = DELETE_DELAY_USECS};
 
 const SchedulerTask delete_unused_members = {.name = "delete unused members",
 											 .run = delete_members,
-											 .delay = DELETE_DELAY};
+											 .delay_usecs = DELETE_DELAY_USECS};
 
 const SchedulerTask delete_unused_outcomes = {.name = "delete unused outcomes",
 											  .run = delete_outcomes,
-											  .delay = DELETE_DELAY};
+											  .delay_usecs = DELETE_DELAY_USECS};

@@ -23,48 +23,48 @@
 #include "maintenance/task.h"
 
 /* A row of jobq_internal.draining_worker. */
-typedef struct Request
+typedef struct DrainingWorker
 {
 	text *worker;
 	int step;
 	TimestampTz requested;
-} Request;
+} DrainingWorker;
 
 /*
  * Marks the next leases of every draining worker. The rows of workers that have none left stay,
  * because these workers get no jobs, but have nothing to do here any more.
  */
 static void
-run(TaskRun *task)
+drain_workers_run(TaskContext *task)
 {
 	static SpiStatement find = {.sql = "SELECT worker, step, pause, requested FROM"
 									   " jobq_internal.draining_worker WHERE pause IS NOT NULL"
 									   " ORDER BY worker",
-								.result = SPI_OK_SELECT};
+								.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
 	int n;
-	Request *requests;
+	DrainingWorker *requests;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	spi_begin(&scope);
 	n = (int) spi_run(&find, NULL, NULL);
-	requests = palloc(Max(n, 1) * sizeof(Request));
+	requests = palloc(Max(n, 1) * sizeof(DrainingWorker));
 	for (int i = 0; i < n; i++)
 	{
-		int64 pause = interval_usecs(DatumGetIntervalP(spi_value(i, 3, &isnull)), "pause",
-									 PG_INT64_MIN, PG_INT64_MAX);
+		int64 pause = interval_to_usecs(DatumGetIntervalP(spi_value(i, 3, &isnull)), "pause",
+										PG_INT64_MIN, PG_INT64_MAX);
 
 		requests[i].worker = DatumGetTextPCopy(spi_value(i, 1, &isnull));
 		requests[i].step = DatumGetInt32(spi_value(i, 2, &isnull));
 		requests[i].requested = DatumGetTimestampTz(spi_value(i, 4, &isnull));
-		task->next = min_int64(task->next, timestamp_add(clock_now(), pause));
+		task->next_run_at = min_int64(task->next_run_at, timestamp_add(clock_now(), pause));
 	}
 	for (int i = 0; i < n; i++)
-		(void) worker_drain_some(requests[i].worker, requests[i].step, requests[i].requested);
+		(void) worker_drain_step(requests[i].worker, requests[i].step, requests[i].requested);
 	spi_end(&scope);
-	task_end(task);
+	task_commit_xact(task);
 }
 
-const SchedulerTask drain_workers = {.name = "drain workers", .run = run};
+const SchedulerTask drain_workers = {.name = "drain workers", .run = drain_workers_run};

@@ -4,7 +4,7 @@
  *		Expires jobs that are still waiting when their TTL runs out.
  *
  * If a job is active when its time to live ends, it keeps running. The cursor of the walk
- * (due_walk.h) passes it. If the job goes back to wait, the transition announces its time to the
+ * (due_scan.h) passes it. If the job goes back to wait, the transition announces its time to the
  * scheduler again. dequeue() also ends such jobs, if it finds them before this task does.
  *
  *-------------------------------------------------------------------------
@@ -17,147 +17,147 @@
 
 #include "base/clock.h"
 #include "base/debug.h"
-#include "jobs/take_waiting.h"
 #include "jobs/transition.h"
-#include "maintenance/due_walk.h"
+#include "jobs/waiting_job.h"
+#include "maintenance/due_scan.h"
 #include "maintenance/task.h"
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define TTL_JOBS 500  /* jobs in one transaction */
-#define TTL_WALK 5000 /* index entries in one transaction, dead ones included */
+#define MAX_JOBS_PER_XACT 500     /* jobs in one transaction */
+#define MAX_ENTRIES_PER_XACT 5000 /* index entries in one transaction, dead ones included */
 
 /* A job to end, whose ticket this transaction has deleted. */
-typedef struct Ending
+typedef struct ExpiredJob
 {
 	int64 job_id;
 	ItemPointerData tid;
 	int32 queue_id;
 	int32 attempt; /* number of attempts so far */
-} Ending;
+} ExpiredJob;
 
 /* The jobs that one transaction ends. */
-typedef struct Endings
+typedef struct ExpiredJobBatch
 {
 	JobTables tables;
 	Snapshot snapshot;
 	int capacity; /* size of the list */
-	int n;
-	Ending *list;
-} Endings;
+	int njobs;
+	ExpiredJob *jobs;
+} ExpiredJobBatch;
 
-static DuePass pass = DUE_PASS_INIT;
+static DueScanPass scan_pass = DUE_SCAN_PASS_INIT;
 
 /*
  * Takes a job out of the table where it waits. Leaves it if another transaction has locked it, or
  * if the task must skip it. Returns false if there are enough jobs for this transaction.
  */
 static bool
-take_job(void *arg, TupleTableSlot *job, TimestampTz expires)
+collect_expired_job(void *arg, TupleTableSlot *job, TimestampTz expires)
 {
-	Endings *e = arg;
+	ExpiredJobBatch *batch = arg;
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	QueueInfo *queue = queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id)));
-	Ending *ending = &e->list[e->n];
+	ExpiredJob *expired = &batch->jobs[batch->njobs];
 	TimestampTz until;
-	Waited waited;
+	WaitingJobLocation location;
 
 	if (queue == NULL)
 		return true;
-	if (task_is_skipped(job_id, &until))
+	if (task_should_skip_item(job_id, &until))
 	{
-		due_walk_leave(&pass, expires, until);
+		due_scan_skip(&scan_pass, expires, until);
 		return true;
 	}
-	task_working_on(job_id);
-	switch (take_waiting(&e->tables, queue, job, e->snapshot, false, &waited))
+	task_set_current_item(job_id);
+	switch (waiting_job_remove(&batch->tables, queue, job, batch->snapshot, false, &location))
 	{
-		case WAITING_TAKEN:
-			ending->job_id = job_id;
-			ending->tid = job->tts_tid;
-			ending->queue_id = queue->id;
-			ending->attempt = waited.attempt;
-			e->n++;
+		case JOB_REMOVE_OK:
+			expired->job_id = job_id;
+			expired->tid = job->tts_tid;
+			expired->queue_id = queue->id;
+			expired->attempt = location.attempt;
+			batch->njobs++;
 			break;
-		case WAITING_BUSY:
-			due_walk_leave_busy(&pass, expires);
+		case JOB_REMOVE_BUSY:
+			due_scan_skip_locked(&scan_pass, expires);
 			break;
-		case WAITING_NOT:
+		case JOB_REMOVE_NOT_WAITING:
 			break;
 	}
-	task_working_on(0);
-	return e->n < e->capacity;
+	task_set_current_item(0);
+	return batch->njobs < batch->capacity;
 }
 
 /* Takes the jobs whose time to live has ended, and finds out when the next one ends. */
 static void
-take_jobs(Endings *e, DueLook *look)
+collect_expired_jobs(ExpiredJobBatch *batch, DueScanState *scan_state)
 {
-	DueWalk walk = {.table = e->tables.job,
-					.index = INDEX_JOB_EXPIRES,
-					.column = 1,
-					.has_id = true,
-					.limit = TTL_WALK,
-					.take = take_job,
-					.arg = e};
+	DueScanSpec spec = {.table = batch->tables.job,
+						.index = INDEX_JOB_EXPIRES,
+						.time_column = 1,
+						.has_id_column = true,
+						.max_entries = MAX_ENTRIES_PER_XACT,
+						.callback = collect_expired_job,
+						.callback_arg = batch};
 
-	e->capacity = task_batch(TTL_JOBS);
-	e->list = palloc(e->capacity * sizeof(Ending));
-	e->snapshot = store_snapshot();
-	due_walk_run(look, &pass, &walk, e->snapshot, clock_now());
-	store_snapshot_done(e->snapshot);
+	batch->capacity = task_batch_size(MAX_JOBS_PER_XACT);
+	batch->jobs = palloc(batch->capacity * sizeof(ExpiredJob));
+	batch->snapshot = store_get_snapshot();
+	due_scan_run(scan_state, &scan_pass, &spec, batch->snapshot, clock_now());
+	store_release_snapshot(batch->snapshot);
 }
 
 /* Ends the jobs that were taken. */
 static void
-end_jobs(Endings *e)
+finish_expired_jobs(ExpiredJobBatch *batch)
 {
 	/* The tickets are deleted, so no other transaction can change the jobs after this snapshot. */
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
-	for (int i = 0; i < e->n; i++)
+	for (int i = 0; i < batch->njobs; i++)
 	{
-		Ending *ending = &e->list[i];
-		Attempt attempt = {.attempt = ending->attempt};
+		ExpiredJob *expired = &batch->jobs[i];
+		JobAttempt attempt = {.number = expired->attempt};
 		TupleTableSlot *job;
 
 		CHECK_FOR_INTERRUPTS();
-		task_working_on(ending->job_id);
-		job = transition_read_job(&e->tables, snapshot, ending->job_id, &ending->tid);
+		task_set_current_item(expired->job_id);
+		job = transition_read_job(&batch->tables, snapshot, expired->job_id, &expired->tid);
 		if (job)
-			(void) transition_finish(&e->tables, queue_by_id(ending->queue_id), job,
+			(void) transition_finish(&batch->tables, queue_by_id(expired->queue_id), job,
 									 OUTCOME_EXPIRED, &attempt);
-		task_working_on(0);
+		task_set_current_item(0);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 }
 
-/* Ends at most TTL_JOBS jobs whose time to live has ended. */
+/* Ends at most MAX_JOBS_PER_XACT jobs whose time to live has ended. */
 static void
-run(TaskRun *task)
+expire_jobs_run(TaskContext *task)
 {
-	Endings endings = {.n = 0};
+	ExpiredJobBatch batch = {.njobs = 0};
 	TimestampTz cursor;
-	DueLook look;
+	DueScanState scan_state;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	due_walk_begin(&look, &pass, task->db->expiry_cursor, task->announced);
-	transition_begin(&endings.tables);
-	endings.tables.batched = true;
-	take_jobs(&endings, &look);
+	due_scan_begin(&scan_state, &scan_pass, task->db->expiry_cursor, task->requested_run_at);
+	transition_begin(&batch.tables);
+	batch.tables.batch_history = true;
+	collect_expired_jobs(&batch, &scan_state);
 	DEBUG_POINT("ttl-taken");
-	end_jobs(&endings);
-	transition_end(&endings.tables);
-	if (endings.capacity == 1 && endings.n == 1)
-		task_working_on(endings.list[0].job_id);
-	task_end(task);
-	task_working_on(0);
+	finish_expired_jobs(&batch);
+	transition_end(&batch.tables);
+	if (batch.capacity == 1 && batch.njobs == 1)
+		task_set_current_item(batch.jobs[0].job_id);
+	task_commit_xact(task);
+	task_set_current_item(0);
 
-	cursor = due_walk_end(&look, &pass, &task->next);
+	cursor = due_scan_end(&scan_state, &scan_pass, &task->next_run_at);
 	SpinLockAcquire(&task->db->mutex);
 	task->db->expiry_cursor = cursor;
 	SpinLockRelease(&task->db->mutex);
 }
 
-const SchedulerTask expire_jobs = {.name = "expire jobs", .run = run};
+const SchedulerTask expire_jobs = {.name = "expire jobs", .run = expire_jobs_run};

@@ -35,19 +35,19 @@
 #include "cache/spi.h"
 #include "maintenance/task.h"
 
-#define FIRE_SCHEDULES 100 /* schedules in one transaction */
-#define FIRE_JOBS 1000     /* jobs in one transaction */
-#define BUSY_FIRST (20 * 1000)
-#define BUSY_LONGEST USECS_PER_SEC
-#define REPLAN_INTERVAL USECS_PER_HOUR
-#define MAX_ERROR 1000 /* an error message is cut to so many bytes */
+#define MAX_SCHEDULES_PER_XACT 100 /* schedules in one transaction */
+#define MAX_JOBS_PER_XACT 1000     /* jobs in one transaction */
+#define MIN_BACKOFF_USECS (20 * 1000)
+#define MAX_BACKOFF_USECS USECS_PER_SEC
+#define REPLAN_INTERVAL_USECS USECS_PER_HOUR
+#define MAX_ERROR_BYTES 1000 /* an error message is cut to so many bytes */
 
 /* The statements below and schedule_trim_runs() contain these numbers. */
-StaticAssertDecl(SCHEDULE_RUNS_KEPT == 100 && FIRE_SCHEDULES == 100,
+StaticAssertDecl(SCHEDULE_RUNS_RETAINED == 100 && MAX_SCHEDULES_PER_XACT == 100,
 				 "SQL statements in fire_schedules.c must match these limits");
 
 /* A schedule that the task processes. */
-typedef struct Due
+typedef struct DueSchedule
 {
 	text *name;
 	int32 queue_id;
@@ -56,45 +56,45 @@ typedef struct Due
 	char *owner;
 	char *last_error; /* NULL: the last run did not fail */
 	bool skip_missed;
-	bool all_missed;
+	bool fire_all_missed;
 	bool skip_overlap;
-	bool has_next;
+	bool has_next_run;
 	TimestampTz next_run;
 	TimestampTz last_run; /* the last time that was processed; DT_NOBEGIN: none */
 	int64 last_job;       /* the last job that it has enqueued; 0: none */
 	int64 version;        /* of its row */
 	/* The rest is set while the schedule is processed. */
-	bool planned;        /* its expression and its time zone are valid */
-	TimestampTz instant; /* the time that is processed: the latest one that is due */
-	bool has_following;
-	TimestampTz following; /* the next time after this run */
-	const char *outcome;   /* of the last time in schedule_run */
-	bool has_missed;       /* this run has recorded a missed time */
-	int njobs;             /* number of jobs enqueued */
-	int nruns;             /* number of new rows in schedule_run */
-} Due;
+	bool cron_is_valid;    /* its expression and its time zone are valid */
+	TimestampTz fire_time; /* the time that is processed: the latest one that is due */
+	bool has_new_next_run;
+	TimestampTz new_next_run; /* the next time after this run */
+	const char *outcome;      /* of the last time in schedule_run */
+	bool has_missed;          /* this run has recorded a missed time */
+	int njobs;                /* number of jobs enqueued */
+	int nruns;                /* number of new rows in schedule_run */
+} DueSchedule;
 
 /* A position in the schedule_due index. */
-typedef struct Position
+typedef struct ScheduleScanPosition
 {
 	TimestampTz next_run;
 	char name[JOBQ_MAX_NAME + 1];
-} Position;
+} ScheduleScanPosition;
 
-static bool has_run = false;   /* in this process */
-static int64 locked_pause = 0; /* before locked schedules are tried again */
+static bool has_run = false;    /* in this process */
+static int64 backoff_usecs = 0; /* before locked schedules are tried again */
 /*
  * No schedule comes before this position, unless a commit has announced one. The earlier index
  * entries are dead. The name matters when many schedules are due at the same time.
  */
-static Position searched = {.next_run = DT_NOBEGIN};
+static ScheduleScanPosition scan_position = {.next_run = DT_NOBEGIN};
 
 /*
  * Returns DT_NOBEGIN until the task has run once in this process, because the clock or the time
  * zones may have changed while no scheduler ran. Then commits announce when a schedule is due.
  */
 static TimestampTz
-due(TaskRun *task)
+next_due_time(TaskContext *task)
 {
 	return has_run ? DT_NOEND : DT_NOBEGIN;
 }
@@ -102,36 +102,36 @@ due(TaskRun *task)
 /*
  * Returns the n rows of the last statement, which selects COLUMNS, in memory of the given context.
  */
-#define COLUMNS                                                                           \
+#define SCHEDULE_COLUMNS                                                                  \
 	"name, cron, timezone, owner::text, last_error, missed, overlap, next_run, last_run," \
 	" last_job, queue_id, version"
-static Due *
-read_rows(int n, MemoryContext context)
+static DueSchedule *
+read_schedules(int n, MemoryContext context)
 {
 	MemoryContext old = MemoryContextSwitchTo(context);
-	Due *rows = palloc0(Max(n, 1) * sizeof(Due));
+	DueSchedule *rows = palloc0(Max(n, 1) * sizeof(DueSchedule));
 	bool isnull;
 
 	for (int i = 0; i < n; i++)
 	{
-		Due *d = &rows[i];
+		DueSchedule *sched = &rows[i];
 
-		d->name = DatumGetTextPCopy(spi_value(i, 1, &isnull));
-		d->cron = spi_text(i, 2);
-		d->timezone = spi_text(i, 3);
-		d->owner = spi_text(i, 4);
-		d->last_error = spi_text(i, 5);
-		d->skip_missed = strcmp(spi_text(i, 6), "skip") == 0;
-		d->all_missed = strcmp(spi_text(i, 6), "all") == 0;
-		d->skip_overlap = strcmp(spi_text(i, 7), "skip") == 0;
-		d->next_run = DatumGetTimestampTz(spi_value(i, 8, &isnull));
-		d->has_next = !isnull;
-		d->last_run = DatumGetTimestampTz(spi_value(i, 9, &isnull));
-		d->last_run = isnull ? DT_NOBEGIN : d->last_run;
-		d->last_job = DatumGetInt64(spi_value(i, 10, &isnull));
-		d->last_job = isnull ? 0 : d->last_job;
-		d->queue_id = DatumGetInt32(spi_value(i, 11, &isnull));
-		d->version = DatumGetInt64(spi_value(i, 12, &isnull));
+		sched->name = DatumGetTextPCopy(spi_value(i, 1, &isnull));
+		sched->cron = spi_text(i, 2);
+		sched->timezone = spi_text(i, 3);
+		sched->owner = spi_text(i, 4);
+		sched->last_error = spi_text(i, 5);
+		sched->skip_missed = strcmp(spi_text(i, 6), "skip") == 0;
+		sched->fire_all_missed = strcmp(spi_text(i, 6), "all") == 0;
+		sched->skip_overlap = strcmp(spi_text(i, 7), "skip") == 0;
+		sched->next_run = DatumGetTimestampTz(spi_value(i, 8, &isnull));
+		sched->has_next_run = !isnull;
+		sched->last_run = DatumGetTimestampTz(spi_value(i, 9, &isnull));
+		sched->last_run = isnull ? DT_NOBEGIN : sched->last_run;
+		sched->last_job = DatumGetInt64(spi_value(i, 10, &isnull));
+		sched->last_job = isnull ? 0 : sched->last_job;
+		sched->queue_id = DatumGetInt32(spi_value(i, 11, &isnull));
+		sched->version = DatumGetInt64(spi_value(i, 12, &isnull));
 	}
 	MemoryContextSwitchTo(old);
 	return rows;
@@ -142,23 +142,24 @@ read_rows(int n, MemoryContext context)
  * and detail may be NULL. The caller has called spi_begin().
  */
 static void
-note_run(Due *d, TimestampTz instant, const char *outcome, int64 job_id, const char *detail)
+record_run(DueSchedule *sched, TimestampTz instant, const char *outcome, int64 job_id,
+		   const char *detail)
 {
-	static SpiStatement note = {
+	static SpiStatement insert_run = {
 		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
 			   " detail)"
 			   " VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (schedule, instant) DO NOTHING",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 6,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, TIMESTAMPTZOID, INT8OID, TEXTOID}};
 	Datum values[] = {
-		PointerGetDatum(d->name),     TimestampTzGetDatum(instant),
+		PointerGetDatum(sched->name), TimestampTzGetDatum(instant),
 		CStringGetTextDatum(outcome), TimestampTzGetDatum(clock_now()),
 		Int64GetDatum(job_id),        detail ? CStringGetTextDatum(detail) : (Datum) 0};
 	char nulls[] = {' ', ' ', ' ', ' ', job_id == 0 ? 'n' : ' ', detail ? ' ' : 'n'};
 
-	d->nruns += (int) spi_run(&note, values, nulls);
-	d->outcome = outcome;
+	sched->nruns += (int) spi_run(&insert_run, values, nulls);
+	sched->outcome = outcome;
 }
 
 /*
@@ -166,9 +167,9 @@ note_run(Due *d, TimestampTz instant, const char *outcome, int64 job_id, const c
  * fail. Deletes old rows of schedule_run. The caller has called spi_begin().
  */
 static void
-set_next_run(Due *d, const char *error)
+set_next_run(DueSchedule *sched, const char *error)
 {
-	static SpiStatement move = {
+	static SpiStatement update = {
 		.sql =
 			"UPDATE jobq_internal.schedule SET next_run = $2, last_run = $3,"
 			" last_job = coalesce($4, last_job), last_outcome = coalesce($5, last_outcome),"
@@ -176,32 +177,32 @@ set_next_run(Due *d, const char *error)
 			" has_missed = $9 OR has_missed AND NOT EXISTS (SELECT FROM jobq_internal.outcome o"
 			" WHERE last_outcome = 'enqueued' AND o.job_id = -last_job AND o.state = 'c' OFFSET 0),"
 			" finished = $2 IS NULL AND $7, version = $8 + 1 WHERE name = $1 AND version = $8",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 9,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID, TEXTOID, TEXTOID, BOOLOID,
 					 INT8OID, BOOLOID}};
-	Datum values[] = {PointerGetDatum(d->name),
-					  TimestampTzGetDatum(d->following),
-					  TimestampTzGetDatum(d->instant),
-					  Int64GetDatum(d->last_job),
-					  d->outcome ? CStringGetTextDatum(d->outcome) : (Datum) 0,
+	Datum values[] = {PointerGetDatum(sched->name),
+					  TimestampTzGetDatum(sched->new_next_run),
+					  TimestampTzGetDatum(sched->fire_time),
+					  Int64GetDatum(sched->last_job),
+					  sched->outcome ? CStringGetTextDatum(sched->outcome) : (Datum) 0,
 					  error ? CStringGetTextDatum(error) : (Datum) 0,
-					  BoolGetDatum(d->planned),
-					  Int64GetDatum(d->version),
-					  BoolGetDatum(d->has_missed)};
+					  BoolGetDatum(sched->cron_is_valid),
+					  Int64GetDatum(sched->version),
+					  BoolGetDatum(sched->has_missed)};
 	char nulls[] = {' ',
-					d->has_following ? ' ' : 'n',
+					sched->has_new_next_run ? ' ' : 'n',
 					' ',
-					d->last_job == 0 ? 'n' : ' ',
-					d->outcome ? ' ' : 'n',
+					sched->last_job == 0 ? 'n' : ' ',
+					sched->outcome ? ' ' : 'n',
 					error ? ' ' : 'n',
 					' ',
 					' ',
 					' '};
 
-	(void) spi_run(&move, values, nulls);
-	schedule_trim_runs(values[0], d->version + 1, d->nruns);
+	(void) spi_run(&update, values, nulls);
+	schedule_trim_runs(values[0], sched->version + 1, sched->nruns);
 }
 
 /*
@@ -209,30 +210,30 @@ set_next_run(Due *d, const char *error)
  * jobs has not ended, records the time as skipped instead. The caller has called spi_begin().
  */
 static void
-fire_instant(Due *d, TimestampTz instant)
+fire_occurrence(DueSchedule *sched, TimestampTz instant)
 {
-	static SpiStatement look = {
+	static SpiStatement find_run = {
 		.sql = "SELECT FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant = $2",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
-	Datum values[] = {PointerGetDatum(d->name), TimestampTzGetDatum(instant)};
-	int64 live;
+	Datum values[] = {PointerGetDatum(sched->name), TimestampTzGetDatum(instant)};
+	int64 live_job_id;
 
-	if (spi_run(&look, values, NULL) > 0)
+	if (spi_run(&find_run, values, NULL) > 0)
 		return; /* the job exists already: the clock was set back */
-	if (d->skip_overlap && schedule_overlaps(values[0], d->version, &live))
+	if (sched->skip_overlap && schedule_overlaps(values[0], sched->version, &live_job_id))
 	{
-		note_run(d, instant, "skipped", 0,
-				 live != 0 ? psprintf("job " INT64_FORMAT " is not finished", live)
-						   : "an open transaction is finishing or enqueuing one of this"
-							 " schedule's jobs");
+		record_run(sched, instant, "skipped", 0,
+				   live_job_id != 0 ? psprintf("job " INT64_FORMAT " is not finished", live_job_id)
+									: "an open transaction is finishing or enqueuing one of this"
+									  " schedule's jobs");
 		return;
 	}
-	d->last_job = schedule_enqueue(values[0], d->version, instant, true);
-	d->njobs++;
-	note_run(d, instant, "enqueued", d->last_job, NULL);
+	sched->last_job = schedule_enqueue(values[0], sched->version, instant, true);
+	sched->njobs++;
+	record_run(sched, instant, "enqueued", sched->last_job, NULL);
 }
 
 /*
@@ -240,13 +241,13 @@ fire_instant(Due *d, TimestampTz instant)
  * spi_begin().
  */
 static void
-note_missed(Due *d, TimestampTz latest)
+record_missed_runs(DueSchedule *sched, TimestampTz latest)
 {
-	d->has_missed = true;
-	note_run(d, latest, "missed", 0,
-			 latest == d->next_run ? NULL
-								   : psprintf("earlier runs were also missed, starting at %s",
-											  timestamptz_to_str(d->next_run)));
+	sched->has_missed = true;
+	record_run(sched, latest, "missed", 0,
+			   latest == sched->next_run ? NULL
+										 : psprintf("earlier runs were also missed, starting at %s",
+													timestamptz_to_str(sched->next_run)));
 }
 
 /*
@@ -255,17 +256,18 @@ note_missed(Due *d, TimestampTz latest)
  * after a clock jump or when a suspended machine resumes. Other times are only late.
  */
 static int
-first_to_fire(const Due *d, const CronExpr *expr, const TimestampTz *instants, int n)
+first_to_fire(const DueSchedule *sched, const CronExpr *expr, const TimestampTz *instants, int n)
 {
 	TimestampTz running_since =
-		max_int64(jobq_shared->enabled_since, installation_db()->adopted_at);
-	bool far_overdue = d->next_run < clock_now() - SCHEDULE_CLOCK_ERROR;
+		max_int64(jobq_shared->enabled_since, installation_db_slot()->adopted_at);
+	bool far_overdue = sched->next_run < clock_now() - SCHEDULE_MAX_SKEW_USECS;
 	int first = Max(n - SCHEDULE_MAX_MISSED, 0);
 
-	while (first < n && (far_overdue || instants[first] < running_since) && !d->all_missed)
+	while (first < n && (far_overdue || instants[first] < running_since) && !sched->fire_all_missed)
 		first++;
 	/* A schedule with a single time ("at") never misses it. */
-	if (!d->skip_missed || expr->kind == CRON_AT || instants[n - 1] >= clock_now() - SCHEDULE_GRACE)
+	if (!sched->skip_missed || expr->kind == CRON_AT ||
+		instants[n - 1] >= clock_now() - SCHEDULE_GRACE_USECS)
 		first = Min(first, n - 1);
 	return first;
 }
@@ -275,9 +277,9 @@ first_to_fire(const Due *d, const CronExpr *expr, const TimestampTz *instants, i
  * sets its next time.
  */
 static bool
-fire(void *arg)
+fire_schedule(void *arg)
 {
-	Due *d = arg;
+	DueSchedule *sched = arg;
 	TimestampTz instants[SCHEDULE_MAX_MISSED + 1];
 	TimestampTz now = clock_now();
 	CronExpr expr;
@@ -286,23 +288,24 @@ fire(void *arg)
 	int n;
 	int first;
 
-	cron_parse(d->cron, &expr);
-	tz = cron_timezone(d->timezone);
-	n = cron_latest(&expr, tz, d->next_run, now, instants, lengthof(instants));
+	cron_parse(sched->cron, &expr);
+	tz = cron_lookup_timezone(sched->timezone);
+	n = cron_latest_matches(&expr, tz, sched->next_run, now, instants, lengthof(instants));
 	if (n == 0)
-		instants[n++] = d->next_run; /* the rules of the time zone have changed */
-	d->instant = instants[n - 1];
-	d->has_following = schedule_plan(&expr, tz, now, d->instant, &d->following);
-	d->planned = true;
+		instants[n++] = sched->next_run; /* the rules of the time zone have changed */
+	sched->fire_time = instants[n - 1];
+	sched->has_new_next_run =
+		schedule_compute_next_run(&expr, tz, now, sched->fire_time, &sched->new_next_run);
+	sched->cron_is_valid = true;
 
-	schedule_check_owner(d->owner, d->queue_id);
-	first = first_to_fire(d, &expr, instants, n);
+	schedule_check_owner(sched->owner, sched->queue_id);
+	first = first_to_fire(sched, &expr, instants, n);
 	spi_begin(&scope);
 	if (first > 0)
-		note_missed(d, instants[first - 1]);
+		record_missed_runs(sched, instants[first - 1]);
 	for (int i = first; i < n; i++)
-		fire_instant(d, instants[i]);
-	set_next_run(d, NULL);
+		fire_occurrence(sched, instants[i]);
+	set_next_run(sched, NULL);
 	spi_end(&scope);
 	return true;
 }
@@ -312,48 +315,49 @@ fire(void *arg)
  * unless the last run failed with the same one.
  */
 static void
-note_failure(Due *d, ErrorData *error)
+record_failure(DueSchedule *sched, ErrorData *error)
 {
 	char *text = error->detail ? psprintf("%s (%s)", error->message, error->detail)
 							   : pstrdup(error->message);
 	SpiScope scope;
 
-	text[utf8_clip(text, strlen(text), MAX_ERROR)] = '\0';
-	d->njobs = d->nruns = 0;
-	d->last_job = 0;
-	if (!d->planned)
+	text[utf8_clip(text, strlen(text), MAX_ERROR_BYTES)] = '\0';
+	sched->njobs = sched->nruns = 0;
+	sched->last_job = 0;
+	if (!sched->cron_is_valid)
 	{
-		d->instant = d->next_run;
-		d->has_following = false;
+		sched->fire_time = sched->next_run;
+		sched->has_new_next_run = false;
 	}
-	if (d->last_error == NULL || strcmp(d->last_error, text) != 0)
+	if (sched->last_error == NULL || strcmp(sched->last_error, text) != 0)
 		ereport(WARNING,
-				(errmsg("schedule \"%s\" could not enqueue its job: %s", text_to_cstring(d->name),
-						text),
-				 d->planned
+				(errmsg("schedule \"%s\" could not enqueue its job: %s",
+						text_to_cstring(sched->name), text),
+				 sched->cron_is_valid
 					 ? errdetail("The schedule will try again at its next run time.")
 					 : errdetail("The schedule will not run again because its next run time could "
 								 "not be determined."),
 				 errhint("Check the jobq.schedule_runs view for recent runs. Call "
 						 "jobq.schedule() to update the schedule.")));
 	spi_begin(&scope);
-	note_run(d, d->instant, "failed", 0, text);
-	set_next_run(d, text);
+	record_run(sched, sched->fire_time, "failed", 0, text);
+	set_next_run(sched, text);
 	spi_end(&scope);
 }
 
 /* Computes the next time of a schedule from the current time. */
 static bool
-replan(void *arg)
+compute_next_run(void *arg)
 {
-	Due *d = arg;
+	DueSchedule *sched = arg;
 	CronExpr expr;
 	pg_tz *tz;
 
-	cron_parse(d->cron, &expr);
-	tz = cron_timezone(d->timezone);
-	d->has_following = schedule_plan(&expr, tz, clock_now(), d->last_run, &d->following);
-	d->planned = true;
+	cron_parse(sched->cron, &expr);
+	tz = cron_lookup_timezone(sched->timezone);
+	sched->has_new_next_run =
+		schedule_compute_next_run(&expr, tz, clock_now(), sched->last_run, &sched->new_next_run);
+	sched->cron_is_valid = true;
 	return true;
 }
 
@@ -365,57 +369,57 @@ replan(void *arg)
 static void
 replan_schedules(bool all)
 {
-	static SpiStatement find_all = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+	static SpiStatement find_all = {.sql = "SELECT " SCHEDULE_COLUMNS " FROM jobq_internal.schedule"
 										   " WHERE enabled AND NOT finished",
-									.result = SPI_OK_SELECT};
+									.expected = SPI_OK_SELECT};
 	static SpiStatement find_broken = {
-		.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+		.sql = "SELECT " SCHEDULE_COLUMNS " FROM jobq_internal.schedule"
 			   " WHERE enabled AND NOT paused AND NOT finished AND next_run IS NULL",
-		.result = SPI_OK_SELECT,
-		.indexed = true};
-	static SpiStatement move = {
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true};
+	static SpiStatement update = {
 		.sql = "UPDATE jobq_internal.schedule SET next_run = $3, version = version + 1,"
 			   " has_old_jobs = has_old_jobs OR (last_run > $4) IS TRUE,"
 			   " last_run = CASE WHEN last_run <= $4 THEN last_run END WHERE name = $1"
 			   " AND version = (SELECT s.version FROM jobq_internal.schedule s WHERE s.name = $1"
 			   " AND s.version = $2 FOR UPDATE SKIP LOCKED)",
-		.result = SPI_OK_UPDATE,
-		.indexed = true,
+		.expected = SPI_OK_UPDATE,
+		.force_index_scan = true,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
-	static SpiStatement forget = {
+	static SpiStatement delete_runs = {
 		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant > $2",
-		.result = SPI_OK_DELETE,
-		.indexed = true,
+		.expected = SPI_OK_DELETE,
+		.force_index_scan = true,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	MemoryContext context = CurrentMemoryContext;
 	SpiScope scope;
-	Due *rows;
+	DueSchedule *rows;
 	int n;
 
 	spi_begin(&scope);
 	n = (int) spi_run(all ? &find_all : &find_broken, NULL, NULL);
-	rows = read_rows(n, context);
+	rows = read_schedules(n, context);
 	spi_end(&scope);
 	for (int i = 0; i < n; i++)
 	{
-		Due *d = &rows[i];
-		TimestampTz limit = timestamp_add(clock_now(), SCHEDULE_CLOCK_ERROR);
-		Datum values[] = {PointerGetDatum(d->name), Int64GetDatum(d->version), (Datum) 0,
+		DueSchedule *sched = &rows[i];
+		TimestampTz limit = timestamp_add(clock_now(), SCHEDULE_MAX_SKEW_USECS);
+		Datum values[] = {PointerGetDatum(sched->name), Int64GetDatum(sched->version), (Datum) 0,
 						  TimestampTzGetDatum(limit)};
 
 		CHECK_FOR_INTERRUPTS();
-		if (subtransaction_try(replan, d) != NULL || !d->has_following ||
-			(d->has_next && d->next_run <= d->following))
+		if (subtransaction_try(compute_next_run, sched) != NULL || !sched->has_new_next_run ||
+			(sched->has_next_run && sched->next_run <= sched->new_next_run))
 			continue;
-		values[2] = TimestampTzGetDatum(d->following);
+		values[2] = TimestampTzGetDatum(sched->new_next_run);
 		spi_begin(&scope);
 		/* Forget the times that were processed while the clock was wrong: they come again. */
-		if (spi_run(&move, values, NULL) > 0 && d->last_run > limit)
+		if (spi_run(&update, values, NULL) > 0 && sched->last_run > limit)
 		{
 			values[1] = TimestampTzGetDatum(limit);
-			(void) spi_run(&forget, values, NULL);
+			(void) spi_run(&delete_runs, values, NULL);
 		}
 		spi_end(&scope);
 	}
@@ -426,21 +430,21 @@ replan_schedules(bool all)
  * the first schedule that is left, and returns when the task must run again.
  */
 static TimestampTz
-fire_due(Position *from, bool *fired)
+fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 {
-	static SpiStatement find = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+	static SpiStatement find = {.sql = "SELECT " SCHEDULE_COLUMNS " FROM jobq_internal.schedule"
 									   " WHERE (next_run, name) >= ($1, $2) AND next_run <= $3"
 									   " ORDER BY next_run, name LIMIT 100 FOR UPDATE SKIP LOCKED",
-								.result = SPI_OK_SELECT,
-								.indexed = true,
+								.expected = SPI_OK_SELECT,
+								.force_index_scan = true,
 								.nargs = 3,
 								.argtypes = {TIMESTAMPTZOID, TEXTOID, TIMESTAMPTZOID}};
 	static SpiStatement next = {.sql =
 									"SELECT next_run, name FROM jobq_internal.schedule"
 									" WHERE (next_run, name) >= ($1, $2) AND next_run IS NOT NULL"
 									" ORDER BY next_run, name LIMIT 1",
-								.result = SPI_OK_SELECT,
-								.indexed = true,
+								.expected = SPI_OK_SELECT,
+								.force_index_scan = true,
 								.nargs = 2,
 								.argtypes = {TIMESTAMPTZOID, TEXTOID}};
 	MemoryContext context = CurrentMemoryContext;
@@ -448,42 +452,43 @@ fire_due(Position *from, bool *fired)
 	Datum values[] = {TimestampTzGetDatum(from->next_run), CStringGetTextDatum(from->name),
 					  TimestampTzGetDatum(now)};
 	SpiScope scope;
-	Due *rows;
+	DueSchedule *rows;
 	int njobs = 0;
 	int n;
 
 	spi_begin(&scope);
 	n = (int) spi_run(&find, values, NULL);
-	rows = read_rows(n, context);
+	rows = read_schedules(n, context);
 	spi_end(&scope);
-	for (int i = 0; i < n && njobs < FIRE_JOBS; i++)
+	for (int i = 0; i < n && njobs < MAX_JOBS_PER_XACT; i++)
 	{
 		ErrorData *error;
 
 		CHECK_FOR_INTERRUPTS();
 		if (rows[i].next_run > clock_now())
 			continue; /* the clock was set back before we locked the row */
-		error = subtransaction_try(fire, &rows[i]);
+		error = subtransaction_try(fire_schedule, &rows[i]);
 		if (error)
-			note_failure(&rows[i], error);
+			record_failure(&rows[i], error);
 		njobs += rows[i].njobs;
 	}
 	*fired = n > 0;
 	spi_begin(&scope);
-	*from = (Position){.next_run = DT_NOEND};
+	*from = (ScheduleScanPosition){.next_run = DT_NOEND};
 	if (spi_run(&next, values, NULL) > 0)
 	{
-		from->next_run = spi_number(0, 1);
+		from->next_run = spi_int64(0, 1);
 		strlcpy(from->name, spi_text(0, 2), sizeof(from->name));
 	}
 	spi_end(&scope);
 	/* Other transactions have locked all schedules that are due. */
 	if (n == 0 && from->next_run <= now)
 	{
-		locked_pause = locked_pause == 0 ? BUSY_FIRST : Min(locked_pause * 2, BUSY_LONGEST);
-		return now + locked_pause;
+		backoff_usecs =
+			backoff_usecs == 0 ? MIN_BACKOFF_USECS : Min(backoff_usecs * 2, MAX_BACKOFF_USECS);
+		return now + backoff_usecs;
 	}
-	locked_pause = 0;
+	backoff_usecs = 0;
 	return from->next_run;
 }
 
@@ -500,7 +505,7 @@ recently_replanned(DbSlot *db)
 	SpinLockAcquire(&db->mutex);
 	at = db->replanned_at;
 	SpinLockRelease(&db->mutex);
-	return at > db->adopted_at && at > now - REPLAN_INTERVAL && at <= now;
+	return at > db->adopted_at && at > now - REPLAN_INTERVAL_USECS && at <= now;
 }
 
 /*
@@ -508,29 +513,31 @@ recently_replanned(DbSlot *db)
  * also checks their next times.
  */
 static void
-run(TaskRun *task)
+fire_schedules_run(TaskContext *task)
 {
 	bool replan_all =
-		TIMESTAMP_IS_NOBEGIN(task->announced) || (!has_run && !recently_replanned(task->db));
-	Position from = searched;
+		TIMESTAMP_IS_NOBEGIN(task->requested_run_at) || (!has_run && !recently_replanned(task->db));
+	ScheduleScanPosition from = scan_position;
 	bool fired;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	if (task->announced <= from.next_run)
-		from = (Position){.next_run = task->announced};
+	if (task->requested_run_at <= from.next_run)
+		from = (ScheduleScanPosition){.next_run = task->requested_run_at};
 	if (replan_all || !has_run)
 		replan_schedules(replan_all);
-	task->next = fire_due(&from, &fired);
+	task->next_run_at = fire_due_schedules(&from, &fired);
 	if (fired)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 								 GUC_ACTION_LOCAL, true, 0, false);
 	DEBUG_POINT("schedule-fired");
-	task_end(task);
+	task_commit_xact(task);
 	has_run = true;
-	searched = from;
+	scan_position = from;
 	if (replan_all)
-		shmem_set_replanned(task->db, clock_now());
+		shmem_set_replan_time(task->db, clock_now());
 }
 
-const SchedulerTask fire_schedules = {.name = "fire schedules", .run = run, .due = due};
+const SchedulerTask fire_schedules = {.name = "fire schedules",
+									  .run = fire_schedules_run,
+									  .due_time = next_due_time};

@@ -5,7 +5,7 @@
  *
  * Only the scheduler sends these messages, so that no other commit takes the lock of the server's
  * notification queue. Each message contains as many events as fit. The scheduler sends messages at
- * most every SEND_GAP.
+ * most every MIN_SEND_INTERVAL_USECS.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,12 +25,12 @@
 #include "jobs/event_buffer.h"
 #include "maintenance/task.h"
 
-#define READ_BATCH 64             /* events read from the buffer at once */
-#define SEND_GAP (50 * 1000)      /* between two runs of either task */
-#define SEND_EVENTS 2048          /* events in one transaction */
-#define PAYLOAD_BYTES 7900        /* of a message; NOTIFY allows less than 8000 */
-#define RESULT_BYTES 4000         /* of a result in a message; all else takes less than the rest */
-#define STALL_PAUSE USECS_PER_SEC /* before looking again for the events of a slow commit */
+#define READ_BATCH_SIZE 64                  /* events read from the buffer at once */
+#define MIN_SEND_INTERVAL_USECS (50 * 1000) /* between two runs of either task */
+#define MAX_EVENTS_PER_XACT 2048            /* events in one transaction */
+#define MAX_PAYLOAD_BYTES 7900              /* of a message; NOTIFY allows less than 8000 */
+#define MAX_RESULT_BYTES 4000 /* of a result in a message; all else takes less than the rest */
+#define STALL_RETRY_USECS USECS_PER_SEC /* before looking again for the events of a slow commit */
 
 /*
  * Returns the name of the channel of a queue. It is cut to the length of an identifier, as LISTEN
@@ -49,29 +49,30 @@ channel_name(const char *prefix, const char *queue)
 
 /* Sends a notification for each queue that has got jobs since the last run. */
 static void
-notify_run(TaskRun *task)
+notify_listeners_run(TaskContext *task)
 {
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
-		QueueInfo *queue = task_take_flag(task, &jobq_queues[i], &jobq_queues[i].notify_wanted);
+		QueueInfo *queue =
+			task_consume_flag(task, &jobq_queues[i], &jobq_queues[i].notify_requested);
 
 		if (queue)
 			Async_Notify(channel_name("jobq", queue->name), "");
 	}
-	task_end(task);
-	task->pause = SEND_GAP;
+	task_commit_xact(task);
+	task->min_delay_usecs = MIN_SEND_INTERVAL_USECS;
 }
 
 /* The next message to the listeners of one queue. */
-typedef struct Message
+typedef struct EventNotification
 {
 	int32 queue_id;
-	const char *queue; /* its name; NULL: the queue was dropped */
-	int n;             /* number of events */
+	const char *queue_name; /* its name; NULL: the queue was dropped */
+	int nevents;            /* number of events */
 	StringInfoData payload;
-} Message;
+} EventNotification;
 
 /* Appends a key and a string of n bytes to a JSON object. Appends nothing if n is 0. */
 static void
@@ -108,7 +109,7 @@ append_result(StringInfo buf, const EventRecord *record)
 	result = palloc(record->result_bytes);
 	memcpy(result, record->result, record->result_bytes);
 	value = JsonbToCString(NULL, &result->root, record->result_bytes);
-	if (strlen(value) <= RESULT_BYTES)
+	if (strlen(value) <= MAX_RESULT_BYTES)
 		appendStringInfo(buf, ",\"result\":%s", value);
 	pfree(value);
 	pfree(result);
@@ -130,35 +131,35 @@ append_event(StringInfo buf, const EventRecord *record)
 		appendStringInfo(buf, ",\"attempt\":%d", record->attempt);
 	if (record->max_attempts >= 0)
 		appendStringInfo(buf, ",\"max_attempts\":%d", record->max_attempts);
-	append_seconds(buf, "delay", record->delay);
-	append_string(buf, "group_key", record->key, record->key_bytes);
+	append_seconds(buf, "delay", record->delay_usecs);
+	append_string(buf, "group_key", record->group_key, record->group_key_bytes);
 	append_string(buf, "error", record->error, record->error_bytes);
 	if (record->count >= 0)
 		appendStringInfo(buf, ",\"count\":" INT64_FORMAT, record->count);
-	append_seconds(buf, "duration", record->duration);
+	append_seconds(buf, "duration", record->duration_usecs);
 	append_result(buf, record);
 	appendStringInfoChar(buf, '}');
 }
 
 /* Begins an empty message. */
 static void
-begin_payload(Message *message)
+begin_payload(EventNotification *message)
 {
 	resetStringInfo(&message->payload);
 	appendStringInfoString(&message->payload, "{\"queue\":");
-	escape_json(&message->payload, message->queue);
+	escape_json(&message->payload, message->queue_name);
 	appendStringInfoString(&message->payload, ",\"events\":[");
-	message->n = 0;
+	message->nevents = 0;
 }
 
 /* Sends the message at commit, if it contains events, and begins a new one. */
 static void
-send_message(Message *message)
+send_message(EventNotification *message)
 {
-	if (message->n == 0)
+	if (message->nevents == 0)
 		return;
 	appendStringInfoString(&message->payload, "]}");
-	Async_Notify(channel_name("jobqevents", message->queue), message->payload.data);
+	Async_Notify(channel_name("jobqevents", message->queue_name), message->payload.data);
 	begin_payload(message);
 }
 
@@ -167,21 +168,21 @@ send_message(Message *message)
  * more.
  */
 static void
-add_to_message(Message *message, const StringInfo event)
+add_to_message(EventNotification *message, const StringInfo event)
 {
-	if (message->payload.len + event->len + 3 > PAYLOAD_BYTES)
+	if (message->payload.len + event->len + 3 > MAX_PAYLOAD_BYTES)
 		send_message(message);
-	if (message->n++ > 0)
+	if (message->nevents++ > 0)
 		appendStringInfoChar(&message->payload, ',');
 	appendBinaryStringInfo(&message->payload, event->data, event->len);
 }
 
 /* Returns the message of a queue. Creates it if there is none. */
-static Message *
-message_of(List **messages, int32 queue_id)
+static EventNotification *
+find_or_add_message(List **messages, int32 queue_id)
 {
 	ListCell *lc;
-	Message *message;
+	EventNotification *message;
 	QueueInfo *queue;
 
 	foreach (lc, *messages)
@@ -190,12 +191,12 @@ message_of(List **messages, int32 queue_id)
 		if (message->queue_id == queue_id)
 			return message;
 	}
-	message = palloc0(sizeof(Message));
+	message = palloc0(sizeof(EventNotification));
 	message->queue_id = queue_id;
 	queue = queue_by_id(queue_id);
 	if (queue)
 	{
-		message->queue = pstrdup(queue->name);
+		message->queue_name = pstrdup(queue->name);
 		initStringInfo(&message->payload);
 		begin_payload(message);
 	}
@@ -208,34 +209,34 @@ message_of(List **messages, int32 queue_id)
  * `sent`.
  */
 static void
-add_lost_events(TaskRun *task, List **messages, const EventReader *reader, uint64 sent)
+add_lost_events(TaskContext *task, List **messages, const EventReader *reader, uint64 sent)
 {
 	EventRecord lost = {0};
 	StringInfoData text;
 
-	lost.position = reader->lost_before - 1;
+	lost.position = reader->first_available - 1;
 	lost.at = clock_now();
 	lost.kind = EVENT_LOST;
 	lost.attempt = lost.max_attempts = -1;
-	lost.delay = lost.duration = -1;
+	lost.delay_usecs = lost.duration_usecs = -1;
 	lost.count = reader->lost_count;
 	initStringInfo(&text);
 	append_event(&text, &lost);
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
-		Message *message;
+		EventNotification *message;
 
-		if (!task_slot_is_ours(task, &jobq_queues[i]) || jobq_queues[i].event_gone <= sent)
+		if (!task_owns_slot(task, &jobq_queues[i]) || jobq_queues[i].last_evicted_event <= sent)
 			continue;
-		message = message_of(messages, jobq_queues[i].queue_id);
-		if (message->queue)
+		message = find_or_add_message(messages, jobq_queues[i].queue_id);
+		if (message->queue_name)
 			add_to_message(message, &text);
 	}
 }
 
 /* Sends the new events. */
 static void
-events_run(TaskRun *task)
+send_events_run(TaskContext *task)
 {
 	EventReader reader = {.db = task->db};
 	EventRecord *records;
@@ -244,49 +245,49 @@ events_run(TaskRun *task)
 	StringInfoData event;
 	int sent = 0;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	initStringInfo(&event);
-	records = palloc(READ_BATCH * sizeof(EventRecord));
-	reader.after = task->db->event_sent - 1;
+	records = palloc(READ_BATCH_SIZE * sizeof(EventRecord));
+	reader.last_position = task->db->unsent_event_pos - 1;
 	do
 	{
-		uint64 before = reader.after;
-		int n = event_read(&reader, records, READ_BATCH);
+		uint64 before = reader.last_position;
+		int n = event_read(&reader, records, READ_BATCH_SIZE);
 
-		if (reader.lost)
+		if (reader.events_lost)
 			add_lost_events(task, &messages, &reader, before);
 		for (int i = 0; i < n; i++)
 		{
-			Message *message = message_of(&messages, records[i].queue_id);
+			EventNotification *message = find_or_add_message(&messages, records[i].queue_id);
 
-			if (message->queue == NULL)
+			if (message->queue_name == NULL)
 				continue;
 			resetStringInfo(&event);
 			append_event(&event, &records[i]);
 			add_to_message(message, &event);
 		}
 		sent += n;
-	} while (reader.more && sent < SEND_EVENTS);
+	} while (reader.has_more && sent < MAX_EVENTS_PER_XACT);
 	foreach (lc, messages)
 		send_message(lfirst(lc));
-	task_end(task);
+	task_commit_xact(task);
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
 	/* The position may be higher already if the extension was created again meanwhile. */
-	if (reader.after + 1 > task->db->event_sent)
-		task->db->event_sent = reader.after + 1;
+	if (reader.last_position + 1 > task->db->unsent_event_pos)
+		task->db->unsent_event_pos = reader.last_position + 1;
 	LWLockRelease(&jobq_shared->event_lock);
 	/*
 	 * A transaction that is committing announces its events to the scheduler. If its commit takes
 	 * long, look again after a pause.
 	 */
-	if (reader.more)
-		task->next = DT_NOBEGIN;
+	if (reader.has_more)
+		task->next_run_at = DT_NOBEGIN;
 	else if (reader.stalled)
-		task->next = clock_now() + STALL_PAUSE;
-	task->pause = SEND_GAP;
+		task->next_run_at = clock_now() + STALL_RETRY_USECS;
+	task->min_delay_usecs = MIN_SEND_INTERVAL_USECS;
 }
 
-const SchedulerTask notify_listeners = {.name = "notify listeners", .run = notify_run};
+const SchedulerTask notify_listeners = {.name = "notify listeners", .run = notify_listeners_run};
 
-const SchedulerTask send_events = {.name = "send events", .run = events_run};
+const SchedulerTask send_events = {.name = "send events", .run = send_events_run};

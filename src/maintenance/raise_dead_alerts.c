@@ -39,24 +39,25 @@ raise_alert(DbSlot *db, QueueInfo *queue, int64 count)
 			 errdetail("The queue's alert_dead threshold is %d.", queue->alert_dead),
 			 errhint("Check the jobq.dead_letters view for the errors. Call jobq.redrive() "
 					 "to retry the jobs.")));
-	event_append(db, queue, EVENT_DEAD_ALERT, count);
+	event_publish_now(db, queue, EVENT_DEAD_ALERT, count);
 }
 
 /* Raises the alerts that commits have asked for (shmem/dead_alert.c). */
 static void
-run(TaskRun *task)
+raise_dead_alerts_run(TaskContext *task)
 {
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		QueueSlot *slot = &jobq_queues[i];
-		QueueInfo *queue = task_take_flag(task, slot, &slot->alert_wanted);
+		QueueInfo *queue = task_consume_flag(task, slot, &slot->alert_requested);
 
 		if (queue && queue->alert_dead > 0)
-			raise_alert(task->db, queue, slot->alert_count);
+			raise_alert(task->db, queue, slot->alert_dead_count);
 	}
-	task_end(task);
+	task_commit_xact(task);
 }
 
-const SchedulerTask raise_dead_alerts = {.name = "raise dead job alerts", .run = run};
+const SchedulerTask raise_dead_alerts = {.name = "raise dead job alerts",
+										 .run = raise_dead_alerts_run};

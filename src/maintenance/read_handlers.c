@@ -22,14 +22,14 @@
 
 /* Writes into the slot of each queue how many executors may work for it. */
 static void
-write_limits(TaskRun *task)
+publish_executor_limits(TaskContext *task)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT q.id, least(sum(h.concurrency), 1024)::int"
 			   " FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id"
 			   " WHERE NOT q.paused AND NOT EXISTS (SELECT FROM jobq_internal.handlers_stopped)"
 			   " GROUP BY q.id HAVING bool_and(h.confirmed)",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int32 *ids;
 	int32 *limits;
@@ -37,8 +37,8 @@ write_limits(TaskRun *task)
 
 	spi_begin(&scope);
 	n = (int) spi_run(&statement, NULL, NULL);
-	ids = MemoryContextAlloc(task->cycle, Max(n, 1) * sizeof(int32));
-	limits = MemoryContextAlloc(task->cycle, Max(n, 1) * sizeof(int32));
+	ids = MemoryContextAlloc(task->run_context, Max(n, 1) * sizeof(int32));
+	limits = MemoryContextAlloc(task->run_context, Max(n, 1) * sizeof(int32));
 	for (int i = 0; i < n; i++)
 	{
 		bool isnull;
@@ -56,26 +56,26 @@ write_limits(TaskRun *task)
 		QueueSlot *slot = &jobq_queues[q];
 		uint32 limit = 0;
 
-		if (!task_slot_is_ours(task, slot))
+		if (!task_owns_slot(task, slot))
 			continue;
 		for (int i = 0; i < n; i++)
 			if (ids[i] == slot->queue_id)
 				limit = limits[i];
-		pg_atomic_write_u32(&slot->handlers, limit);
+		pg_atomic_write_u32(&slot->max_executors, limit);
 	}
 }
 
 static void
-run(TaskRun *task)
+read_handlers_run(TaskContext *task)
 {
-	if (jobq_max_executors == 0 || !task_begin(task))
+	if (jobq_max_executors == 0 || !task_begin_xact(task))
 		return;
-	write_limits(task);
-	task_end(task);
+	publish_executor_limits(task);
+	task_commit_xact(task);
 	for (int q = 0; q < jobq_max_queues; q++)
-		if (task_slot_is_ours(task, &jobq_queues[q]) && jobq_queues[q].counts[COUNT_READY] > 0)
+		if (task_owns_slot(task, &jobq_queues[q]) && jobq_queues[q].counts[COUNT_READY] > 0)
 			executor_slot_wake(task->db, &jobq_queues[q], PG_INT32_MAX);
 	shmem_wake_launcher();
 }
 
-const SchedulerTask read_handlers = {.name = "read handlers", .run = run};
+const SchedulerTask read_handlers = {.name = "read handlers", .run = read_handlers_run};

@@ -25,31 +25,31 @@
 #include "maintenance/task.h"
 #include "store/store.h"
 
-#define RECHECK_JOBS 500       /* jobs in one transaction */
-#define BUSY_FIRST (20 * 1000) /* first pause before all jobs are checked again */
-#define BUSY_LONGEST USECS_PER_SEC
+#define MAX_JOBS_PER_XACT 500         /* jobs in one transaction */
+#define MIN_BACKOFF_USECS (20 * 1000) /* first pause before all jobs are checked again */
+#define MAX_BACKOFF_USECS USECS_PER_SEC
 
 /* The job up to which the pending jobs were checked. All of them take many transactions. */
-typedef struct Position
+typedef struct RecheckPosition
 {
 	int32 queue_id;
 	int64 job_id;
-} Position;
+} RecheckPosition;
 
-static Position position = {0};
-static bool failed = false; /* the last run failed, and may have left out a job */
-static bool busy = false;   /* a row was locked: check all jobs once more */
-static int64 backoff = 0;   /* the pause before that */
+static RecheckPosition position = {0};
+static bool last_run_failed = false;   /* the last run failed, and may have left out a job */
+static bool need_another_pass = false; /* a row was locked: check all jobs once more */
+static int64 backoff_usecs = 0;        /* the pause before that */
 
 /* Returns true if a job that was dead has ended in another way since. */
 static bool
-has_ended_again(Snapshot snapshot, int64 id)
+has_newer_outcome(Snapshot snapshot, int64 id)
 {
-	OutcomeSearch search = {.only_reads = true};
-	bool found = outcome_find(&search, snapshot, id);
+	OutcomeLookup lookup = {.read_only = true};
+	bool found = outcome_find(&lookup, snapshot, id);
 
-	outcome_close(&search);
-	return found && search.outcome != OUTCOME_NONE && search.outcome != OUTCOME_DEAD;
+	outcome_lookup_close(&lookup);
+	return found && lookup.outcome != OUTCOME_NONE && lookup.outcome != OUTCOME_DEAD;
 }
 
 /*
@@ -63,28 +63,29 @@ recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snaps
 	StoreScan scan;
 	bool pending = false;
 
-	store_dependencies_of(&scan, dependency, snapshot, id);
+	store_dependencies_scan(&scan, dependency, snapshot, id);
 	while (store_scan_next(&scan))
 	{
-		Dependency row;
+		DependencyRow row;
 
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan.slot, &row);
 		pending = pending || row.keeps_pending;
 		if (row.keeps_pending && row.outcome == OUTCOME_DEAD &&
-			has_ended_again(snapshot, row.on_job))
-			dependency_note(DEPENDENCY_UNSURE, id, row.on_job);
+			has_newer_outcome(snapshot, row.on_job))
+			dependency_record_action(DEP_ACTION_VERIFY_OUTCOME, id, row.on_job);
 		if (row.outcome != OUTCOME_NONE || row.on_job == id)
 			continue;
 		if (!store_job_fetch(job, snapshot, row.on_job, NULL, slot) ||
-			row.since < store_outcome_revived(snapshot, row.on_job))
-			dependency_note(DEPENDENCY_UNSURE, id, row.on_job);
+			row.since < store_last_revival(snapshot, row.on_job))
+			dependency_record_action(DEP_ACTION_VERIFY_OUTCOME, id, row.on_job);
 		else
-			busy = busy || store_is_locked(job, snapshot, &slot->tts_tid);
+			need_another_pass =
+				need_another_pass || store_tuple_is_locked(job, snapshot, &slot->tts_tid);
 	}
 	store_scan_end(&scan);
 	if (!pending)
-		dependency_note(DEPENDENCY_CHECK, id, 0);
+		dependency_record_action(DEP_ACTION_CHECK_READY, id, 0);
 }
 
 /* Checks the pending jobs of one queue from the position on. Returns false if there may be more. */
@@ -94,8 +95,8 @@ recheck_queue(int32 queue_id, int *capacity)
 	StoreTable *delayed = store_open(TABLE_DELAYED);
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	StoreTable *job = store_open(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *slot = store_create_slot(job);
+	Snapshot snapshot = store_get_snapshot();
 	ScanKeyData keys[3];
 	StoreScan scan;
 
@@ -107,13 +108,13 @@ recheck_queue(int32 queue_id, int *capacity)
 	while (*capacity > 0 && store_scan_next(&scan))
 	{
 		position.job_id = DatumGetInt64(slot_value(scan.slot, Anum_delayed_job_id));
-		task_working_on(position.job_id);
+		task_set_current_item(position.job_id);
 		recheck_job(dependency, job, slot, snapshot, position.job_id);
-		task_working_on(0);
+		task_set_current_item(0);
 		(*capacity)--;
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
 	store_close(dependency);
@@ -125,13 +126,13 @@ recheck_queue(int32 queue_id, int *capacity)
  * Checks the pending jobs of all queues from the position on. Returns false if there may be more.
  */
 static bool
-recheck(TaskRun *task)
+recheck_all_queues(TaskContext *task)
 {
-	int capacity = task_batch(RECHECK_JOBS);
+	int capacity = task_batch_size(MAX_JOBS_PER_XACT);
 	int32 *ids;
 	int n;
 
-	n = queue_ids(task->cycle, &ids);
+	n = queue_list_ids(task->run_context, &ids);
 	for (int i = 0; i < n; i++)
 	{
 		if (ids[i] < position.queue_id)
@@ -146,35 +147,38 @@ recheck(TaskRun *task)
 }
 
 /*
- * Checks at most RECHECK_JOBS pending jobs. After the last one, begins again if a row was locked or
+ * Checks at most MAX_JOBS_PER_XACT pending jobs. After the last one, begins again if a row was locked or
  * if a commit has asked for it meanwhile.
  */
 static void
-run(TaskRun *task)
+recheck_dependencies_run(TaskContext *task)
 {
-	bool all;
+	bool complete;
 
 	/* A commit may have asked because of a job before the position. */
-	if (position.queue_id != 0 && (failed || TIMESTAMP_IS_NOBEGIN(task->announced)))
-		busy = true;
-	failed = true;
-	if (!task_begin(task))
+	if (position.queue_id != 0 && (last_run_failed || TIMESTAMP_IS_NOBEGIN(task->requested_run_at)))
+		need_another_pass = true;
+	last_run_failed = true;
+	if (!task_begin_xact(task))
 		return;
-	all = recheck(task);
-	task_end(task);
-	failed = false;
-	if (!all)
+	complete = recheck_all_queues(task);
+	task_commit_xact(task);
+	last_run_failed = false;
+	if (!complete)
 	{
-		task->next = DT_NOBEGIN;
+		task->next_run_at = DT_NOBEGIN;
 		return;
 	}
 	/* The commit of this run also asks for the task if a ticket was locked. */
-	busy |= TIMESTAMP_IS_NOBEGIN(task_take_announced(task));
+	need_another_pass |= TIMESTAMP_IS_NOBEGIN(task_consume_request(task));
 	memset(&position, 0, sizeof(position));
-	backoff = !busy ? 0 : backoff == 0 ? BUSY_FIRST : Min(backoff * 2, BUSY_LONGEST);
-	if (busy)
-		task->next = clock_now() + backoff;
-	busy = false;
+	backoff_usecs = !need_another_pass   ? 0
+					: backoff_usecs == 0 ? MIN_BACKOFF_USECS
+										 : Min(backoff_usecs * 2, MAX_BACKOFF_USECS);
+	if (need_another_pass)
+		task->next_run_at = clock_now() + backoff_usecs;
+	need_another_pass = false;
 }
 
-const SchedulerTask recheck_dependencies = {.name = "recheck dependencies", .run = run};
+const SchedulerTask recheck_dependencies = {.name = "recheck dependencies",
+											.run = recheck_dependencies_run};

@@ -35,30 +35,32 @@
 #include "jobs/workflows/dependency.h"
 #include "maintenance/task.h"
 #include "shmem/dead_alert.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 
-#define RETRY_FIRST USECS_PER_SEC
-#define RETRY_LONGEST (60 * USECS_PER_SEC)
+#define MIN_BACKOFF_USECS USECS_PER_SEC
+#define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 
 /* What the task counts for one queue. The gauges are in the order of JobqCounter. */
-typedef struct Count
+typedef struct QueueRecount
 {
 	QueueSlot *slot;
 	int32 queue_id;
 	int32 alert_dead; /* number of dead letters that raises an alert; 0: no alert */
 	int64 gauges[NUM_GAUGES];
-} Count;
+} QueueRecount;
 
-#define AND_BACKLOGS                                              \
+#define UNION_BACKLOG_WHERE                                       \
 	" UNION ALL SELECT g.queue_id FROM jobq_internal.job_group g" \
 	" JOIN jobq_internal.group_backlog b ON b.group_id = g.id WHERE "
 
 /* The rows that each gauge counts. */
-static const char *const counted_rows[NUM_GAUGES] = {
-	[COUNT_READY] = "jobq_internal.ready WHERE group_id IS NULL" AND_BACKLOGS "not_before IS NULL",
+static const char *const gauge_queries[NUM_GAUGES] = {
+	[COUNT_READY] =
+		"jobq_internal.ready WHERE group_id IS NULL" UNION_BACKLOG_WHERE "not_before IS NULL",
 	[COUNT_DELAYED] =
 		"jobq_internal.delayed WHERE coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
-		" AND suspended IS NOT TRUE" AND_BACKLOGS "not_before IS NOT NULL AND suspended IS NULL",
+		" AND suspended IS NOT TRUE" UNION_BACKLOG_WHERE
+		"not_before IS NOT NULL AND suspended IS NULL",
 	[COUNT_ACTIVE] = "jobq_internal.lease CROSS JOIN LATERAL unnest(job_ids) u(id)"
 					 " WHERE EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = u.id"
 					 " AND (j.left_token >= token) IS NOT TRUE)",
@@ -74,24 +76,24 @@ static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_PENDING] = "jobq_internal.delayed WHERE visible_at = 'infinity'"
 					  " AND suspended IS NOT TRUE",
 	[COUNT_SUSPECTS] = "jobq_internal.ready WHERE " SQL_LANE_HAS_SUSPECTS,
-	[COUNT_SUSPENDED] = "jobq_internal.delayed WHERE suspended" AND_BACKLOGS "suspended",
+	[COUNT_SUSPENDED] = "jobq_internal.delayed WHERE suspended" UNION_BACKLOG_WHERE "suspended",
 };
 
-static bool slots_made = false;              /* this process has called make_slots() */
+static bool slots_synced = false;            /* this process has called sync_queue_slots() */
 static TimestampTz waiting_since = DT_NOEND; /* first run in a row that could not count */
-static bool publishing = false;              /* this process has set DbSlot.recounting */
+static bool snapshot_published = false;      /* this process has set DbSlot.recounting */
 
 /*
  * Returns DT_NOBEGIN if the counters of a queue are not exact, or if this process has not run the
  * task yet.
  */
 static TimestampTz
-due(TaskRun *task)
+next_due_time(TaskContext *task)
 {
-	bool needed = !slots_made;
+	bool needed = !slots_synced;
 
 	for (int i = 0; i < jobq_max_queues && !needed; i++)
-		needed = task_slot_is_ours(task, &jobq_queues[i]) && !jobq_queues[i].exact;
+		needed = task_owns_slot(task, &jobq_queues[i]) && !jobq_queues[i].counts_exact;
 	return needed ? DT_NOBEGIN : DT_NOEND;
 }
 
@@ -99,14 +101,15 @@ due(TaskRun *task)
  * Has the task run again after a pause. The longer it has waited already, the longer is the pause.
  */
 static void
-retry_later(TaskRun *task)
+retry_later(TaskContext *task)
 {
 	TimestampTz now = clock_now();
 
 	if (TIMESTAMP_IS_NOEND(waiting_since) || waiting_since > now)
 		waiting_since = now;
-	task->pause = Min(Max(RETRY_FIRST, (now - waiting_since) / 10), RETRY_LONGEST);
-	shmem_tell_scheduler(task->db, TASK_RECOUNT_JOBS, task->announced);
+	task->min_delay_usecs =
+		Min(Max(MIN_BACKOFF_USECS, (now - waiting_since) / 10), MAX_BACKOFF_USECS);
+	shmem_request_task(task->db, TASK_RECOUNT_JOBS, task->requested_run_at);
 }
 
 /*
@@ -115,7 +118,7 @@ retry_later(TaskRun *task)
  * Other prepared transactions do not matter, and may stay open forever.
  */
 static bool
-prepared_open(void)
+has_open_prepared_xact(void)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT 1 FROM pg_locks l JOIN pg_class c ON c.oid = l.relation"
@@ -123,7 +126,7 @@ prepared_open(void)
 			   " AND l.pid IS NULL AND l.mode = 'RowExclusiveLock' AND l.database ="
 			   " (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())"
 			   " AND c.relnamespace = 'jobq_internal'::regnamespace LIMIT 1",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool open;
 
@@ -164,10 +167,10 @@ publish_snapshot(DbSlot *db)
 
 			SpinLockAcquire(&slot->mutex);
 			if (slot->db_oid == MyDatabaseId)
-				memset(slot->recount, 0, sizeof(slot->recount));
+				memset(slot->recount_deltas, 0, sizeof(slot->recount_deltas));
 			SpinLockRelease(&slot->mutex);
 		}
-		db->recounting = publishing = true;
+		db->recount_in_progress = snapshot_published = true;
 	}
 	LWLockRelease(&db->count_lock);
 	return fits ? RegisterSnapshot(snapshot) : NULL;
@@ -178,19 +181,19 @@ publish_snapshot(DbSlot *db)
  * number. all: includes queues whose counters are exact.
  */
 static int
-slots_to_count(TaskRun *task, bool all, Count **counts)
+collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
 {
 	int n = 0;
 
-	*counts = MemoryContextAllocHuge(task->cycle, jobq_max_queues * sizeof(Count));
+	*counts = MemoryContextAllocHuge(task->run_context, jobq_max_queues * sizeof(QueueRecount));
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		QueueSlot *slot = &jobq_queues[i];
 		QueueInfo *queue;
 
-		if (!task_slot_is_ours(task, slot) || (slot->exact && !all))
+		if (!task_owns_slot(task, slot) || (slot->counts_exact && !all))
 			continue;
-		memset(&(*counts)[n], 0, sizeof(Count));
+		memset(&(*counts)[n], 0, sizeof(QueueRecount));
 		(*counts)[n].slot = slot;
 		(*counts)[n].queue_id = slot->queue_id;
 		queue = queue_by_id(slot->queue_id);
@@ -202,24 +205,24 @@ slots_to_count(TaskRun *task, bool all, Count **counts)
 }
 
 static int
-compare_counts(const void *a, const void *b)
+compare_by_queue_id(const void *a, const void *b)
 {
-	int32 x = ((const Count *) a)->queue_id;
-	int32 y = ((const Count *) b)->queue_id;
+	int32 x = ((const QueueRecount *) a)->queue_id;
+	int32 y = ((const QueueRecount *) b)->queue_id;
 
 	return x < y ? -1 : x > y;
 }
 
 /* Stores a row of the count: the number of the gauge, the id of the queue, and the value. */
 static void
-store_row(Count *counts, int n, uint64 row)
+read_gauge_row(QueueRecount *counts, int n, uint64 row)
 {
-	Count key = {0};
-	Count *count;
+	QueueRecount key = {0};
+	QueueRecount *count;
 	bool isnull;
 
 	key.queue_id = DatumGetInt32(spi_value(row, 2, &isnull));
-	count = bsearch(&key, counts, n, sizeof(Count), compare_counts);
+	count = bsearch(&key, counts, n, sizeof(QueueRecount), compare_by_queue_id);
 	if (count)
 		count->gauges[DatumGetInt32(spi_value(row, 1, &isnull))] =
 			DatumGetInt64(spi_value(row, 3, &isnull));
@@ -227,7 +230,7 @@ store_row(Count *counts, int n, uint64 row)
 
 /* Counts the jobs of the given queues as the snapshot shows them. Sorts counts by queue. */
 static void
-count_rows(Snapshot snapshot, Count *counts, int n)
+count_rows(Snapshot snapshot, QueueRecount *counts, int n)
 {
 	static SPIPlanPtr plan = NULL;
 	Oid types[1] = {INT4ARRAYOID};
@@ -235,7 +238,7 @@ count_rows(Snapshot snapshot, Count *counts, int n)
 	Datum value;
 	SpiScope scope;
 
-	qsort(counts, n, sizeof(Count), compare_counts);
+	qsort(counts, n, sizeof(QueueRecount), compare_by_queue_id);
 	for (int i = 0; i < n; i++)
 		ids[i] = Int32GetDatum(counts[i].queue_id);
 	value = PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
@@ -250,7 +253,7 @@ count_rows(Snapshot snapshot, Count *counts, int n)
 			appendStringInfo(&sql,
 							 "%s SELECT %d, queue_id, count(*) FROM (SELECT queue_id FROM %s) r"
 							 " WHERE queue_id = ANY ($1) GROUP BY queue_id",
-							 g > 0 ? " UNION ALL" : "", g, counted_rows[g]);
+							 g > 0 ? " UNION ALL" : "", g, gauge_queries[g]);
 		plan = SPI_prepare(sql.data, 1, types);
 		if (plan == NULL || SPI_keepplan(plan) != 0)
 			elog(ERROR, "could not prepare job count query: %s",
@@ -260,7 +263,7 @@ count_rows(Snapshot snapshot, Count *counts, int n)
 		SPI_OK_SELECT)
 		elog(ERROR, "could not count jobs: %s", SPI_result_code_string(SPI_result));
 	for (uint64 row = 0; row < SPI_processed; row++)
-		store_row(counts, n, row);
+		read_gauge_row(counts, n, row);
 	spi_end(&scope);
 }
 
@@ -269,7 +272,7 @@ count_rows(Snapshot snapshot, Count *counts, int n)
  * and ends the recount. Asks for alerts if queues have too many dead letters.
  */
 static void
-install(TaskRun *task, Count *counts, int n)
+install_counts(TaskContext *task, QueueRecount *counts, int n)
 {
 	LWLockAcquire(&task->db->count_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < n; i++)
@@ -277,18 +280,18 @@ install(TaskRun *task, Count *counts, int n)
 		QueueSlot *slot = counts[i].slot;
 
 		SpinLockAcquire(&slot->mutex);
-		if (task_slot_is_ours(task, slot) && slot->queue_id == counts[i].queue_id)
+		if (task_owns_slot(task, slot) && slot->queue_id == counts[i].queue_id)
 		{
 			for (int g = 0; g < NUM_GAUGES; g++)
-				slot->counts[g] = counts[i].gauges[g] + slot->recount[g];
-			slot->counted_by = task->db->recount_id;
-			slot->exact = true;
+				slot->counts[g] = counts[i].gauges[g] + slot->recount_deltas[g];
+			slot->last_recount_id = task->db->recount_id;
+			slot->counts_exact = true;
 			if (counts[i].alert_dead > 0 && dead_alert_check(slot, counts[i].alert_dead, 0, 0, 0))
-				tell_scheduler(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
+				scheduler_request_task(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
 		}
 		SpinLockRelease(&slot->mutex);
 	}
-	task->db->recounting = publishing = false;
+	task->db->recount_in_progress = snapshot_published = false;
 	LWLockRelease(&task->db->count_lock);
 }
 
@@ -306,9 +309,9 @@ compare_ids(const void *a, const void *b)
  * each queue that has none, as long as there are free ones.
  */
 static void
-make_slots(TaskRun *task)
+sync_queue_slots(TaskContext *task)
 {
-	int32 *used = MemoryContextAlloc(task->cycle, jobq_max_queues * sizeof(int32));
+	int32 *used = MemoryContextAlloc(task->run_context, jobq_max_queues * sizeof(int32));
 	int nused = shmem_queue_ids(MyDatabaseId, used);
 	int32 *ids;
 	int n;
@@ -319,24 +322,24 @@ make_slots(TaskRun *task)
 	 * later, and is counted again.
 	 */
 	dependency_lock_slots(ExclusiveLock);
-	n = queue_ids(task->cycle, &ids);
+	n = queue_list_ids(task->run_context, &ids);
 	for (int i = 0; i < nused; i++)
 		if (bsearch(&used[i], ids, n, sizeof(int32), compare_ids) == NULL)
 			shmem_queue_free(MyDatabaseId, used[i]);
 	dependency_unlock_slots(ExclusiveLock);
 	for (int i = 0; i < n; i++)
 		(void) queue_by_id(ids[i]);
-	slots_made = true;
+	slots_synced = true;
 }
 
 /* Ends a recount that failed. */
 static void
-undo(TaskRun *task)
+recount_jobs_undo(TaskContext *task)
 {
-	if (!publishing)
+	if (!snapshot_published)
 		return;
 	LWLockAcquire(&task->db->count_lock, LW_EXCLUSIVE);
-	task->db->recounting = publishing = false;
+	task->db->recount_in_progress = snapshot_published = false;
 	LWLockRelease(&task->db->count_lock);
 }
 
@@ -345,10 +348,10 @@ undo(TaskRun *task)
  * too many transactions in progress, so that the task must try again.
  */
 static bool
-recount(TaskRun *task, bool all)
+recount_queues(TaskContext *task, bool all)
 {
-	Count *counts;
-	int n = slots_to_count(task, all, &counts);
+	QueueRecount *counts;
+	int n = collect_queues_to_count(task, all, &counts);
 	Snapshot snapshot;
 
 	if (n == 0)
@@ -358,7 +361,7 @@ recount(TaskRun *task, bool all)
 		return false;
 	count_rows(snapshot, counts, n);
 	UnregisterSnapshot(snapshot);
-	install(task, counts, n);
+	install_counts(task, counts, n);
 	return true;
 }
 
@@ -368,17 +371,17 @@ recount(TaskRun *task, bool all)
  * transaction may have committed while another is still open.
  */
 static void
-run(TaskRun *task)
+recount_jobs_run(TaskContext *task)
 {
 	/* This task is requested when rows may have changed unseen, as by a prepared transaction. */
-	bool prepared = !TIMESTAMP_IS_NOEND(task->announced);
+	bool prepared = !TIMESTAMP_IS_NOEND(task->requested_run_at);
 	bool done;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	make_slots(task);
-	done = !(prepared && prepared_open()) && recount(task, prepared);
-	task_end(task);
+	sync_queue_slots(task);
+	done = !(prepared && has_open_prepared_xact()) && recount_queues(task, prepared);
+	task_commit_xact(task);
 	if (done)
 		waiting_since = DT_NOEND;
 	else
@@ -386,9 +389,12 @@ run(TaskRun *task)
 	/* COMMIT PREPARED does not announce its tickets, ended jobs and handlers to the scheduler. */
 	if (prepared)
 	{
-		pg_atomic_fetch_add_u32(&task->db->prepared_checks, 1); /* see dependency_committed() */
-		task_run_all(task);
+		pg_atomic_fetch_add_u32(&task->db->num_prepared_checks, 1); /* see dependency_at_commit() */
+		task_request_all(task);
 	}
 }
 
-const SchedulerTask recount_jobs = {.name = "recount jobs", .run = run, .due = due, .undo = undo};
+const SchedulerTask recount_jobs = {.name = "recount jobs",
+									.run = recount_jobs_run,
+									.due_time = next_due_time,
+									.undo = recount_jobs_undo};

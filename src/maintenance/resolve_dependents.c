@@ -28,27 +28,27 @@
 #include "jobs/workflows/dependency_resolve.h"
 #include "maintenance/task.h"
 
-#define RESOLVE_ROWS 500       /* rows in one transaction */
-#define BUSY_FIRST (10 * 1000) /* first pause if only locked jobs are left */
-#define BUSY_LONGEST (200 * 1000)
-#define WAIT_FIRST 25 /* first wait for a lock, in milliseconds */
-#define WAIT_LONGEST 400
+#define MAX_ROWS_PER_XACT 500         /* rows in one transaction */
+#define MIN_BACKOFF_USECS (10 * 1000) /* first pause if only locked jobs are left */
+#define MAX_BACKOFF_USECS (200 * 1000)
+#define MIN_LOCK_TIMEOUT_MS 25 /* first wait for a lock, in milliseconds */
+#define MAX_LOCK_TIMEOUT_MS 400
 
-static int64 backoff = 0;         /* the last such pause */
-static int patience = WAIT_FIRST; /* the next such wait */
-static TimestampTz timed_out = 0; /* when the last one ran out */
+static int64 backoff_usecs = 0;                   /* the last such pause */
+static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS; /* the next such wait */
+static TimestampTz last_timeout_at = 0;           /* when the last one ran out */
 
 /* Deletes the oldest rows after an offset, and notes them for the commit. Returns their number. */
 static int
-take_rows(int limit, int offset)
+consume_unresolved_rows(int limit, int offset)
 {
-	static SpiStatement take = {
+	static SpiStatement delete_rows = {
 		.sql = "DELETE FROM jobq_internal.unresolved u WHERE ctid = ANY (ARRAY("
 			   "SELECT ctid FROM jobq_internal.unresolved WHERE NOT cancels"
 			   " ORDER BY seq LIMIT $1 OFFSET $2 FOR UPDATE SKIP LOCKED))"
 			   " RETURNING job_id, from_job, EXISTS (SELECT FROM jobq_internal.delayed d"
 			   " WHERE d.job_id = u.job_id AND d.visible_at = 'infinity'), since",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {INT4OID, INT4OID}};
 	Datum values[] = {Int32GetDatum(limit), Int32GetDatum(offset)};
@@ -56,7 +56,7 @@ take_rows(int limit, int offset)
 	uint64 n;
 
 	spi_begin(&scope);
-	n = spi_run(&take, values, NULL);
+	n = spi_run(&delete_rows, values, NULL);
 	for (uint64 i = 0; i < n; i++)
 	{
 		bool isnull;
@@ -66,13 +66,14 @@ take_rows(int limit, int offset)
 		int64 from_job = DatumGetInt64(spi_value(i, 2, &isnull));
 
 		if (!isnull)
-			dependency_note(DEPENDENCY_UNSURE, from_job, job_id);
+			dependency_record_action(DEP_ACTION_VERIFY_OUTCOME, from_job, job_id);
 		else
-			dependency_note(pending ? DEPENDENCY_CHECK : DEPENDENCY_LEFT, job_id, 0);
+			dependency_record_action(pending ? DEP_ACTION_CHECK_READY : DEP_ACTION_STOP_WAITING,
+									 job_id, 0);
 		if (since != 0)
 		{
-			dependency_note(DEPENDENCY_CANCEL, job_id, true);
-			DEPENDENCY_NOTE(dependency_notes.n - 1)->since = since;
+			dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, job_id, true);
+			DEPENDENCY_ACTION(dependency_actions.nitems - 1)->cancel_seq = since;
 		}
 	}
 	spi_end(&scope);
@@ -81,61 +82,62 @@ take_rows(int limit, int offset)
 
 /* Takes any of the n oldest rows, in a transaction that waits for its locks. */
 static void
-wait_for_one(TaskRun *task, int n)
+resolve_one_blocking(TaskContext *task, int n)
 {
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	(void) take_rows(1, (int) pg_prng_uint64_range(&pg_global_prng_state, 0, n - 1));
-	(void) set_config_option("lock_timeout", psprintf("%d", patience), PGC_SUSET, PGC_S_OVERRIDE,
-							 GUC_ACTION_LOCAL, true, 0, false);
+	(void) consume_unresolved_rows(1, (int) pg_prng_uint64_range(&pg_global_prng_state, 0, n - 1));
+	(void) set_config_option("lock_timeout", psprintf("%d", lock_timeout_ms), PGC_SUSET,
+							 PGC_S_OVERRIDE, GUC_ACTION_LOCAL, true, 0, false);
 	PG_TRY();
 	{
-		scheduler_commit.waits = true;
-		task_end(task);
-		scheduler_commit.waits = false;
-		patience = WAIT_FIRST;
+		scheduler_resolve_state.wait_for_locks = true;
+		task_commit_xact(task);
+		scheduler_resolve_state.wait_for_locks = false;
+		lock_timeout_ms = MIN_LOCK_TIMEOUT_MS;
 	}
 	PG_CATCH();
 	{
-		scheduler_commit.waits = false;
+		scheduler_resolve_state.wait_for_locks = false;
 		if (geterrcode() != ERRCODE_LOCK_NOT_AVAILABLE)
 			PG_RE_THROW();
 		HOLD_INTERRUPTS();
 		AbortOutOfAnyTransaction();
 		FlushErrorState();
 		RESUME_INTERRUPTS();
-		MemoryContextSwitchTo(task->cycle);
-		timed_out = GetCurrentTimestamp();
-		patience = Min(patience * 2, WAIT_LONGEST);
+		MemoryContextSwitchTo(task->run_context);
+		last_timeout_at = GetCurrentTimestamp();
+		lock_timeout_ms = Min(lock_timeout_ms * 2, MAX_LOCK_TIMEOUT_MS);
 	}
 	PG_END_TRY();
 }
 
 static void
-run(TaskRun *task)
+resolve_dependents_run(TaskContext *task)
 {
-	const SchedulerCommit *commit = &scheduler_commit;
+	const SchedulerResolveState *commit = &scheduler_resolve_state;
 	int n;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
-	n = take_rows(task_batch(RESOLVE_ROWS), 0);
-	task_end(task);
+	n = consume_unresolved_rows(task_batch_size(MAX_ROWS_PER_XACT), 0);
+	task_commit_xact(task);
 	if (n > 0)
-		task->next = DT_NOBEGIN;
-	if (n == 0 || !commit->refused)
+		task->next_run_at = DT_NOBEGIN;
+	if (n == 0 || !commit->skipped_locked)
 	{
-		backoff = 0;
-		patience = WAIT_FIRST;
+		backoff_usecs = 0;
+		lock_timeout_ms = MIN_LOCK_TIMEOUT_MS;
 		return;
 	}
-	if (commit->changed > 0 || commit->left < n)
-		backoff = 0;
+	if (commit->nchanged > 0 || commit->ndeferred < n)
+		backoff_usecs = 0;
 	else
-		backoff = Min(Max(backoff * 2, BUSY_FIRST), BUSY_LONGEST);
-	task->pause = backoff;
-	if (TimestampDifferenceExceeds(timed_out, GetCurrentTimestamp(), 10 * patience))
-		wait_for_one(task, commit->left);
+		backoff_usecs = Min(Max(backoff_usecs * 2, MIN_BACKOFF_USECS), MAX_BACKOFF_USECS);
+	task->min_delay_usecs = backoff_usecs;
+	if (TimestampDifferenceExceeds(last_timeout_at, GetCurrentTimestamp(), 10 * lock_timeout_ms))
+		resolve_one_blocking(task, commit->ndeferred);
 }
 
-const SchedulerTask resolve_dependents = {.name = "resolve dependents", .run = run};
+const SchedulerTask resolve_dependents = {.name = "resolve dependents",
+										  .run = resolve_dependents_run};

@@ -20,18 +20,18 @@
 
 /* Returns true if the rows of a rate must be replaced. With is_last, no job starts any more. */
 static bool
-needs_saving(TaskRun *task, QueueSlot *slot, RateKind kind, bool is_last)
+needs_saving(TaskContext *task, QueueSlot *slot, RateKind kind, bool at_shutdown)
 {
-	const RateUse *use = &slot->rates[kind];
+	const RateUsage *usage = &slot->rates[kind];
 
-	return (use->has_new_rows || (is_last && use->saved.until != 0)) &&
-		   task_slot_is_ours(task, slot);
+	return (usage->has_new_rows || (at_shutdown && usage->persisted.used_until != 0)) &&
+		   task_owns_slot(task, slot);
 }
 
 static void
-save(TaskRun *task, bool is_last)
+save_changed_rates(TaskContext *task, bool at_shutdown)
 {
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	for (int i = 0; i < jobq_max_queues * NUM_RATES; i++)
 	{
@@ -39,40 +39,40 @@ save(TaskRun *task, bool is_last)
 		RateKind kind = i % NUM_RATES;
 		QueueInfo *queue;
 
-		if (!needs_saving(task, slot, kind, is_last))
+		if (!needs_saving(task, slot, kind, at_shutdown))
 			continue;
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		slot->rates[kind].has_new_rows = false;
 		LWLockRelease(&jobq_shared->limit_lock);
 		queue = queue_by_id(slot->queue_id);
-		if (queue && queue->rates[kind].gap > 0 && queue->slot == slot)
-			rate_replace_rows(queue, kind, is_last);
+		if (queue && queue->rates[kind].usecs_per_unit > 0 && queue->slot == slot)
+			rate_compact_rows(queue, kind, at_shutdown);
 	}
 	(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
-	task_end(task);
-	task->next = DT_NOEND;
+	task_commit_xact(task);
+	task->next_run_at = DT_NOEND;
 }
 
 static void
-run(TaskRun *task)
+save_rates_run(TaskContext *task)
 {
-	save(task, false);
+	save_changed_rates(task, false);
 }
 
 /* Saves the true rates before the scheduler ends because the server stops. */
 void
-save_last_rates(TaskRun *task)
+save_rates_at_shutdown(TaskContext *task)
 {
 	for (int i = 0; i < jobq_max_queues * NUM_RATES; i++)
 	{
 		if (needs_saving(task, &jobq_queues[i / NUM_RATES], i % NUM_RATES, true))
 		{
 			task_prepare(task, TASK_SAVE_RATES, save_rates.name, false);
-			save(task, true);
+			save_changed_rates(task, true);
 			return;
 		}
 	}
 }
 
-const SchedulerTask save_rates = {.name = "save rates", .run = run};
+const SchedulerTask save_rates = {.name = "save rates", .run = save_rates_run};

@@ -12,16 +12,17 @@
 #include "maintenance/task.h"
 
 static void
-run(TaskRun *task)
+sync_role_dependencies_run(TaskContext *task)
 {
-	SyncResult result;
+	RoleSyncResult result;
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	result = role_dependencies_sync();
-	task_end(task);
-	if (result != SYNC_DONE)
-		task->next = clock_now() + (result == SYNC_LOCKED ? USECS_PER_SEC : 0);
+	task_commit_xact(task);
+	if (result != ROLE_SYNC_DONE)
+		task->next_run_at = clock_now() + (result == ROLE_SYNC_LOCKED ? USECS_PER_SEC : 0);
 }
 
-const SchedulerTask sync_role_dependencies = {.name = "sync role dependencies", .run = run};
+const SchedulerTask sync_role_dependencies = {.name = "sync role dependencies",
+											  .run = sync_role_dependencies_run};

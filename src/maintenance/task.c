@@ -27,59 +27,59 @@
 #include "maintenance/task.h"
 #include "transaction/xact.h"
 
-#define MAX_SKIPPED 10000
-#define SKIP_FIRST (10 * USECS_PER_SEC) /* how long an item is skipped at first */
-#define SKIP_WAITED (2 * USECS_PER_SEC) /* the same after a lock timeout */
-#define SKIP_LONGEST (10 * 60 * USECS_PER_SEC)
+#define MAX_SKIPPED_ITEMS 10000
+#define INITIAL_SKIP_USECS (10 * USECS_PER_SEC)     /* how long an item is skipped at first */
+#define LOCK_TIMEOUT_SKIP_USECS (2 * USECS_PER_SEC) /* the same after a lock timeout */
+#define MAX_SKIP_USECS (10 * 60 * USECS_PER_SEC)
 
 typedef struct SkippedItem
 {
 	int64 id; /* hash key: id of a job or token of a lease; tokens are far greater than ids */
-	TimestampTz until;
-	int64 pause; /* how long it is skipped this time */
+	TimestampTz skip_until;
+	int64 backoff_usecs; /* how long it is skipped this time */
 } SkippedItem;
 
-/* A flag of a queue that task_take_flag() has taken. */
-typedef struct TakenFlag
+/* A flag of a queue that task_consume_flag() has taken. */
+typedef struct ConsumedFlag
 {
 	QueueSlot *slot;
 	bool *flag;
-} TakenFlag;
+} ConsumedFlag;
 
-static int64 current_item = 0; /* see task_working_on() */
-static bool single = false;    /* the running task takes one item in each transaction */
-static HTAB *skipped = NULL;
-static List *flags = NIL; /* TakenFlags of the running task */
+static int64 current_item = 0;        /* see task_set_current_item() */
+static bool single_item_mode = false; /* the running task takes one item in each transaction */
+static HTAB *skipped_items = NULL;
+static List *consumed_flags = NIL; /* TakenFlags of the running task */
 
 /* Takes the announced time of the running task out of shared memory, and returns it. */
 TimestampTz
-task_take_announced(TaskRun *task)
+task_consume_request(TaskContext *task)
 {
-	TaskTime *time = &task->db->tasks[task->id];
-	TimestampTz announced;
+	TaskSchedule *schedule = &task->db->tasks[task->id];
+	TimestampTz requested_run_at;
 
 	SpinLockAcquire(&task->db->mutex);
-	announced = time->announced;
-	time->announced = DT_NOEND;
+	requested_run_at = schedule->requested_run_at;
+	schedule->requested_run_at = DT_NOEND;
 	SpinLockRelease(&task->db->mutex);
-	return announced;
+	return requested_run_at;
 }
 
 /* Begins the run of a task. single_item: the task takes one item in each transaction. */
 void
-task_prepare(TaskRun *task, TaskId id, const char *name, bool single_item)
+task_prepare(TaskContext *task, TaskId id, const char *name, bool single_item)
 {
-	MemoryContextReset(task->cycle);
-	MemoryContextSwitchTo(task->cycle);
+	MemoryContextReset(task->run_context);
+	MemoryContextSwitchTo(task->run_context);
 	task->id = id;
 	task->name = name;
-	task->begun = false;
-	task->announced = task_take_announced(task);
-	task->next = DT_NOEND;
-	task->pause = 0;
+	task->xact_started = false;
+	task->requested_run_at = task_consume_request(task);
+	task->next_run_at = DT_NOEND;
+	task->min_delay_usecs = 0;
 	current_item = 0;
-	single = single_item;
-	flags = NIL;
+	single_item_mode = single_item;
+	consumed_flags = NIL;
 }
 
 /*
@@ -87,32 +87,32 @@ task_prepare(TaskRun *task, TaskId id, const char *name, bool single_item)
  * meanwhile.
  */
 void
-task_finish(TaskRun *task)
+task_finish(TaskContext *task)
 {
-	TaskTime *time = &task->db->tasks[task->id];
+	TaskSchedule *schedule = &task->db->tasks[task->id];
 
 	SpinLockAcquire(&task->db->mutex);
-	time->next = Min(task->next, time->announced);
+	schedule->next_run_at = Min(task->next_run_at, schedule->requested_run_at);
 	SpinLockRelease(&task->db->mutex);
 }
 
 /* Ends a run that failed: puts back what it has taken out of shared memory. Cannot fail. */
 void
-task_put_back(TaskRun *task)
+task_restore_requests(TaskContext *task)
 {
 	ListCell *lc;
 
-	foreach (lc, flags)
+	foreach (lc, consumed_flags)
 	{
-		TakenFlag *taken = lfirst(lc);
+		ConsumedFlag *consumed = lfirst(lc);
 
-		SpinLockAcquire(&taken->slot->mutex);
-		if (task_slot_is_ours(task, taken->slot))
-			*taken->flag = true;
-		SpinLockRelease(&taken->slot->mutex);
+		SpinLockAcquire(&consumed->slot->mutex);
+		if (task_owns_slot(task, consumed->slot))
+			*consumed->flag = true;
+		SpinLockRelease(&consumed->slot->mutex);
 	}
-	flags = NIL;
-	shmem_tell_scheduler(task->db, task->id, task->announced);
+	consumed_flags = NIL;
+	shmem_request_task(task->db, task->id, task->requested_run_at);
 }
 
 /*
@@ -121,11 +121,11 @@ task_put_back(TaskRun *task)
  * which would read all of them.
  */
 void
-task_run_all(TaskRun *task)
+task_request_all(TaskContext *task)
 {
 	for (int i = 0; i < NUM_TASKS; i++)
 		if (i != TASK_RECOUNT_JOBS && i != TASK_FIRE_SCHEDULES)
-			shmem_tell_scheduler(task->db, i, DT_NOBEGIN);
+			shmem_request_task(task->db, i, DT_NOBEGIN);
 }
 
 /*
@@ -134,47 +134,47 @@ task_run_all(TaskRun *task)
  * ends. Results that outlive the transaction are allocated in task->cycle.
  */
 bool
-task_begin(TaskRun *task)
+task_begin_xact(TaskContext *task)
 {
-	InstallationLock lock;
+	InstallationLockResult lock;
 
 	SetCurrentStatementStartTimestamp();
 	pgstat_report_activity(STATE_RUNNING, task->name);
 	StartTransactionCommand();
 
-	lock = installation_lock(task->ext_oid);
-	task->blocked = lock == INSTALLATION_BLOCKED;
-	if (lock == INSTALLATION_GONE)
-		task->leave = LEAVE_GONE;
+	lock = installation_try_lock(task->ext_oid);
+	task->blocked_by_ddl = lock == INSTALLATION_BLOCKED;
+	if (lock == INSTALLATION_DROPPED)
+		task->exit_reason = SCHEDULER_EXIT_DROPPED;
 	else if (lock == INSTALLATION_NOT_ADOPTED)
-		task->leave = LEAVE_NOT_ADOPTED;
-	if (task->blocked || task->leave != LEAVE_NOT)
+		task->exit_reason = SCHEDULER_EXIT_NOT_ADOPTED;
+	if (task->blocked_by_ddl || task->exit_reason != SCHEDULER_EXIT_NONE)
 	{
 		AbortCurrentTransaction();
-		MemoryContextSwitchTo(task->cycle);
+		MemoryContextSwitchTo(task->run_context);
 		return false;
 	}
 	PushActiveSnapshot(GetTransactionSnapshot());
-	task->db = call_check("maintenance", CALL_WRITES);
+	task->db = check_call_allowed("maintenance", CALL_WRITES);
 	xact_call_begin(task->db);
-	task->begun = true;
+	task->xact_started = true;
 	return true;
 }
 
-/* Commits the transaction that task_begin() started, and switches to task->cycle. */
+/* Commits the transaction that task_begin_xact() started, and switches to task->cycle. */
 void
-task_end(TaskRun *task)
+task_commit_xact(TaskContext *task)
 {
 	xact_call_end(false);
 	PopActiveSnapshot();
 	CommitTransactionCommand();
 	(void) pgstat_report_stat(false);
-	MemoryContextSwitchTo(task->cycle);
+	MemoryContextSwitchTo(task->run_context);
 }
 
 /* Returns true if a queue's slot belongs to this installation of the extension. */
 bool
-task_slot_is_ours(TaskRun *task, QueueSlot *slot)
+task_owns_slot(TaskContext *task, QueueSlot *slot)
 {
 	return slot->db_oid == MyDatabaseId && slot->ext_oid == task->ext_oid;
 }
@@ -184,27 +184,27 @@ task_slot_is_ours(TaskRun *task, QueueSlot *slot)
  * run fails, the flag is set again.
  */
 QueueInfo *
-task_take_flag(TaskRun *task, QueueSlot *slot, bool *flag)
+task_consume_flag(TaskContext *task, QueueSlot *slot, bool *flag)
 {
 	MemoryContext old;
-	TakenFlag *taken;
+	ConsumedFlag *consumed;
 	int32 queue_id;
-	bool was;
+	bool was_set;
 
-	if (!*flag || !task_slot_is_ours(task, slot))
+	if (!*flag || !task_owns_slot(task, slot))
 		return NULL;
-	old = MemoryContextSwitchTo(task->cycle);
-	taken = palloc(sizeof(TakenFlag));
-	taken->slot = slot;
-	taken->flag = flag;
-	flags = lappend(flags, taken);
+	old = MemoryContextSwitchTo(task->run_context);
+	consumed = palloc(sizeof(ConsumedFlag));
+	consumed->slot = slot;
+	consumed->flag = flag;
+	consumed_flags = lappend(consumed_flags, consumed);
 	MemoryContextSwitchTo(old);
 	SpinLockAcquire(&slot->mutex);
-	was = *flag;
+	was_set = *flag;
 	*flag = false;
 	queue_id = slot->queue_id;
 	SpinLockRelease(&slot->mutex);
-	return was ? queue_by_id(queue_id) : NULL;
+	return was_set ? queue_by_id(queue_id) : NULL;
 }
 
 /*
@@ -212,54 +212,54 @@ task_take_flag(TaskRun *task, QueueSlot *slot, bool *flag)
  * a while.
  */
 void
-task_working_on(int64 id)
+task_set_current_item(int64 id)
 {
 	current_item = id;
 }
 
-/* Returns the item that task_working_on() has named, or 0. */
+/* Returns the item that task_set_current_item() has named, or 0. */
 int64
-task_item(void)
+task_current_item(void)
 {
 	return current_item;
 }
 
 /* Returns true if the task must skip an item, and sets *until to the end of that time. */
 bool
-task_is_skipped(int64 id, TimestampTz *until)
+task_should_skip_item(int64 id, TimestampTz *until)
 {
 	SkippedItem *item;
 
-	if (skipped == NULL || hash_get_num_entries(skipped) == 0)
+	if (skipped_items == NULL || hash_get_num_entries(skipped_items) == 0)
 		return false;
-	item = hash_search(skipped, &id, HASH_FIND, NULL);
-	if (item == NULL || item->until <= clock_now())
+	item = hash_search(skipped_items, &id, HASH_FIND, NULL);
+	if (item == NULL || item->skip_until <= clock_now())
 		return false;
-	*until = item->until;
+	*until = item->skip_until;
 	return true;
 }
 
 /* Forgets the items that no task has met for a long time. */
 static void
-forget_skipped(TimestampTz now)
+prune_skipped_items(TimestampTz now)
 {
 	HASH_SEQ_STATUS seq;
 	SkippedItem *item;
 
-	hash_seq_init(&seq, skipped);
+	hash_seq_init(&seq, skipped_items);
 	while ((item = hash_seq_search(&seq)) != NULL)
-		if (item->until < now - SKIP_LONGEST)
-			(void) hash_search(skipped, &item->id, HASH_REMOVE, NULL);
+		if (item->skip_until < now - MAX_SKIP_USECS)
+			(void) hash_search(skipped_items, &item->id, HASH_REMOVE, NULL);
 }
 
 /*
  * Returns how many items a task may take in one transaction: `usual`, or 1. If it is 1, the task
- * must name the item (task_working_on) before task_end(), too.
+ * must name the item (task_set_current_item) before task_commit_xact(), too.
  */
 int
-task_batch(int usual)
+task_batch_size(int default_size)
 {
-	return single ? 1 : usual;
+	return single_item_mode ? 1 : default_size;
 }
 
 /*
@@ -267,29 +267,30 @@ task_batch(int usual)
  * Returns false if there are too many such items.
  */
 bool
-task_skip_item(bool waited)
+task_skip_item(bool lock_timed_out)
 {
 	TimestampTz now = clock_now();
 	SkippedItem *item;
 	bool found;
 
-	if (skipped == NULL)
+	if (skipped_items == NULL)
 	{
 		HASHCTL info = {
 			.keysize = sizeof(int64), .entrysize = sizeof(SkippedItem), .hcxt = TopMemoryContext};
 
-		skipped =
+		skipped_items =
 			hash_create("jobq skipped items", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	}
-	if (hash_get_num_entries(skipped) >= MAX_SKIPPED)
-		forget_skipped(now);
-	if (hash_get_num_entries(skipped) >= MAX_SKIPPED)
+	if (hash_get_num_entries(skipped_items) >= MAX_SKIPPED_ITEMS)
+		prune_skipped_items(now);
+	if (hash_get_num_entries(skipped_items) >= MAX_SKIPPED_ITEMS)
 		return false;
-	item = hash_search(skipped, &current_item, HASH_ENTER, &found);
-	item->pause = found ? item->pause * 2 : SKIP_WAITED;
-	item->pause =
-		waited ? Min(item->pause, SKIP_FIRST) : Min(Max(item->pause, SKIP_FIRST), SKIP_LONGEST);
-	item->until = now + item->pause;
+	item = hash_search(skipped_items, &current_item, HASH_ENTER, &found);
+	item->backoff_usecs = found ? item->backoff_usecs * 2 : LOCK_TIMEOUT_SKIP_USECS;
+	item->backoff_usecs = lock_timed_out
+							  ? Min(item->backoff_usecs, INITIAL_SKIP_USECS)
+							  : Min(Max(item->backoff_usecs, INITIAL_SKIP_USECS), MAX_SKIP_USECS);
+	item->skip_until = now + item->backoff_usecs;
 	return true;
 }
 
@@ -300,9 +301,9 @@ task_retry_skipped(void)
 	HASH_SEQ_STATUS seq;
 	SkippedItem *item;
 
-	if (skipped == NULL)
+	if (skipped_items == NULL)
 		return;
-	hash_seq_init(&seq, skipped);
+	hash_seq_init(&seq, skipped_items);
 	while ((item = hash_seq_search(&seq)) != NULL)
-		item->until = clock_now();
+		item->skip_until = clock_now();
 }

@@ -32,65 +32,69 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-#define TRIM_PAUSE (60 * USECS_PER_SEC) /* the shortest time between two passes */
-#define TRIM_OFTEN USECS_PER_HOUR       /* between two passes while there is activity */
-#define TRIM_ROWS 1000 /* the limit of each DELETE; the statements contain it, too */
-#define KEEP_RECEIVED (30 * USECS_PER_DAY) /* how long jobs of other databases are known */
+#define MIN_PASS_INTERVAL_USECS (60 * USECS_PER_SEC) /* the shortest time between two passes */
+#define ACTIVE_PASS_INTERVAL_USECS USECS_PER_HOUR /* between two passes while there is activity */
+#define MAX_ROWS_PER_DELETE 1000 /* the limit of each DELETE; the statements contain it, too */
+#define OUTBOX_RETENTION_USECS (30 * USECS_PER_DAY) /* how long jobs of other databases are known */
 
 typedef enum TrimStage
 {
 	STAGE_IDLE,
-	STAGE_RING,  /* empty the tables of the rings that have expired */
-	STAGE_FAR,   /* delete from history_far */
-	STAGE_RATES, /* delete rates of groups */
-	STAGE_DAILY, /* see trim_daily() */
-	STAGE_DEAD   /* delete dead letters */
+	STAGE_HISTORY_RINGS, /* empty the tables of the rings that have expired */
+	STAGE_HISTORY_FAR,   /* delete from history_far */
+	STAGE_RATES,         /* delete rates of groups */
+	STAGE_DAILY,         /* see trim_daily() */
+	STAGE_DEAD_LETTERS   /* delete dead letters */
 } TrimStage;
 
 static TrimStage stage = STAGE_IDLE;
-static TimestampTz next_pass;   /* set at the end of a pass */
-static TimestampTz next_needed; /* when the next pass is needed, as far as this one has found out */
-static TimestampTz last_pass = 0;
+static TimestampTz next_pass_at; /* set at the end of a pass */
+static TimestampTz
+	earliest_needed_at; /* when the next pass is needed, as far as this one has found out */
+static TimestampTz last_pass_at = 0;
 static uint64 last_activity = 0; /* db->activity at the end of the last pass */
-static int table; /* this pass has dealt with the tables of the rings up to this one */
+static int current_part; /* this pass has dealt with the tables of the rings up to this one */
 
 /*
- * This pass has deleted all rows up to this time from the dead letters of deleted_queue, or from
+ * This pass has deleted all rows up to this time from the dead letters of current_queue_id, or from
  * history_far. The next DELETE begins there, and does not read the dead index entries again.
  */
-static TimestampTz deleted_to;
-static int32 deleted_queue; /* 0: history_far */
+static TimestampTz deleted_up_to;
+static int32 current_queue_id; /* 0: history_far */
 
 /*
  * Returns when to begin a pass because there was activity. The last pass has not seen newer jobs,
  * and no commit requests a pass from a scheduler that is never idle.
  */
 static TimestampTz
-due(TaskRun *task)
+next_due_time(TaskContext *task)
 {
 	uint64 activity;
 
 	SpinLockAcquire(&task->db->mutex);
-	activity = task->db->activity;
+	activity = task->db->activity_count;
 	SpinLockRelease(&task->db->mutex);
-	return stage == STAGE_IDLE && activity != last_activity ? last_pass + TRIM_OFTEN : DT_NOEND;
+	return stage == STAGE_IDLE && activity != last_activity
+			   ? last_pass_at + ACTIVE_PASS_INTERVAL_USECS
+			   : DT_NOEND;
 }
 
 /* Notes that there is something to delete at a time. */
 static void
-need_pass_at(TimestampTz t)
+request_pass_at(TimestampTz t)
 {
-	next_needed = Min(next_needed, t);
+	earliest_needed_at = Min(earliest_needed_at, t);
 }
 
 /* Ends a pass, and sets the time of the next one. */
 static void
 end_pass(void)
 {
-	TimestampTz soonest = clock_now() + TRIM_PAUSE;
+	TimestampTz soonest = clock_now() + MIN_PASS_INTERVAL_USECS;
 
 	stage = STAGE_IDLE;
-	next_pass = TIMESTAMP_IS_NOEND(next_needed) ? next_needed : Max(next_needed, soonest);
+	next_pass_at = TIMESTAMP_IS_NOEND(earliest_needed_at) ? earliest_needed_at
+														  : Max(earliest_needed_at, soonest);
 }
 
 /*
@@ -101,39 +105,39 @@ end_pass(void)
 static void
 truncate_table(void)
 {
-	static SpiStatement forget = {
+	static SpiStatement delete_expiry = {
 		.sql = "DELETE FROM jobq_internal.history_expiry WHERE part = $1 AND NOT EXISTS"
 			   " (SELECT FROM jobq_internal.history_expiry WHERE part = $1 AND expiry > $2)",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TIMESTAMPTZOID}};
-	Datum values[] = {Int32GetDatum(table), TimestampTzGetDatum(clock_now())};
+	Datum values[] = {Int32GetDatum(current_part), TimestampTzGetDatum(clock_now())};
 
-	if (ConditionalLockRelationOid(installation_table_oid(TABLE_HISTORY + table),
+	if (ConditionalLockRelationOid(installation_table_oid(TABLE_HISTORY + current_part),
 								   AccessExclusiveLock) &&
-		spi_run(&forget, values, NULL) > 0)
-		(void) spi_run_once(psprintf("TRUNCATE jobq_internal.history_%d", table), SPI_OK_UTILITY, 0,
-							NULL, NULL, NULL);
+		spi_run(&delete_expiry, values, NULL) > 0)
+		(void) spi_run_uncached(psprintf("TRUNCATE jobq_internal.history_%d", current_part),
+								SPI_OK_UTILITY, 0, NULL, NULL, NULL);
 	else
-		need_pass_at(clock_now());
+		request_pass_at(clock_now());
 }
 
 /* Empties the next table of the rings that has expired. If there is none, begins the next stage. */
 static void
-trim_ring(void)
+trim_history_rings(void)
 {
 	static SpiStatement tables = {.sql =
 									  "SELECT part, max(expiry) FROM jobq_internal.history_expiry"
 									  " WHERE part > $1 AND part < 32 GROUP BY part ORDER BY part",
-								  .result = SPI_OK_SELECT,
+								  .expected = SPI_OK_SELECT,
 								  .nargs = 1,
 								  .argtypes = {INT4OID}};
-	Datum after = Int32GetDatum(table);
+	Datum after = Int32GetDatum(current_part);
 	bool expired = false;
 	SpiScope scope;
 	uint64 n;
 
-	table = HISTORY_RING; /* if the search fails, the stage ends */
+	current_part = NUM_HISTORY_RING_TABLES; /* if the search fails, the stage ends */
 	spi_begin(&scope);
 	n = spi_run(&tables, &after, NULL);
 	for (uint64 i = 0; i < n && !expired; i++)
@@ -143,14 +147,14 @@ trim_ring(void)
 
 		expired = expiry <= clock_now();
 		if (expired)
-			table = DatumGetInt16(spi_value(i, 1, &isnull));
+			current_part = DatumGetInt16(spi_value(i, 1, &isnull));
 		else
-			need_pass_at(expiry);
+			request_pass_at(expiry);
 	}
 	if (expired)
 		truncate_table();
 	else
-		stage = STAGE_FAR;
+		stage = STAGE_HISTORY_FAR;
 	spi_end(&scope);
 }
 
@@ -159,25 +163,25 @@ trim_ring(void)
  * queue_id is 0 for history_far. The caller has called spi_begin().
  */
 static uint64
-delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz before)
+delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz cutoff)
 {
 	Datum values[3];
 	uint64 n;
 	bool isnull;
 
-	if (deleted_queue != queue_id)
-		deleted_to = DT_NOBEGIN;
-	deleted_queue = queue_id;
-	values[0] = TimestampTzGetDatum(before);
-	values[1] = TimestampTzGetDatum(deleted_to);
+	if (current_queue_id != queue_id)
+		deleted_up_to = DT_NOBEGIN;
+	current_queue_id = queue_id;
+	values[0] = TimestampTzGetDatum(cutoff);
+	values[1] = TimestampTzGetDatum(deleted_up_to);
 	values[2] = Int32GetDatum(queue_id);
 	n = spi_run(statement, values, NULL);
 	for (uint64 i = 0; i < n; i++)
 	{
-		deleted_to = max_int64(deleted_to, DatumGetTimestampTz(spi_value(i, 1, &isnull)));
-		erase_note(spi_number(i, 2));
+		deleted_up_to = max_int64(deleted_up_to, DatumGetTimestampTz(spi_value(i, 1, &isnull)));
+		erase_add_job(spi_int64(i, 2));
 	}
-	erase_noted_jobs();
+	erase_flush_jobs();
 	return n;
 }
 
@@ -186,19 +190,20 @@ delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz before)
  * against that, returns false, and the next pass begins soon.
  */
 static bool
-lock_to_delete(JobqTable which)
+try_lock_for_delete(JobqTable table_id)
 {
-	if (ConditionalLockRelationOid(installation_table_oid(which), RowExclusiveLock))
+	if (ConditionalLockRelationOid(installation_table_oid(table_id), RowExclusiveLock))
 		return true;
-	need_pass_at(clock_now());
+	request_pass_at(clock_now());
 	return false;
 }
 
-/* Does the same for a table of jobs, and the tables that erase_noted_jobs() changes. */
+/* Does the same for a table of jobs, and the tables that erase_flush_jobs() changes. */
 static bool
-lock_to_delete_jobs(JobqTable which)
+try_lock_job_tables(JobqTable table_id)
 {
-	return lock_to_delete(which) && lock_to_delete(TABLE_STEP) && lock_to_delete(TABLE_OUTCOME);
+	return try_lock_for_delete(table_id) && try_lock_for_delete(TABLE_STEP) &&
+		   try_lock_for_delete(TABLE_OUTCOME);
 }
 
 /*
@@ -206,32 +211,32 @@ lock_to_delete_jobs(JobqTable which)
  * the rings cover.
  */
 static void
-trim_far(void)
+trim_history_far(void)
 {
 	static SpiStatement delete_far = {
 		.sql = "DELETE FROM jobq_internal.history_far WHERE ctid = ANY (ARRAY("
 			   "SELECT ctid FROM jobq_internal.history_far WHERE expiry < $1 AND expiry >= $2"
 			   " ORDER BY expiry LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING expiry, id",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement first_far = {
 		.sql = "SELECT expiry FROM jobq_internal.history_far WHERE expiry < 'infinity'"
 			   " ORDER BY expiry LIMIT 1",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
 
-	if (!lock_to_delete_jobs(TABLE_HISTORY_FAR))
+	if (!try_lock_job_tables(TABLE_HISTORY_FAR))
 	{
 		stage = STAGE_RATES;
 		return;
 	}
 	spi_begin(&scope);
-	if (delete_batch(&delete_far, 0, clock_now()) < TRIM_ROWS)
+	if (delete_batch(&delete_far, 0, clock_now()) < MAX_ROWS_PER_DELETE)
 	{
 		if (spi_run(&first_far, NULL, NULL) > 0)
-			need_pass_at(DatumGetTimestampTz(spi_value(0, 1, &isnull)));
+			request_pass_at(DatumGetTimestampTz(spi_value(0, 1, &isnull)));
 		stage = STAGE_RATES;
 	}
 	spi_end(&scope);
@@ -242,7 +247,7 @@ trim_far(void)
  * too. Also deletes their cool-downs that are over.
  */
 static void
-trim_rates(void)
+trim_group_rates(void)
 {
 	static SpiStatement delete_rates = {
 		.sql = "WITH c AS (DELETE FROM jobq_internal.cool_down WHERE ctid = ANY (ARRAY(SELECT ctid"
@@ -250,31 +255,31 @@ trim_rates(void)
 			   " FOR UPDATE SKIP LOCKED))) DELETE FROM jobq_internal.group_rate"
 			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.group_rate"
 			   " WHERE next_at < $1 LIMIT 1000 FOR UPDATE SKIP LOCKED))",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement first_rate = {
 		.sql = "SELECT least((SELECT min(next_at) FROM jobq_internal.group_rate),"
 			   " (SELECT min(until) FROM jobq_internal.cool_down WHERE group_key <> ''))",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	Datum now = TimestampTzGetDatum(clock_now());
 	SpiScope scope;
 	bool isnull;
 
-	if (!lock_to_delete(TABLE_GROUP_RATE) || !lock_to_delete(TABLE_COOL_DOWN))
+	if (!try_lock_for_delete(TABLE_GROUP_RATE) || !try_lock_for_delete(TABLE_COOL_DOWN))
 	{
 		stage = STAGE_DAILY;
 		return;
 	}
 	spi_begin(&scope);
-	if (spi_run(&delete_rates, &now, NULL) < TRIM_ROWS)
+	if (spi_run(&delete_rates, &now, NULL) < MAX_ROWS_PER_DELETE)
 	{
 		TimestampTz next;
 
 		(void) spi_run(&first_rate, NULL, NULL);
 		next = DatumGetTimestampTz(spi_value(0, 1, &isnull));
 		if (!isnull)
-			need_pass_at(next);
+			request_pass_at(next);
 		stage = STAGE_DAILY;
 	}
 	spi_end(&scope);
@@ -301,74 +306,74 @@ trim_daily(DbSlot *db)
 			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = s.job_id)"
 			   " AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = s.job_id)"
 			   " LIMIT 1000 FOR UPDATE SKIP LOCKED))",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement delete_received = {
 		.sql = "DELETE FROM jobq.outbox WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.outbox"
 			   " WHERE received_at < $1 AND error IS NULL LIMIT 1000 FOR UPDATE SKIP LOCKED))",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	TimestampTz now = clock_now();
-	Datum before = TimestampTzGetDatum(now - USECS_PER_HOUR);
+	Datum cutoff = TimestampTzGetDatum(now - USECS_PER_HOUR);
 	bool more = false;
 
 	/* A time in the future means that the clock was set back. */
 	if (db->last_daily_trim <= now && now - db->last_daily_trim < USECS_PER_DAY)
 	{
-		stage = STAGE_DEAD;
+		stage = STAGE_DEAD_LETTERS;
 		return;
 	}
-	if (lock_to_delete(TABLE_ORIGIN))
-		numbers_publish();
-	if (lock_to_delete(TABLE_STEP))
-		more = spi_run_alone(&delete_signals, &before, NULL) == TRIM_ROWS;
-	before = TimestampTzGetDatum(now - KEEP_RECEIVED);
-	if (lock_to_delete(TABLE_OUTBOX))
-		more |= spi_run_alone(&delete_received, &before, NULL) == TRIM_ROWS;
+	if (try_lock_for_delete(TABLE_ORIGIN))
+		id_save_high_water_marks();
+	if (try_lock_for_delete(TABLE_STEP))
+		more = spi_run_standalone(&delete_signals, &cutoff, NULL) == MAX_ROWS_PER_DELETE;
+	cutoff = TimestampTzGetDatum(now - OUTBOX_RETENTION_USECS);
+	if (try_lock_for_delete(TABLE_OUTBOX))
+		more |= spi_run_standalone(&delete_received, &cutoff, NULL) == MAX_ROWS_PER_DELETE;
 	if (more)
 		return; /* the next transaction continues */
 	db->last_daily_trim = now;
-	stage = STAGE_DEAD;
+	stage = STAGE_DEAD_LETTERS;
 }
 
 /* A dead letter that blocks its group is kept, because unblock_group() may still need it. */
-#define NOT_BLOCKING \
+#define NOT_BLOCKING_GROUP \
 	"id NOT IN (SELECT h.dead_job FROM jobq_internal.blocked_group h WHERE h.dead_job IS NOT NULL)"
 
-typedef struct DeadQueue
+typedef struct DeadLetterRetention
 {
-	int32 id;
-	int64 keep;         /* the setting keep_dead, in microseconds */
-	TimestampTz oldest; /* when its oldest dead letter died */
-} DeadQueue;
+	int32 queue_id;
+	int64 keep_dead_usecs;      /* the setting keep_dead, in microseconds */
+	TimestampTz oldest_died_at; /* when its oldest dead letter died */
+} DeadLetterRetention;
 
 /* Sets *queues to an array of the queues that have dead letters. Returns their number. */
 static int
-dead_queues(DeadQueue **queues)
+list_queues_with_dead_jobs(DeadLetterRetention **queues)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT q.id, q.keep_dead, (SELECT d.died FROM jobq_internal.dead_letter d"
-			   " WHERE d.queue_id = q.id AND " NOT_BLOCKING " ORDER BY d.died LIMIT 1)"
+			   " WHERE d.queue_id = q.id AND " NOT_BLOCKING_GROUP " ORDER BY d.died LIMIT 1)"
 			   " FROM jobq_internal.queue q",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	int n;
 	int kept = 0;
 
 	spi_begin(&scope);
 	n = (int) spi_run(&statement, NULL, NULL);
-	*queues = MemoryContextAlloc(scope.caller, Max(n, 1) * sizeof(DeadQueue));
+	*queues = MemoryContextAlloc(scope.caller_context, Max(n, 1) * sizeof(DeadLetterRetention));
 	for (int i = 0; i < n; i++)
 	{
-		DeadQueue *q = &(*queues)[kept];
+		DeadLetterRetention *q = &(*queues)[kept];
 		bool isnull;
 
-		q->id = DatumGetInt32(spi_value(i, 1, &isnull));
-		q->keep = interval_usecs(DatumGetIntervalP(spi_value(i, 2, &isnull)), "keep_dead",
-								 PG_INT64_MIN, PG_INT64_MAX);
-		q->oldest = DatumGetTimestampTz(spi_value(i, 3, &isnull));
+		q->queue_id = DatumGetInt32(spi_value(i, 1, &isnull));
+		q->keep_dead_usecs = interval_to_usecs(DatumGetIntervalP(spi_value(i, 2, &isnull)),
+											   "keep_dead", PG_INT64_MIN, PG_INT64_MAX);
+		q->oldest_died_at = DatumGetTimestampTz(spi_value(i, 3, &isnull));
 		if (!isnull)
 			kept++;
 	}
@@ -381,49 +386,50 @@ dead_queues(DeadQueue **queues)
  * the next transaction continues.
  */
 static void
-trim_dead(void)
+trim_dead_letters(void)
 {
 	static SpiStatement delete_dead = {
 		.sql = "DELETE FROM jobq_internal.dead_letter"
 			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.dead_letter"
-			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING
+			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING_GROUP
 			   " ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
 			   " RETURNING died, id",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 3,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID, INT4OID}};
-	DeadQueue *queues;
+	DeadLetterRetention *queues;
 	int n;
 	TimestampTz now = clock_now();
 	bool more = false;
 
-	if (!lock_to_delete_jobs(TABLE_DEAD_LETTER))
+	if (!try_lock_job_tables(TABLE_DEAD_LETTER))
 	{
 		end_pass();
 		return;
 	}
-	n = dead_queues(&queues);
+	n = list_queues_with_dead_jobs(&queues);
 	for (int i = 0; i < n && !more; i++)
 	{
 		SpiScope scope;
 		uint64 deleted;
 		QueueInfo *queue;
 
-		if (timestamp_add(queues[i].oldest, queues[i].keep) > now)
+		if (timestamp_add(queues[i].oldest_died_at, queues[i].keep_dead_usecs) > now)
 		{
-			need_pass_at(timestamp_add(queues[i].oldest, queues[i].keep));
+			request_pass_at(timestamp_add(queues[i].oldest_died_at, queues[i].keep_dead_usecs));
 			continue;
 		}
 		spi_begin(&scope);
-		spi_use_indexes();
-		deleted = delete_batch(&delete_dead, queues[i].id, timestamp_add(now, -queues[i].keep));
+		spi_force_index_scans();
+		deleted = delete_batch(&delete_dead, queues[i].queue_id,
+							   timestamp_add(now, -queues[i].keep_dead_usecs));
 		spi_end(&scope);
-		queue = queue_by_id(queues[i].id);
+		queue = queue_by_id(queues[i].queue_id);
 		if (queue && deleted > 0)
-			xact_count(queue, COUNT_DEAD, -(int64) deleted);
+			xact_add_count(queue, COUNT_DEAD, -(int64) deleted);
 		/* Rows that are locked, or not old enough yet, are left to the next pass. */
-		more = deleted == TRIM_ROWS;
-		need_pass_at(now);
+		more = deleted == MAX_ROWS_PER_DELETE;
+		request_pass_at(now);
 	}
 	if (!more)
 		end_pass();
@@ -431,22 +437,22 @@ trim_dead(void)
 
 /* Does one part of a pass in a transaction, and begins a pass if none is running. */
 static void
-run(TaskRun *task)
+trim_history_run(TaskContext *task)
 {
-	TimestampTz held = outcome_held_until(task->db);
+	TimestampTz retain_until = outcome_retain_until(task->db);
 
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	if (stage == STAGE_IDLE)
 	{
-		next_needed = DT_NOEND;
-		deleted_queue = -1;
-		table = -1;
-		stage = STAGE_RING;
+		earliest_needed_at = DT_NOEND;
+		current_queue_id = -1;
+		current_part = -1;
+		stage = STAGE_HISTORY_RINGS;
 	}
-	if (stage <= STAGE_FAR && held > clock_now())
+	if (stage <= STAGE_HISTORY_FAR && retain_until > clock_now())
 	{
-		need_pass_at(held);
+		request_pass_at(retain_until);
 		stage = STAGE_RATES;
 	}
 	/*
@@ -457,47 +463,47 @@ run(TaskRun *task)
 	{
 		switch (stage)
 		{
-			case STAGE_RING:
-				trim_ring();
+			case STAGE_HISTORY_RINGS:
+				trim_history_rings();
 				break;
-			case STAGE_FAR:
-				trim_far();
+			case STAGE_HISTORY_FAR:
+				trim_history_far();
 				break;
 			case STAGE_RATES:
-				trim_rates();
+				trim_group_rates();
 				break;
 			case STAGE_DAILY:
 				trim_daily(task->db);
 				break;
 			default:
-				trim_dead();
+				trim_dead_letters();
 				break;
 		}
 	}
 	PG_CATCH();
 	{
-		need_pass_at(clock_now());
-		if (stage == STAGE_DEAD)
+		request_pass_at(clock_now());
+		if (stage == STAGE_DEAD_LETTERS)
 			end_pass();
-		else if (stage != STAGE_RING || table == HISTORY_RING)
+		else if (stage != STAGE_HISTORY_RINGS || current_part == NUM_HISTORY_RING_TABLES)
 			stage++;
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
-	task_end(task);
+	task_commit_xact(task);
 	if (stage != STAGE_IDLE)
 	{
-		task->next = DT_NOBEGIN;
+		task->next_run_at = DT_NOBEGIN;
 		return;
 	}
-	task->next = next_pass;
-	last_pass = clock_now();
+	task->next_run_at = next_pass_at;
+	last_pass_at = clock_now();
 	SpinLockAcquire(&task->db->mutex);
-	last_activity = task->db->activity;
+	last_activity = task->db->activity_count;
 	SpinLockRelease(&task->db->mutex);
 }
 
 const SchedulerTask trim_history = {.name = "trim history",
-									.run = run,
-									.due = due,
-									.is_tidying = true};
+									.run = trim_history_run,
+									.due_time = next_due_time,
+									.allows_idle_exit = true};

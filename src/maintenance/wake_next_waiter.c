@@ -18,23 +18,26 @@
 
 /* Wakes a session of each kind that waits for a queue with ready jobs. */
 static void
-run(TaskRun *task)
+wake_next_waiter_run(TaskContext *task)
 {
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		QueueSlot *slot = &jobq_queues[i];
 		bool has_jobs;
 
-		if (queue_waits_count(&slot->waits) == 0)
+		if (queue_waiters_count(&slot->waiters) == 0)
 			continue;
 		SpinLockAcquire(&slot->mutex);
-		has_jobs = task_slot_is_ours(task, slot) && (slot->counts[COUNT_READY] > 0 || !slot->exact);
+		has_jobs =
+			task_owns_slot(task, slot) && (slot->counts[COUNT_READY] > 0 || !slot->counts_exact);
 		SpinLockRelease(&slot->mutex);
-		for (int choice = 0; has_jobs && choice < NUM_GROUP_CHOICES; choice++)
-			queue_waits_wake(&slot->waits, choice, 1);
-		if (!has_jobs && task_slot_is_ours(task, slot))
-			queue_waits_finish_handover(&slot->waits);
+		for (int choice = 0; has_jobs && choice < NUM_GROUP_FILTERS; choice++)
+			queue_waiters_wake(&slot->waiters, choice, 1);
+		if (!has_jobs && task_owns_slot(task, slot))
+			queue_waiters_finish_handover(&slot->waiters);
 	}
 }
 
-const SchedulerTask wake_next_waiter = {.name = "wake next waiter", .run = run, .is_tidying = true};
+const SchedulerTask wake_next_waiter = {.name = "wake next waiter",
+										.run = wake_next_waiter_run,
+										.allows_idle_exit = true};

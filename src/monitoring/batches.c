@@ -28,7 +28,7 @@ PG_FUNCTION_INFO_V1(jobq_batch);
 PG_FUNCTION_INFO_V1(jobq_members);
 PG_FUNCTION_INFO_V1(jobq_is_ending);
 
-#define BATCH_COLUMNS 6
+#define NUM_BATCH_COLUMNS 6
 
 /* The columns of members(). Two more follow in its statement. */
 enum
@@ -38,7 +38,7 @@ enum
 	MEMBER_STATE,
 	MEMBER_RESULT,
 	MEMBER_ERROR,
-	MEMBER_ENDED,
+	MEMBER_FINISHED_AT,
 	NUM_MEMBER_COLUMNS
 };
 
@@ -47,12 +47,12 @@ enum
  * no job that the current user may read.
  */
 static int64
-batch_arg(FunctionCallInfo fcinfo, const char *function_name)
+begin_batch_call(FunctionCallInfo fcinfo, const char *function_name)
 {
 	JobInfo *callback;
 	int64 id;
 
-	(void) call_check(function_name, CALL_READS);
+	(void) check_call_allowed(function_name, CALL_READS);
 	id = arg_int64(fcinfo, 0, "batch");
 	callback = job_info_find(id, GetActiveSnapshot());
 	if (callback == NULL)
@@ -60,8 +60,8 @@ batch_arg(FunctionCallInfo fcinfo, const char *function_name)
 						errmsg("batch " INT64_FORMAT " does not exist", id),
 						errhint("Pass the ID returned by jobq.open_batch(). A batch is deleted "
 								"along with its callback job.")));
-	job_info_end(callback);
-	result_begin(fcinfo);
+	job_info_free(callback);
+	result_set_init(fcinfo);
 	return id;
 }
 
@@ -85,18 +85,18 @@ jobq_batch(PG_FUNCTION_ARGS)
 			   " count(*) FILTER (WHERE state = 'dead'),"
 			   " count(*) FILTER (WHERE state IN ('cancelled', 'expired', 'deleted'))"
 			   " FROM jobq_internal.member_full WHERE batch = $1 AND NOT in_after",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8OID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Datum id = Int64GetDatum(batch_arg(fcinfo, "batch"));
-	Datum values[BATCH_COLUMNS];
-	bool nulls[BATCH_COLUMNS];
+	Datum id = Int64GetDatum(begin_batch_call(fcinfo, "batch"));
+	Datum values[NUM_BATCH_COLUMNS];
+	bool nulls[NUM_BATCH_COLUMNS];
 	SpiScope scope;
 
 	spi_begin(&scope);
 	(void) spi_run(&count, &id, NULL);
-	read_row(0, BATCH_COLUMNS, values, nulls);
+	read_row(0, NUM_BATCH_COLUMNS, values, nulls);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	spi_end(&scope);
 	return (Datum) 0;
@@ -106,27 +106,27 @@ jobq_batch(PG_FUNCTION_ARGS)
 static bool
 may_read_member(const SpiScope *scope, uint64 row)
 {
-	bool no_queue;
-	bool no_role;
-	int32 queue_id = DatumGetInt32(spi_value(row, NUM_MEMBER_COLUMNS + 1, &no_queue));
-	Datum role = spi_value(row, NUM_MEMBER_COLUMNS + 2, &no_role);
-	Oid owner;
-	int context;
-	bool may;
+	bool queue_isnull;
+	bool role_isnull;
+	int32 queue_id = DatumGetInt32(spi_value(row, NUM_MEMBER_COLUMNS + 1, &queue_isnull));
+	Datum role = spi_value(row, NUM_MEMBER_COLUMNS + 2, &role_isnull);
+	Oid save_userid;
+	int sec_context;
+	bool allowed;
 
-	GetUserIdAndSecContext(&owner, &context);
-	SetUserIdAndSecContext(scope->userid, context);
-	may = !no_queue && privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ,
-										  no_role ? NULL : DatumGetTextPP(role));
-	SetUserIdAndSecContext(owner, context);
-	return may;
+	GetUserIdAndSecContext(&save_userid, &sec_context);
+	SetUserIdAndSecContext(scope->userid, sec_context);
+	allowed = !queue_isnull && privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ,
+													  role_isnull ? NULL : DatumGetTextPP(role));
+	SetUserIdAndSecContext(save_userid, sec_context);
+	return allowed;
 }
 
 /*
  * members(batch, start_after, max_jobs): returns the members of a batch whose ids are greater than
  * start_after. Of those that the current user may not read, it returns only the id and the state.
  *
- * Errors: those of batch_arg(); 22023 if max_jobs is out of range.
+ * Errors: those of begin_batch_call(); 22023 if max_jobs is out of range.
  */
 Datum
 jobq_members(PG_FUNCTION_ARGS)
@@ -135,12 +135,12 @@ jobq_members(PG_FUNCTION_ARGS)
 		.sql = "SELECT job_id, name, state, result, error, ended, queue_id, enqueued_by"
 			   " FROM jobq_internal.member_full WHERE batch = $1 AND job_id > $2 AND NOT in_after"
 			   " ORDER BY job_id LIMIT $3",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {INT8OID, INT8OID, INT4OID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Datum args[] = {
-		Int64GetDatum(batch_arg(fcinfo, "members")),
+		Int64GetDatum(begin_batch_call(fcinfo, "members")),
 		Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
 		Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", PG_INT32_MAX, 1, PG_INT32_MAX))};
 	SpiScope scope;
@@ -156,8 +156,8 @@ jobq_members(PG_FUNCTION_ARGS)
 		CHECK_FOR_INTERRUPTS();
 		read_row(row, NUM_MEMBER_COLUMNS, values, nulls);
 		if (!may_read_member(&scope, row))
-			nulls[MEMBER_NAME] = nulls[MEMBER_RESULT] = nulls[MEMBER_ERROR] = nulls[MEMBER_ENDED] =
-				true;
+			nulls[MEMBER_NAME] = nulls[MEMBER_RESULT] = nulls[MEMBER_ERROR] =
+				nulls[MEMBER_FINISHED_AT] = true;
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	spi_end(&scope);
@@ -171,9 +171,9 @@ jobq_members(PG_FUNCTION_ARGS)
 Datum
 jobq_is_ending(PG_FUNCTION_ARGS)
 {
-	const DependencyNote *note;
+	const DependencyAction *action;
 
-	(void) call_check("is_ending", CALL_READS);
-	note = PG_ARGISNULL(0) ? NULL : dependency_ended_here(PG_GETARG_INT64(0));
-	PG_RETURN_BOOL(note && note->outcome != OUTCOME_DELETED);
+	(void) check_call_allowed("is_ending", CALL_READS);
+	action = PG_ARGISNULL(0) ? NULL : dependency_find_finish_action(PG_GETARG_INT64(0));
+	PG_RETURN_BOOL(action && action->outcome != OUTCOME_DELETED);
 }

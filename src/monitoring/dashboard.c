@@ -31,25 +31,26 @@
 	"SELECT pg_catalog.count(pg_catalog.set_config(name, value, true))::pg_catalog.text" \
 	" FROM (VALUES " COMMON_SETTINGS ", ('TimeZone', $2::pg_catalog.text)" more          \
 	") s (name, value)"
-#define READ_SETTINGS ", ('transaction_read_only', 'on'), ('plan_cache_mode', 'force_generic_plan')"
+#define READ_ONLY_SETTINGS \
+	", ('transaction_read_only', 'on'), ('plan_cache_mode', 'force_generic_plan')"
 
 static const struct
 {
 	const char *name;
 	const char *text;
-} files[] = {
+} embedded_files[] = {
 #include "dashboard_files.inc"
 };
 
 PG_FUNCTION_INFO_V1(jobq_dashboard);
 
 static const char *
-file_text(const char *name)
+get_embedded_file(const char *name)
 {
-	for (int i = 0; i < lengthof(files); i++)
+	for (int i = 0; i < lengthof(embedded_files); i++)
 	{
-		if (strcmp(files[i].name, name) == 0)
-			return files[i].text;
+		if (strcmp(embedded_files[i].name, name) == 0)
+			return embedded_files[i].text;
 	}
 	elog(ERROR, "dashboard file \"%s\" is missing", name);
 }
@@ -88,19 +89,19 @@ begin_route(const char *access, const char *type, const char *etag)
 
 /* Adds a result row. route is a JSON object that still lacks its closing brace. */
 static void
-put_route(ReturnSetInfo *result, const char *path, const char *route, const char *content)
+emit_route(ReturnSetInfo *rsinfo, const char *path, const char *route, const char *content)
 {
 	/* bytea has the same representation as text. */
 	Datum values[] = {CStringGetTextDatum(path), CStringGetTextDatum(psprintf("%s}", route)),
 					  CStringGetTextDatum(content)};
 	bool nulls[lengthof(values)] = {0};
 
-	tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	pfree(DatumGetPointer(values[2]));
 }
 
 static void
-put_file(ReturnSetInfo *result, const char *name, const char *content)
+emit_file_route(ReturnSetInfo *rsinfo, const char *name, const char *content)
 {
 	const char *html = strcmp(name, "index.html") == 0 ? strstr(content, "<html") : NULL;
 	char *etag;
@@ -111,7 +112,7 @@ put_file(ReturnSetInfo *result, const char *name, const char *content)
 						   html + strlen("<html"));
 	etag = psprintf("\"" UINT64_FORMAT "\"",
 					hash_bytes_extended((const unsigned char *) content, strlen(content), 0));
-	put_route(result, name, begin_route("read", media_type(name), etag)->data, content);
+	emit_route(rsinfo, name, begin_route("read", media_type(name), etag)->data, content);
 }
 
 static void
@@ -119,13 +120,13 @@ append_privileges(StringInfo json, const char *file)
 {
 	StatementSource statement;
 
-	for (const char *position = file_text(file); next_statement(&position, &statement);)
+	for (const char *position = get_embedded_file(file); next_statement(&position, &statement);)
 		append_member(json, statement.name, statement.privilege);
 }
 
 /* Returns the route with each access level's statements added, and the privileges they need. */
 static char *
-with_needs(const char *route)
+add_required_privileges(const char *route)
 {
 	StringInfo json = makeStringInfo();
 
@@ -139,13 +140,14 @@ with_needs(const char *route)
 }
 
 static void
-put_statements(ReturnSetInfo *result, const char *file, bool changes)
+emit_statement_routes(ReturnSetInfo *rsinfo, const char *file, bool is_write)
 {
-	StringInfo route = begin_route(changes ? "write" : "read", "application/json", NULL);
+	StringInfo route = begin_route(is_write ? "write" : "read", "application/json", NULL);
 	StatementSource statement;
 
-	append_member(route, "settings", changes ? SETTINGS_SQL("") : SETTINGS_SQL(READ_SETTINGS));
-	if (changes)
+	append_member(route, "settings",
+				  is_write ? SETTINGS_SQL("") : SETTINGS_SQL(READ_ONLY_SETTINGS));
+	if (is_write)
 		append_member(route, "audit", AUDIT_SQL);
 	appendStringInfo(route, ",\"maxResponse\":%d,\"statuses\":{", MAX_RESPONSE_SIZE);
 	for (int i = 0; i < lengthof(error_statuses); i++)
@@ -155,27 +157,28 @@ put_statements(ReturnSetInfo *result, const char *file, bool changes)
 	}
 	appendStringInfoChar(route, '}');
 
-	for (const char *position = file_text(file); next_statement(&position, &statement);)
-		put_route(result, psprintf("api/%s", statement.name),
-				  strcmp(statement.name, "me") == 0 ? with_needs(route->data) : route->data,
-				  psprintf(changes ? CHANGE_WRAPPER_SQL : READ_WRAPPER_SQL, statement.length,
-						   statement.sql));
+	for (const char *position = get_embedded_file(file); next_statement(&position, &statement);)
+		emit_route(rsinfo, psprintf("api/%s", statement.name),
+				   strcmp(statement.name, "me") == 0 ? add_required_privileges(route->data)
+													 : route->data,
+				   psprintf(is_write ? CHANGE_WRAPPER_SQL : READ_WRAPPER_SQL, statement.length,
+							statement.sql));
 }
 
 /* jobq._dashboard(): needs no privilege, because the result is part of jobq's source code. */
 Datum
 jobq_dashboard(PG_FUNCTION_ARGS)
 {
-	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
-	call_check("_dashboard", CALL_READS);
-	result_begin(fcinfo);
-	for (int i = 0; i < lengthof(files); i++)
+	check_call_allowed("_dashboard", CALL_READS);
+	result_set_init(fcinfo);
+	for (int i = 0; i < lengthof(embedded_files); i++)
 	{
-		if (media_type(files[i].name))
-			put_file(result, files[i].name, files[i].text);
+		if (media_type(embedded_files[i].name))
+			emit_file_route(rsinfo, embedded_files[i].name, embedded_files[i].text);
 	}
-	put_statements(result, "read.sql", false);
-	put_statements(result, "change.sql", true);
+	emit_statement_routes(rsinfo, "read.sql", false);
+	emit_statement_routes(rsinfo, "change.sql", true);
 	return (Datum) 0;
 }

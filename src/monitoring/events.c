@@ -20,27 +20,27 @@
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 
-#define READ_BATCH 64
+#define READ_BATCH_SIZE 64
 #define MAX_EVENTS 100000 /* in one call */
 
 /* The columns of the result. */
 enum
 {
-	OUT_POSITION,
-	OUT_AT,
-	OUT_QUEUE,
-	OUT_EVENT,
-	OUT_JOB_ID,
-	OUT_NAME,
-	OUT_ATTEMPT,
-	OUT_MAX_ATTEMPTS,
-	OUT_DELAY,
-	OUT_GROUP_KEY,
-	OUT_ERROR,
-	OUT_COUNT,
-	OUT_DURATION,
-	OUT_RESULT,
-	NUM_OUT
+	COLUMN_POSITION,
+	COLUMN_AT,
+	COLUMN_QUEUE,
+	COLUMN_EVENT,
+	COLUMN_JOB_ID,
+	COLUMN_NAME,
+	COLUMN_ATTEMPT,
+	COLUMN_MAX_ATTEMPTS,
+	COLUMN_DELAY,
+	COLUMN_GROUP_KEY,
+	COLUMN_ERROR,
+	COLUMN_COUNT,
+	COLUMN_DURATION,
+	COLUMN_RESULT,
+	NUM_EVENT_COLUMNS
 };
 
 /* Returns a text of n bytes; NULL if there are none. */
@@ -84,50 +84,51 @@ result_or_null(const EventRecord *record, bool *isnull)
  * the current user may not read the queue.
  */
 static bool
-put_row(ReturnSetInfo *rsinfo, const EventRecord *record)
+emit_event_row(ReturnSetInfo *rsinfo, const EventRecord *record)
 {
 	QueueInfo *queue = queue_by_id(record->queue_id);
-	Datum values[NUM_OUT];
-	bool nulls[NUM_OUT] = {false};
+	Datum values[NUM_EVENT_COLUMNS];
+	bool nulls[NUM_EVENT_COLUMNS] = {false};
 
-	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
+	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_READ))
 		return false;
-	values[OUT_POSITION] = Int64GetDatum((int64) record->position);
-	values[OUT_AT] = TimestampTzGetDatum(record->at);
-	values[OUT_QUEUE] = CStringGetTextDatum(queue->name);
-	values[OUT_EVENT] = CStringGetTextDatum(event_names[record->kind]);
-	values[OUT_JOB_ID] = Int64GetDatum(record->job_id);
-	nulls[OUT_JOB_ID] = record->job_id == 0;
-	values[OUT_NAME] = text_or_null(record->name, record->name_bytes, &nulls[OUT_NAME]);
-	values[OUT_ATTEMPT] = Int32GetDatum(record->attempt);
-	nulls[OUT_ATTEMPT] = record->attempt < 0;
-	values[OUT_MAX_ATTEMPTS] = Int32GetDatum(record->max_attempts);
-	nulls[OUT_MAX_ATTEMPTS] = record->max_attempts < 0;
-	values[OUT_DELAY] = interval_or_null(record->delay, &nulls[OUT_DELAY]);
-	values[OUT_GROUP_KEY] = text_or_null(record->key, record->key_bytes, &nulls[OUT_GROUP_KEY]);
-	values[OUT_ERROR] = text_or_null(record->error, record->error_bytes, &nulls[OUT_ERROR]);
-	values[OUT_COUNT] = Int64GetDatum(record->count);
-	nulls[OUT_COUNT] = record->count < 0;
-	values[OUT_DURATION] = interval_or_null(record->duration, &nulls[OUT_DURATION]);
-	values[OUT_RESULT] = result_or_null(record, &nulls[OUT_RESULT]);
+	values[COLUMN_POSITION] = Int64GetDatum((int64) record->position);
+	values[COLUMN_AT] = TimestampTzGetDatum(record->at);
+	values[COLUMN_QUEUE] = CStringGetTextDatum(queue->name);
+	values[COLUMN_EVENT] = CStringGetTextDatum(event_names[record->kind]);
+	values[COLUMN_JOB_ID] = Int64GetDatum(record->job_id);
+	nulls[COLUMN_JOB_ID] = record->job_id == 0;
+	values[COLUMN_NAME] = text_or_null(record->name, record->name_bytes, &nulls[COLUMN_NAME]);
+	values[COLUMN_ATTEMPT] = Int32GetDatum(record->attempt);
+	nulls[COLUMN_ATTEMPT] = record->attempt < 0;
+	values[COLUMN_MAX_ATTEMPTS] = Int32GetDatum(record->max_attempts);
+	nulls[COLUMN_MAX_ATTEMPTS] = record->max_attempts < 0;
+	values[COLUMN_DELAY] = interval_or_null(record->delay_usecs, &nulls[COLUMN_DELAY]);
+	values[COLUMN_GROUP_KEY] =
+		text_or_null(record->group_key, record->group_key_bytes, &nulls[COLUMN_GROUP_KEY]);
+	values[COLUMN_ERROR] = text_or_null(record->error, record->error_bytes, &nulls[COLUMN_ERROR]);
+	values[COLUMN_COUNT] = Int64GetDatum(record->count);
+	nulls[COLUMN_COUNT] = record->count < 0;
+	values[COLUMN_DURATION] = interval_or_null(record->duration_usecs, &nulls[COLUMN_DURATION]);
+	values[COLUMN_RESULT] = result_or_null(record, &nulls[COLUMN_RESULT]);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	return true;
 }
 
 /* Adds a row of kind EVENT_LOST to the result: the buffer has overwritten some events. */
 static void
-put_lost(ReturnSetInfo *rsinfo, const EventReader *reader)
+emit_lost_events_row(ReturnSetInfo *rsinfo, const EventReader *reader)
 {
-	Datum values[NUM_OUT] = {0};
-	bool nulls[NUM_OUT];
+	Datum values[NUM_EVENT_COLUMNS] = {0};
+	bool nulls[NUM_EVENT_COLUMNS];
 
 	memset(nulls, true, sizeof(nulls));
-	values[OUT_POSITION] = Int64GetDatum((int64) reader->lost_before - 1);
-	values[OUT_AT] = TimestampTzGetDatum(clock_now());
-	values[OUT_EVENT] = CStringGetTextDatum(event_names[EVENT_LOST]);
-	values[OUT_COUNT] = Int64GetDatum(reader->lost_count);
-	nulls[OUT_POSITION] = nulls[OUT_AT] = nulls[OUT_EVENT] = false;
-	nulls[OUT_COUNT] = reader->lost_count < 0;
+	values[COLUMN_POSITION] = Int64GetDatum((int64) reader->first_available - 1);
+	values[COLUMN_AT] = TimestampTzGetDatum(clock_now());
+	values[COLUMN_EVENT] = CStringGetTextDatum(event_names[EVENT_LOST]);
+	values[COLUMN_COUNT] = Int64GetDatum(reader->lost_count);
+	nulls[COLUMN_POSITION] = nulls[COLUMN_AT] = nulls[COLUMN_EVENT] = false;
+	nulls[COLUMN_COUNT] = reader->lost_count < 0;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -136,7 +137,7 @@ put_lost(ReturnSetInfo *rsinfo, const EventReader *reader)
  * order. If it is null, starts with the oldest event in the buffer. If queue is null, returns the
  * events of all queues that the current user may read.
  *
- * Raises 42501 or 42704 for the queue like privileges_queue_arg(), and 22023 for other bad
+ * Raises 42501 or 42704 for the queue like privileges_require_queue_arg(), and 22023 for other bad
  * arguments.
  */
 PG_FUNCTION_INFO_V1(jobq_events);
@@ -145,41 +146,42 @@ jobq_events(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	EventReader reader = {0};
-	EventRecord *records = palloc(READ_BATCH * sizeof(EventRecord));
-	MemoryContext rows;
-	MemoryContext old;
-	int left;
+	EventRecord *records = palloc(READ_BATCH_SIZE * sizeof(EventRecord));
+	MemoryContext row_context;
+	MemoryContext oldcontext;
+	int remaining;
 
-	reader.db = call_check("events", CALL_READS);
+	reader.db = check_call_allowed("events", CALL_READS);
 	if (!PG_ARGISNULL(0) && PG_GETARG_INT64(0) < 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("start_after must not be negative"),
 						errhint("Pass the position of the last event you read, or NULL.")));
 	/* No event has position 0. It means the same as a position from before the last restart. */
 	if (!PG_ARGISNULL(0))
-		reader.after = Max(PG_GETARG_INT64(0), 1);
+		reader.last_position = Max(PG_GETARG_INT64(0), 1);
 	if (!PG_ARGISNULL(1))
 	{
-		QueueInfo *queue = privileges_queue_arg(fcinfo, 1, PRIVILEGES_READ);
+		QueueInfo *queue = privileges_require_queue_arg(fcinfo, 1, PRIVILEGES_TO_READ);
 
 		reader.queue_id = queue->id;
 		reader.slot = queue->slot;
 	}
-	left = arg_int32_range(fcinfo, 2, "max_events", 1000, 1, MAX_EVENTS);
-	result_begin(fcinfo);
-	rows = AllocSetContextCreate(CurrentMemoryContext, "jobq events", ALLOCSET_DEFAULT_SIZES);
-	old = MemoryContextSwitchTo(rows);
+	remaining = arg_int32_range(fcinfo, 2, "max_events", 1000, 1, MAX_EVENTS);
+	result_set_init(fcinfo);
+	row_context =
+		AllocSetContextCreate(CurrentMemoryContext, "jobq events", ALLOCSET_DEFAULT_SIZES);
+	oldcontext = MemoryContextSwitchTo(row_context);
 	do
 	{
-		int n = event_read(&reader, records, Min(left, READ_BATCH));
+		int n = event_read(&reader, records, Min(remaining, READ_BATCH_SIZE));
 
 		CHECK_FOR_INTERRUPTS();
-		if (reader.lost)
-			put_lost(rsinfo, &reader);
+		if (reader.events_lost)
+			emit_lost_events_row(rsinfo, &reader);
 		for (int i = 0; i < n; i++)
-			left -= put_row(rsinfo, &records[i]);
-		MemoryContextReset(rows);
-	} while (reader.more && left > 0);
-	MemoryContextSwitchTo(old);
+			remaining -= emit_event_row(rsinfo, &records[i]);
+		MemoryContextReset(row_context);
+	} while (reader.has_more && remaining > 0);
+	MemoryContextSwitchTo(oldcontext);
 	return (Datum) 0;
 }

@@ -20,80 +20,82 @@
 
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/related_jobs.h"
 #include "store/store.h"
 
-#define COUNTED 1000 /* how many dependencies are counted */
-#define NAMED 3      /* how many are named in the answer */
-#define CHECKED 64   /* how many are looked up, to choose which ones to name */
-#define WALKED 1500  /* how many index entries are read for that, including dead ones */
+#define MAX_DEPS_COUNTED 1000 /* how many dependencies are counted */
+#define MAX_DEPS_SHOWN 3      /* how many are named in the answer */
+#define MAX_DEPS_CHECKED 64   /* how many are looked up, to choose which ones to name */
+#define DEPENDENCY_SCAN_LIMIT \
+	1500 /* how many index entries are read for that, including dead ones */
 /* The search for a cycle: how many jobs it follows, and how many index entries it reads. */
-#define CYCLE_JOBS 100
-#define CYCLE_WALKED 3000
+#define CYCLE_CHECK_MAX_JOBS 100
+#define CYCLE_CHECK_SCAN_LIMIT 3000
 
 /* The dependencies that find_dependencies() has found. */
-typedef struct Dependencies
+typedef struct DependencySample
 {
-	int n;
-	bool more; /* there may be more of them */
+	int count;
+	bool truncated; /* there may be more of them */
 	int nids;
-	int64 ids[CHECKED]; /* the jobs to look up */
-} Dependencies;
+	int64 ids[MAX_DEPS_CHECKED]; /* the jobs to look up */
+} DependencySample;
 
 /*
- * Finds the dependencies that keep a job pending. step is store_walk_next() or store_walk_back(),
+ * Finds the dependencies that keep a job pending. step is store_entry_scan_next() or store_entry_scan_prev(),
  * which determines the end of the index from which the search starts.
  */
 static void
 find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
-				  bool (*step)(StoreWalk *walk, bool *visible), Dependencies *found)
+				  bool (*getnext)(StoreEntryScan *walk, bool *visible), DependencySample *found)
 {
 	ScanKeyData key;
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible;
 
-	found->n = found->nids = 0;
-	found->more = true;
+	found->count = found->nids = 0;
+	found->truncated = true;
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
-	store_walk_begin(&walk, dependency, INDEX_DEPENDENCY_PKEY, snapshot, &key, 1);
-	while (found->n <= COUNTED && walk.walked < WALKED)
+	store_entry_scan_begin(&scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, &key, 1);
+	while (found->count <= MAX_DEPS_COUNTED && scan.nentries < DEPENDENCY_SCAN_LIMIT)
 	{
-		Dependency row;
+		DependencyRow row;
 
-		if (!step(&walk, &visible))
+		if (!getnext(&scan, &visible))
 		{
-			found->more = false;
+			found->truncated = false;
 			break;
 		}
 		if (!visible)
 			continue;
-		store_dependency_read(walk.slot, &row);
+		store_dependency_read(scan.slot, &row);
 		if (!row.keeps_pending || row.on_job == id)
 			continue;
-		found->n++;
-		if (found->nids < CHECKED)
+		found->count++;
+		if (found->nids < MAX_DEPS_CHECKED)
 			found->ids[found->nids++] = row.on_job;
 	}
-	store_walk_end(&walk);
+	store_entry_scan_end(&scan);
 }
 
 /* Returns which dependencies to name, as a list of RelatedJob. Finished jobs come first. */
 static List *
-choose_named(RelatedSearch *search, int64 id, const Dependencies *found)
+choose_dependencies_to_show(RelatedJobSearch *search, int64 id, const DependencySample *found)
 {
 	List *candidates = NIL;
 	List *finished = NIL;
 	ListCell *cell;
 
 	for (int i = 0; i < found->nids; i++)
-		candidates = lappend(candidates, related_job(search, found->ids[i]));
-	related_collect(search, related_job(search, id), RELATED_FAILED_BLOCKING, COUNTED, &candidates);
+		candidates = lappend(candidates, related_jobs_lookup(search, found->ids[i]));
+	related_jobs_collect(search, related_jobs_lookup(search, id), RELATED_FAILED_BLOCKING,
+						 MAX_DEPS_COUNTED, &candidates);
 	foreach (cell, candidates)
 		if (((RelatedJob *) lfirst(cell))->outcome != OUTCOME_NONE)
 			finished = lappend(finished, lfirst(cell));
-	return list_truncate(list_concat_unique_ptr(finished, candidates), NAMED);
+	return list_truncate(list_concat_unique_ptr(finished, candidates), MAX_DEPS_SHOWN);
 }
 
 /*
@@ -105,41 +107,42 @@ choose_named(RelatedSearch *search, int64 id, const Dependencies *found)
  * transactions can create one together at the same time.
  */
 static bool
-is_behind(RelatedSearch *search, Snapshot snapshot, int64 id, int64 target, int *budget)
+depends_transitively_on(RelatedJobSearch *search, Snapshot snapshot, int64 id, int64 target,
+						int *budget)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
-	int64 seen[CYCLE_JOBS] = {id};
+	int64 seen[CYCLE_CHECK_MAX_JOBS] = {id};
 	int n = 1;
 	bool found = false;
 
 	for (int i = 0; i < n && !found; i++)
 	{
 		ScanKeyData key;
-		StoreWalk walk;
+		StoreEntryScan scan;
 		bool visible;
 
 		CHECK_FOR_INTERRUPTS();
 		ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(seen[i]));
-		store_walk_begin(&walk, dependency, INDEX_DEPENDENCY_PKEY, snapshot, &key, 1);
-		while (!found && walk.walked < *budget && store_walk_next(&walk, &visible))
+		store_entry_scan_begin(&scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, &key, 1);
+		while (!found && scan.nentries < *budget && store_entry_scan_next(&scan, &visible))
 		{
-			Dependency row;
-			int known = 0;
+			DependencyRow row;
+			int seen_index = 0;
 
 			if (!visible)
 				continue;
-			store_dependency_read(walk.slot, &row);
+			store_dependency_read(scan.slot, &row);
 			if (!row.keeps_pending)
 				continue;
 			found = row.on_job == target;
-			while (known < n && seen[known] != row.on_job)
-				known++;
-			if (known == n && n < CYCLE_JOBS &&
-				(!search || related_job(search, row.on_job)->readable))
+			while (seen_index < n && seen[seen_index] != row.on_job)
+				seen_index++;
+			if (seen_index == n && n < CYCLE_CHECK_MAX_JOBS &&
+				(!search || related_jobs_lookup(search, row.on_job)->readable))
 				seen[n++] = row.on_job;
 		}
-		*budget -= walk.walked;
-		store_walk_end(&walk);
+		*budget -= scan.nentries;
+		store_entry_scan_end(&scan);
 	}
 	store_close(dependency);
 	return found;
@@ -149,16 +152,16 @@ is_behind(RelatedSearch *search, Snapshot snapshot, int64 id, int64 target, int 
 bool
 dependency_is_in_cycle(int64 job_id, int64 on_job)
 {
-	Snapshot snapshot = store_snapshot();
-	int budget = CYCLE_WALKED;
-	bool found = is_behind(NULL, snapshot, on_job, job_id, &budget);
+	Snapshot snapshot = store_get_snapshot();
+	int budget = CYCLE_CHECK_SCAN_LIMIT;
+	bool found = depends_transitively_on(NULL, snapshot, on_job, job_id, &budget);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return found;
 }
 
 /* How a dependency that has ended is described. */
-static const char *const ends[] = {
+static const char *const outcome_phrases[] = {
 	[OUTCOME_COMPLETED] = "has completed.",
 	[OUTCOME_CANCELLED] = "was cancelled and will not complete.",
 	[OUTCOME_EXPIRED] = "has expired and will not complete.",
@@ -167,25 +170,29 @@ static const char *const ends[] = {
 
 /* Adds that a dependency is dead, and how to run it again. */
 static void
-say_dead(ReasonList *list, const char *kind, const char *name, const JobInfo *dependency)
+describe_dead_dependency(ReasonList *list, const char *kind, const char *name,
+						 const JobInfo *dependency)
 {
 	bool outdated = DatumGetBool(dependency->values[JOB_OUTDATED]);
 
-	reason_add(list, kind, "%s %s", name, outdated ? "is dead and outdated." : ends[OUTCOME_DEAD]);
+	reason_add(list, kind, "%s %s", name,
+			   outdated ? "is dead and outdated." : outcome_phrases[OUTCOME_DEAD]);
 	if (dependency->queue && !outdated)
-		reason_fix(list, "redrive",
-				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-									reason_quote(dependency->queue->name), dependency->id));
+		reason_set_fix(list, "redrive",
+					   reason_format_args("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
+										  reason_quote_json(dependency->queue->name),
+										  dependency->id));
 }
 
 /*
  * Describes the dependency with this id. Returns true if it will not complete by itself. *budget is
- * that of is_behind().
+ * that of depends_transitively_on().
  */
 static bool
-say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *search, int *budget)
+describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSearch *search,
+					int *budget)
 {
-	JobInfo *dependency = job_info_find_any(id, 0, search->snapshot);
+	JobInfo *dependency = job_info_find_unchecked(id, 0, search->snapshot);
 	const char *name = psprintf("Job " INT64_FORMAT, id);
 	bool stuck = false;
 
@@ -198,26 +205,26 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *se
 	{
 		reason_add(list, "dependency", "%s is in a queue that you do not have permission to read.",
 				   name);
-		job_info_end(dependency);
+		job_info_free(dependency);
 		return false;
 	}
 	if (dependency->queue && dependency->queue != job->queue)
 		name = psprintf("%s in queue \"%s\"", name, dependency->queue->name);
 	switch (dependency->location)
 	{
-		case JOB_HAS_ENDED:
+		case JOB_IS_FINISHED:
 			stuck = dependency->outcome != OUTCOME_COMPLETED;
 			if (dependency->outcome == OUTCOME_DEAD)
-				say_dead(list, "dependency", name, dependency);
+				describe_dead_dependency(list, "dependency", name, dependency);
 			else
-				reason_add(list, "dependency", "%s %s", name, ends[dependency->outcome]);
+				reason_add(list, "dependency", "%s %s", name, outcome_phrases[dependency->outcome]);
 			break;
-		case JOB_IN_PENDING:
-			stuck = is_behind(search, search->snapshot, id, job->id, budget);
+		case JOB_IS_PENDING:
+			stuck = depends_transitively_on(search, search->snapshot, id, job->id, budget);
 			reason_add(list, "dependency",
 					   stuck ? "%s is %s and depends on this job, which creates a cycle."
 							 : "%s is %s.",
-					   name, job_info_string(dependency, JOB_STATE));
+					   name, job_info_get_string(dependency, JOB_STATE));
 			break;
 		case JOB_IS_LOST:
 			reason_add(list, "dependency", "%s cannot run because its queue entry is missing.",
@@ -225,23 +232,24 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedSearch *se
 			break;
 		default:
 			reason_add(list, "dependency", "%s is %s.", name,
-					   job_info_string(dependency, JOB_STATE));
+					   job_info_get_string(dependency, JOB_STATE));
 	}
-	job_info_end(dependency);
+	job_info_free(dependency);
 	return stuck;
 }
 
 /* Names the failed jobs that a job waits for through other jobs. */
 static void
-say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
+describe_indirect_blockers(ReasonList *list, const JobInfo *job, RelatedJobSearch *search)
 {
 	const char *kind = "indirect_dependency";
 	bool complete;
-	List *blockers = related_blockers(search, related_job(search, job->id), NAMED + 1, &complete);
-	bool more = list_length(blockers) > NAMED;
+	List *blockers = related_jobs_find_blockers(search, related_jobs_lookup(search, job->id),
+												MAX_DEPS_SHOWN + 1, &complete);
+	bool more = list_length(blockers) > MAX_DEPS_SHOWN;
 	ListCell *cell;
 
-	blockers = list_truncate(blockers, NAMED);
+	blockers = list_truncate(blockers, MAX_DEPS_SHOWN);
 	foreach (cell, blockers)
 	{
 		RelatedJob *blocker = lfirst(cell);
@@ -249,7 +257,7 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 		const char *name = psprintf("job " INT64_FORMAT, blocker->id);
 		int levels = 0;
 
-		for (RelatedJob *step = blocker; step->blocks; step = step->blocks)
+		for (RelatedJob *step = blocker; step->blocked_job; step = step->blocked_job)
 			levels++;
 		if (info && info->queue && info->queue != job->queue)
 			name = psprintf("%s in queue \"%s\"", name, info->queue->name);
@@ -260,10 +268,10 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
 			continue;
 		}
 		if (info->outcome == OUTCOME_DEAD)
-			say_dead(list, kind, name, info);
+			describe_dead_dependency(list, kind, name, info);
 		else
-			reason_add(list, kind, "%s %s", name, ends[info->outcome]);
-		job_info_end(info);
+			reason_add(list, kind, "%s %s", name, outcome_phrases[info->outcome]);
+		job_info_free(info);
 	}
 	if (more)
 		reason_add(list, kind, "Other upstream jobs also failed to complete.");
@@ -277,10 +285,10 @@ say_blockers(ReasonList *list, const JobInfo *job, RelatedSearch *search)
  * the job then stays pending, which is the default.
  */
 static void
-say_policy(ReasonList *list, const JobInfo *job)
+describe_after_dead_policy(ReasonList *list, const JobInfo *job)
 {
 	bool isnull;
-	AfterDead policy = DatumGetChar(slot_datum(job->slot, Anum_job_after_dead, &isnull));
+	AfterDeadPolicy policy = DatumGetChar(slot_datum(job->slot, Anum_job_after_dead, &isnull));
 
 	if (isnull || policy == AFTER_DEAD_WAIT)
 		return;
@@ -294,61 +302,63 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
 	StoreTable *jobs = store_open_read(TABLE_JOB);
-	int64 leaving = job->queue ? leaving_ahead_of(jobs, snapshot, job->queue, job->slot) : 0;
-	bool open = store_batch_is_open(dependency, snapshot, job->id, NULL);
-	const char *state = job_info_string(job, JOB_STATE);
+	int64 outgoing_id =
+		job->queue ? outgoing_job_find_blocker(jobs, snapshot, job->queue, job->slot) : 0;
+	bool batch_open = store_batch_is_open(dependency, snapshot, job->id, NULL);
+	const char *state = job_info_get_string(job, JOB_STATE);
 	bool stuck = false;
-	int budget = CYCLE_WALKED;
-	RelatedSearch search;
-	List *named;
-	Dependencies found;
+	int budget = CYCLE_CHECK_SCAN_LIMIT;
+	RelatedJobSearch search;
+	List *shown;
+	DependencySample found;
 	int n;
 
-	find_dependencies(dependency, snapshot, job->id, store_walk_next, &found);
+	find_dependencies(dependency, snapshot, job->id, store_entry_scan_next, &found);
 	/*
 	 * The oldest dependencies often complete first. Their dead entries at the beginning of the
 	 * index can be more than WALKED, so search from the end, too.
 	 */
-	if (found.n == 0 && found.more)
-		find_dependencies(dependency, snapshot, job->id, store_walk_back, &found);
+	if (found.count == 0 && found.truncated)
+		find_dependencies(dependency, snapshot, job->id, store_entry_scan_prev, &found);
 	store_close(dependency);
 	store_close(jobs);
 
-	if (found.n > 0)
+	if (found.count > 0)
 		reason_add(list, "state", "The job is %s: it is waiting for %s%d other job%s.", state,
-				   found.n > COUNTED ? "more than "
-				   : found.more      ? "at least "
-									 : "",
-				   Min(found.n, COUNTED), found.n == 1 ? "" : "s");
-	else if (found.more)
+				   found.count > MAX_DEPS_COUNTED ? "more than "
+				   : found.truncated              ? "at least "
+												  : "",
+				   Min(found.count, MAX_DEPS_COUNTED), found.count == 1 ? "" : "s");
+	else if (found.truncated)
 		reason_add(list, "state", "The job is %s: it is waiting for other jobs.", state);
-	else if (open || leaving != 0)
+	else if (batch_open || outgoing_id != 0)
 		reason_add(list, "state", "The job is pending.");
 	else
 		reason_add(
 			list, "state",
 			"The job is %s, but its dependencies have finished. The scheduler will mark it ready.",
 			state);
-	if (leaving != 0)
+	if (outgoing_id != 0)
 		reason_add(list, "behind_outdated",
 				   "It is waiting for job " INT64_FORMAT ", which previously held the same unique"
 				   " key and is still running.",
-				   leaving);
-	if (open)
+				   outgoing_id);
+	if (batch_open)
 	{
 		reason_add(list, "open_batch", "Its batch has not been closed yet.");
-		reason_fix(list, "close_batch", reason_arguments("{\"batch\": " INT64_FORMAT "}", job->id));
+		reason_set_fix(list, "close_batch",
+					   reason_format_args("{\"batch\": " INT64_FORMAT "}", job->id));
 	}
 
-	related_begin(&search, snapshot);
-	named = choose_named(&search, job->id, &found);
-	n = list_length(named);
+	related_jobs_begin(&search, snapshot);
+	shown = choose_dependencies_to_show(&search, job->id, &found);
+	n = list_length(shown);
 	for (int i = 0; i < n; i++)
-		stuck |=
-			say_dependency(list, job, ((RelatedJob *) list_nth(named, i))->id, &search, &budget);
-	say_blockers(list, job, &search);
-	related_end(&search);
-	if (found.n > n || found.more)
+		stuck |= describe_dependency(list, job, ((RelatedJob *) list_nth(shown, i))->id, &search,
+									 &budget);
+	describe_indirect_blockers(list, job, &search);
+	related_jobs_end(&search);
+	if (found.count > n || found.truncated)
 		reason_add(list, "dependencies",
 				   "See the jobq.dependencies view for the full list of dependencies.");
 	if (stuck)
@@ -356,8 +366,9 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 		reason_add(list, "stuck",
 				   "Call run_now() to start this job anyway, or cancel() if it is no longer"
 				   " needed.");
-		reason_fix(list, "run_now", reason_arguments("{\"job_ids\": [" INT64_FORMAT "]}", job->id));
+		reason_set_fix(list, "run_now",
+					   reason_format_args("{\"job_ids\": [" INT64_FORMAT "]}", job->id));
 	}
-	if (n > 0 || open)
-		say_policy(list, job);
+	if (n > 0 || batch_open)
+		describe_after_dead_policy(list, job);
 }

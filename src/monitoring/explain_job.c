@@ -5,7 +5,7 @@
  *
  * The answer has a row for each sentence. Each of the functions below adds the sentences about one
  * subject, if they apply to the job. Each reason that can keep a job waiting needs a call in
- * say_obstacles().
+ * describe_wait_reasons().
  *
  *-------------------------------------------------------------------------
  */
@@ -32,13 +32,13 @@
 #include "cache/privileges.h"
 #include "jobs/attempts.h"
 #include "jobs/groups/group_settings.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/workflows/signal.h"
-#include "monitoring/explain_code.h"
 #include "monitoring/explain_dependencies.h"
-#include "monitoring/explain_holders.h"
+#include "monitoring/explain_handlers.h"
 #include "monitoring/explain_locks.h"
 #include "monitoring/explain_queue.h"
+#include "monitoring/explain_stalls.h"
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
@@ -47,97 +47,101 @@
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
 
-#define ERROR_CHARS 200    /* characters of an error or a reason that the answer contains */
-#define COUNTED_GROUPS 100 /* how many groups before the job's group are counted */
-#define BACKLOG_WALK 10000 /* index entries that are read to find the previous job of a group */
+#define MAX_ERROR_CHARS 200    /* characters of an error or a reason that the answer contains */
+#define MAX_GROUPS_COUNTED 100 /* how many groups before the job's group are counted */
+#define BACKLOG_SCAN_LIMIT \
+	10000 /* index entries that are read to find the previous job of a group */
 
-typedef struct Explain
+typedef struct ExplainJobState
 {
 	DbSlot *db;
 	JobInfo *job;
 	Snapshot snapshot;
 	TimestampTz now;
 	const char *group_key; /* NULL: the job has no group */
-	bool reads_queue;      /* the current user may read all jobs of the queue, not only its own */
+	bool can_read_queue;   /* the current user may read all jobs of the queue, not only its own */
 	ReasonList list;
-} Explain;
+} ExplainJobState;
 
 /* What keeps the group of a job waiting. At most one of leased, ready and delayed is true. */
-typedef struct GroupInfo
+typedef struct ExplainGroupInfo
 {
 	int64 id;
-	int64 previous; /* id of the last unfinished job before this one; 0: none */
+	int64 prev_job_id; /* id of the last unfinished job before this one; 0: none */
 	bool leased;
 	Lease lease;
-	int64 dead_job; /* id of the dead job that blocks the group; 0: none */
+	int64 dead_job_id; /* id of the dead job that blocks the group; 0: none */
 	bool ready;
 	Ticket ticket; /* if ready or delayed */
 	bool delayed;
 	bool paused;
-	int64 running; /* leases of a parallel group that has no room for more; else 0 */
-} GroupInfo;
+	int64 nrunning; /* leases of a parallel group that has no room for more; else 0 */
+} ExplainGroupInfo;
 
 /* Adds a sentence of a kind to the answer. */
-#define say(e, kind, ...) reason_add(&(e)->list, kind, __VA_ARGS__)
+#define add_reason(e, kind, ...) reason_add(&(e)->list, kind, __VA_ARGS__)
 
 static const char *
-column_time(const Explain *e, int column)
+format_time_column(const ExplainJobState *es, int column)
 {
-	return reason_time(DatumGetTimestampTz(e->job->values[column]));
+	return reason_format_time(DatumGetTimestampTz(es->job->values[column]));
 }
 
 static int32
-column_int(const Explain *e, int column)
+get_int_column(const ExplainJobState *es, int column)
 {
-	return DatumGetInt32(e->job->values[column]);
+	return DatumGetInt32(es->job->values[column]);
 }
 
 static const char *
-worker_text(const text *worker)
+format_worker_name(const text *worker)
 {
 	return worker ? psprintf("worker \"%s\"", text_to_cstring(worker)) : "an unnamed worker";
 }
 
 static bool
-is_waiting(const Explain *e)
+is_waiting(const ExplainJobState *es)
 {
-	return e->job->location <= JOB_IN_PENDING;
+	return es->job->location <= JOB_IS_PENDING;
 }
 
 static bool
-is_ready(const Explain *e)
+is_ready(const ExplainJobState *es)
 {
-	return e->job->location <= JOB_JOINS && e->job->row.not_before == 0;
+	return es->job->location <= JOB_JOINING_GROUP && es->job->backlog_row.not_before == 0;
 }
 
 /* Explains how a job has ended. */
 static void
-say_outcome(Explain *e)
+describe_outcome(ExplainJobState *es)
 {
-	const JobInfo *job = e->job;
-	int32 attempt = column_int(e, JOB_ATTEMPT);
-	int32 max_attempts = column_int(e, JOB_MAX_ATTEMPTS);
+	const JobInfo *job = es->job;
+	int32 attempt = get_int_column(es, JOB_ATTEMPT);
+	int32 max_attempts = get_int_column(es, JOB_MAX_ATTEMPTS);
 
 	switch (job->outcome)
 	{
 		case OUTCOME_COMPLETED:
 			if (job->nulls[JOB_ATTEMPT])
-				say(e, "state", "The job completed at %s.", column_time(e, JOB_FINISHED));
+				add_reason(es, "state", "The job completed at %s.",
+						   format_time_column(es, JOB_FINISHED));
 			else
-				say(e, "state", "The job completed at %s on attempt %d of %d.",
-					column_time(e, JOB_FINISHED), attempt, max_attempts);
+				add_reason(es, "state", "The job completed at %s on attempt %d of %d.",
+						   format_time_column(es, JOB_FINISHED), attempt, max_attempts);
 			break;
 		case OUTCOME_CANCELLED:
-			say(e, "state", "The job was cancelled at %s.", column_time(e, JOB_FINISHED));
+			add_reason(es, "state", "The job was cancelled at %s.",
+					   format_time_column(es, JOB_FINISHED));
 			break;
 		case OUTCOME_EXPIRED:
-			say(e, "state",
-				"The job expired at %s because it was still waiting when its TTL ran out.",
-				column_time(e, JOB_FINISHED));
+			add_reason(es, "state",
+					   "The job expired at %s because it was still waiting when its TTL ran out.",
+					   format_time_column(es, JOB_FINISHED));
 			break;
 		case OUTCOME_DEAD:
-			say(e, "state", "The job failed permanently at %s on attempt %d of %d (reason: %s).",
-				column_time(e, JOB_FINISHED), attempt, max_attempts, job->reason);
+			add_reason(
+				es, "state", "The job failed permanently at %s on attempt %d of %d (reason: %s).",
+				format_time_column(es, JOB_FINISHED), attempt, max_attempts, job->dead_reason);
 			break;
 		case OUTCOME_DELETED:
 		case OUTCOME_NONE:
@@ -146,64 +150,65 @@ say_outcome(Explain *e)
 }
 
 static void
-say_delayed(Explain *e, TimestampTz due)
+describe_delay(ExplainJobState *es, TimestampTz due)
 {
-	say(e, "state",
-		due > e->now ? "The job is delayed until %s."
-					 : "The job was due at %s but has not been marked ready yet.",
-		reason_time(due));
+	add_reason(es, "state",
+			   due > es->now ? "The job is delayed until %s."
+							 : "The job was due at %s but has not been marked ready yet.",
+			   reason_format_time(due));
 }
 
 /* Explains the state of the job. g is NULL if the ticket of a group does not matter for it. */
 static void
-say_state(Explain *e, const GroupInfo *g)
+describe_state(ExplainJobState *es, const ExplainGroupInfo *group)
 {
-	const JobInfo *job = e->job;
-	int32 attempt = column_int(e, JOB_ATTEMPT);
-	int32 max_attempts = column_int(e, JOB_MAX_ATTEMPTS);
+	const JobInfo *job = es->job;
+	int32 attempt = get_int_column(es, JOB_ATTEMPT);
+	int32 max_attempts = get_int_column(es, JOB_MAX_ATTEMPTS);
 
-	if (job->suspended && job->location != JOB_IN_PENDING)
+	if (job->suspended && job->location != JOB_IS_PENDING)
 	{
-		say(e, "state", "The job is suspended.");
+		add_reason(es, "state", "The job is suspended.");
 		return;
 	}
 	switch (job->location)
 	{
 		case JOB_IN_READY:
-			say(e, "state", "The job is ready and waiting for a worker.");
+			add_reason(es, "state", "The job is ready and waiting for a worker.");
 			break;
 		case JOB_IN_BACKLOG:
-			if (!is_ready(e))
-				say_delayed(e, job->row.not_before);
-			else if (g && g->previous == 0 && g->ready)
-				say(e, "state", "The job is ready and waiting for a worker.");
+			if (!is_ready(es))
+				describe_delay(es, job->backlog_row.not_before);
+			else if (group && group->prev_job_id == 0 && group->ready)
+				add_reason(es, "state", "The job is ready and waiting for a worker.");
 			else
-				say(e, "state", "The job is ready and waiting for its turn in group \"%s\".",
-					e->group_key);
+				add_reason(es, "state",
+						   "The job is ready and waiting for its turn in group \"%s\".",
+						   es->group_key);
 			break;
-		case JOB_JOINS:
-			say(e, "state",
-				"The job is ready. It will join group \"%s\" when this transaction commits.",
-				e->group_key);
+		case JOB_JOINING_GROUP:
+			add_reason(es, "state",
+					   "The job is ready. It will join group \"%s\" when this transaction commits.",
+					   es->group_key);
 			break;
 		case JOB_IN_DELAYED:
-			say_delayed(e, job->ticket.visible_at);
+			describe_delay(es, job->ticket.visible_at);
 			break;
-		case JOB_IN_PENDING:
-			explain_dependencies(&e->list, job, e->snapshot);
+		case JOB_IS_PENDING:
+			explain_dependencies(&es->list, job, es->snapshot);
 			break;
 		case JOB_IN_LEASE:
-			say(e, "state", "The job is active: %s claimed it at %s for attempt %d of %d.",
-				worker_text(job->lease.worker), reason_time(job->lease.started), attempt,
-				max_attempts);
+			add_reason(es, "state", "The job is active: %s claimed it at %s for attempt %d of %d.",
+					   format_worker_name(job->lease.worker),
+					   reason_format_time(job->lease.started), attempt, max_attempts);
 			break;
 		case JOB_IS_LOST:
-			say(e, "damaged",
-				"The job cannot run because its queue entry is missing. Run SELECT * FROM"
-				" jobq.verify() to check for corruption.");
+			add_reason(es, "damaged",
+					   "The job cannot run because its queue entry is missing. Run SELECT * FROM"
+					   " jobq.verify() to check for corruption.");
 			break;
-		case JOB_HAS_ENDED:
-			say_outcome(e);
+		case JOB_IS_FINISHED:
+			describe_outcome(es);
 			break;
 	}
 }
@@ -213,183 +218,192 @@ say_state(Explain *e, const GroupInfo *g)
  * later step of the job gives it a ticket with another time.
  */
 static bool
-say_returned(Explain *e)
+describe_release_reason(ExplainJobState *es)
 {
-	const JobInfo *job = e->job;
-	TimestampTz since = job->location == JOB_IN_BACKLOG   ? Max(job->row.since, job->row.not_before)
+	const JobInfo *job = es->job;
+	TimestampTz since = job->location == JOB_IN_BACKLOG
+							? Max(job->backlog_row.since, job->backlog_row.not_before)
 						: job->location == JOB_IN_DELAYED ? job->ticket.visible_at
 														  : job->ticket.since;
-	text *returned = is_waiting(e) ? slot_text(job->slot, Anum_job_returned) : NULL;
-	char *why;
+	text *returned = is_waiting(es) ? slot_text(job->slot, Anum_job_returned) : NULL;
+	char *reason;
 
 	if (returned == NULL || DatumGetTimestampTz(slot_value(job->slot, Anum_job_run_at)) != since)
 		return false;
-	why = text_to_cstring(returned);
-	say(e, "returned", "It was released by %.*s", utf8_clip_chars(why, ERROR_CHARS), why);
+	reason = text_to_cstring(returned);
+	add_reason(es, "returned", "It was released by %.*s", utf8_clip_chars(reason, MAX_ERROR_CHARS),
+			   reason);
 	return true;
 }
 
 /* Adds details of the state: the lease, earlier attempts, and what happens next. */
 static void
-say_details(Explain *e)
+describe_details(ExplainJobState *es)
 {
-	const JobInfo *job = e->job;
-	const char *error = job_info_string(job, JOB_LAST_ERROR);
-	bool returned = say_returned(e);
+	const JobInfo *job = es->job;
+	const char *error = job_info_get_string(job, JOB_LAST_ERROR);
+	bool returned = describe_release_reason(es);
 
 	if (job->location == JOB_IN_LEASE)
-		say(e, "lease",
-			job->lease.lease_until >= e->now
-				? "Its lease expires at %s."
-				: "Its lease expired at %s. The job will be reclaimed unless the worker"
-				  " finishes it first.",
-			reason_time(job->lease.lease_until));
-	else if (job->location == JOB_IN_DELAYED && column_int(e, JOB_ATTEMPT) == 0 && !returned &&
+		add_reason(es, "lease",
+				   job->lease.lease_until >= es->now
+					   ? "Its lease expires at %s."
+					   : "Its lease expired at %s. The job will be reclaimed unless the worker"
+						 " finishes it first.",
+				   reason_format_time(job->lease.lease_until));
+	else if (job->location == JOB_IN_DELAYED && get_int_column(es, JOB_ATTEMPT) == 0 && !returned &&
 			 !job->suspended)
-		say(e, "attempts", "It has not started yet.");
-	else if (is_waiting(e) && column_int(e, JOB_ATTEMPT) > 0)
-		say(e, "attempts", "It has used %d of %d attempt%s.", column_int(e, JOB_ATTEMPT),
-			column_int(e, JOB_MAX_ATTEMPTS), column_int(e, JOB_MAX_ATTEMPTS) == 1 ? "" : "s");
+		add_reason(es, "attempts", "It has not started yet.");
+	else if (is_waiting(es) && get_int_column(es, JOB_ATTEMPT) > 0)
+		add_reason(es, "attempts", "It has used %d of %d attempt%s.",
+				   get_int_column(es, JOB_ATTEMPT), get_int_column(es, JOB_MAX_ATTEMPTS),
+				   get_int_column(es, JOB_MAX_ATTEMPTS) == 1 ? "" : "s");
 	if (job->location == JOB_IN_LEASE &&
-		leaving_is_cancelled(&job->lease, job->position, job->slot))
-		say(e, "cancel_requested",
+		job_cancel_requested(&job->lease, job->lease_index, job->slot))
+		add_reason(
+			es, "cancel_requested",
 			"The job will be cancelled when this attempt ends, unless the worker completes it.");
 	else if (DatumGetBool(job->values[JOB_OUTDATED]))
-		say(e, "outdated",
-			job->location == JOB_IN_LEASE
-				? "The job was replaced by a newer one and will not be retried."
-				: "The job is outdated. To retry it anyway, pass its ID to redrive().");
+		add_reason(es, "outdated",
+				   job->location == JOB_IN_LEASE
+					   ? "The job was replaced by a newer one and will not be retried."
+					   : "The job is outdated. To retry it anyway, pass its ID to redrive().");
 	if (error && job->outcome != OUTCOME_COMPLETED)
-		say(e, "last_error", "Last error: %.*s", utf8_clip_chars(error, ERROR_CHARS), error);
+		add_reason(es, "last_error", "Last error: %.*s", utf8_clip_chars(error, MAX_ERROR_CHARS),
+				   error);
 	if (job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]))
 	{
-		say(e, "dead", "Call redrive() to run the job again.");
+		add_reason(es, "dead", "Call redrive() to run the job again.");
 		if (job->queue)
-			reason_fix(&e->list, "redrive",
-					   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-										reason_quote(job->queue->name), job->id));
+			reason_set_fix(&es->list, "redrive",
+						   reason_format_args("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
+											  reason_quote_json(job->queue->name), job->id));
 	}
-	if (job->location == JOB_IN_PENDING && !job->nulls[JOB_RUN_AT] &&
-		DatumGetTimestampTz(job->values[JOB_RUN_AT]) > e->now)
-		say(e, "run_at", "This job will not start before %s.", column_time(e, JOB_RUN_AT));
-	if ((job->location == JOB_IN_DELAYED || job->location == JOB_IN_PENDING) && e->group_key)
-		say(e, "group_joins", "This job will join group \"%s\" when it becomes ready.",
-			e->group_key);
+	if (job->location == JOB_IS_PENDING && !job->nulls[JOB_RUN_AT] &&
+		DatumGetTimestampTz(job->values[JOB_RUN_AT]) > es->now)
+		add_reason(es, "run_at", "This job will not start before %s.",
+				   format_time_column(es, JOB_RUN_AT));
+	if ((job->location == JOB_IN_DELAYED || job->location == JOB_IS_PENDING) && es->group_key)
+		add_reason(es, "group_joins", "This job will join group \"%s\" when it becomes ready.",
+				   es->group_key);
 }
 
 /* Reports the crashes of a job that has not ended, and which worker can take it because of them. */
 static void
-say_crashes(Explain *e)
+describe_crashes(ExplainJobState *es)
 {
-	int crashes = column_int(e, JOB_CRASHES);
+	int crashes = get_int_column(es, JOB_CRASHES);
 	const char *count =
 		crashes == 1 ? "a worker crash" : psprintf("%d consecutive worker crashes", crashes);
 
-	if (crashes == 0 || e->job->location == JOB_HAS_ENDED)
+	if (crashes == 0 || es->job->location == JOB_IS_FINISHED)
 		return;
-	if (e->job->queue && attempts_count_crashes(e->job->queue, e->job->slot))
-		say(e, "crashes", "It has been interrupted by %s.", count);
+	if (es->job->queue && attempts_include_crashes(es->job->queue, es->job->slot))
+		add_reason(es, "crashes", "It has been interrupted by %s.", count);
 	else
-		say(e, "crashes",
+		add_reason(
+			es, "crashes",
 			"It has been interrupted by %s. Crashes do not use up attempts, but %d in a row will"
 			" mark the job dead.",
 			count, JOBQ_MAX_CRASHES);
-	if (crashes < JOBQ_SUSPECT_CRASHES || !is_waiting(e))
+	if (crashes < JOBQ_CRASHES_TO_SUSPECT || !is_waiting(es))
 		return;
-	if (crashes >= JOBQ_ALONE_CRASHES)
-		say(e, "suspect",
-			"It is a suspected poison job, so it can only run on a worker that has no"
-			" other suspects.");
+	if (crashes >= JOBQ_CRASHES_TO_ISOLATE)
+		add_reason(es, "suspect",
+				   "It is a suspected poison job, so it can only run on a worker that has no"
+				   " other suspects.");
 	else
-		say(e, "suspect",
+		add_reason(
+			es, "suspect",
 			"It is a suspected poison job, so it may wait longer for a worker. Each worker runs"
 			" at most %d suspects at once, or a single suspect with %d or more crashes.",
-			JOBQ_MAX_SUSPECTS, JOBQ_ALONE_CRASHES);
+			JOBQ_MAX_SUSPECTS, JOBQ_CRASHES_TO_ISOLATE);
 }
 
 /* Explains for which signals a job waits. */
 static void
-say_signals(Explain *e)
+describe_signal_wait(ExplainJobState *es)
 {
 	SignalWait wait;
 
-	if (!is_waiting(e) || !signal_current_wait(e->snapshot, e->job->id, &wait))
+	if (!is_waiting(es) || !signal_get_current_wait(es->snapshot, es->job->id, &wait))
 		return;
-	for (int i = 0; i < wait.nnames; i++)
+	for (int i = 0; i < wait.nsignal_names; i++)
 	{
-		char *shown = TextDatumGetCString(wait.names[i]);
-		TimestampTz until = wait.until;
+		char *signal_name = TextDatumGetCString(wait.signal_names[i]);
+		TimestampTz until = wait.deadline;
 
-		if (until <= e->now)
+		if (until <= es->now)
 		{
-			say(e, "signal", "It timed out waiting for signal \"%s\" at %s.", shown,
-				reason_time(until));
+			add_reason(es, "signal", "It timed out waiting for signal \"%s\" at %s.", signal_name,
+					   reason_format_time(until));
 			continue;
 		}
 		if (until == JOBQ_NO_TIMEOUT)
-			say(e, "signal", "It is waiting for signal \"%s\".", shown);
+			add_reason(es, "signal", "It is waiting for signal \"%s\".", signal_name);
 		else
-			say(e, "signal", "It is waiting for signal \"%s\" until %s.", shown,
-				reason_time(until));
-		reason_fix(&e->list, "signal",
-				   reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
-									reason_quote(shown)));
+			add_reason(es, "signal", "It is waiting for signal \"%s\" until %s.", signal_name,
+					   reason_format_time(until));
+		reason_set_fix(&es->list, "signal",
+					   reason_format_args("{\"job_id\": " INT64_FORMAT ", \"name\": %s}",
+										  es->job->id, reason_quote_json(signal_name)));
 	}
 }
 
 /* Adds the time to live and the unique key of a waiting job. */
 static void
-say_expiry_and_key(Explain *e)
+describe_expiry_and_key(ExplainJobState *es)
 {
-	const char *unique_key = job_info_string(e->job, JOB_UNIQUE_KEY);
+	const char *unique_key = job_info_get_string(es->job, JOB_UNIQUE_KEY);
 
-	if (!is_waiting(e))
+	if (!is_waiting(es))
 		return;
-	if (!e->job->nulls[JOB_EXPIRES])
-		say(e, "expires",
-			DatumGetTimestampTz(e->job->values[JOB_EXPIRES]) > e->now
-				? "This job will expire at %s if it is still waiting."
-				: "This job's TTL ran out at %s. The scheduler will mark it expired.",
-			column_time(e, JOB_EXPIRES));
+	if (!es->job->nulls[JOB_EXPIRES])
+		add_reason(es, "expires",
+				   DatumGetTimestampTz(es->job->values[JOB_EXPIRES]) > es->now
+					   ? "This job will expire at %s if it is still waiting."
+					   : "This job's TTL ran out at %s. The scheduler will mark it expired.",
+				   format_time_column(es, JOB_EXPIRES));
 	if (unique_key)
-		say(e, "unique_key", "Its unique key is \"%s\".", unique_key);
+		add_reason(es, "unique_key", "Its unique key is \"%s\".", unique_key);
 }
 
 /*
  * Returns the job before this one in the backlog of its group. Returns 0 if there is none, or if it
- * is not among the last BACKLOG_WALK index entries before this job.
+ * is not among the last BACKLOG_SCAN_LIMIT index entries before this job.
  */
 static int64
-previous_in_backlog(Explain *e, const GroupInfo *g)
+previous_in_backlog(ExplainJobState *es, const ExplainGroupInfo *group)
 {
 	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	ScanKeyData keys[2];
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible = false;
 	int64 previous = 0;
 
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(g->id));
-	ScanKeyInit(&keys[1], 2, BTLessStrategyNumber, F_INT8LT, Int64GetDatum(e->job->row.group_seq));
-	store_walk_begin(&walk, backlog, INDEX_GROUP_BACKLOG_ORDER, e->snapshot, keys, 2);
-	while (!visible && walk.walked < BACKLOG_WALK && store_walk_back(&walk, &visible))
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(group->id));
+	ScanKeyInit(&keys[1], 2, BTLessStrategyNumber, F_INT8LT,
+				Int64GetDatum(es->job->backlog_row.group_seq));
+	store_entry_scan_begin(&scan, backlog, INDEX_GROUP_BACKLOG_ORDER, es->snapshot, keys, 2);
+	while (!visible && scan.nentries < BACKLOG_SCAN_LIMIT && store_entry_scan_prev(&scan, &visible))
 		if (visible)
-			previous = DatumGetInt64(slot_value(walk.slot, Anum_group_backlog_job_id));
-	store_walk_end(&walk);
+			previous = DatumGetInt64(slot_value(scan.slot, Anum_group_backlog_job_id));
+	store_entry_scan_end(&scan);
 	store_close(backlog);
 	return previous;
 }
 
 /* Returns the last unfinished job among the first n jobs of a lease, or 0 if there is none. */
 static int64
-previous_in_lease(Explain *e, const Lease *lease, int n)
+previous_in_lease(ExplainJobState *es, const Lease *lease, int n)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	int64 previous = 0;
 
 	while (previous == 0 && n-- > 0)
 	{
-		if (store_lease_job(job, e->snapshot, lease, n, slot))
+		if (store_lease_fetch_job(job, es->snapshot, lease, n, slot))
 			previous = lease->job_ids[n];
 	}
 	ExecDropSingleTupleTableSlot(slot);
@@ -399,7 +413,7 @@ previous_in_lease(Explain *e, const Lease *lease, int n)
 
 /* Finds out whether a group has a ticket, is leased or is blocked. */
 static void
-find_group_ticket(Explain *e, GroupInfo *g)
+find_group_ticket(ExplainJobState *es, ExplainGroupInfo *group)
 {
 	StoreTable *ready = store_open_read(TABLE_READY);
 	StoreTable *delayed = store_open_read(TABLE_DELAYED);
@@ -407,31 +421,33 @@ find_group_ticket(Explain *e, GroupInfo *g)
 	StoreTable *lease = store_open_read(TABLE_LEASE);
 	BlockedGroup row;
 
-	if (e->job->location == JOB_IN_LEASE)
+	if (es->job->location == JOB_IN_LEASE)
 	{
-		g->leased = true;
-		g->lease = e->job->lease;
+		group->leased = true;
+		group->lease = es->job->lease;
 	}
-	else if (store_ticket_of_group(TABLE_READY, ready, e->snapshot, g->id, &g->ticket))
-		g->ready = true;
-	else if (store_ticket_of_group(TABLE_DELAYED, delayed, e->snapshot, g->id, &g->ticket))
-		g->delayed = true;
-	else if (store_blocked_group_find(blocked, e->snapshot, g->id, &row))
+	else if (store_ticket_find_by_group(TABLE_READY, ready, es->snapshot, group->id,
+										&group->ticket))
+		group->ready = true;
+	else if (store_ticket_find_by_group(TABLE_DELAYED, delayed, es->snapshot, group->id,
+										&group->ticket))
+		group->delayed = true;
+	else if (store_blocked_group_find(blocked, es->snapshot, group->id, &row))
 	{
-		g->paused = !row.blocked;
-		g->dead_job = row.blocked ? row.dead_job : 0;
+		group->paused = !row.blocked_by_dead_job;
+		group->dead_job_id = row.blocked_by_dead_job ? row.dead_job : 0;
 	}
-	else if (queue_is_parallel(e->job->queue))
+	else if (queue_is_parallel(es->job->queue))
 	{
 		StoreTable *t = store_open_read(TABLE_GROUP_USE);
-		GroupUse use;
+		GroupUseRow use;
 
-		(void) store_group_use_find(t, e->snapshot, g->id, &use);
-		g->running = use.started - use.ended;
+		(void) store_group_use_find(t, es->snapshot, group->id, &use);
+		group->nrunning = use.started - use.ended;
 		store_close(t);
 	}
 	else
-		g->leased = store_lease_of_group(lease, e->snapshot, g->id, &g->lease);
+		group->leased = store_lease_find_by_group(lease, es->snapshot, group->id, &group->lease);
 	store_close(lease);
 	store_close(blocked);
 	store_close(delayed);
@@ -443,47 +459,47 @@ find_group_ticket(Explain *e, GroupInfo *g)
  * group does not matter for the job in its state.
  */
 static bool
-find_group(Explain *e, GroupInfo *g)
+load_group_info(ExplainJobState *es, ExplainGroupInfo *group)
 {
-	const JobInfo *job = e->job;
+	const JobInfo *job = es->job;
 
-	memset(g, 0, sizeof(*g));
-	if (e->group_key == NULL || job->queue == NULL)
+	memset(group, 0, sizeof(*group));
+	if (es->group_key == NULL || job->queue == NULL)
 		return false;
 	if (job->location == JOB_IN_BACKLOG)
-		g->id = job->row.group_id;
+		group->id = job->backlog_row.group_id;
 	else if (job->location == JOB_IN_LEASE)
-		g->id = job->lease.group_id;
+		group->id = job->lease.group_id;
 	else if (job->outcome == OUTCOME_DEAD)
 	{
 		StoreTable *job_group = store_open_read(TABLE_JOB_GROUP);
 		ItemPointerData tid;
 
-		if (!store_group_find(job_group, e->snapshot, job->queue->id,
-							  DatumGetTextPP(job->values[JOB_GROUP_KEY]), &g->id, &tid))
-			g->id = 0;
+		if (!store_group_find(job_group, es->snapshot, job->queue->id,
+							  DatumGetTextPP(job->values[JOB_GROUP_KEY]), &group->id, &tid))
+			group->id = 0;
 		store_close(job_group);
 	}
-	if (g->id == 0)
+	if (group->id == 0)
 		return false;
-	find_group_ticket(e, g);
+	find_group_ticket(es, group);
 	if (job->location == JOB_IN_BACKLOG)
 	{
-		g->previous = previous_in_backlog(e, g);
-		if (g->previous == 0 && g->leased)
-			g->previous = previous_in_lease(e, &g->lease, g->lease.njobs);
+		group->prev_job_id = previous_in_backlog(es, group);
+		if (group->prev_job_id == 0 && group->leased)
+			group->prev_job_id = previous_in_lease(es, &group->lease, group->lease.njobs);
 	}
 	else if (job->location == JOB_IN_LEASE)
-		g->previous = previous_in_lease(e, &g->lease, job->position);
-	if (job->queue->group_settings)
+		group->prev_job_id = previous_in_lease(es, &group->lease, job->lease_index);
+	if (job->queue->has_group_settings)
 	{
 		StoreTable *setting = store_open_read(TABLE_GROUP_SETTING);
 		TupleTableSlot *slot;
 
-		if (store_group_setting(setting, e->snapshot, job->queue->id,
-								DatumGetTextPP(job->values[JOB_GROUP_KEY]), &slot))
+		if (store_group_setting_find(setting, es->snapshot, job->queue->id,
+									 DatumGetTextPP(job->values[JOB_GROUP_KEY]), &slot))
 		{
-			g->paused |= DatumGetBool(slot_value(slot, Anum_group_setting_paused));
+			group->paused |= DatumGetBool(slot_value(slot, Anum_group_setting_paused));
 			ExecDropSingleTupleTableSlot(slot);
 		}
 		store_close(setting);
@@ -493,12 +509,12 @@ find_group(Explain *e, GroupInfo *g)
 
 /*
  * Returns how many tickets of the same lane and priority come before the ticket of a group. Stops
- * at COUNTED_GROUPS + 1.
+ * at MAX_GROUPS_COUNTED + 1.
  */
 static int
-groups_before(Explain *e, const Ticket *ticket)
+count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
 {
-	QueueSlot *slot = e->job->queue->slot;
+	QueueSlot *slot = es->job->queue->slot;
 	StoreTable *ready = store_open_read(TABLE_READY);
 	CursorScan cursor;
 	StoreScan scan;
@@ -506,20 +522,21 @@ groups_before(Explain *e, const Ticket *ticket)
 
 	/* Before the start of the claim cursor, only open intervals can have tickets. */
 	if (slot == NULL ||
-		!claim_cursor_first(slot, ticket->queue_id, ticket->lane, ticket->priority - 1, &cursor) ||
+		!claim_cursor_next_priority(slot, ticket->queue_id, ticket->lane, ticket->priority - 1,
+									&cursor) ||
 		cursor.priority != ticket->priority)
 	{
 		cursor.nopen = 0;
-		cursor.start = PG_INT64_MIN;
+		cursor.start_seq = PG_INT64_MIN;
 	}
 	for (int i = 0; i <= cursor.nopen; i++)
 	{
-		int64 lo = i < cursor.nopen ? cursor.open[i].lo : cursor.start;
-		int64 hi = i < cursor.nopen ? cursor.open[i].hi : PG_INT64_MAX;
+		int64 lo = i < cursor.nopen ? cursor.open_intervals[i].lo : cursor.start_seq;
+		int64 hi = i < cursor.nopen ? cursor.open_intervals[i].hi : PG_INT64_MAX;
 
-		store_ready_scan(&scan, ready, e->snapshot, ticket->queue_id, ticket->lane,
+		store_ready_scan(&scan, ready, es->snapshot, ticket->queue_id, ticket->lane,
 						 ticket->priority, lo, Min(hi, ticket->seq - 1));
-		while (n <= COUNTED_GROUPS && store_scan_next(&scan))
+		while (n <= MAX_GROUPS_COUNTED && store_scan_next(&scan))
 			n++;
 		store_scan_end(&scan);
 	}
@@ -529,234 +546,243 @@ groups_before(Explain *e, const Ticket *ticket)
 
 /* Names the function that continues a blocked group. */
 static void
-fix_blocked_group(Explain *e)
+suggest_unblock_group(ExplainJobState *es)
 {
-	reason_fix(&e->list, "unblock_group",
-			   reason_arguments("{\"queue\": %s, \"group_key\": %s}",
-								reason_quote(e->job->queue->name), reason_quote(e->group_key)));
+	reason_set_fix(&es->list, "unblock_group",
+				   reason_format_args("{\"queue\": %s, \"group_key\": %s}",
+									  reason_quote_json(es->job->queue->name),
+									  reason_quote_json(es->group_key)));
 }
 
 /* Returns until when the group of a waiting job cools down, or 0. */
 static TimestampTz
-cool_down_of_group(Explain *e)
+get_group_cool_down(ExplainJobState *es)
 {
 	StoreTable *table;
 	TimestampTz until;
 
-	if (e->job->location == JOB_IN_LEASE)
+	if (es->job->location == JOB_IN_LEASE)
 		return 0;
 	table = store_open_read(TABLE_COOL_DOWN);
-	until = store_group_cool_down(table, e->snapshot, e->job->queue->id,
-								  DatumGetTextPP(e->job->values[JOB_GROUP_KEY]));
+	until = store_group_cool_down_until(table, es->snapshot, es->job->queue->id,
+										DatumGetTextPP(es->job->values[JOB_GROUP_KEY]));
 	store_close(table);
 	return until;
 }
 
 /* Explains why no worker can take the next jobs of the group, or which worker has taken them. */
 static void
-say_group_ticket(Explain *e, const GroupInfo *g)
+describe_group_ticket(ExplainJobState *es, const ExplainGroupInfo *group)
 {
-	const JobInfo *job = e->job;
-	const char *key = e->group_key;
-	TimestampTz cool_down = cool_down_of_group(e);
+	const JobInfo *job = es->job;
+	const char *key = es->group_key;
+	TimestampTz cool_down = get_group_cool_down(es);
 	BacklogRow head;
-	int before;
+	int ngroups_ahead;
 
-	if (g->dead_job != 0)
+	if (group->dead_job_id != 0)
 	{
-		say(e, "group_blocked", "Group \"%s\" is blocked because %s is dead.", key,
-			e->reads_queue ? psprintf("job " INT64_FORMAT, g->dead_job) : "another job");
-		fix_blocked_group(e);
+		add_reason(es, "group_blocked", "Group \"%s\" is blocked because %s is dead.", key,
+				   es->can_read_queue ? psprintf("job " INT64_FORMAT, group->dead_job_id)
+									  : "another job");
+		suggest_unblock_group(es);
 	}
-	else if (cool_down != 0 && (!g->delayed || g->ticket.visible_at <= cool_down))
-		explain_group_cool_down(&e->list, job->queue->name, key, cool_down);
-	else if (g->delayed)
+	else if (cool_down != 0 && (!group->delayed || group->ticket.visible_at <= cool_down))
+		explain_group_cool_down(&es->list, job->queue->name, key, cool_down);
+	else if (group->delayed)
 	{
 		StoreTable *rate = store_open_read(TABLE_GROUP_RATE);
 		StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
-		bool has_head =
-			store_backlog_head(backlog, e->snapshot, g->id, g->ticket.from_group_seq, &head);
+		bool has_head = store_backlog_head(backlog, es->snapshot, group->id,
+										   group->ticket.from_group_seq, &head);
 		GroupRate row;
 
-		if (store_group_rate(rate, e->snapshot, job->queue->id,
-							 DatumGetTextPP(job->values[JOB_GROUP_KEY]), &row) &&
-			g->ticket.visible_at <= row.next_at)
-			say(e, "group_waits",
-				"Group \"%s\" has reached its rate limit and is throttled until %s.", key,
-				reason_time(row.next_at));
+		if (store_group_rate_find(rate, es->snapshot, job->queue->id,
+								  DatumGetTextPP(job->values[JOB_GROUP_KEY]), &row) &&
+			group->ticket.visible_at <= row.next_at)
+			add_reason(es, "group_waits",
+					   "Group \"%s\" has reached its rate limit and is throttled until %s.", key,
+					   reason_format_time(row.next_at));
 		else if (has_head && head.suspended)
-			say(e, "group_waits", "Group \"%s\" is on hold while %s is suspended.", key,
-				head.job_id == job->id ? "this job"
-				: e->reads_queue       ? psprintf("job " INT64_FORMAT, head.job_id)
-									   : "another job");
+			add_reason(es, "group_waits", "Group \"%s\" is on hold while %s is suspended.", key,
+					   head.job_id == job->id ? "this job"
+					   : es->can_read_queue   ? psprintf("job " INT64_FORMAT, head.job_id)
+											  : "another job");
 		else if (has_head && head.attempt > 0 && !queue_is_parallel(job->queue))
-			say(e, "group_waits", "Group \"%s\" is waiting until %s to retry %s.", key,
-				reason_time(g->ticket.visible_at),
-				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");
-		else if (group_joins_look(job->queue->id, g->id).since != 0)
-			say(e, "group_waits",
-				"Group \"%s\" is waiting for an enqueuing transaction to finish"
-				" committing.",
-				key);
+			add_reason(es, "group_waits", "Group \"%s\" is waiting until %s to retry %s.", key,
+					   reason_format_time(group->ticket.visible_at),
+					   es->can_read_queue ? psprintf("job " INT64_FORMAT, head.job_id)
+										  : "another job");
+		else if (group_joins_lookup(job->queue->id, group->id).oldest_started_at != 0)
+			add_reason(es, "group_waits",
+					   "Group \"%s\" is waiting for an enqueuing transaction to finish"
+					   " committing.",
+					   key);
 		else
-			say(e, "group_waits", "Group \"%s\" is delayed until %s.", key,
-				reason_time(g->ticket.visible_at));
+			add_reason(es, "group_waits", "Group \"%s\" is delayed until %s.", key,
+					   reason_format_time(group->ticket.visible_at));
 		store_close(backlog);
 		store_close(rate);
 	}
-	else if (g->running > 0)
-		say(e, "group_full",
-			"Group \"%s\" has reached its concurrency limit, with " INT64_FORMAT " job%s running.",
-			key, g->running, g->running == 1 ? "" : "s");
-	else if (g->leased && !e->reads_queue)
-		say(e, "group_leased", "Group \"%s\" is leased to a worker.", key);
-	else if (g->leased)
-		say(e, "group_leased", "Group \"%s\" is leased to %s (token " INT64_FORMAT ")%s.", key,
-			worker_text(g->lease.worker), g->lease.token,
-			g->lease.draining ? ", which has been asked to release it" : "");
-	else if (g->ready)
+	else if (group->nrunning > 0)
+		add_reason(es, "group_full",
+				   "Group \"%s\" has reached its concurrency limit, with " INT64_FORMAT
+				   " job%s running.",
+				   key, group->nrunning, group->nrunning == 1 ? "" : "s");
+	else if (group->leased && !es->can_read_queue)
+		add_reason(es, "group_leased", "Group \"%s\" is leased to a worker.", key);
+	else if (group->leased)
+		add_reason(es, "group_leased", "Group \"%s\" is leased to %s (token " INT64_FORMAT ")%s.",
+				   key, format_worker_name(group->lease.worker), group->lease.token,
+				   group->lease.draining ? ", which has been asked to release it" : "");
+	else if (group->ready)
 	{
-		if (g->ticket.lane == LANE_BULK)
-			say(e, "group_order",
-				"Group \"%s\" has a backlog larger than isolate_above, so other groups are"
-				" usually served first.",
-				key);
-		before = groups_before(e, &g->ticket);
-		if (before > COUNTED_GROUPS)
-			say(e, "group_order", "More than %d groups are ahead of group \"%s\".", COUNTED_GROUPS,
-				key);
-		else if (before > 0)
-			say(e, "group_order", "%d group%s ahead of group \"%s\".", before,
-				before == 1 ? " is" : "s are", key);
+		if (group->ticket.lane == LANE_BULK)
+			add_reason(es, "group_order",
+					   "Group \"%s\" has a backlog larger than isolate_above, so other groups are"
+					   " usually served first.",
+					   key);
+		ngroups_ahead = count_groups_ahead(es, &group->ticket);
+		if (ngroups_ahead > MAX_GROUPS_COUNTED)
+			add_reason(es, "group_order", "More than %d groups are ahead of group \"%s\".",
+					   MAX_GROUPS_COUNTED, key);
+		else if (ngroups_ahead > 0)
+			add_reason(es, "group_order", "%d group%s ahead of group \"%s\".", ngroups_ahead,
+					   ngroups_ahead == 1 ? " is" : "s are", key);
 	}
 }
 
 /* Explains how the group affects the job, or how a dead job affects its group. */
 static void
-say_group(Explain *e, const GroupInfo *g)
+describe_group(ExplainJobState *es, const ExplainGroupInfo *group)
 {
-	if (g->previous != 0)
-		say(e, "group_order", "%s is ahead of this job in group \"%s\".",
-			e->reads_queue ? psprintf("Job " INT64_FORMAT, g->previous) : "Another job",
-			e->group_key);
-	if (e->job->outcome == OUTCOME_DEAD)
+	if (group->prev_job_id != 0)
+		add_reason(es, "group_order", "%s is ahead of this job in group \"%s\".",
+				   es->can_read_queue ? psprintf("Job " INT64_FORMAT, group->prev_job_id)
+									  : "Another job",
+				   es->group_key);
+	if (es->job->outcome == OUTCOME_DEAD)
 	{
-		if (g->dead_job == e->job->id)
+		if (group->dead_job_id == es->job->id)
 		{
-			say(e, "group_blocked", "The job is blocking group \"%s\".", e->group_key);
-			fix_blocked_group(e);
+			add_reason(es, "group_blocked", "The job is blocking group \"%s\".", es->group_key);
+			suggest_unblock_group(es);
 		}
 	}
-	else if (e->job->location == JOB_IN_LEASE)
+	else if (es->job->location == JOB_IN_LEASE)
 	{
-		if (g->lease.draining)
-			say(e, "group_leased", "The worker has been asked to release group \"%s\".",
-				e->group_key);
+		if (group->lease.draining)
+			add_reason(es, "group_leased", "The worker has been asked to release group \"%s\".",
+					   es->group_key);
 	}
 	else
-		say_group_ticket(e, g);
-	if (g->paused && is_waiting(e))
-		explain_group_pause(&e->list, e->job->queue->id, e->job->queue->name, e->group_key);
+		describe_group_ticket(es, group);
+	if (group->paused && is_waiting(es))
+		explain_group_pause(&es->list, es->job->queue->id, es->job->queue->name, es->group_key);
 }
 
 static void
-say_scheduler(Explain *e)
+describe_missing_scheduler(ExplainJobState *es)
 {
-	if (e->job->location == JOB_IN_DELAYED && e->job->ticket.visible_at < e->now && jobq_enabled &&
-		!RecoveryInProgress() && e->db->scheduler_latch == NULL)
-		say(e, "no_scheduler",
+	if (es->job->location == JOB_IN_DELAYED && es->job->ticket.visible_at < es->now &&
+		jobq_enabled && !RecoveryInProgress() && es->db->scheduler_latch == NULL)
+		add_reason(
+			es, "no_scheduler",
 			"The scheduler is not running, so the next dequeue() call will mark the job ready.");
 }
 
 /* Reports transactions that took the job and were rolled back, or have not ended yet. */
 static void
-say_claims(Explain *e)
+describe_uncommitted_claims(ExplainJobState *es)
 {
-	int rollbacks = shmem_rollback_count(MyDatabaseId, e->job->id);
+	int rollbacks = shmem_rollback_count(MyDatabaseId, es->job->id);
 
 	if (rollbacks == 1)
-		say(e, "rolled_back", "The last transaction that claimed this job was rolled back.");
+		add_reason(es, "rolled_back",
+				   "The last transaction that claimed this job was rolled back.");
 	else if (rollbacks > 1)
-		say(e, "rolled_back", "The last %d transactions that claimed this job were rolled back.%s",
-			rollbacks,
-			rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a crash." : "");
-	if (TransactionIdIsValid(e->job->locker))
+		add_reason(es, "rolled_back",
+				   "The last %d transactions that claimed this job were rolled back.%s", rollbacks,
+				   rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a crash." : "");
+	if (TransactionIdIsValid(es->job->locker_xid))
 	{
-		say(e, "locked", "An open transaction has locked this job.");
-		(void) explain_locker(&e->list.reasons[e->list.n - 1], e->job->locker, DT_NOEND, false);
+		add_reason(es, "locked", "An open transaction has locked this job.");
+		(void) explain_lock_holder(&es->list.reasons[es->list.count - 1], es->job->locker_xid,
+								   DT_NOEND, false);
 	}
 }
 
 /* Identifies the transaction that has locked an active job, if there is one. */
 static void
-say_active_lock(Explain *e)
+describe_active_job_lock(ExplainJobState *es)
 {
-	const Lease *lease = &e->job->lease;
-	TransactionId xid = locker_of_active_job(lease, e->job->position, e->snapshot);
+	const Lease *lease = &es->job->lease;
+	TransactionId xid = get_active_job_locker(lease, es->job->lease_index, es->snapshot);
 	Reason reason = {
 		.kind = "locked",
 		.message = "An open transaction has locked this job, so no other worker can take it over."};
 
 	if (TransactionIdIsValid(xid) &&
-		explain_locker(&reason, xid, DT_NOEND, lease_is_overdue(lease, e->now)))
-		reason_append(&e->list, &reason);
+		explain_lock_holder(&reason, xid, DT_NOEND, lease_is_overdue(lease, es->now)))
+		reason_add_copy(&es->list, &reason);
 }
 
 /* If the queue has handlers, explains why they cannot run the job. */
 static void
-say_handler(Explain *e)
+describe_handler_problems(ExplainJobState *es)
 {
-	QueueInfo *queue = e->job->queue;
-	const Handler *handler;
+	QueueInfo *queue = es->job->queue;
+	const HandlerInfo *handler;
 
 	if (RecoveryInProgress() || handler_count(queue) == 0)
 		return;
-	handler = handler_find(queue, job_info_string(e->job, JOB_NAME));
+	handler = handler_find(queue, job_info_get_string(es->job, JOB_NAME));
 	if (handler == NULL)
-		say(e, "no_handler",
+		add_reason(
+			es, "no_handler",
 			"Queue \"%s\" has no handler for jobs with this name, so each attempt will fail.",
 			queue->name);
 	else
-		explain_handler(&e->list, queue, handler);
-	explain_executors(&e->list, e->db, queue);
+		explain_handler(&es->list, queue, handler);
+	explain_executors(&es->list, es->db, queue);
 }
 
-/* Explains what else can keep a waiting job from starting. g is as for say_state(). */
+/* Explains what else can keep a waiting job from starting. g is as for describe_state(). */
 static void
-say_obstacles(Explain *e, const GroupInfo *g)
+describe_wait_reasons(ExplainJobState *es, const ExplainGroupInfo *group)
 {
-	QueueInfo *queue = e->job->queue;
-	bool group_is_held = g && (g->leased || g->running > 0);
-	int first = e->list.n;
+	QueueInfo *queue = es->job->queue;
+	bool group_busy = group && (group->leased || group->nrunning > 0);
+	int first = es->list.count;
 
-	explain_pause(&e->list, queue);
-	explain_server(&e->list);
-	say_scheduler(e);
-	say_claims(e);
-	if (!is_ready(e))
+	explain_pause(&es->list, queue);
+	explain_server(&es->list);
+	describe_missing_scheduler(es);
+	describe_uncommitted_claims(es);
+	if (!is_ready(es))
 		return;
-	explain_limits(&e->list, queue);
-	say_handler(e);
-	explain_workers(&e->list, e->db, queue, NO_WORKER_AFTER);
-	if (g == NULL || g->ready || group_is_held)
-		explain_holder(&e->list, first, e->db, queue, group_is_held ? e->group_key : NULL);
-	explain_counts(&e->list, e->db, queue);
+	explain_limits(&es->list, queue);
+	describe_handler_problems(es);
+	explain_workers(&es->list, es->db, queue, NO_WORKER_THRESHOLD_USECS);
+	if (group == NULL || group->ready || group_busy)
+		explain_stall(&es->list, first, es->db, queue, group_busy ? es->group_key : NULL);
+	explain_counts(&es->list, es->db, queue);
 }
 
 /* Fills the list with what there is to say about a job. */
 static void
-explain(int64 job_id, ReasonList *list)
+explain_job_internal(int64 job_id, ReasonList *list)
 {
-	Explain e;
-	GroupInfo *g = palloc(sizeof(GroupInfo));
+	ExplainJobState es;
+	ExplainGroupInfo *group = palloc(sizeof(ExplainGroupInfo));
 	bool grouped;
 
-	memset(&e, 0, sizeof(e));
-	e.db = call_check("explain_job", CALL_READS);
-	e.snapshot = GetActiveSnapshot();
-	e.now = clock_now();
-	e.job = job_info_find(job_id, e.snapshot);
-	if (e.job == NULL)
+	memset(&es, 0, sizeof(es));
+	es.db = check_call_allowed("explain_job", CALL_READS);
+	es.snapshot = GetActiveSnapshot();
+	es.now = clock_now();
+	es.job = job_info_find(job_id, es.snapshot);
+	if (es.job == NULL)
 	{
 		reason_add(list, "unknown",
 				   "Job " INT64_FORMAT " was not found. Either it never existed, it was deleted,"
@@ -764,22 +790,22 @@ explain(int64 job_id, ReasonList *list)
 				   job_id);
 		return;
 	}
-	e.group_key = job_info_string(e.job, JOB_GROUP_KEY);
-	e.reads_queue = privileges_has(e.job->queue, PRIVILEGES_READ);
-	grouped = find_group(&e, g);
-	say_state(&e, grouped ? g : NULL);
-	say_signals(&e);
-	say_details(&e);
-	if (e.job->location == JOB_IN_LEASE)
-		say_active_lock(&e);
-	say_crashes(&e);
-	say_expiry_and_key(&e);
+	es.group_key = job_info_get_string(es.job, JOB_GROUP_KEY);
+	es.can_read_queue = privileges_held(es.job->queue, PRIVILEGES_TO_READ);
+	grouped = load_group_info(&es, group);
+	describe_state(&es, grouped ? group : NULL);
+	describe_signal_wait(&es);
+	describe_details(&es);
+	if (es.job->location == JOB_IN_LEASE)
+		describe_active_job_lock(&es);
+	describe_crashes(&es);
+	describe_expiry_and_key(&es);
 	if (grouped)
-		say_group(&e, g);
-	if (is_waiting(&e) && e.job->queue)
-		say_obstacles(&e, grouped ? g : NULL);
-	job_info_end(e.job);
-	*list = e.list;
+		describe_group(&es, group);
+	if (is_waiting(&es) && es.job->queue)
+		describe_wait_reasons(&es, grouped ? group : NULL);
+	job_info_free(es.job);
+	*list = es.list;
 }
 
 /*
@@ -792,7 +818,7 @@ jobq_explain_job(PG_FUNCTION_ARGS)
 	ReasonList list = {0};
 
 	if (!PG_ARGISNULL(0))
-		explain(PG_GETARG_INT64(0), &list);
-	reason_return(fcinfo, &list);
+		explain_job_internal(PG_GETARG_INT64(0), &list);
+	reason_emit_rows(fcinfo, &list);
 	return (Datum) 0;
 }

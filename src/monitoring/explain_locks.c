@@ -23,11 +23,11 @@
 
 /* Returns another open transaction that has locked the row of a lease's job, if there is one. */
 static TransactionId
-row_locker(StoreTable *jobs, const Lease *lease, int position, Snapshot snapshot)
+get_job_row_locker(StoreTable *jobs, const Lease *lease, int position, Snapshot snapshot)
 {
-	if (!store_lease_job(jobs, snapshot, lease, position, jobs->read_slot))
+	if (!store_lease_fetch_job(jobs, snapshot, lease, position, jobs->read_slot))
 		return InvalidTransactionId;
-	return store_blocker(jobs, &jobs->read_slot->tts_tid, LEASE_EXCLUSIVE);
+	return store_get_blocking_xid(jobs, &jobs->read_slot->tts_tid, LEASE_EXCLUSIVE);
 }
 
 /*
@@ -36,21 +36,21 @@ row_locker(StoreTable *jobs, const Lease *lease, int position, Snapshot snapshot
  * expires as a whole, so a lock on any of its jobs counts.
  */
 TransactionId
-locker_of_active_job(const Lease *lease, int position, Snapshot snapshot)
+get_active_job_locker(const Lease *lease, int position, Snapshot snapshot)
 {
 	StoreTable *leases = store_open_read(TABLE_LEASE);
 	StoreTable *jobs = store_open_read(TABLE_JOB);
 	ItemPointerData tid = lease->tid;
 	TransactionId xid = InvalidTransactionId;
 
-	store_make_read_slot(jobs);
-	if (store_lease_job(jobs, snapshot, lease, position, jobs->read_slot))
+	store_ensure_read_slot(jobs);
+	if (store_lease_fetch_job(jobs, snapshot, lease, position, jobs->read_slot))
 	{
-		xid = row_locker(jobs, lease, position, snapshot);
+		xid = get_job_row_locker(jobs, lease, position, snapshot);
 		if (!TransactionIdIsValid(xid))
-			xid = store_blocker(leases, &tid, LEASE_EXCLUSIVE);
+			xid = store_get_blocking_xid(leases, &tid, LEASE_EXCLUSIVE);
 		for (int i = 0; lease->group_id > 0 && i < lease->njobs && !TransactionIdIsValid(xid); i++)
-			xid = row_locker(jobs, lease, i, snapshot);
+			xid = get_job_row_locker(jobs, lease, i, snapshot);
 	}
 	store_close(jobs);
 	store_close(leases);
@@ -61,7 +61,7 @@ locker_of_active_job(const Lease *lease, int position, Snapshot snapshot)
 bool
 lease_is_overdue(const Lease *lease, TimestampTz now)
 {
-	return lease->lease_until <= now && liveness_grace(lease) <= now;
+	return lease->lease_until <= now && liveness_grace_deadline(lease) <= now;
 }
 
 /*
@@ -75,9 +75,9 @@ lease_is_overdue(const Lease *lease, TimestampTz now)
  * the current user could see it in pg_stat_activity. Do not call this inside spi_begin().
  */
 bool
-explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since, bool abandoned)
+explain_lock_holder(Reason *reason, TransactionId xid, TimestampTz started_before, bool abandoned)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT NULL, pid::bigint, ((wait_event_type = 'Client'"
 			   " AND (pg_has_role($3, usesysid, 'USAGE')"
 			   " OR pg_has_role($3, 'pg_read_all_stats', 'USAGE'))) IS TRUE)::int::bigint"
@@ -85,11 +85,11 @@ explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since, bool a
 			   " AND backend_type = 'client backend' AND (xact_start > $2) IS NOT TRUE"
 			   " UNION ALL SELECT gid, 0, 0 FROM pg_prepared_xacts"
 			   " WHERE transaction = $1 AND prepared <= $2",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {XIDOID, TIMESTAMPTZOID, OIDOID}};
-	TransactionId top = SubTransGetTopmostTransaction(xid);
-	Datum values[] = {TransactionIdGetDatum(top), TimestampTzGetDatum(open_since),
+	TransactionId top_xid = SubTransGetTopmostTransaction(xid);
+	Datum values[] = {TransactionIdGetDatum(top_xid), TimestampTzGetDatum(started_before),
 					  ObjectIdGetDatum(GetUserId())};
 	SpiScope scope;
 	const char *gid;
@@ -98,15 +98,15 @@ explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since, bool a
 
 	pgstat_clear_backend_activity_snapshot();
 	spi_begin(&scope);
-	if (spi_run(&find, values, NULL) == 0)
+	if (spi_run(&query, values, NULL) == 0)
 	{
 		spi_end(&scope);
 		return false;
 	}
-	MemoryContextSwitchTo(scope.caller);
+	MemoryContextSwitchTo(scope.caller_context);
 	gid = spi_text(0, 1);
-	pid = (int) spi_number(0, 2);
-	idle = spi_number(0, 3) != 0;
+	pid = (int) spi_int64(0, 2);
+	idle = spi_int64(0, 3) != 0;
 	spi_end(&scope);
 
 	reason->fix_function = NULL;
@@ -114,17 +114,18 @@ explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since, bool a
 	{
 		reason->message =
 			psprintf("%s Prepared transaction \"%s\" holds the lock.", reason->message, gid);
-		reason->command = psprintf("ROLLBACK PREPARED %s;", reason_literal(gid));
-		reason->harm = "Roll it back only if its transaction manager will not commit it.";
+		reason->fix_command = psprintf("ROLLBACK PREPARED %s;", reason_quote_literal(gid));
+		reason->fix_warning = "Roll it back only if its transaction manager will not commit it.";
 		return true;
 	}
 	reason->message = psprintf("%s The session with PID %d holds the lock%s.", reason->message, pid,
 							   idle ? " and is waiting for its client" : "");
 	/* By the time the fix runs, a pooled session may be serving another client. */
-	reason->command = psprintf("SELECT pg_catalog.pg_terminate_backend(pid)"
-							   " FROM pg_catalog.pg_stat_get_activity(%d)"
-							   " WHERE backend_xid OPERATOR(pg_catalog.=) '%u';",
-							   pid, top);
-	reason->harm = abandoned && idle ? NULL : "Terminate it only if its client is gone or hung.";
+	reason->fix_command = psprintf("SELECT pg_catalog.pg_terminate_backend(pid)"
+								   " FROM pg_catalog.pg_stat_get_activity(%d)"
+								   " WHERE backend_xid OPERATOR(pg_catalog.=) '%u';",
+								   pid, top_xid);
+	reason->fix_warning =
+		abandoned && idle ? NULL : "Terminate it only if its client is gone or hung.";
 	return true;
 }

@@ -5,9 +5,9 @@
 #include "monitoring/reason.h"
 #include "store/store.h"
 
-extern TransactionId locker_of_active_job(const Lease *lease, int position, Snapshot snapshot);
+extern TransactionId get_active_job_locker(const Lease *lease, int position, Snapshot snapshot);
 extern bool lease_is_overdue(const Lease *lease, TimestampTz now);
-extern bool explain_locker(Reason *reason, TransactionId xid, TimestampTz open_since,
-						   bool abandoned);
+extern bool explain_lock_holder(Reason *reason, TransactionId xid, TimestampTz started_before,
+								bool abandoned);
 
 #endif

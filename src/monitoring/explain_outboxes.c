@@ -30,47 +30,47 @@ enum
 	COLUMN_ERRORS,
 	COLUMN_STARTED,
 	COLUMN_BUSY_SINCE,
-	COLUMN_REFUSED,
-	COLUMN_REFUSED_SINCE
+	COLUMN_NUM_REJECTED,
+	COLUMN_FIRST_REJECTED_AT
 };
 
-#define MAX_REFUSED 10000
+#define MAX_REJECTED_COUNTED 10000
 
 /* Returns a column of an outbox, or 0 if it is null. */
 static Datum
-column(uint64 row, int number)
+column_or_zero(uint64 row, int attnum)
 {
 	bool isnull;
-	Datum value = spi_value(row, number, &isnull);
+	Datum value = spi_value(row, attnum, &isnull);
 
 	return isnull ? (Datum) 0 : value;
 }
 
 /* Returns true if the outbox can enqueue to one of these queues. */
 static bool
-feeds_queue(uint64 row, const QueueStats *watched, int n)
+outbox_can_enqueue(uint64 row, const QueueStats *stats, int n)
 {
-	Datum name = column(row, COLUMN_ROLE);
+	Datum name = column_or_zero(row, COLUMN_ROLE);
 	Oid role = name ? get_role_oid(TextDatumGetCString(name), true) : InvalidOid;
 
 	for (int i = 0; i < n && OidIsValid(role); i++)
-		if (privileges_of(watched[i].queue, role) & PRIVILEGE_ENQUEUE)
+		if (privileges_for_role(stats[i].queue, role) & PRIVILEGE_ENQUEUE)
 			return true;
 	return false;
 }
 
 /* Returns why no jobs arrive from an outbox, or NULL if they do. */
 static const char *
-obstacle(uint64 row, int64 min_wait)
+outbox_stall_reason(uint64 row, int64 min_wait)
 {
 	TimestampTz now = GetCurrentTimestamp();
-	TimestampTz busy_since = DatumGetTimestampTz(column(row, COLUMN_BUSY_SINCE));
-	bool restarted = DatumGetInt64(column(row, COLUMN_ERRORS)) > 0 &&
-					 now - DatumGetTimestampTz(column(row, COLUMN_STARTED)) < min_wait;
+	TimestampTz busy_since = DatumGetTimestampTz(column_or_zero(row, COLUMN_BUSY_SINCE));
+	bool restarted = DatumGetInt64(column_or_zero(row, COLUMN_ERRORS)) > 0 &&
+					 now - DatumGetTimestampTz(column_or_zero(row, COLUMN_STARTED)) < min_wait;
 
-	if (!DatumGetBool(column(row, COLUMN_ENABLED)))
+	if (!DatumGetBool(column_or_zero(row, COLUMN_ENABLED)))
 		return "its subscription is disabled";
-	if (!DatumGetBool(column(row, COLUMN_CONNECTED)))
+	if (!DatumGetBool(column_or_zero(row, COLUMN_CONNECTED)))
 		return "its subscription is disconnected or keeps failing. See the server log for"
 			   " details";
 	if (busy_since == 0 || now - busy_since < USECS_PER_SEC)
@@ -86,28 +86,30 @@ obstacle(uint64 row, int64 min_wait)
 static void
 explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 {
-	char *name = TextDatumGetCString(column(row, COLUMN_NAME));
-	const char *why = obstacle(row, min_wait);
-	int64 refused = DatumGetInt64(column(row, COLUMN_REFUSED));
+	char *name = TextDatumGetCString(column_or_zero(row, COLUMN_NAME));
+	const char *stall_reason = outbox_stall_reason(row, min_wait);
+	int64 nrejected = DatumGetInt64(column_or_zero(row, COLUMN_NUM_REJECTED));
 
-	if (why)
+	if (stall_reason)
 	{
 		reason_add(list, "outbox_stalled", "No jobs are arriving from outbox \"%s\" because %s.",
-				   name, why);
-		list->reasons[list->n - 1].key = name;
-		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_BUSY_SINCE));
+				   name, stall_reason);
+		list->reasons[list->count - 1].key = name;
+		list->reasons[list->count - 1].since =
+			DatumGetTimestampTz(column_or_zero(row, COLUMN_BUSY_SINCE));
 	}
-	if (refused > 0)
+	if (nrejected > 0)
 	{
 		reason_add(list, "outbox_refused",
 				   "%s" INT64_FORMAT " job%s from outbox \"%s\" could not be enqueued. Check the"
 				   " errors in jobq.outbox, fix the cause, and then call jobq.retry_outbox().",
-				   refused >= MAX_REFUSED ? "At least " : "", refused, refused == 1 ? "" : "s",
-				   name);
-		list->reasons[list->n - 1].key = name;
-		list->reasons[list->n - 1].jobs = refused;
-		list->reasons[list->n - 1].more_jobs = refused >= MAX_REFUSED;
-		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_REFUSED_SINCE));
+				   nrejected >= MAX_REJECTED_COUNTED ? "At least " : "", nrejected,
+				   nrejected == 1 ? "" : "s", name);
+		list->reasons[list->count - 1].key = name;
+		list->reasons[list->count - 1].njobs = nrejected;
+		list->reasons[list->count - 1].more_jobs = nrejected >= MAX_REJECTED_COUNTED;
+		list->reasons[list->count - 1].since =
+			DatumGetTimestampTz(column_or_zero(row, COLUMN_FIRST_REJECTED_AT));
 	}
 }
 
@@ -116,25 +118,25 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
  * Counts 10,000 refused jobs of each at most. The caller is not in a scope of spi_begin().
  */
 void
-explain_outboxes(ReasonList *list, const QueueStats *watched, int n, int64 min_wait)
+explain_outboxes(ReasonList *list, const QueueStats *stats, int n, int64 min_wait)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT o.*, r.* FROM jobq_internal.outboxes() o,"
 			   " LATERAL (SELECT count(*), min(r.received_at) FROM (SELECT r.received_at"
 			   " FROM jobq.outbox r WHERE r.sender = o.name AND r.error IS NOT NULL"
-			   " ORDER BY r.received_at LIMIT " CppAsString2(MAX_REFUSED) ") r) r",
-		.result = SPI_OK_SELECT};
-	static SpiStatement any = {.sql = "SELECT FROM jobq_internal.outbox_sender LIMIT 1",
-							   .result = SPI_OK_SELECT};
-	bool watches_all = privileges_has(NULL, PRIVILEGES_WATCH);
+			   " ORDER BY r.received_at LIMIT " CppAsString2(MAX_REJECTED_COUNTED) ") r) r",
+		.expected = SPI_OK_SELECT};
+	static SpiStatement exists_query = {.sql = "SELECT FROM jobq_internal.outbox_sender LIMIT 1",
+										.expected = SPI_OK_SELECT};
+	bool can_monitor_all = privileges_held(NULL, PRIVILEGES_TO_MONITOR);
 	SpiScope scope;
-	uint64 outboxes;
+	uint64 noutboxes;
 
 	spi_begin(&scope);
-	outboxes = spi_run(&any, NULL, NULL) > 0 ? spi_run(&find, NULL, NULL) : 0;
-	MemoryContextSwitchTo(scope.caller);
-	for (uint64 row = 0; row < outboxes; row++)
-		if (watches_all || feeds_queue(row, watched, n))
+	noutboxes = spi_run(&exists_query, NULL, NULL) > 0 ? spi_run(&query, NULL, NULL) : 0;
+	MemoryContextSwitchTo(scope.caller_context);
+	for (uint64 row = 0; row < noutboxes; row++)
+		if (can_monitor_all || outbox_can_enqueue(row, stats, n))
 			explain_outbox(list, row, min_wait);
 	spi_end(&scope);
 }

@@ -5,6 +5,6 @@
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 
-extern void explain_outboxes(ReasonList *list, const QueueStats *watched, int n, int64 min_wait);
+extern void explain_outboxes(ReasonList *list, const QueueStats *stats, int n, int64 min_wait);
 
 #endif

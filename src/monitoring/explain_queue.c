@@ -42,7 +42,7 @@ explain_server(ReasonList *list)
 		reason_add(list, "not_adopted",
 				   "Jobs cannot run in this database because it is a copy that has not been"
 				   " adopted.");
-		reason_fix(list, "adopt", "{}");
+		reason_set_fix(list, "adopt", "{}");
 	}
 	if (RecoveryInProgress())
 		reason_add(list, "standby", "Jobs cannot run on this server because it is a standby.");
@@ -54,9 +54,9 @@ explain_server(ReasonList *list)
  * are null, the sentence stays.
  */
 static void
-say_who_paused(ReasonList *list, const char *what, uint64 row, int column)
+describe_pause_details(ReasonList *list, const char *subject, uint64 row, int column)
 {
-	Reason *pause = &list->reasons[list->n - 1];
+	Reason *pause = &list->reasons[list->count - 1];
 	bool isnull;
 	Datum since = spi_value(row, column, &isnull);
 
@@ -65,28 +65,28 @@ say_who_paused(ReasonList *list, const char *what, uint64 row, int column)
 	pause->since = DatumGetTimestampTz(since);
 	pause->paused_by = spi_text(row, column + 1);
 	pause->pause_reason = spi_text(row, column + 2);
-	pause->message =
-		psprintf("%s was paused by %s at %s%s.", what, pause->paused_by, reason_time(pause->since),
-				 pause->pause_reason ? psprintf(": %s", pause->pause_reason) : "");
+	pause->message = psprintf("%s was paused by %s at %s%s.", subject, pause->paused_by,
+							  reason_format_time(pause->since),
+							  pause->pause_reason ? psprintf(": %s", pause->pause_reason) : "");
 }
 
 /* Does the same for the pause of a queue, or of one of its groups if group_key is not empty. */
 static void
-add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *what)
+fetch_pause_details(ReasonList *list, int32 queue_id, const char *group_key, const char *subject)
 {
-	static SpiStatement find = {.sql = "SELECT since, paused_by, reason FROM jobq_internal.pause"
-									   " WHERE queue_id = $1 AND group_key = $2",
-								.result = SPI_OK_SELECT,
-								.nargs = 2,
-								.argtypes = {INT4OID, TEXTOID}};
+	static SpiStatement query = {.sql = "SELECT since, paused_by, reason FROM jobq_internal.pause"
+										" WHERE queue_id = $1 AND group_key = $2",
+								 .expected = SPI_OK_SELECT,
+								 .nargs = 2,
+								 .argtypes = {INT4OID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), CStringGetTextDatum(group_key)};
 	SpiScope scope;
 
 	spi_begin(&scope);
-	if (spi_run(&find, values, NULL) > 0)
+	if (spi_run(&query, values, NULL) > 0)
 	{
-		MemoryContextSwitchTo(scope.caller);
-		say_who_paused(list, what, 0, 1);
+		MemoryContextSwitchTo(scope.caller_context);
+		describe_pause_details(list, subject, 0, 1);
 	}
 	spi_end(&scope);
 }
@@ -94,34 +94,34 @@ add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *w
 void
 explain_pause(ReasonList *list, const QueueInfo *queue)
 {
-	const char *what = psprintf("Queue \"%s\"", queue->name);
+	const char *subject = psprintf("Queue \"%s\"", queue->name);
 
 	if (!queue->paused)
 		return;
-	reason_add(list, "queue_paused", "%s is paused.", what);
-	add_pause(list, queue->id, "", what);
-	reason_fix(list, "resume_queue",
-			   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)));
+	reason_add(list, "queue_paused", "%s is paused.", subject);
+	fetch_pause_details(list, queue->id, "", subject);
+	reason_set_fix(list, "resume_queue",
+				   reason_format_args("{\"queue\": %s}", reason_quote_json(queue->name)));
 }
 
 /* Reports that a group is paused. Returns what the sentence calls it. */
 static const char *
-say_group_paused(ReasonList *list, const char *queue, const char *group_key)
+describe_paused_group(ReasonList *list, const char *queue, const char *group_key)
 {
-	const char *what = psprintf("Group \"%s\"", group_key);
+	const char *subject = psprintf("Group \"%s\"", group_key);
 
-	reason_add(list, "group_paused", "%s is paused.", what);
-	reason_fix(list, "resume_group",
-			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-								reason_quote(group_key)));
-	return what;
+	reason_add(list, "group_paused", "%s is paused.", subject);
+	reason_set_fix(list, "resume_group",
+				   reason_format_args("{\"queue\": %s, \"group_key\": %s}",
+									  reason_quote_json(queue), reason_quote_json(group_key)));
+	return subject;
 }
 
 /* Reports which role has paused a group. */
 void
 explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const char *group_key)
 {
-	add_pause(list, queue_id, group_key, say_group_paused(list, queue, group_key));
+	fetch_pause_details(list, queue_id, group_key, describe_paused_group(list, queue, group_key));
 }
 
 /*
@@ -132,7 +132,7 @@ void
 explain_group_pause_row(ReasonList *list, const char *queue, const char *group_key, uint64 row,
 						int column)
 {
-	say_who_paused(list, say_group_paused(list, queue, group_key), row, column);
+	describe_pause_details(list, describe_paused_group(list, queue, group_key), row, column);
 }
 
 /* Reports that cool_down() lets no job of a group start. */
@@ -141,10 +141,10 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 						TimestampTz until)
 {
 	reason_add(list, "group_cool_down", "Group \"%s\" is cooling down until %s.", group_key,
-			   reason_time(until));
-	reason_fix(list, "resume_group",
-			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-								reason_quote(group_key)));
+			   reason_format_time(until));
+	reason_set_fix(list, "resume_group",
+				   reason_format_args("{\"queue\": %s, \"group_key\": %s}",
+									  reason_quote_json(queue), reason_quote_json(group_key)));
 }
 
 /* Explains which limit of the queue keeps more jobs from starting now. */
@@ -152,36 +152,36 @@ void
 explain_limits(ReasonList *list, QueueInfo *queue)
 {
 	/* Shared memory knows the claims under way, but has no counts for a while after a restart. */
-	bool has_room = limit_is_free(queue) && !limit_is_full(queue);
-	TimestampTz free = limit_free_at(queue);
+	bool has_capacity = limit_has_capacity(queue) && !limit_concurrency_reached(queue);
+	TimestampTz next_start = limit_next_start_time(queue);
 	TimestampTz now = clock_now();
 
-	if (has_room && !rate_has_just_opened(queue))
+	if (has_capacity && !rate_was_recently_throttled(queue))
 		return;
-	if (limit_cools_down(queue))
+	if (limit_in_cool_down(queue))
 	{
 		reason_add(list, "cool_down", "Queue \"%s\" is cooling down until %s.", queue->name,
-				   reason_time(queue->cool_down_until));
-		reason_fix(list, "resume_queue",
-				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)));
+				   reason_format_time(queue->cool_down_until));
+		reason_set_fix(list, "resume_queue",
+					   reason_format_args("{\"queue\": %s}", reason_quote_json(queue->name)));
 	}
-	else if (free > now || has_room || queue->concurrency == 0)
+	else if (next_start > now || has_capacity || queue->concurrency == 0)
 	{
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and is throttled until %s.",
-				   queue->name, reason_time(Max(free, now)));
+				   queue->name, reason_format_time(Max(next_start, now)));
 		if (queue->rate_limit > 0)
-			reason_fix(list, "alter_queue",
-					   reason_arguments("{\"queue\": %s, \"rate_limit\": %d}",
-										reason_quote(queue->name), queue->rate_limit));
+			reason_set_fix(list, "alter_queue",
+						   reason_format_args("{\"queue\": %s, \"rate_limit\": %d}",
+											  reason_quote_json(queue->name), queue->rate_limit));
 	}
 	else
 	{
 		reason_add(list, "concurrency", "Queue \"%s\" has reached its concurrency limit.",
 				   queue->name);
-		reason_fix(list, "alter_queue",
-				   reason_arguments("{\"queue\": %s, \"concurrency\": %d}",
-									reason_quote(queue->name), queue->concurrency));
+		reason_set_fix(list, "alter_queue",
+					   reason_format_args("{\"queue\": %s, \"concurrency\": %d}",
+										  reason_quote_json(queue->name), queue->concurrency));
 	}
 }
 
@@ -198,10 +198,10 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	{
 		reason_add(list, "handlers_stopped",
 				   "In-database handlers were stopped with stop_handlers().");
-		reason_fix(list, "start_handlers", "{}");
+		reason_set_fix(list, "start_handlers", "{}");
 		return;
 	}
-	if (handler_any(queue, handler_is_unconfirmed))
+	if (handler_any_matches(queue, handler_is_unconfirmed))
 	{
 		reason_add(list, "unconfirmed_handler",
 				   "Queue \"%s\" has an unconfirmed in-database handler. Review the function,"
@@ -210,11 +210,11 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		return;
 	}
 	count = executor_slot_count(MyDatabaseId);
-	allowed = queue->slot ? (int) pg_atomic_read_u32(&queue->slot->handlers) : 0;
+	allowed = queue->slot ? (int) pg_atomic_read_u32(&queue->slot->max_executors) : 0;
 	if (jobq_max_executors == 0)
 		reason_add(list, "no_executor",
 				   "In-database handlers cannot run because jobq.max_executors is 0.");
-	else if (allowed > 0 && executor_slot_executing(MyDatabaseId, queue->id) >= allowed)
+	else if (allowed > 0 && executor_slot_count_for_queue(MyDatabaseId, queue->id) >= allowed)
 		reason_add(list, "handler_concurrency",
 				   "Queue \"%s\" has reached its in-database handler concurrency limit of %d.",
 				   queue->name, allowed);
@@ -222,7 +222,7 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		reason_add(list, "no_executor",
 				   "Cannot start an executor because all background worker slots are in use."
 				   " Raise max_worker_processes.");
-	else if (count.free == 0 && count.without_queue == 0)
+	else if (count.nfree == 0 && count.num_unassigned == 0)
 		reason_add(list, "no_executor",
 				   "All executors are busy. Consider raising jobq.max_executors (currently %d).",
 				   jobq_max_executors);
@@ -239,26 +239,26 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
  * as the cause instead.
  */
 void
-explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
+explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs)
 {
 	QueueSlot *slot = queue->slot;
-	TimestampTz last;
+	TimestampTz last_claim_at;
 	int64 active;
 
 	if (slot == NULL || queue->paused || RecoveryInProgress())
 		return;
 	SpinLockAcquire(&slot->mutex);
-	last = slot->last_claim;
-	active = slot->exact ? slot->counts[COUNT_ACTIVE] : 0;
+	last_claim_at = slot->last_claim_at;
+	active = slot->counts_exact ? slot->counts[COUNT_ACTIVE] : 0;
 	SpinLockRelease(&slot->mutex);
-	if (active > 0 || clock_now() - Max(last, db->totals_since) <= after)
+	if (active > 0 || clock_now() - Max(last_claim_at, db->totals_since) <= threshold_usecs)
 		return;
 	if (explain_read_only(list, queue))
 		return;
-	if (last > 0)
+	if (last_claim_at > 0)
 		reason_add(list, "no_worker",
 				   "No worker has polled queue \"%s\" since %s. Check that a worker is running.",
-				   queue->name, reason_time(last));
+				   queue->name, reason_format_time(last_claim_at));
 	else
 		reason_add(list, "no_worker",
 				   "No worker has polled queue \"%s\" since the server started. Check that a"
@@ -272,21 +272,21 @@ explain_backlog(ReasonList *list, const QueueStats *stats)
 {
 	const char *limit = "whose jobs run one at a time";
 
-	if (stats->oldest_by_rate)
+	if (stats->oldest_rate_limited)
 		limit = "which has reached its rate limit";
 	else if (queue_is_parallel(stats->queue))
 		limit = "which has reached its concurrency limit";
-	if (stats->oldest_group)
+	if (stats->oldest_group_key)
 		reason_add(list, "backlog",
 				   "The oldest job in queue \"%s\" has been waiting since %s in group \"%s\","
 				   " %s.",
-				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group,
-				   limit);
+				   stats->queue->name, reason_format_time(stats->oldest_ready_at),
+				   stats->oldest_group_key, limit);
 	else
 		reason_add(list, "backlog",
 				   "Queue \"%s\" is falling behind. Its oldest job has been waiting since %s.",
-				   stats->queue->name, reason_time(stats->oldest_ready));
-	list->reasons[list->n - 1].key = stats->oldest_group;
+				   stats->queue->name, reason_format_time(stats->oldest_ready_at));
+	list->reasons[list->count - 1].key = stats->oldest_group_key;
 }
 
 void
@@ -294,7 +294,7 @@ explain_counts(ReasonList *list, DbSlot *db, QueueInfo *queue)
 {
 	QueueStats stats;
 
-	queue_stats_counts(db, queue, &stats);
+	queue_stats_get(db, queue, &stats);
 	reason_add(list, "counts",
 			   "Jobs in queue \"%s\": " INT64_FORMAT " ready, " INT64_FORMAT " active.",
 			   queue->name, stats.counts[COUNT_READY], stats.counts[COUNT_ACTIVE]);

@@ -9,7 +9,7 @@
 #include "monitoring/reason.h"
 
 /* A queue without a dequeue for this long has no worker, in microseconds. */
-#define NO_WORKER_AFTER (60 * USECS_PER_SEC)
+#define NO_WORKER_THRESHOLD_USECS (60 * USECS_PER_SEC)
 
 extern void explain_server(ReasonList *list);
 extern void explain_pause(ReasonList *list, const QueueInfo *queue);
@@ -21,7 +21,7 @@ extern void explain_group_cool_down(ReasonList *list, const char *queue, const c
 									TimestampTz until);
 extern void explain_limits(ReasonList *list, QueueInfo *queue);
 extern void explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue);
-extern void explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after);
+extern void explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs);
 extern void explain_backlog(ReasonList *list, const QueueStats *stats);
 extern void explain_counts(ReasonList *list, DbSlot *db, QueueInfo *queue);
 

@@ -20,7 +20,7 @@
 #include "store/store.h"
 
 /* After so many unusable schedules, only the first one of each queue is reported. */
-#define MAX_UNUSABLE 100
+#define MAX_UNUSABLE_REPORTED 100
 
 /* The columns of the statement in explain_schedules(). */
 enum
@@ -36,38 +36,39 @@ enum
 };
 
 /* A role whose schedules enqueue jobs to a queue. */
-typedef struct Owner
+typedef struct ScheduleOwner
 {
-	char *role;
+	char *role_name;
 	int32 queue_id;
-	bytea *stored; /* the role, as the schedule_queue index has it */
-} Owner;
+	bytea *role_ref; /* the role, as the schedule_queue index has it */
+} ScheduleOwner;
 
 static bool
 check_owner(void *arg)
 {
-	const Owner *owner = arg;
+	const ScheduleOwner *owner = arg;
 
-	schedule_check_owner(owner->role, owner->queue_id);
+	schedule_check_owner(owner->role_name, owner->queue_id);
 	return true;
 }
 
 /* Reports up to `limit` schedules of an owner that has failed its check. Returns how many. */
 static int
-explain_owner(ReasonList *list, const Owner *owner, const ErrorData *error, int limit)
+report_unusable_schedules(ReasonList *list, const ScheduleOwner *owner, const ErrorData *error,
+						  int limit)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT name FROM (SELECT name, next_run FROM jobq_internal.schedule"
 			   " WHERE queue_id = $1 AND owner::bytea = $2 OFFSET 0) s"
 			   " WHERE next_run IS NOT NULL ORDER BY name LIMIT $3",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 3,
 		.argtypes = {INT4OID, BYTEAOID, INT4OID}};
 	MemoryContext context = CurrentMemoryContext;
-	Datum values[] = {Int32GetDatum(owner->queue_id), PointerGetDatum(owner->stored),
+	Datum values[] = {Int32GetDatum(owner->queue_id), PointerGetDatum(owner->role_ref),
 					  Int32GetDatum(limit)};
-	int n = (int) spi_run(&find, values, NULL);
+	int n = (int) spi_run(&query, values, NULL);
 	QueueInfo *queue = queue_by_id(owner->queue_id);
 
 	MemoryContextSwitchTo(context);
@@ -77,57 +78,58 @@ explain_owner(ReasonList *list, const Owner *owner, const ErrorData *error, int 
 
 		reason_add(list, "unusable_schedule", "Schedule \"%s\" cannot enqueue its jobs: %s. %s",
 				   name, error->message, error->hint);
-		list->reasons[list->n - 1].queue = queue->name;
-		list->reasons[list->n - 1].key = name;
+		list->reasons[list->count - 1].queue = queue->name;
+		list->reasons[list->count - 1].key = name;
 	}
 	return n;
 }
 
 /* Finds the schedules whose next run will fail, because their roles are gone or may not enqueue. */
 static void
-explain_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
+explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
 	/* Skips through the index, reading one entry for each owner in a queue. */
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "WITH RECURSIVE o (queue_id, stored, role) AS ("
 			   "SELECT unnest($1), bytea '', NULL::text UNION ALL SELECT s.* FROM o, LATERAL ("
 			   "SELECT queue_id, owner::bytea, owner::text FROM jobq_internal.schedule"
 			   " WHERE queue_id = o.queue_id AND owner::bytea > o.stored ORDER BY 2 LIMIT 1) s)"
 			   " SELECT role, queue_id::bigint, stored FROM o WHERE role IS NOT NULL ORDER BY 2, 1",
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
-	uint64 n = spi_run(&find, &queue_ids, NULL);
-	int limit = list->n + MAX_UNUSABLE;
-	int32 reported = 0;
-	Owner *owners;
+	uint64 n = spi_run(&query, &queue_ids, NULL);
+	int limit = list->count + MAX_UNUSABLE_REPORTED;
+	int32 last_queue_id = 0;
+	ScheduleOwner *owners;
 	bool isnull;
 
 	/* The check can run statements of its own, so all rows are read before. */
 	MemoryContextSwitchTo(context);
-	owners = palloc((n + 1) * sizeof(Owner));
+	owners = palloc((n + 1) * sizeof(ScheduleOwner));
 	for (uint64 i = 0; i < n; i++)
-		owners[i] = (Owner){spi_text(i, 1), (int32) spi_number(i, 2),
-							DatumGetByteaPCopy(spi_value(i, 3, &isnull))};
+		owners[i] = (ScheduleOwner){spi_text(i, 1), (int32) spi_int64(i, 2),
+									DatumGetByteaPCopy(spi_value(i, 3, &isnull))};
 	for (uint64 i = 0; i < n; i++)
 	{
 		ErrorData *error;
 
 		CHECK_FOR_INTERRUPTS();
-		if (list->n >= limit && owners[i].queue_id == reported)
+		if (list->count >= limit && owners[i].queue_id == last_queue_id)
 			continue;
 		error = subtransaction_try(check_owner, &owners[i]);
-		if (error && explain_owner(list, &owners[i], error, Max(limit - list->n, 1)) > 0)
-			reported = owners[i].queue_id;
+		if (error &&
+			report_unusable_schedules(list, &owners[i], error, Max(limit - list->count, 1)) > 0)
+			last_queue_id = owners[i].queue_id;
 	}
 }
 
 /* Returns true if one of the sentences from `first` on is about this schedule. */
 static bool
-is_explained(const ReasonList *list, int first, const char *name)
+schedule_already_reported(const ReasonList *list, int first, const char *name)
 {
-	for (int i = first; i < list->n; i++)
+	for (int i = first; i < list->count; i++)
 		if (strcmp(list->reasons[i].key, name) == 0)
 			return true;
 	return false;
@@ -137,46 +139,46 @@ is_explained(const ReasonList *list, int first, const char *name)
 static void
 explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
 {
-	int64 job_id = spi_number(row, COLUMN_JOB);
-	bool died = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
+	int64 job_id = spi_int64(row, COLUMN_JOB);
+	bool is_dead = strcmp(spi_text(row, COLUMN_KIND), "dead") == 0;
 	Reason *problem;
 
 	reason_add(list, "dead_schedule", "Job " INT64_FORMAT " from schedule \"%s\" %s at %s.", job_id,
-			   schedule, died ? "failed permanently" : "expired",
-			   reason_time(spi_number(row, COLUMN_SINCE)));
-	if (spi_number(row, COLUMN_DEAD_LETTER) != 0)
-		reason_fix(list, "redrive",
-				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-									reason_quote(spi_text(row, COLUMN_QUEUE)), job_id));
-	else if (spi_number(row, COLUMN_LIVE_JOB) == 0)
+			   schedule, is_dead ? "failed permanently" : "expired",
+			   reason_format_time(spi_int64(row, COLUMN_SINCE)));
+	if (spi_int64(row, COLUMN_DEAD_LETTER) != 0)
+		reason_set_fix(list, "redrive",
+					   reason_format_args("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
+										  reason_quote_json(spi_text(row, COLUMN_QUEUE)), job_id));
+	else if (spi_int64(row, COLUMN_LIVE_JOB) == 0)
 	{
 		const QueueInfo *queue = queue_find(cstring_to_text(spi_text(row, COLUMN_QUEUE)));
 
-		reason_fix(list, "run_schedule",
-				   reason_arguments("{\"name\": %s}", reason_quote(schedule)));
-		if (died && queue && queue->dead_letter_queue != 0)
-			list->reasons[list->n - 1].harm = REASON_REPEATS_WORK;
+		reason_set_fix(list, "run_schedule",
+					   reason_format_args("{\"name\": %s}", reason_quote_json(schedule)));
+		if (is_dead && queue && queue->dead_letter_queue != 0)
+			list->reasons[list->count - 1].fix_warning = DUPLICATE_WORK_WARNING;
 	}
-	problem = &list->reasons[list->n - 1];
-	problem->jobs = 1;
+	problem = &list->reasons[list->count - 1];
+	problem->njobs = 1;
 	problem->job_id = job_id;
 	problem->error = error;
 	if (error)
-		reason_quote_error(problem, error);
+		reason_append_error(problem, error);
 }
 
 /* Adds the sentence for a row of schedule_problems(). */
 static void
-explain_run(ReasonList *list, uint64 row, const char *name)
+explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 {
 	const char *kind = spi_text(row, COLUMN_KIND);
-	const char *since = reason_time(spi_number(row, COLUMN_SINCE));
-	const char *whole = spi_text(row, COLUMN_DETAIL);
-	const char *line = whole ? store_error_line(cstring_to_text(whole)) : NULL;
-	const char *detail = line ? psprintf(": %s", reason_error(line)) : "";
+	const char *since = reason_format_time(spi_int64(row, COLUMN_SINCE));
+	const char *full_detail = spi_text(row, COLUMN_DETAIL);
+	const char *line = full_detail ? store_error_first_line(cstring_to_text(full_detail)) : NULL;
+	const char *detail = line ? psprintf(": %s", reason_format_error(line)) : "";
 	const char *fix = NULL;
 
-	if (spi_number(row, COLUMN_JOB) != 0)
+	if (spi_int64(row, COLUMN_JOB) != 0)
 		explain_dead_run(list, row, name, line);
 	else if (strcmp(kind, "paused") == 0)
 	{
@@ -214,7 +216,7 @@ explain_run(ReasonList *list, uint64 row, const char *name)
 		reason_add(list, "skipped_schedule", "Schedule \"%s\" skipped its last run%s.", name,
 				   detail);
 	if (fix)
-		reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)));
+		reason_set_fix(list, fix, reason_format_args("{\"name\": %s}", reason_quote_json(name)));
 }
 
 /*
@@ -224,33 +226,33 @@ explain_run(ReasonList *list, uint64 row, const char *name)
 void
 explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT s.queue, s.name, s.kind, s.since, left(s.detail, 1000), s.job_id,"
 			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
 			   " AND NOT d.outdated),"
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
 			   " FROM jobq_internal.schedule_problems($1) s"
 		/* In the order of the alphabet, the worst kinds come first. */
-		EACH_QUEUE_FIRST("s.queue_id", "s.kind, s.since") " LIMIT " LISTED,
-		.result = SPI_OK_SELECT,
-		.indexed = true,
+		FAIR_ORDER_BY_SQL("s.queue_id", "s.kind, s.since") " LIMIT " PROBLEM_LIMIT_SQL,
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
-	int first = list->n;
+	int first = list->count;
 	uint64 n;
 
-	explain_owners(list, queue_ids, context);
-	n = spi_run(&find, &queue_ids, NULL);
+	explain_invalid_owners(list, queue_ids, context);
+	n = spi_run(&query, &queue_ids, NULL);
 	MemoryContextSwitchTo(context);
 	for (uint64 row = 0; row < n; row++)
 	{
 		const char *name = spi_text(row, COLUMN_NAME);
 
-		if (is_explained(list, first, name))
+		if (schedule_already_reported(list, first, name))
 			continue;
-		explain_run(list, row, name);
-		list->reasons[list->n - 1].queue = spi_text(row, COLUMN_QUEUE);
-		list->reasons[list->n - 1].key = name;
-		list->reasons[list->n - 1].since = spi_number(row, COLUMN_SINCE);
+		explain_schedule_problem(list, row, name);
+		list->reasons[list->count - 1].queue = spi_text(row, COLUMN_QUEUE);
+		list->reasons[list->count - 1].key = name;
+		list->reasons[list->count - 1].since = spi_int64(row, COLUMN_SINCE);
 	}
 }

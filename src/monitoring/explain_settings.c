@@ -16,7 +16,7 @@
 #include "cache/spi.h"
 #include "monitoring/explain_settings.h"
 
-#define READ_ONLY "default_transaction_read_only"
+#define READ_ONLY_GUC_NAME "default_transaction_read_only"
 
 /* Returns true if RESET would give this session the server's value of a setting. */
 static bool
@@ -38,29 +38,29 @@ resets_to_server_value(const char *name)
 static bool
 database_is_read_only(void)
 {
-	static SpiStatement of_database = {
+	static SpiStatement db_setting_query = {
 		.sql = "SELECT o.option_value FROM pg_db_role_setting s, pg_options_to_table(s.setconfig) o"
 			   " WHERE s.setrole = 0 AND s.setdatabase IN (0, $1)"
-			   " AND o.option_name = '" READ_ONLY "' ORDER BY s.setdatabase DESC",
-		.result = SPI_OK_SELECT,
+			   " AND o.option_name = '" READ_ONLY_GUC_NAME "' ORDER BY s.setdatabase DESC",
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
-	static SpiStatement of_server = {.sql =
-										 "SELECT setting FROM pg_file_settings"
-										 " WHERE lower(name) = '" READ_ONLY "' ORDER BY seqno DESC",
-									 .result = SPI_OK_SELECT};
+	static SpiStatement file_setting_query = {.sql = "SELECT setting FROM pg_file_settings"
+													 " WHERE lower(name) = '" READ_ONLY_GUC_NAME
+													 "' ORDER BY seqno DESC",
+											  .expected = SPI_OK_SELECT};
 	Datum database = ObjectIdGetDatum(MyDatabaseId);
 	const char *value;
 	bool read_only = false;
 	SpiScope scope;
 
 	spi_begin(&scope);
-	if (spi_run(&of_database, &database, NULL) > 0)
+	if (spi_run(&db_setting_query, &database, NULL) > 0)
 		value = spi_text(0, 1);
-	else if (resets_to_server_value(READ_ONLY))
-		value = GetConfigOptionResetString(READ_ONLY);
+	else if (resets_to_server_value(READ_ONLY_GUC_NAME))
+		value = GetConfigOptionResetString(READ_ONLY_GUC_NAME);
 	else
-		value = spi_run(&of_server, NULL, NULL) > 0 ? spi_text(0, 1) : "off";
+		value = spi_run(&file_setting_query, NULL, NULL) > 0 ? spi_text(0, 1) : "off";
 	(void) parse_bool(value, &read_only);
 	spi_end(&scope);
 	return read_only;
@@ -68,9 +68,9 @@ database_is_read_only(void)
 
 /* Does the same, but reuses the answer if the list has it for another queue. */
 static bool
-is_read_only(const ReasonList *list)
+database_is_read_only_cached(const ReasonList *list)
 {
-	for (int i = list->n - 1; i >= 0; i--)
+	for (int i = list->count - 1; i >= 0; i--)
 	{
 		if (strcmp(list->reasons[i].kind, "read_only") == 0)
 			return true;
@@ -87,11 +87,11 @@ is_read_only(const ReasonList *list)
 bool
 explain_read_only(ReasonList *list, const QueueInfo *queue)
 {
-	if (!is_read_only(list))
+	if (!database_is_read_only_cached(list))
 		return false;
 	reason_add(list, "read_only",
 			   "Workers cannot claim jobs from queue \"%s\" because the database is read-only."
-			   " Turn " READ_ONLY " off, and then reconnect the workers.",
+			   " Turn " READ_ONLY_GUC_NAME " off, and then reconnect the workers.",
 			   queue->name);
 	return true;
 }

@@ -27,27 +27,27 @@
 /*
  * How long after its time history is overdue. Short transactions can delay the scheduler a little.
  */
-#define OVERDUE_AFTER (10 * USECS_PER_MINUTE)
+#define HISTORY_OVERDUE_USECS (10 * USECS_PER_MINUTE)
 
 /* Ten times the number of dead rows at which autovacuum starts on a small table of live jobs. */
-#define MANY_DEAD_ROWS 50000
+#define DEAD_TUPLE_THRESHOLD 50000
 
 /* Reports calls that have failed in the last day because of damaged rows. */
 static void
-explain_damage(ReasonList *list, DbSlot *db)
+explain_corruption(ReasonList *list, DbSlot *db)
 {
-	TimestampTz at;
+	TimestampTz detected_at;
 
 	SpinLockAcquire(&db->mutex);
-	at = db->last_damage;
+	detected_at = db->last_corruption_at;
 	SpinLockRelease(&db->mutex);
-	if (at == 0 || clock_now() - at > USECS_PER_DAY)
+	if (detected_at == 0 || clock_now() - detected_at > USECS_PER_DAY)
 		return;
 	reason_add(list, "damage",
 			   "A call failed at %s because jobq's tables contain inconsistent data. Run SELECT *"
 			   " FROM jobq.verify() for details.",
-			   reason_time(at));
-	list->reasons[list->n - 1].since = at;
+			   reason_format_time(detected_at));
+	list->reasons[list->count - 1].since = detected_at;
 }
 
 /*
@@ -55,15 +55,15 @@ explain_damage(ReasonList *list, DbSlot *db)
  * rarely any, so a statement that is quicker to plan looks first.
  */
 static void
-explain_history(ReasonList *list)
+explain_overdue_history(ReasonList *list)
 {
-	static SpiStatement any = {
+	static SpiStatement exists_query = {
 		.sql = "SELECT FROM jobq_internal.history_expiry WHERE expiry < $1"
 			   " UNION ALL SELECT FROM jobq_internal.history_far HAVING min(expiry) < $1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT format('Table %s (%s) contains jobs that are past their retention period."
 			   " %s', e.rel, pg_size_pretty(pg_total_relation_size(e.rel)), coalesce((SELECT"
 			   " 'Cleanup is blocked by locks held by ' || string_agg(DISTINCT"
@@ -78,23 +78,23 @@ explain_history(ReasonList *list)
 			   " UNION ALL SELECT 'jobq_internal.history_far'::regclass,"
 			   " min(expiry) + interval '1 hour'"
 			   " FROM jobq_internal.history_far) e WHERE e.expiry < $1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
-	Datum before = TimestampTzGetDatum(clock_now() - OVERDUE_AFTER);
+	Datum cutoff = TimestampTzGetDatum(clock_now() - HISTORY_OVERDUE_USECS);
 	SpiScope scope;
 	uint64 n;
 
 	spi_begin(&scope);
-	n = spi_run(&any, &before, NULL) > 0 ? spi_run(&find, &before, NULL) : 0;
-	MemoryContextSwitchTo(scope.caller);
+	n = spi_run(&exists_query, &cutoff, NULL) > 0 ? spi_run(&query, &cutoff, NULL) : 0;
+	MemoryContextSwitchTo(scope.caller_context);
 	for (uint64 i = 0; i < n; i++)
 	{
 		bool isnull;
 
 		reason_add(list, "overdue_history", "%s", TextDatumGetCString(spi_value(i, 1, &isnull)));
-		list->reasons[list->n - 1].key = TextDatumGetCString(spi_value(i, 2, &isnull));
-		list->reasons[list->n - 1].since = DatumGetTimestampTz(spi_value(i, 3, &isnull));
+		list->reasons[list->count - 1].key = TextDatumGetCString(spi_value(i, 2, &isnull));
+		list->reasons[list->count - 1].since = DatumGetTimestampTz(spi_value(i, 3, &isnull));
 	}
 	spi_end(&scope);
 }
@@ -107,7 +107,7 @@ explain_history(ReasonList *list)
 static void
 explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT $1::regclass::text, cause FROM ("
 			   "SELECT 'autovacuum is off. Turn it on in postgresql.conf, or run VACUUM regularly.'"
 			   " WHERE NOT $2"
@@ -119,26 +119,26 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 			   " holder, remedy) FROM jobq_internal.horizon WHERE holder IS NOT NULL"
 			   " AND coalesce(clock_timestamp() - since > 10 * $3, unused OR age > 1000000)"
 			   " ORDER BY age DESC, since) LIMIT 1) c (cause)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {OIDOID, BOOLOID, INTERVALOID}};
 	Interval wait = {.time = min_wait};
 	Datum values[] = {ObjectIdGetDatum(table), BoolGetDatum(AutoVacuumingActive()),
 					  IntervalPGetDatum(&wait)};
-	int64 dead = DatumGetInt64(DirectFunctionCall1(pg_stat_get_dead_tuples, values[0]));
+	int64 dead_tuples = DatumGetInt64(DirectFunctionCall1(pg_stat_get_dead_tuples, values[0]));
 	SpiScope scope;
 
 	/* With its default settings, autovacuum waits until the dead rows are a fifth of the others. */
-	if (dead < MANY_DEAD_ROWS ||
-		dead < DatumGetInt64(DirectFunctionCall1(pg_stat_get_live_tuples, values[0])) / 5)
+	if (dead_tuples < DEAD_TUPLE_THRESHOLD ||
+		dead_tuples < DatumGetInt64(DirectFunctionCall1(pg_stat_get_live_tuples, values[0])) / 5)
 		return;
 	spi_begin(&scope);
-	if (spi_run(&find, values, NULL) > 0)
+	if (spi_run(&query, values, NULL) > 0)
 	{
-		MemoryContextSwitchTo(scope.caller);
+		MemoryContextSwitchTo(scope.caller_context);
 		reason_add(list, "dead_rows", "Table %s has " INT64_FORMAT " dead rows, and %s",
-				   spi_text(0, 1), dead, spi_text(0, 2));
-		list->reasons[list->n - 1].key = spi_text(0, 1);
+				   spi_text(0, 1), dead_tuples, spi_text(0, 2));
+		list->reasons[list->count - 1].key = spi_text(0, 1);
 	}
 	spi_end(&scope);
 }
@@ -149,7 +149,7 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
  * takes 400 bytes, and most take 30.
  */
 static void
-explain_index(ReasonList *list, Oid oid)
+explain_index_bloat(ReasonList *list, Oid oid)
 {
 	HeapTuple tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(oid));
 	Form_pg_class index;
@@ -170,8 +170,8 @@ explain_index(ReasonList *list, Oid oid)
 				   " reclaim the space.",
 				   name, TextDatumGetCString(size), index->reltuples,
 				   index->reltuples == 1 ? "entry" : "entries");
-		reason_fix_by_command(list, psprintf("REINDEX INDEX CONCURRENTLY %s;", name));
-		list->reasons[list->n - 1].key = name;
+		reason_set_fix_command(list, psprintf("REINDEX INDEX CONCURRENTLY %s;", name));
+		list->reasons[list->count - 1].key = name;
 	}
 	ReleaseSysCache(tuple);
 }
@@ -181,15 +181,15 @@ explain_indexes(ReasonList *list)
 {
 	for (JobqTable table = 0; table < NUM_TABLES; table++)
 		for (int i = 0; i < MAX_INDEXES && OidIsValid(installation_index_oid(table, i)); i++)
-			explain_index(list, installation_index_oid(table, i));
+			explain_index_bloat(list, installation_index_oid(table, i));
 }
 
 /* Adds all problems of the tables to the list. Must not be called inside spi_begin(). */
 void
 explain_storage(ReasonList *list, DbSlot *db, int64 min_wait)
 {
-	explain_damage(list, db);
-	explain_history(list);
+	explain_corruption(list, db);
+	explain_overdue_history(list);
 	for (JobqTable table = 0; table < TABLE_HISTORY; table++)
 		explain_dead_rows(list, installation_table_oid(table), min_wait);
 	explain_indexes(list);

@@ -28,47 +28,47 @@
 PG_FUNCTION_INFO_V1(jobq_queue_flow);
 
 /* An array for each value, and two for each kind of time. */
-#define FLOW_ARRAYS (NUM_FLOW_VALUES + 2 * NUM_TIMES)
+#define NUM_FLOW_ARRAYS (NUM_FLOW_METRICS + 2 * NUM_LATENCY_KINDS)
 
 /* The columns that follow queue, began_at and those arrays. */
 enum
 {
-	COLUMN_FIRST_COUNTED_AT = 2 + FLOW_ARRAYS,
+	COLUMN_FIRST_COUNTED_AT = 2 + NUM_FLOW_ARRAYS,
 	COLUMN_VERSIONS,
 	COLUMN_DEPLOYED_AT,
-	FLOW_COLUMNS
+	NUM_FLOW_COLUMNS
 };
 
 /* Returns the columns of a step that follow queue and since. */
 static void
-step_columns(const FlowStep *step, Datum *values, bool *nulls)
+fill_bucket_columns(const FlowPeriod *bucket, Datum *values, bool *nulls)
 {
 	int n = 0;
 
-	for (; n < NUM_FLOW_VALUES; n++)
+	for (; n < NUM_FLOW_METRICS; n++)
 	{
-		values[n] = Int64GetDatum((int64) step->values[n]);
+		values[n] = Int64GetDatum((int64) bucket->values[n]);
 		nulls[n] = false;
 	}
-	for (int t = 0; t < NUM_TIMES; t++, n += 2)
+	for (int t = 0; t < NUM_LATENCY_KINDS; t++, n += 2)
 	{
-		values[n] = Float4GetDatum(step->times.p50[t]);
-		values[n + 1] = Float4GetDatum(step->times.p95[t]);
-		nulls[n] = nulls[n + 1] = step->times.p50[t] < 0;
+		values[n] = Float4GetDatum(bucket->percentiles.p50[t]);
+		values[n + 1] = Float4GetDatum(bucket->percentiles.p95[t]);
+		nulls[n] = nulls[n + 1] = bucket->percentiles.p50[t] < 0;
 	}
 }
 
 /* Makes an array of each column of the steps. Before the first step, the elements are null. */
 static void
-make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
+build_column_arrays(const FlowPeriod *buckets, int n, int first, Datum *arrays)
 {
-	Datum values[FLOW_MINUTES][FLOW_ARRAYS];
-	bool missing[FLOW_MINUTES][FLOW_ARRAYS];
-	int lower = 1;
+	Datum values[FLOW_MINUTES][NUM_FLOW_ARRAYS];
+	bool missing[FLOW_MINUTES][NUM_FLOW_ARRAYS];
+	int lbound = 1;
 
 	for (int i = 0; i < n; i++)
-		step_columns(&steps[i], values[i], missing[i]);
-	for (int column = 0; column < FLOW_ARRAYS; column++)
+		fill_bucket_columns(&buckets[i], values[i], missing[i]);
+	for (int column = 0; column < NUM_FLOW_ARRAYS; column++)
 	{
 		Datum elements[FLOW_MINUTES];
 		bool nulls[FLOW_MINUTES];
@@ -79,26 +79,26 @@ make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 			nulls[i] = i < first || missing[i][column];
 		}
 		arrays[column] = PointerGetDatum(
-			column < NUM_FLOW_VALUES
-				? construct_md_array(elements, nulls, 1, &n, &lower, INT8OID, sizeof(int64),
+			column < NUM_FLOW_METRICS
+				? construct_md_array(elements, nulls, 1, &n, &lbound, INT8OID, sizeof(int64),
 									 FLOAT8PASSBYVAL, TYPALIGN_DOUBLE)
-				: construct_md_array(elements, nulls, 1, &n, &lower, FLOAT4OID, sizeof(float4),
+				: construct_md_array(elements, nulls, 1, &n, &lbound, FLOAT4OID, sizeof(float4),
 									 true, TYPALIGN_INT));
 	}
 }
 
 /* Sets the columns for a queue's deploys, if the user may see its workers. */
 static void
-put_deploys(QueueInfo *queue, Datum *values)
+fill_deploy_columns(QueueInfo *queue, Datum *values)
 {
-	QueueVersions versions = {0};
-	Datum names[QUEUE_VERSIONS];
-	Datum times[QUEUE_VERSIONS];
+	QueueVersionHistory versions = {0};
+	Datum names[MAX_QUEUE_VERSIONS];
+	Datum times[MAX_QUEUE_VERSIONS];
 	int n = 0;
 
-	if (privileges_has(queue, PRIVILEGES_WATCH))
+	if (privileges_held(queue, PRIVILEGES_TO_MONITOR))
 		queue_versions_read(queue->slot, &versions);
-	for (const QueueVersion *v = versions.entries; v < versions.entries + versions.n; v++)
+	for (const QueueVersion *v = versions.entries; v < versions.entries + versions.nentries; v++)
 	{
 		if (!v->is_deploy)
 			continue;
@@ -122,28 +122,28 @@ Datum
 jobq_queue_flow(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("_queue_flow", CALL_READS);
+	DbSlot *db = check_call_allowed("_queue_flow", CALL_READS);
 	TimestampTz now = clock_now();
-	bool hours;
-	int64 length;
+	bool hourly;
+	int64 bucket_usecs;
 	int n;
 	TimestampTz since;
 	int first;
 	int32 *ids;
-	int queues;
+	int nqueues;
 
 	arg_not_null(fcinfo, 0, "hours");
-	hours = PG_GETARG_BOOL(0);
-	length = hours ? USECS_PER_HOUR : USECS_PER_MINUTE;
-	n = hours ? FLOW_HOURS : FLOW_MINUTES;
-	since = (now / length - (n - 1)) * length;
+	hourly = PG_GETARG_BOOL(0);
+	bucket_usecs = hourly ? USECS_PER_HOUR : USECS_PER_MINUTE;
+	n = hourly ? FLOW_HOURS : FLOW_MINUTES;
+	since = (now / bucket_usecs - (n - 1)) * bucket_usecs;
 	/* The first step that did not end before the totals began. */
-	first = db->totals_since > since ? (int) Min((db->totals_since - since) / length, n) : 0;
-	result_begin(fcinfo);
-	if (rsinfo->setDesc->natts != FLOW_COLUMNS)
-		elog(ERROR, "_queue_flow() must return %d columns", FLOW_COLUMNS);
+	first = db->totals_since > since ? (int) Min((db->totals_since - since) / bucket_usecs, n) : 0;
+	result_set_init(fcinfo);
+	if (rsinfo->setDesc->natts != NUM_FLOW_COLUMNS)
+		elog(ERROR, "_queue_flow() must return %d columns", NUM_FLOW_COLUMNS);
 	if (PG_ARGISNULL(1))
-		queues = queue_ids(CurrentMemoryContext, &ids);
+		nqueues = queue_list_ids(CurrentMemoryContext, &ids);
 	else
 	{
 		QueueInfo *queue = queue_find(PG_GETARG_TEXT_PP(1));
@@ -151,24 +151,24 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		if (queue == NULL)
 			return (Datum) 0;
 		ids = &queue->id;
-		queues = 1;
+		nqueues = 1;
 	}
-	for (int q = 0; q < queues; q++)
+	for (int q = 0; q < nqueues; q++)
 	{
 		QueueInfo *queue = queue_by_id(ids[q]);
-		FlowStep steps[FLOW_MINUTES];
-		Datum values[FLOW_COLUMNS];
-		bool nulls[FLOW_COLUMNS] = {false};
+		FlowPeriod buckets[FLOW_MINUTES];
+		Datum values[NUM_FLOW_COLUMNS];
+		bool nulls[NUM_FLOW_COLUMNS] = {false};
 
 		CHECK_FOR_INTERRUPTS();
-		if (queue == NULL || queue->slot == NULL || !privileges_has(queue, PRIVILEGES_SEE))
+		if (queue == NULL || queue->slot == NULL || !privileges_held(queue, PRIVILEGES_TO_LIST))
 			continue;
-		queue_flow_read(queue->slot, now, hours, steps);
+		queue_flow_read(queue->slot, now, hourly, buckets);
 		values[0] = CStringGetTextDatum(queue->name);
 		values[1] = TimestampTzGetDatum(since);
-		make_arrays(steps, n, first, &values[2]);
+		build_column_arrays(buckets, n, first, &values[2]);
 		values[COLUMN_FIRST_COUNTED_AT] = TimestampTzGetDatum(Max(since, db->totals_since));
-		put_deploys(queue, values);
+		fill_deploy_columns(queue, values);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	return (Datum) 0;

@@ -25,15 +25,15 @@
 PG_FUNCTION_INFO_V1(jobq_graph);
 
 #define MAX_NODES 200
-#define MAX_EDGES 500 /* limits the browser's layout time */
-#define MAX_FAN 16    /* more neighbors than this on one side are collapsed */
-#define MAX_NOTABLE 5 /* jobs drawn per notable outcome in a collapsed fan */
-#define MIN_SAMPLES 3 /* jobs drawn of any collapsed fan */
+#define MAX_EDGES 500             /* limits the browser's layout time */
+#define MAX_EXPANDED_NEIGHBORS 16 /* more neighbors than this on one side are collapsed */
+#define MAX_SAMPLES_PER_OUTCOME 5 /* jobs drawn per notable outcome in a collapsed fan */
+#define MIN_SAMPLES 3             /* jobs drawn of any collapsed fan */
 
-/* Scans read up to LONG_SCAN index entries until GRAPH_ENTRIES are used up, and then SHORT_SCAN. */
-#define GRAPH_ENTRIES 5000
-#define LONG_SCAN 1100
-#define SHORT_SCAN 20
+/* Scans read up to LONG_SCAN_LIMIT index entries until GRAPH_SCAN_BUDGET are used up, and then SHORT_SCAN_LIMIT. */
+#define GRAPH_SCAN_BUDGET 5000
+#define LONG_SCAN_LIMIT 1100
+#define SHORT_SCAN_LIMIT 20
 
 enum
 {
@@ -50,40 +50,40 @@ enum
 	NUM_GRAPH_COLUMNS
 };
 
-typedef enum Side
+typedef enum GraphDirection
 {
 	UPSTREAM,
 	DOWNSTREAM,
-	NUM_SIDES
-} Side;
+	NUM_DIRECTIONS
+} GraphDirection;
 
 /* A job's neighbors on one side. */
-typedef struct Fan
+typedef struct NeighborSet
 {
 	bool expanded;
 	bool complete;
 	List *jobs;
-} Fan;
+} NeighborSet;
 
 typedef struct GraphNode
 {
 	RelatedJob *job;
-	Side side; /* on which side of its neighbor it was found */
-	Fan fans[NUM_SIDES];
+	GraphDirection direction; /* on which side of its neighbor it was found */
+	NeighborSet neighbors[NUM_DIRECTIONS];
 	List *edges; /* its dependencies that are in the graph */
 } GraphNode;
 
-typedef struct Graph
+typedef struct JobGraph
 {
-	RelatedSearch search;
+	RelatedJobSearch search;
 	bool partial; /* some jobs or edges are neither included nor counted */
 	int nedges;
 	int nnodes;
 	GraphNode nodes[MAX_NODES];
-} Graph;
+} JobGraph;
 
 static GraphNode *
-find_node(Graph *graph, const RelatedJob *job)
+find_node(JobGraph *graph, const RelatedJob *job)
 {
 	for (int i = 0; i < graph->nnodes; i++)
 		if (graph->nodes[i].job == job)
@@ -92,10 +92,10 @@ find_node(Graph *graph, const RelatedJob *job)
 }
 
 static void
-add_edge(Graph *graph, GraphNode *node, Side side, GraphNode *neighbor)
+add_edge(JobGraph *graph, GraphNode *node, GraphDirection dir, GraphNode *neighbor)
 {
-	GraphNode *dependent = side == UPSTREAM ? node : neighbor;
-	GraphNode *dependency = side == UPSTREAM ? neighbor : node;
+	GraphNode *dependent = dir == UPSTREAM ? node : neighbor;
+	GraphNode *dependency = dir == UPSTREAM ? neighbor : node;
 
 	if (list_member_ptr(dependent->edges, dependency->job))
 		return;
@@ -110,7 +110,7 @@ add_edge(Graph *graph, GraphNode *node, Side side, GraphNode *neighbor)
 
 /* Returns the job's node, first adding it beside `node` if necessary. NULL: the graph is full. */
 static GraphNode *
-add_neighbor(Graph *graph, GraphNode *node, Side side, RelatedJob *job)
+add_neighbor(JobGraph *graph, GraphNode *node, GraphDirection dir, RelatedJob *job)
 {
 	GraphNode *neighbor = find_node(graph, job);
 
@@ -122,17 +122,18 @@ add_neighbor(Graph *graph, GraphNode *node, Side side, RelatedJob *job)
 		return NULL;
 	}
 	neighbor = &graph->nodes[graph->nnodes++];
-	*neighbor = (GraphNode){.job = job, .side = side};
-	add_edge(graph, node, side, neighbor);
+	*neighbor = (GraphNode){.job = job, .direction = dir};
+	add_edge(graph, node, dir, neighbor);
 	return neighbor;
 }
 
 /* Adds the paths from the first node to the failed jobs that block it, where they fit. */
 static void
-add_blockers(Graph *graph)
+add_blockers(JobGraph *graph)
 {
 	bool complete;
-	List *blockers = related_blockers(&graph->search, graph->nodes[0].job, MAX_NOTABLE, &complete);
+	List *blockers = related_jobs_find_blockers(&graph->search, graph->nodes[0].job,
+												MAX_SAMPLES_PER_OUTCOME, &complete);
 	ListCell *cell;
 
 	foreach (cell, blockers)
@@ -140,7 +141,7 @@ add_blockers(Graph *graph)
 		GraphNode *node = &graph->nodes[0];
 		List *path = NIL;
 
-		for (RelatedJob *job = lfirst(cell); job->blocks; job = job->blocks)
+		for (RelatedJob *job = lfirst(cell); job->blocked_job; job = job->blocked_job)
 			path = lappend(path, job);
 		if (list_length(path) >= MAX_NODES)
 			continue;
@@ -150,7 +151,7 @@ add_blockers(Graph *graph)
 }
 
 static List *
-with_outcome(List *jobs, Outcome outcome)
+filter_by_outcome(List *jobs, JobOutcome outcome)
 {
 	List *matches = NIL;
 	ListCell *cell;
@@ -168,14 +169,15 @@ with_outcome(List *jobs, Outcome outcome)
 static List *
 choose_samples(List *jobs)
 {
-	static const Outcome failures[] = {OUTCOME_DEAD, OUTCOME_CANCELLED, OUTCOME_EXPIRED,
-									   OUTCOME_DELETED};
-	List *unfinished = with_outcome(jobs, OUTCOME_NONE);
+	static const JobOutcome failures[] = {OUTCOME_DEAD, OUTCOME_CANCELLED, OUTCOME_EXPIRED,
+										  OUTCOME_DELETED};
+	List *unfinished = filter_by_outcome(jobs, OUTCOME_NONE);
 	List *chosen = NIL;
 
 	for (int i = 0; i < lengthof(failures); i++)
-		chosen = list_concat(chosen, list_truncate(with_outcome(jobs, failures[i]), MAX_NOTABLE));
-	if (list_length(unfinished) <= MAX_NOTABLE)
+		chosen = list_concat(
+			chosen, list_truncate(filter_by_outcome(jobs, failures[i]), MAX_SAMPLES_PER_OUTCOME));
+	if (list_length(unfinished) <= MAX_SAMPLES_PER_OUTCOME)
 		chosen = list_concat(chosen, unfinished);
 	for (int i = 0; list_length(chosen) < MIN_SAMPLES; i++)
 		chosen = list_append_unique_ptr(chosen, list_nth(jobs, i));
@@ -184,32 +186,34 @@ choose_samples(List *jobs)
 
 /* Reads a node's neighbors on one side, and adds all or some of them to the graph. */
 static void
-expand(Graph *graph, GraphNode *node, Side side)
+expand_node(JobGraph *graph, GraphNode *node, GraphDirection dir)
 {
-	RelatedSearch *search = &graph->search;
-	Fan *fan = &node->fans[side];
-	int limit = search->walked < GRAPH_ENTRIES ? LONG_SCAN : SHORT_SCAN;
+	RelatedJobSearch *search = &graph->search;
+	NeighborSet *neighbors = &node->neighbors[dir];
+	int limit = search->nscanned < GRAPH_SCAN_BUDGET ? LONG_SCAN_LIMIT : SHORT_SCAN_LIMIT;
 	List *chosen;
 	ListCell *cell;
 
-	if (fan->expanded)
+	if (neighbors->expanded)
 		return;
-	fan->expanded = true;
-	fan->complete = related_collect(search, node->job,
-									side == UPSTREAM ? RELATED_DEPENDENCIES : RELATED_DEPENDENTS,
-									limit, &fan->jobs);
-	if (!fan->complete && side == UPSTREAM)
+	neighbors->expanded = true;
+	neighbors->complete = related_jobs_collect(
+		search, node->job, dir == UPSTREAM ? RELATED_DEPENDENCIES : RELATED_DEPENDENTS, limit,
+		&neighbors->jobs);
+	if (!neighbors->complete && dir == UPSTREAM)
 	{
-		related_collect(search, node->job, RELATED_FAILED, limit, &fan->jobs);
-		related_collect(search, node->job, RELATED_NEWEST_BLOCKING, SHORT_SCAN, &fan->jobs);
+		related_jobs_collect(search, node->job, RELATED_FAILED, limit, &neighbors->jobs);
+		related_jobs_collect(search, node->job, RELATED_NEWEST_BLOCKING, SHORT_SCAN_LIMIT,
+							 &neighbors->jobs);
 	}
 	/* Don't reveal that the job has many dependents if the user can read none of them. */
-	if (side == DOWNSTREAM && fan->jobs == NIL)
-		fan->complete = true;
-	graph->partial |= !fan->complete;
-	chosen = list_length(fan->jobs) > MAX_FAN ? choose_samples(fan->jobs) : fan->jobs;
+	if (dir == DOWNSTREAM && neighbors->jobs == NIL)
+		neighbors->complete = true;
+	graph->partial |= !neighbors->complete;
+	chosen = list_length(neighbors->jobs) > MAX_EXPANDED_NEIGHBORS ? choose_samples(neighbors->jobs)
+																   : neighbors->jobs;
 	foreach (cell, chosen)
-		add_neighbor(graph, node, side, lfirst(cell));
+		add_neighbor(graph, node, dir, lfirst(cell));
 }
 
 /*
@@ -217,43 +221,43 @@ expand(Graph *graph, GraphNode *node, Side side)
  * fan. This comes last, so that MAX_EDGES cannot disconnect the graph.
  */
 static void
-connect_fan(Graph *graph, GraphNode *node, Side side)
+connect_neighbors(JobGraph *graph, GraphNode *node, GraphDirection dir)
 {
 	List *omitted = NIL;
 	ListCell *cell;
 
-	foreach (cell, node->fans[side].jobs)
+	foreach (cell, node->neighbors[dir].jobs)
 	{
 		GraphNode *neighbor = find_node(graph, lfirst(cell));
 
 		if (neighbor)
-			add_edge(graph, node, side, neighbor);
+			add_edge(graph, node, dir, neighbor);
 		else
 			omitted = lappend(omitted, lfirst(cell));
 	}
-	node->fans[side].jobs = omitted;
+	node->neighbors[dir].jobs = omitted;
 }
 
 static void
-build_graph(Graph *graph, RelatedJob *job)
+build_graph(JobGraph *graph, RelatedJob *job)
 {
 	graph->nodes[graph->nnodes++] = (GraphNode){.job = job};
 	add_blockers(graph);
-	graph->search.walked = 0;
-	expand(graph, &graph->nodes[0], UPSTREAM);
-	expand(graph, &graph->nodes[0], DOWNSTREAM);
+	graph->search.nscanned = 0;
+	expand_node(graph, &graph->nodes[0], UPSTREAM);
+	expand_node(graph, &graph->nodes[0], DOWNSTREAM);
 	for (int i = 1; i < graph->nnodes; i++)
-		expand(graph, &graph->nodes[i], graph->nodes[i].side);
+		expand_node(graph, &graph->nodes[i], graph->nodes[i].direction);
 	for (int i = 1; i < graph->nnodes; i++)
-		for (Side side = 0; side < NUM_SIDES; side++)
-			expand(graph, &graph->nodes[i], side);
+		for (GraphDirection dir = 0; dir < NUM_DIRECTIONS; dir++)
+			expand_node(graph, &graph->nodes[i], dir);
 	for (int i = 0; i < graph->nnodes; i++)
-		for (Side side = 0; side < NUM_SIDES; side++)
-			connect_fan(graph, &graph->nodes[i], side);
+		for (GraphDirection dir = 0; dir < NUM_DIRECTIONS; dir++)
+			connect_neighbors(graph, &graph->nodes[i], dir);
 }
 
 static const char *
-outcome_label(Outcome outcome)
+outcome_label(JobOutcome outcome)
 {
 	if (outcome == OUTCOME_NONE)
 		return "unfinished";
@@ -262,7 +266,7 @@ outcome_label(Outcome outcome)
 
 /* Returns true if two fans omit the same jobs. Incomplete fans are compared by their first job. */
 static bool
-omit_same_jobs(const Fan *a, const Fan *b)
+omitted_jobs_equal(const NeighborSet *a, const NeighborSet *b)
 {
 	if (a->jobs == NIL || b->jobs == NIL || a->complete != b->complete ||
 		!list_member_ptr(b->jobs, linitial(a->jobs)))
@@ -276,30 +280,31 @@ omit_same_jobs(const Fan *a, const Fan *b)
  * the same number, so that the page does not draw those jobs twice.
  */
 static int
-omitted_set(const Graph *graph, const Fan *fan)
+get_omitted_set_id(const JobGraph *graph, const NeighborSet *neighbors)
 {
 	int n = 0;
 
-	while (!omit_same_jobs(fan, &graph->nodes[n / NUM_SIDES].fans[n % NUM_SIDES]))
+	while (!omitted_jobs_equal(neighbors,
+							   &graph->nodes[n / NUM_DIRECTIONS].neighbors[n % NUM_DIRECTIONS]))
 		n++;
 	return n;
 }
 
 /* Returns the counts of a fan's omitted jobs as jsonb. Sets *isnull if it has none. */
 static Datum
-fan_counts(const Graph *graph, const Fan *fan, bool *isnull)
+omitted_counts_to_jsonb(const JobGraph *graph, const NeighborSet *neighbors, bool *isnull)
 {
 	StringInfoData json;
 
-	*isnull = fan->jobs == NIL;
+	*isnull = neighbors->jobs == NIL;
 	if (*isnull)
 		return (Datum) 0;
 	initStringInfo(&json);
-	appendStringInfo(&json, "{\"set\": %d, \"exact\": %s", omitted_set(graph, fan),
-					 fan->complete ? "true" : "false");
-	for (Outcome outcome = OUTCOME_NONE; outcome <= OUTCOME_DELETED; outcome++)
+	appendStringInfo(&json, "{\"set\": %d, \"exact\": %s", get_omitted_set_id(graph, neighbors),
+					 neighbors->complete ? "true" : "false");
+	for (JobOutcome outcome = OUTCOME_NONE; outcome <= OUTCOME_DELETED; outcome++)
 	{
-		int n = list_length(with_outcome(fan->jobs, outcome));
+		int n = list_length(filter_by_outcome(neighbors->jobs, outcome));
 
 		if (n > 0)
 			appendStringInfo(&json, ", \"%s\": %d", outcome_label(outcome), n);
@@ -316,7 +321,7 @@ text_or_null(const char *string, bool *isnull)
 }
 
 static void
-return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
+emit_node_row(ReturnSetInfo *rsinfo, const JobGraph *graph, const GraphNode *node)
 {
 	const RelatedJob *job = node->job;
 	Snapshot snapshot = graph->search.snapshot;
@@ -345,9 +350,9 @@ return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
 	values[GRAPH_DEPENDENCIES] = makeArrayResult(dependencies, CurrentMemoryContext);
 	values[GRAPH_MEMBERS] = makeArrayResult(members, CurrentMemoryContext);
 	values[GRAPH_MORE_DEPENDENCIES] =
-		fan_counts(graph, &node->fans[UPSTREAM], &nulls[GRAPH_MORE_DEPENDENCIES]);
+		omitted_counts_to_jsonb(graph, &node->neighbors[UPSTREAM], &nulls[GRAPH_MORE_DEPENDENCIES]);
 	values[GRAPH_MORE_DEPENDENTS] =
-		fan_counts(graph, &node->fans[DOWNSTREAM], &nulls[GRAPH_MORE_DEPENDENTS]);
+		omitted_counts_to_jsonb(graph, &node->neighbors[DOWNSTREAM], &nulls[GRAPH_MORE_DEPENDENTS]);
 	values[GRAPH_PARTIAL] = BoolGetDatum(graph->partial);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
@@ -356,19 +361,19 @@ return_node(ReturnSetInfo *rsinfo, const Graph *graph, const GraphNode *node)
 Datum
 jobq_graph(PG_FUNCTION_ARGS)
 {
-	Graph *graph = palloc0(sizeof(Graph));
+	JobGraph *graph = palloc0(sizeof(JobGraph));
 	RelatedJob *job;
 
-	(void) call_check("_graph", CALL_READS);
-	result_begin(fcinfo);
+	(void) check_call_allowed("_graph", CALL_READS);
+	result_set_init(fcinfo);
 	if (PG_ARGISNULL(0))
 		return (Datum) 0;
-	related_begin(&graph->search, GetActiveSnapshot());
-	job = related_job(&graph->search, PG_GETARG_INT64(0));
+	related_jobs_begin(&graph->search, GetActiveSnapshot());
+	job = related_jobs_lookup(&graph->search, PG_GETARG_INT64(0));
 	if (job->readable && job->outcome != OUTCOME_DELETED)
 		build_graph(graph, job);
 	for (int i = 0; i < graph->nnodes; i++)
-		return_node((ReturnSetInfo *) fcinfo->resultinfo, graph, &graph->nodes[i]);
-	related_end(&graph->search);
+		emit_node_row((ReturnSetInfo *) fcinfo->resultinfo, graph, &graph->nodes[i]);
+	related_jobs_end(&graph->search);
 	return (Datum) 0;
 }

@@ -35,7 +35,7 @@
 #include "jobs/attempts.h"
 #include "jobs/claims/lease.h"
 #include "jobs/groups/group_backlog.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "monitoring/job_info.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
@@ -78,7 +78,7 @@ copy_column(JobInfo *info, int column, int attnum)
 
 /* Returns a text column as a new string, or NULL if it is null. */
 const char *
-job_info_string(const JobInfo *info, int column)
+job_info_get_string(const JobInfo *info, int column)
 {
 	return info->nulls[column] ? NULL : TextDatumGetCString(info->values[column]);
 }
@@ -105,7 +105,7 @@ read_failures(JobInfo *info, Snapshot snapshot)
 
 /* Sets the last error of a finished job from its failures. */
 static void
-last_of_failures(JobInfo *info)
+set_last_error(JobInfo *info)
 {
 	Jsonb *failures;
 	JsonbValue *last;
@@ -130,8 +130,9 @@ last_of_failures(JobInfo *info)
  * column numbers in the table of the row.
  */
 static void
-set_common(JobInfo *info, int queue_id, int created, int max_attempts, int priority, int name,
-		   int group_key, int unique_key, int payload, int headers, int crashes, int cost)
+set_common_columns(JobInfo *info, int queue_id, int created, int max_attempts, int priority,
+				   int name, int group_key, int unique_key, int payload, int headers, int crashes,
+				   int cost)
 {
 	info->queue_id = DatumGetInt32(info->slot->tts_values[queue_id - 1]);
 	info->queue = queue_by_id(info->queue_id);
@@ -147,25 +148,25 @@ set_common(JobInfo *info, int queue_id, int created, int max_attempts, int prior
 	copy_column(info, JOB_UNIQUE_KEY, unique_key);
 	copy_column(info, JOB_PAYLOAD, payload);
 	copy_column(info, JOB_HEADERS, headers);
-	set_value(info, JOB_CRASHES, Int32GetDatum(slot_count(info->slot, crashes)));
-	set_value(info, JOB_COST, Int32GetDatum(slot_cost(info->slot, cost)));
+	set_value(info, JOB_CRASHES, Int32GetDatum(slot_int32_or_zero(info->slot, crashes)));
+	set_value(info, JOB_COST, Int32GetDatum(slot_job_cost(info->slot, cost)));
 }
 
 /* Finds the ticket of the job in ready or delayed. Returns false if it has none there. */
 static bool
-find_ticket(JobInfo *info, Snapshot snapshot, JobqTable which)
+find_ticket(JobInfo *info, Snapshot snapshot, JobqTable table_id)
 {
-	StoreTable *t = store_open_read(which);
+	StoreTable *table = store_open_read(table_id);
 	int16 priority = DatumGetInt16(slot_value(info->slot, Anum_job_priority));
-	bool found =
-		store_ticket_find(which, t, snapshot, info->id, info->queue_id, priority, &info->ticket);
+	bool found = store_ticket_find(table_id, table, snapshot, info->id, info->queue_id, priority,
+								   &info->ticket);
 
 	if (found)
 	{
-		info->locker = store_blocker(t, &info->ticket.tid, LEASE_EXCLUSIVE);
+		info->locker_xid = store_get_blocking_xid(table, &info->ticket.tid, LEASE_EXCLUSIVE);
 		set_value(info, JOB_ATTEMPT, Int32GetDatum(info->ticket.attempt));
 	}
-	store_close(t);
+	store_close(table);
 	return found;
 }
 
@@ -174,13 +175,13 @@ static bool
 find_in_backlog(JobInfo *info, Snapshot snapshot)
 {
 	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
-	bool found = store_backlog_of_job(backlog, snapshot, info->id, &info->row);
+	bool found = store_backlog_find_job(backlog, snapshot, info->id, &info->backlog_row);
 
 	if (found)
 	{
-		info->locker = store_blocker(backlog, &info->row.tid, LEASE_EXCLUSIVE);
-		set_value(info, JOB_ATTEMPT, Int32GetDatum(info->row.attempt));
-		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(info->row.group_seq));
+		info->locker_xid = store_get_blocking_xid(backlog, &info->backlog_row.tid, LEASE_EXCLUSIVE);
+		set_value(info, JOB_ATTEMPT, Int32GetDatum(info->backlog_row.attempt));
+		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(info->backlog_row.group_seq));
 	}
 	store_close(backlog);
 	return found;
@@ -196,27 +197,27 @@ find_lease(JobInfo *info, Snapshot snapshot)
 
 	if (info->token != 0 && store_lease_find(lease, snapshot, info->token, l))
 	{
-		info->position = lease_position(l, info->id);
-		found = info->position >= 0;
+		info->lease_index = lease_job_position(l, info->id);
+		found = info->lease_index >= 0;
 	}
 	/* Without the token, this reads all leases. */
-	found = found || store_lease_of_job(lease, snapshot, info->slot, l, &info->position);
+	found = found || store_lease_find_by_job(lease, snapshot, info->slot, l, &info->lease_index);
 	store_close(lease);
 	if (!found)
 		return false;
-	set_value(info, JOB_ATTEMPT, Int32GetDatum(l->attempts[info->position]));
-	l->lease_until = max_int64(l->lease_until, lease_extension_until(l->token, NULL));
+	set_value(info, JOB_ATTEMPT, Int32GetDatum(l->attempts[info->lease_index]));
+	l->lease_until = max_int64(l->lease_until, lease_extension_get_expiry(l->token, NULL));
 	set_time(info, JOB_LEASE_UNTIL, l->lease_until);
 	set_time(info, JOB_STARTED, l->started);
 	set_value(info, JOB_OUTDATED,
-			  BoolGetDatum(slot_flag(info->slot, Anum_job_outdated) ||
-						   leaving_is_cancelled(l, info->position, info->slot)));
+			  BoolGetDatum(slot_bool(info->slot, Anum_job_outdated) ||
+						   job_cancel_requested(l, info->lease_index, info->slot)));
 	if (!TIMESTAMP_IS_NOEND(l->deadline))
 		set_time(info, JOB_DEADLINE, l->deadline);
 	if (l->worker)
 		set_value(info, JOB_WORKER, PointerGetDatum(l->worker));
 	if (l->group_id > 0)
-		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(l->group_seqs[info->position]));
+		set_value(info, JOB_GROUP_SEQ, Int64GetDatum(l->group_seqs[info->lease_index]));
 	return true;
 }
 
@@ -224,22 +225,22 @@ find_lease(JobInfo *info, Snapshot snapshot)
 static void
 set_progress(JobInfo *info, Snapshot snapshot, int32 attempt)
 {
-	struct varlena *of_handler = NULL;
+	struct varlena *handler_progress = NULL;
 	bool no_progress = false;
 	Datum progress;
 
 	/* A running handler may have stored a newer value, although it has not committed. */
 	if (info->location == JOB_IN_LEASE && info->lease.session < 0)
-		of_handler = executor_slot_progress(info->id, info->lease.token);
-	progress = of_handler ? PointerGetDatum(of_handler)
-						  : store_progress_read(snapshot, info->id, attempt, &no_progress);
+		handler_progress = executor_slot_get_progress(info->id, info->lease.token);
+	progress = handler_progress ? PointerGetDatum(handler_progress)
+								: store_progress_read(snapshot, info->id, attempt, &no_progress);
 	if (!no_progress)
 		set_value(info, JOB_PROGRESS, progress);
 }
 
 /* Sets the state of a job that waits for a signal until the given time. */
 static void
-set_suspended(JobInfo *info, JobLocation location, TimestampTz until)
+set_suspended_state(JobInfo *info, JobLocation location, TimestampTz until)
 {
 	set_state(info, location, "suspended");
 	info->suspended = true;
@@ -249,14 +250,14 @@ set_suspended(JobInfo *info, JobLocation location, TimestampTz until)
 
 /* Sets the state of a job in the backlog of its group. */
 static void
-set_in_backlog(JobInfo *info)
+set_backlog_state(JobInfo *info)
 {
-	if (info->row.suspended)
-		set_suspended(info, JOB_IN_BACKLOG, info->row.not_before);
-	else if (info->row.not_before != 0)
+	if (info->backlog_row.suspended)
+		set_suspended_state(info, JOB_IN_BACKLOG, info->backlog_row.not_before);
+	else if (info->backlog_row.not_before != 0)
 	{
 		set_state(info, JOB_IN_BACKLOG, "delayed");
-		set_time(info, JOB_RUN_AT, info->row.not_before);
+		set_time(info, JOB_RUN_AT, info->backlog_row.not_before);
 	}
 	else
 		set_state(info, JOB_IN_BACKLOG, "ready");
@@ -267,15 +268,15 @@ set_in_backlog(JobInfo *info)
  * run_at is the time that the producer gave, if any.
  */
 static void
-set_delayed(JobInfo *info)
+set_delayed_state(JobInfo *info)
 {
 	if (info->ticket.suspended)
-		set_suspended(info,
-					  TIMESTAMP_IS_NOEND(info->ticket.visible_at) ? JOB_IN_PENDING : JOB_IN_DELAYED,
-					  info->ticket.visible_at);
+		set_suspended_state(
+			info, TIMESTAMP_IS_NOEND(info->ticket.visible_at) ? JOB_IS_PENDING : JOB_IN_DELAYED,
+			info->ticket.visible_at);
 	else if (TIMESTAMP_IS_NOEND(info->ticket.visible_at))
 	{
-		set_state(info, JOB_IN_PENDING, "pending");
+		set_state(info, JOB_IS_PENDING, "pending");
 		copy_column(info, JOB_RUN_AT, Anum_job_run_at);
 	}
 	else
@@ -287,16 +288,16 @@ set_delayed(JobInfo *info)
 
 /* Sets the state of a waiting job. Returns false if the job is not waiting. */
 static bool
-find_waiting(JobInfo *info, Snapshot snapshot)
+locate_waiting_job(JobInfo *info, Snapshot snapshot)
 {
 	if (find_ticket(info, snapshot, TABLE_READY))
 		set_state(info, JOB_IN_READY, "ready");
 	else if (find_in_backlog(info, snapshot))
-		set_in_backlog(info);
+		set_backlog_state(info);
 	else if (find_ticket(info, snapshot, TABLE_DELAYED))
-		set_delayed(info);
-	else if (backlog_joins(info->id))
-		set_state(info, JOB_JOINS, "ready");
+		set_delayed_state(info);
+	else if (backlog_job_is_joining(info->id))
+		set_state(info, JOB_JOINING_GROUP, "ready");
 	else
 		return false;
 	return true;
@@ -311,7 +312,7 @@ Datum
 job_info_live_state(int64 id, Snapshot snapshot)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
-	JobInfo info = {.id = id, .slot = store_read_slot(job)};
+	JobInfo info = {.id = id, .slot = store_create_slot(job)};
 
 	if (store_job_fetch(job, snapshot, id, NULL, info.slot))
 	{
@@ -319,7 +320,7 @@ job_info_live_state(int64 id, Snapshot snapshot)
 		info.queue_id = DatumGetInt32(slot_value(info.slot, Anum_job_queue_id));
 		info.queue = queue_by_id(info.queue_id);
 		info.enqueued_by = slot_text(info.slot, Anum_job_enqueued_by);
-		if (job_info_may_read(&info) && !find_waiting(&info, snapshot))
+		if (job_info_may_read(&info) && !locate_waiting_job(&info, snapshot))
 			set_state(&info, JOB_IN_LEASE, "active");
 	}
 	ExecDropSingleTupleTableSlot(info.slot);
@@ -329,31 +330,31 @@ job_info_live_state(int64 id, Snapshot snapshot)
 
 /* Reads a job that has not ended. Returns false if there is no such job. */
 static bool
-find_live(JobInfo *info, Snapshot snapshot)
+load_live_job(JobInfo *info, Snapshot snapshot)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
 	bool found;
-	int32 failed;
+	int32 last_failed_attempt;
 
-	info->slot = store_read_slot(job);
+	info->slot = store_create_slot(job);
 	found = store_job_fetch(job, snapshot, info->id, NULL, info->slot);
 	if (found)
-		store_slot_detach(info->slot);
+		store_slot_flatten(info->slot);
 	store_close(job);
 	if (!found)
 		return false;
 	slot_getallattrs(info->slot);
-	set_common(info, Anum_job_queue_id, Anum_job_created, Anum_job_max_attempts, Anum_job_priority,
-			   Anum_job_name, Anum_job_group_key, Anum_job_unique_key, Anum_job_payload,
-			   Anum_job_headers, Anum_job_crashes, Anum_job_cost);
+	set_common_columns(info, Anum_job_queue_id, Anum_job_created, Anum_job_max_attempts,
+					   Anum_job_priority, Anum_job_name, Anum_job_group_key, Anum_job_unique_key,
+					   Anum_job_payload, Anum_job_headers, Anum_job_crashes, Anum_job_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_job_enqueued_by);
 	copy_column(info, JOB_EXPIRES, Anum_job_expires);
-	failed = read_failures(info, snapshot);
-	if (find_waiting(info, snapshot))
+	last_failed_attempt = read_failures(info, snapshot);
+	if (locate_waiting_job(info, snapshot))
 	{
 		/* No ticket has the number of attempts, but each one that counts has left a failure. */
-		if (info->location == JOB_JOINS)
-			set_value(info, JOB_ATTEMPT, Int32GetDatum(failed));
+		if (info->location == JOB_JOINING_GROUP)
+			set_value(info, JOB_ATTEMPT, Int32GetDatum(last_failed_attempt));
 	}
 	else if (find_lease(info, snapshot))
 		set_state(info, JOB_IN_LEASE, "active");
@@ -367,46 +368,48 @@ find_live(JobInfo *info, Snapshot snapshot)
 			attempt++;
 		set_progress(info, snapshot, attempt);
 		set_value(info, JOB_MAX_ATTEMPTS,
-				  Int32GetDatum(attempts_last(info->queue, info->slot, attempt)));
+				  Int32GetDatum(attempts_effective_max(info->queue, info->slot, attempt)));
 	}
 	return true;
 }
 
 /* Sets the columns of a dead letter. */
 static void
-set_dead(JobInfo *info)
+set_dead_letter_columns(JobInfo *info)
 {
-	set_common(info, Anum_dead_letter_queue_id, Anum_dead_letter_created,
-			   Anum_dead_letter_max_attempts, Anum_dead_letter_priority, Anum_dead_letter_name,
-			   Anum_dead_letter_group_key, Anum_dead_letter_unique_key, Anum_dead_letter_payload,
-			   Anum_dead_letter_headers, Anum_dead_letter_crashes, Anum_dead_letter_cost);
+	set_common_columns(info, Anum_dead_letter_queue_id, Anum_dead_letter_created,
+					   Anum_dead_letter_max_attempts, Anum_dead_letter_priority,
+					   Anum_dead_letter_name, Anum_dead_letter_group_key,
+					   Anum_dead_letter_unique_key, Anum_dead_letter_payload,
+					   Anum_dead_letter_headers, Anum_dead_letter_crashes, Anum_dead_letter_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_dead_letter_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_dead_letter_attempt);
 	if (info->queue)
 	{
-		int32 own = slot_count(info->slot, Anum_dead_letter_max_attempts);
+		int32 job_max_attempts = slot_int32_or_zero(info->slot, Anum_dead_letter_max_attempts);
 
-		set_value(info, JOB_MAX_ATTEMPTS,
-				  Int32GetDatum((own > 0 ? own : info->queue->max_attempts) +
-								slot_count(info->slot, Anum_dead_letter_free_attempts)));
+		set_value(
+			info, JOB_MAX_ATTEMPTS,
+			Int32GetDatum((job_max_attempts > 0 ? job_max_attempts : info->queue->max_attempts) +
+						  slot_int32_or_zero(info->slot, Anum_dead_letter_free_attempts)));
 	}
 	copy_column(info, JOB_LAST_ERROR, Anum_dead_letter_last_error);
 	copy_column(info, JOB_WORKER, Anum_dead_letter_worker);
 	copy_column(info, JOB_STARTED, Anum_dead_letter_started);
 	copy_column(info, JOB_FINISHED, Anum_dead_letter_died);
 	copy_column(info, JOB_FAILURES, Anum_dead_letter_failures);
-	set_value(info, JOB_OUTDATED, BoolGetDatum(slot_flag(info->slot, Anum_dead_letter_outdated)));
-	info->reason = TextDatumGetCString(slot_value(info->slot, Anum_dead_letter_reason));
+	set_value(info, JOB_OUTDATED, BoolGetDatum(slot_bool(info->slot, Anum_dead_letter_outdated)));
+	info->dead_reason = TextDatumGetCString(slot_value(info->slot, Anum_dead_letter_reason));
 }
 
 /* Sets the columns of a job in the history. */
 static void
-set_finished(JobInfo *info)
+set_history_columns(JobInfo *info)
 {
-	set_common(info, Anum_history_queue_id, Anum_history_created, Anum_history_max_attempts,
-			   Anum_history_priority, Anum_history_name, Anum_history_group_key,
-			   Anum_history_unique_key, Anum_history_payload, Anum_history_headers,
-			   Anum_history_crashes, Anum_history_cost);
+	set_common_columns(info, Anum_history_queue_id, Anum_history_created, Anum_history_max_attempts,
+					   Anum_history_priority, Anum_history_name, Anum_history_group_key,
+					   Anum_history_unique_key, Anum_history_payload, Anum_history_headers,
+					   Anum_history_crashes, Anum_history_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_history_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_history_attempt);
 	copy_column(info, JOB_WORKER, Anum_history_worker);
@@ -415,29 +418,29 @@ set_finished(JobInfo *info)
 	copy_column(info, JOB_FINISHED, Anum_history_finished);
 	copy_column(info, JOB_RESULT, Anum_history_result);
 	copy_column(info, JOB_FAILURES, Anum_history_failures);
-	last_of_failures(info);
+	set_last_error(info);
 }
 
 /* Reads a job that has ended. Returns false if there is no such job. */
 static bool
-find_ended(JobInfo *info, Snapshot snapshot)
+load_finished_job(JobInfo *info, Snapshot snapshot)
 {
-	EndedSearch search = {0};
+	FinishedJobLookup lookup = {0};
 
-	info->outcome = store_ended_find(&search, snapshot, info->id);
+	info->outcome = store_finished_find(&lookup, snapshot, info->id);
 	if (info->outcome != OUTCOME_NONE)
 	{
-		info->slot = store_read_slot(search.tables[search.table]);
-		ExecCopySlot(info->slot, search.row);
-		store_slot_detach(info->slot);
+		info->slot = store_create_slot(lookup.open_tables[lookup.found_in]);
+		ExecCopySlot(info->slot, lookup.row);
+		store_slot_flatten(info->slot);
 		slot_getallattrs(info->slot);
-		set_state(info, JOB_HAS_ENDED, store_outcome_name(info->outcome));
+		set_state(info, JOB_IS_FINISHED, store_outcome_name(info->outcome));
 		if (info->outcome == OUTCOME_DEAD)
-			set_dead(info);
+			set_dead_letter_columns(info);
 		else
-			set_finished(info);
+			set_history_columns(info);
 	}
-	store_ended_close(&search);
+	store_finished_close(&lookup);
 	return info->outcome != OUTCOME_NONE;
 }
 
@@ -446,17 +449,17 @@ find_ended(JobInfo *info, Snapshot snapshot)
  * Returns false if there is no such job.
  */
 static bool
-find_awaited(JobInfo *info, Snapshot snapshot)
+load_retained_outcome(JobInfo *info, Snapshot snapshot)
 {
 	OutcomeRow row;
 
-	if (!store_awaited_find(snapshot, info->id, &row))
+	if (!store_outcome_find_awaited(snapshot, info->id, &row))
 		return false;
 	info->outcome = row.outcome;
 	info->queue_id = row.queue_id;
 	info->queue = queue_by_id(row.queue_id);
 	info->enqueued_by = row.enqueued_by;
-	set_state(info, JOB_HAS_ENDED, store_outcome_name(row.outcome));
+	set_state(info, JOB_IS_FINISHED, store_outcome_name(row.outcome));
 	set_value(info, JOB_JOB_ID, Int64GetDatum(info->id));
 	set_time(info, JOB_FINISHED, row.ended);
 	if (info->queue)
@@ -468,25 +471,25 @@ find_awaited(JobInfo *info, Snapshot snapshot)
 
 /*
  * Reads all data of a job, in the current memory context. Returns NULL if the snapshot shows no
- * such job. The caller frees the result with job_info_end().
+ * such job. The caller frees the result with job_info_free().
  *
  * Does not check any privileges. The caller must not show the data to a user who may not read the
  * job (job_info_may_read). token is that of the lease of the job, or 0 if the caller does not know
  * it.
  */
 JobInfo *
-job_info_find_any(int64 id, int64 token, Snapshot snapshot)
+job_info_find_unchecked(int64 id, int64 token, Snapshot snapshot)
 {
 	JobInfo *info = palloc0(sizeof(JobInfo));
 
 	info->id = id;
 	info->token = token;
 	memset(info->nulls, true, sizeof(info->nulls));
-	if (!find_live(info, snapshot))
+	if (!load_live_job(info, snapshot))
 	{
 		ExecDropSingleTupleTableSlot(info->slot);
 		info->slot = NULL;
-		if (!find_ended(info, snapshot) && !find_awaited(info, snapshot))
+		if (!load_finished_job(info, snapshot) && !load_retained_outcome(info, snapshot))
 			return NULL;
 	}
 	if (info->nulls[JOB_OUTDATED])
@@ -500,25 +503,25 @@ job_info_find_any(int64 id, int64 token, Snapshot snapshot)
 bool
 job_info_may_read(const JobInfo *info)
 {
-	return privileges_has_job(info->queue, PRIVILEGES_READ, info->enqueued_by);
+	return privileges_held_on_job(info->queue, PRIVILEGES_TO_READ, info->enqueued_by);
 }
 
-/* Like job_info_find_any(), but returns NULL if the current user may not read the job. */
+/* Like job_info_find_unchecked(), but returns NULL if the current user may not read the job. */
 JobInfo *
 job_info_find(int64 id, Snapshot snapshot)
 {
-	JobInfo *info = job_info_find_any(id, 0, snapshot);
+	JobInfo *info = job_info_find_unchecked(id, 0, snapshot);
 
 	if (info && !job_info_may_read(info))
 	{
-		job_info_end(info);
+		job_info_free(info);
 		return NULL;
 	}
 	return info;
 }
 
 void
-job_info_end(JobInfo *info)
+job_info_free(JobInfo *info)
 {
 	if (info->slot)
 		ExecDropSingleTupleTableSlot(info->slot);
@@ -536,8 +539,8 @@ jobq_job(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	JobInfo *info;
 
-	(void) call_check("job", CALL_READS);
-	result_begin(fcinfo);
+	(void) check_call_allowed("job", CALL_READS);
+	result_set_init(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_JOB_COLUMNS)
 		elog(ERROR, "job() must return %d columns", NUM_JOB_COLUMNS);
 	if (PG_ARGISNULL(0))
@@ -547,7 +550,7 @@ jobq_job(PG_FUNCTION_ARGS)
 		return (Datum) 0;
 	if (info->location != JOB_IS_LOST)
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, info->values, info->nulls);
-	job_info_end(info);
+	job_info_free(info);
 	return (Datum) 0;
 }
 
@@ -560,9 +563,9 @@ jobq_joining(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	int64 *job_ids;
-	int n = backlog_joining(&job_ids);
+	int n = backlog_get_joining_jobs(&job_ids);
 
-	result_begin(fcinfo);
+	result_set_init(fcinfo);
 	for (int i = 0; i < n; i++)
 	{
 		Datum value = Int64GetDatum(job_ids[i]);
@@ -584,26 +587,27 @@ jobq_lease_end(PG_FUNCTION_ARGS)
 	TimestampTz until;
 	int32 queue_id = 0;
 
-	(void) call_check("lease_end", CALL_READS);
+	(void) check_call_allowed("lease_end", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
-	until = lease_extension_until(PG_GETARG_INT64(0), &queue_id);
+	until = lease_extension_get_expiry(PG_GETARG_INT64(0), &queue_id);
 	/* Any role can call this function with the token of any lease. */
-	if (until <= PG_GETARG_TIMESTAMPTZ(1) || !privileges_has_id(queue_id, PRIVILEGES_SEE))
+	if (until <= PG_GETARG_TIMESTAMPTZ(1) ||
+		!privileges_held_on_queue_id(queue_id, PRIVILEGES_TO_LIST))
 		until = PG_GETARG_TIMESTAMPTZ(1);
 	PG_RETURN_TIMESTAMPTZ(until);
 }
 
 /* Returns true if the current user may read a job, which has not ended. */
 static bool
-may_read_live(int64 job_id)
+may_read_live_job(int64 job_id)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	bool result =
 		store_job_fetch(job, GetActiveSnapshot(), job_id, NULL, slot) &&
-		privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
-						   PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by));
+		privileges_held_on_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
+							   PRIVILEGES_TO_READ, slot_text(slot, Anum_job_enqueued_by));
 
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
@@ -620,11 +624,11 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 {
 	struct varlena *value;
 
-	(void) call_check("handler_progress", CALL_READS);
+	(void) check_call_allowed("handler_progress", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
-	value = executor_slot_progress(PG_GETARG_INT64(0), PG_GETARG_INT64(1));
-	if (value == NULL || !may_read_live(PG_GETARG_INT64(0)))
+	value = executor_slot_get_progress(PG_GETARG_INT64(0), PG_GETARG_INT64(1));
+	if (value == NULL || !may_read_live_job(PG_GETARG_INT64(0)))
 		PG_RETURN_NULL();
 	PG_RETURN_POINTER(value);
 }
@@ -643,20 +647,21 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	GroupSample *sample;
 	int n;
 
-	(void) call_check("long_backlogs", CALL_READS);
-	result_begin(fcinfo);
+	(void) check_call_allowed("long_backlogs", CALL_READS);
+	result_set_init(fcinfo);
 	backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	n = store_backlog_sample(backlog, &sample);
 	store_close(backlog);
 	job_group = store_open_read(TABLE_JOB_GROUP);
 	for (int i = 0; i < n; i++)
 	{
-		int32 queue_id = store_group_queue(job_group, GetActiveSnapshot(), sample[i].group_id);
+		int32 queue_id =
+			store_group_get_queue_id(job_group, GetActiveSnapshot(), sample[i].group_id);
 		Datum values[] = {Int32GetDatum(queue_id), Int64GetDatum(sample[i].group_id),
-						  Int64GetDatum(sample[i].pages)};
+						  Int64GetDatum(sample[i].npages)};
 		bool nulls[] = {false, false, false};
 
-		if (queue_id != 0 && privileges_has_id(queue_id, PRIVILEGES_READ))
+		if (queue_id != 0 && privileges_held_on_queue_id(queue_id, PRIVILEGES_TO_READ))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	store_close(job_group);
@@ -671,7 +676,7 @@ jobq_live_state(PG_FUNCTION_ARGS)
 {
 	Datum state;
 
-	(void) call_check("_live_state", CALL_READS);
+	(void) check_call_allowed("_live_state", CALL_READS);
 	state = PG_ARGISNULL(0) ? 0 : job_info_live_state(PG_GETARG_INT64(0), GetActiveSnapshot());
 	if (state == 0)
 		PG_RETURN_NULL();
@@ -686,15 +691,15 @@ jobq_is_retryable(PG_FUNCTION_ARGS)
 	JobInfo *job;
 	bool retryable;
 
-	(void) call_check("_is_retryable", CALL_READS);
+	(void) check_call_allowed("_is_retryable", CALL_READS);
 	job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
 	if (job == NULL)
 		PG_RETURN_BOOL(false);
-	if (strcmp(job_info_string(job, JOB_STATE), "delayed") == 0)
-		retryable = store_failure_retries_at(GetActiveSnapshot(), job->id,
-											 DatumGetTimestampTz(job->values[JOB_RUN_AT]));
+	if (strcmp(job_info_get_string(job, JOB_STATE), "delayed") == 0)
+		retryable = store_failure_has_retry_at(GetActiveSnapshot(), job->id,
+											   DatumGetTimestampTz(job->values[JOB_RUN_AT]));
 	else
 		retryable = job->outcome == OUTCOME_DEAD && !DatumGetBool(job->values[JOB_OUTDATED]);
-	job_info_end(job);
+	job_info_free(job);
 	PG_RETURN_BOOL(retryable);
 }

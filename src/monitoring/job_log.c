@@ -21,7 +21,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_job_log);
 
-#define DEFAULT_LINES 1000
+#define DEFAULT_MAX_LINES 1000
 #define MAX_LINES 100000
 
 /* A call of job_log(). */
@@ -29,46 +29,49 @@ typedef struct LogPage
 {
 	ReturnSetInfo *rsinfo;
 	int64 job_id;
-	int64 after;
-	int left; /* lines that it may still return */
+	int64 start_after;
+	int lines_left; /* lines that it may still return */
 } LogPage;
 
-/* A LogReader that adds the lines of an entry to the result. */
+/* A LogEntryCallback that adds the lines of an entry to the result. */
 static bool
-put_lines(const LogEntry *entry, void *arg)
+emit_log_lines(const LogEntry *entry, void *arg)
 {
 	LogPage *page = arg;
 	int64 n = JsonContainerSize(entry->lines);
-	int64 before = entry->last_line - n;
+	int64 line_offset = entry->last_line - n;
 
-	for (int64 i = page->after > before ? Min(page->after, entry->last_line) - before : 0;
-		 i < n && page->left > 0; i++)
+	for (int64 i = page->start_after > line_offset
+					   ? Min(page->start_after, entry->last_line) - line_offset
+					   : 0;
+		 i < n && page->lines_left > 0; i++)
 	{
 		Jsonb *line = JsonbValueToJsonb(getIthJsonbValueFromContainer(entry->lines, (uint32) i));
-		Datum values[] = {Int64GetDatum(before + i + 1), Int32GetDatum(entry->attempt),
-						  TimestampTzGetDatum(entry->at), JsonbPGetDatum(line),
-						  Int32GetDatum(entry->run)};
+		Datum values[] = {Int64GetDatum(line_offset + i + 1), Int32GetDatum(entry->attempt),
+						  TimestampTzGetDatum(entry->logged_at), JsonbPGetDatum(line),
+						  Int32GetDatum(entry->run_number)};
 		bool nulls[lengthof(values)] = {false};
 
 		CHECK_FOR_INTERRUPTS();
 		tuplestore_putvalues(page->rsinfo->setResult, page->rsinfo->setDesc, values, nulls);
 		pfree(line);
-		page->left--;
+		page->lines_left--;
 	}
-	return page->left > 0;
+	return page->lines_left > 0;
 }
 
 /* Reads the log of a live job, if the current user may. Returns false if there is no such job. */
 static bool
-read_live(LogPage *page, Snapshot snapshot)
+read_live_job_log(LogPage *page, Snapshot snapshot)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	bool found = store_job_fetch(job, snapshot, page->job_id, NULL, slot);
 
-	if (found && privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
-									PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by)))
-		store_log_read_live(snapshot, page->job_id, page->after, put_lines, page);
+	if (found &&
+		privileges_held_on_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
+							   PRIVILEGES_TO_READ, slot_text(slot, Anum_job_enqueued_by)))
+		store_log_read_live(snapshot, page->job_id, page->start_after, emit_log_lines, page);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
 	return found;
@@ -76,17 +79,18 @@ read_live(LogPage *page, Snapshot snapshot)
 
 /* Reads the log of a dead letter or of a job in the history, if the current user may. */
 static void
-read_ended(LogPage *page, Snapshot snapshot)
+read_finished_job_log(LogPage *page, Snapshot snapshot)
 {
-	EndedSearch search = {0};
-	Outcome outcome = store_ended_find(&search, snapshot, page->job_id);
+	FinishedJobLookup lookup = {0};
+	JobOutcome outcome = store_finished_find(&lookup, snapshot, page->job_id);
 	int column = outcome == OUTCOME_DEAD ? Anum_dead_letter_log : Anum_history_log;
 
-	if (outcome != OUTCOME_NONE && !slot_attisnull(search.row, column) &&
-		privileges_has_job(queue_by_id(search.queue_id), PRIVILEGES_READ, search.enqueued_by))
-		store_log_read_ended(DatumGetJsonbP(slot_value(search.row, column)), page->after, put_lines,
-							 page);
-	store_ended_close(&search);
+	if (outcome != OUTCOME_NONE && !slot_attisnull(lookup.row, column) &&
+		privileges_held_on_job(queue_by_id(lookup.queue_id), PRIVILEGES_TO_READ,
+							   lookup.enqueued_by))
+		store_log_read_finished(DatumGetJsonbP(slot_value(lookup.row, column)), page->start_after,
+								emit_log_lines, page);
+	store_finished_close(&lookup);
 }
 
 /*
@@ -101,14 +105,14 @@ jobq_job_log(PG_FUNCTION_ARGS)
 {
 	LogPage page = {.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo};
 
-	(void) call_check("job_log", CALL_READS);
-	page.after = PG_ARGISNULL(1) ? 0 : Max(PG_GETARG_INT64(1), 0);
-	page.left = arg_int32_range(fcinfo, 2, "max_lines", DEFAULT_LINES, 1, MAX_LINES);
-	result_begin(fcinfo);
+	(void) check_call_allowed("job_log", CALL_READS);
+	page.start_after = PG_ARGISNULL(1) ? 0 : Max(PG_GETARG_INT64(1), 0);
+	page.lines_left = arg_int32_range(fcinfo, 2, "max_lines", DEFAULT_MAX_LINES, 1, MAX_LINES);
+	result_set_init(fcinfo);
 	if (PG_ARGISNULL(0))
 		return (Datum) 0;
 	page.job_id = PG_GETARG_INT64(0);
-	if (!read_live(&page, GetActiveSnapshot()))
-		read_ended(&page, GetActiveSnapshot());
+	if (!read_live_job_log(&page, GetActiveSnapshot()))
+		read_finished_job_log(&page, GetActiveSnapshot());
 	return (Datum) 0;
 }

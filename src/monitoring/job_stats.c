@@ -38,10 +38,10 @@
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);
 
-#define HISTORY_PAGES 150
+#define DEFAULT_HISTORY_PAGES 150
 #define MAX_HISTORY_PAGES 2000
-#define DEAD_LETTERS 2500 /* of all queues together */
-#define FAILURES 5000     /* of live jobs */
+#define DEAD_LETTER_SCAN_LIMIT 2500 /* of all queues together */
+#define FAILURE_SCAN_LIMIT 5000     /* of live jobs */
 
 /*
  * A count is extrapolated only from jobs on at least this many sampled pages. Otherwise a job that
@@ -75,88 +75,88 @@ enum
 };
 
 /* What jobs can be counted by, and its columns in the tables. */
-typedef struct Dimension
+typedef struct StatsDimension
 {
 	const char *name;
-	int history;
-	int dead;
-	int live; /* 0: the row of the failure has it */
-} Dimension;
+	int history_attnum;
+	int dead_letter_attnum;
+	int job_attnum; /* 0: the row of the failure has it */
+} StatsDimension;
 
-static const Dimension dimensions[] = {
+static const StatsDimension dimensions[] = {
 	{"name", Anum_history_name, Anum_dead_letter_name, Anum_job_name},
 	{"group", Anum_history_group_key, Anum_dead_letter_group_key, Anum_job_group_key},
 	{"worker", Anum_history_worker, Anum_dead_letter_worker, 0},
 };
 
 /* A job that has completed, died or failed. */
-typedef struct Ended
+typedef struct JobSample
 {
 	int32 queue_id;
 	char *key; /* NULL: it has none */
 	bool completed;
 	bool dead;
-	int32 failures;
+	int32 nfailures;
 	int32 cost; /* 0 unless it has completed */
-	int step;
-	double run; /* seconds; 0 unless it has completed */
-	TimestampTz started;
+	int bucket;
+	double run_seconds; /* seconds; 0 unless it has completed */
+	TimestampTz started_at;
 	double weight;
-	int page; /* its number among the sampled pages; 0 if its table was read completely */
-} Ended;
+	int page_number; /* its number among the sampled pages; 0 if its table was read completely */
+} JobSample;
 
 /* A count that may come from a sample. */
-typedef struct Tally
+typedef struct SampledCount
 {
-	int64 seen;
+	int64 observed;
 	double estimate;
 	Bitmapset *pages; /* the sampled pages that have contributed */
-} Tally;
+} SampledCount;
 
-typedef struct Collection
+typedef struct JobStatsState
 {
 	int32 queue_id; /* 0: all queues that the user may read */
-	const Dimension *per;
-	TimestampTz since;
-	int64 period;
-	Ended *jobs;
-	int n;
+	const StatsDimension *dimension;
+	TimestampTz period_start;
+	int64 period_usecs;
+	JobSample *jobs;
+	int njobs;
 	int capacity;
 	int max_pages;
-	int page;          /* the number of the current sampled page */
-	BlockNumber block; /* and its block */
-	bool sampled;      /* only part of the history was read */
-	bool live_capped;  /* not all failures of live jobs were read */
-	List *dead_capped; /* the IDs of the queues whose dead letters were not all read */
-} Collection;
+	int current_page;          /* the number of the current sampled page */
+	BlockNumber current_block; /* and its block */
+	bool history_sampled;      /* only part of the history was read */
+	bool failures_capped;      /* not all failures of live jobs were read */
+	List *capped_queue_ids;    /* the IDs of the queues whose dead letters were not all read */
+} JobStatsState;
 
-static Ended *
-add_job(Collection *c, int32 queue_id, const text *key)
+static JobSample *
+add_sample(JobStatsState *state, int32 queue_id, const text *key)
 {
-	if (c->n == c->capacity)
+	if (state->njobs == state->capacity)
 	{
-		c->capacity *= 2;
-		c->jobs = repalloc(c->jobs, c->capacity * sizeof(Ended));
+		state->capacity *= 2;
+		state->jobs = repalloc(state->jobs, state->capacity * sizeof(JobSample));
 	}
-	c->jobs[c->n] =
-		(Ended){.queue_id = queue_id, .key = key ? text_to_cstring(key) : NULL, .weight = 1};
-	return &c->jobs[c->n++];
+	state->jobs[state->njobs] =
+		(JobSample){.queue_id = queue_id, .key = key ? text_to_cstring(key) : NULL, .weight = 1};
+	return &state->jobs[state->njobs++];
 }
 
 /* Returns how many elements of the column failures of a row lie in the period. */
 static int32
-count_failures(const Collection *c, TupleTableSlot *row, int column)
+count_failures(const JobStatsState *state, TupleTableSlot *row, int column)
 {
-	bool none;
-	Datum datum = slot_datum(row, column, &none);
-	Jsonb *failures = none ? NULL : DatumGetJsonbP(datum);
-	int32 all = failures && JB_ROOT_IS_ARRAY(failures) ? JB_ROOT_COUNT(failures) : 0;
+	bool isnull;
+	Datum datum = slot_datum(row, column, &isnull);
+	Jsonb *failures = isnull ? NULL : DatumGetJsonbP(datum);
+	int32 total = failures && JB_ROOT_IS_ARRAY(failures) ? JB_ROOT_COUNT(failures) : 0;
 	int32 n = 0;
 
 	/* The latest one is last. */
-	for (; n < all; n++)
+	for (; n < total; n++)
 	{
-		JsonbValue *failure = getIthJsonbValueFromContainer(&failures->root, all - 1 - n);
+		JsonbValue *failure = getIthJsonbValueFromContainer(&failures->root, total - 1 - n);
 		JsonbValue *at = NULL;
 
 		if (failure->type == jbvBinary && JsonContainerIsObject(failure->val.binary.data))
@@ -165,7 +165,7 @@ count_failures(const Collection *c, TupleTableSlot *row, int column)
 		if (at == NULL || at->type != jbvString ||
 			DatumGetTimestampTz(DirectFunctionCall3(
 				timestamptz_in, CStringGetDatum(pnstrdup(at->val.string.val, at->val.string.len)),
-				ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1))) < c->since)
+				ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1))) < state->period_start)
 			break;
 	}
 	if (failures && PointerGetDatum(failures) != datum)
@@ -175,139 +175,144 @@ count_failures(const Collection *c, TupleTableSlot *row, int column)
 
 /* Adds a row of the history, if the caller asks for its queue, and it has completed or failed. */
 static void
-add_finished(TupleTableSlot *row, double weight, void *arg)
+sample_history_row(TupleTableSlot *row, double weight, void *arg)
 {
-	Collection *c = arg;
+	JobStatsState *state = arg;
 	int32 queue_id = DatumGetInt32(slot_value(row, Anum_history_queue_id));
 	double finished = (double) DatumGetTimestampTz(slot_value(row, Anum_history_finished));
 	bool never_started;
 	Datum started = slot_datum(row, Anum_history_started, &never_started);
 	bool completed = !never_started &&
-					 store_outcome_read(slot_value(row, Anum_history_state)) == OUTCOME_COMPLETED;
+					 store_outcome_decode(slot_value(row, Anum_history_state)) == OUTCOME_COMPLETED;
 	int32 failures;
 	bool no_cost;
 	Datum cost;
-	Ended *job;
+	JobSample *job;
 
-	if (c->queue_id != 0 && queue_id != c->queue_id)
+	if (state->queue_id != 0 && queue_id != state->queue_id)
 		return;
-	failures = count_failures(c, row, Anum_history_failures);
+	failures = count_failures(state, row, Anum_history_failures);
 	if (!completed && failures == 0)
 		return;
-	job = add_job(c, queue_id, slot_text(row, c->per->history));
+	job = add_sample(state, queue_id, slot_text(row, state->dimension->history_attnum));
 	job->completed = completed;
-	job->failures = failures;
+	job->nfailures = failures;
 	job->weight = weight;
 	if (weight > 1)
 	{
-		c->page += ItemPointerGetBlockNumber(&row->tts_tid) != c->block;
-		c->block = ItemPointerGetBlockNumber(&row->tts_tid);
-		job->page = c->page;
+		state->current_page += ItemPointerGetBlockNumber(&row->tts_tid) != state->current_block;
+		state->current_block = ItemPointerGetBlockNumber(&row->tts_tid);
+		job->page_number = state->current_page;
 	}
 	if (!completed)
 		return;
 	cost = slot_datum(row, Anum_history_cost, &no_cost);
 	job->cost = no_cost ? 1 : DatumGetInt32(cost);
-	job->step = (int) Min(Max(finished - c->since, 0) * TREND_STEPS / c->period, TREND_STEPS - 1);
-	job->started = DatumGetTimestampTz(started);
-	job->run = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
+	job->bucket =
+		(int) Min(Max(finished - state->period_start, 0) * NUM_TREND_BUCKETS / state->period_usecs,
+				  NUM_TREND_BUCKETS - 1);
+	job->started_at = DatumGetTimestampTz(started);
+	job->run_seconds = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
 }
 
 /* Adds up to `limit` of a queue's latest dead letters. Returns true if there may be more. */
 static bool
-add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
+sample_dead_jobs(JobStatsState *state, StoreTable *dead, int32 queue_id, int limit)
 {
 	ScanKeyData keys[2];
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible;
 	bool more;
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
-				TimestampTzGetDatum(c->since));
-	store_walk_begin(&walk, dead, INDEX_DEAD_LETTER_DIED, GetActiveSnapshot(), keys, 2);
-	while ((more = store_walk_back(&walk, &visible)) && walk.walked <= limit)
+				TimestampTzGetDatum(state->period_start));
+	store_entry_scan_begin(&scan, dead, INDEX_DEAD_LETTER_DIED, GetActiveSnapshot(), keys, 2);
+	while ((more = store_entry_scan_prev(&scan, &visible)) && scan.nentries <= limit)
 	{
 		CHECK_FOR_INTERRUPTS();
 		if (visible)
 		{
-			Ended *job = add_job(c, queue_id, slot_text(walk.slot, c->per->dead));
+			JobSample *job = add_sample(state, queue_id,
+										slot_text(scan.slot, state->dimension->dead_letter_attnum));
 
 			job->dead = true;
-			job->failures = count_failures(c, walk.slot, Anum_dead_letter_failures);
+			job->nfailures = count_failures(state, scan.slot, Anum_dead_letter_failures);
 		}
 	}
-	store_walk_end(&walk);
+	store_entry_scan_end(&scan);
 	return more;
 }
 
 /* Adds a live job's failure, if it lies in the period. */
 static void
-add_failure(Collection *c, StoreTable *jobs, TupleTableSlot *failure)
+sample_failure(JobStatsState *state, StoreTable *jobs, TupleTableSlot *failure)
 {
 	TupleTableSlot *job = jobs->read_slot;
 	int32 queue_id;
 	text *key;
 
 	CHECK_FOR_INTERRUPTS();
-	if (DatumGetTimestampTz(slot_value(failure, Anum_failure_at)) < c->since ||
+	if (DatumGetTimestampTz(slot_value(failure, Anum_failure_at)) < state->period_start ||
 		!store_job_fetch(jobs, GetActiveSnapshot(),
 						 DatumGetInt64(slot_value(failure, Anum_failure_job_id)), NULL, job))
 		return;
 	queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
-	key = c->per->live ? slot_text(job, c->per->live) : slot_text(failure, Anum_failure_worker);
-	add_job(c, queue_id, key)->failures = 1;
+	key = state->dimension->job_attnum ? slot_text(job, state->dimension->job_attnum)
+									   : slot_text(failure, Anum_failure_worker);
+	add_sample(state, queue_id, key)->nfailures = 1;
 }
 
 /* Adds a limited number of failures of live jobs, newest job first. */
 static void
-add_live(Collection *c)
+sample_live_job_failures(JobStatsState *state)
 {
 	StoreTable *jobs = store_open_read(TABLE_JOB);
 	StoreTable *failures = store_open_read(TABLE_FAILURE);
 	ScanKeyData key;
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible;
 
-	store_make_read_slot(jobs);
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(c->queue_id));
-	if (c->queue_id != 0)
-		store_walk_begin(&walk, failures, INDEX_FAILURE_QUEUE, GetActiveSnapshot(), &key, 1);
+	store_ensure_read_slot(jobs);
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(state->queue_id));
+	if (state->queue_id != 0)
+		store_entry_scan_begin(&scan, failures, INDEX_FAILURE_QUEUE, GetActiveSnapshot(), &key, 1);
 	else
-		store_walk_begin(&walk, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), NULL, 0);
-	while (walk.walked < FAILURES && store_walk_back(&walk, &visible))
+		store_entry_scan_begin(&scan, failures, INDEX_FAILURE_JOB, GetActiveSnapshot(), NULL, 0);
+	while (scan.nentries < FAILURE_SCAN_LIMIT && store_entry_scan_prev(&scan, &visible))
 		if (visible)
-			add_failure(c, jobs, walk.slot);
-	c->live_capped = walk.walked >= FAILURES;
-	store_walk_end(&walk);
+			sample_failure(state, jobs, scan.slot);
+	state->failures_capped = scan.nentries >= FAILURE_SCAN_LIMIT;
+	store_entry_scan_end(&scan);
 	store_close(failures);
 	store_close(jobs);
 }
 
 static void
-collect(Collection *c)
+collect_samples(JobStatsState *state)
 {
 	StoreTable *dead = store_open_read(TABLE_DEAD_LETTER);
-	int32 *ids = &c->queue_id;
-	int n = c->queue_id != 0 ? 1 : queue_ids(CurrentMemoryContext, &ids);
-	int with_dead = 0;
+	int32 *ids = &state->queue_id;
+	int n = state->queue_id != 0 ? 1 : queue_list_ids(CurrentMemoryContext, &ids);
+	int ndead_queues = 0;
 
-	c->capacity = 1024;
-	c->jobs = palloc(c->capacity * sizeof(Ended));
+	state->capacity = 1024;
+	state->jobs = palloc(state->capacity * sizeof(JobSample));
 	for (int i = 0; i < n; i++)
-		with_dead += add_dead(c, dead, ids[i], 0);
-	for (int i = 0; i < n && with_dead > 0; i++)
-		if (add_dead(c, dead, ids[i], Max(DEAD_LETTERS / with_dead, 20)))
-			c->dead_capped = lappend_int(c->dead_capped, ids[i]);
+		ndead_queues += sample_dead_jobs(state, dead, ids[i], 0);
+	for (int i = 0; i < n && ndead_queues > 0; i++)
+		if (sample_dead_jobs(state, dead, ids[i], Max(DEAD_LETTER_SCAN_LIMIT / ndead_queues, 20)))
+			state->capped_queue_ids = lappend_int(state->capped_queue_ids, ids[i]);
 	store_close(dead);
-	add_live(c);
-	c->sampled = !store_recent_visit(GetActiveSnapshot(), c->queue_id, c->since, c->max_pages,
-									 add_finished, c);
+	sample_live_job_failures(state);
+	state->history_sampled =
+		!store_recent_foreach(GetActiveSnapshot(), state->queue_id, state->period_start,
+							  state->max_pages, sample_history_row, state);
 }
 
 /* Compares the rows of the result to which two jobs belong. */
 static int
-compare_keys(const Ended *a, const Ended *b)
+compare_keys(const JobSample *a, const JobSample *b)
 {
 	if (a->queue_id != b->queue_id)
 		return a->queue_id < b->queue_id ? -1 : 1;
@@ -316,89 +321,91 @@ compare_keys(const Ended *a, const Ended *b)
 
 /* Within a row, the completed jobs come first, the quickest of them first. */
 static int
-compare_jobs(const void *x, const void *y)
+compare_samples(const void *x, const void *y)
 {
-	const Ended *a = x;
-	const Ended *b = y;
+	const JobSample *a = x;
+	const JobSample *b = y;
 	int result = compare_keys(a, b);
 
 	if (result == 0)
 		result = b->completed - a->completed;
-	return result != 0 ? result : (a->run > b->run) - (a->run < b->run);
+	return result != 0 ? result
+					   : (a->run_seconds > b->run_seconds) - (a->run_seconds < b->run_seconds);
 }
 
 /* Returns the run time that this part of n sorted jobs does not exceed. */
 static Datum
-percentile(const Ended *jobs, int n, double part)
+run_time_percentile(const JobSample *jobs, int n, double fraction)
 {
 	double total = 0;
-	double below = 0;
+	double cumulative = 0;
 
 	for (int i = 0; i < n; i++)
 		total += jobs[i].weight;
 	for (int i = 0; i < n; i++)
 	{
-		below += jobs[i].weight;
-		if (below >= total * part)
-			return Float8GetDatum(jobs[i].run);
+		cumulative += jobs[i].weight;
+		if (cumulative >= total * fraction)
+			return Float8GetDatum(jobs[i].run_seconds);
 	}
 	return Float8GetDatum(0);
 }
 
 /* Sets the columns for the trend and the slowdown of n completed jobs, sorted by run time. */
 static void
-put_trend(const Ended *jobs, int n, Datum *values, bool *nulls)
+fill_trend_columns(const JobSample *jobs, int n, Datum *values, bool *nulls)
 {
 	JobRun *runs = palloc(n * sizeof(JobRun));
-	double medians[TREND_STEPS];
-	Datum elements[TREND_STEPS];
-	bool empty[TREND_STEPS];
-	int total[TREND_STEPS] = {0};
-	int seen[TREND_STEPS] = {0};
-	int length = TREND_STEPS;
-	int lower = 1;
+	double medians[NUM_TREND_BUCKETS];
+	Datum elements[NUM_TREND_BUCKETS];
+	bool empty[NUM_TREND_BUCKETS];
+	int total[NUM_TREND_BUCKETS] = {0};
+	int seen[NUM_TREND_BUCKETS] = {0};
+	int length = NUM_TREND_BUCKETS;
+	int lbound = 1;
 	Slowdown slowdown = {0};
 
-	for (int i = 0; i < TREND_STEPS; i++)
+	for (int i = 0; i < NUM_TREND_BUCKETS; i++)
 		medians[i] = -1;
 	for (int i = 0; i < n; i++)
 	{
-		total[jobs[i].step]++;
-		runs[i] = (JobRun){jobs[i].started, jobs[i].run, jobs[i].step};
+		total[jobs[i].bucket]++;
+		runs[i] = (JobRun){jobs[i].started_at, jobs[i].run_seconds, jobs[i].bucket};
 	}
 	for (int i = 0; i < n; i++)
-		if (++seen[jobs[i].step] == (total[jobs[i].step] + 1) / 2)
-			medians[jobs[i].step] = jobs[i].run;
-	for (int i = 0; i < TREND_STEPS; i++)
+		if (++seen[jobs[i].bucket] == (total[jobs[i].bucket] + 1) / 2)
+			medians[jobs[i].bucket] = jobs[i].run_seconds;
+	for (int i = 0; i < NUM_TREND_BUCKETS; i++)
 	{
 		elements[i] = Float8GetDatum(medians[i]);
 		empty[i] = total[i] == 0;
 	}
 	values[STATS_RUN_TREND] =
-		PointerGetDatum(construct_md_array(elements, empty, 1, &length, &lower, FLOAT8OID,
+		PointerGetDatum(construct_md_array(elements, empty, 1, &length, &lbound, FLOAT8OID,
 										   sizeof(float8), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-	if (!slowdown_find(medians, runs, n, &slowdown))
+	if (!slowdown_detect(medians, runs, n, &slowdown))
 		for (int column = STATS_RUN_BEFORE; column <= STATS_FIRST_SLOW_AT; column++)
 			nulls[column] = true;
-	values[STATS_RUN_BEFORE] = Float8GetDatum(slowdown.before);
-	values[STATS_RUN_AFTER] = Float8GetDatum(slowdown.after);
-	values[STATS_LAST_FAST_AT] = TimestampTzGetDatum(slowdown.earliest);
-	values[STATS_FIRST_SLOW_AT] = TimestampTzGetDatum(slowdown.latest);
+	values[STATS_RUN_BEFORE] = Float8GetDatum(slowdown.median_before);
+	values[STATS_RUN_AFTER] = Float8GetDatum(slowdown.median_after);
+	values[STATS_LAST_FAST_AT] = TimestampTzGetDatum(slowdown.last_fast_at);
+	values[STATS_FIRST_SLOW_AT] = TimestampTzGetDatum(slowdown.first_slow_at);
 	pfree(runs);
 }
 
 static void
-tally_add(Tally *tally, const Ended *job, int n)
+sampled_count_add(SampledCount *tally, const JobSample *job, int n)
 {
-	tally->seen += n;
+	tally->observed += n;
 	tally->estimate += n * job->weight;
-	if (n > 0 && job->page > 0)
-		tally->pages = bms_add_member(tally->pages, job->page);
+	if (n > 0 && job->page_number > 0)
+		tally->pages = bms_add_member(tally->pages, job->page_number);
 }
 
 /* Sets a count and its accuracy. capped means that rows were left out, rather than sampled. */
 static void
-put_tally(const Tally *tally, bool sampled, bool capped, Datum *count, Datum *accuracy)
+fill_count_columns(const SampledCount *tally, bool sampled, bool capped, Datum *count,
+				   Datum *accuracy)
 {
 	if (!capped && bms_num_members(tally->pages) >= MIN_SAMPLED_PAGES)
 	{
@@ -407,58 +414,59 @@ put_tally(const Tally *tally, bool sampled, bool capped, Datum *count, Datum *ac
 	}
 	else
 	{
-		*count = Int64GetDatum(tally->seen);
+		*count = Int64GetDatum(tally->observed);
 		*accuracy = CStringGetTextDatum(sampled || capped ? "at_least" : "exact");
 	}
 }
 
 /* Adds the row for n sorted jobs with the same queue and key, if the user may read the queue. */
 static void
-put_row(ReturnSetInfo *rsinfo, const Collection *c, const Ended *jobs, int n)
+emit_stats_row(ReturnSetInfo *rsinfo, const JobStatsState *state, const JobSample *jobs, int n)
 {
 	QueueInfo *queue = queue_by_id(jobs->queue_id);
 	Datum values[NUM_STATS_COLUMNS];
 	bool nulls[NUM_STATS_COLUMNS] = {false};
-	Tally completed = {0};
-	Tally failed = {0};
-	Tally dead = {0};
+	SampledCount completed = {0};
+	SampledCount failed = {0};
+	SampledCount dead = {0};
 	double cost = 0;
-	double run = 0;
-	bool dead_capped = list_member_int(c->dead_capped, jobs->queue_id);
-	int runs = 0; /* the first jobs, which have completed */
+	double run_seconds = 0;
+	bool dead_capped = list_member_int(state->capped_queue_ids, jobs->queue_id);
+	int ncompleted = 0; /* the first jobs, which have completed */
 
-	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
+	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_READ))
 		return;
 	for (int i = 0; i < n; i++)
 	{
-		runs += jobs[i].completed;
-		tally_add(&completed, &jobs[i], jobs[i].completed);
-		tally_add(&failed, &jobs[i], jobs[i].failures);
-		tally_add(&dead, &jobs[i], jobs[i].dead);
+		ncompleted += jobs[i].completed;
+		sampled_count_add(&completed, &jobs[i], jobs[i].completed);
+		sampled_count_add(&failed, &jobs[i], jobs[i].nfailures);
+		sampled_count_add(&dead, &jobs[i], jobs[i].dead);
 		cost += jobs[i].cost * jobs[i].weight;
-		run += jobs[i].run * jobs[i].weight;
+		run_seconds += jobs[i].run_seconds * jobs[i].weight;
 	}
 	values[STATS_QUEUE] = CStringGetTextDatum(queue->name);
 	values[STATS_KEY] = CStringGetTextDatum(jobs->key ? jobs->key : "");
 	nulls[STATS_KEY] = jobs->key == NULL;
-	put_tally(&completed, c->sampled, false, &values[STATS_COMPLETED], &values[STATS_COMPLETED_IS]);
-	put_tally(&failed, c->sampled, dead_capped || c->live_capped, &values[STATS_FAILED],
-			  &values[STATS_FAILED_IS]);
-	put_tally(&dead, false, dead_capped, &values[STATS_DEAD], &values[STATS_DEAD_IS]);
+	fill_count_columns(&completed, state->history_sampled, false, &values[STATS_COMPLETED],
+					   &values[STATS_COMPLETED_IS]);
+	fill_count_columns(&failed, state->history_sampled, dead_capped || state->failures_capped,
+					   &values[STATS_FAILED], &values[STATS_FAILED_IS]);
+	fill_count_columns(&dead, false, dead_capped, &values[STATS_DEAD], &values[STATS_DEAD_IS]);
 	values[STATS_COST] = Float8GetDatum(rint(cost));
-	values[STATS_RUN_SECONDS] = Float8GetDatum(run);
-	values[STATS_RUN_P50] = percentile(jobs, runs, 0.5);
-	values[STATS_RUN_P95] = percentile(jobs, runs, 0.95);
-	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = runs == 0;
-	put_trend(jobs, runs, values, nulls);
+	values[STATS_RUN_SECONDS] = Float8GetDatum(run_seconds);
+	values[STATS_RUN_P50] = run_time_percentile(jobs, ncompleted, 0.5);
+	values[STATS_RUN_P95] = run_time_percentile(jobs, ncompleted, 0.95);
+	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = ncompleted == 0;
+	fill_trend_columns(jobs, ncompleted, values, nulls);
 	values[STATS_SAMPLED] = Int64GetDatum(n);
-	values[STATS_EXACT] = BoolGetDatum(!c->sampled);
+	values[STATS_EXACT] = BoolGetDatum(!state->history_sampled);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
 /* Returns what the argument per names. Raises 22004 or 22023 if it names nothing. */
-static const Dimension *
-dimension_arg(FunctionCallInfo fcinfo, int argno)
+static const StatsDimension *
+get_dimension_arg(FunctionCallInfo fcinfo, int argno)
 {
 	char *name;
 
@@ -482,28 +490,29 @@ Datum
 jobq_job_stats(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Collection c = {.block = InvalidBlockNumber};
+	JobStatsState state = {.current_block = InvalidBlockNumber};
 	int first = 0;
 
-	(void) call_check("_job_stats", CALL_READS);
+	(void) check_call_allowed("_job_stats", CALL_READS);
 	if (!PG_ARGISNULL(0))
-		c.queue_id = privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id;
-	c.per = dimension_arg(fcinfo, 1);
+		state.queue_id = privileges_require_queue_arg(fcinfo, 0, PRIVILEGES_TO_READ)->id;
+	state.dimension = get_dimension_arg(fcinfo, 1);
 	arg_not_null(fcinfo, 2, "period");
-	c.period = arg_interval(fcinfo, 2, "period", 0, USECS_PER_SEC, JOBQ_MAX_DELAY_USECS);
-	c.max_pages = arg_int32_range(fcinfo, 3, "max_pages", HISTORY_PAGES, 1, MAX_HISTORY_PAGES);
-	c.since = clock_now() - c.period;
-	result_begin(fcinfo);
+	state.period_usecs = arg_interval(fcinfo, 2, "period", 0, USECS_PER_SEC, JOBQ_MAX_DELAY_USECS);
+	state.max_pages =
+		arg_int32_range(fcinfo, 3, "max_pages", DEFAULT_HISTORY_PAGES, 1, MAX_HISTORY_PAGES);
+	state.period_start = clock_now() - state.period_usecs;
+	result_set_init(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_STATS_COLUMNS)
 		elog(ERROR, "_job_stats() must return %d columns", NUM_STATS_COLUMNS);
-	collect(&c);
-	qsort(c.jobs, c.n, sizeof(Ended), compare_jobs);
-	for (int i = 1; i <= c.n; i++)
+	collect_samples(&state);
+	qsort(state.jobs, state.njobs, sizeof(JobSample), compare_samples);
+	for (int i = 1; i <= state.njobs; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (i < c.n && compare_keys(&c.jobs[first], &c.jobs[i]) == 0)
+		if (i < state.njobs && compare_keys(&state.jobs[first], &state.jobs[i]) == 0)
 			continue;
-		put_row(rsinfo, &c, &c.jobs[first], i - first);
+		emit_stats_row(rsinfo, &state, &state.jobs[first], i - first);
 		first = i;
 	}
 	return (Datum) 0;

@@ -26,16 +26,16 @@
 
 PG_FUNCTION_INFO_V1(jobq_lease_counts);
 
-#define LEASE_COLUMNS 7
+#define NUM_LEASE_COLUMNS 7
 
 /* Returns how many jobs of a lease are still active in it. */
 static int
-count_live(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, const Lease *lease)
+count_active_jobs(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, const Lease *lease)
 {
 	int n = 0;
 
 	for (int i = 0; i < lease->njobs; i++)
-		n += store_lease_job(job, snapshot, lease, i, slot);
+		n += store_lease_fetch_job(job, snapshot, lease, i, slot);
 	return n;
 }
 
@@ -47,7 +47,7 @@ count_live(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, const Lease
  * extended it up to the deadline, or for an unusual length.
  */
 static TimestampTz
-last_heartbeat(const Lease *lease, TimestampTz until, TimestampTz now)
+estimate_last_heartbeat(const Lease *lease, TimestampTz expires_at, TimestampTz now)
 {
 	QueueInfo *queue = queue_by_id(lease->queue_id);
 	int64 length = lease->length;
@@ -55,13 +55,13 @@ last_heartbeat(const Lease *lease, TimestampTz until, TimestampTz now)
 
 	if (lease->session < 0)
 		return now;
-	if (lease->group_id != 0 && until >= lease->deadline)
+	if (lease->group_id != 0 && expires_at >= lease->deadline)
 		return DT_NOEND;
 	if (length == 0 && queue == NULL)
 		return lease->started;
 	if (length == 0)
-		length = lease_length(queue, 0, lease->group_id, 0);
-	heartbeat = Max(lease->started, until - length);
+		length = lease_choose_duration(queue, 0, lease->group_id, 0);
+	heartbeat = Max(lease->started, expires_at - length);
 	return heartbeat > now ? DT_NOEND : heartbeat;
 }
 
@@ -70,18 +70,18 @@ last_heartbeat(const Lease *lease, TimestampTz until, TimestampTz now)
  * do so after a third. A lease that ends soon, or has just begun, is no problem.
  */
 static bool
-is_silent(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
+heartbeat_is_overdue(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
 {
 	return lease->lease_until > now + USECS_PER_MINUTE && lease->started < now - USECS_PER_MINUTE &&
 		   now - heartbeat > Max((lease->lease_until - heartbeat) / 5 * 2, USECS_PER_MINUTE);
 }
 
 /* The reports of the workers, by name. Of two roles with the same name, the later one is first. */
-typedef struct Reports
+typedef struct SortedWorkerReports
 {
 	const WorkerReport **sorted;
-	int n;
-} Reports;
+	int nreports;
+} SortedWorkerReports;
 
 static int
 compare_reports(const void *x, const void *y)
@@ -90,28 +90,30 @@ compare_reports(const void *x, const void *y)
 	const WorkerReport *b = *(const WorkerReport *const *) y;
 	int result = strcmp(a->name, b->name);
 
-	return result != 0 ? result : (a->heartbeat < b->heartbeat) - (a->heartbeat > b->heartbeat);
+	return result != 0 ? result
+					   : (a->last_heartbeat_at < b->last_heartbeat_at) -
+							 (a->last_heartbeat_at > b->last_heartbeat_at);
 }
 
 static void
-read_reports(Reports *reports, DbSlot *db)
+read_reports(SortedWorkerReports *reports, DbSlot *db)
 {
-	WorkerReport *all = worker_reports_read(db, &reports->n);
+	WorkerReport *all = worker_reports_read(db, &reports->nreports);
 
-	reports->sorted = palloc(Max(reports->n, 1) * sizeof(WorkerReport *));
-	for (int i = 0; i < reports->n; i++)
+	reports->sorted = palloc(Max(reports->nreports, 1) * sizeof(WorkerReport *));
+	for (int i = 0; i < reports->nreports; i++)
 		reports->sorted[i] = &all[i];
-	qsort(reports->sorted, reports->n, sizeof(WorkerReport *), compare_reports);
+	qsort(reports->sorted, reports->nreports, sizeof(WorkerReport *), compare_reports);
 }
 
 /* Returns the latest report of the worker of a lease for its queue, or NULL. */
 static const WorkerReport *
-find_report(const Reports *reports, const Lease *lease)
+find_report(const SortedWorkerReports *reports, const Lease *lease)
 {
 	const char *name = text_to_cstring(lease->worker);
 	int low = 0;
 
-	for (int high = reports->n; low < high;)
+	for (int high = reports->nreports; low < high;)
 	{
 		int middle = (low + high) / 2;
 
@@ -120,7 +122,7 @@ find_report(const Reports *reports, const Lease *lease)
 		else
 			high = middle;
 	}
-	for (; low < reports->n && strcmp(reports->sorted[low]->name, name) == 0; low++)
+	for (; low < reports->nreports && strcmp(reports->sorted[low]->name, name) == 0; low++)
 		if (worker_report_has_queue(reports->sorted[low], lease->queue_id))
 			return reports->sorted[low];
 	return NULL;
@@ -131,16 +133,16 @@ find_report(const Reports *reports, const Lease *lease)
  * nor a heartbeat for too long. Then sets *heartbeat to the later one of both.
  */
 static bool
-has_stopped_reporting(const Reports *reports, const Lease *lease, TimestampTz now,
+has_stopped_reporting(const SortedWorkerReports *reports, const Lease *lease, TimestampTz now,
 					  TimestampTz *heartbeat)
 {
 	const WorkerReport *report = lease->worker ? find_report(reports, lease) : NULL;
 	TimestampTz last = TIMESTAMP_IS_NOEND(*heartbeat) ? lease->started : *heartbeat;
 
-	if (report == NULL || lease->started - report->heartbeat >= KEEP_REPORTS ||
-		now - Max(last, report->heartbeat) <= report->silent_after)
+	if (report == NULL || lease->started - report->last_heartbeat_at >= REPORT_RETENTION_USECS ||
+		now - Max(last, report->last_heartbeat_at) <= report->heartbeat_timeout_usecs)
 		return false;
-	*heartbeat = Max(last, report->heartbeat);
+	*heartbeat = Max(last, report->last_heartbeat_at);
 	return true;
 }
 
@@ -152,11 +154,11 @@ Datum
 jobq_lease_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("lease_counts", CALL_READS);
-	bool silent = !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
+	DbSlot *db = check_call_allowed("lease_counts", CALL_READS);
+	bool silent_only = !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
 	Snapshot snapshot = GetActiveSnapshot();
 	TimestampTz now = clock_now();
-	Reports reports = {0};
+	SortedWorkerReports reports = {0};
 	Lease *row = palloc(sizeof(Lease));
 	StoreTable *lease;
 	StoreTable *job;
@@ -164,40 +166,40 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	TupleTableSlot *job_slot;
 	StoreFullScan *scan;
 
-	result_begin(fcinfo);
-	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
-		elog(ERROR, "lease_counts() must return %d columns", LEASE_COLUMNS);
-	if (silent)
+	result_set_init(fcinfo);
+	if (rsinfo->setDesc->natts != NUM_LEASE_COLUMNS)
+		elog(ERROR, "lease_counts() must return %d columns", NUM_LEASE_COLUMNS);
+	if (silent_only)
 		read_reports(&reports, db);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);
-	lease_slot = store_read_slot(lease);
-	job_slot = store_read_slot(job);
+	lease_slot = store_create_slot(lease);
+	job_slot = store_create_slot(job);
 	scan = store_full_scan_begin(lease, snapshot);
 	while (store_full_scan_next(scan, lease_slot))
 	{
-		Datum values[LEASE_COLUMNS];
-		bool nulls[LEASE_COLUMNS] = {false};
-		TimestampTz until;
+		Datum values[NUM_LEASE_COLUMNS];
+		bool nulls[NUM_LEASE_COLUMNS] = {false};
+		TimestampTz expires_at;
 		TimestampTz heartbeat;
 
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(lease_slot, row);
-		if (!privileges_has_id(row->queue_id, PRIVILEGES_WATCH))
+		if (!privileges_held_on_queue_id(row->queue_id, PRIVILEGES_TO_MONITOR))
 			continue;
-		until = max_int64(row->lease_until, lease_extension_until(row->token, NULL));
-		heartbeat = last_heartbeat(row, until, now);
+		expires_at = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
+		heartbeat = estimate_last_heartbeat(row, expires_at, now);
 		/* A worker that has extended a lease which its own transaction has locked is not silent. */
-		if (silent && !has_stopped_reporting(&reports, row, now, &heartbeat) &&
-			(until > row->lease_until || !is_silent(row, heartbeat, now)))
+		if (silent_only && !has_stopped_reporting(&reports, row, now, &heartbeat) &&
+			(expires_at > row->lease_until || !heartbeat_is_overdue(row, heartbeat, now)))
 			continue;
 		values[0] = Int32GetDatum(row->queue_id);
 		values[1] = PointerGetDatum(row->worker);
 		nulls[1] = row->worker == NULL;
 		values[2] = TimestampTzGetDatum(row->started);
-		values[3] = TimestampTzGetDatum(until);
+		values[3] = TimestampTzGetDatum(expires_at);
 		values[4] = BoolGetDatum(row->draining);
-		values[5] = Int32GetDatum(count_live(job, job_slot, snapshot, row));
+		values[5] = Int32GetDatum(count_active_jobs(job, job_slot, snapshot, row));
 		values[6] = TimestampTzGetDatum(heartbeat);
 		nulls[6] = TIMESTAMP_IS_NOEND(heartbeat);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);

@@ -5,7 +5,7 @@
  *
  * Their statements are SQL functions, in src/sql/lists.sql, failures.sql and steps.sql. These read
  * tables that the user may not read. So each function here checks its arguments and the privilege,
- * and run_list() runs the statement as the owner of jobq.
+ * and run_list_query() runs the statement as the owner of jobq.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,11 +29,11 @@
 #include "cache/spi.h"
 #include "monitoring/job_info.h"
 
-#define PAGE_DEFAULT 50
-#define PAGE_MAX 1000
-#define FAILURE_PAGE_MAX 20000
-#define HAS_TEXT_MAX 1000 /* bytes */
-#define FILTER_MAX 2000   /* bytes of jsonb */
+#define DEFAULT_PAGE_ROWS 50
+#define MAX_PAGE_ROWS 1000
+#define MAX_FAILURE_PAGE_ROWS 20000
+#define MAX_TEXT_FILTER_BYTES 1000 /* bytes */
+#define MAX_JSON_FILTER_BYTES 2000 /* bytes of jsonb */
 
 /* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
 #define ARG_STATE 1
@@ -53,75 +53,76 @@ enum
 };
 
 /* A call of one of the SQL functions of this file. */
-typedef struct ListCall
+typedef struct ListQuery
 {
-	ReturnSetInfo *result;
+	ReturnSetInfo *rsinfo;
 	SpiStatement *statement;
 	Datum values[SPI_MAX_ARGS]; /* the arguments of the statement */
 	char nulls[SPI_MAX_ARGS];
 	void (*add_row)(ReturnSetInfo *result, uint64 row); /* adds a row of the statement */
-} ListCall;
+} ListQuery;
 
 /* Adds a row as it is. Its long values must not stay in a table that is unlocked afterwards. */
 static void
-copy_row(ReturnSetInfo *result, uint64 row)
+copy_row(ReturnSetInfo *rsinfo, uint64 row)
 {
-	tuplestore_puttuple(result->setResult,
+	tuplestore_puttuple(rsinfo->setResult,
 						toast_flatten_tuple(SPI_tuptable->vals[row], SPI_tuptable->tupdesc));
 }
 
 /* Begins a call whose statement gets the function's arguments. Any further parameters are NULL. */
-static ListCall
-begin_list(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
+static ListQuery
+begin_list_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
 {
-	ListCall call = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = copy_row};
+	ListQuery query = {(ReturnSetInfo *) fcinfo->resultinfo, statement, .add_row = copy_row};
 
-	(void) call_check(function_name, CALL_READS);
-	result_begin(fcinfo);
-	memset(call.nulls, 'n', sizeof(call.nulls));
+	(void) check_call_allowed(function_name, CALL_READS);
+	result_set_init(fcinfo);
+	memset(query.nulls, 'n', sizeof(query.nulls));
 	for (int i = 0; i < PG_NARGS(); i++)
 	{
-		call.values[i] = PG_GETARG_DATUM(i);
-		call.nulls[i] = PG_ARGISNULL(i) ? 'n' : ' ';
+		query.values[i] = PG_GETARG_DATUM(i);
+		query.nulls[i] = PG_ARGISNULL(i) ? 'n' : ' ';
 	}
-	return call;
+	return query;
 }
 
 /*
- * Like begin_list(), for a function whose first argument is a queue, and whose argument size_arg is
+ * Like begin_list_query(), for a function whose first argument is a queue, and whose argument size_arg is
  * a page size. Raises an error if the current user may not read the queue. The statement gets the
  * queue's ID.
  */
-static ListCall
-begin_page(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement,
-		   int size_arg, const char *size_name, int max_size)
+static ListQuery
+begin_paged_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement,
+				  int size_arg, const char *size_name, int max_size)
 {
-	ListCall call = begin_list(fcinfo, function_name, statement);
+	ListQuery query = begin_list_query(fcinfo, function_name, statement);
 
-	call.values[0] = Int32GetDatum(privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id);
-	call.values[size_arg] =
-		Int32GetDatum(arg_int32_range(fcinfo, size_arg, size_name, PAGE_DEFAULT, 1, max_size));
-	call.nulls[size_arg] = ' ';
-	return call;
+	query.values[0] =
+		Int32GetDatum(privileges_require_queue_arg(fcinfo, 0, PRIVILEGES_TO_READ)->id);
+	query.values[size_arg] =
+		Int32GetDatum(arg_int32_range(fcinfo, size_arg, size_name, DEFAULT_PAGE_ROWS, 1, max_size));
+	query.nulls[size_arg] = ' ';
+	return query;
 }
 
 static bool
 read_rows(void *arg)
 {
-	static const char *const other_plans[] = {"enable_sort", "enable_incremental_sort",
-											  "enable_mergejoin"};
-	ListCall *call = arg;
+	static const char *const disabled_gucs[] = {"enable_sort", "enable_incremental_sort",
+												"enable_mergejoin"};
+	ListQuery *query = arg;
 	SpiScope scope;
 	uint64 n;
 
 	spi_begin(&scope);
-	spi_use_indexes();
-	for (int i = 0; i < lengthof(other_plans); i++)
-		spi_set_option(other_plans[i], "off");
-	call->statement->generic = true;
-	n = spi_read(call->statement, call->values, call->nulls);
+	spi_force_index_scans();
+	for (int i = 0; i < lengthof(disabled_gucs); i++)
+		spi_set_option(disabled_gucs[i], "off");
+	query->statement->generic_plan = true;
+	n = spi_run_read_only(query->statement, query->values, query->nulls);
 	for (uint64 row = 0; row < n; row++)
-		call->add_row(call->result, row);
+		query->add_row(query->rsinfo, row);
 	spi_end(&scope);
 	return false;
 }
@@ -134,11 +135,11 @@ read_rows(void *arg)
  * has listed jobs would keep the scheduler from emptying the tables of the history.
  */
 static Datum
-run_list(ListCall *call)
+run_list_query(ListQuery *query)
 {
 	ErrorData *error;
 
-	(void) subtransaction_run(read_rows, call, &error);
+	(void) subtransaction_run(read_rows, query, &error);
 	if (error)
 		ReThrowError(error);
 	return (Datum) 0;
@@ -146,7 +147,7 @@ run_list(ListCall *call)
 
 /* Returns the argument state. Raises 22023 unless it is a word in choices, such as "a, b or c". */
 static const char *
-arg_state(FunctionCallInfo fcinfo, const char *choices)
+get_state_arg(FunctionCallInfo fcinfo, const char *choices)
 {
 	const char *state = text_to_cstring(PG_GETARG_TEXT_PP(ARG_STATE));
 
@@ -164,7 +165,7 @@ arg_state(FunctionCallInfo fcinfo, const char *choices)
 static void
 check_filter_size(FunctionCallInfo fcinfo, int argno)
 {
-	if (!PG_ARGISNULL(argno) && VARSIZE(PG_GETARG_JSONB_P(argno)) > FILTER_MAX)
+	if (!PG_ARGISNULL(argno) && VARSIZE(PG_GETARG_JSONB_P(argno)) > MAX_JSON_FILTER_BYTES)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("payload filter is too large"),
 				 errhint("Filter on fewer fields or shorter values.")));
@@ -175,7 +176,7 @@ check_filter_size(FunctionCallInfo fcinfo, int argno)
  * does not call job() itself, which knows no token and would read all leases for each active job.
  */
 static void
-add_job(ReturnSetInfo *result, uint64 row)
+emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 {
 	Datum values[NUM_JOB_COLUMNS + 1];
 	bool nulls[NUM_JOB_COLUMNS + 1];
@@ -189,16 +190,16 @@ add_job(ReturnSetInfo *result, uint64 row)
 	values[JOB_CREATED] = spi_value(row, PAGE_ENQUEUED_AT, &nulls[JOB_CREATED]);
 	values[NUM_JOB_COLUMNS] = spi_value(row, PAGE_NEXT, &nulls[NUM_JOB_COLUMNS]);
 	if (!no_job)
-		job = job_info_find_any(DatumGetInt64(id), no_token ? 0 : DatumGetInt64(token),
-								GetActiveSnapshot());
+		job = job_info_find_unchecked(DatumGetInt64(id), no_token ? 0 : DatumGetInt64(token),
+									  GetActiveSnapshot());
 	if (job)
 	{
 		memcpy(values, job->values, sizeof(job->values));
 		memcpy(nulls, job->nulls, sizeof(job->nulls));
 	}
-	tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	if (job)
-		job_info_end(job);
+		job_info_free(job);
 }
 
 /*
@@ -210,20 +211,21 @@ PG_FUNCTION_INFO_V1(jobq_list_jobs);
 Datum
 jobq_list_jobs(PG_FUNCTION_ARGS)
 {
-	static SpiStatement page = {
+	static SpiStatement statement = {
 		.sql = "SELECT * FROM jobq_internal.job_page($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)",
 		.nargs = 10,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, JSONBOID, TEXTOID, TEXTOID,
 					 INT4OID, JSONBOID}};
-	ListCall call = begin_page(fcinfo, "list_jobs", &page, ARG_MAX_JOBS, "max_jobs", PAGE_MAX);
+	ListQuery query =
+		begin_paged_query(fcinfo, "list_jobs", &statement, ARG_MAX_JOBS, "max_jobs", MAX_PAGE_ROWS);
 	const char *state;
 
-	if (call.result->setDesc->natts != NUM_JOB_COLUMNS + 1)
+	if (query.rsinfo->setDesc->natts != NUM_JOB_COLUMNS + 1)
 		elog(ERROR, "list_jobs() must return %d columns", NUM_JOB_COLUMNS + 1);
 	arg_not_null(fcinfo, ARG_STATE, "state");
-	state = arg_state(fcinfo, "ready, delayed, suspended, pending, active, dead, completed, "
-							  "cancelled, expired, finished or all");
-	(void) arg_text(fcinfo, ARG_HAS_TEXT, "has_text", HAS_TEXT_MAX);
+	state = get_state_arg(fcinfo, "ready, delayed, suspended, pending, active, dead, completed, "
+								  "cancelled, expired, finished or all");
+	(void) arg_text(fcinfo, ARG_HAS_TEXT, "has_text", MAX_TEXT_FILTER_BYTES);
 	if (PG_NARGS() > ARG_HAS_FIELDS)
 	{
 		check_filter_size(fcinfo, ARG_HAS);
@@ -232,8 +234,8 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 	if (!PG_ARGISNULL(ARG_ERROR_KIND) && strcmp(state, "dead") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("error_kind can only be used with state \"dead\"")));
-	call.add_row = add_job;
-	return run_list(&call);
+	query.add_row = emit_job_row;
+	return run_list_query(&query);
 }
 
 /*
@@ -244,14 +246,16 @@ PG_FUNCTION_INFO_V1(jobq_list_groups);
 Datum
 jobq_list_groups(PG_FUNCTION_ARGS)
 {
-	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.group_page($1, $2, $3, $4, $5)",
-								.nargs = 5,
-								.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, INT4OID}};
-	ListCall call = begin_page(fcinfo, "_list_groups", &page, 4, "max_groups", PAGE_MAX);
+	static SpiStatement statement = {
+		.sql = "SELECT * FROM jobq_internal.group_page($1, $2, $3, $4, $5)",
+		.nargs = 5,
+		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, INT4OID}};
+	ListQuery query =
+		begin_paged_query(fcinfo, "_list_groups", &statement, 4, "max_groups", MAX_PAGE_ROWS);
 
 	if (!PG_ARGISNULL(ARG_STATE))
-		(void) arg_state(fcinfo, "ready, wait, leased, migrating, full, blocked or idle");
-	return run_list(&call);
+		(void) get_state_arg(fcinfo, "ready, wait, leased, migrating, full, blocked or idle");
+	return run_list_query(&query);
 }
 
 /*
@@ -262,12 +266,13 @@ PG_FUNCTION_INFO_V1(jobq_list_errors);
 Datum
 jobq_list_errors(PG_FUNCTION_ARGS)
 {
-	static SpiStatement page = {.sql = "SELECT * FROM jobq_internal.error_page($1, $2, $3)",
-								.nargs = 3,
-								.argtypes = {INT4OID, TEXTOID, INT4OID}};
-	ListCall call = begin_page(fcinfo, "_list_errors", &page, 2, "max_errors", PAGE_MAX);
+	static SpiStatement statement = {.sql = "SELECT * FROM jobq_internal.error_page($1, $2, $3)",
+									 .nargs = 3,
+									 .argtypes = {INT4OID, TEXTOID, INT4OID}};
+	ListQuery query =
+		begin_paged_query(fcinfo, "_list_errors", &statement, 2, "max_errors", MAX_PAGE_ROWS);
 
-	return run_list(&call);
+	return run_list_query(&query);
 }
 
 /*
@@ -278,16 +283,16 @@ PG_FUNCTION_INFO_V1(jobq_list_failures);
 Datum
 jobq_list_failures(PG_FUNCTION_ARGS)
 {
-	static SpiStatement page = {
+	static SpiStatement statement = {
 		.sql = "SELECT * FROM jobq_internal.failure_page($1, $2, $3, $4, $5)",
 		.nargs = 5,
 		.argtypes = {INT4OID, TIMESTAMPTZOID, TIMESTAMPTZOID, TEXTOID, INT4OID}};
-	ListCall call =
-		begin_page(fcinfo, "_list_failures", &page, 4, "max_failures", FAILURE_PAGE_MAX);
+	ListQuery query = begin_paged_query(fcinfo, "_list_failures", &statement, 4, "max_failures",
+										MAX_FAILURE_PAGE_ROWS);
 
 	arg_not_null(fcinfo, 1, "start_at");
 	arg_not_null(fcinfo, 2, "stop_at");
-	return run_list(&call);
+	return run_list_query(&query);
 }
 
 /* _timeline(job_id): returns no row if there is no such job that the current user may read. */
@@ -295,27 +300,27 @@ PG_FUNCTION_INFO_V1(jobq_timeline);
 Datum
 jobq_timeline(PG_FUNCTION_ARGS)
 {
-	static SpiStatement rows = {
+	static SpiStatement statement = {
 		.sql = "SELECT * FROM jobq_internal.timeline_rows($1)", .nargs = 1, .argtypes = {INT8OID}};
-	ListCall call = begin_list(fcinfo, "_timeline", &rows);
+	ListQuery query = begin_list_query(fcinfo, "_timeline", &statement);
 	JobInfo *job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
 
 	if (job == NULL)
 		return (Datum) 0;
-	job_info_end(job);
-	return run_list(&call);
+	job_info_free(job);
+	return run_list_query(&query);
 }
 
 /* Returns an array of the ids of the queues on which the current user has one of the privileges. */
 static Datum
-queues_with(uint32 privileges)
+get_queue_ids_with_privilege(uint32 privileges)
 {
 	ArrayBuildState *found = initArrayResult(INT4OID, CurrentMemoryContext, false);
 	int32 *ids;
-	int n = queue_ids(CurrentMemoryContext, &ids);
+	int n = queue_list_ids(CurrentMemoryContext, &ids);
 
 	for (int i = 0; i < n; i++)
-		if (privileges_has_id(ids[i], privileges))
+		if (privileges_held_on_queue_id(ids[i], privileges))
 			accumArrayResult(found, Int32GetDatum(ids[i]), false, INT4OID, CurrentMemoryContext);
 	return makeArrayResult(found, CurrentMemoryContext);
 }
@@ -328,10 +333,10 @@ PG_FUNCTION_INFO_V1(jobq_search);
 Datum
 jobq_search(PG_FUNCTION_ARGS)
 {
-	static SpiStatement rows = {.sql = "SELECT * FROM jobq_internal.search_rows($1, $2, $3)",
-								.nargs = 3,
-								.argtypes = {TEXTOID, INT4ARRAYOID, INT4ARRAYOID}};
-	ListCall call = begin_list(fcinfo, "_search", &rows);
+	static SpiStatement statement = {.sql = "SELECT * FROM jobq_internal.search_rows($1, $2, $3)",
+									 .nargs = 3,
+									 .argtypes = {TEXTOID, INT4ARRAYOID, INT4ARRAYOID}};
+	ListQuery query = begin_list_query(fcinfo, "_search", &statement);
 	JobInfo *job;
 	char *word;
 	char *end;
@@ -343,17 +348,17 @@ jobq_search(PG_FUNCTION_ARGS)
 	job = *end ? NULL : job_info_find(id, GetActiveSnapshot());
 	if (job)
 	{
-		Datum values[] = {CStringGetTextDatum("job"), job->values[JOB_QUEUE], call.values[0],
+		Datum values[] = {CStringGetTextDatum("job"), job->values[JOB_QUEUE], query.values[0],
 						  Int64GetDatum(id)};
 		bool nulls[] = {false, job->nulls[JOB_QUEUE], false, false};
 
-		tuplestore_putvalues(call.result->setResult, call.result->setDesc, values, nulls);
-		job_info_end(job);
+		tuplestore_putvalues(query.rsinfo->setResult, query.rsinfo->setDesc, values, nulls);
+		job_info_free(job);
 	}
-	call.values[1] = queues_with(PRIVILEGES_SEE);
-	call.values[2] = queues_with(PRIVILEGES_READ);
-	call.nulls[1] = call.nulls[2] = ' ';
-	return run_list(&call);
+	query.values[1] = get_queue_ids_with_privilege(PRIVILEGES_TO_LIST);
+	query.values[2] = get_queue_ids_with_privilege(PRIVILEGES_TO_READ);
+	query.nulls[1] = query.nulls[2] = ' ';
+	return run_list_query(&query);
 }
 
 /* place(part, key, at, a, b): returns "part,a,b,key". A time takes the place of a. */
@@ -361,12 +366,12 @@ PG_FUNCTION_INFO_V1(jobq_place);
 Datum
 jobq_place(PG_FUNCTION_ARGS)
 {
-	int a = PG_ARGISNULL(2) ? 3 : 2;
+	int argno = PG_ARGISNULL(2) ? 3 : 2;
 
-	PG_RETURN_TEXT_P(cstring_to_text(
-		psprintf("%d," INT64_FORMAT "," INT64_FORMAT ",%s", PG_GETARG_INT32(0),
-				 PG_ARGISNULL(a) ? 0 : PG_GETARG_INT64(a), PG_ARGISNULL(4) ? 0 : PG_GETARG_INT64(4),
-				 PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1)))));
+	PG_RETURN_TEXT_P(cstring_to_text(psprintf(
+		"%d," INT64_FORMAT "," INT64_FORMAT ",%s", PG_GETARG_INT32(0),
+		PG_ARGISNULL(argno) ? 0 : PG_GETARG_INT64(argno), PG_ARGISNULL(4) ? 0 : PG_GETARG_INT64(4),
+		PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1)))));
 }
 
 /*
@@ -374,7 +379,7 @@ jobq_place(PG_FUNCTION_ARGS)
  * name of this list and a place. A place in another list would skip rows, or all of them.
  */
 static char *
-read_place(char *start_after, const char *list, int64 *numbers)
+parse_page_cursor(char *start_after, const char *list, int64 *numbers)
 {
 	bool valid = strncmp(start_after, list, strlen(list)) == 0;
 	char *end = valid ? start_after + strlen(list) : NULL;
@@ -399,25 +404,26 @@ PG_FUNCTION_INFO_V1(jobq_parts_left);
 Datum
 jobq_parts_left(PG_FUNCTION_ARGS)
 {
-	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
-	int64 place[3] = {-1};
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	int64 cursor[3] = {-1};
 	char *list = PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1));
-	char *key =
-		PG_ARGISNULL(2) ? "" : read_place(text_to_cstring(PG_GETARG_TEXT_PP(2)), list, place);
+	char *key = PG_ARGISNULL(2)
+					? ""
+					: parse_page_cursor(text_to_cstring(PG_GETARG_TEXT_PP(2)), list, cursor);
 	int n;
-	int64 *parts = arg_bigints(fcinfo, 0, "parts", -1, &n);
+	int64 *parts = arg_int64_array(fcinfo, 0, "parts", -1, &n);
 
-	result_begin(fcinfo);
+	result_set_init(fcinfo);
 	for (int i = 0; i < n; i++)
 	{
-		bool whole = parts[i] > place[0];
+		bool from_start = parts[i] > cursor[0];
 		Datum values[] = {Int32GetDatum(parts[i]), CStringGetTextDatum(key),
-						  TimestampTzGetDatum(place[1]), Int64GetDatum(place[1]),
-						  Int64GetDatum(place[2])};
-		bool nulls[] = {false, whole, whole, whole, whole};
+						  TimestampTzGetDatum(cursor[1]), Int64GetDatum(cursor[1]),
+						  Int64GetDatum(cursor[2])};
+		bool nulls[] = {false, from_start, from_start, from_start, from_start};
 
-		if (parts[i] >= place[0])
-			tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+		if (parts[i] >= cursor[0])
+			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	return (Datum) 0;
 }

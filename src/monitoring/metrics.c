@@ -49,20 +49,20 @@ typedef enum MetricType
 	METRIC_HISTOGRAM
 } MetricType;
 
-typedef struct Metric
+typedef struct MetricDef
 {
 	const char *name; /* without the prefix "jobq_" or "jobq_queue_" */
 	MetricType type;
 	const char *help;
-} Metric;
+} MetricDef;
 
 /* The metrics of the database. */
 enum
 {
 	DB_ENABLED,
 	DB_ADOPTED,
-	DB_STOPPED,
-	DB_SCHEDULER,
+	DB_HANDLERS_STOPPED,
+	DB_SCHEDULER_RUNNING,
 	DB_EXECUTORS,
 	DB_EXECUTORS_FREE,
 	DB_EXECUTORS_MAX,
@@ -79,16 +79,16 @@ enum
 	NUM_DB_METRICS
 };
 
-static const Metric of_database[NUM_DB_METRICS] = {
+static const MetricDef database_metrics[NUM_DB_METRICS] = {
 	[DB_ENABLED] =
 		{"enabled", METRIC_GAUGE,
 		 "1 if jobs can start on this server: jobq.enabled is on and it is not a standby."},
 	[DB_ADOPTED] = {"adopted", METRIC_GAUGE,
 					"0 if this database is a copy that needs adopt() before jobs can run."},
-	[DB_STOPPED] = {"handlers_stopped", METRIC_GAUGE,
-					"1 if in-database handlers were stopped with stop_handlers()."},
-	[DB_SCHEDULER] = {"scheduler_running", METRIC_GAUGE,
-					  "1 if this database's scheduler is running. It exits when idle."},
+	[DB_HANDLERS_STOPPED] = {"handlers_stopped", METRIC_GAUGE,
+							 "1 if in-database handlers were stopped with stop_handlers()."},
+	[DB_SCHEDULER_RUNNING] = {"scheduler_running", METRIC_GAUGE,
+							  "1 if this database's scheduler is running. It exits when idle."},
 	[DB_EXECUTORS] = {"executors", METRIC_GAUGE,
 					  "Processes running in-database handlers in this database."},
 	[DB_EXECUTORS_FREE] = {"executors_free", METRIC_GAUGE,
@@ -128,7 +128,7 @@ enum
 {
 	QUEUE_PAUSED,
 	QUEUE_COOL_DOWN,
-	QUEUE_EXACT,
+	QUEUE_COUNTS_EXACT,
 	QUEUE_READY,
 	QUEUE_DELAYED,
 	QUEUE_SUSPENDED,
@@ -152,24 +152,24 @@ enum
 	QUEUE_COMPLETED,
 	QUEUE_FAILED,
 	QUEUE_RETRIED,
-	QUEUE_DIED,
+	QUEUE_DEAD_TOTAL,
 	QUEUE_CANCELLED,
 	QUEUE_EXPIRED,
 	QUEUE_EXPIRED_LEASES,
 	QUEUE_CRASHES,
 	QUEUE_CLAIMS,
 	QUEUE_CLAIM_BUFFERS,
-	NUM_QUEUE_VALUES,
-	QUEUE_WAIT = NUM_QUEUE_VALUES,
-	QUEUE_RUN,
+	NUM_QUEUE_SCALARS,
+	QUEUE_WAIT_SECONDS = NUM_QUEUE_SCALARS,
+	QUEUE_RUN_SECONDS,
 	NUM_QUEUE_METRICS
 };
 
-static const Metric of_queue[NUM_QUEUE_METRICS] = {
+static const MetricDef queue_metrics[NUM_QUEUE_METRICS] = {
 	[QUEUE_PAUSED] = {"paused", METRIC_GAUGE, "1 if the queue is paused."},
 	[QUEUE_COOL_DOWN] = {"cool_down_seconds", METRIC_GAUGE,
 						 "Time remaining in the queue's cool_down()."},
-	[QUEUE_EXACT] =
+	[QUEUE_COUNTS_EXACT] =
 		{"exact", METRIC_GAUGE,
 		 "1 if job counts came from shared memory; 0 if table rows had to be counted, as happens "
 		 "just after a restart."},
@@ -216,7 +216,7 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 	[QUEUE_COMPLETED] = {"completed_total", METRIC_COUNTER, "Jobs completed."},
 	[QUEUE_FAILED] = {"failed_total", METRIC_COUNTER, "Failed attempts, including expired leases."},
 	[QUEUE_RETRIED] = {"retried_total", METRIC_COUNTER, "Failed attempts that led to a retry."},
-	[QUEUE_DIED] = {"dead_total", METRIC_COUNTER, "Jobs marked dead."},
+	[QUEUE_DEAD_TOTAL] = {"dead_total", METRIC_COUNTER, "Jobs marked dead."},
 	[QUEUE_CANCELLED] = {"cancelled_total", METRIC_COUNTER, "Jobs cancelled."},
 	[QUEUE_EXPIRED] = {"expired_total", METRIC_COUNTER,
 					   "Jobs whose TTL expired while they were waiting."},
@@ -230,31 +230,31 @@ static const Metric of_queue[NUM_QUEUE_METRICS] = {
 					  "Dequeue scans, including those that found no job."},
 	[QUEUE_CLAIM_BUFFERS] = {"claim_buffers_total", METRIC_COUNTER,
 							 "Pages read by dequeue scans, from cache or disk."},
-	[QUEUE_WAIT] = {"wait_seconds", METRIC_HISTOGRAM,
-					"Time from a job becoming available to its first start."},
-	[QUEUE_RUN] = {"run_seconds", METRIC_HISTOGRAM,
-				   "Duration of each completed job's final attempt."},
+	[QUEUE_WAIT_SECONDS] = {"wait_seconds", METRIC_HISTOGRAM,
+							"Time from a job becoming available to its first start."},
+	[QUEUE_RUN_SECONDS] = {"run_seconds", METRIC_HISTOGRAM,
+						   "Duration of each completed job's final attempt."},
 };
 
 /* Where the values go. One of the two is NULL. */
-typedef struct Output
+typedef struct MetricsOutput
 {
 	StringInfo text;
-	ReturnSetInfo *rows;
-} Output;
+	ReturnSetInfo *rsinfo;
+} MetricsOutput;
 
-#define VALUE_COLUMNS 4 /* name, queue, le, value */
-#define NO_BOUND 0      /* the bound of a value that is not a bucket of a histogram */
+#define NUM_METRIC_COLUMNS 4 /* name, queue, le, value */
+#define NO_BUCKET_BOUND 0    /* the bound of a value that is not a bucket of a histogram */
 
 static double
-seconds(int64 usecs)
+usecs_to_seconds(int64 usecs)
 {
 	return (double) usecs / USECS_PER_SEC;
 }
 
 /* Returns the upper bound of a bucket in seconds. The last bucket has none. */
 static double
-bucket_bound(int bucket)
+bucket_upper_bound(int bucket)
 {
 	return (double) (INT64CONST(1) << (2 * bucket)) / 1000;
 }
@@ -265,7 +265,7 @@ bucket_bound(int bucket)
  * the handlers, and counts the schedules that are behind.
  */
 static void
-read_horizon(double *values)
+query_database_metrics(double *values)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT greatest(extract(epoch FROM clock_timestamp() - min(h.since)), 0)::float8,"
@@ -273,14 +273,14 @@ read_horizon(double *values)
 			   " EXISTS (SELECT FROM jobq_internal.handlers_stopped),"
 			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1)"
 			   " FROM jobq_internal.horizon h",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
-	static SpiStatement behind = {
+	static SpiStatement schedules_query = {
 		.sql = "SELECT count(*) FROM (SELECT array_agg(id) FROM jobq_internal.queue) q (ids),"
 			   " jobq_internal.schedule_problems(q.ids) WHERE kind <> 'paused'",
-		.result = SPI_OK_SELECT,
-		.indexed = true};
+		.expected = SPI_OK_SELECT,
+		.force_index_scan = true};
 	Datum db_oid = ObjectIdGetDatum(MyDatabaseId);
 	SpiScope scope;
 	bool isnull;
@@ -292,22 +292,22 @@ read_horizon(double *values)
 	values[DB_HORIZON_SECONDS] = isnull ? 0 : DatumGetFloat8(datum);
 	datum = spi_value(0, 2, &isnull);
 	values[DB_HORIZON_TRANSACTIONS] = isnull ? 0 : DatumGetFloat8(datum);
-	values[DB_STOPPED] = DatumGetBool(spi_value(0, 3, &isnull));
+	values[DB_HANDLERS_STOPPED] = DatumGetBool(spi_value(0, 3, &isnull));
 	values[DB_MULTIXACT_AGE] = DatumGetInt32(spi_value(0, 4, &isnull));
-	(void) spi_run(&behind, NULL, NULL);
-	values[DB_SCHEDULES_BEHIND] = (double) spi_number(0, 1);
+	(void) spi_run(&schedules_query, NULL, NULL);
+	values[DB_SCHEDULES_BEHIND] = (double) spi_int64(0, 1);
 	spi_end(&scope);
 }
 
 /* Counts the outboxes, and the jobs from them that were refused. */
 static void
-read_outboxes(double *values)
+query_outbox_metrics(double *values)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT count(*), count(*) FILTER (WHERE connected),"
 			   " (SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)"
 			   " FROM jobq_internal.outboxes()",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
 
@@ -320,20 +320,20 @@ read_outboxes(double *values)
 }
 
 static void
-database_values(DbSlot *db, int queues, double *values)
+collect_database_metrics(DbSlot *db, int nqueues, double *values)
 {
 	ExecutorSlotCount pool = executor_slot_count(MyDatabaseId);
 
-	read_horizon(values);
-	read_outboxes(values);
+	query_database_metrics(values);
+	query_outbox_metrics(values);
 	values[DB_ENABLED] = jobq_enabled && !RecoveryInProgress();
 	values[DB_ADOPTED] = installation_is_adopted();
-	values[DB_SCHEDULER] = db->scheduler_latch != NULL;
-	values[DB_EXECUTORS] = pool.ours;
-	values[DB_EXECUTORS_FREE] = jobq_shared->worker_slots_full ? 0 : pool.free;
+	values[DB_SCHEDULER_RUNNING] = db->scheduler_latch != NULL;
+	values[DB_EXECUTORS] = pool.num_in_database;
+	values[DB_EXECUTORS_FREE] = jobq_shared->worker_slots_full ? 0 : pool.nfree;
 	values[DB_EXECUTORS_MAX] = jobq_max_executors;
-	values[DB_QUEUES] = queues;
-	values[DB_MULTIXACTS] = (double) pg_atomic_read_u64(&db->multixacts);
+	values[DB_QUEUES] = nqueues;
+	values[DB_MULTIXACTS] = (double) pg_atomic_read_u64(&db->num_multixacts);
 	values[DB_TOTALS_START] = (double) timestamptz_to_time_t(db->totals_since);
 }
 
@@ -342,51 +342,55 @@ database_values(DbSlot *db, int queues, double *values)
  * change the counters one after the other.
  */
 static double
-level(int64 count)
+clamp_gauge(int64 count)
 {
 	return (double) Max(count, 0);
 }
 
 static void
-queue_values(const QueueStats *stats, TimestampTz now, double *values)
+collect_queue_metrics(const QueueStats *stats, TimestampTz now, double *values)
 {
-	const int64 *c = stats->counts;
-	int64 owned = c[COUNT_GROUPS_READY] + c[COUNT_GROUPS_LEASED] + c[COUNT_GROUPS_BLOCKED];
+	const int64 *counts = stats->counts;
+	int64 nonwaiting_groups =
+		counts[COUNT_GROUPS_READY] + counts[COUNT_GROUPS_LEASED] + counts[COUNT_GROUPS_BLOCKED];
 
 	values[QUEUE_PAUSED] = stats->queue->paused;
-	values[QUEUE_COOL_DOWN] = seconds(Max(stats->queue->cool_down_until, now) - now);
-	values[QUEUE_EXACT] = stats->exact;
-	values[QUEUE_READY] = level(c[COUNT_READY]);
-	values[QUEUE_DELAYED] = level(c[COUNT_DELAYED]);
-	values[QUEUE_SUSPENDED] = level(c[COUNT_SUSPENDED]);
-	values[QUEUE_PENDING] = level(c[COUNT_PENDING]);
-	values[QUEUE_ACTIVE] = level(c[COUNT_ACTIVE]);
-	values[QUEUE_DEAD] = level(c[COUNT_DEAD]);
-	values[QUEUE_SUSPECTS] = level(c[COUNT_SUSPECTS]);
-	values[QUEUE_OLDEST_READY] =
-		TIMESTAMP_IS_NOEND(stats->oldest_ready) ? 0 : seconds(Max(now - stats->oldest_ready, 0));
+	values[QUEUE_COOL_DOWN] = usecs_to_seconds(Max(stats->queue->cool_down_until, now) - now);
+	values[QUEUE_COUNTS_EXACT] = stats->exact;
+	values[QUEUE_READY] = clamp_gauge(counts[COUNT_READY]);
+	values[QUEUE_DELAYED] = clamp_gauge(counts[COUNT_DELAYED]);
+	values[QUEUE_SUSPENDED] = clamp_gauge(counts[COUNT_SUSPENDED]);
+	values[QUEUE_PENDING] = clamp_gauge(counts[COUNT_PENDING]);
+	values[QUEUE_ACTIVE] = clamp_gauge(counts[COUNT_ACTIVE]);
+	values[QUEUE_DEAD] = clamp_gauge(counts[COUNT_DEAD]);
+	values[QUEUE_SUSPECTS] = clamp_gauge(counts[COUNT_SUSPECTS]);
+	values[QUEUE_OLDEST_READY] = TIMESTAMP_IS_NOEND(stats->oldest_ready_at)
+									 ? 0
+									 : usecs_to_seconds(Max(now - stats->oldest_ready_at, 0));
 	values[QUEUE_OLDEST_ACTIVE] =
-		stats->oldest_lease ? seconds(Max(now - stats->oldest_lease->started, 0)) : 0;
-	values[QUEUE_GROUPS_READY] = level(c[COUNT_GROUPS_READY]);
-	values[QUEUE_GROUPS_WAITING] = level(c[COUNT_GROUPS] - owned);
-	values[QUEUE_GROUPS_LEASED] = level(c[COUNT_GROUPS_LEASED] - c[COUNT_GROUPS_MIGRATING]);
-	values[QUEUE_GROUPS_MIGRATING] = level(c[COUNT_GROUPS_MIGRATING]);
-	values[QUEUE_GROUPS_BLOCKED] = level(c[COUNT_GROUPS_BLOCKED]);
-	values[QUEUE_WAITERS] = stats->queue->slot ? queue_waits_count(&stats->queue->slot->waits) : 0;
-	values[QUEUE_EXECUTORS] = executor_slot_executing(MyDatabaseId, stats->queue->id);
-	values[QUEUE_DEAD_ALERT] = stats->alerted;
+		stats->oldest_lease ? usecs_to_seconds(Max(now - stats->oldest_lease->started, 0)) : 0;
+	values[QUEUE_GROUPS_READY] = clamp_gauge(counts[COUNT_GROUPS_READY]);
+	values[QUEUE_GROUPS_WAITING] = clamp_gauge(counts[COUNT_GROUPS] - nonwaiting_groups);
+	values[QUEUE_GROUPS_LEASED] =
+		clamp_gauge(counts[COUNT_GROUPS_LEASED] - counts[COUNT_GROUPS_MIGRATING]);
+	values[QUEUE_GROUPS_MIGRATING] = clamp_gauge(counts[COUNT_GROUPS_MIGRATING]);
+	values[QUEUE_GROUPS_BLOCKED] = clamp_gauge(counts[COUNT_GROUPS_BLOCKED]);
+	values[QUEUE_WAITERS] =
+		stats->queue->slot ? queue_waiters_count(&stats->queue->slot->waiters) : 0;
+	values[QUEUE_EXECUTORS] = executor_slot_count_for_queue(MyDatabaseId, stats->queue->id);
+	values[QUEUE_DEAD_ALERT] = stats->dead_alert_raised;
 	values[QUEUE_CURSOR_DISTANCE] = (double) stats->cursor_distance;
 	values[QUEUE_CURSOR_INTERVALS] = stats->cursor_intervals;
-	values[QUEUE_ENQUEUED] = (double) c[TOTAL_ENQUEUED];
-	values[QUEUE_COMPLETED] = (double) c[TOTAL_COMPLETED];
-	values[QUEUE_FAILED] = (double) c[TOTAL_FAILED];
-	values[QUEUE_RETRIED] = (double) c[TOTAL_RETRIED];
-	values[QUEUE_DIED] = (double) c[TOTAL_DEAD];
-	values[QUEUE_CANCELLED] = (double) c[TOTAL_CANCELLED];
-	values[QUEUE_EXPIRED] = (double) c[TOTAL_EXPIRED];
-	values[QUEUE_EXPIRED_LEASES] = (double) c[TOTAL_EXPIRED_LEASES];
-	values[QUEUE_CRASHES] = (double) c[TOTAL_CRASHES];
-	values[QUEUE_CLAIMS] = (double) stats->claims;
+	values[QUEUE_ENQUEUED] = (double) counts[TOTAL_ENQUEUED];
+	values[QUEUE_COMPLETED] = (double) counts[TOTAL_COMPLETED];
+	values[QUEUE_FAILED] = (double) counts[TOTAL_FAILED];
+	values[QUEUE_RETRIED] = (double) counts[TOTAL_RETRIED];
+	values[QUEUE_DEAD_TOTAL] = (double) counts[TOTAL_DEAD];
+	values[QUEUE_CANCELLED] = (double) counts[TOTAL_CANCELLED];
+	values[QUEUE_EXPIRED] = (double) counts[TOTAL_EXPIRED];
+	values[QUEUE_EXPIRED_LEASES] = (double) counts[TOTAL_EXPIRED_LEASES];
+	values[QUEUE_CRASHES] = (double) counts[TOTAL_CRASHES];
+	values[QUEUE_CLAIMS] = (double) stats->nclaims;
 	values[QUEUE_CLAIM_BUFFERS] = (double) stats->claim_buffers;
 }
 
@@ -403,7 +407,7 @@ append_labels(StringInfo buf, const char *queue, double bound)
 	}
 	if (isinf(bound))
 		appendStringInfoString(buf, "\",le=\"+Inf");
-	else if (bound != NO_BOUND)
+	else if (bound != NO_BUCKET_BOUND)
 		appendStringInfo(buf, "\",le=\"%.3f", bound);
 	appendStringInfoString(buf, "\"}");
 }
@@ -421,15 +425,15 @@ append_line(StringInfo buf, const char *name, const char *queue, double bound, d
 }
 
 static void
-append_row(ReturnSetInfo *rows, const char *name, const char *queue, double bound, double value)
+append_row(ReturnSetInfo *rsinfo, const char *name, const char *queue, double bound, double value)
 {
 	text *name_text = cstring_to_text(name);
 	text *queue_text = queue ? cstring_to_text(queue) : NULL;
-	Datum values[VALUE_COLUMNS] = {PointerGetDatum(name_text), PointerGetDatum(queue_text),
-								   Float8GetDatum(bound), Float8GetDatum(value)};
-	bool nulls[VALUE_COLUMNS] = {false, queue == NULL, bound == NO_BOUND, false};
+	Datum values[NUM_METRIC_COLUMNS] = {PointerGetDatum(name_text), PointerGetDatum(queue_text),
+										Float8GetDatum(bound), Float8GetDatum(value)};
+	bool nulls[NUM_METRIC_COLUMNS] = {false, queue == NULL, bound == NO_BUCKET_BOUND, false};
 
-	tuplestore_putvalues(rows->setResult, rows->setDesc, values, nulls);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	pfree(name_text);
 	if (queue_text)
 		pfree(queue_text);
@@ -437,7 +441,7 @@ append_row(ReturnSetInfo *rows, const char *name, const char *queue, double boun
 
 /* Begins a metric, and returns its whole name. */
 static const char *
-put_metric(const Output *out, const char *prefix, const Metric *metric)
+begin_metric(const MetricsOutput *out, const char *prefix, const MetricDef *metric)
 {
 	static const char *const types[] = {"gauge", "counter", "histogram"};
 	const char *name = psprintf("%s%s", prefix, metric->name);
@@ -450,18 +454,20 @@ put_metric(const Output *out, const char *prefix, const Metric *metric)
 
 /* Adds a value as a line or as a row. queue is NULL for a value of the database. */
 static void
-put_value(const Output *out, const char *name, const char *queue, double bound, double value)
+emit_sample(const MetricsOutput *out, const char *name, const char *queue, double bound,
+			double value)
 {
 	CHECK_FOR_INTERRUPTS();
 	if (out->text)
 		append_line(out->text, name, queue, bound, value);
 	else
-		append_row(out->rows, name, queue, bound, value);
+		append_row(out->rsinfo, name, queue, bound, value);
 }
 
 /* Adds the cumulative buckets, the sum and the count of one kind of time, for each queue. */
 static void
-put_histograms(const Output *out, const char *name, const QueueStats *stats, int n, int kind)
+emit_histograms(const MetricsOutput *out, const char *name, const QueueStats *stats, int n,
+				int kind)
 {
 	const char *bucket_name = psprintf("%s_bucket", name);
 	const char *sum_name = psprintf("%s_sum", name);
@@ -470,28 +476,29 @@ put_histograms(const Output *out, const char *name, const QueueStats *stats, int
 	for (int i = 0; i < n; i++)
 	{
 		const char *queue = stats[i].queue->name;
-		const TimeHistogram *h = &stats[i].times[kind];
+		const LatencyHistogram *h = &stats[i].histograms[kind];
 		int64 count = 0;
 
 		for (int b = 0; b < METRIC_BUCKETS - 1; b++)
 		{
 			count += histogram_metric_bucket(h, b);
-			put_value(out, bucket_name, queue, bucket_bound(b), (double) count);
+			emit_sample(out, bucket_name, queue, bucket_upper_bound(b), (double) count);
 		}
-		put_value(out, bucket_name, queue, get_float8_infinity(), (double) h->count);
-		put_value(out, sum_name, queue, NO_BOUND, seconds(h->sum));
-		put_value(out, count_name, queue, NO_BOUND, (double) h->count);
+		emit_sample(out, bucket_name, queue, get_float8_infinity(), (double) h->count);
+		emit_sample(out, sum_name, queue, NO_BUCKET_BOUND, usecs_to_seconds(h->sum_usecs));
+		emit_sample(out, count_name, queue, NO_BUCKET_BOUND, (double) h->count);
 	}
 }
 
 static void
-put_database(const Output *out, DbSlot *db, int queues)
+emit_database_metrics(const MetricsOutput *out, DbSlot *db, int nqueues)
 {
 	double values[NUM_DB_METRICS];
 
-	database_values(db, queues, values);
+	collect_database_metrics(db, nqueues, values);
 	for (int m = 0; m < NUM_DB_METRICS; m++)
-		put_value(out, put_metric(out, "jobq_", &of_database[m]), NULL, NO_BOUND, values[m]);
+		emit_sample(out, begin_metric(out, "jobq_", &database_metrics[m]), NULL, NO_BUCKET_BOUND,
+					values[m]);
 }
 
 /*
@@ -500,28 +507,28 @@ put_database(const Output *out, DbSlot *db, int queues)
  * are in the order of their creation.
  */
 static void
-put_all(const Output *out, DbSlot *db, bool with_database)
+emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 {
 	TimestampTz now = clock_now();
 	int n;
 	QueueStats *stats = queue_stats_collect(db, &n);
-	double(*values)[NUM_QUEUE_VALUES] = palloc(Max(n, 1) * sizeof(*values));
+	double(*values)[NUM_QUEUE_SCALARS] = palloc(Max(n, 1) * sizeof(*values));
 
 	oldest_job_find(stats, n, DT_NOBEGIN);
 	oldest_lease_find(stats, n);
 	for (int i = 0; i < n; i++)
-		queue_values(&stats[i], now, values[i]);
+		collect_queue_metrics(&stats[i], now, values[i]);
 	if (with_database)
-		put_database(out, db, n);
+		emit_database_metrics(out, db, n);
 	for (int m = 0; m < NUM_QUEUE_METRICS; m++)
 	{
-		const char *name = put_metric(out, "jobq_queue_", &of_queue[m]);
+		const char *name = begin_metric(out, "jobq_queue_", &queue_metrics[m]);
 
-		if (m >= NUM_QUEUE_VALUES)
-			put_histograms(out, name, stats, n, m - NUM_QUEUE_VALUES);
+		if (m >= NUM_QUEUE_SCALARS)
+			emit_histograms(out, name, stats, n, m - NUM_QUEUE_SCALARS);
 		else
 			for (int i = 0; i < n; i++)
-				put_value(out, name, stats[i].queue->name, NO_BOUND, values[i][m]);
+				emit_sample(out, name, stats[i].queue->name, NO_BUCKET_BOUND, values[i][m]);
 	}
 }
 
@@ -529,10 +536,10 @@ put_all(const Output *out, DbSlot *db, bool with_database)
 Datum
 jobq_metrics(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("metrics", CALL_READS);
-	Output out = {.text = makeStringInfo()};
+	DbSlot *db = check_call_allowed("metrics", CALL_READS);
+	MetricsOutput out = {.text = makeStringInfo()};
 
-	put_all(&out, db, true);
+	emit_all_metrics(&out, db, true);
 	PG_RETURN_TEXT_P(cstring_to_text_with_len(out.text->data, out.text->len));
 }
 
@@ -543,12 +550,12 @@ jobq_metrics(PG_FUNCTION_ARGS)
 Datum
 jobq_metric_values(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("metric_values", CALL_READS);
-	Output out = {.rows = (ReturnSetInfo *) fcinfo->resultinfo};
+	DbSlot *db = check_call_allowed("metric_values", CALL_READS);
+	MetricsOutput out = {.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo};
 
-	result_begin(fcinfo);
-	if (out.rows->setDesc->natts != VALUE_COLUMNS)
-		elog(ERROR, "metric_values() must return %d columns", VALUE_COLUMNS);
-	put_all(&out, db, privileges_may_call("metrics", GetUserId()));
+	result_set_init(fcinfo);
+	if (out.rsinfo->setDesc->natts != NUM_METRIC_COLUMNS)
+		elog(ERROR, "metric_values() must return %d columns", NUM_METRIC_COLUMNS);
+	emit_all_metrics(&out, db, privileges_may_call("metrics", GetUserId()));
 	return (Datum) 0;
 }

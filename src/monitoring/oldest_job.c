@@ -32,25 +32,25 @@
 #include "store/store_group_use.h"
 
 /* If a queue has more groups, the search reads those that have had jobs for the longest time. */
-#define MAX_GROUPS 1000
+#define MAX_GROUPS_SCANNED 1000
 
 /* The search. It opens the tables once for all queues. */
-typedef struct HeadSearch
+typedef struct OldestJobSearch
 {
 	StoreTable *ready;
 	StoreTable *delayed;
 	StoreTable *job_group;
 	StoreTable *blocked_group;
-	StoreTable *use;
-	GroupTables group;
+	StoreTable *usage_table;
+	GroupSettingsTables group_tables;
 	StoreTable *backlog;
 	StoreTable *job;
-	TupleTableSlot *slot; /* for rows of job */
+	TupleTableSlot *job_slot; /* for rows of job */
 	Snapshot snapshot;
 	QueueStats *stats;
-	bool by_group;    /* the job that is read waits for other jobs of its group */
-	int64 oldest_seq; /* the smallest group_seq found in the queue so far */
-} HeadSearch;
+	bool waiting_on_group; /* the job that is read waits for other jobs of its group */
+	int64 oldest_seq;      /* the smallest group_seq found in the queue so far */
+} OldestJobSearch;
 
 /*
  * Returns true if the rate of a group holds its jobs back. If the group has room for a job, the
@@ -58,37 +58,38 @@ typedef struct HeadSearch
  * But a worker that takes longer than the gap between two starts is the narrower limit.
  */
 static bool
-waits_for_rate(HeadSearch *search, const text *key)
+group_is_rate_limited(OldestJobSearch *search, const text *key)
 {
 	QueueInfo *queue = search->stats->queue;
 	GroupSettings settings;
-	int64 moment;
+	int64 grace_usecs;
 
-	group_settings(&search->group, queue, key, &settings);
-	if (settings.rate.gap == 0)
+	group_settings_read(&search->group_tables, queue, key, &settings);
+	if (settings.rate.usecs_per_unit == 0)
 		return false;
-	moment = Min(Max(rate_usecs(&settings.rate, 1), RATE_JUST_OPENED / 10), RATE_JUST_OPENED);
-	return group_rate_free(&search->group, queue, key) >
-		   clock_now() - (search->by_group ? 0 : moment);
+	grace_usecs = Min(Max(rate_cost_to_usecs(&settings.rate, 1), RATE_RECENT_THROTTLE_USECS / 10),
+					  RATE_RECENT_THROTTLE_USECS);
+	return group_rate_next_start_time(&search->group_tables, queue, key) >
+		   clock_now() - (search->waiting_on_group ? 0 : grace_usecs);
 }
 
 /* Takes a ready job into account. ticket has its job_id, job_tid and since. */
 static void
-note_job(HeadSearch *search, Ticket *ticket)
+consider_job(OldestJobSearch *search, Ticket *ticket)
 {
 	QueueStats *stats = search->stats;
 	text *group_key;
 
 	if (!store_job_fetch(search->job, search->snapshot, ticket->job_id, &ticket->job_tid,
-						 search->slot) ||
-		store_ready_since(ticket, search->slot) >= stats->oldest_ready)
+						 search->job_slot) ||
+		store_ready_since(ticket, search->job_slot) >= stats->oldest_ready_at)
 		return;
-	stats->oldest_ready = store_ready_since(ticket, search->slot);
-	group_key = slot_text(search->slot, Anum_job_group_key);
-	stats->oldest_by_rate = group_key && waits_for_rate(search, group_key);
-	stats->oldest_group = group_key && (search->by_group || stats->oldest_by_rate)
-							  ? text_to_cstring(group_key)
-							  : NULL;
+	stats->oldest_ready_at = store_ready_since(ticket, search->job_slot);
+	group_key = slot_text(search->job_slot, Anum_job_group_key);
+	stats->oldest_rate_limited = group_key && group_is_rate_limited(search, group_key);
+	stats->oldest_group_key = group_key && (search->waiting_on_group || stats->oldest_rate_limited)
+								  ? text_to_cstring(group_key)
+								  : NULL;
 }
 
 /*
@@ -96,7 +97,7 @@ note_job(HeadSearch *search, Ticket *ticket)
  * ago, so this reads on to one that has never left.
  */
 static void
-note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
+consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
 {
 	StoreScan scan;
 
@@ -108,14 +109,14 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
 		store_backlog_read(scan.slot, &row);
 		if (row.not_before != 0)
 			break;
-		note_job(search,
-				 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
+		consider_job(search,
+					 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
 		if (row.since == 0)
 		{
-			int64 shard_bits = group_id - group_id % GROUP_SEQ_IDS;
+			int64 shard_bits = group_id - group_id % GROUP_SEQ_ID_RANGE;
 
 			search->oldest_seq =
-				Min(search->oldest_seq, shard_bits + row.group_seq % GROUP_SEQ_IDS);
+				Min(search->oldest_seq, shard_bits + row.group_seq % GROUP_SEQ_ID_RANGE);
 			break;
 		}
 	}
@@ -127,23 +128,24 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
  * that has a ticket only waits for a worker or for its rate.
  */
 static void
-note_group(HeadSearch *search, int64 group_id)
+consider_group(OldestJobSearch *search, int64 group_id)
 {
-	GroupUse use;
+	GroupUseRow use;
 	Ticket ticket;
 
-	search->by_group =
-		!store_ticket_of_group(TABLE_READY, search->ready, search->snapshot, group_id, &ticket) &&
-		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket);
+	search->waiting_on_group = !store_ticket_find_by_group(TABLE_READY, search->ready,
+														   search->snapshot, group_id, &ticket) &&
+							   !store_ticket_find_by_group(TABLE_DELAYED, search->delayed,
+														   search->snapshot, group_id, &ticket);
 	if (!queue_is_parallel(search->stats->queue) ||
-		!store_group_use_find(search->use, search->snapshot, group_id, &use))
+		!store_group_use_find(search->usage_table, search->snapshot, group_id, &use))
 	{
-		note_backlog(search, group_id, PG_INT64_MIN);
+		consider_backlog(search, group_id, PG_INT64_MIN);
 		return;
 	}
-	search->by_group = use.parked;
-	for (int i = 0; i < use.heads.n; i++)
-		note_backlog(search, group_id, use.heads.seqs[i]);
+	search->waiting_on_group = use.parked;
+	for (int i = 0; i < use.heads.nheads; i++)
+		consider_backlog(search, group_id, use.heads.seqs[i]);
 }
 
 /*
@@ -152,7 +154,7 @@ note_group(HeadSearch *search, int64 group_id)
  * queue.
  */
 static bool
-is_held(HeadSearch *search, int64 group_id, const text *key)
+group_is_on_hold(OldestJobSearch *search, int64 group_id, const text *key)
 {
 	QueueInfo *queue = search->stats->queue;
 	BlockedGroup blocked;
@@ -161,22 +163,25 @@ is_held(HeadSearch *search, int64 group_id, const text *key)
 
 	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
 		return true;
-	if (queue->group_cool_downs &&
-		store_group_cool_down(search->group.cool_down, search->snapshot, queue->id, key) != 0)
+	if (queue->has_group_cool_downs &&
+		store_group_cool_down_until(search->group_tables.cool_down, search->snapshot, queue->id,
+									key) != 0)
 		return true;
 	if (queue_is_parallel(queue) ||
-		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
+		!store_ticket_find_by_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id,
+									&ticket))
 		return false;
-	return !store_group_rate(search->group.rate, search->snapshot, queue->id, key, &rate) ||
+	return !store_group_rate_find(search->group_tables.rate, search->snapshot, queue->id, key,
+								  &rate) ||
 		   rate.next_at < ticket.visible_at;
 }
 
 /* Searches the groups of the queue that can have an older job than those found so far. */
 static void
-search_groups(HeadSearch *search)
+search_groups(OldestJobSearch *search)
 {
 	int32 queue_id = search->stats->queue->id;
-	bool by_id = search->stats->counts[COUNT_GROUPS] > MAX_GROUPS;
+	bool by_id = search->stats->counts[COUNT_GROUPS] > MAX_GROUPS_SCANNED;
 	ScanKeyData keys[2];
 	StoreScan scan;
 	int n = 0;
@@ -190,7 +195,7 @@ search_groups(HeadSearch *search)
 						 1);
 	else
 		store_scan_begin(&scan, search->job_group, INDEX_JOB_GROUP_KEY, search->snapshot, keys, 2);
-	while (n < MAX_GROUPS && store_scan_next(&scan))
+	while (n < MAX_GROUPS_SCANNED && store_scan_next(&scan))
 	{
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_job_group_id));
 
@@ -201,8 +206,8 @@ search_groups(HeadSearch *search)
 			DatumGetInt32(slot_value(scan.slot, Anum_job_group_queue_id)) != queue_id)
 			continue;
 		n++;
-		if (!is_held(search, id, slot_text(scan.slot, Anum_job_group_group_key)))
-			note_group(search, id);
+		if (!group_is_on_hold(search, id, slot_text(scan.slot, Anum_job_group_group_key)))
+			consider_group(search, id);
 	}
 	store_scan_end(&scan);
 }
@@ -214,7 +219,7 @@ search_groups(HeadSearch *search)
  * (jobs/groups/group_turn.c).
  */
 static void
-search_range(HeadSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)
+search_range(OldestJobSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)
 {
 	QueueStats *stats = search->stats;
 	StoreScan scan;
@@ -230,19 +235,19 @@ search_range(HeadSearch *search, int lane, int priority, int64 lo, int64 hi, int
 	if (found && start >= 0)
 		stats->cursor_distance = Max(stats->cursor_distance, ticket.seq - start);
 	if (found && ticket.group_id > 0)
-		note_backlog(search, ticket.group_id, ticket.from_group_seq);
+		consider_backlog(search, ticket.group_id, ticket.from_group_seq);
 	else if (found)
-		note_job(search, &ticket);
+		consider_job(search, &ticket);
 }
 
 /* Finds the first tickets of each priority of a lane. */
 static void
-search_lane(HeadSearch *search, int lane)
+search_lane(OldestJobSearch *search, int lane)
 {
 	QueueInfo *queue = search->stats->queue;
 	uint32 lost;
-	bool known = queue->slot && claim_cursor_lane_known(queue->slot, lane, &lost);
-	int above = PG_INT16_MIN - 1;
+	bool have_cursor = queue->slot && claim_cursor_covers_lane(queue->slot, lane, &lost);
+	int prev_priority = PG_INT16_MIN - 1;
 	int16 priority;
 	CursorScan scan;
 
@@ -251,22 +256,22 @@ search_lane(HeadSearch *search, int lane)
 		int64 start = PG_INT64_MIN;
 
 		CHECK_FOR_INTERRUPTS();
-		if (known)
+		if (have_cursor)
 		{
-			if (!claim_cursor_first(queue->slot, queue->id, lane, above, &scan))
+			if (!claim_cursor_next_priority(queue->slot, queue->id, lane, prev_priority, &scan))
 				break;
 			priority = scan.priority;
-			start = scan.start;
+			start = scan.start_seq;
 			search->stats->cursor_intervals += scan.nopen;
 			for (int i = 0; i < scan.nopen; i++)
-				search_range(search, lane, priority, scan.open[i].lo, scan.open[i].hi,
-							 PG_INT64_MIN);
+				search_range(search, lane, priority, scan.open_intervals[i].lo,
+							 scan.open_intervals[i].hi, PG_INT64_MIN);
 		}
-		else if (!store_ready_next_priority(search->ready, search->snapshot, queue->id, lane, above,
-											&priority))
+		else if (!store_ready_next_priority(search->ready, search->snapshot, queue->id, lane,
+											prev_priority, &priority))
 			break;
 		search_range(search, lane, priority, start, PG_INT64_MAX, start);
-		above = priority;
+		prev_priority = priority;
 	}
 }
 
@@ -278,40 +283,40 @@ search_lane(HeadSearch *search, int lane)
  * to look for an older one in the groups. DT_NOBEGIN: it always does.
  */
 void
-oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough)
+oldest_job_find(QueueStats *stats, int n, TimestampTz cutoff)
 {
-	HeadSearch search = {0};
+	OldestJobSearch search = {0};
 
 	search.ready = store_open_read(TABLE_READY);
 	search.delayed = store_open_read(TABLE_DELAYED);
 	search.job_group = store_open_read(TABLE_JOB_GROUP);
 	search.blocked_group = store_open_read(TABLE_BLOCKED_GROUP);
-	search.use = store_open_read(TABLE_GROUP_USE);
-	search.group.setting = store_open_read(TABLE_GROUP_SETTING);
-	search.group.rate = store_open_read(TABLE_GROUP_RATE);
-	search.group.cool_down = store_open_read(TABLE_COOL_DOWN);
+	search.usage_table = store_open_read(TABLE_GROUP_USE);
+	search.group_tables.setting = store_open_read(TABLE_GROUP_SETTING);
+	search.group_tables.rate = store_open_read(TABLE_GROUP_RATE);
+	search.group_tables.cool_down = store_open_read(TABLE_COOL_DOWN);
 	search.backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	search.job = store_open_read(TABLE_JOB);
-	search.slot = store_read_slot(search.job);
+	search.job_slot = store_create_slot(search.job);
 	for (int i = 0; i < n; i++)
 	{
 		search.stats = &stats[i];
 		if (search.stats->counts[COUNT_READY] == 0)
 			continue;
-		search.snapshot = store_snapshot();
+		search.snapshot = store_get_snapshot();
 		search.oldest_seq = PG_INT64_MAX;
-		search.by_group = false;
+		search.waiting_on_group = false;
 		for (int lane = 0; lane < NUM_LANES; lane++)
 			search_lane(&search, lane);
-		if (search.stats->counts[COUNT_GROUPS] > 0 && search.stats->oldest_ready > old_enough)
+		if (search.stats->counts[COUNT_GROUPS] > 0 && search.stats->oldest_ready_at > cutoff)
 			search_groups(&search);
-		store_snapshot_done(search.snapshot);
+		store_release_snapshot(search.snapshot);
 	}
-	ExecDropSingleTupleTableSlot(search.slot);
+	ExecDropSingleTupleTableSlot(search.job_slot);
 	store_close(search.job);
 	store_close(search.backlog);
-	group_close(&search.group);
-	store_close(search.use);
+	group_settings_close_tables(&search.group_tables);
+	store_close(search.usage_table);
 	store_close(search.blocked_group);
 	store_close(search.job_group);
 	store_close(search.delayed);

@@ -4,6 +4,6 @@
 
 #include "monitoring/queue_stats.h"
 
-extern void oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough);
+extern void oldest_job_find(QueueStats *stats, int n, TimestampTz cutoff);
 
 #endif

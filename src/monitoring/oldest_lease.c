@@ -19,9 +19,9 @@ keep_active_jobs(StoreTable *job, Snapshot snapshot, Lease *lease)
 {
 	int n = 0;
 
-	store_make_read_slot(job);
+	store_ensure_read_slot(job);
 	for (int i = 0; i < lease->njobs; i++)
-		if (store_lease_job(job, snapshot, lease, i, job->read_slot))
+		if (store_lease_fetch_job(job, snapshot, lease, i, job->read_slot))
 			lease->job_ids[n++] = lease->job_ids[i];
 	lease->njobs = n;
 }
@@ -35,7 +35,7 @@ oldest_lease_find(QueueStats *stats, int n)
 {
 	StoreTable *leases = store_open_read(TABLE_LEASE);
 	StoreTable *job = store_open_read(TABLE_JOB);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	List *missing = NIL;
 	StoreScan scan;
 
@@ -65,7 +65,7 @@ oldest_lease_find(QueueStats *stats, int n)
 		}
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(job);
 	store_close(leases);
 }

@@ -32,32 +32,32 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "monitoring/explain_code.h"
 #include "monitoring/explain_dependencies.h"
-#include "monitoring/explain_holders.h"
+#include "monitoring/explain_handlers.h"
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_schedules.h"
 #include "monitoring/explain_settings.h"
+#include "monitoring/explain_stalls.h"
 #include "monitoring/explain_storage.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
 #include "monitoring/problems.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
-#include "monitoring/recent_deaths.h"
+#include "monitoring/recent_dead_jobs.h"
 #include "shmem/queue_flow.h"
 #include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 PG_FUNCTION_INFO_V1(jobq_problem_details);
 
-#define PROBLEM_COLUMNS 13
+#define NUM_PROBLEM_COLUMNS 13
 
 /* The columns that _problems() has in addition. */
 enum
 {
-	DETAIL_DESCRIPTION = PROBLEM_COLUMNS,
+	DETAIL_DESCRIPTION = NUM_PROBLEM_COLUMNS,
 	DETAIL_HARM,
 	DETAIL_MORE_JOBS,
 	DETAIL_MORE_WAITING,
@@ -66,28 +66,28 @@ enum
 	DETAIL_PAUSED_BY,
 	DETAIL_PAUSE_REASON,
 	DETAIL_SUMMARY,
-	DETAIL_COLUMNS
+	NUM_DETAIL_COLUMNS
 };
 
 /* The LIMITs of the statements below. A count that reaches one is a lower bound. */
 #define MAX_GROUP_JOBS 1000
-#define MAX_WAITERS 200
+#define MAX_PENDING_SCANNED 200
 #define MAX_LOST_JOBS 10000
 
 /* How long ago a job has used its third or a later attempt that still is a problem. */
-#define RETRIES_OF (15 * USECS_PER_MINUTE)
+#define RECENT_RETRY_WINDOW_USECS (15 * USECS_PER_MINUTE)
 
 /* A deployment may take so long, during which old workers release jobs of new names. */
-#define NO_HANDLER_FOR (10 * USECS_PER_MINUTE)
+#define NO_HANDLER_GRACE_USECS (10 * USECS_PER_MINUTE)
 
 /* A worker that has nothing to do takes a ready job in much less time. */
-#define NO_DEQUEUE_FOR (10 * USECS_PER_SEC)
+#define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
 
 /* Fewer leases than this can expire in an hour because a worker was restarted. */
-#define LOST_LEASES 10
+#define LOST_LEASES_THRESHOLD 10
 
 /* The first jobs of the queue q that wait for other jobs. */
-#define FIRST_WAITERS                                                       \
+#define PENDING_JOBS_SQL                                                    \
 	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
@@ -95,35 +95,35 @@ enum
  * The blocked or paused groups of the queues $1 at the time $2. Reads 10,000 groups of a queue more
  * than it has pauses, so that these hide no blocked one.
  */
-#define HELD_GROUPS                                                              \
+#define BLOCKED_GROUPS_SQL                                                       \
 	"SELECT a.* FROM unnest($1) i CROSS JOIN LATERAL (SELECT *"                  \
 	" FROM jobq_internal.blocked_group a WHERE a.queue_id = i AND a.since <= $2" \
 	" ORDER BY a.since, a.group_id LIMIT 10000 + (SELECT count(*)"               \
-	" FROM jobq_internal.pause p WHERE p.queue_id = i)) a" EACH_QUEUE_FIRST(     \
+	" FROM jobq_internal.pause p WHERE p.queue_id = i)) a" FAIR_ORDER_BY_SQL(    \
 		"i", "a.reason, a.since, a.group_id")
 
-typedef enum Severity
+typedef enum ProblemSeverity
 {
 	SEVERITY_CRITICAL, /* jobs are lost, or do not run until a user acts */
 	SEVERITY_WARNING,  /* jobs fail or are late */
 	SEVERITY_NOTICE    /* a user or a setting has asked for it, or it does no harm yet */
-} Severity;
+} ProblemSeverity;
 
-typedef struct Kind
+typedef struct ProblemKind
 {
 	const char *name;
-	Severity severity;
-	bool jobs_wait; /* the jobs that it is about wait because of it */
+	ProblemSeverity severity;
+	bool blocks_jobs; /* the jobs that it is about wait because of it */
 
 	/*
 	 * The message for a user who may not read the queue. NULL: the problem names no job, group or
 	 * schedule, and quotes nothing of them.
 	 */
 	const char *summary;
-} Kind;
+} ProblemKind;
 
 /* All kinds of problems, the worst first. */
-static const Kind kinds[] = {
+static const ProblemKind problem_kinds[] = {
 	{"lost_jobs", SEVERITY_CRITICAL, false, "Jobs were lost."},
 	{"damage", SEVERITY_CRITICAL, false, NULL},
 	{"disabled", SEVERITY_CRITICAL, false, NULL},
@@ -172,71 +172,71 @@ static const Kind kinds[] = {
 };
 
 /* A job, and a problem that it belongs to. */
-typedef struct Involved
+typedef struct ProblemJobLink
 {
 	int64 job_id;
-	int problem; /* position in the list */
-} Involved;
+	int problem_index; /* position in the list */
+} ProblemJobLink;
 
 /* The search for problems. */
-typedef struct Search
+typedef struct ProblemScan
 {
 	DbSlot *db;
 	TimestampTz now;
 	int64 min_wait;    /* jobs and workers that wait for a shorter time are no problem */
 	QueueStats *stats; /* of the queues that the current user may watch */
-	int n;
-	Datum queue_ids; /* the ids of these queues, as an array */
-	bool cool_downs; /* groups of one of them may be cooling down */
-	int64 pending;   /* how many of their jobs may be waiting for other jobs */
+	int nqueues;
+	Datum queue_ids;     /* the ids of these queues, as an array */
+	bool has_cool_downs; /* groups of one of them may be cooling down */
+	int64 npending;      /* how many of their jobs may be waiting for other jobs */
 	WorkerReport *workers;
 	int nworkers;
-	Holders holders;
+	StallReport stalls;
 	SpiScope scope;
 	ReasonList list;
-	List *dead; /* the dead jobs that the problems are about, as Involved */
-	List *held; /* the pending jobs that are counted as waiting for them */
-} Search;
+	List *dead_jobs;    /* the dead jobs that the problems are about, as Involved */
+	List *blocked_jobs; /* the pending jobs that are counted as waiting for them */
+} ProblemScan;
 
 /* The last problem that was added. */
 static Reason *
-last_problem(Search *search)
+last_problem(ProblemScan *scan)
 {
-	return &search->list.reasons[search->list.n - 1];
+	return &scan->list.reasons[scan->list.count - 1];
 }
 
 static List *
-involve(List *jobs, int64 job_id, int problem)
+link_job_to_problem(List *jobs, int64 job_id, int problem)
 {
-	Involved *job = palloc(sizeof(Involved));
+	ProblemJobLink *job = palloc(sizeof(ProblemJobLink));
 
-	*job = (Involved){job_id, problem};
+	*job = (ProblemJobLink){job_id, problem};
 	return lappend(jobs, job);
 }
 
 /* Returns the problem to which a job belongs, or -1. With problem >= 0, only that one counts. */
 static int
-find_involved(const List *jobs, int64 job_id, int problem)
+find_problem_for_job(const List *jobs, int64 job_id, int problem)
 {
 	ListCell *lc;
 
 	foreach (lc, jobs)
 	{
-		const Involved *job = lfirst(lc);
+		const ProblemJobLink *job = lfirst(lc);
 
-		if (job->job_id == job_id && (problem < 0 || job->problem == problem))
-			return job->problem;
+		if (job->job_id == job_id && (problem < 0 || job->problem_index == problem))
+			return job->problem_index;
 	}
 	return -1;
 }
 
 /* Returns the problem of this kind that the search has found in a queue, or NULL. */
 static Reason *
-find_problem(Search *search, const QueueStats *stats, const char *kind)
+find_problem(ProblemScan *scan, const QueueStats *stats, const char *kind)
 {
-	for (int i = 0; i < search->list.n; i++)
+	for (int i = 0; i < scan->list.count; i++)
 	{
-		Reason *problem = &search->list.reasons[i];
+		Reason *problem = &scan->list.reasons[i];
 
 		if (strcmp(problem->kind, kind) == 0 && problem->queue &&
 			strcmp(problem->queue, stats->queue->name) == 0)
@@ -247,7 +247,7 @@ find_problem(Search *search, const QueueStats *stats, const char *kind)
 
 /* Says in the message of a problem how many jobs wait. */
 static void
-say_waiting(Reason *problem, int64 jobs)
+append_waiting_count(Reason *problem, int64 jobs)
 {
 	if (problem->description == NULL)
 		problem->description = problem->message;
@@ -261,114 +261,114 @@ say_waiting(Reason *problem, int64 jobs)
  * its group.
  */
 static int64
-no_worker_after(Search *search, const QueueStats *stats)
+no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
 {
-	for (WorkerReport *w = search->workers; w < search->workers + search->nworkers; w++)
-		if (!worker_report_is_overdue(w, search->now) &&
-			worker_report_has_queue(w, stats->queue->id))
-			return search->min_wait;
-	return stats->oldest_group ? search->min_wait : Min(search->min_wait, NO_DEQUEUE_FOR);
+	for (WorkerReport *w = scan->workers; w < scan->workers + scan->nworkers; w++)
+		if (!worker_report_is_overdue(w, scan->now) && worker_report_has_queue(w, stats->queue->id))
+			return scan->min_wait;
+	return stats->oldest_group_key ? scan->min_wait
+								   : Min(scan->min_wait, NO_DEQUEUE_THRESHOLD_USECS);
 }
 
 /* Explains why the ready jobs of a queue wait, if a worker could take one of them. */
 static void
-search_queue(Search *search, const QueueStats *stats)
+check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 {
-	ReasonList *list = &search->list;
+	ReasonList *list = &scan->list;
 	QueueInfo *queue = stats->queue;
-	int before = list->n;
+	int initial_count = list->count;
 	Reason *problem;
 	Reason *cause;
 
 	if (stats->counts[COUNT_READY] <= 0)
 		return;
 	explain_pause(list, queue);
-	if (list->n == before && !TIMESTAMP_IS_NOEND(stats->oldest_ready) &&
-		search->now - stats->oldest_ready >= search->min_wait)
+	if (list->count == initial_count && !TIMESTAMP_IS_NOEND(stats->oldest_ready_at) &&
+		scan->now - stats->oldest_ready_at >= scan->min_wait)
 	{
 		explain_limits(list, queue);
-		if (list->n == before)
-			explain_executors(list, search->db, queue);
-		if (list->n == before)
-			explain_workers(list, search->db, queue, no_worker_after(search, stats));
-		if (list->n == before)
+		if (list->count == initial_count)
+			explain_executors(list, scan->db, queue);
+		if (list->count == initial_count)
+			explain_workers(list, scan->db, queue, no_worker_threshold(scan, stats));
+		if (list->count == initial_count)
 			explain_backlog(list, stats);
 	}
-	if (list->n == before)
+	if (list->count == initial_count)
 		return;
-	problem = last_problem(search);
-	cause = find_problem(search, stats, problem->kind);
+	problem = last_problem(scan);
+	cause = find_problem(scan, stats, problem->kind);
 	if (cause)
-		say_waiting(cause, stats->counts[COUNT_READY]);
-	else if (problem->key == NULL || !stats->oldest_by_rate)
-		cause = holders_cause(&search->holders, queue, problem->kind, problem->key);
+		append_waiting_count(cause, stats->counts[COUNT_READY]);
+	else if (problem->key == NULL || !stats->oldest_rate_limited)
+		cause = stalls_find_root_cause(&scan->stalls, queue, problem->kind, problem->key);
 	if (cause)
 	{
-		cause->waiting += stats->counts[COUNT_READY];
-		list->n--;
+		cause->nwaiting += stats->counts[COUNT_READY];
+		list->count--;
 		return;
 	}
 	problem->queue = queue->name;
-	problem->jobs = stats->counts[COUNT_READY];
-	say_waiting(problem, problem->jobs);
+	problem->njobs = stats->counts[COUNT_READY];
+	append_waiting_count(problem, problem->njobs);
 	/* For a pause, explain_pause() has set it. */
-	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready) && !queue->paused)
-		problem->since = stats->oldest_ready;
+	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready_at) && !queue->paused)
+		problem->since = stats->oldest_ready_at;
 }
 
 /* Adds the silent workers and hung jobs, when it is known how many jobs wait because of them. */
 static void
-add_holders(Search *search)
+report_stalls(ProblemScan *scan)
 {
-	for (int i = 0; i < search->holders.list.n; i++)
+	for (int i = 0; i < scan->stalls.list.count; i++)
 	{
-		reason_append(&search->list, &search->holders.list.reasons[i]);
-		if (last_problem(search)->waiting > 0)
-			say_waiting(last_problem(search), last_problem(search)->waiting);
+		reason_add_copy(&scan->list, &scan->stalls.list.reasons[i]);
+		if (last_problem(scan)->nwaiting > 0)
+			append_waiting_count(last_problem(scan), last_problem(scan)->nwaiting);
 	}
 }
 
 /* Names the period that a queue's per-minute counters cover. */
 static const char *
-counted_period(const Search *search, const QueueInfo *queue)
+describe_counter_period(const ProblemScan *scan, const QueueInfo *queue)
 {
-	if (queue->predates_restart && search->now - search->db->totals_since < USECS_PER_HOUR)
+	if (queue->predates_restart && scan->now - scan->db->totals_since < USECS_PER_HOUR)
 		return "since the server started";
 	return "in about the last hour"; /* 59 whole minutes and the current one */
 }
 
 /* Counts the leases of a queue that have expired in the last hour. */
 static void
-search_lost_leases(Search *search, QueueInfo *queue)
+check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 {
-	FlowStep steps[FLOW_MINUTES];
+	FlowPeriod steps[FLOW_MINUTES];
 	int64 lost = 0;
 	int first = FLOW_MINUTES;
 
 	if (queue->slot == NULL)
 		return;
-	queue_flow_read(queue->slot, search->now, false, steps);
+	queue_flow_read(queue->slot, scan->now, false, steps);
 	for (int i = FLOW_MINUTES - 1; i >= 0; i--)
 	{
 		lost += steps[i].values[FLOW_EXPIRED_LEASES];
 		if (steps[i].values[FLOW_EXPIRED_LEASES] > 0)
 			first = i;
 	}
-	if (lost < LOST_LEASES)
+	if (lost < LOST_LEASES_THRESHOLD)
 		return;
-	reason_add(&search->list, "lost_leases",
+	reason_add(&scan->list, "lost_leases",
 			   INT64_FORMAT " leases in queue \"%s\" expired %s. Workers are crashing or"
 							" failing to renew their leases. Check the worker logs.",
-			   lost, queue->name, counted_period(search, queue));
-	last_problem(search)->began_earlier = true;
-	last_problem(search)->queue = queue->name;
-	last_problem(search)->since =
-		(search->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
+			   lost, queue->name, describe_counter_period(scan, queue));
+	last_problem(scan)->began_earlier = true;
+	last_problem(scan)->queue = queue->name;
+	last_problem(scan)->since =
+		(scan->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
 /* Returns the elements of a column that is an array of bigints without nulls. */
 static const int64 *
-ids_column(uint64 row, int column, int *n)
+get_id_array_column(uint64 row, int column, int *n)
 {
 	bool isnull;
 	ArrayType *array = DatumGetArrayTypeP(spi_value(row, column, &isnull));
@@ -379,16 +379,16 @@ ids_column(uint64 row, int column, int *n)
 
 /* Notes that the last problem is about a dead job. The first such job is its example. */
 static void
-note_dead(Search *search, int64 job_id, const char *error)
+attach_dead_job(ProblemScan *scan, int64 job_id, const char *error)
 {
-	Reason *problem = last_problem(search);
+	Reason *problem = last_problem(scan);
 
 	if (problem->job_id == 0)
 	{
 		problem->job_id = job_id;
 		problem->error = error;
 	}
-	search->dead = involve(search->dead, job_id, search->list.n - 1);
+	scan->dead_jobs = link_job_to_problem(scan->dead_jobs, job_id, scan->list.count - 1);
 }
 
 /*
@@ -396,12 +396,12 @@ note_dead(Search *search, int64 job_id, const char *error)
  * statement, the caller reads the rows, and allocates memory that lives as long as the answer.
  */
 static uint64
-search_tables(Search *search, SpiStatement *statement, TimestampTz time)
+run_problem_query(ProblemScan *scan, SpiStatement *statement, TimestampTz time)
 {
-	Datum values[] = {search->queue_ids, TimestampTzGetDatum(time)};
+	Datum values[] = {scan->queue_ids, TimestampTzGetDatum(time)};
 	uint64 n = spi_run(statement, values, NULL);
 
-	MemoryContextSwitchTo(search->scope.caller);
+	MemoryContextSwitchTo(scan->scope.caller_context);
 	return n;
 }
 
@@ -409,15 +409,15 @@ search_tables(Search *search, SpiStatement *statement, TimestampTz time)
  * Sets the first columns of a row: queue, key, jobs and since. A time that is known already stays.
  */
 static void
-set_details(Search *search, uint64 row)
+set_problem_details(ProblemScan *scan, uint64 row)
 {
-	Reason *problem = last_problem(search);
+	Reason *problem = last_problem(scan);
 
 	problem->queue = spi_text(row, 1);
 	problem->key = spi_text(row, 2);
-	problem->jobs = spi_number(row, 3);
+	problem->njobs = spi_int64(row, 3);
 	if (problem->since == 0)
-		problem->since = spi_number(row, 4);
+		problem->since = spi_int64(row, 4);
 }
 
 /*
@@ -427,14 +427,14 @@ set_details(Search *search, uint64 row)
  * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups.
  */
 static void
-search_groups(Search *search)
+check_blocked_groups(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, g.group_key, n.jobs, b.since, b.reason, b.dead_job,"
 			   " (SELECT left(coalesce(d.last_error, d.reason), 1000)"
 			   " FROM jobq_internal.dead_letter d"
 			   " WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
-			   " FROM (" HELD_GROUPS " LIMIT " LISTED ") b"
+			   " FROM (" BLOCKED_GROUPS_SQL " LIMIT " PROBLEM_LIMIT_SQL ") b"
 			   " JOIN jobq_internal.queue q ON q.id = b.queue_id"
 			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq_internal.job_group g"
 			   " WHERE g.id = b.group_id OFFSET 0) g"
@@ -444,10 +444,10 @@ search_groups(Search *search)
 			   " LEFT JOIN LATERAL (SELECT * FROM jobq_internal.pause p WHERE b.reason = 'paused'"
 			   " AND p.queue_id = b.queue_id AND p.group_key = g.group_key OFFSET 0) p ON true"
 			   " WHERE b.reason = 'blocked' OR n.jobs > 0",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
+	uint64 n = run_problem_query(scan, &query, scan->now);
 
 	for (uint64 i = 0; i < n; i++)
 	{
@@ -455,64 +455,66 @@ search_groups(Search *search)
 		const char *key = spi_text(i, 2);
 		bool blocked = strcmp(spi_text(i, 5), "blocked") == 0;
 		bool isnull;
-		Datum whole = spi_value(i, 7, &isnull);
-		const char *error = isnull ? NULL : store_error_line(DatumGetTextPP(whole));
+		Datum full_error = spi_value(i, 7, &isnull);
+		const char *error = isnull ? NULL : store_error_first_line(DatumGetTextPP(full_error));
 
 		if (blocked)
 		{
-			reason_add(&search->list, "group_blocked",
+			reason_add(&scan->list, "group_blocked",
 					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s. Call"
 					   " unblock_group() to retry the job, or pass head => 'skip' to skip it.",
-					   key, spi_number(i, 6), error ? ": " : "", error ? reason_error(error) : "");
-			reason_fix(&search->list, "unblock_group",
-					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-										reason_quote(key)));
-			note_dead(search, spi_number(i, 6), error);
-			last_problem(search)->description = psprintf(
-				"Group \"%s\" is blocked by dead job " INT64_FORMAT ".", key, spi_number(i, 6));
+					   key, spi_int64(i, 6), error ? ": " : "",
+					   error ? reason_format_error(error) : "");
+			reason_set_fix(&scan->list, "unblock_group",
+						   reason_format_args("{\"queue\": %s, \"group_key\": %s}",
+											  reason_quote_json(queue), reason_quote_json(key)));
+			attach_dead_job(scan, spi_int64(i, 6), error);
+			last_problem(scan)->description = psprintf(
+				"Group \"%s\" is blocked by dead job " INT64_FORMAT ".", key, spi_int64(i, 6));
 		}
 		else
-			explain_group_pause_row(&search->list, queue, key, i, 8);
-		set_details(search, i);
-		last_problem(search)->more_jobs = spi_number(i, 3) >= MAX_GROUP_JOBS;
+			explain_group_pause_row(&scan->list, queue, key, i, 8);
+		set_problem_details(scan, i);
+		last_problem(scan)->more_jobs = spi_int64(i, 3) >= MAX_GROUP_JOBS;
 	}
 }
 
-/* Sums up the groups that search_groups() has left out, in a problem for each queue and kind. */
+/* Sums up the groups that check_blocked_groups() has left out, in a problem for each queue and kind. */
 static void
-search_more_groups(Search *search)
+summarize_unlisted_groups(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, NULL::text, 0::bigint, min(b.since), b.reason, count(*),"
-			   " json_agg(b.dead_job)::text FROM (" HELD_GROUPS " OFFSET " LISTED ") b"
+			   " json_agg(b.dead_job)::text FROM (" BLOCKED_GROUPS_SQL " OFFSET " PROBLEM_LIMIT_SQL
+			   ") b"
 			   " JOIN jobq_internal.queue q ON q.id = b.queue_id GROUP BY q.name, b.reason",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
+	uint64 n = run_problem_query(scan, &query, scan->now);
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		bool blocked = strcmp(spi_text(i, 5), "blocked") == 0;
 
-		reason_add(&search->list, blocked ? "group_blocked" : "group_paused",
+		reason_add(&scan->list, blocked ? "group_blocked" : "group_paused",
 				   "Queue \"%s\" has more %s groups than are listed here (at least"
 				   " " INT64_FORMAT " more). See the jobq.groups view for the full list.%s",
-				   spi_text(i, 1), spi_text(i, 5), spi_number(i, 6),
+				   spi_text(i, 1), spi_text(i, 5), spi_int64(i, 6),
 				   blocked ? " Retry their dead jobs to unblock them." : "");
 		if (blocked)
-			reason_fix(&search->list, "redrive",
-					   reason_arguments("{\"queue\": %s, \"job_ids\": %s}",
-										reason_quote(spi_text(i, 1)), spi_text(i, 7)));
-		set_details(search, i);
+			reason_set_fix(&scan->list, "redrive",
+						   reason_format_args("{\"queue\": %s, \"job_ids\": %s}",
+											  reason_quote_json(spi_text(i, 1)), spi_text(i, 7)));
+		set_problem_details(scan, i);
 	}
 }
 
 /* Finds groups that cool down, and whose first job has waited for long. */
 static void
-search_cool_downs(Search *search)
+check_group_cool_downs(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, c.group_key, (SELECT count(*)"
 			   " FROM (SELECT FROM jobq_internal.group_backlog l"
 			   " WHERE l.group_id = g.id LIMIT 1000) l), h.since, c.until"
@@ -524,69 +526,71 @@ search_cool_downs(Search *search)
 			   " CROSS JOIN LATERAL (SELECT coalesce(l.since, j.created) AS since"
 			   " FROM jobq_internal.group_backlog l JOIN jobq_internal.job j ON j.id = l.job_id"
 			   " WHERE l.group_id = g.id ORDER BY l.group_seq LIMIT 1) h"
-			   " WHERE h.since <= $2" EACH_QUEUE_FIRST("c.queue_id", "h.since") " LIMIT " LISTED,
-		.result = SPI_OK_SELECT,
+			   " WHERE h.since <= $2" FAIR_ORDER_BY_SQL("c.queue_id",
+														"h.since") " LIMIT " PROBLEM_LIMIT_SQL,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now - search->min_wait);
+	uint64 n = run_problem_query(scan, &query, scan->now - scan->min_wait);
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		explain_group_cool_down(&search->list, spi_text(i, 1), spi_text(i, 2), spi_number(i, 5));
-		set_details(search, i);
-		last_problem(search)->more_jobs = spi_number(i, 3) >= MAX_GROUP_JOBS;
+		explain_group_cool_down(&scan->list, spi_text(i, 1), spi_text(i, 2), spi_int64(i, 5));
+		set_problem_details(scan, i);
+		last_problem(scan)->more_jobs = spi_int64(i, 3) >= MAX_GROUP_JOBS;
 	}
 }
 
 /* Adds a job that has failed, and its error, to the last problem. The job may be gone by now. */
 static void
-note_failing(Search *search, int64 job_id)
+attach_failing_job(ProblemScan *scan, int64 job_id)
 {
-	static SpiStatement find = {.sql = "SELECT left(last_error, 1000) FROM jobq.job($1)",
-								.result = SPI_OK_SELECT,
-								.nargs = 1,
-								.argtypes = {INT8OID}};
+	static SpiStatement query = {.sql = "SELECT left(last_error, 1000) FROM jobq.job($1)",
+								 .expected = SPI_OK_SELECT,
+								 .nargs = 1,
+								 .argtypes = {INT8OID}};
 	Datum id = Int64GetDatum(job_id);
-	uint64 n = spi_run(&find, &id, NULL);
-	Reason *problem = last_problem(search);
+	uint64 n = spi_run(&query, &id, NULL);
+	Reason *problem = last_problem(scan);
 	bool isnull;
 	Datum error;
 
-	MemoryContextSwitchTo(search->scope.caller);
+	MemoryContextSwitchTo(scan->scope.caller_context);
 	if (n == 0)
 		return;
 	problem->job_id = job_id;
 	error = spi_value(0, 1, &isnull);
 	if (isnull)
 		return;
-	problem->error = store_error_line(DatumGetTextPP(error));
-	reason_quote_error(problem, problem->error);
+	problem->error = store_error_first_line(DatumGetTextPP(error));
+	reason_append_error(problem, problem->error);
 }
 
 /* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
 static void
-search_retries(Search *search, const QueueStats *stats)
+check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 {
 	TimestampTz last = stats->last_repeated_failure;
-	FlowStep steps[FLOW_MINUTES];
+	FlowPeriod steps[FLOW_MINUTES];
 	int64 failed = 0;
 
-	if (stats->queue->slot == NULL || last <= search->now - RETRIES_OF || last > clock_now())
+	if (stats->queue->slot == NULL || last <= scan->now - RECENT_RETRY_WINDOW_USECS ||
+		last > clock_now())
 		return;
-	queue_flow_read(stats->queue->slot, search->now, false, steps);
+	queue_flow_read(stats->queue->slot, scan->now, false, steps);
 	for (int i = 0; i < FLOW_MINUTES; i++)
 		failed += steps[i].values[FLOW_FAILED];
-	reason_add(&search->list, "retrying_jobs",
+	reason_add(&scan->list, "retrying_jobs",
 			   "Jobs in queue \"%s\" are failing repeatedly: " INT64_FORMAT " attempt%s failed"
 			   " %s. The most recent failure on a third or later attempt was at %s.",
 			   stats->queue->name, failed, failed == 1 ? "" : "s",
-			   counted_period(search, stats->queue), reason_time(last));
-	last_problem(search)->queue = stats->queue->name;
-	if (privileges_has(stats->queue, PRIVILEGES_READ))
+			   describe_counter_period(scan, stats->queue), reason_format_time(last));
+	last_problem(scan)->queue = stats->queue->name;
+	if (privileges_held(stats->queue, PRIVILEGES_TO_READ))
 	{
-		spi_begin(&search->scope);
-		note_failing(search, stats->retrying_job);
-		spi_end(&search->scope);
+		spi_begin(&scan->scope);
+		attach_failing_job(scan, stats->retrying_job_id);
+		spi_end(&scan->scope);
 	}
 }
 
@@ -595,45 +599,46 @@ search_retries(Search *search, const QueueStats *stats)
  * names their kind of error instead of their ids. For various errors, it could only name all jobs.
  */
 static void
-explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause)
+report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary *cause)
 {
 	const char *queue = stats->queue->name;
 	StringInfoData ids;
 	Reason *problem;
 
-	reason_add(&search->list, "dead_jobs", "%s%d job%s in queue \"%s\" failed permanently%s%s.",
-			   cause->capped ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
-			   cause->various ? " with various errors" : "",
+	reason_add(&scan->list, "dead_jobs", "%s%d job%s in queue \"%s\" failed permanently%s%s.",
+			   cause->capped ? "At least " : "", cause->njobs, cause->njobs == 1 ? "" : "s", queue,
+			   cause->mixed_kinds ? " with various errors" : "",
 			   cause->nids == 0
 				   ? " and expired. Delete expired jobs, or pass their IDs to redrive() to"
 					 " retry them"
 				   : "");
-	reason_quote_error(last_problem(search), cause->error);
+	reason_append_error(last_problem(scan), cause->error);
 	initStringInfo(&ids);
 	for (int i = 0; i < cause->nids; i++)
 	{
-		note_dead(search, cause->ids[i], cause->various ? NULL : cause->error);
+		attach_dead_job(scan, cause->ids[i], cause->mixed_kinds ? NULL : cause->error);
 		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
 	}
-	if (cause->nids > 0 && cause->more_ids && !cause->various)
-		reason_fix(&search->list, "redrive",
-				   reason_arguments(
-					   "{\"queue\": %s, \"error_kind\": %s, \"max_jobs\": %d}", reason_quote(queue),
-					   reason_quote(cause->kind),
-					   (int) Min(Max(stats->counts[COUNT_DEAD], cause->jobs), JOBQ_MAX_MANY)));
+	if (cause->nids > 0 && cause->ids_truncated && !cause->mixed_kinds)
+		reason_set_fix(&scan->list, "redrive",
+					   reason_format_args("{\"queue\": %s, \"error_kind\": %s, \"max_jobs\": %d}",
+										  reason_quote_json(queue),
+										  reason_quote_json(cause->error_kind),
+										  (int) Min(Max(stats->counts[COUNT_DEAD], cause->njobs),
+													JOBQ_MAX_ARRAY_LENGTH)));
 	else if (cause->nids > 0)
-		reason_fix(
-			&search->list, "redrive",
-			reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(queue), ids.data));
+		reason_set_fix(&scan->list, "redrive",
+					   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
+										  reason_quote_json(queue), ids.data));
 	pfree(ids.data);
-	problem = last_problem(search);
+	problem = last_problem(scan);
 	problem->queue = queue;
-	problem->key = psprintf(INT64_FORMAT, cause->latest);
-	problem->job_id = cause->latest;
-	problem->error = cause->various ? NULL : cause->error;
-	problem->jobs = cause->jobs;
-	problem->since = cause->since;
-	problem->last_at = cause->until;
+	problem->key = psprintf(INT64_FORMAT, cause->latest_job_id);
+	problem->job_id = cause->latest_job_id;
+	problem->error = cause->mixed_kinds ? NULL : cause->error;
+	problem->njobs = cause->njobs;
+	problem->since = cause->first_failed_at;
+	problem->last_at = cause->last_failed_at;
 	problem->more_jobs = cause->capped;
 }
 
@@ -642,21 +647,21 @@ explain_deaths(Search *search, const QueueStats *stats, const DeathCause *cause)
  * an array.
  */
 static Datum
-search_schedules(Search *search)
+check_schedules(ProblemScan *scan)
 {
-	int first = search->list.n;
+	int first = scan->list.count;
 	Datum *ids;
 	int n = 0;
 
-	explain_schedules(&search->list, search->queue_ids, search->scope.caller);
-	ids = palloc((search->list.n - first + 1) * sizeof(Datum));
-	for (int i = first; i < search->list.n; i++)
+	explain_schedules(&scan->list, scan->queue_ids, scan->scope.caller_context);
+	ids = palloc((scan->list.count - first + 1) * sizeof(Datum));
+	for (int i = first; i < scan->list.count; i++)
 	{
-		int64 job_id = search->list.reasons[i].job_id;
+		int64 job_id = scan->list.reasons[i].job_id;
 
 		if (job_id == 0)
 			continue;
-		search->dead = involve(search->dead, job_id, i);
+		scan->dead_jobs = link_job_to_problem(scan->dead_jobs, job_id, i);
 		ids[n++] = Int64GetDatum(job_id);
 	}
 	return PointerGetDatum(
@@ -669,61 +674,62 @@ search_schedules(Search *search)
  * 10,000 blocked groups at most.
  */
 static void
-search_dead(Search *search, Datum named)
+check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 {
-	static SpiStatement skipped = {
+	static SpiStatement excluded_query = {
 		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq_internal.blocked_group"
 			   " LIMIT 10000) b WHERE dead_job IS NOT NULL UNION ALL SELECT unnest($1) ORDER BY 1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8ARRAYOID}};
-	DeathSearch deaths = {.dead = store_open_read(TABLE_DEAD_LETTER), .snapshot = store_snapshot()};
-	int queues = 0;
+	DeadJobScan dead_scan = {.dead_table = store_open_read(TABLE_DEAD_LETTER),
+							 .snapshot = store_get_snapshot()};
+	int nqueues = 0;
 
-	MemoryContextSwitchTo(search->scope.caller);
-	for (int i = 0; i < search->n; i++)
-		queues += recent_deaths_exist(&deaths, search->stats[i].queue->id);
-	if (queues > 0)
+	MemoryContextSwitchTo(scan->scope.caller_context);
+	for (int i = 0; i < scan->nqueues; i++)
+		nqueues += recent_dead_jobs_exist(&dead_scan, scan->stats[i].queue->id);
+	if (nqueues > 0)
 	{
-		(void) spi_run(&skipped, &named, NULL);
-		MemoryContextSwitchTo(search->scope.caller);
-		deaths.skipped = ids_column(0, 1, &deaths.nskipped);
-		deaths.max = Max(10, Min(100, 1000 / queues));
-		deaths.max_per_kind = Max(50, Min(5000, 20000 / queues));
+		(void) spi_run(&excluded_query, &reported_ids, NULL);
+		MemoryContextSwitchTo(scan->scope.caller_context);
+		dead_scan.excluded_ids = get_id_array_column(0, 1, &dead_scan.nexcluded);
+		dead_scan.max_recent = Max(10, Min(100, 1000 / nqueues));
+		dead_scan.max_per_kind = Max(50, Min(5000, 20000 / nqueues));
 	}
-	for (int i = 0; i < search->n && queues > 0; i++)
+	for (int i = 0; i < scan->nqueues && nqueues > 0; i++)
 	{
-		const QueueInfo *queue = search->stats[i].queue;
-		DeathCause causes[DEATH_CAUSES];
+		const QueueInfo *queue = scan->stats[i].queue;
+		ErrorSummary causes[MAX_ERROR_SUMMARIES];
 
-		recent_deaths_find(&deaths, queue->id, causes);
-		for (int c = 0; c < DEATH_CAUSES && causes[c].jobs > 0; c++)
-			explain_deaths(search, &search->stats[i], &causes[c]);
+		recent_dead_jobs_summarize(&dead_scan, queue->id, causes);
+		for (int c = 0; c < MAX_ERROR_SUMMARIES && causes[c].njobs > 0; c++)
+			report_dead_jobs(scan, &scan->stats[i], &causes[c]);
 	}
-	store_snapshot_done(deaths.snapshot);
-	store_close(deaths.dead);
+	store_release_snapshot(dead_scan.snapshot);
+	store_close(dead_scan.dead_table);
 }
 
 /*
- * Counts the pending jobs of a row of search_stuck() as waiting for another problem, if that is
+ * Counts the pending jobs of a row of check_stuck_jobs() as waiting for another problem, if that is
  * about the dead job for which they wait. Returns false if there is no such problem.
  */
 static bool
-count_for_cause(Search *search, uint64 row)
+attribute_to_root_cause(ProblemScan *scan, uint64 row)
 {
-	int cause = find_involved(search->dead, spi_number(row, 7), -1);
+	int cause = find_problem_for_job(scan->dead_jobs, spi_int64(row, 7), -1);
 	int n;
-	const int64 *ids = ids_column(row, 8, &n);
+	const int64 *ids = get_id_array_column(row, 8, &n);
 
 	for (int i = 0; i < n && cause >= 0; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (find_involved(search->held, ids[i], cause) >= 0)
+		if (find_problem_for_job(scan->blocked_jobs, ids[i], cause) >= 0)
 			continue;
-		search->held = involve(search->held, ids[i], cause);
+		scan->blocked_jobs = link_job_to_problem(scan->blocked_jobs, ids[i], cause);
 		/* Any other pending job could be waiting for this one, directly or not. */
-		search->list.reasons[cause].more_waiting =
-			++search->list.reasons[cause].waiting < search->pending;
+		scan->list.reasons[cause].more_waiting =
+			++scan->list.reasons[cause].nwaiting < scan->npending;
 	}
 	return cause >= 0;
 }
@@ -735,9 +741,9 @@ count_for_cause(Search *search, uint64 row)
  * While on_job has a row in jobq_internal.job, it was redriven, and can still complete.
  */
 static void
-search_stuck(Search *search)
+check_stuck_jobs(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, s.on_job::text, s.jobs, NULL::timestamptz,"
 			   " (SELECT o.name FROM jobq_internal.queue o WHERE o.id = ANY ($1) AND o.id ="
 			   " (SELECT d.queue_id FROM jobq_internal.dead_letter d WHERE d.id = s.on_job"
@@ -746,7 +752,7 @@ search_stuck(Search *search)
 			   " FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT x.on_job, count(*) AS jobs,"
 			   " array_agg(t.job_id) AS job_ids"
-			   " FROM " FIRST_WAITERS " t"
+			   " FROM " PENDING_JOBS_SQL " t"
 			   " CROSS JOIN LATERAL (SELECT d.on_job, d.ended FROM jobq_internal.dependency d"
 			   " WHERE d.job_id = t.job_id LIMIT 50) x"
 			   " WHERE x.ended IN ('D', 'X', 'E', 'R')"
@@ -755,36 +761,36 @@ search_stuck(Search *search)
 			   " WHERE o.job_id = x.on_job AND o.state = 'c')"
 			   " GROUP BY x.on_job ORDER BY x.on_job LIMIT 10) s"
 			   " WHERE q.id = ANY ($1) AND q.created <= $2",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
+	uint64 n = run_problem_query(scan, &query, scan->now);
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *dead = spi_text(i, 5);
-		int64 jobs = spi_number(i, 3);
-		bool capped = search->pending > MAX_WAITERS;
+		const char *dead_job_queue = spi_text(i, 5);
+		int64 jobs = spi_int64(i, 3);
+		bool capped = scan->npending > MAX_PENDING_SCANNED;
 
 		/* The rows of a queue follow each other, and no other queue has the same pending jobs. */
 		if (i > 0 && strcmp(spi_text(i, 1), spi_text(i - 1, 1)) != 0)
-			search->held = NIL;
-		if (count_for_cause(search, i))
+			scan->blocked_jobs = NIL;
+		if (attribute_to_root_cause(scan, i))
 			continue;
-		reason_add(&search->list, "stuck_jobs",
+		reason_add(&scan->list, "stuck_jobs",
 				   "%s" INT64_FORMAT " job%s in queue \"%s\" %s waiting for job %s, which %s.",
 				   capped ? "At least " : "", jobs, jobs == 1 ? "" : "s", spi_text(i, 1),
 				   jobs == 1 ? "is" : "are", spi_text(i, 2),
-				   dead ? "is dead" : "will not complete");
-		if (dead)
-			reason_fix(&search->list, "redrive",
-					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
-										spi_text(i, 2)));
+				   dead_job_queue ? "is dead" : "will not complete");
+		if (dead_job_queue)
+			reason_set_fix(&scan->list, "redrive",
+						   reason_format_args("{\"queue\": %s, \"job_ids\": [%s]}",
+											  reason_quote_json(dead_job_queue), spi_text(i, 2)));
 		else
-			reason_fix(&search->list, "run_now",
-					   reason_arguments("{\"job_ids\": %s}", spi_text(i, 6)));
-		set_details(search, i);
-		last_problem(search)->more_jobs = jobs < search->pending;
+			reason_set_fix(&scan->list, "run_now",
+						   reason_format_args("{\"job_ids\": %s}", spi_text(i, 6)));
+		set_problem_details(scan, i);
+		last_problem(scan)->more_jobs = jobs < scan->npending;
 	}
 }
 
@@ -793,34 +799,34 @@ search_stuck(Search *search)
  * waits for a younger one that waits, too. Follows the first 10 such pairs of each queue.
  */
 static void
-search_cycles(Search *search)
+check_dependency_cycles(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, c.job_id::text, 1::bigint, NULL::timestamptz, c.job_id, c.on_job"
 			   " FROM jobq_internal.queue q CROSS JOIN LATERAL (SELECT t.job_id, x.on_job"
-			   " FROM " FIRST_WAITERS
+			   " FROM " PENDING_JOBS_SQL
 			   " t CROSS JOIN LATERAL (SELECT d.on_job FROM jobq_internal.dependency d"
 			   " WHERE d.job_id = t.job_id AND d.on_job > t.job_id"
 			   " AND coalesce(d.ended, 'D') = 'D' LIMIT 5) x"
 			   " WHERE EXISTS (SELECT FROM jobq_internal.delayed o WHERE o.job_id = x.on_job"
 			   " AND o.visible_at = 'infinity' OFFSET 0) LIMIT 10) c WHERE q.id = ANY ($1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
+	uint64 n = run_problem_query(scan, &query, scan->now);
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		if (!dependency_is_in_cycle(spi_number(i, 5), spi_number(i, 6)))
+		if (!dependency_is_in_cycle(spi_int64(i, 5), spi_int64(i, 6)))
 			continue;
-		reason_add(&search->list, "dependency_cycle",
+		reason_add(&scan->list, "dependency_cycle",
 				   "Job %s in queue \"%s\" has a circular dependency. Start it with run_now(), or"
 				   " cancel it.",
 				   spi_text(i, 2), spi_text(i, 1));
-		reason_fix(&search->list, "run_now",
-				   reason_arguments("{\"job_ids\": [%s]}", spi_text(i, 2)));
-		set_details(search, i);
-		last_problem(search)->more_jobs = true;
+		reason_set_fix(&scan->list, "run_now",
+					   reason_format_args("{\"job_ids\": [%s]}", spi_text(i, 2)));
+		set_problem_details(scan, i);
+		last_problem(scan)->more_jobs = true;
 	}
 }
 
@@ -829,33 +835,33 @@ search_cycles(Search *search)
  * youngest one did so min_wait ago.
  */
 static void
-search_open_batches(Search *search)
+check_open_batches(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, b.job_id::text, 1::bigint, b.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT * FROM (SELECT t.job_id, greatest("
 			   "(SELECT j.created FROM jobq_internal.job j WHERE j.id = t.job_id),"
 			   " (SELECT max(o.ended) FROM jobq_internal.outcome o WHERE o.job_id ="
 			   " (SELECT max(m.job_id) FROM jobq_internal.member m"
 			   " WHERE m.batch = t.job_id))) AS since"
-			   " FROM " FIRST_WAITERS " t WHERE t.job_id = (SELECT max(d.on_job)"
+			   " FROM " PENDING_JOBS_SQL " t WHERE t.job_id = (SELECT max(d.on_job)"
 			   " FROM jobq_internal.dependency d WHERE d.job_id = t.job_id"
 			   " AND d.ended IS NULL) OFFSET 0) a"
 			   " WHERE a.since <= $2 LIMIT 10) b WHERE q.id = ANY ($1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now - search->min_wait);
+	uint64 n = run_problem_query(scan, &query, scan->now - scan->min_wait);
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		reason_add(&search->list, "open_batch",
+		reason_add(&scan->list, "open_batch",
 				   "Batch %s in queue \"%s\" is still open, but no jobs have been added since %s."
 				   " Close the batch if there are no more to add.",
-				   spi_text(i, 2), spi_text(i, 1), reason_time(spi_number(i, 4)));
-		reason_fix(&search->list, "close_batch",
-				   reason_arguments("{\"batch\": %s}", spi_text(i, 2)));
-		set_details(search, i);
+				   spi_text(i, 2), spi_text(i, 1), reason_format_time(spi_int64(i, 4)));
+		reason_set_fix(&scan->list, "close_batch",
+					   reason_format_args("{\"batch\": %s}", spi_text(i, 2)));
+		set_problem_details(scan, i);
 	}
 }
 
@@ -867,9 +873,9 @@ search_open_batches(Search *search)
  * no_handler is out of date if the ticket has another time than run_at, as in explain_job().
  */
 static void
-search_no_handler(Search *search)
+check_missing_handlers(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since"
 			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
@@ -883,106 +889,106 @@ search_no_handler(Search *search)
 			   " AND j.no_handler"
 			   " GROUP BY j.name ORDER BY j.name LIMIT 10) n"
 			   " WHERE q.id = ANY ($1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now - NO_HANDLER_FOR);
+	uint64 n = run_problem_query(scan, &query, scan->now - NO_HANDLER_GRACE_USECS);
 
 	for (uint64 i = 0; i < n; i++)
 	{
 		const char *name = spi_text(i, 2);
 
-		reason_add(&search->list, "no_handler",
+		reason_add(&scan->list, "no_handler",
 				   "Workers on queue \"%s\" have no handler for jobs %s. Start a worker that has"
 				   " one, or cancel these jobs.",
 				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
-		set_details(search, i);
+		set_problem_details(scan, i);
 		/* Such jobs also spend time in the ready state, where this search misses them. */
-		last_problem(search)->more_jobs = last_problem(search)->began_earlier = true;
+		last_problem(scan)->more_jobs = last_problem(scan)->began_earlier = true;
 	}
 }
 
 /* Finds the jobs of which jobq has found only the tickets. Counts 10,000 of each queue at most. */
 static void
-search_lost(Search *search)
+check_lost_jobs(ProblemScan *scan)
 {
-	static SpiStatement find = {
+	static SpiStatement query = {
 		.sql = "SELECT q.name, l.first::text, l.jobs, l.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT min(job_id) AS first, count(*) AS jobs,"
 			   " min(found) AS since FROM (SELECT * FROM jobq_internal.lost_job"
 			   " WHERE queue_id = q.id LIMIT 10000) l) l"
 			   " WHERE q.id = ANY ($1) AND l.jobs > 0",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now);
+	uint64 n = run_problem_query(scan, &query, scan->now);
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		int64 jobs = spi_number(i, 3);
+		int64 jobs = spi_int64(i, 3);
 
-		reason_add(&search->list, "lost_jobs",
+		reason_add(&scan->list, "lost_jobs",
 				   "Queue \"%s\" has lost %s" INT64_FORMAT " job%s because rows were deleted"
 				   " directly from jobq_internal.job. Look up the IDs in jobq_internal.lost_job,"
 				   " enqueue the lost jobs again, and then purge those records.",
 				   spi_text(i, 1), jobs >= MAX_LOST_JOBS ? "at least " : "", jobs,
 				   jobs == 1 ? "" : "s");
-		reason_fix(&search->list, "purge_queue",
-				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
-									reason_quote(spi_text(i, 1))));
-		set_details(search, i);
-		last_problem(search)->more_jobs = jobs >= MAX_LOST_JOBS;
-		last_problem(search)->began_earlier = jobs >= MAX_LOST_JOBS;
+		reason_set_fix(&scan->list, "purge_queue",
+					   reason_format_args("{\"queue\": %s, \"states\": [\"lost\"]}",
+										  reason_quote_json(spi_text(i, 1))));
+		set_problem_details(scan, i);
+		last_problem(scan)->more_jobs = jobs >= MAX_LOST_JOBS;
+		last_problem(scan)->began_earlier = jobs >= MAX_LOST_JOBS;
 	}
 }
 
 /* Leaves out the queues that the current user may not watch, and sums up the rest. */
 static void
-keep_watched(Search *search)
+filter_visible_queues(ProblemScan *scan)
 {
-	Datum *ids = palloc(Max(search->n, 1) * sizeof(Datum));
+	Datum *ids = palloc(Max(scan->nqueues, 1) * sizeof(Datum));
 	int n = 0;
 
-	for (int i = 0; i < search->n; i++)
+	for (int i = 0; i < scan->nqueues; i++)
 	{
-		if (!privileges_has(search->stats[i].queue, PRIVILEGES_WATCH))
+		if (!privileges_held(scan->stats[i].queue, PRIVILEGES_TO_MONITOR))
 			continue;
-		search->cool_downs |= search->stats[i].queue->group_cool_downs;
-		search->pending += Max(search->stats[i].counts[COUNT_PENDING], 0) +
-						   Max(search->stats[i].counts[COUNT_SUSPENDED], 0);
-		ids[n] = Int32GetDatum(search->stats[i].queue->id);
-		search->stats[n++] = search->stats[i];
+		scan->has_cool_downs |= scan->stats[i].queue->has_group_cool_downs;
+		scan->npending += Max(scan->stats[i].counts[COUNT_PENDING], 0) +
+						  Max(scan->stats[i].counts[COUNT_SUSPENDED], 0);
+		ids[n] = Int32GetDatum(scan->stats[i].queue->id);
+		scan->stats[n++] = scan->stats[i];
 	}
-	search->n = n;
-	search->queue_ids =
+	scan->nqueues = n;
+	scan->queue_ids =
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 }
 
 /* Returns the position of the kind of a problem in kinds. */
 static int
-rank_of(const Reason *problem)
+get_problem_rank(const Reason *problem)
 {
-	for (int i = 0; i < lengthof(kinds); i++)
-		if (strcmp(kinds[i].name, problem->kind) == 0)
+	for (int i = 0; i < lengthof(problem_kinds); i++)
+		if (strcmp(problem_kinds[i].name, problem->kind) == 0)
 			return i;
 	elog(ERROR, "problem \"%s\" has no severity", problem->kind);
 }
 
 /* Leaves only the counts and the time of a problem, if the current user may not read the rest. */
 static void
-hide_content(Reason *problem)
+redact_problem(Reason *problem)
 {
-	const char *summary = kinds[problem->rank].summary;
+	const char *summary = problem_kinds[problem->rank].summary;
 
 	if (summary == NULL ||
-		privileges_has(queue_find(cstring_to_text(problem->queue)), PRIVILEGES_READ))
+		privileges_held(queue_find(cstring_to_text(problem->queue)), PRIVILEGES_TO_READ))
 		return;
 	*problem = (Reason){
 		.kind = problem->kind,
 		.rank = problem->rank,
 		.queue = problem->queue,
-		.jobs = problem->jobs,
-		.waiting = problem->waiting,
+		.njobs = problem->njobs,
+		.nwaiting = problem->nwaiting,
 		.since = problem->since,
 		.more_jobs = problem->more_jobs,
 		.more_waiting = problem->more_waiting,
@@ -1011,13 +1017,13 @@ compare_problems(const void *a, const void *b)
 static void
 sort_problems(ReasonList *list)
 {
-	for (int i = 0; i < list->n; i++)
+	for (int i = 0; i < list->count; i++)
 	{
-		list->reasons[i].rank = rank_of(&list->reasons[i]);
-		hide_content(&list->reasons[i]);
+		list->reasons[i].rank = get_problem_rank(&list->reasons[i]);
+		redact_problem(&list->reasons[i]);
 	}
-	if (list->n > 1)
-		qsort(list->reasons, list->n, sizeof(Reason), compare_problems);
+	if (list->count > 1)
+		qsort(list->reasons, list->count, sizeof(Reason), compare_problems);
 }
 
 /*
@@ -1027,22 +1033,22 @@ sort_problems(ReasonList *list)
 void
 problems_explain_group(ReasonList *list, QueueStats *stats)
 {
-	Search search = {.now = clock_now(), .stats = stats, .n = 1};
+	ProblemScan scan = {.now = clock_now(), .stats = stats, .nqueues = 1};
 
-	keep_watched(&search);
-	spi_begin(&search.scope);
-	spi_use_indexes();
-	search_groups(&search);
-	if (search.cool_downs)
-		search_cool_downs(&search);
-	spi_end(&search.scope);
-	sort_problems(&search.list);
-	if (search.list.n > 0)
-		reason_append(list, &search.list.reasons[0]);
+	filter_visible_queues(&scan);
+	spi_begin(&scan.scope);
+	spi_force_index_scans();
+	check_blocked_groups(&scan);
+	if (scan.has_cool_downs)
+		check_group_cool_downs(&scan);
+	spi_end(&scan.scope);
+	sort_problems(&scan.list);
+	if (scan.list.count > 0)
+		reason_add_copy(list, &scan.list.reasons[0]);
 }
 
 static void
-put_text(Datum *values, bool *nulls, int column, const char *value)
+set_text_column(Datum *values, bool *nulls, int column, const char *value)
 {
 	nulls[column] = value == NULL;
 	values[column] = value ? CStringGetTextDatum(value) : (Datum) 0;
@@ -1050,40 +1056,40 @@ put_text(Datum *values, bool *nulls, int column, const char *value)
 
 /* Adds a result row. The tuple descriptor of problems() leaves out the details. */
 static void
-put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
+emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 {
 	static const char *const severities[] = {"critical", "warning", "notice"};
-	const Kind *kind = &kinds[problem->rank];
-	int64 waiting = problem->waiting + (kind->jobs_wait ? problem->jobs : 0);
-	Datum values[DETAIL_COLUMNS];
-	bool nulls[DETAIL_COLUMNS] = {false};
-	const char *harm = reason_put(problem, PROBLEM_COLUMNS, values, nulls, 3);
+	const ProblemKind *kind = &problem_kinds[problem->rank];
+	int64 waiting = problem->nwaiting + (kind->blocks_jobs ? problem->njobs : 0);
+	Datum values[NUM_DETAIL_COLUMNS];
+	bool nulls[NUM_DETAIL_COLUMNS] = {false};
+	const char *warning = reason_fill_columns(problem, NUM_PROBLEM_COLUMNS, values, nulls, 3);
 
 	values[0] = CStringGetTextDatum(problem->kind);
-	put_text(values, nulls, 1, problem->queue);
+	set_text_column(values, nulls, 1, problem->queue);
 	values[2] = CStringGetTextDatum(severities[kind->severity]);
-	put_text(values, nulls, 5, problem->key);
-	nulls[6] = problem->jobs == 0;
-	values[6] = Int64GetDatum(problem->jobs);
+	set_text_column(values, nulls, 5, problem->key);
+	nulls[6] = problem->njobs == 0;
+	values[6] = Int64GetDatum(problem->njobs);
 	nulls[7] = waiting == 0;
 	values[7] = Int64GetDatum(waiting);
 	nulls[8] = problem->since == 0;
 	values[8] = TimestampTzGetDatum(problem->since);
 	nulls[9] = problem->job_id == 0;
 	values[9] = Int64GetDatum(problem->job_id);
-	put_text(values, nulls, 10, problem->error);
-	put_text(values, nulls, DETAIL_DESCRIPTION,
-			 problem->description ? problem->description : problem->message);
-	put_text(values, nulls, DETAIL_HARM, harm);
+	set_text_column(values, nulls, 10, problem->error);
+	set_text_column(values, nulls, DETAIL_DESCRIPTION,
+					problem->description ? problem->description : problem->message);
+	set_text_column(values, nulls, DETAIL_HARM, warning);
 	values[DETAIL_MORE_JOBS] = BoolGetDatum(problem->more_jobs);
 	values[DETAIL_MORE_WAITING] =
-		BoolGetDatum(problem->more_waiting || (kind->jobs_wait && problem->more_jobs));
+		BoolGetDatum(problem->more_waiting || (kind->blocks_jobs && problem->more_jobs));
 	values[DETAIL_BEGAN_EARLIER] = BoolGetDatum(problem->began_earlier);
 	nulls[DETAIL_LAST_AT] = problem->last_at == 0;
 	values[DETAIL_LAST_AT] = TimestampTzGetDatum(problem->last_at);
-	put_text(values, nulls, DETAIL_PAUSED_BY, problem->paused_by);
-	put_text(values, nulls, DETAIL_PAUSE_REASON, problem->pause_reason);
-	put_text(values, nulls, DETAIL_SUMMARY, problem->summary);
+	set_text_column(values, nulls, DETAIL_PAUSED_BY, problem->paused_by);
+	set_text_column(values, nulls, DETAIL_PAUSE_REASON, problem->pause_reason);
+	set_text_column(values, nulls, DETAIL_SUMMARY, problem->summary);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -1095,81 +1101,81 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
  * Errors: 22004; 22023 min_wait is negative or too long; 42501, 42704 queue.
  */
 static Datum
-return_problems(FunctionCallInfo fcinfo, const char *function, int columns)
+problems_common(FunctionCallInfo fcinfo, const char *function, int columns)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Search search = {.db = call_check(function, CALL_READS)};
+	ProblemScan scan = {.db = check_call_allowed(function, CALL_READS)};
 	bool all_queues = PG_ARGISNULL(1);
 
 	arg_not_null(fcinfo, 0, "min_wait");
-	search.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);
-	search.now = clock_now();
-	result_begin(fcinfo);
+	scan.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);
+	scan.now = clock_now();
+	result_set_init(fcinfo);
 	if (rsinfo->setDesc->natts != columns)
 		elog(ERROR, "%s() must return %d columns", function, columns);
 	if (all_queues)
-		search.stats = queue_stats_collect(search.db, &search.n);
+		scan.stats = queue_stats_collect(scan.db, &scan.nqueues);
 	else
 	{
-		search.n = 1;
-		search.stats = palloc(sizeof(QueueStats));
-		queue_stats_counts(search.db, privileges_queue_arg(fcinfo, 1, PRIVILEGES_WATCH),
-						   search.stats);
+		scan.nqueues = 1;
+		scan.stats = palloc(sizeof(QueueStats));
+		queue_stats_get(scan.db, privileges_require_queue_arg(fcinfo, 1, PRIVILEGES_TO_MONITOR),
+						scan.stats);
 	}
-	keep_watched(&search);
-	if (search.n == 0)
+	filter_visible_queues(&scan);
+	if (scan.nqueues == 0)
 		return (Datum) 0;
-	oldest_job_find(search.stats, search.n, search.now - search.min_wait);
-	oldest_lease_find(search.stats, search.n);
-	search.workers = worker_reports_read(search.db, &search.nworkers);
-	explain_server(&search.list);
+	oldest_job_find(scan.stats, scan.nqueues, scan.now - scan.min_wait);
+	oldest_lease_find(scan.stats, scan.nqueues);
+	scan.workers = worker_reports_read(scan.db, &scan.nworkers);
+	explain_server(&scan.list);
 	if (all_queues)
 	{
-		explain_max_queues(&search.list);
-		explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
+		explain_max_queues(&scan.list);
+		explain_outboxes(&scan.list, scan.stats, scan.nqueues, scan.min_wait);
 	}
-	spi_begin(&search.scope);
-	spi_use_indexes();
-	search_groups(&search);
-	search_more_groups(&search);
-	if (search.cool_downs)
-		search_cool_downs(&search);
-	search_dead(&search, search_schedules(&search));
-	if (search.pending > 0)
+	spi_begin(&scan.scope);
+	spi_force_index_scans();
+	check_blocked_groups(&scan);
+	summarize_unlisted_groups(&scan);
+	if (scan.has_cool_downs)
+		check_group_cool_downs(&scan);
+	check_dead_jobs(&scan, check_schedules(&scan));
+	if (scan.npending > 0)
 	{
-		search_stuck(&search);
-		search_cycles(&search);
-		search_open_batches(&search);
+		check_stuck_jobs(&scan);
+		check_dependency_cycles(&scan);
+		check_open_batches(&scan);
 	}
-	search_no_handler(&search);
-	search_lost(&search);
-	spi_end(&search.scope);
-	explain_code(&search.list, search.queue_ids);
-	holders_find(&search.holders, search.stats, search.n, search.now);
-	for (int i = 0; i < search.n; i++)
+	check_missing_handlers(&scan);
+	check_lost_jobs(&scan);
+	spi_end(&scan.scope);
+	explain_handler_problems(&scan.list, scan.queue_ids);
+	stalls_detect(&scan.stalls, scan.stats, scan.nqueues, scan.now);
+	for (int i = 0; i < scan.nqueues; i++)
 	{
-		search_queue(&search, &search.stats[i]);
-		search_retries(&search, &search.stats[i]);
-		search_lost_leases(&search, search.stats[i].queue);
+		check_ready_jobs(&scan, &scan.stats[i]);
+		check_retrying_jobs(&scan, &scan.stats[i]);
+		check_lost_leases(&scan, scan.stats[i].queue);
 	}
-	add_holders(&search);
+	report_stalls(&scan);
 	if (all_queues)
-		explain_storage(&search.list, search.db, search.min_wait);
-	sort_problems(&search.list);
-	for (int i = 0; i < search.list.n; i++)
-		put_problem(rsinfo, &search.list.reasons[i]);
+		explain_storage(&scan.list, scan.db, scan.min_wait);
+	sort_problems(&scan.list);
+	for (int i = 0; i < scan.list.count; i++)
+		emit_problem_row(rsinfo, &scan.list.reasons[i]);
 	return (Datum) 0;
 }
 
 Datum
 jobq_problems(PG_FUNCTION_ARGS)
 {
-	return return_problems(fcinfo, "problems", PROBLEM_COLUMNS);
+	return problems_common(fcinfo, "problems", NUM_PROBLEM_COLUMNS);
 }
 
 /* _problems(min_wait, queue): like problems(), but with more columns, for the dashboard. */
 Datum
 jobq_problem_details(PG_FUNCTION_ARGS)
 {
-	return return_problems(fcinfo, "_problems", DETAIL_COLUMNS);
+	return problems_common(fcinfo, "_problems", NUM_DETAIL_COLUMNS);
 }

@@ -26,16 +26,16 @@ PG_FUNCTION_INFO_V1(jobq_queue_counts);
 PG_FUNCTION_INFO_V1(jobq_oldest_ready_age);
 
 /* Columns of queue_counts(). */
-#define COUNTS_COLUMNS 19
+#define NUM_COUNTS_COLUMNS 19
 
 static void
-put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
+emit_counts_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 {
 	static const JobqCounter states[] = {COUNT_READY,   COUNT_DELAYED, COUNT_SUSPENDED,
 										 COUNT_PENDING, COUNT_ACTIVE,  COUNT_DEAD,
 										 COUNT_SUSPECTS};
-	Datum values[COUNTS_COLUMNS];
-	bool nulls[COUNTS_COLUMNS] = {false};
+	Datum values[NUM_COUNTS_COLUMNS];
+	bool nulls[NUM_COUNTS_COLUMNS] = {false};
 	int n = 0;
 
 	for (int i = 0; i < lengthof(states); i++)
@@ -58,17 +58,17 @@ Datum
 jobq_queue_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("queue_counts", CALL_READS);
+	DbSlot *db = check_call_allowed("queue_counts", CALL_READS);
 	QueueInfo *queue = PG_ARGISNULL(0) ? NULL : queue_by_id(PG_GETARG_INT32(0));
 	QueueStats stats;
 
-	result_begin(fcinfo);
-	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
-		elog(ERROR, "queue_counts() must return %d columns", COUNTS_COLUMNS);
-	if (queue && privileges_has(queue, PRIVILEGES_SEE))
+	result_set_init(fcinfo);
+	if (rsinfo->setDesc->natts != NUM_COUNTS_COLUMNS)
+		elog(ERROR, "queue_counts() must return %d columns", NUM_COUNTS_COLUMNS);
+	if (queue && privileges_held(queue, PRIVILEGES_TO_LIST))
 	{
-		queue_stats_counts(db, queue, &stats);
-		put_row(rsinfo, &stats, db->totals_since);
+		queue_stats_get(db, queue, &stats);
+		emit_counts_row(rsinfo, &stats, db->totals_since);
 	}
 	return (Datum) 0;
 }
@@ -82,20 +82,20 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 Datum
 jobq_oldest_ready_age(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("oldest_ready_age", CALL_READS);
+	DbSlot *db = check_call_allowed("oldest_ready_age", CALL_READS);
 	QueueInfo *queue = PG_ARGISNULL(0) ? NULL : queue_by_id(PG_GETARG_INT32(0));
 	QueueStats stats;
 
-	if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
+	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_LIST))
 		PG_RETURN_NULL();
-	queue_stats_slot(db, queue, &stats);
+	queue_stats_from_shmem(db, queue, &stats);
 	/* To search where there is nothing takes less time than to count the jobs first. */
 	if (!stats.exact)
 		stats.counts[COUNT_READY] = stats.counts[COUNT_GROUPS] = 1;
 	oldest_job_find(&stats, 1, DT_NOBEGIN);
-	if (TIMESTAMP_IS_NOEND(stats.oldest_ready))
+	if (TIMESTAMP_IS_NOEND(stats.oldest_ready_at))
 		PG_RETURN_NULL();
 	return DirectFunctionCall2(timestamp_mi,
-							   TimestampTzGetDatum(max_int64(clock_now(), stats.oldest_ready)),
-							   TimestampTzGetDatum(stats.oldest_ready));
+							   TimestampTzGetDatum(max_int64(clock_now(), stats.oldest_ready_at)),
+							   TimestampTzGetDatum(stats.oldest_ready_at));
 }

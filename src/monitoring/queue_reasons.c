@@ -13,9 +13,9 @@
 #include "base/counters.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "monitoring/explain_code.h"
-#include "monitoring/explain_holders.h"
+#include "monitoring/explain_handlers.h"
 #include "monitoring/explain_queue.h"
+#include "monitoring/explain_stalls.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/problems.h"
 
@@ -32,20 +32,20 @@ explain_oldest_job(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	const char *group_key = NULL;
 	QueueStats stats;
 
-	queue_stats_counts(db, queue, &stats);
+	queue_stats_get(db, queue, &stats);
 	oldest_job_find(&stats, 1, clock_now());
-	if (stats.counts[COUNT_READY] > 0 && TIMESTAMP_IS_NOEND(stats.oldest_ready))
+	if (stats.counts[COUNT_READY] > 0 && TIMESTAMP_IS_NOEND(stats.oldest_ready_at))
 		problems_explain_group(list, &stats);
-	if (list->n == 0 && stats.oldest_group)
+	if (list->count == 0 && stats.oldest_group_key)
 	{
-		if (privileges_has(queue, PRIVILEGES_READ))
+		if (privileges_held(queue, PRIVILEGES_TO_READ))
 			explain_backlog(list, &stats);
-		if (stats.oldest_by_rate)
+		if (stats.oldest_rate_limited)
 			return;
-		group_key = stats.oldest_group;
+		group_key = stats.oldest_group_key;
 	}
-	if (list->n > 0 || stats.counts[COUNT_READY] > 0)
-		explain_holder(list, 0, db, queue, group_key);
+	if (list->count > 0 || stats.counts[COUNT_READY] > 0)
+		explain_stall(list, 0, db, queue, group_key);
 }
 
 /* Reports when a worker has last asked for jobs. */
@@ -57,12 +57,13 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 	if (queue->slot)
 	{
 		SpinLockAcquire(&queue->slot->mutex);
-		last = queue->slot->last_claim;
+		last = queue->slot->last_claim_at;
 		SpinLockRelease(&queue->slot->mutex);
 	}
 	if (last == 0)
 		return;
-	reason_add(list, "last_dequeue", "A worker last polled the queue at %s.", reason_time(last));
+	reason_add(list, "last_dequeue", "A worker last polled the queue at %s.",
+			   reason_format_time(last));
 }
 
 /*
@@ -74,19 +75,19 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 Datum
 jobq_explain_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("explain_queue", CALL_READS);
-	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_WATCH);
+	DbSlot *db = check_call_allowed("explain_queue", CALL_READS);
+	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGES_TO_MONITOR);
 	ReasonList list = {0};
 
 	explain_pause(&list, queue);
 	explain_server(&list);
 	explain_limits(&list, queue);
 	explain_executors(&list, db, queue);
-	explain_workers(&list, db, queue, NO_WORKER_AFTER);
+	explain_workers(&list, db, queue, NO_WORKER_THRESHOLD_USECS);
 	explain_oldest_job(&list, db, queue);
 	explain_handlers(&list, queue);
 	explain_last_dequeue(&list, queue);
 	explain_counts(&list, db, queue);
-	reason_return(fcinfo, &list);
+	reason_emit_rows(fcinfo, &list);
 	return (Datum) 0;
 }

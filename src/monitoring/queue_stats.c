@@ -33,37 +33,38 @@
  * queue has no slot, they are all 0.
  */
 void
-queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats)
+queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
 	QueueSlot *slot = queue->slot;
 
 	memset(stats, 0, sizeof(*stats));
 	stats->queue = queue;
 	stats->next_due = DT_NOBEGIN;
-	stats->oldest_ready = DT_NOEND;
+	stats->oldest_ready_at = DT_NOEND;
 	if (slot == NULL || installation_is_subscriber()) /* replication does not count */
 		return;
 	SpinLockAcquire(&slot->mutex);
 	if (slot->db_oid == MyDatabaseId && slot->queue_id == queue->id)
 	{
-		stats->exact = slot->exact && TIMESTAMP_IS_NOEND(db->tasks[TASK_RECOUNT_JOBS].next);
+		stats->exact =
+			slot->counts_exact && TIMESTAMP_IS_NOEND(db->tasks[TASK_RECOUNT_JOBS].next_run_at);
 		memcpy(stats->counts, slot->counts, sizeof(stats->counts));
-		memcpy(stats->times, slot->times, sizeof(stats->times));
-		stats->next_due = slot->next_due;
-		stats->alerted = slot->alerted;
-		stats->last_repeated_failure = slot->last_repeated_failure;
-		stats->retrying_job = slot->retrying_job;
+		memcpy(stats->histograms, slot->histograms, sizeof(stats->histograms));
+		stats->next_due = slot->next_due_at;
+		stats->dead_alert_raised = slot->alert_active;
+		stats->last_repeated_failure = slot->repeated_failure_at;
+		stats->retrying_job_id = slot->retrying_job_id;
 	}
 	SpinLockRelease(&slot->mutex);
-	stats->claims = pg_atomic_read_u64(&slot->claims);
-	stats->claim_buffers = pg_atomic_read_u64(&slot->claim_buffers);
+	stats->nclaims = pg_atomic_read_u64(&slot->nclaims);
+	stats->claim_buffers = pg_atomic_read_u64(&slot->claim_buffer_reads);
 }
 
 /* Reads from the tables what the slot of the queue does not know. */
 static void
-complete(QueueStats *stats)
+fill_stats_from_tables(QueueStats *stats)
 {
-	static SpiStatement count = {
+	static SpiStatement count_query = {
 		.sql =
 			"SELECT (SELECT count(*) FROM jobq_internal.ready"
 			" WHERE queue_id = $1 AND group_id IS NULL) + b.jobs - b.waiting,"
@@ -96,13 +97,13 @@ complete(QueueStats *stats)
 			" FROM jobq_internal.job_group g"
 			" JOIN jobq_internal.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
 			" b (jobs, waiting, suspended)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	static SpiStatement due = {
+	static SpiStatement next_due_query = {
 		.sql = "SELECT visible_at FROM jobq_internal.delayed WHERE queue_id = $1"
 			   " ORDER BY visible_at LIMIT 1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	Datum id = Int32GetDatum(stats->queue->id);
@@ -114,14 +115,14 @@ complete(QueueStats *stats)
 	spi_begin(&scope);
 	if (!stats->exact)
 	{
-		(void) spi_run(&count, &id, NULL);
+		(void) spi_run(&count_query, &id, NULL);
 		for (int i = 0; i < NUM_GAUGES; i++)
 			stats->counts[i] = DatumGetInt64(spi_value(0, i + 1, &isnull));
 	}
 	if (TIMESTAMP_IS_NOBEGIN(stats->next_due))
 	{
 		stats->next_due = DT_NOEND;
-		if (spi_run(&due, &id, NULL) > 0)
+		if (spi_run(&next_due_query, &id, NULL) > 0)
 			stats->next_due = DatumGetTimestampTz(spi_value(0, 1, &isnull));
 	}
 	spi_end(&scope);
@@ -129,10 +130,10 @@ complete(QueueStats *stats)
 
 /* Returns the counters of a queue in *stats. Leaves out what oldest_job_find() finds. */
 void
-queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
+queue_stats_get(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
-	queue_stats_slot(db, queue, stats);
-	complete(stats);
+	queue_stats_from_shmem(db, queue, stats);
+	fill_stats_from_tables(stats);
 	/* The scheduler counts the jobs and makes the counters exact. */
 	if (!stats->exact && queue->slot && jobq_enabled && !RecoveryInProgress() &&
 		installation_is_adopted())
@@ -148,19 +149,19 @@ QueueStats *
 queue_stats_collect(DbSlot *db, int *n)
 {
 	int32 *ids;
-	int queues = queue_ids(CurrentMemoryContext, &ids);
+	int nqueues = queue_list_ids(CurrentMemoryContext, &ids);
 	QueueStats *stats =
-		MemoryContextAllocHuge(CurrentMemoryContext, Max(queues, 1) * sizeof(QueueStats));
+		MemoryContextAllocHuge(CurrentMemoryContext, Max(nqueues, 1) * sizeof(QueueStats));
 
 	*n = 0;
-	for (int i = 0; i < queues; i++)
+	for (int i = 0; i < nqueues; i++)
 	{
 		QueueInfo *queue = queue_by_id(ids[i]);
 
 		CHECK_FOR_INTERRUPTS();
-		if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
+		if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_LIST))
 			continue;
-		queue_stats_counts(db, queue, &stats[(*n)++]);
+		queue_stats_get(db, queue, &stats[(*n)++]);
 	}
 	return stats;
 }

@@ -16,24 +16,24 @@ typedef struct QueueStats
 	bool exact; /* the counters come from shared memory, not from the tables */
 	int64 counts[NUM_COUNTERS];
 	TimestampTz next_due; /* DT_NOEND: never */
-	bool alerted;
+	bool dead_alert_raised;
 	TimestampTz last_repeated_failure; /* 0: none */
-	int64 retrying_job;                /* the job that has failed then */
-	TimeHistogram times[NUM_TIMES];
-	int64 claims;
+	int64 retrying_job_id;             /* the job that has failed then */
+	LatencyHistogram histograms[NUM_LATENCY_KINDS];
+	int64 nclaims;
 	int64 claim_buffers;
 	/* Only oldest_job_find() sets these. */
-	TimestampTz oldest_ready; /* DT_NOEND: none */
-	char *oldest_group;       /* the key of its group, if it waits for that; else NULL */
-	bool oldest_by_rate;      /* it waits for the rate of this group */
-	int64 cursor_distance;    /* longest distance from a claim cursor to its first ticket */
-	int cursor_intervals;     /* number of open intervals of the claim cursors */
+	TimestampTz oldest_ready_at; /* DT_NOEND: none */
+	char *oldest_group_key;      /* the key of its group, if it waits for that; else NULL */
+	bool oldest_rate_limited;    /* it waits for the rate of this group */
+	int64 cursor_distance;       /* longest distance from a claim cursor to its first ticket */
+	int cursor_intervals;        /* number of open intervals of the claim cursors */
 	/* Only oldest_lease_find() sets this. */
 	const Lease *oldest_lease; /* with only its active jobs; NULL: none */
 } QueueStats;
 
 extern QueueStats *queue_stats_collect(DbSlot *db, int *n);
-extern void queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats);
-extern void queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats);
+extern void queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats);
+extern void queue_stats_get(DbSlot *db, QueueInfo *queue, QueueStats *stats);
 
 #endif

@@ -7,7 +7,7 @@
  * from fix_function and fix_arguments a program can make a button for the same call.
  *
  * An administrator reads and runs these texts, but producers have chosen the names and errors in
- * them. So the other files pass such strings as they are, and only reason_put() escapes them.
+ * them. So the other files pass such strings as they are, and only reason_fill_columns() escapes them.
  *
  * All strings live in the memory context of the caller.
  *
@@ -34,24 +34,24 @@
 #include "monitoring/reason.h"
 
 /* A message quotes so many characters of an error. */
-#define QUOTED_ERROR 200
+#define MAX_QUOTED_ERROR_CHARS 200
 
-#define REASON_COLUMNS 5
+#define NUM_REASON_COLUMNS 5
 
 /*
  * The fixes that only let jobs run which were meant to run. Any other one needs a decision, so it
  * is written as a comment, which \gexec passes over. So is one of these where it can do harm.
  */
-static const char *const harmless[] = {"end_leases",     "redrive",         "resume_group",
-									   "resume_queue",   "resume_schedule", "run_schedule",
-									   "start_handlers", "unblock_group"};
+static const char *const safe_fix_functions[] = {
+	"end_leases",      "redrive",      "resume_group",   "resume_queue",
+	"resume_schedule", "run_schedule", "start_handlers", "unblock_group"};
 
 /* The characters with which a message could fake a line or a column, or hide or reverse text. */
 static const struct
 {
 	pg_wchar first;
 	pg_wchar last;
-} deceptive[] = {
+} deceptive_char_ranges[] = {
 	{0x0000, 0x001f}, /* controls */
 	{'|', '|'},       /* the border of psql's columns */
 	{0x007f, 0x00a0}, /* controls, and a space */
@@ -68,7 +68,7 @@ static char *format_text(const char *format, va_list args) pg_attribute_printf(1
 
 /* Returns the text of a buffer, and frees the buffer. Most texts fill only a small part of it. */
 static char *
-finish(StringInfo buf)
+copy_and_free_buffer(StringInfo buf)
 {
 	char *result = pnstrdup(buf->data, buf->len);
 
@@ -94,7 +94,7 @@ format_text(const char *format, va_list args)
 		needed = appendStringInfoVA(&buf, format, copy);
 		va_end(copy);
 		if (needed == 0)
-			return finish(&buf);
+			return copy_and_free_buffer(&buf);
 		enlargeStringInfo(&buf, needed);
 	}
 }
@@ -106,13 +106,13 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	Reason *reason;
 	va_list args;
 
-	if (list->n == list->capacity)
+	if (list->count == list->capacity)
 	{
 		list->capacity = Max(2 * list->capacity, 16);
 		list->reasons = list->reasons ? repalloc(list->reasons, list->capacity * sizeof(Reason))
 									  : palloc(list->capacity * sizeof(Reason));
 	}
-	reason = &list->reasons[list->n++];
+	reason = &list->reasons[list->count++];
 	memset(reason, 0, sizeof(*reason));
 	reason->kind = kind;
 	va_start(args, format);
@@ -122,20 +122,20 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 
 /* Adds a copy of a sentence of another list. */
 void
-reason_append(ReasonList *list, const Reason *reason)
+reason_add_copy(ReasonList *list, const Reason *reason)
 {
 	reason_add(list, reason->kind, "%s", reason->message);
-	list->reasons[list->n - 1] = *reason;
+	list->reasons[list->count - 1] = *reason;
 }
 
 /* Names the function that changes what the last sentence reports. */
 void
-reason_fix(ReasonList *list, const char *fix_function, const char *arguments)
+reason_set_fix(ReasonList *list, const char *fix_function, const char *arguments)
 {
-	Reason *reason = &list->reasons[list->n - 1];
+	Reason *reason = &list->reasons[list->count - 1];
 
 	reason->fix_function = fix_function;
-	reason->arguments = arguments;
+	reason->fix_arguments = arguments;
 }
 
 /*
@@ -143,14 +143,14 @@ reason_fix(ReasonList *list, const char *fix_function, const char *arguments)
  * a name that a user has chosen.
  */
 void
-reason_fix_by_command(ReasonList *list, const char *command)
+reason_set_fix_command(ReasonList *list, const char *command)
 {
-	list->reasons[list->n - 1].command = command;
+	list->reasons[list->count - 1].fix_command = command;
 }
 
 /* Returns the arguments of a call that fixes a problem. The format is a JSON object. */
 const char *
-reason_arguments(const char *format, ...)
+reason_format_args(const char *format, ...)
 {
 	va_list args;
 	char *result;
@@ -163,13 +163,13 @@ reason_arguments(const char *format, ...)
 
 /* Returns a string as JSON. */
 const char *
-reason_quote(const char *value)
+reason_quote_json(const char *value)
 {
 	StringInfoData buf;
 
 	initStringInfo(&buf);
 	escape_json(&buf, value);
-	return finish(&buf);
+	return copy_and_free_buffer(&buf);
 }
 
 /*
@@ -177,24 +177,24 @@ reason_quote(const char *value)
  * error has its reason instead, and max_attempts would read like the name of an error.
  */
 const char *
-reason_error(const char *line)
+reason_format_error(const char *line)
 {
 	if (strcmp(line, "max_attempts") == 0)
 		return "(no error text)";
-	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
+	return pnstrdup(line, utf8_clip_chars(line, MAX_QUOTED_ERROR_CHARS));
 }
 
 /* Appends a job's error to a message, and keeps the original message as the description. */
 void
-reason_quote_error(Reason *reason, const char *line)
+reason_append_error(Reason *reason, const char *line)
 {
 	reason->description = reason->message;
-	reason->message = psprintf("%s Last error: %s", reason->message, reason_error(line));
+	reason->message = psprintf("%s Last error: %s", reason->message, reason_format_error(line));
 }
 
 /* Returns a time in whole seconds, as the settings of the session show it. */
 const char *
-reason_time(TimestampTz t)
+reason_format_time(TimestampTz t)
 {
 	if (!TIMESTAMP_NOT_FINITE(t))
 		t -= t % USECS_PER_SEC;
@@ -225,28 +225,28 @@ append_escaped(StringInfo out, const char *string, bool (*needs_escape)(pg_wchar
 }
 
 static bool
-is_deceptive(pg_wchar c)
+is_deceptive_char(pg_wchar c)
 {
-	for (int i = 0; i < lengthof(deceptive); i++)
-		if (c >= deceptive[i].first && c <= deceptive[i].last)
+	for (int i = 0; i < lengthof(deceptive_char_ranges); i++)
+		if (c >= deceptive_char_ranges[i].first && c <= deceptive_char_ranges[i].last)
 			return true;
 	return false;
 }
 
 /* Returns a message as one line. A run of spaces could push a text to the next one. */
 static char *
-printable_message(const char *message)
+sanitize_message(const char *message)
 {
 	StringInfoData buf;
 	int n = 0;
 
 	initStringInfo(&buf);
-	append_escaped(&buf, message, is_deceptive);
+	append_escaped(&buf, message, is_deceptive_char);
 	for (int i = 0; i < buf.len; i++)
 		if (buf.data[i] != ' ' || buf.data[i + 1] != ' ')
 			buf.data[n++] = buf.data[i];
 	buf.len = n;
-	return finish(&buf);
+	return copy_and_free_buffer(&buf);
 }
 
 /*
@@ -273,20 +273,20 @@ append_literal(StringInfo out, const char *string)
 
 /* Returns a string as an SQL literal that is safe to use in a fix. */
 const char *
-reason_literal(const char *value)
+reason_quote_literal(const char *value)
 {
 	StringInfoData buf;
 
 	initStringInfo(&buf);
 	append_literal(&buf, value);
-	return finish(&buf);
+	return copy_and_free_buffer(&buf);
 }
 
 static bool
-is_harmless(const char *function)
+is_safe_fix(const char *function)
 {
-	for (int i = 0; i < lengthof(harmless); i++)
-		if (strcmp(harmless[i], function) == 0)
+	for (int i = 0; i < lengthof(safe_fix_functions); i++)
+		if (strcmp(safe_fix_functions[i], function) == 0)
 			return true;
 	return false;
 }
@@ -297,9 +297,9 @@ is_harmless(const char *function)
  * at 1,000 dead letters, so a call for more of them counts as harmful.
  */
 static const char *
-harm_of_retry(const char *function, Datum arguments)
+get_redrive_warning(const char *function, Datum arguments)
 {
-	static SpiStatement passed = {
+	static SpiStatement out_of_order_query = {
 		.sql = "SELECT FROM (SELECT d.* FROM jsonb_array_elements_text($1 -> 'job_ids') i"
 			   " CROSS JOIN LATERAL (SELECT d.id, d.group_key FROM jobq_internal.dead_letter d"
 			   " WHERE d.id = i::bigint OFFSET 0) d"
@@ -311,28 +311,30 @@ harm_of_retry(const char *function, Datum arguments)
 			   " (SELECT b.dead_job FROM jobq_internal.blocked_group b WHERE b.group_id ="
 			   " (SELECT max(g.id) FROM jobq_internal.job_group g"
 			   " WHERE g.queue_id = $2 AND g.group_key = d.group_key)) LIMIT 1",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {JSONBOID, INT4OID}};
-	bool redrives = strcmp(function, "redrive") == 0;
+	bool is_redrive = strcmp(function, "redrive") == 0;
 	const QueueInfo *queue;
-	JsonbValue most;
+	JsonbValue max_jobs;
 
-	if (!redrives && strcmp(function, "unblock_group") != 0)
+	if (!is_redrive && strcmp(function, "unblock_group") != 0)
 		return NULL;
 	queue = queue_find(DatumGetTextPP(
 		DirectFunctionCall2(jsonb_object_field_text, arguments, CStringGetTextDatum("queue"))));
 	if (queue == NULL)
 		return NULL;
 	if (queue->dead_letter_queue != 0)
-		return REASON_REPEATS_WORK;
-	if (!redrives || queue_is_parallel(queue))
+		return DUPLICATE_WORK_WARNING;
+	if (!is_redrive || queue_is_parallel(queue))
 		return NULL;
-	if (spi_run_alone(&passed, (Datum[]){arguments, Int32GetDatum(queue->id)}, NULL) > 0)
+	if (spi_run_standalone(&out_of_order_query, (Datum[]){arguments, Int32GetDatum(queue->id)},
+						   NULL) > 0)
 		return "Retrying may run jobs in a FIFO group out of order.";
 	if (getKeyJsonValueFromContainer(&DatumGetJsonbP(arguments)->root, "max_jobs",
-									 strlen("max_jobs"), &most) &&
-		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(most.val.numeric))) > 1000)
+									 strlen("max_jobs"), &max_jobs) &&
+		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(max_jobs.val.numeric))) >
+			1000)
 		return "There are too many jobs to check whether retrying would run a FIFO group out"
 			   " of order.";
 	return NULL;
@@ -340,7 +342,7 @@ harm_of_retry(const char *function, Datum arguments)
 
 /* Returns a message with one more sentence. A quoted error stays at the end. */
 static char *
-with_sentence(const char *message, const char *sentence)
+insert_sentence(const char *message, const char *sentence)
 {
 	const char *error = strstr(message, " Last error: ");
 	int length = (int) (error ? error - message : strlen(message));
@@ -353,7 +355,7 @@ with_sentence(const char *message, const char *sentence)
  * statement names no type or operator, so search_path does not matter.
  */
 static char *
-call_statement(const char *function, Jsonb *arguments, bool as_comment)
+build_fix_statement(const char *function, Jsonb *arguments, bool as_comment)
 {
 	JsonbIterator *iterator = JsonbIteratorInit(&arguments->root);
 	const char *separator = "";
@@ -383,7 +385,7 @@ call_statement(const char *function, Jsonb *arguments, bool as_comment)
 		}
 	}
 	appendStringInfoString(&buf, ");");
-	return finish(&buf);
+	return copy_and_free_buffer(&buf);
 }
 
 /*
@@ -392,28 +394,28 @@ call_statement(const char *function, Jsonb *arguments, bool as_comment)
  * about the harm that the fix can do, or NULL.
  */
 const char *
-reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int message)
+reason_fill_columns(const Reason *reason, int natts, Datum *values, bool *nulls, int message_column)
 {
-	const char *fix = reason->command;
-	const char *harm = reason->harm;
+	const char *fix = reason->fix_command;
+	const char *warning = reason->fix_warning;
 
 	nulls[natts - 2] = nulls[natts - 1] = reason->fix_function == NULL;
 	if (reason->fix_function)
 	{
 		values[natts - 2] = CStringGetTextDatum(reason->fix_function);
-		values[natts - 1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->arguments));
-		if (harm == NULL)
-			harm = harm_of_retry(reason->fix_function, values[natts - 1]);
-		fix = call_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]),
-							 harm != NULL || !is_harmless(reason->fix_function));
+		values[natts - 1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->fix_arguments));
+		if (warning == NULL)
+			warning = get_redrive_warning(reason->fix_function, values[natts - 1]);
+		fix = build_fix_statement(reason->fix_function, DatumGetJsonbP(values[natts - 1]),
+								  warning != NULL || !is_safe_fix(reason->fix_function));
 	}
-	else if (fix && harm)
+	else if (fix && warning)
 		fix = psprintf("-- %s", fix);
-	values[message] = CStringGetTextDatum(
-		printable_message(harm ? with_sentence(reason->message, harm) : reason->message));
-	nulls[message + 1] = fix == NULL;
-	values[message + 1] = fix ? CStringGetTextDatum(fix) : (Datum) 0;
-	return harm;
+	values[message_column] = CStringGetTextDatum(
+		sanitize_message(warning ? insert_sentence(reason->message, warning) : reason->message));
+	nulls[message_column + 1] = fix == NULL;
+	values[message_column + 1] = fix ? CStringGetTextDatum(fix) : (Datum) 0;
+	return warning;
 }
 
 /*
@@ -421,20 +423,20 @@ reason_put(const Reason *reason, int natts, Datum *values, bool *nulls, int mess
  * fix_arguments.
  */
 void
-reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
+reason_emit_rows(FunctionCallInfo fcinfo, const ReasonList *list)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
-	result_begin(fcinfo);
-	if (rsinfo->setDesc->natts != REASON_COLUMNS)
-		elog(ERROR, "function must return %d columns", REASON_COLUMNS);
-	for (int i = 0; i < list->n; i++)
+	result_set_init(fcinfo);
+	if (rsinfo->setDesc->natts != NUM_REASON_COLUMNS)
+		elog(ERROR, "function must return %d columns", NUM_REASON_COLUMNS);
+	for (int i = 0; i < list->count; i++)
 	{
-		Datum values[REASON_COLUMNS];
-		bool nulls[REASON_COLUMNS] = {false};
+		Datum values[NUM_REASON_COLUMNS];
+		bool nulls[NUM_REASON_COLUMNS] = {false};
 
 		values[0] = CStringGetTextDatum(list->reasons[i].kind);
-		(void) reason_put(&list->reasons[i], REASON_COLUMNS, values, nulls, 1);
+		(void) reason_fill_columns(&list->reasons[i], NUM_REASON_COLUMNS, values, nulls, 1);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 }

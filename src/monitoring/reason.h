@@ -6,30 +6,30 @@
 #include "fmgr.h"
 
 /* The harm of a fix that runs a job again which has gone to a dead letter queue. */
-#define REASON_REPEATS_WORK "Retrying may duplicate work already sent to the dead-letter queue."
+#define DUPLICATE_WORK_WARNING "Retrying may duplicate work already sent to the dead-letter queue."
 
 /*
  * For a statement that finds problems in the queues of the array $1: an order that begins with the
  * first row of each queue, and a number of rows that has room for all of these.
  */
-#define EACH_QUEUE_FIRST(queue, order) \
+#define FAIR_ORDER_BY_SQL(queue, order) \
 	" ORDER BY row_number() OVER (PARTITION BY " queue " ORDER BY " order ") > 1, " order
-#define LISTED "greatest(100, cardinality($1))"
+#define PROBLEM_LIMIT_SQL "greatest(100, cardinality($1))"
 
 typedef struct Reason
 {
 	const char *kind; /* a word for programs */
 	char *message;
-	const char *fix_function; /* the function of schema jobq that helps; NULL: there is none */
-	const char *arguments;    /* of that function, by name, as a JSON object */
-	const char *command;      /* a statement that helps, if no function does; NULL: there is none */
-	const char *harm;         /* a sentence on what else the fix would hit; NULL: none is known */
+	const char *fix_function;  /* the function of schema jobq that helps; NULL: there is none */
+	const char *fix_arguments; /* of that function, by name, as a JSON object */
+	const char *fix_command; /* a statement that helps, if no function does; NULL: there is none */
+	const char *fix_warning; /* a sentence on what else the fix would hit; NULL: none is known */
 	/* Only problems() sets these. */
 	const char *queue; /* NULL: the whole database */
 	const char *key;   /* the group, job, worker or schedule; NULL: none */
-	int64 jobs;        /* jobs that wait because of it, or that it is about */
+	int64 njobs;       /* jobs that wait because of it, or that it is about */
 	TimestampTz since; /* 0: not known */
-	int64 waiting;     /* jobs that wait because of it, if they are others than `jobs` */
+	int64 nwaiting;    /* jobs that wait because of it, if they are others than `jobs` */
 	int64 job_id;      /* the dead job that it is about, or the last one; 0: none */
 	const char *error; /* the first line of its error; NULL: none */
 	int rank;          /* of its kind, among the kinds of problems */
@@ -48,23 +48,23 @@ typedef struct Reason
 typedef struct ReasonList
 {
 	Reason *reasons;
-	int n;
+	int count;
 	int capacity;
 } ReasonList;
 
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
-extern void reason_append(ReasonList *list, const Reason *reason);
-extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments);
-extern void reason_fix_by_command(ReasonList *list, const char *command);
-extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
-extern const char *reason_quote(const char *value);
-extern const char *reason_literal(const char *value);
-extern const char *reason_error(const char *line);
-extern void reason_quote_error(Reason *reason, const char *line);
-extern const char *reason_time(TimestampTz t);
-extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);
-extern const char *reason_put(const Reason *reason, int natts, Datum *values, bool *nulls,
-							  int message);
+extern void reason_add_copy(ReasonList *list, const Reason *reason);
+extern void reason_set_fix(ReasonList *list, const char *fix_function, const char *arguments);
+extern void reason_set_fix_command(ReasonList *list, const char *command);
+extern const char *reason_format_args(const char *format, ...) pg_attribute_printf(1, 2);
+extern const char *reason_quote_json(const char *value);
+extern const char *reason_quote_literal(const char *value);
+extern const char *reason_format_error(const char *line);
+extern void reason_append_error(Reason *reason, const char *line);
+extern const char *reason_format_time(TimestampTz t);
+extern void reason_emit_rows(FunctionCallInfo fcinfo, const ReasonList *list);
+extern const char *reason_fill_columns(const Reason *reason, int natts, Datum *values, bool *nulls,
+									   int message_column);
 
 #endif

@@ -21,41 +21,41 @@
 #include "cache/queue_cache.h"
 #include "monitoring/related_jobs.h"
 
-/* How many index entries related_blockers() reads in total, and in each scan. */
-#define BLOCKER_ENTRIES 5000
-#define BLOCKER_SCAN_ENTRIES 500
+/* How many index entries related_jobs_find_blockers() reads in total, and in each scan. */
+#define BLOCKER_SEARCH_BUDGET 5000
+#define BLOCKER_SCAN_LIMIT 500
 
-/* Starts a search. Its results are in the current memory context, and outlive related_end(). */
+/* Starts a search. Its results are in the current memory context, and outlive related_jobs_end(). */
 void
-related_begin(RelatedSearch *search, Snapshot snapshot)
+related_jobs_begin(RelatedJobSearch *search, Snapshot snapshot)
 {
 	HASHCTL control = {
 		.keysize = sizeof(int64), .entrysize = sizeof(RelatedJob), .hcxt = CurrentMemoryContext};
 
-	*search = (RelatedSearch){.snapshot = snapshot};
-	search->jobs =
+	*search = (RelatedJobSearch){.snapshot = snapshot};
+	search->job_cache =
 		hash_create("jobq related jobs", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-	search->job = store_open_read(TABLE_JOB);
-	search->member = store_open_read(TABLE_MEMBER);
-	search->dependency = store_open_read(TABLE_DEPENDENCY);
-	search->slot = store_read_slot(search->job);
+	search->job_table = store_open_read(TABLE_JOB);
+	search->member_table = store_open_read(TABLE_MEMBER);
+	search->dependency_table = store_open_read(TABLE_DEPENDENCY);
+	search->slot = store_create_slot(search->job_table);
 }
 
 void
-related_end(RelatedSearch *search)
+related_jobs_end(RelatedJobSearch *search)
 {
 	ExecDropSingleTupleTableSlot(search->slot);
-	store_ended_close(&search->ended);
-	store_close(search->dependency);
-	store_close(search->member);
-	store_close(search->job);
+	store_finished_close(&search->finished_lookup);
+	store_close(search->dependency_table);
+	store_close(search->member_table);
+	store_close(search->job_table);
 }
 
 static void
-set_identity(RelatedJob *job, int32 queue_id, const text *enqueued_by, const text *name)
+fill_related_job(RelatedJob *job, int32 queue_id, const text *enqueued_by, const text *name)
 {
 	job->queue_id = queue_id;
-	job->readable = privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, enqueued_by);
+	job->readable = privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ, enqueued_by);
 	job->name = name ? text_to_cstring(name) : NULL;
 }
 
@@ -64,63 +64,64 @@ set_identity(RelatedJob *job, int32 queue_id, const text *enqueued_by, const tex
  * as deleted and readable, as in the dependencies view.
  */
 RelatedJob *
-related_job(RelatedSearch *search, int64 id)
+related_jobs_lookup(RelatedJobSearch *search, int64 id)
 {
 	bool cached;
-	RelatedJob *job = hash_search(search->jobs, &id, HASH_ENTER, &cached);
+	RelatedJob *job = hash_search(search->job_cache, &id, HASH_ENTER, &cached);
 	TupleTableSlot *slot = search->slot;
-	EndedSearch *ended = &search->ended;
+	FinishedJobLookup *finished = &search->finished_lookup;
 	OutcomeRow row;
 
 	if (cached)
 		return job;
 	*job = (RelatedJob){.id = id, .readable = true, .outcome = OUTCOME_DELETED};
-	if (store_job_fetch(search->job, search->snapshot, id, NULL, slot))
+	if (store_job_fetch(search->job_table, search->snapshot, id, NULL, slot))
 	{
 		job->retained = true;
 		job->outcome = OUTCOME_NONE;
-		job->may_wait = !slot_attisnull(slot, Anum_job_after_dead);
-		set_identity(job, DatumGetInt32(slot_value(slot, Anum_job_queue_id)),
-					 slot_text(slot, Anum_job_enqueued_by), slot_text(slot, Anum_job_name));
+		job->may_be_blocked = !slot_attisnull(slot, Anum_job_after_dead);
+		fill_related_job(job, DatumGetInt32(slot_value(slot, Anum_job_queue_id)),
+						 slot_text(slot, Anum_job_enqueued_by), slot_text(slot, Anum_job_name));
 	}
-	else if (store_ended_find(ended, search->snapshot, id) != OUTCOME_NONE)
+	else if (store_finished_find(finished, search->snapshot, id) != OUTCOME_NONE)
 	{
-		int name = ended->outcome == OUTCOME_DEAD ? Anum_dead_letter_name : Anum_history_name;
+		int name = finished->outcome == OUTCOME_DEAD ? Anum_dead_letter_name : Anum_history_name;
 
 		job->retained = true;
-		job->outcome = ended->outcome;
-		set_identity(job, ended->queue_id, ended->enqueued_by, slot_text(ended->row, name));
+		job->outcome = finished->outcome;
+		fill_related_job(job, finished->queue_id, finished->enqueued_by,
+						 slot_text(finished->row, name));
 	}
-	else if (store_outcome_find_brief(search->snapshot, id, &row))
+	else if (store_outcome_find_summary(search->snapshot, id, &row))
 	{
 		/* The outcome still says dead after the dead job has been deleted. */
 		job->outcome = row.outcome == OUTCOME_DEAD ? OUTCOME_DELETED : row.outcome;
-		set_identity(job, row.queue_id, row.enqueued_by, row.name);
+		fill_related_job(job, row.queue_id, row.enqueued_by, row.name);
 	}
 	return job;
 }
 
 /* Returns the job at the other end of a member or dependency row, or NULL to skip the row. */
 static RelatedJob *
-other_job(RelatedSearch *search, Relationship relationship, TupleTableSlot *slot)
+follow_edge(RelatedJobSearch *search, JobRelationship relationship, TupleTableSlot *slot)
 {
 	RelatedJob *other;
-	Dependency row;
+	DependencyRow row;
 
 	if (relationship != RELATED_DEPENDENCIES && relationship != RELATED_DEPENDENTS)
 	{
 		store_dependency_read(slot, &row);
 		if (!row.keeps_pending && relationship != RELATED_FAILED)
 			return NULL;
-		return related_job(search, row.on_job);
+		return related_jobs_lookup(search, row.on_job);
 	}
 	/* Anyone can refer to an unknown ID, so such a row is no evidence of a relationship. */
-	if (slot_flag(slot, Anum_member_unknown))
+	if (slot_bool(slot, Anum_member_unknown))
 		return NULL;
 	if (relationship == RELATED_DEPENDENCIES)
-		return related_job(search, DatumGetInt64(slot_value(slot, Anum_member_job_id)));
+		return related_jobs_lookup(search, DatumGetInt64(slot_value(slot, Anum_member_job_id)));
 	/* A deleted dependent may have belonged to another tenant. */
-	other = related_job(search, DatumGetInt64(slot_value(slot, Anum_member_batch)));
+	other = related_jobs_lookup(search, DatumGetInt64(slot_value(slot, Anum_member_batch)));
 	return other->outcome == OUTCOME_DELETED ? NULL : other;
 }
 
@@ -129,43 +130,44 @@ other_job(RelatedSearch *search, Relationship relationship, TupleTableSlot *slot
  * after `limit` index entries.
  */
 bool
-related_collect(RelatedSearch *search, const RelatedJob *job, Relationship relationship, int limit,
-				List **found)
+related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job, JobRelationship relationship,
+					 int limit, List **found)
 {
 	static const struct
 	{
 		bool in_member;
 		int index;
-		bool (*step)(StoreWalk *walk, bool *visible);
+		bool (*step)(StoreEntryScan *walk, bool *visible);
 	} scans[] = {
-		[RELATED_DEPENDENCIES] = {true, INDEX_MEMBER_PKEY, store_walk_next},
-		[RELATED_DEPENDENTS] = {true, INDEX_MEMBER_JOB, store_walk_next},
-		[RELATED_FAILED] = {false, INDEX_DEPENDENCY_FAILED, store_walk_next},
-		[RELATED_FAILED_BLOCKING] = {false, INDEX_DEPENDENCY_FAILED, store_walk_next},
-		[RELATED_OLDEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_walk_next},
-		[RELATED_NEWEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_walk_back},
+		[RELATED_DEPENDENCIES] = {true, INDEX_MEMBER_PKEY, store_entry_scan_next},
+		[RELATED_DEPENDENTS] = {true, INDEX_MEMBER_JOB, store_entry_scan_next},
+		[RELATED_FAILED] = {false, INDEX_DEPENDENCY_FAILED, store_entry_scan_next},
+		[RELATED_FAILED_BLOCKING] = {false, INDEX_DEPENDENCY_FAILED, store_entry_scan_next},
+		[RELATED_OLDEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_entry_scan_next},
+		[RELATED_NEWEST_BLOCKING] = {false, INDEX_DEPENDENCY_PKEY, store_entry_scan_prev},
 	};
 	ScanKeyData key;
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible;
 
 	/* There may be nothing left by which to check the privileges on a deleted job. */
 	if (job->outcome == OUTCOME_DELETED)
 		return true;
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job->id));
-	store_walk_begin(&walk, scans[relationship].in_member ? search->member : search->dependency,
-					 scans[relationship].index, search->snapshot, &key, 1);
-	while (scans[relationship].step(&walk, &visible) && walk.walked <= limit)
+	store_entry_scan_begin(
+		&scan, scans[relationship].in_member ? search->member_table : search->dependency_table,
+		scans[relationship].index, search->snapshot, &key, 1);
+	while (scans[relationship].step(&scan, &visible) && scan.nentries <= limit)
 	{
-		RelatedJob *other = visible ? other_job(search, relationship, walk.slot) : NULL;
+		RelatedJob *other = visible ? follow_edge(search, relationship, scan.slot) : NULL;
 
 		CHECK_FOR_INTERRUPTS();
 		if (other && other != job && other->readable)
 			*found = list_append_unique_ptr(*found, other);
 	}
-	search->walked += walk.walked;
-	store_walk_end(&walk);
-	return walk.walked <= limit;
+	search->nscanned += scan.nentries;
+	store_entry_scan_end(&scan);
+	return scan.nentries <= limit;
 }
 
 /*
@@ -176,39 +178,39 @@ related_collect(RelatedSearch *search, const RelatedJob *job, Relationship relat
  * Sets *complete to false if some dependencies were not examined.
  */
 List *
-related_blockers(RelatedSearch *search, RelatedJob *start, int limit, bool *complete)
+related_jobs_find_blockers(RelatedJobSearch *search, RelatedJob *start, int limit, bool *complete)
 {
-	List *waiting = list_make1(start);
+	List *worklist = list_make1(start);
 	List *blockers = NIL;
-	int stop = search->walked + BLOCKER_ENTRIES;
+	int scan_limit = search->nscanned + BLOCKER_SEARCH_BUDGET;
 
 	*complete = true;
-	for (int i = 0; i < list_length(waiting); i++)
+	for (int i = 0; i < list_length(worklist); i++)
 	{
-		RelatedJob *job = list_nth(waiting, i);
+		RelatedJob *job = list_nth(worklist, i);
 		List *found = NIL;
 		ListCell *cell;
 
-		if (search->walked >= stop || list_length(blockers) == limit)
+		if (search->nscanned >= scan_limit || list_length(blockers) == limit)
 		{
 			*complete = false;
 			break;
 		}
-		if (!related_collect(search, job, RELATED_OLDEST_BLOCKING, BLOCKER_SCAN_ENTRIES, &found))
+		if (!related_jobs_collect(search, job, RELATED_OLDEST_BLOCKING, BLOCKER_SCAN_LIMIT, &found))
 		{
 			*complete = false;
-			related_collect(search, job, RELATED_FAILED_BLOCKING, BLOCKER_SCAN_ENTRIES, &found);
-			related_collect(search, job, RELATED_NEWEST_BLOCKING, BLOCKER_SCAN_ENTRIES, &found);
+			related_jobs_collect(search, job, RELATED_FAILED_BLOCKING, BLOCKER_SCAN_LIMIT, &found);
+			related_jobs_collect(search, job, RELATED_NEWEST_BLOCKING, BLOCKER_SCAN_LIMIT, &found);
 		}
 		foreach (cell, found)
 		{
 			RelatedJob *other = lfirst(cell);
 
-			if (other == start || other->blocks)
+			if (other == start || other->blocked_job)
 				continue;
-			other->blocks = job;
-			if (other->may_wait)
-				waiting = lappend(waiting, other);
+			other->blocked_job = job;
+			if (other->may_be_blocked)
+				worklist = lappend(worklist, other);
 			else if (other->outcome != OUTCOME_NONE && other->outcome != OUTCOME_COMPLETED &&
 					 job != start && list_length(blockers) < limit)
 				blockers = lappend(blockers, other);

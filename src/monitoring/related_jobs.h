@@ -10,30 +10,30 @@
 typedef struct RelatedJob
 {
 	int64 id;
-	bool readable;   /* if false, nothing about the job may be shown */
-	bool retained;   /* it is unfinished, dead or in the history */
-	Outcome outcome; /* OUTCOME_NONE: unfinished */
+	bool readable;      /* if false, nothing about the job may be shown */
+	bool retained;      /* it is unfinished, dead or in the history */
+	JobOutcome outcome; /* OUTCOME_NONE: unfinished */
 	int32 queue_id;
-	const char *name; /* or NULL */
-	bool may_wait;    /* it is unfinished, and has had dependencies */
+	const char *name;    /* or NULL */
+	bool may_be_blocked; /* it is unfinished, and has had dependencies */
 
-	/* Set by related_blockers(): the next job on the path back to where the search began. */
-	struct RelatedJob *blocks;
+	/* Set by related_jobs_find_blockers(): the next job on the path back to where the search began. */
+	struct RelatedJob *blocked_job;
 } RelatedJob;
 
-typedef struct RelatedSearch
+typedef struct RelatedJobSearch
 {
 	Snapshot snapshot;
-	int walked; /* index entries read so far */
-	HTAB *jobs; /* of RelatedJob */
-	StoreTable *job;
-	StoreTable *member;
-	StoreTable *dependency;
+	int nscanned;    /* index entries read so far */
+	HTAB *job_cache; /* of RelatedJob */
+	StoreTable *job_table;
+	StoreTable *member_table;
+	StoreTable *dependency_table;
 	TupleTableSlot *slot;
-	EndedSearch ended;
-} RelatedSearch;
+	FinishedJobLookup finished_lookup;
+} RelatedJobSearch;
 
-typedef enum Relationship
+typedef enum JobRelationship
 {
 	RELATED_DEPENDENCIES,    /* in any state, including batch members and children */
 	RELATED_DEPENDENTS,      /* in any state, including batch callbacks and parents */
@@ -41,13 +41,14 @@ typedef enum Relationship
 	RELATED_FAILED_BLOCKING, /* the subset of those that it still waits for */
 	RELATED_OLDEST_BLOCKING, /* all dependencies that it still waits for, oldest first */
 	RELATED_NEWEST_BLOCKING  /* the same, newest first */
-} Relationship;
+} JobRelationship;
 
-extern void related_begin(RelatedSearch *search, Snapshot snapshot);
-extern void related_end(RelatedSearch *search);
-extern RelatedJob *related_job(RelatedSearch *search, int64 id);
-extern bool related_collect(RelatedSearch *search, const RelatedJob *job, Relationship relationship,
-							int limit, List **found);
-extern List *related_blockers(RelatedSearch *search, RelatedJob *start, int limit, bool *complete);
+extern void related_jobs_begin(RelatedJobSearch *search, Snapshot snapshot);
+extern void related_jobs_end(RelatedJobSearch *search);
+extern RelatedJob *related_jobs_lookup(RelatedJobSearch *search, int64 id);
+extern bool related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job,
+								 JobRelationship relationship, int limit, List **found);
+extern List *related_jobs_find_blockers(RelatedJobSearch *search, RelatedJob *start, int limit,
+										bool *complete);
 
 #endif

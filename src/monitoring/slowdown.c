@@ -15,14 +15,15 @@
 
 #include "monitoring/slowdown.h"
 
-#define STEPS_BEFORE 3 /* steps with jobs that are needed before and after the change */
-#define STEPS_AFTER 2
-#define BUSY_STEP 50 /* with this many runs, the last step is evidence enough by itself */
-#define MIN_FACTOR 2
-#define MIN_SECONDS 0.1 /* smaller differences are noise */
+#define MIN_BUCKETS_BEFORE 3 /* steps with jobs that are needed before and after the change */
+#define MIN_BUCKETS_AFTER 2
+#define BUSY_BUCKET_MIN_RUNS \
+	50 /* with this many runs, the last step is evidence enough by itself */
+#define MIN_SLOWDOWN_FACTOR 2
+#define MIN_SLOWDOWN_SECONDS 0.1 /* smaller differences are noise */
 
 /* A time is plausible if its log-likelihood is within this much of the best: a factor of 150. */
-#define PLAUSIBLE 5
+#define LOG_LIKELIHOOD_MARGIN 5
 
 static int
 compare_doubles(const void *a, const void *b)
@@ -32,18 +33,18 @@ compare_doubles(const void *a, const void *b)
 }
 
 static int
-compare_starts(const void *x, const void *y)
+compare_start_times(const void *x, const void *y)
 {
 	const JobRun *a = x;
 	const JobRun *b = y;
 
-	return (a->started > b->started) - (a->started < b->started);
+	return (a->started_at > b->started_at) - (a->started_at < b->started_at);
 }
 
 static double
 median(const double *values, int n)
 {
-	double sorted[TREND_STEPS];
+	double sorted[NUM_TREND_BUCKETS];
 
 	memcpy(sorted, values, n * sizeof(double));
 	qsort(sorted, n, sizeof(double), compare_doubles);
@@ -52,41 +53,41 @@ median(const double *values, int n)
 
 /* Returns the log-likelihood of n runs, if each has the same chance of being one of the slow. */
 static double
-likelihood(int slow, int n)
+log_likelihood(int nslow, int n)
 {
-	double share = (double) slow / n;
+	double fraction = (double) nslow / n;
 
-	return slow == 0 || slow == n ? 0 : slow * log(share) + (n - slow) * log(1 - share);
+	return nslow == 0 || nslow == n ? 0 : nslow * log(fraction) + (n - nslow) * log(1 - fraction);
 }
 
 /* Dates a slowdown from two or more runs, which it sorts. A run above the threshold is slow. */
 static void
-date_slowdown(JobRun *runs, int n, double threshold, Slowdown *slowdown)
+find_change_point(JobRun *runs, int n, double threshold, Slowdown *slowdown)
 {
 	double *scores = palloc(n * sizeof(double)); /* for a change just before each run */
 	double best = -HUGE_VAL;
-	int all_slow = 0;
-	int slow = 0;
+	int total_slow = 0;
+	int nslow = 0;
 
-	qsort(runs, n, sizeof(JobRun), compare_starts);
+	qsort(runs, n, sizeof(JobRun), compare_start_times);
 	for (int i = 0; i < n; i++)
-		all_slow += runs[i].seconds > threshold;
+		total_slow += runs[i].run_seconds > threshold;
 	for (int i = 1; i < n; i++)
 	{
-		slow += runs[i - 1].seconds > threshold;
-		if ((double) slow / i < (double) all_slow / n)
-			scores[i] = likelihood(slow, i) + likelihood(all_slow - slow, n - i);
+		nslow += runs[i - 1].run_seconds > threshold;
+		if ((double) nslow / i < (double) total_slow / n)
+			scores[i] = log_likelihood(nslow, i) + log_likelihood(total_slow - nslow, n - i);
 		else
 			scores[i] = -HUGE_VAL;
 		best = Max(best, scores[i]);
 	}
-	slowdown->earliest = DT_NOEND;
+	slowdown->last_fast_at = DT_NOEND;
 	for (int i = 1; i < n; i++)
 	{
-		if (scores[i] < best - PLAUSIBLE)
+		if (scores[i] < best - LOG_LIKELIHOOD_MARGIN)
 			continue;
-		slowdown->earliest = Min(slowdown->earliest, runs[i - 1].started);
-		slowdown->latest = runs[i].started;
+		slowdown->last_fast_at = Min(slowdown->last_fast_at, runs[i - 1].started_at);
+		slowdown->first_slow_at = runs[i].started_at;
 	}
 	pfree(scores);
 }
@@ -96,42 +97,43 @@ date_slowdown(JobRun *runs, int n, double threshold, Slowdown *slowdown)
  * the median of the runs in each step, or -1 if there are none. Overwrites the runs.
  */
 bool
-slowdown_find(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
+slowdown_detect(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
 {
-	double times[TREND_STEPS];
-	int steps[TREND_STEPS];
-	int known = 0;
+	double times[NUM_TREND_BUCKETS];
+	int buckets[NUM_TREND_BUCKETS];
+	int nbuckets = 0;
 	int latest_runs = 0;
 	int needed;
 
-	for (int i = 0; i < TREND_STEPS; i++)
+	for (int i = 0; i < NUM_TREND_BUCKETS; i++)
 	{
 		if (medians[i] < 0)
 			continue;
-		steps[known] = i;
-		times[known++] = medians[i];
+		buckets[nbuckets] = i;
+		times[nbuckets++] = medians[i];
 	}
 	for (int i = 0; i < n; i++)
-		latest_runs += runs[i].step == TREND_STEPS - 1;
-	needed = latest_runs >= BUSY_STEP ? 1 : STEPS_AFTER;
-	for (int first = STEPS_BEFORE; first <= known - needed; first++)
+		latest_runs += runs[i].bucket == NUM_TREND_BUCKETS - 1;
+	needed = latest_runs >= BUSY_BUCKET_MIN_RUNS ? 1 : MIN_BUCKETS_AFTER;
+	for (int first = MIN_BUCKETS_BEFORE; first <= nbuckets - needed; first++)
 	{
 		double before = median(times, first);
 		int end = first;
-		int kept = 0;
+		int nkept = 0;
 
-		while (end < known && times[end] >= Max(MIN_FACTOR * before, before + MIN_SECONDS))
+		while (end < nbuckets &&
+			   times[end] >= Max(MIN_SLOWDOWN_FACTOR * before, before + MIN_SLOWDOWN_SECONDS))
 			end++;
-		if (end < known)
+		if (end < nbuckets)
 			continue;
 		/* Leave out distant runs, which may belong to another slowdown. */
 		for (int i = 0; i < n; i++)
-			if (runs[i].step >= steps[first - STEPS_BEFORE] &&
-				runs[i].step <= steps[Min(first + STEPS_AFTER, known) - 1])
-				runs[kept++] = runs[i];
-		slowdown->before = before;
-		slowdown->after = median(times + first, known - first);
-		date_slowdown(runs, kept, (before + times[first]) / 2, slowdown);
+			if (runs[i].bucket >= buckets[first - MIN_BUCKETS_BEFORE] &&
+				runs[i].bucket <= buckets[Min(first + MIN_BUCKETS_AFTER, nbuckets) - 1])
+				runs[nkept++] = runs[i];
+		slowdown->median_before = before;
+		slowdown->median_after = median(times + first, nbuckets - first);
+		find_change_point(runs, nkept, (before + times[first]) / 2, slowdown);
 		return true;
 	}
 	return false;

@@ -4,23 +4,23 @@
 
 #include "datatype/timestamp.h"
 
-#define TREND_STEPS 30 /* a trend divides its period into this many steps */
+#define NUM_TREND_BUCKETS 30 /* a trend divides its period into this many steps */
 
 typedef struct JobRun
 {
-	TimestampTz started;
-	double seconds;
-	int step; /* in which it finished */
+	TimestampTz started_at;
+	double run_seconds;
+	int bucket; /* in which it finished */
 } JobRun;
 
 typedef struct Slowdown
 {
-	double before; /* typical run times, in seconds */
-	double after;
-	TimestampTz earliest; /* the change happened between these times */
-	TimestampTz latest;
+	double median_before; /* typical run times, in seconds */
+	double median_after;
+	TimestampTz last_fast_at; /* the change happened between these times */
+	TimestampTz first_slow_at;
 } Slowdown;
 
-extern bool slowdown_find(const double *medians, JobRun *runs, int n, Slowdown *slowdown);
+extern bool slowdown_detect(const double *medians, JobRun *runs, int n, Slowdown *slowdown);
 
 #endif

@@ -79,8 +79,8 @@ make_cursor(QueueSlot *slot, int lane, int priority)
 
 	if (index < 0)
 	{
-		slot->lane_known[lane] = false;
-		slot->lane_lost[lane]++;
+		slot->lane_covered[lane] = false;
+		slot->lane_inval_count[lane]++;
 		return -1;
 	}
 	while (*link >= 0 && jobq_cursors[*link].priority < priority)
@@ -94,10 +94,11 @@ make_cursor(QueueSlot *slot, int lane, int priority)
 static void
 remove_open_interval(ClaimCursor *cursor, CursorInterval *interval)
 {
-	Assert(interval >= cursor->open && interval < cursor->open + cursor->nopen);
+	Assert(interval >= cursor->open_intervals && interval < cursor->open_intervals + cursor->nopen);
 
 	cursor->nopen--;
-	memmove(interval, interval + 1, (cursor->open + cursor->nopen - interval) * sizeof(*interval));
+	memmove(interval, interval + 1,
+			(cursor->open_intervals + cursor->nopen - interval) * sizeof(*interval));
 }
 
 /*
@@ -107,17 +108,18 @@ remove_open_interval(ClaimCursor *cursor, CursorInterval *interval)
 static void
 merge_open_intervals(ClaimCursor *cursor)
 {
-	CursorInterval *best = cursor->open;
+	CursorInterval *best = cursor->open_intervals;
 
-	Assert(cursor->nopen == CURSOR_OPEN_INTERVALS);
+	Assert(cursor->nopen == CURSOR_MAX_OPEN_INTERVALS);
 
-	for (CursorInterval *s = cursor->open; s + 1 < cursor->open + cursor->nopen; s++)
+	for (CursorInterval *s = cursor->open_intervals; s + 1 < cursor->open_intervals + cursor->nopen;
+		 s++)
 		if (s[1].lo - s[0].hi < best[1].lo - best[0].hi)
 			best = s;
 	/* An interval that a claim has shortened can begin after its neighbour. */
 	best[0] = (CursorInterval){.lo = Min(best[0].lo, best[1].lo),
 							   .hi = Max(best[0].hi, best[1].hi),
-							   .id = cursor->next_id++};
+							   .id = cursor->next_interval_id++};
 	remove_open_interval(cursor, &best[1]);
 }
 
@@ -125,17 +127,17 @@ merge_open_intervals(ClaimCursor *cursor)
 static CursorInterval *
 add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 {
-	CursorInterval *s = cursor->open;
+	CursorInterval *s = cursor->open_intervals;
 	int at = 0;
 
 	if (lo > hi)
 		return NULL;
-	if (cursor->nopen == CURSOR_OPEN_INTERVALS)
+	if (cursor->nopen == CURSOR_MAX_OPEN_INTERVALS)
 		merge_open_intervals(cursor);
 	while (at < cursor->nopen && s[at].lo <= lo)
 		at++;
 	memmove(&s[at + 1], &s[at], (cursor->nopen - at) * sizeof(*s));
-	s[at] = (CursorInterval){.lo = lo, .hi = hi, .id = cursor->next_id++};
+	s[at] = (CursorInterval){.lo = lo, .hi = hi, .id = cursor->next_interval_id++};
 	cursor->nopen++;
 	return &s[at];
 }
@@ -145,7 +147,7 @@ add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
  * after the commit or abort that makes them available is visible. It cannot fail.
  */
 void
-claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi)
+claim_cursor_publish(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi)
 {
 	int32 index;
 
@@ -157,12 +159,12 @@ claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 h
 	{
 		ClaimCursor *cursor = &jobq_cursors[index];
 
-		cursor->gen++;
-		cursor->log[cursor->gen % CURSOR_LOG].lo = lo;
-		cursor->log[cursor->gen % CURSOR_LOG].hi = hi;
-		cursor->highest = Max(cursor->highest, hi);
-		if (lo < cursor->start)
-			add_open_interval(cursor, lo, Min(hi, cursor->start - 1));
+		cursor->generation++;
+		cursor->publish_log[cursor->generation % CURSOR_LOG_SIZE].lo = lo;
+		cursor->publish_log[cursor->generation % CURSOR_LOG_SIZE].hi = hi;
+		cursor->max_seq = Max(cursor->max_seq, hi);
+		if (lo < cursor->start_seq)
+			add_open_interval(cursor, lo, Min(hi, cursor->start_seq - 1));
 	}
 	LWLockRelease(&slot->cursor_lock);
 }
@@ -177,19 +179,19 @@ copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 	scan->queue_id = slot->queue_id;
 	scan->lane = lane;
 	scan->priority = cursor->priority;
-	scan->start = cursor->start;
-	scan->span = cursor->span;
-	scan->gen = cursor->gen;
-	scan->scans = cursor->scans;
+	scan->start_seq = cursor->start_seq;
+	scan->seqs_per_job = cursor->seqs_per_job;
+	scan->generation = cursor->generation;
+	scan->nscans = cursor->nscans;
 	scan->contended = cursor->contended;
-	scan->reach_known = cursor->reach_known;
+	scan->max_seq_known = cursor->max_seq_known;
 	scan->nopen = cursor->nopen;
-	memcpy(scan->open, cursor->open, cursor->nopen * sizeof(CursorInterval));
+	memcpy(scan->open_intervals, cursor->open_intervals, cursor->nopen * sizeof(CursorInterval));
 	scan->nscanned = 0;
-	scan->part_last = PG_INT64_MIN;
-	scan->tail_end = false;
-	scan->tail_last = PG_INT64_MIN;
-	scan->tail_taken = 0;
+	scan->partial_last_seq = PG_INT64_MIN;
+	scan->tail_exhausted = false;
+	scan->tail_last_seq = PG_INT64_MIN;
+	scan->tail_nclaimed = 0;
 }
 
 /*
@@ -200,7 +202,8 @@ copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
  * The caller must take its snapshot after this call, and call claim_cursor_finish() after the scan.
  */
 bool
-claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above, CursorScan *scan)
+claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane, int after_priority,
+						   CursorScan *scan)
 {
 	int32 index;
 
@@ -219,9 +222,9 @@ claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above, CursorS
 	{
 		ClaimCursor *cursor = &jobq_cursors[index];
 
-		if (cursor->priority <= above)
+		if (cursor->priority <= after_priority)
 			continue;
-		if (cursor->exhausted && cursor->exhausted_gen == cursor->gen && cursor->nopen == 0)
+		if (cursor->exhausted && cursor->exhausted_gen == cursor->generation && cursor->nopen == 0)
 			continue;
 		copy_cursor(slot, lane, cursor, scan);
 		break;
@@ -255,7 +258,7 @@ claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, Curso
 	{
 		memset(scan, 0, sizeof(*scan));
 		scan->priority = priority;
-		scan->start = PG_INT64_MIN;
+		scan->start_seq = PG_INT64_MIN;
 	}
 	return index >= 0;
 }
@@ -265,7 +268,7 @@ claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, Curso
  * part. It finds them by their ids: an interval with the same bounds may have been announced since.
  */
 static void
-drop_scanned(ClaimCursor *cursor, const CursorScan *scan)
+remove_scanned_intervals(ClaimCursor *cursor, const CursorScan *scan)
 {
 	int kept = 0;
 
@@ -273,24 +276,24 @@ drop_scanned(ClaimCursor *cursor, const CursorScan *scan)
 
 	for (int i = 0; i < cursor->nopen; i++)
 	{
-		CursorInterval entry = cursor->open[i];
-		bool gone = false;
+		CursorInterval entry = cursor->open_intervals[i];
+		bool fully_scanned = false;
 
 		for (int j = 0; j < scan->nopen && j <= scan->nscanned; j++)
 		{
-			if (scan->open[j].id != entry.id)
+			if (scan->open_intervals[j].id != entry.id)
 				continue;
 			if (j < scan->nscanned)
-				gone = true;
-			else if (scan->part_last >= entry.lo)
+				fully_scanned = true;
+			else if (scan->partial_last_seq >= entry.lo)
 			{
-				entry.lo = scan->part_last + 1;
-				gone = entry.lo > entry.hi;
+				entry.lo = scan->partial_last_seq + 1;
+				fully_scanned = entry.lo > entry.hi;
 			}
 			break;
 		}
-		if (!gone)
-			cursor->open[kept++] = entry;
+		if (!fully_scanned)
+			cursor->open_intervals[kept++] = entry;
 	}
 	cursor->nopen = kept;
 }
@@ -301,20 +304,20 @@ drop_scanned(ClaimCursor *cursor, const CursorScan *scan)
  * longer has all of these announcements, the cursor stays where it is.
  */
 static void
-raise_cursor(ClaimCursor *cursor, const CursorScan *scan, int64 x)
+advance_cursor(ClaimCursor *cursor, const CursorScan *scan, int64 new_start)
 {
-	int64 from = cursor->start;
+	int64 from = cursor->start_seq;
 
-	if (x <= from || cursor->gen - scan->gen > CURSOR_LOG)
+	if (new_start <= from || cursor->generation - scan->generation > CURSOR_LOG_SIZE)
 		return;
-	for (uint64 g = scan->gen + 1; g <= cursor->gen; g++)
+	for (uint64 g = scan->generation + 1; g <= cursor->generation; g++)
 	{
-		int64 lo = cursor->log[g % CURSOR_LOG].lo;
-		int64 hi = cursor->log[g % CURSOR_LOG].hi;
+		int64 lo = cursor->publish_log[g % CURSOR_LOG_SIZE].lo;
+		int64 hi = cursor->publish_log[g % CURSOR_LOG_SIZE].hi;
 
-		add_open_interval(cursor, Max(lo, from), Min(hi, x - 1));
+		add_open_interval(cursor, Max(lo, from), Min(hi, new_start - 1));
 	}
-	cursor->start = x;
+	cursor->start_seq = new_start;
 }
 
 /*
@@ -328,8 +331,8 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 
 	if (scan->cursor == NULL)
 		return;
-	if (scan->nscanned == 0 && scan->part_last == PG_INT64_MIN && scan->tail_last == PG_INT64_MIN &&
-		!scan->tail_end)
+	if (scan->nscanned == 0 && scan->partial_last_seq == PG_INT64_MIN &&
+		scan->tail_last_seq == PG_INT64_MIN && !scan->tail_exhausted)
 		return;
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
 	cursor = find_copied_cursor(slot, scan);
@@ -339,19 +342,20 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 		return;
 	}
 	if (scan->nopen > 0)
-		drop_scanned(cursor, scan);
-	if (scan->tail_last != PG_INT64_MIN)
-		raise_cursor(cursor, scan, scan->tail_last + 1);
-	if (scan->tail_taken > 0 && scan->start != PG_INT64_MIN)
-		cursor->span = (scan->tail_last - scan->start) / scan->tail_taken + 1;
-	if (scan->tail_end && cursor->gen == scan->gen)
+		remove_scanned_intervals(cursor, scan);
+	if (scan->tail_last_seq != PG_INT64_MIN)
+		advance_cursor(cursor, scan, scan->tail_last_seq + 1);
+	if (scan->tail_nclaimed > 0 && scan->start_seq != PG_INT64_MIN)
+		cursor->seqs_per_job = (scan->tail_last_seq - scan->start_seq) / scan->tail_nclaimed + 1;
+	if (scan->tail_exhausted && cursor->generation == scan->generation)
 	{
 		cursor->exhausted = true;
-		cursor->exhausted_gen = scan->gen;
+		cursor->exhausted_gen = scan->generation;
 	}
 	/* In a lane that is nearly empty, claims cannot avoid each other. */
-	cursor->contended = !scan->tail_end && (cursor->contended || cursor->scans != scan->scans);
-	cursor->scans++;
+	cursor->contended =
+		!scan->tail_exhausted && (cursor->contended || cursor->nscans != scan->nscans);
+	cursor->nscans++;
 	LWLockRelease(&slot->cursor_lock);
 }
 
@@ -369,14 +373,15 @@ range_end(int64 lo, int64 width, int64 limit)
  * those from the start on. Returns them as an open interval, or NULL if there are none.
  */
 static CursorInterval *
-reserve_numbers(ClaimCursor *cursor, int64 width)
+reserve_range(ClaimCursor *cursor, int64 width)
 {
 	CursorInterval *first = NULL;
 	int64 lo, hi;
 
 	Assert(width > 0);
 
-	for (CursorInterval *s = cursor->open; s < cursor->open + cursor->nopen; s++)
+	for (CursorInterval *s = cursor->open_intervals; s < cursor->open_intervals + cursor->nopen;
+		 s++)
 		if (!s->reserved && (first == NULL || s->lo < first->lo))
 			first = s;
 	if (first != NULL)
@@ -390,11 +395,11 @@ reserve_numbers(ClaimCursor *cursor, int64 width)
 	}
 	else
 	{
-		if (cursor->start == PG_INT64_MIN || cursor->start > cursor->highest)
+		if (cursor->start_seq == PG_INT64_MIN || cursor->start_seq > cursor->max_seq)
 			return NULL;
-		lo = cursor->start;
-		hi = range_end(lo, width, cursor->highest);
-		cursor->start = hi + 1;
+		lo = cursor->start_seq;
+		hi = range_end(lo, width, cursor->max_seq);
+		cursor->start_seq = hi + 1;
 	}
 	first = add_open_interval(cursor, lo, hi);
 	first->reserved = true;
@@ -420,15 +425,15 @@ claim_cursor_reserve(CursorRange *range, int64 njobs)
 	cursor = find_copied_cursor(slot, range->scan);
 	if (cursor != NULL)
 	{
-		reserved = reserve_numbers(cursor, saturating_mul(Max(cursor->span, 1), njobs));
+		reserved = reserve_range(cursor, saturating_mul(Max(cursor->seqs_per_job, 1), njobs));
 		if (reserved != NULL)
 			range->interval = *reserved;
 		else
 			copy_cursor(slot, range->scan->lane, cursor, range->scan);
 	}
 	LWLockRelease(&slot->cursor_lock);
-	range->passed = PG_INT64_MIN;
-	range->taken = 0;
+	range->last_scanned_seq = PG_INT64_MIN;
+	range->nclaimed = 0;
 	return reserved != NULL;
 }
 
@@ -446,46 +451,46 @@ claim_cursor_release(CursorRange *range)
 	/* The interval is gone if it was merged, or if another claim has scanned it, too. */
 	for (int i = 0; cursor != NULL && i < cursor->nopen; i++)
 	{
-		CursorInterval *s = &cursor->open[i];
+		CursorInterval *s = &cursor->open_intervals[i];
 
 		if (s->id != range->interval.id)
 			continue;
 		s->reserved = false;
-		if (range->passed >= s->hi)
+		if (range->last_scanned_seq >= s->hi)
 			remove_open_interval(cursor, s);
 		else
-			s->lo = Max(s->lo, range->passed + 1);
+			s->lo = Max(s->lo, range->last_scanned_seq + 1);
 		break;
 	}
-	if (cursor != NULL && range->taken > 0)
-		cursor->span = (range->passed - range->interval.lo) / range->taken + 1;
+	if (cursor != NULL && range->nclaimed > 0)
+		cursor->seqs_per_job = (range->last_scanned_seq - range->interval.lo) / range->nclaimed + 1;
 	LWLockRelease(&range->slot->cursor_lock);
 }
 
 /*
  * Returns true if every priority of the lane that has tickets has a cursor. Otherwise the caller
- * can make the missing cursors and then call claim_cursor_lane_learnt() with the value of *lost.
+ * can make the missing cursors and then call claim_cursor_mark_lane_covered() with the value of *lost.
  */
 bool
-claim_cursor_lane_known(QueueSlot *slot, int lane, uint32 *lost)
+claim_cursor_covers_lane(QueueSlot *slot, int lane, uint32 *inval_count)
 {
-	*lost = slot->lane_lost[lane];
-	/* read lost first, so that claim_cursor_lane_learnt() notices every later change */
+	*inval_count = slot->lane_inval_count[lane];
+	/* read lost first, so that claim_cursor_mark_lane_covered() notices every later change */
 	pg_read_barrier();
-	return slot->lane_known[lane];
+	return slot->lane_covered[lane];
 }
 
 /*
  * Notes that every priority of the lane has a cursor, after the caller has made one for each
  * priority in the index. Does nothing if an announcement has found no free cursor since the call of
- * claim_cursor_lane_known() that returned lost.
+ * claim_cursor_covers_lane() that returned lost.
  */
 void
-claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost)
+claim_cursor_mark_lane_covered(QueueSlot *slot, int32 queue_id, int lane, uint32 inval_count)
 {
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
-	if (slot->queue_id == queue_id && slot->lane_lost[lane] == lost)
-		slot->lane_known[lane] = true;
+	if (slot->queue_id == queue_id && slot->lane_inval_count[lane] == inval_count)
+		slot->lane_covered[lane] = true;
 	LWLockRelease(&slot->cursor_lock);
 }
 
@@ -494,7 +499,7 @@ claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost)
  * No commit has announced the tickets from before a restart, and claims reserve no others.
  */
 void
-claim_cursor_set_reach(QueueSlot *slot, const CursorScan *scan, int64 highest)
+claim_cursor_set_max_seq(QueueSlot *slot, const CursorScan *scan, int64 max_seq)
 {
 	ClaimCursor *cursor;
 
@@ -502,8 +507,8 @@ claim_cursor_set_reach(QueueSlot *slot, const CursorScan *scan, int64 highest)
 	cursor = find_copied_cursor(slot, scan);
 	if (cursor != NULL)
 	{
-		cursor->highest = Max(cursor->highest, highest);
-		cursor->reach_known = true;
+		cursor->max_seq = Max(cursor->max_seq, max_seq);
+		cursor->max_seq_known = true;
 	}
 	LWLockRelease(&slot->cursor_lock);
 }
@@ -524,10 +529,10 @@ claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan)
 
 /* Returns true if one open interval of a copied cursor contains the numbers from lo to hi. */
 bool
-claim_cursor_is_open(const CursorScan *scan, int64 lo, int64 hi)
+claim_cursor_in_open_interval(const CursorScan *scan, int64 lo, int64 hi)
 {
 	for (int i = 0; i < scan->nopen; i++)
-		if (scan->open[i].lo <= lo && scan->open[i].hi >= hi)
+		if (scan->open_intervals[i].lo <= lo && scan->open_intervals[i].hi >= hi)
 			return true;
 	return false;
 }

@@ -11,22 +11,22 @@ typedef struct CursorScan
 	int32 queue_id;
 	int lane;
 	int16 priority;
-	int64 start;
-	int64 span;
-	uint64 gen;
-	uint64 scans;
+	int64 start_seq;
+	int64 seqs_per_job;
+	uint64 generation;
+	uint64 nscans;
 	bool contended;
-	bool reach_known;
+	bool max_seq_known;
 	int nopen;
-	CursorInterval open[CURSOR_OPEN_INTERVALS];
+	CursorInterval open_intervals[CURSOR_MAX_OPEN_INTERVALS];
 
 	/* The claim fills in the rest. First the open intervals, which it scans in their order: */
-	int nscanned;    /* number of intervals that it has scanned completely */
-	int64 part_last; /* last ticket seen in the next interval; PG_INT64_MIN: none */
+	int nscanned;           /* number of intervals that it has scanned completely */
+	int64 partial_last_seq; /* last ticket seen in the next interval; PG_INT64_MIN: none */
 	/* then the tickets from start on: */
-	int64 tail_last; /* the last ticket that it has seen; PG_INT64_MIN: none */
-	int tail_taken;  /* number of tickets that it has taken */
-	bool tail_end;   /* it has seen all of them */
+	int64 tail_last_seq; /* the last ticket that it has seen; PG_INT64_MIN: none */
+	int tail_nclaimed;   /* number of tickets that it has taken */
+	bool tail_exhausted; /* it has seen all of them */
 } CursorScan;
 
 /* Sequence numbers that a claim has reserved, and what it has done with them. */
@@ -37,22 +37,23 @@ typedef struct CursorRange
 	CursorInterval interval;
 
 	/* The claim fills in the rest, after a scan without an error: */
-	int64 passed; /* the last number that needs no other scan; PG_INT64_MIN: none */
-	int taken;    /* number of jobs that it has taken */
+	int64 last_scanned_seq; /* the last number that needs no other scan; PG_INT64_MIN: none */
+	int nclaimed;           /* number of jobs that it has taken */
 } CursorRange;
 
-extern void claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi);
-extern bool claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above,
-							   CursorScan *scan);
+extern void claim_cursor_publish(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi);
+extern bool claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane,
+									   int after_priority, CursorScan *scan);
 extern bool claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority,
 							  CursorScan *scan);
 extern void claim_cursor_finish(QueueSlot *slot, CursorScan *scan);
 extern bool claim_cursor_reserve(CursorRange *range, int64 njobs);
 extern void claim_cursor_release(CursorRange *range);
-extern bool claim_cursor_lane_known(QueueSlot *slot, int lane, uint32 *lost);
-extern void claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost);
-extern void claim_cursor_set_reach(QueueSlot *slot, const CursorScan *scan, int64 highest);
+extern bool claim_cursor_covers_lane(QueueSlot *slot, int lane, uint32 *inval_count);
+extern void claim_cursor_mark_lane_covered(QueueSlot *slot, int32 queue_id, int lane,
+										   uint32 inval_count);
+extern void claim_cursor_set_max_seq(QueueSlot *slot, const CursorScan *scan, int64 max_seq);
 extern bool claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan);
-extern bool claim_cursor_is_open(const CursorScan *scan, int64 lo, int64 hi);
+extern bool claim_cursor_in_open_interval(const CursorScan *scan, int64 lo, int64 hi);
 
 #endif

@@ -22,28 +22,28 @@
  * again.
  */
 static void
-move_window(QueueSlot *slot, int64 width, TimestampTz now)
+advance_window(QueueSlot *slot, int64 width, TimestampTz now)
 {
 	int64 bucket = now / width;
 
-	if (slot->alert_width != width || bucket - slot->alert_bucket >= ALERT_BUCKETS ||
-		slot->alert_bucket - bucket >= ALERT_BUCKETS)
+	if (slot->alert_bucket_usecs != width || bucket - slot->alert_newest_bucket >= ALERT_BUCKETS ||
+		slot->alert_newest_bucket - bucket >= ALERT_BUCKETS)
 	{
-		memset(slot->alert_deaths, 0, sizeof(slot->alert_deaths));
-		slot->alert_width = width;
-		slot->alert_bucket = bucket;
+		memset(slot->alert_buckets, 0, sizeof(slot->alert_buckets));
+		slot->alert_bucket_usecs = width;
+		slot->alert_newest_bucket = bucket;
 	}
-	while (slot->alert_bucket < bucket)
-		slot->alert_deaths[++slot->alert_bucket % ALERT_BUCKETS] = 0;
+	while (slot->alert_newest_bucket < bucket)
+		slot->alert_buckets[++slot->alert_newest_bucket % ALERT_BUCKETS] = 0;
 }
 
 static int64
-deaths_in_window(const QueueSlot *slot)
+dead_jobs_in_window(const QueueSlot *slot)
 {
 	int64 sum = 0;
 
 	for (int i = 0; i < ALERT_BUCKETS; i++)
-		sum += slot->alert_deaths[i];
+		sum += slot->alert_buckets[i];
 	return sum;
 }
 
@@ -57,7 +57,7 @@ deaths_in_window(const QueueSlot *slot)
  * fall below the threshold.
  */
 bool
-dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 deaths, TimestampTz now)
+dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 ndead, TimestampTz now)
 {
 	int64 count;
 
@@ -65,26 +65,26 @@ dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 deaths, T
 
 	if (interval == 0)
 	{
-		if (!slot->exact)
+		if (!slot->counts_exact)
 			return false; /* the recount calls this function again */
 		count = slot->counts[COUNT_DEAD];
 	}
 	else
 	{
-		if (deaths == 0)
+		if (ndead == 0)
 			return false;
-		move_window(slot, Max(interval / ALERT_BUCKETS, 1), now);
+		advance_window(slot, Max(interval / ALERT_BUCKETS, 1), now);
 		/* The number can have fallen since the last death. Then this one can raise a new alert. */
-		if (deaths_in_window(slot) < threshold)
-			slot->alerted = false;
-		slot->alert_deaths[slot->alert_bucket % ALERT_BUCKETS] += deaths;
-		count = deaths_in_window(slot);
+		if (dead_jobs_in_window(slot) < threshold)
+			slot->alert_active = false;
+		slot->alert_buckets[slot->alert_newest_bucket % ALERT_BUCKETS] += ndead;
+		count = dead_jobs_in_window(slot);
 	}
 	if (count < threshold)
-		slot->alerted = false;
-	if (count < threshold || slot->alerted)
+		slot->alert_active = false;
+	if (count < threshold || slot->alert_active)
 		return false;
-	slot->alerted = slot->alert_wanted = true;
-	slot->alert_count = count;
+	slot->alert_active = slot->alert_requested = true;
+	slot->alert_dead_count = count;
 	return true;
 }

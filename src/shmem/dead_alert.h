@@ -4,7 +4,7 @@
 
 #include "shmem/shmem.h"
 
-extern bool dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 deaths,
+extern bool dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 ndead,
 							 TimestampTz now);
 
 #endif

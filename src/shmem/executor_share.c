@@ -4,9 +4,9 @@
  *		Shares executors among databases and queues, so that none can monopolize them.
  *
  * Three rules apply, from the mildest to the hardest:
- * - A queue leaves the last free executor to queues that have none (see capacity_for()).
+ * - A queue leaves the last free executor to queues that have none (see remaining_capacity()).
  * - If a database finds no free slot, a database that has more of them gives one up between two
- *   jobs (see must_share()).
+ *   jobs (see must_yield_slot()).
  * - If a queue has no executor, and all that could make way are in long runs, one run is
  *   interrupted. This is called preemption. Its job is ready again, and no attempt is counted.
  *
@@ -30,31 +30,31 @@
 #include "shmem/executor_slots.h"
 
 /* How long a queue counts as preempted. */
-#define PREEMPTED_FOR (5 * USECS_PER_MINUTE)
+#define PREEMPTION_PENALTY_USECS (5 * USECS_PER_MINUTE)
 
 static bool
-was_preempted(const QueueSlot *queue)
+was_recently_preempted(const QueueSlot *queue)
 {
 	TimestampTz now;
 
 	if (queue->preempted_at == 0)
 		return false;
 	now = GetCurrentTimestamp();
-	return queue->preempted_at <= now && now - queue->preempted_at < PREEMPTED_FOR;
+	return queue->preempted_at <= now && now - queue->preempted_at < PREEMPTION_PENALTY_USECS;
 }
 
 /* Returns true if another queue of the server has handlers, but no executor. */
 static bool
-another_queue_has_none(const QueueSlot *queue)
+other_queue_lacks_executor(const QueueSlot *queue)
 {
 	for (int q = 0; q < jobq_max_queues; q++)
 	{
 		QueueSlot *other = &jobq_queues[q];
-		bool has_one = other == queue || pg_atomic_read_u32(&other->handlers) == 0;
+		bool has_executor = other == queue || pg_atomic_read_u32(&other->max_executors) == 0;
 
-		for (int i = 0; i < jobq_max_executors && !has_one; i++)
-			has_one = executor_slot_works_for(&jobq_executors[i], other);
-		if (!has_one)
+		for (int i = 0; i < jobq_max_executors && !has_executor; i++)
+			has_executor = executor_slot_serves_queue(&jobq_executors[i], other);
+		if (!has_executor)
 			return true;
 	}
 	return false;
@@ -70,9 +70,9 @@ another_queue_has_none(const QueueSlot *queue)
  * executor, unless it was preempted.
  */
 static int
-capacity_for(QueueSlot *queue, int slot)
+remaining_capacity(QueueSlot *queue, int slot)
 {
-	int capacity = (int) pg_atomic_read_u32(&queue->handlers);
+	int capacity = (int) pg_atomic_read_u32(&queue->max_executors);
 	int working = 0;
 	int free = 0;
 
@@ -82,12 +82,13 @@ capacity_for(QueueSlot *queue, int slot)
 	{
 		if (i == slot || jobq_executors[i].queue_id == 0)
 			free++;
-		else if (executor_slot_works_for(&jobq_executors[i], queue))
+		else if (executor_slot_serves_queue(&jobq_executors[i], queue))
 			working++;
 	}
 	capacity = Max(capacity - working, 0);
-	if (capacity >= free && another_queue_has_none(queue))
-		capacity = min_int64(capacity, max_int64(free - 1, working == 0 && !was_preempted(queue)));
+	if (capacity >= free && other_queue_lacks_executor(queue))
+		capacity = min_int64(capacity,
+							 max_int64(free - 1, working == 0 && !was_recently_preempted(queue)));
 	return capacity;
 }
 
@@ -98,7 +99,7 @@ executor_share_capacity(QueueSlot *queue)
 	int capacity;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	capacity = capacity_for(queue, -1);
+	capacity = remaining_capacity(queue, -1);
 	LWLockRelease(&jobq_shared->executor_lock);
 	return capacity;
 }
@@ -108,35 +109,35 @@ executor_share_capacity(QueueSlot *queue)
  * it may have.
  */
 bool
-executor_share_take_queue(int slot, QueueSlot *queue)
+executor_share_assign_queue(int slot, QueueSlot *queue)
 {
 	TimestampTz now = GetCurrentTimestamp();
-	bool taken;
+	bool assigned;
 
 	Assert(jobq_executors[slot].pid == MyProcPid);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	taken = queue->db_oid == MyDatabaseId && capacity_for(queue, slot) > 0;
-	if (taken)
+	assigned = queue->db_oid == MyDatabaseId && remaining_capacity(queue, slot) > 0;
+	if (assigned)
 	{
 		jobq_executors[slot].queue_id = queue->queue_id;
 		jobq_executors[slot].busy_since = now;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
-	return taken;
+	return assigned;
 }
 
 /* Returns how much a queue with ready jobs needs an executor. */
-ExecutorNeed
-executor_share_need(QueueSlot *queue)
+ExecutorUrgency
+executor_share_urgency(QueueSlot *queue)
 {
-	if (executor_slot_executing(queue->db_oid, queue->queue_id) > 0)
-		return NEED_MORE;
-	return was_preempted(queue) ? NEED_AGAIN : NEED_FIRST;
+	if (executor_slot_count_for_queue(queue->db_oid, queue->queue_id) > 0)
+		return URGENCY_SCALE_UP;
+	return was_recently_preempted(queue) ? URGENCY_PREEMPTED : URGENCY_STARVED;
 }
 
 static int
-slots_of(Oid db_oid)
+count_database_slots(Oid db_oid)
 {
 	int n = 0;
 
@@ -153,11 +154,12 @@ slots_of(Oid db_oid)
  * executor always makes way.
  */
 static bool
-must_share(const ExecutorSlot *e, bool idle, Oid other, bool first)
+must_yield_slot(const ExecutorSlot *e, bool idle, Oid other, bool starved)
 {
 	if (e->db_oid == other)
 		return false;
-	return (idle && first) || slots_of(e->db_oid) >= slots_of(other) + (first ? 1 : 2);
+	return (idle && starved) ||
+		   count_database_slots(e->db_oid) >= count_database_slots(other) + (starved ? 1 : 2);
 }
 
 /*
@@ -165,25 +167,25 @@ must_share(const ExecutorSlot *e, bool idle, Oid other, bool first)
  * Call it between jobs. idle is true if the process has found none.
  */
 bool
-executor_share_give_up(int slot, bool idle)
+executor_share_maybe_yield(int slot, bool idle)
 {
 	ExecutorSlot *e = &jobq_executors[slot];
-	Oid wanted_by;
-	bool gives;
+	Oid requester;
+	bool yields;
 
-	if (!OidIsValid(jobq_shared->executor_wanted_by))
+	if (!OidIsValid(jobq_shared->executor_requester_db))
 		return false; /* the usual case needs no lock */
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	wanted_by = jobq_shared->executor_wanted_by;
-	gives =
-		OidIsValid(wanted_by) && must_share(e, idle, wanted_by, jobq_shared->executor_wanted_first);
-	if (gives)
+	requester = jobq_shared->executor_requester_db;
+	yields = OidIsValid(requester) &&
+			 must_yield_slot(e, idle, requester, jobq_shared->requester_is_starved);
+	if (yields)
 	{
 		executor_slot_request_exit(e, GetCurrentTimestamp());
-		jobq_shared->executor_wanted_by = InvalidOid;
+		jobq_shared->executor_requester_db = InvalidOid;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
-	return gives;
+	return yields;
 }
 
 /*
@@ -191,7 +193,7 @@ executor_share_give_up(int slot, bool idle)
  * executors of its database, then that of its role, then that of its queue.
  */
 static int64
-usage_of(const ExecutorSlot *e)
+usage_score(const ExecutorSlot *e)
 {
 	int64 n = jobq_max_executors + 1;
 	int64 usage = 0;
@@ -212,7 +214,7 @@ usage_of(const ExecutorSlot *e)
 static bool
 is_stuck(const ExecutorSlot *e, TimestampTz now)
 {
-	return e->leave && e->interrupt_at < now - EXECUTOR_LONGEST_EXIT;
+	return e->exit_requested && e->interrupt_at < now - EXECUTOR_EXIT_TIMEOUT_USECS;
 }
 
 /*
@@ -223,7 +225,7 @@ static ExecutorSlot *
 find_victim(Oid db_oid, TimestampTz now)
 {
 	ExecutorSlot *victim = NULL;
-	int64 greatest = 0;
+	int64 max_usage = 0;
 	int candidates = 0;
 
 	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
@@ -234,19 +236,19 @@ find_victim(Oid db_oid, TimestampTz now)
 		int64 usage;
 
 		if (!OidIsValid(e->db_oid) ||
-			(e->db_oid != db_oid && !must_share(e, e->queue_id == 0, db_oid, true)))
+			(e->db_oid != db_oid && !must_yield_slot(e, e->queue_id == 0, db_oid, true)))
 			continue;
 		if (is_stuck(e, now))
 			continue;
 		if (e->queue_id == 0 || now - e->busy_since < jobq_preempt_after * INT64CONST(1000))
 			return NULL;
 		candidates++;
-		usage = usage_of(e);
-		if (victim == NULL || usage > greatest ||
-			(usage == greatest && e->busy_since > victim->busy_since))
+		usage = usage_score(e);
+		if (victim == NULL || usage > max_usage ||
+			(usage == max_usage && e->busy_since > victim->busy_since))
 		{
 			victim = e;
-			greatest = usage;
+			max_usage = usage;
 		}
 	}
 	return candidates > 1 ? victim : NULL;
@@ -254,25 +256,25 @@ find_victim(Oid db_oid, TimestampTz now)
 
 /* Has an executor exit, and interrupt its run at the time until. */
 static void
-preempt(ExecutorSlot *victim, TimestampTz now, TimestampTz until)
+preempt_executor(ExecutorSlot *victim, TimestampTz now, TimestampTz interrupt_at)
 {
 	Assert(victim->queue_id != 0);
 
-	executor_slot_request_exit(victim, until);
-	executor_slot_rouse(victim);
+	executor_slot_request_exit(victim, interrupt_at);
+	executor_slot_force_wake(victim);
 	for (int q = 0; q < jobq_max_queues; q++)
-		if (executor_slot_works_for(victim, &jobq_queues[q]))
+		if (executor_slot_serves_queue(victim, &jobq_queues[q]))
 			jobq_queues[q].preempted_at = now;
 }
 
-/* Withdraws the request of executor_share_ask(). The launcher repeats it if it is still needed. */
+/* Withdraws the request of executor_share_request_slot(). The launcher repeats it if it is still needed. */
 void
-executor_share_forget_request(void)
+executor_share_cancel_request(void)
 {
-	if (!OidIsValid(jobq_shared->executor_wanted_by))
+	if (!OidIsValid(jobq_shared->executor_requester_db))
 		return;
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	jobq_shared->executor_wanted_by = InvalidOid;
+	jobq_shared->executor_requester_db = InvalidOid;
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
@@ -281,36 +283,38 @@ executor_share_forget_request(void)
  * earlier request of another database comes first.
  */
 void
-executor_share_ask(Oid db_oid, ExecutorNeed need)
+executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency)
 {
 	TimestampTz now = GetCurrentTimestamp();
-	TimestampTz until = now + jobq_stop_timeout * INT64CONST(1000);
-	bool leaving = false;
+	TimestampTz interrupt_at = now + jobq_stop_timeout * INT64CONST(1000);
+	bool exit_pending = false;
 	ExecutorSlot *victim = NULL;
 	int pid = 0;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < jobq_max_executors; i++)
-		leaving |= jobq_executors[i].leave && jobq_executors[i].interrupt_at <= until &&
-				   !is_stuck(&jobq_executors[i], now);
-	if (!leaving && !OidIsValid(jobq_shared->executor_wanted_by))
+		exit_pending |= jobq_executors[i].exit_requested &&
+						jobq_executors[i].interrupt_at <= interrupt_at &&
+						!is_stuck(&jobq_executors[i], now);
+	if (!exit_pending && !OidIsValid(jobq_shared->executor_requester_db))
 	{
 		for (int i = 0; i < jobq_max_executors; i++)
 		{
 			ExecutorSlot *e = &jobq_executors[i];
 
-			if (e->latch == NULL || !must_share(e, e->queue_id == 0, db_oid, need != NEED_MORE))
+			if (e->latch == NULL ||
+				!must_yield_slot(e, e->queue_id == 0, db_oid, urgency != URGENCY_SCALE_UP))
 				continue;
-			jobq_shared->executor_wanted_by = db_oid;
-			jobq_shared->executor_wanted_first = need != NEED_MORE;
-			executor_slot_rouse(e); /* it may be idle */
+			jobq_shared->executor_requester_db = db_oid;
+			jobq_shared->requester_is_starved = urgency != URGENCY_SCALE_UP;
+			executor_slot_force_wake(e); /* it may be idle */
 		}
 	}
-	if (!leaving && need == NEED_FIRST && jobq_preempt_after > 0)
+	if (!exit_pending && urgency == URGENCY_STARVED && jobq_preempt_after > 0)
 		victim = find_victim(db_oid, now);
 	if (victim)
 	{
-		preempt(victim, now, until);
+		preempt_executor(victim, now, interrupt_at);
 		pid = victim->pid;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);

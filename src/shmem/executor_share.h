@@ -5,22 +5,22 @@
 #include "shmem/shmem.h"
 
 /* How much a queue needs an executor, from the least to the most. */
-typedef enum ExecutorNeed
+typedef enum ExecutorUrgency
 {
-	NEED_MORE,  /* it has some, and could use more */
-	NEED_AGAIN, /* it has none, but was preempted a short time ago */
-	NEED_FIRST  /* it has none */
-} ExecutorNeed;
+	URGENCY_SCALE_UP,  /* it has some, and could use more */
+	URGENCY_PREEMPTED, /* it has none, but was preempted a short time ago */
+	URGENCY_STARVED    /* it has none */
+} ExecutorUrgency;
 
 extern int executor_share_capacity(QueueSlot *queue);
-extern ExecutorNeed executor_share_need(QueueSlot *queue);
+extern ExecutorUrgency executor_share_urgency(QueueSlot *queue);
 
 /* for the launcher */
-extern void executor_share_forget_request(void);
-extern void executor_share_ask(Oid db_oid, ExecutorNeed need);
+extern void executor_share_cancel_request(void);
+extern void executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency);
 
 /* for an executor, about its own slot */
-extern bool executor_share_take_queue(int slot, QueueSlot *queue);
-extern bool executor_share_give_up(int slot, bool idle);
+extern bool executor_share_assign_queue(int slot, QueueSlot *queue);
+extern bool executor_share_maybe_yield(int slot, bool idle);
 
 #endif

@@ -29,10 +29,10 @@
 static ExecutorSlot *my_slot = NULL;
 
 /* The database whose executors this transaction keeps from starting; NULL: none. */
-static DbSlot *stopping_db = NULL;
+static DbSlot *start_blocked_db = NULL;
 
 static void
-clear(ExecutorSlot *e)
+clear_slot(ExecutorSlot *e)
 {
 	Assert(LWLockHeldByMeInMode(&jobq_shared->executor_lock, LW_EXCLUSIVE));
 
@@ -40,13 +40,13 @@ clear(ExecutorSlot *e)
 	e->role = InvalidOid;
 	e->pid = 0;
 	e->latch = NULL;
-	e->key = 0;
-	e->leave = false;
+	e->liveness_key = 0;
+	e->exit_requested = false;
 	e->queue_id = 0;
-	e->handler = 0;
+	e->handler_id = 0;
 	e->job_id = 0;
-	e->cancel = false;
-	e->progress_job = 0;
+	e->cancel_requested = false;
+	e->progress_job_id = 0;
 	pg_atomic_write_u32(&e->idle, 0);
 }
 
@@ -72,7 +72,7 @@ executor_slot_free(int slot, int pid)
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	freed = OidIsValid(e->db_oid) && e->pid == pid;
 	if (freed)
-		clear(e);
+		clear_slot(e);
 	LWLockRelease(&jobq_shared->executor_lock);
 	return freed;
 }
@@ -82,14 +82,14 @@ executor_slot_free(int slot, int pid)
  * each further failure.
  */
 void
-executor_slot_note_failure(DbSlot *db)
+executor_slot_record_failure(DbSlot *db)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
 	SpinLockAcquire(&db->mutex);
 	db->executor_failures = Min(db->executor_failures + 1, 16);
-	db->executor_pause =
-		now + Min((USECS_PER_SEC / 10) << db->executor_failures, EXECUTOR_LONGEST_PAUSE);
+	db->executor_backoff_until =
+		now + Min((USECS_PER_SEC / 10) << db->executor_failures, EXECUTOR_MAX_BACKOFF_USECS);
 	SpinLockRelease(&db->mutex);
 }
 
@@ -98,17 +98,17 @@ executor_slot_note_failure(DbSlot *db)
  * microseconds. Returns false if the database had another pause within the last minute.
  */
 bool
-executor_slot_pause(DbSlot *db, int64 length)
+executor_slot_back_off(DbSlot *db, int64 delay_usecs)
 {
 	TimestampTz now = GetCurrentTimestamp();
 	bool first;
 
 	SpinLockAcquire(&db->mutex);
-	first = db->executor_pause < now - USECS_PER_MINUTE;
-	db->executor_pause = now + length;
+	first = db->executor_backoff_until < now - USECS_PER_MINUTE;
+	db->executor_backoff_until = now + delay_usecs;
 	SpinLockRelease(&db->mutex);
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	if (!my_slot->leave)
+	if (!my_slot->exit_requested)
 		executor_slot_request_exit(my_slot, now + jobq_stop_timeout * INT64CONST(1000));
 	LWLockRelease(&jobq_shared->executor_lock);
 	return first;
@@ -124,9 +124,9 @@ executor_slot_count(Oid db_oid)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 
-		count.free += !OidIsValid(e->db_oid);
-		count.ours += e->db_oid == db_oid;
-		count.without_queue += e->db_oid == db_oid && e->queue_id == 0 && !e->leave;
+		count.nfree += !OidIsValid(e->db_oid);
+		count.num_in_database += e->db_oid == db_oid;
+		count.num_unassigned += e->db_oid == db_oid && e->queue_id == 0 && !e->exit_requested;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 	return count;
@@ -138,22 +138,22 @@ executor_slot_count(Oid db_oid)
  * it.
  */
 bool
-executor_slot_enter(int slot, int64 key)
+executor_slot_attach(int slot, int64 key)
 {
 	ExecutorSlot *e = &jobq_executors[slot];
-	bool ours;
+	bool attached;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	ours = e->db_oid == MyDatabaseId && e->pid == 0;
-	if (ours)
+	attached = e->db_oid == MyDatabaseId && e->pid == 0;
+	if (attached)
 	{
 		e->pid = MyProcPid;
 		e->latch = MyLatch;
-		e->key = key;
+		e->liveness_key = key;
 		my_slot = e;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
-	return ours;
+	return attached;
 }
 
 /*
@@ -169,7 +169,7 @@ executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *valu
 	if (my_slot == NULL)
 		return;
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	my_slot->progress_job = fits ? job_id : 0;
+	my_slot->progress_job_id = fits ? job_id : 0;
 	my_slot->progress_token = token;
 	if (fits)
 		memcpy(my_slot->progress, value, VARSIZE(value));
@@ -181,7 +181,7 @@ executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *valu
  * token, or NULL if there is none.
  */
 struct varlena *
-executor_slot_progress(int64 job_id, int64 token)
+executor_slot_get_progress(int64 job_id, int64 token)
 {
 	struct varlena *value = palloc(EXECUTOR_PROGRESS_BYTES);
 	bool found = false;
@@ -192,7 +192,7 @@ executor_slot_progress(int64 job_id, int64 token)
 		ExecutorSlot *e = &jobq_executors[i];
 
 		found =
-			e->db_oid == MyDatabaseId && e->progress_job == job_id && e->progress_token == token;
+			e->db_oid == MyDatabaseId && e->progress_job_id == job_id && e->progress_token == token;
 		if (found)
 			memcpy(value, e->progress, EXECUTOR_PROGRESS_BYTES);
 	}
@@ -202,7 +202,7 @@ executor_slot_progress(int64 job_id, int64 token)
 
 /* Returns true if this process is an executor. */
 bool
-executor_slot_is_mine(void)
+executor_slot_am_executor(void)
 {
 	bool found = false;
 
@@ -215,7 +215,7 @@ executor_slot_is_mine(void)
 
 /* Returns the number of executors that work for a queue. */
 int
-executor_slot_executing(Oid db_oid, int32 queue_id)
+executor_slot_count_for_queue(Oid db_oid, int32 queue_id)
 {
 	int n = 0;
 
@@ -236,19 +236,19 @@ executor_slot_wake_all(Oid db_oid)
 		ExecutorSlot *e = &jobq_executors[i];
 
 		if (e != my_slot && e->db_oid == db_oid && e->latch)
-			executor_slot_rouse(e);
+			executor_slot_force_wake(e);
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
 void
-executor_slot_leave_queue(int slot)
+executor_slot_release_queue(int slot)
 {
 	Assert(my_slot == &jobq_executors[slot]);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	jobq_executors[slot].queue_id = 0;
-	jobq_executors[slot].handler = 0;
+	jobq_executors[slot].handler_id = 0;
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
@@ -258,9 +258,9 @@ executor_slot_leave_queue(int slot)
  * one of them has finished.
  */
 bool
-executor_slot_take_handler(int slot, uint32 handler, int concurrency)
+executor_slot_acquire_handler(int slot, uint32 handler, int concurrency)
 {
-	int others = 0;
+	int nrunning = 0;
 
 	Assert(my_slot == &jobq_executors[slot]);
 
@@ -269,22 +269,22 @@ executor_slot_take_handler(int slot, uint32 handler, int concurrency)
 	{
 		ExecutorSlot *e = &jobq_executors[i];
 
-		others += i != slot && e->db_oid == MyDatabaseId &&
-				  e->queue_id == jobq_executors[slot].queue_id && e->handler == handler;
+		nrunning += i != slot && e->db_oid == MyDatabaseId &&
+					e->queue_id == jobq_executors[slot].queue_id && e->handler_id == handler;
 	}
-	if (others < concurrency)
-		jobq_executors[slot].handler = handler;
+	if (nrunning < concurrency)
+		jobq_executors[slot].handler_id = handler;
 	LWLockRelease(&jobq_shared->executor_lock);
-	return others < concurrency;
+	return nrunning < concurrency;
 }
 
 void
-executor_slot_leave_handler(int slot)
+executor_slot_release_handler(int slot)
 {
 	Assert(my_slot == &jobq_executors[slot]);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	jobq_executors[slot].handler = 0;
+	jobq_executors[slot].handler_id = 0;
 	LWLockRelease(&jobq_shared->executor_lock);
 	executor_slot_wake_all(MyDatabaseId); /* one of them may wait for this handler */
 }
@@ -303,7 +303,7 @@ executor_slot_begin_job(int slot, int64 job_id)
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	e->job_id = job_id;
-	e->cancel = false;
+	e->cancel_requested = false;
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
@@ -317,7 +317,7 @@ executor_slot_cancel(Oid db_oid, int64 job_id)
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	for (int i = 0; i < jobq_max_executors; i++)
 		if (jobq_executors[i].db_oid == db_oid && jobq_executors[i].job_id == job_id)
-			jobq_executors[i].cancel = true;
+			jobq_executors[i].cancel_requested = true;
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
@@ -331,20 +331,20 @@ executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
 		ExecutorSlot *e = &jobq_executors[i];
 
 		if (e != my_slot && e->db_oid == db_oid && e->queue_id == queue_id)
-			e->cancel = true;
+			e->cancel_requested = true;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
 /* Returns true if the executor that marks its leases with this key still exists. */
 bool
-executor_slot_has_key(int64 key)
+executor_slot_key_is_live(int64 key)
 {
 	bool found = false;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_executors && !found; i++)
-		found = OidIsValid(jobq_executors[i].db_oid) && jobq_executors[i].key == key;
+		found = OidIsValid(jobq_executors[i].db_oid) && jobq_executors[i].liveness_key == key;
 	LWLockRelease(&jobq_shared->executor_lock);
 	return found;
 }
@@ -354,33 +354,33 @@ executor_slot_has_key(int64 key)
  * such note before.
  */
 bool
-executor_slot_want(DbSlot *db)
+executor_slot_flag_demand(DbSlot *db)
 {
-	bool was;
+	bool was_set;
 
 	SpinLockAcquire(&db->mutex);
-	was = db->executors_wanted;
-	db->executors_wanted = true;
+	was_set = db->executors_needed;
+	db->executors_needed = true;
 	SpinLockRelease(&db->mutex);
-	return !was;
+	return !was_set;
 }
 
-/* Returns true if executor_slot_want() has left a note, and removes the note. */
+/* Returns true if executor_slot_flag_demand() has left a note, and removes the note. */
 bool
-executor_slot_clear_want(DbSlot *db)
+executor_slot_clear_demand(DbSlot *db)
 {
-	bool was;
+	bool was_set;
 
 	SpinLockAcquire(&db->mutex);
-	was = db->executors_wanted;
-	db->executors_wanted = false;
+	was_set = db->executors_needed;
+	db->executors_needed = false;
 	SpinLockRelease(&db->mutex);
-	return was;
+	return was_set;
 }
 
 /* Wakes up to n idle executors, and returns the shortfall. The caller holds executor_lock. */
 static int
-wake_idle(Oid db_oid, int n)
+wake_idle_executors(Oid db_oid, int n)
 {
 	Assert(LWLockHeldByMe(&jobq_shared->executor_lock));
 
@@ -402,7 +402,7 @@ void
 executor_slot_wake_successors(DbSlot *db)
 {
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	(void) wake_idle(db->db_oid, wait_timer_successors(&db->executor_timer));
+	(void) wake_idle_executors(db->db_oid, wait_timer_num_successors(&db->executor_timer));
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
@@ -411,16 +411,16 @@ executor_slot_wake_successors(DbSlot *db)
  * more. It cannot fail.
  */
 void
-executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
+executor_slot_wake_or_launch(DbSlot *db, QueueSlot *queue, int n)
 {
-	int allowed = (int) min_int64(pg_atomic_read_u32(&queue->handlers), jobq_max_executors);
+	int allowed = (int) min_int64(pg_atomic_read_u32(&queue->max_executors), jobq_max_executors);
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_executors; i++)
-		allowed -= executor_slot_works_for(&jobq_executors[i], queue);
-	n = wake_idle(db->db_oid, Min(n, allowed));
+		allowed -= executor_slot_serves_queue(&jobq_executors[i], queue);
+	n = wake_idle_executors(db->db_oid, Min(n, allowed));
 	LWLockRelease(&jobq_shared->executor_lock);
-	if (n > 0 && executor_slot_want(db))
+	if (n > 0 && executor_slot_flag_demand(db))
 		shmem_wake_launcher();
 }
 
@@ -430,7 +430,7 @@ executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
  * executors that were asked.
  */
 int
-executor_slot_ask_to_leave(Oid db_oid, TimestampTz until)
+executor_slot_request_exit_all(Oid db_oid, TimestampTz interrupt_at)
 {
 	int n = 0;
 
@@ -441,7 +441,7 @@ executor_slot_ask_to_leave(Oid db_oid, TimestampTz until)
 
 		if (!OidIsValid(e->db_oid) || (OidIsValid(db_oid) && e->db_oid != db_oid))
 			continue;
-		executor_slot_request_exit(e, until);
+		executor_slot_request_exit(e, interrupt_at);
 		if (e->latch)
 			SetLatch(e->latch);
 		n++;
@@ -454,26 +454,26 @@ executor_slot_ask_to_leave(Oid db_oid, TimestampTz until)
 void
 executor_slot_prevent_starts(DbSlot *db)
 {
-	if (stopping_db != NULL)
+	if (start_blocked_db != NULL)
 		return;
 	SpinLockAcquire(&db->mutex);
-	db->stopping++;
+	db->executor_start_blockers++;
 	SpinLockRelease(&db->mutex);
-	stopping_db = db;
+	start_blocked_db = db;
 }
 
 /* At the end of a transaction: undoes executor_slot_prevent_starts(). It cannot fail. */
 void
 executor_slot_allow_starts(void)
 {
-	if (stopping_db == NULL)
+	if (start_blocked_db == NULL)
 		return;
-	SpinLockAcquire(&stopping_db->mutex);
-	Assert(stopping_db->stopping > 0);
-	stopping_db->stopping--;
-	SpinLockRelease(&stopping_db->mutex);
-	shmem_tell_scheduler(stopping_db, TASK_READ_HANDLERS, DT_NOBEGIN);
-	stopping_db = NULL;
+	SpinLockAcquire(&start_blocked_db->mutex);
+	Assert(start_blocked_db->executor_start_blockers > 0);
+	start_blocked_db->executor_start_blockers--;
+	SpinLockRelease(&start_blocked_db->mutex);
+	shmem_request_task(start_blocked_db, TASK_READ_HANDLERS, DT_NOBEGIN);
+	start_blocked_db = NULL;
 }
 
 /* Returns the id of the process in a slot, or 0 if no executor of this database has the slot. */

@@ -33,98 +33,98 @@
 #define BITS_PER_GROUP 3
 
 /* For so many microseconds, slow commits leave the lock of a group to those who need it. */
-#define WANTED_FOR (100 * 1000)
+#define LOCK_REQUEST_TTL_USECS (100 * 1000)
 
-static JoinSlot *mine = NULL; /* NULL: this transaction has announced nothing */
+static GroupJoinSlot *my_slot = NULL; /* NULL: this transaction has announced nothing */
 
 static inline uint64
-hash_of(int64 group_id)
+hash_group_id(int64 group_id)
 {
 	return hash_bytes_extended((const unsigned char *) &group_id, sizeof(group_id), MyDatabaseId);
 }
 
 /* Returns the mask of a bit within its word. */
 static inline uint64
-mask_of(uint64 bit)
+bit_mask(uint64 bit)
 {
 	return UINT64CONST(1) << (bit % 64);
 }
 
 /* Announces that this commit adds jobs to a group. The release of a lock must follow. */
 void
-group_joins_announce(int32 queue_id, int64 group_id)
+group_joins_publish(int32 queue_id, int64 group_id)
 {
-	uint64 hash = hash_of(group_id);
+	uint64 hash = hash_group_id(group_id);
 
-	if (mine == NULL)
+	if (my_slot == NULL)
 	{
-		int me = backend_index_compat();
+		int my_index = backend_index_compat();
 
-		mine = &jobq_joins[me];
-		mine->db_oid = MyDatabaseId;
-		mine->since = GetCurrentTimestamp();
-		pg_atomic_write_u64(&mine->first_place, PG_INT64_MAX);
-		memset(mine->queues, 0, sizeof(mine->queues));
-		memset(mine->groups, 0, sizeof(mine->groups));
-		pg_atomic_fetch_or_u64(&jobq_joins_used[me / 64], mask_of(me));
+		my_slot = &jobq_join_slots[my_index];
+		my_slot->db_oid = MyDatabaseId;
+		my_slot->started_at = GetCurrentTimestamp();
+		pg_atomic_write_u64(&my_slot->min_seq, PG_INT64_MAX);
+		memset(my_slot->queue_filter, 0, sizeof(my_slot->queue_filter));
+		memset(my_slot->group_filter, 0, sizeof(my_slot->group_filter));
+		pg_atomic_fetch_or_u64(&jobq_join_slot_bitmap[my_index / 64], bit_mask(my_index));
 	}
-	Assert(pg_atomic_read_u64(&mine->first_place) == PG_INT64_MAX);
-	mine->queues[(uint32) queue_id % JOIN_QUEUE_BITS / 64] |= mask_of(queue_id);
+	Assert(pg_atomic_read_u64(&my_slot->min_seq) == PG_INT64_MAX);
+	my_slot->queue_filter[(uint32) queue_id % JOIN_QUEUE_BITS / 64] |= bit_mask(queue_id);
 	for (int i = 0; i < BITS_PER_GROUP; i++, hash /= JOIN_GROUP_BITS)
-		mine->groups[hash % JOIN_GROUP_BITS / 64] |= mask_of(hash);
+		my_slot->group_filter[hash % JOIN_GROUP_BITS / 64] |= bit_mask(hash);
 }
 
 /* Announces that no place of this commit will be smaller. Call this before they are allocated. */
 void
-group_joins_announce_place(int64 first_place)
+group_joins_publish_min_seq(int64 min_seq)
 {
-	if (mine)
-		pg_atomic_write_u64(&mine->first_place, first_place);
+	if (my_slot)
+		pg_atomic_write_u64(&my_slot->min_seq, min_seq);
 }
 
 /* Ends the announcement, because all can see how the transaction has ended. Cannot fail. */
 void
-group_joins_withdraw(void)
+group_joins_unpublish(void)
 {
-	if (mine)
-		pg_atomic_fetch_and_u64(&jobq_joins_used[(mine - jobq_joins) / 64],
-								~mask_of(mine - jobq_joins));
-	mine = NULL;
+	if (my_slot)
+		pg_atomic_fetch_and_u64(&jobq_join_slot_bitmap[(my_slot - jobq_join_slots) / 64],
+								~bit_mask(my_slot - jobq_join_slots));
+	my_slot = NULL;
 }
 
 static bool
-may_have_group(const JoinSlot *slot, int32 queue_id, uint64 hash)
+may_contain_group(const GroupJoinSlot *slot, int32 queue_id, uint64 hash)
 {
 	for (int i = 0; i < BITS_PER_GROUP; i++, hash /= JOIN_GROUP_BITS)
-		if ((slot->groups[hash % JOIN_GROUP_BITS / 64] & mask_of(hash)) == 0)
+		if ((slot->group_filter[hash % JOIN_GROUP_BITS / 64] & bit_mask(hash)) == 0)
 			return false;
 	return slot->db_oid == MyDatabaseId &&
-		   (slot->queues[(uint32) queue_id % JOIN_QUEUE_BITS / 64] & mask_of(queue_id)) != 0;
+		   (slot->queue_filter[(uint32) queue_id % JOIN_QUEUE_BITS / 64] & bit_mask(queue_id)) != 0;
 }
 
 /* Returns what other commits have announced for a group. */
-GroupJoins
-group_joins_look(int32 queue_id, int64 group_id)
+ConcurrentGroupJoins
+group_joins_lookup(int32 queue_id, int64 group_id)
 {
-	GroupJoins joins = {.first_place = PG_INT64_MAX};
-	uint64 hash = hash_of(group_id);
+	ConcurrentGroupJoins joins = {.min_seq = PG_INT64_MAX};
+	uint64 hash = hash_group_id(group_id);
 
-	for (int word = 0; word < JOINS_USED_WORDS; word++)
+	for (int word = 0; word < JOIN_BITMAP_WORDS; word++)
 	{
-		uint64 used = pg_atomic_read_u64(&jobq_joins_used[word]);
+		uint64 used = pg_atomic_read_u64(&jobq_join_slot_bitmap[word]);
 
 		pg_read_barrier();
 		for (; used != 0; used &= used - 1)
 		{
-			JoinSlot *slot = &jobq_joins[word * 64 + pg_rightmost_one_pos64(used)];
-			int64 place;
+			GroupJoinSlot *slot = &jobq_join_slots[word * 64 + pg_rightmost_one_pos64(used)];
+			int64 seq;
 
-			if (slot == mine || !may_have_group(slot, queue_id, hash))
+			if (slot == my_slot || !may_contain_group(slot, queue_id, hash))
 				continue;
-			place = (int64) pg_atomic_read_u64(&slot->first_place);
-			joins.first_place = Min(joins.first_place, place);
-			if (joins.since == 0 || slot->since < joins.since)
-				joins.since = slot->since;
+			seq = (int64) pg_atomic_read_u64(&slot->min_seq);
+			joins.min_seq = Min(joins.min_seq, seq);
+			if (joins.oldest_started_at == 0 || slot->started_at < joins.oldest_started_at)
+				joins.oldest_started_at = slot->started_at;
 		}
 	}
 	return joins;
@@ -135,26 +135,30 @@ group_joins_look(int32 queue_id, int64 group_id)
  * that one is in the way. This is a hint: groups can push each other out of their slot.
  */
 TimestampTz
-group_joins_want_lock(int64 group_id, TransactionId owner)
+group_joins_request_lock(int64 group_id, TransactionId owner)
 {
-	uint64 hash = hash_of(group_id);
-	WantedGroup *slot = &jobq_shared->wanted_groups[hash % WANTED_GROUP_SLOTS];
+	uint64 hash = hash_group_id(group_id);
+	GroupLockRequest *slot = &jobq_shared->group_lock_requests[hash % GROUP_LOCK_REQUEST_SLOTS];
 	TimestampTz now = GetCurrentTimestamp();
 	TimestampTz since;
 
-	SpinLockAcquire(&jobq_shared->wanted_mutex);
-	since = TransactionIdIsValid(owner) && slot->owner == owner ? slot->since : now;
-	*slot = (WantedGroup){.hash = hash, .owner = owner, .since = since, .until = now + WANTED_FOR};
-	SpinLockRelease(&jobq_shared->wanted_mutex);
+	SpinLockAcquire(&jobq_shared->lock_request_mutex);
+	since = TransactionIdIsValid(owner) && slot->holder_xid == owner ? slot->blocked_since : now;
+	*slot = (GroupLockRequest){.group_hash = hash,
+							   .holder_xid = owner,
+							   .blocked_since = since,
+							   .expires_at = now + LOCK_REQUEST_TTL_USECS};
+	SpinLockRelease(&jobq_shared->lock_request_mutex);
 	return since;
 }
 
 /* Returns true if a transaction has lately needed the lock of a group in vain. */
 bool
-group_joins_lock_is_wanted(int64 group_id)
+group_joins_lock_is_requested(int64 group_id)
 {
-	uint64 hash = hash_of(group_id);
-	const WantedGroup *slot = &jobq_shared->wanted_groups[hash % WANTED_GROUP_SLOTS];
+	uint64 hash = hash_group_id(group_id);
+	const GroupLockRequest *slot =
+		&jobq_shared->group_lock_requests[hash % GROUP_LOCK_REQUEST_SLOTS];
 
-	return slot->hash == hash && slot->until > GetCurrentTimestamp();
+	return slot->group_hash == hash && slot->expires_at > GetCurrentTimestamp();
 }

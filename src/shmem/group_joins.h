@@ -5,17 +5,18 @@
 #include "datatype/timestamp.h"
 
 /* The other commits that are adding jobs to a group. */
-typedef struct GroupJoins
+typedef struct ConcurrentGroupJoins
 {
-	TimestampTz since; /* when the oldest has begun, by the server's clock; 0: there is none */
-	int64 first_place; /* none of their places is smaller; PG_INT64_MAX: they have none yet */
-} GroupJoins;
+	TimestampTz
+		oldest_started_at; /* when the oldest has begun, by the server's clock; 0: there is none */
+	int64 min_seq;         /* none of their places is smaller; PG_INT64_MAX: they have none yet */
+} ConcurrentGroupJoins;
 
-extern void group_joins_announce(int32 queue_id, int64 group_id);
-extern void group_joins_announce_place(int64 first_place);
-extern void group_joins_withdraw(void);
-extern GroupJoins group_joins_look(int32 queue_id, int64 group_id);
-extern TimestampTz group_joins_want_lock(int64 group_id, TransactionId owner);
-extern bool group_joins_lock_is_wanted(int64 group_id);
+extern void group_joins_publish(int32 queue_id, int64 group_id);
+extern void group_joins_publish_min_seq(int64 min_seq);
+extern void group_joins_unpublish(void);
+extern ConcurrentGroupJoins group_joins_lookup(int32 queue_id, int64 group_id);
+extern TimestampTz group_joins_request_lock(int64 group_id, TransactionId owner);
+extern bool group_joins_lock_is_requested(int64 group_id);
 
 #endif

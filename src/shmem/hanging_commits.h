@@ -4,8 +4,8 @@
 
 #include "shmem/shmem.h"
 
-extern void hanging_commits_list(DbSlot *db, TimestampTz now);
-extern void hanging_commits_unlist(void);
-extern TimestampTz hanging_commits_last(DbSlot *db);
+extern void hanging_commits_register(DbSlot *db, TimestampTz now);
+extern void hanging_commits_unregister(void);
+extern TimestampTz hanging_commits_last_seen(DbSlot *db);
 
 #endif

@@ -31,14 +31,14 @@
 #include "shmem/test_clock.h"
 
 /* A note can be in any of so many slots, beginning at the hash of its token. */
-#define PROBES 64
+#define MAX_PROBES 64
 
 /* For so long after the deadline, a note still tells the scheduler that the worker was alive. */
-#define KEEP_LATE USECS_PER_MINUTE
+#define LATE_RETENTION_USECS USECS_PER_MINUTE
 
 /* Returns the first slot in which the note of a token can be. */
 static uint32
-first_slot(int64 token)
+hash_token(int64 token)
 {
 	return hash_combine(hash_bytes((unsigned char *) &token, sizeof(token)), MyDatabaseId);
 }
@@ -53,68 +53,69 @@ first_slot(int64 token)
  * leases.
  */
 LeaseExtensionResult
-lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz until, bool late)
+lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, TimestampTz new_expiry,
+					   bool late)
 {
 	LeaseExtension *slot = NULL;
-	LeaseExtensionResult result = LEASE_EXTENSION_NOTED;
-	uint32 first = first_slot(token);
+	LeaseExtensionResult result = LEASE_EXTENSION_RECORDED;
+	uint32 first = hash_token(token);
 	TimestampTz now;
 	TimestampTz server_now;
-	int free = 0;
-	int ours = 0; /* slots of the queue */
+	int nfree = 0;
+	int nowned = 0; /* slots of the queue */
 
-	LWLockAcquire(&jobq_shared->extension_lock, LW_EXCLUSIVE);
+	LWLockAcquire(&jobq_shared->lease_extension_lock, LW_EXCLUSIVE);
 	now = clock_now();
 	server_now = test_clock_to_server(now);
-	for (int i = 0; i < PROBES; i++)
+	for (int i = 0; i < MAX_PROBES; i++)
 	{
-		LeaseExtension *e = &jobq_shared->extensions[(first + i) % LEASE_EXTENSION_SLOTS];
+		LeaseExtension *e = &jobq_shared->lease_extensions[(first + i) % LEASE_EXTENSION_SLOTS];
 
 		if (e->token == token && e->db_oid == MyDatabaseId)
 		{
 			slot = e;
-			ends = Max(ends, e->until);
-			until = Max(until, e->until);
-			late |= e->late;
-			ours = -1; /* the lease has a slot already */
+			old_expiry = Max(old_expiry, e->expires_at);
+			new_expiry = Max(new_expiry, e->expires_at);
+			late |= e->extended_late;
+			nowned = -1; /* the lease has a slot already */
 			break;
 		}
-		if (e->free_from > server_now)
-			ours += e->queue_id == queue_id && e->db_oid == MyDatabaseId;
-		else if (free++ == 0)
+		if (e->reusable_at > server_now)
+			nowned += e->queue_id == queue_id && e->db_oid == MyDatabaseId;
+		else if (nfree++ == 0)
 			slot = e;
 	}
-	if (ends <= now)
+	if (old_expiry <= now)
 		result = LEASE_EXTENSION_TOO_LATE;
-	else if (ours >= free)
+	else if (nowned >= nfree)
 		result = LEASE_EXTENSION_FULL;
 	else
 	{
 		slot->db_oid = MyDatabaseId;
 		slot->queue_id = queue_id;
 		slot->token = token;
-		slot->until = until;
-		slot->late = late;
-		slot->free_from = test_clock_to_server(until) + (late ? KEEP_LATE : 0);
+		slot->expires_at = new_expiry;
+		slot->extended_late = late;
+		slot->reusable_at = test_clock_to_server(new_expiry) + (late ? LATE_RETENTION_USECS : 0);
 	}
-	LWLockRelease(&jobq_shared->extension_lock);
+	LWLockRelease(&jobq_shared->lease_extension_lock);
 	return result;
 }
 
 /* Copies the note of a lease. Returns false if there is none. */
 static bool
-find_note(int64 token, LeaseExtension *note)
+find_extension(int64 token, LeaseExtension *extension)
 {
-	uint32 first = first_slot(token);
+	uint32 first = hash_token(token);
 	bool found = false;
 
-	LWLockAcquire(&jobq_shared->extension_lock, LW_SHARED);
-	for (int i = 0; i < PROBES && !found; i++)
+	LWLockAcquire(&jobq_shared->lease_extension_lock, LW_SHARED);
+	for (int i = 0; i < MAX_PROBES && !found; i++)
 	{
-		*note = jobq_shared->extensions[(first + i) % LEASE_EXTENSION_SLOTS];
-		found = note->token == token && note->db_oid == MyDatabaseId;
+		*extension = jobq_shared->lease_extensions[(first + i) % LEASE_EXTENSION_SLOTS];
+		found = extension->token == token && extension->db_oid == MyDatabaseId;
 	}
-	LWLockRelease(&jobq_shared->extension_lock);
+	LWLockRelease(&jobq_shared->lease_extension_lock);
 	return found;
 }
 
@@ -123,22 +124,22 @@ find_note(int64 token, LeaseExtension *note)
  * *queue_id to its queue, unless queue_id is NULL.
  */
 TimestampTz
-lease_extension_until(int64 token, int32 *queue_id)
+lease_extension_get_expiry(int64 token, int32 *queue_id)
 {
-	LeaseExtension note;
+	LeaseExtension extension;
 
-	if (!find_note(token, &note))
+	if (!find_extension(token, &extension))
 		return DT_NOBEGIN;
 	if (queue_id)
-		*queue_id = note.queue_id;
-	return note.until;
+		*queue_id = extension.queue_id;
+	return extension.expires_at;
 }
 
 /* Returns true if a lease has a note that was made with late. */
 bool
 lease_extension_was_late(int64 token)
 {
-	LeaseExtension note;
+	LeaseExtension extension;
 
-	return find_note(token, &note) && note.late;
+	return find_extension(token, &extension) && extension.extended_late;
 }

@@ -16,7 +16,7 @@
 
 /* Stores the present totals of a queue in a sample. */
 static void
-fill_sample(const QueueSlot *slot, int64 number, FlowSample *sample)
+fill_sample(const QueueSlot *slot, int64 period, FlowSample *sample)
 {
 	static const JobqCounter counters[] = {
 		[FLOW_ENQUEUED] = TOTAL_ENQUEUED,
@@ -27,10 +27,10 @@ fill_sample(const QueueSlot *slot, int64 number, FlowSample *sample)
 		[FLOW_READY] = COUNT_READY,
 	};
 
-	for (int i = 0; i < NUM_FLOW_VALUES; i++)
+	for (int i = 0; i < NUM_FLOW_METRICS; i++)
 		sample->values[i] = (uint32) slot->counts[counters[i]];
 	sample->values[FLOW_READY] = (uint32) Max(slot->counts[COUNT_READY], 0);
-	sample->number = number;
+	sample->period = period;
 }
 
 /*
@@ -38,21 +38,22 @@ fill_sample(const QueueSlot *slot, int64 number, FlowSample *sample)
  * seconds. Returns -1 if it has got none. The times of a bucket count as evenly spread over it.
  */
 static float4
-percentile(const TimeHistogram *h, const uint32 *before, double part)
+percentile(const LatencyHistogram *h, const uint32 *baseline, double fraction)
 {
 	int64 total = 0;
 	double rank;
 
-	for (int i = 0; i < TIME_BUCKETS; i++)
-		total += (uint32) h->buckets[i] - before[i];
-	rank = total * part;
-	for (int i = 0; i < TIME_BUCKETS && total > 0; i++)
+	for (int i = 0; i < HISTOGRAM_BUCKETS; i++)
+		total += (uint32) h->buckets[i] - baseline[i];
+	rank = total * fraction;
+	for (int i = 0; i < HISTOGRAM_BUCKETS && total > 0; i++)
 	{
-		uint32 n = (uint32) h->buckets[i] - before[i];
-		int64 low = histogram_bound(i);
+		uint32 n = (uint32) h->buckets[i] - baseline[i];
+		int64 low = histogram_lower_bound(i);
 
 		if (n >= rank)
-			return (float4) ((low + (histogram_bound(i + 1) - low) * rank / n) / USECS_PER_SEC);
+			return (float4) ((low + (histogram_lower_bound(i + 1) - low) * rank / n) /
+							 USECS_PER_SEC);
 		rank -= n;
 	}
 	return -1;
@@ -60,29 +61,29 @@ percentile(const TimeHistogram *h, const uint32 *before, double part)
 
 /* Sets the percentiles of the latest sample of a series, as far as its times are known. */
 static void
-update_times(FlowSeries *series, const TimeHistogram *times)
+update_percentiles(FlowSeries *series, const LatencyHistogram *times)
 {
-	FlowTimes *latest = &series->samples[series->latest % FLOW_MINUTES].times;
+	FlowPercentiles *latest = &series->samples[series->latest_period % FLOW_MINUTES].percentiles;
 
-	for (int t = 0; t < NUM_TIMES; t++)
+	for (int t = 0; t < NUM_LATENCY_KINDS; t++)
 	{
-		latest->p50[t] = percentile(&times[t], series->buckets[t], 0.5);
-		latest->p95[t] = percentile(&times[t], series->buckets[t], 0.95);
+		latest->p50[t] = percentile(&times[t], series->baseline_buckets[t], 0.5);
+		latest->p95[t] = percentile(&times[t], series->baseline_buckets[t], 0.95);
 	}
 }
 
 /* Stores the sample with this number, unless the series has it. */
 static void
-begin_step(QueueSlot *slot, FlowSeries *series, int64 number)
+begin_period(QueueSlot *slot, FlowSeries *series, int64 period)
 {
-	if (series->samples[number % FLOW_MINUTES].number == number)
+	if (series->samples[period % FLOW_MINUTES].period == period)
 		return;
-	update_times(series, slot->times);
-	for (int t = 0; t < NUM_TIMES; t++)
-		for (int i = 0; i < TIME_BUCKETS; i++)
-			series->buckets[t][i] = (uint32) slot->times[t].buckets[i];
-	fill_sample(slot, number, &series->samples[number % FLOW_MINUTES]);
-	series->latest = number;
+	update_percentiles(series, slot->histograms);
+	for (int t = 0; t < NUM_LATENCY_KINDS; t++)
+		for (int i = 0; i < HISTOGRAM_BUCKETS; i++)
+			series->baseline_buckets[t][i] = (uint32) slot->histograms[t].buckets[i];
+	fill_sample(slot, period, &series->samples[period % FLOW_MINUTES]);
+	series->latest_period = period;
 }
 
 /* Begins a new minute, and perhaps a new hour. The caller holds the mutex of the slot. */
@@ -91,9 +92,9 @@ queue_flow_sample(QueueSlot *slot, TimestampTz now)
 {
 	int64 minute = now / USECS_PER_MINUTE;
 
-	begin_step(slot, &slot->minutes, minute);
-	begin_step(slot, &slot->hours, now / USECS_PER_HOUR);
-	slot->flow_next = (minute + 1) * USECS_PER_MINUTE;
+	begin_period(slot, &slot->flow_by_minute, minute);
+	begin_period(slot, &slot->flow_by_hour, now / USECS_PER_HOUR);
+	slot->next_sample_at = (minute + 1) * USECS_PER_MINUTE;
 }
 
 /*
@@ -101,35 +102,35 @@ queue_flow_sample(QueueSlot *slot, TimestampTz now)
  * last one has not ended yet. Without a sample, nothing happened in a minute.
  */
 void
-queue_flow_read(QueueSlot *slot, TimestampTz now, bool hours, FlowStep *steps)
+queue_flow_read(QueueSlot *slot, TimestampTz now, bool hourly, FlowPeriod *periods)
 {
-	int n = hours ? FLOW_HOURS : FLOW_MINUTES;
-	int64 last = now / (hours ? USECS_PER_HOUR : USECS_PER_MINUTE);
-	TimeHistogram times[NUM_TIMES];
+	int n = hourly ? FLOW_HOURS : FLOW_MINUTES;
+	int64 last = now / (hourly ? USECS_PER_HOUR : USECS_PER_MINUTE);
+	LatencyHistogram times[NUM_LATENCY_KINDS];
 	FlowSeries series;
 	FlowSample end;
 
 	StaticAssertStmt(FLOW_HOURS <= FLOW_MINUTES, "samples[] must have room for the hours");
 	SpinLockAcquire(&slot->mutex);
-	series = hours ? slot->hours : slot->minutes;
-	memcpy(times, slot->times, sizeof(times));
+	series = hourly ? slot->flow_by_hour : slot->flow_by_minute;
+	memcpy(times, slot->histograms, sizeof(times));
 	fill_sample(slot, last + 1, &end);
 	SpinLockRelease(&slot->mutex);
-	update_times(&series, times);
+	update_percentiles(&series, times);
 	for (int i = n - 1; i >= 0; i--)
 	{
-		int64 number = last - (n - 1 - i);
-		const FlowSample *start = &series.samples[number % FLOW_MINUTES];
+		int64 period = last - (n - 1 - i);
+		const FlowSample *start = &series.samples[period % FLOW_MINUTES];
 
-		for (int t = 0; t < NUM_TIMES; t++)
-			steps[i].times.p50[t] = steps[i].times.p95[t] = -1;
-		if (start->number == number)
-			steps[i].times = start->times;
+		for (int t = 0; t < NUM_LATENCY_KINDS; t++)
+			periods[i].percentiles.p50[t] = periods[i].percentiles.p95[t] = -1;
+		if (start->period == period)
+			periods[i].percentiles = start->percentiles;
 		else
 			start = &end;
-		for (int v = 0; v < NUM_FLOW_VALUES; v++)
-			steps[i].values[v] = end.values[v] - start->values[v];
-		steps[i].values[FLOW_READY] = end.values[FLOW_READY];
+		for (int v = 0; v < NUM_FLOW_METRICS; v++)
+			periods[i].values[v] = end.values[v] - start->values[v];
+		periods[i].values[FLOW_READY] = end.values[FLOW_READY];
 		end = *start;
 	}
 }

@@ -16,20 +16,20 @@
 #include "shmem/shmem.h"
 
 /* What happened in one minute or hour. */
-typedef struct FlowStep
+typedef struct FlowPeriod
 {
-	FlowTimes times;
-	uint32 values[NUM_FLOW_VALUES]; /* that of FLOW_READY is the number at the end */
-} FlowStep;
+	FlowPercentiles percentiles;
+	uint32 values[NUM_FLOW_METRICS]; /* that of FLOW_READY is the number at the end */
+} FlowPeriod;
 
 extern void queue_flow_sample(QueueSlot *slot, TimestampTz now);
-extern void queue_flow_read(QueueSlot *slot, TimestampTz now, bool hours, FlowStep *steps);
+extern void queue_flow_read(QueueSlot *slot, TimestampTz now, bool hourly, FlowPeriod *periods);
 
 /* Call this before the counters of a queue change. The caller holds QueueSlot.mutex. */
 static inline void
-queue_flow_note(QueueSlot *slot, TimestampTz now)
+queue_flow_maybe_sample(QueueSlot *slot, TimestampTz now)
 {
-	if (now >= slot->flow_next)
+	if (now >= slot->next_sample_at)
 		queue_flow_sample(slot, now);
 }
 

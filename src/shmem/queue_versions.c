@@ -14,13 +14,13 @@
 #include "shmem/queue_versions.h"
 
 /* Every running worker reports at least once in this time, even if it has to reconnect. */
-#define REPORT_WINDOW (2 * USECS_PER_MINUTE)
+#define REPORT_WINDOW_USECS (2 * USECS_PER_MINUTE)
 
 /* Returns the latest entry for a version, or NULL. */
 static QueueVersion *
-find_version(QueueVersions *versions, const char *name)
+find_version(QueueVersionHistory *versions, const char *name)
 {
-	for (int i = versions->n - 1; i >= 0; i--)
+	for (int i = versions->nentries - 1; i >= 0; i--)
 		if (strcmp(versions->entries[i].name, name) == 0)
 			return &versions->entries[i];
 	return NULL;
@@ -31,33 +31,34 @@ find_version(QueueVersions *versions, const char *name)
  * that worker part of a rollback. During a rolling deploy, both versions keep reporting.
  */
 static bool
-was_replaced(const QueueVersions *versions, const QueueVersion *old, TimestampTz started)
+was_replaced(const QueueVersionHistory *versions, const QueueVersion *old, TimestampTz started)
 {
-	for (const QueueVersion *newer = old + 1; newer < versions->entries + versions->n; newer++)
-		if (newer->last_seen > old->last_seen + REPORT_WINDOW &&
-			started > Max(old->last_seen, newer->first_seen) + REPORT_WINDOW)
+	for (const QueueVersion *newer = old + 1; newer < versions->entries + versions->nentries;
+		 newer++)
+		if (newer->last_seen > old->last_seen + REPORT_WINDOW_USECS &&
+			started > Max(old->last_seen, newer->first_seen) + REPORT_WINDOW_USECS)
 			return true;
 	return false;
 }
 
 /* Appends an entry for the caller to fill in. If necessary, evicts the least recently seen. */
 static QueueVersion *
-append_version(QueueVersions *versions)
+append_version(QueueVersionHistory *versions)
 {
 	QueueVersion *entries = versions->entries;
 
-	if (versions->n == QUEUE_VERSIONS)
+	if (versions->nentries == MAX_QUEUE_VERSIONS)
 	{
 		int oldest = 0;
 
-		for (int i = 1; i < versions->n; i++)
+		for (int i = 1; i < versions->nentries; i++)
 			if (entries[i].last_seen < entries[oldest].last_seen)
 				oldest = i;
-		versions->n--;
+		versions->nentries--;
 		memmove(&entries[oldest], &entries[oldest + 1],
-				(versions->n - oldest) * sizeof(QueueVersion));
+				(versions->nentries - oldest) * sizeof(QueueVersion));
 	}
-	return &entries[versions->n++];
+	return &entries[versions->nentries++];
 }
 
 /*
@@ -70,16 +71,16 @@ void
 queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now, int64 uptime,
 					  bool predates_restart)
 {
-	QueueVersions *versions = &slot->versions;
+	QueueVersionHistory *versions = &slot->versions;
 	TimestampTz started = now - Max(uptime, 0);
-	int64 grace = predates_restart ? REPORT_WINDOW : 0;
+	int64 grace = predates_restart ? REPORT_WINDOW_USECS : 0;
 	QueueVersion *entry;
 
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
 	entry = find_version(versions, version);
 	if (entry == NULL || was_replaced(versions, entry, started))
 	{
-		bool is_deploy = versions->n > 0 && uptime <= REPORT_WINDOW &&
+		bool is_deploy = versions->nentries > 0 && uptime <= REPORT_WINDOW_USECS &&
 						 now >= versions->entries[0].first_seen + grace;
 
 		entry = append_version(versions);
@@ -93,7 +94,7 @@ queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now, int
 
 /* Copies a queue's version history. */
 void
-queue_versions_read(QueueSlot *slot, QueueVersions *versions)
+queue_versions_read(QueueSlot *slot, QueueVersionHistory *versions)
 {
 	LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
 	*versions = slot->versions;

@@ -6,6 +6,6 @@
 
 extern void queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now,
 								  int64 uptime, bool predates_restart);
-extern void queue_versions_read(QueueSlot *slot, QueueVersions *versions);
+extern void queue_versions_read(QueueSlot *slot, QueueVersionHistory *versions);
 
 #endif

@@ -31,10 +31,10 @@ rollback_slot(Oid db_oid, int64 job_id)
  * an abort.
  */
 void
-shmem_rollback_add(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
+shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 {
 	RollbackSlot *slot = rollback_slot(db_oid, job_id);
-	bool limit;
+	bool limit_reached;
 
 	SpinLockAcquire(&jobq_shared->rollback_mutex);
 	/* claims skip a job that has reached the limit, so the scheduler must find its count here */
@@ -53,22 +53,22 @@ shmem_rollback_add(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 		slot->job_id = job_id;
 		slot->count = 0;
 	}
-	limit = ++slot->count >= ROLLBACK_LIMIT;
+	limit_reached = ++slot->count >= ROLLBACK_LIMIT;
 	SpinLockRelease(&jobq_shared->rollback_mutex);
-	if (limit)
-		shmem_tell_scheduler(db, TASK_COUNT_ROLLED_BACK_CLAIMS, DT_NOBEGIN);
+	if (limit_reached)
+		shmem_request_task(db, TASK_COUNT_ROLLED_BACK_CLAIMS, DT_NOBEGIN);
 }
 
 /* Forgets the rolled back claims of a job, unless there are more than at_most. */
 void
-shmem_rollback_clear(Oid db_oid, int64 job_id, int at_most)
+shmem_rollback_clear(Oid db_oid, int64 job_id, int max_count)
 {
 	RollbackSlot *slot = rollback_slot(db_oid, job_id);
 
 	if (slot->job_id != job_id)
 		return;
 	SpinLockAcquire(&jobq_shared->rollback_mutex);
-	if (slot->job_id == job_id && slot->db_oid == db_oid && slot->count <= at_most)
+	if (slot->job_id == job_id && slot->db_oid == db_oid && slot->count <= max_count)
 	{
 		slot->job_id = 0;
 		pg_atomic_fetch_sub_u32(&jobq_shared->nrollbacks, 1);
@@ -97,7 +97,7 @@ shmem_rollback_count(Oid db_oid, int64 job_id)
  * no more. *position must be 0 before the first call; the function advances it.
  */
 int64
-shmem_rollback_next(Oid db_oid, int at_least, int *position, int32 *queue_id)
+shmem_rollback_next(Oid db_oid, int min_count, int *position, int32 *queue_id)
 {
 	int64 job_id = 0;
 
@@ -109,7 +109,7 @@ shmem_rollback_next(Oid db_oid, int at_least, int *position, int32 *queue_id)
 		if (slot->job_id == 0)
 			continue;
 		SpinLockAcquire(&jobq_shared->rollback_mutex);
-		if (slot->job_id != 0 && slot->db_oid == db_oid && slot->count >= at_least)
+		if (slot->job_id != 0 && slot->db_oid == db_oid && slot->count >= min_count)
 		{
 			job_id = slot->job_id;
 			*queue_id = slot->queue_id;

@@ -19,33 +19,33 @@
 #include "base/compat.h"
 #include "shmem/settings_commits.h"
 
-static bool listed = false;
+static bool commit_registered = false;
 
 /* Lists the current transaction, which is about to commit. Cannot fail. */
 void
 settings_commit_begin(TransactionId xid)
 {
-	Assert(!listed);
+	Assert(!commit_registered);
 
 	pg_atomic_write_u32(&jobq_settings_commits[backend_index_compat()], xid);
-	pg_atomic_fetch_add_u64(&settings_commits_here()->begun, 1);
-	listed = true;
+	pg_atomic_fetch_add_u64(&settings_commits_for_my_db()->nstarted, 1);
+	commit_registered = true;
 }
 
 /* Removes it from the list, if it is there. Cannot fail. */
 void
 settings_commit_end(void)
 {
-	if (!listed)
+	if (!commit_registered)
 		return;
-	pg_atomic_fetch_add_u64(&settings_commits_here()->ended, 1);
+	pg_atomic_fetch_add_u64(&settings_commits_for_my_db()->nfinished, 1);
 	pg_atomic_write_u32(&jobq_settings_commits[backend_index_compat()], InvalidTransactionId);
-	listed = false;
+	commit_registered = false;
 }
 
-/* Does the work of settings_commits_since() if a commit has begun. */
+/* Does the work of settings_commits_visible_since() if a commit has begun. */
 bool
-settings_commits_search(uint64 known, Snapshot snapshot)
+settings_commits_scan(uint64 nfinished, Snapshot snapshot)
 {
 	for (int i = 0; i < MaxBackends; i++)
 	{
@@ -55,5 +55,5 @@ settings_commits_search(uint64 known, Snapshot snapshot)
 			return true;
 	}
 	pg_read_barrier(); /* A commit counts as ended before it leaves the list. */
-	return settings_commits_ended() != known;
+	return settings_commits_num_finished() != nfinished;
 }

@@ -9,30 +9,30 @@
 
 extern void settings_commit_begin(TransactionId xid);
 extern void settings_commit_end(void);
-extern bool settings_commits_search(uint64 known, Snapshot snapshot);
+extern bool settings_commits_scan(uint64 nfinished, Snapshot snapshot);
 
-static inline SettingsCommits *
-settings_commits_here(void)
+static inline SettingsCommitCounters *
+settings_commits_for_my_db(void)
 {
 	return &jobq_shared->settings_commits[MyDatabaseId % SETTINGS_COMMIT_SLOTS];
 }
 
 /* Returns how many of these commits have sent their invalidation, or have failed. */
 static inline uint64
-settings_commits_ended(void)
+settings_commits_num_finished(void)
 {
-	return pg_atomic_read_u64(&settings_commits_here()->ended);
+	return pg_atomic_read_u64(&settings_commits_for_my_db()->nfinished);
 }
 
 /*
- * Returns true if a snapshot may show a commit that had not ended when settings_commits_ended()
+ * Returns true if a snapshot may show a commit that had not ended when settings_commits_num_finished()
  * returned known.
  */
 static inline bool
-settings_commits_since(uint64 known, Snapshot snapshot)
+settings_commits_visible_since(uint64 nfinished, Snapshot snapshot)
 {
-	return pg_atomic_read_u64(&settings_commits_here()->begun) != known &&
-		   settings_commits_search(known, snapshot);
+	return pg_atomic_read_u64(&settings_commits_for_my_db()->nstarted) != nfinished &&
+		   settings_commits_scan(nfinished, snapshot);
 }
 
 #endif

@@ -23,33 +23,33 @@
 #include "shmem/shmem.h"
 
 /* A database can have this many queue slots as long as any are free. */
-#define FEW_QUEUES 8
+#define SMALL_DATABASE_QUEUES 8
 
-typedef struct QueueKey
+typedef struct QueueHashKey
 {
 	Oid db_oid;
 	int32 queue_id;
-} QueueKey;
+} QueueHashKey;
 
-typedef struct QueueEntry
+typedef struct QueueHashEntry
 {
-	QueueKey key;
-	int32 index;
-} QueueEntry;
+	QueueHashKey key;
+	int32 slot_index;
+} QueueHashEntry;
 
 JobqShared *jobq_shared = NULL;
 DbSlot *jobq_dbs = NULL;
 QueueSlot *jobq_queues = NULL;
 ClaimCursor *jobq_cursors = NULL;
 EventRecord *jobq_event_ring = NULL;
-pg_atomic_uint64 *jobq_sessions = NULL;
+pg_atomic_uint64 *jobq_session_keys = NULL;
 ExecutorSlot *jobq_executors = NULL;
-WorkerReport *jobq_workers = NULL;
-JoinSlot *jobq_joins = NULL;
-pg_atomic_uint64 *jobq_joins_used = NULL;
+WorkerReport *jobq_worker_reports = NULL;
+GroupJoinSlot *jobq_join_slots = NULL;
+pg_atomic_uint64 *jobq_join_slot_bitmap = NULL;
 pg_atomic_uint32 *jobq_settings_commits = NULL;
 RunningCommit *jobq_running_commits = NULL;
-NewJobs *jobq_new_jobs = NULL;
+InflightJobIds *jobq_inflight_ids = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
@@ -57,17 +57,17 @@ static shmem_startup_hook_type prev_shmem_startup_hook = NULL;
 
 /* Adds an array to *size. Returns its address, or NULL if base is NULL. */
 static void *
-add_array(char *base, Size *size, int n, Size element)
+add_array(char *base, Size *size, int n, Size elem_size)
 {
 	Size offset = *size;
 
-	*size = add_size(*size, MAXALIGN(mul_size(n, element)));
+	*size = add_size(*size, MAXALIGN(mul_size(n, elem_size)));
 	return base ? base + offset : NULL;
 }
 
 /* Sets the pointers to the parts of the memory at base, which can be NULL. Returns its size. */
 static Size
-lay_out(char *base)
+compute_layout(char *base)
 {
 	Size size = 0;
 
@@ -76,14 +76,14 @@ lay_out(char *base)
 	jobq_queues = add_array(base, &size, jobq_max_queues, sizeof(QueueSlot));
 	jobq_cursors = add_array(base, &size, jobq_max_cursors, sizeof(ClaimCursor));
 	jobq_event_ring = add_array(base, &size, jobq_event_buffer, sizeof(EventRecord));
-	jobq_sessions = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint64));
+	jobq_session_keys = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint64));
 	jobq_executors = add_array(base, &size, jobq_max_executors, sizeof(ExecutorSlot));
-	jobq_workers = add_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
-	jobq_joins = add_array(base, &size, MaxBackends, sizeof(JoinSlot));
-	jobq_joins_used = add_array(base, &size, JOINS_USED_WORDS, sizeof(pg_atomic_uint64));
+	jobq_worker_reports = add_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
+	jobq_join_slots = add_array(base, &size, MaxBackends, sizeof(GroupJoinSlot));
+	jobq_join_slot_bitmap = add_array(base, &size, JOIN_BITMAP_WORDS, sizeof(pg_atomic_uint64));
 	jobq_settings_commits = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
 	jobq_running_commits = add_array(base, &size, MaxBackends, sizeof(RunningCommit));
-	jobq_new_jobs = add_array(base, &size, MaxBackends, sizeof(NewJobs));
+	jobq_inflight_ids = add_array(base, &size, MaxBackends, sizeof(InflightJobIds));
 	return size;
 }
 
@@ -92,8 +92,8 @@ request_shmem(void)
 {
 	if (prev_shmem_request_hook)
 		prev_shmem_request_hook();
-	RequestAddinShmemSpace(lay_out(NULL));
-	RequestAddinShmemSpace(hash_estimate_size(jobq_max_queues, sizeof(QueueEntry)));
+	RequestAddinShmemSpace(compute_layout(NULL));
+	RequestAddinShmemSpace(hash_estimate_size(jobq_max_queues, sizeof(QueueHashEntry)));
 	RequestNamedLWLockTranche("jobq", 1);
 }
 
@@ -103,11 +103,11 @@ init_shared(Size size)
 	int tranche = GetNamedLWLockTranche("jobq")->lock.tranche;
 
 	memset(jobq_shared, 0, size);
-	jobq_shared->started = GetCurrentTimestamp();
+	jobq_shared->started_at = GetCurrentTimestamp();
 	LWLockInitialize(&jobq_shared->event_lock, tranche);
-	LWLockInitialize(&jobq_shared->extension_lock, tranche);
+	LWLockInitialize(&jobq_shared->lease_extension_lock, tranche);
 	for (int i = 0; i < JOB_WAIT_SLOTS; i++)
-		wait_list_init(&jobq_shared->job_waits[i]);
+		wait_list_init(&jobq_shared->job_wait_lists[i]);
 	wait_sets_init(&jobq_shared->wait_sets, tranche);
 	LWLockInitialize(&jobq_shared->lock, tranche);
 	LWLockInitialize(&jobq_shared->executor_lock, tranche);
@@ -115,46 +115,46 @@ init_shared(Size size)
 	LWLockInitialize(&jobq_shared->worker_lock, tranche);
 	SpinLockInit(&jobq_shared->launcher_mutex);
 	SpinLockInit(&jobq_shared->cursor_mutex);
-	SpinLockInit(&jobq_shared->wanted_mutex);
-	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
+	SpinLockInit(&jobq_shared->lock_request_mutex);
+	pg_atomic_init_u32(&jobq_shared->num_slots_freed, 0);
 	for (int i = 0; i < SETTINGS_COMMIT_SLOTS; i++)
 	{
-		pg_atomic_init_u64(&jobq_shared->settings_commits[i].begun, 0);
-		pg_atomic_init_u64(&jobq_shared->settings_commits[i].ended, 0);
+		pg_atomic_init_u64(&jobq_shared->settings_commits[i].nstarted, 0);
+		pg_atomic_init_u64(&jobq_shared->settings_commits[i].nfinished, 0);
 	}
 	SpinLockInit(&jobq_shared->rollback_mutex);
 	pg_atomic_init_u32(&jobq_shared->nrollbacks, 0);
-	for (int i = 0; i < DONE_LOCKS; i++)
-		SpinLockInit(&jobq_shared->done_mutex[i]);
+	for (int i = 0; i < COMPLETION_LOCKS; i++)
+		SpinLockInit(&jobq_shared->completion_mutex[i]);
 	for (int i = 0; i < jobq_max_databases; i++)
 	{
 		SpinLockInit(&jobq_dbs[i].mutex);
-		pg_atomic_init_u64(&jobq_dbs[i].multixacts, 0);
+		pg_atomic_init_u64(&jobq_dbs[i].num_multixacts, 0);
 		pg_atomic_init_u64(&jobq_dbs[i].disk_full_at, 0);
-		pg_atomic_init_u64(&jobq_dbs[i].clock_ahead, 0);
-		pg_atomic_init_u32(&jobq_dbs[i].clock_changes, 0);
+		pg_atomic_init_u64(&jobq_dbs[i].clock_offset_usecs, 0);
+		pg_atomic_init_u32(&jobq_dbs[i].clock_generation, 0);
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
-		pg_atomic_init_u32(&jobq_dbs[i].drains, 0);
-		pg_atomic_init_u32(&jobq_dbs[i].watches, 0);
-		pg_atomic_init_u32(&jobq_dbs[i].prepared_checks, 0);
-		pg_atomic_init_u64(&jobq_dbs[i].last_hang, 0);
-		queue_waits_init(&jobq_dbs[i].settings_waits);
+		pg_atomic_init_u32(&jobq_dbs[i].drain_generation, 0);
+		pg_atomic_init_u32(&jobq_dbs[i].watch_generation, 0);
+		pg_atomic_init_u32(&jobq_dbs[i].num_prepared_checks, 0);
+		pg_atomic_init_u64(&jobq_dbs[i].last_hung_commit_at, 0);
+		queue_waiters_init(&jobq_dbs[i].new_queue_waiters);
 		wait_timer_init(&jobq_dbs[i].executor_timer);
 	}
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		SpinLockInit(&jobq_queues[i].mutex);
 		LWLockInitialize(&jobq_queues[i].cursor_lock, tranche);
-		queue_waits_init(&jobq_queues[i].waits);
-		pg_atomic_init_u32(&jobq_queues[i].lane_turn, 0);
-		pg_atomic_init_u64(&jobq_queues[i].claims, 0);
-		pg_atomic_init_u64(&jobq_queues[i].claim_buffers, 0);
-		pg_atomic_init_u32(&jobq_queues[i].handlers, 0);
-		pg_atomic_init_u32(&jobq_queues[i].committing, 0);
-		pg_atomic_init_u32(&jobq_queues[i].dropping, 0);
-		pg_atomic_init_u32(&jobq_queues[i].watched, 0);
-		pg_atomic_init_u32(&jobq_queues[i].ending, 0);
-		pg_atomic_init_u32(&jobq_queues[i].steps, 0);
+		queue_waiters_init(&jobq_queues[i].waiters);
+		pg_atomic_init_u32(&jobq_queues[i].lane_rotation, 0);
+		pg_atomic_init_u64(&jobq_queues[i].nclaims, 0);
+		pg_atomic_init_u64(&jobq_queues[i].claim_buffer_reads, 0);
+		pg_atomic_init_u32(&jobq_queues[i].max_executors, 0);
+		pg_atomic_init_u32(&jobq_queues[i].num_enqueue_commits, 0);
+		pg_atomic_init_u32(&jobq_queues[i].drop_in_progress, 0);
+		pg_atomic_init_u32(&jobq_queues[i].watch_state, 0);
+		pg_atomic_init_u32(&jobq_queues[i].num_finish_commits, 0);
+		pg_atomic_init_u32(&jobq_queues[i].step_state, 0);
 		for (int lane = 0; lane < NUM_LANES; lane++)
 			jobq_queues[i].lane_head[lane] = -1;
 	}
@@ -163,15 +163,15 @@ init_shared(Size size)
 	jobq_shared->nfree_cursors = jobq_max_cursors;
 	for (int i = 0; i < MaxBackends; i++)
 	{
-		pg_atomic_init_u64(&jobq_sessions[i], 0);
-		pg_atomic_init_u64(&jobq_joins[i].first_place, 0);
+		pg_atomic_init_u64(&jobq_session_keys[i], 0);
+		pg_atomic_init_u64(&jobq_join_slots[i].min_seq, 0);
 		pg_atomic_init_u32(&jobq_settings_commits[i], InvalidTransactionId);
-		pg_atomic_init_u64(&jobq_running_commits[i].since, 0);
-		pg_atomic_init_u64(&jobq_new_jobs[i].first, 0);
-		pg_atomic_init_u64(&jobq_new_jobs[i].end, 0);
+		pg_atomic_init_u64(&jobq_running_commits[i].started_at, 0);
+		pg_atomic_init_u64(&jobq_inflight_ids[i].first_id, 0);
+		pg_atomic_init_u64(&jobq_inflight_ids[i].end_id, 0);
 	}
-	for (int i = 0; i < JOINS_USED_WORDS; i++)
-		pg_atomic_init_u64(&jobq_joins_used[i], 0);
+	for (int i = 0; i < JOIN_BITMAP_WORDS; i++)
+		pg_atomic_init_u64(&jobq_join_slot_bitmap[i], 0);
 	for (int i = 0; i < jobq_max_executors; i++)
 		pg_atomic_init_u32(&jobq_executors[i].idle, 0);
 }
@@ -187,14 +187,14 @@ startup_shmem(void)
 		prev_shmem_startup_hook();
 
 	LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-	size = lay_out(ShmemInitStruct("jobq", lay_out(NULL), &found));
+	size = compute_layout(ShmemInitStruct("jobq", compute_layout(NULL), &found));
 	jobq_wait_sets = &jobq_shared->wait_sets;
 	if (!found)
 		init_shared(size);
 
 	memset(&info, 0, sizeof(info));
-	info.keysize = sizeof(QueueKey);
-	info.entrysize = sizeof(QueueEntry);
+	info.keysize = sizeof(QueueHashKey);
+	info.entrysize = sizeof(QueueHashEntry);
 	queue_hash = shmem_init_hash_compat("jobq queues", jobq_max_queues, &info);
 	LWLockRelease(AddinShmemInitLock);
 }
@@ -217,8 +217,8 @@ cursor_free(int32 index)
 {
 	SpinLockAcquire(&jobq_shared->cursor_mutex);
 	Assert(jobq_shared->nfree_cursors < jobq_max_cursors);
-	jobq_cursors[index].next = jobq_shared->free_cursor;
-	jobq_shared->free_cursor = index;
+	jobq_cursors[index].next = jobq_shared->cursor_freelist;
+	jobq_shared->cursor_freelist = index;
 	jobq_shared->nfree_cursors++;
 	SpinLockRelease(&jobq_shared->cursor_mutex);
 }
@@ -240,9 +240,9 @@ shmem_cursor_alloc(QueueSlot *slot)
 	SpinLockAcquire(&jobq_shared->cursor_mutex);
 	if (slot->ncursors < jobq_shared->nfree_cursors)
 	{
-		index = jobq_shared->free_cursor;
+		index = jobq_shared->cursor_freelist;
 		Assert(index >= 0 && index < jobq_max_cursors);
-		jobq_shared->free_cursor = jobq_cursors[index].next;
+		jobq_shared->cursor_freelist = jobq_cursors[index].next;
 		jobq_shared->nfree_cursors--;
 	}
 	SpinLockRelease(&jobq_shared->cursor_mutex);
@@ -251,9 +251,9 @@ shmem_cursor_alloc(QueueSlot *slot)
 		slot->ncursors++;
 		memset(&jobq_cursors[index], 0, sizeof(ClaimCursor));
 		jobq_cursors[index].next = -1;
-		jobq_cursors[index].start = PG_INT64_MIN;
-		jobq_cursors[index].highest = PG_INT64_MIN;
-		jobq_cursors[index].next_id = 1;
+		jobq_cursors[index].start_seq = PG_INT64_MIN;
+		jobq_cursors[index].max_seq = PG_INT64_MIN;
+		jobq_cursors[index].next_interval_id = 1;
 	}
 	return index;
 }
@@ -271,7 +271,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	Assert(LWLockHeldByMeInMode(&jobq_shared->lock, LW_EXCLUSIVE));
 
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
-	slot->versions.n = 0;
+	slot->versions.nentries = 0;
 	LWLockRelease(&jobq_shared->worker_lock);
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
 	for (int lane = 0; lane < NUM_LANES; lane++)
@@ -286,44 +286,44 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 			index = next;
 		}
 		slot->lane_head[lane] = -1;
-		slot->lane_known[lane] = false;
-		slot->lane_lost[lane]++;
+		slot->lane_covered[lane] = false;
+		slot->lane_inval_count[lane]++;
 	}
 	slot->ncursors = 0;
 	SpinLockAcquire(&slot->mutex);
 	slot->db_oid = db_oid;
 	slot->ext_oid = ext_oid;
 	slot->queue_id = queue_id;
-	slot->exact = false;
+	slot->counts_exact = false;
 	memset(slot->counts, 0, sizeof(slot->counts));
-	memset(slot->times, 0, sizeof(slot->times));
-	memset(&slot->minutes, 0, sizeof(slot->minutes));
-	memset(&slot->hours, 0, sizeof(slot->hours));
-	slot->flow_next = DT_NOBEGIN;
-	slot->counted_by = 0;
-	memset(slot->recount, 0, sizeof(slot->recount));
-	slot->next_due = DT_NOBEGIN;
+	memset(slot->histograms, 0, sizeof(slot->histograms));
+	memset(&slot->flow_by_minute, 0, sizeof(slot->flow_by_minute));
+	memset(&slot->flow_by_hour, 0, sizeof(slot->flow_by_hour));
+	slot->next_sample_at = DT_NOBEGIN;
+	slot->last_recount_id = 0;
+	memset(slot->recount_deltas, 0, sizeof(slot->recount_deltas));
+	slot->next_due_at = DT_NOBEGIN;
 	slot->delayed_cursor = DT_NOBEGIN;
-	slot->delayed_low = DT_NOEND;
-	slot->last_claim = slot->last_repeated_failure = slot->preempted_at = 0;
-	slot->notify_wanted = slot->alerted = slot->alert_wanted = false;
-	slot->unlogged_deaths = 0;
-	slot->reserved = 0;
+	slot->earliest_new_due_at = DT_NOEND;
+	slot->last_claim_at = slot->repeated_failure_at = slot->preempted_at = 0;
+	slot->notify_requested = slot->alert_active = slot->alert_requested = false;
+	slot->num_dead_to_log = 0;
+	slot->num_reserved_jobs = 0;
 	memset(slot->rates, 0, sizeof(slot->rates));
-	slot->rates_known = false;
-	slot->limited = false;
-	slot->limit_group = 0;
-	slot->alert_width = 0;
-	slot->event_gone = 0;
+	slot->rates_loaded = false;
+	slot->concurrency_limited = false;
+	slot->limit_name_hash = 0;
+	slot->alert_bucket_usecs = 0;
+	slot->last_evicted_event = 0;
 	SpinLockRelease(&slot->mutex);
-	pg_write_barrier(); /* pairs with hold_off_drop() */
-	pg_atomic_write_u32(&slot->dropping, 0);
-	pg_atomic_write_u32(&slot->watched, 0);
-	pg_atomic_write_u32(&slot->steps, 0);
-	pg_atomic_write_u32(&slot->lane_turn, 0);
-	pg_atomic_write_u64(&slot->claims, 0);
-	pg_atomic_write_u64(&slot->claim_buffers, 0);
-	pg_atomic_write_u32(&slot->handlers, 0);
+	pg_write_barrier(); /* pairs with try_prevent_drop() */
+	pg_atomic_write_u32(&slot->drop_in_progress, 0);
+	pg_atomic_write_u32(&slot->watch_state, 0);
+	pg_atomic_write_u32(&slot->step_state, 0);
+	pg_atomic_write_u32(&slot->lane_rotation, 0);
+	pg_atomic_write_u64(&slot->nclaims, 0);
+	pg_atomic_write_u64(&slot->claim_buffer_reads, 0);
+	pg_atomic_write_u32(&slot->max_executors, 0);
 	LWLockRelease(&slot->cursor_lock);
 }
 
@@ -334,37 +334,37 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
  * creates thousands of queues would keep the handlers of all later queues from running.
  */
 static int
-free_queue_slot(Oid db_oid)
+find_free_queue_slot(Oid db_oid)
 {
 	int first = -1;
-	int free = 0;
-	int own = 0;
+	int nfree = 0;
+	int nowned = 0;
 
 	Assert(LWLockHeldByMe(&jobq_shared->lock));
 
 	for (int i = jobq_max_queues - 1; i >= 0; i--)
 	{
-		own += jobq_queues[i].db_oid == db_oid;
+		nowned += jobq_queues[i].db_oid == db_oid;
 		if (OidIsValid(jobq_queues[i].db_oid))
 			continue;
 		first = i;
-		free++;
+		nfree++;
 	}
-	return own < FEW_QUEUES || free > jobq_max_queues / 8 ? first : -1;
+	return nowned < SMALL_DATABASE_QUEUES || nfree > jobq_max_queues / 8 ? first : -1;
 }
 
 /* Returns the slot of a queue, or NULL if it has none. Cannot fail. */
 QueueSlot *
 shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id)
 {
-	QueueKey key = {db_oid, queue_id};
-	QueueEntry *entry;
+	QueueHashKey key = {db_oid, queue_id};
+	QueueHashEntry *entry;
 	QueueSlot *slot = NULL;
 
 	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
 	entry = hash_search(queue_hash, &key, HASH_FIND, NULL);
-	if (entry && jobq_queues[entry->index].ext_oid == ext_oid)
-		slot = &jobq_queues[entry->index];
+	if (entry && jobq_queues[entry->slot_index].ext_oid == ext_oid)
+		slot = &jobq_queues[entry->slot_index];
 	LWLockRelease(&jobq_shared->lock);
 	return slot;
 }
@@ -376,10 +376,10 @@ shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id)
  * If the extension was dropped and created again, the slot of a queue with the same id is cleared.
  */
 QueueSlot *
-shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
+shmem_get_queue_slot(Oid db_oid, Oid ext_oid, int32 queue_id)
 {
-	QueueKey key = {db_oid, queue_id};
-	QueueEntry *entry;
+	QueueHashKey key = {db_oid, queue_id};
+	QueueHashEntry *entry;
 	QueueSlot *slot = shmem_queue_find(db_oid, ext_oid, queue_id);
 	DbSlot *db = NULL;
 	bool found;
@@ -390,14 +390,14 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 	LWLockAcquire(&jobq_shared->lock, LW_EXCLUSIVE);
 	entry = hash_search(queue_hash, &key, HASH_FIND, NULL);
 	if (entry)
-		slot = &jobq_queues[entry->index];
+		slot = &jobq_queues[entry->slot_index];
 	else
 	{
-		int i = free_queue_slot(db_oid);
+		int i = find_free_queue_slot(db_oid);
 
 		if (i >= 0 && (entry = hash_search(queue_hash, &key, HASH_ENTER_NULL, &found)) != NULL)
 		{
-			entry->index = i;
+			entry->slot_index = i;
 			slot = &jobq_queues[i];
 		}
 	}
@@ -405,7 +405,7 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 		queue_slot_reset(slot, db_oid, ext_oid, queue_id);
 	if (slot == NULL)
 	{
-		jobq_shared->slots_ran_out = true;
+		jobq_shared->queue_slots_exhausted = true;
 		db = shmem_db_find(db_oid);
 	}
 	LWLockRelease(&jobq_shared->lock);
@@ -423,23 +423,23 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 void
 shmem_queue_free(Oid db_oid, int32 queue_id)
 {
-	QueueKey key = {db_oid, queue_id};
-	QueueEntry *entry;
+	QueueHashKey key = {db_oid, queue_id};
+	QueueHashEntry *entry;
 	QueueSlot *slot = NULL;
 
 	LWLockAcquire(&jobq_shared->lock, LW_EXCLUSIVE);
 	entry = hash_search(queue_hash, &key, HASH_FIND, NULL);
 	if (entry)
 	{
-		slot = &jobq_queues[entry->index];
+		slot = &jobq_queues[entry->slot_index];
 		queue_slot_reset(slot, InvalidOid, InvalidOid, 0);
 		hash_search(queue_hash, &key, HASH_REMOVE, NULL);
-		pg_atomic_fetch_add_u32(&jobq_shared->slots_freed, 1);
+		pg_atomic_fetch_add_u32(&jobq_shared->num_slots_freed, 1);
 	}
 	LWLockRelease(&jobq_shared->lock);
 	/* waiting sessions then notice that the queue is gone */
 	if (slot)
-		queue_waits_wake_all(&slot->waits);
+		queue_waiters_wake_all(&slot->waiters);
 }
 
 /* Writes the ids of the queues that have slots to an array, and returns their number. */
@@ -469,42 +469,42 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	latch = db->scheduler_latch;
 	if (db->db_oid != db_oid)
 	{
-		db->wanted = false;
-		db->last_start = db->last_executor_start = 0;
+		db->scheduler_requested = false;
+		db->scheduler_started_at = db->last_executor_start = 0;
 	}
 	db->db_oid = db_oid;
 	db->ext_oid = ext_oid;
-	db->bootstrap_owns = InvalidOid;
-	db->ids.next = db->ids.limit = 0;
-	db->tokens.next = db->tokens.limit = 0;
+	db->owner_verified_ext_oid = InvalidOid;
+	db->id_block.next = db->id_block.limit = 0;
+	db->token_block.next = db->token_block.limit = 0;
 	db->last_safe_block = 0;
-	db->generation = 0;
-	db->wake_at = DT_NOEND;
-	db->failures = 0;
-	db->refused = false;
+	db->token_generation = 0;
+	db->scheduler_restart_at = DT_NOEND;
+	db->scheduler_failures = 0;
+	db->start_failure_logged = false;
 	db->lease_cursor = db->expiry_cursor = DT_NOBEGIN;
 	for (int i = 0; i < NUM_TASKS; i++)
-		db->tasks[i] = (TaskTime){.next = DT_NOBEGIN, .announced = DT_NOBEGIN};
+		db->tasks[i] = (TaskSchedule){.next_run_at = DT_NOBEGIN, .requested_run_at = DT_NOBEGIN};
 	db->queues_overflowed = false;
-	db->executors_wanted = false;
-	db->executor_pause = DT_NOBEGIN;
+	db->executors_needed = false;
+	db->executor_backoff_until = DT_NOBEGIN;
 	db->executor_failures = 0;
-	db->rescan_activity = db->activity;
-	db->next_rescan = DT_NOBEGIN;
+	db->activity_at_rescan = db->activity_count;
+	db->next_rescan_at = DT_NOBEGIN;
 	db->adopted_at = 0;
 	db->replanned_at = 0;
 	db->totals_since = GetCurrentTimestamp();
-	db->last_damage = 0;
+	db->last_corruption_at = 0;
 	db->watched_without_slot = false;
-	pg_atomic_write_u64(&db->last_hang, 0);
-	pg_atomic_write_u64(&db->multixacts, 0);
+	pg_atomic_write_u64(&db->last_hung_commit_at, 0);
+	pg_atomic_write_u64(&db->num_multixacts, 0);
 	pg_atomic_write_u64(&db->disk_full_at, 0);
-	pg_atomic_write_u64(&db->clock_ahead, 0);
+	pg_atomic_write_u64(&db->clock_offset_usecs, 0);
 	SpinLockRelease(&db->mutex);
 	/* new events must have greater positions than those from before a restart */
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	db->event_first = Max(db->event_next + 1, (uint64) db->totals_since);
-	db->event_next = db->event_sent = db->event_first;
+	db->first_event_pos = Max(db->next_event_pos + 1, (uint64) db->totals_since);
+	db->next_event_pos = db->unsent_event_pos = db->first_event_pos;
 	LWLockRelease(&jobq_shared->event_lock);
 	if (latch)
 		SetLatch(latch);
@@ -528,7 +528,7 @@ shmem_db_find(Oid db_oid)
  * no slot is free.
  */
 DbSlot *
-shmem_db(Oid db_oid, Oid ext_oid)
+shmem_get_db_slot(Oid db_oid, Oid ext_oid)
 {
 	DbSlot *db;
 
@@ -573,19 +573,19 @@ shmem_db_free(Oid db_oid)
 	{
 		if (jobq_queues[i].db_oid == db_oid)
 		{
-			QueueKey key = {db_oid, jobq_queues[i].queue_id};
+			QueueHashKey key = {db_oid, jobq_queues[i].queue_id};
 
 			hash_search(queue_hash, &key, HASH_REMOVE, NULL);
 			queue_slot_reset(&jobq_queues[i], InvalidOid, InvalidOid, 0);
-			pg_atomic_fetch_add_u32(&jobq_shared->slots_freed, 1);
-			queue_waits_wake_all(&jobq_queues[i].waits);
+			pg_atomic_fetch_add_u32(&jobq_shared->num_slots_freed, 1);
+			queue_waiters_wake_all(&jobq_queues[i].waiters);
 		}
 	}
 	db = shmem_db_find(db_oid);
 	if (db)
 	{
 		db_slot_reset(db, InvalidOid, InvalidOid);
-		queue_waits_wake_all(&db->settings_waits);
+		queue_waiters_wake_all(&db->new_queue_waiters);
 	}
 	LWLockRelease(&jobq_shared->lock);
 
@@ -599,13 +599,13 @@ shmem_db_free(Oid db_oid)
  * db->count_lock.
  */
 bool
-shmem_recount_sees(DbSlot *db, FullTransactionId full)
+shmem_xid_visible_to_recount(DbSlot *db, FullTransactionId fxid)
 {
-	TransactionId xid = XidFromFullTransactionId(full);
+	TransactionId xid = XidFromFullTransactionId(fxid);
 
 	Assert(LWLockHeldByMe(&db->count_lock));
 
-	if (db->recount_id == 0 || U64FromFullTransactionId(full) >= db->recount_next_xid)
+	if (db->recount_id == 0 || U64FromFullTransactionId(fxid) >= db->recount_next_xid)
 		return false;
 	if (TransactionIdPrecedes(xid, db->recount_xmin))
 		return true;
@@ -641,9 +641,9 @@ shmem_wake_scheduler(DbSlot *db)
 	latch = db->scheduler_latch;
 	if (latch == NULL)
 	{
-		start = !db->wanted;
-		db->wanted = true;
-		db->requests++;
+		start = !db->scheduler_requested;
+		db->scheduler_requested = true;
+		db->num_start_requests++;
 	}
 	SpinLockRelease(&db->mutex);
 	if (latch)
@@ -654,26 +654,26 @@ shmem_wake_scheduler(DbSlot *db)
 
 /*
  * Announces to the scheduler at once that a task has something to do at a time. It cannot fail. For
- * work that the scheduler sees only after the commit of this transaction, use tell_scheduler().
+ * work that the scheduler sees only after the commit of this transaction, use scheduler_request_task().
  */
 void
-shmem_tell_scheduler(DbSlot *db, TaskId task, TimestampTz when)
+shmem_request_task(DbSlot *db, TaskId task, TimestampTz run_at)
 {
 	bool wake;
 
 	SpinLockAcquire(&db->mutex);
-	wake = shmem_note_task(db, task, when);
+	wake = shmem_request_task_locked(db, task, run_at);
 	SpinLockRelease(&db->mutex);
 	if (wake)
 		shmem_wake_scheduler(db);
 }
 
 static inline uint32
-done_index(int64 job_id, int64 token)
+completion_slot_index(int64 job_id, int64 token)
 {
 	return hash_combine(murmurhash32((uint32) job_id ^ (uint32) (job_id >> 32)),
 						murmurhash32((uint32) token ^ (uint32) (token >> 32))) %
-		   DONE_SLOTS;
+		   COMPLETION_SLOTS;
 }
 
 /*
@@ -682,36 +682,37 @@ done_index(int64 job_id, int64 token)
  * same hash replaces this one.
  */
 void
-shmem_done_remember(Oid db_oid, int32 queue_id, int64 job_id, int64 token)
+shmem_completion_record(Oid db_oid, int32 queue_id, int64 job_id, int64 token)
 {
-	uint32 i = done_index(job_id, token);
-	slock_t *mutex = &jobq_shared->done_mutex[i % DONE_LOCKS];
+	uint32 i = completion_slot_index(job_id, token);
+	slock_t *mutex = &jobq_shared->completion_mutex[i % COMPLETION_LOCKS];
 
 	SpinLockAcquire(mutex);
-	jobq_shared->done[i].db_oid = db_oid;
-	jobq_shared->done[i].queue_id = queue_id;
-	jobq_shared->done[i].job_id = job_id;
-	jobq_shared->done[i].token = token;
+	jobq_shared->recent_completions[i].db_oid = db_oid;
+	jobq_shared->recent_completions[i].queue_id = queue_id;
+	jobq_shared->recent_completions[i].job_id = job_id;
+	jobq_shared->recent_completions[i].token = token;
 	SpinLockRelease(mutex);
 }
 
 /*
- * Returns true if shmem_done_remember() still has this job and token, and sets *queue_id to its
+ * Returns true if shmem_completion_record() still has this job and token, and sets *queue_id to its
  * queue.
  */
 bool
-shmem_done_known(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
+shmem_completion_lookup(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
 {
-	uint32 i = done_index(job_id, token);
-	slock_t *mutex = &jobq_shared->done_mutex[i % DONE_LOCKS];
-	bool known;
+	uint32 i = completion_slot_index(job_id, token);
+	slock_t *mutex = &jobq_shared->completion_mutex[i % COMPLETION_LOCKS];
+	bool found;
 
 	SpinLockAcquire(mutex);
-	known = jobq_shared->done[i].job_id == job_id && jobq_shared->done[i].token == token &&
-			jobq_shared->done[i].db_oid == db_oid;
-	*queue_id = jobq_shared->done[i].queue_id;
+	found = jobq_shared->recent_completions[i].job_id == job_id &&
+			jobq_shared->recent_completions[i].token == token &&
+			jobq_shared->recent_completions[i].db_oid == db_oid;
+	*queue_id = jobq_shared->recent_completions[i].queue_id;
 	SpinLockRelease(mutex);
-	return known;
+	return found;
 }
 
 /*
@@ -719,7 +720,7 @@ shmem_done_known(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
  * so that the next scheduler process checks them again.
  */
 void
-shmem_set_replanned(DbSlot *db, TimestampTz at)
+shmem_set_replan_time(DbSlot *db, TimestampTz at)
 {
 	SpinLockAcquire(&db->mutex);
 	db->replanned_at = at;

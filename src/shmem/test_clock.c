@@ -18,29 +18,29 @@
 #include "shmem/test_clock.h"
 
 static TimestampTz (*server_clock)(void) = NULL; /* NULL: this session uses the server's clock */
-static DbSlot *slot;
-static uint32 changes_seen;   /* DbSlot.clock_changes when this session took the slot */
-static int64 local_ahead = 0; /* added in the current transaction only */
+static DbSlot *my_db_slot;
+static uint32 seen_clock_generation; /* DbSlot.clock_changes when this session took the slot */
+static int64 local_offset_usecs = 0; /* added in the current transaction only */
 
 static int64
-current_ahead(void)
+current_offset(void)
 {
-	return (int64) pg_atomic_read_u64(&slot->clock_ahead) + local_ahead;
+	return (int64) pg_atomic_read_u64(&my_db_slot->clock_offset_usecs) + local_offset_usecs;
 }
 
 static TimestampTz
 test_now(void)
 {
-	return timestamp_add(server_clock(), current_ahead());
+	return timestamp_add(server_clock(), current_offset());
 }
 
 /* Replaces the clock of this session if its database is marked as a test. */
 void
-test_clock_use(DbSlot *db)
+test_clock_attach(DbSlot *db)
 {
-	if (slot != db)
-		changes_seen = pg_atomic_read_u32(&db->clock_changes);
-	slot = db;
+	if (my_db_slot != db)
+		seen_clock_generation = pg_atomic_read_u32(&db->clock_generation);
+	my_db_slot = db;
 	if (!jobq_test || server_clock)
 		return;
 	server_clock = jobq_clock.now;
@@ -52,38 +52,40 @@ test_clock_use(DbSlot *db)
  * clock that another session has set. A background worker then makes way for a new one.
  */
 bool
-test_clock_missed(void)
+test_clock_is_stale(void)
 {
-	return !jobq_test && slot != NULL && pg_atomic_read_u32(&slot->clock_changes) != changes_seen;
+	return !jobq_test && my_db_slot != NULL &&
+		   pg_atomic_read_u32(&my_db_slot->clock_generation) != seen_clock_generation;
 }
 
 /*
  * Sets how many microseconds the clock is ahead of the server's: for the whole database, or with
- * local only for the current transaction. The caller has called test_clock_use().
+ * local only for the current transaction. The caller has called test_clock_attach().
  */
 void
-test_clock_set(int64 ahead, bool local)
+test_clock_set(int64 offset_usecs, bool local)
 {
 	if (local)
 	{
-		local_ahead = ahead - (int64) pg_atomic_read_u64(&slot->clock_ahead);
+		local_offset_usecs =
+			offset_usecs - (int64) pg_atomic_read_u64(&my_db_slot->clock_offset_usecs);
 		return;
 	}
-	pg_atomic_write_u64(&slot->clock_ahead, (uint64) ahead);
-	pg_atomic_fetch_add_u32(&slot->clock_changes, 1);
-	shmem_set_replanned(slot, 0);
+	pg_atomic_write_u64(&my_db_slot->clock_offset_usecs, (uint64) offset_usecs);
+	pg_atomic_fetch_add_u32(&my_db_slot->clock_generation, 1);
+	shmem_set_replan_time(my_db_slot, 0);
 	/* The scheduler and all waiting sessions must look at the clock again. */
 	for (int i = 0; i < jobq_max_queues; i++)
 		if (jobq_queues[i].db_oid == MyDatabaseId)
-			queue_waits_wake_all(&jobq_queues[i].waits);
-	shmem_wake_scheduler(slot);
+			queue_waiters_wake_all(&jobq_queues[i].waiters);
+	shmem_wake_scheduler(my_db_slot);
 }
 
 /* Called at the end of a transaction. */
 void
-test_clock_end_local(void)
+test_clock_reset_local(void)
 {
-	local_ahead = 0;
+	local_offset_usecs = 0;
 }
 
 /* Returns the time of the server's clock at which this session's clock shows t. */
@@ -92,5 +94,5 @@ test_clock_to_server(TimestampTz t)
 {
 	if (server_clock == NULL || TIMESTAMP_NOT_FINITE(t))
 		return t;
-	return timestamp_add(t, -current_ahead());
+	return timestamp_add(t, -current_offset());
 }

@@ -6,10 +6,10 @@
 
 #include "shmem/shmem.h"
 
-extern void test_clock_use(DbSlot *db);
-extern bool test_clock_missed(void);
-extern void test_clock_set(int64 ahead, bool local);
-extern void test_clock_end_local(void);
+extern void test_clock_attach(DbSlot *db);
+extern bool test_clock_is_stale(void);
+extern void test_clock_set(int64 offset_usecs, bool local);
+extern void test_clock_reset_local(void);
 extern TimestampTz test_clock_to_server(TimestampTz t);
 
 #endif

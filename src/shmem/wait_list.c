@@ -20,19 +20,19 @@
 
 StaticAssertDecl(NUM_WAIT_SETS == 64, "QueueWaits.sets must have a bit for each wait set");
 
-WaitSets *jobq_wait_sets;
+WaitSetPool *jobq_wait_sets;
 
 void
 wait_list_init(WaitList *list)
 {
-	ConditionVariableInit(&list->wake);
-	pg_atomic_init_u32(&list->waiters, 0);
+	ConditionVariableInit(&list->cv);
+	pg_atomic_init_u32(&list->nwaiters, 0);
 	wait_timer_init(&list->timer);
 }
 
 /* Sets up the wait sets of the server. */
 void
-wait_sets_init(WaitSets *sets, int tranche)
+wait_sets_init(WaitSetPool *sets, int tranche)
 {
 	LWLockInitialize(&sets->lock, tranche);
 	for (int i = 0; i < NUM_WAIT_SETS; i++)
@@ -43,31 +43,31 @@ wait_sets_init(WaitSets *sets, int tranche)
 void
 wait_list_wake(WaitList *list, int n)
 {
-	uint32 waiters = pg_atomic_read_u32(&list->waiters);
+	uint32 waiters = pg_atomic_read_u32(&list->nwaiters);
 
 	if (waiters == 0)
 		return;
 	if (n >= waiters)
-		ConditionVariableBroadcast(&list->wake);
+		ConditionVariableBroadcast(&list->cv);
 	else
 		while (n-- > 0)
-			ConditionVariableSignal(&list->wake);
+			ConditionVariableSignal(&list->cv);
 }
 
 /* If the list's timer is vacant, wakes sessions to take it over. Cannot fail. */
 void
 wait_list_wake_successors(WaitList *list)
 {
-	wait_list_wake(list, wait_timer_successors(&list->timer));
+	wait_list_wake(list, wait_timer_num_successors(&list->timer));
 }
 
 void
-queue_waits_init(QueueWaits *waits)
+queue_waiters_init(QueueWaiters *waiters)
 {
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		wait_list_init(&waits->lists[choice]);
-	pg_atomic_init_u64(&waits->sets, 0);
-	pg_atomic_init_u32(&waits->handover_deferred, 0);
+	for (int filter = 0; filter < NUM_GROUP_FILTERS; filter++)
+		wait_list_init(&waiters->lists[filter]);
+	pg_atomic_init_u64(&waiters->wait_set_mask, 0);
+	pg_atomic_init_u32(&waiters->handover_deferred, 0);
 }
 
 /*
@@ -75,39 +75,39 @@ queue_waits_init(QueueWaits *waits)
  * queue's own list, and up to n in each wait set. It cannot fail.
  */
 void
-queue_waits_wake(QueueWaits *waits, GroupChoice choice, int n)
+queue_waiters_wake(QueueWaiters *waiters, GroupFilter filter, int n)
 {
-	if (n <= 0 || pg_atomic_read_u32(&waits->lists[choice].waiters) == 0)
+	if (n <= 0 || pg_atomic_read_u32(&waiters->lists[filter].nwaiters) == 0)
 		return;
-	wait_list_wake(&waits->lists[choice], n);
+	wait_list_wake(&waiters->lists[filter], n);
 	pg_read_barrier(); /* a session enters its set before it adds itself to the waiters */
-	for (uint64 sets = pg_atomic_read_u64(&waits->sets); sets != 0; sets &= sets - 1)
+	for (uint64 sets = pg_atomic_read_u64(&waiters->wait_set_mask); sets != 0; sets &= sets - 1)
 	{
 		WaitSet *set = &jobq_wait_sets->sets[pg_rightmost_one_pos64(sets)];
 
-		if (set->choice == choice)
+		if (set->group_filter == filter)
 			wait_list_wake(&set->list, n);
 	}
 }
 
 /* Wakes all sessions that wait for a job of the queue. It cannot fail. */
 void
-queue_waits_wake_all(QueueWaits *waits)
+queue_waiters_wake_all(QueueWaiters *waiters)
 {
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		queue_waits_wake(waits, choice, PG_INT32_MAX);
+	for (int filter = 0; filter < NUM_GROUP_FILTERS; filter++)
+		queue_waiters_wake(waiters, filter, PG_INT32_MAX);
 }
 
 /* Calls visit() for each list in which sessions may be waiting for the queue. */
 static void
-visit_lists(QueueWaits *waits, void (*visit)(WaitList *list))
+for_each_wait_list(QueueWaiters *waiters, void (*visit)(WaitList *list))
 {
-	if (queue_waits_count(waits) == 0)
+	if (queue_waiters_count(waiters) == 0)
 		return;
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		visit(&waits->lists[choice]);
-	pg_read_barrier(); /* as in queue_waits_wake() */
-	for (uint64 sets = pg_atomic_read_u64(&waits->sets); sets != 0; sets &= sets - 1)
+	for (int filter = 0; filter < NUM_GROUP_FILTERS; filter++)
+		visit(&waiters->lists[filter]);
+	pg_read_barrier(); /* as in queue_waiters_wake() */
+	for (uint64 sets = pg_atomic_read_u64(&waiters->wait_set_mask); sets != 0; sets &= sets - 1)
 		visit(&jobq_wait_sets->sets[pg_rightmost_one_pos64(sets)].list);
 }
 
@@ -120,9 +120,9 @@ reset_timer(WaitList *list)
 
 /* Wakes one session per list, because a job may start earlier than expected. Cannot fail. */
 void
-queue_waits_reset_timers(QueueWaits *waits)
+queue_waiters_reset_timers(QueueWaiters *waiters)
 {
-	visit_lists(waits, reset_timer);
+	for_each_wait_list(waiters, reset_timer);
 }
 
 /*
@@ -130,28 +130,28 @@ queue_waits_reset_timers(QueueWaits *waits)
  * in the queue, so a successor that was woken right away would report the same job and resign, too.
  */
 void
-queue_waits_defer_handover(QueueWaits *waits)
+queue_waiters_defer_handover(QueueWaiters *waiters)
 {
-	(void) pg_atomic_exchange_u32(&waits->handover_deferred, 1);
+	(void) pg_atomic_exchange_u32(&waiters->handover_deferred, 1);
 }
 
-/* Performs the handover that queue_waits_defer_handover() has requested, if any. Cannot fail. */
+/* Performs the handover that queue_waiters_defer_handover() has requested, if any. Cannot fail. */
 void
-queue_waits_finish_handover(QueueWaits *waits)
+queue_waiters_finish_handover(QueueWaiters *waiters)
 {
-	if (pg_atomic_read_u32(&waits->handover_deferred) != 0 &&
-		pg_atomic_exchange_u32(&waits->handover_deferred, 0) != 0)
-		visit_lists(waits, wait_list_wake_successors);
+	if (pg_atomic_read_u32(&waiters->handover_deferred) != 0 &&
+		pg_atomic_exchange_u32(&waiters->handover_deferred, 0) != 0)
+		for_each_wait_list(waiters, wait_list_wake_successors);
 }
 
 /* Returns how many sessions wait for a job of the queue. */
 uint32
-queue_waits_count(QueueWaits *waits)
+queue_waiters_count(QueueWaiters *waiters)
 {
 	uint32 n = 0;
 
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		n += pg_atomic_read_u32(&waits->lists[choice].waiters);
+	for (int filter = 0; filter < NUM_GROUP_FILTERS; filter++)
+		n += pg_atomic_read_u32(&waiters->lists[filter].nwaiters);
 	return n;
 }
 
@@ -160,20 +160,20 @@ queue_waits_count(QueueWaits *waits)
  * bits of its last queues are cleared only now, so that a session can leave without a lock.
  */
 static void
-set_queues(WaitSet *set, QueueWaits **queues, int n, GroupChoice choice)
+assign_wait_set(WaitSet *set, QueueWaiters **queues, int n, GroupFilter filter)
 {
 	uint64 bit = UINT64CONST(1) << (set - jobq_wait_sets->sets);
 
 	Assert(LWLockHeldByMeInMode(&jobq_wait_sets->lock, LW_EXCLUSIVE));
-	Assert(pg_atomic_read_u32(&set->list.waiters) == 0);
+	Assert(pg_atomic_read_u32(&set->list.nwaiters) == 0);
 
 	for (int i = 0; i < set->nqueues; i++)
-		pg_atomic_fetch_and_u64(&set->queues[i]->sets, ~bit);
-	set->choice = choice;
+		pg_atomic_fetch_and_u64(&set->queues[i]->wait_set_mask, ~bit);
+	set->group_filter = filter;
 	set->nqueues = n;
-	memcpy(set->queues, queues, n * sizeof(QueueWaits *));
+	memcpy(set->queues, queues, n * sizeof(QueueWaiters *));
 	for (int i = 0; i < n; i++)
-		pg_atomic_fetch_or_u64(&queues[i]->sets, bit);
+		pg_atomic_fetch_or_u64(&queues[i]->wait_set_mask, bit);
 }
 
 /*
@@ -182,29 +182,29 @@ set_queues(WaitSet *set, QueueWaits **queues, int n, GroupChoice choice)
  * It must leave the set in any case, also after an error.
  */
 WaitSet *
-wait_set_join(QueueWaits **queues, int n, GroupChoice choice)
+wait_set_join(QueueWaiters **queues, int n, GroupFilter filter)
 {
 	WaitSet *found = NULL;
-	bool same = false;
+	bool matches = false;
 
-	Assert(n <= MAX_SET_QUEUES);
+	Assert(n <= MAX_QUEUES_PER_WAIT_SET);
 	LWLockAcquire(&jobq_wait_sets->lock, LW_EXCLUSIVE);
-	for (int i = 0; i < NUM_WAIT_SETS && !same; i++)
+	for (int i = 0; i < NUM_WAIT_SETS && !matches; i++)
 	{
 		WaitSet *set = &jobq_wait_sets->sets[i];
 
-		same = set->choice == choice && set->nqueues == n &&
-			   memcmp(set->queues, queues, n * sizeof(QueueWaits *)) == 0;
-		if (same || (found == NULL && pg_atomic_read_u32(&set->list.waiters) == 0))
+		matches = set->group_filter == filter && set->nqueues == n &&
+				  memcmp(set->queues, queues, n * sizeof(QueueWaiters *)) == 0;
+		if (matches || (found == NULL && pg_atomic_read_u32(&set->list.nwaiters) == 0))
 			found = set;
 	}
 	if (found)
 	{
-		if (!same)
-			set_queues(found, queues, n, choice);
-		pg_atomic_fetch_add_u32(&found->list.waiters, 1);
+		if (!matches)
+			assign_wait_set(found, queues, n, filter);
+		pg_atomic_fetch_add_u32(&found->list.nwaiters, 1);
 		for (int i = 0; i < n; i++)
-			pg_atomic_fetch_add_u32(&queues[i]->lists[choice].waiters, 1);
+			pg_atomic_fetch_add_u32(&queues[i]->lists[filter].nwaiters, 1);
 	}
 	LWLockRelease(&jobq_wait_sets->lock);
 	return found;
@@ -214,9 +214,9 @@ wait_set_join(QueueWaits **queues, int n, GroupChoice choice)
 void
 wait_set_leave(WaitSet *set)
 {
-	Assert(pg_atomic_read_u32(&set->list.waiters) > 0);
+	Assert(pg_atomic_read_u32(&set->list.nwaiters) > 0);
 
 	for (int i = 0; i < set->nqueues; i++)
-		pg_atomic_fetch_sub_u32(&set->queues[i]->lists[set->choice].waiters, 1);
-	pg_atomic_fetch_sub_u32(&set->list.waiters, 1); /* last: until then, the set cannot change */
+		pg_atomic_fetch_sub_u32(&set->queues[i]->lists[set->group_filter].nwaiters, 1);
+	pg_atomic_fetch_sub_u32(&set->list.nwaiters, 1); /* last: until then, the set cannot change */
 }

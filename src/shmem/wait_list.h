@@ -12,8 +12,8 @@
 /* Sessions that wait for the same thing. */
 typedef struct WaitList
 {
-	ConditionVariable wake;
-	pg_atomic_uint32 waiters;
+	ConditionVariable cv;
+	pg_atomic_uint32 nwaiters;
 	WaitTimer timer;
 } WaitList;
 
@@ -23,51 +23,51 @@ typedef struct WaitList
  *
  * The number of waiters includes sessions that wait for several queues. These sleep in a WaitSet.
  */
-typedef struct QueueWaits
+typedef struct QueueWaiters
 {
-	WaitList lists[NUM_GROUP_CHOICES];
-	pg_atomic_uint64 sets;              /* a bit for each WaitSet that contains the queue */
-	pg_atomic_uint32 handover_deferred; /* see queue_waits_defer_handover() */
-} QueueWaits;
+	WaitList lists[NUM_GROUP_FILTERS];
+	pg_atomic_uint64 wait_set_mask;     /* a bit for each WaitSet that contains the queue */
+	pg_atomic_uint32 handover_deferred; /* see queue_waiters_defer_handover() */
+} QueueWaiters;
 
 #define NUM_WAIT_SETS 64 /* one bit each */
-#define MAX_SET_QUEUES 1024
+#define MAX_QUEUES_PER_WAIT_SET 1024
 
 /*
  * The sessions that wait for a job of any of the same queues, with the same choice of groups. A
- * process can sleep in one list only, so they need a list of their own. WaitSets.lock protects all
+ * process can sleep in one list only, so they need a list of their own. WaitSetPool.lock protects all
  * but the list.
  */
 typedef struct WaitSet
 {
 	WaitList list;
-	GroupChoice choice;
+	GroupFilter group_filter;
 	int nqueues;
-	QueueWaits *queues[MAX_SET_QUEUES]; /* in ascending order */
+	QueueWaiters *queues[MAX_QUEUES_PER_WAIT_SET]; /* in ascending order */
 } WaitSet;
 
-typedef struct WaitSets
+typedef struct WaitSetPool
 {
 	LWLock lock;
 	WaitSet sets[NUM_WAIT_SETS];
-} WaitSets;
+} WaitSetPool;
 
-extern WaitSets *jobq_wait_sets; /* in shared memory */
+extern WaitSetPool *jobq_wait_sets; /* in shared memory */
 
 extern void wait_list_init(WaitList *list);
 extern void wait_list_wake(WaitList *list, int n);
 extern void wait_list_wake_successors(WaitList *list);
 
-extern void queue_waits_init(QueueWaits *waits);
-extern void queue_waits_wake(QueueWaits *waits, GroupChoice choice, int n);
-extern void queue_waits_wake_all(QueueWaits *waits);
-extern void queue_waits_reset_timers(QueueWaits *waits);
-extern void queue_waits_defer_handover(QueueWaits *waits);
-extern void queue_waits_finish_handover(QueueWaits *waits);
-extern uint32 queue_waits_count(QueueWaits *waits);
+extern void queue_waiters_init(QueueWaiters *waiters);
+extern void queue_waiters_wake(QueueWaiters *waiters, GroupFilter filter, int n);
+extern void queue_waiters_wake_all(QueueWaiters *waiters);
+extern void queue_waiters_reset_timers(QueueWaiters *waiters);
+extern void queue_waiters_defer_handover(QueueWaiters *waiters);
+extern void queue_waiters_finish_handover(QueueWaiters *waiters);
+extern uint32 queue_waiters_count(QueueWaiters *waiters);
 
-extern void wait_sets_init(WaitSets *sets, int tranche);
-extern WaitSet *wait_set_join(QueueWaits **queues, int n, GroupChoice choice);
+extern void wait_sets_init(WaitSetPool *sets, int tranche);
+extern WaitSet *wait_set_join(QueueWaiters **queues, int n, GroupFilter filter);
 extern void wait_set_leave(WaitSet *set);
 
 #endif

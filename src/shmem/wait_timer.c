@@ -12,7 +12,7 @@
  *		check for jobs, and leave the loop if there is one
  *		sleep for wait_timer_arm() milliseconds
  *
- * However it leaves the loop, it calls wait_timer_resign(). README.md explains the rules. None of
+ * However it leaves the loop, it calls wait_timer_release(). README.md explains the rules. None of
  * these functions can fail, or wakes a process itself.
  *
  *-------------------------------------------------------------------------
@@ -37,7 +37,7 @@ wait_timer_init(WaitTimer *timer)
 
 /* Returns how many milliseconds to sleep for a deadline, which may be past or infinite. */
 long
-wait_timer_delay(TimestampTz now, TimestampTz time)
+wait_timer_delay_ms(TimestampTz now, TimestampTz time)
 {
 	if (TIMESTAMP_IS_NOEND(time))
 		return WAIT_FOREVER;
@@ -51,15 +51,15 @@ wait_timer_delay(TimestampTz now, TimestampTz time)
 bool
 wait_timer_begin_check(WaitTimer *timer)
 {
-	bool on_duty;
+	bool owns_timer;
 
 	SpinLockAcquire(&timer->mutex);
-	on_duty = timer->vacant || timer->keeper == MyProcPid;
+	owns_timer = timer->vacant || timer->owner_pid == MyProcPid;
 	timer->vacant = false;
-	if (timer->keeper == MyProcPid)
-		timer->keeper = 0;
+	if (timer->owner_pid == MyProcPid)
+		timer->owner_pid = 0;
 	SpinLockRelease(&timer->mutex);
-	return on_duty;
+	return owns_timer;
 }
 
 /*
@@ -71,46 +71,46 @@ wait_timer_arm(WaitTimer *timer, long ms)
 {
 	instr_time now;
 	int64 deadline;
-	bool keeps;
+	bool is_owner;
 
 	INSTR_TIME_SET_CURRENT(now);
 	deadline = (int64) INSTR_TIME_GET_MICROSEC(now) + Min(ms, INT_MAX) * INT64CONST(1000);
 	SpinLockAcquire(&timer->mutex);
-	keeps =
-		ms != WAIT_FOREVER && (timer->keeper == 0 || deadline + ROUNDING_USECS < timer->deadline);
-	if (keeps)
+	is_owner = ms != WAIT_FOREVER &&
+			   (timer->owner_pid == 0 || deadline + ROUNDING_USECS < timer->deadline);
+	if (is_owner)
 	{
-		timer->keeper = MyProcPid;
+		timer->owner_pid = MyProcPid;
 		timer->deadline = deadline;
 	}
-	timer->successors = 0;
+	timer->nsuccessors = 0;
 	SpinLockRelease(&timer->mutex);
-	return keeps ? ms : WAIT_FOREVER;
+	return is_owner ? ms : WAIT_FOREVER;
 }
 
 /*
  * Call this when leaving the waiters. Returns true if others relied on the caller, which must then
- * wake wait_timer_successors() of them.
+ * wake wait_timer_num_successors() of them.
  *
  * That number doubles until a waiter finds no job. A backlog that becomes available all at once,
  * as after a cool-down, therefore reaches a large fleet in a few rounds.
  */
 bool
-wait_timer_resign(WaitTimer *timer, bool on_duty)
+wait_timer_release(WaitTimer *timer, bool owns_timer)
 {
 	SpinLockAcquire(&timer->mutex);
-	if (timer->keeper == MyProcPid)
+	if (timer->owner_pid == MyProcPid)
 	{
-		timer->keeper = 0;
-		on_duty = true;
+		timer->owner_pid = 0;
+		owns_timer = true;
 	}
-	if (on_duty)
+	if (owns_timer)
 	{
 		timer->vacant = true;
-		timer->successors = Min(Max(2 * timer->successors, 1), MaxBackends);
+		timer->nsuccessors = Min(Max(2 * timer->nsuccessors, 1), MaxBackends);
 	}
 	SpinLockRelease(&timer->mutex);
-	return on_duty;
+	return owns_timer;
 }
 
 /* Records that the deadline may now be too late. The caller must wake a waiter. */
@@ -124,12 +124,12 @@ wait_timer_vacate(WaitTimer *timer)
 
 /* Returns how many waiters to wake for a vacancy, or 0 if there is no vacancy. */
 int
-wait_timer_successors(WaitTimer *timer)
+wait_timer_num_successors(WaitTimer *timer)
 {
 	int n;
 
 	SpinLockAcquire(&timer->mutex);
-	n = timer->vacant ? Max(timer->successors, 1) : 0;
+	n = timer->vacant ? Max(timer->nsuccessors, 1) : 0;
 	SpinLockRelease(&timer->mutex);
 	return n;
 }

@@ -13,18 +13,18 @@
 typedef struct WaitTimer
 {
 	slock_t mutex;
-	int keeper;     /* PID of the process that wakes at the deadline; 0: none */
-	int64 deadline; /* in microseconds, on the monotonic clock */
-	bool vacant;    /* the next process that checks for jobs becomes responsible for the timer */
-	int successors; /* processes to wake for a vacancy; 0: no handover since the last sleep */
+	int owner_pid;   /* PID of the process that wakes at the deadline; 0: none */
+	int64 deadline;  /* in microseconds, on the monotonic clock */
+	bool vacant;     /* the next process that checks for jobs becomes responsible for the timer */
+	int nsuccessors; /* processes to wake for a vacancy; 0: no handover since the last sleep */
 } WaitTimer;
 
 extern void wait_timer_init(WaitTimer *timer);
-extern long wait_timer_delay(TimestampTz now, TimestampTz time);
+extern long wait_timer_delay_ms(TimestampTz now, TimestampTz time);
 extern bool wait_timer_begin_check(WaitTimer *timer);
 extern long wait_timer_arm(WaitTimer *timer, long ms);
-extern bool wait_timer_resign(WaitTimer *timer, bool on_duty);
+extern bool wait_timer_release(WaitTimer *timer, bool owns_timer);
 extern void wait_timer_vacate(WaitTimer *timer);
-extern int wait_timer_successors(WaitTimer *timer);
+extern int wait_timer_num_successors(WaitTimer *timer);
 
 #endif

@@ -23,8 +23,8 @@
  * When a worker without a heartbeat is silent. It reports every 10 seconds, but can begin to wait
  * for 30 seconds just before a report is due. One that has let a lease expire is not just waiting.
  */
-#define SILENT_AFTER (45 * USECS_PER_SEC)
-#define SILENT_AFTER_CRASH (15 * USECS_PER_SEC)
+#define HEARTBEAT_TIMEOUT_USECS (45 * USECS_PER_SEC)
+#define CRASH_HEARTBEAT_TIMEOUT_USECS (15 * USECS_PER_SEC)
 
 /*
  * Returns the slot for a report, or NULL. The caller holds worker_lock exclusively.
@@ -39,20 +39,20 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 	WorkerReport *unused = NULL;
 	WorkerReport *oldest = NULL;
 	int nunused = 0;
-	int own = 0;
+	int nowned = 0;
 
 	Assert(LWLockHeldByMeInMode(&jobq_shared->worker_lock, LW_EXCLUSIVE));
 
 	for (int i = 0; i < jobq_max_workers; i++)
 	{
-		WorkerReport *slot = &jobq_workers[i];
+		WorkerReport *slot = &jobq_worker_reports[i];
 		bool is_own = slot->db_oid == report->db_oid && slot->role == report->role;
 
-		if (slot->free_from <= real_now)
+		if (slot->reusable_at <= real_now)
 		{
 			if (is_own && strcmp(slot->name, report->name) == 0)
-				slot->free_from = 0;
-			if (unused == NULL || slot->free_from <= unused->free_from)
+				slot->reusable_at = 0;
+			if (unused == NULL || slot->reusable_at <= unused->reusable_at)
 				unused = slot;
 			nunused++;
 		}
@@ -60,14 +60,14 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 		{
 			if (strcmp(slot->name, report->name) == 0)
 				return slot;
-			if (oldest == NULL || slot->free_from < oldest->free_from)
+			if (oldest == NULL || slot->reusable_at < oldest->reusable_at)
 				oldest = slot;
-			own++;
+			nowned++;
 		}
 	}
 	if (report->nqueues == 0)
 		return NULL;
-	return own < nunused ? unused : oldest;
+	return nowned < nunused ? unused : oldest;
 }
 
 /*
@@ -80,15 +80,15 @@ worker_report_store(const WorkerReport *report)
 	TimestampTz real_now = GetCurrentTimestamp();
 	WorkerReport *slot;
 
-	Assert(report->nqueues <= REPORT_QUEUES_MAX);
+	Assert(report->nqueues <= MAX_QUEUES_PER_REPORT);
 
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
 	slot = find_slot(report, real_now);
 	if (slot)
 	{
 		*slot = *report;
-		slot->silent_after = SILENT_AFTER;
-		slot->free_from = report->nqueues > 0 ? real_now + KEEP_REPORTS : 0;
+		slot->heartbeat_timeout_usecs = HEARTBEAT_TIMEOUT_USECS;
+		slot->reusable_at = report->nqueues > 0 ? real_now + REPORT_RETENTION_USECS : 0;
 	}
 	LWLockRelease(&jobq_shared->worker_lock);
 	return slot && report->nqueues > 0;
@@ -106,20 +106,21 @@ worker_report_has_queue(const WorkerReport *report, int32 queue_id)
 
 /* Notes that a worker has let a lease of a queue expire. This counts until its next report. */
 void
-worker_report_crash(const char *name, int32 queue_id)
+worker_report_record_crash(const char *name, int32 queue_id)
 {
 	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
-	for (WorkerReport *slot = jobq_workers; slot < jobq_workers + jobq_max_workers; slot++)
+	for (WorkerReport *slot = jobq_worker_reports; slot < jobq_worker_reports + jobq_max_workers;
+		 slot++)
 		if (slot->db_oid == MyDatabaseId && strcmp(slot->name, name) == 0 &&
 			worker_report_has_queue(slot, queue_id))
-			slot->silent_after = SILENT_AFTER_CRASH;
+			slot->heartbeat_timeout_usecs = CRASH_HEARTBEAT_TIMEOUT_USECS;
 	LWLockRelease(&jobq_shared->worker_lock);
 }
 
 static bool
-is_current(const WorkerReport *slot, const DbSlot *db)
+belongs_to_database(const WorkerReport *slot, const DbSlot *db)
 {
-	return slot->free_from != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid;
+	return slot->reusable_at != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid;
 }
 
 /* Returns copies of the reports of this database, also old ones, in the current memory context. */
@@ -130,13 +131,13 @@ worker_reports_read(DbSlot *db, int *n)
 	int capacity = 16; /* for workers that begin before the lock is taken */
 
 	for (int i = 0; i < jobq_max_workers; i++)
-		capacity += is_current(&jobq_workers[i], db);
+		capacity += belongs_to_database(&jobq_worker_reports[i], db);
 	copies = palloc(capacity * sizeof(WorkerReport));
 	*n = 0;
 	LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_workers && *n < capacity; i++)
-		if (is_current(&jobq_workers[i], db))
-			copies[(*n)++] = jobq_workers[i];
+		if (belongs_to_database(&jobq_worker_reports[i], db))
+			copies[(*n)++] = jobq_worker_reports[i];
 	LWLockRelease(&jobq_shared->worker_lock);
 	return copies;
 }

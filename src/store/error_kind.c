@@ -15,15 +15,15 @@
 #include "base/utf8.h"
 #include "store/store.h"
 
-#define KIND_READ 1000  /* bytes of the error that count */
-#define KIND_LENGTH 200 /* bytes kept of the line, or of its cause */
-#define KIND_OUTER 160  /* bytes kept of the text before a cause */
+#define MAX_INPUT_BYTES 1000        /* bytes of the error that count */
+#define MAX_KIND_BYTES 200          /* bytes kept of the line, or of its cause */
+#define MAX_OUTER_MESSAGE_BYTES 160 /* bytes kept of the text before a cause */
 
 #define FIRST_EPHEMERAL_PORT 32768 /* Linux's default */
 
 /* Returns true if the character ends a word. Bytes of other alphabets belong to words. */
 static bool
-ends_word(char c)
+is_word_delimiter(char c)
 {
 	if (c >= 'a' && c <= 'z')
 		return false;
@@ -36,7 +36,7 @@ static const struct
 	const char *label;
 	int min;
 	int max;
-} codes[] = {
+} error_code_patterns[] = {
 	{"code", 0, 999},       {"errno", 0, 9999},     {"error", 400, 599},  {"exception", 400, 599},
 	{"http", 100, 599},     {"http/1.1", 100, 599}, {"http/2", 100, 599}, {"response", 400, 599},
 	{"returned", 400, 599}, {"signal", 1, 64},      {"smtp", 400, 599},   {"sqlstate", 0, 99999},
@@ -48,7 +48,7 @@ static const struct
  * "429 Too Many Requests". Its line begins at line, and ends before end.
  */
 static bool
-is_code(const char *line, const char *end, const char *word, int n)
+is_error_code(const char *line, const char *end, const char *word, int n)
 {
 	const char *next = word + n + 1;
 	int value = 0;
@@ -62,14 +62,15 @@ is_code(const char *line, const char *end, const char *word, int n)
 	if (value >= 400 && value <= 599 && next < end && word[n] == ' ' && *next >= 'A' &&
 		*next <= 'Z')
 		return true;
-	while (word > line && (ends_word(word[-1]) || word[-1] == ':'))
+	while (word > line && (is_word_delimiter(word[-1]) || word[-1] == ':'))
 		word--;
-	for (int i = 0; i < lengthof(codes); i++)
+	for (int i = 0; i < lengthof(error_code_patterns); i++)
 	{
-		int length = strlen(codes[i].label);
+		int length = strlen(error_code_patterns[i].label);
 
-		if (value >= codes[i].min && value <= codes[i].max && word - line >= length &&
-			pg_strncasecmp(word - length, codes[i].label, length) == 0)
+		if (value >= error_code_patterns[i].min && value <= error_code_patterns[i].max &&
+			word - line >= length &&
+			pg_strncasecmp(word - length, error_code_patterns[i].label, length) == 0)
 			return true;
 	}
 	return false;
@@ -105,7 +106,7 @@ port_length(const char *word, int n)
  * word with a digit or an @, since it probably differs from job to job. A code or port stays.
  */
 static char *
-copy_word(char *to, const char *line, const char *line_end, const char *word, int n)
+copy_or_mask_word(char *dst, const char *line, const char *line_end, const char *word, int n)
 {
 	int end = n;
 
@@ -114,54 +115,54 @@ copy_word(char *to, const char *line, const char *line_end, const char *word, in
 	for (int i = 0; i < end; i++)
 		if ((word[i] >= '0' && word[i] <= '9') || word[i] == '@')
 		{
-			if (is_code(line, line_end, word, end))
+			if (is_error_code(line, line_end, word, end))
 				break;
-			*to++ = '?';
+			*dst++ = '?';
 			end -= port_length(word, end);
 			word += end;
 			n -= end;
 			break;
 		}
-	memcpy(to, word, n);
-	return to + n;
+	memcpy(dst, word, n);
+	return dst + n;
 }
 
 /* Returns how many of n bytes remain if they are cut to `most`, between two characters. */
 static int
-clip(const char *bytes, int n, int most)
+clip_length(const char *bytes, int n, int max_bytes)
 {
-	return utf8_clip(bytes, n, most);
+	return utf8_clip(bytes, n, max_bytes);
 }
 
-/* Returns the first line of an error that is not blank, and sets *end. Reads KIND_READ bytes. */
+/* Returns the first line of an error that is not blank, and sets *end. Reads MAX_INPUT_BYTES bytes. */
 static const char *
 first_line(const text *error, const char **end)
 {
-	const char *at = VARDATA_ANY(error);
+	const char *pos = VARDATA_ANY(error);
 	const char *newline;
 
-	*end = at + clip(at, VARSIZE_ANY_EXHDR(error), KIND_READ);
-	while (at < *end && (unsigned char) *at <= ' ')
-		at++;
-	newline = memchr(at, '\n', *end - at);
+	*end = pos + clip_length(pos, VARSIZE_ANY_EXHDR(error), MAX_INPUT_BYTES);
+	while (pos < *end && (unsigned char) *pos <= ' ')
+		pos++;
+	newline = memchr(pos, '\n', *end - pos);
 	if (newline)
 		*end = newline;
-	return at;
+	return pos;
 }
 
 /* Returns a copy of the part of an error that determines its kind. */
 char *
-store_error_line(const text *error)
+store_error_first_line(const text *error)
 {
 	const char *end;
-	const char *at = first_line(error, &end);
+	const char *pos = first_line(error, &end);
 
-	return pnstrdup(at, end - at);
+	return pnstrdup(pos, end - pos);
 }
 
 /* Returns the error of a dead letter, or its reason if it has none. */
 text *
-store_dead_error(TupleTableSlot *row)
+store_dead_letter_error(TupleTableSlot *row)
 {
 	text *error = slot_text(row, Anum_dead_letter_last_error);
 
@@ -182,10 +183,10 @@ truncate_kind(char *kind)
 	int cause_length;
 
 	for (int i = 0; i < lengthof(markers); i++)
-		for (char *at = strstr(cause, markers[i]); at; at = strstr(at + 1, markers[i]))
-			cause = at;
-	outer_length = clip(kind, cause - kind, KIND_OUTER);
-	cause_length = clip(cause, strlen(cause), KIND_LENGTH);
+		for (char *pos = strstr(cause, markers[i]); pos; pos = strstr(pos + 1, markers[i]))
+			cause = pos;
+	outer_length = clip_length(kind, cause - kind, MAX_OUTER_MESSAGE_BYTES);
+	cause_length = clip_length(cause, strlen(cause), MAX_KIND_BYTES);
 	memmove(kind + outer_length, cause, cause_length);
 	return cstring_to_text_with_len(kind, outer_length + cause_length);
 }
@@ -195,24 +196,24 @@ text *
 store_error_kind(const text *error)
 {
 	const char *end;
-	const char *at = first_line(error, &end);
-	const char *line = at;
-	char *kind = palloc(end - at + 1);
-	char *to = kind;
+	const char *pos = first_line(error, &end);
+	const char *line = pos;
+	char *kind = palloc(end - pos + 1);
+	char *dst = kind;
 
-	while (at < end)
+	while (pos < end)
 	{
-		const char *word = at;
+		const char *word = pos;
 
-		while (at < end && !ends_word(*at))
-			at++;
-		if (at > word)
-			to = copy_word(to, line, end, word, at - word);
+		while (pos < end && !is_word_delimiter(*pos))
+			pos++;
+		if (pos > word)
+			dst = copy_or_mask_word(dst, line, end, word, pos - word);
 		else
-			*to++ = *at++;
+			*dst++ = *pos++;
 	}
-	while (to > kind && (unsigned char) to[-1] <= ' ')
-		to--;
-	*to = '\0';
+	while (dst > kind && (unsigned char) dst[-1] <= ' ')
+		dst--;
+	*dst = '\0';
 	return truncate_kind(kind);
 }

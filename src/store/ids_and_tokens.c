@@ -17,11 +17,11 @@
  * grows when the system identifier changes, because the timeline starts again after pg_upgrade, and
  * when adopt() is called.
  *
- * Ids have no such part. Instead, the sequence of their blocks skips ID_GAP blocks for each new
+ * Ids have no such part. Instead, the sequence of their blocks skips GENERATION_GAP_BLOCKS blocks for each new
  * generation. So the ids of a promoted standby are greater than all before, too. They stay below
  * 2^45 for 8000 promotions. The bits above are the number of the shard (set_shard()).
  *
- * ID blocks are too small to flush individually. The server flushes one in every UNFLUSHED_BLOCKS,
+ * ID blocks are too small to flush individually. The server flushes one in every MAX_UNFLUSHED_BLOCKS,
  * and skips that many at startup in case a crash lost them. An ID must not be reused even if its
  * transaction was lost, because the client may ask whether the job exists.
  *
@@ -45,19 +45,19 @@
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
 
-#define ID_BLOCK 256
-#define UNFLUSHED_BLOCKS 256
-#define ID_GAP (INT64CONST(1) << 24) /* 2^32 ids: more than a standby can lack */
-#define SHARD_BITS 37                /* of the number of a block; above them is the shard's */
-#define TOKEN_BLOCK 16384
-#define GENERATION_BITS 40
+#define ID_BLOCK_SIZE 256
+#define MAX_UNFLUSHED_BLOCKS 256
+#define GENERATION_GAP_BLOCKS (INT64CONST(1) << 24) /* 2^32 ids: more than a standby can lack */
+#define SHARD_SHIFT 37 /* of the number of a block; above them is the shard's */
+#define TOKEN_BLOCK_SIZE 16384
+#define GENERATION_SHIFT 40
 
 /* The sub-object id of the lock in allocate_block(). */
-#define LOCK_BLOCKS 1
+#define BLOCK_LOCK_SUBID 1
 
-/* The entry of this backend, from id_allocate_jobs() to id_jobs_done(). */
-static NewJobs *new_jobs = NULL;
-static SubTransactionId new_jobs_subid;
+/* The entry of this backend, from id_allocate_for_jobs() to id_clear_inflight(). */
+static InflightJobIds *my_inflight_ids = NULL;
+static SubTransactionId my_inflight_subid;
 
 /*
  * Returns the last value of a sequence, or 0 if it was never set. The current user must be allowed
@@ -100,11 +100,11 @@ allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
 	int context;
 
 	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(spi_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
-	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
+	SetUserIdAndSecContext(spi_table_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
+	LockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 	block = max_int64(sequence_value(sequence), at_least) + skip + 1;
 	sequence_set(sequence, block);
-	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
+	UnlockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 	SetUserIdAndSecContext(user, context);
 	return block;
 }
@@ -113,18 +113,18 @@ allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
 static void
 flush_wal(void)
 {
-	XLogFlush(log_message_compat("jobq", "", 1));
+	XLogFlush(log_logical_message_compat("jobq", "", 1));
 }
 
 /* Writes n ids into an entry, unless it is NULL. */
 static inline void
-show_ids(NewJobs *shown, int64 first, int n)
+publish_inflight_ids(InflightJobIds *inflight, int64 first, int n)
 {
-	if (shown == NULL)
+	if (inflight == NULL)
 		return;
-	pg_atomic_write_u64(&shown->first, first);
+	pg_atomic_write_u64(&inflight->first_id, first);
 	pg_write_barrier();
-	pg_atomic_write_u64(&shown->end, first + n);
+	pg_atomic_write_u64(&inflight->end_id, first + n);
 }
 
 /*
@@ -133,23 +133,23 @@ show_ids(NewJobs *shown, int64 first, int n)
  * entry before another session can see that they are taken.
  */
 static int
-block_take(DbSlot *db, NumberBlock *block, int n, int64 *first, NewJobs *shown)
+allocate_from_block(DbSlot *db, SequenceBlock *block, int n, int64 *first, InflightJobIds *inflight)
 {
-	int got;
+	int nallocated;
 
 	SpinLockAcquire(&db->mutex);
 	Assert(block->next <= block->limit);
-	got = (int) Min((int64) n, block->limit - block->next);
+	nallocated = (int) Min((int64) n, block->limit - block->next);
 	*first = block->next;
-	block->next += got;
-	show_ids(shown, *first, got);
+	block->next += nallocated;
+	publish_inflight_ids(inflight, *first, nallocated);
 	SpinLockRelease(&db->mutex);
-	return got;
+	return nallocated;
 }
 
 /* Installs a new block, unless another session has installed a higher one meanwhile. */
 static void
-block_install(DbSlot *db, NumberBlock *block, int64 start, int64 size)
+install_block(DbSlot *db, SequenceBlock *block, int64 start, int64 size)
 {
 	SpinLockAcquire(&db->mutex);
 	if (start >= block->limit)
@@ -170,13 +170,13 @@ begin_generation(int64 next)
 	Oid oid = installation_sequence_oid(SEQ_TOKEN_GENERATION);
 	int64 last;
 
-	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
+	LockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 	last = sequence_value(SEQ_TOKEN_GENERATION);
 	if (next > Max(last, 1))
-		(void) allocate_block(SEQ_JOB_BLOCK, 0, (next - Max(last, 1)) * ID_GAP);
+		(void) allocate_block(SEQ_JOB_BLOCK, 0, (next - Max(last, 1)) * GENERATION_GAP_BLOCKS);
 	if (next > last)
 		sequence_set(SEQ_TOKEN_GENERATION, next);
-	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
+	UnlockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 }
 
 /*
@@ -192,18 +192,18 @@ current_generation_as_owner(void)
 	int64 last = sequence_value(SEQ_TOKEN_GENERATION);
 	int64 timeline = (int64) GetWALInsertionTimeLine();
 	int64 system = (int64) GetSystemIdentifier();
-	int64 known = sequence_value(SEQ_TOKEN_SYSTEM);
+	int64 saved_system = sequence_value(SEQ_TOKEN_SYSTEM);
 
 	Assert(InLocalUserIdChange());
 
-	if (known != system && last > 0 && base + timeline <= last)
+	if (saved_system != system && last > 0 && base + timeline <= last)
 	{
 		base = Max(last + 1 - timeline, 0);
 		sequence_set(SEQ_TOKEN_BASE, base);
 	}
 	if (base + timeline > last)
 		begin_generation(base + timeline);
-	if (known != system)
+	if (saved_system != system)
 		sequence_set(SEQ_TOKEN_SYSTEM, system);
 	return base + timeline;
 }
@@ -216,7 +216,7 @@ current_generation(void)
 	int64 result;
 
 	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(spi_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
+	SetUserIdAndSecContext(spi_table_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
 	result = current_generation_as_owner();
 	SetUserIdAndSecContext(user, context);
 	return result;
@@ -227,30 +227,30 @@ current_generation(void)
  * adopt() begins a new one.
  */
 static int64
-known_generation(DbSlot *db)
+get_cached_generation(DbSlot *db)
 {
-	int64 result = db->generation;
+	int64 result = db->token_generation;
 
 	if (result != 0)
 		return result;
 	result = current_generation();
 	SpinLockAcquire(&db->mutex);
 	/* adopt() may have begun a new generation meanwhile. */
-	db->generation = result = Max(db->generation, result);
+	db->token_generation = result = Max(db->token_generation, result);
 	SpinLockRelease(&db->mutex);
 	return result;
 }
 
 /* Returns the last value of a sequence, or 0 if it was never set. Any user may call this. */
 static int64
-read_sequence(JobqSequence sequence)
+read_sequence_as_owner(JobqSequence sequence)
 {
 	Oid user;
 	int context;
 	int64 value;
 
 	GetUserIdAndSecContext(&user, &context);
-	SetUserIdAndSecContext(spi_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
+	SetUserIdAndSecContext(spi_table_owner(), context | SECURITY_LOCAL_USERID_CHANGE);
 	value = sequence_value(sequence);
 	SetUserIdAndSecContext(user, context);
 	return value;
@@ -265,26 +265,27 @@ read_sequence(JobqSequence sequence)
  * set_shard() must come before the first one.
  */
 void
-numbers_publish(void)
+id_save_high_water_marks(void)
 {
 	static SpiStatement write = {
 		.sql = "UPDATE jobq_internal.origin SET id_floor = $1, token_floor = $2"
 			   " WHERE id_floor < $1 OR token_floor < $2",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {INT8OID, INT8OID}};
-	int64 saved = max_int64(read_sequence(SEQ_TOKEN_GENERATION), 1);
-	int64 system = read_sequence(SEQ_TOKEN_SYSTEM);
-	int64 generation = max_int64(read_sequence(SEQ_TOKEN_BASE) + GetWALInsertionTimeLine(),
+	int64 saved = max_int64(read_sequence_as_owner(SEQ_TOKEN_GENERATION), 1);
+	int64 system = read_sequence_as_owner(SEQ_TOKEN_SYSTEM);
+	int64 generation = max_int64(read_sequence_as_owner(SEQ_TOKEN_BASE) + GetWALInsertionTimeLine(),
 								 saved + (system != 0 && system != (int64) GetSystemIdentifier()));
-	int64 block = read_sequence(SEQ_JOB_BLOCK) + (generation - saved) * ID_GAP;
+	int64 block =
+		read_sequence_as_owner(SEQ_JOB_BLOCK) + (generation - saved) * GENERATION_GAP_BLOCKS;
 	Datum values[2];
 
-	block -= block % (ID_GAP / 2);
-	values[0] = Int64GetDatum(block * ID_BLOCK);
-	values[1] = Int64GetDatum(generation << GENERATION_BITS);
+	block -= block % (GENERATION_GAP_BLOCKS / 2);
+	values[0] = Int64GetDatum(block * ID_BLOCK_SIZE);
+	values[1] = Int64GetDatum(generation << GENERATION_SHIFT);
 	if (generation > 1 || block > 0)
-		(void) spi_run_alone(&write, values, NULL);
+		(void) spi_run_standalone(&write, values, NULL);
 }
 
 /*
@@ -293,7 +294,7 @@ numbers_publish(void)
  * behind until a restore has set it, or if a tool has copied only the tables.
  */
 static int64
-original_block(void)
+highest_copied_block(void)
 {
 	int64 highest = 0;
 
@@ -304,13 +305,13 @@ original_block(void)
 	highest = max_int64(highest, store_highest_id(TABLE_JOB_GROUP, INDEX_JOB_GROUP_PKEY));
 	for (int which = TABLE_HISTORY; which < NUM_TABLES; which++)
 		highest = max_int64(highest, store_highest_id(which, INDEX_HISTORY_ID));
-	highest /= ID_BLOCK;
-	return highest < read_sequence(SEQ_JOB_BLOCK) ? -1 : highest;
+	highest /= ID_BLOCK_SIZE;
+	return highest < read_sequence_as_owner(SEQ_JOB_BLOCK) ? -1 : highest;
 }
 
-/* Makes sure that a crash undoes at most UNFLUSHED_BLOCKS blocks of ids up to this one. */
+/* Makes sure that a crash undoes at most MAX_UNFLUSHED_BLOCKS blocks of ids up to this one. */
 static void
-make_block_safe(DbSlot *db, int64 block)
+make_block_crash_safe(DbSlot *db, int64 block)
 {
 	bool safe;
 
@@ -321,47 +322,50 @@ make_block_safe(DbSlot *db, int64 block)
 		return;
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
-	db->last_safe_block = Max(db->last_safe_block, block + UNFLUSHED_BLOCKS);
+	db->last_safe_block = Max(db->last_safe_block, block + MAX_UNFLUSHED_BLOCKS);
 	SpinLockRelease(&db->mutex);
 }
 
 /*
  * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions
  * the rest. The last block has ended before the id end; 0: there was none. shown is as for
- * block_take().
+ * allocate_from_block().
  */
 static int64
-allocate_ids(DbSlot *db, int64 end, int n, NewJobs *shown)
+allocate_from_new_blocks(DbSlot *db, int64 end, int n, InflightJobIds *inflight)
 {
 	Oid oid = installation_sequence_oid(SEQ_JOB_BLOCK);
-	int64 original = end == 0 ? original_block() : -1;
-	int more = n / ID_BLOCK; /* blocks before the last one */
+	int64 copied_block = end == 0 ? highest_copied_block() : -1;
+	int extra_blocks = n / ID_BLOCK_SIZE; /* blocks before the last one */
 	int64 block;
 
-	(void) known_generation(db); /* A new one skips ids. */
+	(void) get_cached_generation(db); /* A new one skips ids. */
 	/* No higher block may be installed before these ids are shown. */
-	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
+	LockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 	/* The gap is for the ids of the rows that the copy has not got yet. */
-	if (original >= 0)
-		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP + more);
-	else if (end == 0 && read_sequence(SEQ_JOB_BLOCK) > 0)
-		block = allocate_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS + more);
+	if (copied_block >= 0)
+		block = allocate_block(SEQ_JOB_BLOCK, copied_block, GENERATION_GAP_BLOCKS + extra_blocks);
+	else if (end == 0 && read_sequence_as_owner(SEQ_JOB_BLOCK) > 0)
+		block = allocate_block(SEQ_JOB_BLOCK, 0, MAX_UNFLUSHED_BLOCKS + extra_blocks);
 	else
-		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, more);
-	show_ids(shown, (block - more) * ID_BLOCK, n);
-	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
-	make_block_safe(db, block);
-	block_install(db, &db->ids, block * ID_BLOCK + n % ID_BLOCK, ID_BLOCK - n % ID_BLOCK);
-	return (block - more) * ID_BLOCK;
+		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK_SIZE, extra_blocks);
+	publish_inflight_ids(inflight, (block - extra_blocks) * ID_BLOCK_SIZE, n);
+	UnlockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
+	make_block_crash_safe(db, block);
+	install_block(db, &db->id_block, block * ID_BLOCK_SIZE + n % ID_BLOCK_SIZE,
+				  ID_BLOCK_SIZE - n % ID_BLOCK_SIZE);
+	return (block - extra_blocks) * ID_BLOCK_SIZE;
 }
 
 static inline int64
-allocate_range(DbSlot *db, int n, NewJobs *shown)
+allocate_range(DbSlot *db, int n, InflightJobIds *inflight)
 {
 	int64 first;
-	int got = block_take(db, &db->ids, n, &first, shown);
+	int nallocated = allocate_from_block(db, &db->id_block, n, &first, inflight);
 
-	return got == n && first != 0 ? first : allocate_ids(db, first + got, n, shown);
+	return nallocated == n && first != 0
+			   ? first
+			   : allocate_from_new_blocks(db, first + nallocated, n, inflight);
 }
 
 /*
@@ -383,12 +387,12 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 	while (done < n)
 	{
 		int64 first;
-		int got = block_take(db, &db->ids, n - done, &first, NULL);
+		int nallocated = allocate_from_block(db, &db->id_block, n - done, &first, NULL);
 
 		CHECK_FOR_INTERRUPTS();
-		if (got == 0)
-			(void) allocate_ids(db, first, 0, NULL);
-		for (int i = 0; i < got; i++)
+		if (nallocated == 0)
+			(void) allocate_from_new_blocks(db, first, 0, NULL);
+		for (int i = 0; i < nallocated; i++)
 			ids[done++] = first + i;
 	}
 }
@@ -398,51 +402,51 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
  * current block. A restore sets the sequence, and another session may be about to install a block.
  */
 static void
-follow_sequence(DbSlot *db, int64 block)
+catch_up_with_sequence(DbSlot *db, int64 block)
 {
 	int64 limit;
 
 	SpinLockAcquire(&db->mutex);
-	limit = db->ids.limit;
+	limit = db->id_block.limit;
 	SpinLockRelease(&db->mutex);
-	if (limit <= block * ID_BLOCK)
-		(void) allocate_ids(db, limit, 0, NULL);
+	if (limit <= block * ID_BLOCK_SIZE)
+		(void) allocate_from_new_blocks(db, limit, 0, NULL);
 }
 
 /*
  * Allocates the ids of n new jobs as id_allocate_range() does. Until their rows are inserted, only
- * id_is_new_job() tells them from jobs that are no longer kept. Then call id_jobs_done().
+ * id_is_inflight() tells them from jobs that are no longer kept. Then call id_clear_inflight().
  */
 int64
-id_allocate_jobs(DbSlot *db, int n)
+id_allocate_for_jobs(DbSlot *db, int n)
 {
 	int64 first;
 
 	if (!installation_is_adopted())
-		follow_sequence(db, read_sequence(SEQ_JOB_BLOCK));
-	new_jobs = &jobq_new_jobs[backend_index_compat()];
-	new_jobs->db = db;
-	new_jobs_subid = GetCurrentSubTransactionId();
-	first = allocate_range(db, n, new_jobs);
+		catch_up_with_sequence(db, read_sequence_as_owner(SEQ_JOB_BLOCK));
+	my_inflight_ids = &jobq_inflight_ids[backend_index_compat()];
+	my_inflight_ids->db = db;
+	my_inflight_subid = GetCurrentSubTransactionId();
+	first = allocate_range(db, n, my_inflight_ids);
 	DEBUG_POINT("ids-allocated");
 	return first;
 }
 
-/* Says that the jobs of id_allocate_jobs() have been inserted, or never will be. Cannot fail. */
+/* Says that the jobs of id_allocate_for_jobs() have been inserted, or never will be. Cannot fail. */
 void
-id_jobs_done(void)
+id_clear_inflight(void)
 {
-	if (new_jobs)
-		pg_atomic_write_u64(&new_jobs->end, 0);
-	new_jobs = NULL;
+	if (my_inflight_ids)
+		pg_atomic_write_u64(&my_inflight_ids->end_id, 0);
+	my_inflight_ids = NULL;
 }
 
 /* Called when a subtransaction is rolled back. One within the call does not end it. Cannot fail. */
 void
-id_jobs_aborted(SubTransactionId subid)
+id_at_subxact_abort(SubTransactionId subid)
 {
-	if (subid == new_jobs_subid)
-		id_jobs_done();
+	if (subid == my_inflight_subid)
+		id_clear_inflight();
 }
 
 /*
@@ -450,15 +454,15 @@ id_jobs_aborted(SubTransactionId subid)
  * because that makes the entry of such a call visible.
  */
 bool
-id_is_new_job(DbSlot *db, int64 id)
+id_is_inflight(DbSlot *db, int64 id)
 {
 	for (int i = 0; i < MaxBackends; i++)
 	{
-		NewJobs *jobs = &jobq_new_jobs[i];
-		int64 end = (int64) pg_atomic_read_u64(&jobs->end);
+		InflightJobIds *jobs = &jobq_inflight_ids[i];
+		int64 end = (int64) pg_atomic_read_u64(&jobs->end_id);
 
 		pg_read_barrier();
-		if (id < end && id >= (int64) pg_atomic_read_u64(&jobs->first) && jobs->db == db)
+		if (id < end && id >= (int64) pg_atomic_read_u64(&jobs->first_id) && jobs->db == db)
 			return true;
 	}
 	return false;
@@ -473,15 +477,15 @@ bool
 id_was_allocated(DbSlot *db, int64 id)
 {
 	int64 last;
-	int64 before_first; /* the block before the first one of this shard */
+	int64 shard_base_block; /* the block before the first one of this shard */
 
-	(void) known_generation(db); /* A new one skips the ids of the old primary. */
-	last = read_sequence(SEQ_JOB_BLOCK);
-	before_first = last >> SHARD_BITS << SHARD_BITS;
+	(void) get_cached_generation(db); /* A new one skips the ids of the old primary. */
+	last = read_sequence_as_owner(SEQ_JOB_BLOCK);
+	shard_base_block = last >> SHARD_SHIFT << SHARD_SHIFT;
 	/* An unused sequence must stay so, because set_shard() comes before the first block. */
-	if (id <= before_first * ID_BLOCK || last == before_first)
+	if (id <= shard_base_block * ID_BLOCK_SIZE || last == shard_base_block)
 		return false;
-	follow_sequence(db, last);
+	catch_up_with_sequence(db, last);
 	return id < id_allocate_range(db, 0);
 }
 
@@ -496,17 +500,17 @@ token_allocate(DbSlot *db)
 
 	Assert(TransactionIdIsValid(GetTopTransactionIdIfAny()));
 
-	while (block_take(db, &db->tokens, 1, &token, NULL) == 0)
+	while (allocate_from_block(db, &db->token_block, 1, &token, NULL) == 0)
 	{
-		int64 start = known_generation(db) << GENERATION_BITS;
+		int64 start = get_cached_generation(db) << GENERATION_SHIFT;
 		int64 last;
 
 		CHECK_FOR_INTERRUPTS();
 		/* The new block follows the one just used up, even if the sequence was set back. */
-		last = token > 0 ? (token - start) / TOKEN_BLOCK - 1 : 0;
-		start += allocate_block(SEQ_TOKEN_BLOCK, last, 0) * TOKEN_BLOCK;
+		last = token > 0 ? (token - start) / TOKEN_BLOCK_SIZE - 1 : 0;
+		start += allocate_block(SEQ_TOKEN_BLOCK, last, 0) * TOKEN_BLOCK_SIZE;
 		flush_wal();
-		block_install(db, &db->tokens, start, TOKEN_BLOCK);
+		install_block(db, &db->token_block, start, TOKEN_BLOCK_SIZE);
 	}
 	return token;
 }
@@ -522,21 +526,22 @@ token_allocate(DbSlot *db)
  * begun of which the tables show nothing. Needs spi_begin(), for the privileges.
  */
 void
-token_raise_generation(int64 seen_id, int64 seen_token, int unseen)
+token_advance_generation(int64 max_id, int64 max_token, int unseen_generations)
 {
-	DbSlot *db = installation_db();
+	DbSlot *db = installation_db_slot();
 	int64 current = current_generation();
-	int64 next = Max(current, seen_token >> GENERATION_BITS) + unseen + 1;
+	int64 next = Max(current, max_token >> GENERATION_SHIFT) + unseen_generations + 1;
 
 	Assert(InLocalUserIdChange());
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);
-	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, (unseen + 1) * ID_GAP);
+	(void) allocate_block(SEQ_JOB_BLOCK, max_id / ID_BLOCK_SIZE,
+						  (unseen_generations + 1) * GENERATION_GAP_BLOCKS);
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
-	db->generation = next;
-	db->ids.next = db->ids.limit = 0;
-	db->tokens.next = db->tokens.limit = 0;
+	db->token_generation = next;
+	db->id_block.next = db->id_block.limit = 0;
+	db->token_block.next = db->token_block.limit = 0;
 	SpinLockRelease(&db->mutex);
 }

@@ -6,14 +6,14 @@
 
 extern void id_allocate_many(DbSlot *db, int64 *ids, int n);
 extern int64 id_allocate_range(DbSlot *db, int n);
-extern int64 id_allocate_jobs(DbSlot *db, int n);
-extern void id_jobs_done(void);
-extern void id_jobs_aborted(SubTransactionId subid);
-extern bool id_is_new_job(DbSlot *db, int64 id);
+extern int64 id_allocate_for_jobs(DbSlot *db, int n);
+extern void id_clear_inflight(void);
+extern void id_at_subxact_abort(SubTransactionId subid);
+extern bool id_is_inflight(DbSlot *db, int64 id);
 extern bool id_was_allocated(DbSlot *db, int64 id);
 extern int64 token_allocate(DbSlot *db);
-extern void numbers_publish(void);
-extern void token_raise_generation(int64 seen_id, int64 seen_token, int unseen);
+extern void id_save_high_water_marks(void);
+extern void token_advance_generation(int64 max_id, int64 max_token, int unseen_generations);
 
 static inline int64
 id_allocate(DbSlot *db)

@@ -34,7 +34,7 @@ slot_value(TupleTableSlot *slot, int attnum)
 
 /* Returns the value of an int column in which null means 0. */
 static inline int32
-slot_count(TupleTableSlot *slot, int attnum)
+slot_int32_or_zero(TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum value = slot_datum(slot, attnum, &isnull);
@@ -44,7 +44,7 @@ slot_count(TupleTableSlot *slot, int attnum)
 
 /* Returns the value of a boolean column in which null means false. */
 static inline bool
-slot_flag(TupleTableSlot *slot, int attnum)
+slot_bool(TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum value = slot_datum(slot, attnum, &isnull);
@@ -54,7 +54,7 @@ slot_flag(TupleTableSlot *slot, int attnum)
 
 /* Returns the cost of a job. null means 1. A restored row can have any value. */
 static inline int32
-slot_cost(TupleTableSlot *slot, int attnum)
+slot_job_cost(TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum value = slot_datum(slot, attnum, &isnull);
@@ -67,7 +67,7 @@ slot_cost(TupleTableSlot *slot, int attnum)
  * system column xmin would not do: a frozen row keeps its id, which comes again after a wraparound.
  */
 static inline bool
-slot_is_mine(TupleTableSlot *slot)
+slot_inserted_by_my_xact(TupleTableSlot *slot)
 {
 	HeapTupleHeader row = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
 
@@ -76,9 +76,9 @@ slot_is_mine(TupleTableSlot *slot)
 
 /* Returns true if this transaction has written the row in a later command than the given one. */
 static inline bool
-slot_is_mine_after(TupleTableSlot *slot, CommandId command)
+slot_inserted_after_command(TupleTableSlot *slot, CommandId command)
 {
-	return slot_is_mine(slot) &&
+	return slot_inserted_by_my_xact(slot) &&
 		   HeapTupleHeaderGetCmin(ExecFetchSlotHeapTuple(slot, false, NULL)->t_data) > command;
 }
 
@@ -93,7 +93,7 @@ slot_set(TupleTableSlot *slot, int attnum, Datum value)
 
 /* Copies a column of a row that was read as a whole. Both slots then share the value. */
 static inline void
-slot_copy(TupleTableSlot *to, int to_att, TupleTableSlot *from, int from_att)
+slot_copy_attr(TupleTableSlot *to, int to_att, TupleTableSlot *from, int from_att)
 {
 	Assert(TTS_EMPTY(from) || from_att <= from->tts_nvalid);
 

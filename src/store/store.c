@@ -31,17 +31,17 @@
 #include "store/store.h"
 
 /* What the executor needs to write to indexes that are not jobq's own. */
-typedef struct StoreGeneric
+typedef struct StoreExecutorState
 {
 	EState *estate;
 	ResultRelInfo *rri;
-} StoreGeneric;
+} StoreExecutorState;
 
 /* Returns how many columns this library expects the table to have at least. */
 static int
-known_columns(JobqTable which)
+expected_natts(JobqTable table_id)
 {
-	switch (which)
+	switch (table_id)
 	{
 		case TABLE_JOB:
 			return Natts_job;
@@ -86,7 +86,7 @@ known_columns(JobqTable which)
 		case TABLE_HISTORY_EXPIRY:
 			return Natts_history_expiry;
 		default:
-			return which >= TABLE_HISTORY ? Natts_history : 0;
+			return table_id >= TABLE_HISTORY ? Natts_history : 0;
 	}
 }
 
@@ -96,33 +96,33 @@ known_columns(JobqTable which)
  * has fewer columns than this library expects.
  */
 StoreTable *
-store_open(JobqTable which)
+store_open(JobqTable table_id)
 {
 	StoreTable *t = palloc0(sizeof(StoreTable));
 	List *indexes;
-	int known = 0;
+	int nindexes = 0;
 
-	t->which = which;
-	t->rel = installation_open(which, RowExclusiveLock);
-	if (RelationGetDescr(t->rel)->natts < known_columns(which))
+	t->table_id = table_id;
+	t->rel = installation_open_table(table_id, RowExclusiveLock);
+	if (RelationGetDescr(t->rel)->natts < expected_natts(table_id))
 		elog(ERROR, "table %s has too few columns", RelationGetRelationName(t->rel));
 	t->nblocks = InvalidBlockNumber;
-	t->deferred = -1;
+	t->deferred_index = -1;
 
-	while (known < MAX_INDEXES && OidIsValid(installation_index_oid(which, known)))
-		known++;
-	t->nindexes = known;
+	while (nindexes < MAX_INDEXES && OidIsValid(installation_index_oid(table_id, nindexes)))
+		nindexes++;
+	t->nindexes = nindexes;
 
 	indexes = RelationGetIndexList(t->rel);
-	if (list_length(indexes) != known)
+	if (list_length(indexes) != nindexes)
 	{
-		t->generic = palloc(sizeof(StoreGeneric));
-		t->generic->estate = CreateExecutorState();
+		t->exec_state = palloc(sizeof(StoreExecutorState));
+		t->exec_state->estate = CreateExecutorState();
 		/* Minor releases have made this struct longer than the header says. */
-		t->generic->rri = palloc0(sizeof(ResultRelInfo) + 256);
-		t->generic->rri->type = T_ResultRelInfo;
-		InitResultRelInfo(t->generic->rri, t->rel, 1, NULL, 0);
-		ExecOpenIndices(t->generic->rri, which == TABLE_JOB);
+		t->exec_state->rri = palloc0(sizeof(ResultRelInfo) + 256);
+		t->exec_state->rri->type = T_ResultRelInfo;
+		InitResultRelInfo(t->exec_state->rri, t->rel, 1, NULL, 0);
+		ExecOpenIndices(t->exec_state->rri, table_id == TABLE_JOB);
 	}
 	list_free(indexes);
 	return t;
@@ -130,23 +130,23 @@ store_open(JobqTable which)
 
 /* Opens the table if *t is still NULL, and returns *t. */
 StoreTable *
-store_open_once(StoreTable **t, JobqTable which)
+store_ensure_open(StoreTable **t, JobqTable table_id)
 {
 	if (*t == NULL)
-		*t = store_open(which);
+		*t = store_open(table_id);
 	return *t;
 }
 
 /* Returns an index of the table, by its number, and opens it if necessary. */
 Relation
-store_index(StoreTable *t, int n)
+store_get_index(StoreTable *t, int n)
 {
-	LOCKMODE mode = t->release == AccessShareLock ? AccessShareLock : RowExclusiveLock;
+	LOCKMODE mode = t->release_lockmode == AccessShareLock ? AccessShareLock : RowExclusiveLock;
 
 	Assert(n >= 0 && n < t->nindexes);
 
 	if (t->indexes[n] == NULL)
-		t->indexes[n] = index_open(installation_index_oid(t->which, n), mode);
+		t->indexes[n] = index_open(installation_index_oid(t->table_id, n), mode);
 	return t->indexes[n];
 }
 
@@ -160,39 +160,40 @@ store_close(StoreTable *t)
 {
 	if (t == NULL)
 		return;
-	if (t->release == NoLock && !TransactionIdIsValid(GetTopTransactionIdIfAny()))
-		t->release = RowExclusiveLock;
-	for (int i = 0; i < STORE_BATCH; i++)
-		if (t->slots[i])
-			ExecDropSingleTupleTableSlot(t->slots[i]);
+	if (t->release_lockmode == NoLock && !TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		t->release_lockmode = RowExclusiveLock;
+	for (int i = 0; i < STORE_BATCH_SIZE; i++)
+		if (t->insert_slots[i])
+			ExecDropSingleTupleTableSlot(t->insert_slots[i]);
 	if (t->read_slot)
 		ExecDropSingleTupleTableSlot(t->read_slot);
-	if (t->generic)
+	if (t->exec_state)
 	{
-		ExecCloseIndices(t->generic->rri);
-		FreeExecutorState(t->generic->estate);
-		pfree(t->generic->rri);
+		ExecCloseIndices(t->exec_state->rri);
+		FreeExecutorState(t->exec_state->estate);
+		pfree(t->exec_state->rri);
 	}
 	for (int i = 0; i < t->nindexes; i++)
 		if (t->indexes[i])
-			index_close(t->indexes[i], t->release);
-	table_close(t->rel, t->release);
+			index_close(t->indexes[i], t->release_lockmode);
+	table_close(t->rel, t->release_lockmode);
 	pfree(t);
 }
 
 /*
- * Returns the n-th slot (0 .. STORE_BATCH - 1) for a row to insert. All of its columns are null.
+ * Returns the n-th slot (0 .. STORE_BATCH_SIZE - 1) for a row to insert. All of its columns are null.
  * The caller sets values with slot_set() and passes the slot to store_insert().
  */
 TupleTableSlot *
-store_slot(StoreTable *t, int n)
+store_insert_slot(StoreTable *t, int n)
 {
-	TupleTableSlot *slot = t->slots[n];
+	TupleTableSlot *slot = t->insert_slots[n];
 
-	Assert(n >= 0 && n < STORE_BATCH);
+	Assert(n >= 0 && n < STORE_BATCH_SIZE);
 
 	if (slot == NULL)
-		slot = t->slots[n] = MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsVirtual);
+		slot = t->insert_slots[n] =
+			MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsVirtual);
 	else
 		ExecClearTuple(slot);
 	memset(slot->tts_isnull, true, RelationGetDescr(t->rel)->natts * sizeof(bool));
@@ -200,29 +201,30 @@ store_slot(StoreTable *t, int n)
 }
 
 /*
- * Creates the first n slots for store_slot() in the current memory context, for a caller that
+ * Creates the first n slots for store_insert_slot() in the current memory context, for a caller that
  * inserts many rows, and changes no slot after its insertion. The server builds the row in such a
  * slot at once. From a virtual slot, it would first copy the values.
  */
 void
-store_make_slots(StoreTable *t, int n)
+store_init_insert_slots(StoreTable *t, int n)
 {
-	Assert(n <= STORE_BATCH);
+	Assert(n <= STORE_BATCH_SIZE);
 
 	for (int i = 0; i < n; i++)
-		if (t->slots[i] == NULL)
-			t->slots[i] = MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsHeapTuple);
+		if (t->insert_slots[i] == NULL)
+			t->insert_slots[i] =
+				MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsHeapTuple);
 }
 
 /* Returns the slot for the first row to insert, with a copy of the first natts columns of a row. */
 TupleTableSlot *
-store_slot_copy(StoreTable *t, TupleTableSlot *row, int natts)
+store_copy_to_insert_slot(StoreTable *t, TupleTableSlot *row, int natts)
 {
-	TupleTableSlot *slot = store_slot(t, 0);
+	TupleTableSlot *slot = store_insert_slot(t, 0);
 
 	slot_getallattrs(row);
 	for (int att = 1; att <= natts; att++)
-		slot_copy(slot, att, row, att);
+		slot_copy_attr(slot, att, row, att);
 	return slot;
 }
 
@@ -243,45 +245,45 @@ schedule_header(TupleTableSlot *dead)
 
 /* Returns false if the row does not match the predicate of a partial index. */
 static bool
-index_wants(StoreTable *t, int n, TupleTableSlot *slot)
+matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 {
-	if (t->which >= TABLE_HISTORY)
+	if (t->table_id >= TABLE_HISTORY)
 		return n != INDEX_HISTORY_FAILED || !slot->tts_isnull[Anum_history_failures - 1];
-	if (t->which == TABLE_JOB && (n == INDEX_JOB_UNIQUE_KEY || n == INDEX_JOB_LEAVING))
+	if (t->table_id == TABLE_JOB && (n == INDEX_JOB_UNIQUE_KEY || n == INDEX_JOB_LEAVING))
 		return !slot->tts_isnull[Anum_job_unique_key - 1] &&
-			   slot_flag(slot, Anum_job_outdated) == (n == INDEX_JOB_LEAVING);
-	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_KEY)
+			   slot_bool(slot, Anum_job_outdated) == (n == INDEX_JOB_LEAVING);
+	if (t->table_id == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_KEY)
 		return !slot->tts_isnull[Anum_dead_letter_unique_key - 1] &&
-			   !slot_flag(slot, Anum_dead_letter_outdated);
-	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_OPEN)
-		return !slot_flag(slot, Anum_dead_letter_outdated) ||
+			   !slot_bool(slot, Anum_dead_letter_outdated);
+	if (t->table_id == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_OPEN)
+		return !slot_bool(slot, Anum_dead_letter_outdated) ||
 			   strcmp(text_to_cstring(slot_text(slot, Anum_dead_letter_reason)), "expired") == 0;
-	if (t->which == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_SCHEDULE)
+	if (t->table_id == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_SCHEDULE)
 		return schedule_header(slot) != NULL;
-	if (t->which == TABLE_OUTCOME && n == INDEX_OUTCOME_BAD_RUN)
+	if (t->table_id == TABLE_OUTCOME && n == INDEX_OUTCOME_BAD_RUN)
 	{
-		Outcome outcome = store_outcome_read(slot_value(slot, Anum_outcome_state));
+		JobOutcome outcome = store_outcome_decode(slot_value(slot, Anum_outcome_state));
 
 		return DatumGetInt64(slot_value(slot, Anum_outcome_job_id)) < 0 &&
 			   (outcome == OUTCOME_DEAD || outcome == OUTCOME_EXPIRED) &&
 			   slot_attisnull(slot, Anum_outcome_revived);
 	}
-	if (t->which == TABLE_JOB && n == INDEX_JOB_EXPIRES)
+	if (t->table_id == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
-	if (t->which == TABLE_STEP && n == INDEX_STEP_QUEUE)
+	if (t->table_id == TABLE_STEP && n == INDEX_STEP_QUEUE)
 		return !slot->tts_isnull[Anum_step_queue_id - 1];
-	if (t->which == TABLE_LEASE && n == INDEX_LEASE_HOLDER)
+	if (t->table_id == TABLE_LEASE && n == INDEX_LEASE_HOLDER)
 		return !slot->tts_isnull[Anum_lease_holder - 1];
-	if (t->which == TABLE_READY && n == INDEX_READY_JOB)
+	if (t->table_id == TABLE_READY && n == INDEX_READY_JOB)
 		return DatumGetInt16(slot->tts_values[Anum_ready_lane - 1]) != LANE_FRESH;
-	if (t->which == TABLE_DEPENDENCY && n == INDEX_DEPENDENCY_FAILED)
+	if (t->table_id == TABLE_DEPENDENCY && n == INDEX_DEPENDENCY_FAILED)
 		return !slot->tts_isnull[Anum_dependency_ended - 1];
 	return true;
 }
 
 /* Copies the columns that an index contains from a row. */
 static inline void
-index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
+form_index_values(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 {
 	int natts = IndexRelationGetNumberOfAttributes(index);
 
@@ -295,7 +297,7 @@ index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 			if (index->rd_opcintype[i] == INT4OID)
 				values[i] = DirectFunctionCall1(jsonb_hash, JsonbPGetDatum(schedule_header(slot)));
 			else
-				values[i] = PointerGetDatum(store_error_kind(store_dead_error(slot)));
+				values[i] = PointerGetDatum(store_error_kind(store_dead_letter_error(slot)));
 			isnull[i] = false;
 			continue;
 		}
@@ -309,9 +311,9 @@ index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
  * the index has the key already.
  */
 static void
-index_enter(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
+insert_index_entry(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 {
-	Relation index = store_index(t, n);
+	Relation index = store_get_index(t, n);
 	Datum values[INDEX_MAX_KEYS];
 	bool isnull[INDEX_MAX_KEYS];
 	/* For a key that has not changed, a btree removes old versions before it splits a page. */
@@ -319,18 +321,18 @@ index_enter(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 
 	Assert(ItemPointerIsValid(&slot->tts_tid));
 
-	index_columns(index, slot, values, isnull);
+	form_index_values(index, slot, values, isnull);
 	index_insert(index, values, isnull, &slot->tts_tid, t->rel,
 				 info->ii_Unique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, unchanged, info);
 }
 
 /* Returns the parts of an IndexInfo that a btree reads. The caller frees it. */
 static IndexInfo *
-index_info(StoreTable *t, int n)
+make_index_info(StoreTable *t, int n)
 {
 	IndexInfo *info = makeNode(IndexInfo);
 
-	info->ii_Unique = store_index(t, n)->rd_index->indisunique;
+	info->ii_Unique = store_get_index(t, n)->rd_index->indisunique;
 	info->ii_ReadyForInserts = true;
 	return info;
 }
@@ -343,9 +345,9 @@ index_info(StoreTable *t, int n)
  * snapshot, and before a commit there is none.
  */
 static void
-enter_generic(StoreTable *t, TupleTableSlot *slot, bool *conflict)
+insert_entries_via_executor(StoreTable *t, TupleTableSlot *slot, bool *conflict)
 {
-	StoreGeneric *g = t->generic;
+	StoreExecutorState *g = t->exec_state;
 	bool no_snapshot = !ActiveSnapshotSet();
 
 	if (no_snapshot)
@@ -368,12 +370,12 @@ enter_generic(StoreTable *t, TupleTableSlot *slot, bool *conflict)
  * knows that their unique keys are those of the rows that they replace.
  */
 static void
-enter_indexes(StoreTable *t, TupleTableSlot **slots, int n, bool new_keys)
+insert_index_entries(StoreTable *t, TupleTableSlot **slots, int n, bool check_unique)
 {
-	if (t->generic)
+	if (t->exec_state)
 	{
 		for (int i = 0; i < n; i++)
-			enter_generic(t, slots[i], NULL);
+			insert_entries_via_executor(t, slots[i], NULL);
 		return;
 	}
 	for (int index = 0; index < t->nindexes; index++)
@@ -382,14 +384,14 @@ enter_indexes(StoreTable *t, TupleTableSlot **slots, int n, bool new_keys)
 
 		for (int i = 0; i < n; i++)
 		{
-			if (index == t->deferred || !index_wants(t, index, slots[i]))
+			if (index == t->deferred_index || !matches_index_predicate(t, index, slots[i]))
 				continue;
 			if (info == NULL)
 			{
-				info = index_info(t, index);
-				info->ii_Unique &= new_keys;
+				info = make_index_info(t, index);
+				info->ii_Unique &= check_unique;
 			}
-			index_enter(t, index, slots[i], info);
+			insert_index_entry(t, index, slots[i], info);
 		}
 		if (info)
 			pfree(info);
@@ -397,7 +399,7 @@ enter_indexes(StoreTable *t, TupleTableSlot **slots, int n, bool new_keys)
 }
 
 /*
- * Inserts up to STORE_BATCH rows. The slots come from store_slot() and contain the tids of the rows
+ * Inserts up to STORE_BATCH_SIZE rows. The slots come from store_insert_slot() and contain the tids of the rows
  * afterwards. Raises 23505 if a unique index has a key already.
  */
 void
@@ -405,7 +407,7 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 {
 	CommandId cid = GetCurrentCommandId(true);
 
-	Assert(n <= STORE_BATCH);
+	Assert(n <= STORE_BATCH_SIZE);
 	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
 
 	for (int i = 0; i < n; i++)
@@ -416,7 +418,7 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 		table_tuple_insert(t->rel, slots[0], cid, 0, NULL);
 	else
 		table_multi_insert(t->rel, slots, n, cid, 0, NULL);
-	enter_indexes(t, slots, n, true);
+	insert_index_entries(t, slots, n, true);
 }
 
 /*
@@ -424,15 +426,15 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
  * index has the key already.
  */
 static bool
-enter_arbiter(StoreTable *t, int n, TupleTableSlot *slot)
+insert_arbiter_entry(StoreTable *t, int n, TupleTableSlot *slot)
 {
-	Relation index = store_index(t, n);
-	IndexInfo *info = index_info(t, n);
+	Relation index = store_get_index(t, n);
+	IndexInfo *info = make_index_info(t, n);
 	Datum values[INDEX_MAX_KEYS];
 	bool isnull[INDEX_MAX_KEYS];
 	bool unique;
 
-	index_columns(index, slot, values, isnull);
+	form_index_values(index, slot, values, isnull);
 	unique = index_insert(index, values, isnull, &slot->tts_tid, t->rel, UNIQUE_CHECK_PARTIAL,
 						  false, info);
 	pfree(info);
@@ -440,40 +442,40 @@ enter_arbiter(StoreTable *t, int n, TupleTableSlot *slot)
 }
 
 /*
- * Inserts a row if its unique key is free. The slot comes from store_slot(), and arbiter is the
+ * Inserts a row if its unique key is free. The slot comes from store_insert_slot(), and arbiter is the
  * index of the key. Returns false if another row has the key, if another transaction is just
- * inserting it, or if may_stay() returns false; no row is left behind then. Never waits.
+ * inserting it, or if conflicts_unchanged() returns false; no row is left behind then. Never waits.
  *
- * may_stay() runs while the index contains the new row. No other transaction can take the key
+ * conflicts_unchanged() runs while the index contains the new row. No other transaction can take the key
  * meanwhile. It can be NULL.
  */
 bool
 store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
-					bool (*may_stay)(void *arg, TupleTableSlot *slot), void *arg)
+					bool (*validate)(void *arg, TupleTableSlot *slot), void *arg)
 {
 	TransactionId xid = GetCurrentTransactionId();
 	uint32 token = SpeculativeInsertionLockAcquire(xid);
 	bool conflict;
 
 	Assert(CheckRelationLockedByMe(t->rel, RowExclusiveLock, true));
-	Assert(t->deferred < 0);
+	Assert(t->deferred_index < 0);
 
 	if (TTS_EMPTY(slot))
 		ExecStoreVirtualTuple(slot);
 	table_tuple_insert_speculative(t->rel, slot, GetCurrentCommandId(true), 0, NULL, token);
-	if (t->generic)
-		enter_generic(t, slot, &conflict);
+	if (t->exec_state)
+		insert_entries_via_executor(t, slot, &conflict);
 	else
-		conflict = !enter_arbiter(t, arbiter, slot);
-	if (!conflict && may_stay)
-		conflict = !may_stay(arg, slot);
+		conflict = !insert_arbiter_entry(t, arbiter, slot);
+	if (!conflict && validate)
+		conflict = !validate(arg, slot);
 	table_tuple_complete_speculative(t->rel, slot, token, !conflict);
 	SpeculativeInsertionLockRelease(xid);
-	if (!conflict && !t->generic)
+	if (!conflict && !t->exec_state)
 	{
-		t->deferred = arbiter;
-		enter_indexes(t, &slot, 1, true);
-		t->deferred = -1;
+		t->deferred_index = arbiter;
+		insert_index_entries(t, &slot, 1, true);
+		t->deferred_index = -1;
 	}
 	return !conflict;
 }
@@ -484,17 +486,17 @@ store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
  * 23505 if the index has the key already.
  */
 void
-store_enter_deferred(StoreTable *t, TupleTableSlot *slot, ItemPointer tid)
+store_insert_deferred_entry(StoreTable *t, TupleTableSlot *slot, ItemPointer tid)
 {
 	IndexInfo *info;
 
-	Assert(t->deferred >= 0);
+	Assert(t->deferred_index >= 0);
 
-	if (t->generic)
+	if (t->exec_state)
 		return; /* the executor has written to all indexes */
-	info = index_info(t, t->deferred);
+	info = make_index_info(t, t->deferred_index);
 	slot->tts_tid = *tid;
-	index_enter(t, t->deferred, slot, info);
+	insert_index_entry(t, t->deferred_index, slot, info);
 	pfree(info);
 }
 
@@ -520,10 +522,10 @@ store_delete(StoreTable *t, ItemPointer tid, bool wait)
  * stays as it is.
  */
 bool
-store_follow(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode)
+store_lock_latest(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode)
 {
 	ItemPointerData tid = slot->tts_tid;
-	TupleTableSlot *newest = store_read_slot(t);
+	TupleTableSlot *newest = store_create_slot(t);
 	TM_FailureData failure;
 	bool found =
 		table_tuple_lock(t->rel, &tid, InvalidSnapshot, newest, GetCurrentCommandId(true), mode,
@@ -541,18 +543,18 @@ store_follow(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode)
  * the row was deleted.
  */
 bool
-store_delete_newest(StoreTable *t, TupleTableSlot *slot)
+store_delete_latest(StoreTable *t, TupleTableSlot *slot)
 {
 	TM_Result result;
 
 	do
 		result = store_delete(t, &slot->tts_tid, true);
-	while (result == TM_Updated && store_follow(t, slot, LockTupleExclusive));
+	while (result == TM_Updated && store_lock_latest(t, slot, LockTupleExclusive));
 	return result == TM_Ok;
 }
 
 /*
- * Locks a row. If the result is TM_Ok, the slot (of store_read_slot()) contains the locked version.
+ * Locks a row. If the result is TM_Ok, the slot (of store_create_slot()) contains the locked version.
  * With wait = false, returns TM_WouldBlock if another transaction has a lock that conflicts.
  * A key-share lock also covers the version that an open transaction has written, for example to
  * extend a lease. Otherwise the next reader of that version would not see the lock. The server
@@ -575,22 +577,22 @@ store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *sl
  * false if another transaction has locked or deleted the row.
  */
 bool
-store_take(StoreTable *t, ItemPointer tid, Snapshot snapshot)
+store_try_delete(StoreTable *t, ItemPointer tid, Snapshot snapshot)
 {
 	TupleTableSlot *slot;
-	bool ours;
+	bool locked;
 
 	if (store_delete(t, tid, false) == TM_Ok)
 		return true;
-	slot = store_read_slot(t);
-	ours = store_lock(t, tid, snapshot, slot, LockTupleExclusive, false) == TM_Ok;
+	slot = store_create_slot(t);
+	locked = store_lock(t, tid, snapshot, slot, LockTupleExclusive, false) == TM_Ok;
 	ExecDropSingleTupleTableSlot(slot);
 	/* this transaction has the lock, so this does not wait either */
-	return ours && store_delete(t, tid, true) == TM_Ok;
+	return locked && store_delete(t, tid, true) == TM_Ok;
 }
 
 /*
- * Replaces the row at tid, which the caller has locked, by the one in a slot of store_slot(). The
+ * Replaces the row at tid, which the caller has locked, by the one in a slot of store_insert_slot(). The
  * slot contains the new address afterwards.
  */
 TM_Result
@@ -610,6 +612,6 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 	 * earlier versions of the row that an old snapshot keeps.
 	 */
 	if (result == TM_Ok && new_entries)
-		enter_indexes(t, &slot, 1, t->which != TABLE_LEASE);
+		insert_index_entries(t, &slot, 1, t->table_id != TABLE_LEASE);
 	return result;
 }

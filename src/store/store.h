@@ -419,7 +419,7 @@ enum
  * How a job ended. The history and the dependencies store a letter for it, which only the files of
  * store/ know.
  */
-typedef enum Outcome
+typedef enum JobOutcome
 {
 	OUTCOME_NONE, /* the job has not ended, or nothing is known of it any more */
 	OUTCOME_COMPLETED,
@@ -427,37 +427,39 @@ typedef enum Outcome
 	OUTCOME_EXPIRED,
 	OUTCOME_DEAD,
 	OUTCOME_DELETED
-} Outcome;
+} JobOutcome;
 
 /* What happens to a dependent if its dependency ends without completing: job.after_dead. */
-typedef enum AfterDead
+typedef enum AfterDeadPolicy
 {
 	AFTER_DEAD_NONE = 0, /* the job never had dependencies */
 	AFTER_DEAD_WAIT = 'w',
 	AFTER_DEAD_CANCEL = 'c',
 	AFTER_DEAD_RUN = 'r'
-} AfterDead;
+} AfterDeadPolicy;
 
 /*
  * The most rows that store_insert() takes at a time. Bulk paths reuse so many slots, because a slot
  * for each row of a large call costs a third of its time in the resource owner.
  */
-#define STORE_BATCH 64
+#define STORE_BATCH_SIZE 64
 
 /* An open table, allocated in the memory context in which it was opened. */
 typedef struct StoreTable
 {
-	JobqTable which;
+	JobqTable table_id;
 	Relation rel;
-	BlockNumber nblocks; /* size of the table when store_job_fetch() last asked for it */
-	LOCKMODE release;    /* the lock that store_close() releases; NoLock: keep all locks */
-	TimestampTz expiry;  /* of a history table: jobq_internal.history_expiry has this time for it */
+	BlockNumber nblocks;       /* size of the table when store_job_fetch() last asked for it */
+	LOCKMODE release_lockmode; /* the lock that store_close() releases; NoLock: keep all locks */
+	TimestampTz
+		recorded_expiry; /* of a history table: jobq_internal.history_expiry has this time for it */
 	int nindexes;
-	int deferred; /* the index that store_insert() leaves out; -1: none */
+	int deferred_index; /* the index that store_insert() leaves out; -1: none */
 	Relation indexes[MAX_INDEXES];
-	TupleTableSlot *slots[STORE_BATCH];
-	TupleTableSlot *read_slot;    /* shared by the index scans of this table */
-	struct StoreGeneric *generic; /* not NULL if the table has indexes that are not jobq's own */
+	TupleTableSlot *insert_slots[STORE_BATCH_SIZE];
+	TupleTableSlot *read_slot; /* shared by the index scans of this table */
+	struct StoreExecutorState
+		*exec_state; /* not NULL if the table has indexes that are not jobq's own */
 } StoreTable;
 
 /* An index scan. Each step overwrites the slot. */
@@ -466,92 +468,95 @@ typedef struct StoreScan
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
 	StoreTable *table;
-	Snapshot filter; /* the snapshot, if the server does not apply it; see store_scan.c */
+	Snapshot filter_snapshot; /* the snapshot, if the server does not apply it; see store_scan.c */
 } StoreScan;
 
 /* A scan of a whole table. */
 typedef struct StoreFullScan StoreFullScan;
 
 /* store.c */
-extern StoreTable *store_open(JobqTable which);
-extern StoreTable *store_open_once(StoreTable **t, JobqTable which);
+extern StoreTable *store_open(JobqTable table_id);
+extern StoreTable *store_ensure_open(StoreTable **t, JobqTable table_id);
 extern void store_close(StoreTable *t);
-extern TupleTableSlot *store_slot(StoreTable *t, int n);
-extern void store_make_slots(StoreTable *t, int n);
-extern TupleTableSlot *store_slot_copy(StoreTable *t, TupleTableSlot *row, int natts);
+extern TupleTableSlot *store_insert_slot(StoreTable *t, int n);
+extern void store_init_insert_slots(StoreTable *t, int n);
+extern TupleTableSlot *store_copy_to_insert_slot(StoreTable *t, TupleTableSlot *row, int natts);
 extern void store_insert(StoreTable *t, TupleTableSlot **slots, int n);
 extern bool store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
-								bool (*may_stay)(void *arg, TupleTableSlot *slot), void *arg);
-extern void store_enter_deferred(StoreTable *t, TupleTableSlot *slot, ItemPointer tid);
+								bool (*validate)(void *arg, TupleTableSlot *slot), void *arg);
+extern void store_insert_deferred_entry(StoreTable *t, TupleTableSlot *slot, ItemPointer tid);
 extern TM_Result store_delete(StoreTable *t, ItemPointer tid, bool wait);
-extern bool store_follow(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode);
-extern bool store_delete_newest(StoreTable *t, TupleTableSlot *slot);
-extern bool store_take(StoreTable *t, ItemPointer tid, Snapshot snapshot);
+extern bool store_lock_latest(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode);
+extern bool store_delete_latest(StoreTable *t, TupleTableSlot *slot);
+extern bool store_try_delete(StoreTable *t, ItemPointer tid, Snapshot snapshot);
 extern TM_Result store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
 							LockTupleMode mode, bool wait);
 extern TM_Result store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot);
-extern Relation store_index(StoreTable *t, int n);
+extern Relation store_get_index(StoreTable *t, int n);
 
-/* store_damage.c */
-JOBQ_NORETURN extern void store_damaged(const char *what);
-JOBQ_NORETURN extern void store_damaged_job(int64 id, const char *how);
-extern void store_job_is_lost(int32 queue_id, int64 job_id);
+/* store_corruption.c */
+JOBQ_NORETURN extern void store_report_corruption(const char *message);
+JOBQ_NORETURN extern void store_report_corrupt_job(int64 id, const char *problem);
+extern void store_record_lost_job(int32 queue_id, int64 job_id);
 
 /* store_scan.c */
-extern Snapshot store_snapshot(void);
-extern void store_snapshot_done(Snapshot snapshot);
-extern TupleTableSlot *store_read_slot(StoreTable *t);
-extern void store_make_read_slot(StoreTable *t);
-extern void store_keyed_by_queue(ScanKey keys, int32 queue_id, const text *key);
+extern Snapshot store_get_snapshot(void);
+extern void store_release_snapshot(Snapshot snapshot);
+extern TupleTableSlot *store_create_slot(StoreTable *t);
+extern void store_ensure_read_slot(StoreTable *t);
+extern void store_init_queue_scan_keys(ScanKey keys, int32 queue_id, const text *key);
 extern void store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot,
 							 ScanKey keys, int nkeys);
-extern void store_scan_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id);
+extern void store_scan_by_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot,
+							 int64 id);
 extern bool store_scan_next(StoreScan *scan);
-extern bool store_scan_back(StoreScan *scan);
+extern bool store_scan_prev(StoreScan *scan);
 extern bool store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot);
 extern void store_scan_end(StoreScan *scan);
 extern StoreFullScan *store_full_scan_begin(StoreTable *t, Snapshot snapshot);
 extern bool store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot);
 extern void store_full_scan_end(StoreFullScan *scan);
-extern bool store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id,
-						TupleTableSlot *slot);
-extern int64 store_highest_id(JobqTable which, int index);
-extern bool store_fetch_at(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTableSlot *slot);
+extern bool store_fetch_by_id(StoreTable *t, int index, Snapshot snapshot, int64 id,
+							  TupleTableSlot *slot);
+extern int64 store_highest_id(JobqTable table_id, int index);
+extern bool store_fetch_by_tid(StoreTable *t, Snapshot snapshot, ItemPointer tid,
+							   TupleTableSlot *slot);
 extern bool store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 							TupleTableSlot *slot);
 
 /* store_job.c */
 extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 								   bool no_handler, TimestampTz since);
-extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int more_free);
+extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
+								  int extra_free_attempts);
 extern void store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column);
 extern void store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at);
 extern bool store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token);
-extern void store_job_leave(StoreTable *t, TupleTableSlot *job, int64 token);
+extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token);
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
-extern int store_job_crashes(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
+extern int store_job_crash_count(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
 
 /* A walk over index entries, whether their rows are visible or not. */
-typedef struct StoreWalk
+typedef struct StoreEntryScan
 {
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
-	Snapshot filter; /* as in StoreScan */
-	int walked;      /* number of entries so far */
-} StoreWalk;
+	Snapshot filter_snapshot; /* as in StoreScan */
+	int nentries;             /* number of entries so far */
+} StoreEntryScan;
 
-/* store_walk.c */
-extern StoreTable *store_open_read(JobqTable which);
-extern void store_slot_detach(TupleTableSlot *slot);
+/* store_entry_scan.c */
+extern StoreTable *store_open_read(JobqTable table_id);
+extern void store_slot_flatten(TupleTableSlot *slot);
 extern bool store_slot_is_locked(TupleTableSlot *slot);
-extern bool store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid);
-extern void store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot,
-							 ScanKey keys, int nkeys);
-extern bool store_walk_next(StoreWalk *walk, bool *visible);
-extern bool store_walk_back(StoreWalk *walk, bool *visible);
-extern bool store_walk_was_committed(StoreWalk *walk);
-extern Datum store_walk_key(StoreWalk *walk, int column);
-extern void store_walk_end(StoreWalk *walk);
+extern bool store_tuple_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid);
+extern void store_entry_scan_begin(StoreEntryScan *entry_scan, StoreTable *t, int index,
+								   Snapshot snapshot, ScanKey keys, int nkeys);
+extern bool store_entry_scan_next(StoreEntryScan *entry_scan, bool *visible);
+extern bool store_entry_scan_prev(StoreEntryScan *entry_scan, bool *visible);
+extern bool store_entry_xmin_committed(StoreEntryScan *entry_scan);
+extern Datum store_entry_get_key(StoreEntryScan *entry_scan, int column);
+extern void store_entry_scan_end(StoreEntryScan *entry_scan);
 
 /*
  * A ticket of ready or delayed. A claim also returns the jobs that it took from the backlog of a
@@ -567,10 +572,10 @@ typedef struct Ticket
 	int32 attempt; /* number of attempts counted so far */
 	int16 lane;
 	int16 priority;
-	ItemPointerData job_tid; /* hint: where the job's row probably is */
-	bool mine;               /* the current transaction has inserted the ticket */
-	bool joins;              /* delayed only: the job joins the backlog of its group when due */
-	bool suspended;          /* delayed only: the job is in suspend(), or if never due in await() */
+	ItemPointerData job_tid;  /* hint: where the job's row probably is */
+	bool inserted_by_my_xact; /* the current transaction has inserted the ticket */
+	bool joins_group;         /* delayed only: the job joins the backlog of its group when due */
+	bool suspended; /* delayed only: the job is in suspend(), or if never due in await() */
 	int16 bytes;    /* ready only: payload and headers of a new job have no more; 0: unknown */
 	int64 group_id; /* the group of this ticket or job; 0: none */
 	int64 from_group_seq; /* of a group's ticket: no waiting job has a smaller group_seq */
@@ -583,24 +588,24 @@ typedef struct Ticket
 	int32 recheck_ms;          /* current delay between rechecks */
 
 	int64 group_seq;
-	int64 group_lease_length;      /* microseconds, if the group or the job sets it, else 0 */
+	int64 group_lease_usecs;       /* microseconds, if the group or the job sets it, else 0 */
 	TimestampTz group_lease_start; /* the start that the group's rate counts; DT_NOBEGIN: none */
-	int64 return_seq;              /* see group_turn_next(); 0: a new seq */
+	int64 return_seq;              /* see group_turn_return_seq(); 0: a new seq */
 	bool starts_lease;             /* the job is the first one of a lease */
 } Ticket;
 
 /* Returns true if a row of delayed is no ticket, but has the scheduler look at a group. */
 static inline bool
-ticket_is_receipt(const Ticket *ticket)
+ticket_is_recheck_request(const Ticket *ticket)
 {
 	return ticket->group_id > 0 && ticket->job_id != ticket->group_id;
 }
 
 /* Returns the counter that counts the job of a ticket. */
 static inline JobqCounter
-ticket_counter(JobqTable which, const Ticket *ticket)
+ticket_counter(JobqTable table_id, const Ticket *ticket)
 {
-	if (which == TABLE_READY)
+	if (table_id == TABLE_READY)
 		return COUNT_READY;
 	if (ticket->suspended)
 		return COUNT_SUSPENDED;
@@ -629,16 +634,16 @@ store_ready_since(const Ticket *ticket, TupleTableSlot *job)
 /* store_ticket.c */
 extern void store_ready_fill(TupleTableSlot *slot, const Ticket *ticket);
 extern void store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket);
-extern void store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket);
+extern void store_ticket_read(JobqTable table_id, TupleTableSlot *slot, Ticket *ticket);
 extern void store_ready_scan(StoreScan *scan, StoreTable *ready, Snapshot snapshot, int32 queue_id,
 							 int lane, int priority, int64 lo, int64 hi);
 extern bool store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id,
-									  int lane, int above, int16 *priority);
+									  int lane, int after_priority, int16 *priority);
 extern void store_delayed_scan(StoreScan *scan, StoreTable *delayed, Snapshot snapshot,
 							   int32 queue_id, TimestampTz lo, TimestampTz hi);
-extern bool store_ticket_of_group(JobqTable which, StoreTable *t, Snapshot snapshot, int64 group_id,
-								  Ticket *ticket);
-extern bool store_ticket_find(JobqTable which, StoreTable *t, Snapshot snapshot, int64 job_id,
+extern bool store_ticket_find_by_group(JobqTable table_id, StoreTable *t, Snapshot snapshot,
+									   int64 group_id, Ticket *ticket);
+extern bool store_ticket_find(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 job_id,
 							  int32 queue_id, int16 priority, Ticket *ticket);
 
 /* A lease. Its jobs are in the order in which they were taken. */
@@ -661,14 +666,14 @@ typedef struct Lease
 	bool draining;      /* the worker is to give up the group after its current job */
 	int16 lane;         /* the lane of the ticket that was taken */
 	int64 session;      /* liveness key of the worker's session; 0: none */
-	int64 return_seq;   /* see group_turn_next(); 0: a new seq */
+	int64 return_seq;   /* see group_turn_return_seq(); 0: a new seq */
 	int64 length;       /* microseconds, if the group or its first job sets it, else 0 */
 	bool drain_told;    /* extend() has reported to the worker that it is draining */
 	bool extended_late; /* it was extended up to its deadline, in the second half of its time */
 	int32 crashes;      /* of its only job, if that is a suspect, else 0 */
-	int64 holder;       /* if its job is a suspect, the worker's suspect_holder(), else 0 */
-	uint64 busy;        /* not stored: bit n: the n-th job is locked, and cannot expire yet */
-	bool stays;         /* not stored: the row stays when its other jobs expire */
+	int64 holder;       /* if its job is a suspect, the worker's suspect_worker_hash(), else 0 */
+	uint64 locked_jobs_mask; /* not stored: bit n: the n-th job is locked, and cannot expire yet */
+	bool keep_row;           /* not stored: the row stays when its other jobs expire */
 } Lease;
 
 /* Returns true if a lease has jobs that end independently of each other. */
@@ -680,71 +685,72 @@ lease_is_shared(const Lease *lease)
 
 /*
  * Returns true if a job has left the lease with this token, which may still list it. job is a slot
- * of store_read_slot(). Each heartbeat asks this, so it reads no column in the usual case.
+ * of store_create_slot(). Each heartbeat asks this, so it reads no column in the usual case.
  */
 static inline bool
-store_job_has_left(TupleTableSlot *job, int64 token)
+store_job_left_lease(TupleTableSlot *job, int64 token)
 {
 	return !heap_attisnull(((HeapTupleTableSlot *) job)->tuple, Anum_job_left_token, NULL) &&
 		   DatumGetInt64(slot_value(job, Anum_job_left_token)) >= token;
 }
 
 /*
- * Reads the job at a position of a lease into a slot of store_read_slot(). Returns false if it is
+ * Reads the job at a position of a lease into a slot of store_create_slot(). Returns false if it is
  * not active in this lease any more.
  */
 static inline bool
-store_lease_job(StoreTable *job, Snapshot snapshot, const Lease *lease, int position,
-				TupleTableSlot *slot)
+store_lease_fetch_job(StoreTable *job, Snapshot snapshot, const Lease *lease, int position,
+					  TupleTableSlot *slot)
 {
 	ItemPointerData hint = lease->job_tids[position];
 
 	Assert(position >= 0 && position < lease->njobs);
 
 	return store_job_fetch(job, snapshot, lease->job_ids[position], &hint, slot) &&
-		   !store_job_has_left(slot, lease->token);
+		   !store_job_left_lease(slot, lease->token);
 }
 
 /* A lock on the row of a lease, or on that of one of its jobs. */
-typedef enum LeaseLock
+typedef enum LeaseLockMode
 {
-	LEASE_KEY_SHARE, /* keeps it from ending */
-	LEASE_NO_KEY,    /* for a change that does not end it */
-	LEASE_EXCLUSIVE  /* to end it */
-} LeaseLock;
+	LEASE_KEY_SHARE,     /* keeps it from ending */
+	LEASE_NO_KEY_UPDATE, /* for a change that does not end it */
+	LEASE_EXCLUSIVE      /* to end it */
+} LeaseLockMode;
 
 /* store_lease_lock.c */
-extern TM_Result store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait);
+extern TM_Result store_lease_lock(StoreTable *lease, Lease *row, LeaseLockMode lock, bool wait);
 extern TM_Result store_lease_lock_job(StoreTable *job, const Lease *lease, int position,
-									  TupleTableSlot *slot, LeaseLock lock, bool wait);
+									  TupleTableSlot *slot, LeaseLockMode lock, bool wait);
 extern TM_Result store_update_guarded(StoreTable *t, int64 id, ItemPointer tid,
 									  TupleTableSlot *slot);
 extern TM_Result store_lease_update(StoreTable *lease, Lease *row);
 extern TM_Result store_lease_delete(StoreTable *lease, Lease *row, bool wait);
 extern bool store_lease_reread(StoreTable *lease, Lease *row);
-extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock);
-extern TransactionId store_blocker(StoreTable *t, ItemPointer tid, LeaseLock lock);
-extern bool store_can_lock(StoreTable *t, ItemPointer tid, LeaseLock lock);
-extern bool store_is_ours(StoreTable *t, TupleTableSlot *row, LeaseLock lock);
-extern bool store_wait_for(TransactionId xid);
-extern void store_guard(StoreTable *t, int64 id);
-extern void store_unguard(StoreTable *t, int64 id);
+extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock);
+extern TransactionId store_get_blocking_xid(StoreTable *t, ItemPointer tid, LeaseLockMode lock);
+extern bool store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock);
+extern bool store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock);
+extern bool store_wait_for_xact(TransactionId xid);
+extern void store_guard_acquire(StoreTable *t, int64 id);
+extern void store_guard_release(StoreTable *t, int64 id);
 extern bool store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode);
 extern void store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode);
-extern void store_lease_add_uncommitted(StoreTable *lease, Lease *row);
+extern void store_lease_merge_uncommitted(StoreTable *lease, Lease *row);
 
 /* store_lease.c */
 extern void store_lease_fill(TupleTableSlot *slot, const Lease *row);
 extern void store_lease_insert(StoreTable *lease, const Lease *row);
 extern void store_lease_read(TupleTableSlot *slot, Lease *row);
 extern bool store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row);
-extern bool store_lease_of_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job,
-							   Lease *row, int *position);
-extern bool store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row);
+extern bool store_lease_find_by_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job,
+									Lease *row, int *position);
+extern bool store_lease_find_by_group(StoreTable *lease, Snapshot snapshot, int64 group_id,
+									  Lease *row);
 extern void store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, TimestampTz lo,
 							 TimestampTz hi);
-extern void store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot,
-									int64 holder, TimestampTz lo);
+extern void store_lease_scan_by_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot,
+									   int64 holder, TimestampTz lo);
 
 /* store_history.c */
 extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now,
@@ -755,12 +761,12 @@ extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, T
  * index has the backlog in the order of the priorities, and the jobs of each in the order of their
  * commits. Such a number is greater than any id.
  */
-#define GROUP_SEQ_IDS (INT64CONST(1) << 45)
+#define GROUP_SEQ_ID_RANGE (INT64CONST(1) << 45)
 
 static inline int64
 group_seq_make(int16 priority, int64 id)
 {
-	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_IDS + id % GROUP_SEQ_IDS;
+	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_ID_RANGE + id % GROUP_SEQ_ID_RANGE;
 }
 
 /*
@@ -770,20 +776,20 @@ group_seq_make(int16 priority, int64 id)
 static inline bool
 group_seq_is_before(int64 group_seq, int64 bound)
 {
-	return group_seq % GROUP_SEQ_IDS < bound % GROUP_SEQ_IDS;
+	return group_seq % GROUP_SEQ_ID_RANGE < bound % GROUP_SEQ_ID_RANGE;
 }
 
 static inline int
 group_seq_priority(int64 group_seq)
 {
-	return (int) (group_seq / GROUP_SEQ_IDS) + PG_INT16_MIN - 1;
+	return (int) (group_seq / GROUP_SEQ_ID_RANGE) + PG_INT16_MIN - 1;
 }
 
 /* Returns true if two jobs of a parallel group have the same priority. */
 static inline bool
 group_seq_same_priority(int64 a, int64 b)
 {
-	return a / GROUP_SEQ_IDS == b / GROUP_SEQ_IDS;
+	return a / GROUP_SEQ_ID_RANGE == b / GROUP_SEQ_ID_RANGE;
 }
 
 /* A job in the backlog of its group. */
@@ -819,7 +825,7 @@ typedef struct BlockedGroup
 	int64 group_id;
 	int32 queue_id;
 	int16 priority;
-	bool blocked; /* by a dead job; false: the group is paused */
+	bool blocked_by_dead_job; /* by a dead job; false: the group is paused */
 	TimestampTz since;
 	int64 from_group_seq;
 	int64 dead_job; /* this and dead_group_seq are set only if blocked */
@@ -836,39 +842,39 @@ typedef struct GroupRate
 
 /* store_group.c */
 extern void store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version);
-extern BacklogRow store_backlog_row(TupleTableSlot *job, int32 attempt, TimestampTz since);
+extern BacklogRow store_backlog_make_row(TupleTableSlot *job, int32 attempt, TimestampTz since);
 extern void store_backlog_read(TupleTableSlot *slot, BacklogRow *row);
 extern void store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot,
 							   int64 group_id, int64 from_group_seq);
 extern bool store_backlog_head(StoreTable *backlog, Snapshot snapshot, int64 group_id,
 							   int64 from_group_seq, BacklogRow *row);
-extern bool store_backlog_of_job(StoreTable *backlog, Snapshot snapshot, int64 job_id,
-								 BacklogRow *row);
+extern bool store_backlog_find_job(StoreTable *backlog, Snapshot snapshot, int64 job_id,
+								   BacklogRow *row);
 extern void store_blocked_group_insert(StoreTable *blocked_group, const BlockedGroup *row);
 extern bool store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 group_id,
 									 BlockedGroup *row);
 extern bool store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id,
 							 const text *key, int64 *id, ItemPointer tid);
-extern text *store_group_key(StoreTable *job_group, Snapshot snapshot, int64 id);
-extern int32 store_group_queue(StoreTable *job_group, Snapshot snapshot, int64 id);
+extern text *store_group_get_key(StoreTable *job_group, Snapshot snapshot, int64 id);
+extern int32 store_group_get_queue_id(StoreTable *job_group, Snapshot snapshot, int64 id);
 extern ItemPointerData store_group_insert(StoreTable *job_group, int64 id, int32 queue_id,
 										  const text *key);
-extern bool store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
-								TupleTableSlot **slot);
-extern bool store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
-							 GroupRate *row);
+extern bool store_group_setting_find(StoreTable *t, Snapshot snapshot, int32 queue_id,
+									 const text *key, TupleTableSlot **slot);
+extern bool store_group_rate_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
+								  GroupRate *row);
 extern void store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key,
 									TimestampTz next_at, int32 cost);
-extern TimestampTz store_group_cool_down(StoreTable *t, Snapshot snapshot, int32 queue_id,
-										 const text *key);
+extern TimestampTz store_group_cool_down_until(StoreTable *t, Snapshot snapshot, int32 queue_id,
+											   const text *key);
 
 /* The job that has a unique key. */
-typedef struct UniqueHolder
+typedef struct UniqueKeyOwner
 {
 	int64 job_id;
 	int64 batch;         /* of which the job is a member; 0: none */
 	TimestampTz expires; /* DT_NOEND: never */
-} UniqueHolder;
+} UniqueKeyOwner;
 
 /* The reservation of a unique key. */
 typedef struct UniqueWindow
@@ -887,70 +893,70 @@ typedef enum UniqueKeyState
 /* Index scans that look up one unique key after another. */
 typedef struct UniqueLookup
 {
-	StoreTable *job;
-	SnapshotData dirty;
-	StoreScan scan;
-	bool open;
-	StoreScan range;
-	bool range_open;
+	StoreTable *job_table;
+	SnapshotData dirty_snapshot;
+	StoreScan key_scan;
+	bool key_scan_open;
+	StoreScan range_scan;
+	bool range_scan_open;
 } UniqueLookup;
 
 /* store_unique.c */
-extern int64 store_unique_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id,
-							  const text *key, TupleTableSlot *row);
-extern bool store_keys_exist(StoreTable *t, int index, int32 queue_id);
+extern int64 store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id,
+								   const text *key, TupleTableSlot *row);
+extern bool store_keys_may_exist(StoreTable *t, int index, int32 queue_id);
 extern void store_unique_begin(UniqueLookup *lookup, StoreTable *job);
 extern void store_unique_end(UniqueLookup *lookup);
 extern UniqueKeyState store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key,
-										bool wait, UniqueHolder *holder);
-extern text *store_unique_next(UniqueLookup *lookup, int32 queue_id, const text *from,
-							   const text *to);
+										bool wait, UniqueKeyOwner *owner);
+extern text *store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from,
+								   const text *to);
 extern UniqueWindow store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id,
 									  const text *key, TimestampTz now);
 extern void store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-								 bool of_others);
+								 bool all_other_jobs);
 extern void store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 								TimestampTz since, TimestampTz until);
 
 /* What there is for a key of once(). */
-typedef enum OnceRecord
+typedef enum OnceRecordState
 {
 	ONCE_NONE,
 	ONCE_LIVE,
 	ONCE_EXPIRED
-} OnceRecord;
+} OnceRecordState;
 
 /* store_once.c */
-extern OnceRecord store_once_find(const text *key, const char *role, TimestampTz now,
-								  Jsonb **result);
+extern OnceRecordState store_once_find(const text *key, const char *role, TimestampTz now,
+									   Jsonb **result);
 
 /* A dependency of a job. */
-typedef struct Dependency
+typedef struct DependencyRow
 {
 	ItemPointerData tid;
 	int64 job_id;       /* the dependent */
 	int32 queue_id;     /* the dependent's queue */
 	int64 on_job;       /* the dependency; job_id itself: the batch is open */
-	Outcome outcome;    /* of on_job, if it has ended without completing */
+	JobOutcome outcome; /* of on_job, if it has ended without completing */
 	bool keeps_pending; /* also after such an end, because on_job may be redriven */
 	int64 since;        /* when the wait began, as a number from the ids of jobs */
-} Dependency;
+} DependencyRow;
 
 /* store_dependency.c */
 extern void store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 on_job,
-								  Outcome outcome, bool keeps_pending);
-extern void store_dependency_read(TupleTableSlot *slot, Dependency *row);
-extern void store_dependencies_of(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
-								  int64 job_id);
-extern void store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
+								  JobOutcome outcome, bool keeps_pending);
+extern void store_dependency_read(TupleTableSlot *slot, DependencyRow *row);
+extern void store_dependencies_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
+									int64 job_id);
+extern void store_dependents_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
 								  int64 on_job);
-extern void store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from_job);
+extern void store_dependents_rescan(StoreScan *scan, int64 on_job, int64 from_job);
 extern bool store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch,
-								Dependency *row);
+								DependencyRow *row);
 extern void store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
 									bool cancels, int64 since);
-extern void store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot);
-extern bool store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near,
+extern void store_cancellations_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot);
+extern bool store_has_blocking_dependencies(StoreTable *dependency, int64 job_id, int64 start_job,
 											int n);
 
 /*
@@ -990,38 +996,39 @@ typedef struct FailureRow
 /* store_failure.c */
 extern void store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *lease);
 extern void store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease);
-extern void store_push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum);
+extern void store_push_timestamp(JsonbInState *state, const char *key, TupleTableSlot *slot,
+								 int attnum);
 extern void store_failure_insert(const FailureRow *row);
-extern bool store_failure_retries_at(Snapshot snapshot, int64 job_id, TimestampTz time);
-extern bool store_failure_last(Snapshot snapshot, int64 job_id, LastFailure *last);
+extern bool store_failure_has_retry_at(Snapshot snapshot, int64 job_id, TimestampTz time);
+extern bool store_failure_find_last(Snapshot snapshot, int64 job_id, LastFailure *last);
 extern void store_failure_delete(const LastFailure *failure);
-extern Datum store_failures_take(int64 job_id, bool *isnull);
+extern Datum store_failures_extract(int64 job_id, bool *isnull);
 extern Datum store_failures_read(Snapshot snapshot, int64 job_id, bool *isnull, text **last_error,
 								 int32 *last_attempt);
 extern void store_failures_delete(int64 job_id);
 
 /* error_kind.c */
-extern char *store_error_line(const text *error);
-extern text *store_dead_error(TupleTableSlot *row);
+extern char *store_error_first_line(const text *error);
+extern text *store_dead_letter_error(TupleTableSlot *row);
 extern text *store_error_kind(const text *error);
 
 /* A search for jobs that have ended, and the job found last. */
-typedef struct EndedSearch
+typedef struct FinishedJobLookup
 {
-	Outcome outcome;
+	JobOutcome outcome;
 	int32 queue_id;
 	text *enqueued_by; /* or NULL; valid until the next search */
-	JobqTable table;
-	TupleTableSlot *row;            /* valid until the next search */
-	StoreTable *tables[NUM_TABLES]; /* those that are open */
-} EndedSearch;
+	JobqTable found_in;
+	TupleTableSlot *row;                 /* valid until the next search */
+	StoreTable *open_tables[NUM_TABLES]; /* those that are open */
+} FinishedJobLookup;
 
-/* store_ended.c */
-extern Datum store_outcome_letter(Outcome outcome);
-extern Outcome store_outcome_read(Datum letter);
-extern const char *store_outcome_name(Outcome outcome);
-extern Outcome store_ended_find(EndedSearch *search, Snapshot snapshot, int64 job_id);
-extern void store_ended_close(EndedSearch *search);
+/* store_finished.c */
+extern Datum store_outcome_encode(JobOutcome outcome);
+extern JobOutcome store_outcome_decode(Datum letter);
+extern const char *store_outcome_name(JobOutcome outcome);
+extern JobOutcome store_finished_find(FinishedJobLookup *lookup, Snapshot snapshot, int64 job_id);
+extern void store_finished_close(FinishedJobLookup *lookup);
 
 /* How a job has ended, as it is kept for the jobs that wait for it. The pointers can be NULL. */
 typedef struct OutcomeRow
@@ -1030,25 +1037,25 @@ typedef struct OutcomeRow
 	TimestampTz ended;
 	TimestampTz check_at; /* the row exists at least until then */
 	int32 queue_id;
-	Outcome outcome;
+	JobOutcome outcome;
 	const text *enqueued_by;
 	const text *name;
 	const Jsonb *result;
 	const text *error;
-	int64 revived; /* see outcome_revive(); or 0 */
+	int64 revived; /* see outcome_record_revival(); or 0 */
 } OutcomeRow;
 
 /* The flags of a row of jobq_internal.member. */
-typedef struct MemberRow
+typedef struct MemberFlags
 {
 	bool in_after;
 	bool child;
 	bool unknown;
-} MemberRow;
+} MemberFlags;
 
 /* store_outcome.c */
 extern bool store_members_exist(void);
-extern bool store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row);
+extern bool store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row);
 extern void store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_id,
 							  bool in_after, TimestampTz check_at);
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
@@ -1056,13 +1063,13 @@ extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot sna
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
 extern void store_member_unset_child(int64 batch, int64 job_id);
 extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
-extern bool store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id);
+extern bool store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
-extern int64 store_outcome_revived(Snapshot snapshot, int64 job_id);
-extern int64 store_outcome_revived_by_others(Snapshot snapshot, int64 job_id);
-extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
-extern bool store_outcome_find_brief(Snapshot snapshot, int64 job_id, OutcomeRow *row);
+extern int64 store_last_revival(Snapshot snapshot, int64 job_id);
+extern int64 store_last_revival_by_others(Snapshot snapshot, int64 job_id);
+extern bool store_outcome_find_awaited(Snapshot snapshot, int64 job_id, OutcomeRow *row);
+extern bool store_outcome_find_summary(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 
 #endif

@@ -25,7 +25,7 @@ store_array_make(const void *elements, int n, int size, Oid type)
 
 /*
  * Copies the elements of such an array and returns their number, 1 .. max. Raises the error of
- * store_damaged() for any other array.
+ * store_report_corruption() for any other array.
  */
 static inline int
 store_array_read(Datum datum, void *elements, int size, int max, const char *table)
@@ -34,7 +34,7 @@ store_array_read(Datum datum, void *elements, int size, int max, const char *tab
 	int n = ARR_NDIM(array) == 1 ? ARR_DIMS(array)[0] : 0;
 
 	if (n < 1 || n > max || ARR_HASNULL(array))
-		store_damaged(psprintf("malformed row in jobq_internal.%s", table));
+		store_report_corruption(psprintf("malformed row in jobq_internal.%s", table));
 	memcpy(elements, ARR_DATA_PTR(array), n * size);
 	return n;
 }

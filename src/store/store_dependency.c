@@ -17,17 +17,17 @@
 #include "store/store.h"
 
 /* The number of entries to read next to the one just deleted, before the search goes elsewhere. */
-#define NEAR_ENTRIES 32
+#define MAX_NEARBY_ENTRIES 32
 
 /*
- * Fills an empty slot of store_slot(dependency, ..). The letter of an outcome is in upper case if
+ * Fills an empty slot of store_insert_slot(dependency, ..). The letter of an outcome is in upper case if
  * the row keeps the dependent pending all the same.
  */
 void
 store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 on_job,
-					  Outcome outcome, bool keeps_pending)
+					  JobOutcome outcome, bool keeps_pending)
 {
-	char letter = DatumGetChar(store_outcome_letter(outcome));
+	char letter = DatumGetChar(store_outcome_encode(outcome));
 
 	slot_set(slot, Anum_dependency_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_dependency_job_id, Int64GetDatum(job_id));
@@ -38,7 +38,7 @@ store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 
 }
 
 void
-store_dependency_read(TupleTableSlot *slot, Dependency *row)
+store_dependency_read(TupleTableSlot *slot, DependencyRow *row)
 {
 	bool isnull;
 	Datum ended = slot_datum(slot, Anum_dependency_ended, &isnull);
@@ -47,7 +47,7 @@ store_dependency_read(TupleTableSlot *slot, Dependency *row)
 	row->job_id = DatumGetInt64(slot_value(slot, Anum_dependency_job_id));
 	row->queue_id = DatumGetInt32(slot_value(slot, Anum_dependency_queue_id));
 	row->on_job = DatumGetInt64(slot_value(slot, Anum_dependency_on_job));
-	row->outcome = isnull ? OUTCOME_NONE : store_outcome_read(ended);
+	row->outcome = isnull ? OUTCOME_NONE : store_outcome_decode(ended);
 	row->keeps_pending = isnull || DatumGetChar(ended) < 'a';
 	row->since = slot_attisnull(slot, Anum_dependency_since)
 					 ? row->job_id
@@ -56,14 +56,14 @@ store_dependency_read(TupleTableSlot *slot, Dependency *row)
 
 /* Starts a scan of the dependencies of a job. */
 void
-store_dependencies_of(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 job_id)
+store_dependencies_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 job_id)
 {
 
-	store_scan_id(scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, job_id);
+	store_scan_by_id(scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, job_id);
 }
 
 static void
-keyed_by_dependency(ScanKey keys, int64 on_job, int64 from_job)
+init_dependent_scan_keys(ScanKey keys, int64 on_job, int64 from_job)
 {
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(on_job));
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_job));
@@ -71,27 +71,27 @@ keyed_by_dependency(ScanKey keys, int64 on_job, int64 from_job)
 
 /* Starts a scan of the dependents of a job, in the order of their ids. */
 void
-store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 on_job)
+store_dependents_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 on_job)
 {
 	ScanKeyData keys[2];
 
-	keyed_by_dependency(keys, on_job, PG_INT64_MIN);
+	init_dependent_scan_keys(keys, on_job, PG_INT64_MIN);
 	store_scan_begin(scan, dependency, INDEX_DEPENDENCY_ON, snapshot, keys, 2);
 }
 
 /* Continues with the dependents of another job, from an id on. This is cheaper than a new scan. */
 void
-store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from_job)
+store_dependents_rescan(StoreScan *scan, int64 on_job, int64 from_job)
 {
 	ScanKeyData keys[2];
 
-	keyed_by_dependency(keys, on_job, from_job);
+	init_dependent_scan_keys(keys, on_job, from_job);
 	index_rescan(scan->desc, keys, 2, NULL, 0);
 }
 
 /* Finds the row of a batch on itself. Returns false if there is none, so the batch is not open. */
 bool
-store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Dependency *row)
+store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, DependencyRow *row)
 {
 	ScanKeyData keys[2];
 	StoreScan scan;
@@ -115,7 +115,7 @@ void
 store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
 						bool cancels, int64 since)
 {
-	TupleTableSlot *slot = store_slot(unresolved, 0);
+	TupleTableSlot *slot = store_insert_slot(unresolved, 0);
 
 	slot_set(slot, Anum_unresolved_seq, Int64GetDatum(seq));
 	slot_set(slot, Anum_unresolved_job_id, Int64GetDatum(job_id));
@@ -128,7 +128,7 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 
 /* Begins a scan of the rows of jobq_internal.unresolved that cancel, the oldest first. */
 void
-store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
+store_cancellations_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
 {
 	ScanKeyData key;
 
@@ -137,42 +137,42 @@ store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
 }
 
 /* A search for the dependencies that keep a job pending. */
-typedef struct Search
+typedef struct BlockingDependencyScan
 {
 	StoreTable *table;
-	SnapshotData dirty;
+	SnapshotData dirty_snapshot;
 	int64 job_id;
-	int enough;
-	int found; /* rows that keep the job pending and that no transaction is deleting */
-} Search;
+	int nwanted;
+	int nfound; /* rows that keep the job pending and that no transaction is deleting */
+} BlockingDependencyScan;
 
 /*
  * Counts the rows whose on_job matches a scan key, upwards or downwards, until there are enough.
  * Reads at most limit index entries; 0 means no limit.
  */
 static void
-count_pending_rows(Search *search, ScanKey on_job, bool upwards, int limit)
+count_blocking_dependencies(BlockingDependencyScan *state, ScanKey on_job, bool forward, int limit)
 {
-	ScanDirection direction = upwards ? ForwardScanDirection : BackwardScanDirection;
+	ScanDirection direction = forward ? ForwardScanDirection : BackwardScanDirection;
 	ScanKeyData keys[2];
 	StoreScan scan;
 	int entries = 0;
 
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(search->job_id));
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(state->job_id));
 	keys[1] = *on_job;
-	store_scan_begin(&scan, search->table, INDEX_DEPENDENCY_PKEY, &search->dirty, keys, 2);
-	while (search->found < search->enough && (limit == 0 || entries++ < limit) &&
+	store_scan_begin(&scan, state->table, INDEX_DEPENDENCY_PKEY, &state->dirty_snapshot, keys, 2);
+	while (state->nfound < state->nwanted && (limit == 0 || entries++ < limit) &&
 		   index_getnext_tid(scan.desc, direction) != NULL)
 	{
-		Dependency row;
+		DependencyRow row;
 
 		CHECK_FOR_INTERRUPTS();
 		if (!index_fetch_heap(scan.desc, scan.slot))
 			continue;
 		store_dependency_read(scan.slot, &row);
-		if (!TransactionIdIsValid(search->dirty.xmin) &&
-			!TransactionIdIsValid(search->dirty.xmax) && row.keeps_pending)
-			search->found++;
+		if (!TransactionIdIsValid(state->dirty_snapshot.xmin) &&
+			!TransactionIdIsValid(state->dirty_snapshot.xmax) && row.keeps_pending)
+			state->nfound++;
 	}
 	store_scan_end(&scan);
 }
@@ -185,31 +185,31 @@ count_pending_rows(Search *search, ScanKey on_job, bool upwards, int limit)
  * dependencies end, there are few dead entries between this one and the next live one.
  */
 bool
-store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near, int n)
+store_has_blocking_dependencies(StoreTable *dependency, int64 job_id, int64 start_job, int n)
 {
-	Search search = {.table = dependency, .job_id = job_id, .enough = n};
-	ScanKeyData itself;
-	ScanKeyData from;
-	ScanKeyData before;
+	BlockingDependencyScan state = {.table = dependency, .job_id = job_id, .nwanted = n};
+	ScanKeyData self_key;
+	ScanKeyData from_key;
+	ScanKeyData before_key;
 
-	ScanKeyInit(&itself, 2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job_id));
-	ScanKeyInit(&from, 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(near));
-	ScanKeyInit(&before, 2, BTLessStrategyNumber, F_INT8LT, Int64GetDatum(near));
-	InitDirtySnapshot(search.dirty);
-	count_pending_rows(&search, &from, true, NEAR_ENTRIES);
+	ScanKeyInit(&self_key, 2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job_id));
+	ScanKeyInit(&from_key, 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(start_job));
+	ScanKeyInit(&before_key, 2, BTLessStrategyNumber, F_INT8LT, Int64GetDatum(start_job));
+	InitDirtySnapshot(state.dirty_snapshot);
+	count_blocking_dependencies(&state, &from_key, true, MAX_NEARBY_ENTRIES);
 	/*
 	 * The row of an open batch on itself keeps the job pending. Read it directly, because any
 	 * number of dead entries of former members can precede it.
 	 */
-	if (search.found < n && near > job_id)
-		count_pending_rows(&search, &itself, true, 0);
-	if (search.found < n)
+	if (state.nfound < n && start_job > job_id)
+		count_blocking_dependencies(&state, &self_key, true, 0);
+	if (state.nfound < n)
 	{
 		/* Start again, because these scans also find the rows that were counted before. */
-		search.found = 0;
-		count_pending_rows(&search, &before, false, 0);
-		if (search.found < n)
-			count_pending_rows(&search, &from, true, 0);
+		state.nfound = 0;
+		count_blocking_dependencies(&state, &before_key, false, 0);
+		if (state.nfound < n)
+			count_blocking_dependencies(&state, &from_key, true, 0);
 	}
-	return search.found >= n;
+	return state.nfound >= n;
 }

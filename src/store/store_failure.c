@@ -53,7 +53,7 @@ void
 store_failure_insert(const FailureRow *row)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
-	TupleTableSlot *slot = store_slot(failure, 0);
+	TupleTableSlot *slot = store_insert_slot(failure, 0);
 
 	slot_set(slot, Anum_failure_job_id, Int64GetDatum(row->job_id));
 	slot_set(slot, Anum_failure_queue_id, Int32GetDatum(row->queue_id));
@@ -72,13 +72,13 @@ store_failure_insert(const FailureRow *row)
 
 /* Returns true if one of a live job's failures scheduled a retry for exactly this time. */
 bool
-store_failure_retries_at(Snapshot snapshot, int64 job_id, TimestampTz time)
+store_failure_has_retry_at(Snapshot snapshot, int64 job_id, TimestampTz time)
 {
 	StoreTable *failure = store_open_read(TABLE_FAILURE);
 	StoreScan scan;
 	bool found = false;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (!found && store_scan_next(&scan))
 	{
 		bool isnull;
@@ -93,13 +93,13 @@ store_failure_retries_at(Snapshot snapshot, int64 job_id, TimestampTz time)
 
 /* Finds the last failed attempt of a live job. Returns false if the snapshot shows none. */
 bool
-store_failure_last(Snapshot snapshot, int64 job_id, LastFailure *last)
+store_failure_find_last(Snapshot snapshot, int64 job_id, LastFailure *last)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
 	StoreScan scan;
 	bool found = false;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		last->tid = scan.slot->tts_tid;
@@ -114,7 +114,7 @@ store_failure_last(Snapshot snapshot, int64 job_id, LastFailure *last)
 	return found;
 }
 
-/* Deletes a failed attempt that store_failure_last() has found. */
+/* Deletes a failed attempt that store_failure_find_last() has found. */
 void
 store_failure_delete(const LastFailure *failure)
 {
@@ -127,7 +127,7 @@ store_failure_delete(const LastFailure *failure)
 
 /* Adds a time from a row, which can be null, to the object that is being built. */
 void
-store_push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
+store_push_timestamp(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum time = slot_datum(slot, attnum, &isnull);
@@ -152,9 +152,9 @@ push_failure(JsonbInState *state, TupleTableSlot *slot)
 {
 	jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_number(state, "attempt", DatumGetInt32(slot_value(slot, Anum_failure_attempt)));
-	store_push_time(state, "finished_at", slot, Anum_failure_at);
+	store_push_timestamp(state, "finished_at", slot, Anum_failure_at);
 	push_text(state, "error", slot, Anum_failure_error);
-	store_push_time(state, "started_at", slot, Anum_failure_started);
+	store_push_timestamp(state, "started_at", slot, Anum_failure_started);
 	push_text(state, "worker", slot, Anum_failure_worker);
 	jsonb_push(state, WJB_END_OBJECT);
 }
@@ -164,35 +164,35 @@ push_failure(JsonbInState *state, TupleTableSlot *slot)
  * Sets *isnull if there are none.
  */
 Datum
-store_failures_take(int64 job_id, bool *isnull)
+store_failures_extract(int64 job_id, bool *isnull)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	JsonbInState state = {0};
 	StoreScan scan;
 	Datum result = (Datum) 0;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		ItemPointerData tid = scan.slot->tts_tid;
 
-		if (!jsonb_is_begun_compat(&state))
+		if (!jsonb_in_progress_compat(&state))
 			jsonb_push(&state, WJB_BEGIN_ARRAY);
 		push_failure(&state, scan.slot);
 		(void) store_delete(failure, &tid, true);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(failure);
-	*isnull = !jsonb_is_begun_compat(&state);
+	*isnull = !jsonb_in_progress_compat(&state);
 	if (!*isnull)
-		result = JsonbPGetDatum(jsonb_push_last(&state, WJB_END_ARRAY));
+		result = JsonbPGetDatum(jsonb_push_finish(&state, WJB_END_ARRAY));
 	return result;
 }
 
 /*
- * Returns the failures that the snapshot shows, like store_failures_take(), but does not delete
+ * Returns the failures that the snapshot shows, like store_failures_extract(), but does not delete
  * them. If there are any, sets *last_error to a copy of the last error text, or to NULL if it has
  * none, and *last_attempt to its attempt number.
  */
@@ -206,10 +206,10 @@ store_failures_read(Snapshot snapshot, int64 job_id, bool *isnull, text **last_e
 	Datum error;
 	bool no_error;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
-		if (!jsonb_is_begun_compat(&state))
+		if (!jsonb_in_progress_compat(&state))
 			jsonb_push(&state, WJB_BEGIN_ARRAY);
 		push_failure(&state, scan.slot);
 		*last_attempt = DatumGetInt32(slot_value(scan.slot, Anum_failure_attempt));
@@ -218,20 +218,20 @@ store_failures_read(Snapshot snapshot, int64 job_id, bool *isnull, text **last_e
 	}
 	store_scan_end(&scan);
 	store_close(failure);
-	*isnull = !jsonb_is_begun_compat(&state);
+	*isnull = !jsonb_in_progress_compat(&state);
 	if (*isnull)
 		return (Datum) 0;
-	return JsonbPGetDatum(jsonb_push_last(&state, WJB_END_ARRAY));
+	return JsonbPGetDatum(jsonb_push_finish(&state, WJB_END_ARRAY));
 }
 
 void
 store_failures_delete(int64 job_id)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		ItemPointerData tid = scan.slot->tts_tid;
@@ -239,6 +239,6 @@ store_failures_delete(int64 job_id)
 		(void) store_delete(failure, &tid, true);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(failure);
 }

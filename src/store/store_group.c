@@ -24,7 +24,7 @@
 #include "store/store.h"
 
 /*
- * Fills an empty slot of store_slot(). The slot points into *row, which must live until the insert.
+ * Fills an empty slot of store_insert_slot(). The slot points into *row, which must live until the insert.
  * version is a new number from id_allocate().
  */
 void
@@ -51,7 +51,7 @@ store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)
 
 /* Returns the row that a ready job has in a backlog, but without its place. */
 BacklogRow
-store_backlog_row(TupleTableSlot *job, int32 attempt, TimestampTz since)
+store_backlog_make_row(TupleTableSlot *job, int32 attempt, TimestampTz since)
 {
 	bool no_timeout;
 	Datum timeout = slot_datum(job, Anum_job_timeout, &no_timeout);
@@ -59,12 +59,12 @@ store_backlog_row(TupleTableSlot *job, int32 attempt, TimestampTz since)
 					  .attempt = attempt,
 					  .priority = DatumGetInt16(slot_value(job, Anum_job_priority)),
 					  .job_tid = job->tts_tid,
-					  .crashes = slot_count(job, Anum_job_crashes),
+					  .crashes = slot_int32_or_zero(job, Anum_job_crashes),
 					  .since = since};
 
 	if (!no_timeout)
 		row.timeout =
-			interval_usecs(DatumGetIntervalP(timeout), "timeout", PG_INT64_MIN, PG_INT64_MAX);
+			interval_to_usecs(DatumGetIntervalP(timeout), "timeout", PG_INT64_MIN, PG_INT64_MAX);
 	return row;
 }
 
@@ -90,7 +90,7 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 	row->attempt = DatumGetInt32(slot_value(slot, Anum_group_backlog_attempt));
 	row->priority = DatumGetInt16(slot_value(slot, Anum_group_backlog_priority));
 	row->job_tid = *(ItemPointer) DatumGetPointer(slot_value(slot, Anum_group_backlog_job_tid));
-	row->crashes = slot_count(slot, Anum_group_backlog_crashes);
+	row->crashes = slot_int32_or_zero(slot, Anum_group_backlog_crashes);
 }
 
 /*
@@ -106,9 +106,9 @@ store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot, int6
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(group_id));
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_group_seq));
-	if (from_group_seq >= GROUP_SEQ_IDS)
+	if (from_group_seq >= GROUP_SEQ_ID_RANGE)
 		ScanKeyInit(&keys[n++], 2, BTLessEqualStrategyNumber, F_INT8LE,
-					Int64GetDatum(from_group_seq | (GROUP_SEQ_IDS - 1)));
+					Int64GetDatum(from_group_seq | (GROUP_SEQ_ID_RANGE - 1)));
 	store_scan_begin(scan, backlog, INDEX_GROUP_BACKLOG_ORDER, snapshot, keys, n);
 }
 
@@ -130,12 +130,12 @@ store_backlog_head(StoreTable *backlog, Snapshot snapshot, int64 group_id, int64
 
 /* Finds the row of a job in the backlog of its group. Returns false if there is none. */
 bool
-store_backlog_of_job(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row)
+store_backlog_find_job(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row)
 {
 	StoreScan scan;
 	bool found;
 
-	store_scan_id(&scan, backlog, INDEX_GROUP_BACKLOG_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, backlog, INDEX_GROUP_BACKLOG_JOB, snapshot, job_id);
 	found = store_scan_next(&scan);
 	if (found)
 		store_backlog_read(scan.slot, row);
@@ -146,16 +146,16 @@ store_backlog_of_job(StoreTable *backlog, Snapshot snapshot, int64 job_id, Backl
 void
 store_blocked_group_insert(StoreTable *blocked_group, const BlockedGroup *row)
 {
-	TupleTableSlot *slot = store_slot(blocked_group, 0);
+	TupleTableSlot *slot = store_insert_slot(blocked_group, 0);
 
 	slot_set(slot, Anum_blocked_group_group_id, Int64GetDatum(row->group_id));
 	slot_set(slot, Anum_blocked_group_queue_id, Int32GetDatum(row->queue_id));
 	slot_set(slot, Anum_blocked_group_priority, Int16GetDatum(row->priority));
 	slot_set(slot, Anum_blocked_group_reason,
-			 CStringGetTextDatum(row->blocked ? "blocked" : "paused"));
+			 CStringGetTextDatum(row->blocked_by_dead_job ? "blocked" : "paused"));
 	slot_set(slot, Anum_blocked_group_since, TimestampTzGetDatum(row->since));
 	slot_set(slot, Anum_blocked_group_from_group_seq, Int64GetDatum(row->from_group_seq));
-	if (row->blocked)
+	if (row->blocked_by_dead_job)
 	{
 		slot_set(slot, Anum_blocked_group_dead_job, Int64GetDatum(row->dead_job));
 		slot_set(slot, Anum_blocked_group_dead_group_seq, Int64GetDatum(row->dead_group_seq));
@@ -172,7 +172,7 @@ store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 gro
 	bool isnull;
 	bool found;
 
-	store_scan_id(&scan, blocked_group, INDEX_BLOCKED_GROUP_PKEY, snapshot, group_id);
+	store_scan_by_id(&scan, blocked_group, INDEX_BLOCKED_GROUP_PKEY, snapshot, group_id);
 	found = store_scan_next(&scan);
 	if (found)
 	{
@@ -181,8 +181,9 @@ store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 gro
 		row->group_id = group_id;
 		row->queue_id = DatumGetInt32(slot_value(scan.slot, Anum_blocked_group_queue_id));
 		row->priority = DatumGetInt16(slot_value(scan.slot, Anum_blocked_group_priority));
-		row->blocked = strcmp(TextDatumGetCString(slot_value(scan.slot, Anum_blocked_group_reason)),
-							  "blocked") == 0;
+		row->blocked_by_dead_job =
+			strcmp(TextDatumGetCString(slot_value(scan.slot, Anum_blocked_group_reason)),
+				   "blocked") == 0;
 		row->since = DatumGetTimestampTz(slot_value(scan.slot, Anum_blocked_group_since));
 		row->from_group_seq =
 			DatumGetInt64(slot_value(scan.slot, Anum_blocked_group_from_group_seq));
@@ -205,22 +206,22 @@ store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id, const
 				 int64 *id, ItemPointer tid)
 {
 	ScanKeyData keys[2];
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible = false;
 
-	store_keyed_by_queue(keys, queue_id, key);
-	store_walk_begin(&walk, job_group, INDEX_JOB_GROUP_KEY, snapshot, keys, 2);
-	while (!visible && store_walk_back(&walk, &visible))
+	store_init_queue_scan_keys(keys, queue_id, key);
+	store_entry_scan_begin(&scan, job_group, INDEX_JOB_GROUP_KEY, snapshot, keys, 2);
+	while (!visible && store_entry_scan_prev(&scan, &visible))
 	{
 		if (visible)
 		{
-			*id = DatumGetInt64(slot_value(walk.slot, Anum_job_group_id));
-			*tid = walk.slot->tts_tid;
+			*id = DatumGetInt64(slot_value(scan.slot, Anum_job_group_id));
+			*tid = scan.slot->tts_tid;
 		}
-		else if (store_walk_was_committed(&walk))
+		else if (store_entry_xmin_committed(&scan))
 			break;
 	}
-	store_walk_end(&walk);
+	store_entry_scan_end(&scan);
 	return visible;
 }
 
@@ -229,12 +230,12 @@ store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id, const
  * group.
  */
 text *
-store_group_key(StoreTable *job_group, Snapshot snapshot, int64 id)
+store_group_get_key(StoreTable *job_group, Snapshot snapshot, int64 id)
 {
 	StoreScan scan;
 	text *result = NULL;
 
-	store_scan_id(&scan, job_group, INDEX_JOB_GROUP_PKEY, snapshot, id);
+	store_scan_by_id(&scan, job_group, INDEX_JOB_GROUP_PKEY, snapshot, id);
 	if (store_scan_next(&scan))
 		result = DatumGetTextPCopy(slot_value(scan.slot, Anum_job_group_group_key));
 	store_scan_end(&scan);
@@ -243,12 +244,12 @@ store_group_key(StoreTable *job_group, Snapshot snapshot, int64 id)
 
 /* Returns the queue of a group, or 0 if there is no such group. */
 int32
-store_group_queue(StoreTable *job_group, Snapshot snapshot, int64 id)
+store_group_get_queue_id(StoreTable *job_group, Snapshot snapshot, int64 id)
 {
 	StoreScan scan;
 	int32 result = 0;
 
-	store_scan_id(&scan, job_group, INDEX_JOB_GROUP_PKEY, snapshot, id);
+	store_scan_by_id(&scan, job_group, INDEX_JOB_GROUP_PKEY, snapshot, id);
 	if (store_scan_next(&scan))
 		result = DatumGetInt32(slot_value(scan.slot, Anum_job_group_queue_id));
 	store_scan_end(&scan);
@@ -259,7 +260,7 @@ store_group_queue(StoreTable *job_group, Snapshot snapshot, int64 id)
 ItemPointerData
 store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *key)
 {
-	TupleTableSlot *slot = store_slot(job_group, 0);
+	TupleTableSlot *slot = store_insert_slot(job_group, 0);
 
 	slot_set(slot, Anum_job_group_id, Int64GetDatum(id));
 	slot_set(slot, Anum_job_group_queue_id, Int32GetDatum(queue_id));
@@ -273,14 +274,14 @@ store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *
  * the caller drops.
  */
 bool
-store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
-					TupleTableSlot **slot)
+store_group_setting_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
+						 TupleTableSlot **slot)
 {
 	ScanKeyData keys[2];
 	StoreScan scan;
 	bool found;
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	store_scan_begin(&scan, t, INDEX_GROUP_SETTING_PKEY, snapshot, keys, 2);
 	found = store_scan_next(&scan);
 	if (found)
@@ -297,24 +298,25 @@ store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text
  * is noted.
  */
 bool
-store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key, GroupRate *row)
+store_group_rate_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
+					  GroupRate *row)
 {
 	ScanKeyData keys[2];
-	StoreWalk walk;
+	StoreEntryScan scan;
 	bool visible = false;
 
-	store_keyed_by_queue(keys, queue_id, key);
-	store_walk_begin(&walk, t, INDEX_GROUP_RATE_KEY, snapshot, keys, 2);
-	while (!visible && store_walk_back(&walk, &visible))
+	store_init_queue_scan_keys(keys, queue_id, key);
+	store_entry_scan_begin(&scan, t, INDEX_GROUP_RATE_KEY, snapshot, keys, 2);
+	while (!visible && store_entry_scan_prev(&scan, &visible))
 	{
 		if (visible)
 		{
-			row->next_at = DatumGetTimestampTz(slot_value(walk.slot, Anum_group_rate_next_at));
-			row->cost = slot_cost(walk.slot, Anum_group_rate_cost);
-			row->tid = walk.slot->tts_tid;
+			row->next_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_group_rate_next_at));
+			row->cost = slot_job_cost(scan.slot, Anum_group_rate_cost);
+			row->tid = scan.slot->tts_tid;
 		}
-		else if (DatumGetTimestampTz(store_walk_key(&walk, 3)) <= clock_now() &&
-				 store_walk_was_committed(&walk))
+		else if (DatumGetTimestampTz(store_entry_get_key(&scan, 3)) <= clock_now() &&
+				 store_entry_xmin_committed(&scan))
 			/*
 			 * The older entries are in the past too, so none of them limits the group. An entry in
 			 * the future does not end the search: alter_group() may have replaced it by an earlier
@@ -322,7 +324,7 @@ store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *k
 			 */
 			break;
 	}
-	store_walk_end(&walk);
+	store_entry_scan_end(&scan);
 	return visible;
 }
 
@@ -330,7 +332,7 @@ void
 store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key, TimestampTz next_at,
 						int32 cost)
 {
-	TupleTableSlot *slot = store_slot(t, 0);
+	TupleTableSlot *slot = store_insert_slot(t, 0);
 
 	slot_set(slot, Anum_group_rate_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_group_rate_group_key, PointerGetDatum(key));
@@ -342,17 +344,17 @@ store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key, Timestam
 
 /* Returns the latest end of the cool-downs of a group, or 0 if it has none that is not over. */
 TimestampTz
-store_group_cool_down(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key)
+store_group_cool_down_until(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key)
 {
 	TimestampTz until = 0;
 	ScanKeyData keys[3];
 	StoreScan scan;
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	ScanKeyInit(&keys[2], 3, BTGreaterStrategyNumber, F_TIMESTAMPTZ_GT,
 				TimestampTzGetDatum(clock_now()));
 	store_scan_begin(&scan, t, INDEX_COOL_DOWN_KEY, snapshot, keys, lengthof(keys));
-	if (store_scan_back(&scan))
+	if (store_scan_prev(&scan))
 		until = DatumGetTimestampTz(slot_value(scan.slot, Anum_cool_down_until));
 	store_scan_end(&scan);
 	return until;

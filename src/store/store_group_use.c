@@ -16,16 +16,16 @@
 GroupHeads *
 group_heads_init(GroupHeads *heads)
 {
-	heads->n = 0;
+	heads->nheads = 0;
 	heads->partial = false;
 	return heads;
 }
 
 /* Forgets all priorities but the first one. */
 static void
-make_partial(GroupHeads *heads)
+truncate_to_first_head(GroupHeads *heads)
 {
-	heads->n = Min(heads->n, 1);
+	heads->nheads = Min(heads->nheads, 1);
 	heads->partial = true;
 }
 
@@ -35,46 +35,46 @@ group_heads_add(GroupHeads *heads, int64 group_seq)
 {
 	int i = 0;
 
-	while (i < heads->n && heads->seqs[i] < group_seq &&
+	while (i < heads->nheads && heads->seqs[i] < group_seq &&
 		   !group_seq_same_priority(heads->seqs[i], group_seq))
 		i++;
-	if (i < heads->n && group_seq_same_priority(heads->seqs[i], group_seq))
+	if (i < heads->nheads && group_seq_same_priority(heads->seqs[i], group_seq))
 		heads->seqs[i] = Min(heads->seqs[i], group_seq);
-	else if (heads->n == MAX_GROUP_HEADS || (heads->partial && heads->n > 0))
+	else if (heads->nheads == MAX_GROUP_HEADS || (heads->partial && heads->nheads > 0))
 	{
 		heads->seqs[0] = Min(heads->seqs[0], group_seq);
-		make_partial(heads);
+		truncate_to_first_head(heads);
 	}
 	else
 	{
-		memmove(&heads->seqs[i + 1], &heads->seqs[i], (heads->n - i) * sizeof(int64));
+		memmove(&heads->seqs[i + 1], &heads->seqs[i], (heads->nheads - i) * sizeof(int64));
 		heads->seqs[i] = group_seq;
-		heads->n++;
+		heads->nheads++;
 	}
 }
 
 /* Notes that the backlog also has the jobs of another list. */
 void
-group_heads_merge(GroupHeads *heads, const GroupHeads *more)
+group_heads_merge(GroupHeads *heads, const GroupHeads *other)
 {
-	for (int i = 0; i < more->n; i++)
-		group_heads_add(heads, more->seqs[i]);
-	if (more->partial)
-		make_partial(heads);
+	for (int i = 0; i < other->nheads; i++)
+		group_heads_add(heads, other->seqs[i]);
+	if (other->partial)
+		truncate_to_first_head(heads);
 }
 
 /* Returns true if the searches of a list also find new jobs with the priorities of another one. */
 bool
-group_heads_cover(const GroupHeads *heads, const GroupHeads *more)
+group_heads_cover(const GroupHeads *heads, const GroupHeads *other)
 {
 	int covered = 0;
 
 	if (heads->partial)
-		return heads->n > 0 &&
-			   group_seq_priority(heads->seqs[0]) <= group_seq_priority(more->seqs[0]);
-	for (int i = 0; i < heads->n && covered < more->n; i++)
-		covered += group_seq_same_priority(heads->seqs[i], more->seqs[covered]);
-	return covered == more->n && !more->partial;
+		return heads->nheads > 0 &&
+			   group_seq_priority(heads->seqs[0]) <= group_seq_priority(other->seqs[0]);
+	for (int i = 0; i < heads->nheads && covered < other->nheads; i++)
+		covered += group_seq_same_priority(heads->seqs[i], other->seqs[covered]);
+	return covered == other->nheads && !other->partial;
 }
 
 /*
@@ -83,17 +83,17 @@ group_heads_cover(const GroupHeads *heads, const GroupHeads *more)
  */
 bool
 group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot, int64 group_id,
-				 int below, int64 bound, BacklogRow *row)
+				 int priority_bound, int64 seq_bound, BacklogRow *row)
 {
 	StoreScan scan;
 	bool found = false;
 
-	for (int i = 0; i < heads->n; i++)
+	for (int i = 0; i < heads->nheads; i++)
 	{
-		if (group_seq_priority(heads->seqs[i]) >= below)
+		if (group_seq_priority(heads->seqs[i]) >= priority_bound)
 			return false;
 		if (store_backlog_head(backlog, snapshot, group_id, heads->seqs[i], row) &&
-			group_seq_is_before(row->group_seq, bound))
+			group_seq_is_before(row->group_seq, seq_bound))
 			return true;
 	}
 	if (!heads->partial)
@@ -102,9 +102,9 @@ group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot
 	while (!found && store_scan_next(&scan))
 	{
 		store_backlog_read(scan.slot, row);
-		if (row->priority >= below)
+		if (row->priority >= priority_bound)
 			break;
-		found = group_seq_is_before(row->group_seq, bound);
+		found = group_seq_is_before(row->group_seq, seq_bound);
 	}
 	store_scan_end(&scan);
 	return found;
@@ -115,13 +115,13 @@ group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot
  * jobs and leases.
  */
 bool
-store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUse *use)
+store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUseRow *use)
 {
 	StoreScan scan;
 	bool found;
 
 	memset(use, 0, sizeof(*use));
-	store_scan_id(&scan, t, INDEX_GROUP_USE_VERSION, snapshot, group_id);
+	store_scan_by_id(&scan, t, INDEX_GROUP_USE_VERSION, snapshot, group_id);
 	found = store_scan_next(&scan);
 	if (found)
 	{
@@ -134,8 +134,8 @@ store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUse 
 		use->parked = DatumGetBool(slot_value(scan.slot, Anum_group_use_parked));
 		use->heads.partial = DatumGetBool(slot_value(scan.slot, Anum_group_use_partial));
 		if (!isnull)
-			use->heads.n = store_array_read(heads, use->heads.seqs, sizeof(int64), MAX_GROUP_HEADS,
-											"group_use");
+			use->heads.nheads = store_array_read(heads, use->heads.seqs, sizeof(int64),
+												 MAX_GROUP_HEADS, "group_use");
 	}
 	store_scan_end(&scan);
 	return found;
@@ -144,9 +144,9 @@ store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUse 
 /* Inserts a row. version is a new number from id_allocate(). */
 void
 store_group_use_insert(StoreTable *t, int64 group_id, int32 queue_id, int64 version,
-					   const GroupUse *use)
+					   const GroupUseRow *use)
 {
-	TupleTableSlot *slot = store_slot(t, 0);
+	TupleTableSlot *slot = store_insert_slot(t, 0);
 
 	slot_set(slot, Anum_group_use_group_id, Int64GetDatum(group_id));
 	slot_set(slot, Anum_group_use_version, Int64GetDatum(version));
@@ -155,8 +155,8 @@ store_group_use_insert(StoreTable *t, int64 group_id, int32 queue_id, int64 vers
 	slot_set(slot, Anum_group_use_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_group_use_parked, BoolGetDatum(use->parked));
 	slot_set(slot, Anum_group_use_partial, BoolGetDatum(use->heads.partial));
-	if (use->heads.n > 0)
+	if (use->heads.nheads > 0)
 		slot_set(slot, Anum_group_use_heads,
-				 store_array_make(use->heads.seqs, use->heads.n, sizeof(int64), INT8OID));
+				 store_array_make(use->heads.seqs, use->heads.nheads, sizeof(int64), INT8OID));
 	store_insert(t, &slot, 1);
 }

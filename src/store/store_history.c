@@ -23,14 +23,14 @@
 #include "store/store.h"
 
 /*
- * The rings, which have HISTORY_RING tables in all. A ring takes jobs that are kept for up to
+ * The rings, which have NUM_HISTORY_RING_TABLES tables in all. A ring takes jobs that are kept for up to
  * tables - 2 periods. That leaves a whole period to empty each table before it is used again.
  */
 static const struct
 {
 	int64 period;
 	int tables;
-} rings[] = {
+} history_rings[] = {
 	{USECS_PER_HOUR, 8},
 	{6 * USECS_PER_HOUR, 8},
 	{USECS_PER_DAY, 9},
@@ -45,7 +45,7 @@ static struct
 {
 	Oid file;
 	TimestampTz expiry;
-} seen[HISTORY_RING];
+} expiry_cache[NUM_HISTORY_RING_TABLES];
 
 /*
  * Makes sure that jobq_internal.history_expiry has the end of a period for a table, which the
@@ -55,12 +55,12 @@ static struct
  * not be emptied for long, and must get no further jobs.
  */
 static bool
-note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
+record_period_expiry(StoreTable *history, TimestampTz period_end, TimestampTz *trim_at)
 {
-	int part = history->which - TABLE_HISTORY;
+	int part = history->table_id - TABLE_HISTORY;
 	StoreTable *table = store_open(TABLE_HISTORY_EXPIRY);
-	TupleTableSlot *row = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *row = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
 	StoreFullScan *scan = store_full_scan_begin(table, snapshot);
 	TimestampTz latest = DT_NOBEGIN;
 
@@ -73,22 +73,23 @@ note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
 		if (DatumGetInt16(slot_value(row, Anum_history_expiry_part)) != part || expiry < latest)
 			continue;
 		latest = expiry;
-		seen[part].file = slot_is_mine(row) ? InvalidOid : history->rel->rd_rel->relfilenode;
-		seen[part].expiry = expiry;
+		expiry_cache[part].file =
+			slot_inserted_by_my_xact(row) ? InvalidOid : history->rel->rd_rel->relfilenode;
+		expiry_cache[part].expiry = expiry;
 	}
 	store_full_scan_end(scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(row);
-	if (latest < end)
+	if (latest < period_end)
 	{
-		row = store_slot(table, 0);
+		row = store_insert_slot(table, 0);
 		slot_set(row, Anum_history_expiry_part, Int16GetDatum(part));
-		slot_set(row, Anum_history_expiry_expiry, TimestampTzGetDatum(end));
+		slot_set(row, Anum_history_expiry_expiry, TimestampTzGetDatum(period_end));
 		store_insert(table, &row, 1);
-		*trim_at = end;
+		*trim_at = period_end;
 	}
 	store_close(table);
-	return latest <= end;
+	return latest <= period_end;
 }
 
 /*
@@ -101,25 +102,26 @@ store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now, Tim
 {
 	int first = 0;
 
-	for (int i = 0; i < lengthof(rings); first += rings[i++].tables)
+	for (int i = 0; i < lengthof(history_rings); first += history_rings[i++].tables)
 	{
-		int64 number;
-		TimestampTz end;
+		int64 period_number;
+		TimestampTz period_end;
 		int part;
 		StoreTable *t;
 
-		if (expiry > now + (rings[i].tables - 2) * rings[i].period)
+		if (expiry > now + (history_rings[i].tables - 2) * history_rings[i].period)
 			continue;
-		number = Max(expiry, 0) / rings[i].period;
-		end = (number + 1) * rings[i].period;
-		part = first + (int) (number % rings[i].tables);
-		t = store_open_once(&tables[part], TABLE_HISTORY + part);
-		if (t->expiry != end &&
-			(seen[part].expiry != end || seen[part].file != t->rel->rd_rel->relfilenode) &&
-			!note_expiry(t, end, trim_at))
+		period_number = Max(expiry, 0) / history_rings[i].period;
+		period_end = (period_number + 1) * history_rings[i].period;
+		part = first + (int) (period_number % history_rings[i].tables);
+		t = store_ensure_open(&tables[part], TABLE_HISTORY + part);
+		if (t->recorded_expiry != period_end &&
+			(expiry_cache[part].expiry != period_end ||
+			 expiry_cache[part].file != t->rel->rd_rel->relfilenode) &&
+			!record_period_expiry(t, period_end, trim_at))
 			break;
-		t->expiry = end;
+		t->recorded_expiry = period_end;
 		return t;
 	}
-	return store_open_once(&tables[HISTORY_RING], TABLE_HISTORY_FAR);
+	return store_ensure_open(&tables[NUM_HISTORY_RING_TABLES], TABLE_HISTORY_FAR);
 }

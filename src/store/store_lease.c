@@ -23,14 +23,14 @@
 
 /* Raises an error for a row that cannot come from jobq. */
 static void
-malformed(void)
+report_malformed_lease(void)
 {
-	store_damaged("malformed row in jobq_internal.lease");
+	store_report_corruption("malformed row in jobq_internal.lease");
 }
 
 /* Copies the elements of an array of a lease, and returns their number. */
 static int
-flat_elements(Datum datum, void *elements, int size)
+read_lease_array(Datum datum, void *elements, int size)
 {
 	return store_array_read(datum, elements, size, JOBQ_MAX_LEASE_JOBS, "lease");
 }
@@ -83,7 +83,7 @@ store_lease_fill(TupleTableSlot *slot, const Lease *row)
 void
 store_lease_insert(StoreTable *lease, const Lease *row)
 {
-	TupleTableSlot *slot = store_slot(lease, 0);
+	TupleTableSlot *slot = store_insert_slot(lease, 0);
 
 	store_lease_fill(slot, row);
 	store_insert(lease, &slot, 1);
@@ -105,18 +105,19 @@ store_lease_read(TupleTableSlot *slot, Lease *row)
 	row->deadline = isnull ? DT_NOEND : DatumGetTimestampTz(datum);
 	row->cancel = (uint64) DatumGetInt64(slot_value(slot, Anum_lease_cancel));
 	row->queue_id = DatumGetInt32(slot_value(slot, Anum_lease_queue_id));
-	row->njobs = flat_elements(slot_value(slot, Anum_lease_job_ids), row->job_ids, sizeof(int64));
-	(void) flat_elements(slot_value(slot, Anum_lease_job_tids), row->job_tids,
-						 sizeof(ItemPointerData));
-	(void) flat_elements(slot_value(slot, Anum_lease_attempts), row->attempts, sizeof(int32));
+	row->njobs =
+		read_lease_array(slot_value(slot, Anum_lease_job_ids), row->job_ids, sizeof(int64));
+	(void) read_lease_array(slot_value(slot, Anum_lease_job_tids), row->job_tids,
+							sizeof(ItemPointerData));
+	(void) read_lease_array(slot_value(slot, Anum_lease_attempts), row->attempts, sizeof(int32));
 	datum = slot_datum(slot, Anum_lease_worker, &isnull);
 	row->worker = isnull ? NULL : DatumGetTextPCopy(datum);
 	datum = slot_datum(slot, Anum_lease_group_id, &isnull);
 	row->group_id = isnull ? 0 : DatumGetInt64(datum);
 	datum = slot_datum(slot, Anum_lease_group_seqs, &isnull);
 	if (isnull != (row->group_id == 0) ||
-		(!isnull && flat_elements(datum, row->group_seqs, sizeof(int64)) != row->njobs))
-		malformed();
+		(!isnull && read_lease_array(datum, row->group_seqs, sizeof(int64)) != row->njobs))
+		report_malformed_lease();
 	row->draining = DatumGetBool(slot_value(slot, Anum_lease_draining));
 	row->lane = DatumGetInt16(slot_value(slot, Anum_lease_lane));
 	datum = slot_datum(slot, Anum_lease_session, &isnull);
@@ -129,7 +130,7 @@ store_lease_read(TupleTableSlot *slot, Lease *row)
 	row->drain_told = !isnull && DatumGetBool(datum);
 	datum = slot_datum(slot, Anum_lease_extended_late, &isnull);
 	row->extended_late = !isnull && DatumGetBool(datum);
-	row->crashes = slot_count(slot, Anum_lease_crashes);
+	row->crashes = slot_int32_or_zero(slot, Anum_lease_crashes);
 	datum = slot_datum(slot, Anum_lease_holder, &isnull);
 	row->holder = isnull ? 0 : DatumGetInt64(datum);
 }
@@ -146,8 +147,8 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 	StoreScan scan;
 	bool found;
 
-	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, snapshot, token);
-	found = store_scan_back(&scan);
+	store_scan_by_id(&scan, lease, INDEX_LEASE_PKEY, snapshot, token);
+	found = store_scan_prev(&scan);
 	if (found)
 		store_lease_read(scan.slot, row);
 	store_scan_end(&scan);
@@ -156,23 +157,23 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 
 /* Finds the lease of a job, and the position of the job in it. Reads all leases. */
 bool
-store_lease_of_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Lease *row,
-				   int *position)
+store_lease_find_by_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Lease *row,
+						int *position)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
-	TupleTableSlot *slot = store_read_slot(lease);
+	TupleTableSlot *slot = store_create_slot(lease);
 	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	bool found = false;
 
 	while (!found && store_full_scan_next(scan, slot))
 	{
 		int64 ids[JOBQ_MAX_LEASE_JOBS];
-		int n = flat_elements(slot_value(slot, Anum_lease_job_ids), ids, sizeof(int64));
+		int n = read_lease_array(slot_value(slot, Anum_lease_job_ids), ids, sizeof(int64));
 
 		for (int i = 0; i < n && !found; i++)
 		{
 			found = ids[i] == job_id &&
-					!store_job_has_left(job, DatumGetInt64(slot_value(slot, Anum_lease_token)));
+					!store_job_left_lease(job, DatumGetInt64(slot_value(slot, Anum_lease_token)));
 			*position = i;
 		}
 		if (found)
@@ -185,9 +186,9 @@ store_lease_of_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Le
 
 /* Finds the lease of a group. Reads all leases. */
 bool
-store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row)
+store_lease_find_by_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row)
 {
-	TupleTableSlot *slot = store_read_slot(lease);
+	TupleTableSlot *slot = store_create_slot(lease);
 	StoreFullScan *scan = store_full_scan_begin(lease, snapshot);
 	bool found = false;
 
@@ -227,8 +228,8 @@ store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, Timestam
 
 /* Starts a scan of the leases on the suspects of a worker that end at lo or later. */
 void
-store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot, int64 holder,
-						TimestampTz lo)
+store_lease_scan_by_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot, int64 holder,
+						   TimestampTz lo)
 {
 	ScanKeyData keys[2];
 

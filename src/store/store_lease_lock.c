@@ -39,24 +39,24 @@
 #include "store/store.h"
 
 /* How long to wait for a transaction that is just releasing its locks, in microseconds. */
-#define RELEASE_PAUSE 200
+#define LOCK_RELEASE_WAIT_USECS 200
 
 /* What other transactions have done to one version of a row. */
-typedef struct Others
+typedef struct TupleLockers
 {
-	TransactionId blocker; /* the first that is open, and has a lock that conflicts */
-	TransactionId updater; /* is open, and has written a newer version */
-	bool outdated;         /* one has updated or deleted this version, and committed */
-	bool ours;             /* the current transaction has such a lock, too */
-} Others;
+	TransactionId blocker_xid; /* the first that is open, and has a lock that conflicts */
+	TransactionId updater_xid; /* is open, and has written a newer version */
+	bool updated_or_deleted;   /* one has updated or deleted this version, and committed */
+	bool held_by_my_xact;      /* the current transaction has such a lock, too */
+} TupleLockers;
 
 /* id is the token of a lease, or the id of a job. */
 static LOCKTAG
-guard_of(const StoreTable *t, int64 id)
+guard_locktag(const StoreTable *t, int64 id)
 {
 	LOCKTAG tag;
 
-	Assert(t->which == TABLE_LEASE || t->which == TABLE_JOB);
+	Assert(t->table_id == TABLE_LEASE || t->table_id == TABLE_JOB);
 
 	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, RelationGetRelid(t->rel), (uint32) id, 0);
 	return tag;
@@ -67,61 +67,61 @@ guard_of(const StoreTable *t, int64 id)
  * short transaction after another, and the server would never see that they block each other.
  */
 static void
-note_other(Others *others, TransactionId xid, bool conflicts, bool wrote)
+record_locker(TupleLockers *lockers, TransactionId xid, bool conflicts, bool is_update)
 {
-	if (!conflicts && !wrote)
+	if (!conflicts && !is_update)
 		return;
 	if (TransactionIdIsCurrentTransactionId(xid))
-		others->ours = true;
+		lockers->held_by_my_xact = true;
 	else if (!TransactionIdIsInProgress(xid))
-		others->outdated |= wrote && TransactionIdDidCommit(xid);
+		lockers->updated_or_deleted |= is_update && TransactionIdDidCommit(xid);
 	else if (!conflicts)
-		others->updater = xid;
-	else if (!TransactionIdIsValid(others->blocker))
-		others->blocker = xid;
+		lockers->updater_xid = xid;
+	else if (!TransactionIdIsValid(lockers->blocker_xid))
+		lockers->blocker_xid = xid;
 }
 
 /* Returns true if a lock conflicts with one that is exclusive, key-share, or neither. */
 static inline bool
-locks_conflict(LeaseLock lock, bool exclusive, bool key_share)
+locks_conflict(LeaseLockMode lock, bool exclusive, bool key_share)
 {
-	return exclusive || lock == LEASE_EXCLUSIVE || (lock == LEASE_NO_KEY && !key_share);
+	return exclusive || lock == LEASE_EXCLUSIVE || (lock == LEASE_NO_KEY_UPDATE && !key_share);
 }
 
 /* Examines a version for a lock. The caller has locked its page. */
-static Others
-others_of(HeapTupleHeader version, LeaseLock lock)
+static TupleLockers
+get_tuple_lockers(HeapTupleHeader tuple, LeaseLockMode lock)
 {
-	TransactionId xmax = HeapTupleHeaderGetRawXmax(version);
-	bool only_locked = HEAP_XMAX_IS_LOCKED_ONLY(version->t_infomask);
-	bool keys = (version->t_infomask2 & HEAP_KEYS_UPDATED) != 0;
-	Others others = {0};
+	TransactionId xmax = HeapTupleHeaderGetRawXmax(tuple);
+	bool only_locked = HEAP_XMAX_IS_LOCKED_ONLY(tuple->t_infomask);
+	bool keys_updated = (tuple->t_infomask2 & HEAP_KEYS_UPDATED) != 0;
+	TupleLockers lockers = {0};
 	MultiXactMember *members;
 	int n;
 
-	if ((version->t_infomask & HEAP_XMAX_INVALID) ||
-		(only_locked && lock == LEASE_KEY_SHARE && !keys))
-		return others;
-	if ((version->t_infomask & HEAP_XMAX_IS_MULTI) == 0)
+	if ((tuple->t_infomask & HEAP_XMAX_INVALID) ||
+		(only_locked && lock == LEASE_KEY_SHARE && !keys_updated))
+		return lockers;
+	if ((tuple->t_infomask & HEAP_XMAX_IS_MULTI) == 0)
 	{
-		bool key_share = only_locked && HEAP_XMAX_IS_KEYSHR_LOCKED(version->t_infomask);
+		bool key_share = only_locked && HEAP_XMAX_IS_KEYSHR_LOCKED(tuple->t_infomask);
 
-		note_other(&others, xmax, locks_conflict(lock, keys, key_share), !only_locked);
-		return others;
+		record_locker(&lockers, xmax, locks_conflict(lock, keys_updated, key_share), !only_locked);
+		return lockers;
 	}
 	n = GetMultiXactIdMembers(xmax, &members, false, only_locked);
 	for (int i = 0; i < n; i++)
 	{
 		MultiXactStatus status = members[i].status;
 
-		keys = status == MultiXactStatusForUpdate || status == MultiXactStatusUpdate;
-		note_other(&others, members[i].xid,
-				   locks_conflict(lock, keys, status == MultiXactStatusForKeyShare),
-				   ISUPDATE_from_mxstatus(status));
+		keys_updated = status == MultiXactStatusForUpdate || status == MultiXactStatusUpdate;
+		record_locker(&lockers, members[i].xid,
+					  locks_conflict(lock, keys_updated, status == MultiXactStatusForKeyShare),
+					  ISUPDATE_from_mxstatus(status));
 	}
 	if (n > 0)
 		pfree(members);
-	return others;
+	return lockers;
 }
 
 /*
@@ -130,30 +130,30 @@ others_of(HeapTupleHeader version, LeaseLock lock)
  * version that was examined.
  */
 static TM_Result
-check_versions(StoreTable *t, ItemPointerData tid, LeaseLock lock, Others *others)
+check_update_chain(StoreTable *t, ItemPointerData tid, LeaseLockMode lock, TupleLockers *lockers)
 {
 	TransactionId writer = InvalidTransactionId;
 
 	do
 	{
-		HeapTupleData version = {.t_self = tid};
+		HeapTupleData tuple = {.t_self = tid};
 		Buffer buffer;
 
-		*others = (Others){0};
+		*lockers = (TupleLockers){0};
 		/* If its writer has just rolled back, a newer version can be gone or replaced. */
-		if (!heap_fetch(t->rel, SnapshotAny, &version, &buffer, false))
+		if (!heap_fetch(t->rel, SnapshotAny, &tuple, &buffer, false))
 			return TM_Updated;
 		LockBuffer(buffer, BUFFER_LOCK_SHARE);
-		if (!TransactionIdIsValid(writer) || writer == HeapTupleHeaderGetXmin(version.t_data))
-			*others = others_of(version.t_data, lock);
-		tid = version.t_data->t_ctid;
+		if (!TransactionIdIsValid(writer) || writer == HeapTupleHeaderGetXmin(tuple.t_data))
+			*lockers = get_tuple_lockers(tuple.t_data, lock);
+		tid = tuple.t_data->t_ctid;
 		UnlockReleaseBuffer(buffer);
 
-		if (others->outdated)
-			return ItemPointerEquals(&tid, &version.t_self) ? TM_Deleted : TM_Updated;
-		if (TransactionIdIsValid(others->blocker))
+		if (lockers->updated_or_deleted)
+			return ItemPointerEquals(&tid, &tuple.t_self) ? TM_Deleted : TM_Updated;
+		if (TransactionIdIsValid(lockers->blocker_xid))
 			return TM_WouldBlock;
-		writer = others->updater;
+		writer = lockers->updater_xid;
 	} while (TransactionIdIsValid(writer));
 	return TM_Ok;
 }
@@ -164,21 +164,21 @@ check_versions(StoreTable *t, ItemPointerData tid, LeaseLock lock, Others *other
  * because that session waits for it.
  */
 static void
-wait_for_others(StoreTable *t, ItemPointer tid, LeaseLock lock, const Others *others)
+wait_for_lockers(StoreTable *t, ItemPointer tid, LeaseLockMode lock, const TupleLockers *lockers)
 {
 	LOCKMODE tuple_lock_mode = lock == LEASE_EXCLUSIVE ? AccessExclusiveLock : AccessShareLock;
 
-	if (TransactionIdIsValid(others->blocker))
+	if (TransactionIdIsValid(lockers->blocker_xid))
 	{
-		XactLockTableWait(others->blocker, t->rel, tid, XLTW_Lock);
+		XactLockTableWait(lockers->blocker_xid, t->rel, tid, XLTW_Lock);
 		return;
 	}
-	if (!others->ours)
+	if (!lockers->held_by_my_xact)
 	{
 		LockTuple(t->rel, tid, tuple_lock_mode);
 		UnlockTuple(t->rel, tid, tuple_lock_mode);
 	}
-	pg_usleep(RELEASE_PAUSE);
+	pg_usleep(LOCK_RELEASE_WAIT_USECS);
 }
 
 /*
@@ -187,40 +187,41 @@ wait_for_others(StoreTable *t, ItemPointer tid, LeaseLock lock, const Others *ot
  * only for a transaction that ends the job or the lease.
  */
 TransactionId
-store_blocker(StoreTable *t, ItemPointer tid, LeaseLock lock)
+store_get_blocking_xid(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 {
-	Others others;
+	TupleLockers lockers;
 
-	(void) check_versions(t, *tid, lock, &others);
-	return others.blocker;
+	(void) check_update_chain(t, *tid, lock, &lockers);
+	return lockers.blocker_xid;
 }
 
 /* Returns true if the row at tid is the present version, and this lock on it would not wait. */
 bool
-store_can_lock(StoreTable *t, ItemPointer tid, LeaseLock lock)
+store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 {
-	Others others;
+	TupleLockers lockers;
 
-	return check_versions(t, *tid, lock, &others) == TM_Ok;
+	return check_update_chain(t, *tid, lock, &lockers) == TM_Ok;
 }
 
 /*
- * Returns true if this transaction has written the row in a slot of store_read_slot(), or has a
+ * Returns true if this transaction has written the row in a slot of store_create_slot(), or has a
  * lock on it that conflicts with the given one.
  */
 bool
-store_is_ours(StoreTable *t, TupleTableSlot *row, LeaseLock lock)
+store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
 {
-	HeapTupleHeader version = ExecFetchSlotHeapTuple(row, false, NULL)->t_data;
-	Others others;
+	HeapTupleHeader tuple = ExecFetchSlotHeapTuple(row, false, NULL)->t_data;
+	TupleLockers lockers;
 
-	(void) check_versions(t, row->tts_tid, lock, &others);
-	return others.ours || TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(version));
+	(void) check_update_chain(t, row->tts_tid, lock, &lockers);
+	return lockers.held_by_my_xact ||
+		   TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(tuple));
 }
 
 /* Waits for the end of a transaction. Returns false if xid is InvalidTransactionId. */
 bool
-store_wait_for(TransactionId xid)
+store_wait_for_xact(TransactionId xid)
 {
 	Assert(!TransactionIdIsCurrentTransactionId(xid));
 
@@ -231,19 +232,19 @@ store_wait_for(TransactionId xid)
 	return true;
 }
 
-/* Takes the guard of a row. The caller must wait for no row before store_unguard(). */
+/* Takes the guard of a row. The caller must wait for no row before store_guard_release(). */
 void
-store_guard(StoreTable *t, int64 id)
+store_guard_acquire(StoreTable *t, int64 id)
 {
-	LOCKTAG guard = guard_of(t, id);
+	LOCKTAG guard = guard_locktag(t, id);
 
 	(void) LockAcquire(&guard, ExclusiveLock, false, false);
 }
 
 void
-store_unguard(StoreTable *t, int64 id)
+store_guard_release(StoreTable *t, int64 id)
 {
-	LOCKTAG guard = guard_of(t, id);
+	LOCKTAG guard = guard_locktag(t, id);
 
 	Assert(lock_held_by_me_compat(&guard, ExclusiveLock));
 
@@ -251,9 +252,9 @@ store_unguard(StoreTable *t, int64 id)
 }
 
 static LOCKTAG
-expiry_of(const StoreTable *lease, int64 token)
+expiry_locktag(const StoreTable *lease, int64 token)
 {
-	LOCKTAG tag = guard_of(lease, token);
+	LOCKTAG tag = guard_locktag(lease, token);
 
 	tag.locktag_field4 = 1;
 	return tag;
@@ -266,7 +267,7 @@ expiry_of(const StoreTable *lease, int64 token)
 bool
 store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
 {
-	LOCKTAG tag = expiry_of(lease, token);
+	LOCKTAG tag = expiry_locktag(lease, token);
 
 	Assert(mode == ShareLock || mode == ExclusiveLock);
 
@@ -276,7 +277,7 @@ store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
 void
 store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
 {
-	LOCKTAG tag = expiry_of(lease, token);
+	LOCKTAG tag = expiry_locktag(lease, token);
 
 	Assert(lock_held_by_me_compat(&tag, mode));
 
@@ -285,14 +286,14 @@ store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
 
 /* Adds to *row the extensions in newer versions of the lease, even if they are not committed. */
 void
-store_lease_add_uncommitted(StoreTable *lease, Lease *row)
+store_lease_merge_uncommitted(StoreTable *lease, Lease *row)
 {
 	SnapshotData dirty;
 	StoreScan scan;
 	Lease version;
 
 	InitDirtySnapshot(dirty);
-	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, &dirty, row->token);
+	store_scan_by_id(&scan, lease, INDEX_LEASE_PKEY, &dirty, row->token);
 	while (store_scan_next(&scan))
 	{
 		store_lease_read(scan.slot, &version);
@@ -307,18 +308,18 @@ static inline void
 count_multixact(TupleTableSlot *slot)
 {
 	if (ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask & HEAP_XMAX_IS_MULTI)
-		pg_atomic_fetch_add_u64(&installation_db()->multixacts, 1);
+		pg_atomic_fetch_add_u64(&installation_db_slot()->num_multixacts, 1);
 }
 
 /* Locks a version of a row, under the guard if necessary, and reads it into the slot. */
 static TM_Result
-lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, TupleTableSlot *slot,
-			 LeaseLock lock, bool wait)
+lock_tuple_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot,
+				   TupleTableSlot *slot, LeaseLockMode lock, bool wait)
 {
-	LOCKTAG guard = guard_of(t, id);
+	LOCKTAG guard = guard_locktag(t, id);
 	LockTupleMode mode = lock == LEASE_EXCLUSIVE ? LockTupleExclusive : LockTupleKeyShare;
 
-	if (lock == LEASE_NO_KEY)
+	if (lock == LEASE_NO_KEY_UPDATE)
 	{
 		TM_Result result = store_lock(t, &tid, snapshot, slot, LockTupleNoKeyExclusive, wait);
 
@@ -328,12 +329,12 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 	}
 	for (;;)
 	{
-		Others others;
+		TupleLockers lockers;
 		TM_Result result;
 
 		if (LockAcquire(&guard, ExclusiveLock, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
 			return TM_WouldBlock;
-		result = check_versions(t, tid, lock, &others);
+		result = check_update_chain(t, tid, lock, &lockers);
 		if (result == TM_Ok)
 			result = store_lock(t, &tid, snapshot, slot, mode, false);
 		(void) LockRelease(&guard, ExclusiveLock, false);
@@ -342,7 +343,7 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 		if (result != TM_WouldBlock || !wait)
 			return result;
 		Assert(!lock_held_by_me_compat(&guard, ExclusiveLock));
-		wait_for_others(t, &tid, lock, &others);
+		wait_for_lockers(t, &tid, lock, &lockers);
 		CHECK_FOR_INTERRUPTS();
 	}
 }
@@ -357,13 +358,13 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
  *   about to lock the lease
  */
 TM_Result
-store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
+store_lease_lock(StoreTable *lease, Lease *row, LeaseLockMode lock, bool wait)
 {
-	TupleTableSlot *slot = store_read_slot(lease);
-	Snapshot snapshot = store_snapshot(); /* keeps the row from being pruned during a wait */
-	TM_Result result = lock_guarded(lease, row->token, row->tid, snapshot, slot, lock, wait);
+	TupleTableSlot *slot = store_create_slot(lease);
+	Snapshot snapshot = store_get_snapshot(); /* keeps the row from being pruned during a wait */
+	TM_Result result = lock_tuple_guarded(lease, row->token, row->tid, snapshot, slot, lock, wait);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	if (result == TM_Ok)
 		store_lease_read(slot, row);
 	ExecDropSingleTupleTableSlot(slot);
@@ -371,25 +372,25 @@ store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
 }
 
 /*
- * Locks the job at a position of a lease, and reads it into a slot of store_read_slot(). Returns
+ * Locks the job at a position of a lease, and reads it into a slot of store_create_slot(). Returns
  * TM_Ok, TM_WouldBlock, or TM_Deleted if the job is not active in this lease any more.
  */
 TM_Result
 store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTableSlot *slot,
-					 LeaseLock lock, bool wait)
+					 LeaseLockMode lock, bool wait)
 {
 	TM_Result result;
 
 	do
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
 		CHECK_FOR_INTERRUPTS();
 		result = TM_Deleted;
-		if (store_lease_job(job, snapshot, lease, position, slot))
-			result = lock_guarded(job, lease->job_ids[position], slot->tts_tid, snapshot, slot,
-								  lock, wait);
-		store_snapshot_done(snapshot);
+		if (store_lease_fetch_job(job, snapshot, lease, position, slot))
+			result = lock_tuple_guarded(job, lease->job_ids[position], slot->tts_tid, snapshot,
+										slot, lock, wait);
+		store_release_snapshot(snapshot);
 	} while (result == TM_Updated);
 	return result;
 }
@@ -401,16 +402,16 @@ store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTab
 bool
 store_lease_reread(StoreTable *lease, Lease *row)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool found = store_lease_find(lease, snapshot, row->token, row);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return found;
 }
 
 /* Does what store_lease_lock() does for the present version of a lease, without waiting. */
 bool
-store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock)
+store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock)
 {
 	TM_Result result = TM_Updated;
 
@@ -431,17 +432,17 @@ store_update_guarded(StoreTable *t, int64 id, ItemPointer tid, TupleTableSlot *s
 {
 	TM_Result result;
 
-	store_guard(t, id);
+	store_guard_acquire(t, id);
 	result = store_update(t, tid, slot);
-	store_unguard(t, id);
+	store_guard_release(t, id);
 	return result;
 }
 
-/* Writes back a lease that the caller has locked with LEASE_NO_KEY. */
+/* Writes back a lease that the caller has locked with LEASE_NO_KEY_UPDATE. */
 TM_Result
 store_lease_update(StoreTable *lease, Lease *row)
 {
-	TupleTableSlot *slot = store_slot(lease, 0);
+	TupleTableSlot *slot = store_insert_slot(lease, 0);
 	TM_Result result;
 
 	store_lease_fill(slot, row);

@@ -19,17 +19,17 @@
  * Looks for the record of a key and role. If it is live and result is not NULL, sets *result to a
  * copy of the record's result, or to NULL if it has none.
  */
-OnceRecord
+OnceRecordState
 store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **result)
 {
 	StoreTable *table = store_open_read(TABLE_ONCE_RECORD);
 	Snapshot snapshot;
 	ScanKeyData keys[2];
 	StoreScan scan;
-	OnceRecord found = ONCE_NONE;
+	OnceRecordState found = ONCE_NONE;
 
 	CommandCounterIncrement(); /* the same statement may have written the record */
-	snapshot = store_snapshot();
+	snapshot = store_get_snapshot();
 	ScanKeyEntryInitialize(&keys[0], 0, 1, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
 						   F_TEXTEQ, PointerGetDatum(key));
 	ScanKeyEntryInitialize(&keys[1], 0, 2, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
@@ -47,7 +47,7 @@ store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **resu
 		*result = isnull ? NULL : DatumGetJsonbPCopy(value);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
 	return found;
 }

@@ -27,7 +27,7 @@ store_members_exist(void)
 	return exist;
 }
 
-/* Fills an empty slot of store_slot(member, ..). */
+/* Fills an empty slot of store_insert_slot(member, ..). */
 void
 store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_id, bool in_after,
 				  TimestampTz check_at)
@@ -69,7 +69,7 @@ store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 
 /* Reads the row that a job has for a batch. Returns false, and clears *row, if there is none. */
 bool
-store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row)
+store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	StoreScan scan;
@@ -78,11 +78,11 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row)
 	store_members_scan(&scan, member, snapshot, batch, job_id);
 	found = store_scan_next(&scan) &&
 			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id;
-	*row = (MemberRow){0};
+	*row = (MemberFlags){0};
 	if (found)
-		*row = (MemberRow){.in_after = slot_flag(scan.slot, Anum_member_in_after),
-						   .child = slot_flag(scan.slot, Anum_member_child),
-						   .unknown = slot_flag(scan.slot, Anum_member_unknown)};
+		*row = (MemberFlags){.in_after = slot_bool(scan.slot, Anum_member_in_after),
+							 .child = slot_bool(scan.slot, Anum_member_child),
+							 .unknown = slot_bool(scan.slot, Anum_member_unknown)};
 	store_scan_end(&scan);
 	store_close(member);
 	return found;
@@ -92,7 +92,7 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberRow *row)
 bool
 store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 {
-	MemberRow row;
+	MemberFlags row;
 
 	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
@@ -106,22 +106,22 @@ store_member_unset_child(int64 batch, int64 job_id)
 
 	do
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 		StoreScan scan;
 
 		result = TM_Ok;
 		store_members_scan(&scan, member, snapshot, batch, job_id);
 		if (store_scan_next(&scan) &&
 			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
-			slot_flag(scan.slot, Anum_member_child))
+			slot_bool(scan.slot, Anum_member_child))
 		{
-			TupleTableSlot *row = store_slot_copy(member, scan.slot, Natts_member);
+			TupleTableSlot *row = store_copy_to_insert_slot(member, scan.slot, Natts_member);
 
 			slot_set(row, Anum_member_child, BoolGetDatum(false));
 			result = store_update(member, &scan.slot->tts_tid, row);
 		}
 		store_scan_end(&scan);
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	} while (result == TM_Updated);
 	store_close(member);
 }
@@ -130,19 +130,19 @@ store_member_unset_child(int64 batch, int64 job_id)
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {
-	MemberRow row;
+	MemberFlags row;
 
 	return store_member_find(snapshot, parent, job_id, &row) && row.child;
 }
 
 /* Returns true if a job has a row for any batch. */
 bool
-store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id)
+store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id)
 {
 	StoreScan scan;
 	bool found;
 
-	store_scan_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
 	found = store_scan_next(&scan);
 	store_scan_end(&scan);
 	return found;
@@ -150,15 +150,15 @@ store_is_named(StoreTable *member, Snapshot snapshot, int64 job_id)
 
 /* Returns true if a live job was enqueued after this one, or is the callback of its batch. */
 static bool
-is_awaited(Snapshot snapshot, int64 job_id)
+has_live_dependent(Snapshot snapshot, int64 job_id)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	StoreTable *job = store_open_read(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	StoreScan scan;
 	bool found = false;
 
-	store_scan_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
 	while (!found && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -173,7 +173,7 @@ is_awaited(Snapshot snapshot, int64 job_id)
 }
 
 static void
-set_pointer(TupleTableSlot *slot, int attnum, const void *value)
+set_nullable_varlena(TupleTableSlot *slot, int attnum, const void *value)
 {
 	if (value)
 		slot_set(slot, attnum, PointerGetDatum(value));
@@ -182,17 +182,17 @@ set_pointer(TupleTableSlot *slot, int attnum, const void *value)
 void
 store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 {
-	TupleTableSlot *slot = store_slot(outcome, 0);
+	TupleTableSlot *slot = store_insert_slot(outcome, 0);
 
 	slot_set(slot, Anum_outcome_job_id, Int64GetDatum(row->job_id));
 	slot_set(slot, Anum_outcome_ended, TimestampTzGetDatum(row->ended));
 	slot_set(slot, Anum_outcome_check_at, TimestampTzGetDatum(row->check_at));
 	slot_set(slot, Anum_outcome_queue_id, Int32GetDatum(row->queue_id));
-	slot_set(slot, Anum_outcome_state, store_outcome_letter(row->outcome));
-	set_pointer(slot, Anum_outcome_enqueued_by, row->enqueued_by);
-	set_pointer(slot, Anum_outcome_name, row->name);
-	set_pointer(slot, Anum_outcome_result, row->result);
-	set_pointer(slot, Anum_outcome_error, row->error);
+	slot_set(slot, Anum_outcome_state, store_outcome_encode(row->outcome));
+	set_nullable_varlena(slot, Anum_outcome_enqueued_by, row->enqueued_by);
+	set_nullable_varlena(slot, Anum_outcome_name, row->name);
+	set_nullable_varlena(slot, Anum_outcome_result, row->result);
+	set_nullable_varlena(slot, Anum_outcome_error, row->error);
 	if (row->revived != 0)
 		slot_set(slot, Anum_outcome_revived, Int64GetDatum(row->revived));
 	store_insert(outcome, &slot, 1);
@@ -200,14 +200,14 @@ store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 
 /* Returns a value of variable length without detoasting it, or NULL. */
 static void *
-peek_pointer(TupleTableSlot *slot, int attnum)
+get_raw_varlena(TupleTableSlot *slot, int attnum)
 {
 	return slot_attisnull(slot, attnum) ? NULL : DatumGetPointer(slot_value(slot, attnum));
 }
 
 /* Returns a copy of a value of variable length, or NULL. */
 static void *
-copy_pointer(TupleTableSlot *slot, int attnum)
+copy_varlena(TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum value = slot_datum(slot, attnum, &isnull);
@@ -220,7 +220,7 @@ copy_pointer(TupleTableSlot *slot, int attnum)
  * Among copies of the same outcome, one that has not been erased comes first.
  */
 static bool
-counts_before(const OutcomeRow *a, const OutcomeRow *b)
+takes_precedence(const OutcomeRow *a, const OutcomeRow *b)
 {
 	/* cppcheck-suppress ctuuninitvar ; it does not see that b is only read after it was found */
 	if ((a->outcome == OUTCOME_COMPLETED) != (b->outcome == OUTCOME_COMPLETED))
@@ -243,32 +243,32 @@ find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row
 	StoreScan scan;
 	bool found = false;
 
-	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
 	while (job_id > 0 && store_scan_next(&scan))
 	{
-		OutcomeRow next = {.job_id = job_id,
-						   .ended = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_ended)),
-						   .check_at =
-							   DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_check_at)),
-						   .queue_id = DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id)),
-						   .outcome = store_outcome_read(slot_value(scan.slot, Anum_outcome_state)),
-						   .result = peek_pointer(scan.slot, Anum_outcome_result),
-						   .error = peek_pointer(scan.slot, Anum_outcome_error)};
+		OutcomeRow next = {
+			.job_id = job_id,
+			.ended = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_ended)),
+			.check_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_check_at)),
+			.queue_id = DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id)),
+			.outcome = store_outcome_decode(slot_value(scan.slot, Anum_outcome_state)),
+			.result = get_raw_varlena(scan.slot, Anum_outcome_result),
+			.error = get_raw_varlena(scan.slot, Anum_outcome_error)};
 
 		CHECK_FOR_INTERRUPTS();
-		if (next.outcome == OUTCOME_NONE || (found && !counts_before(&next, row)))
+		if (next.outcome == OUTCOME_NONE || (found && !takes_precedence(&next, row)))
 			continue;
 		*row = next;
-		row->enqueued_by = copy_pointer(scan.slot, Anum_outcome_enqueued_by);
-		row->name = copy_pointer(scan.slot, Anum_outcome_name);
+		row->enqueued_by = copy_varlena(scan.slot, Anum_outcome_enqueued_by);
+		row->name = copy_varlena(scan.slot, Anum_outcome_name);
 		if (with_content)
 		{
-			row->result = copy_pointer(scan.slot, Anum_outcome_result);
-			row->error = copy_pointer(scan.slot, Anum_outcome_error);
+			row->result = copy_varlena(scan.slot, Anum_outcome_result);
+			row->error = copy_varlena(scan.slot, Anum_outcome_error);
 		}
 		found = true;
 	}
-	/* Until now, counts_before() needed to know whether these are null. */
+	/* Until now, takes_precedence() needed to know whether these are null. */
 	if (!with_content)
 	{
 		row->result = NULL;
@@ -281,7 +281,7 @@ find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row
 
 /* Like store_outcome_find(), but leaves out the result and the error, which can be large. */
 bool
-store_outcome_find_brief(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+store_outcome_find_summary(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 {
 	return find_outcome(snapshot, job_id, false, row);
 }
@@ -295,32 +295,32 @@ store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 
 /* Does the same, but only if the job has completed, and a job that has waited for it is live. */
 bool
-store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+store_outcome_find_awaited(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 {
 	OutcomeRow found;
 
 	if (!store_outcome_find(snapshot, job_id, &found) || found.outcome != OUTCOME_COMPLETED ||
-		!is_awaited(snapshot, job_id))
+		!has_live_dependent(snapshot, job_id))
 		return false;
 	*row = found;
 	return true;
 }
 
 static int64
-last_revived(Snapshot snapshot, int64 job_id, bool with_mine)
+find_last_revival(Snapshot snapshot, int64 job_id, bool include_my_xact)
 {
 	StoreTable *outcome = store_open_read(TABLE_OUTCOME);
 	StoreScan scan;
 	int64 last = 0;
 
-	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		bool isnull;
 		Datum revived = slot_datum(scan.slot, Anum_outcome_revived, &isnull);
 
 		CHECK_FOR_INTERRUPTS();
-		if (!isnull && (with_mine || !slot_is_mine(scan.slot)))
+		if (!isnull && (include_my_xact || !slot_inserted_by_my_xact(scan.slot)))
 			last = Max(last, DatumGetInt64(revived));
 	}
 	store_scan_end(&scan);
@@ -330,14 +330,14 @@ last_revived(Snapshot snapshot, int64 job_id, bool with_mine)
 
 /* Returns the greatest value of revived in the rows of a job, or 0. */
 int64
-store_outcome_revived(Snapshot snapshot, int64 job_id)
+store_last_revival(Snapshot snapshot, int64 job_id)
 {
-	return last_revived(snapshot, job_id, true);
+	return find_last_revival(snapshot, job_id, true);
 }
 
 /* Does the same, but ignores the rows of this transaction. */
 int64
-store_outcome_revived_by_others(Snapshot snapshot, int64 job_id)
+store_last_revival_by_others(Snapshot snapshot, int64 job_id)
 {
-	return last_revived(snapshot, job_id, false);
+	return find_last_revival(snapshot, job_id, false);
 }

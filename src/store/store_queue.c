@@ -20,9 +20,9 @@
 
 /* Returns the number of a table's index by queue. */
 static int
-index_by_queue(JobqTable which)
+get_queue_id_index(JobqTable table_id)
 {
-	switch (which)
+	switch (table_id)
 	{
 		case TABLE_READY:
 			return INDEX_READY_SCAN;
@@ -35,61 +35,62 @@ index_by_queue(JobqTable which)
 		case TABLE_DEAD_LETTER:
 			return INDEX_DEAD_LETTER_QUEUE_ID;
 		default:
-			if (which < TABLE_HISTORY)
-				elog(ERROR, "table %d cannot be scanned by queue", (int) which);
+			if (table_id < TABLE_HISTORY)
+				elog(ERROR, "table %d cannot be scanned by queue", (int) table_id);
 			return INDEX_HISTORY_QUEUE;
 	}
 }
 
-/* Starts a scan of a queue's rows. store_queue_end() ends it. */
+/* Starts a scan of a queue's rows. store_queue_scan_end() ends it. */
 void
-store_queue_scan(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id)
+store_queue_scan_begin(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id)
 {
 	ScanKeyData key;
 
-	store_make_read_slot(t);
+	store_ensure_read_slot(t);
 	*scan = (QueueScan){.slot = t->read_slot, .queue_id = queue_id};
-	if (t->which == TABLE_LEASE || t->which == TABLE_LOST_JOB)
+	if (t->table_id == TABLE_LEASE || t->table_id == TABLE_LOST_JOB)
 	{
-		scan->full = store_full_scan_begin(t, snapshot);
-		scan->queue_column = t->which == TABLE_LEASE ? Anum_lease_queue_id : Anum_lost_job_queue_id;
+		scan->full_scan = store_full_scan_begin(t, snapshot);
+		scan->queue_column =
+			t->table_id == TABLE_LEASE ? Anum_lease_queue_id : Anum_lost_job_queue_id;
 		return;
 	}
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
-	store_scan_begin(&scan->index, t, index_by_queue(t->which), snapshot, &key, 1);
+	store_scan_begin(&scan->index_scan, t, get_queue_id_index(t->table_id), snapshot, &key, 1);
 }
 
 /* Reads the next visible row into scan->slot, or returns false. Checks for interrupts. */
 bool
-store_queue_next(QueueScan *scan)
+store_queue_scan_next(QueueScan *scan)
 {
 	CHECK_FOR_INTERRUPTS();
-	if (scan->full == NULL)
-		return store_scan_next(&scan->index);
-	while (store_full_scan_next(scan->full, scan->slot))
+	if (scan->full_scan == NULL)
+		return store_scan_next(&scan->index_scan);
+	while (store_full_scan_next(scan->full_scan, scan->slot))
 		if (DatumGetInt32(slot_value(scan->slot, scan->queue_column)) == scan->queue_id)
 			return true;
 	return false;
 }
 
 void
-store_queue_end(QueueScan *scan)
+store_queue_scan_end(QueueScan *scan)
 {
-	if (scan->full)
-		store_full_scan_end(scan->full);
+	if (scan->full_scan)
+		store_full_scan_end(scan->full_scan);
 	else
-		store_scan_end(&scan->index);
+		store_scan_end(&scan->index_scan);
 }
 
 /* Returns an empty list of job IDs in the current memory context. */
 ArrayBuildState *
-store_ids_begin(void)
+store_id_list_create(void)
 {
 	return initArrayResult(INT8OID, CurrentMemoryContext, false);
 }
 
 void
-store_ids_add(ArrayBuildState *ids, Datum id)
+store_id_list_append(ArrayBuildState *ids, Datum id)
 {
 	(void) accumArrayResult(ids, id, false, INT8OID, ids->mcontext);
 }
@@ -105,19 +106,20 @@ add_leased_jobs(TupleTableSlot *lease, ArrayBuildState *ids)
 
 	while (array_iterate(jobs, &id, &isnull))
 		if (!isnull)
-			store_ids_add(ids, id);
+			store_id_list_append(ids, id);
 	array_free_iterator(jobs);
 }
 
 static void
-add_backlog(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group, ArrayBuildState *ids)
+add_backlog_jobs(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group,
+				 ArrayBuildState *ids)
 {
 	StoreScan scan;
 
 	store_backlog_scan(&scan, backlog, snapshot,
 					   DatumGetInt64(slot_value(group, Anum_job_group_id)), PG_INT64_MIN);
 	while (store_scan_next(&scan))
-		store_ids_add(ids, slot_value(scan.slot, Anum_group_backlog_job_id));
+		store_id_list_append(ids, slot_value(scan.slot, Anum_group_backlog_job_id));
 	store_scan_end(&scan);
 }
 
@@ -128,7 +130,7 @@ add_backlog(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group, Array
  * have left it. It does not get jobs that will join their group when this transaction commits.
  */
 void
-store_queue_jobs(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids)
+store_queue_collect_job_ids(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids)
 {
 	static const JobqTable tables[] = {TABLE_READY, TABLE_DELAYED, TABLE_LEASE, TABLE_JOB_GROUP};
 	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
@@ -138,23 +140,23 @@ store_queue_jobs(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids)
 		StoreTable *t = store_open_read(tables[i]);
 		QueueScan scan;
 
-		store_queue_scan(&scan, t, snapshot, queue_id);
-		while (store_queue_next(&scan))
+		store_queue_scan_begin(&scan, t, snapshot, queue_id);
+		while (store_queue_scan_next(&scan))
 		{
-			if (t->which == TABLE_LEASE)
+			if (t->table_id == TABLE_LEASE)
 				add_leased_jobs(scan.slot, ids);
-			else if (t->which == TABLE_JOB_GROUP)
-				add_backlog(backlog, snapshot, scan.slot, ids);
+			else if (t->table_id == TABLE_JOB_GROUP)
+				add_backlog_jobs(backlog, snapshot, scan.slot, ids);
 			else
 			{
 				Ticket ticket;
 
-				store_ticket_read(t->which, scan.slot, &ticket);
+				store_ticket_read(t->table_id, scan.slot, &ticket);
 				if (ticket.group_id <= 0)
-					store_ids_add(ids, Int64GetDatum(ticket.job_id));
+					store_id_list_append(ids, Int64GetDatum(ticket.job_id));
 			}
 		}
-		store_queue_end(&scan);
+		store_queue_scan_end(&scan);
 		store_close(t);
 	}
 	store_close(backlog);

@@ -10,17 +10,18 @@
 typedef struct QueueScan
 {
 	TupleTableSlot *slot;
-	StoreScan index;
-	StoreFullScan *full; /* used instead of index if the table has no index by queue */
-	int queue_column;    /* for the full scan */
+	StoreScan index_scan;
+	StoreFullScan *full_scan; /* used instead of index if the table has no index by queue */
+	int queue_column;         /* for the full scan */
 	int32 queue_id;
 } QueueScan;
 
-extern void store_queue_scan(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id);
-extern bool store_queue_next(QueueScan *scan);
-extern void store_queue_end(QueueScan *scan);
-extern ArrayBuildState *store_ids_begin(void);
-extern void store_ids_add(ArrayBuildState *ids, Datum id);
-extern void store_queue_jobs(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids);
+extern void store_queue_scan_begin(QueueScan *scan, StoreTable *t, Snapshot snapshot,
+								   int32 queue_id);
+extern bool store_queue_scan_next(QueueScan *scan);
+extern void store_queue_scan_end(QueueScan *scan);
+extern ArrayBuildState *store_id_list_create(void);
+extern void store_id_list_append(ArrayBuildState *ids, Datum id);
+extern void store_queue_collect_job_ids(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids);
 
 #endif

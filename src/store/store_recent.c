@@ -28,26 +28,27 @@
 #include "store/store_recent.h"
 
 /* The most jobs of one queue that are read from a table through its index. */
-#define FEW_JOBS 2000
+#define MAX_INDEX_SCAN_JOBS 2000
 
 /* A table of the history, and the pages of it that can have recent rows. */
-typedef struct Part
+typedef struct HistoryPartition
 {
 	StoreTable *table;
-	BlockNumber first;
-	BlockNumber end;
-} Part;
+	BlockNumber start_block;
+	BlockNumber end_block;
+} HistoryPartition;
 
 /* Reads the next visible row of a page into the table's read slot. *last begins at 0. */
 static bool
-next_row(Part *part, Snapshot snapshot, BlockNumber block, OffsetNumber *last, OffsetNumber rows)
+next_visible_tuple(HistoryPartition *part, Snapshot snapshot, BlockNumber block,
+				   OffsetNumber *offnum, OffsetNumber maxoff)
 {
 	ItemPointerData tid;
 
-	while (*last < rows)
+	while (*offnum < maxoff)
 	{
-		ItemPointerSet(&tid, block, ++*last);
-		if (store_fetch_at(part->table, snapshot, &tid, part->table->read_slot))
+		ItemPointerSet(&tid, block, ++*offnum);
+		if (store_fetch_by_tid(part->table, snapshot, &tid, part->table->read_slot))
 			return true;
 	}
 	return false;
@@ -55,37 +56,37 @@ next_row(Part *part, Snapshot snapshot, BlockNumber block, OffsetNumber *last, O
 
 /* Returns the highest number that a row of a page has. */
 static OffsetNumber
-count_rows(Part *part, BlockNumber block)
+get_max_offset(HistoryPartition *part, BlockNumber block)
 {
 	Buffer buffer = ReadBuffer(part->table->rel, block);
-	OffsetNumber rows;
+	OffsetNumber maxoff;
 
 	LockBuffer(buffer, BUFFER_LOCK_SHARE);
-	rows = PageGetMaxOffsetNumber(BufferGetPage(buffer));
+	maxoff = PageGetMaxOffsetNumber(BufferGetPage(buffer));
 	UnlockReleaseBuffer(buffer);
-	return rows;
+	return maxoff;
 }
 
 static TimestampTz
-finished(const Part *part)
+get_finish_time(const HistoryPartition *part)
 {
 	return DatumGetTimestampTz(slot_value(part->table->read_slot, Anum_history_finished));
 }
 
 /* Moves part->first to the last page that begins before since. An empty page counts as new. */
 static void
-skip_old_pages(Part *part, Snapshot snapshot, TimestampTz since)
+skip_old_pages(HistoryPartition *part, Snapshot snapshot, TimestampTz since)
 {
-	BlockNumber high = part->end;
+	BlockNumber high = part->end_block;
 
-	while (high - part->first > 1)
+	while (high - part->start_block > 1)
 	{
-		BlockNumber middle = part->first + (high - part->first) / 2;
-		OffsetNumber last = 0;
+		BlockNumber middle = part->start_block + (high - part->start_block) / 2;
+		OffsetNumber offnum = 0;
 
-		if (next_row(part, snapshot, middle, &last, count_rows(part, middle)) &&
-			finished(part) < since)
-			part->first = middle;
+		if (next_visible_tuple(part, snapshot, middle, &offnum, get_max_offset(part, middle)) &&
+			get_finish_time(part) < since)
+			part->start_block = middle;
 		else
 			high = middle;
 	}
@@ -96,34 +97,35 @@ skip_old_pages(Part *part, Snapshot snapshot, TimestampTz since)
  * a small table is read completely, even beside a large one.
  */
 static BlockNumber
-pages_of_each(const Part *parts, int max_pages)
+page_quota_per_table(const HistoryPartition *parts, int max_pages)
 {
-	BlockNumber each = max_pages;
+	BlockNumber quota = max_pages;
 
-	for (; each > 1; each--)
+	for (; quota > 1; quota--)
 	{
 		int64 pages = 0;
 
-		for (int i = 0; i <= HISTORY_RING; i++)
-			pages += Min(parts[i].end - parts[i].first, each);
+		for (int i = 0; i <= NUM_HISTORY_RING_TABLES; i++)
+			pages += Min(parts[i].end_block - parts[i].start_block, quota);
 		if (pages <= max_pages)
 			break;
 	}
-	return each;
+	return quota;
 }
 
-/* Returns true if a table has at most FEW_JOBS jobs of a queue. Reads only the index. */
+/* Returns true if a table has at most MAX_INDEX_SCAN_JOBS jobs of a queue. Reads only the index. */
 static bool
-has_few_jobs(const Part *part, Snapshot snapshot, int32 queue_id)
+has_few_jobs(const HistoryPartition *part, Snapshot snapshot, int32 queue_id)
 {
 	QueueScan scan;
 	int n = 0;
 
-	store_queue_scan(&scan, part->table, snapshot, queue_id);
-	while (n <= FEW_JOBS && index_getnext_tid(scan.index.desc, ForwardScanDirection))
+	store_queue_scan_begin(&scan, part->table, snapshot, queue_id);
+	while (n <= MAX_INDEX_SCAN_JOBS &&
+		   index_getnext_tid(scan.index_scan.desc, ForwardScanDirection))
 		n++;
-	store_queue_end(&scan);
-	return n <= FEW_JOBS;
+	store_queue_scan_end(&scan);
+	return n <= MAX_INDEX_SCAN_JOBS;
 }
 
 /*
@@ -132,52 +134,52 @@ has_few_jobs(const Part *part, Snapshot snapshot, int32 queue_id)
  * other queues may be left out. Returns false if it was a sample.
  */
 bool
-store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
-				   RecentVisitor visit, void *arg)
+store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
+					 RecentJobCallback visit, void *arg)
 {
-	Part parts[HISTORY_RING + 1];
+	HistoryPartition parts[NUM_HISTORY_RING_TABLES + 1];
 	int64 size = 0;
-	BlockNumber each;
+	BlockNumber quota;
 	bool complete = true;
 
-	for (int i = 0; i <= HISTORY_RING; i++)
+	for (int i = 0; i <= NUM_HISTORY_RING_TABLES; i++)
 	{
 		StoreTable *table = store_open_read(TABLE_HISTORY + i);
 
-		store_make_read_slot(table);
-		parts[i] = (Part){table, 0, RelationGetNumberOfBlocks(table->rel)};
-		if (queue_id != 0 && parts[i].end > 0 && has_few_jobs(&parts[i], snapshot, queue_id))
+		store_ensure_read_slot(table);
+		parts[i] = (HistoryPartition){table, 0, RelationGetNumberOfBlocks(table->rel)};
+		if (queue_id != 0 && parts[i].end_block > 0 && has_few_jobs(&parts[i], snapshot, queue_id))
 		{
 			QueueScan scan;
 
-			store_queue_scan(&scan, table, snapshot, queue_id);
-			while (store_queue_next(&scan))
-				if (finished(&parts[i]) >= since)
+			store_queue_scan_begin(&scan, table, snapshot, queue_id);
+			while (store_queue_scan_next(&scan))
+				if (get_finish_time(&parts[i]) >= since)
 					visit(scan.slot, 1, arg);
-			store_queue_end(&scan);
-			parts[i].end = 0;
+			store_queue_scan_end(&scan);
+			parts[i].end_block = 0;
 		}
-		size += parts[i].end;
+		size += parts[i].end_block;
 	}
-	for (int i = 0; i < HISTORY_RING && size > max_pages; i++)
+	for (int i = 0; i < NUM_HISTORY_RING_TABLES && size > max_pages; i++)
 		skip_old_pages(&parts[i], snapshot, since);
-	each = pages_of_each(parts, max_pages);
-	for (Part *part = parts; part <= &parts[HISTORY_RING]; part++)
+	quota = page_quota_per_table(parts, max_pages);
+	for (HistoryPartition *part = parts; part <= &parts[NUM_HISTORY_RING_TABLES]; part++)
 	{
-		BlockNumber pages = Min(part->end - part->first, each);
-		double distance = (double) (part->end - part->first) / Max(pages, 1);
+		BlockNumber pages = Min(part->end_block - part->start_block, quota);
+		double stride = (double) (part->end_block - part->start_block) / Max(pages, 1);
 
-		complete &= pages == part->end - part->first;
+		complete &= pages == part->end_block - part->start_block;
 		for (BlockNumber i = 0; i < pages; i++)
 		{
-			BlockNumber block = part->first + (BlockNumber) ((i + 0.5) * distance);
-			OffsetNumber rows = count_rows(part, block);
-			OffsetNumber last = 0;
+			BlockNumber block = part->start_block + (BlockNumber) ((i + 0.5) * stride);
+			OffsetNumber maxoff = get_max_offset(part, block);
+			OffsetNumber offnum = 0;
 
 			CHECK_FOR_INTERRUPTS();
-			while (next_row(part, snapshot, block, &last, rows))
-				if (finished(part) >= since)
-					visit(part->table->read_slot, distance, arg);
+			while (next_visible_tuple(part, snapshot, block, &offnum, maxoff))
+				if (get_finish_time(part) >= since)
+					visit(part->table->read_slot, stride, arg);
 		}
 		store_close(part->table);
 	}

@@ -5,9 +5,9 @@
 #include "store/store.h"
 
 /* Gets a row of the history, which stands for weight rows. */
-typedef void (*RecentVisitor)(TupleTableSlot *row, double weight, void *arg);
+typedef void (*RecentJobCallback)(TupleTableSlot *row, double weight, void *arg);
 
-extern bool store_recent_visit(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,
-							   RecentVisitor visit, void *arg);
+extern bool store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since,
+								 int max_pages, RecentJobCallback visit, void *arg);
 
 #endif

@@ -25,7 +25,7 @@
 #include "store/store_sample.h"
 
 /* Of the groups that have only one page in the sample, about so many are returned. */
-#define SHORT_GROUPS 500
+#define MAX_SINGLE_PAGE_GROUPS 500
 
 /* Copies a page of the index into page. Returns its data about the tree. */
 static BTPageOpaque
@@ -45,7 +45,7 @@ copy_page(Relation index, BlockNumber block, char *page)
  * right of it, or the sample begins a little later.
  */
 static BlockNumber
-first_page(Relation index, char *page)
+find_leftmost_leaf_parent(Relation index, char *page)
 {
 	BlockNumber block;
 	uint32 level;
@@ -76,7 +76,7 @@ first_page(Relation index, char *page)
  * and the caller is to look only at a limited number of groups. Returns how many are left.
  */
 static int
-thin_out(GroupSample *sample, int n)
+downsample_small_groups(GroupSample *sample, int n)
 {
 	int one_page = 0;
 	int seen = 0;
@@ -84,10 +84,10 @@ thin_out(GroupSample *sample, int n)
 	int step;
 
 	for (int i = 0; i < n; i++)
-		one_page += sample[i].pages == 1;
-	step = one_page / SHORT_GROUPS + 1;
+		one_page += sample[i].npages == 1;
+	step = one_page / MAX_SINGLE_PAGE_GROUPS + 1;
 	for (int i = 0; i < n; i++)
-		if (sample[i].pages > 1 || seen++ % step == 0)
+		if (sample[i].npages > 1 || seen++ % step == 0)
 			sample[kept++] = sample[i];
 	return kept;
 }
@@ -100,9 +100,9 @@ thin_out(GroupSample *sample, int n)
 int
 store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 {
-	Relation index = store_index(backlog, INDEX_GROUP_BACKLOG_ORDER);
+	Relation index = store_get_index(backlog, INDEX_GROUP_BACKLOG_ORDER);
 	PGAlignedBlock page;
-	BlockNumber block = first_page(index, page.data);
+	BlockNumber block = find_leftmost_leaf_parent(index, page.data);
 	int capacity = 1024;
 	int n = 0;
 
@@ -129,7 +129,7 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 			group_id = DatumGetInt64(index_getattr(entry, 1, RelationGetDescr(index), &isnull));
 			if (n > 0 && (*sample)[n - 1].group_id == group_id)
 			{
-				(*sample)[n - 1].pages++;
+				(*sample)[n - 1].npages++;
 				continue;
 			}
 			if (n == capacity)
@@ -138,8 +138,8 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 				*sample = repalloc_huge(*sample, capacity * sizeof(GroupSample));
 			}
 			(*sample)[n].group_id = group_id;
-			(*sample)[n++].pages = 1;
+			(*sample)[n++].npages = 1;
 		}
 	}
-	return thin_out(*sample, n);
+	return downsample_small_groups(*sample, n);
 }

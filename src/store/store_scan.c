@@ -31,7 +31,7 @@
  * query of the user, which the server must note like any other.
  */
 static inline Snapshot
-own_filter(Snapshot *snapshot)
+choose_filter_snapshot(Snapshot *snapshot)
 {
 	Snapshot filter = *snapshot;
 
@@ -42,9 +42,9 @@ own_filter(Snapshot *snapshot)
 	return filter;
 }
 
-/* Returns true if a result of own_filter() shows the row that the server has read. */
+/* Returns true if a result of choose_filter_snapshot() shows the row that the server has read. */
 static inline bool
-passes(Relation rel, TupleTableSlot *slot, Snapshot filter)
+passes_filter(Relation rel, TupleTableSlot *slot, Snapshot filter)
 {
 	return likely(filter == NULL) || table_tuple_satisfies_snapshot(rel, slot, filter);
 }
@@ -54,23 +54,23 @@ static inline bool
 next_visible(IndexScanDesc desc, Snapshot filter, ScanDirection direction, TupleTableSlot *slot)
 {
 	while (index_getnext_slot(desc, direction, slot))
-		if (passes(desc->heapRelation, slot, filter))
+		if (passes_filter(desc->heapRelation, slot, filter))
 			return true;
 	return false;
 }
 
 /*
  * Returns a registered snapshot that shows every commit until now, under any isolation level. The
- * caller passes it to store_snapshot_done().
+ * caller passes it to store_release_snapshot().
  */
 Snapshot
-store_snapshot(void)
+store_get_snapshot(void)
 {
 	return RegisterSnapshot(GetLatestSnapshot());
 }
 
 void
-store_snapshot_done(Snapshot snapshot)
+store_release_snapshot(Snapshot snapshot)
 {
 	UnregisterSnapshot(snapshot);
 }
@@ -80,7 +80,7 @@ store_snapshot_done(Snapshot snapshot)
  * of the first caller, so a caller that resets its context between scans calls this before.
  */
 void
-store_make_read_slot(StoreTable *t)
+store_ensure_read_slot(StoreTable *t)
 {
 	if (t->read_slot == NULL)
 		t->read_slot = table_slot_create(t->rel, NULL);
@@ -88,7 +88,7 @@ store_make_read_slot(StoreTable *t)
 
 /* Fills two scan keys for an index that begins with a queue's id and a text. */
 void
-store_keyed_by_queue(ScanKey keys, int32 queue_id, const text *key)
+store_init_queue_scan_keys(ScanKey keys, int32 queue_id, const text *key)
 {
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyEntryInitialize(&keys[1], 0, 2, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
@@ -106,16 +106,16 @@ store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, S
 	Assert(CheckRelationLockedByMe(t->rel, AccessShareLock, true));
 
 	scan->table = t;
-	store_make_read_slot(t);
+	store_ensure_read_slot(t);
 	scan->slot = t->read_slot;
-	scan->filter = own_filter(&snapshot);
-	scan->desc = index_beginscan_compat(t->rel, store_index(t, index), snapshot, nkeys);
+	scan->filter_snapshot = choose_filter_snapshot(&snapshot);
+	scan->desc = index_beginscan_compat(t->rel, store_get_index(t, index), snapshot, nkeys);
 	index_rescan(scan->desc, keys, nkeys, NULL, 0);
 }
 
 /* Starts a scan of the rows with this id. The index has it in its first column. */
 void
-store_scan_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id)
+store_scan_by_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id)
 {
 	ScanKeyData key;
 
@@ -127,14 +127,14 @@ store_scan_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int6
 bool
 store_scan_next(StoreScan *scan)
 {
-	return next_visible(scan->desc, scan->filter, ForwardScanDirection, scan->slot);
+	return next_visible(scan->desc, scan->filter_snapshot, ForwardScanDirection, scan->slot);
 }
 
 /* Does the same backwards. A scan can go in one direction only. */
 bool
-store_scan_back(StoreScan *scan)
+store_scan_prev(StoreScan *scan)
 {
-	return next_visible(scan->desc, scan->filter, BackwardScanDirection, scan->slot);
+	return next_visible(scan->desc, scan->filter_snapshot, BackwardScanDirection, scan->slot);
 }
 
 /* Reads the visible version of the row at the current index entry. Returns false if it has none. */
@@ -143,7 +143,7 @@ store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot)
 {
 	while (index_fetch_heap(desc, slot))
 	{
-		if (passes(desc->heapRelation, slot, filter))
+		if (passes_filter(desc->heapRelation, slot, filter))
 			return true;
 		if (!desc->xs_heap_continue)
 			break;
@@ -159,14 +159,14 @@ store_scan_end(StoreScan *scan)
 }
 
 /*
- * Reads the row with the given id into a slot of store_read_slot(), by an index on the id. Returns
+ * Reads the row with the given id into a slot of store_create_slot(), by an index on the id. Returns
  * false if the snapshot shows no such row.
  */
 bool
-store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTableSlot *slot)
+store_fetch_by_id(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTableSlot *slot)
 {
-	Snapshot filter = own_filter(&snapshot);
-	IndexScanDesc desc = index_beginscan_compat(t->rel, store_index(t, index), snapshot, 1);
+	Snapshot filter = choose_filter_snapshot(&snapshot);
+	IndexScanDesc desc = index_beginscan_compat(t->rel, store_get_index(t, index), snapshot, 1);
 	ScanKeyData key;
 	bool found;
 
@@ -184,33 +184,33 @@ store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTableSlo
  * the table is empty.
  */
 int64
-store_highest_id(JobqTable which, int index)
+store_highest_id(JobqTable table_id, int index)
 {
-	StoreTable *t = store_open(which);
-	Snapshot snapshot = store_snapshot();
+	StoreTable *t = store_open(table_id);
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	int64 id;
 
 	store_scan_begin(&scan, t, index, snapshot, NULL, 0);
-	id = store_scan_back(&scan) ? DatumGetInt64(slot_value(scan.slot, 1)) : 0;
+	id = store_scan_prev(&scan) ? DatumGetInt64(slot_value(scan.slot, 1)) : 0;
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(t);
 	return id;
 }
 
 /* Reads the row at an address within the table. Returns false if the snapshot shows none there. */
 bool
-store_fetch_at(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTableSlot *slot)
+store_fetch_by_tid(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTableSlot *slot)
 {
-	Snapshot filter = own_filter(&snapshot);
+	Snapshot filter = choose_filter_snapshot(&snapshot);
 
 	return table_tuple_fetch_row_version(t->rel, tid, snapshot, slot) &&
-		   passes(t->rel, slot, filter);
+		   passes_filter(t->rel, slot, filter);
 }
 
 /*
- * Reads the row of a job into a slot of store_read_slot(). Returns false if the snapshot shows no
+ * Reads the row of a job into a slot of store_create_slot(). Returns false if the snapshot shows no
  * such job.
  *
  * hint is the address where the row probably is, or NULL. It can be wrong, so the block is compared
@@ -221,7 +221,7 @@ bool
 store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 				TupleTableSlot *slot)
 {
-	Assert(job->which == TABLE_JOB);
+	Assert(job->table_id == TABLE_JOB);
 
 	if (hint && ItemPointerIsValid(hint))
 	{
@@ -229,11 +229,11 @@ store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 			ItemPointerGetBlockNumberNoCheck(hint) >= job->nblocks)
 			job->nblocks = RelationGetNumberOfBlocks(job->rel);
 		if (ItemPointerGetBlockNumberNoCheck(hint) < job->nblocks &&
-			store_fetch_at(job, snapshot, hint, slot) &&
+			store_fetch_by_tid(job, snapshot, hint, slot) &&
 			DatumGetInt64(slot_value(slot, Anum_job_id)) == id)
 			return true;
 	}
-	return store_fetch(job, INDEX_JOB_PKEY, snapshot, id, slot);
+	return store_fetch_by_id(job, INDEX_JOB_PKEY, snapshot, id, slot);
 }
 
 /*
@@ -241,16 +241,16 @@ store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
  * ExecDropSingleTupleTableSlot().
  */
 TupleTableSlot *
-store_read_slot(StoreTable *t)
+store_create_slot(StoreTable *t)
 {
 	return table_slot_create(t->rel, NULL);
 }
 
 struct StoreFullScan
 {
-	TableScanDesc heap; /* one of these two is NULL */
-	IndexScanDesc index;
-	Snapshot filter;
+	TableScanDesc heap_scan; /* one of these two is NULL */
+	IndexScanDesc index_scan;
+	Snapshot filter_snapshot;
 };
 
 /*
@@ -264,24 +264,25 @@ store_full_scan_begin(StoreTable *t, Snapshot snapshot)
 {
 	StoreFullScan *scan = palloc0(sizeof(StoreFullScan));
 
-	scan->filter = own_filter(&snapshot);
-	if (t->which == TABLE_LEASE)
+	scan->filter_snapshot = choose_filter_snapshot(&snapshot);
+	if (t->table_id == TABLE_LEASE)
 	{
-		scan->index = index_beginscan_compat(t->rel, store_index(t, INDEX_LEASE_PKEY), snapshot, 0);
-		index_rescan(scan->index, NULL, 0, NULL, 0);
+		scan->index_scan =
+			index_beginscan_compat(t->rel, store_get_index(t, INDEX_LEASE_PKEY), snapshot, 0);
+		index_rescan(scan->index_scan, NULL, 0, NULL, 0);
 	}
 	else
-		scan->heap = table_beginscan_compat(t->rel, snapshot);
+		scan->heap_scan = table_beginscan_compat(t->rel, snapshot);
 	return scan;
 }
 
 bool
 store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot)
 {
-	if (scan->index)
-		return next_visible(scan->index, scan->filter, ForwardScanDirection, slot);
-	while (table_scan_getnextslot(scan->heap, ForwardScanDirection, slot))
-		if (passes(scan->heap->rs_rd, slot, scan->filter))
+	if (scan->index_scan)
+		return next_visible(scan->index_scan, scan->filter_snapshot, ForwardScanDirection, slot);
+	while (table_scan_getnextslot(scan->heap_scan, ForwardScanDirection, slot))
+		if (passes_filter(scan->heap_scan->rs_rd, slot, scan->filter_snapshot))
 			return true;
 	return false;
 }
@@ -289,9 +290,9 @@ store_full_scan_next(StoreFullScan *scan, TupleTableSlot *slot)
 void
 store_full_scan_end(StoreFullScan *scan)
 {
-	if (scan->index)
-		index_endscan(scan->index);
+	if (scan->index_scan)
+		index_endscan(scan->index_scan);
 	else
-		table_endscan(scan->heap);
+		table_endscan(scan->heap_scan);
 	pfree(scan);
 }

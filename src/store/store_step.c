@@ -43,11 +43,11 @@
 #include "store/store_log.h"
 #include "store/store_step.h"
 
-#define KIND_PROGRESS 'p'
-#define KIND_COST 'c'
-#define KIND_STEP 's'
+#define STEP_KIND_PROGRESS 'p'
+#define STEP_KIND_COST 'c'
+#define STEP_KIND_STEP 's'
 #define PROGRESS_NAME ""
-#define SEARCHED_BLOCKS 64 /* store_steps_exist() searches a table of at most this size */
+#define MAX_SCAN_BLOCKS 64 /* store_steps_may_exist() searches a table of at most this size */
 
 /*
  * Returns false if certainly no live job of a queue has a row. The job `ended` counts as live: this
@@ -56,18 +56,18 @@
  * table, and returns true.
  */
 bool
-store_steps_exist(int32 queue_id, int64 ended)
+store_steps_may_exist(int32 queue_id, int64 finished_job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	BlockNumber size = RelationGetNumberOfBlocks(step->rel);
-	bool found = size > SEARCHED_BLOCKS;
+	bool found = size > MAX_SCAN_BLOCKS;
 
 	if (size > 0 && !found)
 	{
 		StoreTable *job = store_open(TABLE_JOB);
-		TupleTableSlot *step_slot = store_read_slot(step);
-		TupleTableSlot *job_slot = store_read_slot(job);
-		Snapshot snapshot = store_snapshot();
+		TupleTableSlot *step_slot = store_create_slot(step);
+		TupleTableSlot *job_slot = store_create_slot(job);
+		Snapshot snapshot = store_get_snapshot();
 		StoreFullScan *scan = store_full_scan_begin(step, SnapshotAny);
 
 		while (!found && store_full_scan_next(scan, step_slot))
@@ -75,12 +75,12 @@ store_steps_exist(int32 queue_id, int64 ended)
 			int64 id = DatumGetInt64(slot_value(step_slot, Anum_step_job_id));
 
 			CHECK_FOR_INTERRUPTS();
-			found =
-				id == ended || (store_job_fetch(job, snapshot, id, NULL, job_slot) &&
-								DatumGetInt32(slot_value(job_slot, Anum_job_queue_id)) == queue_id);
+			found = id == finished_job_id ||
+					(store_job_fetch(job, snapshot, id, NULL, job_slot) &&
+					 DatumGetInt32(slot_value(job_slot, Anum_job_queue_id)) == queue_id);
 		}
 		store_full_scan_end(scan);
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 		ExecDropSingleTupleTableSlot(job_slot);
 		ExecDropSingleTupleTableSlot(step_slot);
 		store_close(job);
@@ -94,7 +94,7 @@ store_steps_exist(int32 queue_id, int64 ended)
  * none.
  */
 bool
-store_step_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, Datum name)
+store_step_fetch(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, Datum name)
 {
 	ScanKeyData keys[3];
 	StoreScan scan;
@@ -105,7 +105,7 @@ store_step_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, Dat
 	ScanKeyEntryInitialize(&keys[2], 0, 3, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
 						   F_TEXTEQ, name);
 	store_scan_begin(&scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
-	found = store_scan_back(&scan);
+	found = store_scan_prev(&scan);
 	if (found)
 		ExecMaterializeSlot(scan.slot);
 	index_endscan(scan.desc);
@@ -117,7 +117,7 @@ TupleTableSlot *
 store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 token,
 				const Jsonb *value)
 {
-	TupleTableSlot *slot = store_slot(step, 0);
+	TupleTableSlot *slot = store_insert_slot(step, 0);
 
 	slot_set(slot, Anum_step_job_id, Int64GetDatum(job_id));
 	slot_set(slot, Anum_step_kind, CharGetDatum(kind));
@@ -126,7 +126,7 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
 	slot_set(slot, Anum_step_at, TimestampTzGetDatum(clock_now()));
 	if (value)
 		slot_set(slot, Anum_step_value, JsonbPGetDatum(value));
-	if (value && kind == KIND_STEP)
+	if (value && kind == STEP_KIND_STEP)
 		slot_set(slot, Anum_step_bytes, Int32GetDatum((int32) json_size(value)));
 	return slot;
 }
@@ -137,17 +137,18 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
  * has locked it.
  */
 static bool
-write_of_attempt(char kind, int64 job_id, int64 token, int32 attempt, const Jsonb *value, bool wait)
+write_attempt_value(char kind, int64 job_id, int64 token, int32 attempt, const Jsonb *value,
+					bool wait)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Datum name = CStringGetTextDatum(PROGRESS_NAME);
 	TupleTableSlot *slot = store_step_fill(step, job_id, kind, name, token, value);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool written;
 
-	if (kind == KIND_PROGRESS)
+	if (kind == STEP_KIND_PROGRESS)
 		slot_set(slot, Anum_step_attempt, Int32GetDatum(attempt));
-	if (store_step_row(step, snapshot, job_id, kind, name))
+	if (store_step_fetch(step, snapshot, job_id, kind, name))
 	{
 		ItemPointerData tid = step->read_slot->tts_tid;
 
@@ -157,34 +158,34 @@ write_of_attempt(char kind, int64 job_id, int64 token, int32 attempt, const Json
 	}
 	else
 		written = store_insert_unique(step, INDEX_STEP_PKEY, slot, NULL, NULL);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	return written;
 }
 
 /* Returns true if a progress row has this attempt number, or a cost row has this token. */
 static bool
-is_current(TupleTableSlot *row, char kind, int64 token, int32 attempt)
+belongs_to_attempt(TupleTableSlot *row, char kind, int64 token, int32 attempt)
 {
-	if (kind == KIND_PROGRESS)
-		return slot_count(row, Anum_step_attempt) == attempt;
+	if (kind == STEP_KIND_PROGRESS)
+		return slot_int32_or_zero(row, Anum_step_attempt) == attempt;
 	return DatumGetInt64(slot_value(row, Anum_step_token)) == token;
 }
 
 /*
- * Returns a copy of the value that write_of_attempt() has stored. Sets *isnull if the snapshot
- * shows no row that is_current() accepts.
+ * Returns a copy of the value that write_attempt_value() has stored. Sets *isnull if the snapshot
+ * shows no row that belongs_to_attempt() accepts.
  */
 static Datum
-read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, int32 attempt,
-				bool *isnull)
+read_attempt_value(char kind, Snapshot snapshot, int64 job_id, int64 token, int32 attempt,
+				   bool *isnull)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
 	Datum value = (Datum) 0;
 
 	*isnull = true;
-	if (store_step_row(step, snapshot, job_id, kind, CStringGetTextDatum(PROGRESS_NAME)) &&
-		is_current(step->read_slot, kind, token, attempt))
+	if (store_step_fetch(step, snapshot, job_id, kind, CStringGetTextDatum(PROGRESS_NAME)) &&
+		belongs_to_attempt(step->read_slot, kind, token, attempt))
 		value = slot_datum(step->read_slot, Anum_step_value, isnull);
 	if (!*isnull)
 		value = JsonbPGetDatum(DatumGetJsonbPCopy(value));
@@ -192,12 +193,12 @@ read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, int32 a
 	return value;
 }
 
-/* Stores the progress of an attempt, and returns as write_of_attempt() does. */
+/* Stores the progress of an attempt, and returns as write_attempt_value() does. */
 bool
 store_progress_write(const Lease *lease, int position, const Jsonb *value, bool wait)
 {
-	return write_of_attempt(KIND_PROGRESS, lease->job_ids[position], lease->token,
-							lease->attempts[position], value, wait);
+	return write_attempt_value(STEP_KIND_PROGRESS, lease->job_ids[position], lease->token,
+							   lease->attempts[position], value, wait);
 }
 
 /* Deletes a waiting job's progress, if it has any. The caller has taken the job's ticket. */
@@ -205,17 +206,18 @@ void
 store_progress_delete(int64 job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
-	if (store_step_row(step, snapshot, job_id, KIND_PROGRESS, CStringGetTextDatum(PROGRESS_NAME)))
-		(void) store_delete_newest(step, step->read_slot);
-	store_snapshot_done(snapshot);
+	if (store_step_fetch(step, snapshot, job_id, STEP_KIND_PROGRESS,
+						 CStringGetTextDatum(PROGRESS_NAME)))
+		(void) store_delete_latest(step, step->read_slot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 }
 
 /* Waits for an open transaction that has stored progress of a job. Locks nothing. */
 void
-store_progress_wait(int64 job_id)
+store_progress_wait_for_writer(int64 job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	TransactionId writer = InvalidTransactionId;
@@ -223,7 +225,8 @@ store_progress_wait(int64 job_id)
 
 	CHECK_FOR_INTERRUPTS();
 	InitDirtySnapshot(dirty);
-	if (store_step_row(step, &dirty, job_id, KIND_PROGRESS, CStringGetTextDatum(PROGRESS_NAME)))
+	if (store_step_fetch(step, &dirty, job_id, STEP_KIND_PROGRESS,
+						 CStringGetTextDatum(PROGRESS_NAME)))
 		writer = TransactionIdIsValid(dirty.xmin) ? dirty.xmin : dirty.xmax;
 	store_close(step);
 	if (TransactionIdIsValid(writer))
@@ -234,7 +237,7 @@ store_progress_wait(int64 job_id)
 Datum
 store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull)
 {
-	return read_of_attempt(KIND_PROGRESS, snapshot, job_id, 0, attempt, isnull);
+	return read_attempt_value(STEP_KIND_PROGRESS, snapshot, job_id, 0, attempt, isnull);
 }
 
 /*
@@ -242,17 +245,17 @@ store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull
  * The caller has locked the row of the job.
  */
 int32
-store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise)
+store_cost_replace(int64 job_id, int64 token, int32 cost, int32 default_cost)
 {
 	JsonbValue number = {.type = jbvNumeric, .val.numeric = int64_to_numeric(cost)};
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool isnull;
-	Datum before = read_of_attempt(KIND_COST, snapshot, job_id, token, 0, &isnull);
+	Datum old_cost = read_attempt_value(STEP_KIND_COST, snapshot, job_id, token, 0, &isnull);
 
-	store_snapshot_done(snapshot);
-	while (!write_of_attempt(KIND_COST, job_id, token, 0, JsonbValueToJsonb(&number), true))
+	store_release_snapshot(snapshot);
+	while (!write_attempt_value(STEP_KIND_COST, job_id, token, 0, JsonbValueToJsonb(&number), true))
 		CHECK_FOR_INTERRUPTS(); /* A user has changed the row by hand. */
-	return isnull ? otherwise : DatumGetInt32(DirectFunctionCall1(jsonb_int4, before));
+	return isnull ? default_cost : DatumGetInt32(DirectFunctionCall1(jsonb_int4, old_cost));
 }
 
 /* Begins a scan of a job's rows of one kind, in the order of their names. */
@@ -271,27 +274,27 @@ bool
 store_step_find(int64 job_id, text *name, Jsonb **value)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
-	bool found = store_step_row(step, snapshot, job_id, KIND_STEP, PointerGetDatum(name));
+	Snapshot snapshot = store_get_snapshot();
+	bool found = store_step_fetch(step, snapshot, job_id, STEP_KIND_STEP, PointerGetDatum(name));
 
 	*value = NULL;
 	if (found && !slot_attisnull(step->read_slot, Anum_step_value))
 		*value = DatumGetJsonbPCopy(slot_value(step->read_slot, Anum_step_value));
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	return found;
 }
 
 /* Returns true for the kinds of rows that belong to signals. */
 static bool
-is_signal(char kind)
+is_signal_kind(char kind)
 {
-	return kind == KIND_SIGNAL || kind == KIND_WAIT || kind == KIND_INBOX;
+	return kind == STEP_KIND_SIGNAL || kind == STEP_KIND_WAIT || kind == STEP_KIND_INBOX;
 }
 
 /* Returns the size of the result of a step, without reading the result. */
 static int64
-value_size(TupleTableSlot *row)
+step_result_size(TupleTableSlot *row)
 {
 	bool isnull;
 	Datum bytes = slot_datum(row, Anum_step_bytes, &isnull);
@@ -301,7 +304,7 @@ value_size(TupleTableSlot *row)
 
 /* Returns true if a step has this result, which can be NULL. */
 static bool
-has_value(TupleTableSlot *row, const Jsonb *value)
+step_result_equals(TupleTableSlot *row, const Jsonb *value)
 {
 	bool isnull;
 	Datum stored = slot_datum(row, Anum_step_value, &isnull);
@@ -314,24 +317,24 @@ has_value(TupleTableSlot *row, const Jsonb *value)
 /*
  * Checks whether the steps of a job may grow by so many bytes, and with adds also by one more step.
  */
-static StepWrite
-check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, int64 size,
+static StepWriteResult
+check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool is_new_step, int64 size,
 				  int64 max_bytes)
 {
 	StoreScan scan;
 	int n = 0;
 
-	store_step_scan(&scan, step, snapshot, job_id, KIND_STEP);
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_STEP);
 	while (store_scan_next(&scan))
 	{
 		n++;
-		size += value_size(scan.slot);
+		size += step_result_size(scan.slot);
 	}
 	store_scan_end(&scan);
-	return adds && n >= JOBQ_MAX_STEPS ? STEP_TOO_MANY
-		   : size > max_bytes          ? STEP_TOO_LARGE
-		   : adds                      ? STEP_ADDED
-									   : STEP_CHANGED;
+	return is_new_step && n >= JOBQ_MAX_STEPS ? STEP_TOO_MANY
+		   : size > max_bytes                 ? STEP_TOO_LARGE
+		   : is_new_step                      ? STEP_ADDED
+											  : STEP_CHANGED;
 }
 
 /*
@@ -339,42 +342,43 @@ check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, 
  * gives it the new result. All results of the job may have max_bytes together. The caller has
  * locked the row of the job, as for store_cost_replace().
  */
-StepWrite
+StepWriteResult
 store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value, bool replace,
 				 int64 max_bytes)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	TupleTableSlot *slot =
-		store_step_fill(step, job_id, KIND_STEP, PointerGetDatum(name), lease->token, value);
+		store_step_fill(step, job_id, STEP_KIND_STEP, PointerGetDatum(name), lease->token, value);
 	int64 size = value ? json_size(value) : 0;
-	bool again;
-	StepWrite result;
+	bool retry;
+	StepWriteResult result;
 
 	slot_set(slot, Anum_step_started, TimestampTzGetDatum(lease->started));
 	slot_set(slot, Anum_step_queue_id, Int32GetDatum(lease->queue_id));
 	do
 	{
-		Snapshot snapshot = store_snapshot();
-		bool found = store_step_row(step, snapshot, job_id, KIND_STEP, PointerGetDatum(name));
-		int64 before = found ? value_size(step->read_slot) : -1;
+		Snapshot snapshot = store_get_snapshot();
+		bool found =
+			store_step_fetch(step, snapshot, job_id, STEP_KIND_STEP, PointerGetDatum(name));
+		int64 old_size = found ? step_result_size(step->read_slot) : -1;
 		ItemPointerData tid = step->read_slot->tts_tid;
 
 		CHECK_FOR_INTERRUPTS();
-		again = false;
+		retry = false;
 		result = STEP_CHANGED;
 		if (found && !replace)
 			result = STEP_EXISTS;
-		else if (found && has_value(step->read_slot, value))
-			result = STEP_SAME;
-		else if (size > before) /* Otherwise the new row fits, because the old one did. */
-			result = check_step_limits(step, snapshot, job_id, !found, found ? size - before : size,
-									   max_bytes);
-		store_snapshot_done(snapshot);
+		else if (found && step_result_equals(step->read_slot, value))
+			result = STEP_UNCHANGED;
+		else if (size > old_size) /* Otherwise the new row fits, because the old one did. */
+			result = check_step_limits(step, snapshot, job_id, !found,
+									   found ? size - old_size : size, max_bytes);
+		store_release_snapshot(snapshot);
 		if (result == STEP_CHANGED)
-			again = store_update(step, &tid, slot) != TM_Ok; /* A user has changed it by hand. */
+			retry = store_update(step, &tid, slot) != TM_Ok; /* A user has changed it by hand. */
 		else if (result == STEP_ADDED)
 			store_insert(step, &slot, 1);
-	} while (again);
+	} while (retry);
 	store_close(step);
 	return result;
 }
@@ -387,47 +391,47 @@ Datum
 store_steps_read(int64 job_id, bool *isnull)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	JsonbInState state = {0};
 	Datum result = (Datum) 0;
 	StoreScan scan;
 
-	store_step_scan(&scan, step, snapshot, job_id, KIND_STEP);
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_STEP);
 	while (store_scan_next(&scan))
 	{
 		bool no_value;
 		Datum value = slot_datum(scan.slot, Anum_step_value, &no_value);
 
-		if (!jsonb_is_begun_compat(&state))
+		if (!jsonb_in_progress_compat(&state))
 			jsonb_push(&state, WJB_BEGIN_OBJECT);
 		jsonb_push_json(&state, TextDatumGetCString(slot_value(scan.slot, Anum_step_name)),
 						no_value ? NULL : DatumGetJsonbPCopy(value));
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
-	*isnull = !jsonb_is_begun_compat(&state);
+	*isnull = !jsonb_in_progress_compat(&state);
 	if (!*isnull)
-		result = JsonbPGetDatum(jsonb_push_last(&state, WJB_END_OBJECT));
+		result = JsonbPGetDatum(jsonb_push_finish(&state, WJB_END_OBJECT));
 	return result;
 }
 
 /* Adds the times of a step, a wait or an unread signal to the array for the history. */
 static void
-push_times(JsonbInState *state, TupleTableSlot *row)
+push_step_timing(JsonbInState *state, TupleTableSlot *row)
 {
 	bool open;
 	Datum outcome = slot_datum(row, Anum_step_outcome, &open);
 	int name = slot_attisnull(row, Anum_step_signal) ? Anum_step_name : Anum_step_signal;
 
-	if (!jsonb_is_begun_compat(state))
+	if (!jsonb_in_progress_compat(state))
 		jsonb_push(state, WJB_BEGIN_ARRAY);
 	jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_string(state, "kind", psprintf("%c", DatumGetChar(slot_value(row, Anum_step_kind))));
 	jsonb_push_string(state, "name", TextDatumGetCString(slot_value(row, name)));
-	store_push_time(state, "started", row, Anum_step_started);
-	store_push_time(state, "at", row, Anum_step_at);
-	store_push_time(state, "until", row, Anum_step_until);
+	store_push_timestamp(state, "started", row, Anum_step_started);
+	store_push_timestamp(state, "at", row, Anum_step_at);
+	store_push_timestamp(state, "until", row, Anum_step_until);
 	jsonb_push_string(state, "outcome", open ? NULL : psprintf("%c", DatumGetChar(outcome)));
 	jsonb_push(state, WJB_END_OBJECT);
 }
@@ -439,12 +443,12 @@ push_step(JsonbInState *state, TupleTableSlot *row)
 	bool isnull;
 	Datum value;
 
-	if (!jsonb_is_begun_compat(state))
+	if (!jsonb_in_progress_compat(state))
 		jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_key(state, TextDatumGetCString(slot_value(row, Anum_step_name)));
 	jsonb_push(state, WJB_BEGIN_OBJECT);
-	store_push_time(state, "started", row, Anum_step_started);
-	store_push_time(state, "at", row, Anum_step_at);
+	store_push_timestamp(state, "started", row, Anum_step_started);
+	store_push_timestamp(state, "at", row, Anum_step_at);
 	jsonb_push_number(state, "token", DatumGetInt64(slot_value(row, Anum_step_token)));
 	value = slot_datum(row, Anum_step_value, &isnull);
 	if (!isnull)
@@ -454,20 +458,20 @@ push_step(JsonbInState *state, TupleTableSlot *row)
 
 /* Keeps the progress or the cost that the last attempt of a job has stored in this row. */
 static void
-keep_of_attempt(StepRemains *remains, char kind, TupleTableSlot *row)
+retain_attempt_value(RetainedStepData *retained, char kind, TupleTableSlot *row)
 {
 	bool isnull;
 	Datum value = slot_datum(row, Anum_step_value, &isnull);
 
-	if (kind == KIND_PROGRESS && !isnull)
+	if (kind == STEP_KIND_PROGRESS && !isnull)
 	{
-		remains->no_progress = false;
-		remains->progress = JsonbPGetDatum(DatumGetJsonbPCopy(value));
+		retained->progress_isnull = false;
+		retained->progress = JsonbPGetDatum(DatumGetJsonbPCopy(value));
 	}
-	else if (kind == KIND_COST && !isnull)
+	else if (kind == STEP_KIND_COST && !isnull)
 	{
-		remains->has_cost = true;
-		remains->cost = DatumGetInt32(DirectFunctionCall1(jsonb_int4, value));
+		retained->has_cost = true;
+		retained->cost = DatumGetInt32(DirectFunctionCall1(jsonb_int4, value));
 	}
 }
 
@@ -477,52 +481,53 @@ keep_of_attempt(StepRemains *remains, char kind, TupleTableSlot *row)
  * under this token, and to what is kept of the steps and the log.
  */
 void
-store_steps_take(int64 job_id, int64 token, int32 attempt, StepsKept kept, StepRemains *remains)
+store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention retention,
+					RetainedStepData *retained)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	JsonbInState state = {0};
 	JsonbInState log = {0};
 	StoreScan scan;
 
-	store_scan_id(&scan, step, INDEX_STEP_PKEY, snapshot, job_id);
+	store_scan_by_id(&scan, step, INDEX_STEP_PKEY, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		char kind;
 
 		ExecMaterializeSlot(scan.slot);
 		kind = DatumGetChar(slot_value(scan.slot, Anum_step_kind));
-		if (is_signal(kind))
+		if (is_signal_kind(kind))
 		{
-			if (kept == STEPS_KEEP_TIMES && kind != KIND_INBOX &&
+			if (retention == STEPS_KEEP_TIMES && kind != STEP_KIND_INBOX &&
 				slot_attisnull(scan.slot, Anum_step_wait))
-				push_times(&state, scan.slot);
+				push_step_timing(&state, scan.slot);
 			/* see signal.c */
-			if (kept != STEPS_KEEP_ALL)
-				(void) store_take(step, &scan.slot->tts_tid, snapshot);
+			if (retention != STEPS_KEEP_ALL)
+				(void) store_try_delete(step, &scan.slot->tts_tid, snapshot);
 			continue;
 		}
-		if (!store_delete_newest(step, scan.slot) || kept == STEPS_FORGET)
+		if (!store_delete_latest(step, scan.slot) || retention == STEPS_DISCARD)
 			continue;
-		if (kind == KIND_STEP && kept == STEPS_KEEP_TIMES)
-			push_times(&state, scan.slot);
-		else if (kind == KIND_STEP)
+		if (kind == STEP_KIND_STEP && retention == STEPS_KEEP_TIMES)
+			push_step_timing(&state, scan.slot);
+		else if (kind == STEP_KIND_STEP)
 			push_step(&state, scan.slot);
-		else if (kind == KIND_LOG)
+		else if (kind == STEP_KIND_LOG)
 			store_log_push(&log, scan.slot);
-		else if (is_current(scan.slot, kind, token, attempt))
-			keep_of_attempt(remains, kind, scan.slot);
+		else if (belongs_to_attempt(scan.slot, kind, token, attempt))
+			retain_attempt_value(retained, kind, scan.slot);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
-	if (jsonb_is_begun_compat(&log))
-		remains->log = jsonb_push_last(&log, WJB_END_ARRAY);
-	if (!jsonb_is_begun_compat(&state))
+	if (jsonb_in_progress_compat(&log))
+		retained->log = jsonb_push_finish(&log, WJB_END_ARRAY);
+	if (!jsonb_in_progress_compat(&state))
 		return;
-	remains->no_steps = false;
-	remains->steps = JsonbPGetDatum(
-		jsonb_push_last(&state, kept == STEPS_KEEP_ALL ? WJB_END_OBJECT : WJB_END_ARRAY));
+	retained->steps_isnull = false;
+	retained->steps = JsonbPGetDatum(
+		jsonb_push_finish(&state, retention == STEPS_KEEP_ALL ? WJB_END_OBJECT : WJB_END_ARRAY));
 }
 
 /* Sets a column to the time that an object has under a key, if it has one. */
@@ -539,7 +544,7 @@ restore_time(TupleTableSlot *slot, int attnum, JsonbContainer *object, const cha
 					 ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
 }
 
-/* Inserts one of the steps that store_steps_take() has returned. Ignores one of another form. */
+/* Inserts one of the steps that store_steps_extract() has returned. Ignores one of another form. */
 static void
 restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, JsonbValue *value)
 {
@@ -555,7 +560,7 @@ restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, J
 	if (token == NULL || token->type != jbvNumeric)
 		return;
 	slot = store_step_fill(
-		step, job_id, KIND_STEP,
+		step, job_id, STEP_KIND_STEP,
 		PointerGetDatum(cstring_to_text_with_len(name->val.string.val, name->val.string.len)),
 		DatumGetInt64(DirectFunctionCall1(numeric_int8, NumericGetDatum(token->val.numeric))),
 		result ? JsonbValueToJsonb(result) : NULL);
@@ -565,7 +570,7 @@ restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, J
 	store_insert(step, &slot, 1);
 }
 
-/* Inserts the steps that store_steps_take() has returned with STEPS_KEEP_ALL. */
+/* Inserts the steps that store_steps_extract() has returned with STEPS_KEEP_ALL. */
 void
 store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps)
 {
@@ -586,15 +591,15 @@ int
 store_waits_count(int64 job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	int n = 0;
 
-	store_step_scan(&scan, step, snapshot, job_id, KIND_WAIT);
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_WAIT);
 	while (store_scan_next(&scan))
 		n++;
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	return n;
 }

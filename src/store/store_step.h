@@ -8,57 +8,57 @@
 #include "store/store.h"
 
 /* The kinds of rows that jobs/workflows/signal.c writes. */
-#define KIND_INBOX 'i'
-#define KIND_SIGNAL 'm'
-#define KIND_WAIT 'w'
+#define STEP_KIND_INBOX 'i'
+#define STEP_KIND_SIGNAL 'm'
+#define STEP_KIND_WAIT 'w'
 
 /* What has become of a step that a worker wanted to store. */
-typedef enum StepWrite
+typedef enum StepWriteResult
 {
 	STEP_ADDED,
-	STEP_CHANGED, /* it has another result now */
-	STEP_SAME,    /* it was to get the result that it has */
-	STEP_EXISTS,  /* it was to keep its result */
+	STEP_CHANGED,   /* it has another result now */
+	STEP_UNCHANGED, /* it was to get the result that it has */
+	STEP_EXISTS,    /* it was to keep its result */
 	STEP_TOO_MANY,
 	STEP_TOO_LARGE,
 	STEP_NO_JOB /* the job has ended */
-} StepWrite;
+} StepWriteResult;
 
 /* What is kept of the steps of a job that ends. */
-typedef enum StepsKept
+typedef enum StepRetention
 {
-	STEPS_FORGET,
+	STEPS_DISCARD,
 	STEPS_KEEP_TIMES, /* [{kind, name, started, at, until, outcome}], for the history */
 	STEPS_KEEP_ALL    /* {name: {started, at, token, result}}, for a dead letter */
-} StepsKept;
+} StepRetention;
 
 /* What a job that ended leaves behind from jobq_internal.step. */
-typedef struct StepRemains
+typedef struct RetainedStepData
 {
-	bool no_progress;
-	bool no_steps;
+	bool progress_isnull;
+	bool steps_isnull;
 	bool has_cost;
 	int32 cost;     /* what set_cost() has stored for the last attempt */
 	Jsonb *log;     /* see store_log.c; NULL: none */
 	Datum progress; /* jsonb */
 	Datum steps;    /* jsonb */
-} StepRemains;
+} RetainedStepData;
 
-extern bool store_steps_exist(int32 queue_id, int64 ended);
-extern void store_progress_wait(int64 job_id);
+extern bool store_steps_may_exist(int32 queue_id, int64 finished_job_id);
+extern void store_progress_wait_for_writer(int64 job_id);
 extern bool store_progress_write(const Lease *lease, int position, const Jsonb *value, bool wait);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull);
 extern void store_progress_delete(int64 job_id);
-extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
-extern StepWrite store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value,
-								  bool replace, int64 max_bytes);
+extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 default_cost);
+extern StepWriteResult store_step_write(const Lease *lease, int64 job_id, text *name,
+										const Jsonb *value, bool replace, int64 max_bytes);
 extern bool store_step_find(int64 job_id, text *name, Jsonb **value);
 extern Datum store_steps_read(int64 job_id, bool *isnull);
-extern void store_steps_take(int64 job_id, int64 token, int32 attempt, StepsKept kept,
-							 StepRemains *remains);
+extern void store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention retention,
+								RetainedStepData *retained);
 extern void store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps);
-extern bool store_step_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind,
-						   Datum name);
+extern bool store_step_fetch(StoreTable *step, Snapshot snapshot, int64 job_id, char kind,
+							 Datum name);
 extern TupleTableSlot *store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name,
 									   int64 token, const Jsonb *value);
 extern void store_step_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id,

@@ -18,7 +18,7 @@
 #include "store/store.h"
 
 /*
- * Fills an empty slot of store_slot(). The slot points into *ticket, which must live until the
+ * Fills an empty slot of store_insert_slot(). The slot points into *ticket, which must live until the
  * insert.
  */
 void
@@ -68,7 +68,7 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 		return;
 	}
 	/* A group_id of 0 means that the job joins its group when it is due. */
-	if (ticket->joins)
+	if (ticket->joins_group)
 		slot_set(slot, Anum_delayed_group_id, Int64GetDatum(0));
 	if (ticket->suspended)
 		slot_set(slot, Anum_delayed_suspended, BoolGetDatum(true));
@@ -77,13 +77,13 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 
 /* Reads a row of ready or delayed, as a scan returns it. */
 void
-store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
+store_ticket_read(JobqTable table_id, TupleTableSlot *slot, Ticket *ticket)
 {
 	bool isnull;
-	bool ready = which == TABLE_READY;
+	bool ready = table_id == TABLE_READY;
 	ItemPointer job_tid;
 
-	Assert(which == TABLE_READY || which == TABLE_DELAYED);
+	Assert(table_id == TABLE_READY || table_id == TABLE_DELAYED);
 
 	slot_getallattrs(slot);
 	ticket->tid = slot->tts_tid;
@@ -107,7 +107,7 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 		ticket->job_tid = *job_tid;
 	ticket->group_id = DatumGetInt64(
 		slot_datum(slot, ready ? Anum_ready_group_id : Anum_delayed_group_id, &isnull));
-	ticket->joins = !isnull && ticket->group_id == 0;
+	ticket->joins_group = !isnull && ticket->group_id == 0;
 	if (isnull)
 		ticket->group_id = 0;
 	ticket->from_group_seq = DatumGetInt64(
@@ -136,10 +136,11 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 	if (!ready && !slot->tts_isnull[Anum_delayed_recheck_ms - 1])
 		ticket->recheck_ms = DatumGetInt32(slot_value(slot, Anum_delayed_recheck_ms));
 	ticket->crashes = 0;
-	ticket->group_seq = ticket->group_lease_length = 0;
+	ticket->group_seq = ticket->group_lease_usecs = 0;
 	ticket->group_lease_start = DT_NOBEGIN;
 
-	ticket->mine = TransactionIdIsValid(GetTopTransactionIdIfAny()) && slot_is_mine(slot);
+	ticket->inserted_by_my_xact =
+		TransactionIdIsValid(GetTopTransactionIdIfAny()) && slot_inserted_by_my_xact(slot);
 }
 
 /*
@@ -168,8 +169,8 @@ store_ready_scan(StoreScan *scan, StoreTable *ready, Snapshot snapshot, int32 qu
  * Returns false if there is none. PG_INT16_MIN - 1 finds the smallest of all.
  */
 bool
-store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int lane, int above,
-						  int16 *priority)
+store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int lane,
+						  int after_priority, int16 *priority)
 {
 	ScanKeyData keys[3];
 	StoreScan scan;
@@ -178,8 +179,9 @@ store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, 
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT2EQ, Int16GetDatum(lane));
-	if (above >= PG_INT16_MIN)
-		ScanKeyInit(&keys[n++], 3, BTGreaterStrategyNumber, F_INT2GT, Int16GetDatum((int16) above));
+	if (after_priority >= PG_INT16_MIN)
+		ScanKeyInit(&keys[n++], 3, BTGreaterStrategyNumber, F_INT2GT,
+					Int16GetDatum((int16) after_priority));
 	store_scan_begin(&scan, ready, INDEX_READY_SCAN, snapshot, keys, n);
 	found = store_scan_next(&scan);
 	if (found)
@@ -210,18 +212,18 @@ store_delayed_scan(StoreScan *scan, StoreTable *delayed, Snapshot snapshot, int3
 }
 
 static bool
-first_ticket(JobqTable which, StoreTable *t, int index, Snapshot snapshot, ScanKey keys, int nkeys,
-			 Ticket *ticket)
+fetch_first_ticket(JobqTable table_id, StoreTable *t, int index, Snapshot snapshot, ScanKey keys,
+				   int nkeys, Ticket *ticket)
 {
 	StoreScan scan;
 	bool found;
 
-	Assert(t->which == which);
+	Assert(t->table_id == table_id);
 
 	store_scan_begin(&scan, t, index, snapshot, keys, nkeys);
 	found = store_scan_next(&scan);
 	if (found)
-		store_ticket_read(which, scan.slot, ticket);
+		store_ticket_read(table_id, scan.slot, ticket);
 	store_scan_end(&scan);
 	return found;
 }
@@ -230,14 +232,15 @@ first_ticket(JobqTable which, StoreTable *t, int index, Snapshot snapshot, ScanK
  * Finds the ticket of a group in ready or delayed. Returns false if the snapshot shows none there.
  */
 bool
-store_ticket_of_group(JobqTable which, StoreTable *t, Snapshot snapshot, int64 group_id,
-					  Ticket *ticket)
+store_ticket_find_by_group(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 group_id,
+						   Ticket *ticket)
 {
 	ScanKeyData key;
 
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(group_id));
-	return first_ticket(which, t, which == TABLE_READY ? INDEX_READY_JOB : INDEX_DELAYED_JOB,
-						snapshot, &key, 1, ticket);
+	return fetch_first_ticket(table_id, t,
+							  table_id == TABLE_READY ? INDEX_READY_JOB : INDEX_DELAYED_JOB,
+							  snapshot, &key, 1, ticket);
 }
 
 /*
@@ -245,22 +248,23 @@ store_ticket_of_group(JobqTable which, StoreTable *t, Snapshot snapshot, int64 g
  * Returns false if the snapshot shows none there.
  */
 bool
-store_ticket_find(JobqTable which, StoreTable *t, Snapshot snapshot, int64 job_id, int32 queue_id,
-				  int16 priority, Ticket *ticket)
+store_ticket_find(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 job_id,
+				  int32 queue_id, int16 priority, Ticket *ticket)
 {
 	ScanKeyData keys[4];
 
 	/* The ticket of a new job is not in the index by job. But its seq is the id of the job. */
-	if (which == TABLE_READY)
+	if (table_id == TABLE_READY)
 	{
 		ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 		ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT2EQ, Int16GetDatum(LANE_FRESH));
 		ScanKeyInit(&keys[2], 3, BTEqualStrategyNumber, F_INT2EQ, Int16GetDatum(priority));
 		ScanKeyInit(&keys[3], 4, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job_id));
-		if (first_ticket(which, t, INDEX_READY_SCAN, snapshot, keys, 4, ticket))
+		if (fetch_first_ticket(table_id, t, INDEX_READY_SCAN, snapshot, keys, 4, ticket))
 			return true;
 	}
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job_id));
-	return first_ticket(which, t, which == TABLE_READY ? INDEX_READY_JOB : INDEX_DELAYED_JOB,
-						snapshot, keys, 1, ticket);
+	return fetch_first_ticket(table_id, t,
+							  table_id == TABLE_READY ? INDEX_READY_JOB : INDEX_DELAYED_JOB,
+							  snapshot, keys, 1, ticket);
 }

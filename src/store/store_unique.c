@@ -27,16 +27,16 @@
 #include "store/store.h"
 
 static void
-read_holder(TupleTableSlot *slot, UniqueHolder *holder)
+read_key_owner(TupleTableSlot *slot, UniqueKeyOwner *owner)
 {
 	bool isnull;
-	bool never;
+	bool expires_isnull;
 	Datum batch = slot_datum(slot, Anum_job_batch, &isnull);
-	Datum expires = slot_datum(slot, Anum_job_expires, &never);
+	Datum expires = slot_datum(slot, Anum_job_expires, &expires_isnull);
 
-	holder->expires = never ? DT_NOEND : DatumGetTimestampTz(expires);
-	holder->batch = isnull ? 0 : DatumGetInt64(batch);
-	holder->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));
+	owner->expires = expires_isnull ? DT_NOEND : DatumGetTimestampTz(expires);
+	owner->batch = isnull ? 0 : DatumGetInt64(batch);
+	owner->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));
 }
 
 /*
@@ -45,19 +45,19 @@ read_holder(TupleTableSlot *slot, UniqueHolder *holder)
  * works on a standby.
  */
 int64
-store_unique_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id, const text *key,
-				 TupleTableSlot *row)
+store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id, const text *key,
+					  TupleTableSlot *row)
 {
 	ScanKeyData keys[2];
 	StoreScan scan;
 	int64 id = 0;
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	store_scan_begin(&scan, t, index, snapshot, keys, 2);
 	if (store_scan_next(&scan))
 	{
 		id = DatumGetInt64(
-			slot_value(scan.slot, t->which == TABLE_JOB ? Anum_job_id : Anum_dead_letter_id));
+			slot_value(scan.slot, t->table_id == TABLE_JOB ? Anum_job_id : Anum_dead_letter_id));
 		if (row)
 			ExecCopySlot(row, scan.slot);
 	}
@@ -70,21 +70,21 @@ store_unique_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id, co
  * whether it has ever had any entry, which is much cheaper than a lookup.
  */
 bool
-store_keys_exist(StoreTable *t, int index, int32 queue_id)
+store_keys_may_exist(StoreTable *t, int index, int32 queue_id)
 {
-	bool found = RelationGetNumberOfBlocks(store_index(t, index)) > 1;
+	bool found = RelationGetNumberOfBlocks(store_get_index(t, index)) > 1;
 	Snapshot snapshot;
 	ScanKeyData key;
 	StoreScan scan;
 
 	if (!found || queue_id == 0)
 		return found;
-	snapshot = store_snapshot();
+	snapshot = store_get_snapshot();
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	store_scan_begin(&scan, t, index, snapshot, &key, 1);
 	found = store_scan_next(&scan);
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return found;
 }
 
@@ -93,18 +93,18 @@ void
 store_unique_begin(UniqueLookup *lookup, StoreTable *job)
 {
 	memset(lookup, 0, sizeof(*lookup));
-	InitDirtySnapshot(lookup->dirty);
-	lookup->job = job;
+	InitDirtySnapshot(lookup->dirty_snapshot);
+	lookup->job_table = job;
 }
 
 void
 store_unique_end(UniqueLookup *lookup)
 {
-	if (lookup->open)
-		store_scan_end(&lookup->scan);
-	if (lookup->range_open)
-		store_scan_end(&lookup->range);
-	lookup->open = lookup->range_open = false;
+	if (lookup->key_scan_open)
+		store_scan_end(&lookup->key_scan);
+	if (lookup->range_scan_open)
+		store_scan_end(&lookup->range_scan);
+	lookup->key_scan_open = lookup->range_scan_open = false;
 }
 
 /*
@@ -112,7 +112,7 @@ store_unique_end(UniqueLookup *lookup)
  * transaction is just inserting or deleting. Returns NULL if there is none.
  */
 text *
-store_unique_next(UniqueLookup *lookup, int32 queue_id, const text *from, const text *to)
+store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from, const text *to)
 {
 	ScanKeyData keys[3];
 	bool isnull;
@@ -123,16 +123,16 @@ store_unique_next(UniqueLookup *lookup, int32 queue_id, const text *from, const 
 						   C_COLLATION_OID, F_TEXT_GE, PointerGetDatum(from));
 	ScanKeyEntryInitialize(&keys[2], 0, 2, BTLessEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
 						   F_TEXT_LE, PointerGetDatum(to));
-	if (lookup->range_open)
-		index_rescan(lookup->range.desc, keys, 3, NULL, 0);
+	if (lookup->range_scan_open)
+		index_rescan(lookup->range_scan.desc, keys, 3, NULL, 0);
 	else
-		store_scan_begin(&lookup->range, lookup->job, INDEX_JOB_UNIQUE_KEY, &lookup->dirty, keys,
-						 3);
-	lookup->range_open = true;
-	if (store_scan_next(&lookup->range))
+		store_scan_begin(&lookup->range_scan, lookup->job_table, INDEX_JOB_UNIQUE_KEY,
+						 &lookup->dirty_snapshot, keys, 3);
+	lookup->range_scan_open = true;
+	if (store_scan_next(&lookup->range_scan))
 	{
-		key = DatumGetTextPCopy(slot_datum(lookup->range.slot, Anum_job_unique_key, &isnull));
-		ExecClearTuple(lookup->range.slot);
+		key = DatumGetTextPCopy(slot_datum(lookup->range_scan.slot, Anum_job_unique_key, &isnull));
+		ExecClearTuple(lookup->range_scan.slot);
 	}
 	return key;
 }
@@ -143,25 +143,29 @@ store_unique_next(UniqueLookup *lookup, int32 queue_id, const text *from, const 
  * if this transaction is still inserting the row, which takes only a moment.
  */
 static bool
-read_entry(UniqueLookup *lookup, ScanKey keys, UniqueHolder *holder, TransactionId *other,
-		   uint32 *token, ItemPointer tid)
+read_entry(UniqueLookup *lookup, ScanKey keys, UniqueKeyOwner *owner, TransactionId *wait_xid,
+		   uint32 *spec_token, ItemPointer tid)
 {
 	bool found;
 
-	if (lookup->open)
-		index_rescan(lookup->scan.desc, keys, 2, NULL, 0);
+	if (lookup->key_scan_open)
+		index_rescan(lookup->key_scan.desc, keys, 2, NULL, 0);
 	else
-		store_scan_begin(&lookup->scan, lookup->job, INDEX_JOB_UNIQUE_KEY, &lookup->dirty, keys, 2);
-	lookup->open = true;
-	found = store_scan_next(&lookup->scan);
+		store_scan_begin(&lookup->key_scan, lookup->job_table, INDEX_JOB_UNIQUE_KEY,
+						 &lookup->dirty_snapshot, keys, 2);
+	lookup->key_scan_open = true;
+	found = store_scan_next(&lookup->key_scan);
 	if (found)
 	{
-		*other = TransactionIdIsValid(lookup->dirty.xmin) ? lookup->dirty.xmin : lookup->dirty.xmax;
-		*token = TransactionIdIsValid(lookup->dirty.xmin) ? lookup->dirty.speculativeToken : 0;
-		*tid = lookup->scan.slot->tts_tid;
-		read_holder(lookup->scan.slot, holder);
+		*wait_xid = TransactionIdIsValid(lookup->dirty_snapshot.xmin) ? lookup->dirty_snapshot.xmin
+																	  : lookup->dirty_snapshot.xmax;
+		*spec_token = TransactionIdIsValid(lookup->dirty_snapshot.xmin)
+						  ? lookup->dirty_snapshot.speculativeToken
+						  : 0;
+		*tid = lookup->key_scan.slot->tts_tid;
+		read_key_owner(lookup->key_scan.slot, owner);
 		/* The caller may wait for another transaction now, so it must not keep a page pinned. */
-		ExecClearTuple(lookup->scan.slot);
+		ExecClearTuple(lookup->key_scan.slot);
 	}
 	return found;
 }
@@ -173,27 +177,27 @@ read_entry(UniqueLookup *lookup, ScanKey keys, UniqueHolder *holder, Transaction
  */
 UniqueKeyState
 store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key, bool wait,
-				  UniqueHolder *holder)
+				  UniqueKeyOwner *owner)
 {
 	ScanKeyData keys[2];
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	for (;;)
 	{
-		TransactionId other;
+		TransactionId wait_xid;
 		ItemPointerData tid;
-		uint32 token;
+		uint32 spec_token;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!read_entry(lookup, keys, holder, &other, &token, &tid))
+		if (!read_entry(lookup, keys, owner, &wait_xid, &spec_token, &tid))
 			return UNIQUE_KEY_FREE;
-		if (!TransactionIdIsValid(other))
+		if (!TransactionIdIsValid(wait_xid))
 			return UNIQUE_KEY_TAKEN;
 		store_unique_end(lookup);
-		if (token != 0)
-			SpeculativeInsertionWait(other, token);
+		if (spec_token != 0)
+			SpeculativeInsertionWait(wait_xid, spec_token);
 		else if (wait)
-			XactLockTableWait(other, lookup->job->rel, &tid, XLTW_InsertIndexUnique);
+			XactLockTableWait(wait_xid, lookup->job_table->rel, &tid, XLTW_InsertIndexUnique);
 		else
 			return UNIQUE_KEY_BUSY;
 	}
@@ -208,7 +212,7 @@ store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const t
 	ScanKeyData keys[2];
 	StoreScan scan;
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	store_scan_begin(&scan, window, INDEX_UNIQUE_WINDOW_PKEY, snapshot, keys, 2);
 	while (row.job_id == 0 && store_scan_next(&scan))
 	{
@@ -226,27 +230,27 @@ store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const t
 /* Deletes the reservation that a job has of a key, or with of_others all but that one. */
 void
 store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
-					 bool of_others)
+					 bool all_other_jobs)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	ScanKeyData keys[2];
 	StoreScan scan;
 
-	store_keyed_by_queue(keys, queue_id, key);
+	store_init_queue_scan_keys(keys, queue_id, key);
 	store_scan_begin(&scan, window, INDEX_UNIQUE_WINDOW_PKEY, snapshot, keys, 2);
 	while (store_scan_next(&scan))
 		if ((DatumGetInt64(slot_value(scan.slot, Anum_unique_window_job_id)) != job_id) ==
-			of_others)
+			all_other_jobs)
 			(void) store_delete(window, &scan.slot->tts_tid, true);
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 }
 
 void
 store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 					TimestampTz since, TimestampTz until)
 {
-	TupleTableSlot *slot = store_slot(window, 0);
+	TupleTableSlot *slot = store_insert_slot(window, 0);
 
 	slot_set(slot, Anum_unique_window_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_unique_window_unique_key, PointerGetDatum(key));

@@ -24,31 +24,31 @@
 #include "base/guc.h"
 #include "transaction/async_commit.h"
 
-static XLogRecPtr last_end = InvalidXLogRecPtr; /* position in the WAL after the last call */
-static bool only_ours = false;                  /* only calls have written WAL so far */
-static bool must_flush = false;                 /* a crash must not undo one of the calls */
-static int saved_synchronous_commit = -1;       /* the setting of the user; -1: not changed */
-static int64 records_at_choice; /* WAL records of this process when the setting was changed */
+static XLogRecPtr last_call_lsn = InvalidXLogRecPtr; /* position in the WAL after the last call */
+static bool only_jobq_wrote_wal = false;             /* only calls have written WAL so far */
+static bool must_flush = false;                      /* a crash must not undo one of the calls */
+static int saved_synchronous_commit = -1;            /* the setting of the user; -1: not changed */
+static int64 precommit_wal_records; /* WAL records of this process when the setting was changed */
 
 /* Begins a call. first is true for the first call of a transaction. */
 void
-async_commit_call_begin(bool first)
+async_commit_call_begin(bool is_first_call)
 {
-	if (first)
+	if (is_first_call)
 	{
-		only_ours = XLogRecPtrIsInvalid(XactLastRecEnd);
+		only_jobq_wrote_wal = XLogRecPtrIsInvalid(XactLastRecEnd);
 		must_flush = false;
 	}
-	else if (XactLastRecEnd != last_end)
-		only_ours = false;
+	else if (XactLastRecEnd != last_call_lsn)
+		only_jobq_wrote_wal = false;
 }
 
 /* Ends a call. may_be_lost is true if a crash can undo it without harm. */
 void
-async_commit_call_end(bool may_be_lost)
+async_commit_call_end(bool async_ok)
 {
-	must_flush |= !may_be_lost;
-	last_end = XactLastRecEnd;
+	must_flush |= !async_ok;
+	last_call_lsn = XactLastRecEnd;
 }
 
 /* Returns true if a commit would now wait for the disk. Call this outside of calls. */
@@ -56,12 +56,13 @@ bool
 async_commit_would_wait(void)
 {
 	return synchronous_commit > SYNCHRONOUS_COMMIT_OFF &&
-		   !(jobq_async_dequeue && only_ours && !must_flush && XactLastRecEnd == last_end);
+		   !(jobq_async_dequeue && only_jobq_wrote_wal && !must_flush &&
+			 XactLastRecEnd == last_call_lsn);
 }
 
 /* Before a commit: turns synchronous_commit off if a crash can undo all without harm. */
 void
-async_commit_choose(void)
+async_commit_precommit(void)
 {
 	Assert(saved_synchronous_commit < 0);
 
@@ -69,7 +70,7 @@ async_commit_choose(void)
 	{
 		saved_synchronous_commit = synchronous_commit;
 		synchronous_commit = SYNCHRONOUS_COMMIT_OFF;
-		records_at_choice = pgWalUsage.wal_records;
+		precommit_wal_records = pgWalUsage.wal_records;
 	}
 }
 
@@ -78,13 +79,13 @@ async_commit_choose(void)
  * since the choice, waits as a synchronous commit does. That raises no error.
  */
 void
-async_commit_restore(bool committed)
+async_commit_at_xact_end(bool committed)
 {
 	if (saved_synchronous_commit < 0)
 		return;
 	synchronous_commit = saved_synchronous_commit;
 	saved_synchronous_commit = -1;
-	if (committed && pgWalUsage.wal_records > records_at_choice + 1)
+	if (committed && pgWalUsage.wal_records > precommit_wal_records + 1)
 	{
 		XLogFlush(XactLastCommitEnd);
 		SyncRepWaitForLSN(XactLastCommitEnd, true);

@@ -2,10 +2,10 @@
 #ifndef JOBQ_ASYNC_COMMIT_H
 #define JOBQ_ASYNC_COMMIT_H
 
-extern void async_commit_call_begin(bool first);
-extern void async_commit_call_end(bool may_be_lost);
+extern void async_commit_call_begin(bool is_first_call);
+extern void async_commit_call_end(bool async_ok);
 extern bool async_commit_would_wait(void);
-extern void async_commit_choose(void);
-extern void async_commit_restore(bool committed);
+extern void async_commit_precommit(void);
+extern void async_commit_at_xact_end(bool committed);
 
 #endif

@@ -4,10 +4,10 @@
 
 #include "storage/lock.h"
 
-extern void commit_wait_limit(int timeout);
+extern void commit_wait_set_timeout(int timeout_ms);
 extern void commit_wait_begin(void);
 extern void commit_wait_end(void);
-extern void commit_lock(const LOCKTAG *tag, LOCKMODE mode);
-extern void commit_wait_for(TransactionId xid);
+extern void commit_acquire_lock(const LOCKTAG *tag, LOCKMODE mode);
+extern void commit_wait_for_xact(TransactionId xid);
 
 #endif

@@ -29,15 +29,15 @@
 #define JOB_LOCK_CLASS 0x4a52
 
 /* These modes of the server have the conflicts that JobLockMode describes. */
-static const LOCKMODE server_modes[] = {[JOB_LOCK_CHECK] = RowShareLock,
-										[JOB_LOCK_END] = ShareLock,
-										[JOB_LOCK_NAME] = RowExclusiveLock,
-										[JOB_LOCK_EXCLUSIVE] = ExclusiveLock};
+static const LOCKMODE lock_mode_map[] = {[JOB_LOCK_CHECK] = RowShareLock,
+										 [JOB_LOCK_FINISH] = ShareLock,
+										 [JOB_LOCK_REFERENCE] = RowExclusiveLock,
+										 [JOB_LOCK_EXCLUSIVE] = ExclusiveLock};
 
 static int
-stripe_of(int64 id)
+job_stripe(int64 id)
 {
-	return (int) (murmurhash32((uint32) id ^ (uint32) (id >> 32)) % JOB_STRIPES);
+	return (int) (murmurhash32((uint32) id ^ (uint32) (id >> 32)) % NUM_JOB_STRIPES);
 }
 
 /*
@@ -45,53 +45,53 @@ stripe_of(int64 id)
  * if one of them names or resolves a job, and so do two large ones.
  */
 static int
-stripe_mode(const JobLocks *locks, int stripe)
+stripe_mode(const JobLockSet *locks, int stripe)
 {
-	int mode = locks->stripes[stripe];
+	int mode = locks->stripe_modes[stripe];
 
 	if (mode == 0)
 		return 0;
-	return locks->large ? mode | JOB_LOCK_END : mode & JOB_LOCK_NAME;
+	return locks->stripes_only ? mode | JOB_LOCK_FINISH : mode & JOB_LOCK_REFERENCE;
 }
 
 void
-job_locks_add(JobLocks *locks, int64 id, JobLockMode mode)
+job_locks_add(JobLockSet *locks, int64 id, JobLockMode mode)
 {
 	int i = 0;
 
-	Assert(!locks->large || locks->n == 0);
+	Assert(!locks->stripes_only || locks->njobs == 0);
 
-	locks->stripes[stripe_of(id)] |= mode;
-	while (i < locks->n && locks->jobs[i].id < id)
+	locks->stripe_modes[job_stripe(id)] |= mode;
+	while (i < locks->njobs && locks->jobs[i].job_id < id)
 		i++;
-	if (i < locks->n && locks->jobs[i].id == id)
+	if (i < locks->njobs && locks->jobs[i].job_id == id)
 		locks->jobs[i].mode |= mode;
-	else if (locks->large || locks->n == MAX_JOB_LOCKS)
+	else if (locks->stripes_only || locks->njobs == MAX_JOB_LOCKS)
 	{
-		locks->large = true;
-		locks->n = 0;
+		locks->stripes_only = true;
+		locks->njobs = 0;
 	}
 	else
 	{
-		memmove(&locks->jobs[i + 1], &locks->jobs[i], (locks->n - i) * sizeof(JobLock));
-		locks->jobs[i] = (JobLock){.id = id, .mode = mode};
-		locks->n++;
+		memmove(&locks->jobs[i + 1], &locks->jobs[i], (locks->njobs - i) * sizeof(JobLock));
+		locks->jobs[i] = (JobLock){.job_id = id, .mode = mode};
+		locks->njobs++;
 	}
 }
 
 bool
-job_locks_have(const JobLocks *locks, int64 id, JobLockMode mode)
+job_locks_cover(const JobLockSet *locks, int64 id, JobLockMode mode)
 {
-	if (locks->large)
-		return (stripe_mode(locks, stripe_of(id)) & mode) == mode;
-	for (int i = 0; i < locks->n; i++)
-		if (locks->jobs[i].id == id)
+	if (locks->stripes_only)
+		return (stripe_mode(locks, job_stripe(id)) & mode) == mode;
+	for (int i = 0; i < locks->njobs; i++)
+		if (locks->jobs[i].job_id == id)
 			return (locks->jobs[i].mode & mode) == mode;
 	return false;
 }
 
 static LOCKTAG
-tag_of(int64 key)
+make_lock_tag(int64 key)
 {
 	LOCKTAG tag;
 
@@ -101,61 +101,61 @@ tag_of(int64 key)
 
 /* Takes or releases one lock. */
 static void
-set_lock(int64 key, int mode, bool acquire)
+acquire_or_release(int64 key, int mode, bool acquire)
 {
-	LOCKTAG tag = tag_of(key);
+	LOCKTAG tag = make_lock_tag(key);
 
 	Assert(mode & JOB_LOCK_CHECK);
-	Assert(acquire || lock_held_by_me_compat(&tag, server_modes[mode]));
+	Assert(acquire || lock_held_by_me_compat(&tag, lock_mode_map[mode]));
 
 	if (acquire)
-		commit_lock(&tag, server_modes[mode]);
+		commit_acquire_lock(&tag, lock_mode_map[mode]);
 	else
-		(void) LockRelease(&tag, server_modes[mode], false);
+		(void) LockRelease(&tag, lock_mode_map[mode], false);
 }
 
 /* Takes or releases all locks of a set, in the order of their keys. */
 static void
-set_locks(const JobLocks *locks, bool acquire)
+acquire_or_release_all(const JobLockSet *locks, bool acquire)
 {
-	for (int i = 0; i < JOB_STRIPES; i++)
-		if (locks->stripes[i] != 0)
-			set_lock(i - JOB_STRIPES, stripe_mode(locks, i), acquire);
-	for (int i = 0; i < locks->n; i++)
-		set_lock(locks->jobs[i].id, locks->jobs[i].mode, acquire);
+	for (int i = 0; i < NUM_JOB_STRIPES; i++)
+		if (locks->stripe_modes[i] != 0)
+			acquire_or_release(i - NUM_JOB_STRIPES, stripe_mode(locks, i), acquire);
+	for (int i = 0; i < locks->njobs; i++)
+		acquire_or_release(locks->jobs[i].job_id, locks->jobs[i].mode, acquire);
 }
 
 void
-job_locks_acquire(const JobLocks *locks)
+job_locks_acquire(const JobLockSet *locks)
 {
-	set_locks(locks, true);
+	acquire_or_release_all(locks, true);
 }
 
 static bool
 try_lock(int64 key, int mode)
 {
-	LOCKTAG tag = tag_of(key);
+	LOCKTAG tag = make_lock_tag(key);
 
-	return LockAcquire(&tag, server_modes[mode], false, true) != LOCKACQUIRE_NOT_AVAIL;
+	return LockAcquire(&tag, lock_mode_map[mode], false, true) != LOCKACQUIRE_NOT_AVAIL;
 }
 
 void
-job_locks_try(JobLocks *locks)
+job_locks_try_acquire(JobLockSet *locks)
 {
 	int n = 0;
 
-	for (int i = 0; i < JOB_STRIPES; i++)
-		if (locks->stripes[i] != 0 && !try_lock(i - JOB_STRIPES, stripe_mode(locks, i)))
-			locks->stripes[i] = 0;
-	for (JobLock *job = locks->jobs; job < locks->jobs + locks->n; job++)
-		if (locks->stripes[stripe_of(job->id)] != 0 && try_lock(job->id, job->mode))
+	for (int i = 0; i < NUM_JOB_STRIPES; i++)
+		if (locks->stripe_modes[i] != 0 && !try_lock(i - NUM_JOB_STRIPES, stripe_mode(locks, i)))
+			locks->stripe_modes[i] = 0;
+	for (JobLock *job = locks->jobs; job < locks->jobs + locks->njobs; job++)
+		if (locks->stripe_modes[job_stripe(job->job_id)] != 0 && try_lock(job->job_id, job->mode))
 			locks->jobs[n++] = *job;
-	locks->n = n;
+	locks->njobs = n;
 }
 
 void
-job_locks_release(JobLocks *locks)
+job_locks_release(JobLockSet *locks)
 {
-	set_locks(locks, false);
+	acquire_or_release_all(locks, false);
 	memset(locks, 0, sizeof(*locks));
 }

@@ -17,13 +17,13 @@
 
 #include "base/guc.h"
 #include "cache/spi.h"
-#include "transaction/noted_queue.h"
+#include "transaction/queue_changes.h"
 #include "transaction/queue_drop.h"
 #include "transaction/wake.h"
 
 /* Returns whether another session waits, directly or not, for a lock that this transaction has. */
 static bool
-is_waited_for(void)
+is_blocking_others(void)
 {
 	static SpiStatement statement = {
 		.sql = "WITH RECURSIVE waits (pid) AS ("
@@ -33,7 +33,7 @@ is_waited_for(void)
 			   "(pg_blocking_pids(a.pid))"
 			   " WHERE a.datname = current_database())"
 			   " SELECT count(*) > 1 FROM waits",
-		.result = SPI_OK_SELECT};
+		.expected = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
 	bool result;
@@ -50,42 +50,42 @@ is_waited_for(void)
  * So it looks itself whether the others wait for it, as often as the detector would.
  */
 void
-wait_for_commits(pg_atomic_uint32 *commits)
+wait_for_commits(pg_atomic_uint32 *ncommitting)
 {
 	TimestampTz start = GetCurrentTimestamp();
-	TimestampTz looked = start;
-	int limit = jobq_commit_timeout;
+	TimestampTz last_check_time = start;
+	int timeout_ms = jobq_commit_timeout;
 
-	if (LockTimeout > 0 && (limit == 0 || LockTimeout < limit))
-		limit = LockTimeout;
-	while (pg_atomic_read_u32(commits) > 0)
+	if (LockTimeout > 0 && (timeout_ms == 0 || LockTimeout < timeout_ms))
+		timeout_ms = LockTimeout;
+	while (pg_atomic_read_u32(ncommitting) > 0)
 	{
 		TimestampTz now = GetCurrentTimestamp();
 
 		CHECK_FOR_INTERRUPTS();
-		if (limit > 0 && TimestampDifferenceExceeds(start, now, limit))
+		if (timeout_ms > 0 && TimestampDifferenceExceeds(start, now, timeout_ms))
 			ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 							errmsg("canceling statement due to lock timeout"),
 							errdetail("Transactions that use the queue are still committing.")));
-		if (TimestampDifferenceExceeds(looked, now, DeadlockTimeout))
+		if (TimestampDifferenceExceeds(last_check_time, now, DeadlockTimeout))
 		{
-			if (is_waited_for())
+			if (is_blocking_others())
 				ereport(ERROR,
 						(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
 						 errdetail("This transaction is waiting for other transactions to "
 								   "commit while holding a lock that another session needs."),
 						 errhint("Retry the transaction.")));
-			looked = GetCurrentTimestamp();
+			last_check_time = GetCurrentTimestamp();
 		}
 		pg_usleep(1000); /* A commit takes about as long. */
 	}
 }
 
 bool
-queue_drop_is_here(int32 queue_id)
+queue_dropped_in_xact(int32 queue_id)
 {
-	for (int i = 0; i < xact_queues.n; i++)
-		if (QUEUE(i)->dropped && (queue_id == 0 || QUEUE(i)->queue_id == queue_id))
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->dropped && (queue_id == 0 || QUEUE_CHANGES(i)->queue_id == queue_id))
 			return true;
 	return false;
 }
@@ -95,11 +95,11 @@ queue_drop_is_here(int32 queue_id)
  * is being dropped or has been dropped.
  */
 static bool
-hold_off_drop(NotedQueue *p)
+try_prevent_drop(QueueChanges *changes)
 {
-	QueueSlot *slot = p->slot;
+	QueueSlot *slot = changes->slot;
 
-	Assert(!p->committing);
+	Assert(!changes->committing);
 
 	if (slot == NULL)
 		return false;
@@ -107,9 +107,9 @@ hold_off_drop(NotedQueue *p)
 	 * A full barrier: the slot is read after it, as queue_drop_begin() reads committing after its
 	 * own.
 	 */
-	pg_atomic_fetch_add_u32(&slot->committing, 1);
-	p->committing = true;
-	if (pg_atomic_read_u32(&slot->dropping) == DROP_RUNS)
+	pg_atomic_fetch_add_u32(&slot->num_enqueue_commits, 1);
+	changes->committing = true;
+	if (pg_atomic_read_u32(&slot->drop_in_progress) == QUEUE_DROP_IN_PROGRESS)
 		return false;
 
 	/*
@@ -117,43 +117,44 @@ hold_off_drop(NotedQueue *p)
 	 * cache. Reading dropping first ensures that we see either the flag or the reset queue.
 	 */
 	pg_read_barrier();
-	return slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId;
+	return slot->queue_id == changes->queue_id && slot->db_oid == MyDatabaseId;
 }
 
-/* Undoes hold_off_drop() for the notes from this position on. */
+/* Undoes try_prevent_drop() for the notes from this position on. */
 static void
-leave_counts(int first)
+release_committing_counts(int first)
 {
-	for (int i = first; i < xact_queues.n; i++)
+	for (int i = first; i < xact_queue_changes.nitems; i++)
 	{
-		if (QUEUE(i)->committing)
-			pg_atomic_fetch_sub_u32(&QUEUE(i)->slot->committing, 1);
-		QUEUE(i)->committing = false;
+		if (QUEUE_CHANGES(i)->committing)
+			pg_atomic_fetch_sub_u32(&QUEUE_CHANGES(i)->slot->num_enqueue_commits, 1);
+		QUEUE_CHANGES(i)->committing = false;
 	}
 }
 
 void
 queue_drop_stop_claims(QueueInfo *queue)
 {
-	NotedQueue *p = xact_note_queue(queue);
-	uint32 none = 0;
+	QueueChanges *changes = xact_get_queue_changes(queue);
+	uint32 expected = 0;
 
-	if (p->slot && pg_atomic_compare_exchange_u32(&p->slot->dropping, &none, DROP_WAITS))
-		p->dropping = true;
+	if (changes->slot && pg_atomic_compare_exchange_u32(&changes->slot->drop_in_progress, &expected,
+														QUEUE_DROP_WAITING))
+		changes->dropping = true;
 }
 
 void
 queue_drop_begin(QueueInfo *queue)
 {
-	NotedQueue *p = xact_note_queue(queue);
+	QueueChanges *changes = xact_get_queue_changes(queue);
 
 	queue_drop_lock(queue->id, ExclusiveLock);
-	if (p->slot == NULL)
+	if (changes->slot == NULL)
 		return;
-	p->dropping = true;
-	pg_atomic_write_u32(&p->slot->dropping, DROP_RUNS);
+	changes->dropping = true;
+	pg_atomic_write_u32(&changes->slot->drop_in_progress, QUEUE_DROP_IN_PROGRESS);
 	pg_memory_barrier();
-	wait_for_commits(&p->slot->committing);
+	wait_for_commits(&changes->slot->num_enqueue_commits);
 }
 
 /*
@@ -161,14 +162,14 @@ queue_drop_begin(QueueInfo *queue)
  * transactions that drop one of them, and holds off later drops.
  */
 static void
-lock_enqueued(void)
+lock_enqueued_queues(void)
 {
 	List *ids = NIL;
 	ListCell *lc;
 
-	for (int i = 0; i < xact_queues.n; i++)
-		if (QUEUE(i)->enqueued)
-			ids = lappend_oid(ids, (Oid) QUEUE(i)->queue_id);
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->enqueued)
+			ids = lappend_oid(ids, (Oid) QUEUE_CHANGES(i)->queue_id);
 	list_sort(ids, list_oid_cmp);
 	list_deduplicate_oid(ids);
 	foreach (lc, ids)
@@ -182,23 +183,25 @@ lock_enqueued(void)
  * counts first, because the drop waits for them.
  */
 void
-queue_drop_hold_off(bool prepare)
+queue_drop_precommit(bool prepare)
 {
-	bool held = !prepare; /* A prepared transaction keeps its locks, but not its counts. */
+	bool drop_prevented =
+		!prepare; /* A prepared transaction keeps its locks, but not its counts. */
 
-	for (int i = 0; i < xact_queues.n && held; i++)
-		held = !QUEUE(i)->enqueued || hold_off_drop(QUEUE(i));
-	if (!held)
+	for (int i = 0; i < xact_queue_changes.nitems && drop_prevented; i++)
+		drop_prevented = !QUEUE_CHANGES(i)->enqueued || try_prevent_drop(QUEUE_CHANGES(i));
+	if (!drop_prevented)
 	{
-		leave_counts(0);
-		lock_enqueued();
+		release_committing_counts(0);
+		lock_enqueued_queues();
 	}
-	for (int i = 0; i < xact_queues.n; i++)
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
 	{
-		if (!QUEUE(i)->enqueued)
+		if (!QUEUE_CHANGES(i)->enqueued)
 			continue;
 		AcceptInvalidationMessages();
-		if (queue_by_id(QUEUE(i)->queue_id) == NULL && !queue_drop_is_here(QUEUE(i)->queue_id))
+		if (queue_by_id(QUEUE_CHANGES(i)->queue_id) == NULL &&
+			!queue_dropped_in_xact(QUEUE_CHANGES(i)->queue_id))
 			ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 							errmsg("cannot commit enqueued jobs because their queue was "
 								   "concurrently dropped")));
@@ -206,19 +209,20 @@ queue_drop_hold_off(bool prepare)
 }
 
 void
-queue_drop_end(DbSlot *db, int first)
+queue_drop_cleanup(DbSlot *db, int first)
 {
-	leave_counts(first);
-	for (int i = first; i < xact_queues.n; i++)
+	release_committing_counts(first);
+	for (int i = first; i < xact_queue_changes.nitems; i++)
 	{
-		NotedQueue *p = QUEUE(i);
+		QueueChanges *changes = QUEUE_CHANGES(i);
 
-		if (p->dropping && p->slot->queue_id == p->queue_id && p->slot->db_oid == MyDatabaseId)
+		if (changes->dropping && changes->slot->queue_id == changes->queue_id &&
+			changes->slot->db_oid == MyDatabaseId)
 		{
 			/* A full barrier, so a new waiter either sees the cleared flag or is woken. */
-			(void) pg_atomic_exchange_u32(&p->slot->dropping, 0);
-			wake_limited(db, p->slot, MaxBackends); /* The queue is still there. */
+			(void) pg_atomic_exchange_u32(&changes->slot->drop_in_progress, 0);
+			wake_limit_waiters(db, changes->slot, MaxBackends); /* The queue is still there. */
 		}
-		p->dropping = false;
+		changes->dropping = false;
 	}
 }

@@ -8,8 +8,8 @@
 #include "cache/queue_cache.h"
 
 /* Values of QueueSlot.dropping other than 0. */
-#define DROP_RUNS 1  /* commits into the queue wait */
-#define DROP_WAITS 2 /* no job of the queue starts */
+#define QUEUE_DROP_IN_PROGRESS 1 /* commits into the queue wait */
+#define QUEUE_DROP_WAITING 2     /* no job of the queue starts */
 
 /*
  * Lets no job of a queue start while this transaction waits to drop it. Otherwise busy workers
@@ -19,9 +19,9 @@ extern void queue_drop_stop_claims(QueueInfo *queue);
 
 /* Returns true after queue_drop_stop_claims(), until the drop begins or is rolled back. */
 static inline bool
-queue_drop_waits(const QueueInfo *queue)
+queue_drop_is_waiting(const QueueInfo *queue)
 {
-	return queue->slot && pg_atomic_read_u32(&queue->slot->dropping) == DROP_WAITS;
+	return queue->slot && pg_atomic_read_u32(&queue->slot->drop_in_progress) == QUEUE_DROP_WAITING;
 }
 
 /*
@@ -31,26 +31,26 @@ queue_drop_waits(const QueueInfo *queue)
 extern void queue_drop_begin(QueueInfo *queue);
 
 /* Returns whether this transaction has dropped the queue; with queue_id 0, any queue. */
-extern bool queue_drop_is_here(int32 queue_id);
+extern bool queue_dropped_in_xact(int32 queue_id);
 
 /*
  * Before a commit: makes sure that no queue is dropped while this transaction commits jobs into it.
  * Error 42704 if one was dropped already.
  */
-extern void queue_drop_hold_off(bool prepare);
+extern void queue_drop_precommit(bool prepare);
 
 /* Undoes what the notes of queues from this position on have raised in the slots. Cannot fail. */
-extern void queue_drop_end(DbSlot *db, int first);
+extern void queue_drop_cleanup(DbSlot *db, int first);
 
 /*
  * Waits until no transaction is counted in *commits any more. Transactions count themselves in just
  * before they commit, so this takes as long as a commit. Errors: 40P01 if one of them seems to wait
  * for a lock that this transaction has; 55P03 after lock_timeout or jobq.commit_timeout.
  */
-extern void wait_for_commits(pg_atomic_uint32 *commits);
+extern void wait_for_commits(pg_atomic_uint32 *ncommitting);
 
 /* Sub-object number of the lock below. Other files use other numbers. */
-#define LOCK_COMMITS 3
+#define QUEUE_DROP_LOCK_SUBID 3
 
 /*
  * Locks a queue until the transaction ends. A transaction that has enqueued to the queue takes
@@ -60,7 +60,8 @@ extern void wait_for_commits(pg_atomic_uint32 *commits);
 static inline void
 queue_drop_lock(int32 queue_id, LOCKMODE mode)
 {
-	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), (Oid) queue_id, LOCK_COMMITS, mode);
+	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), (Oid) queue_id, QUEUE_DROP_LOCK_SUBID,
+					   mode);
 }
 
 #endif

@@ -17,10 +17,10 @@
 #include "shmem/executor_slots.h"
 #include "transaction/wake.h"
 
-uint64 wake_ended_jobs = 0;
+uint64 wake_job_slot_mask = 0;
 
 /* The database in which this transaction has drained or undrained a worker, or NULL. */
-static DbSlot *drained_in = NULL;
+static DbSlot *drain_db = NULL;
 
 StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_ended_jobs has a bit for each slot");
 
@@ -29,11 +29,11 @@ StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_ended_jobs has a bit for each slot"
  * takes all jobs and one that takes only some, because the first may already have another job.
  */
 void
-wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts n)
+wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts)
 {
-	executor_slot_wake(db, slot, n[GROUPS_ALL]);
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		queue_waits_wake(&slot->waits, choice, n[choice]);
+	executor_slot_wake(db, slot, counts[GROUPS_ALL]);
+	for (int choice = 0; choice < NUM_GROUP_FILTERS; choice++)
+		queue_waiters_wake(&slot->waiters, choice, counts[choice]);
 }
 
 /*
@@ -41,35 +41,35 @@ wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts n)
  * queues can share the limit. Their sessions are woken, too.
  */
 void
-wake_limited(DbSlot *db, QueueSlot *slot, int64 n)
+wake_limit_waiters(DbSlot *db, QueueSlot *slot, int64 n)
 {
-	uint64 group = slot->limit_group;
+	uint64 limit_group = slot->limit_name_hash;
 	Oid db_oid = slot->db_oid;
-	TicketCounts any; /* the free capacity is for jobs of any kind */
+	TicketCounts counts; /* the free capacity is for jobs of any kind */
 
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		any[choice] = (int) Min(n, PG_INT32_MAX);
-	if (group == 0)
+	for (int choice = 0; choice < NUM_GROUP_FILTERS; choice++)
+		counts[choice] = (int) Min(n, PG_INT32_MAX);
+	if (limit_group == 0)
 	{
-		wake_waiters(db, slot, any);
+		wake_waiters(db, slot, counts);
 		return;
 	}
 	for (int i = 0; i < jobq_max_queues; i++)
-		if (jobq_queues[i].limit_group == group && jobq_queues[i].db_oid == db_oid)
-			wake_waiters(db, &jobq_queues[i], any);
+		if (jobq_queues[i].limit_name_hash == limit_group && jobq_queues[i].db_oid == db_oid)
+			wake_waiters(db, &jobq_queues[i], counts);
 }
 
 /* Notes that this transaction drains a worker, or ends this. */
 void
-wake_note_drain(DbSlot *db)
+wake_record_drain(DbSlot *db)
 {
-	drained_in = db;
+	drain_db = db;
 }
 
 bool
-wake_has_drain(void)
+wake_drain_is_recorded(void)
 {
-	return drained_in != NULL;
+	return drain_db != NULL;
 }
 
 /*
@@ -79,39 +79,39 @@ wake_has_drain(void)
 void
 wake_drained_workers(void)
 {
-	if (drained_in == NULL)
+	if (drain_db == NULL)
 		return;
-	pg_atomic_fetch_add_u32(&drained_in->drains, 1);
+	pg_atomic_fetch_add_u32(&drain_db->drain_generation, 1);
 	for (int i = 0; i < jobq_max_queues; i++)
-		if (jobq_queues[i].db_oid == drained_in->db_oid)
-			queue_waits_wake_all(&jobq_queues[i].waits);
-	drained_in = NULL;
+		if (jobq_queues[i].db_oid == drain_db->db_oid)
+			queue_waiters_wake_all(&jobq_queues[i].waiters);
+	drain_db = NULL;
 }
 
 /* Returns true if a session waits for the end of this job, or of another one with the same slot. */
 bool
 wake_job_has_waiters(int64 job_id)
 {
-	return pg_atomic_read_u32(&jobq_shared->job_waits[wake_job_slot(job_id)].waiters) > 0;
+	return pg_atomic_read_u32(&jobq_shared->job_wait_lists[wake_job_slot(job_id)].nwaiters) > 0;
 }
 
 /* After a commit: wakes the sessions that wait for jobs which the transaction has ended. */
 void
 wake_job_waiters(void)
 {
-	for (; wake_ended_jobs != 0; wake_ended_jobs &= wake_ended_jobs - 1)
+	for (; wake_job_slot_mask != 0; wake_job_slot_mask &= wake_job_slot_mask - 1)
 	{
-		WaitList *slot = &jobq_shared->job_waits[pg_rightmost_one_pos64(wake_ended_jobs)];
+		WaitList *slot = &jobq_shared->job_wait_lists[pg_rightmost_one_pos64(wake_job_slot_mask)];
 
-		if (pg_atomic_read_u32(&slot->waiters) > 0)
-			ConditionVariableBroadcast(&slot->wake);
+		if (pg_atomic_read_u32(&slot->nwaiters) > 0)
+			ConditionVariableBroadcast(&slot->cv);
 	}
 }
 
 /* After a rollback or PREPARE TRANSACTION: forgets what was noted. */
 void
-wake_forget(void)
+wake_reset(void)
 {
-	wake_ended_jobs = 0;
-	drained_in = NULL;
+	wake_job_slot_mask = 0;
+	drain_db = NULL;
 }

@@ -8,30 +8,30 @@
 #include "shmem/shmem.h"
 
 /* Numbers of tickets: for each choice, how many of them a worker with this choice takes. */
-typedef int TicketCounts[NUM_GROUP_CHOICES];
+typedef int TicketCounts[NUM_GROUP_FILTERS];
 
 /*
  * Counts n more tickets of a lane. A suspect wakes all sessions, because a worker that has no room
  * for it would use up a single wake-up.
  */
 static inline void
-wake_count(TicketCounts counts, int lane, int n)
+ticket_counts_add(TicketCounts counts, int lane, int n)
 {
 	if (lane_has_suspects(lane))
 		n = PG_INT32_MAX;
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		if (lane_is_chosen(choice, lane))
+	for (int choice = 0; choice < NUM_GROUP_FILTERS; choice++)
+		if (lane_matches_filter(choice, lane))
 			counts[choice] += Min(n, PG_INT32_MAX - counts[choice]);
 }
 
-extern void wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts n);
-extern void wake_limited(DbSlot *db, QueueSlot *slot, int64 n);
+extern void wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts);
+extern void wake_limit_waiters(DbSlot *db, QueueSlot *slot, int64 n);
 
 /*
  * The slots of the jobs that this transaction has ended, one bit each. A rolled back subtransaction
  * does not clear its bits, because an unnecessary wake-up is harmless.
  */
-extern uint64 wake_ended_jobs;
+extern uint64 wake_job_slot_mask;
 
 /* Returns the slot in which sessions wait for the end of this job. */
 static inline int
@@ -42,16 +42,16 @@ wake_job_slot(int64 job_id)
 
 /* Notes that the job ends with this transaction, in whatever way. */
 static inline void
-wake_note_job(int64 job_id)
+wake_record_finished_job(int64 job_id)
 {
-	wake_ended_jobs |= UINT64CONST(1) << wake_job_slot(job_id);
+	wake_job_slot_mask |= UINT64CONST(1) << wake_job_slot(job_id);
 }
 
-extern void wake_note_drain(DbSlot *db);
-extern bool wake_has_drain(void);
+extern void wake_record_drain(DbSlot *db);
+extern bool wake_drain_is_recorded(void);
 extern void wake_drained_workers(void);
 extern bool wake_job_has_waiters(int64 job_id);
 extern void wake_job_waiters(void);
-extern void wake_forget(void);
+extern void wake_reset(void);
 
 #endif

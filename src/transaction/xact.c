@@ -31,9 +31,9 @@
 #include "shmem/executor_slots.h"
 #include "shmem/queue_flow.h"
 #include "transaction/async_commit.h"
-#include "transaction/noted_queue.h"
+#include "transaction/queue_changes.h"
 #include "transaction/queue_drop.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
@@ -41,136 +41,140 @@
  * Tickets of one lane and priority, by their sequence numbers. Tickets that the transaction has
  * made are announced at its commit, those that it has taken at its abort.
  */
-typedef struct NotedRange
+typedef struct DeferredTicketRange
 {
 	SubTransactionId subid;
 	QueueSlot *slot; /* NULL: the queue had none, but may have got one since */
 	int32 queue_id;
 	int16 lane;
 	int16 priority;
-	bool took;
-	int n;
-	int64 lo;
-	int64 hi;
-} NotedRange;
+	bool removed;
+	int ntickets;
+	int64 min_seq;
+	int64 max_seq;
+} DeferredTicketRange;
 
 /* What the transaction has done with a job. */
-typedef enum NotedAction
+typedef enum JobChangeKind
 {
 	JOB_CLAIMED,
 	JOB_COMPLETED,
-	JOB_RETURNED, /* see xact_returned() */
-	JOB_CANCELLED /* see xact_cancelled() */
-} NotedAction;
+	JOB_RELEASED,        /* see xact_record_release() */
+	JOB_CANCEL_REQUESTED /* see xact_record_cancel_request() */
+} JobChangeKind;
 
-typedef struct NotedJob
+typedef struct DeferredJobChange
 {
 	SubTransactionId subid;
 	int32 queue_id; /* 0 if the action does not need it */
 	int64 job_id;
 	int64 token; /* of the lease that has ended; 0 for the other actions */
-	NotedAction action;
-} NotedJob;
+	JobChangeKind kind;
+} DeferredJobChange;
 
-NoteList xact_queues = {NULL, sizeof(NotedQueue), 0, 0};
-static NoteList ranges = {NULL, sizeof(NotedRange), 0, 0};
-static NoteList jobs = {NULL, sizeof(NotedJob), 0, 0};
+DeferredList xact_queue_changes = {NULL, sizeof(QueueChanges), 0, 0};
+static DeferredList ticket_ranges = {NULL, sizeof(DeferredTicketRange), 0, 0};
+static DeferredList job_changes = {NULL, sizeof(DeferredJobChange), 0, 0};
 
 /* The claims among the first ndelivered entries of jobs have been returned by a dequeue. */
 static int ndelivered = 0;
 static bool autocommitting = false; /* the commit has begun, outside a transaction block */
 
-#define RANGE(i) (&((NotedRange *) ranges.items)[i])
-#define JOB(i) (&((NotedJob *) jobs.items)[i])
+#define TICKET_RANGE(i) (&((DeferredTicketRange *) ticket_ranges.items)[i])
+#define JOB_CHANGE(i) (&((DeferredJobChange *) job_changes.items)[i])
 
 /*
- * If one of the last SEARCH_BACK notes is about the same queue, it is changed instead of adding a
- * new one. Two ranges become one if the gap between them is at most RANGE_GAP.
+ * If one of the last MERGE_LOOKBACK notes is about the same queue, it is changed instead of adding a
+ * new one. Two ranges become one if the gap between them is at most MAX_MERGE_GAP.
  */
-#define SEARCH_BACK 8
-#define RANGE_GAP 1024
+#define MERGE_LOOKBACK 8
+#define MAX_MERGE_GAP 1024
 
-bool xact_used = false;
-bool xact_closed = false;
+bool xact_uses_jobq = false;
+bool xact_commit_started = false;
 bool xact_is_test = false;
-static DbSlot *db = NULL;
+static DbSlot *xact_db_slot = NULL;
 
-static bool dequeued = false;         /* the transaction has taken a job */
-static bool changed_limits = false;   /* see xact_changed_limits() */
-static Oid register_ext = InvalidOid; /* set by xact_register_database() */
+static bool has_claimed_jobs = false;     /* the transaction has taken a job */
+static bool changed_limits = false;       /* see xact_record_limit_change() */
+static Oid register_ext_oid = InvalidOid; /* set by xact_register_database() */
 
 /*
  * The extension whose functions this transaction has called, and the subtransaction that has begun
  * to do so. If it is rolled back, nothing is left of these calls.
  */
-static Oid used_ext = InvalidOid;
-static SubTransactionId used_subid = InvalidSubTransactionId;
+static Oid used_ext_oid = InvalidOid;
+static SubTransactionId first_use_subid = InvalidSubTransactionId;
 
 /* Returns the note of this subtransaction for a queue. Makes one if there is none. */
-NotedQueue *
-xact_note_queue(QueueInfo *queue)
+QueueChanges *
+xact_get_queue_changes(QueueInfo *queue)
 {
 	SubTransactionId subid = GetCurrentSubTransactionId();
-	NotedQueue *p;
+	QueueChanges *changes;
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	for (int i = xact_queues.n - 1; i >= 0 && i >= xact_queues.n - SEARCH_BACK; i--)
+	for (int i = xact_queue_changes.nitems - 1;
+		 i >= 0 && i >= xact_queue_changes.nitems - MERGE_LOOKBACK; i--)
 	{
-		p = QUEUE(i);
-		if (p->queue_id == queue->id && p->subid == subid && p->slot == queue->slot)
-			return p;
+		changes = QUEUE_CHANGES(i);
+		if (changes->queue_id == queue->id && changes->subid == subid &&
+			changes->slot == queue->slot)
+			return changes;
 	}
-	p = note_list_add(&xact_queues);
-	p->subid = subid;
-	p->slot = queue->slot;
-	p->queue_id = queue->id;
-	p->notify = queue->notify;
-	p->alert_dead = queue->alert_dead;
-	p->alert_interval = queue->alert_dead_interval;
-	p->due = DT_NOEND;
-	return p;
+	changes = deferred_list_append(&xact_queue_changes);
+	changes->subid = subid;
+	changes->slot = queue->slot;
+	changes->queue_id = queue->id;
+	changes->notify = queue->notify;
+	changes->alert_dead = queue->alert_dead;
+	changes->alert_interval = queue->alert_dead_interval;
+	changes->next_due_at = DT_NOEND;
+	return changes;
 }
 
 /* Notes n tickets with sequence numbers from lo to hi, which were made or taken. */
 static void
-note_range(QueueInfo *queue, int lane, int priority, bool took, int64 lo, int64 hi, int n)
+record_ticket_range(QueueInfo *queue, int lane, int priority, bool removed, int64 lo, int64 hi,
+					int n)
 {
 	SubTransactionId subid = GetCurrentSubTransactionId();
-	NotedRange *p;
+	DeferredTicketRange *range;
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 	Assert(lo <= hi);
 
-	for (int i = ranges.n - 1; i >= 0 && i >= ranges.n - SEARCH_BACK; i--)
+	for (int i = ticket_ranges.nitems - 1; i >= 0 && i >= ticket_ranges.nitems - MERGE_LOOKBACK;
+		 i--)
 	{
-		p = RANGE(i);
-		if (p->queue_id == queue->id && p->lane == lane && p->priority == priority &&
-			p->took == took && p->subid == subid && lo <= p->hi + RANGE_GAP &&
-			hi >= p->lo - RANGE_GAP)
+		range = TICKET_RANGE(i);
+		if (range->queue_id == queue->id && range->lane == lane && range->priority == priority &&
+			range->removed == removed && range->subid == subid &&
+			lo <= range->max_seq + MAX_MERGE_GAP && hi >= range->min_seq - MAX_MERGE_GAP)
 		{
-			p->lo = Min(p->lo, lo);
-			p->hi = Max(p->hi, hi);
-			p->n += n;
+			range->min_seq = Min(range->min_seq, lo);
+			range->max_seq = Max(range->max_seq, hi);
+			range->ntickets += n;
 			return;
 		}
 	}
-	p = note_list_add(&ranges);
-	p->subid = subid;
-	p->slot = queue->slot;
-	p->queue_id = queue->id;
-	p->lane = lane;
-	p->priority = priority;
-	p->took = took;
-	p->lo = lo;
-	p->hi = hi;
-	p->n = n;
+	range = deferred_list_append(&ticket_ranges);
+	range->subid = subid;
+	range->slot = queue->slot;
+	range->queue_id = queue->id;
+	range->lane = lane;
+	range->priority = priority;
+	range->removed = removed;
+	range->min_seq = lo;
+	range->max_seq = hi;
+	range->ntickets = n;
 }
 
 void
-xact_check_open(void)
+xact_check_not_committing(void)
 {
-	if (xact_closed)
+	if (xact_commit_started)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot modify jobs while the transaction is committing"),
@@ -184,38 +188,38 @@ xact_check_open(void)
  * and jobs come again.
  */
 static void
-use_extension(Oid ext_oid)
+record_extension_use(Oid ext_oid)
 {
-	if (OidIsValid(used_ext))
+	if (OidIsValid(used_ext_oid))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot use jobq after dropping and recreating it in a transaction "
 							   "that already used it"),
 						errhint("Commit the transaction before using the recreated extension.")));
-	used_ext = ext_oid;
-	used_subid = GetCurrentSubTransactionId();
+	used_ext_oid = ext_oid;
+	first_use_subid = GetCurrentSubTransactionId();
 }
 
 /*
  * Begins a call. async_commit.c then knows that the WAL since the last call is from the user's own
- * statements. Raises the error of use_extension().
+ * statements. Raises the error of record_extension_use().
  */
 void
 xact_call_begin(DbSlot *call_db)
 {
 	Assert(IsTransactionState());
 
-	if (used_ext != call_db->ext_oid)
-		use_extension(call_db->ext_oid);
-	async_commit_call_begin(!xact_used);
-	xact_used = true;
-	db = call_db;
+	if (used_ext_oid != call_db->ext_oid)
+		record_extension_use(call_db->ext_oid);
+	async_commit_call_begin(!xact_uses_jobq);
+	xact_uses_jobq = true;
+	xact_db_slot = call_db;
 }
 
 /* Returns the slot of the database that the calls of this transaction have used. Cannot fail. */
 DbSlot *
-xact_db(void)
+xact_get_db_slot(void)
 {
-	return db;
+	return xact_db_slot;
 }
 
 /*
@@ -223,9 +227,9 @@ xact_db(void)
  * follow from its notes.
  */
 bool
-xact_dropped_extension(void)
+xact_has_dropped_extension(void)
 {
-	return OidIsValid(used_ext) && !installation_exists(used_ext);
+	return OidIsValid(used_ext_oid) && !installation_exists(used_ext_oid);
 }
 
 /*
@@ -234,47 +238,47 @@ xact_dropped_extension(void)
  * else, its commit does not wait for the disk.
  */
 void
-xact_call_end(bool may_be_lost)
+xact_call_end(bool async_ok)
 {
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	async_commit_call_end(may_be_lost);
+	async_commit_call_end(async_ok);
 	CommandCounterIncrement();
 }
 
 /* Notes a change of a counter. */
 void
-xact_count(QueueInfo *queue, JobqCounter counter, int64 delta)
+xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 {
-	NotedQueue *p = xact_note_queue(queue);
+	QueueChanges *changes = xact_get_queue_changes(queue);
 
-	p->counts[counter] += delta;
+	changes->counts[counter] += delta;
 	if (counter == TOTAL_ENQUEUED)
-		p->enqueued = true;
+		changes->enqueued = true;
 }
 
 /* Notes that a job has used its third or a later attempt, for problems(). */
 void
-xact_repeated_failure(QueueInfo *queue, int64 job_id)
+xact_record_repeated_failure(QueueInfo *queue, int64 job_id)
 {
-	xact_note_queue(queue)->retrying_job = job_id;
+	xact_get_queue_changes(queue)->retrying_job_id = job_id;
 }
 
 /* Counts the death of a job, and notes it for the log of the server. */
 void
-xact_died(QueueInfo *queue, int64 job_id)
+xact_record_dead_job(QueueInfo *queue, int64 job_id)
 {
-	xact_count(queue, TOTAL_DEAD, 1);
-	xact_note_queue(queue)->dead_job = job_id;
+	xact_add_count(queue, TOTAL_DEAD, 1);
+	xact_get_queue_changes(queue)->dead_job_id = job_id;
 }
 
 /* Adds n to slot->reserved, until the transaction ends. The queue must have a slot. */
 void
 xact_reserve_jobs(QueueInfo *queue, int n)
 {
-	xact_note_queue(queue)->reserved += n;
+	xact_get_queue_changes(queue)->nreserved += n;
 	SpinLockAcquire(&queue->slot->mutex);
-	queue->slot->reserved += n;
+	queue->slot->num_reserved_jobs += n;
 	SpinLockRelease(&queue->slot->mutex);
 }
 
@@ -283,100 +287,100 @@ xact_reserve_jobs(QueueInfo *queue, int n)
  * Sets *reserved to its share of slot->reserved.
  */
 int64
-xact_active(QueueInfo *queue, int64 *reserved)
+xact_get_active_delta(QueueInfo *queue, int64 *reserved)
 {
 	int64 active = 0;
 
 	*reserved = 0;
-	for (int i = 0; i < xact_queues.n; i++)
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
 	{
-		if (QUEUE(i)->queue_id != queue->id)
+		if (QUEUE_CHANGES(i)->queue_id != queue->id)
 			continue;
-		active += QUEUE(i)->counts[COUNT_ACTIVE];
-		*reserved += QUEUE(i)->reserved;
+		active += QUEUE_CHANGES(i)->counts[COUNT_ACTIVE];
+		*reserved += QUEUE_CHANGES(i)->nreserved;
 	}
 	return active;
 }
 
 /* Notes how long something took, for the queue's histogram. */
 void
-xact_time(QueueInfo *queue, JobqTime what, int64 usecs)
+xact_record_duration(QueueInfo *queue, LatencyKind kind, int64 usecs)
 {
-	NotedTimes **times = &xact_note_queue(queue)->times[what];
+	LocalHistogram **times = &xact_get_queue_changes(queue)->histograms[kind];
 
 	if (*times == NULL)
 	{
-		*times = MemoryContextAlloc(TopTransactionContext, sizeof(NotedTimes));
-		histogram_begin(*times);
+		*times = MemoryContextAlloc(TopTransactionContext, sizeof(LocalHistogram));
+		histogram_init(*times);
 	}
 	histogram_add(*times, usecs);
 }
 
 /* Notes n new tickets in ready. Their sequence numbers are from lo to hi. */
 void
-xact_made_ready(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n)
+xact_record_ready_tickets(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n)
 {
-	NotedQueue *p = xact_note_queue(queue);
+	QueueChanges *changes = xact_get_queue_changes(queue);
 
-	wake_count(p->made, lane, n);
-	p->counts[COUNT_GROUPS_READY] += lane_has_groups(lane) ? n : 0;
-	p->counts[COUNT_SUSPECTS] += lane_has_suspects(lane) ? n : 0;
-	note_range(queue, lane, priority, false, lo, hi, n);
+	ticket_counts_add(changes->ready_tickets, lane, n);
+	changes->counts[COUNT_GROUPS_READY] += lane_has_groups(lane) ? n : 0;
+	changes->counts[COUNT_SUSPECTS] += lane_has_suspects(lane) ? n : 0;
+	record_ticket_range(queue, lane, priority, false, lo, hi, n);
 }
 
 /* Has the commit wake all sessions that wait for jobs of the queue. */
 void
-xact_wake_all(QueueInfo *queue)
+xact_request_wake_all(QueueInfo *queue)
 {
-	NotedQueue *p = xact_note_queue(queue);
+	QueueChanges *changes = xact_get_queue_changes(queue);
 
-	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
-		p->made[choice] = PG_INT32_MAX;
+	for (int choice = 0; choice < NUM_GROUP_FILTERS; choice++)
+		changes->ready_tickets[choice] = PG_INT32_MAX;
 }
 
 /* Allocates memory for the next note, so that noting a deleted ticket cannot fail. */
 void
-xact_reserve(void)
+xact_preallocate(void)
 {
-	note_list_reserve(&ranges);
-	note_list_reserve(&xact_queues);
-	note_list_reserve(&jobs);
+	deferred_list_reserve(&ticket_ranges);
+	deferred_list_reserve(&xact_queue_changes);
+	deferred_list_reserve(&job_changes);
 }
 
 /* Adds a note about a job. */
 static inline void
-note_job(int32 queue_id, NotedAction action, int64 job_id, int64 token)
+record_job_change(int32 queue_id, JobChangeKind kind, int64 job_id, int64 token)
 {
-	NotedJob *p = note_list_add(&jobs);
+	DeferredJobChange *change = deferred_list_append(&job_changes);
 
-	p->subid = GetCurrentSubTransactionId();
-	p->queue_id = queue_id;
-	p->job_id = job_id;
-	p->token = token;
-	p->action = action;
+	change->subid = GetCurrentSubTransactionId();
+	change->queue_id = queue_id;
+	change->job_id = job_id;
+	change->token = token;
+	change->kind = kind;
 }
 
 /* Notes a ticket that the transaction has deleted from ready. A rollback announces it again. */
 void
-xact_took_ready(QueueInfo *queue, int lane, int priority, int64 seq)
+xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq)
 {
-	note_range(queue, lane, priority, true, seq, seq, 1);
+	record_ticket_range(queue, lane, priority, true, seq, seq, 1);
 	if (lane_has_groups(lane))
-		xact_count(queue, COUNT_GROUPS_READY, -1);
+		xact_add_count(queue, COUNT_GROUPS_READY, -1);
 	if (lane_has_suspects(lane))
-		xact_count(queue, COUNT_SUSPECTS, -1);
+		xact_add_count(queue, COUNT_SUSPECTS, -1);
 }
 
 /*
  * Records that this transaction has claimed a job. A commit resets the job's rollback count. A
- * rollback increments it, but only after xact_delivered(), and never in a test transaction.
+ * rollback increments it, but only after xact_record_delivery(), and never in a test transaction.
  */
 void
-xact_claimed(QueueInfo *queue, int64 job_id)
+xact_record_claim(QueueInfo *queue, int64 job_id)
 {
 	if (likely(!xact_is_test))
-		note_job(queue->id, JOB_CLAIMED, job_id, 0);
-	dequeued = true;
+		record_job_change(queue->id, JOB_CLAIMED, job_id, 0);
+	has_claimed_jobs = true;
 }
 
 /*
@@ -385,19 +389,19 @@ xact_claimed(QueueInfo *queue, int64 job_id)
  * claim before running a handler.
  */
 void
-xact_delivered(void)
+xact_record_delivery(void)
 {
 	CHECK_FOR_INTERRUPTS(); /* a pending cancellation would discard the result */
-	ndelivered = jobs.n;
+	ndelivered = job_changes.nitems;
 }
 
 /* Notes a new ticket in delayed, so that the scheduler looks for it when it is due. */
 void
-xact_made_delayed(QueueInfo *queue, TimestampTz visible_at)
+xact_record_delayed_ticket(QueueInfo *queue, TimestampTz visible_at)
 {
-	NotedQueue *p = xact_note_queue(queue);
+	QueueChanges *changes = xact_get_queue_changes(queue);
 
-	p->due = Min(p->due, visible_at);
+	changes->next_due_at = Min(changes->next_due_at, visible_at);
 }
 
 /*
@@ -405,77 +409,79 @@ xact_made_delayed(QueueInfo *queue, TimestampTz visible_at)
  * the job again then learns that it was done.
  */
 void
-xact_done(QueueInfo *queue, int64 job_id, int64 token)
+xact_record_completion(QueueInfo *queue, int64 job_id, int64 token)
 {
-	note_job(queue->id, JOB_COMPLETED, job_id, token);
+	record_job_change(queue->id, JOB_COMPLETED, job_id, token);
 }
 
 /* Notes that the lease of a job has ended because the job failed, was released or cancelled. */
 void
-xact_returned(int64 job_id, int64 token)
+xact_record_release(int64 job_id, int64 token)
 {
-	note_job(0, JOB_RETURNED, job_id, token);
+	record_job_change(0, JOB_RELEASED, job_id, token);
 }
 
 /* Notes that cancel() was called for an active job. The commit interrupts its handler. */
 void
-xact_cancelled(int64 job_id)
+xact_record_cancel_request(int64 job_id)
 {
-	note_job(0, JOB_CANCELLED, job_id, 0);
+	record_job_change(0, JOB_CANCEL_REQUESTED, job_id, 0);
 }
 
 /* Returns true if this transaction has noted this action. */
 static bool
-has_noted(NotedAction action, int64 job_id, int64 token)
+has_job_change(JobChangeKind kind, int64 job_id, int64 token)
 {
-	for (int i = jobs.n - 1; i >= 0; i--)
-		if (JOB(i)->job_id == job_id && JOB(i)->action == action && JOB(i)->token == token)
+	for (int i = job_changes.nitems - 1; i >= 0; i--)
+		if (JOB_CHANGE(i)->job_id == job_id && JOB_CHANGE(i)->kind == kind &&
+			JOB_CHANGE(i)->token == token)
 			return true;
 	return false;
 }
 
 /* Returns true if this transaction has completed the job with this token. */
 bool
-xact_done_here(int64 job_id, int64 token)
+xact_has_completed_job(int64 job_id, int64 token)
 {
-	return has_noted(JOB_COMPLETED, job_id, token);
+	return has_job_change(JOB_COMPLETED, job_id, token);
 }
 
 /* Returns true if this transaction has ended the lease of the job, in whatever way. */
 bool
-xact_ended_here(int64 job_id, int64 token)
+xact_has_released_lease(int64 job_id, int64 token)
 {
-	return has_noted(JOB_COMPLETED, job_id, token) || has_noted(JOB_RETURNED, job_id, token);
+	return has_job_change(JOB_COMPLETED, job_id, token) ||
+		   has_job_change(JOB_RELEASED, job_id, token);
 }
 
 /* Returns true if this transaction has called cancel() for the active job. */
 bool
-xact_cancelled_here(int64 job_id)
+xact_has_cancel_request(int64 job_id)
 {
-	return has_noted(JOB_CANCELLED, job_id, 0);
+	return has_job_change(JOB_CANCEL_REQUESTED, job_id, 0);
 }
 
 /* Notes that the transaction has created a queue. A rollback frees its slot. */
 void
-xact_created_queue(QueueInfo *queue)
+xact_record_queue_create(QueueInfo *queue)
 {
-	xact_note_queue(queue)->created = true;
+	xact_get_queue_changes(queue)->created = true;
 }
 
 /* Notes that the transaction has dropped a queue. The commit frees its slot. */
 void
-xact_dropped_queue(QueueInfo *queue)
+xact_record_queue_drop(QueueInfo *queue)
 {
-	xact_note_queue(queue)->dropped = true;
+	xact_get_queue_changes(queue)->dropped = true;
 }
 
 /* Has the commit ask the launcher for a scheduler of this database. */
 void
 xact_register_database(Oid ext_oid)
 {
-	xact_used = true;
-	register_ext = ext_oid;
-	db = shmem_db(MyDatabaseId, ext_oid);
+	xact_uses_jobq = true;
+	register_ext_oid = ext_oid;
+	xact_db_slot = shmem_get_db_slot(MyDatabaseId, ext_oid);
 }
 
 /*
@@ -483,184 +489,192 @@ xact_register_database(Oid ext_oid)
  * this transaction. Returns true if the scheduler has something to do.
  */
 static bool
-apply_queue(NotedQueue *p, bool seen)
+apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 {
-	QueueSlot *slot = p->slot;
+	QueueSlot *slot = changes->slot;
 	bool wake_scheduler = false;
 	bool due_earlier = false;
 
-	Assert(LWLockHeldByMe(&db->count_lock));
+	Assert(LWLockHeldByMe(&xact_db_slot->count_lock));
 
 	if (slot == NULL)
 	{
 		/* The due time cannot be announced to the scheduler, so it must search the queue for it. */
-		if (TIMESTAMP_IS_NOEND(p->due) || db->queues_overflowed)
+		if (TIMESTAMP_IS_NOEND(changes->next_due_at) || xact_db_slot->queues_overflowed)
 			return false;
-		db->queues_overflowed = true;
+		xact_db_slot->queues_overflowed = true;
 		return true;
 	}
 	SpinLockAcquire(&slot->mutex);
-	if (slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
+	if (slot->queue_id == changes->queue_id && slot->db_oid == MyDatabaseId)
 	{
 		/* The recount has set the gauges, and they already contain the changes that it has seen. */
-		bool counted = seen && slot->counted_by == db->recount_id;
+		bool already_counted =
+			visible_to_recount && slot->last_recount_id == xact_db_slot->recount_id;
 		TimestampTz now = jobq_test ? clock_now() : GetCurrentTransactionStopTimestamp();
 
-		queue_flow_note(slot, now);
-		if (p->retrying_job != 0)
+		queue_flow_maybe_sample(slot, now);
+		if (changes->retrying_job_id != 0)
 		{
-			slot->last_repeated_failure = now;
-			slot->retrying_job = p->retrying_job;
+			slot->repeated_failure_at = now;
+			slot->retrying_job_id = changes->retrying_job_id;
 		}
-		if (p->dead_job != 0)
+		if (changes->dead_job_id != 0)
 		{
-			if (slot->unlogged_deaths == 0)
-				tell_scheduler(TASK_LOG_DEATHS, DT_NOBEGIN);
-			slot->unlogged_deaths += p->counts[TOTAL_DEAD];
-			slot->dead_job = p->dead_job;
+			if (slot->num_dead_to_log == 0)
+				scheduler_request_task(TASK_LOG_DEAD_JOBS, DT_NOBEGIN);
+			slot->num_dead_to_log += changes->counts[TOTAL_DEAD];
+			slot->last_dead_job_id = changes->dead_job_id;
 		}
-		for (int i = counted ? NUM_GAUGES : 0; i < NUM_COUNTERS; i++)
-			slot->counts[i] += p->counts[i];
-		for (int i = 0; i < NUM_TIMES; i++)
-			if (p->times[i])
-				histogram_apply(&slot->times[i], p->times[i]);
-		slot->reserved -= p->reserved;
-		p->reserved = 0;
-		if (db->recounting && !seen)
+		for (int i = already_counted ? NUM_GAUGES : 0; i < NUM_COUNTERS; i++)
+			slot->counts[i] += changes->counts[i];
+		for (int i = 0; i < NUM_LATENCY_KINDS; i++)
+			if (changes->histograms[i])
+				histogram_merge(&slot->histograms[i], changes->histograms[i]);
+		slot->num_reserved_jobs -= changes->nreserved;
+		changes->nreserved = 0;
+		if (xact_db_slot->recount_in_progress && !visible_to_recount)
 			for (int i = 0; i < NUM_GAUGES; i++)
-				slot->recount[i] += p->counts[i];
-		if (p->due < slot->delayed_low)
-			slot->delayed_low = p->due;
-		if (p->due < slot->next_due)
+				slot->recount_deltas[i] += changes->counts[i];
+		if (changes->next_due_at < slot->earliest_new_due_at)
+			slot->earliest_new_due_at = changes->next_due_at;
+		if (changes->next_due_at < slot->next_due_at)
 		{
-			slot->next_due = p->due;
+			slot->next_due_at = changes->next_due_at;
 			wake_scheduler = due_earlier = true;
 		}
-		else if (TIMESTAMP_IS_NOBEGIN(slot->next_due) && !TIMESTAMP_IS_NOEND(p->due))
+		else if (TIMESTAMP_IS_NOBEGIN(slot->next_due_at) &&
+				 !TIMESTAMP_IS_NOEND(changes->next_due_at))
 			wake_scheduler = true; /* The scheduler has not looked yet. */
-		if (p->notify && p->made[GROUPS_ALL] > 0 && !slot->notify_wanted)
+		if (changes->notify && changes->ready_tickets[GROUPS_ALL] > 0 && !slot->notify_requested)
 		{
-			slot->notify_wanted = true;
-			tell_scheduler(TASK_NOTIFY_LISTENERS, DT_NOBEGIN);
+			slot->notify_requested = true;
+			scheduler_request_task(TASK_NOTIFY_LISTENERS, DT_NOBEGIN);
 		}
-		if (p->alert_dead > 0 && dead_alert_check(slot, p->alert_dead, p->alert_interval,
-												  p->counts[TOTAL_DEAD], clock_now()))
-			tell_scheduler(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
+		if (changes->alert_dead > 0 &&
+			dead_alert_check(slot, changes->alert_dead, changes->alert_interval,
+							 changes->counts[TOTAL_DEAD], clock_now()))
+			scheduler_request_task(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
 	}
 	SpinLockRelease(&slot->mutex);
 	/* Only a scheduler advances next_due. Without one, any new ticket may be the next. */
-	if (due_earlier || (!TIMESTAMP_IS_NOEND(p->due) && db->scheduler_latch == NULL))
-		queue_waits_reset_timers(&slot->waits);
+	if (due_earlier ||
+		(!TIMESTAMP_IS_NOEND(changes->next_due_at) && xact_db_slot->scheduler_latch == NULL))
+		queue_waiters_reset_timers(&slot->waiters);
 	return wake_scheduler;
 }
 
 /*
  * Announces tickets to the claim cursor. If they were taken and have come back, also wakes
- * sessions. For new tickets, apply_all() does this later.
+ * sessions. For new tickets, apply_deferred_changes() does this later.
  */
 static void
-announce_range(NotedRange *p)
+publish_ticket_range(DeferredTicketRange *range)
 {
-	QueueSlot *slot = p->slot ? p->slot : shmem_queue_find(MyDatabaseId, used_ext, p->queue_id);
-	TicketCounts back = {0};
+	QueueSlot *slot =
+		range->slot ? range->slot : shmem_queue_find(MyDatabaseId, used_ext_oid, range->queue_id);
+	TicketCounts restored = {0};
 
-	if (slot && slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
+	if (slot && slot->queue_id == range->queue_id && slot->db_oid == MyDatabaseId)
 	{
-		claim_cursor_announce(slot, p->lane, p->priority, p->lo, p->hi);
-		if (p->took)
+		claim_cursor_publish(slot, range->lane, range->priority, range->min_seq, range->max_seq);
+		if (range->removed)
 		{
-			wake_count(back, p->lane, p->n);
-			wake_waiters(db, slot, back);
+			ticket_counts_add(restored, range->lane, range->ntickets);
+			wake_waiters(xact_db_slot, slot, restored);
 		}
 	}
 }
 
 /* Applies the counters and due times. Returns true if the scheduler has something to do. */
 static bool
-apply_queues(FullTransactionId xid)
+apply_all_queue_changes(FullTransactionId xid)
 {
 	bool wake = false;
-	bool seen;
+	bool visible_to_recount;
 
 	/* A shared lock is enough, as commits disturb only the beginning and the end of a recount. */
-	LWLockAcquire(&db->count_lock, LW_SHARED);
-	seen = shmem_recount_sees(db, xid);
-	for (int i = 0; i < xact_queues.n; i++)
-		wake |= apply_queue(QUEUE(i), seen);
-	LWLockRelease(&db->count_lock);
+	LWLockAcquire(&xact_db_slot->count_lock, LW_SHARED);
+	visible_to_recount = shmem_xid_visible_to_recount(xact_db_slot, xid);
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
+		wake |= apply_queue_changes(QUEUE_CHANGES(i), visible_to_recount);
+	LWLockRelease(&xact_db_slot->count_lock);
 
-	SpinLockAcquire(&db->mutex);
+	SpinLockAcquire(&xact_db_slot->mutex);
 	/* A claim that finds nothing leaves a note, too, but it writes no row. */
-	if (FullTransactionIdIsValid(xid) && (xact_queues.n > 0 || ranges.n > 0))
-		db->activity++;
-	wake |= tell_scheduler_committed(db);
-	SpinLockRelease(&db->mutex);
+	if (FullTransactionIdIsValid(xid) &&
+		(xact_queue_changes.nitems > 0 || ticket_ranges.nitems > 0))
+		xact_db_slot->activity_count++;
+	wake |= scheduler_request_at_commit(xact_db_slot);
+	SpinLockRelease(&xact_db_slot->mutex);
 	return wake;
 }
 
 /* Frees what a dropped queue has in shared memory, and its places in a limit that it shares. */
 static void
-free_dropped_queue(const NotedQueue *p)
+free_dropped_queue(const QueueChanges *changes)
 {
-	if (p->slot && p->slot->limit_group != 0)
-		wake_limited(db, p->slot, PG_INT32_MAX);
-	shmem_queue_free(MyDatabaseId, p->queue_id);
-	executor_slot_cancel_queue(MyDatabaseId, p->queue_id);
+	if (changes->slot && changes->slot->limit_name_hash != 0)
+		wake_limit_waiters(xact_db_slot, changes->slot, PG_INT32_MAX);
+	shmem_queue_free(MyDatabaseId, changes->queue_id);
+	executor_slot_cancel_queue(MyDatabaseId, changes->queue_id);
 }
 
 /* Applies the notes, in this order: counters, completed jobs, tickets, wake-ups. */
 static void
-apply_all(void)
+apply_deferred_changes(void)
 {
 	bool wake;
 
-	for (int i = 0; i < xact_queues.n; i++)
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
 	{
-		NotedQueue *p = QUEUE(i);
+		QueueChanges *entry = QUEUE_CHANGES(i);
 
 		/* A slot that the queue has got since the note may have counted its jobs already. */
-		if (unlikely(p->slot == NULL))
-			p->slot = shmem_queue_find(MyDatabaseId, used_ext, p->queue_id);
-		if (p->dropped)
-			free_dropped_queue(p);
+		if (unlikely(entry->slot == NULL))
+			entry->slot = shmem_queue_find(MyDatabaseId, used_ext_oid, entry->queue_id);
+		if (entry->dropped)
+			free_dropped_queue(entry);
 	}
-	wake = apply_queues(GetTopFullTransactionIdIfAny());
+	wake = apply_all_queue_changes(GetTopFullTransactionIdIfAny());
 	/*
 	 * This comes before the tickets are announced. A claim skips jobs with too many rolled back
 	 * claims, and looks at them again only after an announcement.
 	 */
-	for (int i = 0; i < jobs.n; i++)
+	for (int i = 0; i < job_changes.nitems; i++)
 	{
-		NotedJob *p = JOB(i);
+		DeferredJobChange *entry = JOB_CHANGE(i);
 
-		if (p->action == JOB_COMPLETED)
-			shmem_done_remember(MyDatabaseId, p->queue_id, p->job_id, p->token);
-		else if (p->action == JOB_CLAIMED && pg_atomic_read_u32(&jobq_shared->nrollbacks) > 0)
-			shmem_rollback_clear(MyDatabaseId, p->job_id, PG_INT32_MAX);
-		else if (p->action == JOB_CANCELLED)
-			executor_slot_cancel(MyDatabaseId, p->job_id);
+		if (entry->kind == JOB_COMPLETED)
+			shmem_completion_record(MyDatabaseId, entry->queue_id, entry->job_id, entry->token);
+		else if (entry->kind == JOB_CLAIMED && pg_atomic_read_u32(&jobq_shared->nrollbacks) > 0)
+			shmem_rollback_clear(MyDatabaseId, entry->job_id, PG_INT32_MAX);
+		else if (entry->kind == JOB_CANCEL_REQUESTED)
+			executor_slot_cancel(MyDatabaseId, entry->job_id);
 	}
-	for (int i = 0; i < ranges.n; i++)
-		if (!RANGE(i)->took)
-			announce_range(RANGE(i));
-	for (int i = 0; i < xact_queues.n; i++)
-		if (QUEUE(i)->slot && QUEUE(i)->slot->limited && QUEUE(i)->counts[COUNT_ACTIVE] < 0)
-			wake_limited(db, QUEUE(i)->slot, -QUEUE(i)->counts[COUNT_ACTIVE]);
-	for (int i = 0; i < xact_queues.n; i++)
-		if (QUEUE(i)->made[GROUPS_ALL] > 0 && QUEUE(i)->slot)
-			wake_waiters(db, QUEUE(i)->slot, QUEUE(i)->made);
-	if (OidIsValid(register_ext))
+	for (int i = 0; i < ticket_ranges.nitems; i++)
+		if (!TICKET_RANGE(i)->removed)
+			publish_ticket_range(TICKET_RANGE(i));
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->slot && QUEUE_CHANGES(i)->slot->concurrency_limited &&
+			QUEUE_CHANGES(i)->counts[COUNT_ACTIVE] < 0)
+			wake_limit_waiters(xact_db_slot, QUEUE_CHANGES(i)->slot,
+							   -QUEUE_CHANGES(i)->counts[COUNT_ACTIVE]);
+	for (int i = 0; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->ready_tickets[GROUPS_ALL] > 0 && QUEUE_CHANGES(i)->slot)
+			wake_waiters(xact_db_slot, QUEUE_CHANGES(i)->slot, QUEUE_CHANGES(i)->ready_tickets);
+	if (OidIsValid(register_ext_oid))
 	{
 		/* The extension is new, or the database was adopted. Earlier failures do not count. */
 		TimestampTz now = clock_now();
 
-		SpinLockAcquire(&db->mutex);
-		db->failures = 0;
-		db->adopted_at = now;
-		SpinLockRelease(&db->mutex);
+		SpinLockAcquire(&xact_db_slot->mutex);
+		xact_db_slot->scheduler_failures = 0;
+		xact_db_slot->adopted_at = now;
+		SpinLockRelease(&xact_db_slot->mutex);
 	}
-	if (wake || OidIsValid(register_ext))
-		shmem_wake_scheduler(db);
+	if (wake || OidIsValid(register_ext_oid))
+		shmem_wake_scheduler(xact_db_slot);
 }
 
 /*
@@ -670,66 +684,67 @@ apply_all(void)
 static void
 undo_claims(int first_range, int first_job)
 {
-	Assert(ndelivered <= jobs.n);
+	Assert(ndelivered <= job_changes.nitems);
 
-	for (int i = first_range; i < ranges.n; i++)
-		if (RANGE(i)->took)
-			announce_range(RANGE(i));
+	for (int i = first_range; i < ticket_ranges.nitems; i++)
+		if (TICKET_RANGE(i)->removed)
+			publish_ticket_range(TICKET_RANGE(i));
 	/* When the scheduler finds the first job of a group's lease, it must find the others, too. */
 	for (int i = ndelivered - 1; i >= first_job; i--)
-		if (JOB(i)->action == JOB_CLAIMED)
-			shmem_rollback_add(MyDatabaseId, JOB(i)->queue_id, JOB(i)->job_id, db);
+		if (JOB_CHANGE(i)->kind == JOB_CLAIMED)
+			shmem_rollback_increment(MyDatabaseId, JOB_CHANGE(i)->queue_id, JOB_CHANGE(i)->job_id,
+									 xact_db_slot);
 	ndelivered = Min(ndelivered, first_job);
 }
 
 /* Subtracts what this transaction still has reserved of a limit, and wakes sessions for it. */
 static void
-return_reserved(NotedQueue *p)
+release_reservation(QueueChanges *changes)
 {
-	QueueSlot *slot = p->slot;
+	QueueSlot *slot = changes->slot;
 
 	SpinLockAcquire(&slot->mutex);
-	if (slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
-		slot->reserved -= p->reserved;
+	if (slot->queue_id == changes->queue_id && slot->db_oid == MyDatabaseId)
+		slot->num_reserved_jobs -= changes->nreserved;
 	SpinLockRelease(&slot->mutex);
-	if (slot->limited)
-		wake_limited(db, slot, p->reserved);
-	p->reserved = 0;
+	if (slot->concurrency_limited)
+		wake_limit_waiters(xact_db_slot, slot, changes->nreserved);
+	changes->nreserved = 0;
 }
 
 /* For the notes from this position on: subtracts what the transaction has added to the slots. */
 static void
-leave_slots(int first)
+release_queue_slots(int first)
 {
-	queue_drop_end(db, first);
-	for (int i = first; i < xact_queues.n; i++)
-		if (QUEUE(i)->reserved != 0)
-			return_reserved(QUEUE(i));
+	queue_drop_cleanup(xact_db_slot, first);
+	for (int i = first; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->nreserved != 0)
+			release_reservation(QUEUE_CHANGES(i));
 }
 
 /* After a rollback, for the notes from this position on: frees the slots of new queues. */
 static void
-undo_creations(int first)
+free_created_queues(int first)
 {
-	for (int i = first; i < xact_queues.n; i++)
-		if (QUEUE(i)->created)
-			shmem_queue_free(MyDatabaseId, QUEUE(i)->queue_id);
+	for (int i = first; i < xact_queue_changes.nitems; i++)
+		if (QUEUE_CHANGES(i)->created)
+			shmem_queue_free(MyDatabaseId, QUEUE_CHANGES(i)->queue_id);
 }
 
 /* Forgets all notes, because the transaction is over. */
 static void
-forget_all(void)
+reset_xact_state(void)
 {
-	leave_slots(0);
-	note_list_empty(&xact_queues);
-	note_list_empty(&ranges);
-	note_list_empty(&jobs);
-	xact_used = false;
-	used_ext = InvalidOid;
-	tell_scheduler_forget();
+	release_queue_slots(0);
+	deferred_list_reset(&xact_queue_changes);
+	deferred_list_reset(&ticket_ranges);
+	deferred_list_reset(&job_changes);
+	xact_uses_jobq = false;
+	used_ext_oid = InvalidOid;
+	scheduler_request_reset();
 	ndelivered = 0;
-	dequeued = changed_limits = autocommitting = false;
-	register_ext = InvalidOid;
+	has_claimed_jobs = changed_limits = autocommitting = false;
+	register_ext_oid = InvalidOid;
 }
 
 /*
@@ -738,22 +753,22 @@ forget_all(void)
  * - after drop_queue(), because commits into the queue wait only until PREPARE TRANSACTION
  * - after a change of a schedule, because no process would wake the scheduler
  * - after drain_worker() or undrain_worker(), because no process would inform the other sessions
- * - after xact_changed_limits(), because running claims would not learn of the change
+ * - after xact_record_limit_change(), because running claims would not learn of the change
  */
 void
 xact_check_prepare(void)
 {
-	if (dequeued)
+	if (has_claimed_jobs)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has dequeued jobs"),
 						errhint("Dequeue jobs in a separate transaction.")));
-	if (queue_drop_is_here(0))
+	if (queue_dropped_in_xact(0))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has dropped a queue")));
-	if (tell_scheduler_has(TASK_FIRE_SCHEDULES))
+	if (scheduler_request_exists(TASK_FIRE_SCHEDULES))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has changed a schedule")));
-	if (wake_has_drain())
+	if (wake_drain_is_recorded())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has drained a worker")));
 	if (changed_limits)
@@ -765,7 +780,7 @@ xact_check_prepare(void)
 
 /* Notes that the transaction has changed what the claims of an existing queue may take. */
 void
-xact_changed_limits(void)
+xact_record_limit_change(void)
 {
 	changed_limits = true;
 }
@@ -776,85 +791,85 @@ xact_changed_limits(void)
  * the jobs.
  */
 void
-xact_prepared(void)
+xact_at_prepare(void)
 {
-	Assert(!dequeued);
+	Assert(!has_claimed_jobs);
 
-	SpinLockAcquire(&db->mutex);
-	db->activity++;
-	SpinLockRelease(&db->mutex);
-	shmem_tell_scheduler(db, TASK_RECOUNT_JOBS, DT_NOBEGIN);
-	forget_all();
+	SpinLockAcquire(&xact_db_slot->mutex);
+	xact_db_slot->activity_count++;
+	SpinLockRelease(&xact_db_slot->mutex);
+	shmem_request_task(xact_db_slot, TASK_RECOUNT_JOBS, DT_NOBEGIN);
+	reset_xact_state();
 }
 
 /* Called when the commit begins, after deferred triggers and before jobq's deferred writes. */
 void
-xact_committing(void)
+xact_precommit(void)
 {
 	autocommitting = !IsTransactionBlock();
 }
 
 /* After a commit: applies the notes to shared memory, and forgets them. Cannot fail. */
 void
-xact_committed(void)
+xact_at_commit(void)
 {
 	Assert(!IsTransactionState());
 
-	apply_all();
-	forget_all();
+	apply_deferred_changes();
+	reset_xact_state();
 }
 
 /* After a rollback: makes available again what the transaction had taken. Cannot fail. */
 void
-xact_aborted(void)
+xact_at_abort(void)
 {
 	/*
 	 * A dequeue defers some group writes until commit. If they fail in autocommit mode, the client
 	 * gets an error instead of the jobs. Claims still count if the statement went on to finish a
 	 * job, because then the statement itself was the worker.
 	 */
-	if (autocommitting && ndelivered == jobs.n)
-		while (ndelivered > 0 && JOB(ndelivered - 1)->action == JOB_CLAIMED)
+	if (autocommitting && ndelivered == job_changes.nitems)
+		while (ndelivered > 0 && JOB_CHANGE(ndelivered - 1)->kind == JOB_CLAIMED)
 			ndelivered--;
-	if (db)
+	if (xact_db_slot)
 		undo_claims(0, 0);
-	leave_slots(0);
-	undo_creations(0);
+	release_queue_slots(0);
+	free_created_queues(0);
 	/* A dropped extension may be back now, and the new one has cleared the times in its slot. */
-	if (OidIsValid(register_ext) && db)
-		shmem_wake_scheduler(db);
-	forget_all();
+	if (OidIsValid(register_ext_oid) && xact_db_slot)
+		shmem_wake_scheduler(xact_db_slot);
+	reset_xact_state();
 }
 
 /*
  * Ends a subtransaction. After a commit, its notes belong to the parent. After a rollback, does the
- * same as xact_aborted() for them. Cannot fail.
+ * same as xact_at_abort() for them. Cannot fail.
  */
 void
-xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed)
+xact_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed)
 {
-	int nqueues = xact_queues.n;
-	int nranges = ranges.n;
-	int njobs = jobs.n;
+	int nqueues = xact_queue_changes.nitems;
+	int nranges = ticket_ranges.nitems;
+	int njobs = job_changes.nitems;
 
 	if (!committed)
 	{
-		while (nqueues > 0 && QUEUE(nqueues - 1)->subid == subid)
+		while (nqueues > 0 && QUEUE_CHANGES(nqueues - 1)->subid == subid)
 			nqueues--;
-		while (nranges > 0 && RANGE(nranges - 1)->subid == subid)
+		while (nranges > 0 && TICKET_RANGE(nranges - 1)->subid == subid)
 			nranges--;
-		while (njobs > 0 && JOB(njobs - 1)->subid == subid)
+		while (njobs > 0 && JOB_CHANGE(njobs - 1)->subid == subid)
 			njobs--;
 		undo_claims(nranges, njobs);
-		leave_slots(nqueues);
-		undo_creations(nqueues);
+		release_queue_slots(nqueues);
+		free_created_queues(nqueues);
 	}
-	if (used_subid == subid)
+	if (first_use_subid == subid)
 	{
-		used_subid = parent;
-		used_ext = committed ? used_ext : InvalidOid;
+		first_use_subid = parent;
+		used_ext_oid = committed ? used_ext_oid : InvalidOid;
 	}
-	note_list_end_subxact(&xact_queues, subid, parent, committed);
-	note_list_end_subxact(&ranges, subid, parent, committed);
-	note_list_end_subxact(&jobs, subid, parent, committed);
+	deferred_list_at_subxact_end(&xact_queue_changes, subid, parent, committed);
+	deferred_list_at_subxact_end(&ticket_ranges, subid, parent, committed);
+	deferred_list_at_subxact_end(&job_changes, subid, parent, committed);
 }

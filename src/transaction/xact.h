@@ -17,53 +17,54 @@
 /*
  * True if this transaction has called xact_call_begin(). If not, there is nothing to do at its end.
  */
-extern bool xact_used;
+extern bool xact_uses_jobq;
 
 /* True if the commit has begun. What a call notes from now on would be lost. */
-extern bool xact_closed;
+extern bool xact_commit_started;
 
 /* The transaction takes its own jobs, and cannot commit; see jobs/test_transaction.c. */
 extern bool xact_is_test;
 
 /* Raises 55000 if the commit has begun. */
-extern void xact_check_open(void);
+extern void xact_check_not_committing(void);
 
 /* Called by src/hooks/commit.c at the end of a transaction or subtransaction. */
-extern bool xact_dropped_extension(void);
-extern void xact_changed_limits(void);
+extern bool xact_has_dropped_extension(void);
+extern void xact_record_limit_change(void);
 extern void xact_check_prepare(void);
-extern void xact_prepared(void);
-extern void xact_committing(void);
-extern void xact_committed(void);
-extern void xact_aborted(void);
-extern void xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed);
+extern void xact_at_prepare(void);
+extern void xact_precommit(void);
+extern void xact_at_commit(void);
+extern void xact_at_abort(void);
+extern void xact_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed);
 
 /* An SQL function calls these before its first change and after its last one. */
 extern void xact_call_begin(DbSlot *db);
-extern DbSlot *xact_db(void);
-extern void xact_call_end(bool may_be_lost);
+extern DbSlot *xact_get_db_slot(void);
+extern void xact_call_end(bool async_ok);
 
-extern void xact_count(QueueInfo *queue, JobqCounter counter, int64 delta);
-extern void xact_died(QueueInfo *queue, int64 job_id);
-extern void xact_repeated_failure(QueueInfo *queue, int64 job_id);
-extern void xact_time(QueueInfo *queue, JobqTime what, int64 usecs);
-extern void xact_made_ready(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n);
+extern void xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta);
+extern void xact_record_dead_job(QueueInfo *queue, int64 job_id);
+extern void xact_record_repeated_failure(QueueInfo *queue, int64 job_id);
+extern void xact_record_duration(QueueInfo *queue, LatencyKind kind, int64 usecs);
+extern void xact_record_ready_tickets(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi,
+									  int n);
 extern void xact_reserve_jobs(QueueInfo *queue, int n);
-extern int64 xact_active(QueueInfo *queue, int64 *reserved);
-extern void xact_wake_all(QueueInfo *queue);
-extern void xact_reserve(void);
-extern void xact_took_ready(QueueInfo *queue, int lane, int priority, int64 seq);
-extern void xact_claimed(QueueInfo *queue, int64 job_id);
-extern void xact_delivered(void);
-extern void xact_made_delayed(QueueInfo *queue, TimestampTz visible_at);
-extern void xact_done(QueueInfo *queue, int64 job_id, int64 token);
-extern void xact_returned(int64 job_id, int64 token);
-extern void xact_cancelled(int64 job_id);
-extern bool xact_done_here(int64 job_id, int64 token);
-extern bool xact_ended_here(int64 job_id, int64 token);
-extern bool xact_cancelled_here(int64 job_id);
-extern void xact_created_queue(QueueInfo *queue);
-extern void xact_dropped_queue(QueueInfo *queue);
+extern int64 xact_get_active_delta(QueueInfo *queue, int64 *reserved);
+extern void xact_request_wake_all(QueueInfo *queue);
+extern void xact_preallocate(void);
+extern void xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq);
+extern void xact_record_claim(QueueInfo *queue, int64 job_id);
+extern void xact_record_delivery(void);
+extern void xact_record_delayed_ticket(QueueInfo *queue, TimestampTz visible_at);
+extern void xact_record_completion(QueueInfo *queue, int64 job_id, int64 token);
+extern void xact_record_release(int64 job_id, int64 token);
+extern void xact_record_cancel_request(int64 job_id);
+extern bool xact_has_completed_job(int64 job_id, int64 token);
+extern bool xact_has_released_lease(int64 job_id, int64 token);
+extern bool xact_has_cancel_request(int64 job_id);
+extern void xact_record_queue_create(QueueInfo *queue);
+extern void xact_record_queue_drop(QueueInfo *queue);
 extern void xact_register_database(Oid ext_oid);
 
 #endif

@@ -45,7 +45,7 @@
  * lanes always come first. Of the others, requeued jobs lead in most claims, and groups with a long
  * backlog lead once and otherwise come last.
  */
-static const JobqLane lane_turns[][NUM_LANES] = {
+static const JobqLane lane_orders[][NUM_LANES] = {
 	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_FRESH, LANE_GROUP, LANE_BULK},
 	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_RETURNED, LANE_GROUP, LANE_FRESH, LANE_BULK},
 	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_FRESH, LANE_RETURNED, LANE_GROUP, LANE_BULK},
@@ -65,41 +65,41 @@ static const JobqLane lane_turns[][NUM_LANES] = {
 };
 
 /* The first scan of a small claim covers this many more tickets, as some may be taken already. */
-#define FIRST_LOOK_SPARE 16
+#define INITIAL_SCAN_SLACK 16
 
 /* If the scheduler does not make due tickets ready, a claim does it for at least this many. */
-#define DUE_TICKETS 64
+#define PROMOTE_BATCH_SIZE 64
 
 /* If no scheduler runs, a claim ends up to this many expired leases. */
-#define EXPIRED_LEASES 16
+#define RECLAIM_BATCH_SIZE 16
 
 /* In a queue with aging, one of this many claims begins with the oldest ticket of any priority. */
-#define AGED_TURNS 8
+#define AGING_CLAIM_INTERVAL 8
 
-#define BEFORE_ALL (PG_INT16_MIN - 1)
+#define BEFORE_FIRST_PRIORITY (PG_INT16_MIN - 1)
 
 /* A running claim. A probe only checks whether there is a ticket, and takes nothing. */
-typedef struct Claim
+typedef struct ClaimState
 {
 	DbSlot *db;
 	QueueInfo *queue;
 	StoreTable *ready;
-	bool probe;
-	bool scheduler; /* a scheduler is running */
-	int64 own_from; /* of its own tickets, the transaction may take those from this number on */
-	int max;
-	int n;
+	bool probe_only;
+	bool has_scheduler; /* a scheduler is running */
+	int64 min_own_seq;  /* of its own tickets, the transaction may take those from this number on */
+	int max_jobs;
+	int nclaimed;
 	Ticket *tickets;
 	ClaimBudget *budget;
-	GroupChoice groups;
-	const int16 *below;
-	bool one_lease; /* take the jobs of one group, or only jobs without a group */
-	GroupClaim group;
-	ParallelClaim parallel;
-	bool held_back;    /* a group got no job, and its ticket is locked */
-	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
-	bool no_room;      /* the claim has met a suspect that it may not take */
-} Claim;
+	GroupFilter group_filter;
+	const int16 *priority_bound;
+	bool single_lease; /* take the jobs of one group, or only jobs without a group */
+	GroupClaimState group;
+	ParallelClaimState parallel;
+	bool group_deferred;         /* a group got no job, and its ticket is locked */
+	SuspectQuota *suspect_quota; /* NULL: suspects are taken like other jobs */
+	bool skipped_suspect;        /* the claim has met a suspect that it may not take */
+} ClaimState;
 
 static bool
 scheduler_running(DbSlot *db)
@@ -112,12 +112,12 @@ scheduler_running(DbSlot *db)
  * a crash. If no scheduler runs, the claim takes the job anyway.
  */
 static bool
-rolled_back_too_often(Claim *claim, const Ticket *ticket)
+rollback_limit_reached(ClaimState *claim, const Ticket *ticket)
 {
-	if (!claim->scheduler)
+	if (!claim->has_scheduler)
 		return false;
 	if (ticket->group_id > 0)
-		return group_lease_rolled_back_too_often(&claim->group.tables, ticket);
+		return group_rollback_limit_reached(&claim->group.tables, ticket);
 	return shmem_rollback_count(MyDatabaseId, ticket->job_id) >= ROLLBACK_LIMIT;
 }
 
@@ -126,30 +126,30 @@ rolled_back_too_often(Claim *claim, const Ticket *ticket)
  * ticket->crashes if the job is a suspect. It can be none if it is the new first job of a group.
  */
 static bool
-has_room(Claim *claim, Snapshot snapshot, Ticket *ticket)
+fits_suspect_quota(ClaimState *claim, Snapshot snapshot, Ticket *ticket)
 {
-	GroupLeaseTables *t = &claim->group.tables;
+	GroupLeaseTables *tables = &claim->group.tables;
 	int crashes = ticket->group_id > 0
-					  ? group_lease_next_crashes(t, snapshot, ticket)
-					  : store_job_crashes(store_open_once(&t->job, TABLE_JOB), snapshot,
-										  ticket->job_id, &ticket->job_tid);
+					  ? group_head_crash_count(tables, snapshot, ticket)
+					  : store_job_crash_count(store_ensure_open(&tables->job, TABLE_JOB), snapshot,
+											  ticket->job_id, &ticket->job_tid);
 
-	if (crashes < JOBQ_SUSPECT_CRASHES)
+	if (crashes < JOBQ_CRASHES_TO_SUSPECT)
 		return true;
 	ticket->crashes = crashes;
-	return suspect_fits(claim->room, crashes);
+	return suspect_quota_allows(claim->suspect_quota, crashes);
 }
 
 /* Counts n jobs that were taken from groups. Returns true if the claim has all that it needs. */
 static bool
-count_group_jobs(Claim *claim, int n)
+add_group_jobs(ClaimState *claim, int n)
 {
-	Assert(claim->n + n <= claim->max);
+	Assert(claim->nclaimed + n <= claim->max_jobs);
 
-	claim->n += n;
-	if ((claim->one_lease && claim->n > 0) || claim_budget_spent(claim->budget))
-		claim->max = claim->n;
-	return claim->n == claim->max;
+	claim->nclaimed += n;
+	if ((claim->single_lease && claim->nclaimed > 0) || claim_budget_exhausted(claim->budget))
+		claim->max_jobs = claim->nclaimed;
+	return claim->nclaimed == claim->max_jobs;
 }
 
 /*
@@ -157,19 +157,19 @@ count_group_jobs(Claim *claim, int n)
  * Returns true if the claim has all that it needs.
  */
 static bool
-take_group(Claim *claim, Ticket *ticket)
+claim_group_jobs(ClaimState *claim, Ticket *ticket)
 {
-	int capacity = claim->max - claim->n;
+	int capacity = claim->max_jobs - claim->nclaimed;
 	int n;
 
 	if (!queue_is_parallel(claim->queue))
-		n = group_lease_take(&claim->group, ticket, capacity, ticket);
+		n = group_lease_claim_ordered(&claim->group, ticket, capacity, ticket);
 	else
 		n = parallel_claim_first_turn(
 			&claim->parallel, &claim->group, ticket,
-			claim->one_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
-	claim->held_back |= n == 0;
-	return count_group_jobs(claim, n);
+			claim->single_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
+	claim->group_deferred |= n == 0;
+	return add_group_jobs(claim, n);
 }
 
 /*
@@ -179,56 +179,56 @@ take_group(Claim *claim, Ticket *ticket)
  * the ticket is that of a suspect for which the worker has no room, or settings have changed.
  */
 static bool
-take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
+try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *last_seq)
 {
-	Ticket *ticket = &claim->tickets[claim->n];
+	Ticket *ticket = &claim->tickets[claim->nclaimed];
 
-	Assert(claim->n < claim->max);
+	Assert(claim->nclaimed < claim->max_jobs);
 
 	CHECK_FOR_INTERRUPTS();
 	store_ticket_read(TABLE_READY, slot, ticket);
-	*passed = ticket->seq;
-	if (ticket->mine && ticket->seq < claim->own_from)
+	*last_seq = ticket->seq;
+	if (ticket->inserted_by_my_xact && ticket->seq < claim->min_own_seq)
 		return false;
-	if (rolled_back_too_often(claim, ticket))
+	if (rollback_limit_reached(claim, ticket))
 		return false;
-	if (unlikely(lane_has_suspects(ticket->lane)) && claim->room &&
-		!has_room(claim, snapshot, ticket))
+	if (unlikely(lane_has_suspects(ticket->lane)) && claim->suspect_quota &&
+		!fits_suspect_quota(claim, snapshot, ticket))
 	{
-		*passed = ticket->seq - 1;
-		claim->no_room = true;
+		*last_seq = ticket->seq - 1;
+		claim->skipped_suspect = true;
 		return true;
 	}
-	if (claim->probe)
+	if (claim->probe_only)
 	{
 		if (store_slot_is_locked(slot))
 			return false;
 	}
 	else if (unlikely(claim->queue->stale))
 	{
-		*passed = ticket->seq - 1;
-		claim->max = claim->n;
+		*last_seq = ticket->seq - 1;
+		claim->max_jobs = claim->nclaimed;
 		return true;
 	}
 	else
 	{
-		xact_reserve();
+		xact_preallocate();
 		if (store_delete(claim->ready, &ticket->tid, false) != TM_Ok)
 			return false;
 		DEBUG_POINT("claim-took");
-		xact_took_ready(claim->queue, ticket->lane, ticket->priority, ticket->seq);
+		xact_record_removed_ticket(claim->queue, ticket->lane, ticket->priority, ticket->seq);
 		if (ticket->group_id > 0)
-			return take_group(claim, ticket);
+			return claim_group_jobs(claim, ticket);
 		if (ticket->crashes > 0)
-			suspect_taken(claim->room, ticket->crashes);
-		xact_count(claim->queue, COUNT_READY, -1);
+			suspect_quota_consume(claim->suspect_quota, ticket->crashes);
+		xact_add_count(claim->queue, COUNT_READY, -1);
 		if (claim->budget)
-			claim_budget_add(claim->budget, claim->queue, snapshot, ticket);
-		if (claim_budget_spent(claim->budget))
-			claim->max = claim->n + 1;
+			claim_budget_charge(claim->budget, claim->queue, snapshot, ticket);
+		if (claim_budget_exhausted(claim->budget))
+			claim->max_jobs = claim->nclaimed + 1;
 	}
-	claim->n++;
-	return claim->n == claim->max;
+	claim->nclaimed++;
+	return claim->nclaimed == claim->max_jobs;
 }
 
 /*
@@ -239,14 +239,15 @@ take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
  * needs. The estimate uses how many sequence numbers the last claim passed for each job.
  */
 static int64
-first_look(const Claim *claim, const CursorScan *scan)
+initial_scan_end(const ClaimState *claim, const CursorScan *scan)
 {
 	int64 width;
 
-	if (scan->start == PG_INT64_MIN || scan->span == 0)
+	if (scan->start_seq == PG_INT64_MIN || scan->seqs_per_job == 0)
 		return PG_INT64_MAX;
-	width = saturating_mul(scan->span, 2 * (claim->max - claim->n) + FIRST_LOOK_SPARE);
-	return width > PG_INT64_MAX - scan->start ? PG_INT64_MAX : scan->start + width;
+	width = saturating_mul(scan->seqs_per_job,
+						   2 * (claim->max_jobs - claim->nclaimed) + INITIAL_SCAN_SLACK);
+	return width > PG_INT64_MAX - scan->start_seq ? PG_INT64_MAX : scan->start_seq + width;
 }
 
 /*
@@ -254,61 +255,61 @@ first_look(const Claim *claim, const CursorScan *scan)
  * take() has ended the scan. Sets *passed as take() does, unless there is no ticket.
  */
 static bool
-scan_range(Claim *claim, int lane, int priority, Snapshot snapshot, int64 lo, int64 hi,
-		   int64 *passed)
+scan_range(ClaimState *claim, int lane, int priority, Snapshot snapshot, int64 lo, int64 hi,
+		   int64 *last_seq)
 {
 	StoreScan s;
 	bool stop = false;
 
-	if (!claim->probe)
+	if (!claim->probe_only)
 		(void) queue_is_stale(claim->queue, snapshot);
 	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, priority, lo, hi);
 	while (!stop && store_scan_next(&s))
-		stop = take(claim, snapshot, s.slot, passed);
+		stop = try_claim_ticket(claim, snapshot, s.slot, last_seq);
 	store_scan_end(&s);
 	return stop;
 }
 
 /* Scans the tickets after the cursor, from lo to hi. Returns true if take() has ended it. */
 static bool
-scan_tail(Claim *claim, int lane, CursorScan *scan, Snapshot snapshot, int64 lo, int64 hi)
+scan_tail(ClaimState *claim, int lane, CursorScan *scan, Snapshot snapshot, int64 lo, int64 hi)
 {
-	int before = claim->n;
-	bool stop = scan_range(claim, lane, scan->priority, snapshot, lo, hi, &scan->tail_last);
+	int before = claim->nclaimed;
+	bool stop = scan_range(claim, lane, scan->priority, snapshot, lo, hi, &scan->tail_last_seq);
 
-	scan->tail_taken += claim->n - before;
+	scan->tail_nclaimed += claim->nclaimed - before;
 	return stop;
 }
 
 /* Scans the open intervals, then the tickets after the cursor. Records in scan how far it came. */
 static void
-scan_lane(Claim *claim, int lane, CursorScan *scan)
+scan_lane(ClaimState *claim, int lane, CursorScan *scan)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool stop = false;
 
 	for (int i = 0; i < scan->nopen && !stop; i++)
 	{
-		CursorInterval *part = &scan->open[i];
+		CursorInterval *part = &scan->open_intervals[i];
 
-		stop =
-			scan_range(claim, lane, scan->priority, snapshot, part->lo, part->hi, &scan->part_last);
+		stop = scan_range(claim, lane, scan->priority, snapshot, part->lo, part->hi,
+						  &scan->partial_last_seq);
 		if (!stop)
 		{
 			scan->nscanned++;
-			scan->part_last = PG_INT64_MIN;
+			scan->partial_last_seq = PG_INT64_MIN;
 		}
 	}
 	if (!stop)
 	{
-		int64 hi = first_look(claim, scan);
+		int64 hi = initial_scan_end(claim, scan);
 
-		stop = scan_tail(claim, lane, scan, snapshot, scan->start, hi);
+		stop = scan_tail(claim, lane, scan, snapshot, scan->start_seq, hi);
 		if (!stop && hi != PG_INT64_MAX)
 			stop = scan_tail(claim, lane, scan, snapshot, hi + 1, PG_INT64_MAX);
-		scan->tail_end = !stop;
+		scan->tail_exhausted = !stop;
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 }
 
 static void
@@ -319,23 +320,23 @@ release_range(int code, Datum arg)
 
 /* Scans a reserved range, and releases it. Returns true if take() has ended the scan. */
 static bool
-scan_reserved_range(Claim *claim, int lane, CursorRange *range)
+scan_reserved_range(ClaimState *claim, int lane, CursorRange *range)
 {
 	bool stop;
 
 	PG_ENSURE_ERROR_CLEANUP(release_range, PointerGetDatum(range));
 	{
 		Snapshot snapshot;
-		int before = claim->n;
-		int64 passed;
+		int before = claim->nclaimed;
+		int64 last_seq;
 
 		DEBUG_POINT("claim-reserved");
-		snapshot = store_snapshot();
+		snapshot = store_get_snapshot();
 		stop = scan_range(claim, lane, range->scan->priority, snapshot, range->interval.lo,
-						  range->interval.hi, &passed);
-		store_snapshot_done(snapshot);
-		range->passed = stop ? passed : range->interval.hi;
-		range->taken = claim->n - before;
+						  range->interval.hi, &last_seq);
+		store_release_snapshot(snapshot);
+		range->last_scanned_seq = stop ? last_seq : range->interval.hi;
+		range->nclaimed = claim->nclaimed - before;
 	}
 	PG_END_ENSURE_ERROR_CLEANUP(release_range, PointerGetDatum(range));
 	claim_cursor_release(range);
@@ -347,20 +348,20 @@ scan_reserved_range(Claim *claim, int lane, CursorRange *range)
  * false if there is no such range left.
  */
 static bool
-scan_reserved_ranges(Claim *claim, int lane, CursorScan *scan)
+scan_reserved_ranges(ClaimState *claim, int lane, CursorScan *scan)
 {
 	CursorRange range = {.slot = claim->queue->slot, .scan = scan};
 	int64 factor = 1;
 
-	Assert(!claim->probe);
+	Assert(!claim->probe_only);
 
-	while (claim_cursor_reserve(&range, saturating_mul(claim->max - claim->n, factor)))
+	while (claim_cursor_reserve(&range, saturating_mul(claim->max_jobs - claim->nclaimed, factor)))
 	{
 		if (scan_reserved_range(claim, lane, &range))
 			return true;
 		CHECK_FOR_INTERRUPTS();
 		/* The numbers of a lane can have long gaps, which growing ranges cross in a few steps. */
-		factor = range.taken > 0 ? 1 : saturating_mul(factor, 4);
+		factor = range.nclaimed > 0 ? 1 : saturating_mul(factor, 4);
 	}
 	return false;
 }
@@ -370,7 +371,7 @@ scan_reserved_ranges(Claim *claim, int lane, CursorScan *scan)
  * false if there is none. Searches the index if the lane may have priorities without a cursor.
  */
 static bool
-next_priority(Claim *claim, int lane, int above, CursorScan *scan)
+next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
 {
 	QueueSlot *slot = claim->queue->slot;
 	Snapshot snapshot;
@@ -380,42 +381,42 @@ next_priority(Claim *claim, int lane, int above, CursorScan *scan)
 	uint32 lost;
 
 	/* Only the index has tickets that this transaction has just made and not announced yet. */
-	if (slot && claim->own_from == PG_INT64_MAX && claim_cursor_lane_known(slot, lane, &lost))
-		return claim_cursor_first(slot, claim->queue->id, lane, above, scan);
-	snapshot = store_snapshot();
-	found =
-		store_ready_next_priority(claim->ready, snapshot, claim->queue->id, lane, above, &priority);
-	store_snapshot_done(snapshot);
+	if (slot && claim->min_own_seq == PG_INT64_MAX && claim_cursor_covers_lane(slot, lane, &lost))
+		return claim_cursor_next_priority(slot, claim->queue->id, lane, prev_priority, scan);
+	snapshot = store_get_snapshot();
+	found = store_ready_next_priority(claim->ready, snapshot, claim->queue->id, lane, prev_priority,
+									  &priority);
+	store_release_snapshot(snapshot);
 	if (!found)
 		return false;
 	if (slot)
 	{
 		(void) claim_cursor_open(slot, claim->queue->id, lane, priority, scan);
-		scan->start = Min(scan->start, claim->own_from);
-		scan->contended &= claim->own_from == PG_INT64_MAX;
+		scan->start_seq = Min(scan->start_seq, claim->min_own_seq);
+		scan->contended &= claim->min_own_seq == PG_INT64_MAX;
 	}
 	else
 	{
 		memset(scan, 0, sizeof(*scan));
 		scan->priority = priority;
-		scan->start = PG_INT64_MIN;
+		scan->start_seq = PG_INT64_MIN;
 	}
 	return true;
 }
 
 /* Tells a new cursor how far its tickets reach, so that claims can reserve ranges of them. */
 static void
-learn_reach(Claim *claim, const CursorScan *scan, Snapshot snapshot)
+init_cursor_max_seq(ClaimState *claim, const CursorScan *scan, Snapshot snapshot)
 {
 	StoreScan s;
 	Ticket last = {.seq = PG_INT64_MIN};
 
 	store_ready_scan(&s, claim->ready, snapshot, scan->queue_id, scan->lane, scan->priority,
 					 PG_INT64_MIN, PG_INT64_MAX);
-	if (store_scan_back(&s))
+	if (store_scan_prev(&s))
 		store_ticket_read(TABLE_READY, s.slot, &last);
 	store_scan_end(&s);
-	claim_cursor_set_reach(claim->queue->slot, scan, last.seq);
+	claim_cursor_set_max_seq(claim->queue->slot, scan, last.seq);
 }
 
 /*
@@ -423,32 +424,32 @@ learn_reach(Claim *claim, const CursorScan *scan, Snapshot snapshot)
  * older tickets are missing.
  */
 static void
-learn_lane(Claim *claim, int lane)
+init_lane_cursors(ClaimState *claim, int lane)
 {
 	QueueSlot *slot = claim->queue->slot;
 	Snapshot snapshot;
 	CursorScan scan;
 	int16 priority;
-	int above = BEFORE_ALL;
-	bool all = true;
+	int prev_priority = BEFORE_FIRST_PRIORITY;
+	bool all_opened = true;
 
 	uint32 lost;
 
-	if (slot == NULL || claim_cursor_lane_known(slot, lane, &lost))
+	if (slot == NULL || claim_cursor_covers_lane(slot, lane, &lost))
 		return;
-	snapshot = store_snapshot();
-	while (all && store_ready_next_priority(claim->ready, snapshot, claim->queue->id, lane, above,
-											&priority))
+	snapshot = store_get_snapshot();
+	while (all_opened && store_ready_next_priority(claim->ready, snapshot, claim->queue->id, lane,
+												   prev_priority, &priority))
 	{
 		CHECK_FOR_INTERRUPTS();
-		all = claim_cursor_open(slot, claim->queue->id, lane, priority, &scan);
-		if (all && !scan.reach_known)
-			learn_reach(claim, &scan, snapshot);
-		above = priority;
+		all_opened = claim_cursor_open(slot, claim->queue->id, lane, priority, &scan);
+		if (all_opened && !scan.max_seq_known)
+			init_cursor_max_seq(claim, &scan, snapshot);
+		prev_priority = priority;
 	}
-	store_snapshot_done(snapshot);
-	if (all)
-		claim_cursor_lane_learnt(slot, claim->queue->id, lane, lost);
+	store_release_snapshot(snapshot);
+	if (all_opened)
+		claim_cursor_mark_lane_covered(slot, claim->queue->id, lane, lost);
 }
 
 /*
@@ -458,7 +459,7 @@ learn_lane(Claim *claim, int lane)
  * waiting sessions need the next due time, so this also sets queue->retry_at.
  */
 static bool
-due_left(Claim *claim, TimestampTz *from)
+must_promote_due_tickets(ClaimState *claim, TimestampTz *from)
 {
 	QueueSlot *slot = claim->queue->slot;
 	TimestampTz now = clock_now();
@@ -468,79 +469,79 @@ due_left(Claim *claim, TimestampTz *from)
 	if (slot == NULL)
 		return true;
 	SpinLockAcquire(&slot->mutex);
-	due = slot->next_due;
-	*from = Min(slot->delayed_cursor, slot->delayed_low);
-	if (!claim->probe)
-		slot->last_claim = now;
+	due = slot->next_due_at;
+	*from = Min(slot->delayed_cursor, slot->earliest_new_due_at);
+	if (!claim->probe_only)
+		slot->last_claim_at = now;
 	SpinLockRelease(&slot->mutex);
-	if (!claim->scheduler && queue_waits_count(&slot->waits) > 0)
-		claim->queue->retry_at = due > now ? due : due_ticket_next(claim->queue, now);
+	if (!claim->has_scheduler && queue_waiters_count(&slot->waiters) > 0)
+		claim->queue->retry_at = due > now ? due : due_ticket_next_time(claim->queue, now);
 	if (due > now ||
-		(claim->scheduler && !TIMESTAMP_IS_NOBEGIN(due) && due > now - SCHEDULER_GRACE))
+		(claim->has_scheduler && !TIMESTAMP_IS_NOBEGIN(due) && due > now - SCHEDULER_GRACE_USECS))
 		return false;
-	if (claim->scheduler)
+	if (claim->has_scheduler)
 		shmem_wake_scheduler(claim->db);
 	return true;
 }
 
 /* For a probe: returns true if the queue has a due ticket that no other transaction has locked. */
 static bool
-probe_due(Claim *claim, TimestampTz from)
+has_due_ticket(ClaimState *claim, TimestampTz from)
 {
 	StoreTable *delayed = store_open(TABLE_DELAYED);
-	Snapshot snapshot = store_snapshot();
-	StoreScan s;
+	Snapshot snapshot = store_get_snapshot();
+	StoreScan scan;
 	bool found = false;
-	int left = 0; /* to the scheduler, as by due_ticket_make_some_ready() */
+	int nskipped = 0; /* to the scheduler, as by due_ticket_promote_for_claim() */
 
-	store_delayed_scan(&s, delayed, snapshot, claim->queue->id, from, clock_now());
-	while (!found && left < DUE_TICKETS && store_scan_next(&s))
+	store_delayed_scan(&scan, delayed, snapshot, claim->queue->id, from, clock_now());
+	while (!found && nskipped < PROMOTE_BATCH_SIZE && store_scan_next(&scan))
 	{
 		Ticket ticket;
 
 		CHECK_FOR_INTERRUPTS();
-		store_ticket_read(TABLE_DELAYED, s.slot, &ticket);
-		if (ticket.joins && claim->scheduler)
-			left++;
+		store_ticket_read(TABLE_DELAYED, scan.slot, &ticket);
+		if (ticket.joins_group && claim->has_scheduler)
+			nskipped++;
 		else
-			found = !store_slot_is_locked(s.slot);
+			found = !store_slot_is_locked(scan.slot);
 	}
-	store_scan_end(&s);
-	store_snapshot_done(snapshot);
+	store_scan_end(&scan);
+	store_release_snapshot(snapshot);
 	store_close(delayed);
 	return found;
 }
 
 /* Returns true if what the claim has met so far keeps it from taking tickets of a lane. */
 static bool
-lane_is_closed(const Claim *claim, int lane)
+should_skip_lane(const ClaimState *claim, int lane)
 {
 	/* An executor takes jobs of one group, or only jobs without a group. */
-	return (claim->one_lease && claim->n > 0 && lane_has_groups(lane)) ||
-		   (claim->no_room && lane_has_suspects(lane));
+	return (claim->single_lease && claim->nclaimed > 0 && lane_has_groups(lane)) ||
+		   (claim->skipped_suspect && lane_has_suspects(lane));
 }
 
 /* Finds the first priority of each lane. */
 static void
-open_lanes(Claim *claim, CursorScan *scans, bool *have)
+open_lanes(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 {
-	bool open = !queue_drop_waits(claim->queue);
+	bool claimable = !queue_drop_is_waiting(claim->queue);
 
 	for (int lane = 0; lane < NUM_LANES; lane++)
-		have[lane] = open && lane_is_chosen(claim->groups, lane) &&
-					 next_priority(claim, lane, BEFORE_ALL, &scans[lane]);
+		has_tickets[lane] = claimable && lane_matches_filter(claim->group_filter, lane) &&
+							next_priority(claim, lane, BEFORE_FIRST_PRIORITY, &scans[lane]);
 }
 
 /* Scans one priority of a lane. Moves its cursor, unless the claim is a probe or part of a test. */
 static void
-scan_and_note(Claim *claim, int lane, CursorScan *scan)
+scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 {
-	bool moves = !claim->probe && claim->queue->slot && !xact_is_test;
+	bool advance_cursor = !claim->probe_only && claim->queue->slot && !xact_is_test;
 
-	if (unlikely(scan->contended) && moves && scan_reserved_ranges(claim, lane, scan))
+	if (unlikely(scan->contended) && advance_cursor && scan_reserved_ranges(claim, lane, scan))
 		return;
 	scan_lane(claim, lane, scan);
-	if (moves)
+	if (advance_cursor)
 		claim_cursor_finish(claim->queue->slot, scan);
 }
 
@@ -549,65 +550,66 @@ scan_and_note(Claim *claim, int lane, CursorScan *scan)
  * cursors show it, and sets its scan to that priority. Returns -1 if there is no ticket.
  */
 static int
-oldest(Claim *claim, const JobqLane *order, CursorScan *scans, bool *have)
+find_oldest_lane(ClaimState *claim, const JobqLane *order, CursorScan *scans, bool *has_tickets)
 {
 	int best = -1;
-	CursorScan found;
+	CursorScan best_scan;
 
 	for (int i = 0; i < NUM_LANES; i++)
 	{
 		int lane = order[i];
 		CursorScan scan;
-		bool more = have[lane];
+		bool more = has_tickets[lane];
 
 		scan = scans[lane];
 		while (more)
 		{
-			int64 start = scan.nopen > 0 ? scan.open[0].lo : scan.start;
+			int64 start = scan.nopen > 0 ? scan.open_intervals[0].lo : scan.start_seq;
 
 			CHECK_FOR_INTERRUPTS();
 			/*
 			 * Two cursors that no claim has used yet are equal. Then the one that usually comes
 			 * later wins.
 			 */
-			if (best < 0 || start <= (found.nopen > 0 ? found.open[0].lo : found.start))
+			if (best < 0 || start <= (best_scan.nopen > 0 ? best_scan.open_intervals[0].lo
+														  : best_scan.start_seq))
 			{
 				best = lane;
-				found = scan;
+				best_scan = scan;
 			}
 			more = next_priority(claim, lane, scan.priority, &scan);
 		}
 	}
 	if (best >= 0)
-		scans[best] = found;
+		scans[best] = best_scan;
 	return best;
 }
 
 /* Scans the lanes in the order of their priorities, until the claim is full. */
 static void
-take_ready(Claim *claim)
+claim_ready_tickets(ClaimState *claim)
 {
 	QueueSlot *slot = claim->queue->slot;
 	CursorScan scans[NUM_LANES];
-	bool have[NUM_LANES];
-	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_turn, 1) : 0;
-	const JobqLane *order = lane_turns[turn % lengthof(lane_turns)];
-	bool aged =
-		claim->queue->aging && turn % AGED_TURNS == 0 && !claim->probe && claim->below == NULL;
+	bool has_tickets[NUM_LANES];
+	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_rotation, 1) : 0;
+	const JobqLane *order = lane_orders[turn % lengthof(lane_orders)];
+	bool oldest_first = claim->queue->aging && turn % AGING_CLAIM_INTERVAL == 0 &&
+						!claim->probe_only && claim->priority_bound == NULL;
 
-	claim->parallel.last_priority = PG_INT32_MAX;
+	claim->parallel.priority_limit = PG_INT32_MAX;
 	for (int lane = 0; lane < NUM_LANES; lane++)
-		learn_lane(claim, lane);
-	open_lanes(claim, scans, have);
-	if (aged)
+		init_lane_cursors(claim, lane);
+	open_lanes(claim, scans, has_tickets);
+	if (oldest_first)
 	{
-		int lane = oldest(claim, order, scans, have);
+		int lane = find_oldest_lane(claim, order, scans, has_tickets);
 
 		if (lane >= 0)
-			scan_and_note(claim, lane, &scans[lane]);
-		open_lanes(claim, scans, have);
+			scan_and_advance_cursor(claim, lane, &scans[lane]);
+		open_lanes(claim, scans, has_tickets);
 	}
-	while (claim->n < claim->max)
+	while (claim->nclaimed < claim->max_jobs)
 	{
 		int best = -1;
 		int16 priority;
@@ -616,31 +618,32 @@ take_ready(Claim *claim)
 		{
 			int lane = order[i];
 
-			if (have[lane] && !lane_is_closed(claim, lane) &&
+			if (has_tickets[lane] && !should_skip_lane(claim, lane) &&
 				(best < 0 || scans[lane].priority < scans[best].priority))
 				best = lane;
 		}
 		/* No ticket of their priority is left, so the parallel groups can have more turns. */
-		if (claim->parallel.groups != NIL &&
-			count_group_jobs(
-				claim, parallel_claim_more_turns(&claim->parallel, &claim->group,
-												 best < 0 ? PG_INT32_MAX : scans[best].priority,
-												 claim->max - claim->n, &claim->tickets[claim->n])))
+		if (claim->parallel.held_groups != NIL &&
+			add_group_jobs(claim,
+						   parallel_claim_more_turns(&claim->parallel, &claim->group,
+													 best < 0 ? PG_INT32_MAX : scans[best].priority,
+													 claim->max_jobs - claim->nclaimed,
+													 &claim->tickets[claim->nclaimed])))
 			break;
-		if (best < 0 || scans[best].priority > claim->parallel.last_priority ||
-			(claim->below && scans[best].priority >= *claim->below))
+		if (best < 0 || scans[best].priority > claim->parallel.priority_limit ||
+			(claim->priority_bound && scans[best].priority >= *claim->priority_bound))
 			break;
 		priority = scans[best].priority;
-		scan_and_note(claim, best, &scans[best]);
-		if (claim->n < claim->max && !lane_is_closed(claim, best))
-			have[best] = next_priority(claim, best, priority, &scans[best]);
+		scan_and_advance_cursor(claim, best, &scans[best]);
+		if (claim->nclaimed < claim->max_jobs && !should_skip_lane(claim, best))
+			has_tickets[best] = next_priority(claim, best, priority, &scans[best]);
 	}
-	claim->queue->suspects_left = claim->no_room;
+	claim->queue->skipped_suspects = claim->skipped_suspect;
 }
 
 /* Returns how many pages this process has read so far, from the cache or from disk. */
 static inline int64
-pages_seen(void)
+buffer_access_count(void)
 {
 	return pgBufferUsage.shared_blks_hit + pgBufferUsage.shared_blks_read;
 }
@@ -653,49 +656,50 @@ pages_seen(void)
 int
 claim_tickets(const ClaimRequest *request, Ticket *tickets)
 {
-	Claim claim;
+	ClaimState claim;
 	TimestampTz from;
-	SuspectRoom room = {.db = request->db, .worker = request->worker};
-	int64 before = pages_seen();
+	SuspectQuota quota = {.db = request->db, .worker = request->worker};
+	int64 buffers_before = buffer_access_count();
 
 	memset(&claim, 0, sizeof(claim));
 	claim.db = request->db;
 	claim.queue = request->queue;
-	claim.scheduler = scheduler_running(request->db);
-	claim.own_from = xact_is_test ? PG_INT64_MIN : PG_INT64_MAX;
-	claim.max = request->max_jobs;
-	claim.groups = request->groups;
-	claim.below = request->below;
-	claim.one_lease = request->executor != 0;
-	claim.room = request->executor ? NULL : &room;
+	claim.has_scheduler = scheduler_running(request->db);
+	claim.min_own_seq = xact_is_test ? PG_INT64_MIN : PG_INT64_MAX;
+	claim.max_jobs = request->max_jobs;
+	claim.group_filter = request->group_filter;
+	claim.priority_bound = request->priority_bound;
+	claim.single_lease = request->executor_key != 0;
+	claim.suspect_quota = request->executor_key ? NULL : &quota;
 	claim.tickets = tickets;
 	claim.budget = request->budget;
 	claim.group.queue = claim.queue;
 	claim.group.group_batch = request->group_batch;
-	claim.group.room = claim.room;
+	claim.group.suspect_quota = claim.suspect_quota;
 	claim.group.budget = claim.budget;
-	if (due_left(&claim, &from))
-		due_ticket_make_some_ready(claim.db, claim.queue, Max(claim.max, DUE_TICKETS), from,
-								   request->with_groups, &claim.own_from);
-	if (!claim.scheduler)
-		(void) expired_lease_end_some(claim.db, claim.queue, EXPIRED_LEASES, request->with_groups,
-									  &claim.own_from);
+	if (must_promote_due_tickets(&claim, &from))
+		due_ticket_promote_for_claim(claim.db, claim.queue, Max(claim.max_jobs, PROMOTE_BATCH_SIZE),
+									 from, request->maintain_groups, &claim.min_own_seq);
+	if (!claim.has_scheduler)
+		(void) expired_lease_reclaim_for_queue(claim.db, claim.queue, RECLAIM_BATCH_SIZE,
+											   request->maintain_groups, &claim.min_own_seq);
 	claim.ready = store_open(TABLE_READY);
-	take_ready(&claim);
-	if (claim.parallel.groups != NIL)
+	claim_ready_tickets(&claim);
+	if (claim.parallel.held_groups != NIL)
 		parallel_claim_end(&claim.parallel, claim.queue, claim.ready);
-	if (claim.held_back && request->held_back)
-		*request->held_back = true;
-	suspect_room_end(&room);
+	if (claim.group_deferred && request->group_deferred)
+		*request->group_deferred = true;
+	suspect_quota_end(&quota);
 	claim_budget_end(claim.budget);
-	group_lease_close(&claim.group.tables);
+	group_lease_close_tables(&claim.group.tables);
 	store_close(claim.ready);
 	if (claim.queue->slot)
 	{
-		pg_atomic_fetch_add_u64(&claim.queue->slot->claims, 1);
-		pg_atomic_fetch_add_u64(&claim.queue->slot->claim_buffers, pages_seen() - before);
+		pg_atomic_fetch_add_u64(&claim.queue->slot->nclaims, 1);
+		pg_atomic_fetch_add_u64(&claim.queue->slot->claim_buffer_reads,
+								buffer_access_count() - buffers_before);
 	}
-	return claim.n;
+	return claim.nclaimed;
 }
 
 /*
@@ -703,15 +707,15 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
  * problems() would report a queue without workers when the pause or the limit ends.
  */
 void
-claim_refused(QueueInfo *queue)
+claim_record_throttled(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 
-	queue->suspects_left = false; /* the session now waits for the same thing as all others */
+	queue->skipped_suspects = false; /* the session now waits for the same thing as all others */
 	if (queue->slot == NULL)
 		return;
 	SpinLockAcquire(&queue->slot->mutex);
-	queue->slot->last_claim = now;
+	queue->slot->last_claim_at = now;
 	SpinLockRelease(&queue->slot->mutex);
 }
 
@@ -721,28 +725,28 @@ claim_refused(QueueInfo *queue)
  * says whether the worker is assumed to have room for suspects.
  */
 bool
-claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects)
+claim_would_find_job(DbSlot *db, QueueInfo *queue, GroupFilter group_filter, bool include_suspects)
 {
-	SuspectRoom no_room = {.counted = true};
-	Claim claim;
+	SuspectQuota empty_quota = {.initialized = true};
+	ClaimState claim;
 	Ticket ticket;
 	TimestampTz from;
 
 	memset(&claim, 0, sizeof(claim));
 	claim.db = db;
 	claim.queue = queue;
-	claim.scheduler = scheduler_running(db);
-	claim.groups = groups;
-	claim.probe = true;
-	claim.room = suspects ? NULL : &no_room;
-	claim.own_from = PG_INT64_MAX;
-	claim.max = 1;
+	claim.has_scheduler = scheduler_running(db);
+	claim.group_filter = group_filter;
+	claim.probe_only = true;
+	claim.suspect_quota = include_suspects ? NULL : &empty_quota;
+	claim.min_own_seq = PG_INT64_MAX;
+	claim.max_jobs = 1;
 	claim.tickets = &ticket;
-	if (due_left(&claim, &from) && probe_due(&claim, from))
+	if (must_promote_due_tickets(&claim, &from) && has_due_ticket(&claim, from))
 		return true;
 	claim.ready = store_open(TABLE_READY);
-	take_ready(&claim);
-	group_lease_close(&claim.group.tables);
+	claim_ready_tickets(&claim);
+	group_lease_close_tables(&claim.group.tables);
 	store_close(claim.ready);
-	return claim.n > 0;
+	return claim.nclaimed > 0;
 }

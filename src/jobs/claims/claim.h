@@ -8,7 +8,7 @@
 #include "store/store.h"
 
 /* How long a claim waits for the scheduler to promote a due ticket before doing it itself. */
-#define SCHEDULER_GRACE (100 * INT64CONST(1000))
+#define SCHEDULER_GRACE_USECS (100 * INT64CONST(1000))
 
 /* What a dequeue asks for. */
 typedef struct ClaimRequest
@@ -18,31 +18,32 @@ typedef struct ClaimRequest
 	int max_jobs;
 	ClaimBudget *budget; /* NULL: no limit */
 	int group_batch;     /* most jobs in a lease of a group of weight 1 */
-	GroupChoice groups;
-	const int16 *below; /* take only jobs with a smaller priority number; NULL: all jobs */
+	GroupFilter group_filter;
+	const int16 *priority_bound; /* take only jobs with a smaller priority number; NULL: all jobs */
 	/*
 	 * Without a scheduler, a claim itself makes due tickets ready and ends expired leases. This
 	 * says whether it does so for groups, too. Their tickets then stay locked until the transaction
 	 * ends.
 	 */
-	bool with_groups;
-	int64 lease; /* microseconds; 0: the usual length for the queue or group */
+	bool maintain_groups;
+	int64 lease_usecs; /* microseconds; 0: the usual length for the queue or group */
 	text *worker;
-	int *expired; /* counts jobs that had expired and were ended; or NULL */
+	int *nexpired; /* counts jobs that had expired and were ended; or NULL */
 	/*
 	 * Unless NULL, this is set if the claim has taken the ticket of a group, but none of its jobs.
 	 * The group cannot continue before the commit, so the session must not wait.
 	 */
-	bool *held_back;
+	bool *group_deferred;
 	/*
 	 * If an executor asks, the key that marks its leases, else 0. An executor gets the jobs of one
 	 * lease, and runs them in their order.
 	 */
-	int64 executor;
+	int64 executor_key;
 } ClaimRequest;
 
 extern int claim_tickets(const ClaimRequest *request, Ticket *tickets);
-extern void claim_refused(QueueInfo *queue);
-extern bool claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects);
+extern void claim_record_throttled(QueueInfo *queue);
+extern bool claim_would_find_job(DbSlot *db, QueueInfo *queue, GroupFilter group_filter,
+								 bool include_suspects);
 
 #endif

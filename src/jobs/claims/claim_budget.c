@@ -21,7 +21,7 @@
 
 /* Returns the size of a jsonb value, as max_payload_bytes counts it. */
 static int64
-size_of(Datum datum, bool isnull)
+jsonb_datum_size(Datum datum, bool isnull)
 {
 	Jsonb *json;
 	int64 size;
@@ -40,45 +40,46 @@ size_of(Datum datum, bool isnull)
  * taken. A job that has expired will not start, so it costs nothing.
  */
 void
-claim_budget_add(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
+claim_budget_charge(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
 {
 	TimestampTz now = 0;
 	Datum datum;
 	bool isnull;
 
 	/* To read the row would make a claim of many small jobs a tenth slower. */
-	if (ticket->bytes > 0 && ticket->bytes <= budget->share && budget->max_cost == 0)
+	if (ticket->bytes > 0 && ticket->bytes <= budget->bytes_per_job && budget->max_cost == 0)
 	{
-		budget->bytes -= ticket->bytes;
+		budget->bytes_remaining -= ticket->bytes;
 		return;
 	}
 	if (budget->slot == NULL)
-		budget->slot = store_read_slot(store_open_once(&budget->job, TABLE_JOB));
-	if (!store_job_fetch(budget->job, snapshot, ticket->job_id, &ticket->job_tid, budget->slot))
+		budget->slot = store_create_slot(store_ensure_open(&budget->job_table, TABLE_JOB));
+	if (!store_job_fetch(budget->job_table, snapshot, ticket->job_id, &ticket->job_tid,
+						 budget->slot))
 		return;
-	if (budget->max_cost > 0 && !transition_job_expired(budget->slot, &now))
-		budget->cost += slot_cost(budget->slot, Anum_job_cost);
-	if (budget->bytes == CLAIM_ANY_SIZE)
+	if (budget->max_cost > 0 && !job_ttl_expired(budget->slot, &now))
+		budget->total_cost += slot_job_cost(budget->slot, Anum_job_cost);
+	if (budget->bytes_remaining == CLAIM_NO_BYTE_LIMIT)
 		return;
 	datum = slot_datum(budget->slot, Anum_job_headers, &isnull);
-	budget->bytes -= size_of(datum, isnull);
+	budget->bytes_remaining -= jsonb_datum_size(datum, isnull);
 	datum = slot_datum(budget->slot, Anum_job_payload, &isnull);
-	budget->bytes -= size_of(datum, isnull);
+	budget->bytes_remaining -= jsonb_datum_size(datum, isnull);
 	if (ticket->lane != LANE_FRESH)
 	{
 		datum = steps_read(queue, ticket->job_id, &isnull);
-		budget->bytes -= size_of(datum, isnull);
+		budget->bytes_remaining -= jsonb_datum_size(datum, isnull);
 	}
 }
 
-/* Closes what claim_budget_add() has opened. The count stays. budget can be NULL. */
+/* Closes what claim_budget_charge() has opened. The count stays. budget can be NULL. */
 void
 claim_budget_end(ClaimBudget *budget)
 {
 	if (budget == NULL || budget->slot == NULL)
 		return;
 	ExecDropSingleTupleTableSlot(budget->slot);
-	store_close(budget->job);
+	store_close(budget->job_table);
 	budget->slot = NULL;
-	budget->job = NULL;
+	budget->job_table = NULL;
 }

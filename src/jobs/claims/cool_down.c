@@ -24,7 +24,7 @@
 #include "jobs/groups/group_backlog.h"
 #include "jobs/groups/group_settings.h"
 #include "transaction/queue_drop.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /*
@@ -32,21 +32,21 @@
  * all with the same limit_name. Needs spi_begin().
  */
 static List *
-queues_to_cool(const QueueInfo *queue, const text *key)
+get_affected_queues(const QueueInfo *queue, const text *key)
 {
-	static SpiStatement sharers = {
+	static SpiStatement statement = {
 		.sql = "SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
 			   " ON me.limit_name = q.limit_name WHERE me.id = $1 ORDER BY q.id DESC",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	Datum id = Int32GetDatum(queue->id);
 	List *ids = NIL;
 	bool isnull;
 
-	if (key || queue->limit_group == 0)
+	if (key || queue->limit_name_hash == 0)
 		return list_make1_int(queue->id);
-	for (uint64 i = spi_run(&sharers, &id, NULL); i > 0; i--)
+	for (uint64 i = spi_run(&statement, &id, NULL); i > 0; i--)
 		ids = lappend_int(ids, DatumGetInt32(spi_value(i - 1, 1, &isnull)));
 	return ids;
 }
@@ -65,14 +65,14 @@ cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 			   " INSERT INTO jobq_internal.cool_down SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT"
 			   " FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2"
 			   " AND until >= $3)",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 3,
 		.argtypes = {INT4OID, TEXTOID, TIMESTAMPTZOID}};
 	SpiScope scope;
 	List *ids;
 
 	spi_begin(&scope);
-	ids = queues_to_cool(queue, key);
+	ids = get_affected_queues(queue, key);
 	for (int i = 0; i < list_length(ids); i++)
 	{
 		int32 id = list_nth_int(ids, i);
@@ -84,25 +84,25 @@ cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 			(void) spi_run(&insert, values, NULL);
 	}
 	spi_end(&scope);
-	xact_changed_limits();
+	xact_record_limit_change();
 	if (key == NULL)
 		return;
-	backlog_recheck(queue, key);
-	tell_scheduler(TASK_TRIM_HISTORY, timestamp_add(until, USECS_PER_MINUTE));
+	backlog_request_recheck(queue, key);
+	scheduler_request_task(TASK_TRIM_HISTORY, timestamp_add(until, USECS_PER_MINUTE));
 }
 
 /* Lets a queue that has just got a limit_name cool down with the others of that name. */
 void
-cool_down_join(QueueInfo *queue)
+cool_down_inherit(QueueInfo *queue)
 {
 	TimestampTz until = 0;
 	SpiScope scope;
 	List *ids;
 
-	if (queue->limit_group == 0)
+	if (queue->limit_name_hash == 0)
 		return;
 	spi_begin(&scope);
-	ids = queues_to_cool(queue, NULL);
+	ids = get_affected_queues(queue, NULL);
 	for (int i = 0; i < list_length(ids); i++)
 	{
 		QueueInfo *other = queue_by_id(list_nth_int(ids, i));
@@ -120,37 +120,37 @@ cool_down_end(QueueInfo *queue, const text *key)
 {
 	static SpiStatement delete = {
 		.sql = "DELETE FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2",
-		.result = SPI_OK_DELETE,
+		.expected = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
 	SpiScope scope;
 	List *ids;
 
 	spi_begin(&scope);
-	ids = queues_to_cool(queue, key);
+	ids = get_affected_queues(queue, key);
 	for (int i = 0; i < list_length(ids); i++)
 	{
 		int32 id = list_nth_int(ids, i);
 		Datum values[] = {Int32GetDatum(id), key ? PointerGetDatum(key) : CStringGetTextDatum("")};
-		QueueInfo *cooled = spi_run(&delete, values, NULL) > 0 ? queue_by_id(id) : NULL;
+		QueueInfo *affected = spi_run(&delete, values, NULL) > 0 ? queue_by_id(id) : NULL;
 
-		if (cooled && key)
-			backlog_recheck(cooled, key);
-		else if (cooled)
-			xact_wake_all(cooled);
+		if (affected && key)
+			backlog_request_recheck(affected, key);
+		else if (affected)
+			xact_request_wake_all(affected);
 	}
 	spi_end(&scope);
 }
 
 /* Returns true if the queue cools down now, or the group with this key, which can be NULL. */
 bool
-cool_down_applies(QueueInfo *queue, const text *key)
+cool_down_is_active(QueueInfo *queue, const text *key)
 {
-	GroupTables tables = {0};
+	GroupSettingsTables tables = {0};
 	GroupSettings settings = {0};
 
-	if (key && queue->group_cool_downs)
-		group_settings(&tables, queue, key, &settings);
-	group_close(&tables);
-	return limit_cools_down(queue) || settings.cool_down_until != 0;
+	if (key && queue->has_group_cool_downs)
+		group_settings_read(&tables, queue, key, &settings);
+	group_settings_close_tables(&tables);
+	return limit_in_cool_down(queue) || settings.cool_down_until != 0;
 }

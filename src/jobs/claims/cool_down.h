@@ -7,8 +7,8 @@
 #define COOL_DOWN_MAX_USECS USECS_PER_DAY
 
 extern void cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until);
-extern void cool_down_join(QueueInfo *queue);
+extern void cool_down_inherit(QueueInfo *queue);
 extern void cool_down_end(QueueInfo *queue, const text *key);
-extern bool cool_down_applies(QueueInfo *queue, const text *key);
+extern bool cool_down_is_active(QueueInfo *queue, const text *key);
 
 #endif

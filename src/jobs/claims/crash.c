@@ -25,7 +25,7 @@
 #include "transaction/xact.h"
 
 static const char *
-worker_name(const text *worker)
+quote_worker_name(const text *worker)
 {
 	return worker ? psprintf("\"%s\"", text_to_cstring(worker)) : "unknown";
 }
@@ -35,44 +35,44 @@ worker_name(const text *worker)
  * jobs, so that they have the same kind of error.
  */
 static text *
-last_error(int64 job_id, const Attempt *attempt, const text *cause)
+build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cause)
 {
-	Snapshot snapshot = store_snapshot();
-	LastFailure before;
-	bool found = store_failure_last(snapshot, job_id, &before);
+	Snapshot snapshot = store_get_snapshot();
+	LastFailure previous;
+	bool found = store_failure_find_last(snapshot, job_id, &previous);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return cstring_to_text(
 		psprintf("probable poison job: its worker crashed %d times in a row\n"
 				 "The last two workers, %s and %s, were running no other suspected poison jobs."
 				 " Last crash: %s.",
-				 JOBQ_MAX_CRASHES, worker_name(found ? before.lease.worker : NULL),
-				 worker_name(attempt->worker), text_to_cstring(cause)));
+				 JOBQ_MAX_CRASHES, quote_worker_name(found ? previous.lease.worker : NULL),
+				 quote_worker_name(attempt->worker), text_to_cstring(cause)));
 }
 
 /*
  * Counts the crash of a job, and changes *failure accordingly. The caller then passes it to
- * transition_fail() or group_lease_fail().
+ * transition_fail() or group_lease_fail_job().
  *
  * Depending on the queue's on_crash, the crash also uses an attempt. The job then dies only when it
  * has none left.
  */
 void
-crash_count(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt,
-			Failure *failure)
+crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
+			 JobFailure *failure)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
-	int crashes = slot_count(job, Anum_job_crashes) + 1;
+	int crashes = slot_int32_or_zero(job, Anum_job_crashes) + 1;
 
-	xact_count(queue, TOTAL_CRASHES, 1);
+	xact_add_count(queue, TOTAL_CRASHES, 1);
 	failure->crashed = true;
-	failure->is_free = !attempts_count_crashes(queue, job);
-	store_job_set_crashes(r->job, job, crashes, failure->is_free ? 1 : 0);
-	if (!failure->is_free || crashes < JOBQ_MAX_CRASHES)
+	failure->is_free_attempt = !attempts_include_crashes(queue, job);
+	store_job_set_crashes(tables->job, job, crashes, failure->is_free_attempt ? 1 : 0);
+	if (!failure->is_free_attempt || crashes < JOBQ_MAX_CRASHES)
 		return;
-	failure->retry = false;
+	failure->retryable = false;
 	failure->reason = "crashed";
-	failure->error = last_error(job_id, attempt, failure->error);
+	failure->error = build_crash_limit_error(job_id, attempt, failure->error);
 }
 
 /*
@@ -82,12 +82,12 @@ crash_count(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attempt *
  * lease, so it never dies of this.
  */
 void
-crash_count_follower(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
+crash_record_later_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
 {
-	int crashes = slot_count(job, Anum_job_crashes);
+	int crashes = slot_int32_or_zero(job, Anum_job_crashes);
 
-	if (crashes >= JOBQ_SUSPECT_CRASHES)
+	if (crashes >= JOBQ_CRASHES_TO_SUSPECT)
 		return;
-	xact_count(queue, TOTAL_CRASHES, 1);
-	store_job_set_crashes(r->job, job, crashes + 1, 0);
+	xact_add_count(queue, TOTAL_CRASHES, 1);
+	store_job_set_crashes(tables->job, job, crashes + 1, 0);
 }

@@ -21,16 +21,16 @@
 
 /* Looks the worker up in jobq_internal.draining_worker. */
 static bool
-is_marked(const text *worker)
+has_drain_request(const text *worker)
 {
 	static SpiStatement find = {
 		.sql = "SELECT FROM jobq_internal.draining_worker WHERE worker = $1 AND requested >= $2",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	Datum values[2] = {PointerGetDatum(worker), TimestampTzGetDatum(MyStartTimestamp)};
 
-	return spi_run_alone(&find, values, NULL) > 0;
+	return spi_run_standalone(&find, values, NULL) > 0;
 }
 
 /*
@@ -42,22 +42,22 @@ is_marked(const text *worker)
 bool
 worker_is_drained(DbSlot *db, const text *worker)
 {
-	static char name[JOBQ_MAX_NAME];
-	static int length = -1;
-	static uint32 known = 0;
+	static char cached_name[JOBQ_MAX_NAME];
+	static int cached_len = -1;
+	static uint32 cached_generation = 0;
 	static bool drained = false;
-	uint32 drains = pg_atomic_read_u32(&db->drains);
+	uint32 generation = pg_atomic_read_u32(&db->drain_generation);
 
-	if (likely(drains == 0) || worker == NULL)
+	if (likely(generation == 0) || worker == NULL)
 		return false;
-	if (known != drains || length != VARSIZE_ANY_EXHDR(worker) ||
-		memcmp(name, VARDATA_ANY(worker), length) != 0)
+	if (cached_generation != generation || cached_len != VARSIZE_ANY_EXHDR(worker) ||
+		memcmp(cached_name, VARDATA_ANY(worker), cached_len) != 0)
 	{
-		length = -1; /* the search may fail */
-		drained = is_marked(worker);
-		known = drains;
-		length = VARSIZE_ANY_EXHDR(worker);
-		memcpy(name, VARDATA_ANY(worker), length);
+		cached_len = -1; /* the search may fail */
+		drained = has_drain_request(worker);
+		cached_generation = generation;
+		cached_len = VARSIZE_ANY_EXHDR(worker);
+		memcpy(cached_name, VARDATA_ANY(worker), cached_len);
 	}
 	return drained;
 }

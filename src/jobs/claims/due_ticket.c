@@ -3,7 +3,7 @@
  * due_ticket.c
  *		Makes delayed tickets ready when they are due.
  *
- * The scheduler does this for all queues (make_due_jobs_ready.c). A dequeue does it for its own
+ * The scheduler does this for all queues (promote_due_jobs.c). A dequeue does it for its own
  * queue if no scheduler runs, or if the scheduler is late.
  *
  *-------------------------------------------------------------------------
@@ -28,17 +28,17 @@
 
 /* Notes the new tickets, so that claims look for them: one interval for each lane and priority. */
 static void
-note_ready(QueueInfo *queue, Ticket *tickets, int n)
+record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 {
-	typedef struct Range
+	typedef struct PromotedRange
 	{
 		int16 lane;
 		int16 priority;
-		int n;
-		int64 lo;
-		int64 hi;
-	} Range;
-	Range *ranges = palloc(n * sizeof(Range));
+		int ntickets;
+		int64 min_seq;
+		int64 max_seq;
+	} PromotedRange;
+	PromotedRange *ranges = palloc(n * sizeof(PromotedRange));
 	int nranges = 0;
 
 	for (int i = 0; i < n; i++)
@@ -53,16 +53,16 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 			nranges++;
 			ranges[r].lane = tickets[i].lane;
 			ranges[r].priority = tickets[i].priority;
-			ranges[r].n = 0;
-			ranges[r].lo = tickets[i].seq;
+			ranges[r].ntickets = 0;
+			ranges[r].min_seq = tickets[i].seq;
 		}
-		ranges[r].hi = tickets[i].seq;
-		ranges[r].n++;
+		ranges[r].max_seq = tickets[i].seq;
+		ranges[r].ntickets++;
 	}
 	for (int r = 0; r < nranges; r++)
-		xact_made_ready(queue, ranges[r].lane, ranges[r].priority, ranges[r].lo, ranges[r].hi,
-						ranges[r].n);
-	xact_count(queue, COUNT_READY, n);
+		xact_record_ready_tickets(queue, ranges[r].lane, ranges[r].priority, ranges[r].min_seq,
+								  ranges[r].max_seq, ranges[r].ntickets);
+	xact_add_count(queue, COUNT_READY, n);
 }
 
 /*
@@ -71,13 +71,13 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
  * Notes the counter of the old state for all jobs. Returns how many tickets are left.
  */
 static int
-defer_groups(QueueInfo *queue, Ticket *tickets, int n)
+defer_group_tickets(QueueInfo *queue, Ticket *tickets, int n)
 {
 	StoreTable *job = NULL;
 	StoreTable *job_group = NULL;
 	TupleTableSlot *slot = NULL;
 	Snapshot snapshot = NULL;
-	int kept = 0;
+	int nremaining = 0;
 
 	for (int i = 0; i < n; i++)
 	{
@@ -85,53 +85,53 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 		bool isnull;
 
 		if (ticket->group_id <= 0)
-			xact_count(queue, ticket_counter(TABLE_DELAYED, ticket), -1);
-		if (ticket->group_id == 0 && !ticket->joins)
+			xact_add_count(queue, ticket_counter(TABLE_DELAYED, ticket), -1);
+		if (ticket->group_id == 0 && !ticket->joins_group)
 		{
-			tickets[kept++] = *ticket;
+			tickets[nremaining++] = *ticket;
 			continue;
 		}
 		if (ticket->group_id == ALL_GROUPS)
 		{
-			group_recheck_receipt(queue, ticket);
+			group_recheck_process_request(queue, ticket);
 			continue;
 		}
 		if (snapshot == NULL)
-			snapshot = store_snapshot();
+			snapshot = store_get_snapshot();
 		if (ticket->group_id > 0)
 		{
-			text *key = store_group_key(store_open_once(&job_group, TABLE_JOB_GROUP), snapshot,
-										ticket->group_id);
+			text *key = store_group_get_key(store_ensure_open(&job_group, TABLE_JOB_GROUP),
+											snapshot, ticket->group_id);
 
-			if (key && ticket_is_receipt(ticket))
-				backlog_end_leases(queue, key, ticket->group_id, ticket->leases);
+			if (key && ticket_is_recheck_request(ticket))
+				backlog_release_leases(queue, key, ticket->group_id, ticket->leases);
 			else if (key)
-				backlog_return_used_ticket(queue, key, ticket);
+				backlog_return_ticket_nowait(queue, key, ticket);
 			continue;
 		}
 		if (job == NULL)
 		{
 			job = store_open(TABLE_JOB);
-			slot = store_read_slot(job);
+			slot = store_create_slot(job);
 		}
 		if (store_job_fetch(job, snapshot, ticket->job_id, &ticket->job_tid, slot))
 		{
-			BacklogRow row = store_backlog_row(slot, ticket->attempt, ticket->visible_at);
+			BacklogRow row = store_backlog_make_row(slot, ticket->attempt, ticket->visible_at);
 			Datum key = slot_datum(slot, Anum_job_group_key, &isnull);
 
 			if (!isnull)
-				backlog_join(queue, DatumGetTextPP(key), &row);
+				backlog_record_join(queue, DatumGetTextPP(key), &row);
 		}
 		else
-			transition_lost(queue, ticket->job_id);
+			transition_record_lost_job(queue, ticket->job_id);
 	}
 	if (snapshot)
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	if (slot)
 		ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
 	store_close(job_group);
-	return kept;
+	return nremaining;
 }
 
 /*
@@ -139,21 +139,21 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
  * an attempt, so most jobs cannot be suspects, and their rows are not read.
  */
 static void
-choose_lanes(Ticket *tickets, int n)
+assign_lanes(Ticket *tickets, int n)
 {
 	StoreTable *job = NULL;
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
 	for (int i = 0; i < n; i++)
 	{
 		Ticket *t = &tickets[i];
-		bool suspect = t->attempt >= JOBQ_SUSPECT_CRASHES &&
-					   store_job_crashes(store_open_once(&job, TABLE_JOB), snapshot, t->job_id,
-										 &t->job_tid) >= JOBQ_SUSPECT_CRASHES;
+		bool suspect = t->attempt >= JOBQ_CRASHES_TO_SUSPECT &&
+					   store_job_crash_count(store_ensure_open(&job, TABLE_JOB), snapshot,
+											 t->job_id, &t->job_tid) >= JOBQ_CRASHES_TO_SUSPECT;
 
 		t->lane = suspect ? LANE_SUSPECT : LANE_RETURNED;
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(job);
 }
 
@@ -164,31 +164,31 @@ choose_lanes(Ticket *tickets, int n)
  * tickets are in ready now. These are the first ones of the list.
  */
 int
-due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets, int n)
+due_ticket_promote(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets, int n)
 {
 	int64 *seqs;
-	TupleTableSlot *slots[STORE_BATCH];
+	TupleTableSlot *slots[STORE_BATCH_SIZE];
 	int filled = 0;
 
-	n = defer_groups(queue, tickets, n);
+	n = defer_group_tickets(queue, tickets, n);
 	if (n == 0)
 		return 0;
-	choose_lanes(tickets, n);
+	assign_lanes(tickets, n);
 	seqs = palloc(n * sizeof(int64));
 	id_allocate_many(db, seqs, n);
 	for (int i = 0; i < n; i++)
 	{
 		tickets[i].seq = seqs[i];
 		tickets[i].since = tickets[i].visible_at;
-		slots[filled] = store_slot(ready, filled);
+		slots[filled] = store_insert_slot(ready, filled);
 		store_ready_fill(slots[filled], &tickets[i]);
-		if (++filled == STORE_BATCH || i == n - 1)
+		if (++filled == STORE_BATCH_SIZE || i == n - 1)
 		{
 			store_insert(ready, slots, filled);
 			filled = 0;
 		}
 	}
-	note_ready(queue, tickets, n);
+	record_ready_tickets(queue, tickets, n);
 	pfree(seqs);
 	return n;
 }
@@ -202,9 +202,9 @@ due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
 {
 	text *key = NULL;
 
-	if (!ticket->joins)
+	if (!ticket->joins_group)
 		return NULL;
-	store_make_read_slot(store_open_once(job, TABLE_JOB));
+	store_ensure_read_slot(store_ensure_open(job, TABLE_JOB));
 	if (store_job_fetch(*job, snapshot, ticket->job_id, &ticket->job_tid, (*job)->read_slot))
 		key = slot_text((*job)->read_slot, Anum_job_group_key);
 	return key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL;
@@ -212,10 +212,10 @@ due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
 
 /* Returns the queue's first due time that is later than the given time, or DT_NOEND. */
 TimestampTz
-due_ticket_next(const QueueInfo *queue, TimestampTz after)
+due_ticket_next_time(const QueueInfo *queue, TimestampTz after)
 {
 	StoreTable *delayed = store_open(TABLE_DELAYED);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	Ticket ticket = {.visible_at = DT_NOEND};
 	StoreScan scan;
 
@@ -223,18 +223,18 @@ due_ticket_next(const QueueInfo *queue, TimestampTz after)
 	if (store_scan_next(&scan))
 		store_ticket_read(TABLE_DELAYED, scan.slot, &ticket);
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(delayed);
 	return ticket.visible_at;
 }
 
 static bool
-has_key(const List *keys, const text *key)
+list_contains_key(const List *keys, const text *key)
 {
 	ListCell *cell;
 
 	foreach (cell, keys)
-		if (same_key(lfirst(cell), key))
+		if (keys_equal(lfirst(cell), key))
 			return true;
 	return false;
 }
@@ -248,54 +248,54 @@ has_key(const List *keys, const text *key)
  * take.
  */
 void
-due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz from, bool groups,
-						   int64 *first_seq)
+due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz from,
+							 bool include_groups, int64 *first_seq)
 {
 	StoreTable *delayed = store_open(TABLE_DELAYED);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	Ticket *tickets = palloc(max * sizeof(Ticket));
 	StoreScan scan;
-	bool leaves_joins = db->scheduler_latch != NULL && !xact_is_test;
+	bool defer_joins = db->scheduler_latch != NULL && !xact_is_test;
 	StoreTable *job = NULL;
-	List *busy = NIL; /* the keys of groups of which another dequeue may have an earlier job */
-	int left = 0;
+	List *busy_keys = NIL; /* the keys of groups of which another dequeue may have an earlier job */
+	int nskipped = 0;
 	int n = 0;
 
 	store_delayed_scan(&scan, delayed, snapshot, queue->id, from, clock_now());
-	while (n < max && left < max && store_scan_next(&scan))
+	while (n < max && nskipped < max && store_scan_next(&scan))
 	{
 		text *key;
 
 		CHECK_FOR_INTERRUPTS();
 		store_ticket_read(TABLE_DELAYED, scan.slot, &tickets[n]);
-		if (!groups && (tickets[n].group_id > 0 || tickets[n].joins))
+		if (!include_groups && (tickets[n].group_id > 0 || tickets[n].joins_group))
 			continue;
 		/* Its commit could wait for their groups, or pass the jobs that the scheduler has taken. */
-		if (leaves_joins && tickets[n].joins)
+		if (defer_joins && tickets[n].joins_group)
 		{
-			left++;
+			nskipped++;
 			continue;
 		}
 		/* The transaction does not take jobs that it has itself enqueued, unless it is a test. */
-		if (tickets[n].mine && !xact_is_test)
+		if (tickets[n].inserted_by_my_xact && !xact_is_test)
 			continue;
 		key = due_ticket_group_key(&job, snapshot, &tickets[n]);
-		if (key && has_key(busy, key))
+		if (key && list_contains_key(busy_keys, key))
 			continue;
 		if (store_delete(delayed, &tickets[n].tid, false) == TM_Ok)
 			n++;
 		else if (key)
-			busy = lappend(busy, key);
+			busy_keys = lappend(busy_keys, key);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(job);
 	store_close(delayed);
 	if (n > 0)
 	{
 		StoreTable *ready = store_open(TABLE_READY);
 
-		if (due_ticket_make_ready(db, queue, ready, tickets, n) > 0)
+		if (due_ticket_promote(db, queue, ready, tickets, n) > 0)
 			*first_seq = Min(*first_seq, tickets[0].seq);
 		store_close(ready);
 		CommandCounterIncrement();

@@ -8,7 +8,7 @@
  * transaction has locked it, or one of its jobs. But the jobs of a shared lease do not wait for
  * each other: those that are not locked leave it, and its row stays.
  *
- * The scheduler does this for all queues (end_expired_leases.c). While no scheduler runs, a dequeue
+ * The scheduler does this for all queues (reclaim_leases.c). While no scheduler runs, a dequeue
  * does it for its own queue.
  *
  *-------------------------------------------------------------------------
@@ -31,7 +31,7 @@
 #include "jobs/claims/session_liveness.h"
 #include "jobs/event_buffer.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "shmem/lease_extension.h"
 #include "shmem/worker_reports.h"
@@ -39,20 +39,20 @@
 #include "transaction/xact.h"
 
 /*
- * While no scheduler runs, a session searches for expired leases at most once in LOOK_PAUSE
- * microseconds, and then looks at no more than LOOK_WALK leases.
+ * While no scheduler runs, a session searches for expired leases at most once in SCAN_INTERVAL_USECS
+ * microseconds, and then looks at no more than MAX_LEASES_PER_SCAN leases.
  */
-#define LOOK_PAUSE (200 * 1000)
-#define LOOK_WALK 20000
+#define SCAN_INTERVAL_USECS (200 * 1000)
+#define MAX_LEASES_PER_SCAN 20000
 /* The pause after an error in this search. */
-#define FAILURE_PAUSE (10 * USECS_PER_SEC)
+#define ERROR_BACKOFF_USECS (10 * USECS_PER_SEC)
 
 /*
  * Returns true if some jobs of a lease can expire without the others. In the lease of a group or of
  * an executor, it matters which job is the first.
  */
 static bool
-is_divisible(const Lease *row)
+can_reclaim_partially(const Lease *row)
 {
 	return lease_is_shared(row) && row->session >= 0;
 }
@@ -62,45 +62,47 @@ is_divisible(const Lease *row)
  * others. Returns false if some are busy, and no job can end without them.
  */
 static bool
-find_busy(Lease *row, bool lock)
+check_job_locks(Lease *row, bool lock)
 {
 	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
-	bool any = false;
+	TupleTableSlot *job = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
+	bool any_unlocked = false;
 
-	row->busy = 0;
+	row->locked_jobs_mask = 0;
 	for (int i = 0; i < row->njobs; i++)
 	{
-		if (!store_lease_job(table, snapshot, row, i, job))
+		if (!store_lease_fetch_job(table, snapshot, row, i, job))
 			continue;
 		if (lock ? store_lease_lock_job(table, row, i, job, LEASE_EXCLUSIVE, false) == TM_WouldBlock
-				 : TransactionIdIsValid(store_blocker(table, &job->tts_tid, LEASE_EXCLUSIVE)))
-			row->busy |= UINT64CONST(1) << i;
+				 : TransactionIdIsValid(
+					   store_get_blocking_xid(table, &job->tts_tid, LEASE_EXCLUSIVE)))
+			row->locked_jobs_mask |= UINT64CONST(1) << i;
 		else
-			any = true;
+			any_unlocked = true;
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
-	return (row->busy == 0 && !(lock && row->stays)) || (any && is_divisible(row));
+	return (row->locked_jobs_mask == 0 && !(lock && row->keep_row)) ||
+		   (any_unlocked && can_reclaim_partially(row));
 }
 
 /* Returns true if no extension keeps a lease. The caller has its row or its expiry lock. */
 static bool
-has_expired(StoreTable *lease, const Lease *row)
+has_expired(StoreTable *lease_table, const Lease *row)
 {
-	TimestampTz now = clock_now(); /* before liveness_grace(), see lease_extension.c */
+	TimestampTz now = clock_now(); /* before liveness_grace_deadline(), see lease_extension.c */
 	Lease newest = *row;
 
-	if (row->stays)
+	if (row->keep_row)
 	{
-		store_lease_add_uncommitted(lease, &newest);
+		store_lease_merge_uncommitted(lease_table, &newest);
 		/* That scan can miss a row that cancel() is updating. */
-		if (newest.lease_until > now || !store_lease_reread(lease, &newest))
+		if (newest.lease_until > now || !store_lease_reread(lease_table, &newest))
 			return false;
 	}
-	return newest.lease_until <= now && liveness_grace(row) <= now;
+	return newest.lease_until <= now && liveness_grace_deadline(row) <= now;
 }
 
 /*
@@ -108,28 +110,29 @@ has_expired(StoreTable *lease, const Lease *row)
  * row->stays. Returns TM_Ok if jobs can end, and TM_Deleted if the lease has ended.
  */
 static TM_Result
-lock_lease(StoreTable *lease, Lease *row, bool session_ended)
+lock_lease(StoreTable *lease_table, Lease *row, bool session_exited)
 {
 	TM_Result result;
 
 	/* A lock that is of no use would keep the worker from extending or ending the lease. */
-	if (!find_busy(row, false))
+	if (!check_job_locks(row, false))
 		return TM_WouldBlock;
-	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, false);
-	row->stays = result == TM_WouldBlock && is_divisible(row) &&
-				 !TransactionIdIsValid(store_blocker(lease, &row->tid, LEASE_KEY_SHARE)) &&
-				 store_expiry_try_lock(lease, row->token, ExclusiveLock);
-	if (result != TM_Ok && !row->stays)
+	result = store_lease_lock(lease_table, row, LEASE_EXCLUSIVE, false);
+	row->keep_row =
+		result == TM_WouldBlock && can_reclaim_partially(row) &&
+		!TransactionIdIsValid(store_get_blocking_xid(lease_table, &row->tid, LEASE_KEY_SHARE)) &&
+		store_expiry_try_lock(lease_table, row->token, ExclusiveLock);
+	if (result != TM_Ok && !row->keep_row)
 		return result;
-	if (!(session_ended || has_expired(lease, row)) || !find_busy(row, true))
+	if (!(session_exited || has_expired(lease_table, row)) || !check_job_locks(row, true))
 	{
-		if (row->stays)
-			store_expiry_unlock(lease, row->token, ExclusiveLock);
+		if (row->keep_row)
+			store_expiry_unlock(lease_table, row->token, ExclusiveLock);
 		return TM_WouldBlock;
 	}
-	if (row->stays)
-		(void) store_lease_reread(lease, row); /* Until now, cancel() could set bits. */
-	row->stays |= row->busy != 0;
+	if (row->keep_row)
+		(void) store_lease_reread(lease_table, row); /* Until now, cancel() could set bits. */
+	row->keep_row |= row->locked_jobs_mask != 0;
 	return TM_Ok;
 }
 
@@ -138,28 +141,28 @@ lock_lease(StoreTable *lease, Lease *row, bool session_ended)
  * expired.
  */
 static int
-lock_leases(StoreTable *lease, Lease *rows, int n, bool session_ended,
-			void (*busy)(TimestampTz ends))
+lock_leases(StoreTable *lease_table, Lease *rows, int n, bool session_exited,
+			void (*on_busy)(TimestampTz ends))
 {
-	int kept = 0;
+	int nlocked = 0;
 
 	for (int i = 0; i < n; i++)
 	{
-		TimestampTz ends = rows[i].lease_until;
+		TimestampTz expires_at = rows[i].lease_until;
 		TM_Result result;
 
 		DEBUG_POINT("lease-expired");
-		result = lock_lease(lease, &rows[i], session_ended);
+		result = lock_lease(lease_table, &rows[i], session_exited);
 		if (result == TM_Ok)
 		{
-			if (rows[i].stays && busy)
-				busy(ends);
-			rows[kept++] = rows[i];
+			if (rows[i].keep_row && on_busy)
+				on_busy(expires_at);
+			rows[nlocked++] = rows[i];
 		}
-		else if (result != TM_Deleted && busy)
-			busy(ends);
+		else if (result != TM_Deleted && on_busy)
+			on_busy(expires_at);
 	}
-	return kept;
+	return nlocked;
 }
 
 /*
@@ -169,16 +172,17 @@ lock_leases(StoreTable *lease, Lease *rows, int n, bool session_ended,
  * leases are left in the list.
  */
 int
-expired_lease_lock(StoreTable *lease, Lease *rows, int n, void (*busy)(TimestampTz ends))
+expired_lease_lock(StoreTable *lease_table, Lease *rows, int n, void (*on_busy)(TimestampTz ends))
 {
-	return lock_leases(lease, rows, n, false, busy);
+	return lock_leases(lease_table, rows, n, false, on_busy);
 }
 
 /* Does the same for leases whose session has ended, even if they have not expired. */
 int
-expired_lease_lock_orphans(StoreTable *lease, Lease *rows, int n, void (*busy)(TimestampTz ends))
+expired_lease_lock_orphans(StoreTable *lease_table, Lease *rows, int n,
+						   void (*on_busy)(TimestampTz ends))
 {
-	return lock_leases(lease, rows, n, true, busy);
+	return lock_leases(lease_table, rows, n, true, on_busy);
 }
 
 /* Returns true if the lease has lasted until its deadline, so that it could not be extended. */
@@ -194,9 +198,9 @@ reached_deadline(const Lease *row)
  * unless earlier jobs of a group have used a part of the time: had_all_time is false then.
  */
 static bool
-is_crash(const Lease *row, bool had_all_time)
+counts_as_crash(const Lease *row, bool had_full_timeout)
 {
-	return row->session >= 0 && !(had_all_time && row->extended_late && reached_deadline(row));
+	return row->session >= 0 && !(had_full_timeout && row->extended_late && reached_deadline(row));
 }
 
 /*
@@ -204,7 +208,7 @@ is_crash(const Lease *row, bool had_all_time)
  * ended, the handler may have caused this, so the error says so.
  */
 static text *
-failure_text(const Lease *row, TupleTableSlot *job)
+build_expiry_error(const Lease *row, TupleTableSlot *job)
 {
 	if (row->session < 0)
 		return cstring_to_text(
@@ -212,7 +216,7 @@ failure_text(const Lease *row, TupleTableSlot *job)
 	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
 	return cstring_to_text(
-		psprintf("timed out after %s (%s timeout)%s", interval_text(row->deadline - row->started),
+		psprintf("timed out after %s (%s timeout)%s", format_duration(row->deadline - row->started),
 				 slot_attisnull(job, Anum_job_timeout) ? "queue" : "job",
 				 row->extended_late ? "" : ", with no recent heartbeat from the worker"));
 }
@@ -221,21 +225,21 @@ failure_text(const Lease *row, TupleTableSlot *job)
  * Returns how the attempt of a job has failed whose lease has expired, and counts it if it is a
  * crash. After a crash that uses no attempt, the job runs again at once.
  */
-static Failure
-expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
-				const Attempt *attempt, bool crashed)
+static JobFailure
+build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
+					 const JobAttempt *attempt, bool crashed)
 {
 	/* A timeout gets the same reason as when the worker reports it first, by calling fail(). */
 	bool timed_out = row->session >= 0 && reached_deadline(row);
-	Failure failure = {.error = failure_text(row, job),
-					   .reason = timed_out ? "max_attempts" : "lease_expired",
-					   .retry_in = RETRY_IN_DEFAULT,
-					   .retry = true};
+	JobFailure failure = {.error = build_expiry_error(row, job),
+						  .reason = timed_out ? "max_attempts" : "lease_expired",
+						  .retry_in_usecs = RETRY_IN_DEFAULT,
+						  .retryable = true};
 
 	if (crashed)
-		crash_count(tables, queue, job, attempt, &failure);
-	if (failure.is_free)
-		failure.retry_in = 0;
+		crash_record(tables, queue, job, attempt, &failure);
+	if (failure.is_free_attempt)
+		failure.retry_in_usecs = 0;
 	return failure;
 }
 
@@ -247,31 +251,32 @@ expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTabl
  * have begun, and the others are returned without counting an attempt.
  */
 static int
-end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, TupleTableSlot *job)
+reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
+					   TupleTableSlot *job)
 {
-	bool crashed = is_crash(row, true);
+	bool crashed = counts_as_crash(row, true);
 	int unfinished = 0;
 
 	for (int i = 0; i < row->njobs; i++)
 	{
-		Attempt attempt = transition_attempt(row, i);
+		JobAttempt attempt = attempt_from_lease(row, i);
 
-		if ((row->busy & (UINT64CONST(1) << i)) != 0 ||
-			!store_lease_job(tables->job, snapshot, row, i, job))
+		if ((row->locked_jobs_mask & (UINT64CONST(1) << i)) != 0 ||
+			!store_lease_fetch_job(tables->job, snapshot, row, i, job))
 			continue;
-		if (leaving_check(tables->job, row, i, job))
-			(void) transition_leave(tables, queue, job, &attempt,
-									crashed ? NULL : failure_text(row, job));
+		if (outgoing_job_check(tables->job, row, i, job))
+			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
+											  crashed ? NULL : build_expiry_error(row, job));
 		else if (row->session < 0 && unfinished > 0)
 		{
-			transition_requeue(tables, queue, job, attempt.attempt - 1, tables->now);
-			event_job(queue, EVENT_WAITING, job, attempt.attempt - 1, EVENT_NO_DELAY, NULL);
+			transition_requeue(tables, queue, job, attempt.number - 1, tables->now);
+			event_emit_job(queue, EVENT_WAITING, job, attempt.number - 1, EVENT_NO_DELAY, NULL);
 		}
 		else
 		{
-			Failure failure = expired_attempt(tables, queue, row, job, &attempt, crashed);
+			JobFailure failure = build_expiry_failure(tables, queue, row, job, &attempt, crashed);
 
-			attempt.expired = crashed;
+			attempt.lease_expired = crashed;
 			(void) transition_fail(tables, queue, job, &attempt, &failure, NULL);
 		}
 		unfinished++;
@@ -287,78 +292,79 @@ end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, Tup
  * next job otherwise, while another worker may already have it.
  */
 static int
-end_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
-				TupleTableSlot *job)
+reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
+					TupleTableSlot *job)
 {
-	bool crashed = is_crash(row, store_lease_job(tables->job, snapshot, row, 0, job));
-	GroupLeaseEnd e;
+	bool crashed = counts_as_crash(row, store_lease_fetch_job(tables->job, snapshot, row, 0, job));
+	GroupReleaseState release;
 	int unfinished = 0;
 	int last = row->njobs - 1;
 
-	while (last > 0 && !store_lease_job(tables->job, snapshot, row, last, job))
+	while (last > 0 && !store_lease_fetch_job(tables->job, snapshot, row, last, job))
 		last--;
-	group_lease_end_begin(&e, tables, queue, row);
+	group_lease_begin_release(&release, tables, queue, row);
 	/* A dequeue that ends a lease may take only tickets with new numbers of this transaction. */
-	e.how.return_seq = 0;
+	release.ticket_return.return_seq = 0;
 	for (int i = 0; i < row->njobs; i++)
 	{
-		Attempt attempt = transition_attempt(row, i);
+		JobAttempt attempt = attempt_from_lease(row, i);
 
-		if (!store_lease_job(tables->job, snapshot, row, i, job))
+		if (!store_lease_fetch_job(tables->job, snapshot, row, i, job))
 			continue;
 		if (unfinished++ > 0)
 		{
 			if (crashed)
-				crash_count_follower(tables, queue, job);
-			group_lease_return(&e, i, job, &attempt);
+				crash_record_later_job(tables, queue, job);
+			group_lease_return_unstarted(&release, i, job, &attempt);
 		}
-		else if (leaving_check(tables->job, row, i, job))
+		else if (outgoing_job_check(tables->job, row, i, job))
 		{
-			group_lease_read_key(&e, job);
-			(void) transition_leave(tables, queue, job, &attempt,
-									crashed ? NULL : failure_text(row, job));
+			group_lease_remember_key(&release, job);
+			(void) transition_cancel_outgoing(tables, queue, job, &attempt,
+											  crashed ? NULL : build_expiry_error(row, job));
 		}
 		else
 		{
-			Failure failure = expired_attempt(tables, queue, row, job, &attempt, crashed);
+			JobFailure failure = build_expiry_failure(tables, queue, row, job, &attempt, crashed);
 
-			attempt.expired = crashed && i == last;
-			(void) group_lease_fail(&e, i, job, &attempt, &failure);
+			attempt.lease_expired = crashed && i == last;
+			(void) group_lease_fail_job(&release, i, job, &attempt, &failure);
 		}
 	}
-	group_lease_end(&e);
+	group_lease_finish_release(&release);
 	return unfinished;
 }
 
 /* Ends a locked lease, but keeps it for its busy jobs. Returns how many jobs have left it. */
 static int
-end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, TupleTableSlot *job)
+reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot snapshot,
+			  TupleTableSlot *job)
 {
 	QueueInfo *queue = queue_by_id(row->queue_id);
 	int unfinished = 0;
 
 	/* Each extension counts for the question whether this is a timeout or a crash. */
-	if (row->stays)
-		store_lease_add_uncommitted(lease, row);
-	row->lease_until = max_int64(row->lease_until, lease_extension_until(row->token, NULL));
+	if (row->keep_row)
+		store_lease_merge_uncommitted(lease_table, row);
+	row->lease_until = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
 	row->extended_late |= lease_extension_was_late(row->token);
 	if (queue && row->group_id > 0)
-		unfinished = end_group_lease(tables, queue, row, snapshot, job);
+		unfinished = reclaim_group_lease(tables, queue, row, snapshot, job);
 	else if (queue)
-		unfinished = end_jobs(tables, queue, row, snapshot, job);
+		unfinished = reclaim_ungrouped_jobs(tables, queue, row, snapshot, job);
 	if (unfinished > 0)
-		xact_count(queue, COUNT_ACTIVE, -unfinished);
-	if (row->stays)
+		xact_add_count(queue, COUNT_ACTIVE, -unfinished);
+	if (row->keep_row)
 		return unfinished;
 	/* Alerts about crashing workers use this counter, so it excludes a live worker's timeouts. */
-	if (unfinished > 0 && (row->session < 0 || is_crash(row, true)))
+	if (unfinished > 0 && (row->session < 0 || counts_as_crash(row, true)))
 	{
-		xact_count(queue, TOTAL_EXPIRED_LEASES, 1);
-		if (row->worker && is_crash(row, true))
-			worker_report_crash(text_to_cstring(row->worker), queue->id);
+		xact_add_count(queue, TOTAL_EXPIRED_LEASES, 1);
+		if (row->worker && counts_as_crash(row, true))
+			worker_report_record_crash(text_to_cstring(row->worker), queue->id);
 	}
 	/* Without waiting, this would take our own lock for that of another transaction. */
-	if (store_delete(lease, &row->tid, true) != TM_Ok)
+	if (store_delete(lease_table, &row->tid, true) != TM_Ok)
 		elog(ERROR, "lease " INT64_FORMAT " was concurrently modified while locked", row->token);
 	return unfinished;
 }
@@ -369,7 +375,8 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
  * leases had.
  */
 int64
-expired_lease_end(StoreTable *lease, Lease *rows, int n, void (*working_on)(int64 token))
+expired_lease_reclaim(StoreTable *lease_table, Lease *rows, int n,
+					  void (*report_token)(int64 token))
 {
 	JobTables tables;
 	Snapshot snapshot;
@@ -379,60 +386,61 @@ expired_lease_end(StoreTable *lease, Lease *rows, int n, void (*working_on)(int6
 	if (n == 0)
 		return 0;
 	transition_begin(&tables);
-	job = store_read_slot(tables.job);
-	snapshot = store_snapshot();
+	job = store_create_slot(tables.job);
+	snapshot = store_get_snapshot();
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (working_on)
-			working_on(rows[i].token);
-		jobs += end_lease(&tables, lease, &rows[i], snapshot, job);
-		if (working_on)
-			working_on(0);
+		if (report_token)
+			report_token(rows[i].token);
+		jobs += reclaim_lease(&tables, lease_table, &rows[i], snapshot, job);
+		if (report_token)
+			report_token(0);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	transition_end(&tables);
 	return jobs;
 }
 
-typedef struct EndSome
+typedef struct LeaseReclaimArgs
 {
 	QueueInfo *queue;
-	int max;
-	TimestampTz from;
-	bool groups;
-	int ended; /* the result */
-} EndSome;
+	int max_leases;
+	TimestampTz scan_from;
+	bool include_groups;
+	int nreclaimed; /* the result */
+} LeaseReclaimArgs;
 
 /* Finds and ends expired leases of a queue. */
 static bool
-end_some(void *arg)
+reclaim_queue_leases(void *arg)
 {
-	EndSome *some = arg;
-	StoreTable *lease = store_open(TABLE_LEASE);
-	Snapshot snapshot = store_snapshot();
-	Lease *rows = palloc(some->max * sizeof(Lease));
+	LeaseReclaimArgs *args = arg;
+	StoreTable *lease_table = store_open(TABLE_LEASE);
+	Snapshot snapshot = store_get_snapshot();
+	Lease *rows = palloc(args->max_leases * sizeof(Lease));
 	int n = 0;
-	int looked = 0;
+	int nscanned = 0;
 	StoreScan scan;
 
-	store_lease_scan(&scan, lease, snapshot, some->from, clock_now());
-	while (n < some->max && looked++ < LOOK_WALK && store_scan_next(&scan))
+	store_lease_scan(&scan, lease_table, snapshot, args->scan_from, clock_now());
+	while (n < args->max_leases && nscanned++ < MAX_LEASES_PER_SCAN && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (DatumGetInt32(slot_value(scan.slot, Anum_lease_queue_id)) != some->queue->id)
+		if (DatumGetInt32(slot_value(scan.slot, Anum_lease_queue_id)) != args->queue->id)
 			continue;
 		store_lease_read(scan.slot, &rows[n]);
-		if ((rows[n].group_id > 0 && !some->groups) || liveness_grace(&rows[n]) > clock_now())
+		if ((rows[n].group_id > 0 && !args->include_groups) ||
+			liveness_grace_deadline(&rows[n]) > clock_now())
 			continue;
 		n++;
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
-	some->ended = expired_lease_lock(lease, rows, n, NULL);
-	expired_lease_end(lease, rows, some->ended, NULL);
-	store_close(lease);
+	store_release_snapshot(snapshot);
+	args->nreclaimed = expired_lease_lock(lease_table, rows, n, NULL);
+	expired_lease_reclaim(lease_table, rows, args->nreclaimed, NULL);
+	store_close(lease_table);
 	pfree(rows);
 	return true;
 }
@@ -445,31 +453,32 @@ end_some(void *arg)
  * take. An error is written to the server log, and does not stop the dequeue.
  */
 int
-expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64 *first_seq)
+expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max, bool include_groups,
+								int64 *first_seq)
 {
 	static TimestampTz not_before = 0;
-	EndSome some = {.queue = queue, .max = max, .groups = groups};
+	LeaseReclaimArgs args = {.queue = queue, .max_leases = max, .include_groups = include_groups};
 	TimestampTz now = clock_now();
 	TimestampTz next;
 	ErrorData *error;
 
 	SpinLockAcquire(&db->mutex);
-	next = db->tasks[TASK_END_EXPIRED_LEASES].next;
-	some.from = Min(db->lease_cursor, db->tasks[TASK_END_EXPIRED_LEASES].announced);
+	next = db->tasks[TASK_RECLAIM_EXPIRED_LEASES].next_run_at;
+	args.scan_from = Min(db->lease_cursor, db->tasks[TASK_RECLAIM_EXPIRED_LEASES].requested_run_at);
 	SpinLockRelease(&db->mutex);
 	if (xact_is_test)
-		some.from = DT_NOBEGIN; /* the scheduler knows nothing of this transaction's leases */
-	else if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
+		args.scan_from = DT_NOBEGIN; /* the scheduler knows nothing of this transaction's leases */
+	else if (next > now || (now < not_before && not_before - now <= ERROR_BACKOFF_USECS))
 		return 0;
-	not_before = now + LOOK_PAUSE;
+	not_before = now + SCAN_INTERVAL_USECS;
 	*first_seq = min_int64(*first_seq, id_allocate(db));
-	if (!subtransaction_run(end_some, &some, &error))
+	if (!subtransaction_run(reclaim_queue_leases, &args, &error))
 	{
 		if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
 			ReThrowError(error);
 		ereport(LOG, (errmsg("jobq could not reclaim an expired lease: %s", error->message)));
-		not_before = now + FAILURE_PAUSE;
+		not_before = now + ERROR_BACKOFF_USECS;
 		return 0;
 	}
-	return some.ended;
+	return args.nreclaimed;
 }

@@ -5,13 +5,13 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-extern int expired_lease_lock(StoreTable *lease, Lease *rows, int n,
-							  void (*busy)(TimestampTz ends));
-extern int expired_lease_lock_orphans(StoreTable *lease, Lease *rows, int n,
-									  void (*busy)(TimestampTz ends));
-extern int64 expired_lease_end(StoreTable *lease, Lease *rows, int n,
-							   void (*working_on)(int64 token));
-extern int expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups,
-								  int64 *first_seq);
+extern int expired_lease_lock(StoreTable *lease_table, Lease *rows, int n,
+							  void (*on_busy)(TimestampTz ends));
+extern int expired_lease_lock_orphans(StoreTable *lease_table, Lease *rows, int n,
+									  void (*on_busy)(TimestampTz ends));
+extern int64 expired_lease_reclaim(StoreTable *lease_table, Lease *rows, int n,
+								   void (*report_token)(int64 token));
+extern int expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max,
+										   bool include_groups, int64 *first_seq);
 
 #endif

@@ -23,69 +23,69 @@
 #include "cache/spi.h"
 #include "jobs/claims/late_completion.h"
 #include "jobs/groups/group_lease.h"
-#include "jobs/take_waiting.h"
+#include "jobs/waiting_job.h"
 #include "jobs/workflows/outcome.h"
 #include "transaction/xact.h"
 
 /*
- * Returns ITEM_LISTED if the user may end the job. Otherwise returns ITEM_LOST, or
- * ITEM_TOO_LARGE if the queue does not allow a result of this size.
+ * Returns ITEM_MATCHED if the user may end the job. Otherwise returns ITEM_LOST, or
+ * ITEM_RESULT_TOO_LARGE if the queue does not allow a result of this size.
  */
-static ItemStatus
+static LeaseItemStatus
 check_item(LeaseItem *item, QueueInfo *queue)
 {
-	item->token_items->lease.queue_id = queue->id;
+	item->entry->lease.queue_id = queue->id;
 	if (!lease_item_allowed(item, queue->id))
 		return ITEM_LOST;
-	return lease_result_too_large(&item->token_items->lease, item) ? ITEM_TOO_LARGE : ITEM_LISTED;
+	return lease_result_too_large(&item->entry->lease, item) ? ITEM_RESULT_TOO_LARGE : ITEM_MATCHED;
 }
 
-static Attempt
-late_attempt(const LeaseItem *item, const LostLease *lease, int32 number)
+static JobAttempt
+make_late_attempt(const LeaseItem *item, const LostLease *lease, int32 number)
 {
-	Attempt attempt = {.token = lease->token,
-					   .attempt = number,
-					   .started = lease->started,
-					   .worker = lease->worker,
-					   .result = item->result,
-					   .expired = true};
+	JobAttempt attempt = {.token = lease->token,
+						  .number = number,
+						  .leased_at = lease->started,
+						  .worker = lease->worker,
+						  .result = item->result,
+						  .lease_expired = true};
 
 	return attempt;
 }
 
 /*
- * Returns ITEM_LISTED if the token can still end a job that waits for its next attempt. Then *queue
+ * Returns ITEM_MATCHED if the token can still end a job that waits for its next attempt. Then *queue
  * is its queue, and *last the failure of the attempt. Otherwise returns what check_item() does.
  */
-static ItemStatus
-check_waiting(Snapshot snapshot, TupleTableSlot *job, LeaseItem *item, QueueInfo **queue,
-			  LastFailure *last)
+static LeaseItemStatus
+check_waiting_job(Snapshot snapshot, TupleTableSlot *job, LeaseItem *item, QueueInfo **queue,
+				  LastFailure *last)
 {
 	*queue = queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id)));
-	if (*queue == NULL || !store_failure_last(snapshot, item->job_id, last) ||
+	if (*queue == NULL || !store_failure_find_last(snapshot, item->job_id, last) ||
 		last->lease.token != item->token)
 		return ITEM_LOST;
 	return check_item(item, *queue);
 }
 
 /* Completes a job that waits for its next attempt. */
-static ItemStatus
-complete_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
+static LeaseItemStatus
+complete_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
 {
 	QueueInfo *queue;
 	LastFailure last;
-	Attempt attempt;
-	Waited waited;
-	ItemStatus status = check_waiting(snapshot, job, item, &queue, &last);
+	JobAttempt attempt;
+	WaitingJobLocation location;
+	LeaseItemStatus status = check_waiting_job(snapshot, job, item, &queue, &last);
 
-	if (status != ITEM_LISTED)
+	if (status != ITEM_MATCHED)
 		return status;
-	if (take_waiting(r, queue, job, snapshot, false, &waited) != WAITING_TAKEN)
+	if (waiting_job_remove(tables, queue, job, snapshot, false, &location) != JOB_REMOVE_OK)
 		return ITEM_LOST;
-	attempt = late_attempt(item, &last.lease, last.attempt);
-	if (!transition_finish(r, queue, job, OUTCOME_COMPLETED, &attempt))
+	attempt = make_late_attempt(item, &last.lease, last.attempt);
+	if (!transition_finish(tables, queue, job, OUTCOME_COMPLETED, &attempt))
 		return ITEM_LOST;
-	xact_done(queue, item->job_id, item->token);
+	xact_record_completion(queue, item->job_id, item->token);
 	return ITEM_OK;
 }
 
@@ -95,40 +95,40 @@ complete_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem
  *
  * If the job belongs to an ordered group, this takes the ticket of the group, as a worker does.
  */
-static ItemStatus
-fail_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
+static LeaseItemStatus
+fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
 {
 	QueueInfo *queue;
 	LastFailure last;
-	Attempt attempt;
-	Waited waited;
-	GroupLeaseEnd e;
-	WaitingResult taken;
+	JobAttempt attempt;
+	WaitingJobLocation location;
+	GroupReleaseState release;
+	JobRemoveResult remove_result;
 	FailResult result;
-	ItemStatus status = check_waiting(snapshot, job, item, &queue, &last);
-	bool alone;
+	LeaseItemStatus status = check_waiting_job(snapshot, job, item, &queue, &last);
+	bool unordered;
 
-	if (status != ITEM_LISTED)
+	if (status != ITEM_MATCHED)
 		return status;
-	alone = queue_is_parallel(queue) || slot_attisnull(job, Anum_job_group_key);
-	taken = alone ? take_waiting(r, queue, job, snapshot, false, &waited)
-				  : group_lease_take_head(&e, r, queue, snapshot, job);
-	if (taken != WAITING_TAKEN)
+	unordered = queue_is_parallel(queue) || slot_attisnull(job, Anum_job_group_key);
+	remove_result = unordered ? waiting_job_remove(tables, queue, job, snapshot, false, &location)
+							  : group_lease_claim_head(&release, tables, queue, snapshot, job);
+	if (remove_result != JOB_REMOVE_OK)
 		return ITEM_LOST;
 	store_failure_delete(&last);
-	store_job_set_crashes(r->job, job, 0, last.is_free ? -1 : 0);
-	xact_count(queue, TOTAL_FAILED, -1);
-	attempt = late_attempt(item, &last.lease, last.attempt);
-	attempt.expired = false;
-	if (alone)
-		result = transition_fail(r, queue, job, &attempt, item->failure, NULL);
+	store_job_set_crashes(tables->job, job, 0, last.is_free ? -1 : 0);
+	xact_add_count(queue, TOTAL_FAILED, -1);
+	attempt = make_late_attempt(item, &last.lease, last.attempt);
+	attempt.lease_expired = false;
+	if (unordered)
+		result = transition_fail(tables, queue, job, &attempt, item->failure, NULL);
 	else
 	{
-		result = group_lease_fail(&e, 0, job, &attempt, item->failure);
-		group_lease_end(&e);
+		result = group_lease_fail_job(&release, 0, job, &attempt, item->failure);
+		group_lease_finish_release(&release);
 	}
 	if (result == FAIL_RETRY)
-		xact_count(queue, TOTAL_RETRIED, -1);
+		xact_add_count(queue, TOTAL_RETRIED, -1);
 	return result == FAIL_RETRY ? ITEM_RETRY : result == FAIL_BLOCKED ? ITEM_BLOCKED : ITEM_DEAD;
 }
 
@@ -138,26 +138,27 @@ fail_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem *it
  * locked the dead letter.
  */
 static bool
-take_dead(JobTables *r, Snapshot snapshot, QueueInfo *queue, TupleTableSlot *dead)
+remove_dead_letter(JobTables *tables, Snapshot snapshot, QueueInfo *queue, TupleTableSlot *dead)
 {
 	ItemPointerData tid = dead->tts_tid;
-	TupleTableSlot *locked = store_read_slot(r->dead);
-	bool taken = store_lock(r->dead, &tid, snapshot, locked, LockTupleExclusive, false) == TM_Ok;
+	TupleTableSlot *lock_slot = store_create_slot(tables->dead_letter);
+	bool got_lock = store_lock(tables->dead_letter, &tid, snapshot, lock_slot, LockTupleExclusive,
+							   false) == TM_Ok;
 	BlockedGroup blocked;
 	bool no_group;
 	Datum key = slot_datum(dead, Anum_dead_letter_group_key, &no_group);
 
-	ExecDropSingleTupleTableSlot(locked);
-	return taken &&
+	ExecDropSingleTupleTableSlot(lock_slot);
+	return got_lock &&
 		   (no_group || queue_is_parallel(queue) ||
 			group_lease_unblock(queue, DatumGetTextPP(key),
 								DatumGetInt64(slot_value(dead, Anum_dead_letter_id)), &blocked)) &&
-		   store_delete(r->dead, &tid, true) == TM_Ok;
+		   store_delete(tables->dead_letter, &tid, true) == TM_Ok;
 }
 
-/* Does the same as check_waiting() for a job that is a dead letter. */
-static ItemStatus
-check_dead(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLease *lease)
+/* Does the same as check_waiting_job() for a job that is a dead letter. */
+static LeaseItemStatus
+check_dead_job(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLease *lease)
 {
 	*queue = queue_by_id(DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)));
 	store_lost_lease_read(dead, Anum_dead_letter_token, lease);
@@ -167,54 +168,55 @@ check_dead(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLease *
 }
 
 /* Completes a job that is a dead letter. */
-static ItemStatus
-complete_dead(JobTables *r, Snapshot snapshot, TupleTableSlot *dead, LeaseItem *item)
+static LeaseItemStatus
+complete_dead_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *dead, LeaseItem *item)
 {
 	QueueInfo *queue;
 	LostLease lease;
-	Attempt attempt;
-	ItemStatus status = check_dead(dead, item, &queue, &lease);
+	JobAttempt attempt;
+	LeaseItemStatus status = check_dead_job(dead, item, &queue, &lease);
 
-	if (status != ITEM_LISTED)
+	if (status != ITEM_MATCHED)
 		return status;
-	if (!take_dead(r, snapshot, queue, dead))
+	if (!remove_dead_letter(tables, snapshot, queue, dead))
 		return ITEM_LOST;
-	attempt = late_attempt(item, &lease, DatumGetInt32(slot_value(dead, Anum_dead_letter_attempt)));
-	transition_complete_dead(r, queue, dead, &attempt);
-	xact_done(queue, item->job_id, item->token);
+	attempt =
+		make_late_attempt(item, &lease, DatumGetInt32(slot_value(dead, Anum_dead_letter_attempt)));
+	transition_complete_dead(tables, queue, dead, &attempt);
+	xact_record_completion(queue, item->job_id, item->token);
 	return ITEM_OK;
 }
 
 /* Fails a job that is a dead letter. It stays one, but with the reason and error of the worker. */
-static ItemStatus
-fail_dead(TupleTableSlot *dead, LeaseItem *item)
+static LeaseItemStatus
+fail_dead_job(TupleTableSlot *dead, LeaseItem *item)
 {
-	static SpiStatement change = {
+	static SpiStatement statement = {
 		.sql = "WITH dead AS (SELECT id FROM jobq_internal.dead_letter WHERE id = $1 AND token = $2"
 			   " FOR UPDATE SKIP LOCKED)"
 			   " UPDATE jobq_internal.dead_letter d SET reason = $3, last_error = $4,"
 			   " failures = jsonb_set(d.failures, '{-1,error}', coalesce(to_jsonb($4), 'null')),"
 			   " token = NULL"
 			   " FROM dead WHERE d.id = dead.id",
-		.result = SPI_OK_UPDATE,
+		.expected = SPI_OK_UPDATE,
 		.nargs = 4,
 		.argtypes = {INT8OID, INT8OID, TEXTOID, TEXTOID}};
-	const text *error = transition_cut_error(item->failure->error);
+	const text *error = transition_truncate_error(item->failure->error);
 	Datum values[4] = {Int64GetDatum(item->job_id), Int64GetDatum(item->token),
 					   CStringGetTextDatum(item->failure->reason), PointerGetDatum(error)};
 	QueueInfo *queue;
 	LostLease lease;
 	text *key = slot_text(dead, Anum_dead_letter_group_key);
-	ItemStatus status = check_dead(dead, item, &queue, &lease);
+	LeaseItemStatus status = check_dead_job(dead, item, &queue, &lease);
 	bool ordered;
 
-	if (status != ITEM_LISTED)
+	if (status != ITEM_MATCHED)
 		return status;
 	ordered = key && !queue_is_parallel(queue);
 	if ((ordered && !group_lease_is_blocked_by(queue, key, item->job_id)) ||
-		spi_run_alone(&change, values, error ? NULL : "   n") == 0)
+		spi_run_standalone(&statement, values, error ? NULL : "   n") == 0)
 		return ITEM_LOST;
-	outcome_change_error(dead, error);
+	outcome_update_error(dead, error);
 	return ordered ? ITEM_BLOCKED : ITEM_DEAD;
 }
 
@@ -223,47 +225,48 @@ fail_dead(TupleTableSlot *dead, LeaseItem *item)
  * the job.
  */
 void
-late_completion_forget(TupleTableSlot *job)
+late_completion_revoke_token(TupleTableSlot *job)
 {
-	static SpiStatement forget = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
-										 " WHERE job_id = $1 AND token IS NOT NULL",
-								  .result = SPI_OK_UPDATE,
-								  .nargs = 1,
-								  .argtypes = {INT8OID}};
+	static SpiStatement statement = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
+											" WHERE job_id = $1 AND token IS NOT NULL",
+									 .expected = SPI_OK_UPDATE,
+									 .nargs = 1,
+									 .argtypes = {INT8OID}};
 	Datum value = slot_value(job, Anum_job_id);
 
-	if (slot_count(job, Anum_job_crashes) > 0)
-		(void) spi_run_alone(&forget, &value, NULL);
+	if (slot_int32_or_zero(job, Anum_job_crashes) > 0)
+		(void) spi_run_standalone(&statement, &value, NULL);
 }
 
 /*
  * Ends the job of a pair whose lease was not found: fails it if item->failure says how, or else
  * completes it. Returns the status that the call would have had in time; ITEM_LOST if the token is
- * not that of the last lease, or if the job was taken or changed since; or ITEM_TOO_LARGE.
+ * not that of the last lease, or if the job was taken or changed since; or ITEM_RESULT_TOO_LARGE.
  */
-ItemStatus
-late_completion(JobTables *r, LeaseItem *item)
+LeaseItemStatus
+late_completion_apply(JobTables *tables, LeaseItem *item)
 {
 	Snapshot snapshot;
 	TupleTableSlot *job;
-	ItemStatus status = ITEM_LOST;
+	LeaseItemStatus status = ITEM_LOST;
 
 	if (item->token == 0)
 		return ITEM_LOST;
-	snapshot = store_snapshot();
-	job = transition_read_job(r, snapshot, item->job_id, NULL);
+	snapshot = store_get_snapshot();
+	job = transition_read_job(tables, snapshot, item->job_id, NULL);
 	if (job)
-		status = item->failure ? fail_waiting(r, snapshot, job, item)
-							   : complete_waiting(r, snapshot, job, item);
+		status = item->failure ? fail_waiting_job(tables, snapshot, job, item)
+							   : complete_waiting_job(tables, snapshot, job, item);
 	else
 	{
-		StoreTable *dead = store_open_once(&r->dead, TABLE_DEAD_LETTER);
-		TupleTableSlot *slot = store_read_slot(dead);
+		StoreTable *dead = store_ensure_open(&tables->dead_letter, TABLE_DEAD_LETTER);
+		TupleTableSlot *slot = store_create_slot(dead);
 
-		if (store_fetch(dead, INDEX_DEAD_LETTER_PKEY, snapshot, item->job_id, slot))
-			status = item->failure ? fail_dead(slot, item) : complete_dead(r, snapshot, slot, item);
+		if (store_fetch_by_id(dead, INDEX_DEAD_LETTER_PKEY, snapshot, item->job_id, slot))
+			status = item->failure ? fail_dead_job(slot, item)
+								   : complete_dead_job(tables, snapshot, slot, item);
 		ExecDropSingleTupleTableSlot(slot);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return status;
 }

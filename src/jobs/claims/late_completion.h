@@ -5,7 +5,7 @@
 #include "jobs/claims/lease.h"
 #include "jobs/transition.h"
 
-extern void late_completion_forget(TupleTableSlot *job);
-extern ItemStatus late_completion(JobTables *r, LeaseItem *item);
+extern void late_completion_revoke_token(TupleTableSlot *job);
+extern LeaseItemStatus late_completion_apply(JobTables *tables, LeaseItem *item);
 
 #endif

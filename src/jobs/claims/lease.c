@@ -42,18 +42,19 @@
  * to no group.
  */
 int64
-lease_length(const QueueInfo *queue, int64 asked, int64 group_id, int64 of_group)
+lease_choose_duration(const QueueInfo *queue, int64 requested_usecs, int64 group_id,
+					  int64 group_usecs)
 {
-	if (asked > 0)
-		return asked;
-	if (group_id > 0 && of_group > 0)
-		return of_group;
+	if (requested_usecs > 0)
+		return requested_usecs;
+	if (group_id > 0 && group_usecs > 0)
+		return group_usecs;
 	return group_id > 0 && queue->group_lease > 0 ? queue->group_lease : queue->lease;
 }
 
 /* Returns the position of a job in a lease, or -1 if the lease does not contain it. */
 int
-lease_position(const Lease *lease, int64 job_id)
+lease_job_position(const Lease *lease, int64 job_id)
 {
 	for (int i = 0; i < lease->njobs; i++)
 		if (lease->job_ids[i] == job_id)
@@ -63,17 +64,17 @@ lease_position(const Lease *lease, int64 job_id)
 
 /* Returns the status that SQL functions return. */
 const char *
-item_status_name(ItemStatus status)
+lease_item_status_name(LeaseItemStatus status)
 {
 	static const char *const names[NUM_ITEM_STATUS] = {
-		[ITEM_LISTED] = "lost",
+		[ITEM_MATCHED] = "lost",
 		[ITEM_OK] = "ok",
-		[ITEM_ALREADY] = "already",
+		[ITEM_ALREADY_COMPLETED] = "already",
 		[ITEM_LOST] = "lost",
-		[ITEM_CANCEL] = "cancel",
+		[ITEM_CANCEL_REQUESTED] = "cancel",
 		[ITEM_CANCELLED] = "cancelled",
-		[ITEM_TOO_LARGE] = "result_too_large",
-		[ITEM_DRAIN] = "drain",
+		[ITEM_RESULT_TOO_LARGE] = "result_too_large",
+		[ITEM_DRAIN_REQUESTED] = "drain",
 		[ITEM_OUT_OF_ORDER] = "out_of_order",
 		[ITEM_RETRY] = "retry",
 		[ITEM_DEAD] = "dead",
@@ -85,7 +86,7 @@ item_status_name(ItemStatus status)
 
 /* Raises error JQ001. Does not return. */
 void
-lease_lost(int64 job_id)
+report_lease_lost(int64 job_id)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_JOBQ_LEASE_LOST),
@@ -102,11 +103,11 @@ lease_lost(int64 job_id)
  * pairs. Raises 22023 if the arrays have different lengths, and 22004 if a job id is null.
  */
 LeaseItem *
-lease_items_args(FunctionCallInfo fcinfo, int *n)
+lease_items_from_args(FunctionCallInfo fcinfo, int *n)
 {
 	int ntokens;
-	int64 *job_ids = arg_bigints(fcinfo, 0, "job_ids", 0, n);
-	int64 *tokens = arg_bigints(fcinfo, 1, "tokens", 0, &ntokens);
+	int64 *job_ids = arg_int64_array(fcinfo, 0, "job_ids", 0, n);
+	int64 *tokens = arg_int64_array(fcinfo, 1, "tokens", 0, &ntokens);
 	LeaseItem *items = palloc0(Max(*n, 1) * sizeof(LeaseItem));
 
 	if (*n > MAX_LEASE_ITEMS)
@@ -128,13 +129,13 @@ lease_items_args(FunctionCallInfo fcinfo, int *n)
 
 /* Adds a row (job_id, status) to the result for each pair, in the order of the arguments. */
 void
-lease_items_result(FunctionCallInfo fcinfo, LeaseItem *items, int n)
+lease_items_emit_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Datum status[NUM_ITEM_STATUS];
 
 	for (int i = 0; i < NUM_ITEM_STATUS; i++)
-		status[i] = CStringGetTextDatum(item_status_name(i));
+		status[i] = CStringGetTextDatum(lease_item_status_name(i));
 	for (int i = 0; i < n; i++)
 	{
 		Datum values[2] = {Int64GetDatum(items[i].job_id), status[items[i].status]};
@@ -145,7 +146,7 @@ lease_items_result(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 }
 
 static int
-by_token(const void *a, const void *b)
+compare_items_by_token(const void *a, const void *b)
 {
 	const LeaseItem *x = *(LeaseItem *const *) a;
 	const LeaseItem *y = *(LeaseItem *const *) b;
@@ -157,37 +158,37 @@ by_token(const void *a, const void *b)
 
 /*
  * Opens the lease table and groups the pairs by their tokens, in ascending order. Locks nothing.
- * lease_close() must follow.
+ * lease_list_close() must follow.
  */
 void
-lease_open(LeaseList *list, LeaseItem *items, int n)
+lease_list_open(LeaseList *list, LeaseItem *items, int n)
 {
 	LeaseItem **order = palloc(n * sizeof(LeaseItem *));
 
-	list->lease = store_open(TABLE_LEASE);
+	list->lease_table = store_open(TABLE_LEASE);
 	list->jobs_locked = false;
-	list->ntokens = 0;
+	list->nentries = 0;
 	for (int i = 0; i < n; i++)
 		order[i] = &items[i];
 	if (n > 1)
-		qsort(order, n, sizeof(LeaseItem *), by_token);
+		qsort(order, n, sizeof(LeaseItem *), compare_items_by_token);
 	for (int i = 0; i < n; i++)
-		list->ntokens += i == 0 || order[i]->token != order[i - 1]->token;
-	list->tokens = palloc0(Max(list->ntokens, 1) * sizeof(TokenItems));
-	list->ntokens = 0;
+		list->nentries += i == 0 || order[i]->token != order[i - 1]->token;
+	list->entries = palloc0(Max(list->nentries, 1) * sizeof(LeaseEntry));
+	list->nentries = 0;
 	for (int i = 0; i < n; i++)
 	{
-		TokenItems *t;
+		LeaseEntry *entry;
 
 		if (i == 0 || order[i]->token != order[i - 1]->token)
 		{
-			t = &list->tokens[list->ntokens++];
-			t->items = &order[i];
+			entry = &list->entries[list->nentries++];
+			entry->items = &order[i];
 		}
-		t = &list->tokens[list->ntokens - 1];
-		t->n++;
-		order[i]->token_items = t;
-		order[i]->status = ITEM_LISTED;
+		entry = &list->entries[list->nentries - 1];
+		entry->nitems++;
+		order[i]->entry = entry;
+		order[i]->status = ITEM_MATCHED;
 	}
 }
 
@@ -197,7 +198,7 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 {
 	QueueInfo *queue = item->result ? queue_by_id(lease->queue_id) : NULL;
 
-	return queue && json_fit(item->result, queue->max_payload_bytes) != JSON_FITS;
+	return queue && json_check_limits(item->result, queue->max_payload_bytes) != JSON_WITHIN_LIMITS;
 }
 
 /*
@@ -207,7 +208,7 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 bool
 lease_item_allowed(const LeaseItem *item, int32 queue_id)
 {
-	return item->trusted || privileges_has_id(queue_id, PRIVILEGE_CONSUME);
+	return item->skip_privilege_check || privileges_held_on_queue_id(queue_id, PRIVILEGE_CONSUME);
 }
 
 /*
@@ -216,60 +217,64 @@ lease_item_allowed(const LeaseItem *item, int32 queue_id)
  * false, all are lost.
  */
 static void
-match_items(TokenItems *t, bool found)
+match_items(LeaseEntry *entry, bool found)
 {
-	t->listed = 0;
-	for (int i = 0; i < t->n; i++)
+	entry->matched_mask = 0;
+	for (int i = 0; i < entry->nitems; i++)
 	{
-		LeaseItem *item = t->items[i];
+		LeaseItem *item = entry->items[i];
 
 		item->status = ITEM_LOST;
-		if (!found || (i > 0 && t->items[i - 1]->job_id == item->job_id) ||
-			!lease_item_allowed(item, t->lease.queue_id))
+		if (!found || (i > 0 && entry->items[i - 1]->job_id == item->job_id) ||
+			!lease_item_allowed(item, entry->lease.queue_id))
 			continue;
-		item->position = lease_position(&t->lease, item->job_id);
+		item->position = lease_job_position(&entry->lease, item->job_id);
 		if (item->position >= 0)
-			item->status = lease_result_too_large(&t->lease, item) ? ITEM_TOO_LARGE : ITEM_LISTED;
-		if (item->status == ITEM_LISTED)
-			t->listed |= UINT64CONST(1) << item->position;
+			item->status =
+				lease_result_too_large(&entry->lease, item) ? ITEM_RESULT_TOO_LARGE : ITEM_MATCHED;
+		if (item->status == ITEM_MATCHED)
+			entry->matched_mask |= UINT64CONST(1) << item->position;
 	}
 }
 
-/* Returns how many of the pairs have the status ITEM_LISTED. */
+/* Returns how many of the pairs have the status ITEM_MATCHED. */
 int
-lease_listed_items(const TokenItems *t)
+lease_count_matched_items(const LeaseEntry *entry)
 {
 	int n = 0;
 
-	for (int i = 0; i < t->n; i++)
-		n += t->items[i]->status == ITEM_LISTED;
+	for (int i = 0; i < entry->nitems; i++)
+		n += entry->items[i]->status == ITEM_MATCHED;
 	return n;
 }
 
 /* Returns a bit for each job of a lease that the call may end, or return to its group. */
 static uint64
-jobs_to_end(const TokenItems *t, bool completes)
+affected_jobs_mask(const LeaseEntry *entry, bool is_completion)
 {
-	if (t->listed != 0 && t->lease.group_id > 0 && (!completes || t->lease.drain_told))
-		return PG_UINT64_MAX >> (64 - t->lease.njobs);
-	return t->listed;
+	if (entry->matched_mask != 0 && entry->lease.group_id > 0 &&
+		(!is_completion || entry->lease.drain_told))
+		return PG_UINT64_MAX >> (64 - entry->lease.njobs);
+	return entry->matched_mask;
 }
 
 /* Returns another transaction that has locked one of these jobs, or InvalidTransactionId. */
 static TransactionId
-locker_of_jobs(const TokenItems *t, bool completes)
+find_job_lock_holder(const LeaseEntry *entry, bool is_completion)
 {
-	StoreTable *job = store_open(TABLE_JOB);
+	StoreTable *job_table = store_open(TABLE_JOB);
 	TransactionId locker = InvalidTransactionId;
-	Snapshot snapshot = store_snapshot();
-	uint64 bits = jobs_to_end(t, completes);
+	Snapshot snapshot = store_get_snapshot();
+	uint64 bits = affected_jobs_mask(entry, is_completion);
 
-	store_make_read_slot(job);
+	store_ensure_read_slot(job_table);
 	for (; bits != 0 && !TransactionIdIsValid(locker); bits &= bits - 1)
-		if (store_lease_job(job, snapshot, &t->lease, pg_rightmost_one_pos64(bits), job->read_slot))
-			locker = store_blocker(job, &job->read_slot->tts_tid, LEASE_EXCLUSIVE);
-	store_snapshot_done(snapshot);
-	store_close(job);
+		if (store_lease_fetch_job(job_table, snapshot, &entry->lease, pg_rightmost_one_pos64(bits),
+								  job_table->read_slot))
+			locker =
+				store_get_blocking_xid(job_table, &job_table->read_slot->tts_tid, LEASE_EXCLUSIVE);
+	store_release_snapshot(snapshot);
+	store_close(job_table);
 	return locker;
 }
 
@@ -278,41 +283,43 @@ locker_of_jobs(const TokenItems *t, bool completes)
  * group. For any other lease it waits only with may_wait, because its jobs can end without it.
  */
 static void
-acquire_one(LeaseList *list, TokenItems *t, LeaseUse use, bool may_wait)
+acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool may_wait)
 {
 	for (;;)
 	{
-		Snapshot snapshot = store_snapshot();
-		bool found = store_lease_find(list->lease, snapshot, t->items[0]->token, &t->lease);
+		Snapshot snapshot = store_get_snapshot();
+		bool found =
+			store_lease_find(list->lease_table, snapshot, entry->items[0]->token, &entry->lease);
 		TM_Result result = TM_Ok;
 
-		store_snapshot_done(snapshot);
-		match_items(t, found);
-		if (!found || lease_listed_items(t) == 0)
+		store_release_snapshot(snapshot);
+		match_items(entry, found);
+		if (!found || lease_count_matched_items(entry) == 0)
 			return;
 		DEBUG_POINT("lease-found");
 		/* A transaction that has one job of a group may need the lease for the next one. */
-		if (t->lease.group_id > 0 && t->lease.njobs > 1 && use != LEASE_USE_FIND &&
-			store_wait_for(locker_of_jobs(t, use == LEASE_USE_COMPLETE)))
+		if (entry->lease.group_id > 0 && entry->lease.njobs > 1 && intent != LEASE_INTENT_READ &&
+			store_wait_for_xact(find_job_lock_holder(entry, intent == LEASE_INTENT_COMPLETE)))
 			continue;
-		if (use >= LEASE_USE_END && lease_listed_items(t) == t->lease.njobs)
+		if (intent >= LEASE_INTENT_FINISH && lease_count_matched_items(entry) == entry->lease.njobs)
 		{
-			result = store_lease_delete(list->lease, &t->lease, may_wait || t->lease.group_id > 0);
-			t->deleted = result == TM_Ok;
+			result = store_lease_delete(list->lease_table, &entry->lease,
+										may_wait || entry->lease.group_id > 0);
+			entry->deleted = result == TM_Ok;
 		}
-		else if (use != LEASE_USE_FIND && t->lease.group_id > 0)
+		else if (intent != LEASE_INTENT_READ && entry->lease.group_id > 0)
 		{
 			/*
 			 * What happens to one job of a group decides about the next ones. So only one call at a
 			 * time can finish jobs of a group lease.
 			 */
-			result = store_lease_lock(list->lease, &t->lease, LEASE_EXCLUSIVE, true);
+			result = store_lease_lock(list->lease_table, &entry->lease, LEASE_EXCLUSIVE, true);
 		}
 		if (result == TM_Ok || result == TM_WouldBlock)
 			return;
 		if (result != TM_Updated)
 		{
-			match_items(t, false);
+			match_items(entry, false);
 			return;
 		}
 		CHECK_FOR_INTERRUPTS();
@@ -321,73 +328,74 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use, bool may_wait)
 
 /*
  * Finds, locks or deletes every lease that the pairs name. Afterwards, the status of each pair is
- * ITEM_LISTED, ITEM_TOO_LARGE or ITEM_LOST. The caller must take a new snapshot before it reads the
+ * ITEM_MATCHED, ITEM_RESULT_TOO_LARGE or ITEM_LOST. The caller must take a new snapshot before it reads the
  * jobs, since this function may have waited for a lock.
  */
 void
-lease_acquire(LeaseList *list, LeaseItem *items, int n, LeaseUse use)
+lease_list_acquire(LeaseList *list, LeaseItem *items, int n, LeaseIntent intent)
 {
 	/* A transaction without an id has locked no job, so the owner of a lease cannot wait for it. */
 	bool may_wait = !TransactionIdIsValid(GetTopTransactionIdIfAny());
 
-	lease_open(list, items, n);
-	for (int i = 0; i < list->ntokens; i++)
+	lease_list_open(list, items, n);
+	for (int i = 0; i < list->nentries; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		acquire_one(list, &list->tokens[i], use, may_wait);
+		acquire_lease_entry(list, &list->entries[i], intent, may_wait);
 	}
 }
 
 /* Finds those of these jobs that are still active. Returns how many. */
 static int
-find_jobs_to_lock(const TokenItems *t, StoreTable *job, TupleTableSlot *slot, bool completes,
-				  JobToLock *jobs)
+find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot *slot,
+				  bool is_completion, JobToLock *jobs)
 {
-	const Lease *lease = &t->lease;
-	Snapshot snapshot = store_snapshot();
+	const Lease *lease = &entry->lease;
+	Snapshot snapshot = store_get_snapshot();
 	int n = 0;
 
-	for (uint64 bits = jobs_to_end(t, completes); bits != 0; bits &= bits - 1)
+	for (uint64 bits = affected_jobs_mask(entry, is_completion); bits != 0; bits &= bits - 1)
 	{
 		int position = pg_rightmost_one_pos64(bits);
 		text *key;
 
-		if (!store_lease_job(job, snapshot, lease, position, slot))
+		if (!store_lease_fetch_job(job_table, snapshot, lease, position, slot))
 			continue;
 		key = slot_text(slot, Anum_job_unique_key);
 		jobs[n++] = (JobToLock){lease->job_ids[position], lease->queue_id,
 								key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL, lease};
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return n;
 }
 
 /*
- * Locks the jobs that a call has still to end, in the order of unique_sort_for_locks(), if there
+ * Locks the jobs that a call has still to end, in the order of sort_jobs_in_lock_order(), if there
  * are several. The call must do this before it changes the first job that has a key.
  */
 void
-lease_lock_jobs(LeaseList *list, StoreTable *job, bool completes)
+lease_lock_jobs(LeaseList *list, StoreTable *job_table, bool is_completion)
 {
 	TupleTableSlot *slot;
 	JobToLock *jobs;
-	int most = 0;
+	int max_jobs = 0;
 	int n = 0;
 
 	list->jobs_locked = true;
-	for (int i = 0; i < list->ntokens; i++)
-		most += pg_popcount64(jobs_to_end(&list->tokens[i], completes));
-	if (most < 2)
+	for (int i = 0; i < list->nentries; i++)
+		max_jobs += pg_popcount64(affected_jobs_mask(&list->entries[i], is_completion));
+	if (max_jobs < 2)
 		return;
 	CommandCounterIncrement(); /* hides the jobs that the call has ended */
-	slot = store_read_slot(job);
-	jobs = palloc(most * sizeof(JobToLock));
-	for (int i = 0; i < list->ntokens; i++)
-		n += find_jobs_to_lock(&list->tokens[i], job, slot, completes, &jobs[n]);
-	unique_sort_for_locks(jobs, n);
+	slot = store_create_slot(job_table);
+	jobs = palloc(max_jobs * sizeof(JobToLock));
+	for (int i = 0; i < list->nentries; i++)
+		n += find_jobs_to_lock(&list->entries[i], job_table, slot, is_completion, &jobs[n]);
+	sort_jobs_in_lock_order(jobs, n);
 	for (int i = 0; i < n; i++)
-		(void) store_lease_lock_job(job, jobs[i].lease, lease_position(jobs[i].lease, jobs[i].id),
-									slot, LEASE_EXCLUSIVE, true);
+		(void) store_lease_lock_job(job_table, jobs[i].lease,
+									lease_job_position(jobs[i].lease, jobs[i].id), slot,
+									LEASE_EXCLUSIVE, true);
 	pfree(jobs);
 	ExecDropSingleTupleTableSlot(slot);
 }
@@ -398,15 +406,17 @@ lease_lock_jobs(LeaseList *list, StoreTable *job, bool completes)
  * transaction has ended the run. Waits only for transactions that have locked this job.
  */
 bool
-lease_take_job(LeaseList *list, StoreTable *job, const LeaseItem *item, TupleTableSlot *slot)
+lease_lock_item_job(LeaseList *list, StoreTable *job_table, const LeaseItem *item,
+					TupleTableSlot *slot)
 {
-	Lease *lease = &item->token_items->lease;
+	Lease *lease = &item->entry->lease;
 
-	if (store_lease_lock_job(job, lease, item->position, slot, LEASE_EXCLUSIVE, true) != TM_Ok)
+	if (store_lease_lock_job(job_table, lease, item->position, slot, LEASE_EXCLUSIVE, true) !=
+		TM_Ok)
 		return false;
 	/* Until now, cancel() could set the bit of the job. */
-	if (!item->token_items->deleted)
-		(void) store_lease_reread(list->lease, lease);
+	if (!item->entry->deleted)
+		(void) store_lease_reread(list->lease_table, lease);
 	return true;
 }
 
@@ -416,30 +426,31 @@ lease_take_job(LeaseList *list, StoreTable *job, const LeaseItem *item, TupleTab
  * so the search begins with the last one.
  */
 static bool
-jobs_left(StoreTable *job, const Lease *lease, uint64 gone)
+has_active_jobs(StoreTable *job_table, const Lease *lease, uint64 finished_mask)
 {
-	Snapshot snapshot = store_snapshot();
-	TupleTableSlot *slot = store_read_slot(job);
-	bool left = false;
+	Snapshot snapshot = store_get_snapshot();
+	TupleTableSlot *slot = store_create_slot(job_table);
+	bool found = false;
 
-	for (int i = lease->njobs - 1; i >= 0 && !left; i--)
+	for (int i = lease->njobs - 1; i >= 0 && !found; i--)
 	{
-		if ((gone & (UINT64CONST(1) << i)) == 0)
-			left = store_lease_job(job, snapshot, lease, i, slot);
+		if ((finished_mask & (UINT64CONST(1) << i)) == 0)
+			found = store_lease_fetch_job(job_table, snapshot, lease, i, slot);
 	}
 	ExecDropSingleTupleTableSlot(slot);
-	store_snapshot_done(snapshot);
-	return left;
+	store_release_snapshot(snapshot);
+	return found;
 }
 
 /* Deletes a lease if its last job has ended or left. */
 static void
-delete_if_done(LeaseList *list, TokenItems *t, StoreTable *job, uint64 gone)
+delete_lease_if_empty(LeaseList *list, LeaseEntry *entry, StoreTable *job_table,
+					  uint64 finished_mask)
 {
 	/* If another transaction has locked the row, it stays until the lease expires. */
-	if (!jobs_left(job, &t->lease, gone) &&
-		store_lease_try_lock(list->lease, &t->lease, LEASE_EXCLUSIVE))
-		(void) store_delete(list->lease, &t->lease.tid, true);
+	if (!has_active_jobs(job_table, &entry->lease, finished_mask) &&
+		store_lease_try_lock(list->lease_table, &entry->lease, LEASE_EXCLUSIVE))
+		(void) store_delete(list->lease_table, &entry->lease.tid, true);
 }
 
 /*
@@ -447,38 +458,39 @@ delete_if_done(LeaseList *list, TokenItems *t, StoreTable *job, uint64 gone)
  * the row of a job shows whether it is still active.
  */
 void
-lease_delete_empty(LeaseList *list, StoreTable *job)
+lease_delete_empty(LeaseList *list, StoreTable *job_table)
 {
-	for (int i = 0; i < list->ntokens; i++)
+	for (int i = 0; i < list->nentries; i++)
 	{
-		TokenItems *t = &list->tokens[i];
-		uint64 gone = 0;
+		LeaseEntry *entry = &list->entries[i];
+		uint64 finished_mask = 0;
 
-		if (t->deleted)
+		if (entry->deleted)
 			continue;
-		if (t->lease.group_id > 0)
+		if (entry->lease.group_id > 0)
 		{
-			if (t->ended && store_delete(list->lease, &t->lease.tid, true) != TM_Ok)
+			if (entry->needs_delete &&
+				store_delete(list->lease_table, &entry->lease.tid, true) != TM_Ok)
 				elog(ERROR, "lease " INT64_FORMAT " was concurrently modified while locked",
-					 t->lease.token);
+					 entry->lease.token);
 			continue;
 		}
-		for (int j = 0; j < t->n; j++)
+		for (int j = 0; j < entry->nitems; j++)
 		{
-			LeaseItem *item = t->items[j];
+			LeaseItem *item = entry->items[j];
 
-			if (item->status == ITEM_LOST || item->status == ITEM_LISTED ||
-				item->status == ITEM_TOO_LARGE)
+			if (item->status == ITEM_LOST || item->status == ITEM_MATCHED ||
+				item->status == ITEM_RESULT_TOO_LARGE)
 				continue;
-			gone |= UINT64CONST(1) << item->position;
+			finished_mask |= UINT64CONST(1) << item->position;
 		}
-		if (gone != 0)
-			delete_if_done(list, t, job, gone);
+		if (finished_mask != 0)
+			delete_lease_if_empty(list, entry, job_table, finished_mask);
 	}
 }
 
 void
-lease_close(LeaseList *list)
+lease_list_close(LeaseList *list)
 {
-	store_close(list->lease);
+	store_close(list->lease_table);
 }

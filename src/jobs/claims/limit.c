@@ -43,55 +43,56 @@
 #include "transaction/xact.h"
 
 /* The objsubid of the lock on a queue without a slot. queues.c and queue_drop.h use others. */
-#define LOCK_CLAIM 5
+#define CLAIM_LOCK_SUBID 5
 
 /* What shared memory shows of all queues that share a limit. */
-typedef struct LimitUse
+typedef struct LimitUsage
 {
-	bool exact;
-	int64 active;
-	int64 reserved;
-	bool others_wait; /* a worker waits for a ready job of another one of these queues */
-} LimitUse;
+	bool is_exact;
+	int64 nactive;
+	int64 nreserved;
+	bool other_queues_waiting; /* a worker waits for a ready job of another one of these queues */
+} LimitUsage;
 
 /* Adds up the slots of all queues that share the limit. The caller holds limit_lock. */
-static LimitUse
-read_use(QueueInfo *queue)
+static LimitUsage
+get_usage_locked(QueueInfo *queue)
 {
-	LimitUse use = {.exact = true};
+	LimitUsage usage = {.is_exact = true};
 	QueueSlot *slot;
 
 	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
-	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
+	for (int i = 0; (slot = queue_next_limit_member(queue, &i)) != NULL;)
 	{
-		bool waits = slot != queue->slot && queue_waits_count(&slot->waits) > 0;
+		bool has_waiters = slot != queue->slot && queue_waiters_count(&slot->waiters) > 0;
 
 		SpinLockAcquire(&slot->mutex);
-		use.exact &= slot->exact;
-		use.active += slot->counts[COUNT_ACTIVE];
-		use.reserved += slot->reserved;
-		use.others_wait |= waits && (slot->counts[COUNT_READY] > 0 || !slot->exact);
+		usage.is_exact &= slot->counts_exact;
+		usage.nactive += slot->counts[COUNT_ACTIVE];
+		usage.nreserved += slot->num_reserved_jobs;
+		usage.other_queues_waiting |=
+			has_waiters && (slot->counts[COUNT_READY] > 0 || !slot->counts_exact);
 		SpinLockRelease(&slot->mutex);
 	}
-	return use;
+	return usage;
 }
 
 /* Does the same, and takes limit_lock itself. */
-static LimitUse
-look_at_use(QueueInfo *queue)
+static LimitUsage
+get_usage(QueueInfo *queue)
 {
-	LimitUse use;
+	LimitUsage usage;
 
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	use = read_use(queue);
+	usage = get_usage_locked(queue);
 	LWLockRelease(&jobq_shared->limit_lock);
-	return use;
+	return usage;
 }
 
 /* Counts the active jobs of all queues that share the limit, in the tables. */
 static int64
-count_active(QueueInfo *queue)
+count_jobs_under_limit(QueueInfo *queue)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i"
@@ -99,7 +100,7 @@ count_active(QueueInfo *queue)
 			   " WHERE l.queue_id = $1 OR l.queue_id IN"
 			   " (SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
 			   " ON me.limit_name = q.limit_name WHERE me.id = $1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	Datum value = Int32GetDatum(queue->id);
@@ -115,20 +116,20 @@ count_active(QueueInfo *queue)
 }
 
 static LOCKTAG
-claim_lock(int32 queue_id)
+claim_lock_tag(int32 queue_id)
 {
 	LOCKTAG tag;
 
 	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE), (Oid) queue_id,
-					   LOCK_CLAIM);
+					   CLAIM_LOCK_SUBID);
 	return tag;
 }
 
 /* Returns true if another transaction has claimed jobs of a queue while that had no slot. */
 static bool
-has_claim_lock(int32 queue_id)
+claim_lock_held_by_others(int32 queue_id)
 {
-	LOCKTAG tag = claim_lock(queue_id);
+	LOCKTAG tag = claim_lock_tag(queue_id);
 
 	if (LockAcquire(&tag, ShareLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
 		return true;
@@ -143,24 +144,24 @@ has_claim_lock(int32 queue_id)
 static bool
 has_uncounted_claims(const QueueInfo *queue)
 {
-	bool found = queue->limit_group == 0 && has_claim_lock(queue->id);
+	bool found = queue->limit_name_hash == 0 && claim_lock_held_by_others(queue->id);
 
-	for (int i = 0; i < queue->nmembers && !found; i++)
-		found = has_claim_lock(queue->members[i].queue_id);
-	return found || queue_may_have_new_slots(queue);
+	for (int i = 0; i < queue->num_limit_members && !found; i++)
+		found = claim_lock_held_by_others(queue->limit_members[i].queue_id);
+	return found || queue_should_retry_slot_alloc(queue);
 }
 
 /* Reserves so many jobs, in the slot of the queue, or else with its lock. */
-static Reservation
-reserve(QueueInfo *queue, int jobs)
+static LimitReservation
+make_reservation(QueueInfo *queue, int njobs)
 {
-	Reservation reservation = {.jobs = jobs, .in_slot = queue->slot != NULL};
+	LimitReservation reservation = {.njobs = njobs, .in_shmem = queue->slot != NULL};
 
-	if (jobs > 0 && reservation.in_slot)
-		xact_reserve_jobs(queue, jobs);
-	else if (jobs > 0)
+	if (njobs > 0 && reservation.in_shmem)
+		xact_reserve_jobs(queue, njobs);
+	else if (njobs > 0)
 	{
-		LOCKTAG tag = claim_lock(queue->id);
+		LOCKTAG tag = claim_lock_tag(queue->id);
 
 		(void) LockAcquire(&tag, RowExclusiveLock, false, false);
 	}
@@ -169,74 +170,74 @@ reserve(QueueInfo *queue, int jobs)
 
 /* Reduces a reservation to so many jobs. A claim calls this with the number that it has taken. */
 void
-limit_keep(QueueInfo *queue, Reservation *reservation, int jobs)
+limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int njobs)
 {
-	if (jobs >= reservation->jobs)
+	if (njobs >= reservation->njobs)
 		return;
-	if (reservation->in_slot && queue->slot)
-		xact_reserve_jobs(queue, jobs - reservation->jobs);
-	else if (!reservation->in_slot && jobs == 0)
+	if (reservation->in_shmem && queue->slot)
+		xact_reserve_jobs(queue, njobs - reservation->njobs);
+	else if (!reservation->in_shmem && njobs == 0)
 	{
-		LOCKTAG tag = claim_lock(queue->id);
+		LOCKTAG tag = claim_lock_tag(queue->id);
 
 		(void) LockRelease(&tag, RowExclusiveLock, false);
 	}
-	reservation->jobs = jobs;
+	reservation->njobs = njobs;
 }
 
 /* Does what limit_reserve() says, for a queue with a concurrency. */
-static Reservation
-reserve_within_concurrency(QueueInfo *queue, int wanted)
+static LimitReservation
+reserve_within_concurrency(QueueInfo *queue, int nrequested)
 {
-	int64 mine;
-	int64 own = xact_active(queue, &mine);
+	int64 my_reserved;
+	int64 my_active = xact_get_active_delta(queue, &my_reserved);
 	int64 capacity = queue->concurrency;
-	Reservation reservation = {0};
-	LimitUse use;
+	LimitReservation reservation = {0};
+	LimitUsage usage;
 
 	Assert(queue->concurrency > 0);
 
 	if (queue->slot == NULL)
-		reservation = reserve(queue, wanted);
+		reservation = make_reservation(queue, nrequested);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	use = read_use(queue);
+	usage = get_usage_locked(queue);
 	/*
 	 * For its own share, this transaction does not count what it has reserved, but the jobs that it
 	 * has taken minus those that it has ended. But it leaves the places of ended jobs to other
 	 * queues that wait for them, or else it could keep them for its whole backlog.
 	 */
-	capacity -= use.reserved - mine;
-	if (use.others_wait && own < 0)
-		capacity += own;
+	capacity -= usage.nreserved - my_reserved;
+	if (usage.other_queues_waiting && my_active < 0)
+		capacity += my_active;
 	if (queue->slot)
 	{
-		int64 used = own + (use.exact ? use.active : 0);
+		int64 used = my_active + (usage.is_exact ? usage.nactive : 0);
 
-		reservation = reserve(queue, (int) Max(Min(wanted, capacity - used), 0));
+		reservation = make_reservation(queue, (int) Max(Min(nrequested, capacity - used), 0));
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
-	queue->limit_reserved = use.reserved > mine;
-	if (reservation.jobs > 0 && unlikely(!use.exact || jobq_shared->slots_ran_out))
+	queue->limit_has_reservations = usage.nreserved > my_reserved;
+	if (reservation.njobs > 0 && unlikely(!usage.is_exact || jobq_shared->queue_slots_exhausted))
 	{
 		bool uncounted = has_uncounted_claims(queue);
 
-		capacity = uncounted ? 0 : capacity - count_active(queue);
-		limit_keep(queue, &reservation, (int) Max(capacity, 0));
-		queue->limit_reserved |= uncounted;
+		capacity = uncounted ? 0 : capacity - count_jobs_under_limit(queue);
+		limit_shrink_reservation(queue, &reservation, (int) Max(capacity, 0));
+		queue->limit_has_reservations |= uncounted;
 	}
 	return reservation;
 }
 
 /*
  * Reserves as many jobs as the concurrency of the queue allows a claim to take now, at most the
- * number wanted. They stay reserved until the transaction ends, or until limit_keep(). Does not
+ * number wanted. They stay reserved until the transaction ends, or until limit_shrink_reservation(). Does not
  * wait for other transactions. Raises 53400 if the queue has a rate, but no slot to count it in.
  */
-Reservation
-limit_reserve(QueueInfo *queue, int wanted)
+LimitReservation
+limit_reserve(QueueInfo *queue, int nrequested)
 {
-	if (unlikely(queue->slot == NULL) &&
-		(queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0))
+	if (unlikely(queue->slot == NULL) && (queue->rates[RATE_PER_QUEUE].usecs_per_unit > 0 ||
+										  queue->rates[RATE_SHARED].usecs_per_unit > 0))
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 						errmsg("cannot enforce the rate limit for queue \"%s\" because "
 							   "jobq.max_queues is too low",
@@ -245,8 +246,8 @@ limit_reserve(QueueInfo *queue, int wanted)
 						errhint("Increase jobq.max_queues and restart the server, or drop unused "
 								"queues.")));
 	if (queue->concurrency > 0)
-		return reserve_within_concurrency(queue, wanted);
-	return reserve(queue, wanted);
+		return reserve_within_concurrency(queue, nrequested);
+	return make_reservation(queue, nrequested);
 }
 
 /*
@@ -254,55 +255,55 @@ limit_reserve(QueueInfo *queue, int wanted)
  * Sets queue->retry_at if a rate limit or a cool-down is in the way.
  */
 bool
-limit_is_free(QueueInfo *queue)
+limit_has_capacity(QueueInfo *queue)
 {
-	LimitUse use;
-	TimestampTz free;
+	LimitUsage usage;
+	TimestampTz next_start;
 
 	Assert(IsTransactionState());
 
-	rate_load(queue);
-	free = limit_free_at(queue);
-	if (!TIMESTAMP_IS_NOBEGIN(free))
+	rate_load_state(queue);
+	next_start = limit_next_start_time(queue);
+	if (!TIMESTAMP_IS_NOBEGIN(next_start))
 	{
-		queue->retry_at = free;
+		queue->retry_at = next_start;
 		return false;
 	}
 	if (queue->concurrency == 0 || queue->slot == NULL)
 		return true;
-	use = look_at_use(queue);
-	queue->limit_reserved = use.reserved > 0;
-	return !use.exact || use.active + use.reserved < queue->concurrency;
+	usage = get_usage(queue);
+	queue->limit_has_reservations = usage.nreserved > 0;
+	return !usage.is_exact || usage.nactive + usage.nreserved < queue->concurrency;
 }
 
 /* Returns true if the tables have as many active jobs as the concurrency of the queue allows. */
 bool
-limit_is_full(QueueInfo *queue)
+limit_concurrency_reached(QueueInfo *queue)
 {
-	return queue->concurrency > 0 && count_active(queue) >= queue->concurrency;
+	return queue->concurrency > 0 && count_jobs_under_limit(queue) >= queue->concurrency;
 }
 
 /*
  * Returns when the rates and the cool-down allow the next start, or DT_NOBEGIN if they allow one
- * now. Needs no transaction, but a claim or limit_is_free() must have looked at the queue.
+ * now. Needs no transaction, but a claim or limit_has_capacity() must have looked at the queue.
  */
 TimestampTz
-limit_free_at(QueueInfo *queue)
+limit_next_start_time(QueueInfo *queue)
 {
-	TimestampTz free = rate_free_at(queue);
+	TimestampTz next_start = rate_next_start_time(queue);
 
-	return limit_cools_down(queue) ? Max(free, queue->cool_down_until) : free;
+	return limit_in_cool_down(queue) ? Max(next_start, queue->cool_down_until) : next_start;
 }
 
 /*
- * Like limit_free_at(), but returns DT_NOBEGIN while a claim is under way. So if the result is a
+ * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is under way. So if the result is a
  * time, a new snapshot shows the leases of all jobs that have used up the rate. Needs a
  * transaction.
  */
 TimestampTz
-limit_settled_free_at(QueueInfo *queue)
+limit_stable_next_start_time(QueueInfo *queue)
 {
-	TimestampTz free = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
+	TimestampTz next_start = limit_has_capacity(queue) ? DT_NOBEGIN : limit_next_start_time(queue);
 
-	return rate_applies(queue) && look_at_use(queue).reserved != 0 ? DT_NOBEGIN : free;
+	return rate_limit_enabled(queue) && get_usage(queue).nreserved != 0 ? DT_NOBEGIN : next_start;
 }

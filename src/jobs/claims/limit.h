@@ -10,23 +10,23 @@
 
 /* Returns true if cool_down() lets no job of the queue start now. */
 static inline bool
-limit_cools_down(const QueueInfo *queue)
+limit_in_cool_down(const QueueInfo *queue)
 {
 	return queue->cool_down_until != 0 && queue->cool_down_until > clock_now();
 }
 
 /* The jobs that a claim may take. */
-typedef struct Reservation
+typedef struct LimitReservation
 {
-	int jobs;
-	bool in_slot; /* false: the queue had no slot, and the transaction has a lock instead */
-} Reservation;
+	int njobs;
+	bool in_shmem; /* false: the queue had no slot, and the transaction has a lock instead */
+} LimitReservation;
 
-extern Reservation limit_reserve(QueueInfo *queue, int wanted);
-extern void limit_keep(QueueInfo *queue, Reservation *reservation, int jobs);
-extern bool limit_is_free(QueueInfo *queue);
-extern bool limit_is_full(QueueInfo *queue);
-extern TimestampTz limit_free_at(QueueInfo *queue);
-extern TimestampTz limit_settled_free_at(QueueInfo *queue);
+extern LimitReservation limit_reserve(QueueInfo *queue, int nrequested);
+extern void limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int njobs);
+extern bool limit_has_capacity(QueueInfo *queue);
+extern bool limit_concurrency_reached(QueueInfo *queue);
+extern TimestampTz limit_next_start_time(QueueInfo *queue);
+extern TimestampTz limit_stable_next_start_time(QueueInfo *queue);
 
 #endif

@@ -3,10 +3,10 @@
  * rate.c
  *		Rate limits: caps the total cost of the jobs that a queue starts per interval.
  *
- * This is the generic cell rate algorithm. Starting a job advances the timestamp RateUse.at by the
+ * This is the generic cell rate algorithm. Starting a job advances the timestamp RateUsage.at by the
  * job's cost times the rate's gap. A job may start while that timestamp is less than one burst
  * ahead of the clock. It is charged in full even if that creates a debt, so cheap jobs cannot
- * starve an expensive one. rate_bounded() caps the debt, and resume_queue() clears it.
+ * starve an expensive one. rate_clamp_cost() caps the debt, and resume_queue() clears it.
  *
  * A claim learns the cost of a job only when it has taken it. So the claims of a rate take turns:
  * each holds a lock while it looks for jobs, but not until its commit. Otherwise each of them could
@@ -44,45 +44,46 @@
 #include "transaction/xact.h"
 
 /* The objsubids of the locks on rates. limit.c, queues.c and queue_drop.h use others. */
-#define LOCK_OWN_RATE 16
-#define LOCK_SHARED_RATE 17
+#define OWN_RATE_LOCK_SUBID 16
+#define SHARED_RATE_LOCK_SUBID 17
 
 /* The margin of a saved time: this many microseconds, or this part of the burst if that is more. */
-#define SAVE_MARGIN USECS_PER_SEC
-#define SAVE_MARGIN_OF_BURST (1.0 / 16)
+#define SAVE_MARGIN_USECS USECS_PER_SEC
+#define SAVE_MARGIN_BURST_FRACTION (1.0 / 16)
 
 /* What a commit changes in the rates of a queue. */
-typedef struct RateNote
+typedef struct DeferredRateChange
 {
 	SubTransactionId subid;
 	DbSlot *db;
 	QueueInfo *queue;
-	int64 paid;   /* what jobs had paid before */
-	int64 cost;   /* what they pay instead */
-	bool by_test; /* the transaction of a test has paid the difference already */
+	int64 old_cost;       /* what jobs had paid before */
+	int64 new_cost;       /* what they pay instead */
+	bool already_charged; /* the transaction of a test has paid the difference already */
 	bool clears_debt;
-	RateTime saved[NUM_RATES]; /* the rows that the transaction has inserted; until 0: none */
-} RateNote;
+	RateWatermark
+		saved_times[NUM_RATES]; /* the rows that the transaction has inserted; until 0: none */
+} DeferredRateChange;
 
-NoteList rate_notes = {NULL, sizeof(RateNote), 0, 0};
+DeferredList rate_changes = {NULL, sizeof(DeferredRateChange), 0, 0};
 
-/* Like queue_next_member(), for the slots that have a copy of one rate of a queue. */
+/* Like queue_next_limit_member(), for the slots that have a copy of one rate of a queue. */
 static QueueSlot *
-next_copy(const QueueInfo *queue, RateKind kind, int *position)
+next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 {
-	if (queue->rates[kind].gap == 0)
+	if (queue->rates[kind].usecs_per_unit == 0)
 		return NULL;
-	if (kind == RATE_OWN)
+	if (kind == RATE_PER_QUEUE)
 		return (*position)++ == 0 ? queue->slot : NULL;
-	return queue_next_member(queue, position);
+	return queue_next_limit_member(queue, position);
 }
 
 /* Returns the time up to which a debt uses a rate. Its reach has room for small changes. */
-static RateTime
-time_of_debt(const Rate *rate, double debt, TimestampTz now)
+static RateWatermark
+debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 {
-	return (RateTime){.until = timestamp_add(now, rate_usecs(rate, debt)),
-					  .reach = 2 * rate_bounded(rate, debt)};
+	return (RateWatermark){.used_until = timestamp_add(now, rate_cost_to_usecs(rate, debt)),
+						   .reach = 2 * rate_clamp_cost(rate, debt)};
 }
 
 /*
@@ -90,9 +91,9 @@ time_of_debt(const Rate *rate, double debt, TimestampTz now)
  * the clock was set back or the rate was raised.
  */
 static double
-debt_of_time(const Rate *rate, const RateTime *time, TimestampTz now)
+time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
 {
-	double debt = (time->until > now ? time->until - now : 0) / rate->gap;
+	double debt = (time->used_until > now ? time->used_until - now : 0) / rate->usecs_per_unit;
 
 	return debt <= Max(time->reach, rate->burst + 1.0) ? debt : 0;
 }
@@ -104,16 +105,16 @@ debt_of_time(const Rate *rate, const RateTime *time, TimestampTz now)
 static double
 read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool_down)
 {
-	const Rate *rate = &queue->rates[kind];
+	const RateLimit *rate = &queue->rates[kind];
 	double debt = 0;
 	QueueSlot *slot;
 
 	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
-	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
-		debt = fmax(debt, debt_of_time(rate, &slot->rates[kind].at, now));
-	if (with_cool_down && rate->gap > 0 && queue->cool_down_until != 0)
-		debt = fmax(debt, rate->burst - 1 + (queue->cool_down_until - now) / rate->gap);
+	for (int i = 0; (slot = next_slot_sharing_rate(queue, kind, &i)) != NULL;)
+		debt = fmax(debt, time_to_debt(rate, &slot->rates[kind].current, now));
+	if (with_cool_down && rate->usecs_per_unit > 0 && queue->cool_down_until != 0)
+		debt = fmax(debt, rate->burst - 1 + (queue->cool_down_until - now) / rate->usecs_per_unit);
 	return debt;
 }
 
@@ -125,46 +126,47 @@ write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 
 	Assert(LWLockHeldByMeInMode(&jobq_shared->limit_lock, LW_EXCLUSIVE));
 
-	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
-		slot->rates[kind].at = time_of_debt(&queue->rates[kind], debt, now);
+	for (int i = 0; (slot = next_slot_sharing_rate(queue, kind, &i)) != NULL;)
+		slot->rates[kind].current = debt_to_time(&queue->rates[kind], debt, now);
 }
 
 /* Returns the highest debt in the rows (used_until, reach) that the last statement has returned. */
 static double
-debt_of_rows(const Rate *rate, uint64 nrows, TimestampTz now)
+max_saved_debt(const RateLimit *rate, uint64 nrows, TimestampTz now)
 {
 	double debt = 0;
 	bool isnull;
 
 	for (uint64 i = 0; i < nrows; i++)
 	{
-		RateTime time = {.until = DatumGetTimestampTz(spi_value(i, 1, &isnull)),
-						 .reach = DatumGetFloat8(spi_value(i, 2, &isnull))};
+		RateWatermark time = {.used_until = DatumGetTimestampTz(spi_value(i, 1, &isnull)),
+							  .reach = DatumGetFloat8(spi_value(i, 2, &isnull))};
 
-		debt = fmax(debt, debt_of_time(rate, &time, now));
+		debt = fmax(debt, time_to_debt(rate, &time, now));
 	}
 	return debt;
 }
 
 /* Returns the cost by which a saved time can be ahead of the true one. */
 static double
-save_margin(const Rate *rate)
+get_save_margin(const RateLimit *rate)
 {
-	return fmax(SAVE_MARGIN / rate->gap, (rate->burst - 1) * SAVE_MARGIN_OF_BURST);
+	return fmax(SAVE_MARGIN_USECS / rate->usecs_per_unit,
+				(rate->burst - 1) * SAVE_MARGIN_BURST_FRACTION);
 }
 
 static void
-insert_row(const QueueInfo *queue, RateKind kind, const RateTime *time)
+insert_rate_row(const QueueInfo *queue, RateKind kind, const RateWatermark *time)
 {
 	static SpiStatement insert = {.sql = "INSERT INTO jobq_internal.queue_rate"
 										 " VALUES ($1, $2, $3, $4)",
-								  .result = SPI_OK_INSERT,
+								  .expected = SPI_OK_INSERT,
 								  .nargs = 4,
 								  .argtypes = {INT4OID, TIMESTAMPTZOID, BOOLOID, FLOAT8OID}};
-	Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(time->until),
+	Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(time->used_until),
 					  BoolGetDatum(kind == RATE_SHARED), Float8GetDatum(time->reach)};
 
-	(void) spi_run_alone(&insert, values, NULL);
+	(void) spi_run_standalone(&insert, values, NULL);
 }
 
 /*
@@ -178,49 +180,49 @@ is_loaded(const QueueInfo *queue, RateKind kind)
 
 	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
-	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
-		if (slot->rates_known)
+	for (int i = 0; (slot = next_slot_sharing_rate(queue, kind, &i)) != NULL;)
+		if (slot->rates_loaded)
 			return true;
 	return false;
 }
 
 /* Reads the starts before the last start of the server, if no session has done this. */
 void
-rate_load(QueueInfo *queue)
+rate_load_state(QueueInfo *queue)
 {
 	static SpiStatement read = {
 		.sql = "SELECT used_until, reach FROM jobq_internal.queue_rate"
 			   " WHERE shared = $2 AND (queue_id = $1 OR shared AND queue_id IN"
 			   " (SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
 			   " ON me.limit_name = q.limit_name WHERE me.id = $1))",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, BOOLOID}};
 	QueueSlot *slot = queue->slot;
-	RateTime saved[NUM_RATES] = {0};
+	RateWatermark saved[NUM_RATES] = {0};
 	TimestampTz now;
 	SpiScope scope;
 
-	if (!rate_applies(queue) || slot->rates_known)
+	if (!rate_limit_enabled(queue) || slot->rates_loaded)
 		return;
 	now = clock_now();
 	spi_begin(&scope);
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
-		const Rate *rate = &queue->rates[r];
+		const RateLimit *rate = &queue->rates[r];
 		Datum values[] = {Int32GetDatum(queue->id), BoolGetDatum(r == RATE_SHARED)};
 
-		if (rate->gap > 0)
+		if (rate->usecs_per_unit > 0)
 			saved[r] =
-				time_of_debt(rate, debt_of_rows(rate, spi_run(&read, values, NULL), now), now);
+				debt_to_time(rate, max_saved_debt(rate, spi_run(&read, values, NULL), now), now);
 	}
 	spi_end(&scope);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	for (RateKind r = 0; r < NUM_RATES; r++)
 		if (!is_loaded(queue, r))
-			slot->rates[r].at = saved[r];
+			slot->rates[r].current = saved[r];
 	/* On a standby, jobs start only after its promotion. Until then, the rows can change. */
-	slot->rates_known = !RecoveryInProgress();
+	slot->rates_loaded = !RecoveryInProgress();
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
@@ -229,30 +231,31 @@ rate_load(QueueInfo *queue)
  * when they will.
  */
 static int64
-room_now(const QueueInfo *queue, TimestampTz *free)
+available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 {
-	double room = PG_INT32_MAX;
+	double capacity = PG_INT32_MAX;
 	TimestampTz now;
 
-	*free = DT_NOBEGIN;
+	*next_start = DT_NOBEGIN;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
 	now = clock_now(); /* not before the start that has last moved the rates */
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
-		const Rate *rate = &queue->rates[r];
-		double left = rate->burst - read_debt(queue, r, now, true);
+		const RateLimit *rate = &queue->rates[r];
+		double remaining = rate->burst - read_debt(queue, r, now, true);
 
-		if (rate->gap == 0)
+		if (rate->usecs_per_unit == 0)
 			continue;
-		room = Min(room, left);
-		if (left < 1)
-			*free = Max(*free, timestamp_add(now, rate_usecs(rate, 1 - left)));
+		capacity = Min(capacity, remaining);
+		if (remaining < 1)
+			*next_start =
+				Max(*next_start, timestamp_add(now, rate_cost_to_usecs(rate, 1 - remaining)));
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (room >= 1)
-		return (int64) room;
+	if (capacity >= 1)
+		return (int64) capacity;
 	SpinLockAcquire(&queue->slot->mutex);
-	queue->slot->rate_opens = *free;
+	queue->slot->rate_limited_until = *next_start;
 	SpinLockRelease(&queue->slot->mutex);
 	return 0;
 }
@@ -262,45 +265,45 @@ room_now(const QueueInfo *queue, TimestampTz *free)
  * jobs wait then, because a worker needs that moment to ask again.
  */
 bool
-rate_has_just_opened(QueueInfo *queue)
+rate_was_recently_throttled(QueueInfo *queue)
 {
-	TimestampTz opens;
+	TimestampTz throttled_until;
 	TimestampTz now = clock_now();
 
-	if (!rate_applies(queue))
+	if (!rate_limit_enabled(queue))
 		return false;
 	SpinLockAcquire(&queue->slot->mutex);
-	opens = queue->slot->rate_opens;
+	throttled_until = queue->slot->rate_limited_until;
 	SpinLockRelease(&queue->slot->mutex);
-	return opens <= now && now - RATE_JUST_OPENED < opens;
+	return throttled_until <= now && now - RATE_RECENT_THROTTLE_USECS < throttled_until;
 }
 
 /*
  * Returns when the rates allow the next start, or DT_NOBEGIN if they allow one now. Needs no
- * transaction, but rate_load() must have been called for the queue.
+ * transaction, but rate_load_state() must have been called for the queue.
  */
 TimestampTz
-rate_free_at(QueueInfo *queue)
+rate_next_start_time(QueueInfo *queue)
 {
-	TimestampTz free = DT_NOBEGIN;
+	TimestampTz next_start = DT_NOBEGIN;
 
-	if (rate_applies(queue))
-		(void) room_now(queue, &free);
-	return free;
+	if (rate_limit_enabled(queue))
+		(void) available_capacity(queue, &next_start);
+	return next_start;
 }
 
 static void
-set_claim_lock(LOCKTAG *tag, const QueueInfo *queue)
+set_rate_lock_tag(LOCKTAG *tag, const QueueInfo *queue)
 {
-	bool shared = queue->limit_group != 0;
+	bool shared = queue->limit_name_hash != 0;
 
 	SET_LOCKTAG_OBJECT(*tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE),
-					   shared ? (Oid) queue->limit_group : (Oid) queue->id,
-					   shared ? LOCK_SHARED_RATE : LOCK_OWN_RATE);
+					   shared ? (Oid) queue->limit_name_hash : (Oid) queue->id,
+					   shared ? SHARED_RATE_LOCK_SUBID : OWN_RATE_LOCK_SUBID);
 }
 
 /* The lock of the running claim. The settings of its queue can change while it runs. */
-static LOCKTAG claim_lock;
+static LOCKTAG held_rate_lock;
 
 /*
  * Begins a claim in a queue with a rate, and returns the cost for which the rates have room. The
@@ -310,33 +313,33 @@ static LOCKTAG claim_lock;
 int64
 rate_begin_claim(QueueInfo *queue)
 {
-	TimestampTz free;
-	int64 room;
+	TimestampTz next_start;
+	int64 capacity;
 
-	rate_load(queue);
-	if (room_now(queue, &free) == 0)
+	rate_load_state(queue);
+	if (available_capacity(queue, &next_start) == 0)
 		return 0;
-	set_claim_lock(&claim_lock, queue);
-	(void) LockAcquire(&claim_lock, ExclusiveLock, false, false);
-	room = room_now(queue, &free);
+	set_rate_lock_tag(&held_rate_lock, queue);
+	(void) LockAcquire(&held_rate_lock, ExclusiveLock, false, false);
+	capacity = available_capacity(queue, &next_start);
 	DEBUG_POINT("rate-looked-at");
-	if (room == 0)
-		(void) LockRelease(&claim_lock, ExclusiveLock, false);
-	return room;
+	if (capacity == 0)
+		(void) LockRelease(&held_rate_lock, ExclusiveLock, false);
+	return capacity;
 }
 
-static RateNote *
-add_note(QueueInfo *queue)
+static DeferredRateChange *
+add_rate_change(QueueInfo *queue)
 {
-	DbSlot *db = installation_db();
-	RateNote *note = note_list_add(&rate_notes);
+	DbSlot *db = installation_db_slot();
+	DeferredRateChange *change = deferred_list_append(&rate_changes);
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	note->subid = GetCurrentSubTransactionId();
-	note->db = db;
-	note->queue = queue;
-	return note;
+	change->subid = GetCurrentSubTransactionId();
+	change->db = db;
+	change->queue = queue;
+	return change;
 }
 
 /*
@@ -345,34 +348,34 @@ add_note(QueueInfo *queue)
  * commit.
  */
 static bool
-save_ahead(QueueInfo *queue, int64 more)
+persist_debt(QueueInfo *queue, int64 extra_cost)
 {
 	bool inserted = false;
 
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
-		const Rate *rate = &queue->rates[r];
-		RateUse *use = &queue->slot->rates[r];
+		const RateLimit *rate = &queue->rates[r];
+		RateUsage *usage = &queue->slot->rates[r];
 		TimestampTz now;
-		RateTime time;
+		RateWatermark time;
 		double debt;
 		bool covered;
 
-		if (rate->gap == 0)
+		if (rate->usecs_per_unit == 0)
 			continue;
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		now = clock_now();
-		debt = read_debt(queue, r, now, false) + more;
-		covered = debt <= debt_of_time(rate, &use->saved, now);
-		use->has_new_rows |= !covered;
+		debt = read_debt(queue, r, now, false) + extra_cost;
+		covered = debt <= time_to_debt(rate, &usage->persisted, now);
+		usage->has_new_rows |= !covered;
 		LWLockRelease(&jobq_shared->limit_lock);
 		if (covered)
 			continue;
-		time = time_of_debt(rate, debt + save_margin(rate), now);
+		time = debt_to_time(rate, debt + get_save_margin(rate), now);
 		/* Starts count even if this transaction is rolled back. Then the scheduler saves them. */
-		shmem_tell_scheduler(installation_db(), TASK_SAVE_RATES, now + SAVE_MARGIN);
-		insert_row(queue, r, &time);
-		add_note(queue)->saved[r] = time;
+		shmem_request_task(installation_db_slot(), TASK_SAVE_RATES, now + SAVE_MARGIN_USECS);
+		insert_rate_row(queue, r, &time);
+		add_rate_change(queue)->saved_times[r] = time;
 		inserted = true;
 	}
 	return inserted;
@@ -383,7 +386,7 @@ save_ahead(QueueInfo *queue, int64 more)
  * burst. The part of a cost above the bound was never paid, so it is not refunded. Cannot fail.
  */
 static void
-pay(const QueueInfo *queue, int64 paid, int64 cost)
+charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
 {
 	TimestampTz now;
 
@@ -394,7 +397,8 @@ pay(const QueueInfo *queue, int64 paid, int64 cost)
 		/* If resume_queue() ends a cool-down, nothing of it may be left in the debt. */
 		double debt = read_debt(queue, r, now, queue->cool_down_until <= now);
 
-		debt += rate_bounded(&queue->rates[r], cost) - rate_bounded(&queue->rates[r], paid);
+		debt +=
+			rate_clamp_cost(&queue->rates[r], cost) - rate_clamp_cost(&queue->rates[r], old_cost);
 		write_debt(queue, r, fmax(debt, 0), now);
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
@@ -402,13 +406,13 @@ pay(const QueueInfo *queue, int64 paid, int64 cost)
 
 /* Notes a call of pay() for the commit to make, or in a test for the rollback to undo. */
 static void
-note_payment(QueueInfo *queue, int64 paid, int64 cost)
+record_charge(QueueInfo *queue, int64 old_cost, int64 cost)
 {
-	RateNote *note = add_note(queue);
+	DeferredRateChange *change = add_rate_change(queue);
 
-	note->paid = paid;
-	note->cost = cost;
-	note->by_test = xact_is_test;
+	change->old_cost = old_cost;
+	change->new_cost = cost;
+	change->already_charged = xact_is_test;
 }
 
 /*
@@ -418,14 +422,14 @@ note_payment(QueueInfo *queue, int64 paid, int64 cost)
 bool
 rate_end_claim(QueueInfo *queue, int64 cost)
 {
-	bool pays = cost > 0 && rate_applies(queue);
+	bool must_charge = cost > 0 && rate_limit_enabled(queue);
 
-	if (pays && xact_is_test)
-		note_payment(queue, 0, cost);
-	if (pays)
-		pay(queue, 0, cost);
-	(void) LockRelease(&claim_lock, ExclusiveLock, false);
-	return pays && save_ahead(queue, 0);
+	if (must_charge && xact_is_test)
+		record_charge(queue, 0, cost);
+	if (must_charge)
+		charge_cost(queue, 0, cost);
+	(void) LockRelease(&held_rate_lock, ExclusiveLock, false);
+	return must_charge && persist_debt(queue, 0);
 }
 
 /*
@@ -433,16 +437,16 @@ rate_end_claim(QueueInfo *queue, int64 cost)
  * commit must wait for the disk.
  */
 void
-rate_correct(QueueInfo *queue, int64 paid, int64 cost)
+rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost)
 {
-	if (cost == paid || !rate_applies(queue))
+	if (cost == old_cost || !rate_limit_enabled(queue))
 		return;
-	rate_load(queue);
-	note_payment(queue, paid, cost);
+	rate_load_state(queue);
+	record_charge(queue, old_cost, cost);
 	if (xact_is_test)
-		pay(queue, paid, cost);
-	else if (cost > paid)
-		(void) save_ahead(queue, cost - paid);
+		charge_cost(queue, old_cost, cost);
+	else if (cost > old_cost)
+		(void) persist_debt(queue, cost - old_cost);
 }
 
 /*
@@ -452,15 +456,15 @@ rate_correct(QueueInfo *queue, int64 paid, int64 cost)
 static bool
 is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
-	const Rate *rate = &queue->rates[kind];
+	const RateLimit *rate = &queue->rates[kind];
 	/* Until a start is saved, the time is that of the rows. Their margin is no debt. */
-	double margin = rate->gap > 0 ? save_margin(rate) : 0;
+	double margin = rate->usecs_per_unit > 0 ? get_save_margin(rate) : 0;
 	QueueSlot *slot;
 
 	Assert(LWLockHeldByMe(&jobq_shared->limit_lock));
 
-	for (int i = 0; (slot = next_copy(queue, kind, &i)) != NULL;)
-		if (slot->rates[kind].saved.until != 0)
+	for (int i = 0; (slot = next_slot_sharing_rate(queue, kind, &i)) != NULL;)
+		if (slot->rates[kind].persisted.used_until != 0)
 			margin = 0;
 	return read_debt(queue, kind, clock_now(), false) > rate->burst + margin;
 }
@@ -477,12 +481,12 @@ clear_debt(DbSlot *db, const QueueInfo *queue)
 		if (!is_overdrawn(queue, r))
 			continue;
 		write_debt(queue, r, queue->rates[r].burst - 1, clock_now());
-		for (int i = 0; (slot = next_copy(queue, r, &i)) != NULL;)
-			slot->rates[r].has_new_rows = slot->rates[r].was_cleared = true;
+		for (int i = 0; (slot = next_slot_sharing_rate(queue, r, &i)) != NULL;)
+			slot->rates[r].has_new_rows = slot->rates[r].debt_cleared = true;
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
-	shmem_tell_scheduler(db, TASK_SAVE_RATES, clock_now());
-	wake_limited(db, queue->slot, PG_INT32_MAX);
+	shmem_request_task(db, TASK_SAVE_RATES, clock_now());
+	wake_limit_waiters(db, queue->slot, PG_INT32_MAX);
 }
 
 /*
@@ -494,23 +498,23 @@ rate_clear_debt(QueueInfo *queue)
 {
 	bool overdrawn;
 
-	if (!rate_applies(queue))
+	if (!rate_limit_enabled(queue))
 		return;
-	rate_load(queue);
+	rate_load_state(queue);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	overdrawn = is_overdrawn(queue, RATE_OWN) || is_overdrawn(queue, RATE_SHARED);
+	overdrawn = is_overdrawn(queue, RATE_PER_QUEUE) || is_overdrawn(queue, RATE_SHARED);
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (overdrawn && xact_is_test)
-		clear_debt(installation_db(), queue);
-	else if (overdrawn || rate_notes.n > 0) /* a note can add a debt */
-		add_note(queue)->clears_debt = true;
+		clear_debt(installation_db_slot(), queue);
+	else if (overdrawn || rate_changes.nitems > 0) /* a note can add a debt */
+		add_rate_change(queue)->clears_debt = true;
 }
 
 /* Raises 0A000 if the commit would change a rate, because COMMIT PREPARED calls no extension. */
 void
 rate_check_prepare(void)
 {
-	if (rate_notes.n > 0)
+	if (rate_changes.nitems > 0)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has adjusted rate limit usage"),
 						errhint("Call jobq.set_cost() or jobq.resume_queue() in a separate "
@@ -519,11 +523,11 @@ rate_check_prepare(void)
 
 /* Returns true if the queue of a note still has a rate, and the same slot. */
 static bool
-still_applies(const RateNote *note)
+rate_change_is_valid(const DeferredRateChange *change)
 {
-	const QueueInfo *queue = note->queue;
+	const QueueInfo *queue = change->queue;
 
-	return rate_applies(queue) && queue->slot->queue_id == queue->id &&
+	return rate_limit_enabled(queue) && queue->slot->queue_id == queue->id &&
 		   queue->slot->db_oid == MyDatabaseId;
 }
 
@@ -532,66 +536,66 @@ still_applies(const RateNote *note)
  * InvalidSubTransactionId in all. So the next test finds the rates as they were. Cannot fail.
  */
 void
-rate_aborted(SubTransactionId subid)
+rate_at_abort(SubTransactionId subid)
 {
-	for (int i = rate_notes.n - 1; i >= 0; i--)
+	for (int i = rate_changes.nitems - 1; i >= 0; i--)
 	{
-		const RateNote *note = &((RateNote *) rate_notes.items)[i];
+		const DeferredRateChange *change = &((DeferredRateChange *) rate_changes.items)[i];
 
-		if (note->subid >= subid && note->by_test && still_applies(note))
-			pay(note->queue, note->cost, note->paid);
+		if (change->subid >= subid && change->already_charged && rate_change_is_valid(change))
+			charge_cost(change->queue, change->new_cost, change->old_cost);
 	}
 }
 
 /* After a refund, tells the waiters of all queues that share the limit that it opens earlier. */
 static void
-reset_timers(DbSlot *db, const QueueInfo *queue)
+reset_waiter_timers(DbSlot *db, const QueueInfo *queue)
 {
 	QueueSlot *slot;
 
-	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
+	for (int i = 0; (slot = queue_next_limit_member(queue, &i)) != NULL;)
 	{
-		queue_waits_reset_timers(&slot->waits);
+		queue_waiters_reset_timers(&slot->waiters);
 		wait_timer_vacate(&db->executor_timer);
 		executor_slot_wake(db, slot, 1);
 	}
 }
 
 static void
-apply_note(const RateNote *note)
+apply_rate_change(const DeferredRateChange *change)
 {
-	QueueInfo *queue = note->queue;
+	QueueInfo *queue = change->queue;
 	QueueSlot *slot = queue->slot;
-	bool was_used_up;
+	bool was_throttled;
 
-	if (note->by_test || !still_applies(note))
+	if (change->already_charged || !rate_change_is_valid(change))
 		return;
-	if (note->clears_debt)
+	if (change->clears_debt)
 	{
-		clear_debt(note->db, queue);
+		clear_debt(change->db, queue);
 		return;
 	}
-	if (note->cost == note->paid)
+	if (change->new_cost == change->old_cost)
 	{
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		for (RateKind r = 0; r < NUM_RATES; r++)
-			if (note->saved[r].until != 0)
-				slot->rates[r].saved = note->saved[r];
+			if (change->saved_times[r].used_until != 0)
+				slot->rates[r].persisted = change->saved_times[r];
 		LWLockRelease(&jobq_shared->limit_lock);
 		return;
 	}
-	was_used_up = !TIMESTAMP_IS_NOBEGIN(rate_free_at(queue));
-	pay(queue, note->paid, note->cost);
-	if (note->cost < note->paid && was_used_up)
-		reset_timers(note->db, queue);
+	was_throttled = !TIMESTAMP_IS_NOBEGIN(rate_next_start_time(queue));
+	charge_cost(queue, change->old_cost, change->new_cost);
+	if (change->new_cost < change->old_cost && was_throttled)
+		reset_waiter_timers(change->db, queue);
 }
 
 /* After a commit: applies the notes to shared memory. Cannot fail. */
 void
-rate_committed(void)
+rate_at_commit(void)
 {
-	for (int i = 0; i < rate_notes.n; i++)
-		apply_note(&((RateNote *) rate_notes.items)[i]);
+	for (int i = 0; i < rate_changes.nitems; i++)
+		apply_rate_change(&((DeferredRateChange *) rate_changes.items)[i]);
 }
 
 /*
@@ -599,7 +603,7 @@ rate_committed(void)
  * the true time without a margin.
  */
 void
-rate_replace_rows(QueueInfo *queue, RateKind kind, bool exact)
+rate_compact_rows(QueueInfo *queue, RateKind kind, bool exact)
 {
 	/* A claim can have inserted a row while its queue was dropped. */
 	static SpiStatement delete = {
@@ -607,41 +611,41 @@ rate_replace_rows(QueueInfo *queue, RateKind kind, bool exact)
 			   " WHERE NOT EXISTS (SELECT FROM jobq_internal.queue q WHERE q.id = r.queue_id))"
 			   " DELETE FROM jobq_internal.queue_rate WHERE queue_id = $1 AND shared = $2"
 			   " RETURNING used_until, reach",
-		.result = SPI_OK_DELETE_RETURNING,
+		.expected = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {INT4OID, BOOLOID}};
-	const Rate *rate = &queue->rates[kind];
-	RateUse *use = &queue->slot->rates[kind];
+	const RateLimit *rate = &queue->rates[kind];
+	RateUsage *usage = &queue->slot->rates[kind];
 	Datum values[] = {Int32GetDatum(queue->id), BoolGetDatum(kind == RATE_SHARED)};
 	TimestampTz now = clock_now();
 	SpiScope scope;
-	RateTime time;
+	RateWatermark time;
 	double debt;
 
 	spi_begin(&scope);
-	debt = debt_of_rows(rate, spi_run(&delete, values, NULL), now);
+	debt = max_saved_debt(rate, spi_run(&delete, values, NULL), now);
 	spi_end(&scope);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	now = clock_now();
-	exact |= use->was_cleared;
-	use->was_cleared = false;
-	time = time_of_debt(rate, fmax(exact ? 0 : debt, read_debt(queue, kind, now, false)), now);
+	exact |= usage->debt_cleared;
+	usage->debt_cleared = false;
+	time = debt_to_time(rate, fmax(exact ? 0 : debt, read_debt(queue, kind, now, false)), now);
 	if (exact)
-		use->saved = (RateTime){0};
+		usage->persisted = (RateWatermark){0};
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (time.until > now)
-		insert_row(queue, kind, &time);
+	if (time.used_until > now)
+		insert_rate_row(queue, kind, &time);
 }
 
 /* Forgets all starts of a queue, so that its rate limit allows a whole burst. For tests. */
 void
-rate_forget_starts(QueueInfo *queue)
+rate_reset_usage(QueueInfo *queue)
 {
 	if (queue->slot == NULL)
 		return;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	for (RateKind r = 0; r < NUM_RATES; r++)
-		queue->slot->rates[r].at = (RateTime){0};
-	queue->slot->rates_known = true;
+		queue->slot->rates[r].current = (RateWatermark){0};
+	queue->slot->rates_loaded = true;
 	LWLockRelease(&jobq_shared->limit_lock);
 }

@@ -38,9 +38,9 @@
  * A lease from before the start is not ended earlier than this time after the start, in
  * microseconds. If the lease is shorter than this, its own length counts.
  */
-#define START_GRACE (30 * USECS_PER_SEC)
+#define RESTART_GRACE_USECS (30 * USECS_PER_SEC)
 
-static int64 my_key = 0;
+static int64 my_session_key = 0;
 
 /*
  * Has the server look every second, also during a statement, whether the client of this session is
@@ -63,12 +63,12 @@ liveness_watch_client(void)
 
 /* Runs when the process exits. Clears its slot, and has the scheduler end its leases. */
 static void
-session_ends(int code, Datum arg)
+session_exit_callback(int code, Datum arg)
 {
 	DbSlot *db = (DbSlot *) DatumGetPointer(arg);
 
-	pg_atomic_write_u64(&jobq_sessions[backend_index_compat()], 0);
-	shmem_tell_scheduler(db, TASK_END_LEASES_OF_ENDED_SESSIONS, DT_NOBEGIN);
+	pg_atomic_write_u64(&jobq_session_keys[backend_index_compat()], 0);
+	shmem_request_task(db, TASK_RECLAIM_ORPHANED_LEASES, DT_NOBEGIN);
 }
 
 /*
@@ -76,7 +76,7 @@ session_ends(int code, Datum arg)
  * old as that, because it starts when the recovery has ended, and the server restarts if it dies.
  */
 static int64
-server_age(void)
+primary_uptime_usecs(void)
 {
 	int n = pgstat_fetch_stat_numbackends();
 	int64 age = 0;
@@ -98,10 +98,10 @@ server_age(void)
  * Then the first session that asks finds it out.
  */
 static TimestampTz
-running_since(void)
+get_primary_start_time(void)
 {
 	if (jobq_shared->running_since == 0 && !RecoveryInProgress())
-		jobq_shared->running_since = clock_now() - server_age();
+		jobq_shared->running_since = clock_now() - primary_uptime_usecs();
 	return jobq_shared->running_since;
 }
 
@@ -110,42 +110,43 @@ running_since(void)
  * jobq.session_liveness. The first call allocates the key.
  */
 int64
-liveness_key(DbSlot *db)
+liveness_get_session_key(DbSlot *db)
 {
-	(void) running_since(); /* liveness_grace() needs this time, whatever the setting is */
+	(void)
+		get_primary_start_time(); /* liveness_grace_deadline() needs this time, whatever the setting is */
 	if (!jobq_session_liveness)
 		return 0;
-	if (my_key == 0)
+	if (my_session_key == 0)
 	{
 		/* Ids are unique only in their database, but the slots belong to the whole server. */
-		my_key = ((int64) (MyDatabaseId & 0x3fffff) << 41) |
-				 (id_allocate(db) & ((INT64CONST(1) << 41) - 1));
-		on_shmem_exit(session_ends, PointerGetDatum(db));
-		pg_atomic_write_u64(&jobq_sessions[backend_index_compat()], (uint64) my_key);
+		my_session_key = ((int64) (MyDatabaseId & 0x3fffff) << 41) |
+						 (id_allocate(db) & ((INT64CONST(1) << 41) - 1));
+		on_shmem_exit(session_exit_callback, PointerGetDatum(db));
+		pg_atomic_write_u64(&jobq_session_keys[backend_index_compat()], (uint64) my_session_key);
 	}
-	return my_key;
+	return my_session_key;
 }
 
 /* Returns true if the lease is from before the server was started or promoted. */
 static bool
-predates_start(const Lease *lease)
+predates_server_start(const Lease *lease)
 {
-	TimestampTz since = running_since();
+	TimestampTz since = get_primary_start_time();
 
 	return since == 0 || lease->started < since;
 }
 
 /* Returns true if the session or executor that took the lease has certainly ended. */
 bool
-liveness_has_ended(const Lease *lease)
+liveness_owner_exited(const Lease *lease)
 {
 	/* An executor never survives the server, so it does not matter when the lease was made. */
 	if (lease->session < 0)
-		return !executor_slot_has_key(lease->session);
-	if (lease->session == 0 || predates_start(lease))
+		return !executor_slot_key_is_live(lease->session);
+	if (lease->session == 0 || predates_server_start(lease))
 		return false;
 	for (int i = 0; i < MaxBackends; i++)
-		if (pg_atomic_read_u64(&jobq_sessions[i]) == (uint64) lease->session)
+		if (pg_atomic_read_u64(&jobq_session_keys[i]) == (uint64) lease->session)
 			return false;
 	return true;
 }
@@ -156,7 +157,7 @@ liveness_has_ended(const Lease *lease)
  * Touches only shared memory, so it is safe during error recovery.
  */
 void
-liveness_disk_full(DbSlot *db)
+liveness_record_disk_full(DbSlot *db)
 {
 	pg_atomic_write_u64(&db->disk_full_at, (uint64) clock_now());
 }
@@ -167,15 +168,15 @@ liveness_disk_full(DbSlot *db)
  * start. Executors exit with the server, so a start gives their leases no extra time.
  */
 TimestampTz
-liveness_grace(const Lease *lease)
+liveness_grace_deadline(const Lease *lease)
 {
-	TimestampTz until = lease_extension_until(lease->token, NULL);
-	TimestampTz outage = (TimestampTz) pg_atomic_read_u64(&installation_db()->disk_full_at);
-	int64 grace = Min(lease->lease_until - lease->started, START_GRACE);
+	TimestampTz until = lease_extension_get_expiry(lease->token, NULL);
+	TimestampTz outage = (TimestampTz) pg_atomic_read_u64(&installation_db_slot()->disk_full_at);
+	int64 grace = Min(lease->lease_until - lease->started, RESTART_GRACE_USECS);
 
 	if (outage != 0 && lease->started <= outage)
 		until = max_int64(until, timestamp_add(outage, grace));
-	if (lease->session >= 0 && predates_start(lease))
-		until = max_int64(until, timestamp_add(running_since(), grace));
+	if (lease->session >= 0 && predates_server_start(lease))
+		until = max_int64(until, timestamp_add(get_primary_start_time(), grace));
 	return until;
 }

@@ -8,9 +8,9 @@
 #include "store/store.h"
 
 extern void liveness_watch_client(void);
-extern int64 liveness_key(DbSlot *db);
-extern bool liveness_has_ended(const Lease *lease);
-extern void liveness_disk_full(DbSlot *db);
-extern TimestampTz liveness_grace(const Lease *lease);
+extern int64 liveness_get_session_key(DbSlot *db);
+extern bool liveness_owner_exited(const Lease *lease);
+extern void liveness_record_disk_full(DbSlot *db);
+extern TimestampTz liveness_grace_deadline(const Lease *lease);
 
 #endif

@@ -4,20 +4,20 @@
 
 #include "shmem/shmem.h"
 
-/* How many more suspects a claim may take. Set db and worker, and end with suspect_room_end(). */
-typedef struct SuspectRoom
+/* How many more suspects a claim may take. Set db and worker, and end with suspect_quota_end(). */
+typedef struct SuspectQuota
 {
 	DbSlot *db;
 	const text *worker; /* NULL: it gave no name */
-	bool counted;       /* the claim has tried to lock the worker, and free is set */
-	bool locked;
-	bool used; /* the claim has taken a suspect */
-	int free;
-} SuspectRoom;
+	bool initialized;   /* the claim has tried to lock the worker, and free is set */
+	bool worker_locked;
+	bool claimed_any; /* the claim has taken a suspect */
+	int remaining;
+} SuspectQuota;
 
-extern int64 suspect_holder(const text *worker);
-extern bool suspect_fits(SuspectRoom *room, int crashes);
-extern void suspect_taken(SuspectRoom *room, int crashes);
-extern void suspect_room_end(SuspectRoom *room);
+extern int64 suspect_worker_hash(const text *worker);
+extern bool suspect_quota_allows(SuspectQuota *quota, int crashes);
+extern void suspect_quota_consume(SuspectQuota *quota, int crashes);
+extern void suspect_quota_end(SuspectQuota *quota);
 
 #endif

@@ -18,24 +18,24 @@
 #include "utils/memutils.h"
 
 #include "base/lanes.h"
+#include "jobs/groups/group_action.h"
 #include "jobs/groups/group_backlog.h"
 #include "jobs/groups/group_lock.h"
-#include "jobs/groups/group_note.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 /*
  * Notes that a job joins its group at the end of the backlog. row has no place. But if its
- * group_seq comes from backlog_forget(), the job keeps its turn among those of this transaction.
+ * group_seq comes from backlog_cancel_join(), the job keeps its turn among those of this transaction.
  */
 void
-backlog_join(QueueInfo *queue, const text *key, const BacklogRow *row)
+backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row)
 {
-	Note *note = group_note_add(NOTE_JOIN, queue, key);
+	GroupAction *action = group_action_add(GROUP_ACTION_JOIN, queue, key);
 
-	note->u.row = *row;
+	action->u.row = *row;
 	if (row->group_seq == 0)
-		note->u.row.group_seq = group_notes.n;
+		action->u.row.group_seq = group_actions.nitems;
 }
 
 /*
@@ -46,7 +46,7 @@ backlog_join(QueueInfo *queue, const text *key, const BacklogRow *row)
  * or it has the ticket of the group, and returns it with a from_group_seq that includes the job.
  */
 void
-backlog_put_back(QueueInfo *queue, const text *key, const BacklogRow *row)
+backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row)
 {
 	StoreTable *backlog;
 	TupleTableSlot *slot;
@@ -56,26 +56,27 @@ backlog_put_back(QueueInfo *queue, const text *key, const BacklogRow *row)
 		BacklogRow moved = *row;
 
 		moved.group_id = moved.group_seq = 0;
-		backlog_join(queue, key, &moved);
+		backlog_record_join(queue, key, &moved);
 		return;
 	}
 	backlog = store_open(TABLE_GROUP_BACKLOG);
-	slot = store_slot(backlog, 0);
-	store_backlog_fill(slot, row, id_allocate(installation_db()));
+	slot = store_insert_slot(backlog, 0);
+	store_backlog_fill(slot, row, id_allocate(installation_db_slot()));
 	store_insert(backlog, &slot, 1);
 	store_close(backlog);
-	xact_count(queue, backlog_counter(row), 1);
+	xact_add_count(queue, backlog_counter(row), 1);
 	CommandCounterIncrement();
 }
 
 /* Notes that the ticket of a group returns, which this transaction has deleted. */
 void
-backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id, const TicketReturn *how)
+backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id,
+					  const GroupTicketReturn *ticket_return)
 {
-	Note *note = group_note_add(NOTE_RETURN_TICKET, queue, key);
+	GroupAction *action = group_action_add(GROUP_ACTION_RETURN_TICKET, queue, key);
 
-	note->group_id = group_id;
-	note->u.how = *how;
+	action->group_id = group_id;
+	action->u.ticket_return = *ticket_return;
 }
 
 /*
@@ -83,13 +84,14 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id, const T
  * does not wait for the group because of this.
  */
 void
-backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket)
+backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ticket)
 {
-	TicketReturn how = {
-		.from_group_seq = ticket->from_group_seq, .lane = LANE_GROUP, .leases = ticket->leases};
+	GroupTicketReturn ticket_return = {.from_group_seq = ticket->from_group_seq,
+									   .lane = LANE_GROUP,
+									   .leases_started = ticket->leases};
 
-	backlog_return_ticket(queue, key, ticket->group_id, &how);
-	NOTE(group_notes.n - 1)->may_defer = true;
+	backlog_return_ticket(queue, key, ticket->group_id, &ticket_return);
+	GROUP_ACTION(group_actions.nitems - 1)->may_defer = true;
 }
 
 /*
@@ -97,13 +99,13 @@ backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *tick
  * them. The commit does not wait for the group because of this.
  */
 void
-backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leases)
+backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id, int64 nleases)
 {
-	Note *note = group_note_add(NOTE_ENDED, queue, key);
+	GroupAction *action = group_action_add(GROUP_ACTION_RELEASE_LEASES, queue, key);
 
-	note->group_id = group_id;
-	note->u.leases = leases;
-	note->may_defer = true;
+	action->group_id = group_id;
+	action->u.nleases = nleases;
+	action->may_defer = true;
 }
 
 /*
@@ -111,26 +113,26 @@ backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leas
  * may not have to wait for its first job any more.
  */
 void
-backlog_changed(QueueInfo *queue, const text *key, bool was_ready)
+backlog_record_change(QueueInfo *queue, const text *key, bool was_ready)
 {
-	Note *note = group_note_add(NOTE_CHANGED, queue, key);
+	GroupAction *action = group_action_add(GROUP_ACTION_BACKLOG_CHANGED, queue, key);
 
-	note->may_defer = true;
-	note->u.may_only_empty = was_ready && !queue_is_parallel(queue);
+	action->may_defer = true;
+	action->u.check_empty_only = was_ready && !queue_is_parallel(queue);
 }
 
 /* Notes that the settings of a group have changed, so that its ticket may belong elsewhere. */
 void
-backlog_recheck(QueueInfo *queue, const text *key)
+backlog_request_recheck(QueueInfo *queue, const text *key)
 {
-	(void) group_note_add(NOTE_RECHECK, queue, key);
+	(void) group_action_add(GROUP_ACTION_RECHECK, queue, key);
 }
 
 /* Returns true if this transaction has noted that a job joins the backlog of its group. */
 bool
-backlog_joins(int64 job_id)
+backlog_job_is_joining(int64 job_id)
 {
-	return group_note_of_job(job_id) >= 0;
+	return group_action_find_join(job_id) >= 0;
 }
 
 /*
@@ -138,14 +140,14 @@ backlog_joins(int64 job_id)
  * something else with the job. Sets *row to what was noted. Returns false if there is no such note.
  */
 bool
-backlog_forget(int64 job_id, BacklogRow *row)
+backlog_cancel_join(int64 job_id, BacklogRow *row)
 {
-	int i = group_note_of_job(job_id);
+	int i = group_action_find_join(job_id);
 
 	if (i < 0)
 		return false;
-	*row = NOTE(i)->u.row;
-	group_note_add(NOTE_FORGET, NULL, NULL)->u.row.job_id = job_id;
+	*row = GROUP_ACTION(i)->u.row;
+	group_action_add(GROUP_ACTION_CANCEL_JOIN, NULL, NULL)->u.row.job_id = job_id;
 	return true;
 }
 
@@ -155,7 +157,8 @@ backlog_forget(int64 job_id, BacklogRow *row)
  * jobq_internal.ready.
  */
 static bool
-can_continue(const Note *note, QueueInfo *queue, GroupChoice groups, Ticket *ticket)
+can_reacquire_ticket(const GroupAction *action, QueueInfo *queue, GroupFilter group_filter,
+					 Ticket *ticket)
 {
 	StoreTable *backlog;
 	Snapshot snapshot;
@@ -163,25 +166,26 @@ can_continue(const Note *note, QueueInfo *queue, GroupChoice groups, Ticket *tic
 	int64 bound;
 	bool found;
 
-	if (note->kind != NOTE_RETURN_TICKET || note->queue_id != queue->id ||
-		!note->u.how.may_continue || !lane_is_chosen(groups, note->u.how.lane))
+	if (action->kind != GROUP_ACTION_RETURN_TICKET || action->queue_id != queue->id ||
+		!action->u.ticket_return.can_reacquire ||
+		!lane_matches_filter(group_filter, action->u.ticket_return.lane))
 		return false;
 	backlog = store_open(TABLE_GROUP_BACKLOG);
-	bound = group_lock_bound(queue->id, note->group_id);
-	snapshot = store_snapshot();
-	found =
-		store_backlog_head(backlog, snapshot, note->group_id, note->u.how.from_group_seq, &head);
-	store_snapshot_done(snapshot);
+	bound = group_get_seq_bound(queue->id, action->group_id);
+	snapshot = store_get_snapshot();
+	found = store_backlog_head(backlog, snapshot, action->group_id,
+							   action->u.ticket_return.from_group_seq, &head);
+	store_release_snapshot(snapshot);
 	store_close(backlog);
 	if (!found || !group_seq_is_before(head.group_seq, bound))
 		return false;
 	memset(ticket, 0, sizeof(*ticket));
-	ticket->seq = note->u.how.return_seq;
-	ticket->job_id = ticket->group_id = note->group_id;
+	ticket->seq = action->u.ticket_return.return_seq;
+	ticket->job_id = ticket->group_id = action->group_id;
 	ticket->queue_id = queue->id;
-	ticket->lane = note->u.how.lane;
+	ticket->lane = action->u.ticket_return.lane;
 	ticket->priority = head.priority;
-	ticket->from_group_seq = note->u.how.from_group_seq;
+	ticket->from_group_seq = action->u.ticket_return.from_group_seq;
 	return true;
 }
 
@@ -191,21 +195,21 @@ can_continue(const Note *note, QueueInfo *queue, GroupChoice groups, Ticket *tic
  * if there is no such group.
  */
 bool
-backlog_reclaim_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket)
+backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *ticket)
 {
 	/* A search resumes here, so that it does not begin with the same empty groups each time. */
-	static int resume = 0;
-	int i = group_notes.n - 1;
-	bool found = i >= 0 && can_continue(NOTE(i), queue, groups, ticket);
+	static int resume_index = 0;
+	int i = group_actions.nitems - 1;
+	bool found = i >= 0 && can_reacquire_ticket(GROUP_ACTION(i), queue, group_filter, ticket);
 
-	for (int left = group_notes.n - 1; left > 0 && !found; left--)
+	for (int remaining = group_actions.nitems - 1; remaining > 0 && !found; remaining--)
 	{
 		CHECK_FOR_INTERRUPTS();
-		i = resume = (resume + 1) % (group_notes.n - 1);
-		found = can_continue(NOTE(i), queue, groups, ticket);
+		i = resume_index = (resume_index + 1) % (group_actions.nitems - 1);
+		found = can_reacquire_ticket(GROUP_ACTION(i), queue, group_filter, ticket);
 	}
 	if (found)
-		group_note_retake(i);
+		group_action_reacquire_ticket(i);
 	return found;
 }
 
@@ -214,13 +218,14 @@ backlog_reclaim_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket)
  * because of its weight. Sets *priority to that of the group's next job.
  */
 bool
-backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priority)
+backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority)
 {
 	Ticket ticket;
 
-	if (group_notes.n == 0 || NOTE(group_notes.n - 1)->kind != NOTE_RETURN_TICKET ||
-		NOTE(group_notes.n - 1)->u.how.return_seq >= 0 ||
-		!can_continue(NOTE(group_notes.n - 1), queue, groups, &ticket))
+	if (group_actions.nitems == 0 ||
+		GROUP_ACTION(group_actions.nitems - 1)->kind != GROUP_ACTION_RETURN_TICKET ||
+		GROUP_ACTION(group_actions.nitems - 1)->u.ticket_return.return_seq >= 0 ||
+		!can_reacquire_ticket(GROUP_ACTION(group_actions.nitems - 1), queue, group_filter, &ticket))
 		return false;
 	*priority = ticket.priority;
 	return true;
@@ -235,23 +240,23 @@ backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priority)
 bool
 backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)
 {
-	int i = group_note_of_ticket(queue->id, key);
-	TicketReturn how;
+	int i = group_action_find_ticket_return(queue->id, key);
+	GroupTicketReturn ticket_return;
 
 	if (i < 0)
 		return false;
-	how = NOTE(i)->u.how;
-	if (how.dead_job == 0 || (dead_job != 0 && how.dead_job != dead_job))
+	ticket_return = GROUP_ACTION(i)->u.ticket_return;
+	if (ticket_return.dead_job_id == 0 || (dead_job != 0 && ticket_return.dead_job_id != dead_job))
 		return false;
-	*row = (BlockedGroup){.group_id = NOTE(i)->group_id,
+	*row = (BlockedGroup){.group_id = GROUP_ACTION(i)->group_id,
 						  .queue_id = queue->id,
-						  .blocked = true,
-						  .from_group_seq = how.from_group_seq,
-						  .dead_job = how.dead_job,
-						  .dead_group_seq = how.dead_group_seq};
-	group_note_retake(i);
-	how.dead_job = 0;
-	backlog_return_ticket(queue, key, row->group_id, &how);
+						  .blocked_by_dead_job = true,
+						  .from_group_seq = ticket_return.from_group_seq,
+						  .dead_job = ticket_return.dead_job_id,
+						  .dead_group_seq = ticket_return.dead_group_seq};
+	group_action_reacquire_ticket(i);
+	ticket_return.dead_job_id = 0;
+	backlog_return_ticket(queue, key, row->group_id, &ticket_return);
 	return true;
 }
 
@@ -260,14 +265,16 @@ backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup 
  * *job_ids is a new array of their ids.
  */
 int
-backlog_joining(int64 **job_ids)
+backlog_get_joining_jobs(int64 **job_ids)
 {
-	bool *forgotten = group_note_forgotten();
+	bool *cancelled = group_action_cancelled_flags();
 	int n = 0;
 
-	*job_ids = MemoryContextAllocHuge(CurrentMemoryContext, (group_notes.n + 1) * sizeof(int64));
-	for (int i = 0; i < group_notes.n; i++)
-		if (NOTE(i)->kind == NOTE_JOIN && !group_note_is_forgotten(NOTE(i), forgotten))
-			(*job_ids)[n++] = NOTE(i)->u.row.job_id;
+	*job_ids =
+		MemoryContextAllocHuge(CurrentMemoryContext, (group_actions.nitems + 1) * sizeof(int64));
+	for (int i = 0; i < group_actions.nitems; i++)
+		if (GROUP_ACTION(i)->kind == GROUP_ACTION_JOIN &&
+			!group_action_is_cancelled(GROUP_ACTION(i), cancelled))
+			(*job_ids)[n++] = GROUP_ACTION(i)->u.row.job_id;
 	return n;
 }

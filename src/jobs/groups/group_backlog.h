@@ -7,19 +7,20 @@
 #include "jobs/groups/group_ticket.h"
 #include "store/store.h"
 
-extern void backlog_join(QueueInfo *queue, const text *key, const BacklogRow *row);
-extern void backlog_put_back(QueueInfo *queue, const text *key, const BacklogRow *row);
+extern void backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row);
+extern void backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row);
 extern void backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id,
-								  const TicketReturn *how);
-extern bool backlog_reclaim_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket);
-extern bool backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priority);
+								  const GroupTicketReturn *ticket_return);
+extern bool backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *ticket);
+extern bool backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority);
 extern bool backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row);
-extern void backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket);
-extern void backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leases);
-extern void backlog_changed(QueueInfo *queue, const text *key, bool was_ready);
-extern void backlog_recheck(QueueInfo *queue, const text *key);
-extern bool backlog_forget(int64 job_id, BacklogRow *row);
-extern bool backlog_joins(int64 job_id);
-extern int backlog_joining(int64 **job_ids);
+extern void backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ticket);
+extern void backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id,
+								   int64 nleases);
+extern void backlog_record_change(QueueInfo *queue, const text *key, bool was_ready);
+extern void backlog_request_recheck(QueueInfo *queue, const text *key);
+extern bool backlog_cancel_join(int64 job_id, BacklogRow *row);
+extern bool backlog_job_is_joining(int64 job_id);
+extern int backlog_get_joining_jobs(int64 **job_ids);
 
 #endif

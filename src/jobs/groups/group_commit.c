@@ -25,11 +25,11 @@
 #include "base/counters.h"
 #include "base/debug.h"
 #include "base/lanes.h"
+#include "jobs/groups/group_action.h"
 #include "jobs/groups/group_commit.h"
 #include "jobs/groups/group_hold.h"
 #include "jobs/groups/group_lock.h"
-#include "jobs/groups/group_note.h"
-#include "jobs/groups/parallel_settle.h"
+#include "jobs/groups/parallel_reconcile.h"
 #include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/async_commit.h"
@@ -37,19 +37,20 @@
 
 /* Returns the number by which the notes about a group are sorted. */
 static int64
-turn_of(int index)
+action_sort_key(int index)
 {
-	return NOTE(index)->kind == NOTE_JOIN ? NOTE(index)->u.row.group_seq : index + 1;
+	return GROUP_ACTION(index)->kind == GROUP_ACTION_JOIN ? GROUP_ACTION(index)->u.row.group_seq
+														  : index + 1;
 }
 
 /* Sorts notes by queue and key. The notes about a group keep their order. */
 static int
-by_group(const void *a, const void *b)
+compare_actions_by_group(const void *a, const void *b)
 {
 	const int i = *(const int *) a;
 	const int j = *(const int *) b;
-	const Note *x = NOTE(i);
-	const Note *y = NOTE(j);
+	const GroupAction *x = GROUP_ACTION(i);
+	const GroupAction *y = GROUP_ACTION(j);
 	int result;
 
 	if (x->queue_id != y->queue_id)
@@ -65,18 +66,18 @@ by_group(const void *a, const void *b)
 		if (result != 0)
 			return result;
 	}
-	return turn_of(i) < turn_of(j) ? -1 : turn_of(i) > turn_of(j);
+	return action_sort_key(i) < action_sort_key(j) ? -1 : action_sort_key(i) > action_sort_key(j);
 }
 
 /* Returns how many notes, from the first one on, are about the same group. n is at least 1. */
 static int
-notes_of_group(const int *order, int n)
+count_group_actions(const int *order, int n)
 {
-	const Note *first = NOTE(order[0]);
+	const GroupAction *first = GROUP_ACTION(order[0]);
 	int i = 1;
 
-	while (i < n && NOTE(order[i])->queue_id == first->queue_id &&
-		   same_key(NOTE(order[i])->key, first->key))
+	while (i < n && GROUP_ACTION(order[i])->queue_id == first->queue_id &&
+		   keys_equal(GROUP_ACTION(order[i])->key, first->key))
 		i++;
 	return i;
 }
@@ -86,92 +87,95 @@ count_groups(const int *order, int n)
 {
 	int groups = 0;
 
-	for (int i = 0; i < n; i += notes_of_group(&order[i], n - i))
+	for (int i = 0; i < n; i += count_group_actions(&order[i], n - i))
 		groups++;
 	return groups;
 }
 
 /* Returns whether the commit must lock the group because of a note. */
-static GroupNeed
-need_of(const BacklogCommit *c, const GroupWork *g, const Note *note)
+static GroupLockLevel
+required_lock_level(const GroupCommitState *state, const GroupCommitEntry *group,
+					const GroupAction *action)
 {
-	if (c->is_test || note->kind == NOTE_RECHECK)
-		return GROUP_NEEDS_LOCK;
-	if (note->kind == NOTE_JOIN)
-		return GROUP_NEEDS_NOTHING;
+	if (state->is_test || action->kind == GROUP_ACTION_RECHECK)
+		return GROUP_LOCK_REQUIRED;
+	if (action->kind == GROUP_ACTION_JOIN)
+		return GROUP_LOCK_NONE;
 	/* This is what replace does. The jobs of the scheduler may not join after all. */
-	if (note->kind == NOTE_CHANGED && note->u.may_only_empty && g->njoins > 0 && !c->is_scheduler)
-		return GROUP_NEEDS_NOTHING;
-	return note->may_defer || c->is_scheduler ? GROUP_TRIES_LOCK : GROUP_NEEDS_LOCK;
+	if (action->kind == GROUP_ACTION_BACKLOG_CHANGED && action->u.check_empty_only &&
+		group->njoins > 0 && !state->is_scheduler)
+		return GROUP_LOCK_NONE;
+	return action->may_defer || state->is_scheduler ? GROUP_LOCK_CONDITIONAL : GROUP_LOCK_REQUIRED;
 }
 
 /* Sums up the n notes about a group whose indexes are in order. */
 static void
-read_notes(BacklogCommit *c, GroupWork *g, const int *order, int n)
+summarize_actions(GroupCommitState *state, GroupCommitEntry *group, const int *order, int n)
 {
-	*g = (GroupWork){.queue_id = NOTE(order[0])->queue_id,
-					 .key = NOTE(order[0])->key,
-					 .notes = order,
-					 .nnotes = n};
+	*group = (GroupCommitEntry){.queue_id = GROUP_ACTION(order[0])->queue_id,
+								.key = GROUP_ACTION(order[0])->key,
+								.action_indexes = order,
+								.nactions = n};
 	for (int i = 0; i < n; i++)
-		g->njoins += NOTE(order[i])->kind == NOTE_JOIN;
+		group->njoins += GROUP_ACTION(order[i])->kind == GROUP_ACTION_JOIN;
 	for (int i = 0; i < n; i++)
 	{
-		const Note *note = NOTE(order[i]);
-		GroupNeed need = need_of(c, g, note);
+		const GroupAction *action = GROUP_ACTION(order[i]);
+		GroupLockLevel lock_level = required_lock_level(state, group, action);
 
-		g->need = Max(g->need, need);
-		g->changed |= note->kind == NOTE_CHANGED;
-		g->recheck |= note->kind == NOTE_RECHECK;
+		group->lock_level = Max(group->lock_level, lock_level);
+		group->backlog_changed |= action->kind == GROUP_ACTION_BACKLOG_CHANGED;
+		group->settings_changed |= action->kind == GROUP_ACTION_RECHECK;
 	}
 }
 
 /* Returns since when a job that joins is due. */
 static TimestampTz
-due_since(const BacklogRow *row)
+job_due_time(const BacklogRow *row)
 {
 	return row->since != 0 ? row->since : clock_now();
 }
 
-/* Calls group_lock(), for a parallel group with the priorities of the jobs that join it. */
+/* Calls group_lock_acquire(), for a parallel group with the priorities of the jobs that join it. */
 static void
-lock_group(BacklogCommit *c, GroupWork *g)
+lock_group(GroupCommitState *state, GroupCommitEntry *group)
 {
 	GroupHeads priorities;
 
-	if (queue_is_parallel(g->queue))
-		g->added = group_heads_init(&priorities);
-	for (int i = 0; i < g->nnotes; i++)
+	if (queue_is_parallel(group->queue))
+		group->added_heads = group_heads_init(&priorities);
+	for (int i = 0; i < group->nactions; i++)
 	{
-		const Note *note = NOTE(g->notes[i]);
+		const GroupAction *action = GROUP_ACTION(group->action_indexes[i]);
 
-		if (note->kind != NOTE_JOIN)
+		if (action->kind != GROUP_ACTION_JOIN)
 			continue;
-		if (g->added)
-			group_heads_add(g->added, group_seq_make(note->u.row.priority, 0));
-		if (c->is_scheduler && group_hold_check(g->queue_id, g->key, due_since(&note->u.row)) != 0)
-			g->njoins = 0;
+		if (group->added_heads)
+			group_heads_add(group->added_heads, group_seq_make(action->u.row.priority, 0));
+		if (state->is_scheduler &&
+			group_hold_check(group->queue_id, group->key, job_due_time(&action->u.row)) != 0)
+			group->njoins = 0;
 	}
-	group_lock(c, g);
-	g->added = NULL;
+	group_lock_acquire(state, group);
+	group->added_heads = NULL;
 }
 
 /* Takes the locks for n groups, and allocates the places of the jobs that join them. */
 static void
-lock_groups(BacklogCommit *c, GroupWork *groups, int n)
+lock_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 {
 	int32 locked_queue = 0;
 	int njoins = 0;
 
 	for (int i = 0; i < n; i++)
 	{
-		if (!group_may_be_new(&groups[i]) || groups[i].queue_id == locked_queue)
+		if (!group_needs_row(&groups[i]) || groups[i].queue_id == locked_queue)
 			continue;
 		if (group_lock_queue(groups[i].queue_id, RowExclusiveLock,
-							 !c->is_scheduler || groups[i].recheck))
+							 !state->is_scheduler || groups[i].settings_changed))
 			locked_queue = groups[i].queue_id;
 		else
-			group_hold(groups[i].queue_id, groups[i].key, InvalidTransactionId);
+			group_hold_add(groups[i].queue_id, groups[i].key, InvalidTransactionId);
 	}
 	AcceptInvalidationMessages(); /* alter_queue() may have had that lock. */
 	for (int i = 0; i < n; i++)
@@ -179,57 +183,57 @@ lock_groups(BacklogCommit *c, GroupWork *groups, int n)
 		CHECK_FOR_INTERRUPTS();
 		groups[i].queue = queue_by_id(groups[i].queue_id);
 		if (groups[i].queue)
-			lock_group(c, &groups[i]);
+			lock_group(state, &groups[i]);
 		njoins += groups[i].njoins;
 	}
 	if (njoins == 0)
 		return;
-	group_joins_announce_place(id_allocate_range(installation_db(), 0));
-	c->next_place = id_allocate_range(installation_db(), njoins);
+	group_joins_publish_min_seq(id_allocate_range(installation_db_slot(), 0));
+	state->next_group_seq = id_allocate_range(installation_db_slot(), njoins);
 }
 
 /* Leaves a job in jobq_internal.delayed, because its group has a hold. */
 static void
-join_later(GroupWork *g, const BacklogRow *row)
+postpone_join(GroupCommitEntry *group, const BacklogRow *row)
 {
 	Ticket ticket = {.job_id = row->job_id,
-					 .joins = true,
+					 .joins_group = true,
 					 .attempt = row->attempt,
 					 .priority = row->priority,
 					 .job_tid = row->job_tid};
 
-	group_ticket_delay(g->queue, &ticket, due_since(row));
-	xact_count(g->queue, COUNT_DELAYED, 1);
+	group_ticket_delay(group->queue, &ticket, job_due_time(row));
+	xact_add_count(group->queue, COUNT_DELAYED, 1);
 }
 
 /* Adds a job at the end of the backlog. */
 static void
-join(BacklogCommit *c, GroupWork *g, BacklogRow row)
+append_to_backlog(GroupCommitState *state, GroupCommitEntry *group, BacklogRow row)
 {
-	Assert(g->known || g->created);
+	Assert(group->existed || group->created);
 
-	row.group_id = g->id;
-	row.group_seq = c->next_place++;
-	if (queue_is_parallel(g->queue))
+	row.group_id = group->id;
+	row.group_seq = state->next_group_seq++;
+	if (queue_is_parallel(group->queue))
 		row.group_seq = group_seq_make(row.priority, row.group_seq);
-	group_ticket_add_job(c, g, &row);
+	group_ticket_add_job(state, group, &row);
 }
 
 /* Writes the ticket that this transaction has deleted to where it belongs now. */
 static void
-return_ticket(BacklogCommit *c, GroupWork *g)
+return_ticket(GroupCommitState *state, GroupCommitEntry *group)
 {
-	const TicketReturn *how = g->returned;
+	const GroupTicketReturn *ticket_return = group->ticket_return;
 
-	if (how->clears_alarm)
-		group_ticket_clear_alarm(c, how->from_group_seq);
-	group_ticket_find_head(c, g, how->from_group_seq);
-	if (how->dead_job != 0)
-		group_ticket_block(c, g, how);
-	else if (g->have_head)
-		group_ticket_put(c, g, how);
+	if (ticket_return->clears_alarm)
+		group_ticket_clear_alarm(state, ticket_return->from_group_seq);
+	group_ticket_find_head(state, group, ticket_return->from_group_seq);
+	if (ticket_return->dead_job_id != 0)
+		group_ticket_block(state, group, ticket_return);
+	else if (group->have_head)
+		group_ticket_insert(state, group, ticket_return);
 	else
-		(void) group_ticket_idle(c, g, how->from_group_seq);
+		(void) group_ticket_close_group(state, group, ticket_return->from_group_seq);
 }
 
 /*
@@ -237,40 +241,41 @@ return_ticket(BacklogCommit *c, GroupWork *g)
  * worker that starts a job at this moment may still count by the old limit.
  */
 static void
-shorten_rate(BacklogCommit *c, GroupWork *g)
+shorten_rate_delay(GroupCommitState *state, GroupCommitEntry *group)
 {
 	GroupSettings settings = {0};
 
-	if (group_is_special(g->queue))
-		group_settings(&c->tables, g->queue, g->key, &settings);
-	group_rate_shorten(&c->tables, g->queue, g->key, &settings.rate);
+	if (group_settings_may_exist(group->queue))
+		group_settings_read(&state->settings_tables, group->queue, group->key, &settings);
+	group_rate_shorten_delay(&state->settings_tables, group->queue, group->key, &settings.rate);
 }
 
 /* Writes the ticket of a group that this transaction has just deleted to where it belongs now. */
 static void
-put_or_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
+place_ticket_or_close_group(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
 {
-	if (g->have_head)
-		group_ticket_put(c, g, NULL);
+	if (group->have_head)
+		group_ticket_insert(state, group, NULL);
 	else
-		(void) group_ticket_idle(c, g, from_group_seq);
+		(void) group_ticket_close_group(state, group, from_group_seq);
 }
 
 /* Does the work of move_ticket() for a group that has no ticket in ready or delayed. */
 static void
-move_blocked_ticket(BacklogCommit *c, GroupWork *g, bool paused)
+move_blocked_ticket(GroupCommitState *state, GroupCommitEntry *group, bool paused)
 {
-	StoreTable *blocked_group = store_open_once(&c->blocked_group, TABLE_BLOCKED_GROUP);
+	StoreTable *blocked_group = store_ensure_open(&state->blocked_group, TABLE_BLOCKED_GROUP);
 	BlockedGroup row;
 
-	if (!store_blocked_group_find(blocked_group, c->snapshot, g->id, &row) || row.blocked)
+	if (!store_blocked_group_find(blocked_group, state->snapshot, group->id, &row) ||
+		row.blocked_by_dead_job)
 		return; /* leased, or blocked until unblock_group() */
-	group_ticket_clear_alarm(c, row.from_group_seq);
-	group_ticket_find_head(c, g, row.from_group_seq);
-	if (group_ticket_take_paused(c, g, &row, paused))
-		put_or_idle(c, g, row.from_group_seq);
-	else if (g->have_head)
-		group_ticket_set_alarm(c, g);
+	group_ticket_clear_alarm(state, row.from_group_seq);
+	group_ticket_find_head(state, group, row.from_group_seq);
+	if (group_ticket_remove_paused(state, group, &row, paused))
+		place_ticket_or_close_group(state, group, row.from_group_seq);
+	else if (group->have_head)
+		group_ticket_set_alarm(state, group);
 }
 
 /*
@@ -279,42 +284,43 @@ move_blocked_ticket(BacklogCommit *c, GroupWork *g, bool paused)
  * leased, or if a dead job blocks it.
  */
 static void
-move_ticket(BacklogCommit *c, GroupWork *g)
+move_ticket(GroupCommitState *state, GroupCommitEntry *group)
 {
-	JobqTable which;
+	JobqTable table_id;
 	GroupSettings settings = {0};
 	Ticket ticket;
 	bool move;
 
-	if (group_is_special(g->queue))
-		group_settings(&c->tables, g->queue, g->key, &settings);
-	if (!group_ticket_find(c, g, &which, &ticket))
+	if (group_settings_may_exist(group->queue))
+		group_settings_read(&state->settings_tables, group->queue, group->key, &settings);
+	if (!group_ticket_find(state, group, &table_id, &ticket))
 	{
-		move_blocked_ticket(c, g, settings.paused);
+		move_blocked_ticket(state, group, settings.paused);
 		return;
 	}
-	group_ticket_find_head(c, g, ticket.from_group_seq);
-	move =
-		!g->have_head || settings.paused ||
-		((g->recheck || c->is_scheduler) && which == TABLE_READY && ticket.lane == LANE_BULK) ||
-		(which == TABLE_READY ? settings.cool_down_until != 0 || ticket.priority != g->head.priority
-							  : ticket.visible_at != g->head.not_before);
-	if (move && group_ticket_take(c, g, which, &ticket))
-		put_or_idle(c, g, ticket.from_group_seq);
+	group_ticket_find_head(state, group, ticket.from_group_seq);
+	move = !group->have_head || settings.paused ||
+		   ((group->settings_changed || state->is_scheduler) && table_id == TABLE_READY &&
+			ticket.lane == LANE_BULK) ||
+		   (table_id == TABLE_READY
+				? settings.cool_down_until != 0 || ticket.priority != group->head.priority
+				: ticket.visible_at != group->head.not_before);
+	if (move && group_ticket_remove(state, group, table_id, &ticket))
+		place_ticket_or_close_group(state, group, ticket.from_group_seq);
 }
 
 /* Settles an ordered group that has a row from before, which this transaction has locked. */
 static void
-ordered_settle(BacklogCommit *c, GroupWork *g)
+reconcile_ordered_group(GroupCommitState *state, GroupCommitEntry *group)
 {
-	Assert(g->locked && g->known);
+	Assert(group->locked && group->existed);
 
-	group_lock_begin_settling(c, g);
-	if (g->returned)
-		return_ticket(c, g);
-	else if (g->changed || g->recheck)
-		move_ticket(c, g);
-	group_lock_end_settling(g);
+	group_lock_begin_reconcile(state, group);
+	if (group->ticket_return)
+		return_ticket(state, group);
+	else if (group->backlog_changed || group->settings_changed)
+		move_ticket(state, group);
+	group_lock_end_reconcile(group);
 }
 
 /*
@@ -322,91 +328,95 @@ ordered_settle(BacklogCommit *c, GroupWork *g)
  * commit has replaced a job of the group without its lock.
  */
 static bool
-has_old_priority(BacklogCommit *c, GroupWork *g)
+ticket_priority_is_stale(GroupCommitState *state, GroupCommitEntry *group)
 {
-	JobqTable which;
+	JobqTable table_id;
 	Ticket ticket;
 
-	if (!group_ticket_find(c, g, &which, &ticket) || which != TABLE_READY)
+	if (!group_ticket_find(state, group, &table_id, &ticket) || table_id != TABLE_READY)
 		return false;
-	g->bound = PG_INT64_MAX;
-	group_ticket_find_head(c, g, ticket.from_group_seq);
-	return ticket.priority != g->head.priority;
+	group->seq_bound = PG_INT64_MAX;
+	group_ticket_find_head(state, group, ticket.from_group_seq);
+	return ticket.priority != group->head.priority;
 }
 
 /* Leaves the settlement of a group to the scheduler, by rows of jobq_internal.delayed. */
 static void
-defer(BacklogCommit *c, GroupWork *g)
+defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 {
-	TimestampTz due = c->is_scheduler ? group_ticket_retry_at(g->held_up_since) : clock_now();
-	const TicketReturn *how = g->returned;
+	TimestampTz due =
+		state->is_scheduler ? group_ticket_retry_time(group->blocked_since) : clock_now();
+	const GroupTicketReturn *ticket_return = group->ticket_return;
 
-	Assert(!g->locked);
+	Assert(!group->locked);
 
-	g->have_head = false; /* Other jobs may be before those of this commit. */
-	if (how && how->clears_alarm)
-		group_ticket_clear_alarm(c, how->from_group_seq);
-	if (how && how->dead_job != 0)
-		group_ticket_block(c, g, how);
-	else if (how)
-		group_ticket_delay(g->queue,
-						   &(Ticket){.job_id = g->id,
-									 .group_id = g->id,
-									 .from_group_seq = how->from_group_seq,
-									 .leases = how->leases},
+	group->have_head = false; /* Other jobs may be before those of this commit. */
+	if (ticket_return && ticket_return->clears_alarm)
+		group_ticket_clear_alarm(state, ticket_return->from_group_seq);
+	if (ticket_return && ticket_return->dead_job_id != 0)
+		group_ticket_block(state, group, ticket_return);
+	else if (ticket_return)
+		group_ticket_delay(group->queue,
+						   &(Ticket){.job_id = group->id,
+									 .group_id = group->id,
+									 .from_group_seq = ticket_return->from_group_seq,
+									 .leases = ticket_return->leases_started},
 						   due);
-	else if (g->changed)
-		group_ticket_receipt(g->queue, g->id, 0, due);
-	if (g->ended > 0)
-		group_ticket_receipt(g->queue, g->id, g->ended, due);
+	else if (group->backlog_changed)
+		group_ticket_schedule_recheck(group->queue, group->id, 0, due);
+	if (group->leases_released > 0)
+		group_ticket_schedule_recheck(group->queue, group->id, group->leases_released, due);
 }
 
 /* Does the work for one group, but does not write the first ticket of a new one. */
 static void
-write_group(BacklogCommit *c, GroupWork *g)
+write_group(GroupCommitState *state, GroupCommitEntry *group)
 {
 	GroupHeads added;
 
-	if (queue_is_parallel(g->queue))
-		g->added = group_heads_init(&added);
-	for (int i = 0; i < g->nnotes; i++)
+	if (queue_is_parallel(group->queue))
+		group->added_heads = group_heads_init(&added);
+	for (int i = 0; i < group->nactions; i++)
 	{
-		const Note *note = NOTE(g->notes[i]);
-		bool current = g->known && note->group_id == g->id;
+		const GroupAction *action = GROUP_ACTION(group->action_indexes[i]);
+		bool current = group->existed && action->group_id == group->id;
 
-		if (note->kind == NOTE_JOIN && g->njoins == 0)
-			join_later(g, &note->u.row);
-		else if (note->kind == NOTE_JOIN)
-			join(c, g, note->u.row);
-		else if (note->kind == NOTE_RETURN_TICKET && current)
-			g->returned = &note->u.how;
-		else if (note->kind == NOTE_RETURN_TICKET && !g->created)
-			store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row in "
-								   "jobq_internal.job_group",
-								   note->group_id, g->queue->name));
-		else if (note->kind == NOTE_ENDED && current) /* A receipt can outlive its group. */
+		if (action->kind == GROUP_ACTION_JOIN && group->njoins == 0)
+			postpone_join(group, &action->u.row);
+		else if (action->kind == GROUP_ACTION_JOIN)
+			append_to_backlog(state, group, action->u.row);
+		else if (action->kind == GROUP_ACTION_RETURN_TICKET && current)
+			group->ticket_return = &action->u.ticket_return;
+		else if (action->kind == GROUP_ACTION_RETURN_TICKET && !group->created)
+			store_report_corruption(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row in "
+											 "jobq_internal.job_group",
+											 action->group_id, group->queue->name));
+		else if (action->kind == GROUP_ACTION_RELEASE_LEASES &&
+				 current) /* A receipt can outlive its group. */
 		{
-			g->ended += note->u.leases;
-			g->changed |= note->u.leases == 0;
+			group->leases_released += action->u.nleases;
+			group->backlog_changed |= action->u.nleases == 0;
 		}
 	}
-	if (g->recheck)
-		shorten_rate(c, g);
-	if (g->created && g->njoins == 0)
-		(void) group_ticket_idle(c, g, 0); /* The row has only served as a lock. */
-	else if (g->locked && queue_is_parallel(g->queue))
-		parallel_settle(c, g);
-	else if (g->locked && g->known)
-		ordered_settle(c, g);
-	else if (g->known && (g->need != GROUP_NEEDS_NOTHING || (g->changed && has_old_priority(c, g))))
-		defer(c, g);
-	g->added = NULL;
+	if (group->settings_changed)
+		shorten_rate_delay(state, group);
+	if (group->created && group->njoins == 0)
+		(void) group_ticket_close_group(state, group, 0); /* The row has only served as a lock. */
+	else if (group->locked && queue_is_parallel(group->queue))
+		parallel_reconcile_group(state, group);
+	else if (group->locked && group->existed)
+		reconcile_ordered_group(state, group);
+	else if (group->existed && (group->lock_level != GROUP_LOCK_NONE ||
+								(group->backlog_changed && ticket_priority_is_stale(state, group))))
+		defer_to_scheduler(state, group);
+	group->added_heads = NULL;
 }
 
 static int
-by_first_note(const void *a, const void *b)
+compare_by_first_action(const void *a, const void *b)
 {
-	return (*(const GroupWork *const *) a)->notes[0] - (*(const GroupWork *const *) b)->notes[0];
+	return (*(const GroupCommitEntry *const *) a)->action_indexes[0] -
+		   (*(const GroupCommitEntry *const *) b)->action_indexes[0];
 }
 
 /*
@@ -414,9 +424,10 @@ by_first_note(const void *a, const void *b)
  * has enqueued to them, so that workers take them in this order.
  */
 static void
-write_groups(BacklogCommit *c, GroupWork *groups, int n)
+write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 {
-	GroupWork **created = MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(GroupWork *));
+	GroupCommitEntry **created =
+		MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(GroupCommitEntry *));
 	int ncreated = 0;
 
 	for (int i = 0; i < n; i++)
@@ -427,44 +438,47 @@ write_groups(BacklogCommit *c, GroupWork *groups, int n)
 		{
 			/* It was dropped, and the drop could not see a new row. */
 			if (groups[i].created)
-				(void) store_delete(c->job_group, &groups[i].tid, true);
+				(void) store_delete(state->job_group, &groups[i].tid, true);
 			continue;
 		}
-		write_group(c, &groups[i]);
+		write_group(state, &groups[i]);
 		if (groups[i].created && groups[i].njoins > 0)
 			created[ncreated++] = &groups[i];
 	}
-	qsort(created, ncreated, sizeof(GroupWork *), by_first_note);
+	qsort(created, ncreated, sizeof(GroupCommitEntry *), compare_by_first_action);
 	for (int i = 0; i < ncreated; i++)
-		group_ticket_put(c, created[i], NULL);
+		group_ticket_insert(state, created[i], NULL);
 }
 
-/* Carries out n notes. order has their indexes, sorted by by_group(). */
+/* Carries out n notes. order has their indexes, sorted by compare_actions_by_group(). */
 static void
-carry_out(const int *order, int n, bool is_test)
+apply_group_actions(const int *order, int n, bool is_test)
 {
-	BacklogCommit *c = palloc0(sizeof(BacklogCommit));
+	GroupCommitState *state = palloc0(sizeof(GroupCommitState));
 	int ngroups = count_groups(order, n);
-	GroupWork *groups = MemoryContextAllocHuge(CurrentMemoryContext, ngroups * sizeof(GroupWork));
+	GroupCommitEntry *groups =
+		MemoryContextAllocHuge(CurrentMemoryContext, ngroups * sizeof(GroupCommitEntry));
 
-	c->is_test = is_test;
-	c->is_scheduler = installation_db()->scheduler_pid == MyProcPid;
-	c->is_slow = async_commit_would_wait();
-	for (int i = 0, note = 0; i < ngroups; note += groups[i++].nnotes)
-		read_notes(c, &groups[i], &order[note], notes_of_group(&order[note], n - note));
-	xact_call_begin(installation_db());
+	state->is_test = is_test;
+	state->is_scheduler = installation_db_slot()->scheduler_pid == MyProcPid;
+	state->is_sync_commit = async_commit_would_wait();
+	for (int i = 0, action = 0; i < ngroups; action += groups[i++].nactions)
+		summarize_actions(state, &groups[i], &order[action],
+						  count_group_actions(&order[action], n - action));
+	xact_call_begin(installation_db_slot());
 	CommandCounterIncrement();
-	c->job_group = store_open(TABLE_JOB_GROUP);
-	c->backlog = store_open(TABLE_GROUP_BACKLOG);
-	c->snapshot = store_snapshot(); /* It keeps the rows that are found from being pruned. */
-	lock_groups(c, groups, ngroups);
+	state->job_group = store_open(TABLE_JOB_GROUP);
+	state->backlog = store_open(TABLE_GROUP_BACKLOG);
+	state->snapshot =
+		store_get_snapshot(); /* It keeps the rows that are found from being pruned. */
+	lock_groups(state, groups, ngroups);
 	DEBUG_POINT("backlog-locked");
 	AcceptInvalidationMessages(); /* Whoever had a group before may have changed its settings. */
 	CommandCounterIncrement();
-	store_snapshot_done(c->snapshot);
-	c->snapshot = store_snapshot();
-	write_groups(c, groups, ngroups);
-	group_ticket_end(c);
+	store_release_snapshot(state->snapshot);
+	state->snapshot = store_get_snapshot();
+	write_groups(state, groups, ngroups);
+	group_ticket_finish_writes(state);
 	xact_call_end(true);
 	DEBUG_POINT("backlog-written");
 }
@@ -474,16 +488,16 @@ carry_out(const int *order, int n, bool is_test)
  * that it had itself enqueued.
  */
 static bool
-needs_work(const Note *note, const bool *forgotten)
+action_has_effect(const GroupAction *action, const bool *cancelled)
 {
-	switch ((NoteKind) note->kind)
+	switch ((GroupActionKind) action->kind)
 	{
-		case NOTE_FORGET:
-		case NOTE_VOID:
-		case NOTE_RETAKEN:
+		case GROUP_ACTION_CANCEL_JOIN:
+		case GROUP_ACTION_VOIDED:
+		case GROUP_ACTION_REACQUIRE_TICKET:
 			return false;
-		case NOTE_JOIN:
-			return !group_note_is_forgotten(note, forgotten);
+		case GROUP_ACTION_JOIN:
+			return !group_action_is_cancelled(action, cancelled);
 		default:
 			return true;
 	}
@@ -497,24 +511,24 @@ needs_work(const Note *note, const bool *forgotten)
  * transaction is to be prepared.
  */
 void
-group_commit(bool prepare, bool is_test)
+group_precommit(bool prepare, bool is_test)
 {
 	MemoryContext context;
 	MemoryContext old;
-	bool *forgotten;
+	bool *cancelled;
 	int *order;
 	int n = 0;
 
-	if (group_notes.n == 0)
+	if (group_actions.nitems == 0)
 		return;
 	DEBUG_POINT("backlog-precommit");
 	context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq pre-commit", ALLOCSET_DEFAULT_SIZES);
 	old = MemoryContextSwitchTo(context);
-	order = MemoryContextAllocHuge(context, group_notes.n * sizeof(int));
-	forgotten = group_note_forgotten();
-	for (int i = 0; i < group_notes.n; i++)
-		if (needs_work(NOTE(i), forgotten))
+	order = MemoryContextAllocHuge(context, group_actions.nitems * sizeof(int));
+	cancelled = group_action_cancelled_flags();
+	for (int i = 0; i < group_actions.nitems; i++)
+		if (action_has_effect(GROUP_ACTION(i), cancelled))
 			order[n++] = i;
 	if (n > 0 && prepare)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -522,8 +536,8 @@ group_commit(bool prepare, bool is_test)
 						errhint("Use a regular COMMIT, or enqueue the jobs without a group_key.")));
 	if (n > 0)
 	{
-		qsort(order, n, sizeof(int), by_group);
-		carry_out(order, n, is_test);
+		qsort(order, n, sizeof(int), compare_actions_by_group);
+		apply_group_actions(order, n, is_test);
 	}
 	MemoryContextSwitchTo(old);
 	MemoryContextDelete(context);

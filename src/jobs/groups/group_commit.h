@@ -2,6 +2,6 @@
 #ifndef JOBQ_GROUP_COMMIT_H
 #define JOBQ_GROUP_COMMIT_H
 
-extern void group_commit(bool prepare, bool is_test);
+extern void group_precommit(bool prepare, bool is_test);
 
 #endif

@@ -24,50 +24,50 @@
 #include "jobs/groups/group_hold.h"
 
 /* So many milliseconds a hold lasts at least if it is not known who is in the way. */
-#define BLIND_HOLD 100
+#define UNKNOWN_BLOCKER_HOLD_MS 100
 
-typedef struct Hold
+typedef struct GroupHold
 {
 	uint64 hash; /* hash key: of the queue and the key */
 	int32 queue_id;
-	TransactionId other;    /* the commit in the way; InvalidTransactionId: not known */
-	TimestampTz since;      /* by the server's clock */
-	TimestampTz open_until; /* jobs that were due by then can join */
-	bool has_jobs;          /* another pass is needed */
-} Hold;
+	TransactionId blocker_xid; /* the commit in the way; InvalidTransactionId: not known */
+	TimestampTz held_since;    /* by the server's clock */
+	TimestampTz due_cutoff;    /* jobs that were due by then can join */
+	bool has_skipped_jobs;     /* another pass is needed */
+} GroupHold;
 
-static HTAB *holds = NULL;
+static HTAB *group_holds = NULL;
 
-static Hold *
+static GroupHold *
 find_hold(int32 queue_id, const text *key, HASHACTION action)
 {
 	uint64 hash = hash_bytes_extended((const unsigned char *) VARDATA_ANY(key),
 									  VARSIZE_ANY_EXHDR(key), queue_id);
 
-	return hash_search(holds, &hash, action, NULL);
+	return hash_search(group_holds, &hash, action, NULL);
 }
 
 /* Puts a hold on a group, at least until the end of another transaction. */
 void
-group_hold(int32 queue_id, const text *key, TransactionId other)
+group_hold_add(int32 queue_id, const text *key, TransactionId blocker_xid)
 {
-	HASHCTL info = {.keysize = sizeof(uint64), .entrysize = sizeof(Hold)};
-	Hold *hold;
+	HASHCTL info = {.keysize = sizeof(uint64), .entrysize = sizeof(GroupHold)};
+	GroupHold *hold;
 
-	if (holds == NULL)
-		holds = hash_create("jobq holds on groups", 16, &info, HASH_ELEM | HASH_BLOBS);
+	if (group_holds == NULL)
+		group_holds = hash_create("jobq holds on groups", 16, &info, HASH_ELEM | HASH_BLOBS);
 	hold = find_hold(queue_id, key, HASH_ENTER);
 	hold->queue_id = queue_id;
-	hold->other = other;
-	hold->since = GetCurrentTimestamp();
-	hold->open_until = DT_NOBEGIN;
-	hold->has_jobs = true;
+	hold->blocker_xid = blocker_xid;
+	hold->held_since = GetCurrentTimestamp();
+	hold->due_cutoff = DT_NOBEGIN;
+	hold->has_skipped_jobs = true;
 }
 
 bool
 group_holds_exist(void)
 {
-	return holds != NULL && hash_get_num_entries(holds) > 0;
+	return group_holds != NULL && hash_get_num_entries(group_holds) > 0;
 }
 
 /*
@@ -77,12 +77,12 @@ group_holds_exist(void)
 TimestampTz
 group_hold_check(int32 queue_id, const text *key, TimestampTz due)
 {
-	Hold *hold = group_holds_exist() ? find_hold(queue_id, key, HASH_FIND) : NULL;
+	GroupHold *hold = group_holds_exist() ? find_hold(queue_id, key, HASH_FIND) : NULL;
 
-	if (hold == NULL || due <= hold->open_until)
+	if (hold == NULL || due <= hold->due_cutoff)
 		return 0;
-	hold->has_jobs = true;
-	return hold->since;
+	hold->has_skipped_jobs = true;
+	return hold->held_since;
 }
 
 /* Lets the pass take the jobs that are due by now, in the groups whose commits are over. */
@@ -90,20 +90,21 @@ void
 group_holds_begin_pass(int32 queue_id)
 {
 	HASH_SEQ_STATUS seq;
-	Hold *hold;
+	GroupHold *hold;
 
 	if (!group_holds_exist())
 		return;
-	hash_seq_init(&seq, holds);
+	hash_seq_init(&seq, group_holds);
 	while ((hold = hash_seq_search(&seq)) != NULL)
 	{
 		if (hold->queue_id != queue_id)
 			continue;
-		hold->has_jobs = false;
-		if (TransactionIdIsValid(hold->other)
-				? !TransactionIdIsInProgress(hold->other)
-				: TimestampDifferenceExceeds(hold->since, GetCurrentTimestamp(), BLIND_HOLD))
-			hold->open_until = clock_now();
+		hold->has_skipped_jobs = false;
+		if (TransactionIdIsValid(hold->blocker_xid)
+				? !TransactionIdIsInProgress(hold->blocker_xid)
+				: TimestampDifferenceExceeds(hold->held_since, GetCurrentTimestamp(),
+											 UNKNOWN_BLOCKER_HOLD_MS))
+			hold->due_cutoff = clock_now();
 	}
 }
 
@@ -112,12 +113,12 @@ void
 group_holds_end_pass(int32 queue_id)
 {
 	HASH_SEQ_STATUS seq;
-	Hold *hold;
+	GroupHold *hold;
 
 	if (!group_holds_exist())
 		return;
-	hash_seq_init(&seq, holds);
+	hash_seq_init(&seq, group_holds);
 	while ((hold = hash_seq_search(&seq)) != NULL)
-		if (hold->queue_id == queue_id && !hold->has_jobs)
-			(void) hash_search(holds, &hold->hash, HASH_REMOVE, NULL);
+		if (hold->queue_id == queue_id && !hold->has_skipped_jobs)
+			(void) hash_search(group_holds, &hold->hash, HASH_REMOVE, NULL);
 }

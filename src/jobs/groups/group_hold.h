@@ -4,7 +4,7 @@
 
 #include "datatype/timestamp.h"
 
-extern void group_hold(int32 queue_id, const text *key, TransactionId other);
+extern void group_hold_add(int32 queue_id, const text *key, TransactionId blocker_xid);
 extern bool group_holds_exist(void);
 extern TimestampTz group_hold_check(int32 queue_id, const text *key, TimestampTz due);
 extern void group_holds_begin_pass(int32 queue_id);

@@ -31,22 +31,22 @@
 #include "transaction/xact.h"
 
 /* The class of these advisory locks. The server's SQL functions use only 1 and 2. */
-#define LOCK_CLASS 0x4a51
+#define GROUP_LOCK_CLASS 0x4a51
 
 /* The modes of a guard. The second conflicts with itself, and the third with all. */
-#define GUARD_JOIN RowExclusiveLock
-#define GUARD_CREATE ShareUpdateExclusiveLock
-#define GUARD_CLOSE ExclusiveLock
+#define GUARD_MODE_JOIN RowExclusiveLock
+#define GUARD_MODE_CREATE ShareUpdateExclusiveLock
+#define GUARD_MODE_CLOSE ExclusiveLock
 
 /* The number of a guard is odd. 0 stands for the queue. */
 static LOCKTAG
-guard_of(const GroupWork *g)
+guard_lock_tag(const GroupCommitEntry *group)
 {
 	uint32 hash =
-		hash_bytes((const unsigned char *) VARDATA_ANY(g->key), VARSIZE_ANY_EXHDR(g->key));
+		hash_bytes((const unsigned char *) VARDATA_ANY(group->key), VARSIZE_ANY_EXHDR(group->key));
 	LOCKTAG tag;
 
-	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, g->queue_id, hash | 1, LOCK_CLASS);
+	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, group->queue_id, hash | 1, GROUP_LOCK_CLASS);
 	return tag;
 }
 
@@ -60,10 +60,10 @@ group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, queue_id, 0, LOCK_CLASS);
+	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, queue_id, 0, GROUP_LOCK_CLASS);
 	if (!wait)
 		return LockAcquire(&tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL;
-	commit_lock(&tag, mode);
+	commit_acquire_lock(&tag, mode);
 	return true;
 }
 
@@ -72,14 +72,15 @@ group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
  * InvalidTransactionId.
  */
 static TransactionId
-find_row(BacklogCommit *c, GroupWork *g)
+find_group_row(GroupCommitState *state, GroupCommitEntry *group)
 {
 	SnapshotData dirty;
 	bool found;
 
 	InitDirtySnapshot(dirty);
-	found = store_group_find(c->job_group, &dirty, g->queue_id, g->key, &g->id, &g->tid);
-	g->known = found && !TransactionIdIsValid(dirty.xmin);
+	found = store_group_find(state->job_group, &dirty, group->queue_id, group->key, &group->id,
+							 &group->tid);
+	group->existed = found && !TransactionIdIsValid(dirty.xmin);
 	return found ? dirty.xmin : InvalidTransactionId;
 }
 
@@ -88,84 +89,89 @@ find_row(BacklogCommit *c, GroupWork *g)
  * false if the caller must try again, after the transaction *other if that is valid.
  */
 static bool
-enter(BacklogCommit *c, GroupWork *g, TransactionId *other)
+find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
 {
-	LOCKTAG guard = guard_of(g);
-	LOCKMODE mode = GUARD_CREATE;
+	LOCKTAG guard = guard_lock_tag(group);
+	LOCKMODE mode = GUARD_MODE_CREATE;
 	bool idle;
 
 	/* The producers of a busy group do not take turns. */
 	if (LockAcquire(&guard, mode, false, true) == LOCKACQUIRE_NOT_AVAIL)
 	{
-		mode = TransactionIdIsValid(find_row(c, g)) || g->known ? GUARD_JOIN : GUARD_CREATE;
-		commit_lock(&guard, mode);
+		mode = TransactionIdIsValid(find_group_row(state, group)) || group->existed
+				   ? GUARD_MODE_JOIN
+				   : GUARD_MODE_CREATE;
+		commit_acquire_lock(&guard, mode);
 	}
-	*other = find_row(c, g);
-	idle = !g->known && !TransactionIdIsValid(*other);
+	*blocker_xid = find_group_row(state, group);
+	idle = !group->existed && !TransactionIdIsValid(*blocker_xid);
 	DEBUG_POINT("group-entering");
-	if (idle && mode == GUARD_CREATE)
+	if (idle && mode == GUARD_MODE_CREATE)
 	{
-		g->id = id_allocate(installation_db());
-		g->tid = store_group_insert(c->job_group, g->id, g->queue_id, g->key);
-		g->created = g->locked = true;
-		xact_count(g->queue, COUNT_GROUPS, 1);
+		group->id = id_allocate(installation_db_slot());
+		group->tid = store_group_insert(state->job_group, group->id, group->queue_id, group->key);
+		group->created = group->locked = true;
+		xact_add_count(group->queue, COUNT_GROUPS, 1);
 	}
-	else if (g->known && g->njoins > 0 && !c->is_test)
-		group_joins_announce(g->queue_id, g->id);
+	else if (group->existed && group->njoins > 0 && !state->is_test)
+		group_joins_publish(group->queue_id, group->id);
 	(void) LockRelease(&guard, mode, false);
-	if (!g->known)
-		return g->created;
-	if (store_can_lock(c->job_group, &g->tid, LEASE_KEY_SHARE))
+	if (!group->existed)
+		return group->created;
+	if (store_can_lock(state->job_group, &group->tid, LEASE_KEY_SHARE))
 		return true;
-	*other = store_blocker(c->job_group, &g->tid, LEASE_KEY_SHARE); /* It is closing the group. */
+	*blocker_xid = store_get_blocking_xid(state->job_group, &group->tid,
+										  LEASE_KEY_SHARE); /* It is closing the group. */
 	return false;
 }
 
 /* Returns true if the searches of a parallel group would miss one of the jobs that join it. */
 static bool
-adds_priority(BacklogCommit *c, GroupWork *g)
+adds_new_priority(GroupCommitState *state, GroupCommitEntry *group)
 {
 	Snapshot snapshot;
-	GroupUse use;
+	GroupUseRow usage;
 
-	if (g->added == NULL || g->njoins == 0)
+	if (group->added_heads == NULL || group->njoins == 0)
 		return false;
-	snapshot = store_snapshot();
-	(void) store_group_use_find(store_open_once(&c->use, TABLE_GROUP_USE), snapshot, g->id, &use);
-	store_snapshot_done(snapshot);
-	return !group_heads_cover(&use.heads, g->added);
+	snapshot = store_get_snapshot();
+	(void) store_group_use_find(store_ensure_open(&state->group_use, TABLE_GROUP_USE), snapshot,
+								group->id, &usage);
+	store_release_snapshot(snapshot);
+	return !group_heads_cover(&usage.heads, group->added_heads);
 }
 
 static bool
-try_row(BacklogCommit *c, GroupWork *g, LockTupleMode mode)
+try_lock_group_row(GroupCommitState *state, GroupCommitEntry *group, LockTupleMode mode)
 {
-	return store_lock(c->job_group, &g->tid, c->snapshot, c->job_group->read_slot, mode, false) ==
-		   TM_Ok;
+	return store_lock(state->job_group, &group->tid, state->snapshot, state->job_group->read_slot,
+					  mode, false) == TM_Ok;
 }
 
-/* Tries once what group_lock() does. Returns as enter() does. */
+/* Tries once what group_lock_acquire() does. Returns as enter() does. */
 static bool
-try_lock(BacklogCommit *c, GroupWork *g, TransactionId *other)
+try_lock_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
 {
-	GroupNeed need = g->need;
+	GroupLockLevel lock_level = group->lock_level;
 
-	if (!group_may_be_new(g))
-		(void) find_row(c, g);
-	else if (!enter(c, g, other))
+	if (!group_needs_row(group))
+		(void) find_group_row(state, group);
+	else if (!find_or_create_group(state, group, blocker_xid))
 		return false;
-	if (!g->known)
+	if (!group->existed)
 		return true;
-	if (need != GROUP_NEEDS_LOCK && adds_priority(c, g))
-		need = GROUP_NEEDS_LOCK;
-	if (need == GROUP_NEEDS_NOTHING ||
-		(need == GROUP_TRIES_LOCK && c->is_slow && group_joins_lock_is_wanted(g->id)))
+	if (lock_level != GROUP_LOCK_REQUIRED && adds_new_priority(state, group))
+		lock_level = GROUP_LOCK_REQUIRED;
+	if (lock_level == GROUP_LOCK_NONE ||
+		(lock_level == GROUP_LOCK_CONDITIONAL && state->is_sync_commit &&
+		 group_joins_lock_is_requested(group->id)))
 		return true;
-	g->locked = try_row(c, g, LockTupleNoKeyExclusive);
-	if (g->locked || (need == GROUP_TRIES_LOCK && !c->is_scheduler))
+	group->locked = try_lock_group_row(state, group, LockTupleNoKeyExclusive);
+	if (group->locked || (lock_level == GROUP_LOCK_CONDITIONAL && !state->is_scheduler))
 		return true;
-	*other = store_blocker(c->job_group, &g->tid, LEASE_NO_KEY);
-	g->held_up_since = group_joins_want_lock(g->id, *other);
-	return need == GROUP_TRIES_LOCK;
+	*blocker_xid = store_get_blocking_xid(state->job_group, &group->tid, LEASE_NO_KEY_UPDATE);
+	group->blocked_since = group_joins_request_lock(group->id, *blocker_xid);
+	return lock_level == GROUP_LOCK_CONDITIONAL;
 }
 
 /*
@@ -178,22 +184,22 @@ try_lock(BacklogCommit *c, GroupWork *g, TransactionId *other)
  * Errors: 55P03 if a wait takes too long.
  */
 void
-group_lock(BacklogCommit *c, GroupWork *g)
+group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group)
 {
-	TransactionId other = InvalidTransactionId;
+	TransactionId blocker_xid = InvalidTransactionId;
 
-	while (!try_lock(c, g, &other))
+	while (!try_lock_group(state, group, &blocker_xid))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!TransactionIdIsValid(other))
+		if (!TransactionIdIsValid(blocker_xid))
 			continue;
-		if (c->is_scheduler && g->njoins > 0)
+		if (state->is_scheduler && group->njoins > 0)
 		{
-			group_hold(g->queue_id, g->key, other);
-			g->njoins = 0;
+			group_hold_add(group->queue_id, group->key, blocker_xid);
+			group->njoins = 0;
 		}
 		else
-			commit_wait_for(other);
+			commit_wait_for_xact(blocker_xid);
 	}
 }
 
@@ -202,12 +208,12 @@ group_lock(BacklogCommit *c, GroupWork *g)
  * ever get a place before it. See group_seq_is_before().
  */
 int64
-group_lock_bound(int32 queue_id, int64 group_id)
+group_get_seq_bound(int32 queue_id, int64 group_id)
 {
-	int64 next = id_allocate_range(installation_db(), 0);
-	int64 announced = group_joins_look(queue_id, group_id).first_place;
+	int64 next = id_allocate_range(installation_db_slot(), 0);
+	int64 published = group_joins_lookup(queue_id, group_id).min_seq;
 
-	return Min(next, announced);
+	return Min(next, published);
 }
 
 /*
@@ -215,22 +221,24 @@ group_lock_bound(int32 queue_id, int64 group_id)
  * may_close and bound, and takes a new snapshot. Does not wait.
  */
 void
-group_lock_begin_settling(BacklogCommit *c, GroupWork *g)
+group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 {
-	LOCKTAG guard = guard_of(g);
+	LOCKTAG guard = guard_lock_tag(group);
 
-	Assert(g->locked);
+	Assert(group->locked);
 
 	/* The first look keeps the guard free for the producers of a busy group. */
-	g->held_up_since = group_joins_look(g->queue_id, g->id).since;
-	g->may_close = g->held_up_since == 0 &&
-				   LockAcquire(&guard, GUARD_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
-	if (g->may_close && group_joins_look(g->queue_id, g->id).since != 0)
-		group_lock_end_settling(g);
-	g->bound = g->may_close ? PG_INT64_MAX : group_lock_bound(g->queue_id, g->id);
-	g->have_head = g->have_head && group_seq_is_before(g->head.group_seq, g->bound);
-	store_snapshot_done(c->snapshot);
-	c->snapshot = store_snapshot();
+	group->blocked_since = group_joins_lookup(group->queue_id, group->id).oldest_started_at;
+	group->may_close = group->blocked_since == 0 &&
+					   LockAcquire(&guard, GUARD_MODE_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
+	if (group->may_close && group_joins_lookup(group->queue_id, group->id).oldest_started_at != 0)
+		group_lock_end_reconcile(group);
+	group->seq_bound =
+		group->may_close ? PG_INT64_MAX : group_get_seq_bound(group->queue_id, group->id);
+	group->have_head =
+		group->have_head && group_seq_is_before(group->head.group_seq, group->seq_bound);
+	store_release_snapshot(state->snapshot);
+	state->snapshot = store_get_snapshot();
 	DEBUG_POINT("group-settling");
 }
 
@@ -239,20 +247,20 @@ group_lock_begin_settling(BacklogCommit *c, GroupWork *g)
  * Returns false if one may be under way.
  */
 bool
-group_lock_close(BacklogCommit *c, GroupWork *g)
+group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group)
 {
-	return g->may_close && try_row(c, g, LockTupleExclusive);
+	return group->may_close && try_lock_group_row(state, group, LockTupleExclusive);
 }
 
-/* Releases the guard, if group_lock_begin_settling() has taken it. */
+/* Releases the guard, if group_lock_begin_reconcile() has taken it. */
 void
-group_lock_end_settling(GroupWork *g)
+group_lock_end_reconcile(GroupCommitEntry *group)
 {
-	LOCKTAG guard = guard_of(g);
+	LOCKTAG guard = guard_lock_tag(group);
 
-	Assert(g->may_close == lock_held_by_me_compat(&guard, GUARD_CLOSE));
+	Assert(group->may_close == lock_held_by_me_compat(&guard, GUARD_MODE_CLOSE));
 
-	if (g->may_close)
-		(void) LockRelease(&guard, GUARD_CLOSE, false);
-	g->may_close = false;
+	if (group->may_close)
+		(void) LockRelease(&guard, GUARD_MODE_CLOSE, false);
+	group->may_close = false;
 }

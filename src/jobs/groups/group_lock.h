@@ -7,10 +7,10 @@
 #include "jobs/groups/group_ticket.h"
 
 extern bool group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait);
-extern void group_lock(BacklogCommit *c, GroupWork *g);
-extern int64 group_lock_bound(int32 queue_id, int64 group_id);
-extern void group_lock_begin_settling(BacklogCommit *c, GroupWork *g);
-extern bool group_lock_close(BacklogCommit *c, GroupWork *g);
-extern void group_lock_end_settling(GroupWork *g);
+extern void group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group);
+extern int64 group_get_seq_bound(int32 queue_id, int64 group_id);
+extern void group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group);
+extern bool group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group);
+extern void group_lock_end_reconcile(GroupCommitEntry *group);
 
 #endif

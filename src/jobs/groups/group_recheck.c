@@ -26,12 +26,12 @@
 #include "jobs/groups/group_ticket.h"
 
 /* The pauses between two searches, in milliseconds. */
-#define FIRST_PAUSE 20
-#define LONGEST_PAUSE (60 * 1000)
+#define MIN_RECHECK_DELAY_MS 20
+#define MAX_RECHECK_DELAY_MS (60 * 1000)
 
 /* Calls a function for each group that waits for its rate, or that may be full or big. */
 static void
-for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *))
+for_each_affected_group(QueueInfo *queue, void (*callback)(QueueInfo *, const text *))
 {
 	static SpiStatement affected = {
 		.sql = "SELECT group_key FROM jobq_internal.group_rate WHERE queue_id = $1 AND next_at > $2"
@@ -42,7 +42,7 @@ for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *
 			   " UNION SELECT g.group_key FROM jobq_internal.ready r"
 			   " JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE r.queue_id = $1"
 			   " AND r.lane = $3",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};
 	int64 gap =
@@ -55,7 +55,7 @@ for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *
 
 	spi_begin(&scope);
 	for (uint64 i = spi_run(&affected, values, NULL); i > 0; i--)
-		function(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
+		callback(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
 	spi_end(&scope);
 }
 
@@ -63,43 +63,46 @@ for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *
 void
 group_recheck_all(QueueInfo *queue)
 {
-	for_affected_groups(queue, backlog_recheck);
+	for_each_affected_group(queue, backlog_request_recheck);
 }
 
 /* Has the scheduler do the same after the commit. */
 void
 group_recheck_after_commit(QueueInfo *queue)
 {
-	group_ticket_receipt(queue, ALL_GROUPS, 0, clock_now());
+	group_ticket_schedule_recheck(queue, ALL_GROUPS, 0, clock_now());
 }
 
-/* Does what backlog_recheck() does, but the commit does not wait for the group. */
+/* Does what backlog_request_recheck() does, but the commit does not wait for the group. */
 static void
 recheck_without_waiting(QueueInfo *queue, const text *key)
 {
-	GroupTables tables = {0};
+	GroupSettingsTables tables = {0};
 	GroupSettings settings;
 
-	group_settings(&tables, queue, key, &settings);
-	group_rate_shorten(&tables, queue, key, &settings.rate);
-	group_close(&tables);
-	backlog_changed(queue, key, false);
+	group_settings_read(&tables, queue, key, &settings);
+	group_rate_shorten_delay(&tables, queue, key, &settings.rate);
+	group_settings_close_tables(&tables);
+	backlog_record_change(queue, key, false);
 }
 
 /* Does what a receipt for ALL_GROUPS asks for, which this transaction has deleted. */
 void
-group_recheck_receipt(QueueInfo *queue, const Ticket *receipt)
+group_recheck_process_request(QueueInfo *queue, const Ticket *request)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	TransactionId next = ReadNextTransactionId();
-	Ticket again = *receipt;
+	Ticket next_request = *request;
 
 	/* After a restore, the id can be one of another server. */
-	if (!TransactionIdIsValid(again.recheck_xid) || TransactionIdFollows(again.recheck_xid, next))
-		again.recheck_xid = next;
-	again.recheck_ms = Min(Max(2 * (int64) again.recheck_ms, FIRST_PAUSE), LONGEST_PAUSE);
-	if (TransactionIdPrecedes(snapshot->xmin, again.recheck_xid))
-		group_ticket_delay(queue, &again, clock_now() + again.recheck_ms * INT64CONST(1000));
-	store_snapshot_done(snapshot);
-	for_affected_groups(queue, recheck_without_waiting);
+	if (!TransactionIdIsValid(next_request.recheck_xid) ||
+		TransactionIdFollows(next_request.recheck_xid, next))
+		next_request.recheck_xid = next;
+	next_request.recheck_ms =
+		Min(Max(2 * (int64) next_request.recheck_ms, MIN_RECHECK_DELAY_MS), MAX_RECHECK_DELAY_MS);
+	if (TransactionIdPrecedes(snapshot->xmin, next_request.recheck_xid))
+		group_ticket_delay(queue, &next_request,
+						   clock_now() + next_request.recheck_ms * INT64CONST(1000));
+	store_release_snapshot(snapshot);
+	for_each_affected_group(queue, recheck_without_waiting);
 }

@@ -10,6 +10,6 @@
 
 extern void group_recheck_all(QueueInfo *queue);
 extern void group_recheck_after_commit(QueueInfo *queue);
-extern void group_recheck_receipt(QueueInfo *queue, const Ticket *receipt);
+extern void group_recheck_process_request(QueueInfo *queue, const Ticket *request);
 
 #endif

@@ -22,30 +22,30 @@
  * claim need not look for them.
  */
 bool
-group_is_special(QueueInfo *queue)
+group_settings_may_exist(QueueInfo *queue)
 {
-	return queue->group_settings || queue->group_rate_limit > 0 || queue->group_cool_downs;
+	return queue->has_group_settings || queue->group_rate_limit > 0 || queue->has_group_cool_downs;
 }
 
 /* Returns the value of a column of the table group_setting, or otherwise if the column is null. */
 static int64
-setting_int(TupleTableSlot *slot, int attnum, int64 otherwise)
+get_int_setting(TupleTableSlot *slot, int attnum, int64 default_value)
 {
 	bool isnull;
 	Datum datum = slot_datum(slot, attnum, &isnull);
 
-	return isnull ? otherwise : DatumGetInt32(datum);
+	return isnull ? default_value : DatumGetInt32(datum);
 }
 
 static int64
-setting_interval(TupleTableSlot *slot, int attnum, int64 otherwise)
+get_interval_setting(TupleTableSlot *slot, int attnum, int64 default_value)
 {
 	bool isnull;
 	Datum datum = slot_datum(slot, attnum, &isnull);
 
-	return isnull
-			   ? otherwise
-			   : interval_usecs(DatumGetIntervalP(datum), "interval", PG_INT64_MIN, PG_INT64_MAX);
+	return isnull ? default_value
+				  : interval_to_usecs(DatumGetIntervalP(datum), "interval", PG_INT64_MIN,
+									  PG_INT64_MAX);
 }
 
 /*
@@ -53,7 +53,8 @@ setting_interval(TupleTableSlot *slot, int attnum, int64 otherwise)
  * comes from its queue.
  */
 void
-group_settings(GroupTables *t, QueueInfo *queue, const text *key, GroupSettings *settings)
+group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+					GroupSettings *settings)
 {
 	int64 limit = queue->group_rate_limit;
 	int64 interval = queue->group_rate_interval;
@@ -62,46 +63,46 @@ group_settings(GroupTables *t, QueueInfo *queue, const text *key, GroupSettings 
 	settings->paused = false;
 	settings->concurrency = queue->group_concurrency;
 	settings->weight = 1;
-	settings->lease = 0;
-	if (queue->group_settings)
+	settings->lease_usecs = 0;
+	if (queue->has_group_settings)
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
-		if (store_group_setting(store_open_once(&t->setting, TABLE_GROUP_SETTING), snapshot,
-								queue->id, key, &slot))
+		if (store_group_setting_find(store_ensure_open(&tables->setting, TABLE_GROUP_SETTING),
+									 snapshot, queue->id, key, &slot))
 		{
 			settings->paused = DatumGetBool(slot_value(slot, Anum_group_setting_paused));
 			settings->concurrency =
-				(int) setting_int(slot, Anum_group_setting_concurrency, settings->concurrency);
-			settings->weight = (int) setting_int(slot, Anum_group_setting_weight, 1);
-			settings->lease = setting_interval(slot, Anum_group_setting_lease, 0);
-			limit = setting_int(slot, Anum_group_setting_rate_limit, limit);
-			interval = setting_interval(slot, Anum_group_setting_rate_interval, interval);
+				(int) get_int_setting(slot, Anum_group_setting_concurrency, settings->concurrency);
+			settings->weight = (int) get_int_setting(slot, Anum_group_setting_weight, 1);
+			settings->lease_usecs = get_interval_setting(slot, Anum_group_setting_lease, 0);
+			limit = get_int_setting(slot, Anum_group_setting_rate_limit, limit);
+			interval = get_interval_setting(slot, Anum_group_setting_rate_interval, interval);
 			ExecDropSingleTupleTableSlot(slot);
 		}
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 	}
 	settings->rate = rate_make(limit, interval, 1);
 	settings->cool_down_until = 0;
-	if (queue->group_cool_downs)
+	if (queue->has_group_cool_downs)
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
-		settings->cool_down_until = store_group_cool_down(
-			store_open_once(&t->cool_down, TABLE_COOL_DOWN), snapshot, queue->id, key);
-		store_snapshot_done(snapshot);
+		settings->cool_down_until = store_group_cool_down_until(
+			store_ensure_open(&tables->cool_down, TABLE_COOL_DOWN), snapshot, queue->id, key);
+		store_release_snapshot(snapshot);
 	}
 }
 
 /* Finds the time from which on the rate limit allows the group to start its next job. */
 static bool
-find_rate(GroupTables *t, QueueInfo *queue, const text *key, GroupRate *row)
+find_rate_row(GroupSettingsTables *tables, QueueInfo *queue, const text *key, GroupRate *row)
 {
-	StoreTable *rate = store_open_once(&t->rate, TABLE_GROUP_RATE);
-	Snapshot snapshot = store_snapshot();
-	bool found = store_group_rate(rate, snapshot, queue->id, key, row);
+	StoreTable *rate = store_ensure_open(&tables->rate, TABLE_GROUP_RATE);
+	Snapshot snapshot = store_get_snapshot();
+	bool found = store_group_rate_find(rate, snapshot, queue->id, key, row);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return found;
 }
 
@@ -110,41 +111,45 @@ find_rate(GroupTables *t, QueueInfo *queue, const text *key, GroupRate *row)
  * means at any time.
  */
 TimestampTz
-group_rate_free(GroupTables *t, QueueInfo *queue, const text *key)
+group_rate_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text *key)
 {
 	GroupRate row;
 
-	return find_rate(t, queue, key, &row) ? row.next_at : DT_NOBEGIN;
+	return find_rate_row(tables, queue, key, &row) ? row.next_at : DT_NOBEGIN;
 }
 
 /* Does the same for a group with these settings, but also considers its cool-down. */
 TimestampTz
-group_free_at(GroupTables *t, QueueInfo *queue, const text *key, const GroupSettings *settings)
+group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+					  const GroupSettings *settings)
 {
-	TimestampTz free = settings->rate.gap > 0 ? group_rate_free(t, queue, key) : DT_NOBEGIN;
+	TimestampTz next_start = settings->rate.usecs_per_unit > 0
+								 ? group_rate_next_start_time(tables, queue, key)
+								 : DT_NOBEGIN;
 
-	return settings->cool_down_until != 0 ? Max(free, settings->cool_down_until) : free;
+	return settings->cool_down_until != 0 ? Max(next_start, settings->cool_down_until) : next_start;
 }
 
 /*
- * Lowers the time that group_rate_free() returns, if a new rate would demand less for the group's
+ * Lowers the time that group_rate_next_start_time() returns, if a new rate would demand less for the group's
  * last job, counted from now. A settlement of the group must follow.
  *
  * If a worker starts a job of the group at this moment, its start still counts: it notes a later
  * time in a row of its own, and the latest row decides.
  */
 void
-group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate)
+group_rate_shorten_delay(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+						 const RateLimit *rate)
 {
 	TimestampTz latest;
 	GroupRate row;
 
-	if (!find_rate(t, queue, key, &row))
+	if (!find_rate_row(tables, queue, key, &row))
 		return;
-	latest = timestamp_add(clock_now(), rate_usecs(rate, row.cost));
-	if (row.next_at > latest && store_delete(t->rate, &row.tid, false) == TM_Ok)
+	latest = timestamp_add(clock_now(), rate_cost_to_usecs(rate, row.cost));
+	if (row.next_at > latest && store_delete(tables->rate, &row.tid, false) == TM_Ok)
 	{
-		store_group_rate_insert(t->rate, queue->id, key, latest, row.cost);
+		store_group_rate_insert(tables->rate, queue->id, key, latest, row.cost);
 		CommandCounterIncrement();
 	}
 }
@@ -154,8 +159,8 @@ group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key, const Rate
  * next one. The caller owns the ticket of the group.
  */
 void
-group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate, TimestampTz now,
-			   int32 cost)
+group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+				  const RateLimit *rate, TimestampTz now, int32 cost)
 {
 	GroupRate old;
 
@@ -163,38 +168,38 @@ group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, const Rate *ra
 	 * If another transaction has locked the old row, both rows stay, and the later time counts. It
 	 * can be the scheduler, which deletes old rows, or alter_group().
 	 */
-	if (find_rate(t, queue, key, &old))
-		(void) store_delete(t->rate, &old.tid, false);
-	store_group_rate_insert(t->rate, queue->id, key, timestamp_add(now, rate_usecs(rate, cost)),
-							cost);
+	if (find_rate_row(tables, queue, key, &old))
+		(void) store_delete(tables->rate, &old.tid, false);
+	store_group_rate_insert(tables->rate, queue->id, key,
+							timestamp_add(now, rate_cost_to_usecs(rate, cost)), cost);
 }
 
 /*
  * Lets the last job of a group count as free if it has cost more than 1. Returns true if so. Then
- * backlog_recheck() must follow, which shortens the wait at the commit.
+ * backlog_request_recheck() must follow, which shortens the wait at the commit.
  */
 bool
 group_rate_clear_debt(QueueInfo *queue, const text *key)
 {
-	GroupTables t = {0};
+	GroupSettingsTables tables = {0};
 	GroupRate row;
-	bool cleared = find_rate(&t, queue, key, &row) && row.cost > 1 &&
-				   store_delete(t.rate, &row.tid, false) == TM_Ok;
+	bool cleared = find_rate_row(&tables, queue, key, &row) && row.cost > 1 &&
+				   store_delete(tables.rate, &row.tid, false) == TM_Ok;
 
 	if (cleared)
 	{
-		store_group_rate_insert(t.rate, queue->id, key, row.next_at, 0);
+		store_group_rate_insert(tables.rate, queue->id, key, row.next_at, 0);
 		CommandCounterIncrement();
 	}
-	group_close(&t);
+	group_settings_close_tables(&tables);
 	return cleared;
 }
 
 void
-group_close(GroupTables *t)
+group_settings_close_tables(GroupSettingsTables *tables)
 {
-	store_close(t->setting);
-	store_close(t->rate);
-	store_close(t->cool_down);
-	t->setting = t->rate = t->cool_down = NULL;
+	store_close(tables->setting);
+	store_close(tables->rate);
+	store_close(tables->cool_down);
+	tables->setting = tables->rate = tables->cool_down = NULL;
 }

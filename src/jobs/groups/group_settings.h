@@ -7,38 +7,40 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Tables that the functions below open on first use. Start with zeros, end with group_close(). */
-typedef struct GroupTables
+/* Tables that the functions below open on first use. Start with zeros, end with group_settings_close_tables(). */
+typedef struct GroupSettingsTables
 {
 	StoreTable *setting;
 	StoreTable *rate;
 	StoreTable *cool_down;
-} GroupTables;
+} GroupSettingsTables;
 
 typedef struct GroupSettings
 {
 	bool paused;
-	int concurrency; /* leases that a parallel group can have */
-	int weight;      /* a lease can have this many times the jobs that the worker asks for */
-	int64 lease;     /* length in microseconds, if the group sets it, else 0 */
-	Rate rate;       /* gap 0: no limit */
+	int concurrency;   /* leases that a parallel group can have */
+	int weight;        /* a lease can have this many times the jobs that the worker asks for */
+	int64 lease_usecs; /* length in microseconds, if the group sets it, else 0 */
+	RateLimit rate;    /* gap 0: no limit */
 	TimestampTz cool_down_until; /* end of a cool-down that is not over; 0: none */
 } GroupSettings;
 
-extern void group_settings(GroupTables *t, QueueInfo *queue, const text *key,
-						   GroupSettings *settings);
-extern bool group_is_special(QueueInfo *queue);
-extern TimestampTz group_rate_free(GroupTables *t, QueueInfo *queue, const text *key);
-extern TimestampTz group_free_at(GroupTables *t, QueueInfo *queue, const text *key,
-								 const GroupSettings *settings);
-extern void group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate);
-extern void group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate,
-						   TimestampTz now, int32 cost);
+extern void group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+								GroupSettings *settings);
+extern bool group_settings_may_exist(QueueInfo *queue);
+extern TimestampTz group_rate_next_start_time(GroupSettingsTables *tables, QueueInfo *queue,
+											  const text *key);
+extern TimestampTz group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue,
+										 const text *key, const GroupSettings *settings);
+extern void group_rate_shorten_delay(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+									 const RateLimit *rate);
+extern void group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
+							  const RateLimit *rate, TimestampTz now, int32 cost);
 extern bool group_rate_clear_debt(QueueInfo *queue, const text *key);
-extern void group_close(GroupTables *t);
+extern void group_settings_close_tables(GroupSettingsTables *tables);
 
 static inline bool
-same_key(const text *a, const text *b)
+keys_equal(const text *a, const text *b)
 {
 	return VARSIZE_ANY_EXHDR(a) == VARSIZE_ANY_EXHDR(b) &&
 		   memcmp(VARDATA_ANY(a), VARDATA_ANY(b), VARSIZE_ANY_EXHDR(a)) == 0;

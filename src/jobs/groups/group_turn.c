@@ -27,40 +27,41 @@
 #include "store/ids_and_tokens.h"
 
 /* More than the turns that can be left. */
-#define TURNS JOBQ_MAX_WEIGHT
+#define TURN_MODULUS JOBQ_MAX_WEIGHT
 
 /* Added to the number of a round and its turns. Ids are below 2^53, so the sum is negative. */
-#define BEFORE_ALL_SEQS (-(INT64CONST(1) << 60))
+#define WEIGHTED_SEQ_BASE (-(INT64CONST(1) << 60))
 
 /* Returns how many turns a group has left in its round. seq is that of the ticket just taken. */
 int
 group_turns_left(int64 seq, int weight)
 {
-	return seq < 0 ? Min((int) ((seq - BEFORE_ALL_SEQS) % TURNS), weight) : weight;
+	return seq < 0 ? Min((int) ((seq - WEIGHTED_SEQ_BASE) % TURN_MODULUS), weight) : weight;
 }
 
 /*
- * Returns the seq with which the ticket of a group is to return after a turn, for group_turn_seq().
+ * Returns the seq with which the ticket of a group is to return after a turn, for group_turn_assign_seq().
  * seq is the one that it had. left is the number of turns that are left now, less than
  * JOBQ_MAX_WEIGHT.
  */
 int64
-group_turn_next(int64 seq, int left)
+group_turn_return_seq(int64 seq, int turns_left)
 {
-	int64 end = seq < 0 ? (seq - BEFORE_ALL_SEQS) / TURNS : 0;
+	int64 round_end_seq = seq < 0 ? (seq - WEIGHTED_SEQ_BASE) / TURN_MODULUS : 0;
 
-	return left > 0 ? BEFORE_ALL_SEQS + end * TURNS + left : end;
+	return turns_left > 0 ? WEIGHTED_SEQ_BASE + round_end_seq * TURN_MODULUS + turns_left
+						  : round_end_seq;
 }
 
 /*
- * Returns the seq of a ticket that returns now. next is what group_turn_next() has returned, or 0.
+ * Returns the seq of a ticket that returns now. next is what group_turn_return_seq() has returned, or 0.
  */
 int64
-group_turn_seq(int64 next)
+group_turn_assign_seq(int64 return_seq)
 {
-	if (next == 0)
-		return id_allocate(installation_db());
-	if (next < BEFORE_ALL_SEQS + TURNS)
-		return next + id_allocate(installation_db()) * TURNS;
-	return next;
+	if (return_seq == 0)
+		return id_allocate(installation_db_slot());
+	if (return_seq < WEIGHTED_SEQ_BASE + TURN_MODULUS)
+		return return_seq + id_allocate(installation_db_slot()) * TURN_MODULUS;
+	return return_seq;
 }

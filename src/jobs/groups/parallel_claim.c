@@ -6,7 +6,7 @@
  * The ticket of a parallel group does not go into a lease. If the group has another job and room
  * for it, the claim holds the ticket. When the claim finds no other ticket of that priority, the
  * groups that it holds get more turns. In the end, it writes their tickets to the end of the lane.
- * For all other groups, the commit decides where the ticket belongs (parallel_settle.c).
+ * For all other groups, the commit decides where the ticket belongs (parallel_reconcile.c).
  *
  * parallel_groups.md in this directory has the rules, with the reason for each one.
  *
@@ -26,37 +26,37 @@ typedef struct HeldGroup
 {
 	GroupTurn turn;
 	int next_priority; /* of the group's other jobs; PG_INT32_MAX: it has none */
-	int64 return_seq;  /* see group_turn_next() */
+	int64 return_seq;  /* see group_turn_return_seq() */
 } HeldGroup;
 
 static HeldGroup *
-held(const ParallelClaim *p, int i)
+get_held_group(const ParallelClaimState *state, int i)
 {
-	return list_nth(p->groups, i);
+	return list_nth(state->held_groups, i);
 }
 
 /* Leaves the ticket of a group to the commit. */
 static void
 return_ticket(QueueInfo *queue, GroupTurn *turn)
 {
-	text *key = turn->key ? turn->key : group_lease_key(turn->ticket.group_id);
+	text *key = turn->key ? turn->key : group_lookup_key(turn->ticket.group_id);
 
 	if (key)
-		backlog_return_used_ticket(queue, key, &turn->ticket);
+		backlog_return_ticket_nowait(queue, key, &turn->ticket);
 }
 
 static bool
-has_room(const GroupTurn *turn)
+group_has_capacity(const GroupTurn *turn)
 {
-	return turn->settings.rate.gap == 0 &&
-		   turn->ticket.leases - turn->ended < turn->settings.concurrency;
+	return turn->settings.rate.usecs_per_unit == 0 &&
+		   turn->ticket.leases - turn->nreleased < turn->settings.concurrency;
 }
 
 /* Returns true if the next claim can take a job of the group with the same ticket. */
 static bool
 can_continue(const GroupTurn *turn)
 {
-	return turn->has_next && turn->key && has_room(turn);
+	return turn->has_next_job && turn->key && group_has_capacity(turn);
 }
 
 /*
@@ -64,10 +64,11 @@ can_continue(const GroupTurn *turn)
  * that the claim holds, or its ticket is left to the commit.
  */
 static int
-take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, Ticket *jobs)
+claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *group, int capacity,
+				  Ticket *jobs)
 {
 	GroupTurn *turn = &group->turn;
-	int n = group_lease_take_turn(claim, turn, capacity, jobs);
+	int n = group_lease_claim_turn(claim, turn, capacity, jobs);
 	int leases = (n + claim->group_batch - 1) / claim->group_batch;
 
 	turn->ticket.leases += leases;
@@ -76,8 +77,8 @@ take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, 
 	if (!can_continue(turn))
 	{
 		/* Its next priority gets a ticket only at the commit. Less urgent jobs must not pass it. */
-		if (n > 0 && has_room(turn))
-			p->last_priority = Min(p->last_priority, group->next_priority);
+		if (n > 0 && group_has_capacity(turn))
+			state->priority_limit = Min(state->priority_limit, group->next_priority);
 		if (n == 0 && turn->not_before > clock_now())
 			group_ticket_delay(claim->queue, &turn->ticket, turn->not_before);
 		else
@@ -85,69 +86,69 @@ take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, 
 		return n;
 	}
 	group->return_seq =
-		group_turn_next(turn->ticket.seq, (turn->turns - leases) % turn->settings.weight);
+		group_turn_return_seq(turn->ticket.seq, (turn->nturns - leases) % turn->settings.weight);
 	turn->ticket.seq = 0; /* the next turn begins a new round */
-	p->groups = lappend(p->groups, group);
+	state->held_groups = lappend(state->held_groups, group);
 	return n;
 }
 
 /* Returns true if a job has joined a group that is more urgent than its ticket, and can start. */
 static bool
-has_urgent_job(GroupClaim *claim, const Ticket *ticket, const GroupHeads *heads)
+has_higher_priority_job(GroupClaimState *claim, const Ticket *ticket, const GroupHeads *heads)
 {
 	Snapshot snapshot;
 	BacklogRow row;
 	int64 bound;
 	bool found;
 
-	if (heads->n == 0 || group_seq_priority(heads->seqs[0]) >= ticket->priority)
+	if (heads->nheads == 0 || group_seq_priority(heads->seqs[0]) >= ticket->priority)
 		return false;
-	bound = group_lock_bound(claim->queue->id, ticket->group_id);
-	snapshot = store_snapshot();
-	found = group_heads_find(heads, store_open_once(&claim->tables.backlog, TABLE_GROUP_BACKLOG),
+	bound = group_get_seq_bound(claim->queue->id, ticket->group_id);
+	snapshot = store_get_snapshot();
+	found = group_heads_find(heads, store_ensure_open(&claim->tables.backlog, TABLE_GROUP_BACKLOG),
 							 snapshot, ticket->group_id, ticket->priority, bound, &row);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return found;
 }
 
 /*
- * Takes the next jobs of a group, like group_lease_take_turn(), for the turns that are left of its
+ * Takes the next jobs of a group, like group_lease_claim_turn(), for the turns that are left of its
  * round. The transaction has deleted the ticket from jobq_internal.ready. jobs may overwrite it.
  */
 int
-parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *ticket, int capacity,
-						  Ticket *jobs)
+parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim, const Ticket *ticket,
+						  int capacity, Ticket *jobs)
 {
 	HeldGroup *group = palloc0(sizeof(HeldGroup));
-	Snapshot snapshot = store_snapshot();
-	GroupUse use;
+	Snapshot snapshot = store_get_snapshot();
+	GroupUseRow usage;
 
-	(void) store_group_use_find(store_open_once(&claim->tables.use, TABLE_GROUP_USE), snapshot,
-								ticket->group_id, &use);
-	store_snapshot_done(snapshot);
+	(void) store_group_use_find(store_ensure_open(&claim->tables.group_use, TABLE_GROUP_USE),
+								snapshot, ticket->group_id, &usage);
+	store_release_snapshot(snapshot);
 	group->turn.ticket = *ticket;
-	group->turn.ended = use.ended;
+	group->turn.nreleased = usage.ended;
 	group->next_priority = PG_INT32_MAX;
-	for (int i = use.heads.n - 1;
-		 i >= 0 && group_seq_priority(use.heads.seqs[i]) > ticket->priority; i--)
-		group->next_priority = group_seq_priority(use.heads.seqs[i]);
-	if (has_urgent_job(claim, ticket, &use.heads))
+	for (int i = usage.heads.nheads - 1;
+		 i >= 0 && group_seq_priority(usage.heads.seqs[i]) > ticket->priority; i--)
+		group->next_priority = group_seq_priority(usage.heads.seqs[i]);
+	if (has_higher_priority_job(claim, ticket, &usage.heads))
 	{
 		return_ticket(claim->queue, &group->turn);
 		return 0;
 	}
-	return take_turns(p, claim, group, capacity, jobs);
+	return claim_group_turns(state, claim, group, capacity, jobs);
 }
 
 /* Returns the sum of the weights of the held groups with a priority number below the given one. */
 static int
-total_weight(const ParallelClaim *p, int below)
+total_weight(const ParallelClaimState *state, int priority_bound)
 {
 	int weight = 0;
 
-	for (int i = 0; i < list_length(p->groups); i++)
-		if (held(p, i)->turn.ticket.priority < below)
-			weight += held(p, i)->turn.settings.weight;
+	for (int i = 0; i < list_length(state->held_groups); i++)
+		if (get_held_group(state, i)->turn.ticket.priority < priority_bound)
+			weight += get_held_group(state, i)->turn.settings.weight;
 	return weight;
 }
 
@@ -156,29 +157,29 @@ total_weight(const ParallelClaim *p, int below)
  * capacity jobs or can have no more. Returns the number of jobs.
  */
 int
-parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int capacity,
-						  Ticket *jobs)
+parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int priority_bound,
+						  int capacity, Ticket *jobs)
 {
 	int weight;
 	int n = 0;
 
-	while (n < capacity && !claim_budget_spent(claim->budget) &&
-		   (weight = total_weight(p, below)) > 0)
+	while (n < capacity && !claim_budget_exhausted(claim->budget) &&
+		   (weight = total_weight(state, priority_bound)) > 0)
 	{
 		/* A group takes the turns of all whole rounds at once, with one search in the index. */
 		int rounds = Max((capacity - n) / (weight * claim->group_batch), 1);
 
-		for (int left = list_length(p->groups);
-			 left > 0 && n < capacity && !claim_budget_spent(claim->budget); left--)
+		for (int remaining = list_length(state->held_groups);
+			 remaining > 0 && n < capacity && !claim_budget_exhausted(claim->budget); remaining--)
 		{
-			HeldGroup *group = linitial(p->groups);
+			HeldGroup *group = linitial(state->held_groups);
 
-			p->groups = list_delete_first(p->groups);
-			group->turn.turns = rounds * group->turn.settings.weight;
-			if (group->turn.ticket.priority < below)
-				n += take_turns(p, claim, group, capacity - n, &jobs[n]);
+			state->held_groups = list_delete_first(state->held_groups);
+			group->turn.nturns = rounds * group->turn.settings.weight;
+			if (group->turn.ticket.priority < priority_bound)
+				n += claim_group_turns(state, claim, group, capacity - n, &jobs[n]);
 			else
-				p->groups = lappend(p->groups, group);
+				state->held_groups = lappend(state->held_groups, group);
 		}
 	}
 	return n;
@@ -186,17 +187,18 @@ parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int ca
 
 /* Writes the tickets of the held groups to the table ready, in the order of their next turns. */
 void
-parallel_claim_end(ParallelClaim *p, QueueInfo *queue, StoreTable *ready)
+parallel_claim_end(ParallelClaimState *state, QueueInfo *queue, StoreTable *ready)
 {
-	for (int i = 0; i < list_length(p->groups); i++)
+	for (int i = 0; i < list_length(state->held_groups); i++)
 	{
-		Ticket *ticket = &held(p, i)->turn.ticket;
-		TupleTableSlot *slot = store_slot(ready, 0);
+		Ticket *ticket = &get_held_group(state, i)->turn.ticket;
+		TupleTableSlot *slot = store_insert_slot(ready, 0);
 
-		ticket->seq = group_turn_seq(held(p, i)->return_seq);
+		ticket->seq = group_turn_assign_seq(get_held_group(state, i)->return_seq);
 		ticket->lane = LANE_GROUP;
 		store_ready_fill(slot, ticket);
 		store_insert(ready, &slot, 1);
-		xact_made_ready(queue, ticket->lane, ticket->priority, ticket->seq, ticket->seq, 1);
+		xact_record_ready_tickets(queue, ticket->lane, ticket->priority, ticket->seq, ticket->seq,
+								  1);
 	}
 }

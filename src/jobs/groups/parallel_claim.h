@@ -7,16 +7,16 @@
 #include "jobs/groups/group_lease.h"
 
 /* The groups whose tickets a claim holds because they could start more jobs. */
-typedef struct ParallelClaim
+typedef struct ParallelClaimState
 {
-	List *groups;      /* in the order of their next turns */
-	int last_priority; /* the claim takes no less urgent jobs; begins with PG_INT32_MAX */
-} ParallelClaim;
+	List *held_groups;  /* in the order of their next turns */
+	int priority_limit; /* the claim takes no less urgent jobs; begins with PG_INT32_MAX */
+} ParallelClaimState;
 
-extern int parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *ticket,
-									 int capacity, Ticket *jobs);
-extern int parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int capacity,
-									 Ticket *jobs);
-extern void parallel_claim_end(ParallelClaim *p, QueueInfo *queue, StoreTable *ready);
+extern int parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim,
+									 const Ticket *ticket, int capacity, Ticket *jobs);
+extern int parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim,
+									 int priority_bound, int capacity, Ticket *jobs);
+extern void parallel_claim_end(ParallelClaimState *state, QueueInfo *queue, StoreTable *ready);
 
 #endif

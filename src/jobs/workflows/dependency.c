@@ -31,18 +31,18 @@
 #include "jobs/workflows/dependency.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/queue_drop.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /* Values of QueueSlot.watched, in the order in which it can take them. */
-#define WATCHED_UNKNOWN 0
-#define WATCHED_NOT 1
-#define WATCHED_OWN 2       /* but no open transaction has named a job of another one */
-#define WATCHED_ANNOUNCED 3 /* one has, but commits in progress may not know */
-#define WATCHED_YES 4
+#define WATCH_UNKNOWN 0
+#define WATCH_NONE 1
+#define WATCH_OWN_JOBS 2  /* but no open transaction has named a job of another one */
+#define WATCH_REQUESTED 3 /* one has, but commits in progress may not know */
+#define WATCH_ACTIVE 4
 
 /* The notes of this transaction. */
-NoteList dependency_notes = {NULL, sizeof(DependencyNote), 0, 0};
+DeferredList dependency_actions = {NULL, sizeof(DependencyAction), 0, 0};
 
 /* True if this transaction has ended a job and then deleted it from the history. */
 bool dependency_history_deleted = false;
@@ -51,56 +51,57 @@ bool dependency_history_deleted = false;
 static int64 prepared_checks_seen = -1;
 
 /* The slots whose counter "ending" includes this transaction. */
-static NoteList counted = {NULL, sizeof(QueueSlot *), 0, 0};
+static DeferredList registered_slots = {NULL, sizeof(QueueSlot *), 0, 0};
 
-#define COUNTED(i) (((QueueSlot **) counted.items)[i])
+#define REGISTERED_SLOT(i) (((QueueSlot **) registered_slots.items)[i])
 
-static DependencyNote *
-new_note(DependencyKind kind, int64 job)
+static DependencyAction *
+add_dependency_action(DependencyActionKind kind, int64 job_id)
 {
-	DependencyNote *note;
+	DependencyAction *action;
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	xact_check_open();
-	note = note_list_add(&dependency_notes);
-	note->subid = GetCurrentSubTransactionId();
-	note->kind = kind;
-	note->job = job;
-	note->since = CANCEL_NOW;
-	return note;
+	xact_check_not_committing();
+	action = deferred_list_append(&dependency_actions);
+	action->subid = GetCurrentSubTransactionId();
+	action->kind = kind;
+	action->job_id = job_id;
+	action->cancel_seq = CANCEL_SEQ_CURRENT;
+	return action;
 }
 
-/* Adds a note that has no outcome and no queue. See DependencyKind for job and other. */
+/* Adds a note that has no outcome and no queue. See DependencyActionKind for job and other. */
 void
-dependency_note(DependencyKind kind, int64 job, int64 other)
+dependency_record_action(DependencyActionKind kind, int64 job_id, int64 other_job_id)
 {
-	new_note(kind, job)->other = other;
-	if (kind == DEPENDENCY_NAMED && prepared_checks_seen < 0)
-		prepared_checks_seen = pg_atomic_read_u32(&xact_db()->prepared_checks);
+	add_dependency_action(kind, job_id)->other_job_id = other_job_id;
+	if (kind == DEP_ACTION_ADD_DEPENDENT && prepared_checks_seen < 0)
+		prepared_checks_seen = pg_atomic_read_u32(&xact_get_db_slot()->num_prepared_checks);
 }
 
 /* Notes that a job has ended. The note is valid until the next one is added. */
-DependencyNote *
-dependency_ended(QueueInfo *queue, int64 job, Outcome outcome)
+DependencyAction *
+dependency_record_finished(QueueInfo *queue, int64 job_id, JobOutcome outcome)
 {
-	DependencyNote *note = new_note(DEPENDENCY_ENDED, job);
+	DependencyAction *action = add_dependency_action(DEP_ACTION_JOB_FINISHED, job_id);
 
-	note->queue_id = queue->id;
-	note->slot = queue->slot;
-	note->outcome = outcome;
+	action->queue_id = queue->id;
+	action->slot = queue->slot;
+	action->outcome = outcome;
 	if (outcome == OUTCOME_DEAD)
-		note->died_in = GetCurrentCommandId(false);
-	return note;
+		action->dead_command_id = GetCurrentCommandId(false);
+	return action;
 }
 
 /* Returns the last note that this transaction has ended a job, or NULL. */
-const DependencyNote *
-dependency_ended_here(int64 job)
+const DependencyAction *
+dependency_find_finish_action(int64 job_id)
 {
-	for (int i = dependency_notes.n - 1; i >= 0; i--)
-		if (DEPENDENCY_NOTE(i)->job == job && DEPENDENCY_NOTE(i)->kind == DEPENDENCY_ENDED)
-			return DEPENDENCY_NOTE(i);
+	for (int i = dependency_actions.nitems - 1; i >= 0; i--)
+		if (DEPENDENCY_ACTION(i)->job_id == job_id &&
+			DEPENDENCY_ACTION(i)->kind == DEP_ACTION_JOB_FINISHED)
+			return DEPENDENCY_ACTION(i);
 	return NULL;
 }
 
@@ -112,22 +113,22 @@ void
 dependency_delete_rows(int64 job_id)
 {
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
-	bool again = true;
+	bool retry = true;
 
-	while (again)
+	while (retry)
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 		StoreScan scan;
 
-		again = false;
-		store_dependencies_of(&scan, dependency, snapshot, job_id);
+		retry = false;
+		store_dependencies_scan(&scan, dependency, snapshot, job_id);
 		while (store_scan_next(&scan))
 		{
 			CHECK_FOR_INTERRUPTS();
-			again |= store_delete(dependency, &scan.slot->tts_tid, true) != TM_Ok;
+			retry |= store_delete(dependency, &scan.slot->tts_tid, true) != TM_Ok;
 		}
 		store_scan_end(&scan);
-		store_snapshot_done(snapshot);
+		store_release_snapshot(snapshot);
 		CommandCounterIncrement();
 	}
 	store_close(dependency);
@@ -135,12 +136,12 @@ dependency_delete_rows(int64 job_id)
 
 /* Leaves the members of a job from an id on to be cancelled, or with 0 the job itself. */
 void
-dependency_cancel_later(int64 job, int64 from_job, int64 since)
+dependency_defer_cancel(int64 job_id, int64 from_job, int64 cancel_seq)
 {
 	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
-	int64 seq = id_allocate(installation_db());
+	int64 seq = id_allocate(installation_db_slot());
 
-	store_unresolved_insert(unresolved, seq, job, from_job, true, Min(since, seq));
+	store_unresolved_insert(unresolved, seq, job_id, from_job, true, Min(cancel_seq, seq));
 	store_close(unresolved);
 }
 
@@ -149,23 +150,23 @@ dependency_cancel_later(int64 job, int64 from_job, int64 since)
  * transactions can add members to a batch until then.
  */
 void
-dependency_cancel_members(int64 job, bool may_be_batch)
+dependency_cancel_members(int64 job_id, bool may_be_batch)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
 	/* A member is younger than its batch. */
-	if (may_be_batch || store_member_next(snapshot, job, job + 1) != 0)
-		dependency_note(DEPENDENCY_CANCEL, job, may_be_batch);
-	store_snapshot_done(snapshot);
+	if (may_be_batch || store_member_next(snapshot, job_id, job_id + 1) != 0)
+		dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, job_id, may_be_batch);
+	store_release_snapshot(snapshot);
 }
 
 /* Sets slot->watched, unless it has a later value. Returns the value that it had. */
 static uint32
-raise_watched(QueueSlot *slot, uint32 value)
+advance_watch_state(QueueSlot *slot, uint32 value)
 {
-	uint32 watched = pg_atomic_read_u32(&slot->watched);
+	uint32 watched = pg_atomic_read_u32(&slot->watch_state);
 
-	while (watched < value && !pg_atomic_compare_exchange_u32(&slot->watched, &watched, value))
+	while (watched < value && !pg_atomic_compare_exchange_u32(&slot->watch_state, &watched, value))
 		continue;
 	return watched;
 }
@@ -188,7 +189,7 @@ dependency_unlock_slots(LOCKMODE mode)
 
 /* Returns the slot that a queue has now, in order to watch it. Returns NULL if there is none. */
 static QueueSlot *
-slot_to_watch(int32 queue_id)
+get_slot_to_watch(int32 queue_id)
 {
 	QueueInfo *queue;
 
@@ -198,12 +199,13 @@ slot_to_watch(int32 queue_id)
 	if (queue && queue->slot == NULL)
 	{
 		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
-		installation_db()->watched_without_slot = true;
+		installation_db_slot()->watched_without_slot = true;
 		pg_memory_barrier();
 		queue = queue_by_id(queue_id);
 	}
 	if (queue == NULL)
-		pg_atomic_fetch_add_u32(&installation_db()->watches, 1); /* Its jobs are gone, too. */
+		pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation,
+								1); /* Its jobs are gone, too. */
 	return queue ? queue->slot : NULL;
 }
 
@@ -214,52 +216,52 @@ slot_to_watch(int32 queue_id)
  * dependency, because no other one can end it: wait is false then.
  */
 void
-dependency_watch(QueueInfo *queue, bool wait)
+dependency_watch_queue(QueueInfo *queue, bool wait)
 {
-	uint32 announced = WATCHED_ANNOUNCED;
-	uint32 wanted = wait ? WATCHED_ANNOUNCED : WATCHED_OWN;
+	uint32 expected = WATCH_REQUESTED;
+	uint32 new_state = wait ? WATCH_REQUESTED : WATCH_OWN_JOBS;
 	QueueSlot *slot = queue->slot;
 
-	if (slot && pg_atomic_read_u32(&slot->watched) >= (wait ? WATCHED_YES : WATCHED_OWN))
+	if (slot && pg_atomic_read_u32(&slot->watch_state) >= (wait ? WATCH_ACTIVE : WATCH_OWN_JOBS))
 		return;
-	slot = slot_to_watch(queue->id);
-	if (slot == NULL || raise_watched(slot, wanted) == WATCHED_YES || !wait)
+	slot = get_slot_to_watch(queue->id);
+	if (slot == NULL || advance_watch_state(slot, new_state) == WATCH_ACTIVE || !wait)
 		return;
-	xact_check_open(); /* While this transaction commits, it would wait for itself. */
+	xact_check_not_committing(); /* While this transaction commits, it would wait for itself. */
 	/* Wait even if another transaction has set the flag, because it may not have waited yet. */
 	pg_memory_barrier();
-	wait_for_commits(&slot->ending);
-	pg_atomic_fetch_add_u32(&installation_db()->watches, 1);
+	wait_for_commits(&slot->num_finish_commits);
+	pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation, 1);
 	/* This changes nothing if another queue has got the slot meanwhile. */
-	(void) pg_atomic_compare_exchange_u32(&slot->watched, &announced, WATCHED_YES);
+	(void) pg_atomic_compare_exchange_u32(&slot->watch_state, &expected, WATCH_ACTIVE);
 }
 
 /*
- * Returns a number to read before taking a snapshot, and again after dependency_watch(). If it has
+ * Returns a number to read before taking a snapshot, and again after dependency_watch_queue(). If it has
  * changed, a job that the snapshot shows as live may have ended without a trace: take a new one.
  */
 uint32
-dependency_watches(void)
+dependency_watch_generation(void)
 {
-	uint32 watches;
+	uint32 generation;
 
 	pg_read_barrier();
-	watches = pg_atomic_read_u32(&installation_db()->watches);
+	generation = pg_atomic_read_u32(&installation_db_slot()->watch_generation);
 	pg_read_barrier();
-	return watches;
+	return generation;
 }
 
 /* Returns slot->watched. Sets it first if it is unknown, as after a server start. */
 static uint32
-read_watched(QueueSlot *slot)
+get_watch_state(QueueSlot *slot)
 {
-	if (pg_atomic_read_u32(&slot->watched) == WATCHED_UNKNOWN)
+	if (pg_atomic_read_u32(&slot->watch_state) == WATCH_UNKNOWN)
 	{
-		bool exist = store_members_exist() || installation_db()->watched_without_slot;
+		bool exist = store_members_exist() || installation_db_slot()->watched_without_slot;
 
-		(void) raise_watched(slot, exist ? WATCHED_OWN : WATCHED_NOT);
+		(void) advance_watch_state(slot, exist ? WATCH_OWN_JOBS : WATCH_NONE);
 	}
-	return pg_atomic_read_u32(&slot->watched);
+	return pg_atomic_read_u32(&slot->watch_state);
 }
 
 /*
@@ -267,29 +269,29 @@ read_watched(QueueSlot *slot)
  * Unless others may have named them, transactions that start to do so wait until this one is over.
  */
 bool
-dependency_is_watched(const DependencyNote *note)
+dependency_queue_is_watched(const DependencyAction *action)
 {
-	QueueSlot *slot = note->slot;
-	uint32 watched = WATCHED_YES;
+	QueueSlot *slot = action->slot;
+	uint32 watched = WATCH_ACTIVE;
 
 	if (slot == NULL)
 		return true;
-	for (int i = 0; i < counted.n; i++)
-		if (COUNTED(i) == slot)
-			return read_watched(slot) != WATCHED_NOT;
-	note_list_reserve(&counted);
+	for (int i = 0; i < registered_slots.nitems; i++)
+		if (REGISTERED_SLOT(i) == slot)
+			return get_watch_state(slot) != WATCH_NONE;
+	deferred_list_reserve(&registered_slots);
 	/* This is a full memory barrier, so the flag is read after it. */
-	pg_atomic_fetch_add_u32(&slot->ending, 1);
-	COUNTED(counted.n++) = slot;
+	pg_atomic_fetch_add_u32(&slot->num_finish_commits, 1);
+	REGISTERED_SLOT(registered_slots.nitems++) = slot;
 	/* The slot may belong to another queue by now. */
-	if (slot->queue_id == note->queue_id && slot->db_oid == MyDatabaseId)
-		watched = read_watched(slot);
-	if (watched >= WATCHED_ANNOUNCED)
+	if (slot->queue_id == action->queue_id && slot->db_oid == MyDatabaseId)
+		watched = get_watch_state(slot);
+	if (watched >= WATCH_REQUESTED)
 	{
-		counted.n--;
-		pg_atomic_fetch_sub_u32(&slot->ending, 1);
+		registered_slots.nitems--;
+		pg_atomic_fetch_sub_u32(&slot->num_finish_commits, 1);
 	}
-	return watched != WATCHED_NOT;
+	return watched != WATCH_NONE;
 }
 
 /*
@@ -297,10 +299,10 @@ dependency_is_watched(const DependencyNote *note)
  * after. slot is NULL if the queue has none.
  */
 bool
-dependency_may_be_named(QueueSlot *slot)
+dependency_may_be_referenced(QueueSlot *slot)
 {
-	return slot == NULL || installation_db()->watched_without_slot ||
-		   pg_atomic_read_u32(&slot->watched) >= WATCHED_ANNOUNCED;
+	return slot == NULL || installation_db_slot()->watched_without_slot ||
+		   pg_atomic_read_u32(&slot->watch_state) >= WATCH_REQUESTED;
 }
 
 /*
@@ -308,19 +310,19 @@ dependency_may_be_named(QueueSlot *slot)
  * just before the commit.
  */
 bool
-dependency_nothing_to_do(void)
+dependency_can_skip_resolve(void)
 {
 	int32 queue_id = 0;
 
-	for (int i = 0; i < dependency_notes.n; i++)
+	for (int i = 0; i < dependency_actions.nitems; i++)
 	{
-		DependencyNote *note = DEPENDENCY_NOTE(i);
+		DependencyAction *action = DEPENDENCY_ACTION(i);
 
-		if (note->kind != DEPENDENCY_ENDED)
+		if (action->kind != DEP_ACTION_JOB_FINISHED)
 			return false;
-		if (note->queue_id != queue_id && dependency_is_watched(note))
+		if (action->queue_id != queue_id && dependency_queue_is_watched(action))
 			return false;
-		queue_id = note->queue_id;
+		queue_id = action->queue_id;
 	}
 	return true;
 }
@@ -332,32 +334,33 @@ dependency_nothing_to_do(void)
  * PREPARED. So it also finds a job that another transaction makes wait for one of these jobs now.
  */
 bool
-dependency_may_prepare(void)
+dependency_can_prepare(void)
 {
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
-	Snapshot snapshot = store_snapshot();
-	bool may = true;
+	Snapshot snapshot = store_get_snapshot();
+	bool can_prepare = true;
 
-	for (int i = 0; i < dependency_notes.n && may; i++)
+	for (int i = 0; i < dependency_actions.nitems && can_prepare; i++)
 	{
-		const DependencyNote *note = DEPENDENCY_NOTE(i);
+		const DependencyAction *action = DEPENDENCY_ACTION(i);
 		StoreScan scan;
 
-		if (note->kind == DEPENDENCY_CANCEL)
+		if (action->kind == DEP_ACTION_CANCEL_MEMBERS)
 			continue;
-		may = note->kind == DEPENDENCY_ENDED || note->kind == DEPENDENCY_CHECK;
-		if (!may)
+		can_prepare =
+			action->kind == DEP_ACTION_JOB_FINISHED || action->kind == DEP_ACTION_CHECK_READY;
+		if (!can_prepare)
 			break;
-		if (note->kind == DEPENDENCY_ENDED)
-			store_dependencies_on(&scan, dependency, snapshot, note->job);
+		if (action->kind == DEP_ACTION_JOB_FINISHED)
+			store_dependents_scan(&scan, dependency, snapshot, action->job_id);
 		else
-			store_dependencies_of(&scan, dependency, snapshot, note->job);
-		may = !store_scan_next(&scan);
+			store_dependencies_scan(&scan, dependency, snapshot, action->job_id);
+		can_prepare = !store_scan_next(&scan);
 		store_scan_end(&scan);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(dependency);
-	return may;
+	return can_prepare;
 }
 
 /*
@@ -366,23 +369,23 @@ dependency_may_prepare(void)
  * new ones, and must search again.
  */
 void
-dependency_committed(void)
+dependency_at_commit(void)
 {
 	if (prepared_checks_seen < 0)
 		return;
 	pg_memory_barrier();
-	if (pg_atomic_read_u32(&xact_db()->prepared_checks) != prepared_checks_seen)
-		tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
+	if (pg_atomic_read_u32(&xact_get_db_slot()->num_prepared_checks) != prepared_checks_seen)
+		scheduler_request_task(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 }
 
 /* Forgets all notes, because the transaction is over. */
 void
-dependency_forget(void)
+dependency_reset(void)
 {
-	for (int i = 0; i < counted.n; i++)
-		pg_atomic_fetch_sub_u32(&COUNTED(i)->ending, 1);
-	note_list_empty(&counted);
-	note_list_empty(&dependency_notes);
+	for (int i = 0; i < registered_slots.nitems; i++)
+		pg_atomic_fetch_sub_u32(&REGISTERED_SLOT(i)->num_finish_commits, 1);
+	deferred_list_reset(&registered_slots);
+	deferred_list_reset(&dependency_actions);
 	dependency_history_deleted = false;
 	prepared_checks_seen = -1;
 }

@@ -15,7 +15,7 @@
  * rounds. Each round takes a new snapshot, and does as much as its locks allow. If it
  * finds that more locks are needed, the transaction unlocks all of them and locks the larger set.
  * The next round repeats every search, because other transactions may have had the locks in
- * between. When nothing new comes up, resolve_all() makes the jobs ready that have no dependency
+ * between. When nothing new comes up, release_ready_dependents() makes the jobs ready that have no dependency
  * left.
  *
  * Other commits wait for the locks, so the work of one commit is limited. What exceeds a limit
@@ -39,122 +39,123 @@
 #include "base/debug.h"
 #include "jobs/cancel.h"
 #include "jobs/event_buffer.h"
-#include "jobs/groups/group_note.h"
-#include "jobs/leaving.h"
+#include "jobs/groups/group_action.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/transition.h"
 #include "jobs/workflows/dependency.h"
 #include "jobs/workflows/dependency_resolve.h"
 #include "jobs/workflows/outcome.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/job_lock.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
 /* The limits of one commit. Each allows some tens of milliseconds of work. */
-#define MAX_ENDED 10000     /* jobs whose dependents it searches */
-#define MAX_UNSURE 1000     /* dependencies that it looks up */
-#define MAX_DEPENDENTS 1000 /* jobs that it may resolve */
-#define MAX_MEMBERS 1000    /* members of cancelled jobs that it looks at */
-#define MAX_PARENTS 2000    /* cancelled jobs whose members it searches */
-#define MAX_ROWS 10000      /* rows of jobq_internal.dependency that it changes */
-#define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
+#define MAX_FINISHED_JOBS 10000   /* jobs whose dependents it searches */
+#define MAX_UNVERIFIED_JOBS 1000  /* dependencies that it looks up */
+#define MAX_DEPENDENTS 1000       /* jobs that it may resolve */
+#define MAX_MEMBERS 1000          /* members of cancelled jobs that it looks at */
+#define MAX_PARENTS 2000          /* cancelled jobs whose members it searches */
+#define MAX_ROWS_PER_COMMIT 10000 /* rows of jobq_internal.dependency that it changes */
+#define MAX_JOB_VISITS \
+	10000 /* looks at a job in all rounds; after that, a cascade does not continue */
 /* The jobs stay locked while groups are written. With more notes on them, all limits are 0. */
-#define MAX_GROUP_NOTES 2000
+#define MAX_GROUP_ACTIONS 2000
 
 /* The id from which on all dependents of a job are meant. */
-#define FIRST_JOB 1
+#define FIRST_JOB_ID 1
 
 /* A job that has ended. Other jobs may wait for it. */
-typedef struct Ended
+typedef struct FinishedDependency
 {
 	int64 id;
-	int64 from_job;    /* dependents with smaller ids know of the end already */
-	int64 rest;        /* the first dependent that the last round has left; 0: none */
-	int note;          /* the note whose outcome is to be kept if the job was named; or -1 */
-	Outcome outcome;   /* OUTCOME_NONE: the job is live again after a redrive */
-	CommandId died_in; /* as in DependencyNote */
-	int64 revived;     /* see outcome_revive(); 0: never; -1: not looked up yet */
-	JobLockMode mode;  /* the lock that the search for its dependents needs */
-	bool refused;      /* see leave_refused() */
-} Ended;
+	int64 min_dependent_id; /* dependents with smaller ids know of the end already */
+	int64 resume_id;        /* the first dependent that the last round has left; 0: none */
+	int action_index;       /* the note whose outcome is to be kept if the job was named; or -1 */
+	JobOutcome outcome;     /* OUTCOME_NONE: the job is live again after a redrive */
+	CommandId dead_command_id; /* as in DependencyAction */
+	int64 revive_seq;          /* see outcome_record_revival(); 0: never; -1: not looked up yet */
+	JobLockMode lock_mode;     /* the lock that the search for its dependents needs */
+	bool lock_failed;          /* see defer_busy_jobs() */
+} FinishedDependency;
 
 /* A job whose members must be cancelled. */
-typedef struct Parent
+typedef struct CancelledParent
 {
 	int64 id;
-	int64 rest;        /* the last round has reached a limit at this member; 0: it has not */
-	int64 since;       /* as in DependencyNote */
+	int64 resume_id;   /* the last round has reached a limit at this member; 0: it has not */
+	int64 cancel_seq;  /* as in DependencyAction */
 	bool may_be_batch; /* it can get members while it is not locked exclusively */
-} Parent;
+} CancelledParent;
 
 /* A member that was cancelled, spared or found locked. */
-typedef struct Member
+typedef struct VisitedMember
 {
-	int64 id;    /* hash key */
-	int64 since; /* of the latest cancellation that has reached it */
-} Member;
+	int64 id;         /* hash key */
+	int64 cancel_seq; /* of the latest cancellation that has reached it */
+} VisitedMember;
 
 /*
  * A dependency that another transaction has enqueued. It had not completed at the call, but may
  * have ended since.
  */
-typedef struct Unsure
+typedef struct UnverifiedDependency
 {
-	int64 id;       /* hash key */
-	int64 from_job; /* as in Ended */
-	bool has_ended; /* at the last look; it is in the list "ended" then */
-	int ended_index;
-	JobLockMode mode;
-} Unsure;
+	int64 id;               /* hash key */
+	int64 min_dependent_id; /* as in Ended */
+	bool has_finished;      /* at the last look; it is in the list "ended" then */
+	int finished_index;
+	JobLockMode lock_mode;
+} UnverifiedDependency;
 
 /* A job that waits for others, or has done so. */
-typedef struct Dependent
+typedef struct DependentJob
 {
-	int64 id;         /* hash key */
-	int64 near;       /* a dependency; the search for others begins there */
-	int unprocessed;  /* rows that this round must leave, because the job is not locked */
-	AfterDead policy; /* see policy_of() */
-	bool policy_read; /* policy is valid in this round */
-	bool exclusive;   /* the job must be locked exclusively */
-	bool left;        /* the job does not wait any more, so all its rows must be deleted */
-	bool replaced;    /* this transaction has replaced one of its rows */
-	bool close;       /* the job is a batch that was closed */
-	bool joined;      /* the job is a batch with a new member, so it must still be pending */
-	bool refused;     /* see leave_refused() */
-} Dependent;
+	int64 id;               /* hash key */
+	int64 scan_start_id;    /* a dependency; the search for others begins there */
+	int nunprocessed;       /* rows that this round must leave, because the job is not locked */
+	AfterDeadPolicy policy; /* see get_after_dead_policy() */
+	bool policy_valid;      /* policy is valid in this round */
+	bool needs_exclusive;   /* the job must be locked exclusively */
+	bool stopped_waiting;   /* the job does not wait any more, so all its rows must be deleted */
+	bool row_replaced;      /* this transaction has replaced one of its rows */
+	bool batch_closed;      /* the job is a batch that was closed */
+	bool member_added;      /* the job is a batch with a new member, so it must still be pending */
+	bool lock_failed;       /* see defer_busy_jobs() */
+} DependentJob;
 
-SchedulerCommit scheduler_commit;
+SchedulerResolveState scheduler_resolve_state;
 
 /* The jobs that have ended. The list is static, so that it keeps its memory. */
-static NoteList ended = {NULL, sizeof(Ended), 0, 0};
+static DeferredList finished_jobs = {NULL, sizeof(FinishedDependency), 0, 0};
 
-#define ENDED(i) (&((Ended *) ended.items)[i])
+#define FINISHED_JOB(i) (&((FinishedDependency *) finished_jobs.items)[i])
 
 /* What dependency_resolve() works with. */
-typedef struct Resolution
+typedef struct ResolveState
 {
 	HTAB *dependents;
-	HTAB *unsure;
+	HTAB *unverified;
 	List *parents;
-	HTAB *members;   /* NULL without parents */
-	int notes_read;  /* number of notes read so far */
-	int rows;        /* number of rows changed so far */
-	int unprocessed; /* number of rows that this round has left for the next one */
-	int left;        /* number of rows written for resolve_dependents.c */
-	int64 looks;     /* see MAX_LOOKS */
-	JobLocks locks;  /* of this round */
-	bool unlimited;  /* nothing may be left to the scheduler */
-	bool no_time;    /* see MAX_GROUP_NOTES */
-	bool refused;    /* see leave_refused() */
-	bool stable;     /* no other round is needed */
+	HTAB *members;       /* NULL without parents */
+	int next_action;     /* number of notes read so far */
+	int nchanged;        /* number of rows changed so far */
+	int nunprocessed;    /* number of rows that this round has left for the next one */
+	int ndeferred;       /* number of rows written for resolve_dependents.c */
+	int64 nvisits;       /* see MAX_JOB_VISITS */
+	JobLockSet locks;    /* of this round */
+	bool unlimited;      /* nothing may be left to the scheduler */
+	bool defer_all;      /* see MAX_GROUP_ACTIONS */
+	bool skipped_locked; /* see defer_busy_jobs() */
+	bool converged;      /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
 	StoreTable *member;
-	Snapshot snapshot;   /* of this round */
-	TupleTableSlot *job; /* for the row of a job */
+	Snapshot snapshot;        /* of this round */
+	TupleTableSlot *job_slot; /* for the row of a job */
 	StoreTable *unresolved;
-	OutcomeSearch search;
-} Resolution;
+	OutcomeLookup lookup;
+} ResolveState;
 
 /* Creates a hash table whose keys are ids of jobs. */
 static HTAB *
@@ -167,52 +168,52 @@ create_job_hash(const char *name, Size entrysize)
 
 /* Returns true if a dependent is locked: exclusively, or in any mode. */
 static bool
-has_lock(const Resolution *res, int64 id, bool exclusively)
+has_lock(const ResolveState *state, int64 id, bool exclusively)
 {
-	return job_locks_have(&res->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
+	return job_locks_cover(&state->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
 /* Returns the entry of a dependent. A new entry makes another round necessary. */
-static Dependent *
-get_dependent(Resolution *res, int64 id)
+static DependentJob *
+get_dependent(ResolveState *state, int64 id)
 {
 	bool found;
-	Dependent *d = hash_search(res->dependents, &id, HASH_ENTER, &found);
+	DependentJob *dependent = hash_search(state->dependents, &id, HASH_ENTER, &found);
 
 	if (!found)
 	{
-		memset(d, 0, sizeof(*d));
-		d->id = d->near = id;
-		res->stable = false;
+		memset(dependent, 0, sizeof(*dependent));
+		dependent->id = dependent->scan_start_id = id;
+		state->converged = false;
 	}
-	return d;
+	return dependent;
 }
 
 /* Returns true if an amount of work is below its limit. */
 static bool
-below(const Resolution *res, int64 amount, int64 limit)
+within_limit(const ResolveState *state, int64 amount, int64 limit)
 {
-	return res->unlimited || (amount < limit && !res->no_time);
+	return state->unlimited || (amount < limit && !state->defer_all);
 }
 
 /* Returns true if the commit has an entry for a dependent, or may add one. */
 static bool
-has_room_for(Resolution *res, int64 id)
+can_track_dependent(ResolveState *state, int64 id)
 {
-	return below(res, hash_get_num_entries(res->dependents), MAX_DEPENDENTS) ||
-		   hash_search(res->dependents, &id, HASH_FIND, NULL) != NULL;
+	return within_limit(state, hash_get_num_entries(state->dependents), MAX_DEPENDENTS) ||
+		   hash_search(state->dependents, &id, HASH_FIND, NULL) != NULL;
 }
 
-/* Writes a row for resolve_dependents.c. For since, see leave_rest(). */
+/* Writes a row for resolve_dependents.c. For since, see defer_remaining_work(). */
 static void
-write_unresolved(Resolution *res, int64 id, int64 from_job, int64 since)
+insert_unresolved_row(ResolveState *state, int64 id, int64 from_job, int64 cancel_seq)
 {
-	int64 seq = id_allocate(installation_db());
+	int64 seq = id_allocate(installation_db_slot());
 
-	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED), seq, id, from_job,
-							false, Min(since, seq));
-	res->left++;
-	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
+	store_unresolved_insert(store_ensure_open(&state->unresolved, TABLE_UNRESOLVED), seq, id,
+							from_job, false, Min(cancel_seq, seq));
+	state->ndeferred++;
+	scheduler_request_task(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
 }
 
 /*
@@ -220,21 +221,21 @@ write_unresolved(Resolution *res, int64 id, int64 from_job, int64 since)
  * dependent. This needs no lock, because the scheduler takes it when this commit is visible.
  */
 static void
-leave_unresolved(Resolution *res, int64 id, int64 from_job)
+defer_resolution(ResolveState *state, int64 id, int64 from_job)
 {
-	write_unresolved(res, id, from_job, 0);
+	insert_unresolved_row(state, id, from_job, 0);
 }
 
 /* Does the same for a job that may have ended. */
 static void
-leave_unsure(Resolution *res, int64 id, int64 from_job)
+defer_unverified(ResolveState *state, int64 id, int64 from_job)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 
 	/* This keeps the outcome, which the history may lose before the scheduler looks. */
-	(void) outcome_find(&res->search, snapshot, id);
-	store_snapshot_done(snapshot);
-	leave_unresolved(res, id, from_job);
+	(void) outcome_find(&state->lookup, snapshot, id);
+	store_release_snapshot(snapshot);
+	defer_resolution(state, id, from_job);
 }
 
 /*
@@ -242,91 +243,101 @@ leave_unsure(Resolution *res, int64 id, int64 from_job)
  * hand. Then the scheduler checks the job after this commit, and the result is false.
  */
 static bool
-delete_row(Resolution *res, const Dependency *row)
+delete_dependency_row(ResolveState *state, const DependencyRow *row)
 {
 	ItemPointerData tid = row->tid;
-	TM_Result result = store_delete(res->dependency, &tid, false);
+	TM_Result result = store_delete(state->dependency, &tid, false);
 
 	/* A dead job can end again in the same transaction. The next round sees its new row. */
 	if (result == TM_SelfModified)
-		res->stable = false;
+		state->converged = false;
 	else if (result != TM_Ok)
-		tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
+		scheduler_request_task(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 	return result == TM_Ok;
 }
 
 static void
-add_ended(Resolution *res, Ended job)
+add_finished_job(ResolveState *state, FinishedDependency job)
 {
-	*(Ended *) note_list_add(&ended) = job;
-	res->stable = false;
+	*(FinishedDependency *) deferred_list_append(&finished_jobs) = job;
+	state->converged = false;
 }
 
 /* Reads the note that a job has ended, whose queue is watched. */
 static void
-read_ended(Resolution *res, DependencyNote *note)
+collect_finished_job(ResolveState *state, DependencyAction *action)
 {
-	QueueInfo *queue = queue_by_id(note->queue_id);
-	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
-	bool forgotten = queue == NULL || note->soon_forgotten || dependency_history_deleted;
+	QueueInfo *queue = queue_by_id(action->queue_id);
+	bool resolve_now = within_limit(state, finished_jobs.nitems, MAX_FINISHED_JOBS) &&
+					   within_limit(state, state->nvisits, MAX_JOB_VISITS);
+	bool may_lose_outcome = queue == NULL || action->short_retention || dependency_history_deleted;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */
-	bool keep = note->outcome != OUTCOME_DELETED &&
-				(!now || (forgotten && dependency_may_be_named(note->slot)));
+	bool save_outcome =
+		action->outcome != OUTCOME_DELETED &&
+		(!resolve_now || (may_lose_outcome && dependency_may_be_referenced(action->slot)));
 
-	if (keep)
-		outcome_keep(&res->search.kept, note);
-	if (now)
-		add_ended(res, (Ended){.id = note->job,
-							   .from_job = FIRST_JOB,
-							   .note = keep || note->outcome_kept ? -1 : res->notes_read,
-							   .outcome = note->outcome,
-							   .died_in = note->died_in,
-							   .revived = -1,
-							   .mode = JOB_LOCK_END});
+	if (save_outcome)
+		outcome_save(&state->lookup.outcome_table, action);
+	if (resolve_now)
+		add_finished_job(state,
+						 (FinishedDependency){.id = action->job_id,
+											  .min_dependent_id = FIRST_JOB_ID,
+											  .action_index = save_outcome || action->outcome_saved
+																  ? -1
+																  : state->next_action,
+											  .outcome = action->outcome,
+											  .dead_command_id = action->dead_command_id,
+											  .revive_seq = -1,
+											  .lock_mode = JOB_LOCK_FINISH});
 	else
-		leave_unresolved(res, note->job, FIRST_JOB);
+		defer_resolution(state, action->job_id, FIRST_JOB_ID);
 }
 
 /*
- * Reads the note that a job may have ended. If it has, process_ended() finds its dependents.
+ * Reads the note that a job may have ended. If it has, process_finished_job() finds its dependents.
  *
  * A commit that names the job answers only for its own dependents, so others can name it at the
  * same time. The scheduler stands in for a commit that has ended or named it without a lock.
  */
 static void
-read_unsure(Resolution *res, const DependencyNote *note)
+collect_unverified(ResolveState *state, const DependencyAction *action)
 {
-	bool room = below(res, hash_get_num_entries(res->unsure), MAX_UNSURE);
-	JobLockMode mode = note->kind == DEPENDENCY_NAMED ? JOB_LOCK_NAME : JOB_LOCK_EXCLUSIVE;
-	bool known;
-	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
+	bool has_capacity =
+		within_limit(state, hash_get_num_entries(state->unverified), MAX_UNVERIFIED_JOBS);
+	JobLockMode mode =
+		action->kind == DEP_ACTION_ADD_DEPENDENT ? JOB_LOCK_REFERENCE : JOB_LOCK_EXCLUSIVE;
+	bool found;
+	UnverifiedDependency *unverified = hash_search(state->unverified, &action->other_job_id,
+												   has_capacity ? HASH_ENTER : HASH_FIND, &found);
 
 	/* This covers all dependents from note->job on. */
-	if (note->kind == DEPENDENCY_NAMED && (u == NULL || !known || note->job < u->from_job))
-		outcome_skip_past_deaths(note->other, note->job);
-	if (u == NULL)
-		leave_unsure(res, note->other, note->job);
-	else if (known)
+	if (action->kind == DEP_ACTION_ADD_DEPENDENT &&
+		(unverified == NULL || !found || action->job_id < unverified->min_dependent_id))
+		outcome_ignore_earlier_failures(action->other_job_id, action->job_id);
+	if (unverified == NULL)
+		defer_unverified(state, action->other_job_id, action->job_id);
+	else if (found)
 	{
-		u->from_job = Min(u->from_job, note->job);
-		u->mode |= mode;
+		unverified->min_dependent_id = Min(unverified->min_dependent_id, action->job_id);
+		unverified->lock_mode |= mode;
 	}
 	else
-		*u = (Unsure){.id = note->other, .from_job = note->job, .mode = mode};
+		*unverified = (UnverifiedDependency){
+			.id = action->other_job_id, .min_dependent_id = action->job_id, .lock_mode = mode};
 }
 
 /* Deletes the row that keeps a batch open. */
 static void
-close_batch(Resolution *res, int64 id)
+close_batch(ResolveState *state, int64 id)
 {
-	Snapshot snapshot = store_snapshot();
-	Dependency row;
+	Snapshot snapshot = store_get_snapshot();
+	DependencyRow row;
 
-	if (store_batch_is_open(res->dependency, snapshot, id, &row))
-		(void) delete_row(res, &row);
-	store_snapshot_done(snapshot);
+	if (store_batch_is_open(state->dependency, snapshot, id, &row))
+		(void) delete_dependency_row(state, &row);
+	store_release_snapshot(snapshot);
 }
 
 /*
@@ -334,78 +345,80 @@ close_batch(Resolution *res, int64 id)
  * so that is never left to it.
  */
 static void
-read_dependent(Resolution *res, const DependencyNote *note)
+collect_dependent(ResolveState *state, const DependencyAction *action)
 {
-	Dependent *d;
+	DependentJob *dependent;
 
-	if (note->kind != DEPENDENCY_MEMBER && !has_room_for(res, note->job))
+	if (action->kind != DEP_ACTION_ADD_MEMBER && !can_track_dependent(state, action->job_id))
 	{
-		if (note->kind == DEPENDENCY_CLOSE)
-			close_batch(res, note->job);
-		leave_unresolved(res, note->job, 0);
+		if (action->kind == DEP_ACTION_CLOSE_BATCH)
+			close_batch(state, action->job_id);
+		defer_resolution(state, action->job_id, 0);
 		return;
 	}
-	d = get_dependent(res, note->job);
-	if (note->other != 0)
-		d->near = note->other;
-	d->left |= note->kind == DEPENDENCY_LEFT;
-	d->joined |= note->kind == DEPENDENCY_MEMBER;
-	d->close |= note->kind == DEPENDENCY_CLOSE;
-	d->exclusive |= d->left || d->close;
+	dependent = get_dependent(state, action->job_id);
+	if (action->other_job_id != 0)
+		dependent->scan_start_id = action->other_job_id;
+	dependent->stopped_waiting |= action->kind == DEP_ACTION_STOP_WAITING;
+	dependent->member_added |= action->kind == DEP_ACTION_ADD_MEMBER;
+	dependent->batch_closed |= action->kind == DEP_ACTION_CLOSE_BATCH;
+	dependent->needs_exclusive |= dependent->stopped_waiting || dependent->batch_closed;
 }
 
 /* Has the scheduler cancel the members of a job from an id on, or with 0 the job itself. */
 static void
-leave_uncancelled(int64 id, int64 from_job, int64 since)
+defer_cancellation(int64 id, int64 from_job, int64 cancel_seq)
 {
-	dependency_cancel_later(id, from_job, since);
-	tell_scheduler(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
+	dependency_defer_cancel(id, from_job, cancel_seq);
+	scheduler_request_task(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
 }
 
 /* Reads the note that the members of a job must be cancelled. They are younger than the job. */
 static void
-read_parent(Resolution *res, const DependencyNote *note)
+collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 {
-	Parent *parent;
+	CancelledParent *parent;
 
-	if (!res->unlimited && list_length(res->parents) >= MAX_PARENTS)
+	if (!state->unlimited && list_length(state->parents) >= MAX_PARENTS)
 	{
-		leave_uncancelled(note->job, note->job + 1, note->since);
+		defer_cancellation(action->job_id, action->job_id + 1, action->cancel_seq);
 		return;
 	}
-	if (res->members == NULL)
-		res->members = create_job_hash("jobq members", sizeof(Member));
-	parent = palloc(sizeof(Parent));
-	*parent = (Parent){.id = note->job, .since = note->since, .may_be_batch = note->other != 0};
-	res->parents = lappend(res->parents, parent);
+	if (state->members == NULL)
+		state->members = create_job_hash("jobq members", sizeof(VisitedMember));
+	parent = palloc(sizeof(CancelledParent));
+	*parent = (CancelledParent){.id = action->job_id,
+								.cancel_seq = action->cancel_seq,
+								.may_be_batch = action->other_job_id != 0};
+	state->parents = lappend(state->parents, parent);
 }
 
 /* Reads the notes that were added since the last round. */
 static void
-read_notes(Resolution *res)
+collect_actions(ResolveState *state)
 {
 	int32 queue_id = 0;
 	bool watched = false;
 
-	for (; res->notes_read < dependency_notes.n; res->notes_read++)
+	for (; state->next_action < dependency_actions.nitems; state->next_action++)
 	{
-		DependencyNote *note = DEPENDENCY_NOTE(res->notes_read);
+		DependencyAction *action = DEPENDENCY_ACTION(state->next_action);
 
 		CHECK_FOR_INTERRUPTS();
-		if (note->kind == DEPENDENCY_NAMED || note->kind == DEPENDENCY_UNSURE)
-			read_unsure(res, note);
-		else if (note->kind == DEPENDENCY_CANCEL)
-			read_parent(res, note);
-		else if (note->kind == DEPENDENCY_ENDED)
+		if (action->kind == DEP_ACTION_ADD_DEPENDENT || action->kind == DEP_ACTION_VERIFY_OUTCOME)
+			collect_unverified(state, action);
+		else if (action->kind == DEP_ACTION_CANCEL_MEMBERS)
+			collect_cancelled_parent(state, action);
+		else if (action->kind == DEP_ACTION_JOB_FINISHED)
 		{
-			if (note->queue_id != queue_id)
-				watched = dependency_is_watched(note);
-			queue_id = note->queue_id;
+			if (action->queue_id != queue_id)
+				watched = dependency_queue_is_watched(action);
+			queue_id = action->queue_id;
 			if (watched)
-				read_ended(res, note);
+				collect_finished_job(state, action);
 		}
-		else if (note->kind != DEPENDENCY_REVIVED)
-			read_dependent(res, note);
+		else if (action->kind != DEP_ACTION_JOB_REVIVED)
+			collect_dependent(state, action);
 	}
 }
 
@@ -414,38 +427,38 @@ read_notes(Resolution *res)
  * counts the rows of jobq_internal.member that this round has read.
  */
 static void
-cancel_members_of(Resolution *res, Parent *parent, int *rows)
+cancel_parent_members(ResolveState *state, CancelledParent *parent, int *rows)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
-	Snapshot snapshot = store_snapshot();
-	int64 spared = cancel_spared_from(snapshot, parent->id, parent->since);
+	Snapshot snapshot = store_get_snapshot();
+	int64 cutoff_id = cancel_get_cutoff_id(snapshot, parent->id, parent->cancel_seq);
 	StoreScan scan;
 
-	parent->rest = 0;
+	parent->resume_id = 0;
 	store_members_scan(&scan, member, snapshot, parent->id, parent->id + 1);
-	while (parent->rest == 0 && store_scan_next(&scan))
+	while (parent->resume_id == 0 && store_scan_next(&scan))
 	{
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
-		Member *seen = hash_search(res->members, &id, HASH_FIND, NULL);
+		VisitedMember *seen = hash_search(state->members, &id, HASH_FIND, NULL);
 
 		CHECK_FOR_INTERRUPTS();
-		if (id >= spared)
+		if (id >= cutoff_id)
 			break;
-		if (seen && seen->since >= parent->since)
+		if (seen && seen->cancel_seq >= parent->cancel_seq)
 			continue;
-		if (!res->unlimited &&
-			((*rows)++ >= MAX_ROWS || hash_get_num_entries(res->members) >= MAX_MEMBERS))
-			parent->rest = id;
-		else if (!slot_flag(scan.slot, Anum_member_in_after))
+		if (!state->unlimited && ((*rows)++ >= MAX_ROWS_PER_COMMIT ||
+								  hash_get_num_entries(state->members) >= MAX_MEMBERS))
+			parent->resume_id = id;
+		else if (!slot_bool(scan.slot, Anum_member_in_after))
 		{
-			seen = hash_search(res->members, &id, HASH_ENTER, NULL);
-			seen->since = parent->since;
-			if (!cancel_member_now(&res->tables, res->job, id, parent->since))
-				leave_uncancelled(id, 0, parent->since);
+			seen = hash_search(state->members, &id, HASH_ENTER, NULL);
+			seen->cancel_seq = parent->cancel_seq;
+			if (!cancel_member_nowait(&state->tables, state->job_slot, id, parent->cancel_seq))
+				defer_cancellation(id, 0, parent->cancel_seq);
 		}
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(member);
 }
 
@@ -454,55 +467,56 @@ cancel_members_of(Resolution *res, Parent *parent, int *rows)
  * batch can get members between two rounds.
  */
 static void
-read_notes_and_cancel(Resolution *res)
+collect_actions_and_cancel(ResolveState *state)
 {
 	int rows = 0;
 
-	read_notes(res);
-	for (int i = 0; i < list_length(res->parents); i++)
+	collect_actions(state);
+	for (int i = 0; i < list_length(state->parents); i++)
 	{
-		cancel_members_of(res, list_nth(res->parents, i), &rows);
-		read_notes(res);
+		cancel_parent_members(state, list_nth(state->parents, i), &rows);
+		collect_actions(state);
 	}
 }
 
 /* Leaves to the scheduler what the last round has not reached, or may not have seen. */
 static void
-leave_rest(Resolution *res)
+defer_remaining_work(ResolveState *state)
 {
-	for (int i = 0; i < ended.n; i++)
-		if (ENDED(i)->rest != 0)
-			leave_unresolved(res, ENDED(i)->id, ENDED(i)->rest);
-	for (int i = 0; i < list_length(res->parents); i++)
+	for (int i = 0; i < finished_jobs.nitems; i++)
+		if (FINISHED_JOB(i)->resume_id != 0)
+			defer_resolution(state, FINISHED_JOB(i)->id, FINISHED_JOB(i)->resume_id);
+	for (int i = 0; i < list_length(state->parents); i++)
 	{
-		const Parent *parent = list_nth(res->parents, i);
+		const CancelledParent *parent = list_nth(state->parents, i);
 
 		/* A member may be joining. The scheduler searches again when it has the lock. */
-		if (parent->may_be_batch && !has_lock(res, parent->id, true))
-			write_unresolved(res, parent->id, 0, parent->since);
-		if (parent->rest != 0)
-			leave_uncancelled(parent->id, parent->rest, parent->since);
+		if (parent->may_be_batch && !has_lock(state, parent->id, true))
+			insert_unresolved_row(state, parent->id, 0, parent->cancel_seq);
+		if (parent->resume_id != 0)
+			defer_cancellation(parent->id, parent->resume_id, parent->cancel_seq);
 	}
 }
 
 /* Finds the locks that are needed for everything known by now. */
 static void
-find_locks(Resolution *res)
+build_lock_set(ResolveState *state)
 {
 	HASH_SEQ_STATUS seq;
-	Unsure *u;
-	Dependent *d;
+	UnverifiedDependency *unverified;
+	DependentJob *dependent;
 
-	for (int i = 0; i < ended.n; i++)
-		if (!ENDED(i)->refused)
-			job_locks_add(&res->locks, ENDED(i)->id, ENDED(i)->mode);
-	hash_seq_init(&seq, res->unsure);
-	while ((u = hash_seq_search(&seq)) != NULL)
-		job_locks_add(&res->locks, u->id, u->mode);
-	hash_seq_init(&seq, res->dependents);
-	while ((d = hash_seq_search(&seq)) != NULL)
-		if (!d->refused)
-			job_locks_add(&res->locks, d->id, d->exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
+	for (int i = 0; i < finished_jobs.nitems; i++)
+		if (!FINISHED_JOB(i)->lock_failed)
+			job_locks_add(&state->locks, FINISHED_JOB(i)->id, FINISHED_JOB(i)->lock_mode);
+	hash_seq_init(&seq, state->unverified);
+	while ((unverified = hash_seq_search(&seq)) != NULL)
+		job_locks_add(&state->locks, unverified->id, unverified->lock_mode);
+	hash_seq_init(&seq, state->dependents);
+	while ((dependent = hash_seq_search(&seq)) != NULL)
+		if (!dependent->lock_failed)
+			job_locks_add(&state->locks, dependent->id,
+						  dependent->needs_exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
 /*
@@ -510,57 +524,60 @@ find_locks(Resolution *res)
  * searches for them, so it does not matter what earlier rounds have done. Later rounds skip them.
  */
 static void
-leave_refused(Resolution *res)
+defer_busy_jobs(ResolveState *state)
 {
-	int left_before = res->left;
+	int old_ndeferred = state->ndeferred;
 	HASH_SEQ_STATUS seq;
-	Unsure *u;
-	Dependent *d;
+	UnverifiedDependency *unverified;
+	DependentJob *dependent;
 
-	for (int i = 0; i < ended.n; i++)
+	for (int i = 0; i < finished_jobs.nitems; i++)
 	{
-		Ended *e = ENDED(i);
+		FinishedDependency *finished = FINISHED_JOB(i);
 
-		if (e->refused || job_locks_have(&res->locks, e->id, e->mode))
+		if (finished->lock_failed ||
+			job_locks_cover(&state->locks, finished->id, finished->lock_mode))
 			continue;
-		e->refused = true;
-		if (e->note >= 0)
-			outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
-		leave_unresolved(res, e->id, e->from_job);
+		finished->lock_failed = true;
+		if (finished->action_index >= 0)
+			outcome_save(&state->lookup.outcome_table, DEPENDENCY_ACTION(finished->action_index));
+		defer_resolution(state, finished->id, finished->min_dependent_id);
 	}
-	hash_seq_init(&seq, res->unsure);
-	while ((u = hash_seq_search(&seq)) != NULL)
+	hash_seq_init(&seq, state->unverified);
+	while ((unverified = hash_seq_search(&seq)) != NULL)
 	{
-		if (job_locks_have(&res->locks, u->id, u->mode))
+		if (job_locks_cover(&state->locks, unverified->id, unverified->lock_mode))
 			continue;
-		if (!u->has_ended)
-			leave_unsure(res, u->id, u->from_job);
-		(void) hash_search(res->unsure, &u->id, HASH_REMOVE, NULL);
+		if (!unverified->has_finished)
+			defer_unverified(state, unverified->id, unverified->min_dependent_id);
+		(void) hash_search(state->unverified, &unverified->id, HASH_REMOVE, NULL);
 	}
-	hash_seq_init(&seq, res->dependents);
-	while ((d = hash_seq_search(&seq)) != NULL)
+	hash_seq_init(&seq, state->dependents);
+	while ((dependent = hash_seq_search(&seq)) != NULL)
 	{
-		Assert(!d->joined && !d->close); /* The scheduler changes no batch. */
-		if (d->refused || has_lock(res, d->id, d->exclusive))
+		Assert(!dependent->member_added &&
+			   !dependent->batch_closed); /* The scheduler changes no batch. */
+		if (dependent->lock_failed || has_lock(state, dependent->id, dependent->needs_exclusive))
 			continue;
-		d->refused = true;
-		leave_unresolved(res, d->id, 0);
+		dependent->lock_failed = true;
+		defer_resolution(state, dependent->id, 0);
 	}
-	res->refused |= res->left > left_before;
+	state->skipped_locked |= state->ndeferred > old_ndeferred;
 }
 
 /* Takes the locks for the next round. A commit that hangs must not stop the scheduler. */
 static void
-lock_jobs(Resolution *res)
+lock_jobs(ResolveState *state)
 {
-	find_locks(res);
-	if (installation_db()->scheduler_pid == MyProcPid && !scheduler_commit.waits)
+	build_lock_set(state);
+	if (installation_db_slot()->scheduler_pid == MyProcPid &&
+		!scheduler_resolve_state.wait_for_locks)
 	{
-		job_locks_try(&res->locks);
-		leave_refused(res);
+		job_locks_try_acquire(&state->locks);
+		defer_busy_jobs(state);
 	}
 	else
-		job_locks_acquire(&res->locks);
+		job_locks_acquire(&state->locks);
 }
 
 /*
@@ -568,15 +585,16 @@ lock_jobs(Resolution *res)
  * not pending any more.
  */
 static bool
-find_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
+find_pending_job(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticket)
 {
-	StoreTable *delayed = store_open_once(&res->tables.delayed, TABLE_DELAYED);
+	StoreTable *delayed = store_ensure_open(&state->tables.delayed, TABLE_DELAYED);
 
-	if (!store_job_fetch(res->tables.job, res->snapshot, id, NULL, res->job))
+	if (!store_job_fetch(state->tables.job, state->snapshot, id, NULL, state->job_slot))
 		return false;
-	*queue = queue_by_id(DatumGetInt32(slot_value(res->job, Anum_job_queue_id)));
+	*queue = queue_by_id(DatumGetInt32(slot_value(state->job_slot, Anum_job_queue_id)));
 	return *queue &&
-		   store_ticket_find(TABLE_DELAYED, delayed, res->snapshot, id, (*queue)->id, 0, ticket) &&
+		   store_ticket_find(TABLE_DELAYED, delayed, state->snapshot, id, (*queue)->id, 0,
+							 ticket) &&
 		   TIMESTAMP_IS_NOEND(ticket->visible_at);
 }
 
@@ -585,63 +603,64 @@ find_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
  * then, and must not be deleted.
  */
 static void
-check_left(Resolution *res, Dependent *d)
+recheck_stopped_waiting(ResolveState *state, DependentJob *dependent)
 {
 	QueueInfo *queue;
 	Ticket ticket;
 
-	if (d->left && find_pending(res, d->id, &queue, &ticket))
-		d->left = false;
+	if (dependent->stopped_waiting && find_pending_job(state, dependent->id, &queue, &ticket))
+		dependent->stopped_waiting = false;
 }
 
 /*
  * Returns the policy of a pending job. AFTER_DEAD_NONE means that the job is not pending any more,
  * so its rows are left over and must be deleted.
  */
-static AfterDead
-policy_of(Resolution *res, Dependent *d)
+static AfterDeadPolicy
+get_after_dead_policy(ResolveState *state, DependentJob *dependent)
 {
 	QueueInfo *queue;
 	Ticket ticket;
 	bool isnull;
 	Datum policy;
 
-	if (!d->policy_read)
+	if (!dependent->policy_valid)
 	{
-		d->policy_read = true;
-		d->policy = AFTER_DEAD_NONE;
-		if (find_pending(res, d->id, &queue, &ticket))
+		dependent->policy_valid = true;
+		dependent->policy = AFTER_DEAD_NONE;
+		if (find_pending_job(state, dependent->id, &queue, &ticket))
 		{
-			policy = slot_datum(res->job, Anum_job_after_dead, &isnull);
+			policy = slot_datum(state->job_slot, Anum_job_after_dead, &isnull);
 			if (!isnull)
-				d->policy = DatumGetChar(policy);
+				dependent->policy = DatumGetChar(policy);
 		}
 	}
-	return d->policy;
+	return dependent->policy;
 }
 
 /* Replaces a row. For the new values, see Dependency. */
 static void
-replace_row(Resolution *res, const Dependency *row, Outcome outcome, bool keeps_pending)
+replace_dependency_row(ResolveState *state, const DependencyRow *row, JobOutcome outcome,
+					   bool keeps_pending)
 {
 	TupleTableSlot *slot;
 
-	if (!delete_row(res, row))
+	if (!delete_dependency_row(state, row))
 		return;
-	slot = store_slot(res->dependency, 0);
+	slot = store_insert_slot(state->dependency, 0);
 	store_dependency_fill(slot, row->queue_id, row->job_id, row->on_job, outcome, keeps_pending);
-	store_insert(res->dependency, &slot, 1);
+	store_insert(state->dependency, &slot, 1);
 }
 
 /* Returns true if the job has died and was revived while a row waited, unknown to that row. */
 static bool
-has_missed_death(Resolution *res, Ended *e, const Dependency *row)
+missed_dead_outcome(ResolveState *state, FinishedDependency *finished, const DependencyRow *row)
 {
 	if (row->outcome != OUTCOME_NONE)
 		return false;
-	if (e->revived < 0)
-		e->revived = store_outcome_revived(res->snapshot, e->id);
-	return row->since < e->revived;
+	if (finished->revive_seq < 0)
+		finished->revive_seq = store_last_revival(state->snapshot, finished->id);
+	return row->since < finished->revive_seq;
 }
 
 /*
@@ -649,24 +668,26 @@ has_missed_death(Resolution *res, Ended *e, const Dependency *row)
  * dependent is locked.
  */
 static void
-process_row(Resolution *res, Dependent *d, const Dependency *row, Ended *e)
+apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const DependencyRow *row,
+					 FinishedDependency *finished)
 {
-	Outcome outcome = e->outcome;
-	AfterDead policy;
+	JobOutcome outcome = finished->outcome;
+	AfterDeadPolicy policy;
 
-	Assert(has_lock(res, d->id, false));
+	Assert(has_lock(state, dependent->id, false));
 
 	/* Unless the policy is to wait, the first end counts. */
-	if (has_missed_death(res, e, row) &&
-		(outcome == OUTCOME_NONE || policy_of(res, d) != AFTER_DEAD_WAIT))
+	if (missed_dead_outcome(state, finished, row) &&
+		(outcome == OUTCOME_NONE || get_after_dead_policy(state, dependent) != AFTER_DEAD_WAIT))
 		outcome = OUTCOME_DEAD;
-	policy = outcome == OUTCOME_COMPLETED ? AFTER_DEAD_NONE : policy_of(res, d);
+	policy =
+		outcome == OUTCOME_COMPLETED ? AFTER_DEAD_NONE : get_after_dead_policy(state, dependent);
 	if (policy == AFTER_DEAD_NONE)
-		(void) delete_row(res, row);
+		(void) delete_dependency_row(state, row);
 	else
 	{
-		replace_row(res, row, outcome, policy == AFTER_DEAD_WAIT);
-		d->replaced = true;
+		replace_dependency_row(state, row, outcome, policy == AFTER_DEAD_WAIT);
+		dependent->row_replaced = true;
 	}
 }
 
@@ -676,14 +697,16 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, Ended *e)
  * may have been redriven before. slot has the row.
  */
 static bool
-is_news(const Ended *e, const Dependency *row, TupleTableSlot *slot)
+row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
+				  TupleTableSlot *slot)
 {
 	if (!row->keeps_pending)
 		return false;
-	if (e->outcome != OUTCOME_DEAD)
+	if (finished->outcome != OUTCOME_DEAD)
 		return row->outcome == OUTCOME_NONE || row->outcome == OUTCOME_DEAD ||
-			   e->outcome == OUTCOME_COMPLETED;
-	return row->outcome == OUTCOME_NONE && !slot_is_mine_after(slot, e->died_in);
+			   finished->outcome == OUTCOME_COMPLETED;
+	return row->outcome == OUTCOME_NONE &&
+		   !slot_inserted_after_command(slot, finished->dead_command_id);
 }
 
 /*
@@ -694,53 +717,54 @@ is_news(const Ended *e, const Dependency *row, TupleTableSlot *slot)
  * can still ask for it. Without such a job, there are no dependents to search for.
  */
 static void
-process_ended(Resolution *res, StoreScan *scan, Ended *e)
+process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *finished)
 {
-	if (!job_locks_have(&res->locks, e->id, e->mode))
-		res->stable = false;
-	if (e->note >= 0)
+	if (!job_locks_cover(&state->locks, finished->id, finished->lock_mode))
+		state->converged = false;
+	if (finished->action_index >= 0)
 	{
-		if (!store_is_named(res->member, res->snapshot, e->id))
+		if (!store_is_referenced(state->member, state->snapshot, finished->id))
 			return;
-		outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
-		e->note = -1;
+		outcome_save(&state->lookup.outcome_table, DEPENDENCY_ACTION(finished->action_index));
+		finished->action_index = -1;
 	}
-	store_dependencies_on_next(scan, e->id, e->from_job);
+	store_dependents_rescan(scan, finished->id, finished->min_dependent_id);
 	while (store_scan_next(scan))
 	{
-		Dependency row;
-		Dependent *d;
+		DependencyRow row;
+		DependentJob *dependent;
 
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan->slot, &row);
 		/* The row of an open batch on itself does not wait for an end. */
 		if (row.job_id == row.on_job)
 			continue;
-		if (e->outcome == OUTCOME_NONE ? !has_missed_death(res, e, &row)
-									   : !is_news(e, &row, scan->slot))
+		if (finished->outcome == OUTCOME_NONE ? !missed_dead_outcome(state, finished, &row)
+											  : !row_needs_outcome(finished, &row, scan->slot))
 			continue;
-		if (!below(res, res->rows + res->unprocessed, MAX_ROWS) || !has_room_for(res, row.job_id))
+		if (!within_limit(state, state->nchanged + state->nunprocessed, MAX_ROWS_PER_COMMIT) ||
+			!can_track_dependent(state, row.job_id))
 		{
-			if (e->rest == 0)
-				e->rest = row.job_id;
+			if (finished->resume_id == 0)
+				finished->resume_id = row.job_id;
 			return;
 		}
-		d = get_dependent(res, row.job_id);
-		d->near = row.on_job;
-		if (d->refused && e->rest == 0)
-			e->rest = row.job_id;
-		if (d->left || d->refused)
+		dependent = get_dependent(state, row.job_id);
+		dependent->scan_start_id = row.on_job;
+		if (dependent->lock_failed && finished->resume_id == 0)
+			finished->resume_id = row.job_id;
+		if (dependent->stopped_waiting || dependent->lock_failed)
 			continue;
-		if (has_lock(res, d->id, false))
+		if (has_lock(state, dependent->id, false))
 		{
-			process_row(res, d, &row, e);
-			res->rows++;
+			apply_outcome_to_row(state, dependent, &row, finished);
+			state->nchanged++;
 		}
 		else
 		{
-			d->unprocessed++;
-			res->unprocessed++;
-			res->stable = false;
+			dependent->nunprocessed++;
+			state->nunprocessed++;
+			state->converged = false;
 		}
 	}
 }
@@ -750,56 +774,58 @@ process_ended(Resolution *res, StoreScan *scan, Ended *e)
  * can be redriven and complete between two rounds.
  */
 static void
-check_unsure(Resolution *res, Unsure *u)
+verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
 {
-	Outcome outcome;
-	int64 revived;
+	JobOutcome outcome;
+	int64 revive_seq;
 
-	if (!job_locks_have(&res->locks, u->id, u->mode))
+	if (!job_locks_cover(&state->locks, unverified->id, unverified->lock_mode))
 	{
-		res->stable = false;
+		state->converged = false;
 		return;
 	}
 	/* A job of which nothing is known never counts as completed. */
-	outcome =
-		outcome_find(&res->search, res->snapshot, u->id) ? res->search.outcome : OUTCOME_DELETED;
-	revived = store_outcome_revived(res->snapshot, u->id);
-	if ((outcome != OUTCOME_NONE || u->from_job < revived) && !u->has_ended)
+	outcome = outcome_find(&state->lookup, state->snapshot, unverified->id) ? state->lookup.outcome
+																			: OUTCOME_DELETED;
+	revive_seq = store_last_revival(state->snapshot, unverified->id);
+	if ((outcome != OUTCOME_NONE || unverified->min_dependent_id < revive_seq) &&
+		!unverified->has_finished)
 	{
-		u->ended_index = ended.n;
-		u->has_ended = true;
-		add_ended(res, (Ended){.id = u->id,
-							   .from_job = u->from_job,
-							   .note = -1,
-							   .died_in = InvalidCommandId,
-							   .mode = u->mode});
+		unverified->finished_index = finished_jobs.nitems;
+		unverified->has_finished = true;
+		add_finished_job(state,
+						 (FinishedDependency){.id = unverified->id,
+											  .min_dependent_id = unverified->min_dependent_id,
+											  .action_index = -1,
+											  .dead_command_id = InvalidCommandId,
+											  .lock_mode = unverified->lock_mode});
 	}
-	if (u->has_ended)
+	if (unverified->has_finished)
 	{
-		ENDED(u->ended_index)->outcome = outcome;
-		ENDED(u->ended_index)->revived = revived;
+		FINISHED_JOB(unverified->finished_index)->outcome = outcome;
+		FINISHED_JOB(unverified->finished_index)->revive_seq = revive_seq;
 	}
 }
 
 /* Deletes the rows of a job that does not wait any more, as far as the limit allows. */
 static void
-delete_rows(Resolution *res, int64 id)
+delete_job_dependencies(ResolveState *state, int64 id)
 {
 	StoreScan scan;
 
-	store_dependencies_of(&scan, res->dependency, res->snapshot, id);
+	store_dependencies_scan(&scan, state->dependency, state->snapshot, id);
 	while (store_scan_next(&scan))
 	{
-		Dependency row;
+		DependencyRow row;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!below(res, res->rows++, MAX_ROWS))
+		if (!within_limit(state, state->nchanged++, MAX_ROWS_PER_COMMIT))
 		{
-			leave_unresolved(res, id, 0);
+			defer_resolution(state, id, 0);
 			break;
 		}
 		store_dependency_read(scan.slot, &row);
-		(void) delete_row(res, &row);
+		(void) delete_dependency_row(state, &row);
 	}
 	store_scan_end(&scan);
 }
@@ -810,25 +836,25 @@ delete_rows(Resolution *res, int64 id)
  * checks the job after this commit.
  */
 static bool
-take_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
+remove_pending_ticket(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticket)
 {
-	if (!find_pending(res, id, queue, ticket))
+	if (!find_pending_job(state, id, queue, ticket))
 		return false;
-	if (!store_take(res->tables.delayed, &ticket->tid, res->snapshot))
+	if (!store_try_delete(state->tables.delayed, &ticket->tid, state->snapshot))
 	{
-		tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
+		scheduler_request_task(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 		return false;
 	}
-	xact_count(*queue, ticket_counter(TABLE_DELAYED, ticket), -1);
+	xact_add_count(*queue, ticket_counter(TABLE_DELAYED, ticket), -1);
 	return true;
 }
 
-typedef enum Verdict
+typedef enum DependentVerdict
 {
 	VERDICT_WAIT,
 	VERDICT_RUN,
 	VERDICT_CANCEL
-} Verdict;
+} DependentVerdict;
 
 /*
  * Decides by its rows what becomes of a pending job. The caller has locked the job
@@ -837,23 +863,24 @@ typedef enum Verdict
  * A row also keeps the job waiting if another transaction is just deleting it. That transaction has
  * unlocked the job to lock more of them. It will look at the job again, and resolve it.
  */
-static Verdict
-decide(Resolution *res, Dependent *d, Snapshot snapshot, bool closes)
+static DependentVerdict
+evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapshot,
+				   bool batch_closed)
 {
-	Verdict verdict = VERDICT_RUN;
+	DependentVerdict verdict = VERDICT_RUN;
 	StoreScan scan;
-	Dependency row;
+	DependencyRow row;
 
-	Assert(has_lock(res, d->id, true));
+	Assert(has_lock(state, dependent->id, true));
 
-	store_dependencies_of(&scan, res->dependency, snapshot, d->id);
+	store_dependencies_scan(&scan, state->dependency, snapshot, dependent->id);
 	while (verdict != VERDICT_WAIT && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan.slot, &row);
-		if (row.keeps_pending && !(closes && row.on_job == d->id))
+		if (row.keeps_pending && !(batch_closed && row.on_job == dependent->id))
 			verdict = VERDICT_WAIT;
-		else if (!row.keeps_pending && policy_of(res, d) == AFTER_DEAD_CANCEL)
+		else if (!row.keeps_pending && get_after_dead_policy(state, dependent) == AFTER_DEAD_CANCEL)
 			verdict = VERDICT_CANCEL;
 	}
 	store_scan_end(&scan);
@@ -865,68 +892,71 @@ decide(Resolution *res, Dependent *d, Snapshot snapshot, bool closes)
  * round, because the end of the job can need more locks.
  */
 static void
-cancel_by_policy(Resolution *res, Dependent *d)
+cancel_by_policy(ResolveState *state, DependentJob *dependent)
 {
 	QueueInfo *queue;
 	Ticket ticket;
-	Attempt attempt = {0};
+	JobAttempt attempt = {0};
 	Snapshot snapshot;
-	Verdict verdict;
+	DependentVerdict verdict;
 
-	Assert(has_lock(res, d->id, true));
+	Assert(has_lock(state, dependent->id, true));
 
-	if (policy_of(res, d) != AFTER_DEAD_CANCEL)
+	if (get_after_dead_policy(state, dependent) != AFTER_DEAD_CANCEL)
 		return;
 	CommandCounterIncrement();
-	snapshot = store_snapshot();
-	verdict = decide(res, d, snapshot, d->close);
-	store_snapshot_done(snapshot);
-	if (verdict != VERDICT_CANCEL || !take_pending(res, d->id, &queue, &ticket))
+	snapshot = store_get_snapshot();
+	verdict = evaluate_dependent(state, dependent, snapshot, dependent->batch_closed);
+	store_release_snapshot(snapshot);
+	if (verdict != VERDICT_CANCEL || !remove_pending_ticket(state, dependent->id, &queue, &ticket))
 		return;
-	attempt.attempt = ticket.attempt;
-	(void) transition_finish(&res->tables, queue, res->job, OUTCOME_CANCELLED, &attempt);
-	res->stable = false; /* the end of this job is a new note */
+	attempt.number = ticket.attempt;
+	(void) transition_finish(&state->tables, queue, state->job_slot, OUTCOME_CANCELLED, &attempt);
+	state->converged = false; /* the end of this job is a new note */
 }
 
 /*
  * Looks at one dependent, and cancels it if necessary. If it may have lost its last dependency,
- * marks it as exclusive. The job is then locked exclusively, and resolve_all() decides.
+ * marks it as exclusive. The job is then locked exclusively, and release_ready_dependents() decides.
  *
  * Error 55000 if it is a batch to which this transaction has added a member, but that is not
  * pending any more.
  */
 static void
-check_dependent(Resolution *res, Dependent *d)
+check_dependent(ResolveState *state, DependentJob *dependent)
 {
 	QueueInfo *queue;
 	Ticket ticket;
 
-	if (!has_lock(res, d->id, d->exclusive))
+	if (!has_lock(state, dependent->id, dependent->needs_exclusive))
 	{
 		/*
 		 * If the next round deletes the last row, it needs the lock exclusively. Ask for it now,
 		 * to save a round.
 		 */
-		if (!d->exclusive &&
-			!store_dependencies_keep_pending(res->dependency, d->id, d->near, d->unprocessed + 1))
-			d->exclusive = true;
-		res->stable = false;
+		if (!dependent->needs_exclusive &&
+			!store_has_blocking_dependencies(state->dependency, dependent->id,
+											 dependent->scan_start_id, dependent->nunprocessed + 1))
+			dependent->needs_exclusive = true;
+		state->converged = false;
 		return;
 	}
-	if (d->left)
+	if (dependent->stopped_waiting)
 		return;
-	if (d->joined && !find_pending(res, d->id, &queue, &ticket))
+	if (dependent->member_added && !find_pending_job(state, dependent->id, &queue, &ticket))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", d->id),
+						errmsg("batch " INT64_FORMAT " is no longer accepting jobs", dependent->id),
 						errhint("Add jobs before calling jobq.close_batch(), or from a job in the "
 								"batch that is still running.")));
-	if (!d->exclusive && !store_dependencies_keep_pending(res->dependency, d->id, d->near, 1))
+	if (!dependent->needs_exclusive &&
+		!store_has_blocking_dependencies(state->dependency, dependent->id, dependent->scan_start_id,
+										 1))
 	{
-		d->exclusive = true;
-		res->stable = res->stable && has_lock(res, d->id, true);
+		dependent->needs_exclusive = true;
+		state->converged = state->converged && has_lock(state, dependent->id, true);
 	}
-	if (d->exclusive && has_lock(res, d->id, true))
-		cancel_by_policy(res, d);
+	if (dependent->needs_exclusive && has_lock(state, dependent->id, true))
+		cancel_by_policy(state, dependent);
 }
 
 /*
@@ -934,42 +964,43 @@ check_dependent(Resolution *res, Dependent *d)
  * Then res->stable says whether this was all.
  */
 static void
-do_round(Resolution *res)
+run_resolve_round(ResolveState *state)
 {
 	HASH_SEQ_STATUS seq;
 	StoreScan scan;
-	Unsure *u;
-	Dependent *d;
+	UnverifiedDependency *unverified;
+	DependentJob *dependent;
 
 	CommandCounterIncrement();
-	res->stable = true;
-	res->unprocessed = 0;
-	read_notes_and_cancel(res);
-	res->looks += ended.n + hash_get_num_entries(res->dependents);
-	res->snapshot = store_snapshot();
-	hash_seq_init(&seq, res->dependents);
-	while ((d = hash_seq_search(&seq)) != NULL)
+	state->converged = true;
+	state->nunprocessed = 0;
+	collect_actions_and_cancel(state);
+	state->nvisits += finished_jobs.nitems + hash_get_num_entries(state->dependents);
+	state->snapshot = store_get_snapshot();
+	hash_seq_init(&seq, state->dependents);
+	while ((dependent = hash_seq_search(&seq)) != NULL)
 	{
-		d->unprocessed = 0;
-		d->policy_read = false;
-		check_left(res, d);
+		dependent->nunprocessed = 0;
+		dependent->policy_valid = false;
+		recheck_stopped_waiting(state, dependent);
 	}
-	hash_seq_init(&seq, res->unsure);
-	while ((u = hash_seq_search(&seq)) != NULL)
-		check_unsure(res, u);
-	store_dependencies_on(&scan, res->dependency, res->snapshot, 0);
-	for (int i = 0; i < ended.n; i++)
+	hash_seq_init(&seq, state->unverified);
+	while ((unverified = hash_seq_search(&seq)) != NULL)
+		verify_dependency(state, unverified);
+	store_dependents_scan(&scan, state->dependency, state->snapshot, 0);
+	for (int i = 0; i < finished_jobs.nitems; i++)
 	{
-		ENDED(i)->rest = 0;
-		if (!ENDED(i)->refused && (ENDED(i)->outcome != OUTCOME_NONE || ENDED(i)->revived > 0))
-			process_ended(res, &scan, ENDED(i));
+		FINISHED_JOB(i)->resume_id = 0;
+		if (!FINISHED_JOB(i)->lock_failed &&
+			(FINISHED_JOB(i)->outcome != OUTCOME_NONE || FINISHED_JOB(i)->revive_seq > 0))
+			process_finished_job(state, &scan, FINISHED_JOB(i));
 	}
 	store_scan_end(&scan);
-	hash_seq_init(&seq, res->dependents);
-	while ((d = hash_seq_search(&seq)) != NULL)
-		if (!d->refused)
-			check_dependent(res, d);
-	store_snapshot_done(res->snapshot);
+	hash_seq_init(&seq, state->dependents);
+	while ((dependent = hash_seq_search(&seq)) != NULL)
+		if (!dependent->lock_failed)
+			check_dependent(state, dependent);
+	store_release_snapshot(state->snapshot);
 }
 
 /*
@@ -977,28 +1008,28 @@ do_round(Resolution *res)
  * pending. If its start time has not come yet, the job is delayed.
  */
 static void
-make_ready(Resolution *res, int64 id)
+make_dependent_ready(ResolveState *state, int64 id)
 {
-	JobTables *r = &res->tables;
+	JobTables *tables = &state->tables;
 	QueueInfo *queue;
 	Ticket ticket;
 	bool isnull;
 	Datum run_at;
 	TimestampTz start;
 
-	if (!find_pending(res, id, &queue, &ticket) ||
-		leaving_ahead_of(r->job, res->snapshot, queue, res->job) != 0 ||
-		!take_pending(res, id, &queue, &ticket))
+	if (!find_pending_job(state, id, &queue, &ticket) ||
+		outgoing_job_find_blocker(tables->job, state->snapshot, queue, state->job_slot) != 0 ||
+		!remove_pending_ticket(state, id, &queue, &ticket))
 		return;
-	run_at = slot_datum(res->job, Anum_job_run_at, &isnull);
-	start = isnull ? r->now : Max(DatumGetTimestampTz(run_at), r->now);
-	transition_requeue(r, queue, res->job, ticket.attempt, start);
-	event_job(queue, EVENT_WAITING, res->job, ticket.attempt,
-			  start > r->now ? start - r->now : EVENT_NO_DELAY, NULL);
+	run_at = slot_datum(state->job_slot, Anum_job_run_at, &isnull);
+	start = isnull ? tables->now : Max(DatumGetTimestampTz(run_at), tables->now);
+	transition_requeue(tables, queue, state->job_slot, ticket.attempt, start);
+	event_emit_job(queue, EVENT_WAITING, state->job_slot, ticket.attempt,
+				   start > tables->now ? start - tables->now : EVENT_NO_DELAY, NULL);
 }
 
 static int
-by_id(const void *a, const void *b)
+compare_job_ids(const void *a, const void *b)
 {
 	int64 x = *(const int64 *) a;
 	int64 y = *(const int64 *) b;
@@ -1015,39 +1046,40 @@ by_id(const void *a, const void *b)
  * If this one were then rolled back, no transaction would resolve the job.
  */
 static void
-resolve_all(Resolution *res)
+release_ready_dependents(ResolveState *state)
 {
 	int64 *ids = MemoryContextAllocHuge(
-		CurrentMemoryContext, (hash_get_num_entries(res->dependents) + 1) * sizeof(int64));
+		CurrentMemoryContext, (hash_get_num_entries(state->dependents) + 1) * sizeof(int64));
 	HASH_SEQ_STATUS seq;
-	Dependent *d;
+	DependentJob *dependent;
 	int n = 0;
 
 	CommandCounterIncrement();
-	res->snapshot = store_snapshot();
-	hash_seq_init(&seq, res->dependents);
-	while ((d = hash_seq_search(&seq)) != NULL)
+	state->snapshot = store_get_snapshot();
+	hash_seq_init(&seq, state->dependents);
+	while ((dependent = hash_seq_search(&seq)) != NULL)
 	{
-		if (d->refused)
+		if (dependent->lock_failed)
 			continue;
 		/* Whoever has ended the wait between two rounds could not see the rows of this one. */
-		d->left |= d->replaced;
-		check_left(res, d);
-		if (d->left)
-			delete_rows(res, d->id);
-		else if (d->close)
-			close_batch(res, d->id);
-		if (d->exclusive && !d->left)
-			ids[n++] = d->id;
+		dependent->stopped_waiting |= dependent->row_replaced;
+		recheck_stopped_waiting(state, dependent);
+		if (dependent->stopped_waiting)
+			delete_job_dependencies(state, dependent->id);
+		else if (dependent->batch_closed)
+			close_batch(state, dependent->id);
+		if (dependent->needs_exclusive && !dependent->stopped_waiting)
+			ids[n++] = dependent->id;
 	}
-	store_snapshot_done(res->snapshot);
-	qsort(ids, n, sizeof(int64), by_id);
+	store_release_snapshot(state->snapshot);
+	qsort(ids, n, sizeof(int64), compare_job_ids);
 	CommandCounterIncrement();
-	res->snapshot = store_snapshot();
+	state->snapshot = store_get_snapshot();
 	for (int i = 0; i < n; i++)
-		if (decide(res, get_dependent(res, ids[i]), res->snapshot, false) == VERDICT_RUN)
-			make_ready(res, ids[i]);
-	store_snapshot_done(res->snapshot);
+		if (evaluate_dependent(state, get_dependent(state, ids[i]), state->snapshot, false) ==
+			VERDICT_RUN)
+			make_dependent_ready(state, ids[i]);
+	store_release_snapshot(state->snapshot);
 }
 
 /*
@@ -1055,22 +1087,22 @@ resolve_all(Resolution *res)
  * jobs.
  */
 static void
-do_rounds(Resolution *res)
+resolve_until_converged(ResolveState *state)
 {
-	read_notes_and_cancel(res);
+	collect_actions_and_cancel(state);
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
-		lock_jobs(res);
+		lock_jobs(state);
 		DEBUG_POINT("depend-locked");
-		do_round(res);
-		if (res->stable && res->notes_read == dependency_notes.n)
+		run_resolve_round(state);
+		if (state->converged && state->next_action == dependency_actions.nitems)
 			break;
-		job_locks_release(&res->locks);
+		job_locks_release(&state->locks);
 		DEBUG_POINT("depend-looked");
 	}
-	leave_rest(res);
-	resolve_all(res);
+	defer_remaining_work(state);
+	release_ready_dependents(state);
 	DEBUG_POINT("depend-resolved");
 }
 
@@ -1080,10 +1112,10 @@ do_rounds(Resolution *res)
  * scheduler.
  */
 static bool
-has_undone_death(void)
+has_revived_own_dead_job(void)
 {
-	for (int i = 0; i < dependency_notes.n; i++)
-		if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_REVIVED)
+	for (int i = 0; i < dependency_actions.nitems; i++)
+		if (DEPENDENCY_ACTION(i)->kind == DEP_ACTION_JOB_REVIVED)
 			return true;
 	return false;
 }
@@ -1102,26 +1134,26 @@ dependency_resolve(bool prepare, bool unlimited)
 {
 	MemoryContext context;
 	MemoryContext old;
-	Snapshot for_toast;
-	Resolution res = {.no_time = group_notes.n > MAX_GROUP_NOTES};
+	Snapshot toast_snapshot;
+	ResolveState state = {.defer_all = group_actions.nitems > MAX_GROUP_ACTIONS};
 
-	if (dependency_notes.n == 0 || dependency_nothing_to_do())
+	if (dependency_actions.nitems == 0 || dependency_can_skip_resolve())
 		return;
-	res.unlimited = unlimited || has_undone_death();
+	state.unlimited = unlimited || has_revived_own_dead_job();
 	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
-	if (prepare && has_undone_death())
+	if (prepare && has_revived_own_dead_job())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has revived a dead job"),
 						errdetail("The transaction marked a job as dead and then redrove or "
 								  "completed it."),
 						errhint("Use a regular COMMIT instead of two-phase commit.")));
-	if (prepare && dependency_may_prepare())
+	if (prepare && dependency_can_prepare())
 	{
 		/* The ends of members would need locks. */
-		for (int i = 0; i < dependency_notes.n; i++)
-			if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_CANCEL)
-				leave_uncancelled(DEPENDENCY_NOTE(i)->job, DEPENDENCY_NOTE(i)->job + 1,
-								  DEPENDENCY_NOTE(i)->since);
+		for (int i = 0; i < dependency_actions.nitems; i++)
+			if (DEPENDENCY_ACTION(i)->kind == DEP_ACTION_CANCEL_MEMBERS)
+				defer_cancellation(DEPENDENCY_ACTION(i)->job_id, DEPENDENCY_ACTION(i)->job_id + 1,
+								   DEPENDENCY_ACTION(i)->cancel_seq);
 		return;
 	}
 	if (prepare)
@@ -1131,26 +1163,27 @@ dependency_resolve(bool prepare, bool unlimited)
 	context =
 		AllocSetContextCreate(CurrentMemoryContext, "jobq pre-commit", ALLOCSET_DEFAULT_SIZES);
 	old = MemoryContextSwitchTo(context);
-	note_list_empty(&ended);
-	res.dependents = create_job_hash("jobq dependents", sizeof(Dependent));
-	res.unsure = create_job_hash("jobq unsure", sizeof(Unsure));
-	xact_call_begin(installation_db());
-	transition_begin(&res.tables);
-	res.dependency = store_open(TABLE_DEPENDENCY);
-	res.member = store_open_read(TABLE_MEMBER);
-	res.job = store_read_slot(res.tables.job);
+	deferred_list_reset(&finished_jobs);
+	state.dependents = create_job_hash("jobq dependents", sizeof(DependentJob));
+	state.unverified = create_job_hash("jobq unsure", sizeof(UnverifiedDependency));
+	xact_call_begin(installation_db_slot());
+	transition_begin(&state.tables);
+	state.dependency = store_open(TABLE_DEPENDENCY);
+	state.member = store_open_read(TABLE_MEMBER);
+	state.job_slot = store_create_slot(state.tables.job);
 	/* The server writes to a table with a TOAST table only while there is a snapshot. */
-	for_toast = store_snapshot();
-	do_rounds(&res);
-	scheduler_commit =
-		(SchedulerCommit){.refused = res.refused, .changed = res.rows, .left = res.left};
-	store_snapshot_done(for_toast);
-	transition_end(&res.tables);
-	ExecDropSingleTupleTableSlot(res.job);
-	outcome_close(&res.search);
-	store_close(res.unresolved);
-	store_close(res.member);
-	store_close(res.dependency);
+	toast_snapshot = store_get_snapshot();
+	resolve_until_converged(&state);
+	scheduler_resolve_state = (SchedulerResolveState){.skipped_locked = state.skipped_locked,
+													  .nchanged = state.nchanged,
+													  .ndeferred = state.ndeferred};
+	store_release_snapshot(toast_snapshot);
+	transition_end(&state.tables);
+	ExecDropSingleTupleTableSlot(state.job_slot);
+	outcome_lookup_close(&state.lookup);
+	store_close(state.unresolved);
+	store_close(state.member);
+	store_close(state.dependency);
 	xact_call_end(true);
 	MemoryContextSwitchTo(old);
 	MemoryContextDelete(context);

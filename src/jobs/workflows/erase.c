@@ -4,8 +4,8 @@
  *		Removes what other tables keep of a deleted job (rule 20).
  *
  * Two kinds of content outlive a job's row: its signals in jobq_internal.step, and copies of its
- * result or error in jobq_internal.outcome. Code that deletes jobs calls erase_note() for each one,
- * and erase_noted_jobs() before it returns. Working in batches saves opening the tables for every
+ * result or error in jobq_internal.outcome. Code that deletes jobs calls erase_add_job() for each one,
+ * and erase_flush_jobs() before it returns. Working in batches saves opening the tables for every
  * job, and skips the empty ones.
  *
  * Outcome rows lose only their content, because dependents and schedules still need the state.
@@ -27,71 +27,73 @@
 #include "jobs/workflows/outcome.h"
 #include "store/store.h"
 
-#define ERASE_BATCH 1000
+#define ERASE_BATCH_SIZE 1000
 
 /* The search for a job's live dependents stops after this many, and leaves it to the scheduler. */
 #define MAX_DEPENDENTS 1000
 
-typedef struct EraseNote
+typedef struct JobToErase
 {
 	SubTransactionId subid;
 	int64 job_id;
-} EraseNote;
+} JobToErase;
 
 /* The state of erase_outcomes(). */
-typedef struct Erasure
+typedef struct EraseState
 {
 	Snapshot snapshot;
 	StoreTable *outcome;
 	StoreTable *member;
 	StoreTable *job;
-	StoreTable *dead;
-	EndedSearch ended;
-} Erasure;
+	StoreTable *dead_letter;
+	FinishedJobLookup finished_lookup;
+} EraseState;
 
-NoteList erase_notes = {NULL, sizeof(EraseNote), 0, 0};
+DeferredList jobs_to_erase = {NULL, sizeof(JobToErase), 0, 0};
 
-#define NOTED_JOB(i) (((EraseNote *) erase_notes.items)[i].job_id)
+#define ERASE_JOB_ID(i) (((JobToErase *) jobs_to_erase.items)[i].job_id)
 
 /* Deletes the signals and waits of the noted jobs. */
 static void
 erase_signals(StoreTable *step, Snapshot snapshot)
 {
-	for (int i = 0; i < erase_notes.n; i++)
+	for (int i = 0; i < jobs_to_erase.nitems; i++)
 	{
 		StoreScan scan;
 
 		CHECK_FOR_INTERRUPTS();
-		store_scan_id(&scan, step, INDEX_STEP_PKEY, snapshot, NOTED_JOB(i));
+		store_scan_by_id(&scan, step, INDEX_STEP_PKEY, snapshot, ERASE_JOB_ID(i));
 		while (store_scan_next(&scan))
-			(void) store_take(step, &scan.slot->tts_tid, snapshot);
+			(void) store_try_delete(step, &scan.slot->tts_tid, snapshot);
 		store_scan_end(&scan);
 	}
 }
 
 /* Returns true if a job is live, or is dead and so can be redriven. */
 static bool
-can_run(Erasure *e, Snapshot snapshot, int64 job_id)
+job_can_still_run(EraseState *state, Snapshot snapshot, int64 job_id)
 {
-	return store_job_fetch(e->job, snapshot, job_id, NULL, e->job->read_slot) ||
-		   store_fetch(e->dead, INDEX_DEAD_LETTER_PKEY, snapshot, job_id, e->dead->read_slot);
+	return store_job_fetch(state->job, snapshot, job_id, NULL, state->job->read_slot) ||
+		   store_fetch_by_id(state->dead_letter, INDEX_DEAD_LETTER_PKEY, snapshot, job_id,
+							 state->dead_letter->read_slot);
 }
 
 /* Returns true if a dependent may still read the result or error of a job in this queue. */
 static bool
-is_needed(Erasure *e, int64 job_id, int32 queue_id)
+outcome_is_needed(EraseState *state, int64 job_id, int32 queue_id)
 {
 	/* Ask before taking the snapshot, or a dependent that commits in between would be missed. */
 	bool needed = outcome_has_uncommitted_dependents(queue_id);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 
-	store_scan_id(&scan, e->member, INDEX_MEMBER_JOB, snapshot, job_id);
+	store_scan_by_id(&scan, state->member, INDEX_MEMBER_JOB, snapshot, job_id);
 	for (int n = 0; !needed && store_scan_next(&scan); n++)
 		needed = n == MAX_DEPENDENTS ||
-				 can_run(e, snapshot, DatumGetInt64(slot_value(scan.slot, Anum_member_batch)));
+				 job_can_still_run(state, snapshot,
+								   DatumGetInt64(slot_value(scan.slot, Anum_member_batch)));
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	return needed;
 }
 
@@ -100,12 +102,12 @@ is_needed(Erasure *e, int64 job_id, int32 queue_id)
  * may_exist, also keeps them if the job has not been deleted.
  */
 static void
-erase_outcome(Erasure *e, int64 id, bool may_exist)
+erase_outcome(EraseState *state, int64 id, bool may_exist)
 {
 	StoreScan scan;
 
 	CHECK_FOR_INTERRUPTS();
-	store_scan_id(&scan, e->outcome, INDEX_OUTCOME_JOB, e->snapshot, id);
+	store_scan_by_id(&scan, state->outcome, INDEX_OUTCOME_JOB, state->snapshot, id);
 	while (store_scan_next(&scan))
 	{
 		ItemPointerData tid = scan.slot->tts_tid;
@@ -114,35 +116,37 @@ erase_outcome(Erasure *e, int64 id, bool may_exist)
 		if (slot_attisnull(scan.slot, Anum_outcome_result) &&
 			slot_attisnull(scan.slot, Anum_outcome_error))
 			continue;
-		if (may_exist && (can_run(e, e->snapshot, id) ||
-						  store_ended_find(&e->ended, e->snapshot, id) != OUTCOME_NONE))
+		if (may_exist &&
+			(job_can_still_run(state, state->snapshot, id) ||
+			 store_finished_find(&state->finished_lookup, state->snapshot, id) != OUTCOME_NONE))
 			break;
-		if (id > 0 && is_needed(e, id, DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id))))
+		if (id > 0 && outcome_is_needed(
+						  state, id, DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id))))
 			break;
-		if (store_lock(e->outcome, &tid, e->snapshot, scan.slot, LockTupleNoKeyExclusive, false) !=
-			TM_Ok)
+		if (store_lock(state->outcome, &tid, state->snapshot, scan.slot, LockTupleNoKeyExclusive,
+					   false) != TM_Ok)
 			continue;
-		row = store_slot_copy(e->outcome, scan.slot, Natts_outcome);
+		row = store_copy_to_insert_slot(state->outcome, scan.slot, Natts_outcome);
 		row->tts_isnull[Anum_outcome_result - 1] = true;
 		row->tts_isnull[Anum_outcome_error - 1] = true;
-		(void) store_update(e->outcome, &tid, row);
+		(void) store_update(state->outcome, &tid, row);
 	}
 	store_scan_end(&scan);
 }
 
 /* Returns the IDs of the noted jobs' dependencies, members and children, as a set. */
 static HTAB *
-find_dependencies(Erasure *e)
+find_dependencies(EraseState *state)
 {
 	HASHCTL info = {
 		.keysize = sizeof(int64), .entrysize = sizeof(int64), .hcxt = CurrentMemoryContext};
 	HTAB *ids = hash_create("jobq dependencies", 16, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 
-	for (int i = 0; i < erase_notes.n; i++)
+	for (int i = 0; i < jobs_to_erase.nitems; i++)
 	{
 		StoreScan scan;
 
-		store_members_scan(&scan, e->member, e->snapshot, NOTED_JOB(i), 0);
+		store_members_scan(&scan, state->member, state->snapshot, ERASE_JOB_ID(i), 0);
 		while (store_scan_next(&scan))
 		{
 			int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
@@ -159,67 +163,68 @@ find_dependencies(Erasure *e)
 static void
 erase_outcomes(StoreTable *outcome, Snapshot snapshot)
 {
-	Erasure e = {.snapshot = snapshot, .outcome = outcome};
+	EraseState state = {.snapshot = snapshot, .outcome = outcome};
 	HASH_SEQ_STATUS seq;
 	const int64 *id;
 
-	e.member = store_open_read(TABLE_MEMBER);
-	e.job = store_open_read(TABLE_JOB);
-	e.dead = store_open_read(TABLE_DEAD_LETTER);
-	store_make_read_slot(e.job);
-	store_make_read_slot(e.dead);
-	for (int i = 0; i < erase_notes.n; i++)
+	state.member = store_open_read(TABLE_MEMBER);
+	state.job = store_open_read(TABLE_JOB);
+	state.dead_letter = store_open_read(TABLE_DEAD_LETTER);
+	store_ensure_read_slot(state.job);
+	store_ensure_read_slot(state.dead_letter);
+	for (int i = 0; i < jobs_to_erase.nitems; i++)
 	{
-		erase_outcome(&e, NOTED_JOB(i), false);
-		erase_outcome(&e, -NOTED_JOB(i), false); /* the copy for a schedule run */
+		erase_outcome(&state, ERASE_JOB_ID(i), false);
+		erase_outcome(&state, -ERASE_JOB_ID(i), false); /* the copy for a schedule run */
 	}
-	hash_seq_init(&seq, find_dependencies(&e));
+	hash_seq_init(&seq, find_dependencies(&state));
 	while ((id = hash_seq_search(&seq)) != NULL)
-		erase_outcome(&e, *id, true);
-	store_ended_close(&e.ended);
-	store_close(e.dead);
-	store_close(e.job);
-	store_close(e.member);
+		erase_outcome(&state, *id, true);
+	store_finished_close(&state.finished_lookup);
+	store_close(state.dead_letter);
+	store_close(state.job);
+	store_close(state.member);
 }
 
 /* Calls erase() for a table, unless the table is empty. */
 static void
-erase_from(JobqTable which, void (*erase)(StoreTable *table, Snapshot snapshot))
+erase_from_table(JobqTable table_id, void (*erase)(StoreTable *table, Snapshot snapshot))
 {
-	StoreTable *table = store_open(which);
-	Snapshot snapshot = store_snapshot();
+	StoreTable *table = store_open(table_id);
+	Snapshot snapshot = store_get_snapshot();
 
 	if (RelationGetNumberOfBlocks(table->rel) > 0)
 		erase(table, snapshot);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(table);
 }
 
 /* Erases what is left of the noted jobs, and forgets the notes. */
 void
-erase_noted_jobs(void)
+erase_flush_jobs(void)
 {
 	MemoryContext context;
-	MemoryContext caller;
+	MemoryContext oldcontext;
 
-	if (erase_notes.n == 0)
+	if (jobs_to_erase.nitems == 0)
 		return;
 	context = AllocSetContextCreate(CurrentMemoryContext, "jobq erase", ALLOCSET_DEFAULT_SIZES);
-	caller = MemoryContextSwitchTo(context);
+	oldcontext = MemoryContextSwitchTo(context);
 	CommandCounterIncrement();
-	erase_from(TABLE_STEP, erase_signals);
-	erase_from(TABLE_OUTCOME, erase_outcomes);
+	erase_from_table(TABLE_STEP, erase_signals);
+	erase_from_table(TABLE_OUTCOME, erase_outcomes);
 	CommandCounterIncrement();
-	MemoryContextSwitchTo(caller);
+	MemoryContextSwitchTo(oldcontext);
 	MemoryContextDelete(context);
-	note_list_empty(&erase_notes);
+	deferred_list_reset(&jobs_to_erase);
 }
 
-/* Notes that this transaction has deleted a job in any state. erase_noted_jobs() must follow. */
+/* Notes that this transaction has deleted a job in any state. erase_flush_jobs() must follow. */
 void
-erase_note(int64 job_id)
+erase_add_job(int64 job_id)
 {
-	if (erase_notes.n == ERASE_BATCH)
-		erase_noted_jobs();
-	*(EraseNote *) note_list_add(&erase_notes) = (EraseNote){GetCurrentSubTransactionId(), job_id};
+	if (jobs_to_erase.nitems == ERASE_BATCH_SIZE)
+		erase_flush_jobs();
+	*(JobToErase *) deferred_list_append(&jobs_to_erase) =
+		(JobToErase){GetCurrentSubTransactionId(), job_id};
 }

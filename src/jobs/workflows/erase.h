@@ -2,11 +2,11 @@
 #ifndef JOBQ_ERASE_H
 #define JOBQ_ERASE_H
 
-#include "transaction/note_list.h"
+#include "transaction/deferred_list.h"
 
-extern NoteList erase_notes;
+extern DeferredList jobs_to_erase;
 
-extern void erase_note(int64 job_id);
-extern void erase_noted_jobs(void);
+extern void erase_add_job(int64 job_id);
+extern void erase_flush_jobs(void);
 
 #endif

@@ -40,29 +40,29 @@
 #include "jobs/workflows/outcome.h"
 #include "shmem/hanging_commits.h"
 #include "store/ids_and_tokens.h"
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
 /* A job of another transaction that this one has named in after or await(). */
-typedef struct NamedJob
+typedef struct ReferencedJob
 {
 	SubTransactionId subid;
 	int64 id;
-	TimestampTz at;
-} NamedJob;
+	TimestampTz referenced_at;
+} ReferencedJob;
 
-NoteList named_jobs = {NULL, sizeof(NamedJob), 0, 0};
+DeferredList referenced_jobs = {NULL, sizeof(ReferencedJob), 0, 0};
 
 /* Returns check_at for a new row, and announces it to the task that deletes the row. */
 TimestampTz
-outcome_check_at(TaskId task)
+outcome_schedule_cleanup(TaskId task)
 {
-	TimestampTz at = clock_now() + OUTCOME_KEPT;
+	TimestampTz at = clock_now() + OUTCOME_RETENTION_USECS;
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	tell_scheduler(task, at);
+	scheduler_request_task(task, at);
 	return at;
 }
 
@@ -71,42 +71,42 @@ outcome_check_at(TaskId task)
  * named its jobs until it was over, or it may have named theirs.
  */
 TimestampTz
-outcome_held_until(DbSlot *db)
+outcome_retain_until(DbSlot *db)
 {
-	return hanging_commits_last(db) + OUTCOME_KEPT;
+	return hanging_commits_last_seen(db) + OUTCOME_RETENTION_USECS;
 }
 
 /* Inserts a copy of a row. *kept is the table, or NULL if it is not open yet. */
 static void
-insert_row(StoreTable **kept, OutcomeRow row)
+insert_outcome_row(StoreTable **table, OutcomeRow row)
 {
-	row.check_at = outcome_check_at(TASK_DELETE_UNUSED_OUTCOMES);
-	store_outcome_insert(store_open_once(kept, TABLE_OUTCOME), &row);
+	row.check_at = outcome_schedule_cleanup(TASK_DELETE_UNUSED_OUTCOMES);
+	store_outcome_insert(store_ensure_open(table, TABLE_OUTCOME), &row);
 }
 
 /* Does the same for a single row. */
 static void
-keep_row(OutcomeRow row)
+save_outcome_row(OutcomeRow row)
 {
-	StoreTable *kept = NULL;
+	StoreTable *table = NULL;
 
-	insert_row(&kept, row);
-	store_close(kept);
+	insert_outcome_row(&table, row);
+	store_close(table);
 }
 
 /* Returns a row with what the note says. */
 static OutcomeRow
-row_of_note(const DependencyNote *note)
+outcome_from_action(const DependencyAction *action)
 {
-	return (OutcomeRow){.job_id = note->job,
+	return (OutcomeRow){.job_id = action->job_id,
 						.ended = clock_now(),
-						.queue_id = note->queue_id,
-						.outcome = note->outcome};
+						.queue_id = action->queue_id,
+						.outcome = action->outcome};
 }
 
 /* Returns the outcome of a dead letter. */
 static OutcomeRow
-row_of_dead_letter(TupleTableSlot *dead)
+outcome_from_dead_letter(TupleTableSlot *dead)
 {
 	return (OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
 						.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died)),
@@ -119,53 +119,55 @@ row_of_dead_letter(TupleTableSlot *dead)
 
 /* Keeps the outcome of a job at once, whether it has dependents or not. */
 static void
-keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
+save_outcome_now(DependencyAction *action, TupleTableSlot *job, const Jsonb *result,
+				 const text *error)
 {
-	OutcomeRow row = row_of_note(note);
+	OutcomeRow row = outcome_from_action(action);
 
 	row.enqueued_by = slot_text(job, Anum_job_enqueued_by);
 	row.name = slot_text(job, Anum_job_name);
 	row.result = result;
 	row.error = error;
-	keep_row(row);
-	note->outcome_kept = true;
+	save_outcome_row(row);
+	action->outcome_saved = true;
 }
 
 /* Copies the outcome of a job into its note, since only the commit learns whether it is needed. */
 static void
-note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
+copy_result_to_action(DependencyAction *action, TupleTableSlot *job, const Jsonb *result,
+					  const text *error)
 {
 	text *enqueued_by = slot_text(job, Anum_job_enqueued_by);
-	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	MemoryContext oldcontext = MemoryContextSwitchTo(TopTransactionContext);
 	OutcomeRow *row = palloc(sizeof(OutcomeRow));
 
-	*row = row_of_note(note);
+	*row = outcome_from_action(action);
 	if (result)
 		row->result = memcpy(palloc(VARSIZE(result)), result, VARSIZE(result));
 	if (error)
 		row->error = DatumGetTextPCopy(PointerGetDatum(error));
 	if (enqueued_by)
 		row->enqueued_by = DatumGetTextPCopy(PointerGetDatum(enqueued_by));
-	note->row = row;
-	MemoryContextSwitchTo(caller);
+	action->outcome_row = row;
+	MemoryContextSwitchTo(oldcontext);
 }
 
 /* Keeps an outcome for the run of a schedule, if the headers of the job are those of one. */
 static void
-keep_for_run(TupleTableSlot *job, int headers_column, OutcomeRow row)
+save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow row)
 {
-	if (!outcome_has_header(job, headers_column, "scheduled_at"))
+	if (!job_has_header(job, headers_column, "scheduled_at"))
 		return;
 	row.job_id = -row.job_id;
 	row.ended = clock_now();
-	keep_row(row);
+	save_outcome_row(row);
 }
 
 /* Notes for the run of a schedule that a user has cancelled or deleted its dead letter. */
 void
-outcome_dismiss(TupleTableSlot *dead)
+outcome_record_dismissal(TupleTableSlot *dead)
 {
-	keep_for_run(
+	save_schedule_run_outcome(
 		dead, Anum_dead_letter_headers,
 		(OutcomeRow){.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
 					 .queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id)),
@@ -176,60 +178,62 @@ outcome_dismiss(TupleTableSlot *dead)
 
 /* Notes for its dependents that a job has ended now. result and error can be NULL. */
 void
-outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome outcome,
-			 const Jsonb *result, const text *error)
+outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcome outcome,
+			   const Jsonb *result, const text *error)
 {
-	DependencyNote *note =
-		dependency_ended(queue, DatumGetInt64(slot_value(job, Anum_job_id)), outcome);
+	DependencyAction *action =
+		dependency_record_finished(queue, DatumGetInt64(slot_value(job, Anum_job_id)), outcome);
 	bool no_batch;
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
-	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
+	action->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
 	/* A dead letter can be deleted at any time, and leaves nothing behind. */
-	note->soon_forgotten = queue->keep_completed < OUTCOME_KEPT || outcome == OUTCOME_DEAD;
-	note->ended_at = now;
-	keep_for_run(
+	action->short_retention =
+		queue->keep_completed < OUTCOME_RETENTION_USECS || outcome == OUTCOME_DEAD;
+	action->finished_at = now;
+	save_schedule_run_outcome(
 		job, Anum_job_headers,
 		(OutcomeRow){
-			.job_id = note->job, .queue_id = queue->id, .outcome = outcome, .error = error});
+			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
 	/* An earlier death may be kept, and must not count as the end. */
-	if (!no_batch || slot_flag(job, Anum_job_was_dead))
-		keep_now(note, job, result, error);
-	else if (result || outcome == OUTCOME_DEAD || note->no_history)
-		note_result(note, job, result, error);
+	if (!no_batch || slot_bool(job, Anum_job_was_dead))
+		save_outcome_now(action, job, result, error);
+	else if (result || outcome == OUTCOME_DEAD || action->no_history)
+		copy_result_to_action(action, job, result, error);
 }
 
 /* Does the same for a deleted job whose row the caller does not have. */
 void
-outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead)
+outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead)
 {
-	DependencyNote *note = dependency_ended(queue, job_id, OUTCOME_DELETED);
+	DependencyAction *action = dependency_record_finished(queue, job_id, OUTCOME_DELETED);
 
 	if (was_dead)
 	{
-		keep_row(row_of_note(note));
-		note->outcome_kept = true;
-		note->ended_at = clock_now();
+		save_outcome_row(outcome_from_action(action));
+		action->outcome_saved = true;
+		action->finished_at = clock_now();
 	}
 }
 
 /* Keeps a death anew, because a late worker has given it another error. */
 void
-outcome_change_error(TupleTableSlot *dead, const text *error)
+outcome_update_error(TupleTableSlot *dead, const text *error)
 {
-	OutcomeRow row = row_of_dead_letter(dead);
+	OutcomeRow row = outcome_from_dead_letter(dead);
 
 	row.error = error;
 	row.ended = clock_now(); /* the latest end counts */
-	keep_row(row);
+	save_outcome_row(row);
 }
 
 /* Keeps the outcome of a note. *kept is the table, or NULL if it is not open yet. */
 void
-outcome_keep(StoreTable **kept, const DependencyNote *note)
+outcome_save(StoreTable **table, const DependencyAction *action)
 {
-	if (!note->outcome_kept)
-		insert_row(kept, note->row ? *note->row : row_of_note(note));
+	if (!action->outcome_saved)
+		insert_outcome_row(table, action->outcome_row ? *action->outcome_row
+													  : outcome_from_action(action));
 }
 
 /*
@@ -237,11 +241,11 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
  * rows of this file count their time. A deletion needs no row, unless it overrules a death.
  */
 static bool
-is_seen_late(const DependencyNote *note, bool prepare, TimestampTz now)
+becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz now)
 {
-	return note->kind == DEPENDENCY_ENDED &&
-		   (note->outcome != OUTCOME_DELETED || note->outcome_kept) &&
-		   (prepare || note->ended_at < now - OUTCOME_KEPT / 4);
+	return action->kind == DEP_ACTION_JOB_FINISHED &&
+		   (action->outcome != OUTCOME_DELETED || action->outcome_saved) &&
+		   (prepare || action->finished_at < now - OUTCOME_RETENTION_USECS / 4);
 }
 
 /*
@@ -249,88 +253,88 @@ is_seen_late(const DependencyNote *note, bool prepare, TimestampTz now)
  * sees it, however late the commit comes (delete_expired_rows.c).
  */
 static void
-keep_from_commit(StoreTable **kept, Snapshot snapshot, const DependencyNote *note)
+save_late_outcome(StoreTable **table, Snapshot snapshot, const DependencyAction *action)
 {
-	OutcomeRow row = note->row ? *note->row : row_of_note(note);
+	OutcomeRow row = action->outcome_row ? *action->outcome_row : outcome_from_action(action);
 
-	if (note->outcome_kept)
-		(void) store_outcome_find(snapshot, note->job, &row);
+	if (action->outcome_saved)
+		(void) store_outcome_find(snapshot, action->job_id, &row);
 	row.check_at = DT_NOBEGIN;
-	tell_scheduler(TASK_DELETE_UNUSED_OUTCOMES, clock_now());
-	store_outcome_insert(store_open_once(kept, TABLE_OUTCOME), &row);
+	scheduler_request_task(TASK_DELETE_UNUSED_OUTCOMES, clock_now());
+	store_outcome_insert(store_ensure_open(table, TABLE_OUTCOME), &row);
 }
 
 /*
  * Before a commit or a PREPARE: keeps the outcomes that others see late, since an open transaction
  * may name the job until then. Also keeps those of the jobs without a history for which wait_job()
  * may wait. A wait that begins later counts as one after the end. If the commit takes long from
- * here on, outcome_held_until() learns of it.
+ * here on, outcome_retain_until() learns of it.
  */
 void
-outcome_keep_for_waiters(bool prepare)
+outcome_precommit(bool prepare)
 {
-	StoreTable *kept = NULL;
+	StoreTable *table = NULL;
 	TimestampTz now;
 
-	if (dependency_notes.n == 0 && named_jobs.n == 0)
+	if (dependency_actions.nitems == 0 && referenced_jobs.nitems == 0)
 		return;
 	now = clock_now();
-	hanging_commits_list(xact_db(), now);
-	for (int i = 0; i < dependency_notes.n; i++)
+	hanging_commits_register(xact_get_db_slot(), now);
+	for (int i = 0; i < dependency_actions.nitems; i++)
 	{
-		DependencyNote *note = DEPENDENCY_NOTE(i);
-		bool late = is_seen_late(note, prepare, now);
+		DependencyAction *action = DEPENDENCY_ACTION(i);
+		bool late = becomes_visible_late(action, prepare, now);
 
-		if (late || (note->no_history && wake_job_has_waiters(note->job)))
+		if (late || (action->no_history && wake_job_has_waiters(action->job_id)))
 		{
-			Snapshot snapshot = store_snapshot(); /* for a result that is stored out of line */
+			Snapshot snapshot = store_get_snapshot(); /* for a result that is stored out of line */
 
 			if (late)
-				keep_from_commit(&kept, snapshot, note);
+				save_late_outcome(&table, snapshot, action);
 			else
-				outcome_keep(&kept, note);
-			note->outcome_kept = true;
-			store_snapshot_done(snapshot);
+				outcome_save(&table, action);
+			action->outcome_saved = true;
+			store_release_snapshot(snapshot);
 		}
 	}
-	if (kept)
-		store_close(kept);
+	if (table)
+		store_close(table);
 }
 
 /* Returns true if a dependent of a job knows of no end of it. */
 static bool
-has_unaware_dependent(int64 job_id)
+has_unresolved_dependent(int64 job_id)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	bool found = false;
 
-	store_dependencies_on(&scan, dependency, snapshot, job_id);
+	store_dependents_scan(&scan, dependency, snapshot, job_id);
 	while (!found && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
 		found = slot_attisnull(scan.slot, Anum_dependency_ended);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(dependency);
 	return found;
 }
 
 /* Returns true if the scheduler may have yet to finish a cancellation. Each row can be of one. */
 static bool
-is_cancelling(void)
+cancellation_in_progress(void)
 {
 	StoreTable *unresolved = store_open_read(TABLE_UNRESOLVED);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	bool found;
 
 	store_scan_begin(&scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, NULL, 0);
 	found = store_scan_next(&scan);
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(unresolved);
 	return found;
 }
@@ -341,18 +345,19 @@ is_cancelling(void)
  * Such dependents can also belong to an open transaction, which may commit before this one.
  */
 void
-outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
+outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
 {
 	int64 job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
 	OutcomeRow row;
 
-	if (slot_is_mine(dead))
-		dependency_note(DEPENDENCY_REVIVED, job_id, 0);
-	if (!dependency_may_be_named(queue->slot) && !has_unaware_dependent(job_id) && !is_cancelling())
+	if (slot_inserted_by_my_xact(dead))
+		dependency_record_action(DEP_ACTION_JOB_REVIVED, job_id, 0);
+	if (!dependency_may_be_referenced(queue->slot) && !has_unresolved_dependent(job_id) &&
+		!cancellation_in_progress())
 		return;
-	row = row_of_dead_letter(dead);
-	row.revived = id_allocate(installation_db());
-	keep_row(row);
+	row = outcome_from_dead_letter(dead);
+	row.revived = id_allocate(installation_db_slot());
+	save_outcome_row(row);
 }
 
 /*
@@ -361,48 +366,49 @@ outcome_revive(QueueInfo *queue, TupleTableSlot *dead)
  * To others, they exist only from this commit on, so that death does not count for them (rule 2).
  */
 void
-outcome_skip_past_deaths(int64 job_id, int64 from_job)
+outcome_ignore_earlier_failures(int64 job_id, int64 from_job)
 {
-	Snapshot snapshot = store_snapshot();
-	int64 revived = store_outcome_revived_by_others(snapshot, job_id);
+	Snapshot snapshot = store_get_snapshot();
+	int64 revive_seq = store_last_revival_by_others(snapshot, job_id);
 
-	if (revived > from_job)
+	if (revive_seq > from_job)
 	{
 		StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 		StoreScan scan;
 
-		store_dependencies_on(&scan, dependency, snapshot, 0);
-		store_dependencies_on_next(&scan, job_id, from_job);
+		store_dependents_scan(&scan, dependency, snapshot, 0);
+		store_dependents_rescan(&scan, job_id, from_job);
 		while (store_scan_next(&scan))
 		{
-			Dependency row;
+			DependencyRow row;
 			TupleTableSlot *slot;
 
 			CHECK_FOR_INTERRUPTS();
 			store_dependency_read(scan.slot, &row);
-			if (row.outcome != OUTCOME_NONE || row.since >= revived || !slot_is_mine(scan.slot) ||
+			if (row.outcome != OUTCOME_NONE || row.since >= revive_seq ||
+				!slot_inserted_by_my_xact(scan.slot) ||
 				store_delete(dependency, &row.tid, false) != TM_Ok)
 				continue;
-			slot = store_slot(dependency, 0);
+			slot = store_insert_slot(dependency, 0);
 			store_dependency_fill(slot, row.queue_id, row.job_id, job_id, OUTCOME_NONE, true);
-			slot_set(slot, Anum_dependency_since, Int64GetDatum(revived));
+			slot_set(slot, Anum_dependency_since, Int64GetDatum(revive_seq));
 			store_insert(dependency, &slot, 1);
 		}
 		store_scan_end(&scan);
 		store_close(dependency);
 		CommandCounterIncrement();
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 }
 
 /* Returns the outcome of a job of the history, for its dependents. */
 static OutcomeRow
-row_of_history(TupleTableSlot *history)
+outcome_from_history(TupleTableSlot *history)
 {
 	OutcomeRow row = {.job_id = DatumGetInt64(slot_value(history, Anum_history_id)),
 					  .ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished)),
 					  .queue_id = DatumGetInt32(slot_value(history, Anum_history_queue_id)),
-					  .outcome = store_outcome_read(slot_value(history, Anum_history_state)),
+					  .outcome = store_outcome_decode(slot_value(history, Anum_history_state)),
 					  .enqueued_by = slot_text(history, Anum_history_enqueued_by),
 					  .name = slot_text(history, Anum_history_name)};
 	bool isnull;
@@ -419,51 +425,54 @@ row_of_history(TupleTableSlot *history)
  * row. If that commit is still to come, others can name the job until then, so it decides again.
  */
 void
-outcome_keep_deleted(TupleTableSlot *history)
+outcome_save_before_delete(TupleTableSlot *history)
 {
 	QueueInfo *queue = queue_by_id(DatumGetInt32(slot_value(history, Anum_history_queue_id)));
-	TimestampTz ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
+	TimestampTz finished_at = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
 	TimestampTz now = clock_now();
 
-	dependency_history_deleted |= slot_is_mine(history);
-	if (queue == NULL || !dependency_may_be_named(queue->slot) ||
-		(ended < now - OUTCOME_KEPT && outcome_held_until(installation_db()) <= now))
+	dependency_history_deleted |= slot_inserted_by_my_xact(history);
+	if (queue == NULL || !dependency_may_be_referenced(queue->slot) ||
+		(finished_at < now - OUTCOME_RETENTION_USECS &&
+		 outcome_retain_until(installation_db_slot()) <= now))
 		return;
-	keep_row(row_of_history(history));
+	save_outcome_row(outcome_from_history(history));
 }
 
 /* Does the work of outcome_find() for a job that is not live. */
 static bool
-find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
+find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
-	bool kept = store_outcome_find(snapshot, job_id, &row);
+	bool is_saved = store_outcome_find(snapshot, job_id, &row);
 	/* It must last for half an hour until the commit, and for a commit that does not quite hang. */
-	bool copy = !kept || search->always_copies || row.check_at < clock_now() + OUTCOME_KEPT * 3 / 4;
+	bool copy = !is_saved || lookup->force_copy ||
+				row.check_at < clock_now() + OUTCOME_RETENTION_USECS * 3 / 4;
 
-	if (store_ended_find(&search->ended, snapshot, job_id) != OUTCOME_NONE)
+	if (store_finished_find(&lookup->finished_lookup, snapshot, job_id) != OUTCOME_NONE)
 	{
-		OutcomeRow last = search->ended.outcome == OUTCOME_DEAD
-							  ? row_of_dead_letter(search->ended.row)
-							  : row_of_history(search->ended.row);
+		OutcomeRow last = lookup->finished_lookup.outcome == OUTCOME_DEAD
+							  ? outcome_from_dead_letter(lookup->finished_lookup.row)
+							  : outcome_from_history(lookup->finished_lookup.row);
 
 		copy |= last.outcome != row.outcome;
 		/* A transaction that is deleting the job may have erased the kept row. */
-		if (kept && !store_can_lock(search->ended.tables[search->ended.table],
-									&search->ended.row->tts_tid, LEASE_KEY_SHARE))
+		if (is_saved &&
+			!store_can_lock(lookup->finished_lookup.open_tables[lookup->finished_lookup.found_in],
+							&lookup->finished_lookup.row->tts_tid, LEASE_KEY_SHARE))
 		{
 			copy = true;
 			last.ended = Max(last.ended, row.ended); /* the latest end counts */
 		}
 		row = last;
 	}
-	else if (!kept)
+	else if (!is_saved)
 		return false;
-	if (copy && !search->only_reads)
-		insert_row(&search->kept, row);
-	search->outcome = row.outcome;
-	search->queue_id = row.queue_id;
-	search->row = row;
+	if (copy && !lookup->read_only)
+		insert_outcome_row(&lookup->outcome_table, row);
+	lookup->outcome = row.outcome;
+	lookup->queue_id = row.queue_id;
+	lookup->row = row;
 	return true;
 }
 
@@ -473,19 +482,19 @@ find_ended(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
  * Returns false if nothing is known of the job.
  */
 bool
-outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
+outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 {
 	TupleTableSlot *job;
 
-	store_make_read_slot(store_open_once(&search->job, TABLE_JOB));
-	job = search->job->read_slot;
-	search->mine = false;
-	search->row = (OutcomeRow){0};
-	if (!store_job_fetch(search->job, snapshot, job_id, NULL, job))
-		return find_ended(search, snapshot, job_id);
-	search->outcome = OUTCOME_NONE;
-	search->queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
-	search->mine = slot_is_mine(job);
+	store_ensure_read_slot(store_ensure_open(&lookup->job_table, TABLE_JOB));
+	job = lookup->job_table->read_slot;
+	lookup->is_own_job = false;
+	lookup->row = (OutcomeRow){0};
+	if (!store_job_fetch(lookup->job_table, snapshot, job_id, NULL, job))
+		return find_final_outcome(lookup, snapshot, job_id);
+	lookup->outcome = OUTCOME_NONE;
+	lookup->queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
+	lookup->is_own_job = slot_inserted_by_my_xact(job);
 	return true;
 }
 
@@ -494,7 +503,7 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
  * taken in share mode, so nobody waits for it.
  */
 static LOCKTAG
-naming_tag(int32 queue_id)
+reference_lock_tag(int32 queue_id)
 {
 	LOCKTAG tag;
 
@@ -506,7 +515,7 @@ naming_tag(int32 queue_id)
 bool
 outcome_has_uncommitted_dependents(int32 queue_id)
 {
-	LOCKTAG tag = naming_tag(queue_id);
+	LOCKTAG tag = reference_lock_tag(queue_id);
 	int holders;
 
 	pfree(GetLockConflicts(&tag, ExclusiveLock, &holders));
@@ -515,14 +524,15 @@ outcome_has_uncommitted_dependents(int32 queue_id)
 
 /* Notes that this transaction has named a job, and needs its outcome to be known at the commit. */
 void
-outcome_note_named(int64 job_id, int32 queue_id)
+outcome_record_reference(int64 job_id, int32 queue_id)
 {
-	LOCKTAG tag = naming_tag(queue_id);
-	NamedJob *job = note_list_add(&named_jobs);
+	LOCKTAG tag = reference_lock_tag(queue_id);
+	ReferencedJob *job = deferred_list_append(&referenced_jobs);
 
-	Assert(xact_used);
+	Assert(xact_uses_jobq);
 
-	*job = (NamedJob){.subid = GetCurrentSubTransactionId(), .id = job_id, .at = clock_now()};
+	*job = (ReferencedJob){
+		.subid = GetCurrentSubTransactionId(), .id = job_id, .referenced_at = clock_now()};
 	(void) LockAcquire(&tag, ShareLock, false, false);
 }
 
@@ -532,16 +542,17 @@ outcome_note_named(int64 job_id, int32 queue_id)
  * have been redriven since, and its end forgotten.
  */
 static bool
-is_still_known(OutcomeSearch *search, int64 job_id, bool long_ago)
+outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
 {
-	Snapshot snapshot = store_snapshot();
-	bool known = outcome_find(search, snapshot, job_id);
+	Snapshot snapshot = store_get_snapshot();
+	bool known = outcome_find(lookup, snapshot, job_id);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	CommandCounterIncrement();
-	if (long_ago && search->outcome == OUTCOME_DEAD && search->ended.outcome != OUTCOME_DEAD)
+	if (is_stale && lookup->outcome == OUTCOME_DEAD &&
+		lookup->finished_lookup.outcome != OUTCOME_DEAD)
 		known = false;
-	return known || !long_ago || dependency_ended_here(job_id) != NULL;
+	return known || !is_stale || dependency_find_finish_action(job_id) != NULL;
 }
 
 /*
@@ -553,37 +564,37 @@ is_still_known(OutcomeSearch *search, int64 job_id, bool long_ago)
  * again and be forgotten before the COMMIT PREPARED.
  */
 void
-outcome_renew_named(bool prepare)
+outcome_renew_referenced(bool prepare)
 {
-	OutcomeSearch search = {.always_copies = prepare};
+	OutcomeLookup lookup = {.force_copy = prepare};
 	TimestampTz now = clock_now();
 
-	for (int i = 0; i < named_jobs.n; i++)
+	for (int i = 0; i < referenced_jobs.nitems; i++)
 	{
-		NamedJob *job = (NamedJob *) named_jobs.items + i;
-		bool long_ago = job->at < now - OUTCOME_KEPT / 2;
+		ReferencedJob *job = (ReferencedJob *) referenced_jobs.items + i;
+		bool is_stale = job->referenced_at < now - OUTCOME_RETENTION_USECS / 2;
 
 		CHECK_FOR_INTERRUPTS();
-		if ((long_ago || prepare) && !is_still_known(&search, job->id, long_ago))
+		if ((is_stale || prepare) && !outcome_is_still_known(&lookup, job->id, is_stale))
 			ereport(ERROR,
 					(errcode(ERRCODE_UNDEFINED_OBJECT),
 					 errmsg("could not determine whether job " INT64_FORMAT " completed", job->id),
 					 errdetail("This transaction added a dependency on the job, which has "
 							   "since been deleted or passed its retention period."),
 					 errhint("Commit within 30 minutes, or increase keep_completed.")));
-		if (prepare && search.outcome == OUTCOME_DEAD)
+		if (prepare && lookup.outcome == OUTCOME_DEAD)
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 							errmsg("cannot PREPARE a transaction that has awaited a dead job"),
 							errdetail("Job " INT64_FORMAT " can still be redriven.", job->id),
 							errhint("Use a regular COMMIT instead of two-phase commit.")));
 	}
-	outcome_close(&search);
+	outcome_lookup_close(&lookup);
 }
 
 void
-outcome_close(OutcomeSearch *search)
+outcome_lookup_close(OutcomeLookup *lookup)
 {
-	store_ended_close(&search->ended);
-	store_close(search->kept);
-	store_close(search->job);
+	store_finished_close(&lookup->finished_lookup);
+	store_close(lookup->outcome_table);
+	store_close(lookup->job_table);
 }

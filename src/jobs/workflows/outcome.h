@@ -12,27 +12,27 @@
  * A new row is kept for this long in any case, because the scheduler cannot see dependents that are
  * not committed yet. A transaction relies on a row that has half of this time left.
  */
-#define OUTCOME_KEPT USECS_PER_HOUR
+#define OUTCOME_RETENTION_USECS USECS_PER_HOUR
 
-/* Searches for dependencies, and the one found last. Start with zeros, end with outcome_close(). */
-typedef struct OutcomeSearch
+/* Searches for dependencies, and the one found last. Start with zeros, end with outcome_lookup_close(). */
+typedef struct OutcomeLookup
 {
-	Outcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
+	JobOutcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
 	int32 queue_id;
-	bool mine;          /* it is live, and the current transaction has written its row */
-	OutcomeRow row;     /* for outcome_details(); valid until the next search */
-	bool only_reads;    /* set by a caller that has had the outcomes kept before */
-	bool always_copies; /* set by a caller that cannot rely on the rows of others */
-	StoreTable *job;
-	StoreTable *kept;
-	EndedSearch ended;
-} OutcomeSearch;
+	bool is_own_job; /* it is live, and the current transaction has written its row */
+	OutcomeRow row;  /* for outcome_details(); valid until the next search */
+	bool read_only;  /* set by a caller that has had the outcomes kept before */
+	bool force_copy; /* set by a caller that cannot rely on the rows of others */
+	StoreTable *job_table;
+	StoreTable *outcome_table;
+	FinishedJobLookup finished_lookup;
+} OutcomeLookup;
 
-extern NoteList named_jobs;
+extern DeferredList referenced_jobs;
 
 /* Returns true if a job or dead letter has a header of this name. */
 static inline bool
-outcome_has_header(TupleTableSlot *job, int headers_column, const char *name)
+job_has_header(TupleTableSlot *job, int headers_column, const char *name)
 {
 	bool isnull;
 	Datum datum = slot_datum(job, headers_column, &isnull);
@@ -43,22 +43,22 @@ outcome_has_header(TupleTableSlot *job, int headers_column, const char *name)
 		   getKeyJsonValueFromContainer(&headers->root, name, strlen(name), &buffer) != NULL;
 }
 
-extern TimestampTz outcome_check_at(TaskId task);
-extern void outcome_dismiss(TupleTableSlot *dead);
-extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, Outcome outcome,
-						 const Jsonb *result, const text *error);
-extern void outcome_note_deleted(QueueInfo *queue, int64 job_id, bool was_dead);
-extern void outcome_change_error(TupleTableSlot *dead, const text *error);
-extern TimestampTz outcome_held_until(DbSlot *db);
-extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
-extern void outcome_keep_for_waiters(bool prepare);
-extern void outcome_keep_deleted(TupleTableSlot *history);
-extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
-extern void outcome_revive(QueueInfo *queue, TupleTableSlot *dead);
-extern void outcome_skip_past_deaths(int64 job_id, int64 from_job);
-extern void outcome_note_named(int64 job_id, int32 queue_id);
+extern TimestampTz outcome_schedule_cleanup(TaskId task);
+extern void outcome_record_dismissal(TupleTableSlot *dead);
+extern void outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now,
+						   JobOutcome outcome, const Jsonb *result, const text *error);
+extern void outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead);
+extern void outcome_update_error(TupleTableSlot *dead, const text *error);
+extern TimestampTz outcome_retain_until(DbSlot *db);
+extern void outcome_save(StoreTable **table, const DependencyAction *action);
+extern void outcome_precommit(bool prepare);
+extern void outcome_save_before_delete(TupleTableSlot *history);
+extern bool outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id);
+extern void outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead);
+extern void outcome_ignore_earlier_failures(int64 job_id, int64 from_job);
+extern void outcome_record_reference(int64 job_id, int32 queue_id);
 extern bool outcome_has_uncommitted_dependents(int32 queue_id);
-extern void outcome_renew_named(bool prepare);
-extern void outcome_close(OutcomeSearch *search);
+extern void outcome_renew_referenced(bool prepare);
+extern void outcome_lookup_close(OutcomeLookup *lookup);
 
 #endif

@@ -43,7 +43,7 @@
 static bool
 find_inbox(StoreTable *step, Snapshot snapshot, int64 job_id)
 {
-	return store_step_row(step, snapshot, job_id, KIND_INBOX, CStringGetTextDatum(""));
+	return store_step_fetch(step, snapshot, job_id, STEP_KIND_INBOX, CStringGetTextDatum(""));
 }
 
 /*
@@ -58,13 +58,13 @@ signals_lock(QueueInfo *queue, int64 job_id)
 		.sql = "INSERT INTO jobq_internal.step (job_id, kind, name, token, at)"
 			   " VALUES ($1, 'i', '', 0, $2)"
 			   " ON CONFLICT (job_id, kind, name) DO UPDATE SET token = 0 WHERE false",
-		.result = SPI_OK_INSERT,
+		.expected = SPI_OK_INSERT,
 		.nargs = 2,
 		.argtypes = {INT8OID, TIMESTAMPTZOID}};
 	Datum values[] = {Int64GetDatum(job_id), TimestampTzGetDatum(clock_now())};
 
-	steps_expect(queue);
-	(void) spi_run_alone(&lock, values, NULL);
+	steps_mark_in_use(queue);
+	(void) spi_run_standalone(&lock, values, NULL);
 	CommandCounterIncrement();
 }
 
@@ -73,7 +73,7 @@ bool
 signals_try_lock(int64 job_id)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool locked;
 
 	if (find_inbox(step, snapshot, job_id))
@@ -86,11 +86,11 @@ signals_try_lock(int64 job_id)
 	else
 	{
 		TupleTableSlot *row =
-			store_step_fill(step, job_id, KIND_INBOX, CStringGetTextDatum(""), 0, NULL);
+			store_step_fill(step, job_id, STEP_KIND_INBOX, CStringGetTextDatum(""), 0, NULL);
 
 		locked = store_insert_unique(step, INDEX_STEP_PKEY, row, NULL, NULL);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	CommandCounterIncrement();
 	return locked;
@@ -98,11 +98,11 @@ signals_try_lock(int64 job_id)
 
 /* Returns true if a column has this value. Neither NULL nor null is equal to anything. */
 static bool
-has_text(TupleTableSlot *row, int attnum, const text *value)
+text_column_equals(TupleTableSlot *row, int attnum, const text *value)
 {
 	text *stored = slot_text(row, attnum);
 
-	return stored && value && same_text(stored, value);
+	return stored && value && text_equals(stored, value);
 }
 
 /*
@@ -114,22 +114,22 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 			  TimestampTz now)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool is_new = true;
 	int64 last = 0;
 	int n = 0;
 	StoreScan scan;
 
-	store_step_scan(&scan, step, snapshot, job_id, KIND_SIGNAL);
+	store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL);
 	while (is_new && store_scan_next(&scan))
 	{
 		n++;
 		last = pg_strtoint64(TextDatumGetCString(slot_value(scan.slot, Anum_step_name)));
-		is_new = !has_text(scan.slot, Anum_step_unique_key, unique_key) ||
-				 !has_text(scan.slot, Anum_step_signal, name);
+		is_new = !text_column_equals(scan.slot, Anum_step_unique_key, unique_key) ||
+				 !text_column_equals(scan.slot, Anum_step_signal, name);
 	}
 	store_scan_end(&scan);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	if (is_new && n >= JOBQ_MAX_SIGNALS)
 		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
 						errmsg("job " INT64_FORMAT " has reached the limit of %d signals", job_id,
@@ -139,7 +139,7 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 	if (is_new)
 	{
 		Datum number = CStringGetTextDatum(psprintf("%012lld", (long long) last + 1));
-		TupleTableSlot *row = store_step_fill(step, job_id, KIND_SIGNAL, number, 0, payload);
+		TupleTableSlot *row = store_step_fill(step, job_id, STEP_KIND_SIGNAL, number, 0, payload);
 
 		slot_set(row, Anum_step_at, TimestampTzGetDatum(now));
 		slot_set(row, Anum_step_queue_id, Int32GetDatum(queue_id));
@@ -154,10 +154,10 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 
 /* Returns true if a signal with this name, which came at this time, can answer a wait. */
 bool
-signal_answers(const SignalWait *wait, const text *name, TimestampTz came)
+signal_matches_wait(const SignalWait *wait, const text *name, TimestampTz received_at)
 {
-	for (int i = 0; i < wait->nnames && came <= wait->until; i++)
-		if (same_text(DatumGetTextPP(wait->names[i]), name))
+	for (int i = 0; i < wait->nsignal_names && received_at <= wait->deadline; i++)
+		if (text_equals(DatumGetTextPP(wait->signal_names[i]), name))
 			return true;
 	return false;
 }
@@ -167,14 +167,15 @@ signal_answers(const SignalWait *wait, const text *name, TimestampTz came)
  * there is none.
  */
 static bool
-find_unread(StoreScan *scan, const SignalWait *wait)
+find_unread_signal(StoreScan *scan, const SignalWait *wait)
 {
 	while (store_scan_next(scan))
 	{
 		text *name = slot_text(scan->slot, Anum_step_signal);
 
 		if (name && slot_attisnull(scan->slot, Anum_step_wait) &&
-			signal_answers(wait, name, DatumGetTimestampTz(slot_value(scan->slot, Anum_step_at))))
+			signal_matches_wait(wait, name,
+								DatumGetTimestampTz(slot_value(scan->slot, Anum_step_at))))
 			return true;
 	}
 	return false;
@@ -189,15 +190,16 @@ read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 {
 	TupleTableSlot *row;
 
-	if (!store_step_row(step, snapshot, wait->job_id, KIND_WAIT, PointerGetDatum(wait->name)))
+	if (!store_step_fetch(step, snapshot, wait->job_id, STEP_KIND_WAIT,
+						  PointerGetDatum(wait->name)))
 		return false;
 	row = step->read_slot;
-	wait->started = DatumGetTimestampTz(slot_value(row, Anum_step_started));
-	wait->until = DatumGetTimestampTz(slot_value(row, Anum_step_until));
+	wait->started_at = DatumGetTimestampTz(slot_value(row, Anum_step_started));
+	wait->deadline = DatumGetTimestampTz(slot_value(row, Anum_step_until));
 	if (!slot_attisnull(row, Anum_step_outcome))
 		wait->outcome = (SignalOutcome) DatumGetChar(slot_value(row, Anum_step_outcome));
 	if (!slot_attisnull(row, Anum_step_value))
-		wait->answer = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
+		wait->result = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
 	return true;
 }
 
@@ -206,7 +208,7 @@ read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
  * answer, or if a signal has come for it.
  */
 bool
-signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
+signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
 	bool open = false;
@@ -214,15 +216,16 @@ signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 	*wait = (SignalWait){.job_id = job_id};
 	if (find_inbox(step, snapshot, job_id) && !slot_attisnull(step->read_slot, Anum_step_wait))
 		wait->name = DatumGetTextPCopy(slot_value(step->read_slot, Anum_step_wait));
-	if (wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_OPEN &&
+	if (wait->name && read_wait(step, snapshot, wait) && wait->outcome == SIGNAL_WAITING &&
 		!slot_attisnull(step->read_slot, Anum_step_names))
 	{
 		StoreScan scan;
 
 		deconstruct_array(DatumGetArrayTypePCopy(slot_value(step->read_slot, Anum_step_names)),
-						  TEXTOID, -1, false, TYPALIGN_INT, &wait->names, NULL, &wait->nnames);
-		store_step_scan(&scan, step, snapshot, job_id, KIND_SIGNAL);
-		open = !find_unread(&scan, wait);
+						  TEXTOID, -1, false, TYPALIGN_INT, &wait->signal_names, NULL,
+						  &wait->nsignal_names);
+		store_step_scan(&scan, step, snapshot, job_id, STEP_KIND_SIGNAL);
+		open = !find_unread_signal(&scan, wait);
 		store_scan_end(&scan);
 	}
 	store_close(step);
@@ -231,39 +234,39 @@ signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 
 /* Replaces a row. Raises JQ001 if it is gone, because the job has ended. */
 static void
-update_row(StoreTable *step, ItemPointerData tid, TupleTableSlot *row, int64 job_id)
+update_step_row(StoreTable *step, ItemPointerData tid, TupleTableSlot *row, int64 job_id)
 {
 	if (store_update(step, &tid, row) != TM_Ok)
-		lease_lost(job_id);
+		report_lease_lost(job_id);
 }
 
 /* Writes the name of a wait into the row of a signal, or of the inbox. */
 static void
-mark_row(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
+link_row_to_wait(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
 {
-	TupleTableSlot *row = store_slot_copy(step, old, Natts_step);
+	TupleTableSlot *row = store_copy_to_insert_slot(step, old, Natts_step);
 
 	slot_set(row, Anum_step_wait, PointerGetDatum(wait->name));
-	update_row(step, old->tts_tid, row, wait->job_id);
+	update_step_row(step, old->tts_tid, row, wait->job_id);
 }
 
 /* Makes the signal in this row the answer of a wait. */
 static void
-take_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
+consume_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
 {
-	wait->outcome = SIGNAL_CAME;
+	wait->outcome = SIGNAL_RECEIVED;
 	if (!slot_attisnull(row, Anum_step_value))
-		wait->answer = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
+		wait->result = DatumGetJsonbPCopy(slot_value(row, Anum_step_value));
 	if (wait->any_of)
 	{
 		JsonbInState state = {0};
 
 		jsonb_push(&state, WJB_BEGIN_OBJECT);
 		jsonb_push_string(&state, "name", text_to_cstring(slot_text(row, Anum_step_signal)));
-		jsonb_push_json(&state, "payload", wait->answer);
-		wait->answer = jsonb_push_last(&state, WJB_END_OBJECT);
+		jsonb_push_json(&state, "payload", wait->result);
+		wait->result = jsonb_push_finish(&state, WJB_END_OBJECT);
 	}
-	mark_row(step, row, wait);
+	link_row_to_wait(step, row, wait);
 }
 
 /*
@@ -271,36 +274,37 @@ take_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
  * start.
  */
 static TimestampTz
-try_answer(StoreTable *step, Snapshot snapshot, SignalWait *wait)
+try_resolve_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 {
-	TimestampTz came = DT_NOBEGIN;
+	TimestampTz received_at = DT_NOBEGIN;
 	StoreScan scan;
 
-	store_step_scan(&scan, step, snapshot, wait->job_id, KIND_SIGNAL);
-	if (find_unread(&scan, wait))
+	store_step_scan(&scan, step, snapshot, wait->job_id, STEP_KIND_SIGNAL);
+	if (find_unread_signal(&scan, wait))
 	{
-		came = DatumGetTimestampTz(slot_value(scan.slot, Anum_step_at));
-		take_signal(step, scan.slot, wait);
+		received_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_step_at));
+		consume_signal(step, scan.slot, wait);
 	}
-	else if (wait->until <= clock_now())
+	else if (wait->deadline <= clock_now())
 		wait->outcome = SIGNAL_TIMED_OUT;
 	store_scan_end(&scan);
-	return Max(came, wait->started);
+	return Max(received_at, wait->started_at);
 }
 
 /* Returns a slot with the row of a wait. */
 static TupleTableSlot *
-fill_wait(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
+build_wait_row(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
 {
-	TupleTableSlot *row = store_step_fill(step, wait->job_id, KIND_WAIT,
-										  PointerGetDatum(wait->name), token, wait->answer);
-	ArrayType *names = construct_array(wait->names, wait->nnames, TEXTOID, -1, false, TYPALIGN_INT);
+	TupleTableSlot *row = store_step_fill(step, wait->job_id, STEP_KIND_WAIT,
+										  PointerGetDatum(wait->name), token, wait->result);
+	ArrayType *names =
+		construct_array(wait->signal_names, wait->nsignal_names, TEXTOID, -1, false, TYPALIGN_INT);
 
 	slot_set(row, Anum_step_at, TimestampTzGetDatum(at));
-	slot_set(row, Anum_step_started, TimestampTzGetDatum(wait->started));
-	slot_set(row, Anum_step_until, TimestampTzGetDatum(wait->until));
+	slot_set(row, Anum_step_started, TimestampTzGetDatum(wait->started_at));
+	slot_set(row, Anum_step_until, TimestampTzGetDatum(wait->deadline));
 	slot_set(row, Anum_step_names, PointerGetDatum(names));
-	if (wait->outcome != SIGNAL_OPEN)
+	if (wait->outcome != SIGNAL_WAITING)
 		slot_set(row, Anum_step_outcome, CharGetDatum((char) wait->outcome));
 	return row;
 }
@@ -311,10 +315,10 @@ fill_wait(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
  * stays open, signals wake the job for it only with has_inbox. Errors: JQ001, JQ003.
  */
 void
-signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
+signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
 {
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool exists = read_wait(step, snapshot, wait);
 	ItemPointerData tid = step->read_slot->tts_tid;
 
@@ -323,48 +327,49 @@ signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
 						errmsg("job " INT64_FORMAT " has reached the limit of %d waits",
 							   wait->job_id, JOBQ_MAX_WAITS),
 						errhint("Enqueue a new job to continue the work.")));
-	if (wait->outcome == SIGNAL_OPEN)
+	if (wait->outcome == SIGNAL_WAITING)
 	{
-		TimestampTz at = try_answer(step, snapshot, wait);
-		TupleTableSlot *row = fill_wait(step, wait, token, at);
+		TimestampTz at = try_resolve_wait(step, snapshot, wait);
+		TupleTableSlot *row = build_wait_row(step, wait, token, at);
 
 		slot_set(row, Anum_step_queue_id, Int32GetDatum(queue_id));
 		if (exists)
-			update_row(step, tid, row, wait->job_id);
+			update_step_row(step, tid, row, wait->job_id);
 		else
 			store_insert(step, &row, 1);
-		if (wait->outcome == SIGNAL_OPEN && has_inbox && find_inbox(step, snapshot, wait->job_id))
-			mark_row(step, step->read_slot, wait);
+		if (wait->outcome == SIGNAL_WAITING && has_inbox &&
+			find_inbox(step, snapshot, wait->job_id))
+			link_row_to_wait(step, step->read_slot, wait);
 		CommandCounterIncrement();
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 }
 
 /*
- * Reads a wait if it is stored, and returns the outcome that signal_wait() would give it now. Locks
+ * Reads a wait if it is stored, and returns the outcome that signal_register_wait() would give it now. Locks
  * nothing.
  */
 SignalOutcome
-signal_foresee(SignalWait *wait)
+signal_peek_outcome(SignalWait *wait)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	SignalOutcome outcome;
 	StoreScan scan;
 
 	(void) read_wait(step, snapshot, wait);
 	outcome = wait->outcome;
-	if (outcome == SIGNAL_OPEN)
+	if (outcome == SIGNAL_WAITING)
 	{
-		store_step_scan(&scan, step, snapshot, wait->job_id, KIND_SIGNAL);
-		if (find_unread(&scan, wait))
-			outcome = SIGNAL_CAME;
-		else if (wait->until <= clock_now())
+		store_step_scan(&scan, step, snapshot, wait->job_id, STEP_KIND_SIGNAL);
+		if (find_unread_signal(&scan, wait))
+			outcome = SIGNAL_RECEIVED;
+		else if (wait->deadline <= clock_now())
 			outcome = SIGNAL_TIMED_OUT;
 		store_scan_end(&scan);
 	}
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	return outcome;
 }
@@ -374,22 +379,22 @@ signal_foresee(SignalWait *wait)
  * that they have taken.
  */
 void
-signals_redrive(QueueInfo *queue, int64 job_id, bool forget_waits)
+signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits)
 {
 	static SpiStatement delete = {.sql = "DELETE FROM jobq_internal.step WHERE job_id = $1"
 										 " AND (kind = 'w' OR kind = 'm' AND wait IS NOT NULL)",
-								  .result = SPI_OK_DELETE,
+								  .expected = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {INT8OID}};
 	StoreTable *step = store_open(TABLE_STEP);
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	bool has_rows = find_inbox(step, snapshot, job_id) || store_waits_count(job_id) > 0;
 	Datum value = Int64GetDatum(job_id);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	store_close(step);
 	if (has_rows)
-		steps_expect(queue);
-	if (has_rows && forget_waits)
-		(void) spi_run_alone(&delete, &value, NULL);
+		steps_mark_in_use(queue);
+	if (has_rows && reset_waits)
+		(void) spi_run_standalone(&delete, &value, NULL);
 }

@@ -11,8 +11,8 @@
 /* How a wait has ended. The table stores these letters; an open wait has null. */
 typedef enum SignalOutcome
 {
-	SIGNAL_OPEN = 0,
-	SIGNAL_CAME = 's',
+	SIGNAL_WAITING = 0,
+	SIGNAL_RECEIVED = 's',
 	SIGNAL_TIMED_OUT = 't'
 } SignalOutcome;
 
@@ -21,23 +21,23 @@ typedef struct SignalWait
 {
 	int64 job_id;
 	text *name;
-	Datum *names; /* of the signals that can answer it, as texts */
-	int nnames;
+	Datum *signal_names; /* of the signals that can answer it, as texts */
+	int nsignal_names;
 	bool any_of; /* the answer also has the name of the signal */
-	TimestampTz started;
-	TimestampTz until; /* its deadline */
+	TimestampTz started_at;
+	TimestampTz deadline; /* its deadline */
 	SignalOutcome outcome;
-	Jsonb *answer; /* NULL: none */
+	Jsonb *result; /* NULL: none */
 } SignalWait;
 
 extern void signals_lock(QueueInfo *queue, int64 job_id);
 extern bool signals_try_lock(int64 job_id);
 extern bool signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload,
 						  text *unique_key, TimestampTz now);
-extern bool signal_answers(const SignalWait *wait, const text *name, TimestampTz came);
-extern bool signal_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait);
-extern SignalOutcome signal_foresee(SignalWait *wait);
-extern void signal_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
-extern void signals_redrive(QueueInfo *queue, int64 job_id, bool forget_waits);
+extern bool signal_matches_wait(const SignalWait *wait, const text *name, TimestampTz received_at);
+extern bool signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait);
+extern SignalOutcome signal_peek_outcome(SignalWait *wait);
+extern void signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox);
+extern void signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits);
 
 #endif

@@ -6,12 +6,12 @@
  * In most queues no worker stores anything, and a transaction that ends a job there should not
  * search for its rows. So the slot of each queue in shared memory says whether there may be any:
  *
- *	- A transaction that stores a row first sets the slot to STEPS_SOME, and then locks the row of
+ *	- A transaction that stores a row first sets the slot to STEPS_IN_USE, and then locks the row of
  *	  the job until it ends.
  *	- A transaction that ends a job first deletes the row of the job, and then reads the slot.
  *
- * So either the second one sees STEPS_SOME, or the first one sees that the job has ended. The slot
- * stays at STEPS_SOME until the server stops.
+ * So either the second one sees STEPS_IN_USE, or the first one sees that the job has ended. The slot
+ * stays at STEPS_IN_USE until the server stops.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,50 +30,51 @@
 #include "store/store_log.h"
 
 /* Values of QueueSlot.steps, in the order in which it can take them. */
-typedef enum StepState
+typedef enum QueueStepUsage
 {
 	STEPS_UNKNOWN, /* no session has searched since the server was started */
 	STEPS_NONE,
-	STEPS_SOME
-} StepState;
+	STEPS_IN_USE
+} QueueStepUsage;
 
 /* Progress that the commit stores, because another transaction had locked the job. */
-typedef struct NotedProgress
+typedef struct DeferredProgress
 {
 	Lease lease;
 	int position;
 	Jsonb *value;
-	MemoryContextCallback forget;
-} NotedProgress;
+	MemoryContextCallback reset_callback;
+} DeferredProgress;
 
-static List *noted_progress = NIL; /* in TopTransactionContext */
+static List *deferred_progress = NIL; /* in TopTransactionContext */
 
 /*
  * Returns false if no live job of the queue has a row. This transaction has deleted the row of the
  * job `ended`. The state is never determined on a standby, because no jobs end there.
  */
 static bool
-may_have_steps(const QueueInfo *queue, int64 ended)
+may_have_steps(const QueueInfo *queue, int64 finished_job_id)
 {
 	QueueSlot *slot = queue->slot;
-	uint32 state = slot ? pg_atomic_read_u32(&slot->steps) : STEPS_SOME;
+	uint32 state = slot ? pg_atomic_read_u32(&slot->step_state) : STEPS_IN_USE;
 
 	if (state == STEPS_UNKNOWN)
 	{
-		uint32 found = store_steps_exist(queue->id, ended) ? STEPS_SOME : STEPS_NONE;
+		uint32 found =
+			store_steps_may_exist(queue->id, finished_job_id) ? STEPS_IN_USE : STEPS_NONE;
 
-		if (pg_atomic_compare_exchange_u32(&slot->steps, &state, found))
+		if (pg_atomic_compare_exchange_u32(&slot->step_state, &state, found))
 			state = found;
 	}
-	return state == STEPS_SOME;
+	return state == STEPS_IN_USE;
 }
 
 /* Notes that this transaction is about to write a row for a job of the queue. */
 void
-steps_expect(QueueInfo *queue)
+steps_mark_in_use(QueueInfo *queue)
 {
 	if (queue->slot)
-		pg_atomic_write_u32(&queue->slot->steps, STEPS_SOME);
+		pg_atomic_write_u32(&queue->slot->step_state, STEPS_IN_USE);
 }
 
 /*
@@ -82,14 +83,14 @@ steps_expect(QueueInfo *queue)
  * sets it to the cost with which the job was enqueued.
  */
 static TM_Result
-lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cost)
+lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 *cost)
 {
 	StoreTable *job = store_open(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
+	TupleTableSlot *slot = store_create_slot(job);
 	TM_Result result = store_lease_lock_job(job, lease, position, slot, lock, wait);
 
 	if (cost && result == TM_Ok)
-		*cost = slot_cost(slot, Anum_job_cost);
+		*cost = slot_job_cost(slot, Anum_job_cost);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
 	if (result == TM_Ok && lease->group_id > 0)
@@ -105,54 +106,57 @@ lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cos
 }
 
 /* Who has locked a job, and the lease of its group. */
-typedef struct Owners
+typedef struct JobLockHolders
 {
-	TransactionId of_job;   /* another transaction with more than a key-share lock */
-	TransactionId of_lease; /* the same */
-	bool lease_ends;        /* that one has locked it exclusively */
-	bool has_job;           /* this transaction has any lock */
-	bool has_lease;
-	bool only_writer; /* it has more than a key-share lock on the lease, and no other has any */
-} Owners;
+	TransactionId job_xid;   /* another transaction with more than a key-share lock */
+	TransactionId lease_xid; /* the same */
+	bool lease_exclusive;    /* that one has locked it exclusively */
+	bool we_hold_job;        /* this transaction has any lock */
+	bool we_hold_lease;
+	bool is_sole_writer; /* it has more than a key-share lock on the lease, and no other has any */
+} JobLockHolders;
 
 static bool
-has_other_owner(const Owners *owners)
+has_other_lock_holder(const JobLockHolders *holders)
 {
-	return TransactionIdIsValid(owners->of_job) || TransactionIdIsValid(owners->of_lease);
+	return TransactionIdIsValid(holders->job_xid) || TransactionIdIsValid(holders->lease_xid);
 }
 
 /* Looks at the rows of a job and of its lease. leases is NULL for a job without a group. */
-static Owners
-find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
+static JobLockHolders
+find_lock_holders(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
 {
-	Owners owners = {0};
-	Snapshot snapshot = store_snapshot();
+	JobLockHolders holders = {0};
+	Snapshot snapshot = store_get_snapshot();
 
-	store_make_read_slot(job);
-	if (store_lease_job(job, snapshot, lease, position, job->read_slot))
+	store_ensure_read_slot(job);
+	if (store_lease_fetch_job(job, snapshot, lease, position, job->read_slot))
 	{
-		owners.has_job = store_is_ours(job, job->read_slot, LEASE_EXCLUSIVE);
-		owners.of_job = store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY);
+		holders.we_hold_job = store_held_by_my_xact(job, job->read_slot, LEASE_EXCLUSIVE);
+		holders.job_xid =
+			store_get_blocking_xid(job, &job->read_slot->tts_tid, LEASE_NO_KEY_UPDATE);
 	}
 	if (leases)
 	{
 		StoreScan scan;
 
-		store_scan_id(&scan, leases, INDEX_LEASE_PKEY, snapshot, lease->token);
+		store_scan_by_id(&scan, leases, INDEX_LEASE_PKEY, snapshot, lease->token);
 		if (store_scan_next(&scan))
 		{
 			ItemPointer tid = &scan.slot->tts_tid;
 
-			owners.has_lease = store_is_ours(leases, scan.slot, LEASE_EXCLUSIVE);
-			owners.of_lease = store_blocker(leases, tid, LEASE_NO_KEY);
-			owners.lease_ends = TransactionIdIsValid(store_blocker(leases, tid, LEASE_KEY_SHARE));
-			owners.only_writer = store_is_ours(leases, scan.slot, LEASE_NO_KEY) &&
-								 store_can_lock(leases, tid, LEASE_EXCLUSIVE);
+			holders.we_hold_lease = store_held_by_my_xact(leases, scan.slot, LEASE_EXCLUSIVE);
+			holders.lease_xid = store_get_blocking_xid(leases, tid, LEASE_NO_KEY_UPDATE);
+			holders.lease_exclusive =
+				TransactionIdIsValid(store_get_blocking_xid(leases, tid, LEASE_KEY_SHARE));
+			holders.is_sole_writer =
+				store_held_by_my_xact(leases, scan.slot, LEASE_NO_KEY_UPDATE) &&
+				store_can_lock(leases, tid, LEASE_EXCLUSIVE);
 		}
 		store_scan_end(&scan);
 	}
-	store_snapshot_done(snapshot);
-	return owners;
+	store_release_snapshot(snapshot);
+	return holders;
 }
 
 /*
@@ -160,19 +164,20 @@ find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
  * or the lease of its group. Sets *owners.
  */
 static TM_Result
-try_lock_job(const Lease *lease, int position, LeaseLock lock, int32 *cost, Owners *owners)
+try_lock_job(const Lease *lease, int position, LeaseLockMode lock, int32 *cost,
+			 JobLockHolders *holders)
 {
 	StoreTable *job = store_open(TABLE_JOB);
 	StoreTable *leases = lease->group_id > 0 ? store_open(TABLE_LEASE) : NULL;
 	int64 guard = leases ? lease->token : lease->job_ids[position];
 	TM_Result result = TM_WouldBlock;
 
-	store_guard(leases ? leases : job, guard);
-	*owners = find_owners(job, leases, lease, position);
+	store_guard_acquire(leases ? leases : job, guard);
+	*holders = find_lock_holders(job, leases, lease, position);
 	DEBUG_POINT("owners-found");
-	if (!has_other_owner(owners))
+	if (!has_other_lock_holder(holders))
 		result = lock_job(lease, position, lock, false, cost);
-	store_unguard(leases ? leases : job, guard);
+	store_guard_release(leases ? leases : job, guard);
 	store_close(leases);
 	store_close(job);
 	return result;
@@ -180,13 +185,13 @@ try_lock_job(const Lease *lease, int position, LeaseLock lock, int32 *cost, Owne
 
 /* Returns the transaction whose turn comes before that of this one, or InvalidTransactionId. */
 static TransactionId
-comes_first(const Owners *owners)
+xact_to_wait_for(const JobLockHolders *holders)
 {
-	if (owners->has_lease)
+	if (holders->we_hold_lease)
 		return InvalidTransactionId;
-	if (owners->has_job)
-		return owners->lease_ends ? InvalidTransactionId : owners->of_lease;
-	return TransactionIdIsValid(owners->of_job) ? owners->of_job : owners->of_lease;
+	if (holders->we_hold_job)
+		return holders->lease_exclusive ? InvalidTransactionId : holders->lease_xid;
+	return TransactionIdIsValid(holders->job_xid) ? holders->job_xid : holders->lease_xid;
 }
 
 /*
@@ -201,22 +206,24 @@ comes_first(const Owners *owners)
  * With may_pass, it is then content with a key-share lock, and must not change the job's row.
  */
 static bool
-lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, bool may_pass, int32 *cost)
+wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool allow_key_share,
+				  int32 *cost)
 {
 	TM_Result result;
-	Owners owners;
-	bool overtaken;
+	JobLockHolders holders;
+	bool lost_race;
 
 	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE && lease->group_id == 0)
 		return lock_job(lease, position, lock, true, cost) == TM_Ok;
 	do
 	{
 		CHECK_FOR_INTERRUPTS();
-		result = try_lock_job(lease, position, lock, cost, &owners);
+		result = try_lock_job(lease, position, lock, cost, &holders);
 		/* A producer takes no guard, so it can have locked the job just after the look. */
-		overtaken = result == TM_WouldBlock && lock == LEASE_NO_KEY && !has_other_owner(&owners);
-	} while (overtaken || store_wait_for(comes_first(&owners)));
-	if (may_pass && owners.only_writer)
+		lost_race = result == TM_WouldBlock && lock == LEASE_NO_KEY_UPDATE &&
+					!has_other_lock_holder(&holders);
+	} while (lost_race || store_wait_for_xact(xact_to_wait_for(&holders)));
+	if (allow_key_share && holders.is_sole_writer)
 		lock = LEASE_KEY_SHARE;
 	if (result == TM_WouldBlock)
 		result = lock_job(lease, position, lock, true, cost);
@@ -225,43 +232,43 @@ lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, bool may_pass
 
 /* Does the same for a caller that may change the row of the job. */
 bool
-step_lock_job(const Lease *lease, int position, LeaseLock lock)
+step_lock_job(const Lease *lease, int position, LeaseLockMode lock)
 {
-	return lock_job_in_turn(lease, position, lock, false, NULL);
+	return wait_and_lock_job(lease, position, lock, false, NULL);
 }
 
 static void
-forget_noted_progress(void *arg)
+reset_deferred_progress(void *arg)
 {
-	noted_progress = NIL;
+	deferred_progress = NIL;
 }
 
 /* Replaces the progress that the commit stores for a job. value NULL: it stores none. */
 static void
-set_noted_progress(const Lease *lease, int position, const Jsonb *value)
+set_deferred_progress(const Lease *lease, int position, const Jsonb *value)
 {
-	MemoryContext before = MemoryContextSwitchTo(TopTransactionContext);
+	MemoryContext oldcontext = MemoryContextSwitchTo(TopTransactionContext);
 	ListCell *cell;
 
-	foreach (cell, noted_progress)
+	foreach (cell, deferred_progress)
 	{
-		NotedProgress *old = lfirst(cell);
+		DeferredProgress *old = lfirst(cell);
 
 		if (old->lease.token == lease->token && old->position == position)
-			noted_progress = foreach_delete_current (noted_progress, cell);
+			deferred_progress = foreach_delete_current (deferred_progress, cell);
 	}
 	if (value)
 	{
-		NotedProgress *note = palloc(sizeof(NotedProgress));
+		DeferredProgress *progress = palloc(sizeof(DeferredProgress));
 
-		*note = (NotedProgress){*lease,
-								position,
-								DatumGetJsonbPCopy(PointerGetDatum(value)),
-								{.func = forget_noted_progress}};
-		MemoryContextRegisterResetCallback(TopTransactionContext, &note->forget);
-		noted_progress = lappend(noted_progress, note);
+		*progress = (DeferredProgress){*lease,
+									   position,
+									   DatumGetJsonbPCopy(PointerGetDatum(value)),
+									   {.func = reset_deferred_progress}};
+		MemoryContextRegisterResetCallback(TopTransactionContext, &progress->reset_callback);
+		deferred_progress = lappend(deferred_progress, progress);
 	}
-	MemoryContextSwitchTo(before);
+	MemoryContextSwitchTo(oldcontext);
 }
 
 /*
@@ -269,40 +276,41 @@ set_noted_progress(const Lease *lease, int position, const Jsonb *value)
  * before a job ends.
  */
 void
-step_write_noted_progress(void)
+step_flush_deferred_progress(void)
 {
 	ListCell *cell;
 
-	foreach (cell, noted_progress)
+	foreach (cell, deferred_progress)
 	{
-		NotedProgress *note = lfirst(cell);
-		Snapshot snapshot = store_snapshot(); /* for values that are stored out of line */
+		DeferredProgress *progress = lfirst(cell);
+		Snapshot snapshot = store_get_snapshot(); /* for values that are stored out of line */
 
 		/* A call that has begun to write since the note counts as the later one. */
-		if (lock_job(&note->lease, note->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
-			(void) store_progress_write(&note->lease, note->position, note->value, false);
-		store_snapshot_done(snapshot);
+		if (lock_job(&progress->lease, progress->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
+			(void) store_progress_write(&progress->lease, progress->position, progress->value,
+										false);
+		store_release_snapshot(snapshot);
 		CommandCounterIncrement();
 	}
-	noted_progress = NIL;
+	deferred_progress = NIL;
 }
 
 /* Waits for a transaction that is ending a job, without a lock. Returns false if it has ended. */
 static bool
-stays_active(const Lease *lease, int position)
+job_is_still_active(const Lease *lease, int position)
 {
 	StoreTable *job = store_open(TABLE_JOB);
 	bool active;
 
-	store_make_read_slot(job);
+	store_ensure_read_slot(job);
 	do
 	{
-		Snapshot snapshot = store_snapshot();
+		Snapshot snapshot = store_get_snapshot();
 
-		active = store_lease_job(job, snapshot, lease, position, job->read_slot);
-		store_snapshot_done(snapshot);
-	} while (active &&
-			 store_wait_for(store_blocker(job, &job->read_slot->tts_tid, LEASE_KEY_SHARE)));
+		active = store_lease_fetch_job(job, snapshot, lease, position, job->read_slot);
+		store_release_snapshot(snapshot);
+	} while (active && store_wait_for_xact(
+						   store_get_blocking_xid(job, &job->read_slot->tts_tid, LEASE_KEY_SHARE)));
 	store_close(job);
 	return active;
 }
@@ -321,25 +329,26 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 	int64 job_id = lease->job_ids[position];
 	TM_Result result;
 
-	steps_expect(queue);
+	steps_mark_in_use(queue);
 	if (IsTransactionBlock())
-		result = lock_job_in_turn(lease, position, LEASE_NO_KEY, true, NULL) ? TM_Ok : TM_Deleted;
-	else if (noted_progress != NIL)
+		result = wait_and_lock_job(lease, position, LEASE_NO_KEY_UPDATE, true, NULL) ? TM_Ok
+																					 : TM_Deleted;
+	else if (deferred_progress != NIL)
 		result = TM_WouldBlock; /* The jobs must be locked in the order of the calls. */
 	else if (lease->group_id > 0)
-		result = try_lock_job(lease, position, LEASE_NO_KEY, NULL, &(Owners){0});
+		result = try_lock_job(lease, position, LEASE_NO_KEY_UPDATE, NULL, &(JobLockHolders){0});
 	else
-		result = lock_job(lease, position, LEASE_NO_KEY, false, NULL);
-	set_noted_progress(lease, position, result == TM_WouldBlock ? value : NULL);
+		result = lock_job(lease, position, LEASE_NO_KEY_UPDATE, false, NULL);
+	set_deferred_progress(lease, position, result == TM_WouldBlock ? value : NULL);
 	if (result == TM_WouldBlock)
 	{
-		store_progress_wait(job_id);
-		return stays_active(lease, position);
+		store_progress_wait_for_writer(job_id);
+		return job_is_still_active(lease, position);
 	}
 	if (result != TM_Ok)
 		return false;
 	while (!store_progress_write(lease, position, value, true))
-		store_progress_wait(job_id);
+		store_progress_wait_for_writer(job_id);
 	return true;
 }
 
@@ -350,13 +359,13 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 bool
 step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 {
-	int32 paid = 0;
+	int32 old_cost = 0;
 
-	steps_expect(queue);
-	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, true, &paid))
+	steps_mark_in_use(queue);
+	if (!wait_and_lock_job(lease, position, LEASE_NO_KEY_UPDATE, true, &old_cost))
 		return false;
-	paid = store_cost_replace(lease->job_ids[position], lease->token, cost, paid);
-	rate_correct(queue, paid, cost);
+	old_cost = store_cost_replace(lease->job_ids[position], lease->token, cost, old_cost);
+	rate_adjust_cost(queue, old_cost, cost);
 	return true;
 }
 
@@ -364,11 +373,11 @@ step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 bool
 step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
 {
-	steps_expect(queue);
-	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, true, NULL))
+	steps_mark_in_use(queue);
+	if (!wait_and_lock_job(lease, position, LEASE_NO_KEY_UPDATE, true, NULL))
 		return false;
 	store_log_append(lease->job_ids[position], lease->token, lease->attempts[position], seq, lines,
-					 Min((int64) queue->max_payload_bytes * LOG_MAX_PAYLOADS, LOG_MAX_BYTES));
+					 Min((int64) queue->max_payload_bytes * LOG_PAYLOAD_MULTIPLIER, LOG_MAX_BYTES));
 	return true;
 }
 
@@ -377,34 +386,34 @@ step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
  * attempts are free, too. This transaction has locked the row of the job.
  */
 static void
-note_progress(const Lease *lease, int position, bool new_step)
+reset_failure_counts(const Lease *lease, int position, bool new_step)
 {
 	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
+	TupleTableSlot *job = store_create_slot(table);
+	Snapshot snapshot = store_get_snapshot();
 
-	if (store_lease_job(table, snapshot, lease, position, job))
+	if (store_lease_fetch_job(table, snapshot, lease, position, job))
 		store_job_set_crashes(table, job, 0,
 							  new_step ? attempts_used(job, lease->attempts[position] - 1) : 0);
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
 }
 
 /* Stores a finished step of the job at this position of a lease. See store_step_write(). */
-StepWrite
+StepWriteResult
 step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const Jsonb *result,
 		   bool replace)
 {
-	StepWrite written;
+	StepWriteResult written;
 
-	steps_expect(queue);
-	if (!step_lock_job(lease, position, LEASE_NO_KEY))
+	steps_mark_in_use(queue);
+	if (!step_lock_job(lease, position, LEASE_NO_KEY_UPDATE))
 		return STEP_NO_JOB;
 	written = store_step_write(lease, lease->job_ids[position], name, result, replace,
 							   steps_max_bytes(queue));
 	if (written == STEP_ADDED || written == STEP_CHANGED)
-		note_progress(lease, position, written == STEP_ADDED);
+		reset_failure_counts(lease, position, written == STEP_ADDED);
 	return written;
 }
 
@@ -441,23 +450,23 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 
 /*
  * Deletes what workers have stored for a job. This transaction has deleted the row of the job.
- * Returns what is to be kept, as described for store_steps_take().
+ * Returns what is to be kept, as described for store_steps_extract().
  */
-StepRemains
-steps_take(QueueInfo *queue, int64 job_id, int64 token, int32 attempt, StepsKept kept)
+RetainedStepData
+steps_remove(QueueInfo *queue, int64 job_id, int64 token, int32 attempt, StepRetention retention)
 {
-	StepRemains remains = {.no_progress = true, .no_steps = true};
+	RetainedStepData retained = {.progress_isnull = true, .steps_isnull = true};
 
 	if (may_have_steps(queue, job_id))
-		store_steps_take(job_id, token, attempt, kept, &remains);
-	return remains;
+		store_steps_extract(job_id, token, attempt, retention, &retained);
+	return retained;
 }
 
 /* Gives a job that this transaction has inserted the steps of a dead letter. */
 void
 steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 {
-	steps_expect(queue);
+	steps_mark_in_use(queue);
 	store_steps_restore(queue->id, job_id, DatumGetJsonbP(steps));
 }
 
@@ -465,7 +474,7 @@ steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 void
 steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
 {
-	steps_expect(queue);
+	steps_mark_in_use(queue);
 	store_log_restore(job_id, DatumGetJsonbP(log));
 }
 
@@ -474,13 +483,14 @@ steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
  * copy of a database. Makes the next session that ends a job of a queue search for them.
  */
 void
-steps_were_restored(void)
+steps_invalidate_usage(void)
 {
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
 		uint32 state = STEPS_NONE;
 
 		if (jobq_queues[i].db_oid == MyDatabaseId)
-			(void) pg_atomic_compare_exchange_u32(&jobq_queues[i].steps, &state, STEPS_UNKNOWN);
+			(void) pg_atomic_compare_exchange_u32(&jobq_queues[i].step_state, &state,
+												  STEPS_UNKNOWN);
 	}
 }

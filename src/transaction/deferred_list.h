@@ -1,29 +1,29 @@
 /*
- * note_list.h: growing lists of what a transaction notes for its end
+ * deferred_list.h: growing lists of what a transaction notes for its end
  *
  * A list lives in TopMemoryContext. It is emptied, but usually not freed, when the transaction
  * ends.
  */
-#ifndef JOBQ_NOTE_LIST_H
-#define JOBQ_NOTE_LIST_H
+#ifndef JOBQ_DEFERRED_LIST_H
+#define JOBQ_DEFERRED_LIST_H
 
 #include "utils/memutils.h"
 
-typedef struct NoteList
+typedef struct DeferredList
 {
 	char *items;
 	Size item_size;
-	int n;
+	int nitems;
 	int capacity;
-} NoteList;
+} DeferredList;
 
 /* Allocates memory for one more item. */
 static inline void
-note_list_reserve(NoteList *list)
+deferred_list_reserve(DeferredList *list)
 {
 	int capacity = Max(16, list->capacity * 2);
 
-	if (list->n < list->capacity)
+	if (list->nitems < list->capacity)
 		return;
 	if (list->items == NULL)
 		list->items = MemoryContextAlloc(TopMemoryContext, capacity * list->item_size);
@@ -34,14 +34,14 @@ note_list_reserve(NoteList *list)
 
 /* Adds an item at the end, filled with zeros, and returns it. */
 static inline void *
-note_list_add(NoteList *list)
+deferred_list_append(DeferredList *list)
 {
 	void *item;
 
-	note_list_reserve(list);
-	item = list->items + list->n * list->item_size;
+	deferred_list_reserve(list);
+	item = list->items + list->nitems * list->item_size;
 	memset(item, 0, list->item_size);
-	list->n++;
+	list->nitems++;
 	return item;
 }
 
@@ -51,43 +51,43 @@ note_list_add(NoteList *list)
  * Items with a higher number are from subtransactions that it has begun and committed.
  */
 static inline void
-note_list_end_subxact(NoteList *list, SubTransactionId subid, SubTransactionId parent,
-					  bool committed)
+deferred_list_at_subxact_end(DeferredList *list, SubTransactionId subid, SubTransactionId parent,
+							 bool committed)
 {
-	int n = list->n;
+	int n = list->nitems;
 
 	Assert(parent < subid);
 
 	while (n > 0 && *(SubTransactionId *) (list->items + (n - 1) * list->item_size) >= subid)
 		*(SubTransactionId *) (list->items + --n * list->item_size) = parent;
 	if (!committed)
-		list->n = n;
+		list->nitems = n;
 }
 
 /* Returns a list with all items and their memory, and leaves this one empty. */
-static inline NoteList
-note_list_take(NoteList *list)
+static inline DeferredList
+deferred_list_detach(DeferredList *list)
 {
-	NoteList taken = *list;
+	DeferredList detached = *list;
 
-	*list = (NoteList){NULL, taken.item_size, 0, 0};
-	return taken;
+	*list = (DeferredList){NULL, detached.item_size, 0, 0};
+	return detached;
 }
 
-/* Frees the items of a list, and gives it those of note_list_take(). Cannot fail. */
+/* Frees the items of a list, and gives it those of deferred_list_detach(). Cannot fail. */
 static inline void
-note_list_replace(NoteList *list, const NoteList *taken)
+deferred_list_replace(DeferredList *list, const DeferredList *detached)
 {
 	if (list->items)
 		pfree(list->items);
-	*list = *taken;
+	*list = *detached;
 }
 
 /* Removes all items. Frees the memory if the list has grown large. */
 static inline void
-note_list_empty(NoteList *list)
+deferred_list_reset(DeferredList *list)
 {
-	list->n = 0;
+	list->nitems = 0;
 	if (list->capacity > 4096)
 	{
 		pfree(list->items);

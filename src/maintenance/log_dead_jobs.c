@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * log_deaths.c
+ * log_dead_jobs.c
  *		Writes a server log line for each queue in which jobs have died.
  *
  * Commits count dead jobs in the queue's slot. The task pauses after logging, so a flood of
@@ -14,47 +14,47 @@
 #include "base/guc.h"
 #include "maintenance/task.h"
 
-#define LOG_PAUSE (10 * USECS_PER_SEC)
+#define LOG_INTERVAL_USECS (10 * USECS_PER_SEC)
 
 /* Logs the deaths that are noted in a slot, and forgets them. */
 static void
-log_queue(QueueSlot *slot)
+log_dead_jobs_in_queue(QueueSlot *slot)
 {
 	QueueInfo *queue = queue_by_id(slot->queue_id);
-	int64 deaths;
+	int64 ndead;
 	int64 job_id;
 
 	SpinLockAcquire(&slot->mutex);
-	deaths = slot->unlogged_deaths;
-	job_id = slot->dead_job;
-	slot->unlogged_deaths = 0;
+	ndead = slot->num_dead_to_log;
+	job_id = slot->last_dead_job_id;
+	slot->num_dead_to_log = 0;
 	SpinLockRelease(&slot->mutex);
-	if (queue && deaths > 0)
+	if (queue && ndead > 0)
 		ereport(
 			LOG,
-			(deaths == 1
+			(ndead == 1
 				 ? errmsg("job " INT64_FORMAT " in queue \"%s\" failed permanently", job_id,
 						  queue->name)
 				 : errmsg(
 					   INT64_FORMAT
 					   " jobs in queue \"%s\" failed permanently, most recently job " INT64_FORMAT,
-					   deaths, queue->name, job_id),
+					   ndead, queue->name, job_id),
 			 errhint("Call jobq.problems() to see the error and how to retry the job.")));
 }
 
 static void
-run(TaskRun *task)
+log_dead_jobs_run(TaskContext *task)
 {
-	if (!task_begin(task))
+	if (!task_begin_xact(task))
 		return;
 	for (int i = 0; i < jobq_max_queues; i++)
 	{
-		if (jobq_queues[i].unlogged_deaths == 0 || !task_slot_is_ours(task, &jobq_queues[i]))
+		if (jobq_queues[i].num_dead_to_log == 0 || !task_owns_slot(task, &jobq_queues[i]))
 			continue;
-		log_queue(&jobq_queues[i]);
-		task->pause = LOG_PAUSE;
+		log_dead_jobs_in_queue(&jobq_queues[i]);
+		task->min_delay_usecs = LOG_INTERVAL_USECS;
 	}
-	task_end(task);
+	task_commit_xact(task);
 }
 
-const SchedulerTask log_deaths = {.name = "log dead jobs", .run = run};
+const SchedulerTask log_dead_jobs = {.name = "log dead jobs", .run = log_dead_jobs_run};

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * tell_scheduler.c
+ * scheduler_request.c
  *		Notes when the tasks of the scheduler have something to do, and announces this after the
  *		commit.
  *
@@ -15,27 +15,28 @@
 #include "port/pg_bitutils.h"
 #include "utils/timestamp.h"
 
-#include "transaction/tell_scheduler.h"
+#include "transaction/scheduler_request.h"
 
-static uint32 pending_tasks = 0; /* a bit for each task that has a time here */
-static TimestampTz times[NUM_TASKS];
+static uint32 requested_tasks = 0; /* a bit for each task that has a time here */
+static TimestampTz requested_times[NUM_TASKS];
 
 /*
  * Notes that a task has something to do at a time; DT_NOBEGIN means "at once". Call this between
  * xact_call_begin() and xact_call_end(), or before the commit.
  */
 void
-tell_scheduler(TaskId task, TimestampTz when)
+scheduler_request_task(TaskId task, TimestampTz when)
 {
-	times[task] = tell_scheduler_has(task) ? Min(times[task], when) : when;
-	pending_tasks |= 1u << task;
+	requested_times[task] =
+		scheduler_request_exists(task) ? Min(requested_times[task], when) : when;
+	requested_tasks |= 1u << task;
 }
 
 /* Returns true if the transaction has something to announce for a task. */
 bool
-tell_scheduler_has(TaskId task)
+scheduler_request_exists(TaskId task)
 {
-	return (pending_tasks & (1u << task)) != 0;
+	return (requested_tasks & (1u << task)) != 0;
 }
 
 /*
@@ -43,22 +44,22 @@ tell_scheduler_has(TaskId task)
  * true, the caller must then call shmem_wake_scheduler().
  */
 bool
-tell_scheduler_committed(DbSlot *db)
+scheduler_request_at_commit(DbSlot *db)
 {
 	bool wake = false;
 
-	for (; pending_tasks != 0; pending_tasks &= pending_tasks - 1)
+	for (; requested_tasks != 0; requested_tasks &= requested_tasks - 1)
 	{
-		int task = pg_rightmost_one_pos32(pending_tasks);
+		int task = pg_rightmost_one_pos32(requested_tasks);
 
-		wake |= shmem_note_task(db, task, times[task]);
+		wake |= shmem_request_task_locked(db, task, requested_times[task]);
 	}
 	return wake;
 }
 
 /* Forgets the times after an abort or PREPARE TRANSACTION. */
 void
-tell_scheduler_forget(void)
+scheduler_request_reset(void)
 {
-	pending_tasks = 0;
+	requested_tasks = 0;
 }

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * store_walk.c
+ * store_entry_scan.c
  *		Opens tables for reading only, and walks over index entries whose rows are dead.
  *
  * While an old snapshot exists, an index can contain millions of dead entries between two live
@@ -32,15 +32,15 @@
  * result lives in the current memory context.
  */
 StoreTable *
-store_open_read(JobqTable which)
+store_open_read(JobqTable table_id)
 {
 	StoreTable *t = palloc0(sizeof(StoreTable));
 
-	t->which = which;
-	t->rel = installation_open(which, AccessShareLock);
+	t->table_id = table_id;
+	t->rel = installation_open_table(table_id, AccessShareLock);
 	t->nblocks = InvalidBlockNumber;
-	t->release = AccessShareLock;
-	while (t->nindexes < MAX_INDEXES && OidIsValid(installation_index_oid(which, t->nindexes)))
+	t->release_lockmode = AccessShareLock;
+	while (t->nindexes < MAX_INDEXES && OidIsValid(installation_index_oid(table_id, t->nindexes)))
 		t->nindexes++;
 	return t;
 }
@@ -50,7 +50,7 @@ store_open_read(JobqTable which)
  * A row needs this to outlive store_close(), because the table can then be emptied or rewritten.
  */
 void
-store_slot_detach(TupleTableSlot *slot)
+store_slot_flatten(TupleTableSlot *slot)
 {
 	HeapTuple row = ExecFetchSlotHeapTuple(slot, true, NULL);
 	ItemPointerData tid = slot->tts_tid;
@@ -102,10 +102,10 @@ store_slot_is_locked(TupleTableSlot *slot)
 
 /* The same for a row by its address. */
 bool
-store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
+store_tuple_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
 {
-	TupleTableSlot *slot = store_read_slot(t);
-	bool locked = store_fetch_at(t, snapshot, tid, slot) && store_slot_is_locked(slot);
+	TupleTableSlot *slot = store_create_slot(t);
+	bool locked = store_fetch_by_tid(t, snapshot, tid, slot) && store_slot_is_locked(slot);
 
 	ExecDropSingleTupleTableSlot(slot);
 	return locked;
@@ -113,22 +113,22 @@ store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
 
 /*
  * Starts a walk over the index entries that match the scan keys. The attribute numbers in the keys
- * are those of the index. store_walk_end() ends the walk.
+ * are those of the index. store_entry_scan_end() ends the walk.
  */
 void
-store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot, ScanKey keys,
-				 int nkeys)
+store_entry_scan_begin(StoreEntryScan *entry_scan, StoreTable *t, int index, Snapshot snapshot,
+					   ScanKey keys, int nkeys)
 {
 	StoreScan scan;
 
 	store_scan_begin(&scan, t, index, snapshot, keys, nkeys);
-	walk->desc = scan.desc;
-	walk->filter = scan.filter;
-	walk->slot = store_read_slot(t);
-	walk->walked = 0;
+	entry_scan->desc = scan.desc;
+	entry_scan->filter_snapshot = scan.filter_snapshot;
+	entry_scan->slot = store_create_slot(t);
+	entry_scan->nentries = 0;
 	/* The walk needs the keys. The scan returns them only if this is set before it starts. */
-	walk->desc->xs_want_itup = true;
-	index_rescan(walk->desc, keys, nkeys, NULL, 0);
+	entry_scan->desc->xs_want_itup = true;
+	index_rescan(entry_scan->desc, keys, nkeys, NULL, 0);
 }
 
 /*
@@ -136,23 +136,23 @@ store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot, S
  * this entry, which is then in walk->slot.
  */
 bool
-store_walk_next(StoreWalk *walk, bool *visible)
+store_entry_scan_next(StoreEntryScan *entry_scan, bool *visible)
 {
-	if (index_getnext_tid(walk->desc, ForwardScanDirection) == NULL)
+	if (index_getnext_tid(entry_scan->desc, ForwardScanDirection) == NULL)
 		return false;
-	walk->walked++;
-	*visible = store_entry_fetch(walk->desc, walk->filter, walk->slot);
+	entry_scan->nentries++;
+	*visible = store_entry_fetch(entry_scan->desc, entry_scan->filter_snapshot, entry_scan->slot);
 	return true;
 }
 
-/* Does the same as store_walk_next() backwards. A walk can go in one direction only. */
+/* Does the same as store_entry_scan_next() backwards. A walk can go in one direction only. */
 bool
-store_walk_back(StoreWalk *walk, bool *visible)
+store_entry_scan_prev(StoreEntryScan *entry_scan, bool *visible)
 {
-	if (index_getnext_tid(walk->desc, BackwardScanDirection) == NULL)
+	if (index_getnext_tid(entry_scan->desc, BackwardScanDirection) == NULL)
 		return false;
-	walk->walked++;
-	*visible = store_entry_fetch(walk->desc, walk->filter, walk->slot);
+	entry_scan->nentries++;
+	*visible = store_entry_fetch(entry_scan->desc, entry_scan->filter_snapshot, entry_scan->slot);
 	return true;
 }
 
@@ -161,35 +161,36 @@ store_walk_back(StoreWalk *walk, bool *visible)
  * row is not visible, so it was deleted then. Only for rows that are never updated.
  */
 bool
-store_walk_was_committed(StoreWalk *walk)
+store_entry_xmin_committed(StoreEntryScan *entry_scan)
 {
-	ItemPointerData tid = walk->desc->xs_heaptid;
+	ItemPointerData tid = entry_scan->desc->xs_heaptid;
 	HeapTupleHeader row;
 	bool committed;
 
-	if (!table_tuple_fetch_row_version(walk->desc->heapRelation, &tid, SnapshotAny, walk->slot))
+	if (!table_tuple_fetch_row_version(entry_scan->desc->heapRelation, &tid, SnapshotAny,
+									   entry_scan->slot))
 		return false;
-	row = lock_header(walk->slot);
+	row = lock_header(entry_scan->slot);
 	committed = HeapTupleHeaderXminCommitted(row) ||
 				(!HeapTupleHeaderXminInvalid(row) &&
 				 TransactionIdDidCommit(HeapTupleHeaderGetRawXmin(row)));
-	unlock_header(walk->slot);
-	ExecClearTuple(walk->slot);
+	unlock_header(entry_scan->slot);
+	ExecClearTuple(entry_scan->slot);
 	return committed;
 }
 
 /* Returns a column, counted from 1, of the current entry's key. It must not be null. */
 Datum
-store_walk_key(StoreWalk *walk, int column)
+store_entry_get_key(StoreEntryScan *entry_scan, int column)
 {
 	bool isnull;
 
-	return index_getattr(walk->desc->xs_itup, column, walk->desc->xs_itupdesc, &isnull);
+	return index_getattr(entry_scan->desc->xs_itup, column, entry_scan->desc->xs_itupdesc, &isnull);
 }
 
 void
-store_walk_end(StoreWalk *walk)
+store_entry_scan_end(StoreEntryScan *entry_scan)
 {
-	index_endscan(walk->desc);
-	ExecDropSingleTupleTableSlot(walk->slot);
+	index_endscan(entry_scan->desc);
+	ExecDropSingleTupleTableSlot(entry_scan->slot);
 }

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * leaving.c
+ * outgoing_job.c
  *		Leaving jobs, which are active but must not start again, and the jobs waiting for them to
  *		finish.
  *
@@ -19,7 +19,7 @@
 #include "executor/executor.h"
 
 #include "jobs/groups/group_settings.h"
-#include "jobs/leaving.h"
+#include "jobs/outgoing_job.h"
 #include "jobs/workflows/dependency.h"
 
 /*
@@ -27,13 +27,13 @@
  * that the job is active. Returns TM_Ok if that is still so, and otherwise as store_lock() does.
  */
 TM_Result
-leaving_mark(StoreTable *table, TupleTableSlot *job, bool wait)
+outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
 {
-	Snapshot snapshot = store_snapshot();
+	Snapshot snapshot = store_get_snapshot();
 	ItemPointerData tid = job->tts_tid;
 	TM_Result result = store_lock(table, &tid, snapshot, job, LockTupleNoKeyExclusive, wait);
 
-	store_snapshot_done(snapshot);
+	store_release_snapshot(snapshot);
 	if (result == TM_Ok && !slot_attisnull(job, Anum_job_unique_key))
 		store_job_set_flag(table, job, Anum_job_outdated);
 	return result;
@@ -45,15 +45,16 @@ leaving_mark(StoreTable *table, TupleTableSlot *job, bool wait)
  * notes in its row that the run is over, so that later attempts to mark or to end it fail.
  */
 bool
-leaving_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
+outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
 {
 	/* The lock on the lease of a group does not exclude all who keep one of its jobs active. */
 	if (lease->group_id > 0 &&
 		store_lease_lock_job(table, lease, position, job, LEASE_EXCLUSIVE, true) != TM_Ok)
-		store_damaged_job(lease->job_ids[position], "was deleted, but its lease still exists");
-	if (!slot_flag(job, Anum_job_outdated))
-		store_job_leave(table, job, lease->token);
-	return slot_flag(job, Anum_job_outdated) || leaving_is_cancelled(lease, position, job);
+		store_report_corrupt_job(lease->job_ids[position],
+								 "was deleted, but its lease still exists");
+	if (!slot_bool(job, Anum_job_outdated))
+		store_job_mark_left_lease(table, job, lease->token);
+	return slot_bool(job, Anum_job_outdated) || job_cancel_requested(lease, position, job);
 }
 
 /*
@@ -62,20 +63,21 @@ leaving_check(StoreTable *table, const Lease *lease, int position, TupleTableSlo
  * Returns false if it has changed, so that the caller must look again.
  */
 bool
-leaving_lock_first(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
-				   TupleTableSlot *job)
+outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
+							  TupleTableSlot *job)
 {
 	text *key = slot_text(job, Anum_job_unique_key);
-	TupleTableSlot *leaving;
+	TupleTableSlot *outgoing;
 	bool locked;
 
-	if (key == NULL || slot_flag(job, Anum_job_outdated) ||
-		!store_keys_exist(table, INDEX_JOB_LEAVING, 0))
+	if (key == NULL || slot_bool(job, Anum_job_outdated) ||
+		!store_keys_may_exist(table, INDEX_JOB_LEAVING, 0))
 		return true;
-	leaving = store_read_slot(table);
-	locked = store_unique_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, leaving) == 0 ||
-			 leaving_mark(table, leaving, true) == TM_Ok;
-	ExecDropSingleTupleTableSlot(leaving);
+	outgoing = store_create_slot(table);
+	locked =
+		store_unique_find_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, outgoing) == 0 ||
+		outgoing_job_mark(table, outgoing, true) == TM_Ok;
+	ExecDropSingleTupleTableSlot(outgoing);
 	return locked;
 }
 
@@ -84,42 +86,46 @@ leaving_lock_first(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
  * holder, or NULL. In the same ordered group, the order keeps the two apart.
  */
 bool
-leaving_holds_back(const QueueInfo *queue, TupleTableSlot *leaving, const text *group_key)
+outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
+							  const text *group_key)
 {
-	text *its_group = slot_text(leaving, Anum_job_group_key);
+	text *outgoing_group = slot_text(outgoing, Anum_job_group_key);
 
-	return queue_is_parallel(queue) || !group_key || !its_group || !same_key(group_key, its_group);
+	return queue_is_parallel(queue) || !group_key || !outgoing_group ||
+		   !keys_equal(group_key, outgoing_group);
 }
 
 /* Returns the id of the leaving job that keeps a waiting job pending, or 0. Locks nothing. */
 int64
-leaving_ahead_of(StoreTable *table, Snapshot snapshot, const QueueInfo *queue, TupleTableSlot *job)
+outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
+						  TupleTableSlot *job)
 {
 	text *key = slot_text(job, Anum_job_unique_key);
-	TupleTableSlot *leaving;
+	TupleTableSlot *outgoing;
 	int64 id;
 
 	if (key == NULL)
 		return 0;
-	leaving = store_read_slot(table);
-	id = store_unique_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, leaving);
-	if (id != 0 && !leaving_holds_back(queue, leaving, slot_text(job, Anum_job_group_key)))
+	outgoing = store_create_slot(table);
+	id = store_unique_find_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, outgoing);
+	if (id != 0 &&
+		!outgoing_job_blocks_successor(queue, outgoing, slot_text(job, Anum_job_group_key)))
 		id = 0;
-	ExecDropSingleTupleTableSlot(leaving);
+	ExecDropSingleTupleTableSlot(outgoing);
 	return id;
 }
 
 /* Has the commit check the holder of a key. The caller has deleted the row of its leaving job. */
 void
-leaving_ended(StoreTable *table, TupleTableSlot *job)
+outgoing_job_recheck_successor(StoreTable *table, TupleTableSlot *job)
 {
 	int32 queue_id = DatumGetInt32(slot_value(job, Anum_job_queue_id));
 	text *key = slot_text(job, Anum_job_unique_key);
-	Snapshot snapshot = store_snapshot();
-	int64 holder =
-		key ? store_unique_job(table, INDEX_JOB_UNIQUE_KEY, snapshot, queue_id, key, NULL) : 0;
+	Snapshot snapshot = store_get_snapshot();
+	int64 key_owner =
+		key ? store_unique_find_job(table, INDEX_JOB_UNIQUE_KEY, snapshot, queue_id, key, NULL) : 0;
 
-	store_snapshot_done(snapshot);
-	if (holder != 0)
-		dependency_note(DEPENDENCY_CHECK, holder, 0);
+	store_release_snapshot(snapshot);
+	if (key_owner != 0)
+		dependency_record_action(DEP_ACTION_CHECK_READY, key_owner, 0);
 }

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * explain_code.c
+ * explain_handlers.c
  *		Diagnoses in-database handlers that cannot run.
  *
  * This file makes the same checks as the process that runs the code, and reports their errors. So
@@ -16,12 +16,12 @@
 
 #include "base/subtransaction.h"
 #include "cache/spi.h"
-#include "monitoring/explain_code.h"
+#include "monitoring/explain_handlers.h"
 
 static bool
 check_handler(void *handler)
 {
-	(void) handler_function(handler, handler_role(handler));
+	(void) handler_resolve_function(handler, handler_resolve_role(handler));
 	return true;
 }
 
@@ -30,23 +30,23 @@ check_handler(void *handler)
  * may not be allowed to use the function's schema.
  */
 static ErrorData *
-handler_error(const Handler *handler)
+get_handler_error(const HandlerInfo *handler)
 {
 	SpiScope scope;
 	ErrorData *error;
 
 	spi_begin(&scope);
-	MemoryContextSwitchTo(scope.caller);
-	error = subtransaction_try(check_handler, unconstify(Handler *, handler));
+	MemoryContextSwitchTo(scope.caller_context);
+	error = subtransaction_try(check_handler, unconstify(HandlerInfo *, handler));
 	spi_end(&scope);
 	return error;
 }
 
 /* Reports if each attempt with this handler would fail before its function is called. */
 void
-explain_handler(ReasonList *list, const QueueInfo *queue, const Handler *handler)
+explain_handler(ReasonList *list, const QueueInfo *queue, const HandlerInfo *handler)
 {
-	ErrorData *error = handler->confirmed ? handler_error(handler) : NULL;
+	ErrorData *error = handler->confirmed ? get_handler_error(handler) : NULL;
 	Reason *reason;
 
 	if (error == NULL)
@@ -56,7 +56,7 @@ explain_handler(ReasonList *list, const QueueInfo *queue, const Handler *handler
 			   " %s. %s",
 			   queue->name, error->message,
 			   error->hint ? error->hint : "Choose another function with jobq.set_handler().");
-	reason = &list->reasons[list->n - 1];
+	reason = &list->reasons[list->count - 1];
 	reason->queue = queue->name;
 	reason->key = pstrdup(handler->signature);
 }
@@ -65,17 +65,17 @@ explain_handler(ReasonList *list, const QueueInfo *queue, const Handler *handler
 void
 explain_handlers(ReasonList *list, QueueInfo *queue)
 {
-	int first = list->n;
+	int first = list->count;
 
 	for (int i = 0; i < handler_count(queue); i++)
 	{
-		int added = list->n;
+		int added = list->count;
 
 		CHECK_FOR_INTERRUPTS();
-		explain_handler(list, queue, handler_at(queue, i));
-		for (int earlier = first; earlier < added && list->n > added; earlier++)
+		explain_handler(list, queue, handler_get_nth(queue, i));
+		for (int earlier = first; earlier < added && list->count > added; earlier++)
 			if (strcmp(list->reasons[earlier].message, list->reasons[added].message) == 0)
-				list->n--;
+				list->count--;
 	}
 }
 
@@ -84,18 +84,18 @@ explain_handlers(ReasonList *list, QueueInfo *queue)
  * spi_begin().
  */
 void
-explain_code(ReasonList *list, Datum queue_ids)
+explain_handler_problems(ReasonList *list, Datum queue_ids)
 {
 	static SpiStatement unconfirmed = {
 		.sql = "SELECT message, queue, function FROM jobq_internal.unconfirmed_handler"
 			   " WHERE queue_id = ANY ($1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	static SpiStatement with_handlers = {
 		.sql = "SELECT DISTINCT queue_id::bigint FROM jobq_internal.handler"
 			   " WHERE queue_id = ANY ($1)",
-		.result = SPI_OK_SELECT,
+		.expected = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4ARRAYOID}};
 	List *ids = NIL;
@@ -105,17 +105,17 @@ explain_code(ReasonList *list, Datum queue_ids)
 
 	spi_begin(&scope);
 	n = spi_run(&unconfirmed, &queue_ids, NULL);
-	MemoryContextSwitchTo(scope.caller);
+	MemoryContextSwitchTo(scope.caller_context);
 	for (uint64 i = 0; i < n; i++)
 	{
 		reason_add(list, "unconfirmed_handler", "%s", spi_text(i, 1));
-		list->reasons[list->n - 1].queue = spi_text(i, 2);
-		list->reasons[list->n - 1].key = spi_text(i, 3);
+		list->reasons[list->count - 1].queue = spi_text(i, 2);
+		list->reasons[list->count - 1].key = spi_text(i, 3);
 	}
 	n = spi_run(&with_handlers, &queue_ids, NULL);
-	MemoryContextSwitchTo(scope.caller);
+	MemoryContextSwitchTo(scope.caller_context);
 	for (uint64 i = 0; i < n; i++)
-		ids = lappend_int(ids, (int) spi_number(i, 1));
+		ids = lappend_int(ids, (int) spi_int64(i, 1));
 	spi_end(&scope);
 	foreach (lc, ids)
 	{

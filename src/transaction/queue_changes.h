@@ -1,6 +1,6 @@
-/* noted_queue.h: what a transaction notes about a queue, for the files of this directory */
-#ifndef JOBQ_NOTED_QUEUE_H
-#define JOBQ_NOTED_QUEUE_H
+/* queue_changes.h: what a transaction notes about a queue, for the files of this directory */
+#ifndef JOBQ_QUEUE_CHANGES_H
+#define JOBQ_QUEUE_CHANGES_H
 
 #include "datatype/timestamp.h"
 
@@ -8,11 +8,11 @@
 #include "cache/queue_cache.h"
 #include "shmem/histogram.h"
 #include "shmem/shmem.h"
-#include "transaction/note_list.h"
+#include "transaction/deferred_list.h"
 #include "transaction/wake.h"
 
 /* What a subtransaction has changed in one queue. */
-typedef struct NotedQueue
+typedef struct QueueChanges
 {
 	SubTransactionId subid;
 	QueueSlot *slot; /* NULL: the queue has none */
@@ -25,21 +25,22 @@ typedef struct NotedQueue
 	bool notify;      /* the queue sends a NOTIFY for new jobs */
 	int32 alert_dead; /* 0: no alert */
 	int64 alert_interval;
-	TicketCounts made;  /* tickets that became ready */
-	int reserved;       /* share of this transaction in slot->reserved */
-	TimestampTz due;    /* when the earliest new ticket in delayed is due */
-	int64 retrying_job; /* the last one that has used its third or a later attempt; 0: none */
-	int64 dead_job;     /* the last one that has died; 0: none */
+	TicketCounts ready_tickets; /* tickets that became ready */
+	int nreserved;              /* share of this transaction in slot->reserved */
+	TimestampTz next_due_at;    /* when the earliest new ticket in delayed is due */
+	int64 retrying_job_id; /* the last one that has used its third or a later attempt; 0: none */
+	int64 dead_job_id;     /* the last one that has died; 0: none */
 	int64 counts[NUM_COUNTERS];
-	NotedTimes *times[NUM_TIMES]; /* in the memory of the transaction; NULL: none */
-} NotedQueue;
+	LocalHistogram
+		*histograms[NUM_LATENCY_KINDS]; /* in the memory of the transaction; NULL: none */
+} QueueChanges;
 
 /* One for each queue and subtransaction, in the order in which they were made. */
-extern NoteList xact_queues;
+extern DeferredList xact_queue_changes;
 
 /* Returns the note of this subtransaction for a queue. Makes one if there is none. */
-extern NotedQueue *xact_note_queue(QueueInfo *queue);
+extern QueueChanges *xact_get_queue_changes(QueueInfo *queue);
 
-#define QUEUE(i) (&((NotedQueue *) xact_queues.items)[i])
+#define QUEUE_CHANGES(i) (&((QueueChanges *) xact_queue_changes.items)[i])
 
 #endif

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * store_damage.c
+ * store_corruption.c
  *		Reports rows that a user or tool has left inconsistent.
  *
  * A call that meets damage either fails or continues without the job. In both cases the damage is
@@ -19,21 +19,21 @@
 
 /* Raises XX001. The rollback would undo a row, so only shared memory remembers the time. */
 void
-store_damaged(const char *what)
+store_report_corruption(const char *message)
 {
-	DbSlot *db = installation_db();
+	DbSlot *db = installation_db_slot();
 	TimestampTz now = clock_now();
 
 	SpinLockAcquire(&db->mutex);
-	db->last_damage = now;
+	db->last_corruption_at = now;
 	SpinLockRelease(&db->mutex);
-	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("%s", what), errhint(VERIFY_HINT)));
+	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("%s", message), errhint(VERIFY_HINT)));
 }
 
 void
-store_damaged_job(int64 id, const char *how)
+store_report_corrupt_job(int64 id, const char *problem)
 {
-	store_damaged(psprintf("job " INT64_FORMAT " %s", id, how));
+	store_report_corruption(psprintf("job " INT64_FORMAT " %s", id, problem));
 }
 
 /*
@@ -41,10 +41,10 @@ store_damaged_job(int64 id, const char *how)
  * The ticket cannot stay, because it would be in the way of each claim.
  */
 void
-store_job_is_lost(int32 queue_id, int64 job_id)
+store_record_lost_job(int32 queue_id, int64 job_id)
 {
 	StoreTable *table = store_open(TABLE_LOST_JOB);
-	TupleTableSlot *row = store_slot(table, 0);
+	TupleTableSlot *row = store_insert_slot(table, 0);
 
 	ereport(WARNING,
 			(errcode(ERRCODE_DATA_CORRUPTED),

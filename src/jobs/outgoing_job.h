@@ -1,0 +1,33 @@
+/* outgoing_job.h: active jobs that must not start again, and the jobs waiting for them to finish */
+#ifndef JOBQ_OUTGOING_JOB_H
+#define JOBQ_OUTGOING_JOB_H
+
+#include "access/htup_details.h"
+
+#include "cache/queue_cache.h"
+#include "store/store.h"
+
+/*
+ * Returns true if cancel() was called for the job at a position of a lease. job is a slot of
+ * store_create_slot(). Each heartbeat asks this, so it reads no column in the usual case.
+ */
+static inline bool
+job_cancel_requested(const Lease *lease, int position, TupleTableSlot *job)
+{
+	return (lease->cancel & (UINT64CONST(1) << position)) != 0 ||
+		   (!heap_attisnull(((HeapTupleTableSlot *) job)->tuple, Anum_job_cancel_requested, NULL) &&
+			slot_bool(job, Anum_job_cancel_requested));
+}
+
+extern TM_Result outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait);
+extern bool outgoing_job_check(StoreTable *table, const Lease *lease, int position,
+							   TupleTableSlot *job);
+extern bool outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot,
+										  const QueueInfo *queue, TupleTableSlot *job);
+extern bool outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
+										  const text *group_key);
+extern int64 outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
+									   TupleTableSlot *job);
+extern void outgoing_job_recheck_successor(StoreTable *table, TupleTableSlot *job);
+
+#endif

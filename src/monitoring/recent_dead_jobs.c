@@ -1,0 +1,277 @@
+/*-------------------------------------------------------------------------
+ *
+ * recent_dead_jobs.c
+ *		Groups a queue's dead jobs by error kind, for problems().
+ *
+ * Usually there are few dead jobs, and one scan reads them all. Otherwise the index by error kind
+ * gives each kind's first death exactly, and its count up to a limit. The kinds among the latest
+ * deaths go first, so that thousands of old kinds cannot hide a new outage.
+ *
+ * Dead jobs that have since been canceled or replaced need no attention, and are not counted.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/stratnum.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/timestamp.h"
+
+#include "monitoring/recent_dead_jobs.h"
+
+/* Looking up an error kind costs about as much as counting this many rows. */
+#define ERROR_KIND_LOOKUP_COST 20
+
+static void
+begin_scan(StoreScan *scan, const DeadJobScan *search, int32 queue_id)
+{
+	ScanKeyData key;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	store_scan_begin(scan, search->dead_table, INDEX_DEAD_LETTER_OPEN, search->snapshot, &key, 1);
+}
+
+/* Returns true if the queue has a dead letter that needs a person, even if it is a skipped one. */
+bool
+recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id)
+{
+	StoreScan scan;
+	bool found;
+
+	begin_scan(&scan, search, queue_id);
+	found = store_scan_prev(&scan);
+	store_scan_end(&scan);
+	return found;
+}
+
+static int
+compare_ids(const void *a, const void *b)
+{
+	return (*(const int64 *) a > *(const int64 *) b) - (*(const int64 *) a < *(const int64 *) b);
+}
+
+/* Returns true if a dead job satisfies the predicate of dead_letter_open, and is not skipped. */
+static bool
+needs_attention(const DeadJobScan *search, TupleTableSlot *row)
+{
+	int64 id = DatumGetInt64(slot_value(row, Anum_dead_letter_id));
+
+	CHECK_FOR_INTERRUPTS();
+	if (slot_bool(row, Anum_dead_letter_outdated) &&
+		strcmp(text_to_cstring(slot_text(row, Anum_dead_letter_reason)), "expired") != 0)
+		return false;
+	return bsearch(&id, search->excluded_ids, search->nexcluded, sizeof(int64), compare_ids) ==
+		   NULL;
+}
+
+static TimestampTz
+get_failure_time(TupleTableSlot *row)
+{
+	return DatumGetTimestampTz(slot_value(row, Anum_dead_letter_died));
+}
+
+/* Returns the ErrorSummary in *kinds for a dead job's error kind, appending one if necessary. */
+static ErrorSummary *
+find_or_add_summary(const DeadJobScan *search, List **kinds, TupleTableSlot *row)
+{
+	char *kind = text_to_cstring(store_error_kind(store_dead_letter_error(row)));
+	ErrorSummary *summary;
+	ListCell *lc;
+
+	foreach (lc, *kinds)
+	{
+		summary = lfirst(lc);
+		if (strcmp(summary->error_kind, kind) == 0)
+			return summary;
+	}
+	summary = palloc(sizeof(ErrorSummary));
+	*summary =
+		(ErrorSummary){.error_kind = kind, .ids = palloc(search->max_recent * sizeof(int64))};
+	*kinds = lappend(*kinds, summary);
+	return summary;
+}
+
+static void
+summary_add_id(const DeadJobScan *search, ErrorSummary *summary, int64 id)
+{
+	if (summary->nids < search->max_recent)
+		summary->ids[summary->nids++] = id;
+	else
+		summary->ids_truncated = true;
+}
+
+/* Counts a dead job. The latest job must be added first. */
+static void
+summary_add_job(const DeadJobScan *search, ErrorSummary *summary, TupleTableSlot *row)
+{
+	int64 id = DatumGetInt64(slot_value(row, Anum_dead_letter_id));
+
+	if (summary->njobs++ == 0)
+	{
+		summary->error = store_error_first_line(store_dead_letter_error(row));
+		summary->latest_job_id = id;
+		summary->last_failed_at = get_failure_time(row);
+	}
+	if (!slot_bool(row, Anum_dead_letter_outdated))
+		summary_add_id(search, summary, id);
+	summary->first_failed_at = get_failure_time(row);
+}
+
+/* Adds a queue's latest deaths to *kinds. Returns true if it has no others. */
+static bool
+count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
+{
+	StoreScan scan;
+	int n = 0;
+
+	begin_scan(&scan, search, queue_id);
+	while (n <= search->max_recent && store_scan_prev(&scan))
+		if (needs_attention(search, scan.slot) && n++ < search->max_recent)
+			summary_add_job(search, find_or_add_summary(search, kinds, scan.slot), scan.slot);
+	store_scan_end(&scan);
+	return n <= search->max_recent;
+}
+
+/* Counts the jobs of one error kind from scratch, and finds the first. Returns the cost in rows. */
+static int
+count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summary)
+{
+	ScanKeyData keys[3];
+	StoreScan scan;
+	int rows = 0;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_TEXTEQ,
+				CStringGetTextDatum(summary->error_kind));
+	ScanKeyInit(&keys[2], 3, BTLessEqualStrategyNumber, F_TIMESTAMPTZ_LE,
+				TimestampTzGetDatum(summary->njobs > 0 ? summary->last_failed_at : DT_NOEND));
+	summary->njobs = summary->nids = 0;
+	summary->ids_truncated = false;
+	store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys, 3);
+	while (store_scan_prev(&scan) && rows++ < search->max_per_kind)
+		if (needs_attention(search, scan.slot))
+			summary_add_job(search, summary, scan.slot);
+	store_scan_end(&scan);
+	summary->capped = rows > search->max_per_kind;
+	if (summary->capped)
+	{
+		summary->ids_truncated = true;
+		summary->first_failed_at = 0;
+		store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys,
+						 2);
+		for (int i = 0; i < rows && summary->first_failed_at == 0 && store_scan_next(&scan); i++)
+			if (needs_attention(search, scan.slot))
+				summary->first_failed_at = get_failure_time(scan.slot);
+		store_scan_end(&scan);
+	}
+	return ERROR_KIND_LOOKUP_COST + rows;
+}
+
+/* Returns the error kind that follows `after` in the index, or NULL. Pass NULL for the first. */
+static ErrorSummary *
+next_error_kind(const DeadJobScan *search, int32 queue_id, List **kinds, const ErrorSummary *after)
+{
+	ErrorSummary *summary = NULL;
+	ScanKeyData keys[2];
+	StoreScan scan;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	if (after)
+		ScanKeyInit(&keys[1], 2, BTGreaterStrategyNumber, F_TEXT_GT,
+					CStringGetTextDatum(after->error_kind));
+	store_scan_begin(&scan, search->dead_table, INDEX_DEAD_LETTER_ERROR, search->snapshot, keys,
+					 after ? 2 : 1);
+	if (store_scan_next(&scan))
+		summary = find_or_add_summary(search, kinds, scan.slot);
+	store_scan_end(&scan);
+	return summary;
+}
+
+/* Recounts *kinds, and then adds the queue's other kinds. Returns true if it found them all. */
+static bool
+count_by_kind(const DeadJobScan *search, int32 queue_id, List **kinds)
+{
+	int budget = MAX_ERROR_SUMMARIES * search->max_per_kind;
+	ErrorSummary *summary;
+	ListCell *lc;
+
+	foreach (lc, *kinds)
+	{
+		summary = lfirst(lc);
+		summary->capped = summary->ids_truncated = true;
+		summary->first_failed_at = 0;
+		if (budget > 0)
+			budget -= count_error_kind(search, queue_id, summary);
+	}
+	for (summary = NULL; budget > 0; budget--)
+	{
+		summary = next_error_kind(search, queue_id, kinds, summary);
+		if (summary == NULL)
+			return true;
+		if (summary->njobs == 0)
+			budget -= count_error_kind(search, queue_id, summary);
+	}
+	return false;
+}
+
+/* Sorts the most frequent kinds first, and then alphabetically. */
+static int
+compare_summaries(const ListCell *x, const ListCell *y)
+{
+	const ErrorSummary *a = lfirst(x);
+	const ErrorSummary *b = lfirst(y);
+
+	return a->njobs != b->njobs ? b->njobs - a->njobs : strcmp(a->error_kind, b->error_kind);
+}
+
+static void
+merge_summaries(const DeadJobScan *search, ErrorSummary *into, const ErrorSummary *other)
+{
+	into->mixed_kinds = true;
+	into->njobs += other->njobs;
+	into->capped |= other->capped;
+	into->ids_truncated |= other->ids_truncated;
+	into->first_failed_at = Min(into->first_failed_at, other->first_failed_at);
+	for (int i = 0; i < other->nids; i++)
+		summary_add_id(search, into, other->ids[i]);
+	if (other->last_failed_at > into->last_failed_at)
+	{
+		into->last_failed_at = other->last_failed_at;
+		into->latest_job_id = other->latest_job_id;
+		into->error = other->error;
+	}
+}
+
+/* Sets the causes of a queue's dead jobs. What they point to is in the current memory context. */
+void
+recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
+						   ErrorSummary summaries[MAX_ERROR_SUMMARIES])
+{
+	ErrorSummary *rest = &summaries[MAX_ERROR_SUMMARIES - 1];
+	List *kinds = NIL;
+	bool complete = count_recent_dead_jobs(search, queue_id, &kinds);
+
+	if (!complete)
+	{
+		list_sort(kinds, compare_summaries);
+		complete = count_by_kind(search, queue_id, &kinds);
+	}
+	list_sort(kinds, compare_summaries);
+	memset(summaries, 0, MAX_ERROR_SUMMARIES * sizeof(ErrorSummary));
+	for (int i = 0; i < list_length(kinds); i++)
+	{
+		const ErrorSummary *summary = list_nth(kinds, i);
+
+		if (i < MAX_ERROR_SUMMARIES)
+			summaries[i] = *summary;
+		else if (summary->njobs > 0)
+			merge_summaries(search, rest, summary);
+	}
+	if (rest->mixed_kinds && !complete)
+	{
+		rest->capped = true;
+		rest->first_failed_at = 0;
+	}
+}
