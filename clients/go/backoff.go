@@ -26,12 +26,12 @@ func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 	return d
 }
 
-// chooseRetry calls the job's backoff function, if it applies to this error. It returns the delay
+// planRetry calls the job's backoff function, if it applies to this error. It returns the delay
 // as an interval, or "" for the queue's backoff. The caller must not hold mu, because this runs
 // application code.
-func (r *runner) chooseRetry(job *Job, err error) (delay string, giveUp bool) {
-	backoff := r.handlers.of(job).backoff
-	if backoff == nil || !job.fails(err) || job.stepError() != nil || errors.As(err, &outcome{}) {
+func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) {
+	backoff := r.handlers.forJob(job).backoff
+	if backoff == nil || !job.isFailure(err) || job.stepError() != nil || errors.As(err, &outcomeError{}) {
 		return "", false
 	}
 	if job.Reason() == AbortTimeout {
@@ -41,21 +41,21 @@ func (r *runner) chooseRetry(job *Job, err error) (delay string, giveUp bool) {
 		if p := recover(); p != nil {
 			job.log(r.log.Error,
 				"falls back to the queue's backoff because its backoff function failed",
-				"err", panicked(p))
+				"err", panicError(p))
 		}
 	}()
 	choice := backoff(job.Attempt, err)
-	requested, isOutcome := outcomeOf(choice)
+	requested, isOutcome := asOutcome(choice)
 	switch {
 	case choice == nil:
-	case !isOutcome || requested.action != fail:
+	case !isOutcome || requested.action != actionFail:
 		job.log(r.log.Error, "falls back to the queue's backoff because its backoff function did "+
 			"not return RetryIn, Discard or nil", "err", choice)
 	case requested.retryIn < 0 || requested.retryIn > maxRetryDelay:
 		job.log(r.log.Error, "falls back to the queue's backoff because its retry delay is invalid",
 			"err", fmt.Errorf("%v is not between 0 and 100 years", requested.retryIn))
 	default:
-		return requested.delay, requested.final
+		return requested.delay, requested.noRetry
 	}
 	return "", false
 }

@@ -11,38 +11,38 @@ import (
 // callHandler runs the job's middleware and handler, and turns a panic into an error. The results
 // are pointers so that it can also report runtime.Goexit. After a failure, it calls the backoff
 // function.
-func (r *runner) callHandler(job *Job, result *[]byte, err *error) {
+func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
-			*err = panicked(p)
+			*err = panicError(p)
 		} else if !returned {
-			*err = errors.New(fit("the handler called runtime.Goexit or panic(nil)",
+			*err = errors.New(joinTruncated("the handler called runtime.Goexit or panic(nil)",
 				string(debug.Stack())))
 		} else if *err != nil && *err != errCommitted && job.runner != nil {
-			*err = checkedOutcome(job, *err)
+			*err = validateOutcome(job, *err)
 		}
 		if stepErr := job.stepError(); stepErr != nil && *err != errCommitted {
 			*result, *err = nil, stepErr
 		}
 		if *err != nil && job.runner != nil {
-			job.retryIn, job.giveUp = r.chooseRetry(job, *err)
+			job.retryIn, job.noRetry = r.planRetry(job, *err)
 		}
 	}()
-	if h := r.handlers.of(job); len(h.around) > 0 && job.runner != nil {
+	if h := r.handlers.forJob(job); len(h.middleware) > 0 && job.runner != nil {
 		*result, *err = h.runInMiddleware(job)
 	} else {
 		*result, *err = h.run(job.ctx, job)
 	}
 	if *err != nil {
-		*err = unwrappable(*err)
+		*err = ensureUnwrappable(*err)
 	}
 	returned = true
 }
 
-// unwrappable returns an error that errors.Is and errors.As can examine. That is err itself, unless
+// ensureUnwrappable returns an error that errors.Is and errors.As can examine. That is err itself, unless
 // its method Unwrap panics, as it usually does for a nil pointer.
-func unwrappable(err error) (safe error) {
+func ensureUnwrappable(err error) (safe error) {
 	defer func() {
 		if p := recover(); p != nil {
 			safe = fmt.Errorf("the handler returned a %T that cannot be unwrapped (%v): %s",
@@ -55,28 +55,28 @@ func unwrappable(err error) (safe error) {
 
 // runInMiddleware gives the middleware a panic of the handler as an error.
 func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
-	err = runInside(job.ctx, h.around, job, func(ctx context.Context) (err error) {
+	err = runMiddleware(job.ctx, h.middleware, job, func(ctx context.Context) (err error) {
 		defer func() {
 			if p := recover(); p != nil {
-				err = panicked(p)
+				err = panicError(p)
 			}
 		}()
 		result, err = h.run(ctx, job)
 		return err
-	}, job.fails)
+	}, job.isFailure)
 	return result, err
 }
 
-func panicked(p any) error {
+func panicError(p any) error {
 	message := fmt.Sprint("panic: ", p)
 	err, _ := p.(error)
-	parts := summarized(summary(message, rootCauses(err)), message)
-	return errors.New(fit(append(parts, string(debug.Stack()))...))
+	parts := prependSummary(summaryLine(message, rootCauses(err)), message)
+	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
 }
 
 // encodeResult returns a result as JSON, or nil if it cannot be encoded. The job's work is done, so
 // this is no reason to repeat it.
-func (r *runner) encodeResult(job *Job, value any) []byte {
+func (r *jobRunner) encodeResult(job *Job, value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {
 		job.log(r.log.Error, "completed, but its result could not be stored: "+err.Error())

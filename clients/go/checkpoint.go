@@ -25,7 +25,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	// Concurrent calls take turns, so that this run and the server agree on the latest value.
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
-	_, err = j.execute(ctx, j.db, &operation{action: checkpoint, text: checkpointStep, value: text},
+	_, err = j.execute(ctx, j.db, &operation{action: actionCheckpoint, text: checkpointStep, value: text},
 		"SELECT jobq.step($1, $2, $3, $4::text::jsonb, 'replace')::text, NULL",
 		checkpointStep, string(text))
 	if err == nil {
@@ -38,14 +38,14 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 // earlier one, without querying the database. If there is none, it returns the zero value and
 // false. It returns an error if the stored JSON does not fit T.
 func Checkpoint[T any](job *Job) (value T, found bool, err error) {
-	text, found := job.stored(checkpointStep)
+	text, found := job.storedStep(checkpointStep)
 	if saved := job.checkpoint.Load(); saved != nil {
 		text, found = *saved, true
 	}
 	if !found {
 		return value, false, nil
 	}
-	if value, err = readPayload[T](text); err != nil {
+	if value, err = decodePayload[T](text); err != nil {
 		err = fmt.Errorf("jobq: cannot decode the checkpoint: %w", err)
 	}
 	return value, true, err

@@ -37,8 +37,8 @@ func (e *ChildFailed) Error() string {
 		}
 	}
 	text := fmt.Sprintf("child %d (%s) is %s", failed[0].ID, e.Name, failed[0].State)
-	if why, _, _ := strings.Cut(failed[0].Error, "\n"); why != "" {
-		text += ": " + why
+	if reason, _, _ := strings.Cut(failed[0].Error, "\n"); reason != "" {
+		text += ": " + reason
 	}
 	if len(failed) > 1 {
 		text += fmt.Sprintf(" (and %d more)", len(failed)-1)
@@ -68,19 +68,19 @@ func Run[R, T any](ctx context.Context, job *Job, step string, child Definition[
 func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definition[T],
 	payloads []T,
 	options ...ChildOption) ([]R, error) {
-	children, err := onceByName(ctx, job, step, func(step string) ([]Child, error) {
+	children, err := withUniqueStepName(ctx, job, step, func(step string) ([]Child, error) {
 		return child.runChildren(ctx, job, step, payloads, options)
 	})
 	if err != nil {
 		return nil, err
 	}
 	results := make([]R, len(children))
-	for i, one := range children {
-		if one.State != MemberCompleted {
+	for i, info := range children {
+		if info.State != MemberCompleted {
 			err = &ChildFailed{child.name, children}
-		} else if err := json.Unmarshal(either(one.Result,
+		} else if err := json.Unmarshal(coalesce(info.Result,
 			[]byte("null")), &results[i]); err != nil {
-			return nil, fmt.Errorf("cannot decode the result of child %d: %w", one.ID, err)
+			return nil, fmt.Errorf("cannot decode the result of child %d: %w", info.ID, err)
 		}
 	}
 	return results, err
@@ -90,20 +90,20 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
 	options []ChildOption) (children []Child, err error) {
 	if job.runner == nil {
-		return d.perform(ctx, job, payloads)
+		return d.performChildren(ctx, job, payloads)
 	}
-	var resp response
-	if _, spawned := job.stored(step); spawned {
-		resp, err = job.await(ctx, step, []byte("[]"), d.queue)
+	var resp operationResponse
+	if _, spawned := job.storedStep(step); spawned {
+		resp, err = job.awaitChildren(ctx, step, []byte("[]"), d.queue)
 	} else if len(payloads) > 0 {
-		err = d.asChildren(ctx, payloads, options,
+		err = d.serializeChildren(ctx, payloads, options,
 			func(ctx context.Context, jobs []byte) (err error) {
-				resp, err = job.await(ctx, step, jobs, d.queue)
+				resp, err = job.awaitChildren(ctx, step, jobs, d.queue)
 				return err
 			})
 	}
 	if err == nil {
-		err = job.endIfSuspended(resp)
+		err = job.checkSuspended(resp)
 	}
 	if err == nil && resp.status != "" {
 		err = json.Unmarshal(resp.value, &children)
@@ -111,24 +111,24 @@ func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, p
 	return children, err
 }
 
-// asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
-func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []ChildOption,
+// serializeChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
+func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, options []ChildOption,
 	send func(context.Context, []byte) error) error {
-	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
+	calls, jobs := make([]*sqlCall, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
-		a, err := d.arguments("enqueue", []T{payload}, combine(options))
+		a, err := d.buildCall("enqueue", []T{payload}, combineOptions(options))
 		if err != nil {
 			return err
 		}
-		each[i], jobs[i] = a, &NewJob{Name: d.name, Queue: d.queue, Headers: a.headers}
-		if jobs[i].Payload, err = writePayload(payload); err != nil {
+		calls[i], jobs[i] = a, &NewJob{Name: d.name, Queue: d.queue, Headers: a.headers}
+		if jobs[i].Payload, err = encodePayload(payload); err != nil {
 			return err
 		}
 	}
-	return d.insideEnqueue(ctx, jobs, func(ctx context.Context) error {
+	return d.runEnqueueMiddleware(ctx, jobs, func(ctx context.Context) error {
 		elements := make([]map[string]any, len(jobs))
 		for i, job := range jobs {
-			elements[i] = each[i].describe(job.Headers)
+			elements[i] = calls[i].encodeJobOptions(job.Headers)
 			elements[i]["queue"], elements[i]["payload"] = d.queue, job.Payload
 		}
 		text, err := marshalStorable("children", elements)
@@ -139,23 +139,23 @@ func (d Definition[T]) asChildren(ctx context.Context, payloads []T, options []C
 	})
 }
 
-// awaitChildren is a query with the columns status and children, for the job j with the token t.
+// awaitChildrenSQL is a query with the columns status and children, for the job j with the token t.
 // The status is null if the queue q has to be created first.
-const awaitChildren = `LATERAL (
+const awaitChildrenSQL = `LATERAL (
 	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
 		'Result', result, 'Error', error) ORDER BY i)::text AS children
 	FROM jobq.await(j, t, jobq.spawn(j, t, step, jobs::jsonb))
 		WITH ORDINALITY a(status, job_id, state, result, error, i)
 	WHERE NOT jobq._can_create_queue(q)) c`
 
-// await calls spawn and await. It creates the queue of the children if it is missing and the role
+// awaitChildren calls spawn and await. It creates the queue of the children if it is missing and the role
 // may.
-func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (response, error) {
-	send := func() (response, error) {
+func (j *Job) awaitChildren(ctx context.Context, step string, jobs []byte, queue string) (operationResponse, error) {
+	send := func() (operationResponse, error) {
 		return j.execute(ctx, j.db,
-			&operation{action: await, text: step, value: jobs, queue: queue},
+			&operation{action: actionAwait, text: step, value: jobs, queue: queue},
 			`SELECT status, children
-			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+awaitChildren,
+			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+awaitChildrenSQL,
 			step, string(jobs), queue)
 	}
 	resp, err := send()
@@ -165,7 +165,7 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 	if j.db != nil {
 		_, err = CreateQueue(ctx, j.db, queue, OnConflict(ConflictKeep))
 	} else {
-		_, err = j.execute(ctx, nil, &operation{action: createQueue, queue: queue}, "")
+		_, err = j.execute(ctx, nil, &operation{action: actionCreateQueue, queue: queue}, "")
 	}
 	if err != nil {
 		return resp, err
@@ -173,17 +173,17 @@ func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string)
 	return send()
 }
 
-// perform runs the children of a job in Perform, one after the other, with one attempt.
-func (d Definition[T]) perform(
+// performChildren runs the children of a job in Perform, one after the other, with one attempt.
+func (d Definition[T]) performChildren(
 	ctx context.Context, parent *Job, payloads []T,
 ) (children []Child, err error) {
-	if parent.performer.runner.handlers.byName[d.name] == nil {
-		return nil, errNoHandler(d.name)
+	if parent.performWorker.runner.handlers.byName[d.name] == nil {
+		return nil, noHandlerError(d.name)
 	}
-	sameSignals := performOption(func(p *performance) { p.signals = parent.signals })
+	inheritSignals := performOption(func(p *performConfig) { p.signals = parent.signals })
 	for _, payload := range payloads {
 		child := Child{State: MemberCompleted}
-		child.Result, err = Perform(ctx, parent.performer, d, payload, sameSignals)
+		child.Result, err = Perform(ctx, parent.performWorker, d, payload, inheritSignals)
 		if errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {

@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	errChunkWaits = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
+	errWaitInChunk = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
 		"regular handler")
-	errLeftOut = fmt.Errorf("an earlier job in the same group failed: %w", ErrLost)
+	errPredecessorFailed = fmt.Errorf("an earlier job in the same group failed: %w", ErrLost)
 )
 
 // HandleMany registers a bulk handler, which processes a chunk of jobs in one call.
@@ -33,15 +33,15 @@ var (
 //   - Transactions and suspending are not supported.
 func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.Duration,
 	fn func(ctx context.Context, payloads []T, jobs []*Job) ([]any, error)) {
-	checkArgument(definition.name, "handler", fn)
+	panicIfNil(definition.name, "handler", fn)
 	if size < 1 {
 		panic("jobq: the chunk size must be a positive integer")
 	}
 	m := &bulkHandler{queue: definition.queue, size: size, wait: wait}
-	m.call = func(ctx context.Context, members []*member) {
+	m.call = func(ctx context.Context, members []*chunkMember) {
 		payloads, jobs := make([]T, len(members)), make([]*Job, len(members))
-		for i, one := range members {
-			payloads[i], jobs[i] = *one.payload.(*T), one.job
+		for i, member := range members {
+			payloads[i], jobs[i] = *member.payload.(*T), member.job
 		}
 		outcomes, err := fn(ctx, payloads, jobs)
 		if err == nil && outcomes != nil && len(outcomes) != len(members) {
@@ -49,43 +49,43 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 				"a bulk handler must return nil or a slice of %d outcomes, one per job",
 				len(members))
 		}
-		for i, one := range members {
+		for i, member := range members {
 			if err != nil {
-				one.outcome = err
+				member.outcome = err
 			} else if outcomes != nil {
-				one.outcome = outcomes[i]
+				member.outcome = outcomes[i]
 			}
 		}
 	}
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
-		one := job.member
-		if one == nil { // in the helpers for tests, the job is a chunk by itself
-			one = &member{job: job, payload: &payload}
-			m.call(ctx, []*member{one})
+		member := job.member
+		if member == nil { // in the helpers for tests, the job is a chunk by itself
+			member = &chunkMember{job: job, payload: &payload}
+			m.call(ctx, []*chunkMember{member})
 		} else {
-			one.join(&payload)
+			member.join(&payload)
 		}
-		if err, failed := one.outcome.(error); failed {
+		if err, failed := member.outcome.(error); failed {
 			return nil, err
 		}
-		return one.outcome, nil
+		return member.outcome, nil
 	})
-	w.runner.addBulk(definition.name, m)
+	w.runner.addBulkHandler(definition.name, m)
 }
 
-// addBulk makes a registered handler receive its jobs in chunks.
-func (r *runner) addBulk(name string, m *bulkHandler) {
+// addBulkHandler makes a registered handler receive its jobs in chunks.
+func (r *jobRunner) addBulkHandler(name string, m *bulkHandler) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bulk[r.handlers.byQueue[m.queue][name]] = m
+	r.bulkHandlers[r.handlers.byQueue[m.queue][name]] = m
 	r.setChunkSizes()
 }
 
 // setChunkSizes gives each queue the size of its largest chunks. The caller holds mu.
-func (r *runner) setChunkSizes() {
-	for _, m := range r.bulk {
+func (r *jobRunner) setChunkSizes() {
+	for _, m := range r.bulkHandlers {
 		for _, q := range r.slots.queues {
-			if matches(q.name, m.queue) {
+			if matchesQueue(q.name, m.queue) {
 				q.chunkSize = max(q.chunkSize, m.size)
 			}
 		}
@@ -97,197 +97,197 @@ type bulkHandler struct {
 	queue string
 	size  int
 	wait  time.Duration
-	call  func(context.Context, []*member) // sets their outcomes
+	call  func(context.Context, []*chunkMember) // sets their outcomes
 }
 
-// bulkOf returns the job's bulk handler, or nil.
-func (r *runner) bulkOf(job *Job) *bulkHandler {
-	if len(r.bulk) == 0 {
+// bulkHandlerFor returns the job's bulk handler, or nil.
+func (r *jobRunner) bulkHandlerFor(job *Job) *bulkHandler {
+	if len(r.bulkHandlers) == 0 {
 		return nil
 	}
-	return r.bulk[r.handlers.of(job)]
+	return r.bulkHandlers[r.handlers.forJob(job)]
 }
 
-// chunk is the jobs that share one slot.
-type chunk struct {
+// jobChunk is the jobs that share one slot.
+type jobChunk struct {
 	*bulkHandler
-	leases    [][]*Job // the jobs of one group lease, or a single one
-	vacancies int
-	full      chan struct{}
-	arrived   sync.WaitGroup // the jobs have joined, or have ended before that
-	answered  chan struct{}
+	leases       [][]*Job // the jobs of one group lease, or a single one
+	freeCapacity int
+	full         chan struct{}
+	arrived      sync.WaitGroup // the jobs have joined, or have ended before that
+	handlerDone  chan struct{}
 }
 
-// member is a job of a chunk that runs.
-type member struct {
-	job     *Job
-	chunk   *chunk
-	arrival sync.Once
-	payload any // a pointer, or nil if the job has not joined
-	outcome any // what the function says about the job
-	result  []byte
-	err     error
+// chunkMember is a job of a chunk that runs.
+type chunkMember struct {
+	job        *Job
+	chunk      *jobChunk
+	arriveOnce sync.Once
+	payload    any // a pointer, or nil if the job has not joined
+	outcome    any // what the function says about the job
+	result     []byte
+	err        error
 }
 
-func (m *member) join(payload any) {
-	m.arrival.Do(func() {
+func (m *chunkMember) join(payload any) {
+	m.arriveOnce.Do(func() {
 		m.payload = payload
 		m.chunk.arrived.Done()
 	})
-	<-m.chunk.answered
+	<-m.chunk.handlerDone
 }
 
-// runsAlone is true of a third attempt, and of a last one after a failure. A bad payload fails its
+// mustRunAlone is true of a third attempt, and of a last one after a failure. A bad payload fails its
 // whole chunk, and must neither delay the others for long nor make dead letters of them.
-func (j *Job) runsAlone() bool {
+func (j *Job) mustRunAlone() bool {
 	return j.Attempt == 3 || j.Attempt > 1 && j.Attempt >= j.MaxAttempts
 }
 
-func (c *chunk) takes(job *Job) bool {
-	return job != nil && c.vacancies > 0 && !job.runsAlone() &&
-		job.runner.bulkOf(job) == c.bulkHandler
+func (c *jobChunk) accepts(job *Job) bool {
+	return job != nil && c.freeCapacity > 0 && !job.mustRunAlone() &&
+		job.runner.bulkHandlerFor(job) == c.bulkHandler
 }
 
 // add adds a job, and those that follow it in the lease of its group.
-func (c *chunk) add(first *Job) {
+func (c *jobChunk) add(first *Job) {
 	lease := []*Job{first}
-	c.vacancies--
-	for job := first.follower; c.takes(job); job = job.follower {
+	c.freeCapacity--
+	for job := first.nextInGroup; c.accepts(job); job = job.nextInGroup {
 		lease = append(lease, job)
-		c.vacancies--
+		c.freeCapacity--
 	}
-	if c.leases = append(c.leases, lease); c.vacancies == 0 {
+	if c.leases = append(c.leases, lease); c.freeCapacity == 0 {
 		close(c.full)
 	}
 }
 
-// feedChunks gives waiting jobs to the chunks that gather. The caller holds mu.
-func (q *queue) feedChunks() {
-	for c := range q.gathering {
-		var others []*Job
+// fillChunks gives waiting jobs to the chunks that gather. The caller holds mu.
+func (q *queueSlots) fillChunks() {
+	for c := range q.openChunks {
+		var remaining []*Job
 		for _, job := range q.ready {
-			if c.takes(job) {
+			if c.accepts(job) {
 				c.add(job)
 			} else {
-				others = append(others, job)
+				remaining = append(remaining, job)
 			}
 		}
-		q.ready = others
+		q.ready = remaining
 	}
 }
 
-// gather makes a chunk that begins with this job. It waits for at most half of the time that the
+// collectChunk makes a chunk that begins with this job. It waits for at most half of the time that the
 // job has left. The caller holds mu.
-func (r *runner) gather(first *Job, m *bulkHandler) *chunk {
-	c := &chunk{bulkHandler: m, vacancies: m.size, full: make(chan struct{}),
-		answered: make(chan struct{})}
-	if first.runsAlone() {
-		c.vacancies = 1
+func (r *jobRunner) collectChunk(first *Job, m *bulkHandler) *jobChunk {
+	c := &jobChunk{bulkHandler: m, freeCapacity: m.size, full: make(chan struct{}),
+		handlerDone: make(chan struct{})}
+	if first.mustRunAlone() {
+		c.freeCapacity = 1
 	}
 	c.add(first)
-	q, wait := first.q, m.wait
+	q, wait := first.slots, m.wait
 	if !first.deadline.IsZero() {
 		wait = min(wait, time.Until(first.deadline)/2)
 	}
-	if q.gathering == nil {
-		q.gathering = map[*chunk]bool{}
+	if q.openChunks == nil {
+		q.openChunks = map[*jobChunk]bool{}
 	}
-	q.gathering[c] = true
-	q.feedChunks()
+	q.openChunks[c] = true
+	q.fillChunks()
 	r.wakeup.capacityFreed(q)
 	r.mu.Unlock()
-	within(c.full, wait, r.lifecycle.stopRequested)
+	waitFor(c.full, wait, r.lifecycle.stopRequested)
 	r.mu.Lock()
-	delete(q.gathering, c)
+	delete(q.openChunks, c)
 	return c
 }
 
 // runChunk gathers a chunk and runs it. The caller holds mu.
-func (r *runner) runChunk(first *Job, m *bulkHandler) {
-	c, q := r.gather(first, m), first.q
-	var members []*member
+func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
+	c, q := r.collectChunk(first, m), first.slots
+	var members []*chunkMember
 	start := time.Now()
 	for _, lease := range c.leases {
-		if r.lifecycle.stopping || q.cooling > 0 || q.slots == 0 {
+		if r.lifecycle.stopping || q.pendingCoolDowns > 0 || q.limit == 0 {
 			lease[0].abort(AbortStop)
 		}
 		r.leases.abortIfExpired(lease[0], start)
-		for i := 0; i < len(lease) && lease[i].reason == ""; i++ {
-			lease[i].started, lease[i].member = true, &member{job: lease[i], chunk: c}
+		for i := 0; i < len(lease) && lease[i].abortReason == ""; i++ {
+			lease[i].started, lease[i].member = true, &chunkMember{job: lease[i], chunk: c}
 			members = append(members, lease[i].member)
 		}
 	}
 	r.mu.Unlock()
 	c.run(r, members)
 	r.mu.Lock()
-	q.measure(time.Since(start))
+	q.recordRunTime(time.Since(start))
 	for _, lease := range c.leases {
 		job := lease[0]
 		for job != nil && job.member != nil {
 			job = r.finish(job, job.member.result, job.member.err)
 		}
-		if job != nil && job.reason != "" {
+		if job != nil && job.abortReason != "" {
 			r.finish(job, nil, errNotStarted)
 		} else if job != nil {
 			q.ready = append(q.ready, job)
 		}
 	}
-	for _, one := range members {
-		one.job.finished = true // also those that have gone back after a failed job of their group
-		one.job.cancel()
+	for _, member := range members {
+		member.job.finished = true // also those that have gone back after a failed job of their group
+		member.job.cancel()
 	}
 }
 
 // run returns when all members have their result or error.
-func (c *chunk) run(r *runner, members []*member) {
-	var ended sync.WaitGroup
-	ended.Add(len(members))
+func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
+	var finished sync.WaitGroup
+	finished.Add(len(members))
 	c.arrived.Add(len(members))
-	for _, one := range members {
+	for _, member := range members {
 		go func() {
-			defer ended.Done()
-			defer one.arrival.Do(c.arrived.Done)
-			r.callHandler(one.job, &one.result, &one.err)
+			defer finished.Done()
+			defer member.arriveOnce.Do(c.arrived.Done)
+			r.callHandler(member.job, &member.result, &member.err)
 		}()
 	}
 	c.arrived.Wait()
-	var joined []*member
+	var joined []*chunkMember
 	for _, lease := range c.leases {
-		inOrder := true // a job does not run before an earlier one of its group
+		predecessorsJoined := true // a job does not run before an earlier one of its group
 		for i := 0; i < len(lease) && lease[i].member != nil; i++ {
-			one := lease[i].member
-			if inOrder = inOrder && one.payload != nil; inOrder {
-				joined = append(joined, one)
+			member := lease[i].member
+			if predecessorsJoined = predecessorsJoined && member.payload != nil; predecessorsJoined {
+				joined = append(joined, member)
 			} else {
-				one.outcome = errLeftOut
+				member.outcome = errPredecessorFailed
 			}
 		}
 	}
 	if len(joined) > 0 {
-		go c.callFunction(r.baseCtx, joined) // runtime.Goexit must not end the slot
+		go c.callHandler(r.baseCtx, joined) // runtime.Goexit must not end the slot
 	} else {
-		close(c.answered)
+		close(c.handlerDone)
 	}
-	ended.Wait()
+	finished.Wait()
 }
 
-func (c *chunk) callFunction(base context.Context, joined []*member) {
+func (c *jobChunk) callHandler(base context.Context, joined []*chunkMember) {
 	ctx, cancel := context.WithCancel(base)
 	go func() {
-		for _, one := range joined {
-			<-one.job.ctx.Done()
+		for _, member := range joined {
+			<-member.job.ctx.Done()
 		}
 		cancel()
 	}()
 	returned := false
 	defer func() {
 		if !returned {
-			err := panicked(recover())
-			for _, one := range joined {
-				one.outcome = err
+			err := panicError(recover())
+			for _, member := range joined {
+				member.outcome = err
 			}
 		}
-		close(c.answered)
+		close(c.handlerDone)
 	}()
 	c.call(ctx, joined)
 	returned = true

@@ -14,76 +14,76 @@ import (
 )
 
 const (
-	maxWait   = 200 * time.Millisecond // a job that waits longer for a slot is released
-	claimWait = time.Second            // if a claim finds no job in this time, the worker is idle
-	idleWait  = 30 * time.Second       // how long an idle worker waits in one call
+	maxSlotWait = 200 * time.Millisecond // a job that waits longer for a slot is released
+	claimWait   = time.Second            // if a claim finds no job in this time, the worker is idle
+	idleWait    = 30 * time.Second       // how long an idle worker waits in one call
 )
 
-// claims runs the worker's first connection, which claims jobs, waits for new ones and sends
+// claimer runs the worker's first connection, which claims jobs, waits for new ones and sends
 // heartbeats.
-type claims struct {
-	*settings
+type claimer struct {
+	*workerConfig
 	mu        *sync.Mutex
 	lifecycle *lifecycle
-	wakeup    *wakeup
-	slots     *slots
-	leases    *leases
-	limits    *limits
-	results   *results
-	runner    *runner
+	wakeup    *claimWakeup
+	slots     *slotManager
+	leases    *leaseTracker
+	limits    *workerLimits
+	results   *resultWriter
+	runner    *jobRunner
 
-	conn   *connection
-	router bool // the server is a router; set before the loop starts
+	conn     *connection
+	isRouter bool // the server is a router; set before the loop starts
 
 	// Protected by mu.
-	verified      bool      // the server is known to have jobq
-	claiming      bool      // a claim or wait is in flight
-	queuesChanged bool      // the loop has not seen the latest SetQueues yet
-	lastClaim     time.Time // when the server last responded to a claim
+	extensionVerified bool      // the server is known to have jobq
+	claiming          bool      // a claim or wait is in flight
+	queuesChanged     bool      // the loop has not seen the latest SetQueues yet
+	lastClaimAt       time.Time // when the server last responded to a claim
 
 	// Only used by the loop.
-	queueCount int
-	turn       int             // rotates the queue that a claim starts with
-	skipWait   bool            // the next claim must return immediately
-	idle       bool            // a claim has timed out, and no job has arrived since
-	woken      bool            // a job has just interrupted the idle wait
-	empty      map[*queue]bool // for UntilEmpty: queues found empty since the last job
+	queueCount  int
+	queueOffset int                  // rotates the queue that a claim starts with
+	skipWait    bool                 // the next claim must return immediately
+	idle        bool                 // a claim has timed out, and no job has arrived since
+	wokenByJob  bool                 // a job has just interrupted the idle wait
+	emptyQueues map[*queueSlots]bool // for UntilEmpty: queues found empty since the last job
 }
 
 // connect opens the connection and verifies that jobq is installed. It retries while the server is
 // unavailable.
-func (c *claims) connect() error {
+func (c *claimer) connect() error {
 	for {
 		extension := ""
-		err := c.conn.rows(5*time.Second, `SELECT extname FROM pg_extension
+		err := c.conn.query(5*time.Second, `SELECT extname FROM pg_extension
 			WHERE extname = 'jobq'
 				OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`, nil,
 			func(row [][]byte) { extension = string(row[0]) })
-		c.router = extension == "jobq_router"
+		c.isRouter = extension == "jobq_router"
 		switch {
 		case err == nil && extension == "":
 			return errors.New("jobq: the jobq extension is not installed in this database: run " +
 				"CREATE EXTENSION jobq, or check the database URL")
-		case err == errSharedSession || c.router && c.liveness:
-			return fmt.Errorf("jobq: %w", errSharedSession)
+		case err == errLivenessUnsupported || c.isRouter && c.sessionLiveness:
+			return fmt.Errorf("jobq: %w", errLivenessUnsupported)
 		case err == nil || err == errStopped:
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.verified = err == nil
+			c.extensionVerified = err == nil
 			return nil
 		case sqlState(err) != "":
 			c.conn.close()
-			_ = c.conn.failed(err)
+			_ = c.conn.recordFailure(err)
 		}
 	}
 }
 
 // initSession prepares a new connection. With SessionLiveness, it ties future group leases to the
 // session. The previous session's leases are gone, so an immediate heartbeat aborts their handlers.
-func (c *claims) initSession(pg *pgconn.PgConn, pooled bool) error {
-	if c.liveness {
+func (c *claimer) initSession(pg *pgconn.PgConn, pooled bool) error {
+	if c.sessionLiveness {
 		if pooled {
-			return errSharedSession
+			return errLivenessUnsupported
 		}
 		c.leases.requestHeartbeat()
 		ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
@@ -97,76 +97,76 @@ func (c *claims) initSession(pg *pgconn.PgConn, pooled bool) error {
 }
 
 // run is the claim loop. It returns when the worker exits.
-func (c *claims) run() {
+func (c *claimer) run() {
 	defer c.conn.close()
-	report := &report{settings: c.settings, slots: c.slots, conn: c.conn, startedAt: time.Now()}
-	for !within(c.lifecycle.closed, 0, nil) {
+	reporter := &workerReporter{workerConfig: c.workerConfig, slots: c.slots, conn: c.conn, startedAt: time.Now()}
+	for !waitFor(c.lifecycle.closed, 0, nil) {
 		if c.conn.pg == nil && c.conn.connect() != nil {
 			continue
 		}
 		// Don't report while claims fail, because a successful report would look like a recovery.
 		// Without queues, however, there is no claim that could show a recovery.
 		failing := c.conn.backoff > 0
-		if report.isDue() && (!failing || c.queueCount == 0) && !c.woken {
-			report.sendAlive()
+		if reporter.isDue() && (!failing || c.queueCount == 0) && !c.wokenByJob {
+			reporter.sendAlive()
 			continue
 		}
 		c.skipWait = c.skipWait || failing // detect a recovery promptly
 
 		c.mu.Lock()
 		if c.queuesChanged {
-			c.queuesChanged, c.idle, c.woken = false, false, false
-			clear(c.empty)
-			report.invalidate()
+			c.queuesChanged, c.idle, c.wokenByJob = false, false, false
+			clear(c.emptyQueues)
+			reporter.invalidate()
 			c.mu.Unlock()
 			continue
 		}
 		c.queueCount = len(c.slots.queues)
 		mayExit := c.checkLimits()
-		r, wait := c.plan(time.Now())
+		r, wait := c.planClaim(time.Now())
 		c.mu.Unlock()
 
-		c.woken = false
+		c.wokenByJob = false
 		switch {
 		case wait <= 0:
 			c.leases.heartbeat(c.conn)
 		case r != nil:
 			c.fetch(r, wait, mayExit)
 		case mayExit && c.queueCount == 0 && !c.limits.reached:
-			c.limits.reach("no queues are configured")
+			c.limits.markReached("no queues are configured")
 		default:
 			c.wakeup.sleep(wait)
 		}
 	}
 	if c.conn.pg != nil {
-		report.sendStopped()
+		reporter.sendStopped()
 	}
 }
 
 // checkLimits stops a worker that has reached a limit and finished its jobs. It reports whether the
 // worker should exit if its queues turn out to be empty. The caller holds mu.
-func (c *claims) checkLimits() (mayExit bool) {
-	jobless := c.leases.isEmpty()
-	if !c.limits.allowClaim(jobless) && jobless {
+func (c *claimer) checkLimits() (mayExit bool) {
+	isIdle := c.leases.isEmpty()
+	if !c.limits.canClaim(isIdle) && isIdle {
 		c.lifecycle.stop(c.limits.reason)
 	}
-	if !jobless || !c.untilEmpty {
+	if !isIdle || !c.untilEmpty {
 		return false
 	}
 	for _, q := range c.slots.queues {
 		// A queue whose claims are rejected would never become empty.
-		if q.problem != "" && !c.lifecycle.stopping {
-			c.lifecycle.fail(errors.New("jobq: " + q.problem))
+		if q.lastError != "" && !c.lifecycle.stopping {
+			c.lifecycle.fail(errors.New("jobq: " + q.lastError))
 		}
 	}
 	c.skipWait = true
 	return true
 }
 
-// plan returns the next request, if any, and how long the loop may block. If that time is not
+// planClaim returns the next request, if any, and how long the loop may block. If that time is not
 // positive, a heartbeat is due. It also releases prefetched jobs that have waited too long. The
 // caller holds mu.
-func (c *claims) plan(now time.Time) (r *request, wait time.Duration) {
+func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration) {
 	wait = idleWait
 	if due := c.leases.heartbeatDue(); !due.IsZero() {
 		wait = min(wait, due.Sub(now))
@@ -174,17 +174,17 @@ func (c *claims) plan(now time.Time) (r *request, wait time.Duration) {
 	for _, q := range c.slots.queues {
 		if now.Before(q.retryAt) {
 			wait = min(wait, q.retryAt.Sub(now))
-		} else if q.problem != "" && q.capacity() > 0 {
+		} else if q.lastError != "" && q.capacity() > 0 {
 			c.skipWait = true
 		}
 		if len(q.ready) == 0 {
 			continue
 		}
-		if left := q.ready[0].claimed.Add(maxWait).Sub(now); left > 0 {
-			wait = min(wait, left)
+		if remaining := q.ready[0].claimedAt.Add(maxSlotWait).Sub(now); remaining > 0 {
+			wait = min(wait, remaining)
 		} else {
 			// The jobs have become slower, and other workers may have free slots.
-			q.meanTime = max(q.meanTime, maxWait)
+			q.meanRunTime = max(q.meanRunTime, maxSlotWait)
 			c.runner.releaseWaiting(q)
 		}
 	}
@@ -196,30 +196,30 @@ func (c *claims) plan(now time.Time) (r *request, wait time.Duration) {
 }
 
 // fetch claims jobs and passes them to the runner. An idle worker waits for a job instead.
-func (c *claims) fetch(r *request, wait time.Duration, mayExit bool) {
+func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	var jobs []*Job
 	var err error
-	onlyWait := c.idle && r.wait == noFullQueue && !c.skipWait && !c.router && !c.conn.setsIsolation
-	if onlyWait {
-		c.woken, err = c.waitForJob(r, wait)
-		c.idle = !c.woken && err == nil
+	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait && !c.isRouter && !c.conn.overridesIsolation
+	if useIdleWait {
+		c.wokenByJob, err = c.waitForJob(r, wait)
+		c.idle = !c.wokenByJob && err == nil
 	} else {
-		wait = min(wait, r.wait, c.maxClaimWait())
+		wait = min(wait, r.maxWait, c.maxClaimWait())
 		jobs, err = c.claim(r, wait)
 		c.skipWait, c.idle = false, wait == claimWait && len(jobs) == 0 && err == nil
 	}
 
 	c.mu.Lock()
 	c.claiming = false
-	if err == nil && !onlyWait {
-		c.lastClaim = time.Now()
+	if err == nil && !useIdleWait {
+		c.lastClaimAt = time.Now()
 	}
 	c.runner.accept(jobs)
 	if err == nil {
 		for _, q := range r.queues {
-			q.problem = ""
+			q.lastError = ""
 			if mayExit {
-				c.empty[q] = true
+				c.emptyQueues[q] = true
 			}
 		}
 	}
@@ -232,8 +232,8 @@ func (c *claims) fetch(r *request, wait time.Duration, mayExit bool) {
 	case err != nil:
 		c.handleRejection(r, err)
 	case len(jobs) > 0:
-		clear(c.empty)
-	case len(c.empty) == c.queueCount:
+		clear(c.emptyQueues)
+	case len(c.emptyQueues) == c.queueCount:
 		c.exitIfEmpty()
 	case c.poll:
 		c.wakeup.sleep(time.Second)
@@ -241,13 +241,13 @@ func (c *claims) fetch(r *request, wait time.Duration, mayExit bool) {
 }
 
 // maxClaimWait returns how long the next claim may wait in the server.
-func (c *claims) maxClaimWait() time.Duration {
+func (c *claimer) maxClaimWait() time.Duration {
 	switch {
 	case c.poll || c.skipWait:
 		return 0
 	case c.untilEmpty:
 		return 50 * time.Millisecond
-	case c.queueCount > maxQueues:
+	case c.queueCount > maxClaimQueues:
 		return 100 * time.Millisecond // the remaining queues need their turn
 	}
 	return claimWait
@@ -255,57 +255,57 @@ func (c *claims) maxClaimWait() time.Duration {
 
 // exitIfEmpty is called when the worker has no jobs and has found all queues empty. Jobs that only
 // wait for a rate limit keep it running.
-func (c *claims) exitIfEmpty() {
+func (c *claimer) exitIfEmpty() {
 	heldBack := false
 	queues, _ := c.slots.list()
-	names := texts(len(queues), func(i int) []byte { return []byte(queues[i]) })
-	err := c.conn.rows(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
-		[]arg{names}, func([][]byte) { heldBack = true })
+	names := textArrayParam(len(queues), func(i int) []byte { return []byte(queues[i]) })
+	err := c.conn.query(5*time.Second, "SELECT 1 FROM jobq._held_back($1::text[])",
+		[]queryParam{names}, func([][]byte) { heldBack = true })
 	if err != nil || heldBack {
 		c.wakeup.sleep(100 * time.Millisecond)
 	} else {
-		c.limits.reach("all queues are empty")
+		c.limits.markReached("all queues are empty")
 	}
 }
 
-// queuesReplaced makes the loop pick up a new list of queues. The caller holds mu.
-func (c *claims) queuesReplaced() {
+// onQueuesReplaced makes the loop pick up a new list of queues. The caller holds mu.
+func (c *claimer) onQueuesReplaced() {
 	c.queuesChanged = true
 	c.wakeup.wake()
 	go c.interruptWhile(func() bool { return c.claiming && c.queuesChanged })
 }
 
 // interrupt cancels the claim in flight, if any, and waits for it to return.
-func (c *claims) interrupt() { c.interruptWhile(func() bool { return c.claiming }) }
+func (c *claimer) interrupt() { c.interruptWhile(func() bool { return c.claiming }) }
 
 // interruptWhile interrupts the current claim until isObsolete, which runs with the worker locked,
 // returns false. At a router or pooler, a claim takes up to a second to return by itself.
 // interruptWhile does not wait for a server that has stopped answering.
-func (c *claims) interruptWhile(isObsolete func() bool) {
+func (c *claimer) interruptWhile(isObsolete func() bool) {
 	for tries := 0; tries < 100; tries++ {
 		c.mu.Lock()
 		obsolete := isObsolete()
 		c.mu.Unlock()
 		// Never cancel at a router, because a shard may just have committed the claim.
-		if !obsolete || !c.router && !c.conn.interrupt() {
+		if !obsolete || !c.isRouter && !c.conn.interrupt() {
 			return
 		}
-		within(c.lifecycle.closed, 20*time.Millisecond, nil)
+		waitFor(c.lifecycle.closed, 20*time.Millisecond, nil)
 	}
 }
 
 // handleRejection finds the queues that caused a claim to fail, and backs off from them. The other
 // queues continue.
-func (c *claims) handleRejection(r *request, err error) {
+func (c *claimer) handleRejection(r *claimRequest, err error) {
 	state := sqlState(err)
-	if state == queryCanceled { // by interruptWhile
+	if state == sqlStateQueryCanceled { // by interruptWhile
 		return
 	}
 	if state == "" || c.conn.pg == nil {
 		return
 	}
 	// Errors of class 42 are about a queue or a privilege. If no probe gets one, its cause is gone.
-	explained := strings.HasPrefix(state, "42")
+	causeFound := strings.HasPrefix(state, "42")
 	for _, q := range r.queues {
 		problem := err
 		if len(r.queues) > 1 {
@@ -313,10 +313,10 @@ func (c *claims) handleRejection(r *request, err error) {
 		}
 		if sqlState(problem) != "" {
 			c.backOff(q, problem)
-			explained = true
+			causeFound = true
 		}
 	}
-	if !explained {
+	if !causeFound {
 		for _, q := range r.queues {
 			c.backOff(q, err)
 		}
@@ -324,11 +324,11 @@ func (c *claims) handleRejection(r *request, err error) {
 }
 
 // backOff leaves the queue out of claims for a second, and logs why.
-func (c *claims) backOff(q *queue, err error) {
-	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, reasonOf(err))
+func (c *claimer) backOff(q *queueSlots, err error) {
+	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, describeError(err))
 	c.mu.Lock()
-	logged := q.problem == problem
-	q.problem, q.retryAt = problem, time.Now().Add(time.Second)
+	logged := q.lastError == problem
+	q.lastError, q.retryAt = problem, time.Now().Add(time.Second)
 	c.mu.Unlock()
 	if !logged {
 		c.log.Error(problem, "queue", q.name)

@@ -27,8 +27,8 @@ type Database interface {
 
 type configFunc = func(context.Context) (*pgx.ConnConfig, error)
 
-// sourceOf makes a function of a Database. It returns an error if no later attempt could work.
-func sourceOf(database any) (source configFunc, err error) {
+// newConfigSource makes a function of a Database. It returns an error if no later attempt could work.
+func newConfigSource(database any) (source configFunc, err error) {
 	switch given := database.(type) {
 	case string:
 		source = func(context.Context) (*pgx.ConnConfig, error) { return pgx.ParseConfig(given) }
@@ -38,14 +38,14 @@ func sourceOf(database any) (source configFunc, err error) {
 		if given != nil {
 			return given, nil
 		}
-		return sourceOf((*pgx.ConnConfig)(nil))
+		return newConfigSource((*pgx.ConnConfig)(nil))
 	}
-	_, err = copyFrom(context.Background(), source)
+	_, err = loadConfig(context.Background(), source)
 	return source, err
 }
 
-// copyFrom returns a configuration that the caller may change.
-func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
+// loadConfig returns a configuration that the caller may change.
+func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 	config, err := source(ctx)
 	switch {
 	case err != nil && (strings.Contains(err.Error(), "failed to parse as URL") ||
@@ -62,10 +62,10 @@ func copyFrom(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 	return config.Copy(), nil
 }
 
-// config returns the configuration for one attempt to connect. It adds what a worker needs, unless
+// connConfig returns the configuration for one attempt to connect. It adds what a worker needs, unless
 // the application has chosen otherwise.
-func (s *settings) config(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := copyFrom(ctx, s.source)
+func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	config, err := loadConfig(ctx, s.configSource)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (s *settings) config(ctx context.Context) (*pgx.ConnConfig, error) {
 	config.DialFunc = withKeepalive(config.DialFunc)
 	if config.ValidateConnect == nil && os.Getenv("PGTARGETSESSIONATTRS") == "" &&
 		!strings.Contains(config.ConnString(), "target_session_attrs") {
-		config.ValidateConnect = isWritable
+		config.ValidateConnect = checkWritable
 	}
 	return config, nil
 }
@@ -104,7 +104,7 @@ func withKeepalive(dial pgconn.DialFunc) pgconn.DialFunc {
 	}
 }
 
-func isWritable(ctx context.Context, pg *pgconn.PgConn) error {
+func checkWritable(ctx context.Context, pg *pgconn.PgConn) error {
 	r := pg.ExecParams(ctx, "SHOW transaction_read_only", nil, nil, nil, nil).Read()
 	if r.Err == nil && string(r.Rows[0][0]) != "off" {
 		return errors.New("the server is read-only")

@@ -18,29 +18,29 @@ import (
 // necessary. It works behind PgBouncer in transaction mode, because it sets nothing and prepares
 // no statements there.
 type connection struct {
-	*settings
-	role      string                                     // the connection's purpose, for the log
+	*workerConfig
+	purpose   string                                     // the connection's purpose, for the log
 	closed    <-chan struct{}                            // closed when the worker exits
 	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional
 
-	backoff  time.Duration // before the next attempt
-	mutex    sync.Mutex    // protects pg, pooled, problem and failedAt against other goroutines
-	pg       *pgconn.PgConn
-	problem  string    // why calls fail, until one succeeds
-	failedAt time.Time // when a call last failed for such a reason
+	backoff   time.Duration // before the next attempt
+	mutex     sync.Mutex    // protects pg, pooled, problem and failedAt against other goroutines
+	pg        *pgconn.PgConn
+	lastError string    // why calls fail, until one succeeds
+	failedAt  time.Time // when a call last failed for such a reason
 
-	sent           time.Time         // when the last statement went out
-	pooled         bool              // each transaction may get another session
-	setsIsolation  bool              // the default level is above READ COMMITTED
-	sessionChanges bool              // an error has revealed a pooler that looks like a server
-	prepared       map[string]string // the names of the statements that the session keeps
+	sentAt             time.Time         // when the last statement went out
+	behindPooler       bool              // each transaction may get another session
+	overridesIsolation bool              // the default level is above READ COMMITTED
+	poolerDetected     bool              // an error has revealed a pooler that looks like a server
+	preparedStatements map[string]string // the names of the statements that the session keeps
 }
 
-func newConnection(s *settings, role string, closed <-chan struct{}) *connection {
-	return &connection{settings: s, role: role, closed: closed}
+func newConnection(s *workerConfig, purpose string, closed <-chan struct{}) *connection {
+	return &connection{workerConfig: s, purpose: purpose, closed: closed}
 }
 
-const queryCanceled = "57014" // the SQLSTATE of an interrupted statement
+const sqlStateQueryCanceled = "57014" // the SQLSTATE of an interrupted statement
 
 const (
 	minBackoff     = 50 * time.Millisecond
@@ -49,35 +49,35 @@ const (
 )
 
 var (
-	errStopped       = errors.New("the worker has stopped")
-	errSharedSession = errors.New("session liveness does not work behind a pooler or a router, " +
+	errStopped             = errors.New("the worker has stopped")
+	errLivenessUnsupported = errors.New("session liveness does not work behind a pooler or a router, " +
 		"because the server cannot tell when the worker disconnects: connect directly, or turn " +
 		"off SessionLiveness")
 )
 
 // These errors are about the session or its server, not about the statement: it is read-only, or
 // has no working jobq. A new connection may reach a better one.
-var sessionFaults = regexp.MustCompile("^(08|25006|3F000|42883|55000|57P)")
+var reconnectSQLStates = regexp.MustCompile("^(08|25006|3F000|42883|55000|57P)")
 
 // These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 // code means that the request is unsupported.
 var needsReadCommitted = regexp.MustCompile(`jobq\.(_dequeue_any|wait)\(`)
 
-func isSessionFault(state, sql string) bool {
+func requiresReconnect(state, sql string) bool {
 	if state == "0A000" {
 		return needsReadCommitted.MatchString(sql)
 	}
-	return sessionFaults.MatchString(state)
+	return reconnectSQLStates.MatchString(state)
 }
 
 // A prepared statement is missing, or exists already. So there is a pooler after all.
-var otherSession = regexp.MustCompile("^(26000|42P05)$")
+var sessionChangedSQLStates = regexp.MustCompile("^(26000|42P05)$")
 
-// rows runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
+// query runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
 // binary format. If the response does not come within the limit, it closes the connection.
 // If the server refuses the statement, the error is a *pgconn.PgError. After all other errors it is
 // unknown whether the statement has run, and the connection is closed.
-func (c *connection) rows(limit time.Duration, sql string, args []arg, row func([][]byte)) error {
+func (c *connection) query(timeout time.Duration, sql string, args []queryParam, onRow func([][]byte)) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
 			return err
@@ -86,45 +86,45 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	// If the process has been stopped until the limit, the response can be there already.
-	defer time.AfterFunc(limit, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
+	defer time.AfterFunc(timeout, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
 		values[i], formats[i] = a.value, a.format
 	}
-	if row == nil {
-		row = func([][]byte) {}
+	if onRow == nil {
+		onRow = func([][]byte) {}
 	}
-	run := c.runAlone
-	if c.setsIsolation {
+	run := c.runAutocommit
+	if c.overridesIsolation {
 		run = c.runReadCommitted
 	}
-	err := run(ctx, sql, values, formats, row)
+	err := run(ctx, sql, values, formats, onRow)
 	if err == nil {
-		c.succeeded()
+		c.recordSuccess()
 		return nil
 	}
 	if errors.Is(err, context.Canceled) {
 		err = errors.New("the server did not respond in time")
 	}
-	changed := otherSession.MatchString(sqlState(err))
-	c.sessionChanges = c.sessionChanges || changed
-	if changed || c.pg.IsClosed() || isSessionFault(sqlState(err), sql) {
+	changed := sessionChangedSQLStates.MatchString(sqlState(err))
+	c.poolerDetected = c.poolerDetected || changed
+	if changed || c.pg.IsClosed() || requiresReconnect(sqlState(err), sql) {
 		c.close()
-		return c.failed(err)
+		return c.recordFailure(err)
 	}
 	return err
 }
 
-// runAlone runs a statement in autocommit mode.
-func (c *connection) runAlone(
-	ctx context.Context, sql string, values [][]byte, formats []int16, row func([][]byte),
+// runAutocommit runs a statement in autocommit mode.
+func (c *connection) runAutocommit(
+	ctx context.Context, sql string, values [][]byte, formats []int16, onRow func([][]byte),
 ) error {
 	r, err := c.send(ctx, sql, values, formats)
 	if err != nil {
 		return err
 	}
 	for r.NextRow() {
-		row(r.Values())
+		onRow(r.Values())
 	}
 	_, err = r.Close()
 	return err
@@ -133,13 +133,13 @@ func (c *connection) runAlone(
 // runReadCommitted runs a statement in a READ COMMITTED transaction, in one round trip. Unlike SET,
 // this cannot leak to a pooler's other clients.
 func (c *connection) runReadCommitted(
-	ctx context.Context, sql string, values [][]byte, formats []int16, row func([][]byte),
+	ctx context.Context, sql string, values [][]byte, formats []int16, onRow func([][]byte),
 ) error {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
 	batch.ExecParams(sql, values, nil, formats, []int16{1})
 	batch.ExecParams("COMMIT", nil, nil, nil, nil)
-	c.sent = time.Now()
+	c.sentAt = time.Now()
 	results, err := c.pg.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
 		if c.pg.Exec(ctx, "ROLLBACK").Close() != nil {
@@ -148,37 +148,37 @@ func (c *connection) runReadCommitted(
 		return err
 	}
 	for _, values := range results[1].Rows {
-		row(values)
+		onRow(values)
 	}
 	return nil
 }
 
-// frequent matches claims, waits and batches of operations. They are prepared, because the server
+// statementsToPrepare matches claims, waits and batches of operations. They are prepared, because the server
 // would often take longer to parse and plan them than to run them.
-var frequent = regexp.MustCompile(`^(SELECT jobq\._|CALL |SELECT \* FROM \()`)
+var statementsToPrepare = regexp.MustCompile(`^(SELECT jobq\._|CALL |SELECT \* FROM \()`)
 
 // send starts a statement, preparing it first if it is frequent.
 func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
-	if c.pooled || !frequent.MatchString(sql) {
-		c.sent = time.Now()
+	if c.behindPooler || !statementsToPrepare.MatchString(sql) {
+		c.sentAt = time.Now()
 		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
 	}
-	if c.prepared[sql] == "" {
+	if c.preparedStatements[sql] == "" {
 		// The name depends on the text, so that it means the same in each session.
 		name := fmt.Sprintf("jobq_%.8x", sha256.Sum256([]byte(sql)))
 		if _, err := c.pg.Prepare(ctx, name, sql, nil); err != nil {
 			return nil, err
 		}
-		c.prepared[sql] = name
+		c.preparedStatements[sql] = name
 	}
-	c.sent = time.Now()
-	return c.pg.ExecPrepared(ctx, c.prepared[sql], values, formats, []int16{1}), nil
+	c.sentAt = time.Now()
+	return c.pg.ExecPrepared(ctx, c.preparedStatements[sql], values, formats, []int16{1}), nil
 }
 
-// inspect returns whether a pooler has accepted the connection, and the default isolation level.
+// inspectSession returns whether a pooler has accepted the connection, and the default isolation level.
 // Most poolers tell their clients a process id of their own making.
-func (c *connection) inspect(pg *pgconn.PgConn) (pooled bool, isolation string, err error) {
+func (c *connection) inspectSession(pg *pgconn.PgConn) (pooled bool, isolation string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
 	const query = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
@@ -186,35 +186,35 @@ func (c *connection) inspect(pg *pgconn.PgConn) (pooled bool, isolation string, 
 	if r.Err != nil {
 		return false, "", r.Err
 	}
-	return c.sessionChanges || number(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
+	return c.poolerDetected || decodeInt(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
 }
 
-// failed notes why a call has failed, and logs a new reason. It returns the error without its
+// recordFailure notes why a call has failed, and logs a new reason. It returns the error without its
 // SQLSTATE, which says nothing about a statement.
-func (c *connection) failed(err error) error {
+func (c *connection) recordFailure(err error) error {
 	c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
-	if err != errSharedSession {
-		err = errors.New(reasonOf(err))
+	if err != errLivenessUnsupported {
+		err = errors.New(describeError(err))
 	}
-	problem := fmt.Sprintf("database is unavailable (%s connection), retrying: %v", c.role, err)
-	if c.setProblem(problem) {
+	problem := fmt.Sprintf("database is unavailable (%s connection), retrying: %v", c.purpose, err)
+	if c.setLastError(problem) {
 		c.log.Warn(problem)
 	}
 	return err
 }
 
-// succeeded records that the server has responded.
-func (c *connection) succeeded() {
-	if c.backoff > 0 && c.setProblem("") {
-		c.log.Info("database is available again (" + c.role + " connection)")
+// recordSuccess records that the server has responded.
+func (c *connection) recordSuccess() {
+	if c.backoff > 0 && c.setLastError("") {
+		c.log.Info("database is available again (" + c.purpose + " connection)")
 	}
 	c.backoff = 0
 }
 
-func (c *connection) setProblem(problem string) (changed bool) {
+func (c *connection) setLastError(problem string) (changed bool) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	changed, c.problem = c.problem != problem, problem
+	changed, c.lastError = c.lastError != problem, problem
 	if problem != "" {
 		c.failedAt = time.Now()
 	}
@@ -227,17 +227,17 @@ func (c *connection) failedWithin(d time.Duration) bool {
 	return time.Since(c.failedAt) < d
 }
 
-// currentProblem returns why calls are failing, or "".
-func (c *connection) currentProblem() string {
+// currentError returns why calls are failing, or "".
+func (c *connection) currentError() string {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	return c.problem
+	return c.lastError
 }
 
 // waitBackoff sleeps for a time that grows with each consecutive failure. It returns false if the
 // worker has exited.
 func (c *connection) waitBackoff() bool {
-	return !within(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
+	return !waitFor(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
 }
 
 // connect tries each host once, after the backoff. It gets the configuration each time, and so
@@ -248,30 +248,30 @@ func (c *connection) connect() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	config, err := c.config(ctx)
+	config, err := c.connConfig(ctx)
 	if err != nil {
-		return c.failed(err)
+		return c.recordFailure(err)
 	}
 	pg, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if err != nil {
-		return c.failed(err)
+		return c.recordFailure(err)
 	}
-	pooled, isolation, err := c.inspect(pg)
+	pooled, isolation, err := c.inspectSession(pg)
 	if err == nil && c.onConnect != nil {
 		err = c.onConnect(pg, pooled)
 	}
 	if err != nil {
 		_ = pg.Close(ctx)
-		return c.failed(err)
+		return c.recordFailure(err)
 	}
-	c.prepared = map[string]string{}
-	c.setsIsolation = isolation == "repeatable read" || isolation == "serializable"
-	if within(c.closed, 0, nil) {
+	c.preparedStatements = map[string]string{}
+	c.overridesIsolation = isolation == "repeatable read" || isolation == "serializable"
+	if waitFor(c.closed, 0, nil) {
 		_ = pg.Close(ctx)
 		return errStopped
 	}
 	c.mutex.Lock()
-	c.pg, c.pooled = pg, pooled
+	c.pg, c.behindPooler = pg, pooled
 	c.mutex.Unlock()
 	return nil
 }
@@ -295,12 +295,12 @@ func (c *connection) close() {
 }
 
 // interrupt cancels the running statement. That statement, or in rare cases the next one, fails
-// with queryCanceled. It does nothing behind a pooler, where no wait exceeds a second, because a
+// with sqlStateQueryCanceled. It does nothing behind a pooler, where no wait exceeds a second, because a
 // cancel request can crash PgBouncer before 1.21. It returns false if the server has not responded
 // in time.
 func (c *connection) interrupt() bool {
 	c.mutex.Lock()
-	pg, pooled := c.pg, c.pooled
+	pg, pooled := c.pg, c.behindPooler
 	c.mutex.Unlock()
 	if pg == nil || pooled {
 		return true
@@ -311,16 +311,16 @@ func (c *connection) interrupt() bool {
 	return ctx.Err() == nil
 }
 
-// arg is an argument of a statement, as text or in PostgreSQL's binary format.
-type arg struct {
+// queryParam is an argument of a statement, as text or in PostgreSQL's binary format.
+type queryParam struct {
 	value  []byte
 	format int16
 }
 
-func text(s string) arg { return arg{value: []byte(s)} }
+func textParam(s string) queryParam { return queryParam{value: []byte(s)} }
 
-// array starts an array of n elements of the type that has this oid.
-func array(oid uint32, n, size int) []byte {
+// arrayHeader starts an array of n elements of the type that has this oid.
+func arrayHeader(oid uint32, n, size int) []byte {
 	b := make([]byte, 0, 20+n*(4+size))
 	if n == 0 {
 		return binary.BigEndian.AppendUint32(append(b, 0, 0, 0, 0, 0, 0, 0, 0), oid)
@@ -331,18 +331,18 @@ func array(oid uint32, n, size int) []byte {
 	return b
 }
 
-// ids makes a bigint[].
-func ids(n int, element func(i int) int64) arg {
-	b := array(20, n, 8)
+// bigintArrayParam makes a bigint[].
+func bigintArrayParam(n int, element func(i int) int64) queryParam {
+	b := arrayHeader(20, n, 8)
 	for i := 0; i < n; i++ {
 		b = binary.BigEndian.AppendUint64(append(b, 0, 0, 0, 8), uint64(element(i)))
 	}
-	return arg{b, 1}
+	return queryParam{b, 1}
 }
 
-// texts makes a text[], in which nil is NULL.
-func texts(n int, element func(i int) []byte) arg {
-	b := array(25, n, 16)
+// textArrayParam makes a text[], in which nil is NULL.
+func textArrayParam(n int, element func(i int) []byte) queryParam {
+	b := arrayHeader(25, n, 16)
 	for i := 0; i < n; i++ {
 		v := element(i)
 		if v == nil {
@@ -351,11 +351,11 @@ func texts(n int, element func(i int) []byte) arg {
 		}
 		b = append(binary.BigEndian.AppendUint32(b, uint32(len(v))), v...)
 	}
-	return arg{b, 1}
+	return queryParam{b, 1}
 }
 
-// number reads an integer of 4 or 8 bytes. NULL is 0.
-func number(b []byte) int64 {
+// decodeInt reads an integer of 4 or 8 bytes. NULL is 0.
+func decodeInt(b []byte) int64 {
 	switch len(b) {
 	case 8:
 		return int64(binary.BigEndian.Uint64(b))

@@ -49,11 +49,11 @@ type DashboardOptions struct {
 }
 
 const (
-	dashboardMaxBody     = 1 << 20
-	dashboardBodyTimeout = 30 * time.Second
+	dashboardMaxBodyBytes = 1 << 20
+	dashboardBodyTimeout  = 30 * time.Second
 )
 
-var dashboardPath = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
+var dashboardPathPattern = regexp.MustCompile(`^(api/)?[\w.-]{0,100}$`)
 
 // Dashboard returns a handler that serves the dashboard. Mount it with [http.StripPrefix]:
 //
@@ -66,21 +66,21 @@ func Dashboard[Pool *pgxpool.Pool | *sql.DB](pool Pool, options DashboardOptions
 	if pool == nil || options.Authorize == nil {
 		panic("jobq: Dashboard needs a pool and an Authorize function")
 	}
-	slots := make(chan struct{}, dashboardConnections)
-	return &mount{options: options, pool: dashboardPool{pool, slots}}
+	slots := make(chan struct{}, dashboardMaxConnections)
+	return &dashboardMount{options: options, pool: dashboardPool{pool, slots}}
 }
 
-func (m *mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (m *dashboardMount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	call := &dashboardCall{request: r, path: strings.TrimPrefix(r.URL.Path, "/")}
 	call.user = m.authorize(r)
 	fullPath, _, _ := strings.Cut(r.RequestURI, "?")
-	last := fullPath[strings.LastIndex(fullPath, "/")+1:]
+	lastSegment := fullPath[strings.LastIndex(fullPath, "/")+1:]
 	var response dashboardResponse
-	if rejected := call.accept(w); rejected != nil {
+	if rejected := call.readRequest(w); rejected != nil {
 		response = rejected.response(r.Method)
-	} else if call.path == "" && last != "" {
+	} else if call.path == "" && lastSegment != "" {
 		// The page's relative URLs need the trailing slash.
-		response = ownResponse(http.StatusFound, "Location", "./"+last+"/", nil)
+		response = newDashboardResponse(http.StatusFound, "Location", "./"+lastSegment+"/", nil)
 	} else {
 		response = m.serve(call)
 	}
@@ -91,7 +91,7 @@ func (m *mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(response.body)
 }
 
-func (m *mount) log() Logger {
+func (m *dashboardMount) log() Logger {
 	if m.options.Logger == nil {
 		return slog.Default()
 	}
@@ -99,7 +99,7 @@ func (m *mount) log() Logger {
 }
 
 // authorize returns a valid user, or the zero value to deny the request.
-func (m *mount) authorize(r *http.Request) (user DashboardUser) {
+func (m *dashboardMount) authorize(r *http.Request) (user DashboardUser) {
 	var err error
 	defer func() {
 		if value := recover(); value != nil {
@@ -119,38 +119,38 @@ func (m *mount) authorize(r *http.Request) (user DashboardUser) {
 	return user
 }
 
-// accept validates the request and reads its body.
-func (c *dashboardCall) accept(w http.ResponseWriter) *httpError {
+// readRequest validates the request and reads its body.
+func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 	r := c.request
 	isAPI := strings.HasPrefix(c.path, "api/")
 	switch {
 	case c.user.Name == "":
 		return errDashboardDenied
 	case isAPI && r.Method != "POST", !isAPI && r.Method != "GET" && r.Method != "HEAD":
-		return rejection(405, "This method is not allowed here.", "")
-	case !dashboardPath.MatchString(c.path):
-		return rejection(404, errDashboardNotFound.Message, "Mount it with http.StripPrefix.")
+		return requestError(405, "This method is not allowed here.", "")
+	case !dashboardPathPattern.MatchString(c.path):
+		return requestError(404, errDashboardNotFound.Message, "Mount it with http.StripPrefix.")
 	case !isAPI:
 		return nil
 	case !isSameOrigin(r):
-		return rejection(403, "Cross-origin requests are not allowed.",
+		return requestError(403, "Cross-origin requests are not allowed.",
 			"Behind a proxy, use HTTPS or forward the Host header.")
 	case r.Header.Get("Jobq-Token") == "":
-		return rejection(403, "The request has no Jobq-Token header.", "")
-	case r.ContentLength > dashboardMaxBody:
+		return requestError(403, "The request has no Jobq-Token header.", "")
+	case r.ContentLength > dashboardMaxBodyBytes:
 		return errDashboardTooLarge
 	}
 	// If a middleware hides this method, the server's own ReadTimeout still applies.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(dashboardBodyTimeout))
-	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBody+1))
+	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBodyBytes+1))
 	c.body = string(body)
 	switch {
-	case len(body) > dashboardMaxBody:
+	case len(body) > dashboardMaxBodyBytes:
 		return errDashboardTooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return rejection(408, "Timed out reading the request body.", "")
+		return requestError(408, "Timed out reading the request body.", "")
 	case err != nil || !utf8.Valid(body) || strings.Contains(c.body, "\x00"):
-		return rejection(400, "The request body is incomplete or not UTF-8 text.", "")
+		return requestError(400, "The request body is incomplete or not UTF-8 text.", "")
 	}
 	return nil
 }

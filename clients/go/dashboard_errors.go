@@ -27,11 +27,11 @@ var (
 	errDashboardOutcomeUnknown = &httpError{status: 503, Code: "08007",
 		Message: "The connection was lost. The change may or may not have been applied.",
 		Hint:    "Check whether it took effect before you try again."}
-	errDashboardTooLarge = rejection(413, "The request is larger than 1 MB.", "")
+	errDashboardTooLarge = requestError(413, "The request is larger than 1 MB.", "")
 )
 
-// dashboardRemedies has hints for a failed lookup, by SQLSTATE.
-var dashboardRemedies = map[string]string{
+// dashboardSetupHints has hints for a failed lookup, by SQLSTATE.
+var dashboardSetupHints = map[string]string{
 	"0A000": "Connect the dashboard to a shard.",
 	"3F000": "Run CREATE EXTENSION jobq in this database.",
 	"42883": "Install or update the jobq extension in this database.",
@@ -40,7 +40,7 @@ var dashboardRemedies = map[string]string{
 
 var connectionErrorCode = regexp.MustCompile(`^(08|28|57P)`)
 
-func rejection(status int, message, hint string) *httpError {
+func requestError(status int, message, hint string) *httpError {
 	return &httpError{status: status, Code: "08P01", Message: message, Hint: hint}
 }
 
@@ -49,14 +49,14 @@ func (e *httpError) Error() string { return e.Message }
 func (e *httpError) response(method string) dashboardResponse {
 	if method == "POST" {
 		body, _ := json.Marshal(e)
-		return ownResponse(e.status, "Content-Type", "application/json", body)
+		return newDashboardResponse(e.status, "Content-Type", "application/json", body)
 	}
 	body := []byte(e.Message + "\n" + e.Hint)
-	return ownResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
+	return newDashboardResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
 }
 
-// ownResponse builds an error or a redirect, whose headers cannot depend on the database.
-func ownResponse(status int, header, value string, body []byte) dashboardResponse {
+// newDashboardResponse builds an error or a redirect, whose headers cannot depend on the database.
+func newDashboardResponse(status int, header, value string, body []byte) dashboardResponse {
 	return dashboardResponse{status, map[string]string{
 		"Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
 		"X-Content-Type-Options":  "nosniff",
@@ -65,33 +65,33 @@ func ownResponse(status int, header, value string, body []byte) dashboardRespons
 	}, body}
 }
 
-// explain turns a failed transaction's error into one for the user.
-func (m *mount) explain(c *dashboardCall, err error) *httpError {
-	var own *httpError
-	if errors.As(err, &own) {
-		return own
+// toHTTPError turns a failed transaction's error into one for the user.
+func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
+	var httpErr *httpError
+	if errors.As(err, &httpErr) {
+		return httpErr
 	}
-	var server interface{ SQLState() string } // pgx and lib/pq
-	if !errors.As(err, &server) || connectionErrorCode.MatchString(server.SQLState()) {
+	var serverErr interface{ SQLState() string } // pgx and lib/pq
+	if !errors.As(err, &serverErr) || connectionErrorCode.MatchString(serverErr.SQLState()) {
 		// Connection errors can name hosts and roles, so only the log gets them.
 		if c.request.Context().Err() == nil {
 			m.log().Warn("dashboard cannot reach the database", "err", err)
 		}
-		if c.arguments != "" {
+		if c.auditArguments != "" {
 			return errDashboardOutcomeUnknown
 		}
 		return &httpError{status: 503, Code: "08006",
 			Message: "The database is busy or unreachable."}
 	}
-	e := &httpError{status: 500, Code: server.SQLState(), Message: err.Error()}
-	if pg, ok := server.(*pgconn.PgError); ok {
+	e := &httpError{status: 500, Code: serverErr.SQLState(), Message: err.Error()}
+	if pg, ok := serverErr.(*pgconn.PgError); ok {
 		e.Message, e.Hint = pg.Message, pg.Hint
 		if !m.options.HidePayloads { // the detail can quote a row
 			e.Detail = pg.Detail
 		}
 	}
 	if c.route.Protocol == 0 {
-		e.status, e.Hint = 503, cmp.Or(dashboardRemedies[e.Code], e.Hint)
+		e.status, e.Hint = 503, cmp.Or(dashboardSetupHints[e.Code], e.Hint)
 	}
 	for prefix, status := range c.route.Statuses {
 		if strings.HasPrefix(e.Code, prefix) {

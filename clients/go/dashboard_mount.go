@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	dashboardProtocol = 1
-	dashboardKeptKeys = 1000
-	dashboardLookup   = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
+	dashboardProtocolVersion = 1
+	maxIdempotencyKeys       = 1000
+	routeLookupSQL           = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
 )
 
-// mount serves the files and statements that the extension provides. tools/web/README.md describes
+// dashboardMount serves the files and statements that the extension provides. tools/web/README.md describes
 // the protocol.
-type mount struct {
+type dashboardMount struct {
 	options DashboardOptions
 	pool    dashboardPool
 
-	mu   sync.Mutex
-	keys []string // idempotency keys of the latest changes
+	mu              sync.Mutex
+	idempotencyKeys []string // idempotency keys of the latest changes
 }
 
 type dashboardRoute struct {
@@ -41,12 +41,12 @@ type dashboardRoute struct {
 
 // dashboardCall is a request, and how far it has progressed.
 type dashboardCall struct {
-	request   *http.Request
-	path      string // relative to the mount, without a leading slash
-	user      DashboardUser
-	body      string
-	route     dashboardRoute
-	arguments string // set just before a change runs
+	request        *http.Request
+	path           string // relative to the mount, without a leading slash
+	user           DashboardUser
+	body           string
+	route          dashboardRoute
+	auditArguments string // set just before a change runs
 }
 
 type dashboardResponse struct {
@@ -55,10 +55,10 @@ type dashboardResponse struct {
 	body    []byte
 }
 
-func (m *mount) serve(c *dashboardCall) dashboardResponse {
+func (m *dashboardMount) serve(c *dashboardCall) dashboardResponse {
 	var body []byte
 	err := m.pool.transaction(c.request.Context(), func(query dashboardQuery) (err error) {
-		body, err = c.lookUp(query)
+		body, err = c.lookUpRoute(query)
 		if err == nil && c.request.Method == "POST" {
 			body, err = m.run(c, query, string(body))
 		}
@@ -66,38 +66,38 @@ func (m *mount) serve(c *dashboardCall) dashboardResponse {
 	})
 	response := dashboardResponse{http.StatusOK, c.route.Headers, body}
 	if etag := c.route.Headers["ETag"]; err != nil {
-		response = m.explain(c, err).response(c.request.Method)
+		response = m.toHTTPError(c, err).response(c.request.Method)
 	} else if etag != "" && strings.Contains(c.request.Header.Get("If-None-Match"), etag) {
 		response.status, response.body = http.StatusNotModified, nil
 	}
 	if c.route.Access == AccessWrite {
 		m.log().Info("dashboard change", "user", c.user.Name,
 			"function", strings.TrimPrefix(c.path, "api/"),
-			"status", response.status, "arguments", c.arguments)
+			"status", response.status, "arguments", c.auditArguments)
 	}
 	return response
 }
 
-// lookUp sets the call's route, and returns its file or statement.
-func (c *dashboardCall) lookUp(query dashboardQuery) (content []byte, err error) {
+// lookUpRoute sets the call's route, and returns its file or statement.
+func (c *dashboardCall) lookUpRoute(query dashboardQuery) (content []byte, err error) {
 	var route string
-	err = query(dashboardLookup, cmp.Or(c.path, "index.html")).Scan(&route, &content)
+	err = query(routeLookupSQL, cmp.Or(c.path, "index.html")).Scan(&route, &content)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, errDashboardNotFound
 	} else if err != nil {
 		return nil, err
 	}
 	err = json.Unmarshal([]byte(route), &c.route)
-	if c.route.Protocol != dashboardProtocol {
-		return nil, rejection(503, fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
-			c.route.Protocol, dashboardProtocol),
+	if c.route.Protocol != dashboardProtocolVersion {
+		return nil, requestError(503, fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
+			c.route.Protocol, dashboardProtocolVersion),
 			"Install the jobq library that matches the extension's version.")
 	}
 	return content, err
 }
 
 // run executes the call's statement, and returns the response body.
-func (m *mount) run(c *dashboardCall, query dashboardQuery, statement string) ([]byte, error) {
+func (m *dashboardMount) run(c *dashboardCall, query dashboardQuery, statement string) ([]byte, error) {
 	payloads := "shown"
 	if m.options.HidePayloads {
 		payloads = "hidden"
@@ -111,10 +111,10 @@ func (m *mount) run(c *dashboardCall, query dashboardQuery, statement string) ([
 			return nil, &httpError{status: 403, Code: "25006",
 				Message: "You have read-only access."}
 		}
-		if m.isRepeat(c) {
+		if m.isDuplicate(c) {
 			return nil, errDashboardOutcomeUnknown
 		}
-		if err := query(c.route.Audit, c.body).Scan(&c.arguments); err != nil {
+		if err := query(c.route.Audit, c.body).Scan(&c.auditArguments); err != nil {
 			return nil, err
 		}
 	}
@@ -136,9 +136,9 @@ func (m *mount) run(c *dashboardCall, query dashboardQuery, statement string) ([
 	return body, nil
 }
 
-// isRepeat records the call's idempotency key, and reports whether it was already known. Browsers
+// isDuplicate records the call's idempotency key, and reports whether it was already known. Browsers
 // resend a request if the connection breaks before the response arrives.
-func (m *mount) isRepeat(c *dashboardCall) bool {
+func (m *dashboardMount) isDuplicate(c *dashboardCall) bool {
 	header := c.request.Header.Get("Idempotency-Key")
 	if header == "" {
 		return false
@@ -146,12 +146,12 @@ func (m *mount) isRepeat(c *dashboardCall) bool {
 	key := fmt.Sprintf("%q %.100s", c.user.Name, header)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if slices.Contains(m.keys, key) {
+	if slices.Contains(m.idempotencyKeys, key) {
 		return true
 	}
-	if len(m.keys) == dashboardKeptKeys {
-		m.keys = m.keys[1:]
+	if len(m.idempotencyKeys) == maxIdempotencyKeys {
+		m.idempotencyKeys = m.idempotencyKeys[1:]
 	}
-	m.keys = append(m.keys, key)
+	m.idempotencyKeys = append(m.idempotencyKeys, key)
 	return false
 }

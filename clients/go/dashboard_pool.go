@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	dashboardConnections = 2
+	dashboardMaxConnections = 2
 	// dashboardTimeout applies to waiting for a connection, and again to using it.
 	dashboardTimeout = 10 * time.Second
 )
 
 // dashboardPool runs the dashboard's transactions on the application's pool.
 type dashboardPool struct {
-	from  any // a *pgxpool.Pool or a *sql.DB
-	slots chan struct{}
+	source any // a *pgxpool.Pool or a *sql.DB
+	slots  chan struct{}
 }
 
 type dashboardQuery func(statement string, args ...any) pgx.Row
@@ -26,29 +26,29 @@ type dashboardQuery func(statement string, args ...any) pgx.Row
 // transaction commits unless work returns an error. Cancelling ctx only stops the wait for a
 // connection, because interrupting a statement would cost the application that connection.
 func (p dashboardPool) transaction(ctx context.Context, work func(dashboardQuery) error) error {
-	waiting, cancel := context.WithTimeout(ctx, dashboardTimeout)
+	acquireCtx, cancel := context.WithTimeout(ctx, dashboardTimeout)
 	defer cancel()
 	select {
 	case p.slots <- struct{}{}:
 		defer func() { <-p.slots }()
-	case <-waiting.Done():
-		return waiting.Err()
+	case <-acquireCtx.Done():
+		return acquireCtx.Err()
 	}
-	if pool, ok := p.from.(*pgxpool.Pool); ok {
-		return dashboardPgxTransaction(waiting, pool, work)
+	if pool, ok := p.source.(*pgxpool.Pool); ok {
+		return dashboardPgxTransaction(acquireCtx, pool, work)
 	}
-	return dashboardSQLTransaction(waiting, p.from.(*sql.DB), work)
+	return dashboardSQLTransaction(acquireCtx, p.source.(*sql.DB), work)
 }
 
 func dashboardPgxTransaction(
-	waiting context.Context, pool *pgxpool.Pool, work func(dashboardQuery) error,
+	acquireCtx context.Context, pool *pgxpool.Pool, work func(dashboardQuery) error,
 ) error {
-	conn, err := pool.Acquire(waiting)
+	conn, err := pool.Acquire(acquireCtx)
 	if err != nil {
 		return err
 	}
 	defer conn.Release()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(waiting), dashboardTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), dashboardTimeout)
 	defer cancel()
 	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 	return pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
@@ -60,14 +60,14 @@ func dashboardPgxTransaction(
 }
 
 func dashboardSQLTransaction(
-	waiting context.Context, pool *sql.DB, work func(dashboardQuery) error,
+	acquireCtx context.Context, pool *sql.DB, work func(dashboardQuery) error,
 ) error {
-	conn, err := pool.Conn(waiting)
+	conn, err := pool.Conn(acquireCtx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(waiting), dashboardTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(acquireCtx), dashboardTimeout)
 	defer cancel()
 	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {

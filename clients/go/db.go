@@ -25,31 +25,31 @@ func SQL(db interface {
 			if f := v.FieldByName(name); f.IsValid() && f.CanInterface() {
 				switch inner := f.Interface().(type) {
 				case *sql.Tx:
-					return standard{inner}
+					return sqlAdapter{inner}
 				case *sql.Conn:
-					return standard{inner}
+					return sqlAdapter{inner}
 				case *sql.DB:
-					return standard{inner}
+					return sqlAdapter{inner}
 				}
 			}
 		}
 	}
-	return standard{db}
+	return sqlAdapter{db}
 }
 
-type standard struct {
+type sqlAdapter struct {
 	db interface {
 		QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	}
 }
 
-func (s standard) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+func (s sqlAdapter) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
 	return s.db.QueryRowContext(ctx, query, args...)
 }
 
-// driverOf returns the connection or transaction that the application has passed.
-func driverOf(db DB) any {
-	if s, ok := db.(standard); ok {
+// unwrapDB returns the connection or transaction that the application has passed.
+func unwrapDB(db DB) any {
+	if s, ok := db.(sqlAdapter); ok {
 		return s.db
 	}
 	return db

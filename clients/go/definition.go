@@ -15,8 +15,8 @@ import (
 type Definition[T any] struct {
 	name, queue string
 	options     []EnqueueOption
-	keys        map[string]func(T) string // by the names of their SQL arguments
-	cost        func(T) int
+	keyFuncs    map[string]func(T) string // by the names of their SQL arguments
+	costFunc    func(T) int
 	backoff     BackoffFunc
 
 	aroundEnqueue []EnqueueMiddleware
@@ -47,16 +47,16 @@ func (d Definition[T]) WithUniqueKey(key func(T) string) Definition[T] {
 
 // WithCost returns a copy of the definition that computes each job's [Cost] from its payload.
 func (d Definition[T]) WithCost(cost func(T) int) Definition[T] {
-	d.cost = cost
+	d.costFunc = cost
 	return d
 }
 
 func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 	keys := map[string]func(T) string{}
-	for other, function := range d.keys {
+	for other, function := range d.keyFuncs {
 		keys[other] = function
 	}
-	keys[name], d.keys = key, keys
+	keys[name], d.keyFuncs = key, keys
 	return d
 }
 
@@ -73,7 +73,7 @@ func (d Definition[T]) withKey(name string, key func(T) string) Definition[T] {
 func (d Definition[T]) Enqueue(
 	ctx context.Context, db DB, payload T, options ...EnqueueOption,
 ) (id int64, err error) {
-	err = d.call(ctx, db, &id, "enqueue", []T{payload}, combine(options))
+	err = d.sendJobs(ctx, db, &id, "enqueue", []T{payload}, combineOptions(options))
 	return id, err
 }
 
@@ -89,13 +89,13 @@ func (d Definition[T]) EnqueueMany(
 	if len(payloads) == 0 {
 		return nil, nil
 	}
-	var answer string
-	err := d.call(ctx, db, &answer, "enqueue_many", payloads, combine(options))
+	var idsJSON string
+	err := d.sendJobs(ctx, db, &idsJSON, "enqueue_many", payloads, combineOptions(options))
 	if err != nil {
 		return nil, err
 	}
 	var ids []int64
-	err = json.Unmarshal([]byte(answer), &ids)
+	err = json.Unmarshal([]byte(idsJSON), &ids)
 	return ids, err
 }
 
@@ -108,7 +108,7 @@ func (d Definition[T]) EnqueueMany(
 func (d Definition[T]) OpenBatch(
 	ctx context.Context, db DB, payload T, options ...EnqueueOption,
 ) (batch int64, err error) {
-	err = d.call(ctx, db, &batch, "open_batch", []T{payload}, combine(options))
+	err = d.sendJobs(ctx, db, &batch, "open_batch", []T{payload}, combineOptions(options))
 	return batch, err
 }
 
@@ -123,13 +123,13 @@ func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error
 // assertions. It includes uncommitted jobs in db's transaction. Payloads are returned as stored,
 // without running middleware.
 func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
-	var answer string
+	var payloadsJSON string
 	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
 		WHERE queue = $1 AND coalesce(name, '') = $2
 		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
-		d.queue, d.name).Scan(&answer)
+		d.queue, d.name).Scan(&payloadsJSON)
 	if err == nil {
-		err = json.Unmarshal([]byte(answer), &payloads)
+		err = json.Unmarshal([]byte(payloadsJSON), &payloads)
 	}
 	return payloads, withHint(err)
 }
@@ -143,13 +143,13 @@ func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err e
 // The status tells you whether the signal woke the job or was stored for later.
 func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 	options ...SignalOption) (status SignalStatus, err error) {
-	a, err := collect("signal", 0, combine(options))
+	a, err := newCallWithOptions("signal", 0, combineOptions(options))
 	if err != nil {
 		return "", err
 	}
 	var key *string
-	if given, ok := a.named["unique_key"]; ok {
-		key = &given.value
+	if arg, ok := a.args["unique_key"]; ok {
+		key = &arg.value
 	}
 	value, err := marshalStorable("payload", payload)
 	if err == nil {
@@ -160,28 +160,28 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any,
 }
 
 // defaults returns the definition's options, including those computed from the payloads.
-func (d Definition[T]) defaults(payloads []T) option {
-	return func(a *arguments) {
-		combine(d.options).apply(a)
-		for name, key := range d.keys {
+func (d Definition[T]) defaults(payloads []T) optionFunc {
+	return func(a *sqlCall) {
+		combineOptions(d.options).apply(a)
+		for name, key := range d.keyFuncs {
 			keys := make([]string, len(payloads))
 			for i, payload := range payloads {
 				keys[i] = key(payload)
 			}
-			if a.many > 0 {
+			if a.bulkCount > 0 {
 				setKeys(name+"s", keys).apply(a)
 			} else if keys[0] != "" {
 				a.add(name, "text", keys[0])
 			}
 		}
-		if d.cost == nil {
+		if d.costFunc == nil {
 			return
 		}
 		costs := make([]int, len(payloads))
 		for i, payload := range payloads {
-			costs[i] = d.cost(payload)
+			costs[i] = d.costFunc(payload)
 		}
-		if a.many > 0 {
+		if a.bulkCount > 0 {
 			Costs(costs...).apply(a)
 		} else {
 			Cost(costs[0]).apply(a)
@@ -189,15 +189,15 @@ func (d Definition[T]) defaults(payloads []T) option {
 	}
 }
 
-// arguments returns those of an SQL function that adds jobs, except for the queue and the payloads.
-func (d Definition[T]) arguments(
-	function string, payloads []T, options option,
-) (*arguments, error) {
-	many := 0
+// buildCall returns those of an SQL function that adds jobs, except for the queue and the payloads.
+func (d Definition[T]) buildCall(
+	function string, payloads []T, options optionFunc,
+) (*sqlCall, error) {
+	bulkCount := 0
 	if function == "enqueue_many" {
-		many = len(payloads)
+		bulkCount = len(payloads)
 	}
-	a, err := collect(function, many, d.defaults(payloads), options)
+	a, err := newCallWithOptions(function, bulkCount, d.defaults(payloads), options)
 	if err != nil {
 		return nil, err
 	}
@@ -206,51 +206,51 @@ func (d Definition[T]) arguments(
 	} else if d.name != "" {
 		a.add("name", "text", d.name)
 	}
-	if _, has := a.named["unique_key"]; many == 0 && !has && d.keys["unique_key"] != nil {
+	if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey && d.keyFuncs["unique_key"] != nil {
 		// The function of the definition says that this job is not unique.
 		for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
-			delete(a.named, name)
+			delete(a.args, name)
 		}
 	}
 	return a, nil
 }
 
-// call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
-func (d Definition[T]) call(
-	ctx context.Context, db DB, answer any, function string, payloads []T, options option,
+// sendJobs calls an SQL function that adds jobs, inside the middleware, and scans its answer.
+func (d Definition[T]) sendJobs(
+	ctx context.Context, db DB, dest any, function string, payloads []T, options optionFunc,
 ) error {
-	a, err := d.arguments(function, payloads, options)
+	a, err := d.buildCall(function, payloads, options)
 	if err != nil {
 		return err
 	}
 	jobs := make([]NewJob, len(payloads))
 	for i, payload := range payloads {
 		jobs[i] = NewJob{Name: d.name, Queue: d.queue, Headers: a.headers, Scheduled: function == "schedule"}
-		if jobs[i].Payload, err = writePayload(payload); err != nil {
+		if jobs[i].Payload, err = encodePayload(payload); err != nil {
 			return err
 		}
 	}
-	send := func(ctx context.Context) error { return a.send(ctx, db, answer, d.queue, jobs) }
+	send := func(ctx context.Context) error { return a.send(ctx, db, dest, d.queue, jobs) }
 	if len(d.aroundEnqueue) == 0 {
 		return send(ctx)
 	}
-	shown := make([]*NewJob, len(jobs))
+	exposedJobs := make([]*NewJob, len(jobs))
 	for i := range jobs {
-		shown[i], jobs[i].Headers = &jobs[i], map[string]any{}
+		exposedJobs[i], jobs[i].Headers = &jobs[i], map[string]any{}
 		for name, value := range a.headers {
 			jobs[i].Headers[name] = value
 		}
 	}
-	return d.insideEnqueue(ctx, shown, send)
+	return d.runEnqueueMiddleware(ctx, exposedJobs, send)
 }
 
 // enqueue adds one job by the call that costs the server least. That returns null if the queue has
 // to be created.
-func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
-	members := a.describe(job.Headers)
-	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), members["name"]}
-	if delete(members, "name"); len(members) > 0 {
-		text, err := marshalStorable("", members)
+func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
+	jobOptions := a.encodeJobOptions(job.Headers)
+	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), jobOptions["name"]}
+	if delete(jobOptions, "name"); len(jobOptions) > 0 {
+		text, err := marshalStorable("", jobOptions)
 		if err != nil {
 			return 0, fmt.Errorf("jobq: the headers are not JSON-serializable: %w", err)
 		}
@@ -272,11 +272,11 @@ func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob
 
 // send runs the statement. It creates the queue if it is missing and the role may, without an error
 // that would abort the transaction of the application.
-func (a *arguments) send(
-	ctx context.Context, db DB, answer any, queue string, jobs []NewJob,
+func (a *sqlCall) send(
+	ctx context.Context, db DB, dest any, queue string, jobs []NewJob,
 ) (err error) {
 	if a.function == "enqueue" {
-		*answer.(*int64), err = a.enqueue(ctx, db, queue, jobs[0])
+		*dest.(*int64), err = a.enqueue(ctx, db, queue, jobs[0])
 		return err
 	}
 	payloads, headers, hasHeaders := make([][]byte, len(jobs)), make([]map[string]any, len(jobs)), false
@@ -286,11 +286,11 @@ func (a *arguments) send(
 		}
 	}
 	var allHeaders any = headers[0]
-	selected := "coalesce(%s, 0)"
-	if a.many > 0 {
+	selectFormat := "coalesce(%s, 0)"
+	if a.bulkCount > 0 {
 		allHeaders = headers
 		a.add("payloads", "jsonb", "["+string(bytes.Join(payloads, []byte(",")))+"]")
-		selected = "(SELECT json_agg(job_id ORDER BY ord)::text FROM %s)"
+		selectFormat = "(SELECT json_agg(job_id ORDER BY ord)::text FROM %s)"
 	} else {
 		a.add("payload", "jsonb", string(payloads[0]))
 	}
@@ -305,6 +305,6 @@ func (a *arguments) send(
 	if a.function == "schedule" {
 		return a.schedule(ctx, db, queue)
 	}
-	call, values := a.call()
-	return creatingQueue(ctx, db, queue, answer, fmt.Sprintf(selected, call), values...)
+	call, values := a.toSQL()
+	return queryCreatingQueue(ctx, db, queue, dest, fmt.Sprintf(selectFormat, call), values...)
 }

@@ -12,38 +12,38 @@ import (
 )
 
 const (
-	shortLine      = 8   // a first line with fewer words may be just a heading
-	afterShortLine = 5   // words to add; more would tend to include the job's data
-	afterOpening   = 20  // words to add to a line that ends in a colon or an opening bracket
-	visibleBytes   = 180 // how much of a line is sure to be part of its kind
-	partBytes      = 300 // the server reads only the start of an error
+	minSummaryWords     = 8   // a first line with fewer words may be just a heading
+	wordsAfterShortLine = 5   // words to add; more would tend to include the job's data
+	wordsAfterLeadIn    = 20  // words to add to a line that ends in a colon or an opening bracket
+	errorKindBytes      = 180 // how much of a line is sure to be part of its kind
+	maxPartBytes        = 300 // the server reads only the start of an error
 )
 
 var (
-	wordPattern    = regexp.MustCompile(`\S*[\pL\pN]\S*`)
-	cutWordPattern = regexp.MustCompile(`[!#-~]*$`)
-	openingPattern = regexp.MustCompile(`^(.*[:[{(])?\s*\n`)
-	idPattern      = regexp.MustCompile(`[\w.:/@+-]*[\d@][\w.:/@+-]*`)
+	wordPattern        = regexp.MustCompile(`\S*[\pL\pN]\S*`)
+	partialWordPattern = regexp.MustCompile(`[!#-~]*$`)
+	leadInPattern      = regexp.MustCompile(`^(.*[:[{(])?\s*\n`)
+	idPattern          = regexp.MustCompile(`[\w.:/@+-]*[\d@][\w.:/@+-]*`)
 )
 
-// summary returns the message on one line, followed by the first root cause that it does not
+// summaryLine returns the message on one line, followed by the first root cause that it does not
 // mention.
-func summary(message string, rootCauses []string) string {
-	line := oneLine(message)
+func summaryLine(message string, rootCauses []string) string {
+	line := toSingleLine(message)
 	for _, root := range rootCauses {
-		if cause := oneLine(root); !mentions(line, cause) {
+		if cause := toSingleLine(root); !includesCause(line, cause) {
 			if line == "" {
 				return cause
 			}
-			return clip(line) + "; caused by " + cause
+			return truncate(line) + "; caused by " + cause
 		}
 	}
 	return line
 }
 
-// summarized returns the parts with which a stored error begins: its summary, and any more of its
+// prependSummary returns the parts with which a stored error begins: its summary, and any more of its
 // text.
-func summarized(line, text string) []string {
+func prependSummary(line, text string) []string {
 	switch {
 	case strings.HasPrefix(line, text):
 		return []string{line}
@@ -53,50 +53,50 @@ func summarized(line, text string) []string {
 	return []string{line, text}
 }
 
-// clip truncates between words, because the dashboard cannot recognize half of a secret.
-func clip(text string) string {
-	if len(text) <= partBytes {
+// truncate truncates between words, because the dashboard cannot recognize half of a secret.
+func truncate(text string) string {
+	if len(text) <= maxPartBytes {
 		return text
 	}
-	return cutWordPattern.ReplaceAllString(strings.ToValidUTF8(text[:partBytes], ""), "") + "..."
+	return partialWordPattern.ReplaceAllString(strings.ToValidUTF8(text[:maxPartBytes], ""), "") + "..."
 }
 
-// oneLine returns a message's first line, continued from the following lines if it says too little.
-func oneLine(message string) string {
+// toSingleLine returns a message's first line, continued from the following lines if it says too little.
+func toSingleLine(message string) string {
 	lines := strings.Split(strings.TrimSpace(message), "\n")
 	line, rest := strings.TrimSpace(lines[0]), lines[1:]
-	opens, wanted := openingPattern.MatchString(message), afterShortLine
-	if opens {
-		wanted = afterOpening
-	} else if len(wordPattern.FindAllString(line, shortLine)) == shortLine {
+	isLeadIn, wordsLeft := leadInPattern.MatchString(message), wordsAfterShortLine
+	if isLeadIn {
+		wordsLeft = wordsAfterLeadIn
+	} else if len(wordPattern.FindAllString(line, minSummaryWords)) == minSummaryWords {
 		return line
 	}
 	for i, next := range rest {
 		for _, word := range strings.Fields(next) {
-			if wanted == 0 {
+			if wordsLeft == 0 {
 				for _, last := range slices.Backward(rest[i:]) {
 					if !wordPattern.MatchString(last) {
 						continue
 					}
-					if !opens {
+					if !isLeadIn {
 						return line + " [...]"
 					}
-					return clip(line) + " [...] " + clip(strings.TrimSpace(last))
+					return truncate(line) + " [...] " + truncate(strings.TrimSpace(last))
 				}
 				return line
 			}
 			line += " " + word
 			if wordPattern.MatchString(word) {
-				wanted--
+				wordsLeft--
 			}
 		}
 	}
 	return line
 }
 
-// mentions reports whether the line has the cause early enough for it to be part of the kind.
-func mentions(line, cause string) bool {
+// includesCause reports whether the line has the cause early enough for it to be part of the kind.
+func includesCause(line, cause string) bool {
 	before, _, found := strings.Cut(line, cause)
 	return found &&
-		(before == "" || len(idPattern.ReplaceAllString(before+cause, "?")) <= visibleBytes)
+		(before == "" || len(idPattern.ReplaceAllString(before+cause, "?")) <= errorKindBytes)
 }

@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	maxErrorBytes = 8000 // the server cuts an error after 8,192 bytes
-	maxErrors     = 100  // of a chain, which may be a circle
+	maxErrorBytes    = 8000 // the server cuts an error after 8,192 bytes
+	maxChainedErrors = 100  // of a chain, which may be a circle
 )
 
 // errorText is what is stored of an error: its text, with the stack if it has one, and what that
 // text leaves out of its causes. The server accepts it, and does not cut it.
 func errorText(err error) string {
-	parts := summarized(summary(messageOf(err), rootCauses(err)), fmt.Sprintf("%+v", err))
-	add := func(label, more string) {
-		if !strings.Contains(strings.Join(parts, "\n"), more) && len(parts) < 10 {
-			parts = append(parts, label+more)
+	parts := prependSummary(summaryLine(errorMessage(err), rootCauses(err)), fmt.Sprintf("%+v", err))
+	add := func(label, detail string) {
+		if !strings.Contains(strings.Join(parts, "\n"), detail) && len(parts) < 10 {
+			parts = append(parts, label+detail)
 		}
 	}
-	for causes, i := []error{err}, 0; i < len(causes) && i < maxErrors; i++ {
+	for causes, i := []error{err}, 0; i < len(causes) && i < maxChainedErrors; i++ {
 		if i > 0 {
 			add("Caused by: ", fmt.Sprintf("%+v", causes[i]))
 		}
@@ -30,19 +30,19 @@ func errorText(err error) string {
 			add("", e.Detail)
 			add("", e.Hint)
 		}
-		causes = append(causes, causesOf(causes[i])...)
+		causes = append(causes, directCauses(causes[i])...)
 	}
-	return fit(parts...)
+	return joinTruncated(parts...)
 }
 
-// messageOf returns an error's message, without the stack trace of a panic.
-func messageOf(err error) string {
+// errorMessage returns an error's message, without the stack trace of a panic.
+func errorMessage(err error) string {
 	message, _, _ := strings.Cut(fmt.Sprint(err), "\ngoroutine ")
 	return message
 }
 
-// causesOf returns the errors that err wraps directly.
-func causesOf(err error) (causes []error) {
+// directCauses returns the errors that err wraps directly.
+func directCauses(err error) (causes []error) {
 	defer func() { _ = recover() }() // Unwrap can panic, for example on a nil pointer
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
@@ -55,32 +55,32 @@ func causesOf(err error) (causes []error) {
 
 // rootCauses returns the messages of the error's innermost causes, depth first.
 func rootCauses(err error) (roots []string) {
-	pending := causesOf(err)
-	for i := 0; len(pending) > 0 && i < maxErrors; i++ {
-		causes := causesOf(pending[0])
+	pending := directCauses(err)
+	for i := 0; len(pending) > 0 && i < maxChainedErrors; i++ {
+		causes := directCauses(pending[0])
 		if len(causes) == 0 {
-			roots = append(roots, messageOf(pending[0]))
+			roots = append(roots, errorMessage(pending[0]))
 		}
 		pending = append(causes, pending[1:]...)
 	}
 	return roots
 }
 
-// fit joins the parts as lines. The longest lose their middle, so that none pushes out another.
-func fit(parts ...string) string {
-	const gap = " [...] "
+// joinTruncated joins the parts as lines. The longest lose their middle, so that none pushes out another.
+func joinTruncated(parts ...string) string {
+	const marker = " [...] "
 	order := make([]int, len(parts))
 	for i, part := range parts {
 		order[i], parts[i] = i, strings.ReplaceAll(strings.ToValidUTF8(part, "?"), "\x00", `\x00`)
 	}
 	slices.SortFunc(order, func(a, b int) int { return len(parts[a]) - len(parts[b]) })
-	room := maxErrorBytes
+	bytesLeft := maxErrorBytes
 	for done, i := range order {
-		if share := room / (len(parts) - done); len(parts[i]) > share {
-			half := (share - len(gap)) / 2
-			parts[i] = strings.ToValidUTF8(parts[i][:half]+gap+parts[i][len(parts[i])-half:], "")
+		if share := bytesLeft / (len(parts) - done); len(parts[i]) > share {
+			half := (share - len(marker)) / 2
+			parts[i] = strings.ToValidUTF8(parts[i][:half]+marker+parts[i][len(parts[i])-half:], "")
 		}
-		room -= len(parts[i])
+		bytesLeft -= len(parts[i])
 	}
 	return strings.Join(parts, "\n")
 }

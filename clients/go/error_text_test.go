@@ -29,9 +29,9 @@ func TestFirstLineNamesTheRootCause(t *testing.T) {
 		{errors.Join(errors.New(sentence), refused), sentence + "; caused by refused"},
 		{RetryIn(0, &opaqueError{refused}), "sync failed; caused by refused"},
 		{cycle, "sync failed"},
-		{panicked("boom"), "panic: boom"},
-		{fmt.Errorf("traced: %w", panicked("boom")), "traced: panic: boom"},
-		{panicked(&opaqueError{refused}), "panic: sync failed; caused by refused"},
+		{panicError("boom"), "panic: boom"},
+		{fmt.Errorf("traced: %w", panicError("boom")), "traced: panic: boom"},
+		{panicError(&opaqueError{refused}), "panic: sync failed; caused by refused"},
 	} {
 		if got, _, _ := strings.Cut(errorText(c.err), "\n"); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)

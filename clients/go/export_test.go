@@ -6,20 +6,20 @@ import "time"
 // prepared statements. After each completion, it runs the statement between.
 func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 	defer w.results.conn.close()
-	none := ids(0, nil)
+	none := bigintArrayParam(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
-		err = w.results.conn.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)",
-			[]arg{none, none}, nil)
+		err = w.results.conn.query(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)",
+			[]queryParam{none, none}, nil)
 		if err == nil {
-			err = w.results.conn.rows(time.Minute, between, nil, nil)
+			err = w.results.conn.query(time.Minute, between, nil, nil)
 		}
 	}
 	if err != nil {
 		return 0, err
 	}
-	err = w.results.conn.rows(time.Minute,
+	err = w.results.conn.query(time.Minute,
 		"SELECT generic_plans + custom_plans FROM pg_prepared_statements",
-		nil, func(row [][]byte) { runs = number(row[0]) })
+		nil, func(row [][]byte) { runs = decodeInt(row[0]) })
 	return runs, err
 }
 
@@ -29,12 +29,12 @@ func GenericPlans(w *Worker) (plans int64, err error) {
 	defer w.results.conn.close()
 	var batch []*operation
 	for len(batch) < 8 {
-		batch = append(batch, &operation{action: note, job: &Job{ID: 1, Token: 1}})
+		batch = append(batch, &operation{action: actionUpdate, job: &Job{ID: 1, Token: 1}})
 		if _, err = w.results.execute(batch, time.Duration(len(batch))*time.Second); err != nil {
 			return 0, err
 		}
 	}
-	err = w.results.conn.rows(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
-		nil, func(row [][]byte) { plans = number(row[0]) })
+	err = w.results.conn.query(time.Minute, "SELECT generic_plans FROM pg_prepared_statements",
+		nil, func(row [][]byte) { plans = decodeInt(row[0]) })
 	return plans, err
 }

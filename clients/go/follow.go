@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	followPause    = 100 * time.Millisecond // between two queries
-	followPatience = 30 * time.Second       // how long the server may be away
-	pageSize       = 1000                   // lines of a job, or events, in one answer
+	pollInterval  = 100 * time.Millisecond // between two queries
+	outageTimeout = 30 * time.Second       // how long the server may be away
+	pageSize      = 1000                   // lines of a job, or events, in one answer
 )
 
 // LogLine is a line in the job log, as delivered by [Follow].
@@ -42,8 +42,8 @@ type logRequest struct {
 	reply      chan logPage
 }
 
-// followers has the requests for the next query, of each database that is asked.
-var followers = struct {
+// logFollowers has the requests for the next query, of each database that is asked.
+var logFollowers = struct {
 	sync.Mutex
 	waiting map[DB][]logRequest
 }{waiting: map[DB][]logRequest{}}
@@ -58,13 +58,13 @@ func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) e
 		// It would fail the query of all followers.
 		return fmt.Errorf("jobq: startAfter must be a non-negative integer, not %d", startAfter)
 	}
-	if !reflect.TypeOf(driverOf(db)).Comparable() {
+	if !reflect.TypeOf(unwrapDB(db)).Comparable() {
 		db = &struct{ DB }{db}
 	}
 	for {
 		var page logPage
 		select {
-		case page = <-askForLog(db, logRequest{id, startAfter, make(chan logPage, 1)}):
+		case page = <-requestLogPage(db, logRequest{id, startAfter, make(chan logPage, 1)}):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -80,27 +80,27 @@ func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) e
 	}
 }
 
-func askForLog(db DB, request logRequest) chan logPage {
-	followers.Lock()
-	defer followers.Unlock()
-	requests, served := followers.waiting[db]
-	followers.waiting[db] = append(requests, request)
-	if !served {
-		go serveLogs(db)
+func requestLogPage(db DB, request logRequest) chan logPage {
+	logFollowers.Lock()
+	defer logFollowers.Unlock()
+	requests, polling := logFollowers.waiting[db]
+	logFollowers.waiting[db] = append(requests, request)
+	if !polling {
+		go pollLogs(db)
 	}
 	return request.reply
 }
 
-func serveLogs(db DB) {
-	for ; ; time.Sleep(followPause) {
-		followers.Lock()
-		requests := followers.waiting[db]
-		if followers.waiting[db] = nil; requests == nil {
-			delete(followers.waiting, db)
-			followers.Unlock()
+func pollLogs(db DB) {
+	for ; ; time.Sleep(pollInterval) {
+		logFollowers.Lock()
+		requests := logFollowers.waiting[db]
+		if logFollowers.waiting[db] = nil; requests == nil {
+			delete(logFollowers.waiting, db)
+			logFollowers.Unlock()
 			return
 		}
-		followers.Unlock()
+		logFollowers.Unlock()
 		pages, err := readLogs(db, requests)
 		for i, request := range requests {
 			if err != nil {
@@ -116,7 +116,7 @@ func serveLogs(db DB) {
 // last lines.
 func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
 	list, _ := json.Marshal(requests)
-	err = readPatiently(context.Background(), db, &pages, `SELECT json_agg(json_build_object(
+	err = queryWithRetry(context.Background(), db, &pages, `SELECT json_agg(json_build_object(
 			'ended', coalesce(j.state IN ('completed', 'dead', 'cancelled', 'expired'), true),
 			'lines', CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)
 				FROM jobq.job_log(f.job, f.start_after, $2::text::int) l) END)
@@ -128,10 +128,10 @@ func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
 	return pages, err
 }
 
-// readPatiently reads the JSON that a query returns into value. It tries again while the server is
-// away, for at most followPatience.
-func readPatiently(ctx context.Context, db DB, value any, query string, args ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, followPatience)
+// queryWithRetry reads the JSON that a query returns into value. It tries again while the server is
+// away, for at most outageTimeout.
+func queryWithRetry(ctx context.Context, db DB, value any, query string, args ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, outageTimeout)
 	defer cancel()
 	for {
 		var text string
@@ -140,8 +140,8 @@ func readPatiently(ctx context.Context, db DB, value any, query string, args ...
 			return json.Unmarshal([]byte(text), value)
 		}
 		state := sqlState(err)
-		final := state != "" && strings.Contains("0A 22 25 3F 42 JQ", state[:2])
-		if final || within(ctx.Done(), 5*followPause, nil) {
+		permanent := state != "" && strings.Contains("0A 22 25 3F 42 JQ", state[:2])
+		if permanent || waitFor(ctx.Done(), 5*pollInterval, nil) {
 			return withHint(err)
 		}
 	}

@@ -11,31 +11,31 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errRouter = errors.New("transactional handlers do not work through a router, which cannot " +
+var errRouterUnsupported = errors.New("transactional handlers do not work through a router, which cannot " +
 	"commit the job together with the handler's writes: connect directly to the job's shard")
 
 var (
-	errCommit = Discard("a handler must not commit its transaction: return nil to commit")
-	errEnded  = Discard("a transactional handler must not commit or roll back its transaction. " +
+	errCommitInHandler = Discard("a handler must not commit its transaction: return nil to commit")
+	errTxEnded         = Discard("a transactional handler must not commit or roll back its transaction. " +
 		"The job is not retried, because that could repeat its writes")
 )
 
-// guarded is a transaction that the handler cannot commit.
-type guarded struct{ pgx.Tx }
+// noCommitTx is a transaction that the handler cannot commit.
+type noCommitTx struct{ pgx.Tx }
 
-func (guarded) Commit(context.Context) error { return errCommit }
+func (noCommitTx) Commit(context.Context) error { return errCommitInHandler }
 
-// closed tells whether the error comes from a transaction after its Commit or Rollback. A broken
+// isTxClosedError tells whether the error comes from a transaction after its Commit or Rollback. A broken
 // connection has other errors. At the end of the context, database/sql rolls back by itself.
-func closed(ctx context.Context, err error) bool {
+func isTxClosedError(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed))
 }
 
-// hasEnded tells whether a handler that has failed has ended its transaction before, in whatever
+// txHasEnded tells whether a handler that has failed has ended its transaction before, in whatever
 // way. The server refuses a savepoint outside of a transaction.
-func hasEnded(ctx context.Context, db DB) bool {
+func txHasEnded(ctx context.Context, db DB) bool {
 	err := db.QueryRow(ctx, "SAVEPOINT jobq").Scan()
-	return closed(ctx, err) || sqlState(err) == "25P01"
+	return isTxClosedError(ctx, err) || sqlState(err) == "25P01"
 }
 
 // Handle registers the handler for a job definition.
@@ -52,29 +52,29 @@ func hasEnded(ctx context.Context, db DB) bool {
 // for this name and queue.
 func Handle[T any](w *Worker, definition Definition[T],
 	fn func(ctx context.Context, payload T, job *Job) (any, error)) {
-	checkArgument(definition.name, "handler", fn)
-	if !w.slots.serves(definition.queue) {
-		w.settings.log.Warn(fmt.Sprintf(
+	panicIfNil(definition.name, "handler", fn)
+	if !w.slots.hasQueue(definition.queue) {
+		w.config.log.Warn(fmt.Sprintf(
 			"job %q has a handler, but this worker does not process its queue: add %q to the "+
 				"worker's queues",
 			definition.name, definition.queue))
 	}
 	run := func(ctx context.Context, job *Job) ([]byte, error) {
-		payload, err := readPayload[T](job.payload)
+		payload, err := decodePayload[T](job.payload)
 		if err != nil {
 			return nil, fmt.Errorf("cannot decode the payload into the handler's payload type: %w",
 				err)
 		}
-		value, err := liftOutcome(fn(ctx, payload, job))
+		value, err := outcomeResultToError(fn(ctx, payload, job))
 		if err != nil || value == nil {
 			return nil, err
 		}
 		return w.runner.encodeResult(job, value), nil
 	}
 	w.runner.handlers.add(definition.queue, definition.name, &handler{
-		run:     run,
-		around:  slices.Concat(w.settings.around, definition.aroundJob),
-		backoff: definition.backoff,
+		run:        run,
+		middleware: slices.Concat(w.config.middleware, definition.aroundJob),
+		backoff:    definition.backoff,
 	})
 }
 
@@ -92,17 +92,17 @@ func Handle[T any](w *Worker, definition Definition[T],
 func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
-	checkArgument(definition.name, "pool", pool)
-	handleIn(w, definition, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(guarded{tx}, tx) })
+	panicIfNil(definition.name, "pool", pool)
+	registerTxHandler(w, definition, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(noCommitTx{tx}, tx) })
 	}, fn)
 }
 
 // HandleSQL is like [HandleTx], but for database/sql.
 func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
-	checkArgument(definition.name, "database", db)
-	handleIn(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
+	panicIfNil(definition.name, "database", db)
+	registerTxHandler(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -125,53 +125,53 @@ func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 func HandleIn[T, Tx any](w *Worker, definition Definition[T],
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
-	checkArgument(definition.name, "begin function", begin)
-	handleIn(w, definition, nil, begin, fn)
+	panicIfNil(definition.name, "begin function", begin)
+	registerTxHandler(w, definition, nil, begin, fn)
 }
 
-// handleIn is HandleIn that also gets the pool from which begin takes its connection, or nil.
-func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
+// registerTxHandler is HandleIn that also gets the pool from which begin takes its connection, or nil.
+func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
-	checkArgument(definition.name, "handler", fn)
-	pool := w.pools.register(from, definition.queue)
-	once := func(ctx context.Context, payload T, job *Job) (value any, err error) {
+	panicIfNil(definition.name, "handler", fn)
+	pool := w.pools.register(source, definition.queue)
+	runOnce := func(ctx context.Context, payload T, job *Job) (value any, err error) {
 		committed, checkpointBefore := false, job.checkpoint.Load()
 		defer func() {
 			if !committed {
 				job.checkpoint.Store(checkpointBefore)
 			}
 			if job.db = nil; err != nil {
-				job.lock(false)
+				job.setLockedByTx(false)
 			}
 		}()
 		began, suspended, begin := false, false, begin
-		if tx, ok := driverOf(job.db).(Tx); ok { // RunAllIn has the transaction of a test
+		if tx, ok := unwrapDB(job.db).(Tx); ok { // RunAllIn has the transaction of a test
 			db := job.db
 			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
 		}
 		job.hasTx = true
 		pool.track(job, false)
-		defer pool.forget(job)
+		defer pool.untrack(job)
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			began = true
 			pool.track(job, true)
-			if err := job.mayStart(); err != nil {
+			if err := job.checkCanStart(); err != nil {
 				return err
 			}
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
-			job.setEnding(false)
-			value, err = liftOutcome(fn(ctx, payload, job, tx))
+			job.setFinishingInTx(false)
+			value, err = outcomeResultToError(fn(ctx, payload, job, tx))
 			if stepErr := job.stepError(); stepErr != nil {
 				err = stepErr
 			}
-			job.setEnding(true)
+			job.setFinishingInTx(true)
 			if suspended = errors.Is(err, ErrSuspended); suspended {
 				return nil // what the handler has written until here is committed
 			}
-			if err != nil && job.runner != nil && hasEnded(ctx, db) {
-				return errEnded
+			if err != nil && job.runner != nil && txHasEnded(ctx, db) {
+				return errTxEnded
 			}
 			if err != nil || job.runner == nil {
 				return err
@@ -188,36 +188,36 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 				`SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
 			if err == nil && resp.status == "" {
-				err = errRouter
-			} else if closed(ctx, err) {
-				err = errEnded
+				err = errRouterUnsupported
+			} else if isTxClosedError(ctx, err) {
+				err = errTxEnded
 			}
 			return err
 		})
 		committed = err == nil
 		// Code of the application may have another pool for the next job.
-		if !began && job.runner != nil && pool.from != nil && isClosedPool(err) {
+		if !began && job.runner != nil && pool.source != nil && isClosedPool(err) {
 			return nil, w.pools.handleClosed(job, err)
 		}
 		if err == nil && suspended {
 			if err = ErrSuspended; job.runner != nil {
-				job.leave()
+				job.markLeaseGone()
 			}
 		}
 		return value, err
 	}
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
-		if job.follows {
+		if job.hasPredecessor {
 			// The completion of the job before it has to come first.
-			if _, err := job.execute(ctx, nil, &operation{action: flush}, ""); err != nil {
+			if _, err := job.execute(ctx, nil, &operation{action: actionFlush}, ""); err != nil {
 				return nil, err
 			}
 		}
-		for try := 1; ; try++ {
-			value, err := once(ctx, payload, job)
+		for attempt := 1; ; attempt++ {
+			value, err := runOnce(ctx, payload, job)
 			switch sqlState(err) {
 			case "40001", "40P01", "55P03": // another transaction was in the way
-				if try < 4 && ctx.Err() == nil {
+				if attempt < 4 && ctx.Err() == nil {
 					continue
 				}
 			}
@@ -229,8 +229,8 @@ func handleIn[T, Tx any](w *Worker, definition Definition[T], from any,
 	})
 }
 
-// checkArgument panics if a required argument is nil, which would otherwise fail every job.
-func checkArgument(jobName, argument string, value any) {
+// panicIfNil panics if a required argument is nil, which would otherwise fail every job.
+func panicIfNil(jobName, argument string, value any) {
 	v := reflect.ValueOf(value)
 	if value == nil || (v.Kind() == reflect.Func || v.Kind() == reflect.Pointer) && v.IsNil() {
 		panic(fmt.Sprintf("jobq: the %s for jobs named %q is nil", argument, jobName))

@@ -9,22 +9,22 @@ import (
 
 // handler runs the jobs of one definition.
 type handler struct {
-	run     func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	around  []JobMiddleware                                     // the worker's come first
-	backoff BackoffFunc                                         // or nil
+	run        func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
+	middleware []JobMiddleware                                     // the worker's come first
+	backoff    BackoffFunc                                         // or nil
 }
 
-// handlers selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
-type handlers struct {
+// handlerRegistry selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
+type handlerRegistry struct {
 	byQueue map[string]map[string]*handler
 	byName  map[string]*handler // the first one of each name
 }
 
-func newHandlers() handlers {
-	return handlers{map[string]map[string]*handler{}, map[string]*handler{}}
+func newHandlerRegistry() handlerRegistry {
+	return handlerRegistry{map[string]map[string]*handler{}, map[string]*handler{}}
 }
 
-func (h handlers) add(queue, name string, one *handler) {
+func (h handlerRegistry) add(queue, name string, entry *handler) {
 	if h.byQueue[queue][name] != nil {
 		panic(fmt.Sprintf("jobq: the worker already has a handler for jobs named %q: rename one "+
 			"of the jobs", name))
@@ -32,38 +32,38 @@ func (h handlers) add(queue, name string, one *handler) {
 	if h.byQueue[queue] == nil {
 		h.byQueue[queue] = map[string]*handler{}
 	}
-	h.byQueue[queue][name] = one
+	h.byQueue[queue][name] = entry
 	if h.byName[name] == nil {
-		h.byName[name] = one
+		h.byName[name] = entry
 	}
 }
 
-// of returns the handler of a job, or nil. A job that reports a death has the name of the dead job,
+// forJob returns the handler of a job, or nil. A job that reports a death has the name of the dead job,
 // but must not do its work.
-func (h handlers) of(job *Job) *handler {
-	own := h.byQueue[job.Queue]
-	if named := own[job.Name]; named != nil {
-		return named
+func (h handlerRegistry) forJob(job *Job) *handler {
+	queueHandlers := h.byQueue[job.Queue]
+	if exactMatch := queueHandlers[job.Name]; exactMatch != nil {
+		return exactMatch
 	}
-	if job.reportsDeath() {
-		if len(own) == 1 {
-			for _, only := range own {
+	if job.isDeadLetter() {
+		if len(queueHandlers) == 1 {
+			for _, only := range queueHandlers {
 				return only
 			}
 		}
-		return own["*"]
+		return queueHandlers["*"]
 	}
-	if named := h.byName[job.Name]; named != nil {
-		return named
+	if exactMatch := h.byName[job.Name]; exactMatch != nil {
+		return exactMatch
 	}
-	if rest := own["*"]; rest != nil {
-		return rest
+	if wildcard := queueHandlers["*"]; wildcard != nil {
+		return wildcard
 	}
 	return h.byName["*"]
 }
 
-// reportsDeath tells whether the origin of the job is another one. A redriven job is its own.
-func (j *Job) reportsDeath() bool {
+// isDeadLetter tells whether the origin of the job is another one. A redriven job is its own.
+func (j *Job) isDeadLetter() bool {
 	if !bytes.Contains(j.headers, []byte(`"jobq_origin"`)) {
 		return false
 	}

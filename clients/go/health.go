@@ -34,31 +34,31 @@ type Health struct {
 // Health returns the worker's current health, without querying the database.
 func (w *Worker) Health() Health {
 	problems := []string{}
-	for _, c := range []*connection{w.claims.conn, w.results.conn} {
-		if problem := c.currentProblem(); problem != "" {
+	for _, c := range []*connection{w.claimer.conn, w.results.conn} {
+		if problem := c.currentError(); problem != "" {
 			problems = append(problems, problem)
 		}
 	}
-	connected := w.claims.conn.connected()
+	connected := w.claimer.conn.connected()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lifecycle.exited != "" {
-		problems = append(problems, w.lifecycle.exited)
+	if w.lifecycle.exitMessage != "" {
+		problems = append(problems, w.lifecycle.exitMessage)
 	} else if w.lifecycle.err != nil {
 		problems = append(problems, w.lifecycle.err.Error())
-	} else if len(problems) == 0 && !w.claims.verified {
+	} else if len(problems) == 0 && !w.claimer.extensionVerified {
 		problems = append(problems, "the worker has not connected yet")
 	}
-	if w.lifecycle.paused != "" {
-		problems = append(problems, w.lifecycle.paused)
+	if w.lifecycle.pauseReason != "" {
+		problems = append(problems, w.lifecycle.pauseReason)
 	}
 	usable := len(problems) == 0
 	h := Health{
-		Worker: w.settings.name, Connected: connected, Stopping: w.lifecycle.stopping,
-		Lost: w.leases.lost, Unknown: []string{},
+		Worker: w.config.name, Connected: connected, Stopping: w.lifecycle.stopping,
+		Lost: w.leases.lostLeases, Unknown: []string{},
 	}
-	if !w.claims.lastClaim.IsZero() {
-		seconds := float64(time.Since(w.claims.lastClaim).Milliseconds()) / 1000
+	if !w.claimer.lastClaimAt.IsZero() {
+		seconds := float64(time.Since(w.claimer.lastClaimAt).Milliseconds()) / 1000
 		h.LastClaimSeconds = &seconds
 	}
 	h.Healthy = usable && len(w.slots.queues) == 0
@@ -67,15 +67,15 @@ func (w *Worker) Health() Health {
 	}
 	for _, q := range w.slots.queues {
 		h.Running += q.running
-		if q.problem == "" {
+		if q.lastError == "" {
 			h.Healthy = usable
 		} else {
-			problems = append(problems, q.problem)
+			problems = append(problems, q.lastError)
 		}
 	}
 	for _, p := range w.pools.all {
-		if p.problem != "" {
-			problems = append(problems, p.problem)
+		if p.warning != "" {
+			problems = append(problems, p.warning)
 		}
 	}
 	for job := range w.leases.all() {
@@ -83,7 +83,7 @@ func (w *Worker) Health() Health {
 			problems = append(problems, job.String()+" is stuck")
 		}
 	}
-	for name := range w.runner.unknown {
+	for name := range w.runner.unhandledNames {
 		h.Unknown = append(h.Unknown, name)
 	}
 	slices.Sort(h.Unknown)
@@ -105,11 +105,11 @@ func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) 
 
 // monitor checks for exhausted pools and stuck handlers until the worker exits.
 func (w *Worker) monitor() {
-	for !within(w.lifecycle.closed, 250*time.Millisecond, nil) {
+	for !waitFor(w.lifecycle.closed, 250*time.Millisecond, nil) {
 		w.pools.checkUsage()
 		// During an outage, handlers may just be waiting for the database.
-		recent := w.settings.stuckAfter
-		if !w.claims.conn.failedWithin(recent) && !w.results.conn.failedWithin(recent) {
+		recent := w.config.stuckAfter
+		if !w.claimer.conn.failedWithin(recent) && !w.results.conn.failedWithin(recent) {
 			w.runner.checkStuck()
 		}
 	}

@@ -63,5 +63,5 @@ func setupHint(err error) string {
 	return setupHints[sqlState(err)]
 }
 
-// reasonOf returns an error's message for the log, including its detail and hint.
-func reasonOf(err error) string { return fmt.Sprint(withHint(err)) }
+// describeError returns an error's message for the log, including its detail and hint.
+func describeError(err error) string { return fmt.Sprint(withHint(err)) }

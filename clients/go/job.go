@@ -35,47 +35,47 @@ type Job struct {
 
 	payload, headers, steps []byte // JSON, or nil
 
-	names     atomic.Pointer[runNames] // nil until the first step or wait
-	unstored  atomic.Pointer[error]    // see stepError
-	waits     atomic.Bool              // a call that can suspend the job is in progress
-	giveUp    bool                     // see chooseRetry; set when the handler fails
-	retryIn   string                   // likewise
-	signals   []Signals                // only in Perform
-	performer *Worker                  // only in Perform, for the handlers of child jobs
+	names         atomic.Pointer[usedNames] // nil until the first step or wait
+	stepErr       atomic.Pointer[error]     // see stepError
+	waiting       atomic.Bool               // a call that can suspend the job is in progress
+	noRetry       bool                      // see planRetry; set when the handler fails
+	retryIn       string                    // likewise
+	signals       []Signals                 // only in Perform
+	performWorker *Worker                   // only in Perform, for the handlers of child jobs
 
 	checkpoint   atomic.Pointer[[]byte] // the latest one saved in this run, or nil
 	checkpointMu sync.Mutex             // held while saving one
 
 	// The remaining fields are protected by the worker's mutex.
-	runner       *runner // nil in Perform
-	q            *queue  // nil in Perform and RunAllIn
-	ctx          context.Context
-	cancel       context.CancelFunc
-	reason       AbortReason
-	aborted      time.Time
-	presumedLost bool // only the local lease timer has aborted the handler
-	stuck        bool // the handler is still running long after its abort
-	started      bool // the handler was called
-	finished     bool // the handler has returned
-	lost         bool // the lease expired or was given up before the handler returned
-	drain        bool // no further job of the lease may start
-	follows      bool // the job is not the first of its group lease
-	hasTx        bool // the handler has begun a transaction
-	locked       bool // that transaction has locked the job, so notes would block
-	ending       bool // that transaction is finishing the job, so even progress would block
+	runner         *jobRunner  // nil in Perform
+	slots          *queueSlots // nil in Perform and RunAllIn
+	ctx            context.Context
+	cancel         context.CancelFunc
+	abortReason    AbortReason
+	abortedAt      time.Time
+	presumedLost   bool // only the local lease timer has aborted the handler
+	stuck          bool // the handler is still running long after its abort
+	started        bool // the handler was called
+	finished       bool // the handler has returned
+	leaseGone      bool // the lease expired or was given up before the handler returned
+	draining       bool // no further job of the lease may start
+	hasPredecessor bool // the job is not the first of its group lease
+	hasTx          bool // the handler has begun a transaction
+	lockedByTx     bool // that transaction has locked the job, so notes would block
+	finishingInTx  bool // that transaction is finishing the job, so even progress would block
 
-	claimed        time.Time
-	confirmed      time.Time // when the response to its claim or latest heartbeat arrived
-	lease          time.Duration
-	expiresAt      time.Time // when the lease expires, by the local clock
-	deadline       time.Time // when the attempt times out, or zero
-	previous, next *Job      // in the ring of claimed jobs
-	follower       *Job      // the next job of the same group lease
-	holdsBack      int64     // after its timeout, the ID of the group's next job
-	last           operation // records the job's outcome
-	notes          *notes    // nil until the first note
-	member         *member   // if it runs in a chunk
-	db             DB        // a transactional handler's transaction
+	claimedAt      time.Time
+	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
+	leaseDuration  time.Duration
+	leaseExpiresAt time.Time     // when the lease expires, by the local clock
+	deadline       time.Time     // when the attempt times out, or zero
+	previous, next *Job          // in the ring of claimed jobs
+	nextInGroup    *Job          // the next job of the same group lease
+	blockedJobID   int64         // after its timeout, the ID of the group's next job
+	outcomeOp      operation     // records the job's outcome
+	updates        *updateBuffer // nil until the first note
+	member         *chunkMember  // if it runs in a chunk
+	db             DB            // a transactional handler's transaction
 }
 
 // Reason reports why the handler's context was cancelled, or "" if it is still live.
@@ -85,7 +85,7 @@ func (j *Job) Reason() AbortReason {
 	}
 	j.runner.mu.Lock()
 	defer j.runner.mu.Unlock()
-	return j.reason
+	return j.abortReason
 }
 
 // Deadline returns when the attempt times out, by the local clock, or false if the job has no
@@ -101,7 +101,7 @@ func (j *Job) Header(name string, value any) bool {
 }
 
 // Headers returns all headers as a raw JSON object.
-func (j *Job) Headers() json.RawMessage { return either(j.headers, []byte("{}")) }
+func (j *Job) Headers() json.RawMessage { return coalesce(j.headers, []byte("{}")) }
 
 // Progress reports the job's progress as any JSON value, for [GetJob] and the dashboard.
 //
@@ -110,7 +110,7 @@ func (j *Job) Headers() json.RawMessage { return either(j.headers, []byte("{}"))
 func (j *Job) Progress(value any) error {
 	text, err := json.Marshal(value)
 	if err == nil {
-		j.note(func() { j.notes.progress = text })
+		j.bufferUpdate(func() { j.updates.progress = text })
 	}
 	return err
 }
@@ -130,7 +130,7 @@ func (j *Job) Progress(value any) error {
 // The job is then marked dead without a retry, even if the handler ignores the error.
 func Step[T any](ctx context.Context, job *Job, name string,
 	do func(context.Context) (T, error)) (T, error) {
-	return onceByName(ctx, job, name,
+	return withUniqueStepName(ctx, job, name,
 		func(name string) (T, error) { return runStep(ctx, job, name, do) })
 }
 
@@ -139,26 +139,26 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	if err = job.stepError(); err != nil {
 		return result, err
 	}
-	if stored, ok := job.stored(name); ok {
+	if stored, ok := job.storedStep(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("cannot decode the stored result of step %q: %w", name, err)
 		}
 		return result, err
 	}
 	db := job.db // if do outlives a transaction, its step must not be stored in another one
-	job.used().inStep(ctx, name, func(inside context.Context) {
-		if result, err = liftOutcome(do(inside)); err != nil {
+	job.usedNames().inStep(ctx, name, func(stepCtx context.Context) {
+		if result, err = outcomeResultToError(do(stepCtx)); err != nil {
 			return
 		}
 		var value []byte
 		if value, result, err = encodeStep(result); err != nil {
-			err = job.unstorable(name, err)
+			err = job.recordStepError(name, err)
 			return
 		}
-		_, err = job.execute(ctx, db, &operation{action: step, text: name, value: value},
+		_, err = job.execute(ctx, db, &operation{action: actionStep, text: name, value: value},
 			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
 		if isPermanent(err) {
-			err = job.unstorable(name, err)
+			err = job.recordStepError(name, err)
 		}
 	})
 	return result, err
@@ -169,7 +169,7 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = panicked(p)
+			err = panicError(p)
 		}
 	}()
 	if value, err = json.Marshal(result); err == nil {
@@ -186,28 +186,28 @@ func isPermanent(err error) bool {
 		state == "JQ003" || state == "JQ004"
 }
 
-// unstorable records that a step's result can never be stored, and returns the step's error.
-func (j *Job) unstorable(step string, cause error) error {
+// recordStepError records that a step's result can never be stored, and returns the step's error.
+func (j *Job) recordStepError(step string, cause error) error {
 	err := fmt.Errorf("step %q ran, but its result cannot be stored, so the job is not retried: %w",
 		step, cause)
-	j.unstored.CompareAndSwap(nil, &err)
+	j.stepErr.CompareAndSwap(nil, &err)
 	return err
 }
 
 // stepError returns the error that unstorable recorded, or nil. It overrides whatever the handler
 // returns, because running the job again would repeat the step's side effects.
 func (j *Job) stepError() error {
-	if err := j.unstored.Load(); err != nil {
+	if err := j.stepErr.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// stored returns the result of a step that an earlier run has finished.
-func (j *Job) stored(step string) (result json.RawMessage, ok bool) {
-	names := j.used()
-	names.parse.Do(func() { _ = json.Unmarshal(j.steps, &names.stored) })
-	result, ok = names.stored[step]
+// storedStep returns the result of a step that an earlier run has finished.
+func (j *Job) storedStep(step string) (result json.RawMessage, ok bool) {
+	names := j.usedNames()
+	names.parseOnce.Do(func() { _ = json.Unmarshal(j.steps, &names.storedSteps) })
+	result, ok = names.storedSteps[step]
 	return result, ok
 }
 
@@ -252,109 +252,109 @@ func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeo
 	return first.Name, err
 }
 
-// suspendJob calls suspend for the job j with the token t. names is a JSON array.
-const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
+// suspendSQL calls suspend for the job j with the token t. names is a JSON array.
+const suspendSQL = `LATERAL jobq.suspend(j, t, name, d::interval,
 	any_of => ARRAY(SELECT jsonb_array_elements_text(names::jsonb)))`
 
 func (j *Job) suspend(
 	ctx context.Context, name string, anyOf []byte, timeout time.Duration,
-) (response, error) {
-	used := j.used()
-	name, err := used.full(ctx, name)
+) (operationResponse, error) {
+	used := j.usedNames()
+	name, err := used.qualifyName(ctx, name)
 	if err != nil {
-		return response{}, err
+		return operationResponse{}, err
 	}
-	name = used.nextWait(name)
-	request := &operation{action: suspend, text: name, value: anyOf}
+	name = used.nextWaitName(name)
+	request := &operation{action: actionSuspend, text: name, value: anyOf}
 	if timeout != 0 {
-		request.delay = interval(timeout)
+		request.delay = formatInterval(timeout)
 	}
 	resp, err := j.execute(ctx, j.db, request, `SELECT status, payload::text
 		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), $5::text))
-			x(j, t, name, d, names), `+suspendJob, name, request.delay, string(anyOf))
+			x(j, t, name, d, names), `+suspendSQL, name, request.delay, string(anyOf))
 	if err == nil {
-		err = j.endIfSuspended(resp)
+		err = j.checkSuspended(resp)
 	}
 	if err == nil {
-		if _, twice := used.waits.LoadOrStore(name, true); twice {
-			err = errTwoWaits
+		if _, duplicate := used.waits.LoadOrStore(name, true); duplicate {
+			err = errConcurrentWaits
 		}
 	}
 	return resp, err
 }
 
-// endIfSuspended returns ErrSuspended if the response says that the lease has ended.
-func (j *Job) endIfSuspended(resp response) error {
+// checkSuspended returns ErrSuspended if the response says that the lease has ended.
+func (j *Job) checkSuspended(resp operationResponse) error {
 	if resp.status != statusSuspended && resp.status != statusCancelled {
 		return nil
 	}
 	if j.db == nil {
-		j.leave()
+		j.markLeaseGone()
 	}
 	return ErrSuspended
 }
 
-// leave notes that the job is suspended, so that nothing is left to say about this attempt.
-func (j *Job) leave() {
+// markLeaseGone notes that the job is suspended, so that nothing is left to say about this attempt.
+func (j *Job) markLeaseGone() {
 	j.runner.mu.Lock()
 	defer j.runner.mu.Unlock()
-	j.lost = true
+	j.leaseGone = true
 }
 
-// lock notes whether the transaction of the handler has locked the job.
-func (j *Job) lock(locked bool) {
+// setLockedByTx notes whether the transaction of the handler has locked the job.
+func (j *Job) setLockedByTx(locked bool) {
 	if j.runner != nil {
 		j.runner.mu.Lock()
 		defer j.runner.mu.Unlock()
-		j.locked = locked
-		j.sendNotes(false)
+		j.lockedByTx = locked
+		j.sendUpdates(false)
 	}
 }
 
-// setEnding notes whether the transaction of the handler ends the job.
-func (j *Job) setEnding(ending bool) {
+// setFinishingInTx notes whether the transaction of the handler ends the job.
+func (j *Job) setFinishingInTx(finishing bool) {
 	if j.runner != nil {
 		j.runner.mu.Lock()
 		defer j.runner.mu.Unlock()
-		j.ending = ending
+		j.finishingInTx = finishing
 	}
 }
 
-var errTwoWaits = errors.New("jobq: a job can only wait for one thing at a time: use SuspendAny " +
+var errConcurrentWaits = errors.New("jobq: a job can only wait for one thing at a time: use SuspendAny " +
 	"to wait for one of several signals, or RunMany to wait for several child jobs")
 
 // execute runs query in the handler's transaction db. If db is nil, it sends request through the
 // results loop instead, and waits for the response.
 func (j *Job) execute(ctx context.Context, db DB, request *operation, query string,
-	args ...any) (resp response, err error) {
+	args ...any) (resp operationResponse, err error) {
 	if j.runner == nil {
 		return resp, nil
 	}
-	if request != nil && (request.action == suspend || request.action == await) {
+	if request != nil && (request.action == actionSuspend || request.action == actionAwait) {
 		if err = j.stepError(); err != nil {
 			return resp, err
 		}
 		if j.member != nil {
-			return resp, errChunkWaits
+			return resp, errWaitInChunk
 		}
-		if err = j.used().checkWait(ctx); err != nil {
+		if err = j.usedNames().checkWait(ctx); err != nil {
 			return resp, err
 		}
-		if !j.waits.CompareAndSwap(false, true) {
+		if !j.waiting.CompareAndSwap(false, true) {
 			// If the other wait suspends the job, the error of the handler is not stored.
-			j.log(j.runner.log.Error, "tried to wait concurrently: "+errTwoWaits.Error())
-			return resp, errTwoWaits
+			j.log(j.runner.log.Error, "tried to wait concurrently: "+errConcurrentWaits.Error())
+			return resp, errConcurrentWaits
 		}
-		defer j.waits.Store(false)
+		defer j.waiting.Store(false)
 	}
 	// A call that may give up the lease is the last chance to store the progress.
-	withProgress := request == nil || request.action != step && request.action != checkpoint
+	withProgress := request == nil || request.action != actionStep && request.action != actionCheckpoint
 	switch {
 	case db != nil:
-		if err = j.writeNotes(ctx, db, withProgress); err != nil {
+		if err = j.writeUpdates(ctx, db, withProgress); err != nil {
 			break
 		}
-		j.lock(true)
+		j.setLockedByTx(true)
 		var status, value *string
 		err = db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status,
 			&value)
@@ -365,9 +365,9 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 			resp.value = []byte(*value)
 		}
 	default:
-		request.job, request.reply = j, make(chan response, 1)
+		request.job, request.reply = j, make(chan operationResponse, 1)
 		j.runner.mu.Lock()
-		j.sendNotes(withProgress)
+		j.sendUpdates(withProgress)
 		j.runner.results.add(request)
 		j.runner.mu.Unlock()
 		select {

@@ -7,38 +7,38 @@ import (
 	"time"
 )
 
-const notRenewed = "its lease could not be renewed in time"
+const leaseNotRenewed = "its lease could not be renewed in time"
 
-// leases tracks every claimed job until its outcome is recorded. It renews their leases, and aborts
+// leaseTracker tracks every claimed job until its outcome is recorded. It renews their leases, and aborts
 // jobs that time out, are cancelled or lose their lease.
-type leases struct {
-	*settings
+type leaseTracker struct {
+	*workerConfig
 	mu     *sync.Mutex
-	wakeup *wakeup
+	wakeup *claimWakeup
 
-	head          Job       // sentinel of the ring of claimed jobs
-	nextHeartbeat time.Time // zero if none is planned
-	alarm         *time.Timer
-	alarmAt       time.Time // the earliest lease expiry or job deadline, or zero
-	connectedAt   time.Time // when the claim connection was last opened
-	lost          int       // leases lost before their jobs finished
+	head            Job       // sentinel of the ring of claimed jobs
+	nextHeartbeatAt time.Time // zero if none is planned
+	deadlineTimer   *time.Timer
+	nextDeadline    time.Time // the earliest lease expiry or job deadline, or zero
+	connectedAt     time.Time // when the claim connection was last opened
+	lostLeases      int       // leases lost before their jobs finished
 }
 
-func newLeases(s *settings, mu *sync.Mutex, wakeup *wakeup) *leases {
-	l := &leases{settings: s, mu: mu, wakeup: wakeup}
+func newLeaseTracker(s *workerConfig, mu *sync.Mutex, wakeup *claimWakeup) *leaseTracker {
+	l := &leaseTracker{workerConfig: s, mu: mu, wakeup: wakeup}
 	l.head.next, l.head.previous = &l.head, &l.head
 	return l
 }
 
 // add starts tracking a claimed job. The caller holds mu.
-func (l *leases) add(job *Job) {
+func (l *leaseTracker) add(job *Job) {
 	job.previous, job.next = l.head.previous, &l.head
 	job.previous.next, job.next.previous = job, job
-	l.watch(job)
+	l.scheduleChecks(job)
 }
 
 // remove stops tracking a job. The caller holds mu.
-func (l *leases) remove(job *Job) {
+func (l *leaseTracker) remove(job *Job) {
 	if job.next != nil {
 		job.previous.next, job.next.previous = job.next, job.previous
 		job.previous, job.next = nil, nil
@@ -49,7 +49,7 @@ func (l *leases) remove(job *Job) {
 }
 
 // all iterates over the claimed jobs. The caller holds mu, and must not remove jobs meanwhile.
-func (l *leases) all() iter.Seq[*Job] {
+func (l *leaseTracker) all() iter.Seq[*Job] {
 	return func(yield func(*Job) bool) {
 		for job := l.head.next; job != &l.head; job = job.next {
 			if !yield(job) {
@@ -60,113 +60,113 @@ func (l *leases) all() iter.Seq[*Job] {
 }
 
 // isEmpty reports whether no job is claimed. The caller holds mu.
-func (l *leases) isEmpty() bool { return l.head.next == &l.head }
+func (l *leaseTracker) isEmpty() bool { return l.head.next == &l.head }
 
 // heartbeatDue returns the time of the next heartbeat, or zero if none is needed. The caller holds
 // mu.
-func (l *leases) heartbeatDue() time.Time {
+func (l *leaseTracker) heartbeatDue() time.Time {
 	if l.isEmpty() {
-		l.nextHeartbeat = time.Time{}
+		l.nextHeartbeatAt = time.Time{}
 	}
-	return l.nextHeartbeat
+	return l.nextHeartbeatAt
 }
 
 // requestHeartbeat makes a heartbeat due immediately.
-func (l *leases) requestHeartbeat() {
+func (l *leaseTracker) requestHeartbeat() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.nextHeartbeat = time.Now()
+	l.nextHeartbeatAt = time.Now()
 }
 
 // recordConnect records that the claim connection was opened, possibly to another server.
-func (l *leases) recordConnect() {
+func (l *leaseTracker) recordConnect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.connectedAt = time.Now()
 }
 
 // recordLoss counts and logs a lost lease. The caller holds mu.
-func (l *leases) recordLoss(job *Job) {
-	l.lost++
+func (l *leaseTracker) recordLoss(job *Job) {
+	l.lostLeases++
 	job.log(l.log.Warn, "lost its lease, so its result is discarded. Was the process frozen, or "+
 		"the database unreachable?")
 }
 
-// watch schedules the job's next heartbeat, and the alarm for its deadline or lease expiry. The
+// scheduleChecks schedules the job's next heartbeat, and the alarm for its deadline or lease expiry. The
 // caller holds mu.
-func (l *leases) watch(job *Job) {
-	due := job.expiresAt.Add(job.lease/3 - job.lease)
+func (l *leaseTracker) scheduleChecks(job *Job) {
+	due := job.leaseExpiresAt.Add(job.leaseDuration/3 - job.leaseDuration)
 	// The interval counts from the server's response, so that slow heartbeats leave time for
 	// claims.
-	if soon := job.confirmed.Add(l.heartbeatInterval); soon.Before(due) {
-		due = soon
+	if byInterval := job.confirmedAt.Add(l.heartbeatInterval); byInterval.Before(due) {
+		due = byInterval
 	}
-	if l.nextHeartbeat.IsZero() || due.Before(l.nextHeartbeat) {
-		l.nextHeartbeat = due
+	if l.nextHeartbeatAt.IsZero() || due.Before(l.nextHeartbeatAt) {
+		l.nextHeartbeatAt = due
 	}
-	end := job.expiresAt
-	if job.presumedLost || !job.deadline.IsZero() && job.deadline.Before(end) {
-		end = job.deadline
+	deadline := job.leaseExpiresAt
+	if job.presumedLost || !job.deadline.IsZero() && job.deadline.Before(deadline) {
+		deadline = job.deadline
 	}
-	if !end.IsZero() && (l.alarmAt.IsZero() || end.Before(l.alarmAt)) {
-		l.alarmAt = end
-		if l.alarm != nil {
-			l.alarm.Stop()
+	if !deadline.IsZero() && (l.nextDeadline.IsZero() || deadline.Before(l.nextDeadline)) {
+		l.nextDeadline = deadline
+		if l.deadlineTimer != nil {
+			l.deadlineTimer.Stop()
 		}
-		l.alarm = time.AfterFunc(time.Until(end), l.checkDeadlines)
+		l.deadlineTimer = time.AfterFunc(time.Until(deadline), l.checkDeadlines)
 	}
 }
 
 // abortIfExpired keeps a job from starting after its lease has expired. If the process was frozen,
 // the alarm can fire too late for that. The caller holds mu.
-func (l *leases) abortIfExpired(job *Job, now time.Time) {
-	if job.reason == "" && (!now.Before(job.expiresAt) || job.isOverdue(now)) {
+func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
+	if job.abortReason == "" && (!now.Before(job.leaseExpiresAt) || job.isOverdue(now)) {
 		job.log(l.log.Warn, "was not started because its lease expired")
 		job.abort(AbortStop)
 	}
 }
 
-// mayStart is for a handler that has waited for its transaction. It returns the error of the job's
+// checkCanStart is for a handler that has waited for its transaction. It returns the error of the job's
 // context if the job has been aborted meanwhile, or should have been.
-func (j *Job) mayStart() error {
+func (j *Job) checkCanStart() error {
 	if j.runner == nil {
 		return nil
 	}
 	j.runner.mu.Lock()
 	defer j.runner.mu.Unlock()
-	if !j.expiresAt.IsZero() { // the leases of RunAllIn are not watched
+	if !j.leaseExpiresAt.IsZero() { // the leases of RunAllIn are not watched
 		j.runner.leases.abortIfExpired(j, time.Now())
 	}
 	return j.ctx.Err()
 }
 
-// mayFollow reports whether a job may still begin after another one of its group lease. They share
+// canContinueGroup reports whether a job may still begin after another one of its group lease. They share
 // the deadline, so later it would lack too much of its time.
-func (j *Job) mayFollow() bool {
+func (j *Job) canContinueGroup() bool {
 	return j.deadline.IsZero() ||
-		time.Since(j.claimed) <= min(j.deadline.Sub(j.claimed)/10, time.Second)
+		time.Since(j.claimedAt) <= min(j.deadline.Sub(j.claimedAt)/10, time.Second)
 }
 
-// holdBack aborts new jobs that would run alongside a handler that has timed out but is not yet
+// deferBehindTimedOut aborts new jobs that would run alongside a handler that has timed out but is not yet
 // stuck: its own retry, and one job of its group. This stalls a FIFO group, but not a parallel one.
 // The caller holds mu.
-func (l *leases) holdBack(jobs []*Job, now time.Time) {
-	for old := range l.all() {
-		if old.deadline.IsZero() || !old.started || old.finished {
+func (l *leaseTracker) deferBehindTimedOut(jobs []*Job, now time.Time) {
+	for timedOut := range l.all() {
+		if timedOut.deadline.IsZero() || !timedOut.started || timedOut.finished {
 			continue
 		}
 		// The server can notice the timeout first.
-		early := min(old.deadline.Sub(old.claimed)/10, time.Second)
-		if late := now.Sub(old.deadline); late < -early || late >= l.stuckAfter {
+		margin := min(timedOut.deadline.Sub(timedOut.claimedAt)/10, time.Second)
+		if overdue := now.Sub(timedOut.deadline); overdue < -margin || overdue >= l.stuckAfter {
 			continue
 		}
 		for _, job := range jobs {
-			sameGroup := job.Queue == old.Queue && job.GroupKey == old.GroupKey
-			if sameGroup && old.GroupKey != "" && old.holdsBack == 0 {
-				old.holdsBack = job.ID
+			sameGroup := job.Queue == timedOut.Queue && job.GroupKey == timedOut.GroupKey
+			if sameGroup && timedOut.GroupKey != "" && timedOut.blockedJobID == 0 {
+				timedOut.blockedJobID = job.ID
 			}
-			if job.ID == old.ID || job.ID == old.holdsBack {
-				job.last.delay, job.last.text = "1 s", "a timed-out handler is still running"
+			if job.ID == timedOut.ID || job.ID == timedOut.blockedJobID {
+				job.outcomeOp.delay, job.outcomeOp.text = "1 s", "a timed-out handler is still running"
 				job.abort(AbortStop)
 			}
 		}
@@ -174,21 +174,21 @@ func (l *leases) holdBack(jobs []*Job, now time.Time) {
 }
 
 // checkDeadlines aborts jobs that have timed out or whose lease has expired.
-func (l *leases) checkDeadlines() {
+func (l *leaseTracker) checkDeadlines() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	l.alarmAt = time.Time{}
+	l.nextDeadline = time.Time{}
 	for job := range l.all() {
 		switch {
 		case !job.canAbort():
 		case job.isOverdue(now):
 			job.abort(AbortTimeout)
-		case !now.Before(job.expiresAt) && !job.presumedLost:
+		case !now.Before(job.leaseExpiresAt) && !job.presumedLost:
 			l.presumeLost(job)
-			l.watch(job)
+			l.scheduleChecks(job)
 		default:
-			l.watch(job)
+			l.scheduleChecks(job)
 		}
 	}
 }
@@ -196,11 +196,11 @@ func (l *leases) checkDeadlines() {
 // presumeLost aborts a handler because its lease could not be renewed in time. The lease may still
 // be valid, as it is after a server restart, so heartbeats continue and the outcome is still sent.
 // The caller holds mu.
-func (l *leases) presumeLost(job *Job) {
+func (l *leaseTracker) presumeLost(job *Job) {
 	job.abort(AbortLost)
-	job.presumedLost = job.reason == AbortLost && !job.lost
+	job.presumedLost = job.abortReason == AbortLost && !job.leaseGone
 	if job.presumedLost && job.started {
-		job.log(l.log.Warn, "was aborted because "+notRenewed)
+		job.log(l.log.Warn, "was aborted because "+leaseNotRenewed)
 	}
 }
 
@@ -210,7 +210,7 @@ func (j *Job) isOverdue(now time.Time) bool {
 }
 
 // canAbort reports whether abort would set the job's reason. Any reason replaces a presumed loss.
-func (j *Job) canAbort() bool { return (j.reason == "" || j.presumedLost) && !j.finished }
+func (j *Job) canAbort() bool { return (j.abortReason == "" || j.presumedLost) && !j.finished }
 
 // abort cancels the handler's context. The caller holds mu.
 func (j *Job) abort(reason AbortReason) {
@@ -218,58 +218,58 @@ func (j *Job) abort(reason AbortReason) {
 		if reason == AbortLost && j.isOverdue(time.Now()) {
 			reason = AbortTimeout // and the server has noticed it first
 		}
-		j.reason, j.aborted, j.presumedLost = reason, time.Now(), false
+		j.abortReason, j.abortedAt, j.presumedLost = reason, time.Now(), false
 		j.cancel()
 	}
 }
 
 // heartbeat renews all leases, and aborts the jobs that the server reports as lost or cancelled.
-func (l *leases) heartbeat(conn *connection) {
+func (l *leaseTracker) heartbeat(conn *connection) {
 	l.mu.Lock()
 	jobs := []*Job{}
 	for job := range l.all() {
-		if !job.lost {
+		if !job.leaseGone {
 			jobs = append(jobs, job)
 		}
 	}
 	now := time.Now()
-	l.nextHeartbeat = time.Time{}
+	l.nextHeartbeatAt = time.Time{}
 	l.mu.Unlock()
 	if len(jobs) == 0 {
 		return
 	}
-	responses := map[int]response{}
-	err := conn.rows(5*time.Second,
+	responses := map[int]operationResponse{}
+	err := conn.query(5*time.Second,
 		`SELECT n, status FROM jobq.extend_many($1, $2) WITH ORDINALITY e(job, status, n)
 		WHERE status <> 'ok'`,
-		[]arg{
-			ids(len(jobs), func(i int) int64 { return jobs[i].ID }),
-			ids(len(jobs), func(i int) int64 { return jobs[i].Token }),
+		[]queryParam{
+			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].ID }),
+			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].Token }),
 		}, func(row [][]byte) {
-			responses[int(number(row[0]))-1] = response{status: string(row[1])}
+			responses[int(decodeInt(row[0]))-1] = operationResponse{status: string(row[1])}
 		})
 	if err == nil {
-		l.findEndedBySQL(conn, responses, func(i int) *Job { return jobs[i] })
+		l.markFinishedBySQL(conn, responses, func(i int) *Job { return jobs[i] })
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		if state := sqlState(err); state != "" && state != queryCanceled {
-			_ = conn.failed(err)
+		if state := sqlState(err); state != "" && state != sqlStateQueryCanceled {
+			_ = conn.recordFailure(err)
 		}
-		l.nextHeartbeat = time.Now().Add(100 * time.Millisecond)
+		l.nextHeartbeatAt = time.Now().Add(100 * time.Millisecond)
 		return
 	}
 	for i, job := range jobs {
 		status := responses[i].status
-		if status == statusEndedBySQL {
-			job.lost, job.expiresAt = true, now.AddDate(100, 0, 0) // only its timeout still holds
+		if status == statusFinishedBySQL {
+			job.leaseGone, job.leaseExpiresAt = true, now.AddDate(100, 0, 0) // only its timeout still holds
 			continue
 		}
 		if status == statusLost {
 			if !job.finished {
-				job.lost = true
-				if job.abort(AbortLost); job.reason == AbortTimeout {
+				job.leaseGone = true
+				if job.abort(AbortLost); job.abortReason == AbortTimeout {
 					job.log(l.log.Warn, "timed out")
 				} else {
 					l.recordLoss(job)
@@ -277,27 +277,27 @@ func (l *leases) heartbeat(conn *connection) {
 			}
 			continue
 		}
-		job.drain = status == statusDrain
+		job.draining = status == statusDrain
 		if status == statusCancel {
 			job.abort(AbortCancelled)
 		}
-		job.expiresAt, job.confirmed = now.Add(job.lease), time.Now()
-		l.watch(job)
+		job.leaseExpiresAt, job.confirmedAt = now.Add(job.leaseDuration), time.Now()
+		l.scheduleChecks(job)
 	}
 }
 
 // abandonRunning returns the jobs whose handlers are still running when the worker exits. Their
 // outcomes will be ignored.
-func (l *leases) abandonRunning() (jobs []*Job) {
+func (l *leaseTracker) abandonRunning() (jobs []*Job) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for job := range l.all() {
-		if job.started && !job.finished && !job.lost {
-			job.lost = true
+		if job.started && !job.finished && !job.leaseGone {
+			job.leaseGone = true
 			jobs = append(jobs, job)
 			job.log(l.log.Error,
 				fmt.Sprintf("did not stop before shutdown and will run again in %.0f s",
-					job.lease.Seconds()))
+					job.leaseDuration.Seconds()))
 		}
 	}
 	return jobs

@@ -8,32 +8,32 @@ import (
 
 // lifecycle tracks whether a worker is running, paused, stopping or has exited.
 type lifecycle struct {
-	*settings
+	*workerConfig
 	mu *sync.Mutex
 
 	stopRequested chan struct{} // closed when the shutdown begins
 	closed        chan struct{} // closed when the connections must close
 
-	started    bool   // Run was called
-	paused     string // why the worker is paused, or ""
-	stopping   bool   // stopRequested is closed
-	stopReason string
-	grace      grace
-	err        error  // the error that stopped the worker, if any
-	exited     string // the health problem to report once Run has returned
+	started     bool   // Run was called
+	pauseReason string // why the worker is paused, or ""
+	stopping    bool   // stopRequested is closed
+	stopReason  string
+	grace       gracePeriod
+	err         error  // the error that stopped the worker, if any
+	exitMessage string // the health problem to report once Run has returned
 }
 
-// grace is the shutdown grace period.
-type grace struct {
-	end     time.Time
-	given   bool          // passed to Stop, as opposed to the default
-	changed chan struct{} // wakes withinGrace
+// gracePeriod is the shutdown grace period.
+type gracePeriod struct {
+	deadline time.Time
+	explicit bool          // passed to Stop, as opposed to the default
+	changed  chan struct{} // wakes waitWithinGrace
 }
 
-func newLifecycle(s *settings, mu *sync.Mutex) *lifecycle {
+func newLifecycle(s *workerConfig, mu *sync.Mutex) *lifecycle {
 	return &lifecycle{
-		settings: s, mu: mu, stopRequested: make(chan struct{}), closed: make(chan struct{}),
-		grace: grace{changed: make(chan struct{}, 1)},
+		workerConfig: s, mu: mu, stopRequested: make(chan struct{}), closed: make(chan struct{}),
+		grace: gracePeriod{changed: make(chan struct{}, 1)},
 	}
 }
 
@@ -51,19 +51,19 @@ func (l *lifecycle) start() error {
 
 // pause sets or updates the reason for a pause. The caller holds mu.
 func (l *lifecycle) pause(reason string) {
-	wasPaused := l.paused != ""
-	l.paused = "the worker is paused: " + reason
+	wasPaused := l.pauseReason != ""
+	l.pauseReason = "the worker is paused: " + reason
 	if !wasPaused {
-		l.log.Warn(l.paused)
+		l.log.Warn(l.pauseReason)
 	}
 }
 
 // resume undoes pause, and reports whether the worker was paused. The caller holds mu.
 func (l *lifecycle) resume() bool {
-	if l.paused == "" {
+	if l.pauseReason == "" {
 		return false
 	}
-	l.paused = ""
+	l.pauseReason = ""
 	l.log.Info("the worker has resumed")
 	return true
 }
@@ -80,12 +80,12 @@ func (l *lifecycle) requestStop(reason string, grace ...time.Duration) {
 func (l *lifecycle) stop(reason string, grace ...time.Duration) {
 	now := time.Now()
 	if !l.stopping {
-		l.stopping, l.stopReason, l.grace.end = true, reason, now.Add(l.stopAfter)
+		l.stopping, l.stopReason, l.grace.deadline = true, reason, now.Add(l.stopAfter)
 		close(l.stopRequested)
 	}
 	for _, d := range grace {
-		if end := now.Add(d); !l.grace.given || end.Before(l.grace.end) {
-			l.grace.given, l.grace.end = true, end
+		if deadline := now.Add(d); !l.grace.explicit || deadline.Before(l.grace.deadline) {
+			l.grace.explicit, l.grace.deadline = true, deadline
 			select {
 			case l.grace.changed <- struct{}{}:
 			default:
@@ -100,16 +100,16 @@ func (l *lifecycle) fail(err error) {
 	l.stop(err.Error())
 }
 
-// withinGrace returns true if done is closed before the grace time is over.
-func (l *lifecycle) withinGrace(done <-chan struct{}) bool {
+// waitWithinGrace returns true if done is closed before the grace time is over.
+func (l *lifecycle) waitWithinGrace(done <-chan struct{}) bool {
 	for {
 		l.mu.Lock()
-		left := time.Until(l.grace.end)
+		remaining := time.Until(l.grace.deadline)
 		l.mu.Unlock()
-		if left <= 0 {
+		if remaining <= 0 {
 			return false
 		}
-		if within(done, left, l.grace.changed) {
+		if waitFor(done, remaining, l.grace.changed) {
 			return true
 		}
 	}
@@ -124,6 +124,6 @@ func (l *lifecycle) recordExit(err error) {
 	if err != nil {
 		l.stopReason, log = err.Error(), l.log.Error
 	}
-	l.exited = "the worker has stopped: " + l.stopReason
-	log(l.exited, "worker", l.name)
+	l.exitMessage = "the worker has stopped: " + l.stopReason
+	log(l.exitMessage, "worker", l.name)
 }

@@ -8,21 +8,21 @@ import (
 
 // UntilEmpty stops the worker once no job is ready and its running jobs have finished. Off by
 // default.
-func UntilEmpty() WorkerOption { return func(s *settings) { s.untilEmpty = true } }
+func UntilEmpty() WorkerOption { return func(s *workerConfig) { s.untilEmpty = true } }
 
 // MaxJobs stops the worker after it has claimed and finished this many jobs. The default is no
 // limit. Jobs released or snoozed during [Worker.Pause] do not count.
-func MaxJobs(n int) WorkerOption { return func(s *settings) { s.maxJobs = n } }
+func MaxJobs(n int) WorkerOption { return func(s *workerConfig) { s.maxJobs = n } }
 
 // MaxMemory stops the worker once the process uses more than this many bytes. Running jobs finish
 // first. The default is no limit.
-func MaxMemory(bytes int64) WorkerOption { return func(s *settings) { s.maxMemory = bytes } }
+func MaxMemory(bytes int64) WorkerOption { return func(s *workerConfig) { s.maxMemory = bytes } }
 
-// limits decides when a worker stops by itself.
-type limits struct {
-	*settings
+// workerLimits decides when a worker stops by itself.
+type workerLimits struct {
+	*workerConfig
 
-	claimed int // claimed jobs that have a handler; protected by the worker's mutex
+	claimedJobs int // claimed jobs that have a handler; protected by the worker's mutex
 
 	// Only used by the claim loop.
 	reached bool
@@ -30,27 +30,27 @@ type limits struct {
 }
 
 // addJobs adjusts the number of jobs that count against MaxJobs.
-func (l *limits) addJobs(n int) { l.claimed += n }
+func (l *workerLimits) addJobs(n int) { l.claimedJobs += n }
 
 // remaining returns how many more jobs MaxJobs allows.
-func (l *limits) remaining() int { return l.maxJobs - l.claimed }
+func (l *workerLimits) remaining() int { return l.maxJobs - l.claimedJobs }
 
-// allowClaim tells whether the worker is within its limits. The caller holds mu.
-func (l *limits) allowClaim(jobless bool) bool {
+// canClaim tells whether the worker is within its limits. The caller holds mu.
+func (l *workerLimits) canClaim(isIdle bool) bool {
 	switch {
 	case l.reached:
-	case l.claimed >= l.maxJobs && jobless: // until then, a job can still cease to count
-		l.reach(fmt.Sprintf("reached the limit of %d jobs", l.claimed))
+	case l.claimedJobs >= l.maxJobs && isIdle: // until then, a job can still cease to count
+		l.markReached(fmt.Sprintf("reached the limit of %d jobs", l.claimedJobs))
 	// A worker that is too large from its start still runs a job, so that the queue moves.
-	case l.maxMemory > 0 && l.claimed > 0 && residentBytes() > l.maxMemory:
-		l.reach(fmt.Sprintf("memory usage exceeds the limit of %d bytes", l.maxMemory))
+	case l.maxMemory > 0 && l.claimedJobs > 0 && residentBytes() > l.maxMemory:
+		l.markReached(fmt.Sprintf("memory usage exceeds the limit of %d bytes", l.maxMemory))
 	}
 	return !l.reached
 }
 
-func (l *limits) reach(why string) {
-	l.reached, l.reason = true, why
-	l.log.Info("the worker is no longer claiming jobs: " + why)
+func (l *workerLimits) markReached(reason string) {
+	l.reached, l.reason = true, reason
+	l.log.Info("the worker is no longer claiming jobs: " + reason)
 }
 
 // residentBytes returns the memory of this process. Without /proc it is what Go holds.

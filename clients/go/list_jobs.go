@@ -41,7 +41,7 @@ type JobFilter struct {
 func ListJobs(
 	ctx context.Context, db DB, queue string, filter JobFilter,
 ) iter.Seq2[*JobInfo, error] {
-	return paged(func(cursor string) ([]*JobInfo, string, error) {
+	return paginate(func(cursor string) ([]*JobInfo, string, error) {
 		return ListJobsPage(ctx, db, queue, filter, cursor)
 	})
 }
@@ -52,7 +52,7 @@ func ListJobs(
 func ListJobsPage(
 	ctx context.Context, db DB, queue string, filter JobFilter, cursor string,
 ) (jobs []*JobInfo, next string, err error) {
-	a, err := filter.arguments()
+	a, err := filter.buildCall()
 	if err != nil {
 		return nil, "", err
 	}
@@ -67,9 +67,9 @@ func ListJobsPage(
 			JobInfo
 			Next string
 		}
-		call, values := a.call()
-		query := "(SELECT json_agg(j)::text FROM " + jobRows(call) + ")"
-		if _, err := ifQueueExists(ctx, db, queue, jsonInto{&rows}, query, values...); err != nil {
+		call, values := a.toSQL()
+		query := "(SELECT json_agg(j)::text FROM " + jobRowsSQL(call) + ")"
+		if _, err := queryIfQueueExists(ctx, db, queue, jsonScanner{&rows}, query, values...); err != nil {
 			return nil, "", err
 		}
 		cursor = ""
@@ -85,8 +85,8 @@ func ListJobsPage(
 	}
 }
 
-func (f JobFilter) arguments() (*arguments, error) {
-	a := newArguments("list_jobs")
+func (f JobFilter) buildCall() (*sqlCall, error) {
+	a := newSQLCall("list_jobs")
 	for name, value := range map[string]string{
 		"state": string(f.State), "name": f.Name, "group_key": f.GroupKey, "has_text": f.HasText,
 		"error_kind": f.ErrorKind,

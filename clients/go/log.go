@@ -18,24 +18,24 @@ type Logger interface {
 }
 
 // Log sets the worker's logger. The default is slog.Default().
-func Log(logger Logger) WorkerOption { return func(s *settings) { s.log = logger } }
+func Log(logger Logger) WorkerOption { return func(s *workerConfig) { s.log = logger } }
 
 const maxLoggedQueues = 10
 
 func logStartup(log Logger, worker string, queues Queues) {
-	var shown []string
+	var labels []string
 	for i, name := range slices.Sorted(maps.Keys(queues)) {
 		if i == maxLoggedQueues {
-			shown = append(shown, fmt.Sprintf("and %d more", len(queues)-i))
+			labels = append(labels, fmt.Sprintf("and %d more", len(queues)-i))
 			break
 		}
 		unit := "slots"
 		if queues[name] == 1 {
 			unit = "slot"
 		}
-		shown = append(shown, fmt.Sprintf("%s (%d %s)", name, queues[name], unit))
+		labels = append(labels, fmt.Sprintf("%s (%d %s)", name, queues[name], unit))
 	}
-	list := cmp.Or(strings.Join(shown, ", "), "none")
+	list := cmp.Or(strings.Join(labels, ", "), "none")
 	log.Info(fmt.Sprintf("worker %q started on queues: %s", worker, list),
 		"worker", worker, "queues", queues)
 }
@@ -44,7 +44,7 @@ func logStartup(log Logger, worker string, queues Queues) {
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }
 
 // log logs a sentence about the job, which begins with that job. level is a method of the Logger.
-func (j *Job) log(level func(string, ...any), sentence string, more ...any) {
+func (j *Job) log(level func(string, ...any), message string, extra ...any) {
 	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}
-	level(j.String()+" "+sentence, append(fields, more...)...)
+	level(j.String()+" "+message, append(fields, extra...)...)
 }

@@ -50,7 +50,7 @@ type BatchMember struct {
 func GetBatch(ctx context.Context, db DB, id int64) (batch *BatchInfo, err error) {
 	// The join avoids a server error for a missing batch, which would abort the transaction.
 	const query = "SELECT to_json(b)::text FROM jobq.job($1) j, jobq.batch(j.job_id) b"
-	err = db.QueryRow(ctx, query, id).Scan(jsonInto{&batch})
+	err = db.QueryRow(ctx, query, id).Scan(jsonScanner{&batch})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}
@@ -62,8 +62,8 @@ func GetBatch(ctx context.Context, db DB, id int64) (batch *BatchInfo, err error
 func ListBatchMembers(ctx context.Context, db DB, id int64) iter.Seq2[*BatchMember, error] {
 	const query = `SELECT json_agg(m ORDER BY m.job_id)::text
 		FROM jobq.job($1) j, jobq.members(j.job_id, $2::text::bigint, $3) m`
-	return paged(func(after string) (page []*BatchMember, next string, err error) {
-		err = db.QueryRow(ctx, query, id, cmp.Or(after, "0"), memberPageSize).Scan(jsonInto{&page})
+	return paginate(func(after string) (page []*BatchMember, next string, err error) {
+		err = db.QueryRow(ctx, query, id, cmp.Or(after, "0"), memberPageSize).Scan(jsonScanner{&page})
 		if len(page) == memberPageSize {
 			next = fmt.Sprint(page[len(page)-1].ID)
 		}

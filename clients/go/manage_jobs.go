@@ -80,8 +80,8 @@ func (j *JobInfo) Ended() bool {
 		j.State == StateCancelled || j.State == StateExpired
 }
 
-// jobRows returns a FROM item named j with the columns of JobInfo, for a call that returns jobs.
-func jobRows(call string) string {
+// jobRowsSQL returns a FROM item named j with the columns of JobInfo, for a call that returns jobs.
+func jobRowsSQL(call string) string {
 	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
 		FROM ` + call + ") j"
 }
@@ -90,8 +90,8 @@ func jobRows(call string) string {
 // if it never existed or has been deleted from the history.
 func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	job := &JobInfo{}
-	query := "SELECT to_json(j)::text FROM " + jobRows("jobq.job($1)")
-	err := db.QueryRow(ctx, query, id).Scan(jsonInto{job})
+	query := "SELECT to_json(j)::text FROM " + jobRowsSQL("jobq.job($1)")
+	err := db.QueryRow(ctx, query, id).Scan(jsonScanner{job})
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, ErrNotFound
 	}
@@ -105,7 +105,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 // finished job that still reserves the key through [UniqueFor], which may already have been deleted
 // from the history. It returns the job ID, or [ErrNotFound] if there is no such job.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
-	_, err = ifQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
+	_, err = queryIfQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
 	if err == nil && id == 0 {
 		err = ErrNotFound
 	}
@@ -153,13 +153,13 @@ func Rerun(ctx context.Context, db DB, id int64) (newID int64, err error) {
 // It returns the job, or [ErrNotFound] if it does not exist. It returns an error if ctx is
 // cancelled or its deadline passes first.
 func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
+	for delay := 10 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
 		// A driver closes its connection if the context ends during a statement.
 		job, err := GetJob(context.WithoutCancel(ctx), db, id)
 		if err != nil || job.Ended() {
 			return job, err
 		}
-		if within(ctx.Done(), pause, nil) {
+		if waitFor(ctx.Done(), delay, nil) {
 			return nil, fmt.Errorf("jobq: job %d is still %s: %w. %s",
 				id, job.State, ctx.Err(), timeoutAdvice(job))
 		}
@@ -197,10 +197,10 @@ type JobChanges struct {
 // Pass at least one change. The call fails with SQLSTATE 42704 if the job does not exist, or 55000
 // if it is running or finished.
 func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
-	a := newArguments("alter_job")
+	a := newSQLCall("alter_job")
 	a.add("job_id", "bigint", fmt.Sprint(id))
 	if changes.Payload != nil {
-		payload, err := writePayload(changes.Payload)
+		payload, err := encodePayload(changes.Payload)
 		if err != nil {
 			return err
 		}
@@ -215,7 +215,7 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 	if changes.MaxAttempts != 0 {
 		MaxAttempts(changes.MaxAttempts).apply(a)
 	}
-	call, values := a.call()
+	call, values := a.toSQL()
 	return withHint(db.QueryRow(ctx, "SELECT "+call+"::text", values...).Scan(new(*string)))
 }
 
@@ -224,7 +224,7 @@ func AlterJob(ctx context.Context, db DB, id int64, changes JobChanges) error {
 func DeleteJobs(ctx context.Context, db DB, ids []int64) (statuses []DeleteStatus, err error) {
 	const query = `SELECT coalesce(json_agg(status), '[]')::text
 		FROM jobq.delete_jobs($1::text::bigint[])`
-	err = db.QueryRow(ctx, query, numbers(ids)).Scan(jsonInto{&statuses})
+	err = db.QueryRow(ctx, query, intArray(ids)).Scan(jsonScanner{&statuses})
 	return statuses, withHint(err)
 }
 
@@ -242,6 +242,6 @@ type Explanation struct {
 // findings, each with a suggested fix if there is one.
 func ExplainJob(ctx context.Context, db DB, id int64) (explanations []Explanation, err error) {
 	const query = "SELECT coalesce(json_agg(e), '[]')::text FROM jobq.explain_job($1) e"
-	err = db.QueryRow(ctx, query, id).Scan(jsonInto{&explanations})
+	err = db.QueryRow(ctx, query, id).Scan(jsonScanner{&explanations})
 	return explanations, withHint(err)
 }

@@ -125,29 +125,29 @@ var queueAsJSON = rowAsJSON("oldest_ready_age", "lease", "timeout", "backoff_bas
 // does not exist yet. It returns an error if your role can neither see the queue nor create it
 // (SQLSTATE 42704).
 func GetQueue(ctx context.Context, db DB, name string) (*QueueInfo, error) {
-	return queueRow[QueueInfo](ctx, db, name, queueAsJSON)
+	return readQueue[QueueInfo](ctx, db, name, queueAsJSON)
 }
 
 // CountJobs counts a queue's jobs by state. It returns the counts, which are all 0 if the queue
 // does not exist yet. It returns an error if your role can neither see the queue nor create it
 // (SQLSTATE 42704).
 func CountJobs(ctx context.Context, db DB, queue string) (JobCounts, error) {
-	counts, err := queueRow[JobCounts](ctx, db, queue,
+	counts, err := readQueue[JobCounts](ctx, db, queue,
 		"SELECT to_json(c) FROM (SELECT ready, delayed, suspended, pending, active, dead) c")
 	return *cmp.Or(counts, &JobCounts{}), err
 }
 
-// queueRow decodes a JSON expression over the queue's row v of the view jobq.queues.
-func queueRow[T any](ctx context.Context, db DB, queue, expression string) (row *T, err error) {
+// readQueue decodes a JSON expression over the queue's row v of the view jobq.queues.
+func readQueue[T any](ctx context.Context, db DB, queue, expression string) (row *T, err error) {
 	query := "(SELECT (" + expression + ")::text FROM jobq.queues v WHERE queue = $1)"
-	exists, err := ifQueueExists(ctx, db, queue, jsonInto{&row}, query, queue)
+	exists, err := queryIfQueueExists(ctx, db, queue, jsonScanner{&row}, query, queue)
 	if exists && row == nil {
-		return nil, invisibleQueue(queue)
+		return nil, queueNotFoundError(queue)
 	}
 	return row, err
 }
 
-func invisibleQueue(name string) error {
+func queueNotFoundError(name string) error {
 	return fmt.Errorf("jobq: queue %q does not exist, or this role has no privileges on it: "+
 		"create it with CreateQueue, or have its owner run jobq.grant_queue()", name)
 }
@@ -156,7 +156,7 @@ func invisibleQueue(name string) error {
 func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 	query := `SELECT coalesce(json_agg(` + queueAsJSON + ` ORDER BY queue COLLATE "C"), '[]')::text
 		FROM jobq.queues v`
-	err = db.QueryRow(ctx, query).Scan(jsonInto{&queues})
+	err = db.QueryRow(ctx, query).Scan(jsonScanner{&queues})
 	return queues, withHint(err)
 }
 
@@ -174,12 +174,12 @@ func ListQueues(ctx context.Context, db DB) (queues []QueueInfo, err error) {
 func CreateQueue(
 	ctx context.Context, db DB, name string, options ...QueueOption,
 ) (created bool, err error) {
-	a, err := collect("create_queue", 0, combine(options))
+	a, err := newCallWithOptions("create_queue", 0, combineOptions(options))
 	if err != nil {
 		return false, err
 	}
 	a.add("queue", "text", name)
-	call, values := a.call()
+	call, values := a.toSQL()
 	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
 	return created, withHint(err)
 }
@@ -189,12 +189,12 @@ func CreateQueue(
 // Running jobs continue, and you can still enqueue. A missing queue is created, if your role may
 // create queues. The reason is a note for operators, and may be empty.
 func PauseQueue(ctx context.Context, db DB, name, reason string) error {
-	return creatingQueue(ctx, db, name, nil, "jobq.pause_queue($1, nullif($2, ''))", name, reason)
+	return queryCreatingQueue(ctx, db, name, nil, "jobq.pause_queue($1, nullif($2, ''))", name, reason)
 }
 
 // ResumeQueue lets workers claim a paused queue's jobs again, and clears its cool-down.
 func ResumeQueue(ctx context.Context, db DB, name string) error {
-	_, err := ifQueueExists(ctx, db, name, nil, "jobq.resume_queue($1)", name)
+	_, err := queryIfQueueExists(ctx, db, name, nil, "jobq.resume_queue($1)", name)
 	return err
 }
 
@@ -205,27 +205,27 @@ func ResumeQueue(ctx context.Context, db DB, name string) error {
 //
 // It returns whether the queue existed.
 func DropQueue(ctx context.Context, db DB, name string, force bool) (existed bool, err error) {
-	return ifQueueExists(ctx, db, name, nil, "jobq.drop_queue($1, $2)", name, force)
+	return queryIfQueueExists(ctx, db, name, nil, "jobq.drop_queue($1, $2)", name, force)
 }
 
 // States sets the states to purge: [StateReady], [StateDelayed], [StateSuspended], [StatePending],
 // [StateDead] or [StateCompleted], which includes cancelled and expired jobs. The default is ready
 // and delayed. An empty list matches no jobs.
-func States(states ...JobState) PurgeOption { return set("states", "text[]", textArray(states)) }
+func States(states ...JobState) PurgeOption { return setArg("states", "text[]", textArray(states)) }
 
 // Limit sets the maximum number of jobs to purge or retry, and must be at least 1. [PurgeQueue]
 // defaults to no limit. For [RetryDeadJobs], the default and maximum is 1,000,000.
-func Limit(jobs int) LimitOption { return set("max_jobs", "int", fmt.Sprint(jobs)) }
+func Limit(jobs int) LimitOption { return setArg("max_jobs", "int", fmt.Sprint(jobs)) }
 
 // JobIDs restricts [RetryDeadJobs] to these jobs. An empty list matches none.
-func JobIDs(ids ...int64) RetryDeadOption { return set("job_ids", "bigint[]", numbers(ids)) }
+func JobIDs(ids ...int64) RetryDeadOption { return setArg("job_ids", "bigint[]", intArray(ids)) }
 
 // ErrorKind restricts [RetryDeadJobs] to jobs with this error kind, as found in [JobInfo].
-func ErrorKind(kind string) RetryDeadOption { return set("error_kind", "text", kind) }
+func ErrorKind(kind string) RetryDeadOption { return setArg("error_kind", "text", kind) }
 
 // KeepSteps sets whether [RetryDeadJobs] keeps completed workflow steps. With false, every step
 // runs again. The default is true.
-func KeepSteps(keep bool) RetryDeadOption { return set("keep_steps", "boolean", fmt.Sprint(keep)) }
+func KeepSteps(keep bool) RetryDeadOption { return setArg("keep_steps", "boolean", fmt.Sprint(keep)) }
 
 // PurgeQueue permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.
 //
@@ -234,7 +234,7 @@ func KeepSteps(keep bool) RetryDeadOption { return set("keep_steps", "boolean", 
 //
 // It returns the number of jobs deleted.
 func PurgeQueue(ctx context.Context, db DB, queue string, options ...PurgeOption) (int64, error) {
-	return changeJobs(ctx, db, "purge_queue", queue, combine(options))
+	return runBulkChange(ctx, db, "purge_queue", queue, combineOptions(options))
 }
 
 // RetryDeadJobs retries a queue's dead jobs with a fresh set of attempts.
@@ -247,19 +247,19 @@ func PurgeQueue(ctx context.Context, db DB, queue string, options ...PurgeOption
 func RetryDeadJobs(
 	ctx context.Context, db DB, queue string, options ...RetryDeadOption,
 ) (int64, error) {
-	return changeJobs(ctx, db, "redrive", queue, Limit(1_000_000).apply, combine(options))
+	return runBulkChange(ctx, db, "redrive", queue, Limit(1_000_000).apply, combineOptions(options))
 }
 
-// changeJobs calls a SQL function that returns how many of the queue's jobs it has changed.
-func changeJobs(
-	ctx context.Context, db DB, function, queue string, options ...option,
+// runBulkChange calls a SQL function that returns how many of the queue's jobs it has changed.
+func runBulkChange(
+	ctx context.Context, db DB, function, queue string, options ...optionFunc,
 ) (count int64, err error) {
-	a, err := collect(function, 0, options...)
+	a, err := newCallWithOptions(function, 0, options...)
 	if err != nil {
 		return 0, err
 	}
 	a.add("queue", "text", queue)
-	call, values := a.call()
-	_, err = ifQueueExists(ctx, db, queue, &count, call, values...)
+	call, values := a.toSQL()
+	_, err = queryIfQueueExists(ctx, db, queue, &count, call, values...)
 	return count, err
 }

@@ -60,8 +60,8 @@ type ScheduleInfo struct {
 	LastError string `json:"last_error"`
 }
 
-// schedulePage returns the query for one page of a queue's schedules, or of all schedules.
-func schedulePage(queue string) string {
+// listSchedulesSQL returns the query for one page of a queue's schedules, or of all schedules.
+func listSchedulesSQL(queue string) string {
 	filter := "queue = $2"
 	if queue == "" {
 		filter = "$2 = ''"
@@ -75,9 +75,9 @@ func schedulePage(queue string) string {
 // ListSchedules iterates over the schedules that your role can read, sorted by name. Pass "" as
 // queue to include all queues. It fetches pages as needed, and stops after the first error.
 func ListSchedules(ctx context.Context, db DB, queue string) iter.Seq2[*ScheduleInfo, error] {
-	query := schedulePage(queue)
-	return paged(func(after string) (page []*ScheduleInfo, next string, err error) {
-		err = db.QueryRow(ctx, query, after, queue, schedulePageSize).Scan(jsonInto{&page})
+	query := listSchedulesSQL(queue)
+	return paginate(func(after string) (page []*ScheduleInfo, next string, err error) {
+		err = db.QueryRow(ctx, query, after, queue, schedulePageSize).Scan(jsonScanner{&page})
 		if len(page) == schedulePageSize {
 			next = page[len(page)-1].Name
 		}

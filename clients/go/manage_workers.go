@@ -40,6 +40,6 @@ func ListWorkers(ctx context.Context, db DB, queue string) (workers []WorkerInfo
 	if queue != "" {
 		query, values = query+" WHERE queue = $1", []any{queue}
 	}
-	err = db.QueryRow(ctx, query, values...).Scan(jsonInto{&workers})
+	err = db.QueryRow(ctx, query, values...).Scan(jsonScanner{&workers})
 	return workers, withHint(err)
 }

@@ -41,7 +41,7 @@ type EnqueueMiddleware = func(ctx context.Context, jobs []*NewJob, next Next) er
 // AroundJob adds middleware around every handler, outside the definition's own middleware. The
 // first is the outermost.
 func AroundJob(middleware ...JobMiddleware) WorkerOption {
-	return func(s *settings) { s.around = slices.Concat(s.around, middleware) }
+	return func(s *workerConfig) { s.middleware = slices.Concat(s.middleware, middleware) }
 }
 
 // WithAroundJob returns a copy of the definition with added middleware around its handler, inside
@@ -59,43 +59,43 @@ func (d Definition[T]) WithAroundEnqueue(middleware ...EnqueueMiddleware) Defini
 }
 
 var (
-	errNoNext    = errors.New("middleware returned without calling next")
-	errNextTwice = errors.New("middleware called next twice")
-	errOtherJobs = errors.New("middleware must not add, remove or replace jobs: to change a " +
+	errNextNotCalled   = errors.New("middleware returned without calling next")
+	errNextCalledTwice = errors.New("middleware called next twice")
+	errJobListChanged  = errors.New("middleware must not add, remove or replace jobs: to change a " +
 		"payload, set job.Payload")
 )
 
-// insideEnqueue runs send inside the middleware. To ignore a job that a middleware has replaced
+// runEnqueueMiddleware runs send inside the middleware. To ignore a job that a middleware has replaced
 // would store in the clear what was to be encrypted.
-func (d Definition[T]) insideEnqueue(ctx context.Context, jobs []*NewJob, send Next) error {
-	shown := append([]*NewJob{}, jobs...)
-	return runInside(ctx, d.aroundEnqueue, shown, func(ctx context.Context) error {
+func (d Definition[T]) runEnqueueMiddleware(ctx context.Context, jobs []*NewJob, send Next) error {
+	exposedJobs := append([]*NewJob{}, jobs...)
+	return runMiddleware(ctx, d.aroundEnqueue, exposedJobs, func(ctx context.Context) error {
 		for i, job := range jobs {
-			if shown[i] != job {
-				return errOtherJobs
+			if exposedJobs[i] != job {
+				return errJobListChanged
 			}
 		}
 		return send(ctx)
 	}, func(error) bool { return true })
 }
 
-// runInside runs work inside the middleware, and returns its error unless a middleware returns
+// runMiddleware runs work inside the middleware, and returns its error unless a middleware returns
 // another one. The middleware sees only the errors for which fails is true.
-func runInside[T any](ctx context.Context, list []func(context.Context, T, Next) error, argument T,
-	work Next, fails func(error) bool) error {
-	outcome, called := errNoNext, false
+func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, Next) error, argument T,
+	work Next, isFailure func(error) bool) error {
+	outcome, called := errNextNotCalled, false
 	next := func(ctx context.Context) error {
 		if called {
-			return errNextTwice
+			return errNextCalledTwice
 		}
 		called = true
-		if outcome = work(ctx); outcome != nil && fails(outcome) {
+		if outcome = work(ctx); outcome != nil && isFailure(outcome) {
 			return outcome
 		}
 		return nil
 	}
-	for i := len(list) - 1; i >= 0; i-- {
-		middleware, inner := list[i], next
+	for i := len(chain) - 1; i >= 0; i-- {
+		middleware, inner := chain[i], next
 		next = func(ctx context.Context) error { return middleware(ctx, argument, inner) }
 	}
 	if err := next(ctx); err != nil {
@@ -104,14 +104,14 @@ func runInside[T any](ctx context.Context, list []func(context.Context, T, Next)
 	return outcome
 }
 
-// fails tells whether the attempt fails by this error of its handler. To snooze, to suspend, to be
+// isFailure tells whether the attempt fails by this error of its handler. To snooze, to suspend, to be
 // cancelled and to be stopped are no failures.
-func (j *Job) fails(err error) bool {
+func (j *Job) isFailure(err error) bool {
 	if err == errCommitted || errors.Is(err, ErrSuspended) || errors.Is(err, ErrLost) {
 		return false
 	}
-	if requested, deliberate := outcomeOf(err); deliberate {
-		return requested.action == fail
+	if requested, isExplicit := asOutcome(err); isExplicit {
+		return requested.action == actionFail
 	}
 	reason := j.Reason()
 	return reason == "" || reason == AbortTimeout

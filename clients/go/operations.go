@@ -11,7 +11,7 @@ import (
 
 // The lock timeout for progress is short, because the handler's transaction may be finishing the
 // job.
-const progressWait = 100 * time.Millisecond
+const progressLockTimeout = 100 * time.Millisecond
 
 // action is a kind of operation. Each round sends the actions in this order. A handler can return
 // without waiting for its step or wait, so these precede failures and releases. A wait follows the
@@ -19,47 +19,47 @@ const progressWait = 100 * time.Millisecond
 type action int
 
 const (
-	note action = iota // lines of the log, and the cost
-	progress
-	step
-	checkpoint
-	complete
-	suspend
-	await
-	createQueue // for children
-	fail
-	coolDown
-	release
-	releaseUnknown // of a job for which the worker has no handler
-	flush          // asks for nothing but the response that everything before it was sent
-	nothing        // is never sent
+	actionUpdate action = iota // lines of the log, and the cost
+	actionProgress
+	actionStep
+	actionCheckpoint
+	actionComplete
+	actionSuspend
+	actionAwait
+	actionCreateQueue // for children
+	actionFail
+	actionCoolDown
+	actionRelease
+	actionReleaseUnhandled // of a job for which the worker has no handler
+	actionFlush            // asks for nothing but the response that everything before it was sent
+	actionNone             // is never sent
 )
 
 // isOutcome reports whether the action records how an attempt has finished.
 func (a action) isOutcome() bool {
-	return a == complete || a == fail || a == release || a == releaseUnknown
+	return a == actionComplete || a == actionFail || a == actionRelease || a == actionReleaseUnhandled
 }
 
 // operation is one write for a job.
 type operation struct {
-	job    *Job
-	action action
-	text   string // an error or a reason, or the name of a step or signal, a cost, or a group key
-	value  []byte // JSON, or nil
-	delay  string // an interval, or ""
-	queue  string // of children, or of a cool-down
-	lines  [][]byte
-	extra  int           // additional weight against maxUnsent
-	seq    int           // the last line's number, so that the server can ignore duplicates
-	final  bool          // fail: don't retry; flush: return postponed notes to the job
-	reply  chan response // if a handler waits for the response
-	warn   func()        // logs a failure, if that is still to do
+	job         *Job
+	action      action
+	text        string // an error or a reason, or the name of a step or signal, a cost, or a group key
+	value       []byte // JSON, or nil
+	delay       string // an interval, or ""
+	queue       string // of children, or of a cool-down
+	lines       [][]byte
+	extraWeight int                    // additional weight against maxUnsentOperations
+	seq         int                    // the last line's number, so that the server can ignore duplicates
+	final       bool                   // fail: don't retry; flush: return postponed notes to the job
+	reply       chan operationResponse // if a handler waits for the response
+	logFailure  func()                 // logs a failure, if that is still to do
 
-	interruptions int
+	transientFailures int
 }
 
-// response is the server's response to one operation or heartbeat.
-type response struct {
+// operationResponse is the server's response to one operation or heartbeat.
+type operationResponse struct {
 	status string
 	value  []byte
 	err    error
@@ -78,15 +78,15 @@ const (
 	statusSuspended      = "suspended"
 	statusTimeout        = "timeout"
 
-	statusEndedBySQL = "ended by SQL" // set by findEndedBySQL, never by the server
+	statusFinishedBySQL = "ended by SQL" // set by markFinishedBySQL, never by the server
 )
 
-// batchOf returns a FROM item with one row per operation, read from one array parameter per column.
+// unnestSQL returns a FROM item with one row per operation, read from one array parameter per column.
 // Its columns are the job ID j, the token t, the given text columns, and the position n.
 //
 // The sub-selects hide the arrays' lengths from the planner, which would otherwise keep replanning
 // for small batches.
-func batchOf(columns ...string) string {
+func unnestSQL(columns ...string) string {
 	arrays := "(SELECT $1::bigint[]), (SELECT $2::bigint[])"
 	for i := range columns {
 		arrays += fmt.Sprintf(", (SELECT $%d::text[])", i+3)
@@ -95,17 +95,17 @@ func batchOf(columns ...string) string {
 		strings.Join(columns, ", "))
 }
 
-// column builds a statement parameter with one element per operation.
-type column func(ops []*operation) arg
+// columnEncoder builds a statement parameter with one element per operation.
+type columnEncoder func(ops []*operation) queryParam
 
 var (
-	textColumn  = columnOf(func(o *operation) string { return o.text })
-	valueColumn = columnOf(func(o *operation) string { return string(o.value) })
-	linesColumn = columnOf((*operation).linesText)
-	seqColumn   = columnOf(func(o *operation) string { return strconv.Itoa(o.seq) })
-	queueColumn = columnOf(func(o *operation) string { return o.queue })
-	delayColumn = columnOf(func(o *operation) string { return o.delay })
-	retryColumn = columnOf(func(o *operation) string {
+	textColumn  = newColumnEncoder(func(o *operation) string { return o.text })
+	valueColumn = newColumnEncoder(func(o *operation) string { return string(o.value) })
+	linesColumn = newColumnEncoder((*operation).linesJSON)
+	seqColumn   = newColumnEncoder(func(o *operation) string { return strconv.Itoa(o.seq) })
+	queueColumn = newColumnEncoder(func(o *operation) string { return o.queue })
+	delayColumn = newColumnEncoder(func(o *operation) string { return o.delay })
+	retryColumn = newColumnEncoder(func(o *operation) string {
 		if o.final {
 			return "false"
 		}
@@ -113,10 +113,10 @@ var (
 	})
 )
 
-// columnOf returns a text[] column, in which "" becomes NULL.
-func columnOf(value func(*operation) string) column {
-	return func(ops []*operation) arg {
-		return texts(len(ops), func(i int) []byte {
+// newColumnEncoder returns a text[] column, in which "" becomes NULL.
+func newColumnEncoder(value func(*operation) string) columnEncoder {
+	return func(ops []*operation) queryParam {
+		return textArrayParam(len(ops), func(i int) []byte {
 			if v := value(ops[i]); v != "" {
 				return []byte(v)
 			}
@@ -125,124 +125,124 @@ func columnOf(value func(*operation) string) column {
 	}
 }
 
-// calls holds each action's statement, and its parameters after the job IDs and tokens. Each result
+// actionStatements holds each action's statement, and its parameters after the job IDs and tokens. Each result
 // row has the operation's position, a status, and for suspend and await a value. Completions use
-// the format of readNotOK instead.
-var calls = [...]struct {
+// the format of parseFailedStatuses instead.
+var actionStatements = [...]struct {
 	sql     string
-	columns []column
+	columns []columnEncoder
 }{
-	note: {`SELECT n, ` + storeNotes + `
-		FROM ` + batchOf("lines", "seq", "cost"),
-		[]column{linesColumn, seqColumn, textColumn}},
-	progress: {`SELECT n, jobq.progress(j, t, v::jsonb)::text, NULL
-		FROM ` + batchOf("v"),
-		[]column{valueColumn}},
-	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`,
-		[]column{resultsColumn}},
-	fail: {`SELECT n, status, NULL
+	actionUpdate: {`SELECT n, ` + storeUpdatesSQL + `
+		FROM ` + unnestSQL("lines", "seq", "cost"),
+		[]columnEncoder{linesColumn, seqColumn, textColumn}},
+	actionProgress: {`SELECT n, jobq.progress(j, t, v::jsonb)::text, NULL
+		FROM ` + unnestSQL("v"),
+		[]columnEncoder{valueColumn}},
+	actionComplete: {`SELECT jobq._complete_many($1, $2, $3, $4)`,
+		[]columnEncoder{resultsColumn}},
+	actionFail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
 		WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`,
-		[]column{textColumn, delayColumn, retryColumn}},
-	coolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), coalesce(group_key, ''))::text, NULL
-		FROM ` + batchOf("q", "d", "group_key"),
-		[]column{queueColumn, delayColumn, textColumn}},
-	release: {`SELECT positions[i], status, NULL
+		[]columnEncoder{textColumn, delayColumn, retryColumn}},
+	actionCoolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), coalesce(group_key, ''))::text, NULL
+		FROM ` + unnestSQL("q", "d", "group_key"),
+		[]columnEncoder{queueColumn, delayColumn, textColumn}},
+	actionRelease: {`SELECT positions[i], status, NULL
 		FROM (SELECT why, d, array_agg(j) AS jobs, array_agg(t) AS tokens, array_agg(n) AS positions
-			FROM ` + batchOf("why", "d") + `
+			FROM ` + unnestSQL("why", "d") + `
 			GROUP BY why, d ORDER BY min(n)) alike,
 			jobq.release_many(jobs, tokens, coalesce(d, '0')::interval, why)
 				WITH ORDINALITY r(job_id, status, i)
 		WHERE status <> 'ok'`,
-		[]column{textColumn, delayColumn}},
-	releaseUnknown: {`SELECT n, status, NULL
+		[]columnEncoder{textColumn, delayColumn}},
+	actionReleaseUnhandled: {`SELECT n, status, NULL
 		FROM jobq.release_many($1, $2, ($3::text[])[1]::interval, no_handler => true)
 			WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`,
-		[]column{delayColumn}},
-	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
-		FROM ` + batchOf("name", "v"),
-		[]column{textColumn, valueColumn}},
-	checkpoint: {`SELECT n, jobq.step(j, t, name, v::jsonb, 'replace')::text, NULL
-		FROM ` + batchOf("name", "v"),
-		[]column{textColumn, valueColumn}},
-	suspend: {`SELECT n, status, payload::text
-		FROM ` + batchOf("name", "d", "names") + `, ` + suspendJob,
-		[]column{textColumn, delayColumn, valueColumn}},
-	await: {`SELECT n, status, children
-		FROM ` + batchOf("step", "jobs", "q") + `, ` + awaitChildren,
-		[]column{textColumn, valueColumn, queueColumn}},
-	createQueue: {`SELECT n, jobq.create_queue(q, on_conflict => 'keep')::text, NULL
-		FROM ` + batchOf("q"),
-		[]column{queueColumn}},
+		[]columnEncoder{delayColumn}},
+	actionStep: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
+		FROM ` + unnestSQL("name", "v"),
+		[]columnEncoder{textColumn, valueColumn}},
+	actionCheckpoint: {`SELECT n, jobq.step(j, t, name, v::jsonb, 'replace')::text, NULL
+		FROM ` + unnestSQL("name", "v"),
+		[]columnEncoder{textColumn, valueColumn}},
+	actionSuspend: {`SELECT n, status, payload::text
+		FROM ` + unnestSQL("name", "d", "names") + `, ` + suspendSQL,
+		[]columnEncoder{textColumn, delayColumn, valueColumn}},
+	actionAwait: {`SELECT n, status, children
+		FROM ` + unnestSQL("step", "jobs", "q") + `, ` + awaitChildrenSQL,
+		[]columnEncoder{textColumn, valueColumn, queueColumn}},
+	actionCreateQueue: {`SELECT n, jobq.create_queue(q, on_conflict => 'keep')::text, NULL
+		FROM ` + unnestSQL("q"),
+		[]columnEncoder{queueColumn}},
 }
 
 // execute sends operations with the same action in one statement.
-func (r *results) execute(
-	ops []*operation, wait time.Duration,
-) (responses map[int]response, err error) {
-	responses = map[int]response{}
-	if ops[0].action == flush {
+func (r *resultWriter) execute(
+	ops []*operation, lockTimeout time.Duration,
+) (responses map[int]operationResponse, err error) {
+	responses = map[int]operationResponse{}
+	if ops[0].action == actionFlush {
 		return responses, nil
 	}
-	call := calls[ops[0].action]
-	args := []arg{
-		ids(len(ops), func(i int) int64 { return ops[i].job.ID }),
-		ids(len(ops), func(i int) int64 { return ops[i].job.Token }),
+	statement := actionStatements[ops[0].action]
+	args := []queryParam{
+		bigintArrayParam(len(ops), func(i int) int64 { return ops[i].job.ID }),
+		bigintArrayParam(len(ops), func(i int) int64 { return ops[i].job.Token }),
 	}
-	for _, column := range call.columns {
+	for _, column := range statement.columns {
 		args = append(args, column(ops))
 	}
-	if ops[0].action == progress {
-		wait = min(wait, progressWait)
+	if ops[0].action == actionProgress {
+		lockTimeout = min(lockTimeout, progressLockTimeout)
 	}
-	args = append(args, text(strconv.FormatInt(wait.Milliseconds(), 10)))
-	if ops[0].action != complete {
+	args = append(args, textParam(strconv.FormatInt(lockTimeout.Milliseconds(), 10)))
+	if ops[0].action != actionComplete {
 		// The server evaluates the condition first.
-		call.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
-			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, call.sql, len(args))
+		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
+			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
 	}
-	err = r.conn.rows(30*time.Second, call.sql, args, func(row [][]byte) {
-		if ops[0].action != complete {
-			i := int(number(row[0])) - 1
-			responses[i] = response{status: string(row[1]), value: bytes.Clone(row[2])}
+	err = r.conn.query(30*time.Second, statement.sql, args, func(row [][]byte) {
+		if ops[0].action != actionComplete {
+			i := int(decodeInt(row[0])) - 1
+			responses[i] = operationResponse{status: string(row[1]), value: bytes.Clone(row[2])}
 		} else if row[0] != nil {
-			readNotOK(row[0], responses)
+			parseFailedStatuses(row[0], responses)
 		}
 	})
 	return responses, err
 }
 
-// readNotOK reads a JSON array with the number and the status of each job that was not completed.
-func readNotOK(list []byte, responses map[int]response) {
+// parseFailedStatuses reads a JSON array with the number and the status of each job that was not completed.
+func parseFailedStatuses(list []byte, responses map[int]operationResponse) {
 	var pairs []json.RawMessage
 	_ = json.Unmarshal(list, &pairs)
 	for _, pair := range pairs {
 		n, status := 0, ""
 		_ = json.Unmarshal(pair, &[]any{&n, &status})
-		responses[n-1] = response{status: status}
+		responses[n-1] = operationResponse{status: status}
 	}
 }
 
 // resultsColumn returns a JSON array with the result of each job, or NULL if no job has one.
-func resultsColumn(ops []*operation) arg {
+func resultsColumn(ops []*operation) queryParam {
 	var list []byte
 	for i, o := range ops {
 		if o.value != nil && list == nil {
 			list = []byte("[" + strings.Repeat("null,", i))
 		}
 		if list != nil {
-			list = append(append(list, either(o.value, []byte("null"))...), ',')
+			list = append(append(list, coalesce(o.value, []byte("null"))...), ',')
 		}
 	}
 	if list != nil {
 		list[len(list)-1] = ']'
 	}
-	return arg{value: list}
+	return queryParam{value: list}
 }
 
-func either(a, b []byte) []byte {
+func coalesce(a, b []byte) []byte {
 	if a != nil {
 		return a
 	}

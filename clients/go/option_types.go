@@ -89,25 +89,25 @@ type LimitOption interface {
 }
 
 // callOption sets arguments of a SQL function.
-type callOption interface{ apply(*arguments) }
+type callOption interface{ apply(*sqlCall) }
 
-// option implements all of these interfaces. A constructor's return type decides where it is valid.
-type option func(*arguments)
+// optionFunc implements all of these interfaces. A constructor's return type decides where it is valid.
+type optionFunc func(*sqlCall)
 
-func (o option) apply(a *arguments) { o(a) }
+func (o optionFunc) apply(a *sqlCall) { o(a) }
 
-func (option) enqueueOption()     {}
-func (option) enqueueManyOption() {}
-func (option) childOption()       {}
-func (option) scheduleOption()    {}
-func (option) signalOption()      {}
-func (option) queueOption()       {}
-func (option) purgeOption()       {}
-func (option) retryDeadOption()   {}
+func (optionFunc) enqueueOption()     {}
+func (optionFunc) enqueueManyOption() {}
+func (optionFunc) childOption()       {}
+func (optionFunc) scheduleOption()    {}
+func (optionFunc) signalOption()      {}
+func (optionFunc) queueOption()       {}
+func (optionFunc) purgeOption()       {}
+func (optionFunc) retryDeadOption()   {}
 
-// combine returns an option that applies the given ones in order.
-func combine[O callOption](options []O) option {
-	return func(a *arguments) {
+// combineOptions returns an option that applies the given ones in order.
+func combineOptions[O callOption](options []O) optionFunc {
+	return func(a *sqlCall) {
 		for _, o := range options {
 			o.apply(a)
 		}

@@ -9,15 +9,15 @@ import (
 	"strconv"
 )
 
-// writePayload returns the JSON of a payload, or an error if the handler would get something else.
-func writePayload[T any](payload T) (json.RawMessage, error) {
+// encodePayload returns the JSON of a payload, or an error if the handler would get something else.
+func encodePayload[T any](payload T) (json.RawMessage, error) {
 	text, err := marshalStorable("payload", payload)
 	switch {
 	case err != nil:
 	case string(text) == "{}" && hasOnlyUnexported(payload):
 		err = fmt.Errorf("%T has no exported fields", payload)
 	case hasLongNumber(text):
-		_, err = readPayload[T](text)
+		_, err = decodePayload[T](text)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("jobq: payload is not JSON-serializable: %w. Pass only values "+
@@ -28,8 +28,8 @@ func writePayload[T any](payload T) (json.RawMessage, error) {
 
 var stringOrNumber = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\d[\d.eE+-]*`)
 
-// readPayload is json.Unmarshal, but refuses to round an integer for a field of the type any.
-func readPayload[T any](text []byte) (payload T, err error) {
+// decodePayload is json.Unmarshal, but refuses to round an integer for a field of the type any.
+func decodePayload[T any](text []byte) (payload T, err error) {
 	if raw, ok := any(&payload).(*json.RawMessage); ok {
 		*raw = bytes.Clone(text)
 		return payload, nil
@@ -37,14 +37,14 @@ func readPayload[T any](text []byte) (payload T, err error) {
 	if err = json.Unmarshal(text, &payload); err != nil || !hasLongNumber(text) {
 		return payload, err
 	}
-	again, _ := json.Marshal(payload)
+	reencoded, _ := json.Marshal(payload)
 	for _, token := range stringOrNumber.FindAll(text, -1) {
 		if _, err := strconv.ParseUint(string(token), 10, 64); err != nil {
 			continue
 		}
 		number, _ := strconv.ParseFloat(string(token), 64)
 		rounded, _ := json.Marshal(number)
-		if !bytes.Contains(again, token) && bytes.Contains(again, rounded) {
+		if !bytes.Contains(reencoded, token) && bytes.Contains(reencoded, rounded) {
 			return payload, fmt.Errorf("%s would lose precision as a float64: give the field an "+
 				"integer type", token)
 		}

@@ -17,18 +17,18 @@ func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
 		"payload[1] is not valid":      json.RawMessage(`["\ud83d\uDE00", "\uD83D"]`),
 		"no exported field":            hidden{"ada"},
 	} {
-		if _, err := writePayload(payload); err == nil || !strings.Contains(err.Error(), why) {
+		if _, err := encodePayload(payload); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%v: the error is %v", payload, err)
 		}
 	}
-	if _, err := writePayload[any]([]any{"\ufffd \\ufffd 9007199254740993", int64(1) << 52, 6.02e23}); err != nil {
+	if _, err := encodePayload[any]([]any{"\ufffd \\ufffd 9007199254740993", int64(1) << 52, 6.02e23}); err != nil {
 		t.Error(err)
 	}
 	text := []byte(`{"ID": 9007199254740993, "Other": 9007199254740995}`)
-	if got, err := readPayload[struct{ ID int64 }](text); err != nil || got.ID != 9007199254740993 {
+	if got, err := decodePayload[struct{ ID int64 }](text); err != nil || got.ID != 9007199254740993 {
 		t.Error(got, err)
 	}
-	if got, err := readPayload[struct{ ID any }](text); err == nil {
+	if got, err := decodePayload[struct{ ID any }](text); err == nil {
 		t.Error("it has arrived as", got)
 	}
 }

@@ -9,30 +9,30 @@ import (
 )
 
 // PerformOption configures [Perform]. A [Signals] map is also a PerformOption.
-type PerformOption interface{ applyPerform(*performance) }
+type PerformOption interface{ applyPerform(*performConfig) }
 
-// performance holds the options of one call to Perform.
-type performance struct {
-	signals       []Signals
-	before, after []func(*Job) error // called around the handler
+// performConfig holds the options of one call to Perform.
+type performConfig struct {
+	signals                 []Signals
+	beforeHooks, afterHooks []func(*Job) error // called around the handler
 }
 
-type performOption func(*performance)
+type performOption func(*performConfig)
 
-func (o performOption) applyPerform(p *performance) { o(p) }
+func (o performOption) applyPerform(p *performConfig) { o(p) }
 
 // Signals maps signal names to payloads for [Perform]. Each payload satisfies one [Job.Suspend]
 // call, and nil makes waits for that name time out. To send the same name repeatedly, pass several
 // maps.
 type Signals map[string]any
 
-func (s Signals) applyPerform(p *performance) { p.signals = append(p.signals, s) }
+func (s Signals) applyPerform(p *performConfig) { p.signals = append(p.signals, s) }
 
 // InitialCheckpoint starts the handler with this [Checkpoint], as if an earlier run had saved it.
 // The default is none.
 func InitialCheckpoint(value any) PerformOption {
 	save := func(job *Job) error { return job.SaveCheckpoint(job.ctx, value) }
-	return performOption(func(p *performance) { p.before = append(p.before, save) })
+	return performOption(func(p *performConfig) { p.beforeHooks = append(p.beforeHooks, save) })
 }
 
 // LastCheckpoint stores the job's final [Checkpoint] in target, even if the handler fails. If there
@@ -42,7 +42,7 @@ func LastCheckpoint[T any](target *T) PerformOption {
 		*target, _, err = Checkpoint[T](job)
 		return err
 	}
-	return performOption(func(p *performance) { p.after = append(p.after, read) })
+	return performOption(func(p *performConfig) { p.afterHooks = append(p.afterHooks, read) })
 }
 
 // Perform calls a registered handler directly and returns its result as JSON, for unit tests. The
@@ -55,30 +55,30 @@ func LastCheckpoint[T any](target *T) PerformOption {
 func Perform[T any](
 	ctx context.Context, w *Worker, definition Definition[T], payload T, options ...PerformOption,
 ) (json.RawMessage, error) {
-	value, err := writePayload(payload)
+	value, err := encodePayload(payload)
 	if err != nil {
 		return nil, err
 	}
 	if w.runner.handlers.byName[definition.name] == nil {
-		return nil, errNoHandler(definition.name)
+		return nil, noHandlerError(definition.name)
 	}
-	var p performance
+	var p performConfig
 	for _, o := range options {
 		o.applyPerform(&p)
 	}
 	job := &Job{
 		Queue: definition.queue, Name: definition.name, Attempt: 1, MaxAttempts: 1,
 		Priority: defaultPriority, EnqueuedAt: time.Now(),
-		payload: value, ctx: ctx, signals: p.signals, performer: w,
+		payload: value, ctx: ctx, signals: p.signals, performWorker: w,
 	}
-	for _, prepare := range p.before {
+	for _, prepare := range p.beforeHooks {
 		if err := prepare(job); err != nil {
 			return nil, err
 		}
 	}
 	var result []byte
 	w.runner.callHandler(job, &result, &err)
-	for _, inspect := range p.after {
+	for _, inspect := range p.afterHooks {
 		if readErr := inspect(job); readErr != nil {
 			err = errors.Join(err, readErr)
 		}
@@ -86,23 +86,23 @@ func Perform[T any](
 	return result, err
 }
 
-func errNoHandler(name string) error {
+func noHandlerError(name string) error {
 	return errors.New("jobq: the worker has no handler for jobs named " + name)
 }
 
 // takeSignal is SuspendAny in Perform. It takes the first unread payload of one of the names. The
 // wait is over if there is none, but one of them is nil.
 func (j *Job) takeSignal(names []string, value any) (string, error) {
-	end := ErrSuspended
-	for i, some := range j.signals {
+	noSignalErr := ErrSuspended
+	for i, signals := range j.signals {
 		for _, name := range names {
-			sent, known := some[name]
-			if sent == nil {
+			payload, known := signals[name]
+			if payload == nil {
 				if known {
-					end = nil
+					noSignalErr = nil
 				}
-			} else if _, read := j.used().waits.LoadOrStore(fmt.Sprint(i, " ", name), true); !read {
-				text, err := json.Marshal(sent)
+			} else if _, read := j.usedNames().waits.LoadOrStore(fmt.Sprint(i, " ", name), true); !read {
+				text, err := json.Marshal(payload)
 				if err == nil && value != nil {
 					err = json.Unmarshal(text, value)
 				}
@@ -110,5 +110,5 @@ func (j *Job) takeSignal(names []string, value any) (string, error) {
 			}
 		}
 	}
-	return "", end
+	return "", noSignalErr
 }

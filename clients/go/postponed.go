@@ -7,89 +7,89 @@ import (
 
 // All jobs of a worker share one connection, so no call on it waits long for a lock.
 const (
-	firstWait = 250 * time.Millisecond // when something is sent for the first time
-	noWait    = time.Millisecond
-	firstTry  = 0 // leaves the choice to lockTimeout
+	initialLockTimeout = 250 * time.Millisecond // when something is sent for the first time
+	minLockTimeout     = time.Millisecond
+	autoLockTimeout    = 0 // leaves the choice to lockTimeout
 )
 
-// postponed holds the operations of leases whose job another transaction has locked, and schedules
+// postponedOperations holds the operations of leases whose job another transaction has locked, and schedules
 // their retries. It belongs to the results loop.
-type postponed struct {
-	mu     sync.Locker
-	work   *sync.Cond // wakes the results loop
-	closed <-chan struct{}
+type postponedOperations struct {
+	mu        sync.Locker
+	workReady *sync.Cond // wakes the results loop
+	closed    <-chan struct{}
 
-	byLease    map[leaseKey]*tries
-	due        []leaseKey // leases whose backoff has passed; protected by mu
-	blockingAt time.Time  // no retry waits for a lock before this time
-	lockedAt   time.Time  // when a call last encountered a lock
+	byLease            map[leaseKey]*postponedLease
+	dueLeases          []leaseKey // leases whose backoff has passed; protected by mu
+	nextBlockingAt     time.Time  // no retry waits for a lock before this time
+	lastLockConflictAt time.Time  // when a call last encountered a lock
 }
 
-func newPostponed(work *sync.Cond, closed <-chan struct{}) *postponed {
-	return &postponed{mu: work.L, work: work, closed: closed, byLease: map[leaseKey]*tries{}}
+func newPostponedOperations(work *sync.Cond, closed <-chan struct{}) *postponedOperations {
+	return &postponedOperations{mu: work.L, workReady: work, closed: closed, byLease: map[leaseKey]*postponedLease{}}
 }
 
-func (p *postponed) isEmpty() bool { return len(p.byLease) == 0 }
+func (p *postponedOperations) isEmpty() bool { return len(p.byLease) == 0 }
 
 // count returns the number of postponed operations.
-func (p *postponed) count() (n int) {
-	for _, t := range p.byLease {
-		n += len(t.ops)
+func (p *postponedOperations) count() (n int) {
+	for _, lease := range p.byLease {
+		n += len(lease.ops)
 	}
 	return n
 }
 
 // hasDue reports whether a lease is due for a retry. The caller holds mu.
-func (p *postponed) hasDue() bool { return len(p.due) > 0 }
+func (p *postponedOperations) hasDue() bool { return len(p.dueLeases) > 0 }
 
 // nextDue removes and returns the first lease that is due for a retry. The caller holds mu.
-func (p *postponed) nextDue() (key leaseKey, ok bool) {
+func (p *postponedOperations) nextDue() (key leaseKey, ok bool) {
 	if ok = p.hasDue(); ok {
-		key, p.due = p.due[0], p.due[1:]
+		key, p.dueLeases = p.dueLeases[0], p.dueLeases[1:]
 	}
 	return key, ok
 }
 
-// recordLock records that a call has encountered a lock.
-func (p *postponed) recordLock() { p.lockedAt = time.Now() }
+// recordLockConflict records that a call has encountered a lock.
+func (p *postponedOperations) recordLockConflict() { p.lastLockConflictAt = time.Now() }
 
 // lockTimeout returns how long the next call waits for a lock. One transaction can lock many jobs,
 // so first tries do not wait for a second after a call has met a lock.
-func (p *postponed) lockTimeout(wait time.Duration) time.Duration {
+func (p *postponedOperations) lockTimeout(requested time.Duration) time.Duration {
 	switch {
-	case wait != firstTry:
-		return wait
-	case time.Since(p.lockedAt) < time.Second:
-		return noWait
+	case requested != autoLockTimeout:
+		return requested
+	case time.Since(p.lastLockConflictAt) < time.Second:
+		return minLockTimeout
 	}
-	return firstWait
+	return initialLockTimeout
 }
 
 // leaseKey is the same for all jobs whose results must keep their order.
 type leaseKey struct {
-	number int64
-	group  string
+	idOrToken int64
+	group     string
 }
 
-func leaseOf(job *Job) leaseKey {
+func leaseKeyFor(job *Job) leaseKey {
 	if job.GroupKey == "" {
-		return leaseKey{number: job.ID}
+		return leaseKey{idOrToken: job.ID}
 	}
 	return leaseKey{job.Token, job.GroupKey}
 }
 
-// tries has the ops of one lease that wait because another transaction has locked their job.
-type tries struct {
-	ops                  []*operation
-	round, blockingRound int
+// postponedLease has the ops of one lease that wait because another transaction has locked their job.
+type postponedLease struct {
+	ops                      []*operation
+	round, nextBlockingRound int
 }
 
 // add keeps an operation for a later try, unless the worker has exited. It drops a lost job's
 // notes and an aborted handler's suspension, which would hold up shutdown or the job's outcome.
-func (p *postponed) add(o *operation) {
+func (p *postponedOperations) add(o *operation) {
 	p.mu.Lock()
-	obsolete := o.job.lost && o.action == note ||
-		o.job.finished && (o.action == suspend || o.action == await)
+	obsolete := o.job.leaseGone && o.action == actionUpdate ||
+		o.job.finished && (o.action == actionSuspend || o.action == actionAwait)
 	p.mu.Unlock()
 	if obsolete {
 		return
@@ -99,65 +99,65 @@ func (p *postponed) add(o *operation) {
 		return
 	default:
 	}
-	key := leaseOf(o.job)
+	key := leaseKeyFor(o.job)
 	if p.byLease[key] == nil {
-		p.byLease[key] = &tries{round: 1, blockingRound: 1}
+		p.byLease[key] = &postponedLease{round: 1, nextBlockingRound: 1}
 		p.scheduleRetry(key)
 	}
 	p.byLease[key].ops = append(p.byLease[key].ops, o)
 }
 
 // scheduleRetry makes a lease due after a backoff.
-func (p *postponed) scheduleRetry(key leaseKey) {
+func (p *postponedOperations) scheduleRetry(key leaseKey) {
 	backoff := min(time.Duration(p.byLease[key].round)*100*time.Millisecond, time.Second)
 	time.AfterFunc(backoff, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.due = append(p.due, key)
-		p.work.Signal()
+		p.dueLeases = append(p.dueLeases, key)
+		p.workReady.Signal()
 	})
 }
 
-// filter postpones operations that must follow postponed ones of the same lease, and returns the
+// filterPostponed postpones operations that must follow postponed ones of the same lease, and returns the
 // rest. Notes only wait for notes of the same job.
-func (p *postponed) filter(ops []*operation) (others []*operation) {
+func (p *postponedOperations) filterPostponed(ops []*operation) (sendable []*operation) {
 	for _, o := range ops {
-		t := p.byLease[leaseOf(o.job)]
-		if t != nil && len(t.ops) > 0 && (o.action != note || p.hasNotes(o.job)) {
-			t.ops = append(t.ops, o)
+		lease := p.byLease[leaseKeyFor(o.job)]
+		if lease != nil && len(lease.ops) > 0 && (o.action != actionUpdate || p.hasUpdates(o.job)) {
+			lease.ops = append(lease.ops, o)
 		} else {
-			others = append(others, o)
+			sendable = append(sendable, o)
 		}
 	}
-	return others
+	return sendable
 }
 
 // retry resends a lease's operations. Most retries do not wait for a lock. But a series of short
 // transactions can keep a job locked indefinitely, so rounds 1, 2, 4 and so on block. However many
 // jobs are locked, blocking retries use at most a fifth of the time.
-func (p *postponed) retry(key leaseKey, send func([]*operation, time.Duration)) {
-	t, start := p.byLease[key], time.Now()
-	ops := t.ops
-	t.ops = nil
-	if t.round < t.blockingRound || start.Before(p.blockingAt) {
-		send(ops, noWait)
+func (p *postponedOperations) retry(key leaseKey, send func([]*operation, time.Duration)) {
+	lease, start := p.byLease[key], time.Now()
+	ops := lease.ops
+	lease.ops = nil
+	if lease.round < lease.nextBlockingRound || start.Before(p.nextBlockingAt) {
+		send(ops, minLockTimeout)
 	} else {
-		t.blockingRound = 2 * t.round
-		wait := min(time.Duration(t.round)*125*time.Millisecond, 5*time.Second)
-		send(ops, wait)
-		p.blockingAt = start.Add(5 * min(time.Since(start), wait))
+		lease.nextBlockingRound = 2 * lease.round
+		lockTimeout := min(time.Duration(lease.round)*125*time.Millisecond, 5*time.Second)
+		send(ops, lockTimeout)
+		p.nextBlockingAt = start.Add(5 * min(time.Since(start), lockTimeout))
 	}
-	if t.round++; len(t.ops) > 0 {
+	if lease.round++; len(lease.ops) > 0 {
 		p.scheduleRetry(key)
 	} else {
 		delete(p.byLease, key)
 	}
 }
 
-func (p *postponed) hasNotes(j *Job) bool {
-	if t := p.byLease[leaseOf(j)]; t != nil {
-		for _, o := range t.ops {
-			if o.job == j && o.action == note {
+func (p *postponedOperations) hasUpdates(j *Job) bool {
+	if lease := p.byLease[leaseKeyFor(j)]; lease != nil {
+		for _, o := range lease.ops {
+			if o.job == j && o.action == actionUpdate {
 				return true
 			}
 		}
@@ -165,18 +165,18 @@ func (p *postponed) hasNotes(j *Job) bool {
 	return false
 }
 
-// returnNotes gives the postponed notes back to a job whose transaction now writes its notes. A
+// restoreUpdates gives the postponed notes back to a job whose transaction now writes its notes. A
 // statement of the handler may have locked the job, such as a replace of its own key. After the
 // commit, the server would take no more lines.
-func (p *postponed) returnNotes(j *Job) {
+func (p *postponedOperations) restoreUpdates(j *Job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t := p.byLease[leaseOf(j)]
-	if !j.locked || t == nil {
+	lease := p.byLease[leaseKeyFor(j)]
+	if !j.lockedByTx || lease == nil {
 		return
 	}
-	for i, n := len(t.ops)-1, j.notes; i >= 0; i-- {
-		if o := t.ops[i]; o.job == j && o.action == note {
+	for i, n := len(lease.ops)-1, j.updates; i >= 0; i-- {
+		if o := lease.ops[i]; o.job == j && o.action == actionUpdate {
 			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
 			for _, line := range o.lines {
 				n.size += len(line)
@@ -184,7 +184,7 @@ func (p *postponed) returnNotes(j *Job) {
 			if n.cost == "" {
 				n.cost = o.text
 			}
-			t.ops = append(t.ops[:i], t.ops[i+1:]...)
+			lease.ops = append(lease.ops[:i], lease.ops[i+1:]...)
 		}
 	}
 }

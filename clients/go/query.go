@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// jsonInto is a scan target that decodes a text column as JSON. Queries return lists this way,
+// jsonScanner is a scan target that decodes a text column as JSON. Queries return lists this way,
 // because DB can read only one row. NULL leaves the target unchanged.
-type jsonInto struct{ target any }
+type jsonScanner struct{ target any }
 
-func (j jsonInto) Scan(value any) error {
+func (j jsonScanner) Scan(value any) error {
 	var text sql.NullString
 	if err := text.Scan(value); err != nil || !text.Valid {
 		return err
@@ -34,11 +34,11 @@ func rowAsJSON(intervals ...string) string {
 	return "to_jsonb(v) || jsonb_build_object(" + strings.Join(pairs, ", ") + ")"
 }
 
-// ifQueueExists evaluates a SQL expression and scans its value into result, unless result is nil.
-// If the queue is missing and the role may create it, ifQueueExists returns false instead, without
+// queryIfQueueExists evaluates a SQL expression and scans its value into result, unless result is nil.
+// If the queue is missing and the role may create it, queryIfQueueExists returns false instead, without
 // a server error that would abort the application's transaction. For other roles, the expression
 // always runs, so that they cannot tell a missing queue from a hidden one.
-func ifQueueExists(
+func queryIfQueueExists(
 	ctx context.Context, db DB, queue string, result any, expression string, values ...any,
 ) (bool, error) {
 	if result == nil {
@@ -53,12 +53,12 @@ func ifQueueExists(
 	return err == nil, withHint(err)
 }
 
-// creatingQueue is like ifQueueExists, but creates a missing queue first.
-func creatingQueue(
+// queryCreatingQueue is like queryIfQueueExists, but creates a missing queue first.
+func queryCreatingQueue(
 	ctx context.Context, db DB, queue string, result any, expression string, values ...any,
 ) error {
 	for {
-		exists, err := ifQueueExists(ctx, db, queue, result, expression, values...)
+		exists, err := queryIfQueueExists(ctx, db, queue, result, expression, values...)
 		if exists || err != nil {
 			return err
 		}
@@ -68,8 +68,8 @@ func creatingQueue(
 	}
 }
 
-// paged iterates over the pages that fetch returns. The first and the last cursor are "".
-func paged[T any](fetch func(cursor string) ([]*T, string, error)) iter.Seq2[*T, error] {
+// paginate iterates over the pages that fetch returns. The first and the last cursor are "".
+func paginate[T any](fetch func(cursor string) ([]*T, string, error)) iter.Seq2[*T, error] {
 	return func(yield func(*T, error) bool) {
 		for cursor := ""; ; {
 			page, next, err := fetch(cursor)

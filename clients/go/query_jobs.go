@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	defaultQueryLimit = 100
-	maxQueryLimit     = 1000
-	undefinedTable    = "42P01" // SQLSTATE
+	defaultQueryLimit      = 100
+	maxQueryLimit          = 1000
+	sqlStateUndefinedTable = "42P01" // SQLSTATE
 )
 
 // JobOrder is the sort order of [QueryJobs], by enqueue time and then job ID.
@@ -63,7 +63,7 @@ var jobQuerySQL = `WITH matches AS (
 	)
 	SELECT (SELECT count(*) FROM matches),
 		coalesce(json_agg(j ORDER BY j.enqueued_at %[1]s, j.job_id %[1]s), '[]')::text
-	FROM page, LATERAL ` + jobRows("jobq.job(page.job_id)")
+	FROM page, LATERAL ` + jobRowsSQL("jobq.job(page.job_id)")
 
 // QueryJobs returns one page of jobs from several queues, and the total number of matches, for an
 // application's admin page.
@@ -93,8 +93,8 @@ func QueryJobs(ctx context.Context, db DB, query JobQuery) (page JobQueryResult,
 	err = db.QueryRow(ctx, fmt.Sprintf(jobQuerySQL, direction),
 		textArray(query.Queues), textArray(states), attempted,
 		strconv.Itoa(query.Offset), strconv.Itoa(limit),
-	).Scan(&page.Total, jsonInto{&page.Jobs})
-	if sqlState(err) == undefinedTable {
+	).Scan(&page.Total, jsonScanner{&page.Jobs})
+	if sqlState(err) == sqlStateUndefinedTable {
 		err = fmt.Errorf("jobq: QueryJobs needs the jobq.jobs view, which this database does not "+
 			"have. It does not work through a router: use ListJobs, or connect to a shard: %w", err)
 	}
@@ -110,7 +110,7 @@ func (q JobQuery) validate() error {
 	}
 	for _, state := range q.States {
 		if !slices.Contains(jobStates, state) {
-			valid := join(jobStates, ", ")
+			valid := joinStrings(jobStates, ", ")
 			return fmt.Errorf("jobq: unknown state %q. Valid values: %s", state, valid)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 const (
 	libraryVersion = "1.0.0-rc1"
-	reportEvery    = 10 * time.Second
+	reportInterval = 10 * time.Second
 )
 
 // LibraryVersion returns the version of this library.
@@ -15,40 +15,40 @@ func LibraryVersion() string { return libraryVersion }
 
 // Version sets the application version shown in the jobq.workers view. The default is the
 // JOBQ_APP_VERSION environment variable.
-func Version(version string) WorkerOption { return func(s *settings) { s.version = version } }
+func Version(version string) WorkerOption { return func(s *workerConfig) { s.version = version } }
 
-// report keeps the worker's rows in the jobq.workers view up to date. It belongs to the claim loop.
-type report struct {
-	*settings
-	slots *slots
+// workerReporter keeps the worker's rows in the jobq.workers view up to date. It belongs to the claim loop.
+type workerReporter struct {
+	*workerConfig
+	slots *slotManager
 	conn  *connection
 
 	startedAt time.Time
 	sentAt    time.Time
 }
 
-func (r *report) isDue() bool { return time.Since(r.sentAt) >= reportEvery }
+func (r *workerReporter) isDue() bool { return time.Since(r.sentAt) >= reportInterval }
 
 // invalidate makes the next report due immediately.
-func (r *report) invalidate() { r.sentAt = time.Time{} }
+func (r *workerReporter) invalidate() { r.sentAt = time.Time{} }
 
-func (r *report) sendAlive() {
+func (r *workerReporter) sendAlive() {
 	r.sentAt = time.Now()
 	r.send(false, 5*time.Second)
 }
 
-func (r *report) sendStopped() { r.send(true, time.Second) }
+func (r *workerReporter) sendStopped() { r.send(true, time.Second) }
 
 // send ignores errors, because the next claim detects the same problem.
-func (r *report) send(stopped bool, limit time.Duration) {
+func (r *workerReporter) send(stopped bool, timeout time.Duration) {
 	names, slots := r.slots.list()
-	_ = r.conn.rows(limit, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)", []arg{
-		text(r.name),
-		texts(len(names), func(i int) []byte { return []byte(names[i]) }),
-		text(numbers(slots)),
-		text("Go " + libraryVersion),
-		text(r.version),
-		text(interval(time.Since(r.startedAt))),
-		text(fmt.Sprint(stopped)),
+	_ = r.conn.query(timeout, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)", []queryParam{
+		textParam(r.name),
+		textArrayParam(len(names), func(i int) []byte { return []byte(names[i]) }),
+		textParam(intArray(slots)),
+		textParam("Go " + libraryVersion),
+		textParam(r.version),
+		textParam(formatInterval(time.Since(r.startedAt))),
+		textParam(fmt.Sprint(stopped)),
 	}, nil)
 }

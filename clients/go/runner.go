@@ -9,77 +9,77 @@ import (
 	"time"
 )
 
-const maxUnknown = 100 // names of jobs without a handler that are logged
+const maxUnhandledNames = 100 // names of jobs without a handler that are logged
 
 var (
 	errNotStarted = errors.New("the handler was never started")
 	errCommitted  = errors.New("the job finished in the handler's transaction")
 )
 
-// runner runs the handlers of claimed jobs in their queues' slots, and passes the outcomes to
+// jobRunner runs the handlers of claimed jobs in their queues' slots, and passes the outcomes to
 // results.
-type runner struct {
-	*settings
+type jobRunner struct {
+	*workerConfig
 	mu        *sync.Mutex
 	lifecycle *lifecycle
-	wakeup    *wakeup
-	slots     *slots
-	leases    *leases
-	limits    *limits
-	results   *results
+	wakeup    *claimWakeup
+	slots     *slotManager
+	leases    *leaseTracker
+	limits    *workerLimits
+	results   *resultWriter
 
 	baseCtx context.Context // the parent of all job contexts; set by Run, and never cancelled
 
-	handlers handlers
-	bulk     map[*handler]*bulkHandler
-	unknown  map[string]bool // job names that have no handler
-	busy     sync.WaitGroup  // slots in use
-	spare    chan *queue     // idle goroutines wait here for a slot
+	handlers       handlerRegistry
+	bulkHandlers   map[*handler]*bulkHandler
+	unhandledNames map[string]bool  // job names that have no handler
+	busySlots      sync.WaitGroup   // slots in use
+	idleGoroutines chan *queueSlots // idle goroutines wait here for a slot
 }
 
 // accept gives claimed jobs to the slots of their queues. The caller holds mu.
-func (r *runner) accept(jobs []*Job) {
+func (r *jobRunner) accept(jobs []*Job) {
 	if len(jobs) > 0 {
-		r.leases.holdBack(jobs, time.Now())
+		r.leases.deferBehindTimedOut(jobs, time.Now())
 	}
 	for i, job := range jobs {
 		r.leases.add(job)
 		size := len(job.payload) + len(job.headers) + len(job.steps)
-		job.q.meanSize = max(size, job.q.meanSize+(size-job.q.meanSize)/16)
-		r.count(job, 1)
+		job.slots.meanJobSize = max(size, job.slots.meanJobSize+(size-job.slots.meanJobSize)/16)
+		r.countTowardLimit(job, 1)
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
-			jobs[i-1].follower, job.follows = job, true
+			jobs[i-1].nextInGroup, job.hasPredecessor = job, true
 			continue
 		}
-		q := job.q
-		if q.stale || r.lifecycle.paused != "" {
+		q := job.slots
+		if q.claimIsStale || r.lifecycle.pauseReason != "" {
 			job.abort(AbortStop)
 		}
-		q.claimedAt = job.claimed
+		q.claimedAt = job.claimedAt
 		q.ready = append(q.ready, job)
 		r.startSlot(q)
 	}
 	for _, job := range jobs {
-		if job.q.slots == 0 { // the queue was removed during the claim
-			r.releaseWaiting(job.q)
+		if job.slots.limit == 0 { // the queue was removed during the claim
+			r.releaseWaiting(job.slots)
 		}
 	}
-	for i := 0; i < len(r.slots.queues) && len(r.bulk) > 0; i++ {
-		r.slots.queues[i].feedChunks()
+	for i := 0; i < len(r.slots.queues) && len(r.bulkHandlers) > 0; i++ {
+		r.slots.queues[i].fillChunks()
 	}
 }
 
-// count adds n to the jobs that count against MaxJobs, if the job has a handler. The caller holds
+// countTowardLimit adds n to the jobs that count against MaxJobs, if the job has a handler. The caller holds
 // mu.
-func (r *runner) count(job *Job, n int) {
-	if r.handlers.of(job) != nil {
+func (r *jobRunner) countTowardLimit(job *Job, n int) {
+	if r.handlers.forJob(job) != nil {
 		r.limits.addJobs(n)
 	}
 }
 
-// queuesReplaced fills any new slots, and releases the jobs that wait in dropped queues. The caller
+// onQueuesReplaced fills any new slots, and releases the jobs that wait in dropped queues. The caller
 // holds mu.
-func (r *runner) queuesReplaced(dropped []*queue) {
+func (r *jobRunner) onQueuesReplaced(dropped []*queueSlots) {
 	for _, q := range r.slots.queues {
 		for range q.ready {
 			r.startSlot(q)
@@ -93,30 +93,32 @@ func (r *runner) queuesReplaced(dropped []*queue) {
 
 // startSlot starts one more slot for the queue's claimed jobs, if its concurrency allows that. The
 // caller holds mu.
-func (r *runner) startSlot(q *queue) {
-	if r.lifecycle.stopping || q.running >= q.slots {
+func (r *jobRunner) startSlot(q *queueSlots) {
+	if r.lifecycle.stopping || q.running >= q.limit {
 		return
 	}
 	q.running++
-	r.busy.Add(1)
+	r.busySlots.Add(1)
 	select {
-	case r.spare <- q:
+	case r.idleGoroutines <- q:
 	default:
 		go r.serveSlots(q)
 	}
 }
 
-// keepsSlot reports whether a slot may start another job. The caller holds mu.
-func (r *runner) keepsSlot(q *queue) bool { return !r.lifecycle.stopping && q.running <= q.slots }
+// canKeepSlot reports whether a slot may start another job. The caller holds mu.
+func (r *jobRunner) canKeepSlot(q *queueSlots) bool {
+	return !r.lifecycle.stopping && q.running <= q.limit
+}
 
 // serveSlots is a goroutine that runs one slot after the other, beginning with one of q. A new
 // goroutine would have to grow its stack before the handler begins. There are hardly more of them
 // than the worker has slots.
-func (r *runner) serveSlots(q *queue) {
+func (r *jobRunner) serveSlots(q *queueSlots) {
 	for {
 		r.runJobs(q)
 		select {
-		case q = <-r.spare:
+		case q = <-r.idleGoroutines:
 		case <-r.lifecycle.closed:
 			return
 		}
@@ -124,11 +126,11 @@ func (r *runner) serveSlots(q *queue) {
 }
 
 // runJobs is a slot of a queue: it runs jobs until no more are claimed.
-func (r *runner) runJobs(q *queue) {
-	defer r.busy.Done()
+func (r *jobRunner) runJobs(q *queueSlots) {
+	defer r.busySlots.Done()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(q.ready) > 0 && r.keepsSlot(q) {
+	for len(q.ready) > 0 && r.canKeepSlot(q) {
 		job := q.ready[0]
 		q.ready[0], q.ready = nil, q.ready[1:]
 		r.wakeup.capacityFreed(q)
@@ -142,16 +144,16 @@ func (r *runner) runJobs(q *queue) {
 
 // runJob runs a job. It returns the next job of the same group lease, if that may begin. The caller
 // holds mu.
-func (r *runner) runJob(job *Job) *Job {
-	if job.q.cooling > 0 {
+func (r *jobRunner) runJob(job *Job) *Job {
+	if job.slots.pendingCoolDowns > 0 {
 		job.abort(AbortStop)
 	}
 	start := time.Now()
 	r.leases.abortIfExpired(job, start)
-	if job.reason != "" || r.handlers.of(job) == nil {
+	if job.abortReason != "" || r.handlers.forJob(job) == nil {
 		return r.finish(job, nil, errNotStarted)
 	}
-	if m := r.bulkOf(job); m != nil {
+	if m := r.bulkHandlerFor(job); m != nil {
 		r.runChunk(job, m)
 		return nil
 	}
@@ -164,97 +166,97 @@ func (r *runner) runJob(job *Job) *Job {
 		if !returned { // runtime.Goexit ends this goroutine, so another one gets its slot
 			r.mu.Lock()
 			r.finish(job, nil, err)
-			r.busy.Add(1)
-			go r.serveSlots(job.q)
+			r.busySlots.Add(1)
+			go r.serveSlots(job.slots)
 		}
 	}()
 	r.callHandler(job, &result, &err)
 	returned = true
-	took := time.Since(start)
+	elapsed := time.Since(start)
 	r.mu.Lock()
-	job.q.measure(took)
+	job.slots.recordRunTime(elapsed)
 	return r.finish(job, result, err)
 }
 
 // finish queues a job's outcome. It returns the next job of the same group lease, if that job may
 // start. The caller holds mu.
-func (r *runner) finish(job *Job, result []byte, err error) *Job {
+func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 	job.finished, job.payload = true, nil // the outcome may have to wait for the server
 	job.cancel()
-	job.sendNotes(true)
-	next, last := job.follower, &job.last
-	last.job, last.action = job, fail
-	requested, deliberate := outcomeOf(err)
+	job.sendUpdates(true)
+	next, op := job.nextInGroup, &job.outcomeOp
+	op.job, op.action = job, actionFail
+	requested, isExplicit := asOutcome(err)
 	switch {
-	case job.lost || err == errCommitted:
-		last.action = nothing
+	case job.leaseGone || err == errCommitted:
+		op.action = actionNone
 	case err == nil:
-		last.action, last.value = complete, result
+		op.action, op.value = actionComplete, result
 	case err == job.stepError():
-		last.text, last.final = errorText(err), true
+		op.text, op.final = errorText(err), true
 		r.logFailure(job, "err", err)
-	case deliberate:
-		last.action, last.text = requested.action, errorText(err)
-		last.delay, last.final = requested.delay, requested.final
-		if requested.action == fail {
+	case isExplicit:
+		op.action, op.text = requested.action, errorText(err)
+		op.delay, op.final = requested.delay, requested.noRetry
+		if requested.action == actionFail {
 			r.logFailure(job)
-		} else if o := requested.coolDownOf(job); o != nil {
+		} else if o := requested.coolDownOperation(job); o != nil {
 			if r.results.add(o); o.text == "" {
-				job.q.cooling++
-				job.q.stale = true
-				r.releaseWaiting(job.q)
+				job.slots.pendingCoolDowns++
+				job.slots.claimIsStale = true
+				r.releaseWaiting(job.slots)
 			}
 		}
-	case job.reason == AbortCancelled:
-		last.text = "cancelled"
-	case job.reason == AbortTimeout:
-		last.text = "timed out (exceeded the timeout set on the job or its queue)"
+	case job.abortReason == AbortCancelled:
+		op.text = "cancelled"
+	case job.abortReason == AbortTimeout:
+		op.text = "timed out (exceeded the timeout set on the job or its queue)"
 		r.logFailure(job, "err", context.DeadlineExceeded)
 	case job.presumedLost:
-		last.action, last.text = release, notRenewed
-	case job.reason != "":
-		last.action = release
+		op.action, op.text = actionRelease, leaseNotRenewed
+	case job.abortReason != "":
+		op.action = actionRelease
 	case err == errNotStarted:
-		last.action = releaseUnknown
-		if !r.unknown[job.Name] && len(r.unknown) < maxUnknown {
-			r.unknown[job.Name] = true
+		op.action = actionReleaseUnhandled
+		if !r.unhandledNames[job.Name] && len(r.unhandledNames) < maxUnhandledNames {
+			r.unhandledNames[job.Name] = true
 			job.log(r.log.Warn,
 				`was released for other workers: no handler for jobs named "`+job.Name+
 					`". Check the job name, or register a handler with Handle`)
 		}
 	default:
-		last.text, last.delay, last.final = errorText(err), job.retryIn, job.giveUp
+		op.text, op.delay, op.final = errorText(err), job.retryIn, job.noRetry
 		r.logFailure(job, "err", err)
 	}
-	if last.action == release && r.lifecycle.paused != "" {
-		for j := job; j != nil; j = j.follower {
-			r.count(j, -1)
+	if op.action == actionRelease && r.lifecycle.pauseReason != "" {
+		for j := job; j != nil; j = j.nextInGroup {
+			r.countTowardLimit(j, -1)
 		}
 	}
-	if last.action == nothing {
+	if op.action == actionNone {
 		r.leases.remove(job)
 	} else {
-		r.results.add(last)
+		r.results.add(op)
 	}
-	if next != nil && !job.lost && (err == nil || err == errCommitted) {
+	if next != nil && !job.leaseGone && (err == nil || err == errCommitted) {
 		// In a chunk, the next job has run already.
-		if r.keepsSlot(job.q) && !job.drain && next.mayFollow() || next.started {
+		if r.canKeepSlot(job.slots) && !job.draining && next.canContinueGroup() || next.started {
 			return next
 		}
-		if !job.drain {
-			next.reason = AbortStop
+		if !job.draining {
+			next.abortReason = AbortStop
 			return r.finish(next, nil, errNotStarted)
 		}
 	}
 	// The lease has ended, and the server has taken back the jobs that came after this one.
-	for ; next != nil; next = next.follower {
+	for ; next != nil; next = next.nextInGroup {
 		r.leases.remove(next)
 	}
 	return nil
 }
 
 // releaseWaiting releases the queue's claimed jobs that have not started. The caller holds mu.
-func (r *runner) releaseWaiting(q *queue) {
+func (r *jobRunner) releaseWaiting(q *queueSlots) {
 	ready := q.ready
 	q.ready = nil
 	for _, job := range ready {
@@ -264,7 +266,7 @@ func (r *runner) releaseWaiting(q *queue) {
 }
 
 // releaseAllWaiting is like releaseWaiting, but for every queue.
-func (r *runner) releaseAllWaiting() {
+func (r *jobRunner) releaseAllWaiting() {
 	for _, q := range r.slots.queues {
 		r.releaseWaiting(q)
 	}
@@ -272,12 +274,12 @@ func (r *runner) releaseAllWaiting() {
 
 // logFailure logs the first line of the error with which a job is about to fail. If the job
 // may have ended by SQL, that waits for the response of the server.
-func (r *runner) logFailure(job *Job, fields ...any) {
-	why, _, _ := strings.Cut(job.last.text, "\n")
-	sentence := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, job.MaxAttempts, why)
-	warn := func() { job.log(r.log.Warn, sentence, fields...) }
+func (r *jobRunner) logFailure(job *Job, fields ...any) {
+	reason, _, _ := strings.Cut(job.outcomeOp.text, "\n")
+	message := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, job.MaxAttempts, reason)
+	warn := func() { job.log(r.log.Warn, message, fields...) }
 	if r.endsBySQL {
-		job.last.warn = warn
+		job.outcomeOp.logFailure = warn
 	} else {
 		warn()
 	}

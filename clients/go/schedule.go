@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-var forSchedules = map[string]bool{
+var schedulableOptions = map[string]bool{
 	"priority": true, "max_attempts": true, "timeout": true, "expires_in": true, "group_key": true,
 	"cost": true,
 }
@@ -26,31 +26,31 @@ var forSchedules = map[string]bool{
 func (d Definition[T]) Schedule(
 	ctx context.Context, db DB, cron string, payload T, options ...ScheduleOption,
 ) error {
-	own, _ := collect("enqueue", 0, d.defaults([]T{payload}))
-	for name := range own.named {
-		if !forSchedules[name] {
+	defaults, _ := newCallWithOptions("enqueue", 0, d.defaults([]T{payload}))
+	for name := range defaults.args {
+		if !schedulableOptions[name] {
 			return fmt.Errorf("jobq: cannot schedule job %q because schedules do not support its "+
 				"%s option: schedule a separate job that enqueues it", d.name, name)
 		}
 	}
-	options = append([]ScheduleOption{set("cron", "text", cron)}, options...)
-	return d.call(ctx, db, nil, "schedule", []T{payload}, combine(options))
+	options = append([]ScheduleOption{setArg("cron", "text", cron)}, options...)
+	return d.sendJobs(ctx, db, nil, "schedule", []T{payload}, combineOptions(options))
 }
 
 // schedule calls jobq.schedule. A schedule without an explicit name gets the job's name, and must
 // not replace a schedule in another queue.
-func (a *arguments) schedule(ctx context.Context, db DB, queue string) error {
+func (a *sqlCall) schedule(ctx context.Context, db DB, queue string) error {
 	var nextRun *string
 	send := func() error {
-		call, values := a.call()
-		return creatingQueue(ctx, db, queue, &nextRun, call+"::text", values...)
+		call, values := a.toSQL()
+		return queryCreatingQueue(ctx, db, queue, &nextRun, call+"::text", values...)
 	}
-	if _, hasName := a.named["name"]; hasName {
+	if _, hasName := a.args["name"]; hasName {
 		return send()
 	}
-	jobName := a.named["job_name"].value
+	jobName := a.args["job_name"].value
 	a.add("name", "text", jobName)
-	if policy, ok := a.named["on_conflict"]; ok && policy.value != string(ConflictReplace) {
+	if policy, ok := a.args["on_conflict"]; ok && policy.value != string(ConflictReplace) {
 		return send()
 	}
 	// Look first, so that a rejected call creates no queue. ConflictKeep then detects a concurrent

@@ -9,7 +9,7 @@ import (
 )
 
 // A SIGINT within this time of the first is the same Ctrl-C, which a parent process has passed on.
-const sameInterrupt = 100 * time.Millisecond
+const sigintDebounce = 100 * time.Millisecond
 
 // RunUntilSignal runs the worker, and shuts it down gracefully on SIGTERM or SIGINT (Ctrl+C).
 //
@@ -27,7 +27,7 @@ func (w *Worker) RunUntilSignal() error {
 			case s != os.Interrupt:
 			case interrupted.IsZero():
 				interrupted = time.Now()
-			case time.Since(interrupted) > sameInterrupt:
+			case time.Since(interrupted) > sigintDebounce:
 				w.Stop(0)
 			}
 		}
@@ -50,35 +50,35 @@ func (w *Worker) Stop(grace ...time.Duration) {
 
 // shutDown carries out a requested shutdown, and returns the error for Run. The channels are closed
 // when the claim loop and the results loop have returned.
-func (w *Worker) shutDown(claims, results <-chan struct{}) error {
+func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
 	// The last claim can take longer than the grace time.
-	released := spawn(func() {
-		w.claims.interrupt()
+	released := runInBackground(func() {
+		w.claimer.interrupt()
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.runner.releaseAllWaiting()
 	})
-	if idle := spawn(w.runner.busy.Wait); !w.lifecycle.withinGrace(idle) {
+	if idle := runInBackground(w.runner.busySlots.Wait); !w.lifecycle.waitWithinGrace(idle) {
 		w.mu.Lock()
 		for job := range w.leases.all() {
 			job.abort(AbortStop)
 		}
 		w.mu.Unlock()
-		within(idle, 3*time.Second, nil)
+		waitFor(idle, 3*time.Second, nil)
 	}
 	<-released
 	w.results.drain()
 	// Results are worth waiting for: without them, the jobs run again.
-	if !within(results, 5*time.Second, nil) {
-		w.lifecycle.withinGrace(results)
+	if !waitFor(writerDone, 5*time.Second, nil) {
+		w.lifecycle.waitWithinGrace(writerDone)
 	}
 	close(w.lifecycle.closed)
-	within(claims, time.Second, nil)
+	waitFor(claimerDone, time.Second, nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for job := range w.leases.all() {
 		if job.started && job.finished {
-			job.log(w.settings.log.Error,
+			job.log(w.config.log.Error,
 				"finished, but the worker shut down before the server confirmed its outcome")
 		}
 	}

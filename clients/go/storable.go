@@ -9,36 +9,36 @@ import (
 	"unicode/utf8"
 )
 
-// escapes matches a JSON escape sequence, or a valid surrogate pair. Its group matches what jsonb
+// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches what jsonb
 // cannot store unchanged: NUL, a lone surrogate, or encoding/json's stand-in for invalid UTF-8.
-var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
+var escapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
 
-// suspicious is a quick test that spares most texts the search for escapes.
-var suspicious = regexp.MustCompile(`\\u(0000|[dDfF])`)
+// nulOrSurrogateEscape is a quick test that spares most texts the search for escapes.
+var nulOrSurrogateEscape = regexp.MustCompile(`\\u(0000|[dDfF])`)
 
 // marshalStorable is json.Marshal, but refuses strings that PostgreSQL cannot store. The server's
 // error would abort the application's transaction, and would not name the field. The path in the
 // error begins with root.
 func marshalStorable(root string, value any) ([]byte, error) {
 	text, err := json.Marshal(value)
-	if err != nil || unstorable(text) == "" {
+	if err != nil || unstorableReason(text) == "" {
 		return text, err
 	}
 	path, reason := findUnstorable(root, text)
 	return nil, fmt.Errorf("%s %s", strings.TrimPrefix(path, "."), reason)
 }
 
-// unstorable returns why PostgreSQL cannot store a JSON text, or "".
-func unstorable(text []byte) string {
+// unstorableReason returns why PostgreSQL cannot store a JSON text, or "".
+func unstorableReason(text []byte) string {
 	const invalid = "is not valid UTF-8: truncate strings only at character boundaries, or use " +
 		"[]byte"
 	if !utf8.Valid(text) {
 		return invalid
 	}
-	if !suspicious.Match(text) {
+	if !nulOrSurrogateEscape.Match(text) {
 		return ""
 	}
-	for _, match := range escapes.FindAllSubmatch(text, -1) {
+	for _, match := range escapePattern.FindAllSubmatch(text, -1) {
 		if bytes.Equal(match[1], []byte(`\u0000`)) {
 			return "contains a NUL character, which PostgreSQL cannot store"
 		} else if match[1] != nil {
@@ -54,17 +54,17 @@ func findUnstorable(path string, text []byte) (string, string) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(text, &elements) == nil {
 		for i, element := range elements {
-			if unstorable(element) != "" {
+			if unstorableReason(element) != "" {
 				return findUnstorable(fmt.Sprintf("%s[%d]", path, i), element)
 			}
 		}
 	} else if json.Unmarshal(text, &members) == nil {
 		for key, member := range members {
-			if unstorable(member) != "" {
+			if unstorableReason(member) != "" {
 				return findUnstorable(path+"."+key, member)
 			}
 		}
-		return path, "has a key that " + unstorable(text)
+		return path, "has a key that " + unstorableReason(text)
 	}
-	return path, unstorable(text)
+	return path, unstorableReason(text)
 }

@@ -85,12 +85,12 @@ type Event struct {
 // Use it from one goroutine at a time. It holds no resources between calls, so you do not need to
 // close it.
 type Subscription struct {
-	db       DB
-	queue    string
-	wanted   map[EventName]bool // nil: all
-	position int64              // of the last event that the server has returned
-	unread   []Event
-	askAt    time.Time // when the next query is due
+	db          DB
+	queue       string
+	eventFilter map[EventName]bool // nil: all
+	position    int64              // of the last event that the server has returned
+	unread      []Event
+	nextPollAt  time.Time // when the next query is due
 }
 
 // Subscribe subscribes to a queue's events, starting now.
@@ -104,23 +104,23 @@ type Subscription struct {
 func Subscribe(
 	ctx context.Context, db DB, queue string, events ...EventName,
 ) (*Subscription, error) {
-	if err := checkReported(ctx, db, queue, events); err != nil {
+	if err := checkEventsEnabled(ctx, db, queue, events); err != nil {
 		return nil, err
 	}
 	s := &Subscription{db: db, queue: queue}
 	if len(events) > 0 {
-		s.wanted = map[EventName]bool{EventLost: true}
+		s.eventFilter = map[EventName]bool{EventLost: true}
 		for _, event := range events {
-			s.wanted[event] = true
+			s.eventFilter[event] = true
 		}
 	}
 	// After the position 0, the first row is "lost". So even a queue without events has a position,
 	// from which the server can tell later what was missed.
-	const most = 100000
-	for rows := most; rows >= most; {
+	const maxEvents = 100000
+	for rows := maxEvents; rows >= maxEvents; {
 		err := db.QueryRow(ctx, `SELECT coalesce(max(position), $1::text::bigint), count(*)
 			FROM jobq.events($1::text::bigint, $2, $3::text::int)`,
-			fmt.Sprint(s.position), queue, fmt.Sprint(most)).Scan(&s.position, &rows)
+			fmt.Sprint(s.position), queue, fmt.Sprint(maxEvents)).Scan(&s.position, &rows)
 		if err != nil {
 			return nil, withHint(err)
 		}
@@ -128,42 +128,42 @@ func Subscribe(
 	return s, nil
 }
 
-// checkReported returns an error if a subscriber would wait in vain.
-func checkReported(ctx context.Context, db DB, queue string, events []EventName) error {
+// checkEventsEnabled returns an error if a subscriber would wait in vain.
+func checkEventsEnabled(ctx context.Context, db DB, queue string, events []EventName) error {
 	var setting string
 	var alerts bool
 	err := db.QueryRow(ctx, `SELECT coalesce(array_to_string(events, ' '), ''),
 		alert_dead IS NOT NULL FROM jobq.queues WHERE queue = $1`, queue).Scan(&setting, &alerts)
 	if errors.Is(err, sql.ErrNoRows) {
-		return invisibleQueue(queue)
+		return queueNotFoundError(queue)
 	} else if err != nil {
 		return withHint(err)
 	}
-	refuse := func(what, remedy string) error {
+	notEnabledError := func(what, remedy string) error {
 		return fmt.Errorf("jobq: queue %q does not report %s: to enable reporting, call "+
 			"CreateQueue(ctx, db, %q, %s)",
 			queue, what, queue, remedy)
 	}
-	listed := strings.Fields(setting)
-	if len(events)+len(listed) == 0 && !alerts {
-		return refuse("any events", "Events(AllEvents)")
+	configured := strings.Fields(setting)
+	if len(events)+len(configured) == 0 && !alerts {
+		return notEnabledError("any events", "Events(AllEvents)")
 	}
 	var missing []string
 	for _, event := range events {
 		switch {
 		case event == EventLost || event == EventDeadAlert && alerts:
 		case event == EventDeadAlert:
-			return refuse(string(event), `Setting("alert_dead", 1)`)
+			return notEnabledError(string(event), `Setting("alert_dead", 1)`)
 		case !slices.Contains(queueEvents, event):
 			return fmt.Errorf("jobq: unknown event %q. Valid values: %s, dead_alert",
-				event, join(queueEvents, ", "))
-		case !slices.Contains(listed, string(event)) && !slices.Contains(listed, string(AllEvents)):
+				event, joinStrings(queueEvents, ", "))
+		case !slices.Contains(configured, string(event)) && !slices.Contains(configured, string(AllEvents)):
 			missing = append(missing, string(event))
 		}
 	}
 	if missing != nil {
-		all := strings.Join(append(listed, missing...), `", "`)
-		return refuse(strings.Join(missing, ", "), `Events("`+all+`")`)
+		all := strings.Join(append(configured, missing...), `", "`)
+		return notEnabledError(strings.Join(missing, ", "), `Events("`+all+`")`)
 	}
 	return nil
 }
@@ -175,11 +175,11 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	for ctx.Err() == nil {
 		for len(s.unread) > 0 {
 			event := s.unread[0]
-			if s.unread = s.unread[1:]; s.wanted == nil || s.wanted[event.Event] {
+			if s.unread = s.unread[1:]; s.eventFilter == nil || s.eventFilter[event.Event] {
 				return event, nil
 			}
 		}
-		if within(ctx.Done(), time.Until(s.askAt), nil) {
+		if waitFor(ctx.Done(), time.Until(s.nextPollAt), nil) {
 			break
 		}
 		if err := s.read(ctx); err != nil && ctx.Err() == nil {
@@ -192,7 +192,7 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 // read gets the next events. Their intervals come as nanoseconds.
 func (s *Subscription) read(ctx context.Context) error {
 	var events []Event
-	err := readPatiently(ctx, s.db, &events, `SELECT coalesce(jsonb_agg(
+	err := queryWithRetry(ctx, s.db, &events, `SELECT coalesce(jsonb_agg(
 			to_jsonb(e) - CASE WHEN result IS NULL THEN 'result' ELSE '' END || jsonb_build_object(
 				'delay', (extract(epoch FROM delay) * 1e9)::bigint,
 				'duration', (extract(epoch FROM duration) * 1e9)::bigint)
@@ -206,7 +206,7 @@ func (s *Subscription) read(ctx context.Context) error {
 		s.position = events[len(events)-1].Position
 	}
 	if len(events) < pageSize {
-		s.askAt = time.Now().Add(followPause)
+		s.nextPollAt = time.Now().Add(pollInterval)
 	}
 	return nil
 }

@@ -23,19 +23,19 @@ func (e *HandlerError) Error() string { return e.message }
 // Unwrap returns the handler's original error.
 func (e *HandlerError) Unwrap() error { return e.err }
 
-// firstError is a Logger that keeps the first error of a handler.
-type firstError struct {
+// errorCapturingLogger is a Logger that keeps the first error of a handler.
+type errorCapturingLogger struct {
 	Logger
-	found chan error
+	firstErr chan error
 }
 
 // Info drops the startup and exit messages, which would clutter test output.
-func (firstError) Info(string, ...any) {}
+func (errorCapturingLogger) Info(string, ...any) {}
 
-func (f firstError) Warn(message string, args ...any) {
+func (f errorCapturingLogger) Warn(message string, args ...any) {
 	if n := len(args); n >= 2 && args[n-2] == "err" {
 		select {
-		case f.found <- &HandlerError{message, args[n-1].(error)}:
+		case f.firstErr <- &HandlerError{message, args[n-1].(error)}:
 		default:
 		}
 	}
@@ -55,7 +55,7 @@ func (f firstError) Warn(message string, args ...any) {
 // seconds.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	names, _ := w.slots.list()
-	config, err := w.settings.config(ctx)
+	config, err := w.config.connConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -67,33 +67,33 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	defer func() { _ = conn.Close(context.Background()) }()
 	// jobq.wait_idle needs READ COMMITTED, and cannot run inside BEGIN. The condition keeps the
 	// setting from leaking through a pooler, which reports another process id.
-	const isolate = `SELECT set_config('default_transaction_isolation', 'read committed', false)
+	const setIsolationSQL = `SELECT set_config('default_transaction_isolation', 'read committed', false)
 		WHERE pg_backend_pid() = $1::bigint`
-	if _, err := conn.Exec(ctx, isolate, int64(conn.PgConn().PID())); err != nil {
+	if _, err := conn.Exec(ctx, setIsolationSQL, int64(conn.PgConn().PID())); err != nil {
 		return err
 	}
 
 	// A worker runs only once, so another one with the same handlers does it.
-	log := firstError{w.settings.log, make(chan error, 1)}
-	clone := NewWorker(w.settings.source, w.slots.concurrency(), Name(w.settings.name), Log(log))
+	log := errorCapturingLogger{w.config.log, make(chan error, 1)}
+	clone := NewWorker(w.config.configSource, w.slots.concurrency(), Name(w.config.name), Log(log))
 	clone.runner.handlers = w.runner.handlers
-	ended := make(chan error, 1)
-	go func() { ended <- clone.Run(ctx) }()
-	defer func() { clone.Stop(); <-ended }()
+	done := make(chan error, 1)
+	go func() { done <- clone.Run(ctx) }()
+	defer func() { clone.Stop(); <-done }()
 
-	const create = `SELECT jobq.create_queue(q, on_conflict => 'keep')
+	const createQueuesSQL = `SELECT jobq.create_queue(q, on_conflict => 'keep')
 		FROM unnest($1::text[]) q WHERE q NOT LIKE '%*' AND jobq._can_create_queue(q)`
-	if _, err := conn.Exec(ctx, create, names); err != nil {
+	if _, err := conn.Exec(ctx, createQueuesSQL, names); err != nil {
 		return withHint(err)
 	}
 	var until *time.Time
 	if ahead != 0 {
-		const later = "SELECT jobq.clock() + $1::text::interval"
-		if err := conn.QueryRow(ctx, later, interval(ahead)).Scan(&until); err != nil {
+		const stopTimeSQL = "SELECT jobq.clock() + $1::text::interval"
+		if err := conn.QueryRow(ctx, stopTimeSQL, formatInterval(ahead)).Scan(&until); err != nil {
 			return err
 		}
 	}
-	for idle, limit := false, time.Now().Add(time.Minute); !idle; {
+	for idle, deadline := false, time.Now().Add(time.Minute); !idle; {
 		if idle, err = waitIdle(ctx, conn, names, until); err != nil {
 			return withHint(err)
 		}
@@ -102,13 +102,13 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 			return fmt.Errorf("jobq: no handler for jobs named %s",
 				strings.Join(health.Unknown, ", "))
 		}
-		if !idle && time.Now().After(limit) {
-			still := "jobq: timed out after 60 s waiting for the remaining jobs"
-			return errors.New(strings.Join(append([]string{still}, health.Problems...), "; "))
+		if !idle && time.Now().After(deadline) {
+			message := "jobq: timed out after 60 s waiting for the remaining jobs"
+			return errors.New(strings.Join(append([]string{message}, health.Problems...), "; "))
 		}
 	}
 	select {
-	case err = <-log.found:
+	case err = <-log.firstErr:
 	default:
 	}
 	return err
@@ -117,21 +117,21 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 // waitIdle waits briefly, and reports whether the queues are idle. Names can be patterns,
 // which skip dead-letter queues, as they do in jobq.dequeue_any.
 func waitIdle(ctx context.Context, db DB, names []string, until *time.Time) (idle bool, err error) {
-	const expand = `SELECT ARRAY(
+	const expandPatternsSQL = `SELECT ARRAY(
 		SELECT name FROM unnest($1::text[]) name WHERE name NOT LIKE '%*'
 		UNION SELECT queue FROM jobq.queues q, unnest($1::text[]) pattern
 		WHERE pattern LIKE '%*' AND starts_with(queue, left(pattern, -1))
 			AND NOT EXISTS (SELECT FROM jobq.queues WHERE dead_letter_queue = q.queue)
 		ORDER BY 1)`
-	const wait = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
+	const waitIdleSQL = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
 	var before, after []string
-	if err := db.QueryRow(ctx, expand, names).Scan(&before); err != nil {
+	if err := db.QueryRow(ctx, expandPatternsSQL, names).Scan(&before); err != nil {
 		return false, err
 	}
-	if err := db.QueryRow(ctx, wait, before, until).Scan(&idle); err != nil {
+	if err := db.QueryRow(ctx, waitIdleSQL, before, until).Scan(&idle); err != nil {
 		return false, err
 	}
 	// A handler may have created another matching queue in the meantime.
-	err = db.QueryRow(ctx, expand, names).Scan(&after)
+	err = db.QueryRow(ctx, expandPatternsSQL, names).Scan(&after)
 	return idle && slices.Equal(before, after), err
 }

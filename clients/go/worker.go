@@ -16,67 +16,67 @@ import (
 //
 // Create one with [NewWorker]. It is also an http.Handler that serves a health check.
 type Worker struct {
-	settings *settings
-	invalid  error // what is wrong with the arguments of NewWorker
+	config    *workerConfig
+	configErr error // what is wrong with the arguments of NewWorker
 
 	// The components share one mutex, so that a job passes from one to the next atomically. Each
 	// component only refers to those listed before it.
 	mu        sync.Mutex
 	lifecycle *lifecycle
-	wakeup    *wakeup
-	slots     *slots
-	leases    *leases
-	pools     *pools
-	results   *results
-	runner    *runner
-	claims    *claims
+	wakeup    *claimWakeup
+	slots     *slotManager
+	leases    *leaseTracker
+	pools     *poolMonitor
+	results   *resultWriter
+	runner    *jobRunner
+	claimer   *claimer
 }
 
 // NewWorker creates a worker for the given queues. Register handlers with [Handle], and then call
 // [Worker.Run] or [Worker.RunUntilSignal] to connect and process jobs. The database role needs the
 // consume privilege on the queues.
 func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *Worker {
-	source, sourceErr := sourceOf(database)
+	source, sourceErr := newConfigSource(database)
 	if sourceErr != nil {
 		sourceErr = fmt.Errorf("jobq: %w", sourceErr)
 	}
-	w := assemble(newSettings(source, options))
-	w.invalid = cmp.Or(w.SetQueues(queues), w.settings.validate(), sourceErr)
+	w := buildWorker(newWorkerConfig(source, options))
+	w.configErr = cmp.Or(w.SetQueues(queues), w.config.validate(), sourceErr)
 	return w
 }
 
-// assemble creates a worker's components and connects them.
-func assemble(s *settings) *Worker {
-	w := &Worker{settings: s}
-	mu, limits := &w.mu, &limits{settings: s}
+// buildWorker creates a worker's components and connects them.
+func buildWorker(s *workerConfig) *Worker {
+	w := &Worker{config: s}
+	mu, limits := &w.mu, &workerLimits{workerConfig: s}
 	w.lifecycle = newLifecycle(s, mu)
 	closed := w.lifecycle.closed
 	w.wakeup = newWakeup(closed)
-	w.slots = &slots{mu: mu, prefetch: s.prefetch}
-	w.leases = newLeases(s, mu, w.wakeup)
-	w.pools = &pools{settings: s, mu: mu, lifecycle: w.lifecycle, slots: w.slots}
+	w.slots = &slotManager{mu: mu, prefetch: s.prefetch}
+	w.leases = newLeaseTracker(s, mu, w.wakeup)
+	w.pools = &poolMonitor{workerConfig: s, mu: mu, lifecycle: w.lifecycle, slots: w.slots}
 	work := sync.NewCond(mu)
-	w.results = &results{
-		settings: s, mu: mu, wakeup: w.wakeup, slots: w.slots, leases: w.leases,
+	w.results = &resultWriter{
+		workerConfig: s, mu: mu, wakeup: w.wakeup, slots: w.slots, leases: w.leases,
 		conn:      newConnection(s, "results", closed),
-		postponed: newPostponed(work, closed),
-		work:      work,
+		postponed: newPostponedOperations(work, closed),
+		workReady: work,
 	}
-	w.runner = &runner{
-		settings: s, mu: mu, lifecycle: w.lifecycle, wakeup: w.wakeup, slots: w.slots,
+	w.runner = &jobRunner{
+		workerConfig: s, mu: mu, lifecycle: w.lifecycle, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results,
-		handlers: newHandlers(),
-		bulk:     map[*handler]*bulkHandler{},
-		unknown:  map[string]bool{},
-		spare:    make(chan *queue),
+		handlers:       newHandlerRegistry(),
+		bulkHandlers:   map[*handler]*bulkHandler{},
+		unhandledNames: map[string]bool{},
+		idleGoroutines: make(chan *queueSlots),
 	}
-	w.claims = &claims{
-		settings: s, mu: mu, lifecycle: w.lifecycle, wakeup: w.wakeup, slots: w.slots,
+	w.claimer = &claimer{
+		workerConfig: s, mu: mu, lifecycle: w.lifecycle, wakeup: w.wakeup, slots: w.slots,
 		leases: w.leases, limits: limits, results: w.results, runner: w.runner,
-		conn:  newConnection(s, "claims", closed),
-		empty: map[*queue]bool{},
+		conn:        newConnection(s, "claims", closed),
+		emptyQueues: map[*queueSlots]bool{},
 	}
-	w.claims.conn.onConnect = w.claims.initSession
+	w.claimer.conn.onConnect = w.claimer.initSession
 	return w
 }
 
@@ -97,8 +97,8 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { w.lifecycle.recordExit(err) }()
-	if w.invalid != nil {
-		return w.invalid
+	if w.configErr != nil {
+		return w.configErr
 	}
 	onCancel := func() { w.lifecycle.requestStop(context.Cause(ctx).Error()) }
 	if ctx.Err() != nil {
@@ -113,41 +113,41 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	w.runner.baseCtx = context.WithoutCancel(ctx)
 	w.pools.checkSizes()
 	connected := make(chan error, 1)
-	go func() { connected <- w.claims.connect() }()
+	go func() { connected <- w.claimer.connect() }()
 	select {
 	case err := <-connected:
 		if err != nil {
-			w.claims.conn.close()
+			w.claimer.conn.close()
 			return err
 		}
 	case <-w.lifecycle.stopRequested:
 		close(w.lifecycle.closed)
-		go func() { <-connected; w.claims.conn.close() }()
+		go func() { <-connected; w.claimer.conn.close() }()
 		return nil
 	}
-	logStartup(w.settings.log, w.settings.name, w.slots.concurrency())
-	claims, results := spawn(w.claims.run), spawn(w.results.run)
+	logStartup(w.config.log, w.config.name, w.slots.concurrency())
+	claimerDone, writerDone := runInBackground(w.claimer.run), runInBackground(w.results.run)
 	go w.monitor()
 	<-w.lifecycle.stopRequested
-	return w.shutDown(claims, results)
+	return w.shutDown(claimerDone, writerDone)
 }
 
-// spawn calls fn in a goroutine, and returns a channel that is closed when it has returned.
-func spawn(fn func()) <-chan struct{} {
+// runInBackground calls fn in a goroutine, and returns a channel that is closed when it has returned.
+func runInBackground(fn func()) <-chan struct{} {
 	done := make(chan struct{})
 	go func() { defer close(done); fn() }()
 	return done
 }
 
-// within returns true if done is closed before the time is over or sooner is closed.
-func within(done <-chan struct{}, limit time.Duration, sooner <-chan struct{}) bool {
-	timer := time.NewTimer(limit)
+// waitFor returns true if done is closed before the time is over or sooner is closed.
+func waitFor(done <-chan struct{}, timeout time.Duration, interrupt <-chan struct{}) bool {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-done:
 		return true
 	case <-timer.C:
-	case <-sooner:
+	case <-interrupt:
 	}
 	return false
 }

@@ -10,93 +10,93 @@ import (
 	"time"
 )
 
-// settings holds a worker's configuration. It is read-only once NewWorker has returned.
-type settings struct {
-	source  configFunc
-	name    string
-	version string
-	log     Logger
-	around  []JobMiddleware
+// workerConfig holds a worker's configuration. It is read-only once NewWorker has returned.
+type workerConfig struct {
+	configSource configFunc
+	name         string
+	version      string
+	log          Logger
+	middleware   []JobMiddleware
 
 	stopAfter         time.Duration
 	stuckAfter        time.Duration
 	heartbeatInterval time.Duration
 
-	prefetch  int
-	poll      bool
-	groups    arg  // NULL selects all jobs
-	liveness  bool // see SessionLiveness
-	endsBySQL bool
+	prefetch        int
+	poll            bool
+	groups          queryParam // NULL selects all jobs
+	sessionLiveness bool       // see SessionLiveness
+	endsBySQL       bool
 
 	untilEmpty bool
 	maxJobs    int
 	maxMemory  int64 // 0 means no limit
 }
 
-func newSettings(source configFunc, options []WorkerOption) *settings {
-	s := &settings{
-		source:            source,
+func newWorkerConfig(source configFunc, options []WorkerOption) *workerConfig {
+	s := &workerConfig{
+		configSource:      source,
 		version:           os.Getenv("JOBQ_APP_VERSION"),
 		log:               slog.Default(),
 		stopAfter:         25 * time.Second,
 		stuckAfter:        10 * time.Second,
 		heartbeatInterval: 10 * time.Second,
-		prefetch:          maxPrefetch,
+		prefetch:          defaultPrefetch,
 		maxJobs:           math.MaxInt,
 	}
 	for _, apply := range options {
 		apply(s)
 	}
 	if s.name == "" {
-		s.name = defaultName()
+		s.name = defaultWorkerName()
 	}
 	return s
 }
 
 // WorkerOption configures a worker. Pass it to [NewWorker].
-type WorkerOption func(*settings)
+type WorkerOption func(*workerConfig)
 
 // Name sets the worker's name in the jobq.workers view. The default is the host name, process ID
 // and a random suffix. The worker's connections have the application_name "jobq NAME", unless your
 // configuration or PGAPPNAME sets one.
-func Name(name string) WorkerOption { return func(s *settings) { s.name = name } }
+func Name(name string) WorkerOption { return func(s *workerConfig) { s.name = name } }
 
 // StopAfter sets the shutdown grace period. Handlers still running after it are aborted. The
 // default is 25 seconds.
-func StopAfter(d time.Duration) WorkerOption { return func(s *settings) { s.stopAfter = d } }
+func StopAfter(d time.Duration) WorkerOption { return func(s *workerConfig) { s.stopAfter = d } }
 
 // HeartbeatInterval sets the time between heartbeats. Heartbeats renew leases and deliver
 // cancellations. The default is 10 seconds, and is capped at a third of the lease.
 func HeartbeatInterval(d time.Duration) WorkerOption {
-	return func(s *settings) { s.heartbeatInterval = d }
+	return func(s *workerConfig) { s.heartbeatInterval = d }
 }
 
 // Poll checks for jobs once a second instead of waiting on the server. Use it behind a pooler with
 // few server connections, because each waiting worker occupies one. Off by default.
-func Poll() WorkerOption { return func(s *settings) { s.poll = true } }
+func Poll() WorkerOption { return func(s *workerConfig) { s.poll = true } }
 
 // StuckAfter sets how long a handler may keep running after being aborted before it counts as
 // stuck. If stuck handlers fill all of a queue's slots, the worker stops with [ErrStuck]. The
 // default is 10 seconds. The log and [Worker.Health] also report jobs that wait this long for a
 // pool connection.
-func StuckAfter(d time.Duration) WorkerOption { return func(s *settings) { s.stuckAfter = d } }
+func StuckAfter(d time.Duration) WorkerOption { return func(s *workerConfig) { s.stuckAfter = d } }
 
 // Prefetch sets the maximum number of jobs per queue to claim before a slot is free. The worker
 // only prefetches when jobs are quick. The default is 1000, and 0 disables prefetching.
-func Prefetch(jobs int) WorkerOption { return func(s *settings) { s.prefetch = jobs } }
+func Prefetch(jobs int) WorkerOption { return func(s *workerConfig) { s.prefetch = jobs } }
 
 // Groups restricts the worker to [GroupsBig] or [GroupsSmall]. By default, it runs both.
 func Groups(which GroupSize) WorkerOption {
-	return func(s *settings) { s.groups = text(string(which)) }
+	return func(s *workerConfig) { s.groups = textParam(string(which)) }
 }
 
 // SessionLiveness lets other workers take over this worker's groups as soon as its connection
 // closes, without waiting for leases to expire. Behind a pooler or router, running the worker fails
 // with an error. Off by default.
-func SessionLiveness() WorkerOption { return func(s *settings) { s.liveness = true } }
+func SessionLiveness() WorkerOption { return func(s *workerConfig) { s.sessionLiveness = true } }
 
-// defaultName has a random part, because containers can have the same host name and process id.
-func defaultName() string {
+// defaultWorkerName has a random part, because containers can have the same host name and process id.
+func defaultWorkerName() string {
 	host, _ := os.Hostname()
 	random := make([]byte, 2)
 	_, _ = rand.Read(random)
@@ -104,7 +104,7 @@ func defaultName() string {
 }
 
 // validate returns an error if an option is out of range.
-func (s *settings) validate() error {
+func (s *workerConfig) validate() error {
 	if s.heartbeatInterval < time.Millisecond {
 		return errors.New("jobq: HeartbeatInterval must be at least a millisecond: pass a " +
 			"duration such as 10*time.Second")
@@ -115,9 +115,9 @@ func (s *settings) validate() error {
 	if s.prefetch < 0 {
 		return fmt.Errorf("jobq: prefetch must be a non-negative integer, not %d", s.prefetch)
 	}
-	which := GroupSize(s.groups.value)
-	if s.groups.value != nil && which != GroupsBig && which != GroupsSmall {
-		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, which)
+	size := GroupSize(s.groups.value)
+	if s.groups.value != nil && size != GroupsBig && size != GroupsSmall {
+		return fmt.Errorf(`jobq: Groups must be "big" or "small", not %q`, size)
 	}
 	return nil
 }

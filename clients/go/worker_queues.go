@@ -9,7 +9,7 @@ import (
 // as in "email*", matches all queues with that prefix, including ones created later.
 type Queues map[string]int
 
-func (queues Queues) check() error {
+func (queues Queues) validate() error {
 	for name, slots := range queues {
 		if slots < 1 {
 			return fmt.Errorf(
@@ -17,7 +17,7 @@ func (queues Queues) check() error {
 				name, slots)
 		}
 		for other := range queues {
-			if other != name && matches(name, other) {
+			if other != name && matchesQueue(name, other) {
 				return fmt.Errorf("jobq: queues %q and %q overlap: remove one of them", name, other)
 			}
 		}
@@ -25,8 +25,8 @@ func (queues Queues) check() error {
 	return nil
 }
 
-// matches reports whether a key of Queues stands for the named queue.
-func matches(pattern, name string) bool {
+// matchesQueue reports whether a key of Queues stands for the named queue.
+func matchesQueue(pattern, name string) bool {
 	prefix, isPattern := strings.CutSuffix(pattern, "*")
 	return name == pattern || isPattern && strings.HasPrefix(name, prefix)
 }
@@ -39,7 +39,7 @@ func matches(pattern, name string) bool {
 // It returns an error if a concurrency is below 1 or patterns overlap. Nothing changes in that
 // case.
 func (w *Worker) SetQueues(queues Queues) error {
-	if err := queues.check(); err != nil {
+	if err := queues.validate(); err != nil {
 		return err
 	}
 	w.mu.Lock()
@@ -48,9 +48,9 @@ func (w *Worker) SetQueues(queues Queues) error {
 	if !changed {
 		return nil
 	}
-	w.runner.queuesReplaced(dropped)
+	w.runner.onQueuesReplaced(dropped)
 	if w.lifecycle.started {
-		w.claims.queuesReplaced()
+		w.claimer.onQueuesReplaced()
 		go w.pools.checkSizes()
 	}
 	return nil

@@ -459,7 +459,7 @@ sub fixes
 sub events
 {
 	my %lists = (
-		'clients/node/src/subscribe.ts' => qr/const ALL\b.*? = (.*?) satisfies/s,
+		'clients/node/src/subscribe.ts' => qr/const QUEUE_EVENTS\b.*? = (.*?) satisfies/s,
 		'clients/go/subscribe.go' => qr/\nconst \((.*?)\n\)/s,
 		'clients/python/src/jobq/_literals.py' => qr/\nQueueEvent = Literal(.*?)\n\]/s,
 		'src/sql/restore.sql' => qr/events <@ '(.*?)'/s);

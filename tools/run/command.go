@@ -20,12 +20,12 @@ import (
 
 const exitDataError = 65 // EX_DATAERR of sysexits.h
 
-// signalLag is how long after a command the worker may receive a signal sent to the whole service.
+// stopSignalGrace is how long after a command the worker may receive a signal sent to the whole service.
 // It is a variable so that tests can extend it.
-var signalLag = time.Second
+var stopSignalGrace = time.Second
 
-// program is the target that runs a command for each job.
-type program struct {
+// commandTarget is the target that runs a command for each job.
+type commandTarget struct {
 	args       []string
 	copyOutput bool // --copy-output
 
@@ -35,87 +35,87 @@ type program struct {
 	mu          sync.Mutex
 	brokenFile  os.FileInfo
 	brokenUntil time.Time
-	brokenBy    error
+	brokenErr   error
 }
 
-func (p *program) cannotStart(err error) error {
-	return away{fmt.Errorf("cannot start command %s: %w", p.args[0], err)}
+func (p *commandTarget) startError(err error) error {
+	return unavailableError{fmt.Errorf("cannot start command %s: %w", p.args[0], err)}
 }
 
-// find looks for the command as a shell does.
-func (p *program) find() (path string, file os.FileInfo, err error) {
+// findExecutable looks for the command as a shell does.
+func (p *commandTarget) findExecutable() (path string, file os.FileInfo, err error) {
 	if path, err = exec.LookPath(p.args[0]); err == nil {
 		file, err = os.Stat(path)
 	}
 	if err != nil {
-		err = p.cannotStart(errors.Unwrap(err))
+		err = p.startError(errors.Unwrap(err))
 	}
 	return path, file, err
 }
 
-func (p *program) probe() error {
-	_, file, err := p.find()
+func (p *commandTarget) probe() error {
+	_, file, err := p.findExecutable()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil && time.Now().Before(p.brokenUntil) && file.ModTime().Equal(p.brokenFile.ModTime()) {
-		return p.brokenBy
+		return p.brokenErr
 	}
 	return err
 }
 
-func (p *program) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte, error) {
-	path, file, err := p.find()
+func (p *commandTarget) run(ctx context.Context, job *jobq.Job, metadata []metadataField) ([]byte, error) {
+	path, file, err := p.findExecutable()
 	if err != nil {
 		return nil, err
 	}
-	stdout := &stream{job: job, copyTo: io.Discard, held: true}
-	stderr := &stream{job: job, copyTo: io.Discard}
+	stdout := &outputStream{job: job, copyTo: io.Discard, buffering: true}
+	stderr := &outputStream{job: job, copyTo: io.Discard}
 	if p.copyOutput {
 		stdout.copyTo, stderr.copyTo = os.Stdout, os.Stderr
 	}
-	if deadline, has := job.Deadline(); has {
+	if deadline, ok := job.Deadline(); ok {
 		// The server accepts no log lines after a timeout, so stdout cannot be held until then.
-		timer := time.AfterFunc(time.Until(deadline)/2, stdout.stopHolding)
+		timer := time.AfterFunc(time.Until(deadline)/2, stdout.stopBuffering)
 		defer timer.Stop()
 	}
-	env := append(inheritedVariables(), variablesOf(facts)...)
+	env := append(inheritedEnv(), metadataEnv(metadata)...)
 	command := &exec.Cmd{Path: path, Args: p.args, Env: env}
-	end, err := execute(ctx, command, job.Payload(), stdout, stderr)
-	if end.Leftovers {
+	result, err := runCommand(ctx, command, job.Payload(), stdout, stderr)
+	if result.Leftovers {
 		_ = job.Log("jobq-run stopped background processes that the command left running")
 	}
 	switch {
-	case ctx.Err() != nil && (end.Stopped || err != nil):
+	case ctx.Err() != nil && (result.Stopped || err != nil):
 		err = ctx.Err() // many programs exit with 0 after SIGTERM, in the middle of their work
 	case err != nil:
-		err = p.startFailure(err, file)
-	case !end.Finished:
-		err = signaled{error: errors.New(supervisorName + " died, so the command was killed")}
-	case end.Status.ExitStatus() != 0:
-		err = failureOf(end.Status, stdout.output.tail, stderr.output.tail)
-	case len(stdout.output.head) > maxResult:
+		err = p.classifyStartError(err, file)
+	case !result.Finished:
+		err = signalError{error: errors.New(supervisorName + " died, so the command was killed")}
+	case result.Status.ExitStatus() != 0:
+		err = exitError(result.Status, stdout.output.tail, stderr.output.tail)
+	case len(stdout.output.head) > maxResultBytes:
 		logger{}.Info(fmt.Sprint(job, " has no result, because its stdout exceeds 64 kB.",
 			" The output is in the job log, and ends with: ", stdout.output.lastLine()))
 	default:
 		return stdout.output.head, nil
 	}
-	stdout.stopHolding()
+	stdout.stopBuffering()
 	return nil, err
 }
 
-// execute connects a command's standard streams, runs it, and waits for all of its output. An error
+// runCommand connects a command's standard streams, runs it, and waits for all of its output. An error
 // means that the command did not start, or that ctx was canceled.
-func execute(
-	ctx context.Context, command *exec.Cmd, payload []byte, stdout, stderr *stream,
-) (end report, err error) {
-	stdin, err := inputOf(payload)
+func runCommand(
+	ctx context.Context, command *exec.Cmd, payload []byte, stdout, stderr *outputStream,
+) (result supervisorReport, err error) {
+	stdin, err := payloadStdin(payload)
 	if err != nil {
-		return end, err
+		return result, err
 	}
 	defer stdin.Close()
-	for _, s := range []*stream{stdout, stderr} {
+	for _, s := range []*outputStream{stdout, stderr} {
 		if err := s.open(); err != nil {
-			return end, err
+			return result, err
 		}
 		defer func() { err = cmp.Or(err, s.close(ctx)) }()
 	}
@@ -123,61 +123,61 @@ func execute(
 	return runSupervised(ctx, command)
 }
 
-// startFailure returns the job's error for a command that did not start. The attempt counts only
+// classifyStartError returns the job's error for a command that did not start. The attempt counts only
 // if the job may be the cause. Releasing such a job would pause the worker over and over.
-func (p *program) startFailure(err error, file os.FileInfo) error {
+func (p *commandTarget) classifyStartError(err error, file os.FileInfo) error {
 	switch {
 	case errors.Is(err, errLargePayload):
 		return err
 	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL): // the job's variables
-		return errors.New(p.cannotStart(err).Error())
+		return errors.New(p.startError(err).Error())
 	case err == syscall.ENOEXEC || err == syscall.ENOENT:
 		const hint = "check the interpreter in its #! line"
-		err = p.cannotStart(fmt.Errorf("%w (%s)", err, hint))
+		err = p.startError(fmt.Errorf("%w (%s)", err, hint))
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.brokenFile, p.brokenUntil, p.brokenBy = file, time.Now().Add(5*time.Second), err
+		p.brokenFile, p.brokenUntil, p.brokenErr = file, time.Now().Add(5*time.Second), err
 		return err
 	}
-	return p.cannotStart(err)
+	return p.startError(err)
 }
 
-// failureOf returns the error of a command that did not exit with 0. Each stream has its own tail
+// exitError returns the error of a command that did not exit with 0. Each stream has its own tail
 // in the error, so that a verbose stdout cannot push out the reason on stderr.
-func failureOf(status syscall.WaitStatus, stdout, stderr []byte) error {
-	how := fmt.Sprint("exit status ", status.ExitStatus())
+func exitError(status syscall.WaitStatus, stdout, stderr []byte) error {
+	exitReason := fmt.Sprint("exit status ", status.ExitStatus())
 	signal := syscall.Signal(status.ExitStatus() - 128) // as a shell reports the signal of its child
 	if status.Signaled() {
 		signal = status.Signal()
-		how = fmt.Sprintf("signal %d (%v)", signal, signal)
+		exitReason = fmt.Sprintf("signal %d (%v)", signal, signal)
 	}
-	why := explained(how, slices.Concat(bytes.TrimSpace(stderr), []byte("\n"), stdout))
+	message := withExcerpt(exitReason, slices.Concat(bytes.TrimSpace(stderr), []byte("\n"), stdout))
 	switch {
 	case status.ExitStatus() == exitDataError:
-		return jobq.Discard(why)
+		return jobq.Discard(message)
 	case slices.Contains(stopSignals, os.Signal(signal)):
-		return signaled{error: errors.New(why), stopWithin: signalLag}
+		return signalError{error: errors.New(message), shutdownWait: stopSignalGrace}
 	case status.Signaled() || signal == syscall.SIGKILL:
-		return signaled{error: errors.New(why)}
+		return signalError{error: errors.New(message)}
 	}
-	return errors.New(why)
+	return errors.New(message)
 }
 
-// inheritedVariables are those of this process without the secret. A parent in Node.js, such as
+// inheritedEnv are those of this process without the secret. A parent in Node.js, such as
 // pm2, names a file of this process in NODE_CHANNEL_FD, and a command in Node.js would abort on it.
-func inheritedVariables() []string {
+func inheritedEnv() []string {
 	variables := []string{} // for package exec, nil means all
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); name != secretVariable && name != "NODE_CHANNEL_FD" {
+		if name, _, _ := strings.Cut(variable, "="); name != secretEnvVar && name != "NODE_CHANNEL_FD" {
 			variables = append(variables, variable)
 		}
 	}
 	return variables
 }
 
-// variablesOf has a variable for each fact.
-func variablesOf(facts []fact) (variables []string) {
-	for _, f := range facts {
+// metadataEnv has a variable for each fact.
+func metadataEnv(metadata []metadataField) (variables []string) {
+	for _, f := range metadata {
 		variables = append(variables, strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)
 	}
 	return variables

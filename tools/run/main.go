@@ -36,12 +36,12 @@ Example: jobq-run thumbnails --jobs 4 -- ./resize.sh
 
 `
 
-// settings is what the command line asks for.
-type settings struct {
-	queues  jobq.Queues
-	target  target
-	health  string // an address, or ""
-	options []jobq.WorkerOption
+// runConfig is what the command line asks for.
+type runConfig struct {
+	queues     jobq.Queues
+	target     target
+	healthAddr string // an address, or ""
+	options    []jobq.WorkerOption
 }
 
 func main() {
@@ -49,19 +49,19 @@ func main() {
 		supervise(os.Args[1], os.Args[2:])
 		return
 	}
-	s, err := parse(os.Args[1:])
+	s, err := parseArgs(os.Args[1:])
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "jobq-run: %v\nSee jobq-run --help.\n", err)
 		os.Exit(2)
 	}
-	if err := work(s); err != nil {
+	if err := runWorker(s); err != nil {
 		fmt.Fprintln(os.Stderr, "jobq-run:", strings.TrimPrefix(err.Error(), "jobq: "))
 		os.Exit(1)
 	}
 }
 
-// parse reads the command line. After --help or --version, it ends the program.
-func parse(args []string) (s settings, err error) {
+// parseArgs reads the command line. After --help or --version, it ends the program.
+func parseArgs(args []string) (s runConfig, err error) {
 	flags := pflag.NewFlagSet("jobq-run", pflag.ContinueOnError)
 	flags.SortFlags = false
 	address := flags.String("url", "", "POST each job to this `URL`")
@@ -76,7 +76,7 @@ func parse(args []string) (s settings, err error) {
 	stopAfter := flags.Float64("stop-after", 25, "shutdown grace period in `SECONDS`")
 	heartbeat := flags.Float64("heartbeat-interval", 10,
 		"renew leases and check for cancellations every `SECONDS`")
-	flags.StringVar(&s.health, "health", "", "serve HTTP health checks on `[HOST:]PORT`")
+	flags.StringVar(&s.healthAddr, "health", "", "serve HTTP health checks on `[HOST:]PORT`")
 	poll := flags.Bool("poll", false, "poll once a second instead of waiting on the server")
 	version := flags.Bool("version", false, "print the version")
 	help := flags.BoolP("help", "h", false, "show this help")
@@ -109,11 +109,11 @@ func parse(args []string) (s settings, err error) {
 		err = errors.New("--copy-output requires a command")
 	case len(command) == 0:
 		slots = 10
-		s.target, err = newEndpoint(*address, *headers, *insecure)
+		s.target, err = newHTTPTarget(*address, *headers, *insecure)
 	case len(*headers) > 0 || *insecure:
 		err = errors.New("--header and --insecure require --url")
 	default:
-		s.target = &program{args: command, copyOutput: *copyOutput}
+		s.target = &commandTarget{args: command, copyOutput: *copyOutput}
 	}
 	if *jobs > 0 {
 		slots = *jobs
@@ -138,8 +138,8 @@ func parse(args []string) (s settings, err error) {
 	return s, err
 }
 
-// work runs jobs until a signal or a limit ends the worker.
-func work(s settings) error {
+// runWorker runs jobs until a signal or a limit ends the worker.
+func runWorker(s runConfig) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
 	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -158,13 +158,13 @@ func work(s settings) error {
 		jobq.Handle(worker, jobq.Define[json.RawMessage]("*", queue), r.handle)
 	}
 	if err := s.target.probe(); err != nil {
-		r.pauseUntilBack(err)
+		r.pauseUntilAvailable(err)
 	}
-	if s.health != "" {
-		if !strings.Contains(s.health, ":") {
-			s.health = ":" + s.health
+	if s.healthAddr != "" {
+		if !strings.Contains(s.healthAddr, ":") {
+			s.healthAddr = ":" + s.healthAddr
 		}
-		listener, err := net.Listen("tcp", s.health)
+		listener, err := net.Listen("tcp", s.healthAddr)
 		if err != nil {
 			return fmt.Errorf("--health: %w", err)
 		}
@@ -182,8 +182,8 @@ func (l logger) Warn(message string, _ ...any)  { l.print("WARN", message) }
 func (l logger) Error(message string, _ ...any) { l.print("ERROR", message) }
 
 var (
-	logging sync.Mutex
-	written chan struct{} // closed when the last line has been written
+	logMu          sync.Mutex
+	lastLogWritten chan struct{} // closed when the last line has been written
 )
 
 // print escapes control characters, so that no job can forge a line or steer a terminal. While
@@ -197,21 +197,21 @@ func (logger) print(level, message string) {
 			line.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
 		}
 	}
-	logging.Lock()
-	defer logging.Unlock()
-	if written == nil || isClosed(written) {
-		written = make(chan struct{})
-		go func(done chan struct{}) { defer close(done); log.Println(level, line.String()) }(written)
-		closesWithin(time.Second, written)
+	logMu.Lock()
+	defer logMu.Unlock()
+	if lastLogWritten == nil || isClosed(lastLogWritten) {
+		lastLogWritten = make(chan struct{})
+		go func(done chan struct{}) { defer close(done); log.Println(level, line.String()) }(lastLogWritten)
+		waitClosed(time.Second, lastLogWritten)
 	}
 }
 
-// closesWithin waits until c is closed, and returns false if the limit passes first.
-func closesWithin(limit time.Duration, c <-chan struct{}) bool {
+// waitClosed waits until c is closed, and returns false if the limit passes first.
+func waitClosed(timeout time.Duration, c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
-	case <-time.After(limit):
+	case <-time.After(timeout):
 		return false
 	}
 }

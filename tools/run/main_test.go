@@ -32,7 +32,7 @@ var (
 func TestMain(m *testing.M) {
 	if os.Getenv("JOBQ_RUN_AS_MAIN") != "" {
 		for name, setting := range map[string]*time.Duration{
-			"JOBQ_RUN_SIGNAL_LAG": &signalLag, "JOBQ_RUN_LINGERING": &lingering, "JOBQ_RUN_KILL_AFTER": &killAfter,
+			"JOBQ_RUN_SIGNAL_LAG": &stopSignalGrace, "JOBQ_RUN_LINGERING": &orphanGrace, "JOBQ_RUN_KILL_AFTER": &killGrace,
 		} {
 			if value, err := time.ParseDuration(os.Getenv(name)); err == nil {
 				*setting = value
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	os.Unsetenv("DATABASE_URL")
-	os.Unsetenv(secretVariable)
+	os.Unsetenv(secretEnvVar)
 	name := fmt.Sprint("jobq_run_", os.Getpid())
 	admin := must(pgx.Connect(ctx, "dbname=postgres"))
 	must(admin.Exec(ctx, "CREATE DATABASE "+name+" TEMPLATE template0 ENCODING 'UTF8'"))
@@ -241,12 +241,12 @@ func TestClosedLogAndHangUp(t *testing.T) {
 }
 
 func TestPortThatClosesBeforeTheRequest(t *testing.T) {
-	e := must(newEndpoint("http://h", nil, false))
+	e := must(newHTTPTarget("http://h", nil, false))
 	e.dial = func(context.Context, string, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
 		return ours, theirs.Close()
 	}
-	if _, err := e.client.Post("http://h", "", nil); !errors.As(err, &away{}) {
+	if _, err := e.client.Post("http://h", "", nil); !errors.As(err, &unavailableError{}) {
 		t.Errorf("got %v, want an away", err)
 	}
 }

@@ -10,10 +10,10 @@ type processGroup int
 
 func (g processGroup) signal(s syscall.Signal) error { return syscall.Kill(-int(g), s) }
 
-// terminate sends SIGTERM, and then SIGKILL if any process is still there after killAfter.
+// terminate sends SIGTERM, and then SIGKILL if any process is still there after killGrace.
 func (g processGroup) terminate() {
 	_ = g.signal(syscall.SIGTERM)
-	if !g.awaitEmpty(killAfter, nil) {
+	if !g.awaitEmpty(killGrace, nil) {
 		g.kill()
 	}
 }
@@ -25,8 +25,8 @@ func (g processGroup) kill() {
 }
 
 // awaitEmpty reports whether all processes exit before the limit passes or cancel is closed.
-func (g processGroup) awaitEmpty(limit time.Duration, cancel <-chan struct{}) bool {
-	deadline := time.Now().Add(limit)
+func (g processGroup) awaitEmpty(timeout time.Duration, cancel <-chan struct{}) bool {
+	deadline := time.Now().Add(timeout)
 	for g.signal(0) != syscall.ESRCH {
 		if time.Now().After(deadline) || isClosed(cancel) {
 			return false

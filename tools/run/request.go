@@ -21,44 +21,44 @@ import (
 )
 
 const (
-	connectTimeout = 5 * time.Second        // with the lookup of the address and the TLS handshake
-	probeTime      = 200 * time.Millisecond // for which the connection of a probe has to stay open
-	checkTime      = 50 * time.Millisecond  // the same for a job, after a second without an answer
+	connectTimeout    = 5 * time.Second        // with the lookup of the address and the TLS handshake
+	probeHoldTime     = 200 * time.Millisecond // for which the connection of a probe has to stay open
+	idleCheckHoldTime = 50 * time.Millisecond  // the same for a job, after a second without an answer
 )
 
 var (
-	headerLine = regexp.MustCompile("^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
-	ownHeader  = regexp.MustCompile(`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
+	headerLinePattern     = regexp.MustCompile("^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
+	reservedHeaderPattern = regexp.MustCompile(`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
 		`accept-encoding|content-length|transfer-encoding|connection)$`)
 
 	// With TLS 1.3, a server refuses the client only after the client has finished its handshake.
-	lateRefusal = regexp.MustCompile(`remote error: tls: (bad certificate|certificate required)$`)
+	clientCertRejectedPattern = regexp.MustCompile(`remote error: tls: (bad certificate|certificate required)$`)
 )
 
-// endpoint is the target that sends each job to a URL. Its errors name only the host, because the
+// httpTarget is the target that sends each job to a URL. Its errors name only the host, because the
 // rest of a URL can have a password or a key.
-type endpoint struct {
+type httpTarget struct {
 	url     *url.URL
 	headers http.Header
-	secrets secrets
+	secrets signingKeys
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	client  http.Client
 
-	answered atomic.Int64 // the time of the last answer, in Unix milliseconds
+	lastResponseAt atomic.Int64 // the time of the last answer, in Unix milliseconds
 }
 
-func newEndpoint(address string, headers []string, insecure bool) (*endpoint, error) {
+func newHTTPTarget(address string, headers []string, insecure bool) (*httpTarget, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
 		return nil, errors.New("--url must be a valid URL that begins with http:// or https://")
 	}
-	e := &endpoint{url: u, headers: http.Header{}}
+	e := &httpTarget{url: u, headers: http.Header{}}
 	for _, line := range headers {
-		parts := headerLine.FindStringSubmatch(line)
+		parts := headerLinePattern.FindStringSubmatch(line)
 		if parts == nil {
 			return nil, errors.New("--header must have the form 'Name: value', without control characters")
 		}
-		if ownHeader.MatchString(parts[1]) {
+		if reservedHeaderPattern.MatchString(parts[1]) {
 			return nil, fmt.Errorf("--header cannot set %s, which is reserved by jobq-run",
 				parts[1])
 		}
@@ -80,10 +80,10 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 		e.dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
 	}
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		if time.Since(time.UnixMilli(e.answered.Load())) < time.Second {
+		if time.Since(time.UnixMilli(e.lastResponseAt.Load())) < time.Second {
 			return e.connect(ctx, 0)
 		}
-		return e.connect(ctx, checkTime)
+		return e.connect(ctx, idleCheckHoldTime)
 	}
 	e.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	e.client.Transport = &http.Transport{ // without a proxy, whatever the environment says
@@ -100,93 +100,93 @@ func newEndpoint(address string, headers []string, insecure bool) (*endpoint, er
 // connect makes a connection, with its TLS handshake. Each error is an away. The connection has to
 // stay open for a time, because a forwarded port, such as one of Docker, accepts each connection,
 // and then closes it if the application is away.
-func (e *endpoint) connect(ctx context.Context, stayOpen time.Duration) (net.Conn, error) {
+func (e *httpTarget) connect(ctx context.Context, holdTime time.Duration) (net.Conn, error) {
 	port := e.url.Port()
 	if port == "" {
 		port = map[string]string{"http": "80", "https": "443"}[e.url.Scheme]
 	}
 	conn, err := e.dial(ctx, "tcp", net.JoinHostPort(e.url.Hostname(), port))
 	if err != nil {
-		return nil, e.unreachable(err)
+		return nil, e.unreachableError(err)
 	}
 	reader := bufio.NewReader(conn)
-	_ = conn.SetReadDeadline(time.Now().Add(stayOpen))
+	_ = conn.SetReadDeadline(time.Now().Add(holdTime))
 	if _, err := reader.Peek(1); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		conn.Close()
-		return nil, e.unreachable(fmt.Errorf("the server closed the connection immediately: %w",
+		return nil, e.unreachableError(fmt.Errorf("the server closed the connection immediately: %w",
 			err))
 	}
 	_ = conn.SetReadDeadline(time.Time{})
-	return connection{conn, reader}, nil
+	return bufferedConn{conn, reader}, nil
 }
 
-// connection leaves its errors to Read. A target can answer and close before it has read the whole
+// bufferedConn leaves its errors to Read. A target can answer and close before it has read the whole
 // request, and package http would drop that answer for the error of the write.
-type connection struct {
+type bufferedConn struct {
 	net.Conn
 	reader *bufio.Reader
 }
 
-func (c connection) Read(p []byte) (int, error) { return c.reader.Read(p) }
+func (c bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-func (c connection) Write(p []byte) (int, error) {
+func (c bufferedConn) Write(p []byte) (int, error) {
 	_, _ = c.Conn.Write(p)
 	return len(p), nil
 }
 
-func (e *endpoint) unreachable(err error) error {
-	return away{fmt.Errorf("cannot connect to %s: %w", e.url.Host, err)}
+func (e *httpTarget) unreachableError(err error) error {
+	return unavailableError{fmt.Errorf("cannot connect to %s: %w", e.url.Host, err)}
 }
 
-func (e *endpoint) probe() error {
-	conn, err := e.connect(context.Background(), probeTime)
+func (e *httpTarget) probe() error {
+	conn, err := e.connect(context.Background(), probeHoldTime)
 	if err == nil {
 		conn.Close()
 	}
 	return err
 }
 
-func (e *endpoint) run(ctx context.Context, job *jobq.Job, facts []fact) ([]byte, error) {
+func (e *httpTarget) run(ctx context.Context, job *jobq.Job, metadata []metadataField) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(job.Payload()))
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}
-	request.Header = e.headersOf(job, facts)
+	request.Header = e.requestHeaders(job, metadata)
 	if host := e.headers.Get("Host"); host != "" {
 		request.Host = host
 	}
 	response, err := e.client.Do(request)
 	if err == nil {
 		defer response.Body.Close()
-		e.answered.Store(time.Now().UnixMilli())
-		return readAnswer(response)
+		e.lastResponseAt.Store(time.Now().UnixMilli())
+		return readResponse(response)
 	}
 	switch err = errors.Unwrap(err); { // the outer error has the URL
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case errors.As(err, &away{}):
+	case errors.As(err, &unavailableError{}):
 		return nil, err
-	case lateRefusal.MatchString(err.Error()):
-		return nil, e.unreachable(err)
+	case clientCertRejectedPattern.MatchString(err.Error()):
+		return nil, e.unreachableError(err)
 	}
-	return nil, unanswered{errors.New(explained("no response from "+e.url.Host,
-		first([]byte(err.Error()), maxExcerpt)))}
+	return nil, noResponseError{errors.New(withExcerpt("no response from "+e.url.Host,
+		firstBytes([]byte(err.Error()), maxExcerptBytes)))}
 }
 
-func (e *endpoint) headersOf(job *jobq.Job, facts []fact) http.Header {
+func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) http.Header {
 	h := http.Header{"Content-Type": {"application/json"}, "User-Agent": {"jobq-run/" + jobq.LibraryVersion()}}
 	for name, values := range e.headers {
 		h[name] = values
 	}
-	id, kind, parent := strconv.FormatInt(job.ID, 10), job.Name, ""
-	if kind == "" {
-		kind = "jobq.job"
+	id, eventType, parent := strconv.FormatInt(job.ID, 10), job.Name, ""
+	if eventType == "" {
+		eventType = "jobq.job"
 	}
 	if job.Header("traceparent", &parent); len(parent) > 512 {
 		parent = ""
 	}
-	for _, f := range append(facts, fact{"Traceparent", parent}, fact{"Ce-Specversion", "1.0"},
-		fact{"Ce-Id", id}, fact{"Ce-Source", "/jobq/" + job.Queue}, fact{"Ce-Type", kind}) {
+	for _, f := range append(metadata, metadataField{"Traceparent", parent}, metadataField{"Ce-Specversion", "1.0"},
+		metadataField{"Ce-Id", id}, metadataField{"Ce-Source", "/jobq/" + job.Queue}, metadataField{"Ce-Type", eventType}) {
 		if f.value != "" {
 			h.Set(f.name, percentEncode(f.value))
 		}

@@ -98,7 +98,7 @@ func TestRetryAfter(t *testing.T) {
 		"7": "7s true", "0": "1s true", "99999999999999999999999": "1h0m0s true", "1.5": "0s false", "": "0s false",
 		"Fri, 31 Dec 9999 23:59:59 GMT": "1h0m0s true", "Sun, 06 Nov 1994 08:49:37 GMT": "1s true",
 	} {
-		f.equal(value, fmt.Sprint(retryAfter(value)), want)
+		f.equal(value, fmt.Sprint(parseRetryAfter(value)), want)
 	}
 	busy, next := f.enqueueScript("HTTP/1.1 429 Busy|Retry-After: 600||", ""), f.enqueueScript("", "")
 	worker := f.start("--jobs", "1", "--url", f.serveRaw(new(atomic.Int32)))

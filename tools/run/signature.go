@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-const secretVariable = "JOBQ_SECRET"
+const secretEnvVar = "JOBQ_SECRET"
 
-// secrets are the keys that sign requests as Standard Webhooks says.
-type secrets [][]byte
+// signingKeys are the keys that sign requests as Standard Webhooks says.
+type signingKeys [][]byte
 
 // readSecrets returns none if the variable is not set. If it is empty, that is an error, so that a
 // mistake in a deployment does not turn the signatures off.
-func readSecrets() (keys secrets, err error) {
-	value, set := os.LookupEnv(secretVariable)
-	malformed := errors.New(secretVariable + " must contain space-separated base64 secrets, each " +
+func readSecrets() (keys signingKeys, err error) {
+	value, set := os.LookupEnv(secretEnvVar)
+	malformed := errors.New(secretEnvVar + " must contain space-separated base64 secrets, each " +
 		"optionally prefixed with whsec_. To generate one, run: openssl rand -base64 32")
 	for _, secret := range strings.Fields(strings.ReplaceAll(value, ",", " ")) {
 		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))
@@ -37,7 +37,7 @@ func readSecrets() (keys secrets, err error) {
 }
 
 // sign adds a signature for each key to the headers of a request.
-func (keys secrets) sign(h http.Header, id string, body []byte) {
+func (keys signingKeys) sign(h http.Header, id string, body []byte) {
 	if len(keys) == 0 {
 		return
 	}

@@ -21,21 +21,21 @@ const (
 	maxPipeSize   = 1 << 20  // bytes that a pipe can buffer under Linux's default limit
 )
 
-// stream sends a command's stdout or stderr to the job log, and keeps its beginning and its end.
-type stream struct {
+// outputStream sends a command's stdout or stderr to the job log, and keeps its beginning and its end.
+type outputStream struct {
 	job    *jobq.Job
 	copyTo io.Writer // also receives the output
 
 	reader, writer *os.File      // a pipe, to which the command writes
 	done           chan struct{} // closed when all output has been read
 
-	mu     sync.Mutex
-	held   bool // the output is kept out of the job log, because it may become the result
-	output capture
+	mu        sync.Mutex
+	buffering bool // the output is kept out of the job log, because it may become the result
+	output    outputCapture
 }
 
 // open creates the pipe and starts reading. If open succeeds, the caller must call close.
-func (s *stream) open() (err error) {
+func (s *outputStream) open() (err error) {
 	if s.reader, s.writer, err = os.Pipe(); err != nil {
 		return err
 	}
@@ -46,14 +46,14 @@ func (s *stream) open() (err error) {
 
 // close waits for the remaining output after the command has exited. It returns ctx's error if the
 // job is aborted while copyTo is blocked, in which case the output is incomplete.
-func (s *stream) close(ctx context.Context) error {
+func (s *outputStream) close(ctx context.Context) error {
 	s.writer.Close()
 	// A daemon that the command started can hold the pipe open forever.
 	_ = s.reader.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 	select {
 	case <-s.done:
 	case <-ctx.Done():
-		if !closesWithin(time.Second, s.done) {
+		if !waitClosed(time.Second, s.done) {
 			return ctx.Err()
 		}
 	}
@@ -61,7 +61,7 @@ func (s *stream) close(ctx context.Context) error {
 }
 
 // readLines works line by line, so that concurrent jobs do not mix their lines in copyTo.
-func (s *stream) readLines() {
+func (s *outputStream) readLines() {
 	defer close(s.done)
 	defer s.reader.Close()
 	lines := bufio.NewScanner(&drainingReader{pipe: s.reader})
@@ -69,7 +69,7 @@ func (s *stream) readLines() {
 	unterminated := false
 	for lines.Scan() {
 		line := lines.Bytes()
-		s.add(line)
+		s.addLine(line)
 		_, _ = s.copyTo.Write(line)
 		unterminated = line[len(line)-1] != '\n'
 	}
@@ -78,38 +78,38 @@ func (s *stream) readLines() {
 	}
 }
 
-func (s *stream) add(line []byte) {
-	if len(s.output.head)+len(line) > maxResult {
-		s.stopHolding()
+func (s *outputStream) addLine(line []byte) {
+	if len(s.output.head)+len(line) > maxResultBytes {
+		s.stopBuffering()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, _ = s.output.Write(line)
-	if !s.held {
+	if !s.buffering {
 		s.log(line)
 	}
 }
 
-// stopHolding sends the held output, and all later output, to the job log.
-func (s *stream) stopHolding() {
+// stopBuffering sends the held output, and all later output, to the job log.
+func (s *outputStream) stopBuffering() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held {
-		s.held = false
+	if s.buffering {
+		s.buffering = false
 		for line := range bytes.Lines(s.output.head) {
 			s.log(line)
 		}
 	}
 }
 
-func (s *stream) log(line []byte) {
+func (s *outputStream) log(line []byte) {
 	line = bytes.TrimRight(line, "\r\n")
 	for len(line) > maxLogLine {
 		cut := runeBoundary(line, maxLogLine)
-		_ = s.job.Log(storable(line[:cut]))
+		_ = s.job.Log(sanitizeText(line[:cut]))
 		line = line[cut:]
 	}
-	_ = s.job.Log(storable(line))
+	_ = s.job.Log(sanitizeText(line))
 }
 
 // scanLine is a bufio.SplitFunc that keeps the newline, and returns very long lines in pieces.

@@ -31,16 +31,16 @@ const (
 
 // These are variables so that tests can extend them.
 var (
-	killAfter = 2 * time.Second // between SIGTERM and SIGKILL
-	lingering = time.Second     // for children, such as tee, to finish after the command exits
+	killGrace   = 2 * time.Second // between SIGTERM and SIGKILL
+	orphanGrace = time.Second     // for children, such as tee, to finish after the command exits
 )
 
 // stopSignals are the signals that process managers use to stop a service. Images based on
 // php:fpm or nginx use SIGQUIT. Apache's SIGWINCH is left out, because resizing a terminal sends it.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
-// report is what a supervisor tells the worker about its command.
-type report struct {
+// supervisorReport is what a supervisor tells the worker about its command.
+type supervisorReport struct {
 	StartError syscall.Errno
 	Group      processGroup
 	Finished   bool               // this is the last report, so the fields below are valid
@@ -52,20 +52,20 @@ type report struct {
 // runSupervised runs a command under a new supervisor, and returns the final report. Canceling ctx
 // stops the command. An error means that the command did not start. The command's standard streams
 // must be files, because nothing calls Wait: the kernel reaps the worker's children.
-func runSupervised(ctx context.Context, command *exec.Cmd) (report, error) {
-	self, err := ownProgram()
+func runSupervised(ctx context.Context, command *exec.Cmd) (supervisorReport, error) {
+	self, err := executablePath()
 	if err != nil {
-		return report{}, err
+		return supervisorReport{}, err
 	}
 	controlReader, controlWriter, err := os.Pipe()
 	if err != nil {
-		return report{}, err
+		return supervisorReport{}, err
 	}
 	defer controlReader.Close()
 	defer controlWriter.Close()
 	reportReader, reportWriter, err := os.Pipe()
 	if err != nil {
-		return report{}, err
+		return supervisorReport{}, err
 	}
 	defer reportReader.Close()
 
@@ -83,7 +83,7 @@ func runSupervised(ctx context.Context, command *exec.Cmd) (report, error) {
 	err = supervisor.Start()
 	reportWriter.Close()
 	if err != nil {
-		return report{}, err
+		return supervisorReport{}, err
 	}
 	_ = supervisor.Process.Release()
 	unregister := context.AfterFunc(ctx, func() { _, _ = controlWriter.Write([]byte{0}) })
@@ -93,8 +93,8 @@ func runSupervised(ctx context.Context, command *exec.Cmd) (report, error) {
 
 // awaitReport returns a supervisor's final report. If the supervisor dies first, awaitReport kills
 // the command's process group and returns a report that is not Finished.
-func awaitReport(pipe io.Reader) (report, error) {
-	var r report
+func awaitReport(pipe io.Reader) (supervisorReport, error) {
+	var r supervisorReport
 	reports := json.NewDecoder(pipe)
 	if reports.Decode(&r) != nil {
 		return r, errors.New(supervisorName + " exited early, perhaps because of a process limit")
@@ -120,7 +120,7 @@ func supervise(path string, args []string) {
 	syscall.CloseOnExec(reportFD)
 	reports := json.NewEncoder(os.NewFile(reportFD, "report"))
 
-	var r report
+	var r supervisorReport
 	pid, err := syscall.ForkExec(path, args, &syscall.ProcAttr{
 		Env:   os.Environ(),
 		Files: []uintptr{0, 1, 2},
@@ -138,7 +138,7 @@ func supervise(path string, args []string) {
 	go reapChildren(pid, exited)
 	select {
 	case r.Status = <-exited:
-		r.Leftovers = !r.Group.awaitEmpty(lingering, stop)
+		r.Leftovers = !r.Group.awaitEmpty(orphanGrace, stop)
 	case <-stop:
 		r.Stopped = true
 	}

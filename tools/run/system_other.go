@@ -9,12 +9,12 @@ import (
 	"os"
 )
 
-func ownProgram() (string, error) { return os.Executable() }
+func executablePath() (string, error) { return os.Executable() }
 
 func setProcessName(string) {}
 
 func adoptOrphans() {}
 
-func fileInMemory(string) (*os.File, error) { return nil, errors.ErrUnsupported }
+func createMemoryFile(string) (*os.File, error) { return nil, errors.ErrUnsupported }
 
 func resizePipe(int, int) {}

@@ -1,4 +1,4 @@
-import { checkConnection, rowsOf, type Connection } from './database';
+import { checkConnection, queryRows, type Connection } from './database';
 
 /**
  * Allows a restored or cloned database to run its jobs. Until then, a copy runs none.
@@ -14,5 +14,5 @@ import { checkConnection, rowsOf, type Connection } from './database';
  */
 export async function adopt(db: Connection): Promise<void> {
 	checkConnection(db);
-	await rowsOf(db, 'SELECT jobq.adopt()::text', []);
+	await queryRows(db, 'SELECT jobq.adopt()::text', []);
 }

@@ -2,24 +2,24 @@
 
 import { types } from 'util';
 import type { Registration } from './handlers';
-import type { Log } from './log';
+import type { WorkerLog } from './log';
 import { Discard, RetryIn, throwIfOutcome } from './outcomes';
-import type { Run } from './run';
-import { interval, refuse } from './values';
+import type { JobRun } from './run';
+import { intervalParam, throwInvalid } from './values';
 
 interface RetryPlan {
 	retry: boolean;
 	retryIn: string | null;
 }
 
-const GIVE_UP: RetryPlan = { retry: false, retryIn: null };
+const NO_RETRY: RetryPlan = { retry: false, retryIn: null };
 const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
 
 // Throws a TypeError unless the backoff option of the named job is absent or a plain function.
 export function checkBackoff(backoff: unknown, name: string): void {
 	if (backoff == null) return;
 	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
-		refuse(
+		throwInvalid(
 			backoff,
 			`the backoff option of job "${name}"`,
 			'a synchronous function (attempt, error) => delay',
@@ -28,13 +28,13 @@ export function checkBackoff(backoff: unknown, name: string): void {
 }
 
 // Decides how a failed job is retried. Never throws. The server validates the delay.
-export function retryPlan(
+export function planRetry(
 	{ backoff }: Pick<Registration, 'backoff'>,
-	run: Run,
+	run: JobRun,
 	error: unknown,
-	log: Log,
+	log: WorkerLog,
 ): RetryPlan {
-	if (error instanceof Discard || run.stepError) return GIVE_UP;
+	if (error instanceof Discard || run.stepError) return NO_RETRY;
 	if (error instanceof RetryIn) return { retry: true, retryIn: error.delay };
 	try {
 		const delay = backoff?.(run.attempt, error);
@@ -44,10 +44,10 @@ export function retryPlan(
 		if (types.isPromise(delay)) delay.catch(() => {});
 		return {
 			retry: true,
-			retryIn: interval(delay, 'the delay returned by the backoff function'),
+			retryIn: intervalParam(delay, 'the delay returned by the backoff function'),
 		};
 	} catch (err) {
-		if (err instanceof Discard) return GIVE_UP;
+		if (err instanceof Discard) return NO_RETRY;
 		if (err instanceof RetryIn) return { retry: true, retryIn: err.delay };
 		log.job(
 			'error',
@@ -60,7 +60,7 @@ export function retryPlan(
 }
 
 // Logs that the server refused a retry delay with this error.
-export function logRefusedDelay(run: Run, err: unknown, log: Log): void {
+export function logInvalidRetryDelay(run: JobRun, err: unknown, log: WorkerLog): void {
 	log.job('error', run, "falls back to the queue's backoff because its retry delay is invalid", {
 		err,
 	});

@@ -1,9 +1,9 @@
 // Closes and inspects batches. They are opened through a job definition, in define.ts.
 
-import { checkConnection, rowsOf, valueOf, type Connection } from './database';
+import { checkConnection, queryRows, queryValue, type Connection } from './database';
 import { parse } from './json';
 import type { Unchecked } from './types';
-import { dateOf, integer } from './values';
+import { toDate, integerParam } from './values';
 
 /** A batch's member counts, as returned by {@link getBatch}. */
 export interface BatchInfo {
@@ -46,14 +46,14 @@ const PAGE_SIZE = 1000;
 
 // Going through jobq.job() turns a missing batch into no rows. An error would abort the caller's
 // transaction.
-const COUNTS = `SELECT to_json(b)::text AS value
+const BATCH_COUNTS_SQL = `SELECT to_json(b)::text AS value
 	FROM jobq.job($1::text::bigint) j, jobq.batch(j.job_id) b`;
-const MEMBERS = `SELECT json_build_object('id', m.job_id::text, 'name', m.name, 'state', m.state,
+const BATCH_MEMBERS_SQL = `SELECT json_build_object('id', m.job_id::text, 'name', m.name, 'state', m.state,
 		'result', m.result, 'error', m.error, 'finishedAt', m.finished_at)::text AS value
 	FROM jobq.job($1::text::bigint) j, jobq.members(j.job_id, $2::text::bigint, ${PAGE_SIZE}) m
 	ORDER BY m.job_id`;
 
-const batchId = (batch: string) => integer(batch, 'the batch ID');
+const batchIdParam = (batch: string) => integerParam(batch, 'the batch ID');
 
 /**
  * Closes a batch, so that its callback job starts once all members have completed.
@@ -65,7 +65,7 @@ const batchId = (batch: string) => integer(batch, 'the batch ID');
 export async function closeBatch(db: Connection, batch: string): Promise<boolean> {
 	checkConnection(db);
 	const sql = 'SELECT jobq.close_batch($1::text::bigint)::text AS value';
-	return (await valueOf(db, sql, [batchId(batch)])) === 'true';
+	return (await queryValue(db, sql, [batchIdParam(batch)])) === 'true';
 }
 
 /**
@@ -77,7 +77,7 @@ export async function closeBatch(db: Connection, batch: string): Promise<boolean
  */
 export async function getBatch(db: Connection, batch: string): Promise<BatchInfo | null> {
 	checkConnection(db);
-	const text = await valueOf(db, COUNTS, [batchId(batch)]);
+	const text = await queryValue(db, BATCH_COUNTS_SQL, [batchIdParam(batch)]);
 	return text === null ? null : parse<BatchInfo>(text);
 }
 
@@ -97,11 +97,11 @@ export async function* listBatchMembers(
 	checkConnection(db);
 	let after = '0';
 	for (;;) {
-		const rows = await rowsOf(db, MEMBERS, [batchId(batch), after]);
+		const rows = await queryRows(db, BATCH_MEMBERS_SQL, [batchIdParam(batch), after]);
 		for (const { value } of rows) {
 			const member = parse<MemberRow>(value);
 			after = member.id;
-			yield { ...member, finishedAt: dateOf(member.finishedAt) };
+			yield { ...member, finishedAt: toDate(member.finishedAt) };
 		}
 		if (rows.length < PAGE_SIZE) return;
 	}

@@ -3,7 +3,7 @@
 // Other code can use the same channel, as node --watch does, so every message carries the child's
 // random ID in the property jobq.
 
-import type { PackedError } from './error-copy';
+import type { SerializedError } from './error-serialization';
 import type { Job, AbortReason } from './job';
 import type { Child } from './outcomes';
 import type { Signal, WaitOptions } from './waits';
@@ -27,7 +27,7 @@ export const JOB_FIELDS = [
 export type JobFields = Pick<Job, (typeof JOB_FIELDS)[number]>;
 
 // A step's result as JSON text, or the error that prevents serializing it.
-export type PackedStep = { text: string } | { error: PackedError };
+export type SerializedStep = { text: string } | { error: SerializedError };
 
 // The job methods that a child can call in the worker.
 export interface RemoteJob {
@@ -35,7 +35,7 @@ export interface RemoteJob {
 	log: (value: unknown) => void;
 	setCost: (cost: number) => void;
 	suspend: (name: string, options: WaitOptions) => Promise<Signal | null>;
-	step: (name: string, result?: PackedStep) => Promise<unknown>;
+	step: (name: string, result?: SerializedStep) => Promise<unknown>;
 	saveCheckpoint: (text: string) => Promise<void>;
 	hasStep: (name: string) => Promise<boolean>;
 	await: (step: string, jobs: string, queue: string) => Promise<Child[]>;
@@ -47,17 +47,17 @@ export interface RunMessage {
 	maxMemory: number | undefined;
 }
 
-export type HandlerOutcome = { result: unknown } | { error: PackedError };
+export type HandlerOutcome = { result: unknown } | { error: SerializedError };
 
 export type WorkerMessage =
 	| RunMessage
 	| { abort: AbortReason }
-	| { number: number; value: unknown }
-	| { number: number; error: PackedError };
+	| { callId: number; value: unknown }
+	| { callId: number; error: SerializedError };
 
 export type ChildMessage =
 	| { ready: true }
-	| { job: string; call: keyof RemoteJob; args: unknown[]; number: number }
-	| ({ job: string; tooLarge: boolean } & HandlerOutcome);
+	| { job: string; call: keyof RemoteJob; args: unknown[]; callId: number }
+	| ({ job: string; overMemoryLimit: boolean } & HandlerOutcome);
 
-export type Tagged<Message> = Message & { jobq: string };
+export type TaggedMessage<Message> = Message & { jobq: string };

@@ -1,29 +1,29 @@
 // The child process side of processes.ts: runs the jobs that the worker sends.
 
 import { randomUUID } from 'crypto';
-import { checkpointText } from './checkpoint';
+import { serializeCheckpoint } from './checkpoint';
 import type {
 	ChildMessage,
 	HandlerOutcome,
 	JobFields,
-	PackedStep,
+	SerializedStep,
 	RemoteJob,
 	RunMessage,
-	Tagged,
+	TaggedMessage,
 	WorkerMessage,
 } from './child-protocol';
-import { HAS_STEP, AWAIT, runMany, type ParentJob } from './children';
-import { apart } from './context';
-import { pack, unpack } from './error-copy';
-import { finished } from './finished';
+import { HAS_STEP, AWAIT_CHILDREN, runMany, type ParentJob } from './children';
+import { inNewContext } from './context';
+import { serializeError, deserializeError } from './error-serialization';
+import { resolveResult } from './resolve-result';
 import type { HandlerFunction } from './handlers';
 import type { Job } from './job';
 import * as json from './json';
-import { Lifeline } from './lifeline';
-import { lineText, checkCost } from './notes';
+import { ParentWatchdog } from './watchdog';
+import { serializeLogLine, checkCost } from './updates';
 import type { Outcome } from './outcomes';
-import { checkStep, runStep, onceByName } from './step-names';
-import { stepText } from './step-result';
+import { checkStepArguments, runStep, withUniqueStepName } from './step-names';
+import { serializeStepResult } from './step-result';
 import type { Awaitable, Resolvers, Unchecked } from './types';
 import { suspend, type SuspendOptions } from './waits';
 
@@ -34,12 +34,13 @@ type RemoteCall = <Name extends keyof RemoteJob>(
 ) => Promise<Awaited<ReturnType<RemoteJob[Name]>>>;
 
 // The first argument of such a process.
-export const AS_CHILD = 'jobq-handler';
+export const CHILD_PROCESS_ARG = 'jobq-handler';
 
-export const isChild = () => process.argv[2] === AS_CHILD && process.send !== undefined;
+export const isChildProcess = () =>
+	process.argv[2] === CHILD_PROCESS_ARG && process.send !== undefined;
 
 // The value as the worker would store it. If it has no JSON form, the worker says so.
-function plain(value: unknown): unknown {
+function toJsonValue(value: unknown): unknown {
 	try {
 		const text = json.stringify(value);
 		return text === undefined ? value : json.parse(text);
@@ -48,73 +49,75 @@ function plain(value: unknown): unknown {
 	}
 }
 
-function packStep(result: unknown): PackedStep {
+function serializeStep(result: unknown): SerializedStep {
 	try {
-		return { text: stepText(result) };
+		return { text: serializeStepResult(result) };
 	} catch (error) {
-		return { error: pack(error) };
+		return { error: serializeError(error) };
 	}
 }
 
-function jobOf(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
+function createJobProxy(fields: JobFields, signal: AbortSignal, call: RemoteCall): Job {
 	const job: ParentJob & { checkpoint: unknown } = {
 		...fields,
 		signal,
 		progress(value) {
-			call('progress', plain(value)).catch(() => {});
+			call('progress', toJsonValue(value)).catch(() => {});
 		},
 		log(...values) {
-			call('log', json.parse(lineText(values))).catch(() => {});
+			call('log', json.parse(serializeLogLine(values))).catch(() => {});
 		},
 		setCost(cost) {
 			checkCost(cost);
 			call('setCost', cost).catch(() => {});
 		},
 		async saveCheckpoint(...values) {
-			const text = checkpointText(...values);
+			const text = serializeCheckpoint(...values);
 			await call('saveCheckpoint', text);
 			job.checkpoint = json.parse<unknown>(text);
 		},
 		suspend: (name: string, options?: SuspendOptions): Promise<Unchecked> =>
-			suspend(job, name, options, (...wait) => call('suspend', ...wait)),
+			suspend(job, name, options, (...waitArgs) => call('suspend', ...waitArgs)),
 		async step<Result>(name: string, run: () => unknown) {
-			checkStep(name, run);
-			return onceByName(job, name, async (full) => {
-				if (await call('hasStep', full)) return call('step', full);
-				return call('step', full, packStep(await runStep(job, full, run)));
+			checkStepArguments(name, run);
+			return withUniqueStepName(job, name, async (fullName) => {
+				if (await call('hasStep', fullName)) return call('step', fullName);
+				return call('step', fullName, serializeStep(await runStep(job, fullName, run)));
 			}) as Promise<Result>;
 		},
 		run: async (step, child, payload, options) =>
 			(await runMany(job, step, child, [payload], options))[0],
 		runMany: (...args) => runMany(job, ...args),
 		[HAS_STEP]: (name) => call('hasStep', name),
-		[AWAIT]: (...args) => call('await', ...args),
+		[AWAIT_CHILDREN]: (...args) => call('await', ...args),
 	};
 	return job;
 }
 
-class Server {
+class HandlerServer {
 	#id = randomUUID();
 	#handler: HandlerFunction;
-	#calls = new Map<number, Resolvers<unknown>>(); // that wait for their answer, by number
-	#lastNumber = 0;
+	#pendingCalls = new Map<number, Resolvers<unknown>>(); // that wait for their answer, by number
+	#lastCallId = 0;
 	#controller: AbortController | null = null; // of the job that runs
-	#lifeline = new Lifeline();
+	#watchdog = new ParentWatchdog();
 
 	constructor(handler: HandlerFunction) {
 		this.#handler = handler;
 	}
 
 	start() {
-		process.on('message', (message) => this.#hear(message as Tagged<WorkerMessage>));
-		process.on('disconnect', () => this.#leave());
+		process.on('message', (message) =>
+			this.#handleMessage(message as TaggedMessage<WorkerMessage>),
+		);
+		process.on('disconnect', () => this.#exit());
 		this.#send({ ready: true });
 	}
 
 	// The worker has exited, or retired this process. A job is killed with all that it has started.
 	// An idle process exits normally, and tells what its jobs have left in its group.
-	#leave() {
-		const signal = this.#lifeline.isBusy ? 'SIGKILL' : 'SIGTERM';
+	#exit() {
+		const signal = this.#watchdog.isBusy ? 'SIGKILL' : 'SIGTERM';
 		if (process.platform !== 'win32') process.kill(0, signal);
 		process.exit();
 	}
@@ -123,50 +126,51 @@ class Server {
 	#send(message: ChildMessage): void {
 		process.send!(
 			{ jobq: this.#id, ...message },
-			(error: Error | null) => error && this.#leave(),
+			(error: Error | null) => error && this.#exit(),
 		);
 	}
 
-	#hear(message: Tagged<WorkerMessage> | null): void {
+	#handleMessage(message: TaggedMessage<WorkerMessage> | null): void {
 		if (message?.jobq !== this.#id) return;
-		if ('run' in message) void apart(() => this.#perform(message));
-		else if ('abort' in message) apart(() => this.#controller?.abort(message.abort));
+		if ('run' in message) void inNewContext(() => this.#runJob(message));
+		else if ('abort' in message) inNewContext(() => this.#controller?.abort(message.abort));
 		else {
-			const call = this.#calls.get(message.number)!;
-			this.#calls.delete(message.number);
-			if ('error' in message) call.reject(unpack(message.error));
+			const call = this.#pendingCalls.get(message.callId)!;
+			this.#pendingCalls.delete(message.callId);
+			if ('error' in message) call.reject(deserializeError(message.error));
 			else call.resolve(message.value);
 		}
 	}
 
 	#call<T>(job: string, call: keyof RemoteJob, args: unknown[]): Promise<T> {
 		return new Promise((resolve, reject) => {
-			this.#send({ job, call, args, number: ++this.#lastNumber });
-			this.#calls.set(this.#lastNumber, { resolve, reject });
+			this.#send({ job, call, args, callId: ++this.#lastCallId });
+			this.#pendingCalls.set(this.#lastCallId, { resolve, reject });
 		});
 	}
 
-	async #perform({ run: fields, payload, maxMemory }: RunMessage): Promise<void> {
+	async #runJob({ run: fields, payload, maxMemory }: RunMessage): Promise<void> {
 		this.#controller = new AbortController();
 		const call: RemoteCall = (name, ...args) => this.#call(fields.id, name, args);
-		const job = jobOf(fields, this.#controller.signal, call);
+		const job = createJobProxy(fields, this.#controller.signal, call);
 		const handler = this.#handler;
 		const finish = (outcome: HandlerOutcome) => {
-			const tooLarge = maxMemory !== undefined && process.memoryUsage.rss() > maxMemory;
-			this.#send({ job: job.id, tooLarge, ...outcome });
+			const overMemoryLimit =
+				maxMemory !== undefined && process.memoryUsage.rss() > maxMemory;
+			this.#send({ job: job.id, overMemoryLimit, ...outcome });
 		};
 		let result;
 		try {
-			this.#lifeline.isBusy = true;
-			result = await finished(handler(payload, job));
+			this.#watchdog.isBusy = true;
+			result = await resolveResult(handler(payload, job));
 		} catch (error) {
-			finish({ error: pack(error) });
+			finish({ error: serializeError(error) });
 			return;
 		} finally {
-			this.#lifeline.isBusy = false;
+			this.#watchdog.isBusy = false;
 		}
 		try {
-			finish({ result: plain(result) });
+			finish({ result: toJsonValue(result) });
 		} catch {
 			finish({ result: undefined }); // the work is done all the same
 		}
@@ -188,9 +192,9 @@ export function serveHandler<Payload = Unchecked, Result = unknown>(
 ): boolean {
 	if (typeof handler !== 'function')
 		throw new TypeError('serveHandler() requires a handler function');
-	if (!isChild()) return false;
+	if (!isChildProcess()) return false;
 	// A service manager may send these to all processes. The worker decides when a handler ends.
 	process.on('SIGTERM', () => {}).on('SIGINT', () => {});
-	new Server(handler as HandlerFunction).start();
+	new HandlerServer(handler as HandlerFunction).start();
 	return true;
 }

@@ -7,27 +7,27 @@ import type { Job } from './job';
 import type { Jsonified } from './jsonified';
 import { checkObject } from './option-names';
 import { ChildFailed, LeaseEnded, type Child } from './outcomes';
-import { onceByName } from './step-names';
+import { withUniqueStepName } from './step-names';
 import type { Awaitable } from './types';
-import { text } from './values';
-import { onlyWait } from './waits';
+import { textParam } from './values';
+import { withExclusiveWait } from './waits';
 
 // These symbols are global, because a job and a definition can come from two copies of the library.
 //
 // The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
 // middleware.
-export const AS_CHILDREN = Symbol.for('jobq.asChildren');
+export const SERIALIZE_CHILDREN = Symbol.for('jobq.asChildren');
 // The methods of a job that say whether it has a step, and that spawn children and wait for them.
 export const HAS_STEP = Symbol.for('jobq.hasStep');
-export const AWAIT = Symbol.for('jobq.await');
+export const AWAIT_CHILDREN = Symbol.for('jobq.await');
 
 export interface ParentJob extends Job {
 	[HAS_STEP](name: string): Awaitable<boolean>;
-	[AWAIT](step: string, jobs: string, queue: string): Promise<Child[]>;
+	[AWAIT_CHILDREN](step: string, jobs: string, queue: string): Promise<Child[]>;
 }
 
 export interface ChildDefinition extends Definition<unknown> {
-	[AS_CHILDREN]<T>(
+	[SERIALIZE_CHILDREN]<T>(
 		payloads: unknown[],
 		options: ChildOptions,
 		send: (jobs: string) => Promise<T>,
@@ -35,7 +35,7 @@ export interface ChildDefinition extends Definition<unknown> {
 }
 
 // Returns the results of children that have ended, or throws ChildFailed.
-export function resultsOf<Result>(
+export function childResults<Result>(
 	definition: Definition<unknown, Result>,
 	children: Child[],
 ): Jsonified<Result>[] {
@@ -45,13 +45,13 @@ export function resultsOf<Result>(
 	return children.map(({ result }) => result as Jsonified<Result>);
 }
 
-export function checkChildren(
+export function checkChildArguments(
 	step: string,
 	definition: Definition,
 	payloads: unknown,
 	options: unknown,
 ): asserts definition is ChildDefinition {
-	text(step, 'the step name');
+	textParam(step, 'the step name');
 	checkDefinition(definition, 'the child job');
 	checkObject(options);
 	if (!Array.isArray(payloads))
@@ -65,10 +65,10 @@ export async function runMany<Result>(
 	payloads: unknown[],
 	options: ChildOptions = {},
 ): Promise<Jsonified<Result>[]> {
-	checkChildren(step, definition, payloads, options);
-	const wait = (full: string) =>
-		onlyWait(job, () => runChildren(job, full, definition, payloads, options));
-	return resultsOf<Result>(definition, await onceByName(job, step, wait));
+	checkChildArguments(step, definition, payloads, options);
+	const wait = (fullName: string) =>
+		withExclusiveWait(job, () => runChildren(job, fullName, definition, payloads, options));
+	return childResults<Result>(definition, await withUniqueStepName(job, step, wait));
 }
 
 async function runChildren(
@@ -78,16 +78,16 @@ async function runChildren(
 	payloads: unknown[],
 	options: ChildOptions,
 ): Promise<Child[]> {
-	const send = (jobs: string) => job[AWAIT](step, jobs, definition.queue);
+	const send = (jobs: string) => job[AWAIT_CHILDREN](step, jobs, definition.queue);
 	if (await job[HAS_STEP](step)) return send('[]');
 	if (payloads.length === 0) return [];
 	// To be suspended is no failure of the statement that the middleware is around.
-	const answer = await definition[AS_CHILDREN](payloads, options, async (jobs) => {
+	const response = await definition[SERIALIZE_CHILDREN](payloads, options, async (jobs) => {
 		const sent = send(jobs);
 		await sent.catch((error: unknown) => {
 			if (!(error instanceof LeaseEnded)) throw error;
 		});
 		return { sent };
 	});
-	return answer.sent;
+	return response.sent;
 }

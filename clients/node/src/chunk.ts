@@ -5,15 +5,15 @@
 // handler does not inherit any job's async context.
 
 import { AsyncResource } from 'async_hooks';
-import { finished } from './finished';
+import { resolveResult } from './resolve-result';
 import type { BulkFunction, BulkHandler, HandlerFunction, Registration } from './handlers';
 import type { Job } from './job';
 import { LeaseEnded } from './outcomes';
-import type { Run } from './run';
+import type { JobRun } from './run';
 import type { MaybeObject } from './types';
 import { isError } from './values';
 
-type FindDefinition = (run: Run) => Registration | undefined;
+type FindDefinition = (run: JobRun) => Registration | undefined;
 
 // A job that is waiting in join().
 interface JoinedJob {
@@ -23,109 +23,114 @@ interface JoinedJob {
 }
 
 // A bad payload fails its whole chunk, and must not delay the others for long, or kill them.
-const runsAlone = (run: Run) =>
+const mustRunAlone = (run: JobRun) =>
 	run.attempt === 3 || (run.attempt > 1 && run.attempt >= run.maxAttempts);
 
 // Returns the result of one job, or throws its error.
-function partOf(answer: unknown, position: number, count: number): unknown {
-	if (answer === undefined) return undefined;
-	if (!Array.isArray(answer) || answer.length !== count) {
+function outcomeAt(outcomes: unknown, position: number, count: number): unknown {
+	if (outcomes === undefined) return undefined;
+	if (!Array.isArray(outcomes) || outcomes.length !== count) {
 		throw new TypeError(
 			`a bulk handler must return nothing or an array of ${count} outcomes, one per job`,
 		);
 	}
-	const part = answer[position] as MaybeObject;
-	if (isError(part) || typeof part?.stack === 'string') throw part;
-	return part;
+	const outcome = outcomes[position] as MaybeObject;
+	if (isError(outcome) || typeof outcome?.stack === 'string') throw outcome;
+	return outcome;
 }
 
 // The handler of one job that is a chunk by itself, as in the helpers for tests.
-export function alone(many: BulkFunction): HandlerFunction {
-	return async (payload, job) => partOf(await finished(many([payload], [job])), 0, 1);
+export function toSingleHandler(bulkHandler: BulkFunction): HandlerFunction {
+	return async (payload, job) =>
+		outcomeAt(await resolveResult(bulkHandler([payload], [job])), 0, 1);
 }
 
 // The jobs that share one slot.
-export class Chunk {
-	leases: Run[][] = []; // arrays of jobs: those of one group lease, or a single one
-	ends = new Map<Run, [failed: boolean, value: unknown]>(); // how the jobs have ended
+export class JobChunk {
+	leases: JobRun[][] = []; // arrays of jobs: those of one group lease, or a single one
+	outcomes = new Map<JobRun, [failed: boolean, value: unknown]>(); // how the jobs have ended
 	timer?: NodeJS.Timeout; // ends the gathering
 	size = 0;
-	room: number;
+	capacity: number;
 	readonly handler: BulkHandler;
 	#definition: Registration;
-	#awaited = new Set<Run>(); // neither joined nor ended
-	#joined = new Map<Run, JoinedJob>();
+	#pendingRuns = new Set<JobRun>(); // neither joined nor ended
+	#joined = new Map<JobRun, JoinedJob>();
 	#context = new AsyncResource('jobq'); // that of the worker
 
-	constructor(definition: Registration, first: Run, definitionOf: FindDefinition) {
+	constructor(definition: Registration, first: JobRun, findDefinition: FindDefinition) {
 		this.#definition = definition;
-		this.handler = definition.handler.many!;
-		this.room = runsAlone(first) ? 1 : this.handler.size;
-		this.add(first, definitionOf);
+		this.handler = definition.handler.bulk!;
+		this.capacity = mustRunAlone(first) ? 1 : this.handler.size;
+		this.add(first, findDefinition);
 	}
 
 	get runs() {
 		return this.leases.flat();
 	}
 
-	takes(run: Run, definitionOf: FindDefinition): boolean {
-		return this.room > 0 && !runsAlone(run) && definitionOf(run) === this.#definition;
+	accepts(run: JobRun, findDefinition: FindDefinition): boolean {
+		return this.capacity > 0 && !mustRunAlone(run) && findDefinition(run) === this.#definition;
 	}
 
 	// Adds a job, and those that follow it in the lease of its group.
-	add(first: Run, definitionOf: FindDefinition): void {
+	add(first: JobRun, findDefinition: FindDefinition): void {
 		const lease = [first];
-		this.room--;
-		for (let run = first.next; run && this.takes(run, definitionOf); run = run.next) {
+		this.capacity--;
+		for (
+			let run = first.nextInGroup;
+			run && this.accepts(run, findDefinition);
+			run = run.nextInGroup
+		) {
 			lease.push(run);
-			this.room--;
+			this.capacity--;
 		}
 		this.leases.push(lease);
 	}
 
 	// Ends the gathering. Each lease ends before its first job that must not start. Returns the
 	// first jobs of the leases of which nothing is left.
-	close(mayStart: (run: Run) => boolean): Run[] {
-		const upTo = (lease: Run[], n: number) => (n < 0 ? lease : lease.slice(0, n));
+	close(mayStart: (run: JobRun) => boolean): JobRun[] {
+		const truncate = (lease: JobRun[], n: number) => (n < 0 ? lease : lease.slice(0, n));
 		const heads = this.leases.map(([first]) => first);
 		this.leases = this.leases
-			.map((lease) => upTo(lease, lease.map(mayStart).indexOf(false)))
+			.map((lease) => truncate(lease, lease.map(mayStart).indexOf(false)))
 			.filter((lease) => lease.length > 0);
-		this.#awaited = new Set(this.runs);
-		this.size = this.#awaited.size;
-		for (const run of this.#awaited) run.chunk = this;
+		this.#pendingRuns = new Set(this.runs);
+		this.size = this.#pendingRuns.size;
+		for (const run of this.#pendingRuns) run.chunk = this;
 		return heads.filter((run) => !run.chunk);
 	}
 
-	join(run: Run, payload: unknown, job: Job): Promise<unknown> {
+	join(run: JobRun, payload: unknown, job: Job): Promise<unknown> {
 		return new Promise((resolve) => {
 			this.#joined.set(run, { payload, job, resolve });
-			this.hasArrived(run);
+			this.markArrived(run);
 		});
 	}
 
 	// Notes that a job has joined, or has ended before that. The last one makes the call.
-	hasArrived(run: Run): void {
-		if (!this.#awaited.delete(run) || this.#awaited.size > 0) return;
+	markArrived(run: JobRun): void {
+		if (!this.#pendingRuns.delete(run) || this.#pendingRuns.size > 0) return;
 		const joined: JoinedJob[] = [];
 		for (const lease of this.leases) {
-			let inOrder = true; // a job does not run before an earlier one of its group
-			for (const one of lease.map((member) => this.#joined.get(member))) {
-				inOrder &&= one !== undefined;
-				if (inOrder && one) joined.push(one);
+			let predecessorsJoined = true; // a job does not run before an earlier one of its group
+			for (const entry of lease.map((member) => this.#joined.get(member))) {
+				predecessorsJoined &&= entry !== undefined;
+				if (predecessorsJoined && entry) joined.push(entry);
 				else
-					one?.resolve(
+					entry?.resolve(
 						Promise.reject(new LeaseEnded('an earlier job in the same group failed')),
 					);
 			}
 		}
 		if (joined.length === 0) return;
-		const payloads = joined.map((one) => one.payload);
-		const jobs = joined.map((one) => one.job);
-		const call = async () => finished(this.handler.run(payloads, jobs));
-		const answer = this.#context.runInAsyncScope(call);
-		for (const [n, one] of joined.entries()) {
-			one.resolve(answer.then((all) => partOf(all, n, joined.length)));
+		const payloads = joined.map((entry) => entry.payload);
+		const jobs = joined.map((entry) => entry.job);
+		const call = async () => resolveResult(this.handler.run(payloads, jobs));
+		const outcomes = this.#context.runInAsyncScope(call);
+		for (const [n, entry] of joined.entries()) {
+			entry.resolve(outcomes.then((results) => outcomeAt(results, n, joined.length)));
 		}
 	}
 }

@@ -7,8 +7,8 @@ import { parseArgs } from 'util';
 import type { Definition } from './definition';
 import type { TransactionSource } from './handlers';
 import type { JobMiddleware } from './middleware';
-import { poolsOf, type PoolUse } from './pools';
-import { covers } from './slots';
+import { groupQueuesByPool, type PoolUsage } from './pools';
+import { matchesQueue } from './slots';
 import { Worker } from './worker';
 import type { WorkerOptions } from './worker-options';
 
@@ -44,34 +44,34 @@ Connects using DATABASE_URL or the PG* environment variables.
   --max-memory SIZE        exit when memory usage exceeds SIZE, such as 500MB
 
 Example: jobq --queue email=20 --health 8080 handlers.js`;
-const CONCURRENCY = 10;
-const PARENT = process.ppid;
+const DEFAULT_CONCURRENCY = 10;
+const PARENT_PID = process.ppid;
 
-function refuse(message: string): never {
+function usageError(message: string): never {
 	console.error(`jobq: ${message}\nTry "jobq --help".`);
 	process.exit(2);
 }
 
-function number(text: string | undefined, pattern = /^[1-9]\d*$/): number | undefined {
-	if (text !== undefined && !pattern.test(text)) refuse(`"${text}" is not a valid number`);
+function parseNumber(text: string | undefined, pattern = /^[1-9]\d*$/): number | undefined {
+	if (text !== undefined && !pattern.test(text)) usageError(`"${text}" is not a valid number`);
 	return text === undefined ? undefined : Number(text);
 }
 
-function milliseconds(text: string | undefined): number | undefined {
-	const seconds = number(text, /^\d+(\.\d+)?$/);
+function parseSecondsAsMs(text: string | undefined): number | undefined {
+	const seconds = parseNumber(text, /^\d+(\.\d+)?$/);
 	return seconds && seconds * 1000;
 }
 
-function bytes(text: string): number {
+function parseByteSize(text: string): number {
 	const size =
 		/^([1-9]\d*) ?([kMG]B)?$/.exec(text) ??
-		refuse(`invalid size "${text}": expected a value such as 500MB`);
+		usageError(`invalid size "${text}": expected a value such as 500MB`);
 	return Number(size[1]) * 1024 ** [undefined, 'kB', 'MB', 'GB'].indexOf(size[2]);
 }
 
-function queue(text: string): QueueArgument {
+function parseQueue(text: string): QueueArgument {
 	const [, name = text, jobs] = /^(.*)=(.*)$/.exec(text) ?? [];
-	return [name, number(jobs)];
+	return [name, parseNumber(jobs)];
 }
 
 function readArguments() {
@@ -94,13 +94,13 @@ function readArguments() {
 	try {
 		return parseArgs({ options, allowPositionals: true });
 	} catch (error) {
-		return refuse((error as Error).message);
+		return usageError((error as Error).message);
 	}
 }
 
 // Returns the middleware of the modules, and their calls as [method, definition, ...arguments]. The
 // worker is made later, when its queues are known.
-async function load(
+async function loadModules(
 	modules: string[],
 ): Promise<{ aroundJob: JobMiddleware[]; calls: HandleCall[] }> {
 	const aroundJob = [];
@@ -117,13 +117,15 @@ async function load(
 		const loaded = exported.default;
 		const register = loaded?.default ?? loaded; // TypeScript's output for CommonJS
 		if (typeof register !== 'function') {
-			refuse(`${name} must export a function such as (worker) => worker.handle(job, run)`);
+			usageError(
+				`${name} must export a function such as (worker) => worker.handle(job, run)`,
+			);
 		}
 		aroundJob.push(exported.aroundJob ?? loaded?.aroundJob ?? []);
 		await register(recorder);
 	}
 	if (calls.length === 0)
-		refuse(
+		usageError(
 			'no handlers are registered: call worker.handle(job, handler) in the exported function',
 		);
 	// Several modules can export the same middleware, which must not decrypt a payload twice.
@@ -136,24 +138,24 @@ function withDefaultSlots(queues: QueueArgument[], calls: HandleCall[]): Record<
 	const slots = new Map(queues);
 	const uses = calls.flatMap(([, job, { tx } = {}]) =>
 		[...slots.keys()]
-			.filter((name) => covers(name, job.queue))
-			.map((name): PoolUse<string> => [tx, name]),
+			.filter((name) => matchesQueue(name, job.queue))
+			.map((name): PoolUsage<string> => [tx, name]),
 	);
-	const pools = poolsOf(uses);
+	const pools = groupQueuesByPool(uses);
 	const share = (name: string) => {
-		const own = pools.filter(([, names]) => names.includes(name));
-		const shares = own.map(([size, names]) => Math.floor(size / names.length));
-		return own.length === 0 ? CONCURRENCY : Math.max(Math.min(...shares), 1);
+		const queuePools = pools.filter(([, names]) => names.includes(name));
+		const shares = queuePools.map(([size, names]) => Math.floor(size / names.length));
+		return queuePools.length === 0 ? DEFAULT_CONCURRENCY : Math.max(Math.min(...shares), 1);
 	};
 	return Object.fromEntries([...slots].map(([name, jobs]) => [name, jobs ?? share(name)]));
 }
 
 // npx and npm start the command in a shell, which SIGTERM ends without passing it on. The worker
 // would then run for ever, with the code of an old deployment.
-function stopWithShell(worker: Worker): void {
+function stopWhenParentExits(worker: Worker): void {
 	if (!/^['"]?jobq\b[^&]*$/.test(process.env.npm_lifecycle_script ?? '')) return;
 	const timer = setInterval(() => {
-		if (process.ppid === PARENT) return;
+		if (process.ppid === PARENT_PID) return;
 		clearInterval(timer);
 		void worker.stop();
 	}, 200).unref();
@@ -162,27 +164,32 @@ function stopWithShell(worker: Worker): void {
 async function main() {
 	const { values, positionals } = readArguments();
 	if (values.help) return console.log(USAGE);
-	if (positionals.length === 0) refuse('specify at least one module that registers handlers');
+	if (positionals.length === 0) usageError('specify at least one module that registers handlers');
 	const options = {
 		name: values.name,
-		health: number(values.health),
-		stopAfter: milliseconds(values['stop-after']),
-		heartbeatInterval: milliseconds(values['heartbeat-interval']),
-		prefetch: number(values.prefetch, /^\d+$/),
+		health: parseNumber(values.health),
+		stopAfter: parseSecondsAsMs(values['stop-after']),
+		heartbeatInterval: parseSecondsAsMs(values['heartbeat-interval']),
+		prefetch: parseNumber(values.prefetch, /^\d+$/),
 		groups: values.groups as WorkerOptions['groups'],
 		sessionLiveness: values['session-liveness'],
 		poll: values.poll,
 		untilEmpty: values['until-empty'],
-		maxJobs: number(values['max-jobs']),
-		maxMemory: values['max-memory'] === undefined ? undefined : bytes(values['max-memory']),
+		maxJobs: parseNumber(values['max-jobs']),
+		maxMemory:
+			values['max-memory'] === undefined ? undefined : parseByteSize(values['max-memory']),
 	};
-	const given = values.queue?.map(queue);
-	const { aroundJob, calls } = await load(positionals);
-	const queues = withDefaultSlots(given ?? calls.map(([, job]) => [job.queue, undefined]), calls);
+	const queueArgs = values.queue?.map(parseQueue);
+	const { aroundJob, calls } = await loadModules(positionals);
+	const queues = withDefaultSlots(
+		queueArgs ?? calls.map(([, job]) => [job.queue, undefined]),
+		calls,
+	);
 	const worker = new Worker(process.env.DATABASE_URL, { queues, aroundJob, ...options });
 	// The arguments come from the application, and the worker validates them.
-	for (const [method, ...args] of calls) (worker[method] as (...all: unknown[]) => void)(...args);
-	stopWithShell(worker);
+	for (const [method, ...args] of calls)
+		(worker[method] as (...callArgs: unknown[]) => void)(...args);
+	stopWhenParentExits(worker);
 	return worker.runUntilSignal();
 }
 

@@ -6,39 +6,39 @@ import { Client, type ClientConfig } from 'pg';
 import type { Duplex } from 'stream';
 import { setTimeout, clearTimeout } from 'timers';
 import type { Database } from './database';
-import { reasonOf } from './error-text';
-import type { QueryError } from './faults';
-import { hostsOf } from './hosts';
-import type { Log } from './log';
-import { ask, type Parameter, type Row, type StatementConfig } from './statement';
+import { describeError } from './error-text';
+import type { QueryError } from './error-class';
+import { expandHosts } from './hosts';
+import type { WorkerLog } from './log';
+import { executeStatement, type Parameter, type Row, type StatementConfig } from './statement';
 
 type SocketClient = Client & { destroySocket(): void; processID?: number };
 
 // After the deadline of a call, for an answer that has come while the process stood still.
-const LAST_CHANCE = 100;
-const FIRST_PAUSE = 50;
-const LONGEST_PAUSE = 500;
-const CONNECT_TIMEOUT = 5000; // for each host
-const CLOSE_GRACE = 1000; // what the server has to answer the end of the connection
+const TIMEOUT_GRACE_MS = 100;
+const MIN_BACKOFF_MS = 50;
+const MAX_BACKOFF_MS = 500;
+const CONNECT_TIMEOUT_MS = 5000; // for each host
+const CLOSE_TIMEOUT_MS = 1000; // what the server has to answer the end of the connection
 
 // These errors are about the session or its server, not about the statement: it is read-only, or
 // has no working jobq. A new connection may reach a better one.
-const SESSION_FAULTS = /^(08|25006|3F000|42883|55000|57P)/;
+const RECONNECT_SQLSTATES = /^(08|25006|3F000|42883|55000|57P)/;
 
 // These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 // code means that the request is unsupported.
 const NEEDS_READ_COMMITTED = /jobq\.(_dequeue_any|wait)\(/;
 
 // A prepared statement is missing, or exists already. So there is a pooler after all.
-const OTHER_SESSION = /^(26000|42P05)$/;
+const SESSION_CHANGED_SQLSTATES = /^(26000|42P05)$/;
 
-const SESSION = `SELECT current_setting('transaction_read_only'), pg_backend_pid(),
+const SESSION_INFO_SQL = `SELECT current_setting('transaction_read_only'), pg_backend_pid(),
 	current_setting('default_transaction_isolation') IN ('repeatable read', 'serializable')`;
-const SESSION_LIVENESS = 'SET jobq.session_liveness = on';
+const ENABLE_LIVENESS_SQL = 'SET jobq.session_liveness = on';
 
 // Claims, waits and batches of operations. They are prepared, because the server would often take
 // longer to parse and plan them than to run them.
-const FREQUENT = /^(SELECT jobq\._|CALL |SELECT \* FROM \()/;
+const STATEMENTS_TO_PREPARE = /^(SELECT jobq\._|CALL |SELECT \* FROM \()/;
 
 export const sleep = (ms: number) =>
 	new Promise<void>((resolve) => {
@@ -46,9 +46,9 @@ export const sleep = (ms: number) =>
 	});
 
 // True for errors after which the connection is useless.
-function brokeConnection({ code = '', severity }: QueryError, text: string): boolean {
+function requiresReconnect({ code = '', severity }: QueryError, text: string): boolean {
 	if (code === '0A000') return NEEDS_READ_COMMITTED.test(text);
-	return !severity || /^(FATAL|PANIC)$/.test(severity) || SESSION_FAULTS.test(code);
+	return !severity || /^(FATAL|PANIC)$/.test(severity) || RECONNECT_SQLSTATES.test(code);
 }
 
 // A client of pg that has its socket. end() would wait for a server that may never answer.
@@ -67,32 +67,32 @@ function newClient({ stream = () => new Socket(), ...config }: ClientConfig): So
 }
 
 export class Connection {
-	problem: string | null = null; // why calls fail, until one succeeds
+	lastError: string | null = null; // why calls fail, until one succeeds
 	failedAt = -Infinity; // when a call last failed for such a reason
-	sent = 0; // when the last statement went out
-	pooled = false; // each transaction may get another session
+	sentAt = 0; // when the last statement went out
+	behindPooler = false; // each transaction may get another session
 	// The default isolation level is above READ COMMITTED, so each statement sets the level for its
 	// own transaction. A session-wide SET would leak to a pooler's other clients.
-	setsIsolation = false;
+	overridesIsolation = false;
 	sessionLiveness = false; // the groups of each new session are free as soon as it ends
 	applicationName = 'jobq'; // unless the URL, the configuration or PGAPPNAME sets one
-	#sessionChanges = false; // an error has revealed a pooler that looks like a server
-	#prepared = new Map<string, StatementConfig>(); // by their text
+	#poolerDetected = false; // an error has revealed a pooler that looks like a server
+	#preparedStatements = new Map<string, StatementConfig>(); // by their text
 	#database;
-	#role;
+	#purpose;
 	#log;
 	#client: SocketClient | null = null;
-	#pause = 0;
-	#last: Promise<unknown> = Promise.resolve();
+	#backoff = 0;
+	#lastQuery: Promise<unknown> = Promise.resolve();
 	#closed = false;
-	#cut: SocketClient | null = null; // the client that cut() has closed
-	#giveUp: (() => void) | null = null; // ends the attempt to connect that is under way
+	#interruptedClient: SocketClient | null = null; // the client that cut() has closed
+	#abortConnect: (() => void) | null = null; // ends the attempt to connect that is under way
 
 	// The database is a URL, the configuration of a pg client, or a function that returns one. The
 	// role says in the log what the connection is for.
-	constructor(database: Database, role: string, log: Log) {
+	constructor(database: Database, purpose: string, log: WorkerLog) {
 		this.#database = database;
-		this.#role = role;
+		this.#purpose = purpose;
 		this.#log = log;
 	}
 
@@ -106,49 +106,51 @@ export class Connection {
 	query<T = Row[]>(
 		text: string,
 		values: Parameter[],
-		deadline: number,
+		timeout: number,
 		read = (rows: Row[]) => rows as T,
 	): Promise<NoInfer<T>> {
-		const result = this.#last.then(() => this.#run(text, values, deadline, read));
-		this.#last = result.catch(() => {});
+		const result = this.#lastQuery.then(() => this.#execute(text, values, timeout, read));
+		this.#lastQuery = result.catch(() => {});
 		return result;
 	}
 
-	async #run<T>(
+	async #execute<T>(
 		text: string,
 		values: Parameter[],
-		deadline: number,
+		timeout: number,
 		read: (rows: Row[]) => T,
 	): Promise<T> {
 		const client = this.#client || (await this.#connect());
-		let late = false;
-		const giveUp = () => {
-			late = true;
+		let timedOut = false;
+		const onTimeout = () => {
+			timedOut = true;
 			client.destroySocket();
 		};
 		let timer = setTimeout(() => {
-			timer = setTimeout(giveUp, LAST_CHANCE);
-		}, deadline);
+			timer = setTimeout(onTimeout, TIMEOUT_GRACE_MS);
+		}, timeout);
 		try {
 			const statement = this.#statement(text);
-			statement.setsIsolation = this.setsIsolation;
-			this.sent = performance.now();
-			const result = await ask(client, statement, values, read);
+			statement.overridesIsolation = this.overridesIsolation;
+			this.sentAt = performance.now();
+			const result = await executeStatement(client, statement, values, read);
 			statement.isPrepared = true;
-			this.#answered();
+			this.#recordSuccess();
 			return result;
 		} catch (caught) {
 			const error = caught as QueryError;
-			const otherSession = OTHER_SESSION.test(error.code ?? '');
-			this.#sessionChanges ||= otherSession;
-			if (late || otherSession || brokeConnection(error, text)) {
+			const sessionChanged = SESSION_CHANGED_SQLSTATES.test(error.code ?? '');
+			this.#poolerDetected ||= sessionChanged;
+			if (timedOut || sessionChanged || requiresReconnect(error, text)) {
 				error.disconnected = true;
-				if (client !== this.#cut) {
-					this.failed(late ? `the server did not respond within ${deadline} ms` : error);
+				if (client !== this.#interruptedClient) {
+					this.recordFailure(
+						timedOut ? `the server did not respond within ${timeout} ms` : error,
+					);
 				}
-				this.#drop(client);
-			} else if (this.setsIsolation) {
-				await client.query('ROLLBACK').catch(() => this.#drop(client));
+				this.#discardClient(client);
+			} else if (this.overridesIsolation) {
+				await client.query('ROLLBACK').catch(() => this.#discardClient(client));
 			}
 			throw error;
 		} finally {
@@ -157,38 +159,39 @@ export class Connection {
 	}
 
 	#statement(text: string): StatementConfig {
-		if (this.pooled || !FREQUENT.test(text)) return { text };
-		if (!this.#prepared.has(text)) {
+		if (this.behindPooler || !STATEMENTS_TO_PREPARE.test(text)) return { text };
+		if (!this.#preparedStatements.has(text)) {
 			// The name depends on the text, so that it means the same in each session.
 			const hash = createHash('sha256').update(text).digest('hex');
-			this.#prepared.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
+			this.#preparedStatements.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
 		}
-		return this.#prepared.get(text)!;
+		return this.#preparedStatements.get(text)!;
 	}
 
-	#answered() {
-		if (this.problem === null) return;
-		this.#log.write('info', `database is available again (${this.#role} connection)`);
-		this.problem = null;
-		this.#pause = 0;
+	#recordSuccess() {
+		if (this.lastError === null) return;
+		this.#log.write('info', `database is available again (${this.#purpose} connection)`);
+		this.lastError = null;
+		this.#backoff = 0;
 	}
 
 	// Notes why a call has failed, and logs a new reason. Returns the pause before the next call.
-	failed(error: unknown): number {
-		const reason = reasonOf(error);
-		const problem = `database is unavailable (${this.#role} connection), retrying: ${reason}`;
-		if (problem !== this.problem && !this.#closed) this.#log.write('warn', problem);
-		this.problem = problem;
+	recordFailure(error: unknown): number {
+		const reason = describeError(error);
+		const problem = `database is unavailable (${this.#purpose} connection), retrying: ${reason}`;
+		if (problem !== this.lastError && !this.#closed) this.#log.write('warn', problem);
+		this.lastError = problem;
 		this.failedAt = performance.now();
-		this.#pause = Math.min(Math.max(this.#pause * 2, FIRST_PAUSE), LONGEST_PAUSE);
-		return this.#pause;
+		this.#backoff = Math.min(Math.max(this.#backoff * 2, MIN_BACKOFF_MS), MAX_BACKOFF_MS);
+		return this.#backoff;
 	}
 
 	// Tries each host once. After a failure the next call waits, each time twice as long.
 	async #connect() {
 		try {
-			if (this.#pause > 0) await this.#within(this.#pause * (0.5 + Math.random() / 2));
-			const { configs, mayBeReadOnly } = hostsOf(await this.#address());
+			if (this.#backoff > 0)
+				await this.#withTimeout(this.#backoff * (0.5 + Math.random() / 2));
+			const { configs, mayBeReadOnly } = expandHosts(await this.#resolveDatabase());
 			const errors = [];
 			for (const config of configs) {
 				try {
@@ -199,42 +202,49 @@ export class Connection {
 			}
 			throw errors.length === 1 ? errors[0] : new AggregateError(errors);
 		} catch (error) {
-			this.failed(error);
-			throw Object.assign(new Error(reasonOf(error)), { disconnected: true });
+			this.recordFailure(error);
+			throw Object.assign(new Error(describeError(error)), { disconnected: true });
 		}
 	}
 
-	async #address() {
+	async #resolveDatabase() {
 		if (typeof this.#database !== 'function') return this.#database;
 		const pending = (this.#database as () => Promise<string | object>)();
-		const answer = await this.#within(CONNECT_TIMEOUT * 2, pending);
-		if (answer == null)
+		const database = await this.#withTimeout(CONNECT_TIMEOUT_MS * 2, pending);
+		if (database == null)
 			throw new Error('the database function must return a URL or a pg client configuration');
-		return answer;
+		return database;
 	}
 
 	// Returns what the promise returns, or undefined after this time or at close().
-	#within<T>(ms: number, promise = new Promise<T>(() => {})): Promise<T | void> {
+	#withTimeout<T>(ms: number, promise = new Promise<T>(() => {})): Promise<T | void> {
 		let timer: NodeJS.Timeout;
-		const over = new Promise<void>((resolve) => {
+		const expired = new Promise<void>((resolve) => {
 			timer = setTimeout(resolve, this.#closed ? 0 : ms);
-			this.#giveUp = resolve;
+			this.#abortConnect = resolve;
 		});
-		return Promise.race([promise, over]).finally(() => clearTimeout(timer));
+		return Promise.race([promise, expired]).finally(() => clearTimeout(timer));
 	}
 
 	async #open(config: ClientConfig, mayBeReadOnly: boolean): Promise<SocketClient> {
 		if (this.#closed) throw new Error('the worker has stopped');
 		const client = newClient({ fallback_application_name: this.applicationName, ...config });
-		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
-		const begin = async () => {
+		client
+			.on('error', () => this.#discardClient(client))
+			.on('end', () => this.#discardClient(client));
+		const initSession = async () => {
 			await client.connect();
-			const row = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
+			const row = await executeStatement(
+				client,
+				{ text: SESSION_INFO_SQL },
+				[],
+				(rows) => rows[0],
+			);
 			const [readOnly, pid, strict] = row;
 			// Most poolers tell their clients a process id of their own making. pg has it only
 			// under this undocumented name. The test "a direct connection prepares the frequent
 			// statements" notices a change.
-			const pooled = this.#sessionChanges || Number(pid) !== client.processID;
+			const pooled = this.#poolerDetected || Number(pid) !== client.processID;
 			if (this.sessionLiveness) {
 				// The session of a pooler would keep the setting for its other clients.
 				if (pooled)
@@ -242,29 +252,29 @@ export class Connection {
 						'warn',
 						'session liveness is disabled because the connection goes through a pooler',
 					);
-				else await ask(client, { text: SESSION_LIVENESS }, [], () => {});
+				else await executeStatement(client, { text: ENABLE_LIVENESS_SQL }, [], () => {});
 			}
 			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pooled, strict };
 		};
 		try {
-			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
-			const session = await this.#within(limit, begin());
+			const timeout = config.connectionTimeoutMillis || CONNECT_TIMEOUT_MS;
+			const session = await this.#withTimeout(timeout, initSession());
 			if (!session || session.readOnly || this.#closed) {
-				const why = session?.readOnly ? 'is read-only' : 'did not respond in time';
-				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
+				const reason = session?.readOnly ? 'is read-only' : 'did not respond in time';
+				throw new Error(`the server at ${client.host}, port ${client.port} ${reason}`);
 			}
-			this.pooled = session.pooled;
-			this.setsIsolation = session.strict === 't';
+			this.behindPooler = session.pooled;
+			this.overridesIsolation = session.strict === 't';
 		} catch (error) {
 			client.destroySocket();
 			throw error;
 		}
 		this.#client = client;
-		this.#prepared.clear();
+		this.#preparedStatements.clear();
 		return client;
 	}
 
-	#drop(client: SocketClient): void {
+	#discardClient(client: SocketClient): void {
 		if (this.#client !== client) return;
 		this.#client = null;
 		client.destroySocket();
@@ -272,19 +282,19 @@ export class Connection {
 
 	// Ends the running statement by closing the connection. A cancel request would be kinder, but
 	// it can crash the PgBouncer of Debian 12.
-	cut() {
+	interrupt() {
 		if (this.#client === null) return;
-		this.#cut = this.#client;
-		this.#drop(this.#client);
+		this.#interruptedClient = this.#client;
+		this.#discardClient(this.#client);
 	}
 
 	async close() {
 		this.#closed = true;
-		this.#giveUp?.();
+		this.#abortConnect?.();
 		const client = this.#client;
 		this.#client = null;
 		if (!client) return;
-		const timer = setTimeout(() => client.destroySocket(), CLOSE_GRACE);
+		const timer = setTimeout(() => client.destroySocket(), CLOSE_TIMEOUT_MS);
 		await client.end().catch(() => {});
 		clearTimeout(timer);
 	}

@@ -5,14 +5,14 @@ import { AsyncResource } from 'async_hooks';
 
 // Node.js has no API for an empty context, but programs normally load their modules before they
 // set any store.
-const atLoad = new AsyncResource('jobq');
+const baseContext = new AsyncResource('jobq');
 
 // Calls the function in a copy of the async context in which this module was loaded.
 export function inBaseContext<T>(work: () => T): T {
-	return atLoad.runInAsyncScope(apart<T>, null, work);
+	return baseContext.runInAsyncScope(inNewContext<T>, null, work);
 }
 
 // Calls the function. What it puts into an AsyncLocalStorage with enterWith() stays with it.
-export function apart<T>(work: () => T): T {
+export function inNewContext<T>(work: () => T): T {
 	return new AsyncResource('jobq').runInAsyncScope(work);
 }

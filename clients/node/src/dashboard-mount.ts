@@ -5,26 +5,26 @@ import type { DatabaseError } from 'pg';
 import type { DashboardOptions, DashboardUser } from './dashboard';
 import { DashboardPool, withTimeout, type Query } from './dashboard-pool';
 import { errorText } from './error-text';
-import { Log } from './log';
+import { WorkerLog } from './log';
 import { checkOptions } from './option-names';
-import { refuse } from './values';
+import { throwInvalid } from './values';
 
-const PROTOCOL = 1;
-const MAX_BODY = 1024 * 1024;
+const PROTOCOL_VERSION = 1;
+const MAX_BODY_BYTES = 1024 * 1024;
 const BODY_TIMEOUT_MS = 30_000;
-const KEPT_KEYS = 1000;
-const LOOKUP =
+const MAX_IDEMPOTENCY_KEYS = 1000;
+const ROUTE_LOOKUP_SQL =
 	"SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1";
 
 // For errors and redirects, which cannot depend on the database.
-const OWN_HEADERS = {
+const SECURITY_HEADERS = {
 	'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
 	'X-Content-Type-Options': 'nosniff',
 	'Cache-Control': 'no-store',
 };
 
 // Hints for a failed lookup, by SQLSTATE.
-const REMEDIES: Record<string, string> = {
+const SETUP_HINTS: Record<string, string> = {
 	'0A000': 'Connect the dashboard to a shard.',
 	'3F000': 'Run CREATE EXTENSION jobq in this database.',
 	'42883': 'Install or update the jobq extension in this database.',
@@ -57,12 +57,12 @@ interface Route {
 }
 
 // An authorized request, and how far it has progressed.
-interface Call {
+interface DashboardCall {
 	request: HttpRequest;
 	user: DashboardUser;
 	body: string;
 	route?: Route;
-	arguments?: string; // set just before a change runs
+	auditArguments?: string; // set just before a change runs
 }
 
 export class HttpError extends Error {
@@ -77,12 +77,13 @@ export class HttpError extends Error {
 	}
 }
 
-const oneLine = (text: string) => text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ');
+const sanitizeLogLine = (text: string) => text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, ' ');
 
-const rejection = (status: number, message: string, hint?: string) =>
+const requestError = (status: number, message: string, hint?: string) =>
 	new HttpError(status, '08P01', message, hint);
-const notFound = () => new HttpError(404, '42704', 'The dashboard has no such page or function.');
-const outcomeUnknown = () =>
+const notFoundError = () =>
+	new HttpError(404, '42704', 'The dashboard has no such page or function.');
+const outcomeUnknownError = () =>
 	new HttpError(
 		503,
 		'08007',
@@ -97,24 +98,24 @@ function checkOrigin({ header }: HttpRequest): void {
 	const sameHost =
 		origin === undefined || origin === `http://${host}` || origin === `https://${host}`;
 	if (site ? site !== 'same-origin' : !sameHost) {
-		throw rejection(
+		throw requestError(
 			403,
 			'Cross-origin requests are not allowed.',
 			'Behind a proxy, use HTTPS or forward the Host header.',
 		);
 	}
-	if (!header('jobq-token')) throw rejection(403, 'The request has no Jobq-Token header.');
+	if (!header('jobq-token')) throw requestError(403, 'The request has no Jobq-Token header.');
 }
 
 async function readBody(request: HttpRequest): Promise<string> {
-	const tooLarge = rejection(413, 'The request is larger than 1 MB.');
-	if (Number(request.header('content-length')) > MAX_BODY) throw tooLarge;
+	const tooLarge = requestError(413, 'The request is larger than 1 MB.');
+	if (Number(request.header('content-length')) > MAX_BODY_BYTES) throw tooLarge;
 	const decoder = new TextDecoder('utf-8', { fatal: true });
 	let text = '';
 	let size = 0;
 	for await (const chunk of request.body()) {
 		size += chunk.length;
-		if (size > MAX_BODY) throw tooLarge;
+		if (size > MAX_BODY_BYTES) throw tooLarge;
 		text += decoder.decode(chunk, { stream: true });
 	}
 	return text + decoder.decode();
@@ -126,44 +127,46 @@ function errorResponse({ method }: HttpRequest, error: HttpError): HttpResponse 
 		method === 'POST'
 			? ['application/json', JSON.stringify({ code, message, detail, hint })]
 			: ['text/plain; charset=utf-8', `${message}\n${hint ?? ''}`];
-	return { status, headers: { ...OWN_HEADERS, 'Content-Type': type }, body };
+	return { status, headers: { ...SECURITY_HEADERS, 'Content-Type': type }, body };
 }
 
 /** @internal */
-export class Mount<Req> {
+export class DashboardMount<Req> {
 	#pool: DashboardPool;
 	#options: DashboardOptions<Req>;
-	#log: Log;
-	#keys = new Set<string>(); // idempotency keys of the latest changes
+	#log: WorkerLog;
+	#idempotencyKeys = new Set<string>(); // idempotency keys of the latest changes
 
 	constructor(pool: unknown, options: DashboardOptions<Req>) {
 		this.#pool = new DashboardPool(pool);
 		if (typeof options?.authorize !== 'function')
-			refuse(options?.authorize, 'authorize', 'a function');
+			throwInvalid(options?.authorize, 'authorize', 'a function');
 		checkOptions(options, ['authorize', 'hidePayloads', 'logger']);
 		const { hidePayloads = false } = options;
-		if (typeof hidePayloads !== 'boolean') refuse(hidePayloads, 'hidePayloads', 'a boolean');
+		if (typeof hidePayloads !== 'boolean')
+			throwInvalid(hidePayloads, 'hidePayloads', 'a boolean');
 		this.#options = options;
-		this.#log = new Log(options.logger);
+		this.#log = new WorkerLog(options.logger);
 	}
 
 	// Never rejects. "original" is the framework's request, for authorize().
 	async serve(original: Req, request: HttpRequest): Promise<HttpResponse> {
 		const { method, path, redirect } = request;
-		let call: Call;
+		let call: DashboardCall;
 		try {
 			call = { request, user: await this.#authorize(original), body: '' };
 			if (!(path.startsWith('api/') ? ['POST'] : ['GET', 'HEAD']).includes(method)) {
-				throw rejection(405, 'This method is not allowed here.');
+				throw requestError(405, 'This method is not allowed here.');
 			}
-			if (redirect) return { status: 302, headers: { ...OWN_HEADERS, Location: redirect } };
-			if (!/^(api\/)?[\w.-]{0,100}$/.test(path)) throw notFound();
+			if (redirect)
+				return { status: 302, headers: { ...SECURITY_HEADERS, Location: redirect } };
+			if (!/^(api\/)?[\w.-]{0,100}$/.test(path)) throw notFoundError();
 			if (method === 'POST') {
 				checkOrigin(request);
 				call.body = await withTimeout(
 					readBody(request),
 					BODY_TIMEOUT_MS,
-					rejection(408, 'Timed out reading the request body.'),
+					requestError(408, 'Timed out reading the request body.'),
 				);
 			}
 		} catch (error) {
@@ -171,13 +174,15 @@ export class Mount<Req> {
 				request,
 				error instanceof HttpError
 					? error
-					: rejection(400, 'The request body is incomplete or not UTF-8 text.'),
+					: requestError(400, 'The request body is incomplete or not UTF-8 text.'),
 			);
 		}
 		const response = await this.#pool
 			.transaction((query) => this.#run(call, query))
-			.catch((error: DatabaseError) => errorResponse(request, this.#explain(call, error)));
-		if (call.route?.access === 'write') this.#audit(call, response.status);
+			.catch((error: DatabaseError) =>
+				errorResponse(request, this.#toHttpError(call, error)),
+			);
+		if (call.route?.access === 'write') this.#logChange(call, response.status);
 		return response;
 	}
 
@@ -193,7 +198,7 @@ export class Mount<Req> {
 			}
 		} catch (err) {
 			// The error can quote the request, which must not be able to forge a log line.
-			const reason = oneLine(errorText(err));
+			const reason = sanitizeLogLine(errorText(err));
 			this.#log.write('warn', `dashboard request denied because authorize failed: ${reason}`);
 		}
 		throw new HttpError(
@@ -204,15 +209,15 @@ export class Mount<Req> {
 		);
 	}
 
-	async #run(call: Call, query: Query): Promise<HttpResponse> {
+	async #run(call: DashboardCall, query: Query): Promise<HttpResponse> {
 		const { request, user } = call;
-		const [description, base64] = await query(LOOKUP, request.path || 'index.html');
-		if (!description) throw notFound();
+		const [description, base64] = await query(ROUTE_LOOKUP_SQL, request.path || 'index.html');
+		if (!description) throw notFoundError();
 		const route = JSON.parse(description) as Route;
-		if (route.protocol !== PROTOCOL) {
-			throw rejection(
+		if (route.protocol !== PROTOCOL_VERSION) {
+			throw requestError(
 				503,
-				`The extension uses dashboard protocol ${route.protocol}, not ${PROTOCOL}.`,
+				`The extension uses dashboard protocol ${route.protocol}, not ${PROTOCOL_VERSION}.`,
 				"Install the jobq library that matches the extension's version.",
 			);
 		}
@@ -229,8 +234,8 @@ export class Mount<Req> {
 		if (route.access !== 'read') {
 			if (user.access !== 'write')
 				throw new HttpError(403, '25006', 'You have read-only access.');
-			this.#rejectRepeat(call);
-			[call.arguments] = await query(route.audit, call.body);
+			this.#rejectDuplicate(call);
+			[call.auditArguments] = await query(route.audit, call.body);
 		}
 		const started = performance.now();
 		let [body] = await query(content, call.body);
@@ -249,25 +254,25 @@ export class Mount<Req> {
 	}
 
 	// Browsers resend a request if the connection breaks before the response arrives.
-	#rejectRepeat({ request, user }: Call): void {
+	#rejectDuplicate({ request, user }: DashboardCall): void {
 		const header = request.header('idempotency-key');
 		if (!header) return;
 		const key = JSON.stringify([user.name, header.slice(0, 100)]);
-		if (this.#keys.has(key)) throw outcomeUnknown();
-		const [oldest] = this.#keys.add(key);
-		if (this.#keys.size > KEPT_KEYS) this.#keys.delete(oldest);
+		if (this.#idempotencyKeys.has(key)) throw outcomeUnknownError();
+		const [oldest] = this.#idempotencyKeys.add(key);
+		if (this.#idempotencyKeys.size > MAX_IDEMPOTENCY_KEYS) this.#idempotencyKeys.delete(oldest);
 	}
 
-	#explain(call: Call, error: DatabaseError | HttpError): HttpError {
+	#toHttpError(call: DashboardCall, error: DatabaseError | HttpError): HttpError {
 		if (error instanceof HttpError) return error;
 		const { severity, code = '', message, hint, detail } = error;
 		if (!severity || /^(08|28|57P)/.test(code)) {
 			// Connection errors can name hosts and roles, so only the log gets them.
 			this.#log.write('warn', 'dashboard cannot reach the database', { err: error });
-			if (call.arguments) return outcomeUnknown();
+			if (call.auditArguments) return outcomeUnknownError();
 			return new HttpError(503, '08006', 'The database is busy or unreachable.');
 		}
-		if (!call.route) return new HttpError(503, code, message, REMEDIES[code] ?? hint);
+		if (!call.route) return new HttpError(503, code, message, SETUP_HINTS[code] ?? hint);
 		const statuses = Object.entries(call.route.statuses ?? {});
 		const status = statuses.find(([prefix]) => code.startsWith(prefix))?.[1] ?? 500;
 		// The detail can quote a row.
@@ -280,7 +285,7 @@ export class Mount<Req> {
 		);
 	}
 
-	#audit(call: Call, status: number): void {
+	#logChange(call: DashboardCall, status: number): void {
 		const fields = {
 			user: call.user.name,
 			function: call.request.path.slice('api/'.length),
@@ -288,7 +293,7 @@ export class Mount<Req> {
 		};
 		const line =
 			`dashboard change: user=${JSON.stringify(fields.user)} function=${fields.function} ` +
-			`status=${status} arguments=${call.arguments ?? ''}`;
-		this.#log.write('info', oneLine(line), fields);
+			`status=${status} arguments=${call.auditArguments ?? ''}`;
+		this.#log.write('info', sanitizeLogLine(line), fields);
 	}
 }

@@ -7,7 +7,7 @@ const MAX_CONNECTIONS = 2;
 const TIMEOUT_MS = 10_000;
 
 // Bypasses the application's type parsers.
-const types = { getTypeParser: () => String };
+const textTypeParsers = { getTypeParser: () => String };
 
 // Runs a statement whose columns are text, and returns its first row, or [] if there is none.
 export type Query = (text: string, ...values: string[]) => Promise<string[]>;
@@ -22,8 +22,8 @@ export function withTimeout<T>(work: Promise<T>, ms: number, error: Error): Prom
 /** @internal */
 export class DashboardPool {
 	#pool: Pool;
-	#used = 0;
-	#waiting = new Set<() => void>();
+	#slotsInUse = 0;
+	#waiters = new Set<() => void>();
 
 	constructor(pool: unknown) {
 		this.#pool = pool as Pool;
@@ -38,7 +38,14 @@ export class DashboardPool {
 	async transaction<T>(work: (query: Query) => Promise<T>): Promise<T> {
 		const client = await this.#connect();
 		const query: Query = async (text, ...values) =>
-			(await client.query<string[]>({ text, values, types, rowMode: 'array' })).rows[0] ?? [];
+			(
+				await client.query<string[]>({
+					text,
+					values,
+					types: textTypeParsers,
+					rowMode: 'array',
+				})
+			).rows[0] ?? [];
 		let reusable = false;
 		const run = async () => {
 			try {
@@ -74,11 +81,11 @@ export class DashboardPool {
 			start = resolve;
 		});
 		const connecting = slot.then(() => this.#pool.connect());
-		if (this.#used < MAX_CONNECTIONS) {
-			this.#used++;
+		if (this.#slotsInUse < MAX_CONNECTIONS) {
+			this.#slotsInUse++;
 			start();
 		} else {
-			this.#waiting.add(start);
+			this.#waiters.add(start);
 		}
 		try {
 			return await withTimeout(
@@ -88,7 +95,7 @@ export class DashboardPool {
 			);
 		} catch (error) {
 			const free = () => this.#freeSlot();
-			if (!this.#waiting.delete(start)) {
+			if (!this.#waiters.delete(start)) {
 				connecting.then((client) => client.release()).then(free, free);
 			}
 			throw error;
@@ -96,8 +103,8 @@ export class DashboardPool {
 	}
 
 	#freeSlot(): void {
-		const [next] = this.#waiting;
-		if (this.#waiting.delete(next)) next();
-		else this.#used--;
+		const [next] = this.#waiters;
+		if (this.#waiters.delete(next)) next();
+		else this.#slotsInUse--;
 	}
 }

@@ -1,7 +1,7 @@
 // Adapts the dashboard to Node.js and Fetch-style HTTP servers.
 
 import type { IncomingMessage, ServerResponse } from 'http';
-import { HttpError, Mount } from './dashboard-mount';
+import { HttpError, DashboardMount } from './dashboard-mount';
 import type { Logger } from './log';
 import type { Unchecked } from './types';
 import type { Pool } from './worker-options';
@@ -46,7 +46,7 @@ export type FetchType<Name extends 'Request' | 'Response'> =
 
 type NodeRequest = IncomingMessage & { originalUrl?: string; body?: unknown; rawBody?: unknown };
 
-function rejectRounded(_key: string, value: unknown): unknown {
+function rejectUnsafeNumber(_key: string, value: unknown): unknown {
 	if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
 		const hint = 'Mount the dashboard before the body parser.';
 		throw new HttpError(400, '22003', 'A body parser rounded a number in the request.', hint);
@@ -56,7 +56,7 @@ function rejectRounded(_key: string, value: unknown): unknown {
 
 // The page sends text/plain, which JSON parsers normally skip. If a parser did consume the body,
 // this rebuilds it. Payloads are strings within the JSON, so their numbers are never rounded.
-async function* bodyOf(request: NodeRequest): AsyncIterable<Uint8Array> {
+async function* readRequestBody(request: NodeRequest): AsyncIterable<Uint8Array> {
 	if (!request.readableEnded) {
 		yield* request.iterator({ destroyOnReturn: false });
 		return;
@@ -64,7 +64,7 @@ async function* bodyOf(request: NodeRequest): AsyncIterable<Uint8Array> {
 	const body = request.rawBody ?? request.body;
 	if (body instanceof Uint8Array) yield body;
 	else if (typeof body === 'string') yield Buffer.from(body);
-	else if (body !== undefined) yield Buffer.from(JSON.stringify(body, rejectRounded));
+	else if (body !== undefined) yield Buffer.from(JSON.stringify(body, rejectUnsafeNumber));
 }
 
 /**
@@ -79,18 +79,18 @@ export function dashboard<Req = Unchecked>(
 	pool: Pool<unknown>,
 	options: DashboardOptions<Req>,
 ): (request: Req, response: object) => Promise<void> {
-	const mount = new Mount(pool, options);
+	const mount = new DashboardMount(pool, options);
 	return async (original, outgoing) => {
 		const request = original as NodeRequest;
 		const response = outgoing as ServerResponse;
 		const [path] = request.url!.split('?');
-		const last = (request.originalUrl ?? path).split('?')[0].split('/').at(-1);
+		const lastSegment = (request.originalUrl ?? path).split('?')[0].split('/').at(-1);
 		const { status, headers, body } = await mount.serve(original, {
 			method: request.method!,
 			path: path.slice(1),
-			redirect: path === '/' && last ? `./${last}/` : undefined,
+			redirect: path === '/' && lastSegment ? `./${lastSegment}/` : undefined,
 			header: (name) => request.headers[name]?.toString(),
-			body: () => bodyOf(request),
+			body: () => readRequestBody(request),
 		});
 		request.resume(); // discards the rest of a rejected body
 		if (response.headersSent) return; // for example, by a timeout middleware
@@ -109,19 +109,19 @@ export function dashboardFetch<Req = FetchType<'Request'>>(
 	pool: Pool<unknown>,
 	options: DashboardOptions<Req>,
 ): (request: Req) => Promise<FetchType<'Response'>> {
-	const mount = new Mount(pool, options);
+	const mount = new DashboardMount(pool, options);
 	return async (original) => {
 		const request = original as Request;
 		// The URL includes an unknown prefix, so only its end identifies the statement or file.
 		const { pathname } = new URL(request.url);
-		const ending = request.method === 'POST' ? /\/(api\/[^/]+)\/?$/ : /\/([^/]+\.[^/.]+)$/;
-		const path = ending.exec(pathname)?.[1] ?? '';
-		const last = pathname.split('/').at(-1);
+		const pathPattern = request.method === 'POST' ? /\/(api\/[^/]+)\/?$/ : /\/([^/]+\.[^/.]+)$/;
+		const path = pathPattern.exec(pathname)?.[1] ?? '';
+		const lastSegment = pathname.split('/').at(-1);
 		const { status, headers, body } = await mount.serve(original, {
 			method: request.method,
 			path,
 			// Next.js would redirect a trailing slash away again.
-			redirect: !path && last ? `./${last}/index.html` : undefined,
+			redirect: !path && lastSegment ? `./${lastSegment}/index.html` : undefined,
 			header: (name) =>
 				request.headers.get(name) ??
 				(name === 'host' ? new URL(request.url).host : undefined),

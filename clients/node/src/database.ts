@@ -51,7 +51,7 @@ interface DriverError {
 }
 
 // Knex writes parameters as question marks, in the order in which they occur.
-function withQuestionMarks(text: string, values: SqlValue[]): [string, SqlValue[]] {
+function toPositionalPlaceholders(text: string, values: SqlValue[]): [string, SqlValue[]] {
 	const ordered: SqlValue[] = [];
 	const sql = text.replace(/\$(\d+)/g, (_, n: string) => {
 		ordered.push(values[Number(n) - 1]);
@@ -73,21 +73,22 @@ function kyselyStatement(text: string, values: SqlValue[]): object {
 }
 
 // The kinds of connections are told apart by their methods, so that no driver has to be installed.
-function send(db: Driver | undefined, text: string, values: SqlValue[]): unknown {
+function executeWithDriver(db: Driver | undefined, text: string, values: SqlValue[]): unknown {
 	if (db && typeof db.$queryRawUnsafe === 'function') return db.$queryRawUnsafe(text, ...values);
 	if (db && typeof db.unsafe === 'function') return db.unsafe(text, values);
 	if (db && typeof db.executeQuery === 'function') {
 		// A plugin such as ParseJSONResultsPlugin would change the columns.
 		return (db.withoutPlugins?.() ?? db).executeQuery!(kyselyStatement(text, values));
 	}
-	if (db && typeof db.raw === 'function') return db.raw(...withQuestionMarks(text, values));
+	if (db && typeof db.raw === 'function')
+		return db.raw(...toPositionalPlaceholders(text, values));
 	if (db && typeof db.execute === 'function') return db.execute(drizzleStatement(text, values));
 	if (db && typeof db.query === 'function') return db.query(text, values);
-	throw notAConnection(db);
+	throw invalidConnectionError(db);
 }
 
 // The value itself is not shown, because it may be a URL with a password.
-function notAConnection(db: unknown): TypeError {
+function invalidConnectionError(db: unknown): TypeError {
 	const hint =
 		db instanceof Promise
 			? 'Did you forget to await it?'
@@ -98,7 +99,7 @@ function notAConnection(db: unknown): TypeError {
 
 // Public functions call this first. If db was left out, any other check would name the wrong cause.
 export function checkConnection(db: unknown): void {
-	if (!isConnection(db)) throw notAConnection(db);
+	if (!isConnection(db)) throw invalidConnectionError(db);
 }
 
 // True for everything that send() takes.
@@ -115,13 +116,13 @@ export function isPostgresJs(db: Driver): boolean {
 
 // All parameters are sent as text, and all columns must be text too, so that no driver converts
 // anything.
-export async function rowsOf<Row = { value: string }>(
+export async function queryRows<Row = { value: string }>(
 	db: Connection,
 	text: string,
 	values: SqlValue[],
 ): Promise<Row[]> {
 	try {
-		const result = (await send(db, text, values)) as Row[] | { rows: Row[] };
+		const result = (await executeWithDriver(db, text, values)) as Row[] | { rows: Row[] };
 		return Array.isArray(result) ? result : result.rows;
 	} catch (error) {
 		addHints(error);
@@ -130,12 +131,16 @@ export async function rowsOf<Row = { value: string }>(
 }
 
 // Returns the column "value" of the first row, or null.
-export async function valueOf(db: Connection, text: string, values: SqlValue[]): Promise<SqlValue> {
-	return (await rowsOf(db, text, values))[0]?.value ?? null;
+export async function queryValue(
+	db: Connection,
+	text: string,
+	values: SqlValue[],
+): Promise<SqlValue> {
+	return (await queryRows(db, text, values))[0]?.value ?? null;
 }
 
 // An array as PostgreSQL reads it.
-export function arrayText(values: readonly unknown[]): string {
+export function arrayLiteral(values: readonly unknown[]): string {
 	const quoted = (value: unknown) => `"${String(value).replace(/[\\"]/g, '\\$&')}"`;
 	return `{${values.map((value) => (value == null ? 'NULL' : quoted(value))).join()}}`;
 }

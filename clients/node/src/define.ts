@@ -1,21 +1,27 @@
 // Job definitions, and the calls that enqueue jobs in the application's transaction.
 
 import { checkBackoff } from './backoff';
-import { AS_CHILDREN, type ChildDefinition } from './children';
-import { checkConnection, rowsOf, type Connection, type SqlValue } from './database';
+import { SERIALIZE_CHILDREN, type ChildDefinition } from './children';
+import { checkConnection, queryRows, type Connection, type SqlValue } from './database';
 import type { DefineOptions, Definition, PerformOptions } from './definition';
 import type { ChildOptions, ScheduleOptions } from './enqueue-options';
 import type { InternalDefinition } from './handlers';
 import * as json from './json';
-import { middlewareOf, inside } from './middleware';
-import { checkObject, checkOptions, unknownOption } from './option-names';
-import { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } from './options';
+import { validateMiddleware, runMiddleware } from './middleware';
+import { checkObject, checkOptions, unknownOptionError } from './option-names';
+import {
+	ENQUEUE_OPTIONS,
+	SCHEDULE_OPTIONS,
+	toSqlArguments,
+	encodeJobOptions,
+	appendNamedArguments,
+} from './options';
 import { perform } from './perform';
-import { createQueue, inQueue } from './queues';
-import { scheduleWithoutMoving } from './schedules';
+import { createQueue, queryCreatingQueue } from './queues';
+import { scheduleInSameQueue } from './schedules';
 import * as tracing from './tracing';
 import type { Unchecked } from './types';
-import { checkFunction, refuse, jobId, text as asText } from './values';
+import { checkFunction, throwInvalid, jobIdParam, textParam as asText } from './values';
 import { signalName } from './waits';
 
 // A call's options, which are validated when they are converted to SQL.
@@ -27,37 +33,44 @@ interface EnqueuedRow {
 }
 
 // The options that a definition gives to each job. The first are functions of the payload there.
-const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
-const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
-const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueFor', 'maxDelay'];
-const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
-const OPTIONS = ['queue', 'parse', 'backoff', 'aroundEnqueue', 'aroundJob', ...DEFAULTS];
+const PAYLOAD_DERIVED_OPTIONS = ['groupKey', 'uniqueKey', 'cost'];
+const SCHEDULABLE_OPTIONS = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
+const UNIQUE_KEY_OPTIONS = ['onConflict', 'uniqueFor', 'maxDelay'];
+const JOB_DEFAULT_OPTIONS = [...SCHEDULABLE_OPTIONS, 'delay', 'uniqueKey', ...UNIQUE_KEY_OPTIONS];
+const DEFINE_OPTIONS = [
+	'queue',
+	'parse',
+	'backoff',
+	'aroundEnqueue',
+	'aroundJob',
+	...JOB_DEFAULT_OPTIONS,
+];
 
-const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
+const ENQUEUE_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 const SCHEDULE_ARGUMENTS =
 	'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, cron => $4::text';
 
 // Returns the payloads' JSON texts, or throws if PostgreSQL cannot store one of them.
-function storablePayloads(texts: string[]): string[] {
-	if (texts.length === 1) return [json.storable(texts[0], 'payload')];
-	return texts.map((text, i) => json.storable(text, `payloads[${i}]`));
+function checkPayloadsStorable(texts: string[]): string[] {
+	if (texts.length === 1) return [json.ensureStorable(texts[0], 'payload')];
+	return texts.map((text, i) => json.ensureStorable(text, `payloads[${i}]`));
 }
 
-// Adds one job by the call that costs the server least. That returns NULL where inQueue() finds no
+// Adds one job by the call that costs the server least. That returns NULL where queryCreatingQueue() finds no
 // row, and 0 for a job that is left out.
 async function enqueueOne(
 	db: Connection,
 	values: string[],
 	options: CallOptions,
 ): Promise<EnqueuedRow[]> {
-	const members = json.stringify(describeJob(options));
-	const plain = members === '{}';
-	const text = `SELECT jobq._enqueue($1, $2, $3, ${plain ? 'NULL' : '$4'}) AS id`;
+	const jobOptions = json.stringify(encodeJobOptions(options));
+	const hasNoOptions = jobOptions === '{}';
+	const text = `SELECT jobq._enqueue($1, $2, $3, ${hasNoOptions ? 'NULL' : '$4'}) AS id`;
 	for (;;) {
-		const [{ id }] = await rowsOf<{ id: SqlValue }>(
+		const [{ id }] = await queryRows<{ id: SqlValue }>(
 			db,
 			text,
-			plain ? values : [...values, members],
+			hasNoOptions ? values : [...values, jobOptions],
 		);
 		if (id !== null) return [{ id: id === '0' ? null : id } as EnqueuedRow];
 		await createQueue(db, values[0], { onConflict: 'keep' });
@@ -73,19 +86,21 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 	#defaults: Record<string, unknown> = {};
 	#aroundEnqueue;
 
-	constructor(name: string, given: Partial<DefineOptions<unknown>> = {}) {
-		checkObject(given);
-		const { queue, parse, backoff, aroundEnqueue, aroundJob, ...options } = given;
+	constructor(name: string, callOptions: Partial<DefineOptions<unknown>> = {}) {
+		checkObject(callOptions);
+		const { queue, parse, backoff, aroundEnqueue, aroundJob, ...options } = callOptions;
 		for (const [option, value] of Object.entries(options)) {
-			if (!DEFAULTS.includes(option)) throw unknownOption(option, OPTIONS);
+			if (!JOB_DEFAULT_OPTIONS.includes(option))
+				throw unknownOptionError(option, DEFINE_OPTIONS);
 			if (value == null) continue;
-			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
+			if (PAYLOAD_DERIVED_OPTIONS.includes(option) && typeof value !== 'function') {
 				throw new TypeError(
 					`the ${option} option of job "${name}" must be a function that takes the ` +
 						'payload',
 				);
 			}
-			if (!OF_PAYLOAD.includes(option)) argumentsOf({ [option]: value }, ENQUEUE);
+			if (!PAYLOAD_DERIVED_OPTIONS.includes(option))
+				toSqlArguments({ [option]: value }, ENQUEUE_OPTIONS);
 			this.#defaults[option] = value;
 		}
 		if (typeof name !== 'string' || name === '') {
@@ -104,12 +119,12 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		this.queue = queue;
 		this.parse = parse;
 		this.backoff = backoff;
-		this.aroundJob = middlewareOf(aroundJob, 'aroundJob');
-		this.#aroundEnqueue = middlewareOf(aroundEnqueue, 'aroundEnqueue');
+		this.aroundJob = validateMiddleware(aroundJob, 'aroundJob');
+		this.#aroundEnqueue = validateMiddleware(aroundEnqueue, 'aroundEnqueue');
 	}
 
 	// Calls the function of an option. Undefined is what a misspelt member of the payload gives.
-	#of(option: string, payload: unknown): unknown {
+	#deriveOption(option: string, payload: unknown): unknown {
 		const value = (this.#defaults[option] as (payload: unknown) => unknown)(payload);
 		if (value !== undefined) return value;
 		throw new TypeError(
@@ -122,49 +137,52 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 	#withDefaults<Headers = tracing.JobHeaders>(
 		options: { headers?: Headers },
 		payloads: unknown[],
-		many: boolean,
+		isBulk: boolean,
 	): CallOptions<Headers> {
-		const all: CallOptions<Headers> = { ...options };
-		if (!many && OF_PAYLOAD.some((option) => all[`${option}s`] != null)) {
+		const merged: CallOptions<Headers> = { ...options };
+		if (!isBulk && PAYLOAD_DERIVED_OPTIONS.some((option) => merged[`${option}s`] != null)) {
 			throw new TypeError(
 				'groupKeys, uniqueKeys and costs are only valid with enqueueMany()',
 			);
 		}
-		if (many && (all.uniqueKey ?? all.cost) != null) {
+		if (isBulk && (merged.uniqueKey ?? merged.cost) != null) {
 			throw new TypeError(
 				'enqueueMany() does not accept uniqueKey or cost: use uniqueKeys and costs, with ' +
 					'one value per payload',
 			);
 		}
-		if (many && all.groupKey != null) {
-			if (all.groupKeys != null)
+		if (isBulk && merged.groupKey != null) {
+			if (merged.groupKeys != null)
 				throw new TypeError('cannot specify both groupKey and groupKeys');
-			all.groupKeys = payloads.map(() => all.groupKey);
-			delete all.groupKey;
+			merged.groupKeys = payloads.map(() => merged.groupKey);
+			delete merged.groupKey;
 		}
 		for (const [option, value] of Object.entries(this.#defaults)) {
-			if (option === 'delay' && all.runAt != null) continue;
-			if (all[option] === null || (many && all[`${option}s`] === null)) continue;
-			if (!OF_PAYLOAD.includes(option)) all[option] ??= value;
-			else if (many) all[`${option}s`] ??= payloads.map((one) => this.#of(option, one));
-			else all[option] ??= this.#of(option, payloads[0]);
+			if (option === 'delay' && merged.runAt != null) continue;
+			if (merged[option] === null || (isBulk && merged[`${option}s`] === null)) continue;
+			if (!PAYLOAD_DERIVED_OPTIONS.includes(option)) merged[option] ??= value;
+			else if (isBulk)
+				merged[`${option}s`] ??= payloads.map((payload) =>
+					this.#deriveOption(option, payload),
+				);
+			else merged[option] ??= this.#deriveOption(option, payloads[0]);
 		}
 		// The call or the definition's function may say that this job is not unique.
-		if (this.#defaults.uniqueKey && (all.uniqueKey ?? all.uniqueKeys) == null) {
-			for (const option of FOR_UNIQUE_KEYS) delete all[option];
+		if (this.#defaults.uniqueKey && (merged.uniqueKey ?? merged.uniqueKeys) == null) {
+			for (const option of UNIQUE_KEY_OPTIONS) delete merged[option];
 		}
-		return all;
+		return merged;
 	}
 
 	// Calls send(texts, headers) with an element for each payload, inside the middleware.
-	#send<T, List extends tracing.JobHeaders[] | undefined>(
+	#sendThroughMiddleware<T, List extends tracing.JobHeaders[] | undefined>(
 		payloads: unknown[],
 		headers: List,
 		send: (texts: string[], headers: List | tracing.JobHeaders[]) => Promise<T>,
 		scheduled = false,
 	): Promise<T> {
-		const texts = payloads.map((payload) => json.payloadText(this, payload));
-		if (this.#aroundEnqueue.length === 0) return send(storablePayloads(texts), headers);
+		const texts = payloads.map((payload) => json.serializePayload(this, payload));
+		if (this.#aroundEnqueue.length === 0) return send(checkPayloadsStorable(texts), headers);
 		const jobs = texts.map((text, i) => ({
 			name: this.name,
 			queue: this.queue,
@@ -172,88 +190,113 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 			headers: { ...headers?.[i] },
 			scheduled,
 		}));
-		const shown = [...jobs];
-		return inside(this.#aroundEnqueue, shown, () => {
+		const exposedJobs = [...jobs];
+		return runMiddleware(this.#aroundEnqueue, exposedJobs, () => {
 			// To ignore a replaced job would store in the clear what was to be encrypted.
-			if (shown.length !== jobs.length || shown.some((job, i) => job !== jobs[i])) {
+			if (
+				exposedJobs.length !== jobs.length ||
+				exposedJobs.some((job, i) => job !== jobs[i])
+			) {
 				throw new TypeError(
 					'middleware must not add, remove or replace jobs: to change a payload, set ' +
 						'job.payload',
 				);
 			}
 			return send(
-				storablePayloads(jobs.map((job) => json.payloadText(this, job.payload))),
+				checkPayloadsStorable(jobs.map((job) => json.serializePayload(this, job.payload))),
 				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),
 			);
 		});
 	}
 
 	async enqueue(db: Connection, payload: unknown, options = {}): Promise<string> {
-		return this.#add(db, 'enqueue', payload, options);
+		return this.#enqueueWith(db, 'enqueue', payload, options);
 	}
 
 	async openBatch(db: Connection, payload: unknown, options = {}): Promise<string> {
-		return this.#add(db, 'open_batch', payload, options);
+		return this.#enqueueWith(db, 'open_batch', payload, options);
 	}
 
-	async #add(
+	async #enqueueWith(
 		db: Connection,
 		call: 'enqueue' | 'open_batch',
 		payload: unknown,
-		given: object,
+		callOptions: object,
 	): Promise<string> {
 		checkConnection(db);
-		checkObject(given);
-		const options = tracing.inject(this.#withDefaults(given, [payload], false));
-		const rows = await this.#send([payload], [options.headers], ([text], [headers]) => {
-			const values = [this.queue, text, this.name];
-			const all = { ...options, headers };
-			if (call === 'enqueue') return enqueueOne(db, values, all);
-			const args = callWith(FIRST_ARGUMENTS, values, all, ENQUEUE);
-			return inQueue<EnqueuedRow>(db, `SELECT jobq.${call}(${args})::text AS id`, values);
-		});
+		checkObject(callOptions);
+		const options = tracing.inject(this.#withDefaults(callOptions, [payload], false));
+		const rows = await this.#sendThroughMiddleware(
+			[payload],
+			[options.headers],
+			([text], [headers]) => {
+				const values = [this.queue, text, this.name];
+				const merged = { ...options, headers };
+				if (call === 'enqueue') return enqueueOne(db, values, merged);
+				const args = appendNamedArguments(
+					ENQUEUE_ARGUMENTS,
+					values,
+					merged,
+					ENQUEUE_OPTIONS,
+				);
+				return queryCreatingQueue<EnqueuedRow>(
+					db,
+					`SELECT jobq.${call}(${args})::text AS id`,
+					values,
+				);
+			},
+		);
 		return rows[0].id;
 	}
 
 	async enqueueMany(
 		db: Connection,
 		payloads: unknown[],
-		given: { headers?: tracing.JobHeaders[] } = {},
+		callOptions: { headers?: tracing.JobHeaders[] } = {},
 	): Promise<string[]> {
 		checkConnection(db);
-		checkObject(given);
+		checkObject(callOptions);
 		if (!Array.isArray(payloads))
 			throw new TypeError(
 				'enqueueMany() requires an array of payloads. Did you forget an await?',
 			);
 		if (payloads.length === 0) return [];
-		const each = given.headers ?? payloads;
-		if (!Array.isArray(each) || each.length !== payloads.length) {
+		const perJob = callOptions.headers ?? payloads;
+		if (!Array.isArray(perJob) || perJob.length !== payloads.length) {
 			throw new TypeError('headers must be an array with one element for each payload');
 		}
-		const all = this.#withDefaults(given, payloads, true);
-		const options = tracing.injectMany(all, payloads.length);
-		const rows = await this.#send(payloads, options.headers, (texts, headers) => {
-			const values = [this.queue, `[${texts.join()}]`, this.name];
-			const args = callWith(FIRST_ARGUMENTS, values, { ...options, headers }, ENQUEUE);
-			const text = `SELECT job_id::text AS id FROM jobq.enqueue_many(${args})`;
-			return inQueue<EnqueuedRow>(db, text, values, ' ORDER BY ord');
-		});
+		const merged = this.#withDefaults(callOptions, payloads, true);
+		const options = tracing.injectMany(merged, payloads.length);
+		const rows = await this.#sendThroughMiddleware(
+			payloads,
+			options.headers,
+			(texts, headers) => {
+				const values = [this.queue, `[${texts.join()}]`, this.name];
+				const args = appendNamedArguments(
+					ENQUEUE_ARGUMENTS,
+					values,
+					{ ...options, headers },
+					ENQUEUE_OPTIONS,
+				);
+				const text = `SELECT job_id::text AS id FROM jobq.enqueue_many(${args})`;
+				return queryCreatingQueue<EnqueuedRow>(db, text, values, ' ORDER BY ord');
+			},
+		);
 		return rows.map((row) => row.id);
 	}
 
-	[AS_CHILDREN]<T>(
+	[SERIALIZE_CHILDREN]<T>(
 		payloads: unknown[],
-		given: ChildOptions,
+		callOptions: ChildOptions,
 		send: (jobs: string) => Promise<T>,
 	): Promise<T> {
-		const options = tracing.inject(given);
-		const each = payloads.map((payload) => this.#withDefaults(options, [payload], false));
+		const options = tracing.inject(callOptions);
+		const perJob = payloads.map((payload) => this.#withDefaults(options, [payload], false));
 		const headers = payloads.map(() => options.headers);
-		return this.#send(payloads, headers, (texts, sent) => {
+		return this.#sendThroughMiddleware(payloads, headers, (texts, finalHeaders) => {
 			const jobs = texts.map((text, i) => {
-				const members = describeJob({ ...each[i], headers: sent[i] });
-				const child = { ...members, queue: this.queue, name: this.name };
+				const jobOptions = encodeJobOptions({ ...perJob[i], headers: finalHeaders[i] });
+				const child = { ...jobOptions, queue: this.queue, name: this.name };
 				return `{"payload":${text},${json.stringify(child).slice(1)}`;
 			});
 			return send(`[${jobs.join()}]`);
@@ -264,36 +307,39 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		db: Connection,
 		cron: string,
 		payload: unknown,
-		given: ScheduleOptions = {},
+		callOptions: ScheduleOptions = {},
 	): Promise<void> {
 		checkConnection(db);
-		checkObject(given);
-		if (typeof cron !== 'string') refuse(cron, 'cron', "a string such as '0 3 * * *'");
-		const lost = Object.keys(this.#defaults).find((option) => !FOR_SCHEDULES.includes(option));
-		if (lost !== undefined) {
+		checkObject(callOptions);
+		if (typeof cron !== 'string') throwInvalid(cron, 'cron', "a string such as '0 3 * * *'");
+		const unsupported = Object.keys(this.#defaults).find(
+			(option) => !SCHEDULABLE_OPTIONS.includes(option),
+		);
+		if (unsupported !== undefined) {
 			throw new TypeError(
-				`cannot schedule job "${this.name}" because schedules do not support its ${lost} ` +
+				`cannot schedule job "${this.name}" because schedules do not support its ${unsupported} ` +
 					'option: schedule a separate job that enqueues it',
 			);
 		}
 		const options = {
-			...this.#withDefaults(given, [payload], false),
-			name: given.name ?? this.name,
+			...this.#withDefaults(callOptions, [payload], false),
+			name: callOptions.name ?? this.name,
 		};
-		const mayMoveByAccident =
-			given.name == null && (given.onConflict ?? 'replace') === 'replace';
+		const guardAgainstMove =
+			callOptions.name == null && (callOptions.onConflict ?? 'replace') === 'replace';
 		const send = async ([text]: string[], [headers]: tracing.JobHeaders[]) => {
 			const values = [this.queue, text, this.name, cron];
-			const all = { ...options, headers, onConflict: undefined };
-			const args = callWith(SCHEDULE_ARGUMENTS, values, all, SCHEDULE);
+			const merged = { ...options, headers, onConflict: undefined };
+			const args = appendNamedArguments(SCHEDULE_ARGUMENTS, values, merged, SCHEDULE_OPTIONS);
 			const sql = `SELECT jobq.schedule(${args},
 				on_conflict => $${values.length + 1}::text)::text AS next`;
 			const save = async (onConflict: SqlValue) =>
-				(await inQueue<{ next: SqlValue }>(db, sql, [...values, onConflict]))[0].next;
-			if (mayMoveByAccident) await scheduleWithoutMoving(db, this, save);
-			else await save(asText(given.onConflict ?? 'replace', 'onConflict'));
+				(await queryCreatingQueue<{ next: SqlValue }>(db, sql, [...values, onConflict]))[0]
+					.next;
+			if (guardAgainstMove) await scheduleInSameQueue(db, this, save);
+			else await save(asText(callOptions.onConflict ?? 'replace', 'onConflict'));
 		};
-		await this.#send([payload], [options.headers], send, true);
+		await this.#sendThroughMiddleware([payload], [options.headers], send, true);
 	}
 
 	async perform(payload: unknown, options?: PerformOptions<unknown>): Promise<unknown> {
@@ -354,11 +400,14 @@ export async function signal(
 	checkOptions(options, ['uniqueKey']);
 	const { uniqueKey = null } = options;
 	const key = uniqueKey === null ? null : asText(uniqueKey, 'uniqueKey');
-	const text = json.storable(json.payloadText({ parse: true }, payload ?? true), 'payload');
-	const rows = await rowsOf<{ answer: SignalStatus }>(
+	const text = json.ensureStorable(
+		json.serializePayload({ parse: true }, payload ?? true),
+		'payload',
+	);
+	const rows = await queryRows<{ answer: SignalStatus }>(
 		db,
 		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb, $4::text) AS answer',
-		[jobId(job), signalName(name), text, key],
+		[jobIdParam(job), signalName(name), text, key],
 	);
 	return rows[0].answer;
 }

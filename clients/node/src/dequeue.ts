@@ -22,8 +22,8 @@ export type ClaimRow = [
 
 export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];
 
-const PAYLOAD = 3; // position among a job's fields
-const LARGE_JOB = 2000; // characters
+const PAYLOAD_INDEX = 3; // position among a job's fields
+const LARGE_JOB_CHARS = 2000; // characters
 
 // A payload that is parsed only when its job starts. By then, the worker has sent its next claim,
 // so parsing overlaps with the server's work.
@@ -38,15 +38,15 @@ export function parseClaim(text: string): { elapsed: number; rows: ClaimRow[] } 
 	const lines = text.split('\n');
 	const payloads = new Map<number, RawPayload>();
 	for (let i = 1; i < lines.length; i++) {
-		if (lines[i].length < LARGE_JOB) continue;
+		if (lines[i].length < LARGE_JOB_CHARS) continue;
 		const fields = lines[i].split('\t');
-		payloads.set(i, new RawPayload(fields[PAYLOAD].slice(0, -','.length)));
-		fields[PAYLOAD] = 'null,';
+		payloads.set(i, new RawPayload(fields[PAYLOAD_INDEX].slice(0, -','.length)));
+		fields[PAYLOAD_INDEX] = 'null,';
 		lines[i] = fields.join('');
 	}
 	const [elapsed, ...rows] = json.parse<ClaimResponse>(
 		payloads.size === 0 ? text : lines.join(''),
 	);
-	for (const [line, payload] of payloads) rows[line - 1][PAYLOAD] = payload;
+	for (const [line, payload] of payloads) rows[line - 1][PAYLOAD_INDEX] = payload;
 	return { elapsed, rows };
 }

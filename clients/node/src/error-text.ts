@@ -1,35 +1,39 @@
 // The text that is stored with a failed attempt: the error, its causes, and their stacks.
 
 import { inspect } from 'util';
-import { summarized } from './error-summary';
+import { prependSummary } from './error-summary';
 import { withHints } from './hints';
 import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
-const MAX_BYTES = 8000; // the server cuts an error after 8,192 bytes
-const MAX_ERRORS = 10; // of a chain or an AggregateError
-const MAX_VISITED = 1000; // a getter can make up causes without end
-const GAP = Buffer.from(' [...] ');
+const MAX_ERROR_BYTES = 8000; // the server cuts an error after 8,192 bytes
+const MAX_CHAINED_ERRORS = 10; // of a chain or an AggregateError
+const MAX_VISITED_CAUSES = 1000; // a getter can make up causes without end
+const TRUNCATION_MARKER = Buffer.from(' [...] ');
 // Other members can have secrets, such as the headers of a request.
-export const DETAILS = ['code', 'status', 'statusCode', 'detail', 'hint'];
+export const DETAIL_PROPERTIES = ['code', 'status', 'statusCode', 'detail', 'hint'];
 
 // Joins the parts as lines. The longest lose their middle, so that none pushes out another.
-export function fit(parts: string[]): string {
+export function joinTruncated(parts: string[]): string {
 	const texts = parts.filter(Boolean).map((part) => Buffer.from(part.replaceAll('\0', '\\x00')));
 	const order = [...texts.keys()].sort((a, b) => texts[a].length - texts[b].length);
-	let room = MAX_BYTES;
+	let bytesLeft = MAX_ERROR_BYTES;
 	for (const [done, i] of order.entries()) {
-		const share = Math.floor(room / (texts.length - done));
+		const share = Math.floor(bytesLeft / (texts.length - done));
 		if (texts[i].length > share) {
-			const half = (share - GAP.length) >> 1;
-			texts[i] = Buffer.concat([texts[i].subarray(0, half), GAP, texts[i].subarray(-half)]);
+			const half = (share - TRUNCATION_MARKER.length) >> 1;
+			texts[i] = Buffer.concat([
+				texts[i].subarray(0, half),
+				TRUNCATION_MARKER,
+				texts[i].subarray(-half),
+			]);
 		}
-		room -= texts[i].length;
+		bytesLeft -= texts[i].length;
 	}
 	return texts.join('\n');
 }
 
-function causesOf(thrown: unknown): unknown[] {
+function directCauses(thrown: unknown): unknown[] {
 	const error = thrown as MaybeObject;
 	const members: unknown[] = Array.isArray(error?.errors) ? error.errors : [];
 	return [...members, error?.cause].filter((cause) => cause != null);
@@ -37,33 +41,35 @@ function causesOf(thrown: unknown): unknown[] {
 
 // Returns the messages of the error's innermost causes, depth first.
 function rootCauses(error: unknown, seen = new Set([error])): string[] {
-	return causesOf(error).flatMap((cause) => {
-		if (seen.has(cause) || seen.size > MAX_VISITED) return [];
-		const deeper = rootCauses(cause, seen.add(cause));
-		if (deeper.length > 0) return deeper;
+	return directCauses(error).flatMap((cause) => {
+		if (seen.has(cause) || seen.size > MAX_VISITED_CAUSES) return [];
+		const nestedRoots = rootCauses(cause, seen.add(cause));
+		if (nestedRoots.length > 0) return nestedRoots;
 		// A plain object's other properties tend to differ from job to job.
 		const { message, stack } = cause as Partial<Error>;
-		return typeof message === 'string' && !stack ? message : describe(cause)[0];
+		return typeof message === 'string' && !stack ? message : errorParts(cause)[0];
 	});
 }
 
 // The error, the members of an AggregateError, and the causes. Of a long chain, the root is kept.
-function withCauses(error: unknown): unknown[] {
+function errorChain(error: unknown): unknown[] {
 	const found = new Set([error]);
-	for (const one of found) {
-		if (found.size > MAX_VISITED) break;
-		for (const cause of causesOf(one)) found.add(cause);
+	for (const current of found) {
+		if (found.size > MAX_VISITED_CAUSES) break;
+		for (const cause of directCauses(current)) found.add(cause);
 	}
 	const all = [...found];
-	return all.length <= MAX_ERRORS ? all : [...all.slice(0, MAX_ERRORS - 1), all.at(-1)];
+	return all.length <= MAX_CHAINED_ERRORS
+		? all
+		: [...all.slice(0, MAX_CHAINED_ERRORS - 1), all.at(-1)];
 }
 
 // What a thrown value says, and where it was thrown.
-function describe(thrown: unknown): string[] {
+function errorParts(thrown: unknown): string[] {
 	if (typeof thrown === 'string') return [thrown];
 	const error = thrown as MaybeObject;
 	if (typeof error?.stack !== 'string') return [inspect(error, { breakLength: Infinity })];
-	const details = DETAILS.filter((name) => error[name] != null);
+	const details = DETAIL_PROPERTIES.filter((name) => error[name] != null);
 	const frames = error.stack.search(/\n +at /);
 	return [
 		Error.prototype.toString.call(error),
@@ -75,25 +81,25 @@ function describe(thrown: unknown): string[] {
 // A text that the server accepts and does not cut. Its first line says what has happened.
 export function errorText(error: unknown): string {
 	try {
-		const [first, ...causes] = withCauses(error);
-		const deliberate = first instanceof Discard || first instanceof RetryIn;
-		const [message, ...details] = deliberate ? [first.message] : describe(first);
-		const parts = [...summarized(message, rootCauses(error)), ...details];
-		for (const [head, ...rest] of causes.map(describe)) {
+		const [first, ...causes] = errorChain(error);
+		const isExplicit = first instanceof Discard || first instanceof RetryIn;
+		const [message, ...details] = isExplicit ? [first.message] : errorParts(first);
+		const parts = [...prependSummary(message, rootCauses(error)), ...details];
+		for (const [head, ...rest] of causes.map(errorParts)) {
 			parts.push(`Caused by: ${head}`, ...rest);
 		}
-		return fit(parts);
+		return joinTruncated(parts);
 	} catch {
 		return 'the handler threw a value that cannot be converted to a string';
 	}
 }
 
-function messageOf(thrown: unknown): string {
+function errorMessage(thrown: unknown): string {
 	const error = thrown as Partial<AggregateError> | undefined;
-	return error?.message || error?.errors?.map(messageOf).join('; ') || String(thrown);
+	return error?.message || error?.errors?.map(errorMessage).join('; ') || String(thrown);
 }
 
 // For the log: the message of an error of the server or the network, with its detail and hint.
-export function reasonOf(thrown: unknown): string {
-	return withHints(messageOf(thrown), thrown);
+export function describeError(thrown: unknown): string {
+	return withHints(errorMessage(thrown), thrown);
 }

@@ -3,7 +3,7 @@
 import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
 import { checkOptions } from './option-names';
-import { askShared } from './shared-query';
+import { pollShared } from './shared-query';
 import type { Unchecked } from './types';
 import { checkSignal } from './values';
 
@@ -30,20 +30,20 @@ interface LogRow {
 	line: unknown;
 }
 
-const PAGE = 1000; // lines of a job in one answer
-const ENDED = [null, 'completed', 'dead', 'cancelled', 'expired'];
+const PAGE_SIZE = 1000; // lines of a job in one answer
+const FINISHED_STATES = [null, 'completed', 'dead', 'cancelled', 'expired'];
 
 // The state is read before the log. If the job had ended then, the log has its last lines.
-const READ = `SELECT j.state,
+const READ_LOG_SQL = `SELECT j.state,
 	CASE WHEN j.state IS NOT NULL THEN (
 		SELECT json_agg(l ORDER BY l.line_no)::text
-		FROM jobq.job_log(f.job, f.start_after, ${PAGE}) l)
+		FROM jobq.job_log(f.job, f.start_after, ${PAGE_SIZE}) l)
 		END AS lines
 	FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, start_after, n)
 		LEFT JOIN LATERAL jobq.job(f.job) j ON true
 	ORDER BY f.n`;
 
-function checked(name: string, value: string | number): string | number {
+function checkNonNegative(name: string, value: string | number): string | number {
 	if (/^\d{1,19}$/.test(String(value)) && BigInt(value) < 2n ** 63n) return value;
 	throw new RangeError(`${name} must be a non-negative integer, not ${value}`);
 }
@@ -68,15 +68,20 @@ export async function* follow(
 	checkOptions(options, ['startAfter', 'signal']);
 	const { startAfter = 0, signal } = options;
 	checkSignal(signal);
-	checked('the job ID', id);
-	let last = checked('startAfter', startAfter);
+	checkNonNegative('the job ID', id);
+	let last = checkNonNegative('startAfter', startAfter);
 	while (!signal?.aborted) {
-		const page = await askShared<{ state: SqlValue; lines: SqlValue }>(db, READ, id, last);
+		const page = await pollShared<{ state: SqlValue; lines: SqlValue }>(
+			db,
+			READ_LOG_SQL,
+			id,
+			last,
+		);
 		const rows = parse<LogRow[]>(page.lines ?? '[]');
 		for (const { line_no: lineNo, attempt, run, at, line } of rows) {
 			last = lineNo;
 			yield { lineNo, attempt, run, at: new Date(at), line };
 		}
-		if (ENDED.includes(page.state) && rows.length < PAGE) return;
+		if (FINISHED_STATES.includes(page.state) && rows.length < PAGE_SIZE) return;
 	}
 }

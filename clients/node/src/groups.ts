@@ -1,13 +1,16 @@
 // Manages groups, on the caller's connection and in its transaction.
 
-import { checkConnection, rowsOf, type Connection } from './database';
-import { optionsOf, callWith } from './options';
-import { UNLESS_UNUSED, inQueue } from './queues';
-import { text } from './values';
+import { checkConnection, queryRows, type Connection } from './database';
+import { defineOptions, appendNamedArguments } from './options';
+import { IF_QUEUE_EXISTS, queryCreatingQueue } from './queues';
+import { textParam } from './values';
 
-const UNBLOCK = optionsOf({ text: ['head'] });
+const UNBLOCK_OPTIONS = defineOptions({ text: ['head'] });
 
-const groupValues = (queue: string, key: string) => [text(queue, 'queue'), text(key, 'groupKey')];
+const groupParams = (queue: string, key: string) => [
+	textParam(queue, 'queue'),
+	textParam(key, 'groupKey'),
+];
 
 /**
  * Stops all workers from claiming a group's jobs until `resumeGroup`.
@@ -21,7 +24,11 @@ const groupValues = (queue: string, key: string) => [text(queue, 'queue'), text(
  */
 export async function pauseGroup(db: Connection, queue: string, key: string): Promise<void> {
 	checkConnection(db);
-	await inQueue(db, 'SELECT jobq.pause_group($1::text, $2::text)::text', groupValues(queue, key));
+	await queryCreatingQueue(
+		db,
+		'SELECT jobq.pause_group($1::text, $2::text)::text',
+		groupParams(queue, key),
+	);
 }
 
 /**
@@ -35,8 +42,8 @@ export async function pauseGroup(db: Connection, queue: string, key: string): Pr
  */
 export async function resumeGroup(db: Connection, queue: string, key: string): Promise<void> {
 	checkConnection(db);
-	const sql = `SELECT jobq.resume_group($1::text, $2::text)::text ${UNLESS_UNUSED}`;
-	await rowsOf(db, sql, groupValues(queue, key));
+	const sql = `SELECT jobq.resume_group($1::text, $2::text)::text ${IF_QUEUE_EXISTS}`;
+	await queryRows(db, sql, groupParams(queue, key));
 }
 
 /**
@@ -57,7 +64,7 @@ export async function unblockGroup(
 	options: { head?: 'retry' | 'skip' } = {},
 ): Promise<void> {
 	checkConnection(db);
-	const values = groupValues(queue, key);
-	const args = callWith('$1::text, $2::text', values, options, UNBLOCK);
-	await rowsOf(db, `SELECT jobq.unblock_group(${args})::text ${UNLESS_UNUSED}`, values);
+	const values = groupParams(queue, key);
+	const args = appendNamedArguments('$1::text, $2::text', values, options, UNBLOCK_OPTIONS);
+	await queryRows(db, `SELECT jobq.unblock_group(${args})::text ${IF_QUEUE_EXISTS}`, values);
 }

@@ -4,9 +4,9 @@ import { isConnection } from './database';
 import type { DefineOptions, Definition } from './definition';
 import type { Job } from './job';
 import type { JobMiddleware } from './middleware';
-import type { Run } from './run';
+import type { JobRun } from './run';
 import type { MaybeObject } from './types';
-import { refuse } from './values';
+import { throwInvalid } from './values';
 import type { Begin, Pool } from './worker-options';
 
 export type HandlerFunction = (payload: unknown, job: Job, tx?: unknown) => unknown;
@@ -22,7 +22,7 @@ export interface BulkHandler {
 export interface Handler {
 	run: HandlerFunction;
 	tx?: TransactionSource;
-	many?: BulkHandler;
+	bulk?: BulkHandler;
 }
 
 // A definition and its handler, as registered with one worker.
@@ -40,7 +40,7 @@ export type InternalDefinition = Definition<unknown> &
 export function checkDefinition(job: unknown, argument: string): asserts job is InternalDefinition {
 	const definition = job as MaybeObject;
 	if (typeof definition?.enqueue !== 'function' || !Array.isArray(definition.aroundJob)) {
-		refuse(job, argument, 'a job definition from defineJob(name, { queue })');
+		throwInvalid(job, argument, 'a job definition from defineJob(name, { queue })');
 	}
 }
 
@@ -55,13 +55,13 @@ export function checkTransactionSource(tx: unknown): void {
 }
 
 // A redriven job has an origin, too, but that is the job itself.
-function reportsDeath(run: Run): boolean {
+function isDeadLetter(run: JobRun): boolean {
 	const origin = run.headers?.jobq_origin as MaybeObject;
 	if (!origin) return false;
 	return String(origin.job_id) !== run.id && origin.queue !== run.queueName;
 }
 
-export class Handlers<Entry extends { name: string; queue: string } = Registration> {
+export class HandlerRegistry<Entry extends { name: string; queue: string } = Registration> {
 	#byQueue = new Map<string, Map<string, Entry>>();
 	#firstQueue = new Map<string, string>(); // for which each name was declared
 
@@ -82,11 +82,14 @@ export class Handlers<Entry extends { name: string; queue: string } = Registrati
 	}
 
 	// A job that reports a death has the name of the dead job, but must not do its work.
-	of(run: Run): Entry | undefined {
-		const own = this.#byQueue.get(run.queueName);
-		const named = own?.get(run.name);
-		if (named) return named;
-		if (reportsDeath(run)) return own?.size === 1 ? [...own.values()][0] : own?.get('*');
-		return this.get(run.name) ?? own?.get('*') ?? this.get('*');
+	forJob(run: JobRun): Entry | undefined {
+		const queueHandlers = this.#byQueue.get(run.queueName);
+		const exactMatch = queueHandlers?.get(run.name);
+		if (exactMatch) return exactMatch;
+		if (isDeadLetter(run))
+			return queueHandlers?.size === 1
+				? [...queueHandlers.values()][0]
+				: queueHandlers?.get('*');
+		return this.get(run.name) ?? queueHandlers?.get('*') ?? this.get('*');
 	}
 }

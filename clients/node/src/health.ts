@@ -37,8 +37,8 @@ export async function serveHealth(
 	if (port === undefined) return () => {};
 	const server = http.createServer((request, response) => {
 		const state = health();
-		const good = state.healthy || request.url?.endsWith('/live');
-		response.writeHead(good ? 200 : 503, { 'content-type': 'application/json' });
+		const ok = state.healthy || request.url?.endsWith('/live');
+		response.writeHead(ok ? 200 : 503, { 'content-type': 'application/json' });
 		response.end(`${JSON.stringify(state)}\n`);
 	});
 	await new Promise<void>((resolve, reject) => {

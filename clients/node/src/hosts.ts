@@ -3,22 +3,23 @@
 import type { ClientConfig } from 'pg';
 import { URLSearchParams } from 'url';
 
-const URL_PARTS = /^(\w+:\/\/(?:[^/?]*@)?)([^/?]*)([^?]*)\??(.*)$/s;
+const URL_PATTERN = /^(\w+:\/\/(?:[^/?]*@)?)([^/?]*)([^?]*)\??(.*)$/s;
 const HOST_AND_PORT = /^\[?(.*?)\]?(?::(\d+))?$/;
 
 // Takes a URL or the configuration of a pg client. Returns a configuration for each of its hosts,
 // and whether a server that is read-only will do.
-export function hostsOf(database: string | ClientConfig | undefined): {
+export function expandHosts(database: string | ClientConfig | undefined): {
 	configs: ClientConfig[];
 	mayBeReadOnly: boolean;
 } {
 	const config = typeof database === 'string' ? { connectionString: database } : { ...database };
-	const [, head, authority, path, query] = URL_PARTS.exec(config.connectionString ?? '') ?? [];
+	const [, prefix, authority, path, query] =
+		URL_PATTERN.exec(config.connectionString ?? '') ?? [];
 	const params = new URLSearchParams(query);
-	const listed = (authority ?? '').split(',').map((place) => HOST_AND_PORT.exec(place)!);
+	const addresses = (authority ?? '').split(',').map((address) => HOST_AND_PORT.exec(address)!);
 	const list = (name: 'host' | 'port', column: number) => {
-		const inUrl = listed.some((place) => place[column])
-			? listed.map((place) => decodeURIComponent(place[column] ?? '')).join()
+		const inUrl = addresses.some((address) => address[column])
+			? addresses.map((address) => decodeURIComponent(address[column] ?? '')).join()
 			: undefined;
 		const fallback = config[name] ?? process.env[`PG${name.toUpperCase()}`] ?? '';
 		return String(params.get(name) ?? inUrl ?? fallback).split(',');
@@ -28,11 +29,11 @@ export function hostsOf(database: string | ClientConfig | undefined): {
 	const configs = hosts.map((host, i) => {
 		if (hosts.length === 1) return config;
 		const port = ports[ports.length === 1 ? 0 : i] || '5432';
-		if (head === undefined) return { ...config, host, port: Number(port) };
+		if (prefix === undefined) return { ...config, host, port: Number(port) };
 		params.set('host', host);
 		params.set('port', port);
-		return { ...config, connectionString: `${head}localhost${path}?${params.toString()}` };
+		return { ...config, connectionString: `${prefix}localhost${path}?${params.toString()}` };
 	});
-	const wanted = params.get('target_session_attrs') ?? process.env.PGTARGETSESSIONATTRS;
-	return { configs, mayBeReadOnly: wanted === 'any' };
+	const sessionAttrs = params.get('target_session_attrs') ?? process.env.PGTARGETSESSIONATTRS;
+	return { configs, mayBeReadOnly: sessionAttrs === 'any' };
 }

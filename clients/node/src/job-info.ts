@@ -1,7 +1,7 @@
 // Converts the server's job rows to the public JobInfo type.
 
 import type { Unchecked } from './types';
-import { dateOf } from './values';
+import { toDate } from './values';
 
 /** A job's state. A job that has run out of attempts is `'dead'`: there is no `'failed'` state. */
 export type JobState =
@@ -111,23 +111,23 @@ interface FailureRow extends Pick<Failure, 'attempt' | 'error' | 'worker'> {
 	finished_at: string;
 }
 
-const ENDED: JobState[] = ['completed', 'dead', 'cancelled', 'expired'];
+const FINISHED_STATES: JobState[] = ['completed', 'dead', 'cancelled', 'expired'];
 export const JOB_STATES: JobState[] = [
 	'ready',
 	'delayed',
 	'suspended',
 	'pending',
 	'active',
-	...ENDED,
+	...FINISHED_STATES,
 ];
 
-export function jobOf(row: JobRow): JobInfo {
+export function toJobInfo(row: JobRow): JobInfo {
 	return {
 		id: String(row.job_id),
 		queue: row.queue,
 		name: row.name,
 		state: row.state,
-		ended: ENDED.includes(row.state),
+		ended: FINISHED_STATES.includes(row.state),
 		payload: row.payload,
 		headers: row.headers,
 		priority: row.priority,
@@ -142,20 +142,20 @@ export function jobOf(row: JobRow): JobInfo {
 		errorKind: row.error_kind,
 		failures: (row.failures ?? []).map(({ started_at, finished_at, ...failure }) => ({
 			...failure,
-			startedAt: dateOf(started_at),
-			finishedAt: dateOf(finished_at),
+			startedAt: toDate(started_at),
+			finishedAt: toDate(finished_at),
 		})),
-		enqueuedAt: dateOf(row.enqueued_at),
-		runAt: dateOf(row.run_at),
-		startedAt: dateOf(row.started_at),
-		finishedAt: dateOf(row.finished_at),
+		enqueuedAt: toDate(row.enqueued_at),
+		runAt: toDate(row.run_at),
+		startedAt: toDate(row.started_at),
+		finishedAt: toDate(row.finished_at),
 	};
 }
 
 // The column that a JobRow has in addition to those of jobq.job().
-export const ERROR_KIND =
+export const ERROR_KIND_COLUMN =
 	"CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind";
 
 // Returns a query with one JSON text for each job that the call returns.
 export const selectJobs = (call: string) =>
-	`SELECT to_json(j)::text AS value FROM (SELECT *, ${ERROR_KIND} FROM ${call}) j`;
+	`SELECT to_json(j)::text AS value FROM (SELECT *, ${ERROR_KIND_COLUMN} FROM ${call}) j`;

@@ -1,43 +1,57 @@
 // Inspects and manages jobs, on the caller's connection and in its transaction.
 
 import { setTimeout as sleep } from 'timers/promises';
-import { checkConnection, rowsOf, valueOf, type Connection } from './database';
+import { checkConnection, queryRows, queryValue, type Connection } from './database';
 import {
 	JOB_STATES,
-	jobOf,
+	toJobInfo,
 	selectJobs,
 	type JobInfo,
 	type JobRow,
 	type JobState,
 } from './job-info';
-import { parse, payloadText, storable } from './json';
+import { parse, serializePayload, ensureStorable } from './json';
 import { checkObject, checkOptions } from './option-names';
-import { optionsOf, callWith, refuseNull, type OptionTable } from './options';
-import { UNLESS_UNUSED } from './queues';
-import { checkChoice, refuse, arrayOf, jobId, text as asText } from './values';
+import {
+	defineOptions,
+	appendNamedArguments,
+	rejectNullOptions,
+	type OptionTable,
+} from './options';
+import { IF_QUEUE_EXISTS } from './queues';
+import {
+	checkChoice,
+	throwInvalid,
+	arrayConverter,
+	jobIdParam,
+	textParam as asText,
+} from './values';
 
 const PAGE_SIZE = 100;
 const MAX_PAGE_SIZE = 1000;
-const MAX_REDRIVE = 1000000;
+const MAX_REDRIVE_JOBS = 1000000;
 
-const LIST: OptionTable = {
-	...optionsOf({ text: ['state', 'name', 'groupKey', 'hasText', 'errorKind'], jsonb: ['has'] }),
+const LIST_OPTIONS: OptionTable = {
+	...defineOptions({
+		text: ['state', 'name', 'groupKey', 'hasText', 'errorKind'],
+		jsonb: ['has'],
+	}),
 	pageSize: ['max_jobs', 'int'],
 	cursor: ['start_after', 'text'],
 };
-const ALTER = optionsOf({
+const ALTER_OPTIONS = defineOptions({
 	jsonb: ['payload'],
 	int: ['priority', 'maxAttempts'],
 	timestamptz: ['runAt'],
 });
-const REDRIVE = optionsOf({
+const REDRIVE_OPTIONS = defineOptions({
 	'bigint[]': ['jobIds'],
 	text: ['errorKind'],
 	int: ['maxJobs'],
 	boolean: ['keepSteps'],
 });
 
-const RETRY = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS value
+const RETRY_SQL = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS value
 	FROM jobq.job($1::text::bigint) j WHERE state IN ('dead', 'delayed')`;
 
 /**
@@ -50,8 +64,8 @@ const RETRY = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS valu
 export async function getJob(db: Connection, id: string): Promise<JobInfo | null> {
 	checkConnection(db);
 	const sql = selectJobs('jobq.job($1::text::bigint)');
-	const text = await valueOf(db, sql, [jobId(id)]);
-	return text === null ? null : jobOf(parse(text));
+	const text = await queryValue(db, sql, [jobIdParam(id)]);
+	return text === null ? null : toJobInfo(parse(text));
 }
 
 /** A set of filters for `listJobs` and `listJobsPage`. A job must match all of them. */
@@ -99,7 +113,7 @@ export async function listJobsPage(
 	checkChoice(options.state ?? 'all', 'state', [...JOB_STATES, 'finished', 'all']);
 	const pageSize = options.pageSize ?? PAGE_SIZE;
 	if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= MAX_PAGE_SIZE)) {
-		refuse(pageSize, 'pageSize', `an integer from 1 to ${MAX_PAGE_SIZE}`);
+		throwInvalid(pageSize, 'pageSize', `an integer from 1 to ${MAX_PAGE_SIZE}`);
 	}
 	const jobs: JobInfo[] = [];
 	let cursor = options.cursor || null;
@@ -108,10 +122,10 @@ export async function listJobsPage(
 	do {
 		const values = [asText(queue, 'queue')];
 		const rest = { ...options, cursor, pageSize: pageSize - jobs.length };
-		const args = callWith('$1::text', values, rest, LIST);
-		const sql = `${selectJobs(`jobq.list_jobs(${args})`)} ${UNLESS_UNUSED}`;
-		const rows = (await rowsOf(db, sql, values)).map((row) => parse<JobRow>(row.value));
-		jobs.push(...rows.filter((row) => row.job_id !== null).map(jobOf));
+		const args = appendNamedArguments('$1::text', values, rest, LIST_OPTIONS);
+		const sql = `${selectJobs(`jobq.list_jobs(${args})`)} ${IF_QUEUE_EXISTS}`;
+		const rows = (await queryRows(db, sql, values)).map((row) => parse<JobRow>(row.value));
+		jobs.push(...rows.filter((row) => row.job_id !== null).map(toJobInfo));
 		cursor = rows.at(-1)?.next ?? null;
 	} while (cursor !== null && jobs.length < pageSize);
 	return { jobs, cursor };
@@ -161,8 +175,8 @@ export async function findJob(
 	uniqueKey: string,
 ): Promise<string | null> {
 	checkConnection(db);
-	const sql = `SELECT jobq.find_job($1::text, $2::text)::text AS value ${UNLESS_UNUSED}`;
-	return valueOf(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
+	const sql = `SELECT jobq.find_job($1::text, $2::text)::text AS value ${IF_QUEUE_EXISTS}`;
+	return queryValue(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
 }
 
 /** What {@link cancel} did. */
@@ -183,7 +197,7 @@ export type CancelStatus = 'cancelled' | 'active' | 'finished' | 'not_found';
 export async function cancel(db: Connection, id: string): Promise<CancelStatus> {
 	checkConnection(db);
 	const sql = 'SELECT jobq.cancel($1::text::bigint) AS value';
-	return (await valueOf(db, sql, [jobId(id)])) as CancelStatus;
+	return (await queryValue(db, sql, [jobIdParam(id)])) as CancelStatus;
 }
 
 /**
@@ -195,7 +209,7 @@ export async function cancel(db: Connection, id: string): Promise<CancelStatus> 
  */
 export async function retry(db: Connection, id: string): Promise<boolean> {
 	checkConnection(db);
-	return (await valueOf(db, RETRY, [jobId(id)])) === 'ok';
+	return (await queryValue(db, RETRY_SQL, [jobIdParam(id)])) === 'ok';
 }
 
 /**
@@ -210,7 +224,7 @@ export async function retry(db: Connection, id: string): Promise<boolean> {
 export async function rerun(db: Connection, id: string): Promise<string> {
 	checkConnection(db);
 	const sql = 'SELECT jobq.rerun($1::text::bigint)::text AS value';
-	return (await rowsOf(db, sql, [jobId(id)]))[0].value;
+	return (await queryRows(db, sql, [jobIdParam(id)]))[0].value;
 }
 
 /**
@@ -235,19 +249,19 @@ export async function waitJob(
 	const { timeout = 30000 } = options;
 	if (typeof timeout !== 'number')
 		throw new TypeError('timeout must be a number of milliseconds');
-	const end = performance.now() + timeout;
+	const deadline = performance.now() + timeout;
 	// The procedure jobq.wait_job cannot run in a transaction, and would occupy a connection.
-	for (let pause = 10; ; pause = Math.min(pause * 2, 500)) {
+	for (let delay = 10; ; delay = Math.min(delay * 2, 500)) {
 		const job = await getJob(db, id);
 		if (job === null || job.ended) return job;
-		const left = end - performance.now();
-		if (left <= 0) {
+		const remaining = deadline - performance.now();
+		if (remaining <= 0) {
 			const error = new Error(
 				`job ${id} is still ${job.state} after ${timeout} ms. ${timeoutAdvice(job)}`,
 			);
 			throw Object.assign(error, { name: 'TimeoutError' });
 		}
-		await sleep(Math.min(pause, left));
+		await sleep(Math.min(delay, remaining));
 	}
 }
 
@@ -292,13 +306,13 @@ export async function retryDeadJobs(
 	options: RetryDeadJobsOptions = {},
 ): Promise<number> {
 	checkConnection(db);
-	refuseNull(options);
+	rejectNullOptions(options);
 	const values = [asText(queue, 'queue')];
 	// Make a single call. A loop might never finish, because retried jobs can die again.
-	const { maxJobs = MAX_REDRIVE } = options;
-	const args = callWith('$1::text', values, { ...options, maxJobs }, REDRIVE);
-	const sql = `SELECT jobq.redrive(${args})::text AS value ${UNLESS_UNUSED}`;
-	return Number((await valueOf(db, sql, values)) ?? 0);
+	const { maxJobs = MAX_REDRIVE_JOBS } = options;
+	const args = appendNamedArguments('$1::text', values, { ...options, maxJobs }, REDRIVE_OPTIONS);
+	const sql = `SELECT jobq.redrive(${args})::text AS value ${IF_QUEUE_EXISTS}`;
+	return Number((await queryValue(db, sql, values)) ?? 0);
 }
 
 /** What {@link deleteJobs} did with one job. */
@@ -315,7 +329,9 @@ export type DeleteStatus = 'ok' | 'active' | 'not_found';
 export async function deleteJobs(db: Connection, ids: readonly string[]): Promise<DeleteStatus[]> {
 	checkConnection(db);
 	const sql = 'SELECT status FROM jobq.delete_jobs($1::text::bigint[])';
-	const rows = await rowsOf<{ status: DeleteStatus }>(db, sql, [arrayOf(jobId)(ids, 'ids')]);
+	const rows = await queryRows<{ status: DeleteStatus }>(db, sql, [
+		arrayConverter(jobIdParam)(ids, 'ids'),
+	]);
 	return rows.map((row) => row.status);
 }
 
@@ -341,11 +357,17 @@ export async function alterJob(
 	checkObject(changes);
 	// Unlike the other changes, the payload can be null, which is a JSON value.
 	const { payload, ...options } = changes;
-	refuseNull(options);
-	const text = payload === undefined ? null : storable(payloadText({}, payload), 'payload');
-	const values = [jobId(id), text];
-	const args = callWith('$1::text::bigint, $2::text::jsonb', values, options, ALTER);
-	await rowsOf(db, `SELECT jobq.alter_job(${args})::text`, values);
+	rejectNullOptions(options);
+	const text =
+		payload === undefined ? null : ensureStorable(serializePayload({}, payload), 'payload');
+	const values = [jobIdParam(id), text];
+	const args = appendNamedArguments(
+		'$1::text::bigint, $2::text::jsonb',
+		values,
+		options,
+		ALTER_OPTIONS,
+	);
+	await queryRows(db, `SELECT jobq.alter_job(${args})::text`, values);
 }
 
 /** A finding from `explainJob`, such as the reason why a job is waiting. */
@@ -368,5 +390,5 @@ export interface Explanation {
 export async function explainJob(db: Connection, id: string): Promise<Explanation[]> {
 	checkConnection(db);
 	const sql = 'SELECT kind, message, fix FROM jobq.explain_job($1::text::bigint)';
-	return [...(await rowsOf<Explanation>(db, sql, [jobId(id)]))];
+	return [...(await queryRows<Explanation>(db, sql, [jobIdParam(id)]))];
 }

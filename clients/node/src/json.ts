@@ -6,46 +6,49 @@
 import { randomUUID } from 'crypto';
 
 // Where and why a value would not survive JSON.
-type Change = [path: string, what: string];
+type LossyValue = [path: string, what: string];
 
 // Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
-const MANY_DIGITS = new RegExp('\\d'.repeat(16));
+const SIXTEEN_DIGITS = new RegExp('\\d'.repeat(16));
 // At least 9e15, just below Number.MAX_SAFE_INTEGER. Timestamps in microseconds also have 16
 // digits, and must not send every claim through the slower path.
 const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
 const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
-const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
-const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
+const BIGINT_MARKER = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
+const QUOTED_BIGINT = new RegExp(`"${BIGINT_MARKER}(-?\\d+)"`, 'g');
 // How JSON.stringify() writes a NUL or a lone surrogate. A literal backslash can match, too.
-const SUSPECT_ESCAPE = /\\u(?:0000|d[89a-f])/;
+const NUL_OR_SURROGATE_ESCAPE = /\\u(?:0000|d[89a-f])/;
 
-const hasLongInteger = (text: string) => MANY_DIGITS.test(text) && LONG_INTEGER.test(text);
-const isLarge = (token: string | bigint) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
+const hasLongInteger = (text: string) => SIXTEEN_DIGITS.test(text) && LONG_INTEGER.test(text);
+const exceedsSafeInteger = (token: string | bigint) =>
+	Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
 
 // Writes replace(number) in the place of each number that is too large to be exact. A pattern for
 // whole strings would overflow the stack for one with millions of escapes.
-function replaceLarge(text: string, replace: (number: string) => string): string {
+function replaceUnsafeNumbers(text: string, replace: (number: string) => string): string {
 	let inString = false;
 	return text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
 		if (token === '"') inString = !inString;
-		return !inString && isLarge(token) ? replace(token) : token;
+		return !inString && exceedsSafeInteger(token) ? replace(token) : token;
 	});
 }
 
 // The caller states the type that it expects. It is not checked.
 export function parse<T = unknown>(text: string): T {
 	if (!hasLongInteger(text)) return JSON.parse(text) as T;
-	const marked = replaceLarge(text, (n) => (/^-?\d+$/.test(n) ? `"${BIGINT}${n}"` : n));
+	const marked = replaceUnsafeNumbers(text, (n) =>
+		/^-?\d+$/.test(n) ? `"${BIGINT_MARKER}${n}"` : n,
+	);
 	return JSON.parse(marked, (_, value: unknown) =>
-		typeof value === 'string' && value.startsWith(BIGINT)
-			? BigInt(value.slice(BIGINT.length))
+		typeof value === 'string' && value.startsWith(BIGINT_MARKER)
+			? BigInt(value.slice(BIGINT_MARKER.length))
 			: value,
 	) as T;
 }
 
-function withFractions(text: string | undefined): string | undefined {
+function markLargeFloats(text: string | undefined): string | undefined {
 	if (text === undefined || !(hasLongInteger(text) || text.includes('e+'))) return text;
-	return replaceLarge(text, (n) => `${BigInt(Number(n))}.0`);
+	return replaceUnsafeNumbers(text, (n) => `${BigInt(Number(n))}.0`);
 }
 
 // Writes replace(part) in the place of each part of the value.
@@ -54,8 +57,8 @@ export function stringifyWith(
 	replace: (part: unknown) => unknown,
 ): string | undefined {
 	const mark = (_: string, part: unknown) =>
-		typeof part === 'bigint' ? `${BIGINT}${part}` : replace(part);
-	return withFractions(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
+		typeof part === 'bigint' ? `${BIGINT_MARKER}${part}` : replace(part);
+	return markLargeFloats(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
 }
 
 // Like JSON.stringify(), returns undefined for a function or for undefined.
@@ -63,7 +66,7 @@ export function stringify(value: Record<string, unknown>): string;
 export function stringify(value: unknown): string | undefined;
 export function stringify(value: unknown): string | undefined {
 	try {
-		return withFractions(JSON.stringify(value));
+		return markLargeFloats(JSON.stringify(value));
 	} catch {
 		return stringifyWith(value, (part) => part);
 	}
@@ -71,7 +74,7 @@ export function stringify(value: unknown): string | undefined {
 
 // Says what JSON would change in the value, as [path, what], or returns null. A parse function can
 // restore what has a JSON form, such as a date or an instance of a class.
-export function findChange(value: unknown, parsed: boolean): Change | null {
+export function findLossyValue(value: unknown, hasParser: boolean): LossyValue | null {
 	switch (typeof value) {
 		case 'string':
 		case 'boolean':
@@ -79,43 +82,43 @@ export function findChange(value: unknown, parsed: boolean): Change | null {
 		case 'number':
 			return Number.isFinite(value) ? null : ['', String(value)];
 		case 'bigint':
-			return parsed || isLarge(value) ? null : ['', 'a bigint'];
+			return hasParser || exceedsSafeInteger(value) ? null : ['', 'a bigint'];
 		case 'object':
 			return value === null
 				? null
-				: findChangeInside(value as Record<string, unknown>, parsed);
+				: findLossyProperty(value as Record<string, unknown>, hasParser);
 		default:
 			return ['', value === undefined ? 'undefined' : `a ${typeof value}`];
 	}
 }
 
-function findChangeInside(value: Record<string, unknown>, parsed: boolean): Change | null {
+function findLossyProperty(value: Record<string, unknown>, hasParser: boolean): LossyValue | null {
 	if (typeof value.then === 'function') return ['', 'a promise (await it first)'];
-	const hasForm = typeof value.toJSON === 'function';
-	if (hasForm && parsed) return null;
+	const hasToJson = typeof value.toJSON === 'function';
+	if (hasToJson && hasParser) return null;
 	const isArray = Array.isArray(value);
 	// The test does not compare with Object.prototype, because a test runner can have its own.
 	const prototype: unknown = Object.getPrototypeOf(value);
 	const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null;
 	const isRecord = Object.prototype.toString.call(value) === '[object Object]';
-	if (hasForm || !(isArray || (isRecord && (isPlain || parsed)))) {
+	if (hasToJson || !(isArray || (isRecord && (isPlain || hasParser)))) {
 		return ['', `an instance of ${value.constructor?.name}`];
 	}
 	for (const key of isArray ? value.keys() : Object.keys(value)) {
 		if (value[key] === undefined && !isArray) continue; // a missing member reads the same
-		const change = findChange(value[key], parsed);
-		if (change !== null) return [`${isArray ? `[${key}]` : `.${key}`}${change[0]}`, change[1]];
+		const lossy = findLossyValue(value[key], hasParser);
+		if (lossy !== null) return [`${isArray ? `[${key}]` : `.${key}`}${lossy[0]}`, lossy[1]];
 	}
 	return null;
 }
 
 // Returns the JSON text of a payload of this definition. Throws a TypeError if it would change.
-export function payloadText(definition: { parse?: unknown }, payload: unknown = {}): string {
+export function serializePayload(definition: { parse?: unknown }, payload: unknown = {}): string {
 	const text = stringify(payload); // this also refuses a circular value
-	const change = findChange(payload, definition.parse !== undefined);
-	if (change === null) return text!;
+	const lossy = findLossyValue(payload, definition.parse !== undefined);
+	if (lossy === null) return text!;
 	throw new TypeError(
-		`payload${change[0]} is not JSON-serializable: it is ${change[1]}. Pass plain JSON ` +
+		`payload${lossy[0]} is not JSON-serializable: it is ${lossy[1]}. Pass plain JSON ` +
 			'values, or define the job with a parse function that restores the value',
 	);
 }
@@ -125,8 +128,8 @@ function checkCharacters(value: unknown, path: string): void {
 	if (typeof value === 'string') {
 		const [found] = /[\0\p{Surrogate}]/u.exec(value) ?? [];
 		if (found === undefined) return;
-		const what = found === '\0' ? 'a NUL character' : 'a lone surrogate (half an emoji)';
-		throw new TypeError(`${path} contains ${what}, which PostgreSQL cannot store`);
+		const description = found === '\0' ? 'a NUL character' : 'a lone surrogate (half an emoji)';
+		throw new TypeError(`${path} contains ${description}, which PostgreSQL cannot store`);
 	}
 	if (Array.isArray(value)) {
 		value.forEach((element, i) => checkCharacters(element, `${path}[${i}]`));
@@ -140,7 +143,7 @@ function checkCharacters(value: unknown, path: string): void {
 
 // Returns the JSON text if PostgreSQL can store it. Otherwise throws a TypeError with the field's
 // path, starting at name. The server's error would name no field and abort the transaction.
-export function storable(text: string, name: string): string {
-	if (SUSPECT_ESCAPE.test(text)) checkCharacters(JSON.parse(text), name);
+export function ensureStorable(text: string, name: string): string {
+	if (NUL_OR_SURROGATE_ESCAPE.test(text)) checkCharacters(JSON.parse(text), name);
 	return text;
 }

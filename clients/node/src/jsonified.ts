@@ -1,4 +1,4 @@
-// The type of a value after jobq has stored it as JSON. It mirrors json.ts and finished.ts.
+// The type of a value after jobq has stored it as JSON. It mirrors json.ts and resolve-result.ts.
 
 type JsonValue = string | number | boolean | null | JsonValue[] | { [key: string]: JsonValue };
 

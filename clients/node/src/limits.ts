@@ -1,22 +1,25 @@
 // Stops a worker when its queues are empty, or it reaches its job or memory limit.
 
-import type { Log } from './log';
+import type { WorkerLog } from './log';
 import type { WorkerOptions } from './worker-options';
 
 // The job property that gives inSubprocess() the worker's maxMemory. The symbol is global, because
 // the two can come from different copies of the library.
 export const MAX_MEMORY = Symbol.for('jobq.maxMemory');
 
-export class Limits {
-	taken = 0; // jobs that were claimed, and have a handler
-	reached: string | null = null; // why the worker takes no more jobs
+export class WorkerLimits {
+	claimedJobs = 0; // jobs that were claimed, and have a handler
+	stopReason: string | null = null; // why the worker takes no more jobs
 	readonly untilEmpty: boolean;
 	#maxJobs;
 	#maxMemory;
 	#log;
 	#logged = false;
 
-	constructor(options: Pick<WorkerOptions, 'untilEmpty' | 'maxJobs' | 'maxMemory'>, log: Log) {
+	constructor(
+		options: Pick<WorkerOptions, 'untilEmpty' | 'maxJobs' | 'maxMemory'>,
+		log: WorkerLog,
+	) {
 		const { untilEmpty = false, maxJobs = Infinity, maxMemory = Infinity } = options;
 		if (!(maxJobs >= 1 && maxMemory >= 1)) {
 			throw new RangeError('maxJobs and maxMemory must be at least 1');
@@ -28,28 +31,29 @@ export class Limits {
 	}
 
 	get jobsLeft() {
-		return this.#maxJobs - this.taken;
+		return this.#maxJobs - this.claimedJobs;
 	}
 
-	allowClaim() {
+	canClaim() {
 		// A worker that is too large from its start still runs a job, so that the queue moves.
-		const checksMemory = this.#maxMemory < Infinity && this.taken > 0;
-		if (this.jobsLeft <= 0) this.reach(`reached the limit of ${this.taken} jobs`);
+		const checksMemory = this.#maxMemory < Infinity && this.claimedJobs > 0;
+		if (this.jobsLeft <= 0) this.markReached(`reached the limit of ${this.claimedJobs} jobs`);
 		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
-			this.reach(`memory usage exceeds the limit of ${this.#maxMemory} bytes`);
+			this.markReached(`memory usage exceeds the limit of ${this.#maxMemory} bytes`);
 		}
-		return this.reached === null;
+		return this.stopReason === null;
 	}
 
 	// A job that was taken has not run. If it counted, a worker could always end before its first.
-	uncount() {
-		this.taken--;
-		this.reached = null;
+	discountJob() {
+		this.claimedJobs--;
+		this.stopReason = null;
 	}
 
-	reach(why: string): void {
-		if (!this.#logged) this.#log.write('info', `the worker is no longer claiming jobs: ${why}`);
+	markReached(reason: string): void {
+		if (!this.#logged)
+			this.#log.write('info', `the worker is no longer claiming jobs: ${reason}`);
 		this.#logged = true;
-		this.reached ??= why;
+		this.stopReason ??= reason;
 	}
 }

@@ -1,9 +1,9 @@
 // Lists the workers that the server knows about.
 
-import { checkConnection, rowsOf, type Connection } from './database';
+import { checkConnection, queryRows, type Connection } from './database';
 import { parse } from './json';
 import { checkOptions } from './option-names';
-import { dateOf, text } from './values';
+import { toDate, textParam } from './values';
 
 /**
  * What a worker is doing in a queue. A `'draining'` worker receives no new jobs. A `'silent'` one
@@ -37,10 +37,10 @@ export interface WorkerInfo {
 	oldestStartedAt: Date | null;
 }
 
-type Timestamps = 'startedAt' | 'lastHeartbeatAt' | 'oldestStartedAt';
-type WorkerRow = Omit<WorkerInfo, Timestamps> & Record<Timestamps, string | null>;
+type TimestampField = 'startedAt' | 'lastHeartbeatAt' | 'oldestStartedAt';
+type WorkerRow = Omit<WorkerInfo, TimestampField> & Record<TimestampField, string | null>;
 
-const WORKERS = `SELECT to_json(w)::text AS value FROM (
+const LIST_WORKERS_SQL = `SELECT to_json(w)::text AS value FROM (
 	SELECT worker AS name, queue, state, jobs, slots, total_slots AS "totalSlots", library, version,
 		started_at AS "startedAt", last_heartbeat_at AS "lastHeartbeatAt",
 		oldest_started_at AS "oldestStartedAt"
@@ -62,14 +62,14 @@ export async function listWorkers(
 ): Promise<WorkerInfo[]> {
 	checkConnection(db);
 	checkOptions(options, ['queue']);
-	const queue = options.queue === undefined ? null : text(options.queue, 'queue');
-	return (await rowsOf(db, WORKERS, [queue])).map(({ value }) => {
+	const queue = options.queue === undefined ? null : textParam(options.queue, 'queue');
+	return (await queryRows(db, LIST_WORKERS_SQL, [queue])).map(({ value }) => {
 		const row = parse<WorkerRow>(value);
 		return {
 			...row,
-			startedAt: dateOf(row.startedAt),
-			lastHeartbeatAt: dateOf(row.lastHeartbeatAt),
-			oldestStartedAt: dateOf(row.oldestStartedAt),
+			startedAt: toDate(row.startedAt),
+			lastHeartbeatAt: toDate(row.lastHeartbeatAt),
+			oldestStartedAt: toDate(row.oldestStartedAt),
 		};
 	});
 }

@@ -1,7 +1,7 @@
 // Sends the worker's structured log messages to the application's logger.
 
 import { errorText } from './error-text';
-import type { Run } from './run';
+import type { JobRun } from './run';
 
 /**
  * Receives the worker's log messages. A pino or winston logger works directly. Messages about a job
@@ -21,7 +21,7 @@ const isWinston = (logger: object): logger is WinstonLogger => 'transports' in l
 
 const LEVELS: LogLevel[] = ['info', 'warn', 'error'];
 
-function print({ err }: LogFields, message: string): void {
+function printToStderr({ err }: LogFields, message: string): void {
 	console.error(`jobq: ${message}${err === undefined ? '' : `\n${errorText(err)}`}`);
 }
 
@@ -35,11 +35,13 @@ function adaptWinston(winston: WinstonLogger): Logger {
 }
 
 /** @internal */
-export class Log {
+export class WorkerLog {
 	#logger;
 
 	// The methods of the logger get the fields first, as those of pino do.
-	constructor(logger: Logger = { info: print, warn: print, error: print }) {
+	constructor(
+		logger: Logger = { info: printToStderr, warn: printToStderr, error: printToStderr },
+	) {
 		if (!LEVELS.every((level) => typeof logger?.[level] === 'function')) {
 			throw new TypeError(
 				'logger must have info, warn and error methods that take (fields, message)',
@@ -50,18 +52,18 @@ export class Log {
 
 	write(level: LogLevel, message: string, fields: LogFields = {}): void {
 		// No job may depend on the log, and the rejection of an async logger would end the program.
-		const failed = (err: unknown) =>
-			print({ err }, `${message} (written to stderr because the logger failed)`);
+		const onLoggerError = (err: unknown) =>
+			printToStderr({ err }, `${message} (written to stderr because the logger failed)`);
 		try {
-			Promise.resolve(this.#logger[level](fields, message)).catch(failed);
+			Promise.resolve(this.#logger[level](fields, message)).catch(onLoggerError);
 		} catch (error) {
-			failed(error);
+			onLoggerError(error);
 		}
 	}
 
 	// Logs a sentence about a job, which begins with that job.
-	job(level: LogLevel, run: Run, message: string, more?: LogFields): void {
+	job(level: LogLevel, run: JobRun, message: string, extra?: LogFields): void {
 		const fields = { job_id: run.id, job_name: run.name, queue: run.queueName };
-		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...more });
+		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...extra });
 	}
 }

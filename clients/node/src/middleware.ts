@@ -3,9 +3,9 @@
 
 import type { Job } from './job';
 import { Snooze, LeaseEnded, throwIfOutcome } from './outcomes';
-import type { Run } from './run';
+import type { JobRun } from './run';
 import type { Awaitable, Unchecked } from './types';
-import { refuse } from './values';
+import { throwInvalid } from './values';
 
 /** A job that is about to be enqueued, as seen by enqueue middleware. */
 export interface NewJob {
@@ -47,38 +47,39 @@ export type EnqueueMiddleware = (jobs: NewJob[], next: () => Promise<void>) => u
 type Middleware<Argument> = (argument: Argument, next: () => Promise<void>) => unknown;
 
 // Returns a copy of the list that an option has.
-export function middlewareOf<T>(list: readonly T[] = [], option: string): T[] {
-	const isValid: boolean = Array.isArray(list) && list.every((one) => typeof one === 'function');
-	return isValid ? [...list] : refuse(list, option, 'an array of functions');
+export function validateMiddleware<T>(chain: readonly T[] = [], option: string): T[] {
+	const isValid: boolean =
+		Array.isArray(chain) && chain.every((item) => typeof item === 'function');
+	return isValid ? [...chain] : throwInvalid(chain, option, 'an array of functions');
 }
 
 // Runs the work inside the middleware, and ends as the work did unless a middleware throws. So none
 // can turn a failure into a success, also not by leaving out an await. next() throws only the
 // errors for which fails() is true.
-export async function inside<Argument, Result>(
-	list: Middleware<Argument>[],
+export async function runMiddleware<Argument, Result>(
+	chain: Middleware<Argument>[],
 	argument: Argument,
 	work: () => Awaitable<Result>,
-	fails: (error: unknown) => boolean = () => true,
+	isFailure: (error: unknown) => boolean = () => true,
 ): Promise<Result> {
 	const levels: Promise<void>[] = [];
 	let outcome: Promise<Result> | undefined;
-	let ended = false;
+	let finished = false;
 	let thrown: unknown; // by the innermost failed level, even if an outer one caught it
 	const enter = async (depth: number) => {
-		if (depth < list.length) {
-			throwIfOutcome(await list[depth](argument, () => next(depth + 1)));
+		if (depth < chain.length) {
+			throwIfOutcome(await chain[depth](argument, () => next(depth + 1)));
 			return;
 		}
 		outcome = (async () => work())();
 		await outcome.catch((error) => {
-			if (fails(error)) throw error;
+			if (isFailure(error)) throw error;
 		});
 	};
 	function next(depth: number): Promise<void> {
 		if (depth in levels) throw new Error('middleware called next() twice');
 		// The caller has got an error and may try again, so the work must not happen after all.
-		if (ended) return Promise.resolve();
+		if (finished) return Promise.resolve();
 		const level = enter(depth);
 		levels[depth] = level.catch((error) => {
 			thrown ??= error;
@@ -89,7 +90,7 @@ export async function inside<Argument, Result>(
 		await next(0);
 	} finally {
 		for (const level of levels) await level;
-		ended = true;
+		finished = true;
 	}
 	if (outcome !== undefined) return outcome;
 	throw thrown ?? new Error('middleware returned without calling next()');
@@ -97,22 +98,22 @@ export async function inside<Argument, Result>(
 
 // To snooze, to suspend, to be cancelled and to be stopped are no failures.
 /** @internal */
-export function insideJobMiddleware(
-	list: JobMiddleware[],
-	run: Run,
+export function runJobMiddleware(
+	chain: JobMiddleware[],
+	run: JobRun,
 	job: Job,
 	work: () => unknown,
 	hasTx = false,
 ): unknown {
-	if (list.length === 0) return work();
-	const fails = (error: unknown) =>
-		run.reason === 'timeout' ||
-		!(run.reason !== null || error instanceof Snooze || error instanceof LeaseEnded);
+	if (chain.length === 0) return work();
+	const isFailure = (error: unknown) =>
+		run.abortReason === 'timeout' ||
+		!(run.abortReason !== null || error instanceof Snooze || error instanceof LeaseEnded);
 	// After a timeout, the attempt has failed however the handler ends.
 	const throwIfTimedOut = (options?: ErrorOptions) => {
-		if (run.reason === 'timeout') throw new Error(`${job.name} timed out`, options);
+		if (run.abortReason === 'timeout') throw new Error(`${job.name} timed out`, options);
 	};
-	const limited = async () => {
+	const runWithTimeoutCheck = async () => {
 		let value;
 		try {
 			value = await work();
@@ -123,5 +124,5 @@ export function insideJobMiddleware(
 		if (!hasTx) throwIfTimedOut(); // a transaction that has committed has completed the job
 		return value;
 	};
-	return inside(list, job, limited, fails);
+	return runMiddleware(chain, job, runWithTimeoutCheck, isFailure);
 }

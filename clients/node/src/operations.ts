@@ -1,15 +1,15 @@
 // The writes that a worker makes for its jobs, and the statement that sends a batch of each kind.
 
 import { CHECKPOINT_STEP } from './checkpoint';
-import { arrayText, type SqlValue } from './database';
+import { arrayLiteral, type SqlValue } from './database';
 import type { Snooze } from './outcomes';
-import type { Run } from './run';
+import type { JobRun } from './run';
 import type { Parameter, Row } from './statement';
 import type { Resolvers } from './types';
 
 // The data that each action needs. JSON values and intervals are already text.
 export interface ActionData {
-	note: { lines?: string[]; value?: string; seq?: number | null; cost?: number };
+	update: { lines?: string[]; value?: string; seq?: number | null; cost?: number };
 	progress: { value: string | undefined };
 	step: { name: string; value: string };
 	checkpoint: { value: string };
@@ -20,7 +20,7 @@ export interface ActionData {
 	fail: { error: string; retryIn: SqlValue; retry: boolean };
 	coolDown: { queue: string; delay: string; groupKey: SqlValue };
 	release: { delay: string; reason: SqlValue };
-	releaseUnknown: { delay: string };
+	releaseUnhandled: { delay: string };
 	flush: object;
 	handOver: object;
 }
@@ -29,9 +29,9 @@ export type Action = keyof ActionData;
 
 export interface OperationBase<Name extends Action> {
 	action: Name;
-	run: Run;
+	run: JobRun;
 	reply?: Resolvers<unknown>; // set if a handler is waiting for the response
-	interruptions?: number;
+	transientFailures?: number;
 }
 
 // One write for one job.
@@ -54,40 +54,42 @@ interface BatchStatement<Column> {
 // Defines an action whose statement has one array parameter per column, after the job IDs and
 // tokens. sql() receives a FROM item with the columns job, token, those listed, and the position n.
 // The statement returns rows of n, status and payload, as text.
-function action<Column extends string>(
+function defineAction<Column extends string>(
 	columns: Record<Column, string>,
 	sql: (batch: string) => string,
 ): BatchStatement<Column> {
-	const all = { job: 'bigint', token: 'bigint', ...columns };
+	const allColumns = { job: 'bigint', token: 'bigint', ...columns };
 	// Without the sub-selects, the planner would parse each array to estimate its length, and would
 	// keep replanning for small batches.
-	const arrays = Object.values(all).map((type, i) => `(SELECT $${i + 1}::text::${type}[])`);
-	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${Object.keys(all).join()}, n)`;
+	const arrays = Object.values(allColumns).map(
+		(type, i) => `(SELECT $${i + 1}::text::${type}[])`,
+	);
+	const batch = `unnest(${arrays.join()}) WITH ORDINALITY x (${Object.keys(allColumns).join()}, n)`;
 	return { columns: Object.keys(columns) as Column[], text: sql(batch) };
 }
 
 // Each round sends the actions in this order. Whatever needs the lease comes before anything that
 // gives it up. Completions come first among the latter, because the others release the rest of a
 // group lease.
-export const ACTIONS = {
+export const ACTION_STATEMENTS = {
 	// Log lines and the cost.
-	note: action(
+	update: defineAction(
 		{ value: 'jsonb', seq: 'int', cost: 'int' },
 		(batch) => `SELECT n::text,
 			CASE WHEN value IS NOT NULL THEN jobq.log(job, token, value, seq)::text END AS status,
 			CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END AS payload
 			FROM ${batch}`,
 	),
-	progress: action(
+	progress: defineAction(
 		{ value: 'jsonb' },
 		(batch) => `SELECT n::text, jobq.progress(job, token, value)::text AS status FROM ${batch}`,
 	),
-	step: action(
+	step: defineAction(
 		{ name: 'text', value: 'jsonb' },
 		(batch) => `SELECT n::text, jobq.step(job, token, name, value)::text AS status
 			FROM ${batch}`,
 	),
-	checkpoint: action(
+	checkpoint: defineAction(
 		{ value: 'jsonb' },
 		(batch) => `SELECT n::text,
 			jobq.step(job, token, '${CHECKPOINT_STEP}', value, 'replace')::text AS status
@@ -95,13 +97,13 @@ export const ACTIONS = {
 	),
 	// Nearly every job needs this one, so it has a cheaper format. See sendBatch().
 	complete: { columns: [], text: 'SELECT jobq._complete_many($1, $2, $3, $4)' },
-	suspend: action(
+	suspend: defineAction(
 		{ name: 'text', timeout: 'interval', runAt: 'timestamptz', anyOf: 'text' },
 		(batch) => `SELECT n::text, status, payload::text
 			FROM ${batch}, jobq.suspend(job, token, name, timeout, runAt, anyOf::text[])`,
 	),
 	// The status is null if the children's queue has to be created first.
-	await: action(
+	await: defineAction(
 		{ name: 'text', jobs: 'jsonb', queue: 'text' },
 		(batch) => `SELECT n::text, status, payload FROM ${batch}, LATERAL (
 			SELECT min(status) AS status, json_agg(json_build_object('id', job_id::text,
@@ -110,7 +112,7 @@ export const ACTIONS = {
 				WITH ORDINALITY a (status, job_id, state, result, error, i)
 			WHERE NOT jobq._can_create_queue(queue)) children`,
 	),
-	createQueue: action(
+	createQueue: defineAction(
 		{ queue: 'text' },
 		(batch) => `SELECT n::text, jobq.create_queue(queue, on_conflict => 'keep')::text AS status
 			FROM ${batch}`,
@@ -122,12 +124,12 @@ export const ACTIONS = {
 			WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`,
 	},
 	// Precedes the release, so that no other worker starts the released jobs.
-	coolDown: action(
+	coolDown: defineAction(
 		{ queue: 'text', delay: 'interval', groupKey: 'text' },
 		(batch) => `SELECT n::text,
 			jobq.cool_down(queue, least(delay, '1 day'), groupKey)::text AS status FROM ${batch}`,
 	),
-	release: action(
+	release: defineAction(
 		{ delay: 'interval', reason: 'text' },
 		(batch) => `SELECT positions[i]::text, status
 			FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
@@ -137,7 +139,7 @@ export const ACTIONS = {
 			WHERE status <> 'ok'`,
 	),
 	// Releases jobs that have no handler. They all get the last one's delay.
-	releaseUnknown: {
+	releaseUnhandled: {
 		columns: ['delay'],
 		text: `SELECT n, status FROM jobq.release_many($1, $2,
 			($3::interval[])[cardinality($3::interval[])], no_handler => true)
@@ -148,10 +150,10 @@ export const ACTIONS = {
 	handOver: null,
 } satisfies { [Name in Action]: BatchStatement<keyof ActionData[Name]> | null };
 
-export const OUTCOMES = new Set<Action>(['complete', 'fail', 'release', 'releaseUnknown']);
+export const OUTCOME_ACTIONS = new Set<Action>(['complete', 'fail', 'release', 'releaseUnhandled']);
 
 // Of the operations that a handler waits for, these never suspend its job.
-export const SAVES = new Set<Action>(['step', 'checkpoint']);
+export const STEP_ACTIONS = new Set<Action>(['step', 'checkpoint']);
 
 const jobColumns = (operations: Operation[]) => [
 	`{${operations.map(({ run }) => run.id).join()}}`,
@@ -159,10 +161,10 @@ const jobColumns = (operations: Operation[]) => [
 ];
 
 // Returns [text, values] for operations that have the same action, other than complete.
-export function statementOf(operations: Operation[]): [text: string, values: string[]] {
-	const { text, columns } = ACTIONS[operations[0].action]!;
+export function buildStatement(operations: Operation[]): [text: string, values: string[]] {
+	const { text, columns } = ACTION_STATEMENTS[operations[0].action]!;
 	const column = (name: string) =>
-		arrayText(operations.map((operation) => operation[name as keyof Operation]));
+		arrayLiteral(operations.map((operation) => operation[name as keyof Operation]));
 	return [text, [...jobColumns(operations), ...columns.map(column)]];
 }
 
@@ -180,18 +182,21 @@ export async function sendBatch(
 			? `[${completions.map(({ result }) => result ?? 'null').join()}]`
 			: null;
 		const values = [...jobColumns(operations), results, lockTimeout];
-		const [[rows]] = await query(ACTIONS.complete.text, values);
+		const [[rows]] = await query(ACTION_STATEMENTS.complete.text, values);
 		return JSON.parse(rows ?? '[]') as ResponseRow[];
 	}
-	const [text, values] = statementOf(operations);
+	const [text, values] = buildStatement(operations);
 	// The server evaluates the condition first.
-	const limited = `SELECT * FROM (${text}) limited
+	const withLockTimeout = `SELECT * FROM (${text}) limited
 		WHERE (SELECT set_config('lock_timeout', $${values.length + 1}, true)) <> ''`;
-	return query(limited, [...values, lockTimeout]) as Promise<ResponseRow[]>;
+	return query(withLockTimeout, [...values, lockTimeout]) as Promise<ResponseRow[]>;
 }
 
 // Returns the cool-down that a Snooze asks for, or null.
-export function coolDownOf(run: Run, { delay, coolDown }: Snooze): Operation<'coolDown'> | null {
+export function coolDownOperation(
+	run: JobRun,
+	{ delay, coolDown }: Snooze,
+): Operation<'coolDown'> | null {
 	if (!coolDown) return null;
 	const groupKey = coolDown === 'group' ? run.groupKey : '';
 	return { action: 'coolDown', run, queue: run.queueName, delay, groupKey };

@@ -1,9 +1,9 @@
 // Rejects unknown options, and suggests what the caller probably meant.
 
-import { refuse } from './values';
+import { throwInvalid } from './values';
 
 // Names from BullMQ and other queues. The first alternative that the call accepts is suggested.
-const ALTERNATIVES = new Map(
+const OPTION_ALIASES = new Map(
 	Object.entries({
 		attempts: ['maxAttempts'],
 		retries: ['maxAttempts'],
@@ -34,10 +34,10 @@ const ALTERNATIVES = new Map(
 	}),
 );
 
-const queueSetting = (name: string) => `Set the queue's "${name}" with createQueue().`;
+const queueSettingHint = (name: string) => `Set the queue's "${name}" with createQueue().`;
 
 // BullMQ options whose counterpart belongs to another call.
-const ADVICE = new Map(
+const OPTION_HINTS = new Map(
 	Object.entries({
 		autorun: 'A worker starts only when you call run().',
 		backoff: `Pass a "backoff" function to defineJob(), or a strategy to createQueue().`,
@@ -46,12 +46,12 @@ const ADVICE = new Map(
 		defaultJobOptions: 'Pass job defaults directly to defineJob().',
 		parent: 'Enqueue the parent with "after", or use openBatch().',
 		repeat: 'Call schedule() on the job definition.',
-		limiter: queueSetting('rateLimit'),
-		lockDuration: queueSetting('lease'),
-		maxStalledCount: queueSetting('onCrash'),
-		removeOnComplete: queueSetting('keepCompleted'),
-		removeOnFail: queueSetting('keepDead'),
-		sizeLimit: queueSetting('maxPayloadBytes'),
+		limiter: queueSettingHint('rateLimit'),
+		lockDuration: queueSettingHint('lease'),
+		maxStalledCount: queueSettingHint('onCrash'),
+		removeOnComplete: queueSettingHint('keepCompleted'),
+		removeOnFail: queueSettingHint('keepDead'),
+		sizeLimit: queueSettingHint('maxPayloadBytes'),
 	}),
 );
 
@@ -59,23 +59,26 @@ const normalize = (name: string) => name.toLowerCase().replace(/[-_]/g, '');
 
 // Returns the name, and the name without each of its letters. Two names have one of these in common
 // if they differ by a missing, extra, wrong or misplaced letter.
-function spellings(name: string): string[] {
-	const plain = normalize(name);
-	return [plain, ...Array.from(plain, (_, i) => plain.slice(0, i) + plain.slice(i + 1))];
+function spellingVariants(name: string): string[] {
+	const normalized = normalize(name);
+	return [
+		normalized,
+		...Array.from(normalized, (_, i) => normalized.slice(0, i) + normalized.slice(i + 1)),
+	];
 }
 
-function hintFor(option: string, known: readonly string[]): string {
-	const typed = spellings(option);
-	const meant =
+function optionHint(option: string, known: readonly string[]): string {
+	const typed = spellingVariants(option);
+	const suggestion =
 		known.find((name) => normalize(name) === normalize(option)) ??
-		ALTERNATIVES.get(option)?.find((name) => known.includes(name)) ??
-		known.find((name) => spellings(name).some((spelling) => typed.includes(spelling)));
-	if (meant) return `Did you mean "${meant}"?`;
-	return ADVICE.get(option) ?? `Valid options: ${known.join(', ')}`;
+		OPTION_ALIASES.get(option)?.find((name) => known.includes(name)) ??
+		known.find((name) => spellingVariants(name).some((spelling) => typed.includes(spelling)));
+	if (suggestion) return `Did you mean "${suggestion}"?`;
+	return OPTION_HINTS.get(option) ?? `Valid options: ${known.join(', ')}`;
 }
 
-export function unknownOption(option: string, known: readonly string[]): TypeError {
-	return new TypeError(`unknown option "${option}". ${hintFor(option, known)}`);
+export function unknownOptionError(option: string, known: readonly string[]): TypeError {
+	return new TypeError(`unknown option "${option}". ${optionHint(option, known)}`);
 }
 
 export function checkObject(options: unknown): asserts options is object {
@@ -85,7 +88,7 @@ export function checkObject(options: unknown): asserts options is object {
 		Symbol.iterator in options ||
 		options instanceof Date
 	) {
-		refuse(options, 'options', 'an object');
+		throwInvalid(options, 'options', 'an object');
 	}
 }
 
@@ -97,5 +100,5 @@ export function checkOptions<Options extends object>(
 	checkObject(options);
 	const names: readonly string[] = known;
 	const option = Object.keys(options).find((name) => !names.includes(name));
-	if (option !== undefined) throw unknownOption(option, known);
+	if (option !== undefined) throw unknownOptionError(option, known);
 }

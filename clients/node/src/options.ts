@@ -1,29 +1,37 @@
 // The options of calls, and how they become arguments of SQL functions.
 
 import type { SqlValue } from './database';
-import { stringify, storable } from './json';
-import { checkObject, unknownOption } from './option-names';
-import { refuse, text, integer, boolean, interval, time, arrayOf } from './values';
+import { stringify, ensureStorable } from './json';
+import { checkObject, unknownOptionError } from './option-names';
+import {
+	throwInvalid,
+	textParam,
+	integerParam,
+	booleanParam,
+	intervalParam,
+	timestampParam,
+	arrayConverter,
+} from './values';
 
-function jsonb(value: unknown, option: string): string {
-	return storable(stringify(value) ?? refuse(value, option, 'a JSON value'), option);
+function jsonbParam(value: unknown, option: string): string {
+	return ensureStorable(stringify(value) ?? throwInvalid(value, option, 'a JSON value'), option);
 }
 
 // How a value of each type of SQL becomes text.
-const TO_TEXT = {
-	text,
-	int: integer,
-	bigint: integer,
-	boolean,
-	interval,
-	timestamptz: time,
-	jsonb,
-	'text[]': arrayOf(text),
-	'int[]': arrayOf(integer),
-	'bigint[]': arrayOf(integer),
+const PARAM_CONVERTERS = {
+	text: textParam,
+	int: integerParam,
+	bigint: integerParam,
+	boolean: booleanParam,
+	interval: intervalParam,
+	timestamptz: timestampParam,
+	jsonb: jsonbParam,
+	'text[]': arrayConverter(textParam),
+	'int[]': arrayConverter(integerParam),
+	'bigint[]': arrayConverter(integerParam),
 };
 
-type SqlType = keyof typeof TO_TEXT;
+type SqlType = keyof typeof PARAM_CONVERTERS;
 
 // Maps each option of a call to its SQL argument.
 export type OptionTable = Record<string, [name: string, type: SqlType]>;
@@ -31,7 +39,7 @@ export type OptionTable = Record<string, [name: string, type: SqlType]>;
 type SqlArgument = [name: string, type: SqlType, text: string];
 
 // Takes the options by their types. Gives each one the name of its SQL argument, and its type.
-export function optionsOf(byType: Partial<Record<SqlType, string[]>>): OptionTable {
+export function defineOptions(byType: Partial<Record<SqlType, string[]>>): OptionTable {
 	const sqlName = (option: string) =>
 		option.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 	return Object.fromEntries(
@@ -41,7 +49,7 @@ export function optionsOf(byType: Partial<Record<SqlType, string[]>>): OptionTab
 	);
 }
 
-export const ENQUEUE = optionsOf({
+export const ENQUEUE_OPTIONS = defineOptions({
 	int: ['priority', 'maxAttempts', 'cost'],
 	interval: ['delay', 'timeout', 'expiresIn', 'uniqueFor', 'maxDelay', 'groupLease'],
 	timestamptz: ['runAt'],
@@ -53,7 +61,7 @@ export const ENQUEUE = optionsOf({
 	'bigint[]': ['after'],
 });
 
-export const SCHEDULE = optionsOf({
+export const SCHEDULE_OPTIONS = defineOptions({
 	text: ['name', 'timezone', 'missed', 'overlap', 'groupKey', 'onConflict'],
 	int: ['priority', 'maxAttempts', 'cost'],
 	interval: ['timeout', 'expiresIn', 'jitter'],
@@ -62,7 +70,7 @@ export const SCHEDULE = optionsOf({
 });
 
 // A test compares these with the arguments of jobq.create_queue().
-export const QUEUE = optionsOf({
+export const QUEUE_OPTIONS = defineOptions({
 	int: [
 		...['maxAttempts', 'concurrency', 'groupConcurrency', 'rateLimit', 'rateBurst'],
 		...['groupRateLimit', 'maxPayloadBytes', 'isolateAbove', 'alertDead'],
@@ -80,18 +88,18 @@ export const QUEUE = optionsOf({
 });
 
 // Returns the options that are given, each as [the name of the SQL argument, its type, its text].
-export function argumentsOf(options: object, known: OptionTable): SqlArgument[] {
-	const given = Object.entries(options).filter(([, value]) => value !== undefined);
-	return given.flatMap(([option, value]: [string, unknown]) => {
-		if (!Object.hasOwn(known, option)) throw unknownOption(option, Object.keys(known));
+export function toSqlArguments(options: object, known: OptionTable): SqlArgument[] {
+	const entries = Object.entries(options).filter(([, value]) => value !== undefined);
+	return entries.flatMap(([option, value]: [string, unknown]) => {
+		if (!Object.hasOwn(known, option)) throw unknownOptionError(option, Object.keys(known));
 		const [name, type] = known[option];
-		return value === null ? [] : [[name, type, TO_TEXT[type](value, option)]];
+		return value === null ? [] : [[name, type, PARAM_CONVERTERS[type](value, option)]];
 	});
 }
 
 // Throws unless the options are an object without null values. For calls in which an ignored option
 // would affect more jobs than intended, or keep a value that the caller meant to clear.
-export function refuseNull(options: unknown): void {
+export function rejectNullOptions(options: unknown): void {
 	checkObject(options);
 	for (const [option, value] of Object.entries(options)) {
 		if (value === null) throw new TypeError(`${option} cannot be null: omit it instead`);
@@ -99,7 +107,7 @@ export function refuseNull(options: unknown): void {
 }
 
 // Appends the options that are given to the arguments of a call, as "name => $n".
-export function callWith(
+export function appendNamedArguments(
 	args: string,
 	values: SqlValue[],
 	options: object,
@@ -107,7 +115,7 @@ export function callWith(
 ): string {
 	checkObject(options);
 	let call = args;
-	for (const [name, type, value] of argumentsOf(options, known)) {
+	for (const [name, type, value] of toSqlArguments(options, known)) {
 		values.push(value);
 		call += `, ${name} => $${values.length}::text::${type}`;
 	}
@@ -116,16 +124,17 @@ export function callWith(
 
 // Returns the options of one job that are given, as the object that jobq._enqueue() and
 // jobq.spawn() take.
-export function describeJob({
+export function encodeJobOptions({
 	headers,
 	...options
 }: {
 	headers?: unknown;
 }): Record<string, unknown> {
 	// Half of a surrogate pair is replaced, as drivers do it. The server would refuse its escape.
-	const member = ([name, , value]: SqlArgument) => [name, Buffer.from(value).toString()] as const;
-	const given = argumentsOf(options, ENQUEUE).map(member);
-	if (headers == null) return Object.fromEntries(given);
-	jsonb(headers, 'headers'); // validates them
-	return { ...Object.fromEntries(given), headers };
+	const toEntry = ([name, , value]: SqlArgument) =>
+		[name, Buffer.from(value).toString()] as const;
+	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
+	if (headers == null) return Object.fromEntries(entries);
+	jsonbParam(headers, 'headers'); // validates them
+	return { ...Object.fromEntries(entries), headers };
 }

@@ -2,30 +2,32 @@
 
 import { checkOptions } from './option-names';
 import type { Interval, MaybeObject, Unchecked } from './types';
-import { isError, refuse, interval } from './values';
+import { isError, throwInvalid, intervalParam } from './values';
 
-const KIND = Symbol.for('jobq.error');
+const ERROR_BRAND = Symbol.for('jobq.error');
 
 // Returns the base for one class of errors. A process can have several copies of this library, as
 // in the bundles of Next.js. So instanceof does not look at the prototype, but at the kind, which
 // is the same in all copies. For a subclass of the application it works as usual.
-function errorOfKind(kind: string): new (message?: string, options?: { cause?: unknown }) => Error {
+function brandedErrorClass(
+	kind: string,
+): new (message?: string, options?: { cause?: unknown }) => Error {
 	return class Base extends Error {
 		name = kind;
 
-		get [KIND]() {
+		get [ERROR_BRAND]() {
 			return kind;
 		}
 
 		static [Symbol.hasInstance](value: MaybeObject) {
-			if (Object.getPrototypeOf(this) === Base) return value?.[KIND] === kind;
+			if (Object.getPrototypeOf(this) === Base) return value?.[ERROR_BRAND] === kind;
 			return Function.prototype[Symbol.hasInstance].call(this, value);
 		}
 	};
 }
 
 // The arguments of Error for a reason, which can be a text or anything that was thrown.
-function because(reason: unknown): [message: string, options?: ErrorOptions] {
+function toErrorArguments(reason: unknown): [message: string, options?: ErrorOptions] {
 	if (typeof reason !== 'object' || reason === null) return [reason as string];
 	return [(reason as Partial<Error>).message ?? 'the handler gave up', { cause: reason }];
 }
@@ -35,15 +37,15 @@ interface SnoozeOptions {
 	coolDown?: 'queue' | 'group';
 }
 
-function snoozeOptions(given: SnoozeOptions | string | Error): SnoozeOptions {
-	if (typeof given === 'string') return { reason: given };
-	if (isError(given)) return { reason: given.message };
-	checkOptions(given, ['reason', 'coolDown']);
-	return given;
+function normalizeSnoozeOptions(options: SnoozeOptions | string | Error): SnoozeOptions {
+	if (typeof options === 'string') return { reason: options };
+	if (isError(options)) return { reason: options.message };
+	checkOptions(options, ['reason', 'coolDown']);
+	return options;
 }
 
 /** Throw this from a handler to run the job later, without using an attempt. */
-export class Snooze extends errorOfKind('Snooze') {
+export class Snooze extends brandedErrorClass('Snooze') {
 	declare private readonly brand: never; // keeps TypeScript from accepting any Error as a Snooze
 	/** @internal */
 	readonly reason: string | null;
@@ -68,22 +70,22 @@ export class Snooze extends errorOfKind('Snooze') {
 	 *   the delay, for at most a day.
 	 */
 	constructor(delay: Interval, options: { reason?: string; coolDown?: 'queue' | 'group' });
-	constructor(delay: Interval, options: SnoozeOptions | string = {}, ...more: unknown[]) {
-		const { reason = null, coolDown = null } = snoozeOptions(options);
+	constructor(delay: Interval, options: SnoozeOptions | string = {}, ...extra: unknown[]) {
+		const { reason = null, coolDown = null } = normalizeSnoozeOptions(options);
 		super(reason ?? 'snoozed');
-		if (more.length > 0)
+		if (extra.length > 0)
 			throw new TypeError('too many arguments: use new Snooze(delay, { reason, coolDown })');
 		if (![null, 'queue', 'group'].includes(coolDown)) {
-			refuse(coolDown, 'coolDown', "'queue' or 'group'");
+			throwInvalid(coolDown, 'coolDown', "'queue' or 'group'");
 		}
 		this.reason = reason === null ? null : this.message;
 		this.coolDown = coolDown;
-		this.delay = interval(delay, 'the Snooze delay');
+		this.delay = intervalParam(delay, 'the Snooze delay');
 	}
 }
 
 // Returns what a handler has thrown, or a TypeError if that asks for something impossible.
-export function checkedOutcome(run: { groupKey: string | null }, error: unknown): unknown {
+export function validateOutcome(run: { groupKey: string | null }, error: unknown): unknown {
 	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
 		return error;
 	}
@@ -91,7 +93,7 @@ export function checkedOutcome(run: { groupKey: string | null }, error: unknown)
 }
 
 /** Throw this from a handler to mark the job dead, skipping any remaining attempts. */
-export class Discard extends errorOfKind('Discard') {
+export class Discard extends brandedErrorClass('Discard') {
 	declare private readonly brand: never;
 
 	/**
@@ -100,7 +102,7 @@ export class Discard extends errorOfKind('Discard') {
 	 * @param reason - Stored as the job's error.
 	 */
 	constructor(reason: string | Error) {
-		super(...because(reason));
+		super(...toErrorArguments(reason));
 	}
 }
 
@@ -109,7 +111,7 @@ export class Discard extends errorOfKind('Discard') {
  *
  * It overrides any backoff. If this was the last attempt, the job is marked dead.
  */
-export class RetryIn extends errorOfKind('RetryIn') {
+export class RetryIn extends brandedErrorClass('RetryIn') {
 	declare private readonly brand: never;
 	/** @internal */
 	readonly delay: string;
@@ -124,13 +126,13 @@ export class RetryIn extends errorOfKind('RetryIn') {
 	constructor(
 		delay: Interval,
 		error: unknown = 'the handler requested a retry',
-		...more: unknown[]
+		...extra: unknown[]
 	) {
-		super(...because(error));
-		if (more.length > 0 || ((error as MaybeObject)?.coolDown && !isError(error))) {
+		super(...toErrorArguments(error));
+		if (extra.length > 0 || ((error as MaybeObject)?.coolDown && !isError(error))) {
 			throw new TypeError('RetryIn does not accept options: for a coolDown, use Snooze');
 		}
-		this.delay = interval(delay, 'the RetryIn delay');
+		this.delay = intervalParam(delay, 'the RetryIn delay');
 	}
 }
 
@@ -159,16 +161,16 @@ export interface Child {
 }
 
 /** Thrown by `job.run()` and `job.runMany()` when a child job finishes without completing. */
-export class ChildFailed extends errorOfKind('ChildFailed') {
+export class ChildFailed extends brandedErrorClass('ChildFailed') {
 	/** Every child's outcome in payload order, including the results of those that completed. */
 	children: Child[];
 
 	/** @internal */
 	constructor(name: string, children: Child[]) {
 		const [first, ...others] = children.filter(({ state }) => state !== 'completed');
-		const why = first.error ? `: ${first.error.split('\n')[0]}` : '';
-		const more = others.length > 0 ? ` (and ${others.length} more)` : '';
-		super(`child ${first.id} (${name}) is ${first.state}${why}${more}`);
+		const reason = first.error ? `: ${first.error.split('\n')[0]}` : '';
+		const extra = others.length > 0 ? ` (and ${others.length} more)` : '';
+		super(`child ${first.id} (${name}) is ${first.state}${reason}${extra}`);
 		this.children = children;
 	}
 }
@@ -184,7 +186,7 @@ const LEASE_ENDED_MESSAGES: Record<string, string> = {
 
 // Ends the handler of a job whose lease has ended, because the job is suspended or belongs to
 // another worker.
-export class LeaseEnded extends errorOfKind('LeaseEnded') {
+export class LeaseEnded extends brandedErrorClass('LeaseEnded') {
 	constructor(reason: string | null) {
 		const message =
 			reason === null
@@ -199,7 +201,7 @@ export class LeaseEnded extends errorOfKind('LeaseEnded') {
  *
  * Those handlers are still running, so exit the process and let your supervisor restart it.
  */
-export class Stuck extends errorOfKind('Stuck') {
+export class Stuck extends brandedErrorClass('Stuck') {
 	/** @internal */
 	constructor(queue: string) {
 		super(

@@ -1,25 +1,25 @@
 // Runs a handler without a database.
 
-import { checkpointText } from './checkpoint';
-import { resultsOf, checkChildren } from './children';
+import { serializeCheckpoint } from './checkpoint';
+import { childResults, checkChildArguments } from './children';
 import type { Definition, PerformOptions } from './definition';
 import type { ChildOptions } from './enqueue-options';
-import { finished } from './finished';
+import { resolveResult } from './resolve-result';
 import type { Handler, InternalDefinition } from './handlers';
 import type { Job } from './job';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
-import { lineText, checkCost } from './notes';
+import { serializeLogLine, checkCost } from './updates';
 import { checkOptions } from './option-names';
-import { describeJob } from './options';
+import { encodeJobOptions } from './options';
 import type { Child } from './outcomes';
-import { checkStep, runStep, onceByName } from './step-names';
+import { checkStepArguments, runStep, withUniqueStepName } from './step-names';
 import { storeStep } from './step-result';
 import type { Unchecked } from './types';
-import { refuse } from './values';
-import { onlyWait, suspend, type Signal, type SuspendOptions } from './waits';
+import { throwInvalid } from './values';
+import { withExclusiveWait, suspend, type Signal, type SuspendOptions } from './waits';
 
-const OPTIONS = [
+const PERFORM_OPTIONS = [
 	'attempt',
 	'maxAttempts',
 	'priority',
@@ -33,7 +33,7 @@ const OPTIONS = [
 	'tx',
 ] as const;
 
-function missingTx() {
+function throwMissingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
 }
 
@@ -53,7 +53,7 @@ class TestJob implements Job {
 	#onCheckpoint;
 	#steps;
 	#signals;
-	#unread: (readonly [name: string, payload: unknown])[];
+	#unreadSignals: (readonly [name: string, payload: unknown])[];
 	#tx;
 
 	constructor(
@@ -74,7 +74,7 @@ class TestJob implements Job {
 		}: PerformOptions<unknown>,
 	) {
 		if (typeof signal?.aborted !== 'boolean') {
-			refuse(
+			throwInvalid(
 				signal,
 				'signal',
 				'an AbortSignal (to supply payloads for suspend(), use the signals option)',
@@ -88,18 +88,18 @@ class TestJob implements Job {
 		this.enqueuedAt = enqueuedAt;
 		this.headers = headers;
 		this.signal = signal;
-		if (checkpoint !== undefined) this.checkpoint = json.parse(checkpointText(checkpoint));
+		if (checkpoint !== undefined) this.checkpoint = json.parse(serializeCheckpoint(checkpoint));
 		this.#onCheckpoint = onCheckpoint;
 		this.#steps = { ...steps };
 		this.#signals = signals;
-		this.#unread = Symbol.iterator in signals ? [...signals] : Object.entries(signals);
+		this.#unreadSignals = Symbol.iterator in signals ? [...signals] : Object.entries(signals);
 		this.#tx = tx;
 	}
 
 	progress() {}
 
 	log(...values: unknown[]): void {
-		lineText(values);
+		serializeLogLine(values);
 	}
 
 	setCost(cost: number): void {
@@ -107,8 +107,10 @@ class TestJob implements Job {
 	}
 
 	async step<Result>(name: string, run: () => unknown): Promise<Result> {
-		checkStep(name, run);
-		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
+		checkStepArguments(name, run);
+		return withUniqueStepName(this, name, (fullName) =>
+			this.#step(fullName, run),
+		) as Promise<Result>;
 	}
 
 	async #step(name: string, run: () => unknown): Promise<unknown> {
@@ -120,19 +122,19 @@ class TestJob implements Job {
 	}
 
 	async saveCheckpoint(...values: unknown[]): Promise<void> {
-		this.checkpoint = json.parse(checkpointText(...values));
+		this.checkpoint = json.parse(serializeCheckpoint(...values));
 		this.#onCheckpoint?.(structuredClone(this.checkpoint));
 	}
 
 	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {
-		return suspend(this, name, options, (_, { anyOf }) => this.#signal(anyOf));
+		return suspend(this, name, options, (_, { anyOf }) => this.#takeSignal(anyOf));
 	}
 
 	// The signals have come in the order in which they were given.
-	#signal(anyOf: readonly string[]): Signal | null {
-		const position = this.#unread.findIndex(([name]) => anyOf.includes(name));
+	#takeSignal(anyOf: readonly string[]): Signal | null {
+		const position = this.#unreadSignals.findIndex(([name]) => anyOf.includes(name));
 		if (position < 0) return null;
-		const [[name, payload = null]] = this.#unread.splice(position, 1);
+		const [[name, payload = null]] = this.#unreadSignals.splice(position, 1);
 		return { name, payload };
 	}
 
@@ -151,30 +153,33 @@ class TestJob implements Job {
 		payloads: Payload[],
 		options: ChildOptions = {},
 	): Promise<Jsonified<Result>[]> {
-		checkChildren(step, child, payloads, options);
-		describeJob(options); // this checks them
+		checkChildArguments(step, child, payloads, options);
+		encodeJobOptions(options); // this checks them
 		const wait = () => this.#runChildren(child, payloads);
-		return resultsOf<Result>(child, await onceByName(this, step, () => onlyWait(this, wait)));
+		return childResults<Result>(
+			child,
+			await withUniqueStepName(this, step, () => withExclusiveWait(this, wait)),
+		);
 	}
 
 	// Performs the children one after the other, with one attempt.
 	async #runChildren(child: Definition, payloads: unknown[]): Promise<Child[]> {
-		handlerOf(child);
+		requireHandler(child);
 		const options = { signals: this.#signals, tx: this.#tx };
 		const children: Child[] = [];
 		for (const payload of payloads) {
-			const end = await perform(child, payload, options).then(
+			const outcome = await perform(child, payload, options).then(
 				(value) => ({ result: json.parse(json.stringify(value ?? null)!) }),
 				(error) => ({ state: 'dead' as const, error: String(error) }),
 			);
-			children.push({ id: '0', state: 'completed', result: null, error: null, ...end });
+			children.push({ id: '0', state: 'completed', result: null, error: null, ...outcome });
 		}
 		return children;
 	}
 }
 
 // The handler that a worker of the application has given to the definition.
-export function handlerOf(definition: Definition): Handler {
+export function requireHandler(definition: Definition): Handler {
 	const { handler } = definition as InternalDefinition;
 	if (handler) return handler;
 	throw new Error(
@@ -188,10 +193,12 @@ export async function perform(
 	payload: unknown,
 	options: PerformOptions<unknown> = {},
 ): Promise<unknown> {
-	checkOptions(options, OPTIONS);
-	const handler = handlerOf(definition);
-	const sent = json.parse(json.storable(json.payloadText(definition, payload), 'payload'));
-	const value = definition.parse ? definition.parse(sent) : sent;
-	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
-	return finished(handler.run(value, new TestJob(definition, sent, options), tx));
+	checkOptions(options, PERFORM_OPTIONS);
+	const handler = requireHandler(definition);
+	const jsonPayload = json.parse(
+		json.ensureStorable(json.serializePayload(definition, payload), 'payload'),
+	);
+	const value = definition.parse ? definition.parse(jsonPayload) : jsonPayload;
+	const tx = options.tx ?? (handler.tx && new Proxy(throwMissingTx, { get: throwMissingTx }));
+	return resolveResult(handler.run(value, new TestJob(definition, jsonPayload, options), tx));
 }

@@ -4,26 +4,26 @@
 
 import { setTimeout } from 'timers';
 import type { Operation } from './operations';
-import type { Run } from './run';
+import type { JobRun } from './run';
 
 export interface PostponedLease {
 	key: string;
 	operations: Operation[];
 	round: number;
-	patientRound: number; // the next try that waits for the lock
+	nextBlockingRound: number; // the next try that waits for the lock
 }
 
-const FIRST_WAIT = 250; // for a lock, when something is sent for the first time
-export const NO_WAIT = 1;
-export const FIRST_TRY = 0; // leaves the choice to lockTimeout()
+const INITIAL_LOCK_TIMEOUT_MS = 250; // for a lock, when something is sent for the first time
+export const MIN_LOCK_TIMEOUT_MS = 1;
+export const AUTO_LOCK_TIMEOUT = 0; // leaves the choice to lockTimeout()
 
 // The same for all jobs whose results must keep their order.
-const leaseOf = (run: Run) => (run.groupKey === null ? run.id : `${run.token} ${run.groupKey}`);
+const leaseKey = (run: JobRun) => (run.groupKey === null ? run.id : `${run.token} ${run.groupKey}`);
 
-export class Postponed {
+export class PostponedOperations {
 	#leases = new Map<string, PostponedLease>();
-	#patientAt = 0;
-	lockedAt = -Infinity; // when a call has last met a lock
+	#nextBlockingAt = 0;
+	lastLockConflictAt = -Infinity; // when a call has last met a lock
 	#onDue;
 
 	// onDue(lease) is called when it is time for resend(lease).
@@ -33,9 +33,11 @@ export class Postponed {
 
 	// Returns how long the next call waits for a lock. One transaction can lock many jobs, so first
 	// tries do not wait for a second after a call has met a lock.
-	lockTimeout(wait: number): number {
-		if (wait !== FIRST_TRY) return wait;
-		return performance.now() - this.lockedAt < 1000 ? NO_WAIT : FIRST_WAIT;
+	lockTimeout(requested: number): number {
+		if (requested !== AUTO_LOCK_TIMEOUT) return requested;
+		return performance.now() - this.lastLockConflictAt < 1000
+			? MIN_LOCK_TIMEOUT_MS
+			: INITIAL_LOCK_TIMEOUT_MS;
 	}
 
 	get isEmpty() {
@@ -43,34 +45,34 @@ export class Postponed {
 	}
 
 	// Whether any operation of the job's lease is postponed.
-	has(run: Run): boolean {
-		return Boolean(this.#leases.get(leaseOf(run))?.operations.length);
+	has(run: JobRun): boolean {
+		return Boolean(this.#leases.get(leaseKey(run))?.operations.length);
 	}
 
 	add(operation: Operation): void {
-		const key = leaseOf(operation.run);
+		const key = leaseKey(operation.run);
 		let lease = this.#leases.get(key);
 		if (lease === undefined) {
-			lease = { key, operations: [], round: 1, patientRound: 1 };
+			lease = { key, operations: [], round: 1, nextBlockingRound: 1 };
 			this.#leases.set(key, lease);
-			this.#plan(lease);
+			this.#scheduleRetry(lease);
 		}
 		lease.operations.push(operation);
 	}
 
-	#plan(lease: PostponedLease): void {
+	#scheduleRetry(lease: PostponedLease): void {
 		setTimeout(() => this.#onDue(lease), Math.min(100 * lease.round, 1000)).unref();
 	}
 
 	// Removes the job's postponed log lines and costs, and returns those operations.
-	takeNotes(run: Run): Operation[] {
-		const lease = this.#leases.get(leaseOf(run));
+	takeUpdates(run: JobRun): Operation[] {
+		const lease = this.#leases.get(leaseKey(run));
 		if (lease === undefined) return [];
-		const isNote = (operation: Operation) =>
-			operation.run === run && operation.action === 'note';
-		const notes = lease.operations.filter(isNote);
-		lease.operations = lease.operations.filter((operation) => !isNote(operation));
-		return notes;
+		const isUpdate = (operation: Operation) =>
+			operation.run === run && operation.action === 'update';
+		const updates = lease.operations.filter(isUpdate);
+		lease.operations = lease.operations.filter((operation) => !isUpdate(operation));
+		return updates;
 	}
 
 	// Passes a lease's operations to send(operations, wait), which can postpone them again.
@@ -78,21 +80,22 @@ export class Postponed {
 	// Most tries don't wait for the lock. But a stream of short transactions can keep a job locked
 	// continuously, so tries 1, 2, 4 and so on do wait. However many jobs are locked, those tries
 	// take at most a fifth of the connection's time.
-	async resend(
+	async retry(
 		lease: PostponedLease,
-		send: (operations: Operation[], wait: number) => Promise<void>,
+		send: (operations: Operation[], lockTimeout: number) => Promise<void>,
 	): Promise<void> {
 		const operations = lease.operations.splice(0);
 		const round = lease.round++;
 		const start = performance.now();
-		if (round < lease.patientRound || start < this.#patientAt) await send(operations, NO_WAIT);
+		if (round < lease.nextBlockingRound || start < this.#nextBlockingAt)
+			await send(operations, MIN_LOCK_TIMEOUT_MS);
 		else {
-			lease.patientRound = 2 * round;
-			const wait = Math.min(125 * round, 5000);
-			await send(operations, wait);
-			this.#patientAt = start + 5 * Math.min(performance.now() - start, wait);
+			lease.nextBlockingRound = 2 * round;
+			const lockTimeout = Math.min(125 * round, 5000);
+			await send(operations, lockTimeout);
+			this.#nextBlockingAt = start + 5 * Math.min(performance.now() - start, lockTimeout);
 		}
-		if (lease.operations.length > 0) this.#plan(lease);
+		if (lease.operations.length > 0) this.#scheduleRetry(lease);
 		else this.#leases.delete(lease.key);
 	}
 }

@@ -9,36 +9,36 @@ import type { Socket } from 'net';
 import * as path from 'path';
 import { fileURLToPath } from 'url';
 import { serialize, deserialize } from 'v8';
-import { AS_CHILD } from './child';
+import { CHILD_PROCESS_ARG } from './child';
 import {
 	JOB_FIELDS,
 	type ChildMessage,
 	type JobFields,
-	type PackedStep,
+	type SerializedStep,
 	type RemoteJob,
-	type Tagged,
+	type TaggedMessage,
 	type WorkerMessage,
 } from './child-protocol';
-import { HAS_STEP, AWAIT, type ParentJob } from './children';
-import { pack, unpack } from './error-copy';
+import { HAS_STEP, AWAIT_CHILDREN, type ParentJob } from './children';
+import { serializeError, deserializeError } from './error-serialization';
 import type { HandlerFunction } from './handlers';
 import type { Job, AbortReason } from './job';
 import * as json from './json';
-import { STDIO, LIFELINE, EXIT_WITHIN } from './lifeline';
+import { CHILD_STDIO, WATCHDOG_FD, EXIT_TIMEOUT_MS } from './watchdog';
 import { MAX_MEMORY } from './limits';
 import { Snooze } from './outcomes';
-import { unserializable } from './step-result';
+import { unserializableValue } from './step-result';
 import type { MaybeObject, Resolvers, Unchecked } from './types';
-import { refuse } from './values';
+import { throwInvalid } from './values';
 
-const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
-const LONGEST_IDLE = 60000;
-const LONGEST_START = 30000; // until the file calls serveHandler()
+const KILL_GRACE_MS = 2000; // what a handler has after its abort; less than a stopping worker waits
+const IDLE_TIMEOUT_MS = 60000;
+const STARTUP_TIMEOUT_MS = 30000; // until the file calls serveHandler()
 
 // The method of a handler with which a worker lets a job wait for its process. The symbols are
 // global, because the two can come from different copies of the library.
 export const WITH_PROCESS = Symbol.for('jobq.withProcess');
-export const NOT_BEGUN = Symbol.for('jobq.notBegun'); // returned if the job waited too long
+export const NOT_STARTED = Symbol.for('jobq.notBegun'); // returned if the job waited too long
 
 /** @internal */
 export type ProcessHandler = HandlerFunction & {
@@ -51,14 +51,16 @@ export type ProcessHandler = HandlerFunction & {
 
 // With these options of Node.js, a child would run something else than its file, or ask for the
 // port of the worker's debugger. It gets all others, such as a loader for TypeScript.
-const NOT_FOR_CHILDREN = /^(-e|-pe?|--(eval|print|input-type|test|(inspect|watch)[\w-]*))(=|$)/;
+const PARENT_ONLY_FLAGS = /^(-e|-pe?|--(eval|print|input-type|test|(inspect|watch)[\w-]*))(=|$)/;
 
 // Returns a value that serializes, or fails to, just as the step's result did in the child.
-function unpackStep(packed: PackedStep): unknown {
-	return 'text' in packed ? json.parse(packed.text) : unserializable(unpack(packed.error));
+function deserializeStep(serialized: SerializedStep): unknown {
+	return 'text' in serialized
+		? json.parse(serialized.text)
+		: unserializableValue(deserializeError(serialized.error));
 }
 
-function fieldsOf(job: Job): JobFields {
+function pickJobFields(job: Job): JobFields {
 	return Object.fromEntries(JOB_FIELDS.map((name) => [name, job[name]])) as JobFields;
 }
 
@@ -68,88 +70,89 @@ function remoteJob(job: ParentJob): RemoteJob {
 		log: (value) => job.log(value),
 		setCost: (cost) => job.setCost(cost),
 		suspend: (name, options) => job.suspend(name, options),
-		step: (name, packed) => job.step(name, () => unpackStep(packed!)),
+		step: (name, serialized) => job.step(name, () => deserializeStep(serialized!)),
 		saveCheckpoint: (text) => job.saveCheckpoint(json.parse(text)),
 		hasStep: async (name) => job[HAS_STEP](name),
-		await: (...args) => job[AWAIT](...args),
+		await: (...args) => job[AWAIT_CHILDREN](...args),
 	};
 }
 
-function optionsOfChild() {
+function childExecArgv() {
 	let keep = true;
-	return process.execArgv.filter((word) => {
+	return process.execArgv.filter((arg) => {
 		// Any other word is the value of the option before it.
-		if (word.startsWith('-')) keep = !NOT_FOR_CHILDREN.test(word);
+		if (arg.startsWith('-')) keep = !PARENT_ONLY_FLAGS.test(arg);
 		return keep;
 	});
 }
 
 // Only serveHandler() makes a process end with its worker, so the worker kills those before it.
-const starting = new Set<Child>();
-const killStarting = () => starting.forEach((child) => child.kill());
+const startingChildren = new Set<HandlerProcess>();
+const killStartingChildren = () => startingChildren.forEach((child) => child.kill());
 
-class Child {
+class HandlerProcess {
 	alive = true;
 	idleTimer?: NodeJS.Timeout;
-	stoppedAtStart = false;
-	tooLarge = false; // it exceeded maxMemory after a job
+	killedDuringStartup = false;
+	overMemoryLimit = false; // it exceeded maxMemory after a job
 	#file;
-	#followsStopped;
+	#previousWasKilled;
 	#process;
-	#server: string | null = null; // the id in its messages, once it has called serveHandler()
+	#serverId: string | null = null; // the id in its messages, once it has called serveHandler()
 	#startTimer;
 	#onStarted: (() => void) | null = null;
 	#error: unknown = null; // why it has ended
 	#job: Job | null = null;
-	#settle: Resolvers<unknown> | null = null; // of the promise of run()
+	#pendingRun: Resolvers<unknown> | null = null; // of the promise of run()
 
-	constructor(file: string, followsStopped: boolean) {
+	constructor(file: string, previousWasKilled: boolean) {
 		this.#file = file;
-		this.#followsStopped = followsStopped;
+		this.#previousWasKilled = previousWasKilled;
 		// In a process group of its own, so that kill() also ends what the handler has started.
 		const detached = process.platform !== 'win32';
 		const options = {
 			serialization: 'advanced' as const,
 			detached,
-			execArgv: optionsOfChild(),
+			execArgv: childExecArgv(),
 		};
-		this.#process = fork(file, [AS_CHILD], { ...options, stdio: STDIO })
-			.on('message', (message) => this.#hear(message as Tagged<ChildMessage>))
-			.on('error', (error) => this.#ended(error))
-			.on('exit', (status, signal) => this.#exited(status, signal));
+		this.#process = fork(file, [CHILD_PROCESS_ARG], { ...options, stdio: CHILD_STDIO })
+			.on('message', (message) => this.#handleMessage(message as TaggedMessage<ChildMessage>))
+			.on('error', (error) => this.#fail(error))
+			.on('exit', (status, signal) => this.#handleExit(status, signal));
 		// The pipe must not keep the worker alive. A process that failed to spawn has no pipes.
-		const lifeline = this.#process.stdio?.[LIFELINE] as Socket | undefined;
-		lifeline?.on('error', () => {}).unref?.();
-		const late = () => this.#neverServed(`ran for ${LONGEST_START / 1000} s`);
-		this.#startTimer = setTimeout(late, LONGEST_START).unref();
-		if (starting.size === 0) process.on('exit', killStarting);
-		starting.add(this);
+		const watchdogPipe = this.#process.stdio?.[WATCHDOG_FD] as Socket | undefined;
+		watchdogPipe?.on('error', () => {}).unref?.();
+		const onStartTimeout = () => this.#failStartup(`ran for ${STARTUP_TIMEOUT_MS / 1000} s`);
+		this.#startTimer = setTimeout(onStartTimeout, STARTUP_TIMEOUT_MS).unref();
+		if (startingChildren.size === 0) process.on('exit', killStartingChildren);
+		startingChildren.add(this);
 	}
 
-	get serves() {
-		return this.#server !== null;
+	get isReady() {
+		return this.#serverId !== null;
 	}
 
 	get hasFailedToStart() {
-		return !this.alive && !this.serves && !(this.#error instanceof Snooze);
+		return !this.alive && !this.isReady && !(this.#error instanceof Snooze);
 	}
 
 	// Waits until the process serves or has ended, or until the signal. Returns false if these
 	// milliseconds pass first.
-	async started(patience: number, signal: AbortSignal): Promise<boolean> {
-		if (!starting.has(this) || signal.aborted) return true;
+	async waitUntilReady(startTimeout: number, signal: AbortSignal): Promise<boolean> {
+		if (!startingChildren.has(this) || signal.aborted) return true;
 		let timer: NodeJS.Timeout | undefined;
 		try {
-			this.#keepProgramAlive(true);
+			this.#keepEventLoopAlive(true);
 			return await new Promise((resolve) => {
 				this.#onStarted = () => resolve(true);
 				signal.addEventListener('abort', this.#onStarted);
-				if (patience < LONGEST_START) timer = setTimeout(resolve, patience, false);
+				if (startTimeout < STARTUP_TIMEOUT_MS)
+					timer = setTimeout(resolve, startTimeout, false);
 			});
 		} finally {
 			clearTimeout(timer);
 			signal.removeEventListener('abort', this.#onStarted!);
-			this.#keepProgramAlive(false);
+			this.#keepEventLoopAlive(false);
 		}
 	}
 
@@ -160,35 +163,35 @@ class Child {
 		let timer: NodeJS.Timeout | undefined;
 		const abort = () => {
 			this.#send({ abort: job.signal.reason as AbortReason });
-			timer = setTimeout(() => this.kill(), KILL_AFTER);
+			timer = setTimeout(() => this.kill(), KILL_GRACE_MS);
 		};
 		try {
-			this.#keepProgramAlive(true);
+			this.#keepEventLoopAlive(true);
 			this.#job = job;
 			return await new Promise((resolve, reject) => {
-				this.#settle = { resolve, reject };
+				this.#pendingRun = { resolve, reject };
 				// Without a parse function, both payloads are one object, which is copied once.
-				this.#send({ run: fieldsOf(job), payload, maxMemory: job[MAX_MEMORY] });
+				this.#send({ run: pickJobFields(job), payload, maxMemory: job[MAX_MEMORY] });
 				job.signal.addEventListener('abort', abort);
 			});
 		} finally {
 			job.signal.removeEventListener('abort', abort);
 			clearTimeout(timer);
-			this.#job = this.#settle = null;
-			this.#keepProgramAlive(false);
+			this.#job = this.#pendingRun = null;
+			this.#keepEventLoopAlive(false);
 		}
 	}
 
 	// Lets an idle process run its exit listeners, and kills it if they take too long.
 	retire() {
 		if (this.#process.connected) this.#process.disconnect();
-		setTimeout(() => this.kill(), EXIT_WITHIN).unref();
+		setTimeout(() => this.kill(), EXIT_TIMEOUT_MS).unref();
 	}
 
 	kill() {
 		if (!this.alive) return;
 		this.alive = false;
-		this.#endStart();
+		this.#finishStartup();
 		try {
 			process.kill(-this.#process.pid!, 'SIGKILL');
 		} catch {
@@ -196,14 +199,14 @@ class Child {
 		}
 	}
 
-	#endStart() {
+	#finishStartup() {
 		clearTimeout(this.#startTimer);
-		starting.delete(this);
-		if (starting.size === 0) process.off('exit', killStarting);
+		startingChildren.delete(this);
+		if (startingChildren.size === 0) process.off('exit', killStartingChildren);
 		this.#onStarted?.();
 	}
 
-	#keepProgramAlive(keep: boolean): void {
+	#keepEventLoopAlive(keep: boolean): void {
 		for (const handle of [this.#process, this.#process.channel]) {
 			// The channel of Bun has neither method.
 			if (keep) handle?.ref?.();
@@ -213,79 +216,82 @@ class Child {
 
 	// If it fails, the event exit tells why.
 	#send(message: WorkerMessage): void {
-		this.#process.send({ jobq: this.#server, ...message }, () => {});
+		this.#process.send({ jobq: this.#serverId, ...message }, () => {});
 	}
 
-	#ready(server: string): void {
-		if (this.serves) {
+	#handleReady(serverId: string): void {
+		if (this.isReady) {
 			// A throw would reject the job too late if its result is the next message.
 			const text = `${this.#file} and its imports call serveHandler() more than once`;
-			this.#ended(new Error(text));
+			this.#fail(new Error(text));
 			return;
 		}
-		this.#server = server;
-		this.#endStart();
+		this.#serverId = serverId;
+		this.#finishStartup();
 	}
 
-	#exited(status: number | null, signal: NodeJS.Signals | null): void {
-		const how = signal ? `was killed by signal ${signal}` : `exited with status ${status}`;
-		this.stoppedAtStart = !this.serves && (signal === 'SIGTERM' || signal === 'SIGINT');
-		if (this.serves) {
-			this.#ended(new Error(`the handler process ${how}`));
-		} else if (this.stoppedAtStart && !this.#followsStopped) {
+	#handleExit(status: number | null, signal: NodeJS.Signals | null): void {
+		const exitReason = signal
+			? `was killed by signal ${signal}`
+			: `exited with status ${status}`;
+		this.killedDuringStartup = !this.isReady && (signal === 'SIGTERM' || signal === 'SIGINT');
+		if (this.isReady) {
+			this.#fail(new Error(`the handler process ${exitReason}`));
+		} else if (this.killedDuringStartup && !this.#previousWasKilled) {
 			// A service manager signals all processes, and only serveHandler() makes one ignore
 			// that. The job has not begun, so it loses no attempt. If the next process ends like
 			// that, too, the file does it itself, and its jobs must not snooze for ever.
-			this.#ended(new Snooze('1 s', `the handler process received ${signal} during startup`));
-		} else this.#neverServed(how);
+			this.#fail(new Snooze('1 s', `the handler process received ${signal} during startup`));
+		} else this.#failStartup(exitReason);
 	}
 
-	#neverServed(what: string): void {
-		this.#ended(
+	#failStartup(description: string): void {
+		this.#fail(
 			new Error(
-				`the handler process for ${this.#file} ${what} without calling ` +
+				`the handler process for ${this.#file} ${description} without calling ` +
 					"serveHandler(handler). Check the worker's stderr for errors",
 			),
 		);
 	}
 
-	#ended(error: unknown): void {
+	#fail(error: unknown): void {
 		this.#error ??= error;
 		this.kill();
-		this.#settle?.reject(error);
+		this.#pendingRun?.reject(error);
 	}
 
 	// The libraries of a handler can send messages, too.
-	#hear(message: Tagged<ChildMessage> | null): void {
-		if (typeof message?.jobq === 'string') this.#obey(message).catch((e) => this.#ended(e));
+	#handleMessage(message: TaggedMessage<ChildMessage> | null): void {
+		if (typeof message?.jobq === 'string')
+			this.#dispatchMessage(message).catch((e) => this.#fail(e));
 	}
 
-	async #obey(message: Tagged<ChildMessage>): Promise<void> {
+	async #dispatchMessage(message: TaggedMessage<ChildMessage>): Promise<void> {
 		if ('ready' in message) {
-			this.#ready(message.jobq);
+			this.#handleReady(message.jobq);
 			return;
 		}
 		// A handler can still call after the end of its job.
 		if (this.#job === null || message.job !== this.#job.id) return;
-		if ('tooLarge' in message && message.tooLarge) this.tooLarge = true;
-		if ('result' in message) this.#settle?.resolve(message.result);
-		else if ('error' in message) this.#settle?.reject(unpack(message.error));
+		if ('overMemoryLimit' in message && message.overMemoryLimit) this.overMemoryLimit = true;
+		if ('result' in message) this.#pendingRun?.resolve(message.result);
+		else if ('error' in message) this.#pendingRun?.reject(deserializeError(message.error));
 		else {
-			const { call, args, number } = message;
+			const { call, args, callId } = message;
 			try {
 				const method = remoteJob(this.#job as ParentJob)[call] as (
-					...all: unknown[]
+					...callArgs: unknown[]
 				) => unknown;
-				this.#send({ number, value: await method(...args) });
+				this.#send({ callId, value: await method(...args) });
 			} catch (error) {
-				this.#send({ number, error: pack(error) });
+				this.#send({ callId, error: serializeError(error) });
 			}
 		}
 	}
 }
 
 // Throws if a part of what parse has made would reach the child without its class.
-function checkClasses(value: unknown, copy: unknown, seen = new Set()): void {
+function checkCloneable(value: unknown, copy: unknown, seen = new Set()): void {
 	if (typeof value !== 'object' || value === null || seen.has(value)) return;
 	seen.add(value);
 	const name = value.constructor?.name;
@@ -297,16 +303,16 @@ function checkClasses(value: unknown, copy: unknown, seen = new Set()): void {
 	}
 	if (ArrayBuffer.isView(value)) return;
 	for (const [key, member] of Object.entries(value)) {
-		checkClasses(member, (copy as MaybeObject)?.[key], seen);
+		checkCloneable(member, (copy as MaybeObject)?.[key], seen);
 	}
 }
 
 // The processes of one file.
-class Pool {
+class ProcessPool {
 	#file;
-	#idle: Child[] = []; // the next one is the last
-	#stopped = false; // the last process was stopped at its start
-	#keeps = 0; // idle processes that stay for ever
+	#idle: HandlerProcess[] = []; // the next one is the last
+	#previousWasKilled = false; // the last process was stopped at its start
+	#minIdle = 0; // idle processes that stay for ever
 
 	constructor(file: string) {
 		this.#file = file;
@@ -318,48 +324,50 @@ class Pool {
 	}
 
 	// Calls use(handler) with a handler that runs a job in one process, and returns its result.
-	// Returns NOT_BEGUN instead if the start takes more than patience milliseconds. The process
+	// Returns NOT_STARTED instead if the start takes more than patience milliseconds. The process
 	// then continues to start, for the next job.
 	async withProcess(
-		patience: number,
+		startTimeout: number,
 		signal: AbortSignal,
 		use: (handler: HandlerFunction) => unknown,
 	): Promise<unknown> {
 		while (this.#idle.at(-1)?.alive === false) {
-			const ended = this.#idle.pop()!;
-			this.#stopped ||= ended.stoppedAtStart;
+			const exited = this.#idle.pop()!;
+			this.#previousWasKilled ||= exited.killedDuringStartup;
 			// If all starts failed while no job waits, no job would ever get their error.
-			if (ended.hasFailedToStart) patience = Infinity;
+			if (exited.hasFailedToStart) startTimeout = Infinity;
 		}
-		const child = this.#idle.pop() ?? new Child(this.#file, this.#stopped);
+		const child = this.#idle.pop() ?? new HandlerProcess(this.#file, this.#previousWasKilled);
 		clearTimeout(child.idleTimer);
-		const hasServed = child.serves;
+		const wasReady = child.isReady;
 		const run: HandlerFunction = async (payload, job) => {
 			// What an earlier job has left behind can end the process while a middleware runs.
-			if (hasServed && !child.alive) return this.run(payload, job);
-			if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
+			if (wasReady && !child.alive) return this.run(payload, job);
+			if (payload !== job.payload) checkCloneable(payload, deserialize(serialize(payload)));
 			return child.run(payload, job);
 		};
 		try {
-			return (await child.started(patience, signal)) ? await use(run) : NOT_BEGUN;
+			return (await child.waitUntilReady(startTimeout, signal))
+				? await use(run)
+				: NOT_STARTED;
 		} finally {
 			// With such a slow start, a job that comes seldom would otherwise never run.
-			if (!child.serves && child.alive) this.#keeps = 1;
-			this.#stopped = child.stoppedAtStart;
-			if (child.tooLarge) child.retire();
-			else if (child.alive) this.#rest(child);
+			if (!child.isReady && child.alive) this.#minIdle = 1;
+			this.#previousWasKilled = child.killedDuringStartup;
+			if (child.overMemoryLimit) child.retire();
+			else if (child.alive) this.#returnToPool(child);
 		}
 	}
 
-	#rest(child: Child): void {
-		if (child.serves) this.#idle = [...this.#idle.filter((one) => one.alive), child];
+	#returnToPool(child: HandlerProcess): void {
+		if (child.isReady) this.#idle = [...this.#idle.filter((other) => other.alive), child];
 		else this.#idle.unshift(child);
 		child.idleTimer = setTimeout(() => {
 			const index = this.#idle.indexOf(child);
-			if (index < 0 || this.#idle.length <= this.#keeps) return;
+			if (index < 0 || this.#idle.length <= this.#minIdle) return;
 			this.#idle.splice(index, 1);
 			child.kill();
-		}, LONGEST_IDLE).unref();
+		}, IDLE_TIMEOUT_MS).unref();
 	}
 }
 
@@ -382,10 +390,11 @@ export function inSubprocess(
 	file: string | { href: string },
 ): (payload: unknown, job: Job) => Unchecked {
 	const location = typeof file === 'string' ? file : file?.href;
-	if (!location) refuse(file, 'the argument of inSubprocess()', "a module's path or file URL");
+	if (!location)
+		throwInvalid(file, 'the argument of inSubprocess()', "a module's path or file URL");
 	const resolved = /^file:/.test(location) ? fileURLToPath(location) : path.resolve(location);
 	accessSync(resolved);
-	const pool = new Pool(resolved);
+	const pool = new ProcessPool(resolved);
 	const handler: ProcessHandler = async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inSubprocess() does not support the tx option');
 		return pool.run(payload, job);

@@ -1,17 +1,17 @@
 // Queries jobs across queues, with an offset and a total, for an application's admin page.
 
-import { arrayText, checkConnection, rowsOf, sqlstate, type Connection } from './database';
+import { arrayLiteral, checkConnection, queryRows, sqlstate, type Connection } from './database';
 import {
-	ERROR_KIND,
+	ERROR_KIND_COLUMN,
 	JOB_STATES,
-	jobOf,
+	toJobInfo,
 	type JobInfo,
 	type JobRow,
 	type JobState,
 } from './job-info';
 import { parse } from './json';
 import { checkOptions } from './option-names';
-import { arrayOf, boolean, checkChoice, refuse, text } from './values';
+import { arrayConverter, booleanParam, checkChoice, throwInvalid, textParam } from './values';
 
 /** The filters and page for {@link queryJobs}. A job must match all filters. */
 export interface JobQuery {
@@ -40,7 +40,7 @@ export interface JobQueryResult {
 const MAX_LIMIT = 1000;
 
 // Reads payloads only for the requested page. An empty page is one row without a job.
-const statement = (direction: 'ASC' | 'DESC') => `WITH matches AS (
+const buildQuery = (direction: 'ASC' | 'DESC') => `WITH matches AS (
 		SELECT job_id, enqueued_at FROM jobq.jobs
 		WHERE queue = ANY ($1::text::text[]) AND state = ANY ($2::text::text[])
 			AND (attempt > 0) = ANY ($3::text::boolean[])),
@@ -49,32 +49,36 @@ const statement = (direction: 'ASC' | 'DESC') => `WITH matches AS (
 		OFFSET $4::text::bigint LIMIT $5::text::int)
 	SELECT total::text, to_json(j)::text AS job
 	FROM (SELECT count(*) AS total FROM matches) t
-		LEFT JOIN (SELECT j.*, ${ERROR_KIND} FROM page, jobq.job(page.job_id) j) j ON true
+		LEFT JOIN (SELECT j.*, ${ERROR_KIND_COLUMN} FROM page, jobq.job(page.job_id) j) j ON true
 	ORDER BY j.enqueued_at ${direction}, j.job_id ${direction}`;
 
-function stateText(state: unknown, option: string): string {
+function stateParam(state: unknown, option: string): string {
 	checkChoice(state, option, JOB_STATES);
 	return String(state);
 }
 
-function parametersOf(query: JobQuery): string[] {
+function queryParams(query: JobQuery): string[] {
 	const offset = query.offset ?? 0;
 	const limit = query.limit ?? 100;
 	if (!Number.isSafeInteger(offset) || offset < 0) {
-		refuse(offset, 'offset', 'a non-negative integer');
+		throwInvalid(offset, 'offset', 'a non-negative integer');
 	}
 	if (!Number.isInteger(limit) || limit < 0 || limit > MAX_LIMIT) {
-		refuse(limit, 'limit', `an integer from 0 to ${MAX_LIMIT}`);
+		throwInvalid(limit, 'limit', `an integer from 0 to ${MAX_LIMIT}`);
 	}
-	const queues = arrayOf(text)(query.queues, 'queues');
+	const queues = arrayConverter(textParam)(query.queues, 'queues');
 	const pattern = query.queues.find((name) => /\*$/.test(name));
 	if (pattern)
-		refuse(pattern, 'each item in queues', 'an exact queue name, as returned by listQueues()');
+		throwInvalid(
+			pattern,
+			'each item in queues',
+			'an exact queue name, as returned by listQueues()',
+		);
 	const attempted = query.attempted == null ? [true, false] : [query.attempted];
 	return [
 		queues,
-		arrayOf(stateText)(query.states ?? JOB_STATES, 'states'),
-		arrayText(attempted.map((value) => boolean(value, 'attempted'))),
+		arrayConverter(stateParam)(query.states ?? JOB_STATES, 'states'),
+		arrayLiteral(attempted.map((value) => booleanParam(value, 'attempted'))),
 		String(offset),
 		String(limit),
 	];
@@ -95,10 +99,10 @@ export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQue
 	checkOptions(query, ['queues', 'states', 'attempted', 'order', 'offset', 'limit']);
 	const order = query.order ?? 'newest';
 	checkChoice(order, 'order', ['newest', 'oldest']);
-	const sql = statement(order === 'newest' ? 'DESC' : 'ASC');
+	const sql = buildQuery(order === 'newest' ? 'DESC' : 'ASC');
 	let rows: { total: string; job: string | null }[];
 	try {
-		rows = await rowsOf(db, sql, parametersOf(query));
+		rows = await queryRows(db, sql, queryParams(query));
 	} catch (cause) {
 		if (sqlstate(cause) !== '42P01') throw cause;
 		throw new Error(
@@ -108,6 +112,6 @@ export async function queryJobs(db: Connection, query: JobQuery): Promise<JobQue
 			{ cause },
 		);
 	}
-	const jobs = rows.flatMap(({ job }) => (job === null ? [] : jobOf(parse<JobRow>(job))));
+	const jobs = rows.flatMap(({ job }) => (job === null ? [] : toJobInfo(parse<JobRow>(job))));
 	return { jobs, total: Number(rows[0].total) };
 }

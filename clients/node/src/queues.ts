@@ -5,16 +5,16 @@
 
 import {
 	checkConnection,
-	rowsOf,
-	valueOf,
-	arrayText,
+	queryRows,
+	queryValue,
+	arrayLiteral,
 	type Connection,
 	type SqlValue,
 } from './database';
 import { checkObject } from './option-names';
-import { QUEUE, optionsOf, callWith, refuseNull } from './options';
+import { QUEUE_OPTIONS, defineOptions, appendNamedArguments, rejectNullOptions } from './options';
 import type { QueueOptions, QueueSettings } from './queue-settings';
-import { text } from './values';
+import { textParam } from './values';
 
 /** Holds the number of jobs in each state, for one queue. */
 export type JobCounts = {
@@ -57,33 +57,33 @@ export interface QueueInfo {
 }
 
 // Skips a statement whose first parameter names an unused queue.
-export const UNLESS_UNUSED = 'WHERE NOT jobq._can_create_queue($1::text)';
+export const IF_QUEUE_EXISTS = 'WHERE NOT jobq._can_create_queue($1::text)';
 
-const PURGE = optionsOf({ 'text[]': ['states'], int: ['maxJobs'] });
-const DROP = optionsOf({ boolean: ['force'] });
+const PURGE_OPTIONS = defineOptions({ 'text[]': ['states'], int: ['maxJobs'] });
+const DROP_OPTIONS = defineOptions({ boolean: ['force'] });
 
-const STATES = ['ready', 'delayed', 'suspended', 'pending', 'active', 'dead'];
-const SETTINGS = Object.keys(QUEUE).filter((option) => option !== 'onConflict');
+const COUNTED_STATES = ['ready', 'delayed', 'suspended', 'pending', 'active', 'dead'];
+const SETTING_NAMES = Object.keys(QUEUE_OPTIONS).filter((option) => option !== 'onConflict');
 
-const milliseconds = (column: string) => `extract(epoch FROM ${column}) * 1000`;
+const millisecondsSql = (column: string) => `extract(epoch FROM ${column}) * 1000`;
 
-function settingMember(option: string): string {
-	const [column, type] = QUEUE[option];
-	return `'${option}', ${type === 'interval' ? milliseconds(`q.${column}`) : `q.${column}`}`;
+function settingJsonPair(option: string): string {
+	const [column, type] = QUEUE_OPTIONS[option];
+	return `'${option}', ${type === 'interval' ? millisecondsSql(`q.${column}`) : `q.${column}`}`;
 }
 
 // JSON expressions over a row q of jobq.queues.
-const COUNTS = `json_build_object(${STATES.map((state) => `'${state}', q.${state}`).join()})`;
-const INFO = `json_build_object('name', q.queue, 'paused', q.paused, 'pauseReason', q.pause_reason,
-	'counts', ${COUNTS}, 'oldestReadyAge', ${milliseconds('q.oldest_ready_age')},
+const COUNTS_JSON_SQL = `json_build_object(${COUNTED_STATES.map((state) => `'${state}', q.${state}`).join()})`;
+const QUEUE_INFO_JSON_SQL = `json_build_object('name', q.queue, 'paused', q.paused, 'pauseReason', q.pause_reason,
+	'counts', ${COUNTS_JSON_SQL}, 'oldestReadyAge', ${millisecondsSql('q.oldest_ready_age')},
 	'completedTotal', q.completed_total,
-	'settings', json_build_object(${SETTINGS.map(settingMember).join()}))`;
+	'settings', json_build_object(${SETTING_NAMES.map(settingJsonPair).join()}))`;
 
 // Returns the value of a JSON expression for one queue, or null if the queue is unused.
 async function readQueue<T>(db: Connection, name: string, expression: string): Promise<T | null> {
 	const sql = `SELECT (SELECT ${expression}::text FROM jobq.queues q WHERE queue = $1::text)
-		AS value ${UNLESS_UNUSED}`;
-	const [row] = await rowsOf<{ value: SqlValue }>(db, sql, [text(name, 'queue')]);
+		AS value ${IF_QUEUE_EXISTS}`;
+	const [row] = await queryRows<{ value: SqlValue }>(db, sql, [textParam(name, 'queue')]);
 	if (!row) return null;
 	if (row.value !== null) return JSON.parse(row.value) as T;
 	const message =
@@ -94,16 +94,16 @@ async function readQueue<T>(db: Connection, name: string, expression: string): P
 
 // Runs a statement whose first value is a queue name, and returns its rows. Creates the queue first
 // if it is unused.
-export async function inQueue<Row>(
+export async function queryCreatingQueue<Row>(
 	db: Connection,
 	sql: string,
 	values: SqlValue[],
 	order = '',
 ): Promise<Row[]> {
-	const rows = await rowsOf<Row>(db, `${sql} ${UNLESS_UNUSED}${order}`, values);
+	const rows = await queryRows<Row>(db, `${sql} ${IF_QUEUE_EXISTS}${order}`, values);
 	if (rows.length > 0) return rows;
 	await createQueue(db, values[0]!, { onConflict: 'keep' });
-	return rowsOf(db, sql + order, values);
+	return queryRows(db, sql + order, values);
 }
 
 /**
@@ -116,8 +116,8 @@ export async function inQueue<Row>(
  */
 export async function countJobs(db: Connection, queue: string): Promise<JobCounts> {
 	checkConnection(db);
-	const counts = await readQueue<JobCounts>(db, queue, COUNTS);
-	return counts ?? (Object.fromEntries(STATES.map((state) => [state, 0])) as JobCounts);
+	const counts = await readQueue<JobCounts>(db, queue, COUNTS_JSON_SQL);
+	return counts ?? (Object.fromEntries(COUNTED_STATES.map((state) => [state, 0])) as JobCounts);
 }
 
 /**
@@ -130,7 +130,7 @@ export async function countJobs(db: Connection, queue: string): Promise<JobCount
  */
 export async function getQueue(db: Connection, name: string): Promise<QueueInfo | null> {
 	checkConnection(db);
-	return readQueue(db, name, INFO);
+	return readQueue(db, name, QUEUE_INFO_JSON_SQL);
 }
 
 /**
@@ -140,8 +140,8 @@ export async function getQueue(db: Connection, name: string): Promise<QueueInfo 
  */
 export async function listQueues(db: Connection): Promise<QueueInfo[]> {
 	checkConnection(db);
-	const sql = `SELECT ${INFO}::text AS value FROM jobq.queues q ORDER BY queue COLLATE "C"`;
-	return (await rowsOf(db, sql, [])).map((row) => JSON.parse(row.value) as QueueInfo);
+	const sql = `SELECT ${QUEUE_INFO_JSON_SQL}::text AS value FROM jobq.queues q ORDER BY queue COLLATE "C"`;
+	return (await queryRows(db, sql, [])).map((row) => JSON.parse(row.value) as QueueInfo);
 }
 
 /**
@@ -164,11 +164,19 @@ export async function createQueue(
 ): Promise<boolean> {
 	checkConnection(db);
 	checkObject(options);
-	const reset = SETTINGS.filter((option) => options[option as keyof QueueSettings] === null);
-	const values = [text(name, 'queue'), arrayText(reset.map((option) => QUEUE[option][0]))];
-	const args = callWith('$1::text, reset => $2::text::text[]', values, options, QUEUE);
+	const reset = SETTING_NAMES.filter((option) => options[option as keyof QueueSettings] === null);
+	const values = [
+		textParam(name, 'queue'),
+		arrayLiteral(reset.map((option) => QUEUE_OPTIONS[option][0])),
+	];
+	const args = appendNamedArguments(
+		'$1::text, reset => $2::text::text[]',
+		values,
+		options,
+		QUEUE_OPTIONS,
+	);
 	const sql = `SELECT jobq.create_queue(${args})::text AS value`;
-	return (await valueOf(db, sql, values)) === 'true';
+	return (await queryValue(db, sql, values)) === 'true';
 }
 
 /**
@@ -183,8 +191,8 @@ export async function createQueue(
  */
 export async function pauseQueue(db: Connection, name: string, reason?: string): Promise<void> {
 	checkConnection(db);
-	const values = [text(name, 'queue'), reason == null ? null : text(reason, 'reason')];
-	await inQueue(db, 'SELECT jobq.pause_queue($1::text, $2::text)::text', values);
+	const values = [textParam(name, 'queue'), reason == null ? null : textParam(reason, 'reason')];
+	await queryCreatingQueue(db, 'SELECT jobq.pause_queue($1::text, $2::text)::text', values);
 }
 
 /**
@@ -195,8 +203,8 @@ export async function pauseQueue(db: Connection, name: string, reason?: string):
  */
 export async function resumeQueue(db: Connection, name: string): Promise<void> {
 	checkConnection(db);
-	const sql = `SELECT jobq.resume_queue($1::text)::text ${UNLESS_UNUSED}`;
-	await rowsOf(db, sql, [text(name, 'queue')]);
+	const sql = `SELECT jobq.resume_queue($1::text)::text ${IF_QUEUE_EXISTS}`;
+	await queryRows(db, sql, [textParam(name, 'queue')]);
 }
 
 /** Selects the jobs that {@link purgeQueue} deletes. */
@@ -227,11 +235,11 @@ export async function purgeQueue(
 	options: PurgeOptions = {},
 ): Promise<number> {
 	checkConnection(db);
-	refuseNull(options);
-	const values = [text(name, 'queue')];
-	const args = callWith('$1::text', values, options, PURGE);
-	const sql = `SELECT jobq.purge_queue(${args})::text AS value ${UNLESS_UNUSED}`;
-	return Number((await valueOf(db, sql, values)) ?? 0);
+	rejectNullOptions(options);
+	const values = [textParam(name, 'queue')];
+	const args = appendNamedArguments('$1::text', values, options, PURGE_OPTIONS);
+	const sql = `SELECT jobq.purge_queue(${args})::text AS value ${IF_QUEUE_EXISTS}`;
+	return Number((await queryValue(db, sql, values)) ?? 0);
 }
 
 /**
@@ -251,8 +259,12 @@ export async function dropQueue(
 	options: { force?: boolean } = {},
 ): Promise<boolean> {
 	checkConnection(db);
-	const values = [text(name, 'queue')];
-	const args = callWith('$1::text', values, options, DROP);
-	const rows = await rowsOf(db, `SELECT jobq.drop_queue(${args})::text ${UNLESS_UNUSED}`, values);
+	const values = [textParam(name, 'queue')];
+	const args = appendNamedArguments('$1::text', values, options, DROP_OPTIONS);
+	const rows = await queryRows(
+		db,
+		`SELECT jobq.drop_queue(${args})::text ${IF_QUEUE_EXISTS}`,
+		values,
+	);
 	return rows.length > 0;
 }

@@ -1,22 +1,22 @@
 // The worker's private state for a claimed job.
 
-import type { Chunk } from './chunk';
-import { apart } from './context';
+import type { JobChunk } from './chunk';
+import { inNewContext } from './context';
 import { RawPayload, type ClaimRow } from './dequeue';
 import type { AbortReason } from './job';
 import * as json from './json';
-import type { NoteBuffer } from './notes';
-import type { Slots } from './slots';
+import type { UpdateBuffer } from './updates';
+import type { QueueSlots } from './slots';
 
-export class Run {
+export class JobRun {
 	readonly id: string;
 	readonly token: string;
 	readonly name: string;
 	readonly attempt: number;
 	readonly maxAttempts: number;
-	readonly lease: number;
+	readonly leaseDuration: number;
 	readonly deadline: number;
-	readonly followBy: number;
+	readonly groupStartDeadline: number;
 	readonly queueName: string;
 	readonly groupKey: string | null;
 	readonly headers: Record<string, unknown> | null;
@@ -24,46 +24,46 @@ export class Run {
 	readonly priority: number;
 	readonly enqueuedAt: number; // microseconds since 1970
 	stepError: Error | null = null; // set if a step ran, but its result can never be stored
-	queue!: Slots; // set by Claims; its name can be a pattern
-	expires: number; // by the clock of this process
-	started = 0;
-	next: Run | null = null; // the next job of the same group lease
-	follows = false; // it is not the first job of its group lease
-	reason: AbortReason | null = null; // why the handler was asked to stop
+	queue!: QueueSlots; // set by Claims; its name can be a pattern
+	leaseExpiresAt: number; // by the clock of this process
+	startedAt = 0;
+	nextInGroup: JobRun | null = null; // the next job of the same group lease
+	hasPredecessor = false; // it is not the first job of its group lease
+	abortReason: AbortReason | null = null; // why the handler was asked to stop
 	presumedLost = false; // only the local lease timer has aborted the handler
 	abortedAt = Infinity;
-	over = false; // nothing that the handler still does counts
-	ended = false; // the handler has returned
+	leaseGone = false; // nothing that the handler still does counts
+	finished = false; // the handler has returned
 	draining = false;
-	locked = false; // by the handler's transaction: calls of the worker would wait for it
+	lockedByTx = false; // by the handler's transaction: calls of the worker would wait for it
 	onUnlocked: (() => void) | null = null;
-	ending = false; // that transaction ends the job, so even progress would wait
-	notes: NoteBuffer | null = null; // created when the handler needs it
-	holdsBack: string | null = null; // after its timeout, the id of the group's next job
-	chunk: Chunk | null = null;
+	finishingInTx = false; // that transaction ends the job, so even progress would wait
+	updates: UpdateBuffer | null = null; // created when the handler needs it
+	blockedJobId: string | null = null; // after its timeout, the id of the group's next job
+	chunk: JobChunk | null = null;
 	controller: AbortController | null = null;
-	timer?: NodeJS.Timeout;
+	timeoutTimer?: NodeJS.Timeout;
 	#payload: unknown;
 
 	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from taken.
-	constructor(row: ClaimRow, taken: number) {
+	constructor(row: ClaimRow, claimedAt: number) {
 		this.id = row[0];
 		this.token = row[1];
 		this.name = row[2];
 		this.#payload = row[3];
 		this.attempt = row[4];
 		this.maxAttempts = row[5];
-		this.lease = row[6];
-		this.deadline = taken + (row[7] ?? Infinity);
+		this.leaseDuration = row[6];
+		this.deadline = claimedAt + (row[7] ?? Infinity);
 		// The jobs of a group lease share the deadline. Later, this one would lack too much time.
-		this.followBy = row[7] ? taken + Math.min(row[7] / 10, 1000) : Infinity;
+		this.groupStartDeadline = row[7] ? claimedAt + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];
 		this.groupKey = row[9];
 		this.headers = row[10];
 		this.steps = row[11];
 		this.priority = row[12];
 		this.enqueuedAt = row[13];
-		this.expires = taken + this.lease;
+		this.leaseExpiresAt = claimedAt + this.leaseDuration;
 	}
 
 	get payload() {
@@ -81,16 +81,16 @@ export class Run {
 
 	// The milliseconds until the lease or the timeout ends.
 	timeLeft() {
-		return Math.min(this.expires, this.deadline) - performance.now();
+		return Math.min(this.leaseExpiresAt, this.deadline) - performance.now();
 	}
 
 	// Asks the handler to stop.
 	abort(reason: AbortReason): void {
-		if (this.reason !== null && !this.presumedLost) return;
+		if (this.abortReason !== null && !this.presumedLost) return;
 		this.presumedLost = false;
-		this.reason = reason;
+		this.abortReason = reason;
 		this.abortedAt = performance.now();
-		if (this.controller) apart(() => this.controller?.abort(reason));
+		if (this.controller) inNewContext(() => this.controller?.abort(reason));
 	}
 
 	// Aborts the handler because the lease could not be renewed in time. The lease may still be

@@ -1,10 +1,10 @@
 // Lists and removes schedules. They are created through a job definition, in define.ts.
 
-import { checkConnection, rowsOf, valueOf, type Connection } from './database';
+import { checkConnection, queryRows, queryValue, type Connection } from './database';
 import { parse } from './json';
 import { checkOptions } from './option-names';
 import type { Unchecked } from './types';
-import { text, dateOf } from './values';
+import { textParam, toDate } from './values';
 
 /** A cron schedule, as returned by `listSchedules`. */
 export interface ScheduleInfo {
@@ -60,7 +60,7 @@ type ScheduleRow = Omit<ScheduleInfo, 'nextRunAt' | 'lastRunAt'> &
 
 const PAGE_SIZE = 1000;
 // The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
-const PAGE = `SELECT to_json(s)::text AS value FROM (
+const LIST_SCHEDULES_SQL = `SELECT to_json(s)::text AS value FROM (
 	SELECT name, queue, cron, timezone, state, paused, missed, overlap, job_name AS "jobName",
 		payload, headers, priority, max_attempts AS "maxAttempts", group_key AS "groupKey", cost,
 		extract(epoch FROM timeout) * 1000 AS timeout,
@@ -72,9 +72,9 @@ const PAGE = `SELECT to_json(s)::text AS value FROM (
 	LIMIT ${PAGE_SIZE}) s
 	ORDER BY s.name`;
 
-function scheduleOf({ value }: { value: string }): ScheduleInfo {
+function toScheduleInfo({ value }: { value: string }): ScheduleInfo {
 	const row = parse<ScheduleRow>(value);
-	return { ...row, nextRunAt: dateOf(row.nextRunAt), lastRunAt: dateOf(row.lastRunAt) };
+	return { ...row, nextRunAt: toDate(row.nextRunAt), lastRunAt: toDate(row.lastRunAt) };
 }
 
 /**
@@ -90,10 +90,12 @@ export async function* listSchedules(
 	checkConnection(db);
 	checkOptions(options, ['queue']);
 	const { queue } = options;
-	const filter = queue === undefined ? null : text(queue, 'queue');
+	const filter = queue === undefined ? null : textParam(queue, 'queue');
 	let after = '';
 	for (;;) {
-		const schedules = (await rowsOf(db, PAGE, [after, filter])).map(scheduleOf);
+		const schedules = (await queryRows(db, LIST_SCHEDULES_SQL, [after, filter])).map(
+			toScheduleInfo,
+		);
 		after = schedules.at(-1)?.name ?? after;
 		yield* schedules;
 		if (schedules.length < PAGE_SIZE) return;
@@ -110,12 +112,12 @@ export async function* listSchedules(
 export async function unschedule(db: Connection, name: string): Promise<boolean> {
 	checkConnection(db);
 	const sql = 'SELECT jobq.unschedule($1::text)::text AS value';
-	return (await valueOf(db, sql, [text(name, 'name')])) === 'true';
+	return (await queryValue(db, sql, [textParam(name, 'name')])) === 'true';
 }
 
 // Saves a schedule that is named after its job, but throws instead of moving it from another queue.
 // save(onConflict) calls jobq.schedule(), and returns the next run time.
-export async function scheduleWithoutMoving(
+export async function scheduleInSameQueue(
 	db: Connection,
 	{ name, queue }: { name: string; queue: string },
 	save: (onConflict: 'keep' | 'replace' | 'error') => Promise<string | null>,
@@ -124,7 +126,7 @@ export async function scheduleWithoutMoving(
 	// If a concurrent call creates the schedule first, 'keep' does nothing and we look again. The
 	// second try fails if the transaction's snapshot still cannot see that schedule.
 	for (const onConflict of ['keep', 'error'] as const) {
-		const current = await valueOf(db, sql, [name]);
+		const current = await queryValue(db, sql, [name]);
 		if (current === queue) {
 			await save('replace');
 			return;

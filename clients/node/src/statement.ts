@@ -17,11 +17,11 @@ export interface StatementConfig {
 	name?: string; // set if the session should keep it as a prepared statement
 	isPrepared?: boolean; // the session already has it
 	// Runs it in an explicit READ COMMITTED transaction. After an error, the caller must roll back.
-	setsIsolation?: boolean;
+	overridesIsolation?: boolean;
 }
 
 // The part of pg's protocol connection that we use. @types/pg requires arguments that pg ignores.
-interface Protocol {
+interface WireConnection {
 	stream: Writable;
 	parse(message: { text: string; name?: string }): void;
 	bind(message: { statement?: string; values?: SqlValue[] }): void;
@@ -33,7 +33,7 @@ interface Protocol {
 type Callback = (error: Error | null, rows: Row[]) => void;
 
 // Sends a command without parameters, and does not wait for the response.
-function pipeline(connection: Protocol, text: string): void {
+function sendUnnamed(connection: WireConnection, text: string): void {
 	connection.parse({ text });
 	connection.bind({});
 	connection.execute({});
@@ -44,25 +44,31 @@ class Statement implements Submittable {
 	#text;
 	#name;
 	#isPrepared;
-	#setsIsolation;
+	#overridesIsolation;
 	#values;
 	#rows: Row[] = [];
 
 	constructor(config: StatementConfig, values: Parameter[], callback: Callback) {
-		const { text, name = '', isPrepared = false, setsIsolation = false } = config;
+		const {
+			text,
+			name = '',
+			isPrepared = false,
+			overridesIsolation: setsIsolation = false,
+		} = config;
 		this.#text = text;
 		this.#name = name;
 		this.#isPrepared = isPrepared;
-		this.#setsIsolation = setsIsolation;
+		this.#overridesIsolation = setsIsolation;
 		this.#values = values.map((value) => (value == null ? null : String(value)));
 		this.callback = callback;
 	}
 
 	submit(pgConnection: unknown): void {
-		const connection = pgConnection as Protocol;
+		const connection = pgConnection as WireConnection;
 		connection.stream.cork();
 		try {
-			if (this.#setsIsolation) pipeline(connection, 'BEGIN ISOLATION LEVEL READ COMMITTED');
+			if (this.#overridesIsolation)
+				sendUnnamed(connection, 'BEGIN ISOLATION LEVEL READ COMMITTED');
 			if (!this.#isPrepared) {
 				// After an error, the name can be taken or not.
 				if (this.#name) connection.close({ type: 'S', name: this.#name });
@@ -70,7 +76,7 @@ class Statement implements Submittable {
 			}
 			connection.bind({ statement: this.#name, values: this.#values });
 			connection.execute({});
-			if (this.#setsIsolation) pipeline(connection, 'COMMIT');
+			if (this.#overridesIsolation) sendUnnamed(connection, 'COMMIT');
 			connection.sync();
 		} finally {
 			connection.stream.uncork();
@@ -94,21 +100,21 @@ class Statement implements Submittable {
 }
 
 // Runs a statement, and returns what read(rows) returns.
-export function ask<T>(
+export function executeStatement<T>(
 	client: Client,
 	statement: StatementConfig,
 	values: Parameter[],
 	read: (rows: Row[]) => T,
 ): Promise<T> {
 	return new Promise((resolve, reject) => {
-		const answered: Callback = (refusal, rows) => {
+		const onResponse: Callback = (rejection, rows) => {
 			try {
-				if (refusal) reject(refusal);
+				if (rejection) reject(rejection);
 				else resolve(read(rows));
 			} catch (error) {
 				reject(error);
 			}
 		};
-		client.query(new Statement(statement, values, answered));
+		client.query(new Statement(statement, values, onResponse));
 	});
 }

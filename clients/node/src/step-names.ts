@@ -4,11 +4,11 @@
 // a step is therefore prefixed with that step's name, as in "round 1/vote".
 
 import { AsyncLocalStorage } from 'async_hooks';
-import { finished } from './finished';
+import { resolveResult } from './resolve-result';
 import type { Job } from './job';
-import { unserializable } from './step-result';
+import { unserializableValue } from './step-result';
 import type { Awaitable } from './types';
-import { checkFunction, text } from './values';
+import { checkFunction, textParam } from './values';
 
 // The steps and waits that have returned a result in this run of a job.
 interface UsedNames {
@@ -17,37 +17,37 @@ interface UsedNames {
 }
 
 const runningStep = new AsyncLocalStorage<{ job: Job; step: string }>();
-const usedBy = new WeakMap<Job, UsedNames>();
+const usedNamesByJob = new WeakMap<Job, UsedNames>();
 
-function used(job: Job): UsedNames {
-	if (!usedBy.has(job)) usedBy.set(job, { steps: new Set(), waits: new Set() });
-	return usedBy.get(job)!;
+function getUsedNames(job: Job): UsedNames {
+	if (!usedNamesByJob.has(job)) usedNamesByJob.set(job, { steps: new Set(), waits: new Set() });
+	return usedNamesByJob.get(job)!;
 }
 
-function fullName(job: Job, name: string): string {
+function qualifyName(job: Job, name: string): string {
 	const running = runningStep.getStore();
 	return running?.job === job ? `${running.step}/${name}` : name;
 }
 
-export function checkStep(name: string, run: unknown): void {
-	text(name, 'the step name');
+export function checkStepArguments(name: string, run: unknown): void {
+	textParam(name, 'the step name');
 	checkFunction(run, `the second argument of step "${name}"`);
 }
 
 // Returns the result of the function of a step.
 export function runStep(job: Job, step: string, run: () => unknown): Promise<unknown> {
-	return runningStep.run({ job, step }, async () => finished(run(), unserializable));
+	return runningStep.run({ job, step }, async () => resolveResult(run(), unserializableValue));
 }
 
 // Returns the result of step(), which gets the full name. Throws if the job has had a result under
 // this name in this run: the second step would get that result, and never do its work.
-export async function onceByName<T>(
+export async function withUniqueStepName<T>(
 	job: Job,
-	given: string,
+	localName: string,
 	step: (name: string) => Promise<T>,
 ): Promise<T> {
-	const { steps } = used(job);
-	const name = fullName(job, given);
+	const { steps } = getUsedNames(job);
+	const name = qualifyName(job, localName);
 	const check = () => {
 		if (!steps.has(name)) return;
 		throw new Error(
@@ -64,15 +64,15 @@ export async function onceByName<T>(
 
 // Returns the result of wait(), which gets the full name. The waits of a name are numbered, so that
 // each one gets another signal: "vote", "vote#2".
-export async function nextWait<T>(
+export async function withNextWaitName<T>(
 	job: Job,
-	given: string,
+	localName: string,
 	wait: (name: string) => Awaitable<T>,
 ): Promise<T> {
-	const { waits } = used(job);
-	const first = fullName(job, given);
-	let name = first;
-	for (let number = 2; waits.has(name); number++) name = `${first}#${number}`;
+	const { waits } = getUsedNames(job);
+	const baseName = qualifyName(job, localName);
+	let name = baseName;
+	for (let number = 2; waits.has(name); number++) name = `${baseName}#${number}`;
 	const result = await wait(name);
 	waits.add(name);
 	return result;

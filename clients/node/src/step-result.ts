@@ -3,12 +3,12 @@
 
 import { sqlstate } from './database';
 import * as json from './json';
-import type { Run } from './run';
+import type { JobRun } from './run';
 
 // Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
-const PERMANENT = /^(22|54|JQ003|JQ004)/;
+const PERMANENT_SQLSTATES = /^(22|54|JQ003|JQ004)/;
 
-export function stepText(result: unknown): string {
+export function serializeStepResult(result: unknown): string {
 	const text = json.stringify(result ?? null);
 	if (text === undefined)
 		throw new TypeError(`a value of type ${typeof result} is not JSON-serializable`);
@@ -16,7 +16,7 @@ export function stepText(result: unknown): string {
 }
 
 // Stands in for a result that is already known to have no JSON form, so storeStep() reports it.
-export function unserializable(error: unknown): object {
+export function unserializableValue(error: unknown): object {
 	return {
 		toJSON() {
 			throw error;
@@ -25,29 +25,29 @@ export function unserializable(error: unknown): object {
 }
 
 // The error stays on the run, so it decides the job's outcome even if the handler catches it.
-function unstorable(run: Pick<Run, 'stepError'>, name: string, cause: unknown): Error {
+function recordStepError(run: Pick<JobRun, 'stepError'>, name: string, cause: unknown): Error {
 	const text = `step "${name}" ran, but its result cannot be stored, so the job is not retried`;
 	return (run.stepError ??= new Error(`${text}: ${(cause as Error)?.message}`, { cause }));
 }
 
 // Calls store() with the result's JSON text. Returns the result as later attempts will see it.
 export async function storeStep(
-	run: Pick<Run, 'stepError'>,
+	run: Pick<JobRun, 'stepError'>,
 	name: string,
 	result: unknown,
 	store: (text: string) => unknown,
 ): Promise<unknown> {
 	let text, stored;
 	try {
-		text = stepText(result);
+		text = serializeStepResult(result);
 		stored = json.parse(text);
 	} catch (error) {
-		throw unstorable(run, name, error);
+		throw recordStepError(run, name, error);
 	}
 	try {
 		await store(text);
 	} catch (error) {
-		throw PERMANENT.test(sqlstate(error)) ? unstorable(run, name, error) : error;
+		throw PERMANENT_SQLSTATES.test(sqlstate(error)) ? recordStepError(run, name, error) : error;
 	}
 	return stored;
 }

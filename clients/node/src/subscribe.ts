@@ -5,9 +5,9 @@ import { inspect } from 'util';
 import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
 import { checkOptions } from './option-names';
-import { askShared } from './shared-query';
+import { pollShared } from './shared-query';
 import type { Unchecked } from './types';
-import { checkSignal, refuse, text } from './values';
+import { checkSignal, throwInvalid, textParam } from './values';
 
 /**
  * The events that a queue can publish. `'failed'` is followed by `'retrying'` or `'dead'`, and
@@ -81,19 +81,19 @@ interface EventRow extends Pick<
 }
 
 // The results of START and READ.
-interface StartRow {
+interface StartPositionRow {
 	events: SqlValue;
 	alert: SqlValue;
 	position: string;
 	count: string;
 }
-type ReadRow = [row: EventRow, jobId: SqlValue, delay: number | null, duration: number | null];
+type EventTuple = [row: EventRow, jobId: SqlValue, delay: number | null, duration: number | null];
 
 type EventFilter = readonly EventName[] | undefined;
 
 const MAX_EVENTS = 100000; // the most that jobq.events() returns
 // What a queue with the events {all} reports.
-const ALL: string[] = [
+const QUEUE_EVENTS: string[] = [
 	'waiting',
 	'active',
 	'suspended',
@@ -107,34 +107,44 @@ const ALL: string[] = [
 	'group_blocked',
 	'group_unblocked',
 ] satisfies QueueEvent[];
-const KNOWN = [...ALL, 'dead_alert', 'lost'];
+const EVENT_NAMES = [...QUEUE_EVENTS, 'dead_alert', 'lost'];
 
-const REQUESTS = `unnest($1::text::text[], $2::text::bigint[])
+const UNNEST_REQUESTS_SQL = `unnest($1::text::text[], $2::text::bigint[])
 	WITH ORDINALITY f (queue, start_after, n)`;
 
 // After position 0 the first row is "lost", so there is a position even if there is no event.
-const START = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
+const START_POSITION_SQL = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
 	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
-	FROM ${REQUESTS} LEFT JOIN jobq.queues q USING (queue), LATERAL (
+	FROM ${UNNEST_REQUESTS_SQL} LEFT JOIN jobq.queues q USING (queue), LATERAL (
 		SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS})
 		WHERE NOT jobq._can_create_queue(f.queue)) e
 	ORDER BY f.n`;
 
-const READ = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
+const READ_EVENTS_SQL = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::text,
 		extract(epoch FROM e.delay) * 1000, extract(epoch FROM e.duration) * 1000))::text
 	FROM jobq.events(f.start_after, f.queue, ${MAX_EVENTS}) e) AS events
-	FROM ${REQUESTS}
+	FROM ${UNNEST_REQUESTS_SQL}
 	ORDER BY f.n`;
 
 // Throws unless the queue reports the wanted events, or any event if none is named.
-function checkReported(queue: string, wanted: EventFilter, { events, alert }: StartRow): void {
-	const chosen = JSON.parse(events ?? '[]') as string[];
-	const reported = [...(chosen.includes('all') ? ALL : chosen), ...(alert ? ['dead_alert'] : [])];
-	const missing = (wanted ?? []).filter((name) => name !== 'lost' && !reported.includes(name));
-	if (missing.length === 0 && reported.length > 0) return;
-	const added = missing.length === 0 ? ['all'] : missing.filter((name) => ALL.includes(name));
+function checkEventsEnabled(
+	queue: string,
+	eventFilter: EventFilter,
+	{ events, alert }: StartPositionRow,
+): void {
+	const configured = JSON.parse(events ?? '[]') as string[];
+	const enabled = [
+		...(configured.includes('all') ? QUEUE_EVENTS : configured),
+		...(alert ? ['dead_alert'] : []),
+	];
+	const missing = (eventFilter ?? []).filter(
+		(name) => name !== 'lost' && !enabled.includes(name),
+	);
+	if (missing.length === 0 && enabled.length > 0) return;
+	const added =
+		missing.length === 0 ? ['all'] : missing.filter((name) => QUEUE_EVENTS.includes(name));
 	const settings = [];
-	if (added.length > 0) settings.push(`events: ['${[...chosen, ...added].join("', '")}']`);
+	if (added.length > 0) settings.push(`events: ['${[...configured, ...added].join("', '")}']`);
 	if (missing.includes('dead_alert')) settings.push('alertDead: 1');
 	const name = inspect(queue);
 	throw new Error(
@@ -143,7 +153,7 @@ function checkReported(queue: string, wanted: EventFilter, { events, alert }: St
 	);
 }
 
-function eventOf([row, jobId, delay, duration]: ReadRow): Event {
+function toEvent([row, jobId, delay, duration]: EventTuple): Event {
 	return {
 		position: row.position,
 		at: new Date(row.at),
@@ -166,15 +176,16 @@ async function* eventsAfter(
 	db: Connection,
 	queue: string,
 	position: string | number,
-	wanted: EventFilter,
+	eventFilter: EventFilter,
 	signal: AbortSignal | undefined,
 ): AsyncGenerator<Event, void> {
 	let last = position;
 	while (!signal?.aborted) {
-		const page = await askShared<{ events: SqlValue }>(db, READ, queue, last);
-		for (const event of parse<ReadRow[]>(page.events ?? '[]').map(eventOf)) {
+		const page = await pollShared<{ events: SqlValue }>(db, READ_EVENTS_SQL, queue, last);
+		for (const event of parse<EventTuple[]>(page.events ?? '[]').map(toEvent)) {
 			last = event.position;
-			if (!wanted || event.event === 'lost' || wanted.includes(event.event)) yield event;
+			if (!eventFilter || event.event === 'lost' || eventFilter.includes(event.event))
+				yield event;
 		}
 	}
 }
@@ -203,14 +214,23 @@ export async function subscribe(
 	const { events, signal } = options;
 	checkSignal(signal);
 	const isList: boolean = Array.isArray(events) && events.length > 0;
-	if (events !== undefined && !(isList && events.every((name) => KNOWN.includes(name)))) {
-		refuse(events, 'events', `a non-empty array of event names (${KNOWN.join(', ')})`);
+	if (events !== undefined && !(isList && events.every((name) => EVENT_NAMES.includes(name)))) {
+		throwInvalid(
+			events,
+			'events',
+			`a non-empty array of event names (${EVENT_NAMES.join(', ')})`,
+		);
 	}
-	const name = text(queue, 'queue');
-	let start: StartRow | undefined;
+	const name = textParam(queue, 'queue');
+	let start: StartPositionRow | undefined;
 	do {
-		start = await askShared<StartRow>(db, START, name, start?.position ?? 0);
-		checkReported(name, events, start);
+		start = await pollShared<StartPositionRow>(
+			db,
+			START_POSITION_SQL,
+			name,
+			start?.position ?? 0,
+		);
+		checkEventsEnabled(name, events, start);
 	} while (Number(start.count) === MAX_EVENTS); // the server can keep more than one call returns
 	return eventsAfter(db, name, start.position, events, signal);
 }

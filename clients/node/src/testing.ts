@@ -4,8 +4,8 @@ import { Connection as WorkerConnection } from './connection';
 import {
 	checkConnection,
 	isConnection,
-	rowsOf,
-	arrayText,
+	queryRows,
+	arrayLiteral,
 	type Connection,
 	type Database,
 	type SqlValue,
@@ -15,20 +15,21 @@ import { checkDefinition } from './handlers';
 import { runInline } from './inline';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
-import { Log, type LogFields } from './log';
+import { WorkerLog, type LogFields } from './log';
 import { checkOptions } from './option-names';
-import { handlerOf } from './perform';
+import { requireHandler } from './perform';
 import type { Interval } from './types';
-import { interval, refuse } from './values';
-import { Worker, LONGEST_WAIT, PART_FOR_START, type InternalOptions } from './worker';
+import { intervalParam, throwInvalid } from './values';
+import { Worker, MAX_CLAIM_WAIT, START_TIMEOUT_FRACTION, type InternalOptions } from './worker';
 import type { Begin } from './worker-options';
 
-const LONGEST = 60000;
+const RUN_ALL_TIMEOUT_MS = 60000;
 
-const CREATE = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
+const CREATE_QUEUES_SQL = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
 	WHERE jobq._can_create_queue(q)`;
-const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
-const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::text::timestamptz)";
+const STOP_TIME_SQL = 'SELECT (jobq.clock() + $1::text::interval)::text';
+const WAIT_IDLE_SQL =
+	"CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::text::timestamptz)";
 
 /**
  * Returns the payloads of a definition's waiting jobs, for test assertions.
@@ -45,7 +46,7 @@ export async function enqueued<Payload>(
 ): Promise<Jsonified<Payload>[]> {
 	checkConnection(db);
 	checkDefinition(job, 'the second argument of enqueued()');
-	const rows = await rowsOf(
+	const rows = await queryRows(
 		db,
 		`SELECT payload::text AS value FROM jobq.jobs
 		WHERE queue = $1::text AND name = $2::text
@@ -87,7 +88,7 @@ export async function runAll(
 	checkOptions(options, ['ahead', 'ignoreErrors']);
 	const { ahead, ignoreErrors = false } = options;
 	if (!Array.isArray(jobs))
-		refuse(jobs, 'the second argument of runAll()', 'an array of job definitions');
+		throwInvalid(jobs, 'the second argument of runAll()', 'an array of job definitions');
 	const definitions = jobs.map((job) => {
 		checkDefinition(job, 'each job passed to runAll()');
 		return job;
@@ -121,21 +122,21 @@ async function runInWorker(
 	const warn = (fields: LogFields) => 'err' in fields && errors.push(fields.err);
 	// Exceptions that runAll() does not throw, such as a backoff function's, are printed.
 	const error = (fields: LogFields, message: string) =>
-		'err' in fields && new Log().write('error', message, fields);
+		'err' in fields && new WorkerLog().write('error', message, fields);
 	const logger = { info() {}, warn, error };
 	const options: InternalOptions = {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
-		[LONGEST_WAIT]: 20,
-		[PART_FOR_START]: Infinity,
+		[MAX_CLAIM_WAIT]: 20,
+		[START_TIMEOUT_FRACTION]: Infinity,
 		logger,
 	};
 	const worker = new Worker(database, options);
 	for (const definition of definitions) {
-		const handler = handlerOf(definition);
+		const handler = requireHandler(definition);
 		worker.handle(definition, { tx: handler.tx as Begin }, handler.run);
 	}
-	const connection = new WorkerConnection(database, 'runAll', new Log(logger));
+	const connection = new WorkerConnection(database, 'runAll', new WorkerLog(logger));
 	const running = worker.run();
 	try {
 		await Promise.race([running, waitIdle(connection, worker, queues, ahead)]);
@@ -149,14 +150,18 @@ async function runInWorker(
 // jobq.wait_idle() needs READ COMMITTED but cannot run in a transaction block, so the level has to
 // be set for the session. That is safe only if no other client will get the session.
 async function useReadCommitted(connection: WorkerConnection): Promise<void> {
-	if (connection.pooled) {
+	if (connection.behindPooler) {
 		throw new Error(
 			'runAll() cannot use a connection pooler unless the default isolation level is READ ' +
 				'COMMITTED: connect directly',
 		);
 	}
-	await connection.query("SET default_transaction_isolation = 'read committed'", [], LONGEST);
-	connection.setsIsolation = false;
+	await connection.query(
+		"SET default_transaction_isolation = 'read committed'",
+		[],
+		RUN_ALL_TIMEOUT_MS,
+	);
+	connection.overridesIsolation = false;
 }
 
 async function waitIdle(
@@ -165,21 +170,21 @@ async function waitIdle(
 	queues: string[],
 	ahead: Interval | undefined,
 ): Promise<void> {
-	const first = async (text: string, values: SqlValue[]) =>
-		(await connection.query(text, values, LONGEST))[0][0];
-	await connection.query(CREATE, [arrayText(queues)], LONGEST);
-	if (connection.setsIsolation) await useReadCommitted(connection);
-	const until = ahead ? await first(UNTIL, [interval(ahead, 'ahead')]) : null;
-	for (const limit = performance.now() + LONGEST; ;) {
-		const idle = await first(WAIT, [arrayText(queues), until]);
+	const queryValue = async (text: string, values: SqlValue[]) =>
+		(await connection.query(text, values, RUN_ALL_TIMEOUT_MS))[0][0];
+	await connection.query(CREATE_QUEUES_SQL, [arrayLiteral(queues)], RUN_ALL_TIMEOUT_MS);
+	if (connection.overridesIsolation) await useReadCommitted(connection);
+	const until = ahead ? await queryValue(STOP_TIME_SQL, [intervalParam(ahead, 'ahead')]) : null;
+	for (const deadline = performance.now() + RUN_ALL_TIMEOUT_MS; ;) {
+		const idle = await queryValue(WAIT_IDLE_SQL, [arrayLiteral(queues), until]);
 		const { unknown, problems } = worker.health();
 		// They would come back again and again.
 		if (until && unknown.length > 0)
 			throw new Error(`no handler for jobs named ${unknown.join()}`);
 		if (idle === 't') return;
-		if (performance.now() > limit) {
-			const still = `timed out after ${LONGEST / 1000} s waiting for the remaining jobs`;
-			throw new Error([still, ...problems].join('; '));
+		if (performance.now() > deadline) {
+			const message = `timed out after ${RUN_ALL_TIMEOUT_MS / 1000} s waiting for the remaining jobs`;
+			throw new Error([message, ...problems].join('; '));
 		}
 	}
 }

@@ -16,7 +16,7 @@ try {
 }
 
 // The headers that carry the active trace; undefined if there is none.
-function carrier() {
+function traceHeaders() {
 	if (!api || !api.trace.getActiveSpan()) return undefined;
 	const headers = {};
 	api.propagation.inject(api.context.active(), headers);
@@ -24,7 +24,7 @@ function carrier() {
 }
 
 export function inject<Options extends { headers?: JobHeaders }>(options: Options): Options {
-	const headers = carrier();
+	const headers = traceHeaders();
 	return headers ? { ...options, headers: { ...headers, ...options.headers } } : options;
 }
 
@@ -32,7 +32,7 @@ export function injectMany<Options extends { headers?: JobHeaders[] }>(
 	options: Options,
 	count: number,
 ): Options {
-	const headers = carrier();
+	const headers = traceHeaders();
 	if (!headers) return options;
 	return {
 		...options,
@@ -41,20 +41,20 @@ export function injectMany<Options extends { headers?: JobHeaders[] }>(
 }
 
 // The API is there even if the application has set up no tracing.
-function tracingIsOn({ trace }: typeof OpenTelemetry): boolean {
+function isTracingEnabled({ trace }: typeof OpenTelemetry): boolean {
 	const provider: Partial<OpenTelemetry.ProxyTracerProvider> = trace.getTracerProvider();
 	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
 }
 
 // Runs a handler in a span of its own, which is linked to the span that has enqueued the job.
-export function traced(job: Job, run: () => unknown): unknown {
-	if (!api || !tracingIsOn(api)) return run();
-	const sender =
+export function withJobSpan(job: Job, run: () => unknown): unknown {
+	if (!api || !isTracingEnabled(api)) return run();
+	const producer =
 		job.headers &&
 		api.trace.getSpanContext(api.propagation.extract(api.ROOT_CONTEXT, job.headers));
 	const options = {
 		kind: api.SpanKind.CONSUMER,
-		links: sender ? [{ context: sender }] : [],
+		links: producer ? [{ context: producer }] : [],
 		attributes: {
 			'messaging.system': 'jobq',
 			'messaging.destination.name': job.queue,

@@ -3,65 +3,69 @@
 // application's transaction, and String() accepts anything.
 
 import { inspect, types } from 'util';
-import { arrayText } from './database';
+import { arrayLiteral } from './database';
 
-const YEAR = 365 * 24 * 60 * 60 * 1000;
+const YEAR_MS = 365 * 24 * 60 * 60 * 1000;
 
 // Detects Date.now() + delay, which BullMQ's moveToDelayed() takes. As a duration, it would be over
 // 50 years. The first condition allows for a test's fake clock.
-const isTimestamp = (ms: number) => ms > 50 * YEAR && Math.abs(ms - Date.now()) < YEAR;
+const looksLikeTimestamp = (ms: number) => ms > 50 * YEAR_MS && Math.abs(ms - Date.now()) < YEAR_MS;
 
 // A test runner can have its own class Error, which the errors of Node.js are no instances of.
 export const isError = (value: unknown): value is Error =>
 	value instanceof Error || types.isNativeError(value);
 
-export function refuse(value: unknown, option: string, wanted: string): never {
-	throw new TypeError(`${option} must be ${wanted}, not ${inspect(value, { depth: 0 })}`);
+export function throwInvalid(value: unknown, option: string, expected: string): never {
+	throw new TypeError(`${option} must be ${expected}, not ${inspect(value, { depth: 0 })}`);
 }
 
 export function checkFunction(value: unknown, option: string): void {
-	if (typeof value !== 'function') refuse(value, option, 'a function');
+	if (typeof value !== 'function') throwInvalid(value, option, 'a function');
 }
 
 export function checkSignal(signal: AbortSignal | undefined): void {
 	if (signal != null && typeof signal.aborted !== 'boolean') {
-		refuse(signal, 'signal', 'an AbortSignal');
+		throwInvalid(signal, 'signal', 'an AbortSignal');
 	}
 }
 
 export function checkChoice<T>(value: T, option: string, choices: readonly T[]): void {
-	if (!choices.includes(value)) refuse(value, option, `one of ${choices.join(', ')}`);
+	if (!choices.includes(value)) throwInvalid(value, option, `one of ${choices.join(', ')}`);
 }
 
-export function text(value: unknown, option: string): string {
+export function textParam(value: unknown, option: string): string {
 	if (typeof value === 'string') {
-		return value.includes('\0') ? refuse(value, option, 'free of NUL characters') : value;
+		return value.includes('\0') ? throwInvalid(value, option, 'free of NUL characters') : value;
 	}
 	if (Number.isFinite(value) || typeof value === 'bigint') return String(value);
-	return refuse(value, option, 'a string or a number');
+	return throwInvalid(value, option, 'a string or a number');
 }
 
-export function integer(value: unknown, option: string): string {
+export function integerParam(value: unknown, option: string): string {
 	if (Number.isInteger(value) || typeof value === 'bigint') return String(value);
 	if (typeof value === 'string' && /^-?\d+$/.test(value)) return value;
-	return refuse(value, option, 'an integer');
+	return throwInvalid(value, option, 'an integer');
 }
 
 // The id of a job. It can be null, which findJob() returns if there is no such job.
-export const jobId = (value: unknown) => (value === null ? null : integer(value, 'the job ID'));
+export const jobIdParam = (value: unknown) =>
+	value === null ? null : integerParam(value, 'the job ID');
 
-export function boolean(value: unknown, option: string): string {
-	return typeof value === 'boolean' ? String(value) : refuse(value, option, 'true or false');
+export function booleanParam(value: unknown, option: string): string {
+	return typeof value === 'boolean'
+		? String(value)
+		: throwInvalid(value, option, 'true or false');
 }
 
 // A number is a number of milliseconds, a string is an interval of PostgreSQL.
-export function interval(value: unknown, option: string): string {
+export function intervalParam(value: unknown, option: string): string {
 	if (typeof value === 'number' && Number.isFinite(value)) {
-		if (isTimestamp(value)) refuse(value, option, 'a duration (subtract Date.now())');
+		if (looksLikeTimestamp(value))
+			throwInvalid(value, option, 'a duration (subtract Date.now())');
 		return `${value} ms`;
 	}
 	if (typeof value !== 'string' || value === '') {
-		refuse(value, option, "an interval such as '30 s', or a number of milliseconds");
+		throwInvalid(value, option, "an interval such as '30 s', or a number of milliseconds");
 	}
 	// PostgreSQL would take such a string, for example from the environment, as seconds.
 	if (Number(value)) {
@@ -73,25 +77,26 @@ export function interval(value: unknown, option: string): string {
 	return value;
 }
 
-export function time(value: unknown, option: string): string {
+export function timestampParam(value: unknown, option: string): string {
 	if (typeof value === 'string') return value;
 	return (
-		(value as Partial<Date> | null)?.toJSON?.() ?? refuse(value, option, 'a Date or a string')
+		(value as Partial<Date> | null)?.toJSON?.() ??
+		throwInvalid(value, option, 'a Date or a string')
 	);
 }
 
 // The reverse of time(), for a nullable timestamp in the server's JSON.
-export function dateOf(value: string): Date;
-export function dateOf(value: string | null): Date | null;
-export function dateOf(value: string | null): Date | null {
+export function toDate(value: string): Date;
+export function toDate(value: string | null): Date | null;
+export function toDate(value: string | null): Date | null {
 	return value ? new Date(value) : null;
 }
 
 type Converter = (value: unknown, option: string) => string | null;
 
 // Returns the function for an array whose elements are null or as element() wants them.
-export const arrayOf = (element: Converter) => (values: unknown, option: string) => {
-	if (!Array.isArray(values)) refuse(values, option, 'an array');
-	const each = `each item in ${option}`;
-	return arrayText(values.map((value) => (value === null ? null : element(value, each))));
+export const arrayConverter = (element: Converter) => (values: unknown, option: string) => {
+	if (!Array.isArray(values)) throwInvalid(values, option, 'an array');
+	const itemLabel = `each item in ${option}`;
+	return arrayLiteral(values.map((value) => (value === null ? null : element(value, itemLabel))));
 };

@@ -4,9 +4,9 @@ import { setImmediate as nextTurn } from 'timers/promises';
 import type { Job } from './job';
 import type { ActionData } from './operations';
 import { checkOptions } from './option-names';
-import { nextWait } from './step-names';
+import { withNextWaitName } from './step-names';
 import type { Awaitable, Interval } from './types';
-import { refuse, text, interval, time, arrayOf } from './values';
+import { throwInvalid, textParam, intervalParam, timestampParam, arrayConverter } from './values';
 
 export interface SuspendOptions {
 	timeout?: Interval;
@@ -22,12 +22,16 @@ export interface Signal {
 	payload: unknown;
 }
 
-const waitOf = new WeakMap<Job, { error?: TypeError }>(); // by job, while it has one
+const activeWaits = new WeakMap<Job, { error?: TypeError }>(); // by job, while it has one
 
 export function signalName(name: unknown): string {
 	if (Array.isArray(name))
-		refuse(name, 'the signal name', 'a string (to wait for one of several signals, use anyOf)');
-	return text(name, 'the signal name');
+		throwInvalid(
+			name,
+			'the signal name',
+			'a string (to wait for one of several signals, use anyOf)',
+		);
+	return textParam(name, 'the signal name');
 }
 
 // Returns the columns of a suspend operation.
@@ -39,16 +43,16 @@ export function suspendArguments(
 	const { timeout = null, runAt = null, anyOf = null } = options;
 	return {
 		name: signalName(name),
-		timeout: timeout === null ? null : interval(timeout, 'timeout'),
-		runAt: runAt === null ? null : time(runAt, 'runAt'),
-		anyOf: anyOf === null ? null : arrayOf(text)(anyOf, 'anyOf'),
+		timeout: timeout === null ? null : intervalParam(timeout, 'timeout'),
+		runAt: runAt === null ? null : timestampParam(runAt, 'runAt'),
+		anyOf: anyOf === null ? null : arrayConverter(textParam)(anyOf, 'anyOf'),
 	};
 }
 
 // Returns the result of wait(). Throws if the job has another wait at the same time, because the
 // first one would end the handler, and nothing would wake the job for the second.
-export async function onlyWait<T>(job: Job, wait: () => Promise<T>): Promise<T> {
-	const other = waitOf.get(job);
+export async function withExclusiveWait<T>(job: Job, wait: () => Promise<T>): Promise<T> {
+	const other = activeWaits.get(job);
 	if (other) {
 		other.error ??= new TypeError(
 			'a job can only wait for one thing at a time: use suspend(name, { anyOf }) to wait ' +
@@ -56,14 +60,14 @@ export async function onlyWait<T>(job: Job, wait: () => Promise<T>): Promise<T> 
 		);
 		throw other.error;
 	}
-	const own: { error?: TypeError } = {};
-	waitOf.set(job, own);
+	const current: { error?: TypeError } = {};
+	activeWaits.set(job, current);
 	try {
 		await nextTurn(); // once the job is suspended, no error can fail its attempt
-		if (own.error) throw own.error;
+		if (current.error) throw current.error;
 		return await wait();
 	} finally {
-		waitOf.delete(job);
+		activeWaits.delete(job);
 	}
 }
 
@@ -73,11 +77,11 @@ export async function suspend(
 	job: Job,
 	name: string,
 	options: SuspendOptions = {},
-	ask: (name: string, options: WaitOptions) => Awaitable<Signal | null>,
+	sendWait: (name: string, options: WaitOptions) => Awaitable<Signal | null>,
 ): Promise<unknown> {
 	const signal = suspendArguments(name, options).name;
 	const anyOf = options.anyOf ?? [signal];
-	const wait = (full: string) => ask(full, { ...options, anyOf });
-	const sent = await onlyWait(job, () => nextWait(job, signal, wait));
-	return sent === null || options.anyOf ? sent : sent.payload;
+	const wait = (fullName: string) => sendWait(fullName, { ...options, anyOf });
+	const received = await withExclusiveWait(job, () => withNextWaitName(job, signal, wait));
+	return received === null || options.anyOf ? received : received.payload;
 }

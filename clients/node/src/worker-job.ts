@@ -1,17 +1,17 @@
 // The Job that a handler receives in the worker's own process.
 
-import { CHECKPOINT_STEP, checkpointText } from './checkpoint';
-import { HAS_STEP, AWAIT, runMany, type ParentJob } from './children';
+import { CHECKPOINT_STEP, serializeCheckpoint } from './checkpoint';
+import { HAS_STEP, AWAIT_CHILDREN, runMany, type ParentJob } from './children';
 import type { Definition } from './definition';
 import type { ChildOptions } from './enqueue-options';
 import * as json from './json';
 import type { Jsonified } from './jsonified';
 import { MAX_MEMORY } from './limits';
-import { NoteBuffer, lineText, checkCost } from './notes';
+import { UpdateBuffer, serializeLogLine, checkCost } from './updates';
 import type { Operation, OperationResponse } from './operations';
 import { LeaseEnded, type Child } from './outcomes';
-import type { Run } from './run';
-import { checkStep, runStep, onceByName } from './step-names';
+import type { JobRun } from './run';
+import { checkStepArguments, runStep, withUniqueStepName } from './step-names';
 import { storeStep } from './step-result';
 import type { Unchecked } from './types';
 import { suspendArguments, suspend, type Signal, type SuspendOptions } from './waits';
@@ -19,8 +19,8 @@ import { suspendArguments, suspend, type Signal, type SuspendOptions } from './w
 // Where a job's writes go: the worker's results connection, or a handler's or test's transaction.
 export interface JobWriter {
 	call(operation: Operation): Promise<OperationResponse>;
-	noted(run: Run): void;
-	suspended(run: Run): void;
+	onUpdateBuffered(run: JobRun): void;
+	markSuspended(run: JobRun): void;
 }
 
 export class WorkerJob implements ParentJob {
@@ -33,13 +33,13 @@ export class WorkerJob implements ParentJob {
 	readonly headers;
 	checkpoint: unknown;
 	#run;
-	#results;
+	#writer;
 	#maxMemory;
 
-	constructor(run: Run, results: JobWriter, maxMemory?: number) {
+	constructor(run: JobRun, writer: JobWriter, maxMemory?: number) {
 		this.#maxMemory = maxMemory;
 		this.#run = run;
-		this.#results = results;
+		this.#writer = writer;
 		this.id = run.id;
 		this.name = run.name;
 		this.queue = run.queueName;
@@ -81,46 +81,48 @@ export class WorkerJob implements ParentJob {
 		const run = this.#run;
 		if (run.controller === null) {
 			run.controller = new AbortController();
-			if (run.reason !== null) run.controller.abort(run.reason);
+			if (run.abortReason !== null) run.controller.abort(run.abortReason);
 		}
 		return run.controller.signal;
 	}
 
 	progress(value: unknown): void {
-		this.#note((notes) => {
-			notes.progress = { value };
+		this.#bufferUpdate((updates) => {
+			updates.progress = { value };
 		});
 	}
 
 	log(...values: unknown[]): void {
-		const text = lineText(values);
-		this.#note((notes) => notes.addLine(text));
+		const text = serializeLogLine(values);
+		this.#bufferUpdate((updates) => updates.addLine(text));
 	}
 
 	setCost(cost: number): void {
 		checkCost(cost);
-		this.#note((notes) => {
-			notes.cost = cost;
+		this.#bufferUpdate((updates) => {
+			updates.cost = cost;
 		});
 	}
 
-	#note(change: (notes: NoteBuffer) => void): void {
+	#bufferUpdate(change: (updates: UpdateBuffer) => void): void {
 		const run = this.#run;
-		if (run.over || run.ended) return;
-		change((run.notes ??= new NoteBuffer(run)));
-		this.#results.noted(run);
+		if (run.leaseGone || run.finished) return;
+		change((run.updates ??= new UpdateBuffer(run)));
+		this.#writer.onUpdateBuffered(run);
 	}
 
 	async step<Result>(name: string, run: () => unknown): Promise<Result> {
-		checkStep(name, run);
-		return onceByName(this, name, (full) => this.#step(full, run)) as Promise<Result>;
+		checkStepArguments(name, run);
+		return withUniqueStepName(this, name, (fullName) =>
+			this.#step(fullName, run),
+		) as Promise<Result>;
 	}
 
 	async #step(name: string, run: () => unknown): Promise<unknown> {
 		if (this[HAS_STEP](name)) return this.#run.steps?.[name];
 		const result = await runStep(this, name, run);
 		const store = (value: string) =>
-			this.#results.call({ action: 'step', run: this.#run, name, value });
+			this.#writer.call({ action: 'step', run: this.#run, name, value });
 		return storeStep(this.#run, name, result, store);
 	}
 
@@ -131,21 +133,21 @@ export class WorkerJob implements ParentJob {
 	}
 
 	async saveCheckpoint(...values: unknown[]): Promise<void> {
-		const text = checkpointText(...values);
-		await this.#results.call({ action: 'checkpoint', run: this.#run, value: text });
+		const text = serializeCheckpoint(...values);
+		await this.#writer.call({ action: 'checkpoint', run: this.#run, value: text });
 		this.checkpoint = json.parse(text);
 	}
 
 	async suspend(name: string, options?: SuspendOptions): Promise<Unchecked> {
-		return suspend(this, name, options, async (...wait) => {
+		return suspend(this, name, options, async (...waitArgs) => {
 			const { status, payload } = await this.#wait({
 				action: 'suspend',
 				run: this.#run,
-				...suspendArguments(...wait),
+				...suspendArguments(...waitArgs),
 			});
 			if (status === 'timeout') return null;
-			const sent = json.parse<Signal>(payload!);
-			return { name: sent.name, payload: sent.payload ?? true };
+			const received = json.parse<Signal>(payload!);
+			return { name: received.name, payload: received.payload ?? true };
 		});
 	}
 
@@ -167,11 +169,11 @@ export class WorkerJob implements ParentJob {
 		return runMany(this, step, child, payloads, options);
 	}
 
-	async [AWAIT](step: string, jobs: string, queue: string): Promise<Child[]> {
+	async [AWAIT_CHILDREN](step: string, jobs: string, queue: string): Promise<Child[]> {
 		const send = () => this.#wait({ action: 'await', run: this.#run, name: step, jobs, queue });
 		let response = await send();
 		if (response.status === null) {
-			await this.#results.call({ action: 'createQueue', run: this.#run, queue });
+			await this.#writer.call({ action: 'createQueue', run: this.#run, queue });
 			response = await send();
 		}
 		return response.status === null ? [] : json.parse<Child[]>(response.payload!);
@@ -184,9 +186,9 @@ export class WorkerJob implements ParentJob {
 				'a bulk handler cannot wait for signals or child jobs: use a regular handler',
 			);
 		if (this.#run.stepError) throw this.#run.stepError; // resuming would repeat the step
-		const response = await this.#results.call(operation);
+		const response = await this.#writer.call(operation);
 		if (response.status !== 'suspended' && response.status !== 'cancelled') return response;
-		this.#results.suspended(this.#run);
+		this.#writer.markSuspended(this.#run);
 		throw new LeaseEnded(response.status);
 	}
 }

@@ -5,7 +5,7 @@ import type { Logger } from './log';
 import type { JobMiddleware } from './middleware';
 import { checkOptions } from './option-names';
 import type { Unchecked } from './types';
-import { boolean, checkChoice, integer, refuse, text } from './values';
+import { booleanParam, checkChoice, integerParam, throwInvalid, textParam } from './values';
 
 /**
  * Runs a callback in a transaction, and commits unless the callback throws. For example,
@@ -100,7 +100,7 @@ export interface WorkerOptions {
 	logger?: Logger;
 }
 
-const OPTIONS = [
+const WORKER_OPTIONS = [
 	'queues',
 	'name',
 	'health',
@@ -123,8 +123,8 @@ const OPTIONS = [
 // by their own modules.
 export function checkWorkerArguments(database: Database, options: WorkerOptions): void {
 	// pg would resolve a bare word, such as a BullMQ-style queue name, against a placeholder host.
-	const isWord = typeof database === 'string' && /^[^:/]+$/.test(database);
-	if (isWord || typeof options !== 'object') {
+	const isBareName = typeof database === 'string' && /^[^:/]+$/.test(database);
+	if (isBareName || typeof options !== 'object') {
 		throw new TypeError(
 			'a worker needs a database URL and queues, as in ' +
 				'new Worker(url, { queues: { email: 10 } }).handle(job, handler)',
@@ -136,20 +136,20 @@ export function checkWorkerArguments(database: Database, options: WorkerOptions)
 				'pool or a connection',
 		);
 	}
-	checkOptions(options, OPTIONS);
+	checkOptions(options, WORKER_OPTIONS);
 	const { name, version, health, groups, prefetch, heartbeatInterval: heartbeat } = options;
-	if (name != null) text(name, 'name');
-	if (version != null) text(version, 'version');
-	if (health !== undefined) integer(health, 'the health port');
+	if (name != null) textParam(name, 'name');
+	if (version != null) textParam(version, 'version');
+	if (health !== undefined) integerParam(health, 'the health port');
 	if (groups != null) checkChoice(groups, 'groups', ['big', 'small']);
 	for (const flag of ['poll', 'untilEmpty', 'sessionLiveness'] as const) {
-		if (options[flag] != null) boolean(options[flag], flag);
+		if (options[flag] != null) booleanParam(options[flag], flag);
 	}
 	if (prefetch !== undefined && !(Number.isInteger(prefetch) && prefetch >= 0)) {
 		throw new RangeError(`prefetch must be a non-negative integer, not ${prefetch}`);
 	}
 	if (heartbeat !== undefined && !(Number.isFinite(heartbeat) && heartbeat >= 1)) {
-		refuse(heartbeat, 'heartbeatInterval', 'a positive number of milliseconds');
+		throwInvalid(heartbeat, 'heartbeatInterval', 'a positive number of milliseconds');
 	}
 	for (const ms of [options.stopAfter, options.stuckAfter]) {
 		if (ms !== undefined && !(typeof ms === 'number' && ms >= 0)) {

@@ -4,18 +4,18 @@ import { randomBytes } from 'crypto';
 import * as os from 'os';
 // No part of a worker depends on the global timers, which the test of an application can fake.
 import { setImmediate, setTimeout, clearTimeout, setInterval, clearInterval } from 'timers';
-import { isChild } from './child';
-import { alone } from './chunk';
-import { Claims } from './claims';
+import { isChildProcess } from './child';
+import { toSingleHandler } from './chunk';
+import { Claimer } from './claims';
 import { Connection } from './connection';
 import { inBaseContext } from './context';
 import type { Database } from './database';
 import type { Definition } from './definition';
-import type { QueryError } from './faults';
+import type { QueryError } from './error-class';
 import {
 	checkDefinition,
 	checkTransactionSource,
-	Handlers,
+	HandlerRegistry,
 	type BulkFunction,
 	type Handler,
 	type HandlerFunction,
@@ -24,44 +24,44 @@ import {
 } from './handlers';
 import { serveHealth, type Health } from './health';
 import type { Job } from './job';
-import { Limits } from './limits';
-import { Log, type LogLevel } from './log';
-import { middlewareOf } from './middleware';
+import { WorkerLimits } from './limits';
+import { WorkerLog, type LogLevel } from './log';
+import { validateMiddleware } from './middleware';
 import { checkOptions } from './option-names';
 import { Stuck, type Outcome } from './outcomes';
-import { warnOfSmallPools, type PoolUse } from './pools';
-import { Report } from './report';
-import { Results } from './results';
-import { Runner, LONGEST_TIMER } from './runner';
-import { takeSignals } from './signals';
-import { Slots, describeQueues, limitsOf } from './slots';
+import { warnAboutSmallPools, type PoolUsage } from './pools';
+import { WorkerReporter } from './report';
+import { ResultWriter } from './results';
+import { JobRunner, MAX_TIMER_MS } from './runner';
+import { installSignalHandlers } from './signals';
+import { QueueSlots, describeQueues, parseQueueLimits } from './slots';
 import type { Awaitable, Unchecked } from './types';
-import { checkFunction, refuse } from './values';
+import { checkFunction, throwInvalid } from './values';
 import { checkWorkerArguments, type Begin, type Pool, type WorkerOptions } from './worker-options';
 
 // An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
-export const LONGEST_WAIT = Symbol('longestWait');
+export const MAX_CLAIM_WAIT = Symbol('maxClaimWait');
 // Another one, for the Runner. A release would use up a start of a rate, which a test counts.
-export const PART_FOR_START = Symbol('partForStart');
+export const START_TIMEOUT_FRACTION = Symbol('startTimeoutFraction');
 
 export interface InternalOptions extends WorkerOptions {
-	[LONGEST_WAIT]?: number;
-	[PART_FOR_START]?: number;
+	[MAX_CLAIM_WAIT]?: number;
+	[START_TIMEOUT_FRACTION]?: number;
 }
 
-const STOP_AFTER = 25000;
-const STUCK_AFTER = 10000;
-const HEARTBEAT_INTERVAL = 10000;
-const STOP_GRACE = 3000; // what handlers have after the abort signal
-const TICK = 100;
-const BLOCKED = 3000;
-const PAUSE = 2000;
+const DEFAULT_STOP_AFTER_MS = 25000;
+const DEFAULT_STUCK_AFTER_MS = 10000;
+const DEFAULT_HEARTBEAT_INTERVAL_MS = 10000;
+const ABORT_GRACE_MS = 3000; // what handlers have after the abort signal
+const TICK_INTERVAL_MS = 100;
+const BLOCKED_LOOP_THRESHOLD_MS = 3000;
+const STALL_RECOVERY_MS = 2000;
 
 // A router has the functions of jobq from the extension jobq_router.
-const EXTENSION = `SELECT extname FROM pg_extension
+const FIND_EXTENSION_SQL = `SELECT extname FROM pg_extension
 	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
 
-const newName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString('hex')}`;
+const defaultWorkerName = () => `${os.hostname()}-${process.pid}-${randomBytes(2).toString('hex')}`;
 
 /** Like NoInfer<T>, which needs TypeScript 5.4. A handler must not widen the declared result. */
 type Declared<T> = [T][T extends unknown ? 0 : never];
@@ -83,29 +83,29 @@ type ChunkResults<Result> =
 export class Worker {
 	#database;
 	#options;
-	#claiming; // the options for claims
-	#definitions = new Handlers();
-	#queues: Slots[] = []; // the Slots of the current queues; replaced, never modified
-	#slotsByName = new Map<string, Slots>(); // includes removed queues with running jobs
+	#claimOptions; // the options for claims
+	#definitions = new HandlerRegistry();
+	#queues: QueueSlots[] = []; // the Slots of the current queues; replaced, never modified
+	#slotsByName = new Map<string, QueueSlots>(); // includes removed queues with running jobs
 	#log;
 	#limits;
 	#connections: Connection[] = [];
-	#claims!: Claims; // set before #working is
+	#claimer!: Claimer; // set before #working is
 	#runner;
 	#aroundJob;
-	#ended: Promise<void> | null = null; // while run() is under way, a promise of its end
-	#working = false;
+	#runPromise: Promise<void> | null = null; // while run() is under way, a promise of its end
+	#isRunning = false;
 	#stopping = false;
-	#givenEnd: number | null = null; // the earliest end of a grace time that stop() was given
+	#stopDeadline: number | null = null; // the earliest end of a grace time that stop() was given
 	#aborted = false;
-	#checked = false; // the server has answered that it has jobq
+	#extensionVerified = false; // the server has answered that it has jobq
 	#error: Error | null = null; // why the worker has stopped by itself
-	#exit: string | null = null; // why run() has returned or thrown
-	#hurry?: NodeJS.Timeout;
-	#leave = () => {};
+	#exitMessage: string | null = null; // why run() has returned or thrown
+	#shutdownTimer?: NodeJS.Timeout;
+	#forceExit = () => {};
 	#ticker?: NodeJS.Timeout;
-	#lastTick = 0;
-	#pausedAt = -Infinity;
+	#lastTickAt = 0;
+	#lastStallAt = -Infinity;
 
 	/**
 	 * Creates a worker. It does not connect until you call `run()`.
@@ -120,13 +120,13 @@ export class Worker {
 			name,
 			version = process.env.JOBQ_APP_VERSION,
 			health,
-			stopAfter = STOP_AFTER,
-			stuckAfter = STUCK_AFTER,
-			heartbeatInterval = HEARTBEAT_INTERVAL,
+			stopAfter = DEFAULT_STOP_AFTER_MS,
+			stuckAfter = DEFAULT_STUCK_AFTER_MS,
+			heartbeatInterval = DEFAULT_HEARTBEAT_INTERVAL_MS,
 			prefetch = 1000,
 			poll = false,
-			[LONGEST_WAIT]: longestWait = poll ? 0 : Infinity,
-			[PART_FOR_START]: partForStart,
+			[MAX_CLAIM_WAIT]: maxClaimWait = poll ? 0 : Infinity,
+			[START_TIMEOUT_FRACTION]: startTimeoutFraction,
 			groups = null,
 			sessionLiveness = false,
 			aroundJob,
@@ -135,18 +135,24 @@ export class Worker {
 			maxJobs,
 			maxMemory,
 		} = options as InternalOptions;
-		this.#claiming = { longestWait, groups, sessionLiveness, heartbeatInterval };
+		this.#claimOptions = {
+			longestWait: maxClaimWait,
+			groups,
+			sessionLiveness,
+			heartbeatInterval,
+		};
 		this.#database = database;
 		this.#options = { name, version, health, stopAfter, stuckAfter, prefetch };
-		this.#aroundJob = middlewareOf(aroundJob, 'aroundJob');
+		this.#aroundJob = validateMiddleware(aroundJob, 'aroundJob');
 		this.setQueues(queues);
-		this.#log = new Log(logger);
-		this.#limits = new Limits({ untilEmpty, maxJobs, maxMemory }, this.#log);
-		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter, (error) =>
-			this.#giveUp(error),
+		this.#log = new WorkerLog(logger);
+		this.#limits = new WorkerLimits({ untilEmpty, maxJobs, maxMemory }, this.#log);
+		this.#runner = new JobRunner(this.#definitions, this.#log, stuckAfter, (error) =>
+			this.#stopWithError(error),
 		);
 		this.#runner.maxMemory = maxMemory;
-		if (partForStart !== undefined) this.#runner.partForStart = partForStart;
+		if (startTimeoutFraction !== undefined)
+			this.#runner.startTimeoutFraction = startTimeoutFraction;
 	}
 
 	/**
@@ -158,10 +164,10 @@ export class Worker {
 	 * @throws If a concurrency is below 1 or patterns overlap. Nothing changes in that case.
 	 */
 	setQueues(queues: Record<string, number>): void {
-		const limits = limitsOf(queues);
+		const limits = parseQueueLimits(queues);
 		const previous = this.#queues;
-		const isKept = (slots: Slots) => slots.limit === limits.get(slots.name);
-		if (limits.size === previous.length && previous.every(isKept)) return;
+		const isUnchanged = (slots: QueueSlots) => slots.limit === limits.get(slots.name);
+		if (limits.size === previous.length && previous.every(isUnchanged)) return;
 		// A removed queue keeps its Slots while jobs run, so they still count if it is added again.
 		for (const [name, slots] of this.#slotsByName) {
 			slots.limit = limits.get(name) ?? 0;
@@ -169,16 +175,16 @@ export class Worker {
 		}
 		for (const [name, limit] of limits) {
 			if (this.#slotsByName.has(name)) continue;
-			this.#slotsByName.set(name, new Slots(name, limit, this.#options.prefetch));
+			this.#slotsByName.set(name, new QueueSlots(name, limit, this.#options.prefetch));
 		}
 		this.#queues = [...limits.keys()].map((name) => this.#slotsByName.get(name)!);
-		this.#sizeChunks();
-		if (!this.#working) return;
+		this.#setChunkSizes();
+		if (!this.#isRunning) return;
 		this.#checkPools();
 		inBaseContext(() => {
-			this.#claims.setQueues(this.#queues);
+			this.#claimer.setQueues(this.#queues);
 			// The caller may be a handler that the runner is just starting.
-			setImmediate(() => this.#runner.resized(previous));
+			setImmediate(() => this.#runner.onQueuesResized(previous));
 		});
 	}
 
@@ -250,7 +256,7 @@ export class Worker {
 		checkOptions(options, ['tx']);
 		const { tx } = options;
 		if (tx != null) checkTransactionSource(tx);
-		return this.#add(definition, { run: run as HandlerFunction, tx });
+		return this.#registerHandler(definition, { run: run as HandlerFunction, tx });
 	}
 
 	/**
@@ -287,40 +293,42 @@ export class Worker {
 		checkOptions(options, ['size', 'wait']);
 		checkFunction(run, `the handler for job "${definition.name}"`);
 		const { size, wait } = options;
-		if (!(Number.isInteger(size) && size > 0 && wait >= 0 && wait <= LONGEST_TIMER)) {
+		if (!(Number.isInteger(size) && size > 0 && wait >= 0 && wait <= MAX_TIMER_MS)) {
 			throw new RangeError(
 				'the chunk size must be a positive integer, and wait must be a non-negative ' +
 					'number of milliseconds',
 			);
 		}
-		this.#add(definition, { run: alone(run), many: { run, size, wait } });
-		this.#sizeChunks();
+		this.#registerHandler(definition, { run: toSingleHandler(run), bulk: { run, size, wait } });
+		this.#setChunkSizes();
 		return this;
 	}
 
-	#slotsOf(queue: string): Slots | undefined {
+	#findSlots(queue: string): QueueSlots | undefined {
 		return this.#queues.find((slots) => slots.matches(queue));
 	}
 
-	#sizeChunks() {
+	#setChunkSizes() {
 		for (const { queue, handler } of this.#definitions.all) {
-			if (!handler.many) continue;
-			const slots = this.#slotsOf(queue);
-			if (slots) slots.chunkSize = Math.max(slots.chunkSize, handler.many.size);
+			if (!handler.bulk) continue;
+			const slots = this.#findSlots(queue);
+			if (slots) slots.chunkSize = Math.max(slots.chunkSize, handler.bulk.size);
 		}
 	}
 
 	#checkPools() {
-		const uses = this.#definitions.all.flatMap(({ handler, queue }): PoolUse<Slots>[] => {
-			const slots = this.#slotsOf(queue);
-			return slots ? [[handler.tx, slots]] : [];
-		});
-		warnOfSmallPools(uses, this.#log);
+		const uses = this.#definitions.all.flatMap(
+			({ handler, queue }): PoolUsage<QueueSlots>[] => {
+				const slots = this.#findSlots(queue);
+				return slots ? [[handler.tx, slots]] : [];
+			},
+		);
+		warnAboutSmallPools(uses, this.#log);
 	}
 
-	#add(definition: InternalDefinition, handler: Handler): this {
+	#registerHandler(definition: InternalDefinition, handler: Handler): this {
 		const { name, queue, parse, backoff } = definition;
-		if (this.#queues.length > 0 && !this.#slotsOf(queue)) {
+		if (this.#queues.length > 0 && !this.#findSlots(queue)) {
 			this.#log.write(
 				'warn',
 				`job "${definition.name}" has a handler, but this worker does not process its ` +
@@ -349,24 +357,24 @@ export class Worker {
 	 * @throws `Stuck` if stuck handlers fill all of a queue's slots.
 	 */
 	async run() {
-		if (this.#ended !== null)
+		if (this.#runPromise !== null)
 			throw new Error(
 				'the worker is already running: call run() only once, or create a new worker',
 			);
-		if (isChild()) {
+		if (isChildProcess()) {
 			// Its jobs would start further processes, without end.
 			throw new Error(
 				'cannot start a worker inside a handler process: guard the call with if ' +
 					'(!serveHandler(handler)) worker.runUntilSignal()',
 			);
 		}
-		this.#exit = null;
-		const running = inBaseContext(() => this.#runAndReport());
-		this.#ended = running.catch(() => {});
+		this.#exitMessage = null;
+		const running = inBaseContext(() => this.#runAndLogExit());
+		this.#runPromise = running.catch(() => {});
 		try {
 			await running;
 		} finally {
-			this.#ended = null;
+			this.#runPromise = null;
 		}
 	}
 
@@ -377,104 +385,109 @@ export class Worker {
 	 * pools and servers afterward. Otherwise it behaves like `run()`.
 	 */
 	async runUntilSignal() {
-		const giveSignalsBack = takeSignals(this);
+		const removeSignalHandlers = installSignalHandlers(this);
 		try {
 			await this.run();
 		} finally {
-			giveSignalsBack();
+			removeSignalHandlers();
 		}
 	}
 
 	// Runs the worker, and then records why it has stopped, for health() and in the log.
-	async #runAndReport() {
-		const report = (level: LogLevel, reason: string) => {
-			this.#exit = `the worker has stopped: ${reason}`;
-			this.#log.write(level, this.#exit, { worker: this.#options.name });
+	async #runAndLogExit() {
+		const logExit = (level: LogLevel, reason: string) => {
+			this.#exitMessage = `the worker has stopped: ${reason}`;
+			this.#log.write(level, this.#exitMessage, { worker: this.#options.name });
 		};
 		try {
 			await this.#run();
 			if (this.#error !== null) throw this.#error;
 		} catch (error) {
-			report('error', (error as Error).message);
+			logExit('error', (error as Error).message);
 			throw error;
 		}
-		report('info', this.#limits.reached ?? 'a shutdown was requested');
+		logExit('info', this.#limits.stopReason ?? 'a shutdown was requested');
 	}
 
 	async #run() {
 		if (this.#stopping) return;
-		this.#options.name ??= newName();
+		this.#options.name ??= defaultWorkerName();
 		this.#checkPools();
-		const endHealth = await serveHealth(this.#options.health, () => this.health());
+		const stopHealthServer = await serveHealth(this.#options.health, () => this.health());
 		try {
-			if (!this.#stopping) await this.#work(this.#options.name);
+			if (!this.#stopping) await this.#runUntilStopped(this.#options.name);
 		} finally {
-			endHealth();
+			stopHealthServer();
 		}
 	}
 
-	async #work(name: string): Promise<void> {
+	async #runUntilStopped(name: string): Promise<void> {
 		const runner = this.#runner;
 		const connections = [
 			new Connection(this.#database, 'claims', this.#log),
 			new Connection(this.#database, 'results', this.#log),
 		];
 		for (const connection of connections) connection.applicationName = `jobq ${name}`;
-		const results = new Results(connections[1], this.#log, runner);
+		const results = new ResultWriter(connections[1], this.#log, runner);
 		const { version } = this.#options;
-		const report = new Report(connections[0], name, this.#queues, version);
-		const { longestWait, groups, sessionLiveness, heartbeatInterval } = this.#claiming;
+		const reporter = new WorkerReporter(connections[0], name, this.#queues, version);
+		const {
+			longestWait: maxClaimWait,
+			groups,
+			sessionLiveness,
+			heartbeatInterval,
+		} = this.#claimOptions;
 		connections[0].sessionLiveness = sessionLiveness;
-		const claims = new Claims(connections[0], {
+		const claimer = new Claimer(connections[0], {
 			name,
-			report,
+			reporter,
 			queues: this.#queues,
-			longestWait,
+			maxClaimWait,
 			groups,
 			heartbeatInterval,
 			mayClaim: () => !results.isBehind,
 			log: this.#log,
-			received: (runs, size, now) => runner.receive(runs, size, now),
-			lost: (run) => runner.lose(run),
+			onClaimed: (runs, size, now) => runner.accept(runs, size, now),
+			onLeaseLost: (run) => runner.onLeaseLost(run),
 			limits: this.#limits,
-			handles: (job) => runner.definitionOf(job) !== undefined,
-			finish: (error) => {
+			hasHandler: (job) => runner.findDefinition(job) !== undefined,
+			stopWorker: (error) => {
 				this.#error ??= error;
 				void this.stop();
 			},
 		});
 		this.#connections = connections;
-		this.#claims = claims;
-		runner.connect(claims, results);
-		const left = new Promise<void>((resolve) => {
-			this.#leave = resolve;
+		this.#claimer = claimer;
+		runner.connect(claimer, results);
+		const forcedExit = new Promise<void>((resolve) => {
+			this.#forceExit = resolve;
 		});
-		this.#lastTick = performance.now();
-		this.#ticker = setInterval(() => this.#tick(), TICK);
-		this.#working = true;
+		this.#lastTickAt = performance.now();
+		this.#ticker = setInterval(() => this.#tick(), TICK_INTERVAL_MS);
+		this.#isRunning = true;
 		this.#log.write(
 			'info',
 			`worker "${name}" started on queues: ${describeQueues(this.#queues)}`,
 			{ worker: name, queues: this.#queues.map((slots) => slots.name) },
 		);
 		try {
-			await Promise.race([left, this.#checkServer().then(() => claims.run())]);
+			await Promise.race([forcedExit, this.#checkExtension().then(() => claimer.run())]);
 		} finally {
-			this.#working = false;
+			this.#isRunning = false;
 			clearInterval(this.#ticker);
-			clearTimeout(this.#hurry);
-			claims.close();
+			clearTimeout(this.#shutdownTimer);
+			claimer.close();
 			results.close();
-			await report.sendLast();
+			await reporter.sendStopped();
 			await Promise.all(connections.map((connection) => connection.close()));
 		}
 	}
 
-	async #checkServer() {
-		while (this.#claims.claiming) {
+	async #checkExtension() {
+		while (this.#claimer.claiming) {
 			let rows;
 			try {
-				rows = await this.#connections[0].query(EXTENSION, [], 10000);
+				rows = await this.#connections[0].query(FIND_EXTENSION_SQL, [], 10000);
 			} catch (error) {
 				if ((error as QueryError).disconnected) continue;
 				throw error;
@@ -485,16 +498,16 @@ export class Worker {
 						'jobq, or check the database URL',
 				);
 			}
-			this.#claims.atRouter = rows[0][0] === 'jobq_router';
-			const { sessionLiveness, pooled } = this.#connections[0];
-			if (sessionLiveness && (pooled || this.#claims.atRouter)) {
+			this.#claimer.isRouter = rows[0][0] === 'jobq_router';
+			const { sessionLiveness, behindPooler: pooled } = this.#connections[0];
+			if (sessionLiveness && (pooled || this.#claimer.isRouter)) {
 				throw new Error(
 					`session liveness does not work behind a ${pooled ? 'pooler' : 'router'}, ` +
 						'because the server cannot tell when the worker disconnects: connect ' +
 						'directly, or turn off sessionLiveness',
 				);
 			}
-			this.#checked = true;
+			this.#extensionVerified = true;
 			return;
 		}
 	}
@@ -515,69 +528,70 @@ export class Worker {
 	 */
 	stop(grace?: number): Promise<void> {
 		if (grace === undefined) {
-			if (!this.#stopping) this.#stopWithin(this.#options.stopAfter);
+			if (!this.#stopping) this.#beginShutdown(this.#options.stopAfter);
 		} else if (typeof grace !== 'number' || !(grace >= 0)) {
-			refuse(
+			throwInvalid(
 				grace,
 				'the grace period passed to stop()',
 				'a non-negative number of milliseconds',
 			);
-		} else if (this.#givenEnd === null || performance.now() + grace < this.#givenEnd) {
-			this.#givenEnd = performance.now() + grace;
-			this.#stopWithin(grace);
+		} else if (this.#stopDeadline === null || performance.now() + grace < this.#stopDeadline) {
+			this.#stopDeadline = performance.now() + grace;
+			this.#beginShutdown(grace);
 		}
-		return this.#ended ?? Promise.resolve();
+		return this.#runPromise ?? Promise.resolve();
 	}
 
-	#stopWithin(grace: number): void {
+	#beginShutdown(grace: number): void {
 		this.#stopping = true;
-		if (this.#aborted || !this.#working) return;
+		if (this.#aborted || !this.#isRunning) return;
 		inBaseContext(() => {
 			this.#runner.stopping = true;
-			this.#claims.claiming = false;
+			this.#claimer.claiming = false;
 			this.#runner.releaseWaiting(this.#queues);
-			this.#claims.changed();
-			clearTimeout(this.#hurry);
+			this.#claimer.wake();
+			clearTimeout(this.#shutdownTimer);
 			if (grace === 0) this.#abort();
-			else if (grace <= LONGEST_TIMER) this.#hurry = setTimeout(() => this.#abort(), grace);
+			else if (grace <= MAX_TIMER_MS)
+				this.#shutdownTimer = setTimeout(() => this.#abort(), grace);
 		});
 	}
 
 	#abort() {
 		this.#aborted = true;
 		this.#runner.abort('stop');
-		this.#hurry = setTimeout(() => {
-			this.#hurry = setTimeout(this.#leave, STOP_GRACE);
-			void this.#runner.releaseRunning().then(this.#leave);
-		}, STOP_GRACE);
+		this.#shutdownTimer = setTimeout(() => {
+			this.#shutdownTimer = setTimeout(this.#forceExit, ABORT_GRACE_MS);
+			void this.#runner.releaseRunning().then(this.#forceExit);
+		}, ABORT_GRACE_MS);
 	}
 
 	#tick() {
 		const now = performance.now();
-		const late = now - this.#lastTick - TICK;
-		this.#lastTick = now;
-		if (late > BLOCKED) {
+		const lag = now - this.#lastTickAt - TICK_INTERVAL_MS;
+		this.#lastTickAt = now;
+		if (lag > BLOCKED_LOOP_THRESHOLD_MS) {
 			const names = [...this.#runner.running].slice(0, 5).map((run) => String(run));
 			this.#log.write(
 				'error',
-				`the event loop was blocked for ${Math.round(late)} ms, so leases could not be ` +
+				`the event loop was blocked for ${Math.round(lag)} ms, so leases could not be ` +
 					'renewed. Move CPU-bound or synchronous handlers to inSubprocess(). Running ' +
 					`jobs: ${names.join(', ')}`,
 			);
 		}
 		// After a pause of the process, the server first gets time to tell which leases are lost.
-		if (late > 5 * TICK) this.#pausedAt = now;
-		if (now - this.#pausedAt > PAUSE) this.#runner.expire(now);
+		if (lag > 5 * TICK_INTERVAL_MS) this.#lastStallAt = now;
+		if (now - this.#lastStallAt > STALL_RECOVERY_MS) this.#runner.abortExpired(now);
 		this.#runner.releaseOverdue(this.#queues, now);
-		this.#watchSlots(now);
-		this.#claims.cutObsoleteWait();
+		this.#checkStuck(now);
+		this.#claimer.interruptStaleWait();
 		if (!this.#runner.stopping) return;
-		this.#claims.changed();
-		if (this.#claims.claimed.size === 0 && !this.#connections[0].connected) this.#leave();
+		this.#claimer.wake();
+		if (this.#claimer.claimed.size === 0 && !this.#connections[0].connected) this.#forceExit();
 	}
 
 	// Stops with an error that run() throws, unless a stop is under way.
-	#giveUp(error: Error): void {
+	#stopWithError(error: Error): void {
 		if (this.#stopping) return;
 		this.#error = error;
 		const fields = { worker: this.#options.name };
@@ -586,29 +600,31 @@ export class Worker {
 	}
 
 	// Ends the worker if a queue has no slot left that works. No stop waits for stuck handlers.
-	#watchSlots(now: number): void {
+	#checkStuck(now: number): void {
 		const { running, stuck } = this.#runner;
-		const before = now - this.#options.stuckAfter;
+		const cutoff = now - this.#options.stuckAfter;
 		// During an outage, handlers may just be waiting for the database.
-		const isOutage = this.#connections.some(({ failedAt }) => failedAt > before);
-		const queue = isOutage ? undefined : this.#runner.findStuck(before);
-		if (queue !== undefined) this.#giveUp(new Stuck(queue.name));
+		const isOutage = this.#connections.some(({ failedAt }) => failedAt > cutoff);
+		const queue = isOutage ? undefined : this.#runner.findStuck(cutoff);
+		if (queue !== undefined) this.#stopWithError(new Stuck(queue.name));
 		if (this.#stopping && stuck.size > 0 && stuck.size === running.size) void this.stop(0);
 	}
 
 	/** Returns the worker's current health, without querying the database. */
 	health(): Health {
-		const { running, stuck, lost, unknown } = this.#runner;
-		const stopped = this.#exit ?? this.#error?.message;
-		const causes = [stopped, ...this.#connections.map((one) => one.problem)];
+		const { running, stuck, lostLeases: lost, unhandledNames: unknown } = this.#runner;
+		const stopped = this.#exitMessage ?? this.#error?.message;
+		const causes = [stopped, ...this.#connections.map((connection) => connection.lastError)];
 		const fatal = causes.flatMap((cause) => cause || []);
-		if (fatal.length === 0 && !this.#checked) fatal.push('the worker has not connected yet');
-		const refused = this.#queues.flatMap((slots) => slots.problem ?? []);
-		const allRefused = refused.length > 0 && refused.length === this.#queues.length;
-		const lastClaim = this.#claims?.lastClaim ?? null;
+		if (fatal.length === 0 && !this.#extensionVerified)
+			fatal.push('the worker has not connected yet');
+		const queueErrors = this.#queues.flatMap((slots) => slots.lastError ?? []);
+		const allQueuesFailing =
+			queueErrors.length > 0 && queueErrors.length === this.#queues.length;
+		const lastClaim = this.#claimer?.lastClaimAt ?? null;
 		return {
-			healthy: fatal.length === 0 && !allRefused,
-			problems: [...fatal, ...refused, ...[...stuck].map((run) => `${run} is stuck`)],
+			healthy: fatal.length === 0 && !allQueuesFailing,
+			problems: [...fatal, ...queueErrors, ...[...stuck].map((run) => `${run} is stuck`)],
 			worker: this.#options.name ?? null,
 			connected: this.#connections.length > 0 && this.#connections[0].connected,
 			stopping: this.#stopping,

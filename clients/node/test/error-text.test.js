@@ -6,7 +6,7 @@ const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const { createServer } = require('node:net');
 const { test } = require('node:test');
-const { pack, unpack } = require('../dist/error-copy');
+const { serializeError, deserializeError } = require('../dist/error-serialization');
 const { errorText } = require('../dist/error-text');
 
 const firstLine = (error) => errorText(error).split('\n')[0];
@@ -19,7 +19,7 @@ test('a failed fetch names its cause, also from a child process', async () => {
 	const error = await fetch(`http://${address}`).catch((thrown) => thrown);
 	const expected = `TypeError: fetch failed; caused by Error: connect ECONNREFUSED ${address}`;
 	assert.equal(firstLine(error), expected);
-	assert.equal(firstLine(unpack(pack(error))), expected);
+	assert.equal(firstLine(deserializeError(serializeError(error))), expected);
 });
 
 test('the root cause is found in aggregates, cycles and plain objects', () => {

@@ -5,8 +5,8 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { Client } = require('pg');
 const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
-const { NoteBuffer, lineText } = require('../dist/notes');
-const { QUEUE } = require('../dist/options');
+const { UpdateBuffer, serializeLogLine } = require('../dist/updates');
+const { QUEUE_OPTIONS } = require('../dist/options');
 const { url, sql, queue, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -100,10 +100,10 @@ test('two waits at a time fail the job, as does the cool-down of no group', asyn
 });
 
 test('a log has the texts of errors, and a worker keeps only its newest lines', () => {
-	assert.match(JSON.parse(lineText([{ why: new Error('x') }])).why, /^Error: x/);
-	const notes = new NoteBuffer({});
-	for (let i = 1; i <= 200000; i++) notes.addLine(i);
-	assert.ok(notes.lines.length <= 100000 && notes.lines.at(-1) === 200000);
+	assert.match(JSON.parse(serializeLogLine([{ why: new Error('x') }])).why, /^Error: x/);
+	const updates = new UpdateBuffer({});
+	for (let i = 1; i <= 200000; i++) updates.addLine(i);
+	assert.ok(updates.lines.length <= 100000 && updates.lines.at(-1) === 200000);
 });
 
 test('enqueue refuses the options of enqueueMany', async () => {
@@ -115,7 +115,7 @@ test('createQueue has all settings, and changes only those that it names', async
 	const all = await sql(`SELECT unnest(proargnames[2:]) || ' ' ||
 		unnest((proargtypes::regtype[])[1:]) AS one FROM pg_proc WHERE proname = 'create_queue'`);
 	assert.deepEqual(
-		[...Object.values(QUEUE).map((option) => option.join(' ')), 'reset text[]'].sort(),
+		[...Object.values(QUEUE_OPTIONS).map((option) => option.join(' ')), 'reset text[]'].sort(),
 		all.map(({ one }) => one.replace(/integer$/, 'int')).sort(),
 	);
 	const name = await queue(t, "lease => '1 min', aging => true");

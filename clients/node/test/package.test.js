@@ -10,7 +10,7 @@ const execFile = require('util').promisify(require('child_process').execFile);
 const esbuild = require('esbuild');
 const ts = require('typescript');
 const jobq = require('..');
-const { Run } = require('../dist/run');
+const { JobRun } = require('../dist/run');
 const { WorkerJob } = require('../dist/worker-job');
 const { url, sql, queue, verify } = require('./support');
 
@@ -183,7 +183,7 @@ test('public objects and option lists match their declarations', async () => {
 
 	const job = jobq.defineJob('any', { queue: 'any' });
 	assert.deepEqual(declared('Definition'), members(job));
-	const run = new Run(['1', '1', 'any', {}, 1, 1, 1, null, { queue: 'any' }], 0);
+	const run = new JobRun(['1', '1', 'any', {}, 1, 1, 1, null, { queue: 'any' }], 0);
 	assert.deepEqual(declared('Job'), members(new WorkerJob(run, null)));
 	const db = { query: () => [{ value: '{}' }] };
 	for (const [name, call] of Object.entries({

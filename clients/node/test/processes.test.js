@@ -9,7 +9,7 @@ const path = require('path');
 const { spawn } = require('child_process');
 const execFile = require('util').promisify(require('child_process').execFile);
 const { defineJob, Worker, inSubprocess, runAll, signal } = require('..');
-const { WITH_PROCESS, NOT_BEGUN } = require('../dist/processes');
+const { WITH_PROCESS, NOT_STARTED } = require('../dist/processes');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -207,7 +207,7 @@ test('a process whose start has outlasted a job stays, however seldom jobs come'
 	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
-	assert.equal(await handler[WITH_PROCESS](0, job.signal), NOT_BEGUN);
+	assert.equal(await handler[WITH_PROCESS](0, job.signal), NOT_STARTED);
 	await until('it has begun', () => read('.pid') !== '');
 	const first = Number(read('.pid'));
 	timers.calls.find((call) => call.arguments[1] === 60000).arguments[0]();
@@ -220,7 +220,7 @@ test('after a start has failed without a job, the next job waits for the error',
 	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const impatient = () => handler[WITH_PROCESS](0, job.signal, (run) => run(undefined, job));
-	assert.equal(await impatient(), NOT_BEGUN);
+	assert.equal(await impatient(), NOT_STARTED);
 	go();
 	await until('it has ended', () => read('.pid') !== '' && !isAlive(Number(read('.pid'))));
 	await assert.rejects(impatient(), /status 3 without calling serveHandler/);

@@ -5,7 +5,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { once } = require('events');
 const { defineJob, enqueued, signal, Worker } = require('..');
-const { rowsOf } = require('../dist/database');
+const { queryRows } = require('../dist/database');
 const drivers = require('./drivers');
 const { url, sql, queue, until, untilJobs, quiet } = require('./support');
 
@@ -43,10 +43,10 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 		let runs = 0;
 		const { id, ends } = await start(t, kind, async (me, tx, write) => {
 			runs++;
-			await rowsOf(tx, 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', []);
+			await queryRows(tx, 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', []);
 			await me.step('write', () => write(runs));
 			if (runs === 1) throw new Error('undone');
-			if (runs === 2) await rowsOf(tx, CONFLICT, []);
+			if (runs === 2) await queryRows(tx, CONFLICT, []);
 			await write(await me.suspend('paid'));
 		});
 		await until('the third run', () => runs >= 3);
@@ -58,7 +58,7 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 	test(`${kind}: a handler that commits is not repeated`, async (t) => {
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(1);
-			await (kind === 'knex' ? tx.commit() : rowsOf(tx, 'COMMIT', []));
+			await (kind === 'knex' ? tx.commit() : queryRows(tx, 'COMMIT', []));
 			throw new Error('too late');
 		});
 		assert.match(await ends('dead', 1, [1]), /must not commit or roll back/);
@@ -108,7 +108,7 @@ for (const kind of ['pool', 'postgres.js', 'drizzle on postgres.js', 'knex', 'ty
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(me.attempt);
 			if (me.attempt > 1) return;
-			await rowsOf(tx, 'SELECT pg_terminate_backend(pg_backend_pid())', []);
+			await queryRows(tx, 'SELECT pg_terminate_backend(pg_backend_pid())', []);
 		});
 		await ends('completed', 2, [2]);
 	});
@@ -120,12 +120,12 @@ for (const kind of ['postgres.js', 'drizzle on postgres.js']) {
 		let late;
 		const { driver, ends } = await start(t, kind, async (me, tx, write) => {
 			if (me.attempt > 1) {
-				await rowsOf(driver.db, 'SELECT 1', []); // now both connections are open again
+				await queryRows(driver.db, 'SELECT 1', []); // now both connections are open again
 				again = true;
 				await until('the first attempt has tried to write', () => late);
 				return write(2);
 			}
-			const [{ pid }] = await rowsOf(tx, 'SELECT pg_backend_pid()::text AS pid', []);
+			const [{ pid }] = await queryRows(tx, 'SELECT pg_backend_pid()::text AS pid', []);
 			await sql('SELECT pg_terminate_backend($1)', [pid]);
 			await until('the second attempt', () => again);
 			try {

@@ -9,11 +9,11 @@ const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll, getJob } = require('..');
 const { Connection } = require('../dist/connection');
 const { errorText } = require('../dist/error-text');
-const { hostsOf } = require('../dist/hosts');
-const { Run } = require('../dist/run');
+const { expandHosts } = require('../dist/hosts');
+const { JobRun } = require('../dist/run');
 const { WorkerJob } = require('../dist/worker-job');
 const { sendBatch } = require('../dist/operations');
-const { Results } = require('../dist/results');
+const { ResultWriter } = require('../dist/results');
 const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
 // Runs a worker until the test ends.
@@ -228,21 +228,21 @@ test('steps, a signal and progress', async (t) => {
 test('progress that arrives after the commit of its job is no lost lease', async (t) => {
 	const late = Object.assign(new Error('lost'), { code: 'JQ001', severity: 'ERROR' });
 	const query = t.mock.fn(() => Promise.reject(late));
-	const results = new Results({ query }, { job: assert.fail }, {});
+	const results = new ResultWriter({ query }, { job: assert.fail }, {});
 	t.after(() => results.close());
-	const run = new Run(['1', '1'], 0);
+	const run = new JobRun(['1', '1'], 0);
 	new WorkerJob(run, results).progress(1);
 	await results.flush(run);
 	assert.equal(query.mock.callCount(), 1);
-	assert.equal(run.reason, null);
+	assert.equal(run.abortReason, null);
 });
 
 test('throttled progress is written before its own outcome, but not for others', async (t) => {
 	const calls = [];
 	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];
-	const results = new Results({ query }, { job: assert.fail }, { settled() {} });
+	const results = new ResultWriter({ query }, { job: assert.fail }, { onRecorded() {} });
 	t.after(() => results.close());
-	const [slow, quick] = ['1', '2'].map((id) => new Run([id, id], 0));
+	const [slow, quick] = ['1', '2'].map((id) => new JobRun([id, id], 0));
 	t.mock.method(performance, 'now', () => 0); // the throttle never expires
 	const job = new WorkerJob(slow, results);
 	job.progress(1);
@@ -568,7 +568,7 @@ test('the text of an error has the whole reason, and the place', () => {
 
 test('each way to list hosts', () => {
 	const places = (database) =>
-		hostsOf(database)
+		expandHosts(database)
 			.configs.map((config) => new Client(config))
 			.map(({ user, host, port }) => `${user} ${host} ${port}`);
 	assert.deepEqual(places('postgres://u:p@a:1,[::1]:2,c/db?application_name=x'), [
@@ -584,7 +584,7 @@ test('batches share a generic plan, whatever their size and lock timeout', async
 	const connection = new Connection(url, 'results', { write() {} });
 	t.after(() => connection.close());
 	const query = (text, values = []) => connection.query(text, values, 60000);
-	const operation = { action: 'note', run: { id: '1', token: '1' } };
+	const operation = { action: 'update', run: { id: '1', token: '1' } };
 	for (let size = 1; size <= 8; size++) {
 		await sendBatch(query, Array(size).fill(operation), size * 1000);
 	}
@@ -603,7 +603,7 @@ test('a direct connection prepares the frequent statements, also after a break',
 		await complete('{}');
 		const runs = 'SELECT generic_plans + custom_plans FROM pg_prepared_statements';
 		assert.deepEqual(await connection.query(runs, [], 60000), [['2']]);
-		connection.cut();
+		connection.interrupt();
 	}
 
 	// As behind a pooler that passes on the process id of the server.

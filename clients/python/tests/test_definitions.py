@@ -235,7 +235,7 @@ def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, op
     # enqueue_many makes an array of one group key.
     names = set(options.__annotations__) - ({"group_key"} if function == "enqueue_many" else set())
     for name in names:
-        values = name, producer._TYPES.get(name, "text"), f"jobq.{function}"
+        values = name, producer._SQL_TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
 
 

@@ -46,7 +46,9 @@ def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, qu
 
 
 def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, monkeypatch):
-    monkeypatch.setattr(subscribe, "_START", subscribe._START.replace("100000", "2"))
+    monkeypatch.setattr(
+        subscribe, "_START_POSITION_SQL", subscribe._START_POSITION_SQL.replace("100000", "2")
+    )
     monkeypatch.setattr(subscribe, "MAX_EVENTS", 2)
     jobq.create_queue(db, queue, events=["waiting"])
     enqueue = "SELECT jobq.enqueue(%s) FROM generate_series(1, %s)"

@@ -85,7 +85,7 @@ def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
         assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         os.kill(os.getpid(), signal.SIGINT)
         until(lambda: worker.health()["stopping"])
-        await asyncio.to_thread(until, lambda: not worker._claims.claiming)  # the stop has acted
+        await asyncio.to_thread(until, lambda: not worker._claimer.claiming)  # the stop has acted
 
     interrupt.enqueue(db, 1)
     worker = jobq.Worker(jobs=[interrupt])
@@ -98,7 +98,7 @@ def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
 
 def test_only_a_second_ctrl_c_aborts(monkeypatch):
     graces = []
-    interrupts = signals.Interrupts(graces.append)
+    interrupts = signals.StopSignalHandler(graces.append)
     for now, name in [(1, "TERM"), (2, "TERM"), (3, "INT"), (3.05, "INT"), (4, "TERM"), (5, "INT")]:
         with monkeypatch.context() as patch:
             patch.setattr(signals.time, "monotonic", lambda now=now: now)

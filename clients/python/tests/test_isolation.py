@@ -4,7 +4,7 @@ import pytest
 
 import jobq
 from jobq._db import dequeue
-from jobq._db.connection import Connection, Lost
+from jobq._db.connection import Connection, ConnectionLost
 from jobq.testing import run_all
 
 URL = "options=-cdefault_transaction_isolation=serializable"
@@ -15,13 +15,13 @@ def test_statements_use_read_committed_even_after_errors(queue):
     connection = Connection(URL, "tests")
     for failing, error in [
         ("SELECT 1 / 0", jobq.ServerError),
-        ("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)", Lost),
+        ("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)", ConnectionLost),
     ]:
         with pytest.raises(error):
             connection.query(failing, timeout=60)
         levels = connection.query(LEVELS, "default_transaction_isolation", timeout=60)
         assert levels == [("read committed", "serializable")]
-    assert dequeue.wait(connection, [queue], 1)
+    assert dequeue.wait_for_job(connection, [queue], 1)
     connection.close()
 
 

@@ -30,7 +30,7 @@ def test_management_with_each_driver(db, queue, driver, monkeypatch):
     @jobq.job(queue=queue)
     def send(payload): ...
 
-    monkeypatch.setattr(schedules, "PAGE", 2)
+    monkeypatch.setattr(schedules, "PAGE_SIZE", 2)
     ids = send.enqueue_many(db, [1, 2, 3])
     for n in (3, 1, 2):
         send.schedule(db, "0 0 29 2 *", n, name=f"{queue}-{n}", jitter="1 min")
@@ -82,7 +82,7 @@ def test_admin_page_calls_with_each_driver(db, queue, driver, monkeypatch):
     @jobq.job(queue=queue)
     def send(payload): ...
 
-    monkeypatch.setattr(batches, "PAGE", 2)
+    monkeypatch.setattr(batches, "PAGE_SIZE", 2)
     batch = send.open_batch(db, 0)
     ids = send.enqueue_many(db, [1, 2, 3, 4], batch=batch)
     sql = "SELECT job_id, token FROM jobq.dequeue(%s, worker => 'w')"

@@ -10,9 +10,9 @@ import pytest
 from conftest import working
 
 import jobq
-from jobq._producer.producer import type_of
+from jobq._producer.producer import option_sql_type
 from jobq._producer.queues import QueueOptions
-from jobq._producer.run import Run, WithoutServer
+from jobq._producer.run import InMemoryWriter, JobRun
 from jobq.testing import run_all
 
 
@@ -56,10 +56,10 @@ def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, j
 
 
 def test_a_worker_keeps_only_the_newest_lines():
-    run = Run(1, "1", "job", "queue", None)
-    run.server = WithoutServer({}, None, None)
-    run.note(map(str, range(100_001)), None)
-    lines, _ = run.notes.take_log()
+    run = JobRun(1, "1", "job", "queue", None)
+    run.writer = InMemoryWriter({}, None, None)
+    run.buffer_update(map(str, range(100_001)), None)
+    lines, _ = run.updates.take_log()
     assert (lines[0], lines[-1]) == ("1", "100000")
 
 
@@ -70,7 +70,7 @@ def test_create_queue_has_all_settings_and_changes_only_those_that_it_names(db, 
     )
     settings = {name: kind.replace("integer", "int") for name, kind in db.execute(sql)}
     del settings["reset"]  # the library derives it from the options that are None
-    assert {name: type_of(name) for name in QueueOptions.__annotations__} == settings
+    assert {name: option_sql_type(name) for name in QueueOptions.__annotations__} == settings
     jobq.create_queue(db, queue, aging=True, events=["dead"])
     sql = "SELECT backoff, aging, events FROM jobq.queues WHERE queue = %s"
     assert db.execute(sql, (queue,)).fetchone() == ("fixed", True, ["dead"])

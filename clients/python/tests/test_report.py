@@ -3,7 +3,7 @@
 from conftest import until, working
 
 import jobq
-from jobq._worker.report import Report
+from jobq._worker.report import WorkerReporter
 
 
 def test_a_worker_that_stops_during_a_report_does_not_wait_for_jobs(db, queue, monkeypatch):
@@ -13,20 +13,20 @@ def test_a_worker_that_stops_during_a_report_does_not_wait_for_jobs(db, queue, m
     def send(payload): ...
 
     running, waits = [], []
-    send_if_due = Report.send_if_due
+    send_if_due = WorkerReporter.send_if_due
 
     def report_until_stopped(*arguments):
         send_if_due(*arguments)
-        until(lambda: running and running[0]._claims._ending)
+        until(lambda: running and running[0]._claimer._closing)
 
     def is_listed():
         return db.execute("SELECT 1 FROM jobq.workers WHERE queue = %s", [queue]).fetchone()
 
-    monkeypatch.setattr(Report, "send_if_due", report_until_stopped)
+    monkeypatch.setattr(WorkerReporter, "send_if_due", report_until_stopped)
     jobq.create_queue(db, queue)
     with working(send) as worker:
         until(is_listed)
-        monkeypatch.setattr(worker._slots.wants_jobs, "wait", waits.append)
+        monkeypatch.setattr(worker._slots.capacity_available, "wait", waits.append)
         running.append(worker)
     until(lambda: not is_listed())
     assert waits == []

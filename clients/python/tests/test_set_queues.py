@@ -16,7 +16,7 @@ def test_an_idle_worker_notices_new_queues(db, queue, jobs, monkeypatch):
     monkeypatch.setattr(claims, "IDLE_WAIT", 600)
     send.enqueue(db, 1)
     with working(send, queues={"idle": 1}) as worker:
-        until(lambda: worker._claims and worker._claims.waits_long)
+        until(lambda: worker._claimer and worker._claimer.in_idle_wait)
         worker.set_queues({f"{queue}*": 3})
         assert jobs.states() == ["completed"]
         sql = "SELECT queue, slots FROM jobq.workers WHERE worker = %s"
@@ -39,7 +39,7 @@ def test_running_jobs_count_when_their_queue_returns(db, queue, jobs):
     with working(hold, probe, queues={queue: 2}, prefetch=0) as worker:
         until(lambda: worker.health()["running"] == 2)
         worker.set_queues({})
-        until(lambda: not worker._claims._queues and worker.health()["healthy"])
+        until(lambda: not worker._claimer._queues and worker.health()["healthy"])
         worker.set_queues({queue: 1, probe.queue: 1})
         finish.release()
         until(lambda: "completed" in jobs.column("state"))

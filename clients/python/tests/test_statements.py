@@ -11,15 +11,15 @@ import jobq
 from jobq._db import dequeue
 from jobq._db.connection import Connection
 from jobq._producer.actions import Action
-from jobq._producer.run import Run
+from jobq._producer.run import JobRun
 from jobq._worker.operations import Operation, send_batch
-from jobq._worker.results import Results
+from jobq._worker.results import ResultWriter
 
 
 def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
     db.execute("SELECT jobq.enqueue(%s)", [queue])
     job, token = db.execute("SELECT job_id, token FROM jobq.dequeue(%s)", [queue]).fetchone()
-    run = Run(job, str(token), None, queue, None)
+    run = JobRun(job, str(token), None, queue, None)
     with contextlib.closing(Connection("", "results")) as connection:
         for n in range(10):
             send_batch(connection, [Operation(Action.STEP, run, (f"step {n}", "1"))], 1000 + n)
@@ -29,7 +29,7 @@ def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
 
 
 def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue, jobs, monkeypatch):
-    statements, queued, add = [], [], Results._add
+    statements, queued, add = [], [], ResultWriter._add
 
     class Cursor(psycopg.Cursor):
         def execute(self, sql, values):
@@ -45,7 +45,7 @@ def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue,
         for name in "abc":
             job.step(name, int)
 
-    monkeypatch.setattr(Results, "_add", record)
+    monkeypatch.setattr(ResultWriter, "_add", record)
     three_steps.enqueue(db, None)
     with working(three_steps):
         assert jobs.states() == ["completed"]
@@ -54,7 +54,7 @@ def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue,
 
 
 def test_a_claim_leaves_large_payloads_for_their_jobs_to_parse(db, queue, jobs, monkeypatch):
-    payloads, claimed, read = [{"text": "],\n[,\t" * 5000}, None, [1.5]], [], dequeue.read
+    payloads, claimed, read = [{"text": "],\n[,\t" * 5000}, None, [1.5]], [], dequeue.parse_claim
 
     def record(response, sent):
         rows, taken = read(response, sent)
@@ -65,7 +65,7 @@ def test_a_claim_leaves_large_payloads_for_their_jobs_to_parse(db, queue, jobs, 
     def echo(payload):
         return payload
 
-    monkeypatch.setattr(dequeue, "read", record)
+    monkeypatch.setattr(dequeue, "parse_claim", record)
     echo.enqueue_many(db, payloads)
     with working(echo):
         assert jobs.states() == ["completed"] * 3

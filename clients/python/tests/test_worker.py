@@ -22,7 +22,7 @@ import pytest
 from conftest import DATABASE, free_port, until, working
 
 import jobq
-from jobq._db.connection import Connection, Lost
+from jobq._db.connection import Connection, ConnectionLost
 from jobq.testing import run_all
 
 
@@ -839,7 +839,7 @@ def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break
     # As behind a pooler that passes on the process id of the server.
     complete("{}")
     query("DEALLOCATE ALL")
-    with pytest.raises(Lost):
+    with pytest.raises(ConnectionLost):
         complete("{}")
     complete("{}")
     assert query("SELECT FROM pg_prepared_statements") == []

@@ -16,30 +16,30 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ._worker.logs import show_logs
-from ._worker.worker import STOP_GRACE, Worker
+from ._worker.logs import configure_default_logging
+from ._worker.worker import ABORT_GRACE, Worker
 from .errors import Stuck
 
 
-def _positive(text: str) -> int:
+def _parse_positive_int(text: str) -> int:
     if not text.isdigit() or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
     return int(text)
 
 
-def _queue(text: str) -> tuple[str, int | None]:
+def _parse_queue(text: str) -> tuple[str, int | None]:
     name, equals, jobs = text.rpartition("=")
-    return (name, _positive(jobs)) if equals else (text, None)
+    return (name, _parse_positive_int(jobs)) if equals else (text, None)
 
 
-def _bytes(text: str) -> int:
+def _parse_byte_size(text: str) -> int:
     size = re.fullmatch(r"([1-9]\d*) ?([kMG]B)?", text)
     if size is None:
         raise argparse.ArgumentTypeError(f"invalid size {text!r}: expected a value such as 500MB")
     return int(size[1]) << 10 * [None, "kB", "MB", "GB"].index(size[2])
 
 
-def _name(text: str) -> str:
+def _parse_worker_name(text: str) -> str:
     if not 1 <= len(text.encode()) <= 256:
         raise argparse.ArgumentTypeError("the worker name must be 1 to 256 bytes long")
     return text
@@ -52,11 +52,11 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
         "-q",
         "--queue",
         action="append",
-        type=_queue,
+        type=_parse_queue,
         metavar="NAME[=JOBS]",
         help="queue and its concurrency (default: 10); repeatable, and NAME can end with *",
     )
-    add("--name", type=_name, help="worker name shown in the dashboard and views")
+    add("--name", type=_parse_worker_name, help="worker name shown in the dashboard and views")
     add("--health", type=int, metavar="PORT", help="serve HTTP health checks on this port")
     add("--stop-after", type=float, metavar="SECONDS", help="shutdown grace period (default: 25)")
     add(
@@ -65,14 +65,24 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="how often to renew leases and check for cancellations (default: 10)",
     )
-    add("--processes", type=_positive, metavar="N", help="run handlers in N child processes")
+    add(
+        "--processes",
+        type=_parse_positive_int,
+        metavar="N",
+        help="run handlers in N child processes",
+    )
     add("--prefetch", type=int, metavar="N", help="maximum jobs to prefetch (default: 1000)")
     add("--groups", choices=["big", "small"], help="run only jobs in big groups, or only the rest")
     add("--session-liveness", action="store_true", help="release groups on disconnect")
     add("--poll", action="store_true", help="poll once a second instead of waiting on the server")
     add("--until-empty", action="store_true", help="exit when no job is ready")
-    add("--max-jobs", type=_positive, metavar="N", help="exit after N jobs")
-    add("--max-memory", type=_bytes, metavar="SIZE", help="exit if memory exceeds SIZE, e.g. 500MB")
+    add("--max-jobs", type=_parse_positive_int, metavar="N", help="exit after N jobs")
+    add(
+        "--max-memory",
+        type=_parse_byte_size,
+        metavar="SIZE",
+        help="exit if memory exceeds SIZE, e.g. 500MB",
+    )
 
 
 def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
@@ -94,17 +104,17 @@ def run_command(
     Each child process calls the two functions around its imports, so they must be picklable.
     """
     if worker._processes is not None:
-        worker._processes.imports.before = before_imports
-        worker._processes.imports.after = after_imports
+        worker._processes.imports.before_imports = before_imports
+        worker._processes.imports.after_imports = after_imports
     if threading.current_thread() is not threading.main_thread():  # as call_command can be
         return worker.run()
     try:
         worker.run_until_signal()
     except Stuck:
         # At its exit, Python waits for the threads of executors, in which a handler may hang.
-        end = threading.Timer(STOP_GRACE, os._exit, [1])
-        end.daemon = True
-        end.start()
+        exit_timer = threading.Timer(ABORT_GRACE, os._exit, [1])
+        exit_timer.daemon = True
+        exit_timer.start()
         raise
 
 
@@ -127,11 +137,11 @@ def main() -> None:
     sys.path.insert(0, "")
     modules = [importlib.import_module(name) for name in parsed.modules]
     around_job = [pkgutil.resolve_name(name) for name in parsed.around_job]
-    show_logs()
+    configure_default_logging()
     url = os.environ.get("DATABASE_URL", "")
     worker = Worker(url, jobs=modules, around_job=around_job, **worker_options(vars(parsed)))
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # one can still come after its end
-    run_command(worker, after_imports=show_logs)
+    run_command(worker, after_imports=configure_default_logging)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ A = ParamSpec("A")
 T = TypeVar("T")
 
 # What BullMQ and Celery call our options, in lower case and without underscores.
-_PEER_NAMES = {
+_OPTION_ALIASES = {
     "max_attempts": ("attempts", "retries", "maxretries"),
     "delay": ("countdown",),
     "run_at": ("eta",),
@@ -36,23 +36,23 @@ _PEER_NAMES = {
 }
 
 
-def check_options(function: str, given: Iterable[str], known: Collection[str]) -> None:
+def check_options(function: str, names: Iterable[str], known: Collection[str]) -> None:
     """Raises TypeError for an unknown option. A server error would abort the transaction."""
-    for name in given:
+    for name in names:
         if name not in known:
             raise TypeError(f'{function}: unknown option "{name}". {option_hint(name, known)}')
 
 
 def option_hint(name: str, known: Collection[str]) -> str:
     """Suggests the option that the caller probably meant, or else lists them all."""
-    spellings = {peer: option for option in known for peer in _PEER_NAMES.get(option, ())}
+    spellings = {alias: option for option in known for alias in _OPTION_ALIASES.get(option, ())}
     spellings |= {option.replace("_", ""): option for option in known}
-    if close := difflib.get_close_matches(name.lower().replace("_", ""), spellings, 1, 0.75):
-        return f'Did you mean "{spellings[close[0]]}"?'
+    if matches := difflib.get_close_matches(name.lower().replace("_", ""), spellings, 1, 0.75):
+        return f'Did you mean "{spellings[matches[0]]}"?'
     return f"Valid options: {', '.join(known)}"
 
 
-def checked_options(options: type | None = None) -> Callable[[Callable[A, T]], Callable[A, T]]:
+def validate_keywords(options: type | None = None) -> Callable[[Callable[A, T]], Callable[A, T]]:
     """Applies `check_options` to a function's keywords. `options` describes its `**options`."""
 
     def decorate(function: Callable[A, T]) -> Callable[A, T]:
@@ -64,13 +64,13 @@ def checked_options(options: type | None = None) -> Callable[[Callable[A, T]], C
         label = function.__qualname__.removesuffix(".__init__")
 
         @functools.wraps(function)
-        def checked(*args: A.args, **kwargs: A.kwargs) -> T:
+        def wrapper(*args: A.args, **kwargs: A.kwargs) -> T:
             if args and not spec.args and callable(args[0]):  # a decorator without parentheses
                 raise TypeError(f'{label} needs options, as in @jobq.{label}(queue="email", ...)')
             check_options(label, kwargs, known)
             return function(*args, **kwargs)
 
-        return checked
+        return wrapper
 
     return decorate
 
@@ -81,14 +81,16 @@ def check_choice(name: str, value: object, literal: object) -> None:
         raise ValueError(f'unknown {name} "{value}". Valid values: {", ".join(get_args(literal))}')
 
 
-def check_type(name: str, value: object, kind: type | types.UnionType, expected: str) -> None:
-    if not isinstance(value, kind):
-        raise _wrong_type(name, value, expected)
+def check_type(
+    name: str, value: object, expected_type: type | types.UnionType, expected: str
+) -> None:
+    if not isinstance(value, expected_type):
+        raise _wrong_type_error(name, value, expected)
 
 
 def check_function(name: str, value: object, expected: str = "a function") -> None:
     if not callable(value):
-        raise _wrong_type(name, value, expected)
+        raise _wrong_type_error(name, value, expected)
 
 
 def check_url(url: object) -> None:
@@ -99,10 +101,10 @@ def check_url(url: object) -> None:
 def as_list(name: str, values: Iterable[T]) -> list[T]:
     """Like `list`, but does not split a string into characters or a dict into keys."""
     if isinstance(values, str | bytes | dict) or not isinstance(values, Iterable):
-        raise _wrong_type(name, values, "a list")
+        raise _wrong_type_error(name, values, "a list")
     return list(values)
 
 
-def _wrong_type(name: str, value: object, expected: str) -> TypeError:
+def _wrong_type_error(name: str, value: object, expected: str) -> TypeError:
     # The value is left out, because a misplaced argument could contain a password.
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")

@@ -17,7 +17,7 @@ Interval = str | datetime.timedelta
 """A duration: a `timedelta`, or a PostgreSQL interval such as `"5 minutes"`."""
 
 
-class Unreadable(Exception):
+class UnreadableJson(Exception):
     """Stands in the place of a payload that Python cannot read."""
 
 
@@ -37,45 +37,45 @@ def timestamp(value: str | datetime.datetime) -> str:
     return value.astimezone().isoformat() if isinstance(value, datetime.datetime) else value
 
 
-def array(values: Iterable[object]) -> str:
+def array_literal(values: Iterable[object]) -> str:
     """An array literal. None is NULL."""
-    return "{" + ",".join("NULL" if v is None else _quoted(str(v)) for v in values) + "}"
+    return "{" + ",".join("NULL" if v is None else _quote_element(str(v)) for v in values) + "}"
 
 
-def _quoted(text: str) -> str:
+def _quote_element(text: str) -> str:
     if text.isdigit() and text.isascii():
         return text
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _plain(value: object) -> Any:
+def _to_json_value(value: object) -> Any:
     """What `json` cannot write itself, such as dataclasses, pydantic models and times."""
     import pydantic_core
 
-    def refuse(unknown: object) -> None:
+    def reject(unknown: object) -> None:
         raise TypeError(
             f"a value of type {type(unknown).__name__} is not JSON-serializable. Pass plain JSON"
             " values, a dataclass or a pydantic model"
         )
 
     if isinstance(value, Iterator):  # to write it would use it up
-        refuse(value)
-    return pydantic_core.to_jsonable_python(value, fallback=refuse)
+        reject(value)
+    return pydantic_core.to_jsonable_python(value, fallback=reject)
 
 
-_encode = json.JSONEncoder(default=_plain, allow_nan=False, separators=(",", ":")).encode
+_encode = json.JSONEncoder(default=_to_json_value, allow_nan=False, separators=(",", ":")).encode
 _STRING_OR_LARGE_FLOAT = re.compile(r'"(?:[^"\\]|\\.)*"|([\d.]+e\+\d+)')
 
 
-def _with_fraction(found: re.Match[str]) -> str:
-    return f"{decimal.Decimal(found[1]):.1f}" if found[1] else found[0]
+def _expand_large_float(match: re.Match[str]) -> str:
+    return f"{decimal.Decimal(match[1]):.1f}" if match[1] else match[0]
 
 
 def to_json(value: object) -> str:
     """The JSON text of a payload, a result or the like."""
     text = _encode(value)
     # jsonb makes an integer of 1e+22, but keeps a number with a fraction.
-    return _STRING_OR_LARGE_FLOAT.sub(_with_fraction, text) if "e+" in text else text
+    return _STRING_OR_LARGE_FLOAT.sub(_expand_large_float, text) if "e+" in text else text
 
 
 def from_json(text: str) -> Any:

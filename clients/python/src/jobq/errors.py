@@ -9,7 +9,7 @@ from ._checks import check_options
 from ._literals import ChildState
 from ._text import Interval, interval
 
-_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
+_TIME_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
 
 
 class Snooze(Exception):
@@ -33,7 +33,7 @@ class Snooze(Exception):
     ) -> None:
         if cool_down not in (None, "queue", "group"):
             raise ValueError(f'cool_down must be "queue" or "group", not {cool_down!r}')
-        check_options("Snooze", parts, ("delay", "reason", "cool_down", *_UNITS))
+        check_options("Snooze", parts, ("delay", "reason", "cool_down", *_TIME_UNITS))
         if (delay is None) == (not parts):
             raise TypeError(
                 "Snooze requires exactly one delay that is not None, such as '5 min' or minutes=5"
@@ -94,21 +94,23 @@ class ChildFailed(Exception):
     def __init__(self, name: str, children: list[Child]) -> None:
         self.children = children
         first, *others = (child for child in children if child.state != "completed")
-        why = ": " + first.error.partition("\n")[0] if first.error else ""
-        more = f" (and {len(others)} more)" if others else ""
-        super().__init__(f"child {first.id} ({name}) is {first.state}{why}{more}")
+        reason = ": " + first.error.partition("\n")[0] if first.error else ""
+        suffix = f" (and {len(others)} more)" if others else ""
+        super().__init__(f"child {first.id} ({name}) is {first.state}{reason}{suffix}")
 
 
-_OUTCOMES = (Discard, RetryIn, Snooze)
+_OUTCOME_TYPES = (Discard, RetryIn, Snooze)
 
 
 def raise_if_outcome(value: object) -> None:
     """Raises a returned `Discard`, `RetryIn` or `Snooze`. Like `raise`, it also accepts a class."""
-    if isinstance(value, _OUTCOMES) or (isinstance(value, type) and issubclass(value, _OUTCOMES)):
+    if isinstance(value, _OUTCOME_TYPES) or (
+        isinstance(value, type) and issubclass(value, _OUTCOME_TYPES)
+    ):
         raise value
 
 
-def ungrouped(error: BaseException) -> BaseException:
+def unwrap_exception_group(error: BaseException) -> BaseException:
     """The error that decides how a job continues, since a `TaskGroup` wraps what its tasks raise.
 
     Of a group that has only `Discard`, `RetryIn` and `Snooze`, it is the first in this order. Every
@@ -116,10 +118,10 @@ def ungrouped(error: BaseException) -> BaseException:
     """
     if not isinstance(error, BaseExceptionGroup):
         return error
-    members = [ungrouped(member) for member in error.exceptions]
-    if not all(isinstance(member, _OUTCOMES) for member in members):
+    members = [unwrap_exception_group(member) for member in error.exceptions]
+    if not all(isinstance(member, _OUTCOME_TYPES) for member in members):
         return error
-    return next(member for kind in _OUTCOMES for member in members if isinstance(member, kind))
+    return next(member for kind in _OUTCOME_TYPES for member in members if isinstance(member, kind))
 
 
 class Stuck(RuntimeError):
@@ -131,7 +133,7 @@ class Stuck(RuntimeError):
 
 
 # The server is busy or full: another try may succeed.
-TRANSIENT = ("53", "57", "40001", "40P01", "55P03")
+TRANSIENT_SQLSTATES = ("53", "57", "40001", "40P01", "55P03")
 
 
 class ServerError(Exception):
@@ -147,7 +149,7 @@ class ServerError(Exception):
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate
         # Errors of PL/Proxy mean that a router does not reach a shard.
-        self.transient = sqlstate.startswith(TRANSIENT) or message.startswith("PL/Proxy")
+        self.transient = sqlstate.startswith(TRANSIENT_SQLSTATES) or message.startswith("PL/Proxy")
         super().__init__(message)
 
 

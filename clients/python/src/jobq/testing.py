@@ -19,28 +19,28 @@ from ._db.connection import Url, conninfo
 from ._producer.definition import Definition
 from ._producer.handlers import Definitions
 from ._producer.job import Job
-from ._producer.middleware import managers
+from ._producer.middleware import build_chain
 from ._producer.producer import AsyncConnection
 from ._producer.run import check_definition
 from ._text import Interval
 from ._worker.inline import run_inline
 from ._worker.worker import Worker, find_jobs
-from .errors import Discard, RetryIn, ungrouped
+from .errors import Discard, RetryIn, unwrap_exception_group
 
 P = TypeVar("P")
-Jobs = Iterable[types.ModuleType | Definition[Any]]
+JobSources = Iterable[types.ModuleType | Definition[Any]]
 
-LONGEST = 60  # seconds
+RUN_ALL_TIMEOUT = 60  # seconds
 
-_CREATE = (
+_CREATE_QUEUES_SQL = (
     "SELECT jobq.create_queue(q, on_conflict => 'keep')"
     " FROM unnest(%s::text[]) q WHERE jobq._can_create_queue(q)"
 )
-_WAIT = "CALL jobq.wait_idle(%s, '200 ms', stop_at => %s::text::timestamptz)"
+_WAIT_IDLE_SQL = "CALL jobq.wait_idle(%s, '200 ms', stop_at => %s::text::timestamptz)"
 
 
 class _QuietWorker(Worker):
-    _lifecycle_level = logging.DEBUG
+    _lifecycle_log_level = logging.DEBUG
 
 
 @overload
@@ -70,19 +70,23 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"
         " AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
     )
-    return drivers.run(db, sql, [queue or job.queue, job.name], read)
+    return drivers.run_query(db, sql, [queue or job.queue, job.name], read)
 
 
 @overload
 def run_all(  # type: ignore[overload-overlap]
-    db: AsyncConnection, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+    db: AsyncConnection,
+    jobs: JobSources,
+    ahead: Interval | None = None,
+    *,
+    ignore_errors: bool = False,
 ) -> Awaitable[None]: ...
 @overload
 def run_all(
-    db: object, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+    db: object, jobs: JobSources, ahead: Interval | None = None, *, ignore_errors: bool = False
 ) -> None: ...
 def run_all(
-    db: Any, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+    db: Any, jobs: JobSources, ahead: Interval | None = None, *, ignore_errors: bool = False
 ) -> Any:
     """Runs all ready jobs, including the jobs that they enqueue, for integration tests.
 
@@ -111,25 +115,25 @@ def run_all(
         Exception: If a handler failed, other than with `RetryIn` or `Discard`. The first such error
             is raised after all jobs have run.
     """
-    found = find_jobs(jobs)
-    queues = sorted({one.queue for one in found.values()})
-    raising = _raising_errors(found, ignore_errors)
+    definitions = find_jobs(jobs)
+    queues = sorted({definition.queue for definition in definitions.values()})
+    error_context = _reraise_handler_errors(definitions, ignore_errors)
 
-    async def later() -> None:
-        with raising as watched:
-            await run_inline(db, watched, queues, ahead)
+    async def run_async() -> None:
+        with error_context as wrapped:
+            await run_inline(db, wrapped, queues, ahead)
 
     if drivers.is_async(db):
-        return later()
-    with raising as watched:
+        return run_async()
+    with error_context as wrapped:
         # A proxy of a connection, such as that of Flask or a scoped session, is callable, too.
         if isinstance(db, str) or (callable(db) and not hasattr(db, "commit")):
-            return _run_in_worker(db, watched, queues, ahead)
-        return run_inline(db, watched, queues, ahead)
+            return _run_in_worker(db, wrapped, queues, ahead)
+        return run_inline(db, wrapped, queues, ahead)
 
 
 async def run_all_async(
-    url: Url, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+    url: Url, jobs: JobSources, ahead: Interval | None = None, *, ignore_errors: bool = False
 ) -> None:
     """Like `run_all` with a URL, but runs the worker in your test's event loop.
 
@@ -142,13 +146,13 @@ async def run_all_async(
             move.
         ignore_errors: Do not raise handler errors. Use this to test retries.
     """
-    found = find_jobs(jobs)
-    queues = sorted({one.queue for one in found.values()})
+    definitions = find_jobs(jobs)
+    queues = sorted({definition.queue for definition in definitions.values()})
     with (
-        _raising_errors(found, ignore_errors) as watched,
+        _reraise_handler_errors(definitions, ignore_errors) as wrapped,
         psycopg.connect(conninfo(url), autocommit=True) as db,
     ):
-        worker = _QuietWorker(url, jobs=watched.values())
+        worker = _QuietWorker(url, jobs=wrapped.values())
         serving = asyncio.create_task(worker.serve())
         try:
             await asyncio.to_thread(_wait_idle, db, worker, queues, ahead)
@@ -166,40 +170,44 @@ def _in_event_loop() -> bool:
 
 
 @contextlib.contextmanager
-def _raising_errors(found: Definitions, ignore_errors: bool) -> Iterator[Definitions]:
+def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> Iterator[Definitions]:
     """Gives the definitions to run, and raises the first error of their jobs afterwards."""
     errors: list[BaseException] = []
 
-    def note_errors(job: Job) -> Iterator[None]:
+    def record_errors(job: Job) -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            if not isinstance(ungrouped(error), RetryIn | Discard):
+            if not isinstance(unwrap_exception_group(error), RetryIn | Discard):
                 errors.append(error)
             raise
 
     # Outermost, it sees the errors of other middleware. Innermost, it sees those that they hide.
-    watched = {key: one.inside([note_errors]) for key, one in found.items()}
-    for one in watched.values():
-        one.around_job += managers([note_errors])
-    yield watched
+    wrapped = {
+        key: definition.with_middleware([record_errors]) for key, definition in definitions.items()
+    }
+    for definition in wrapped.values():
+        definition.around_job += build_chain([record_errors])
+    yield wrapped
     if errors and not ignore_errors:
         raise errors[0]
 
 
-def _run_in_worker(url: Url, found: Definitions, queues: list[str], ahead: Interval | None) -> None:
-    if _in_event_loop() and any(one.is_async for one in found.values()):
+def _run_in_worker(
+    url: Url, definitions: Definitions, queues: list[str], ahead: Interval | None
+) -> None:
+    if _in_event_loop() and any(definition.is_async for definition in definitions.values()):
         raise RuntimeError(
             "run_all(url) would run async jobs outside this test's event loop: use await"
             " run_all_async(url, jobs)"
         )
-    worker = _QuietWorker(url, jobs=found.values())
+    worker = _QuietWorker(url, jobs=definitions.values())
     thread = threading.Thread(target=worker.run, daemon=True)
-    with contextlib.ExitStack() as at_end:
-        db = at_end.enter_context(psycopg.connect(conninfo(url), autocommit=True))
+    with contextlib.ExitStack() as cleanup:
+        db = cleanup.enter_context(psycopg.connect(conninfo(url), autocommit=True))
         thread.start()
-        at_end.callback(thread.join)
-        at_end.callback(worker.stop)
+        cleanup.callback(thread.join)
+        cleanup.callback(worker.stop)
         _wait_idle(db, worker, queues, ahead)
 
 
@@ -221,19 +229,19 @@ def _wait_idle(
     db: psycopg.Connection[Any], worker: Worker, queues: list[str], ahead: Interval | None
 ) -> None:
     _use_read_committed(db)
-    db.execute(_CREATE, [queues])
+    db.execute(_CREATE_QUEUES_SQL, [queues])
     sql = "SELECT (jobq.clock() + %s::text::interval)::text"
     (until,) = db.execute(sql, [None if ahead is None else _text.interval(ahead)]).fetchall()[0]
-    limit = time.monotonic() + LONGEST
+    deadline = time.monotonic() + RUN_ALL_TIMEOUT
     while True:
-        (idle,) = db.execute(_WAIT, (queues, until)).fetchall()[0]
+        (idle,) = db.execute(_WAIT_IDLE_SQL, (queues, until)).fetchall()[0]
         health = worker.health()
         if until is not None and health["unknown"]:  # they would come back again and again
             raise LookupError(f"no handler for jobs named {', '.join(health['unknown'])}")
         if idle:
             return
-        if time.monotonic() > limit:
+        if time.monotonic() > deadline:
             problems = "".join(f"; {problem}" for problem in health["problems"])
             raise TimeoutError(
-                f"timed out after {LONGEST} s waiting for the remaining jobs{problems}"
+                f"timed out after {RUN_ALL_TIMEOUT} s waiting for the remaining jobs{problems}"
             )

@@ -18,7 +18,7 @@ from django.core.management import call_command
 from django.db import connection, connections
 from django.test import TransactionTestCase, tag
 from django.utils import translation
-from jobq.django._handler import url_of
+from jobq.django._handler import database_url
 from jobq.django.testing import run_tasks
 
 from shop.tasks import (
@@ -54,7 +54,9 @@ def run_jobs(job, *payloads):
     """Runs one job per payload in a single slot."""
     job.enqueue_many(connection, payloads)
     connection.close()
-    jobq.Worker(url_of("default"), jobs=[job], queues={"plain": 1}, max_jobs=len(payloads)).run()
+    jobq.Worker(
+        database_url("default"), jobs=[job], queues={"plain": 1}, max_jobs=len(payloads)
+    ).run()
 
 
 def every_kind_of_job(function):
@@ -134,7 +136,7 @@ class Context(TransactionTestCase):
 
         wrappers = weakref.WeakSet()
         catch.enqueue(connection, 1)
-        jobq.Worker(url_of("default"), jobs=[catch], max_jobs=1).run()
+        jobq.Worker(database_url("default"), jobs=[catch], max_jobs=1).run()
         for thread in threading.enumerate():
             if thread.name == "jobq handler":
                 thread.join(60)
@@ -239,7 +241,7 @@ class PoolOfOneConnection(TransactionTestCase):
         pids = []
         hang.enqueue(connection, 1)
         connection.close()
-        worker = jobq.Worker(url_of("default"), jobs=[hang])
+        worker = jobq.Worker(database_url("default"), jobs=[hang])
         worker.run()
         self.assertEqual(pids, [query.call(PID)])
 

@@ -78,7 +78,7 @@ class Signals(TransactionTestCase):
 
     def test_tasks_share_their_statements(self):
         count, sent = 20, []
-        take, query = results.Results._take, results.Connection.query
+        take, query = results.ResultWriter._take_pending, results.Connection.query
 
         def take_from_all_tasks(worker):
             """Simulates a slow server, which responds once every task is waiting for it."""
@@ -93,7 +93,7 @@ class Signals(TransactionTestCase):
 
         tasks = [echo.enqueue("x" * 2000) for _ in range(count)]
         with (
-            mock.patch.object(results.Results, "_take", take_from_all_tasks),
+            mock.patch.object(results.ResultWriter, "_take_pending", take_from_all_tasks),
             mock.patch.object(results.Connection, "query", record),
         ):
             work(f"--queue=default={count}")

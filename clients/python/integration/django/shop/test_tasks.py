@@ -22,7 +22,7 @@ from django.db import connection, connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
 from django.utils import timezone, translation
 from jobq.django import JobError
-from jobq.django._handler import url_of
+from jobq.django._handler import database_url
 from jobq.django._interface import TaskResultDoesNotExist
 from jobq.django.testing import reset_tasks, run_tasks
 
@@ -337,7 +337,7 @@ class Setup(SimpleTestCase):
 
     def test_the_worker_gets_options_that_are_paths(self):
         with mock.patch.dict(connection.settings_dict["OPTIONS"], sslrootcert=pathlib.Path("/ca")):
-            self.assertIn("sslrootcert=/ca", url_of("default"))
+            self.assertIn("sslrootcert=/ca", database_url("default"))
 
     def test_the_examples_of_the_manual_are_in_this_project(self):
         manual = (HERE.parents[4] / "doc/frameworks/django.md").read_text()

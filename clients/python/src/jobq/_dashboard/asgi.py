@@ -11,7 +11,15 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from . import pool
-from .mount import BAD_BODY, MAX_BODY, OWN_HEADERS, Call, HttpError, Mount, Response
+from .mount import (
+    BAD_BODY,
+    MAX_BODY_BYTES,
+    SECURITY_HEADERS,
+    DashboardCall,
+    DashboardMount,
+    HttpError,
+    Response,
+)
 
 _BODY_TIMEOUT = 30  # seconds
 
@@ -48,25 +56,25 @@ def dashboard(
     # A sessionmaker is callable, but returns no engine.
     if not pool.is_database(db) and (not callable(db) or hasattr(db, "begin")):
         raise TypeError(f"the dashboard needs a pool, an engine or a URL, not {type(db).__name__}")
-    mount = Mount(authorize, hide_payloads, logger)
+    mount = DashboardMount(authorize, hide_payloads, logger)
 
     async def serve(scope: Any, receive: Any) -> Response:
-        user = mount.admit(await _call_authorize(authorize, scope))
+        user = mount.require_user(await _call_authorize(authorize, scope))
         path = _relative_path(scope)
         headers = {
             name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]
         }
-        call = Call(user, scope["method"], path.removeprefix("/"), headers)
-        call.check()
+        call = DashboardCall(user, scope["method"], path.removeprefix("/"), headers)
+        call.validate()
         if not path:
-            last = urllib.parse.quote(scope.get("root_path", "").rpartition("/")[2])
-            return Response(302, OWN_HEADERS | {"Location": f"./{last}/"})
+            last_segment = urllib.parse.quote(scope.get("root_path", "").rpartition("/")[2])
+            return Response(302, SECURITY_HEADERS | {"Location": f"./{last_segment}/"})
         if call.method == "POST":
             call.set_body(await _read_body(receive))
-        run = functools.partial(pool.run, await _database_of(db), asyncio.get_running_loop())
+        run = functools.partial(pool.run, await _resolve_database(db), asyncio.get_running_loop())
         future = mount.submit(call, run)
         try:
-            return await asyncio.wait_for(asyncio.wrap_future(future), pool.TIMEOUT)
+            return await asyncio.wait_for(asyncio.wrap_future(future), pool.DATABASE_TIMEOUT)
         except TimeoutError:
             raise call.abandon() from None
 
@@ -86,7 +94,7 @@ def dashboard(
     return application
 
 
-async def _database_of(db: Any) -> Any:
+async def _resolve_database(db: Any) -> Any:
     """Calls a function here, in the request's task, so that it sees the request's context."""
     if pool.is_database(db):
         return db
@@ -135,7 +143,7 @@ async def _read_body(receive: Any) -> bytes:
         async with asyncio.timeout(_BODY_TIMEOUT):
             while (message := await receive())["type"] == "http.request":
                 body += message.get("body", b"")
-                if len(body) > MAX_BODY or not message.get("more_body"):
+                if len(body) > MAX_BODY_BYTES or not message.get("more_body"):
                     return bytes(body)
     except TimeoutError:
         raise HttpError(408, "08P01", "Timed out reading the request body.") from None

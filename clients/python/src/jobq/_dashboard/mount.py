@@ -17,25 +17,25 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Literal, NamedTuple, TypedDict
 
-from .pool import Steps, diagnostics
+from .pool import QueryPlan, diagnostics
 
-PROTOCOL = 1
-MAX_BODY = 1024 * 1024
+PROTOCOL_VERSION = 1
+MAX_BODY_BYTES = 1024 * 1024
 _MAX_CONNECTIONS = 2
-_KEPT_KEYS = 1000
-_LOOKUP = (
+_MAX_IDEMPOTENCY_KEYS = 1000
+_ROUTE_LOOKUP_SQL = (
     "SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1"
 )
 
 # For errors and redirects, which cannot depend on the database.
-OWN_HEADERS = {
+SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
 }
 
 # Hints for a failed lookup, by SQLSTATE.
-_REMEDIES = {
+_SETUP_HINTS = {
     "0A000": "Connect the dashboard to a shard.",
     "3F000": "Run CREATE EXTENSION jobq in this database.",
     "42883": "Install or update the jobq extension in this database.",
@@ -89,14 +89,16 @@ class HttpError(Exception):
     def response(self, method: str) -> Response:
         if method == "POST":
             fields = {name: getattr(self, name) for name in ("code", "message", "detail", "hint")}
-            kind, body = "application/json", json.dumps(fields)
+            content_type, body = "application/json", json.dumps(fields)
         else:
-            kind, body = "text/plain; charset=utf-8", f"{self.message}\n{self.hint or ''}"
-        return Response(self.status, OWN_HEADERS | {"Content-Type": kind}, body.encode())
+            content_type, body = "text/plain; charset=utf-8", f"{self.message}\n{self.hint or ''}"
+        return Response(
+            self.status, SECURITY_HEADERS | {"Content-Type": content_type}, body.encode()
+        )
 
 
 @dataclasses.dataclass
-class Call:
+class DashboardCall:
     """An authorized request, and how far it has progressed."""
 
     user: DashboardUser
@@ -105,11 +107,11 @@ class Call:
     headers: Mapping[str, str]  # looked up by lowercase name
     body: str = ""
     route: dict[str, Any] = dataclasses.field(default_factory=dict)
-    arguments: str = ""  # set just before a change runs
+    audit_arguments: str = ""  # set just before a change runs
     response: Response = dataclasses.field(init=False)
     abandoned: bool = False
 
-    def check(self) -> None:
+    def validate(self) -> None:
         """Raises HttpError if the request can be rejected without reading its body."""
         if self.method not in (["POST"] if self.path.startswith("api/") else ["GET", "HEAD"]):
             raise HttpError(405, "08P01", "This method is not allowed here.")
@@ -127,11 +129,11 @@ class Call:
         if not self.headers.get("jobq-token"):
             raise HttpError(403, "08P01", "The request has no Jobq-Token header.")
         length = self.headers.get("content-length", "")
-        if length.isdecimal() and float(length) > MAX_BODY:
+        if length.isdecimal() and float(length) > MAX_BODY_BYTES:
             raise HttpError(*_TOO_LARGE)
 
     def set_body(self, body: bytes) -> None:
-        if len(body) > MAX_BODY:
+        if len(body) > MAX_BODY_BYTES:
             raise HttpError(*_TOO_LARGE)
         if b"\0" in body:
             raise HttpError(*BAD_BODY)
@@ -143,10 +145,10 @@ class Call:
     def abandon(self) -> HttpError:
         """Keeps the change from starting later, and returns the error to report."""
         self.abandoned = True
-        return HttpError(*_OUTCOME_UNKNOWN) if self.arguments else HttpError(*_UNAVAILABLE)
+        return HttpError(*_OUTCOME_UNKNOWN) if self.audit_arguments else HttpError(*_UNAVAILABLE)
 
 
-class Mount:
+class DashboardMount:
     """Runs calls in two threads, which limits its connections.
 
     A thread also finishes and logs its change if the client disconnects.
@@ -164,7 +166,9 @@ class Mount:
         self._hide_payloads = hide_payloads
         self._logger = logger
         self._threads = ThreadPoolExecutor(_MAX_CONNECTIONS, "jobq-dashboard")
-        self._keys: collections.deque[tuple[str, str]] = collections.deque(maxlen=_KEPT_KEYS)
+        self._idempotency_keys: collections.deque[tuple[str, str]] = collections.deque(
+            maxlen=_MAX_IDEMPOTENCY_KEYS
+        )
         self._keys_lock = threading.Lock()
 
     @property
@@ -172,7 +176,7 @@ class Mount:
         """Created on first use, because dictConfig disables the loggers that already exist."""
         return self._logger or logging.getLogger("jobq.dashboard")
 
-    def admit(self, result: object) -> DashboardUser:
+    def require_user(self, result: object) -> DashboardUser:
         """Takes what authorize returned or raised, and raises HttpError unless it is a user."""
         match result:
             case {"name": str(name), "access": "read" | "write" as access} if name:
@@ -187,27 +191,30 @@ class Mount:
                 )
         raise HttpError(*_DENIED)
 
-    def submit(self, call: Call, run: Callable[[Steps], None]) -> Future[Response]:
+    def submit(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Future[Response]:
         """`run` executes steps in a transaction. After a timeout, use `Call.abandon`."""
         return self._threads.submit(self._serve, call, run)
 
-    def _serve(self, call: Call, run: Callable[[Steps], None]) -> Response:
+    def _serve(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Response:
         try:
-            run(self._steps(call))
+            run(self._request_plan(call))
         except Exception as error:
-            call.response = self._explain(call, error).response(call.method)
+            call.response = self._to_http_error(call, error).response(call.method)
         if call.route.get("access") == "write":
-            self._audit(call)
+            self._log_change(call)
         return call.response
 
-    def _steps(self, call: Call) -> Steps:
+    def _request_plan(self, call: DashboardCall) -> QueryPlan:
         yield "SET TRANSACTION ISOLATION LEVEL READ COMMITTED", []
-        row = yield _LOOKUP, [call.path or "index.html"]
+        row = yield _ROUTE_LOOKUP_SQL, [call.path or "index.html"]
         if row is None:
             raise HttpError(*_NOT_FOUND)
         route, content = json.loads(row[0]), base64.b64decode(row[1])
-        if route["protocol"] != PROTOCOL:
-            message = f"The extension uses dashboard protocol {route['protocol']}, not {PROTOCOL}."
+        if route["protocol"] != PROTOCOL_VERSION:
+            message = (
+                f"The extension uses dashboard protocol {route['protocol']},"
+                f" not {PROTOCOL_VERSION}."
+            )
             hint = "Install the jobq library that matches the extension's version."
             raise HttpError(503, "08P01", message, hint)
         call.route, headers = route, route["headers"]
@@ -221,8 +228,8 @@ class Mount:
         if route["access"] != "read":
             if call.user["access"] != "write":
                 raise HttpError(403, "25006", "You have read-only access.")
-            self._reject_repeat(call)
-            (call.arguments,) = yield route["audit"], [call.body]
+            self._reject_duplicate(call)
+            (call.audit_arguments,) = yield route["audit"], [call.body]
         if call.abandoned:
             raise HttpError(*_UNAVAILABLE)
         started = time.monotonic()
@@ -235,16 +242,16 @@ class Mount:
         if len(call.response.body) > route["maxResponse"]:
             raise HttpError(500, "54000", "The response is too large.")
 
-    def _reject_repeat(self, call: Call) -> None:
+    def _reject_duplicate(self, call: DashboardCall) -> None:
         """Browsers resend a request if the connection breaks before the response arrives."""
         if header := call.headers.get("idempotency-key"):
             key = call.user["name"], header[:100]
             with self._keys_lock:
-                if key in self._keys:
+                if key in self._idempotency_keys:
                     raise HttpError(*_OUTCOME_UNKNOWN)
-                self._keys.append(key)
+                self._idempotency_keys.append(key)
 
-    def _explain(self, call: Call, error: Exception) -> HttpError:
+    def _to_http_error(self, call: DashboardCall, error: Exception) -> HttpError:
         if isinstance(error, HttpError):
             return error
         code, message, hint, detail = diagnostics(error)
@@ -253,18 +260,18 @@ class Mount:
             self._log.warning("dashboard cannot reach the database: %r", error)
             return call.abandon()
         if not call.route:
-            return HttpError(503, code, message, _REMEDIES.get(code, hint))
+            return HttpError(503, code, message, _SETUP_HINTS.get(code, hint))
         statuses = call.route.get("statuses", {})
         status = next((statuses[prefix] for prefix in statuses if code.startswith(prefix)), 500)
         # The detail can quote a row.
         return HttpError(status, code, message, hint, None if self._hide_payloads else detail)
 
-    def _audit(self, call: Call) -> None:
+    def _log_change(self, call: DashboardCall) -> None:
         user, function = call.user["name"], call.path.removeprefix("api/")
         status = call.response.status
         line = (
             f"user={json.dumps(user, ensure_ascii=False)} function={function} "
-            f"status={status} arguments={call.arguments}"
+            f"status={status} arguments={call.audit_arguments}"
         )
         # Python drops anything below WARNING unless the application configures logging.
         self._log.warning(

@@ -17,11 +17,11 @@ from psycopg.rows import tuple_row
 
 from .. import _text
 
-TIMEOUT = 10  # seconds that a request waits for the database
+DATABASE_TIMEOUT = 10  # seconds that a request waits for the database
 
 Statement = tuple[str, Sequence[str]]
 # Yields statements, and receives the first row of each, or None.
-Steps = Generator[Statement, Any, None]
+QueryPlan = Generator[Statement, Any, None]
 
 
 def is_database(db: object) -> bool:
@@ -31,36 +31,38 @@ def is_database(db: object) -> bool:
     )
 
 
-def _for_psycopg(sql: str, values: Sequence[str]) -> tuple[str, dict[str, str]]:
+def _to_psycopg_statement(sql: str, values: Sequence[str]) -> tuple[str, dict[str, str]]:
     named = re.sub(r"\$(\d)", r"%(p\1)s", sql.replace("%", "%%"))
     return named, {f"p{n}": value for n, value in enumerate(values, 1)}
 
 
-def _for_asyncpg(sql: str, values: Sequence[str]) -> Statement:
+def _to_asyncpg_statement(sql: str, values: Sequence[str]) -> Statement:
     """A text parameter bypasses the application's JSON codec. The subquery parses it only once."""
     return re.sub(r"\$1::(pg_catalog\.)?jsonb", "(SELECT $1::text::jsonb)", sql), tuple(values)
 
 
-def _drive(steps: Steps, query: Callable[[Statement], Any]) -> None:
+def _run_plan(plan: QueryPlan, query: Callable[[Statement], Any]) -> None:
     row = None
     with contextlib.suppress(StopIteration):
         while True:
-            row = query(steps.send(row))
+            row = query(plan.send(row))
 
 
-def run_on_psycopg(connection: psycopg.Connection[Any], steps: Steps) -> None:
+def run_on_psycopg(connection: psycopg.Connection[Any], plan: QueryPlan) -> None:
     """Ignores the connection's cursor and row factories, and prepares nothing."""
 
     def query(statement: Statement) -> Any:
-        cursor.execute(*_for_psycopg(*statement), prepare=False)
+        cursor.execute(*_to_psycopg_statement(*statement), prepare=False)
         return cursor.fetchone() if cursor.description else None
 
     with connection.transaction(), psycopg.Cursor(connection, row_factory=tuple_row) as cursor:
-        _drive(steps, query)
+        _run_plan(plan, query)
 
 
-def _run_on_sqlalchemy(connection: Any, steps: Steps) -> None:
-    convert = _for_asyncpg if connection.dialect.driver == "asyncpg" else _for_psycopg
+def _run_on_sqlalchemy(connection: Any, plan: QueryPlan) -> None:
+    convert = (
+        _to_asyncpg_statement if connection.dialect.driver == "asyncpg" else _to_psycopg_statement
+    )
 
     def query(statement: Statement) -> Any:
         result = connection.exec_driver_sql(*convert(*statement))
@@ -68,58 +70,58 @@ def _run_on_sqlalchemy(connection: Any, steps: Steps) -> None:
 
     # On an AUTOCOMMIT engine, begin() would otherwise do nothing.
     with connection.execution_options(isolation_level="READ COMMITTED").begin():
-        _drive(steps, query)
+        _run_plan(plan, query)
 
 
 @contextlib.asynccontextmanager
 async def _async_transaction(pool: Any) -> AsyncIterator[Callable[[Statement], Awaitable[Any]]]:
     async def query_asyncpg(statement: Statement) -> Any:
-        sql, values = _for_asyncpg(*statement)
+        sql, values = _to_asyncpg_statement(*statement)
         return await connection.fetchrow(sql, *values)
 
     async def query_psycopg(statement: Statement) -> Any:
         async with psycopg.AsyncCursor(connection, row_factory=tuple_row) as cursor:
-            await cursor.execute(*_for_psycopg(*statement), prepare=False)
+            await cursor.execute(*_to_psycopg_statement(*statement), prepare=False)
             return await cursor.fetchone() if cursor.description else None
 
     is_asyncpg = hasattr(pool, "acquire")
     connect = pool.acquire if is_asyncpg else pool.connection
-    async with connect(timeout=TIMEOUT) as connection, connection.transaction():
+    async with connect(timeout=DATABASE_TIMEOUT) as connection, connection.transaction():
         yield query_asyncpg if is_asyncpg else query_psycopg
 
 
-async def _run_async(db: Any, steps: Steps) -> None:
+async def _run_async(db: Any, plan: QueryPlan) -> None:
     if hasattr(db, "sync_engine"):
         async with db.connect() as connection:
-            await connection.run_sync(_run_on_sqlalchemy, steps)
+            await connection.run_sync(_run_on_sqlalchemy, plan)
         return
     async with _async_transaction(db) as query:
         row = None
         with contextlib.suppress(StopIteration):
             while True:
-                row = await query(steps.send(row))
+                row = await query(plan.send(row))
 
 
-def run(db: Any, loop: asyncio.AbstractEventLoop, steps: Steps) -> None:
+def run(db: Any, loop: asyncio.AbstractEventLoop, plan: QueryPlan) -> None:
     """Runs the steps in one transaction, and blocks until it has finished.
 
     An async pool is used on `loop`, which must be running in another thread.
     """
     if isinstance(db, str):
-        with psycopg.connect(_text.libpq_url(db), connect_timeout=TIMEOUT) as connection:
-            run_on_psycopg(connection, steps)
+        with psycopg.connect(_text.libpq_url(db), connect_timeout=DATABASE_TIMEOUT) as connection:
+            run_on_psycopg(connection, plan)
     elif hasattr(db, "sync_engine") or inspect.iscoroutinefunction(getattr(db, "close", None)):
-        future = asyncio.run_coroutine_threadsafe(_run_async(db, steps), loop)
+        future = asyncio.run_coroutine_threadsafe(_run_async(db, plan), loop)
         try:
-            future.result(2 * TIMEOUT)
+            future.result(2 * DATABASE_TIMEOUT)
         finally:
             future.cancel()
     elif hasattr(db, "getconn"):
-        with db.connection(timeout=TIMEOUT) as connection:
-            run_on_psycopg(connection, steps)
+        with db.connection(timeout=DATABASE_TIMEOUT) as connection:
+            run_on_psycopg(connection, plan)
     else:
         with db.connect() as connection:
-            _run_on_sqlalchemy(connection, steps)
+            _run_on_sqlalchemy(connection, plan)
 
 
 def diagnostics(error: Any) -> tuple[str | None, str, str | None, str | None]:

@@ -32,10 +32,10 @@ Url = str | Callable[[], str]
 """A PostgreSQL connection URL or string, or a function that returns one for each connection."""
 Rows = list[tuple[str | None, ...]]
 
-_BROKEN = int(ConnStatus.BAD)
-_REFUSED = int(ExecStatus.FATAL_ERROR)
-_SYNCED = int(ExecStatus.PIPELINE_SYNC)
-_TEXTS = (
+_CONNECTION_BAD = int(ConnStatus.BAD)
+_FATAL_ERROR = int(ExecStatus.FATAL_ERROR)
+_PIPELINE_SYNC = int(ExecStatus.PIPELINE_SYNC)
+_MESSAGE_FIELDS = (
     DiagnosticField.MESSAGE_PRIMARY,
     DiagnosticField.MESSAGE_DETAIL,
     DiagnosticField.MESSAGE_HINT,
@@ -43,39 +43,39 @@ _TEXTS = (
 
 # These errors are about the session or its server, not about the statement: it is read-only, or has
 # no working jobq. A new connection may reach a better one.
-_SESSION_FAULTS = ("08", "25006", "3F000", "42883", "55000", "57P")
+_RECONNECT_SQLSTATES = ("08", "25006", "3F000", "42883", "55000", "57P")
 
 # These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 # code means that the request is unsupported.
 _NEEDS_READ_COMMITTED = ("jobq._dequeue_any(", "jobq.wait(")
 
 # A prepared statement is missing, or exists already. So there is a pooler after all.
-_OTHER_SESSION = ("26000", "42P05")
+_SESSION_CHANGED_SQLSTATES = ("26000", "42P05")
 
 # The URL and the PG variables can choose otherwise. After a failover that moves the address, the
 # next keepalive tells that the connection is dead.
-_DEFAULTS = {
+_CONNINFO_DEFAULTS = {
     "connect_timeout": "5",
     "target_session_attrs": "read-write",
     "keepalives_idle": "1",
     "keepalives_interval": "1",
     "keepalives_count": "10",
 }
-_VARIABLES = {
+_CONNINFO_ENV_VARS = {
     "connect_timeout": "PGCONNECT_TIMEOUT",
     "target_session_attrs": "PGTARGETSESSIONATTRS",
 }
 
 # The statements for each job. The server needs longer to parse and plan them than to run them.
-_FREQUENT = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
+_STATEMENTS_TO_PREPARE = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
 
-_SESSION = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
+_SESSION_INFO_SQL = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
 
-FIRST_PAUSE = 0.05  # seconds
-LONGEST_PAUSE = 0.5
+MIN_BACKOFF = 0.05  # seconds
+MAX_BACKOFF = 0.5
 
 
-class Lost(Exception):
+class ConnectionLost(Exception):
     """The connection has broken or is of no use, or an answer did not come in time."""
 
 
@@ -84,7 +84,7 @@ def conninfo(url: Url) -> str:
     return _text.libpq_url(url() if callable(url) else url)
 
 
-def _parse(text: str) -> dict[str, Any]:
+def _parse_conninfo(text: str) -> dict[str, Any]:
     """Most errors of libpq quote the password, which would reach the log and the health page."""
     try:
         return conninfo_to_dict(text)
@@ -110,25 +110,27 @@ def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: obje
 
 
 class Connection:
-    def __init__(self, url: Url, role: str, worker: str | None = None) -> None:
+    def __init__(self, url: Url, purpose: str, worker: str | None = None) -> None:
         self._worker = worker
         self._url = url
-        self._role = role
+        self._purpose = purpose
         self._connection: psycopg.Connection | None = None
         self._socket = -1
         self._sql = ""  # the running statement
-        self._end = 0.0  # when the answer to the running statement is overdue
+        self._deadline = 0.0  # when the answer to the running statement is overdue
         self._rows: Rows = []  # what has come of that answer
-        self._refused: ServerError | None = None
-        self._pause = 0.0
-        self.sent = 0.0  # when the last statement went out
-        self.problem: str | None = None  # why calls fail, until one succeeds
+        self._server_error: ServerError | None = None
+        self._backoff = 0.0
+        self.sent_at = 0.0  # when the last statement went out
+        self.last_error: str | None = None  # why calls fail, until one succeeds
         self.failed_at = float("-inf")  # when a call last failed for such a reason
-        self.pooled = False  # each transaction may get another session
+        self.behind_pooler = False  # each transaction may get another session
         self.overrides_isolation = False  # the session's default is above READ COMMITTED
         self.session_liveness = False  # the groups of each new session are free as soon as it ends
-        self._session_changes = False  # an error has revealed a pooler that looks like a server
-        self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
+        self._pooler_detected = False  # an error has revealed a pooler that looks like a server
+        self._prepared_statements: dict[
+            str, bytes
+        ] = {}  # the names of the statements that the session keeps
 
     @property
     def connected(self) -> bool:
@@ -136,38 +138,42 @@ class Connection:
 
     def _connect(self) -> psycopg.Connection:
         try:
-            given = _parse(conninfo(self._url))
+            url_options = _parse_conninfo(conninfo(self._url))
             options: dict[str, Any] = {
-                name: os.environ.get(_VARIABLES.get(name, ""), value)
-                for name, value in _DEFAULTS.items()
+                name: os.environ.get(_CONNINFO_ENV_VARS.get(name, ""), value)
+                for name, value in _CONNINFO_DEFAULTS.items()
             }
             if self._worker is not None:
                 options["fallback_application_name"] = f"jobq {self._worker}"
-            options |= given | {"client_encoding": "utf8"}
+            options |= url_options | {"client_encoding": "utf8"}
             connection = psycopg.connect(autocommit=True, **options)
         except psycopg.OperationalError as error:
-            raise Lost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
+            raise ConnectionLost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
         except Exception as error:  # also of the function that returns the URL
-            raise Lost(str(error).strip() or repr(error)) from None
-        self.pooled = True  # until the server has answered
+            raise ConnectionLost(str(error).strip() or repr(error)) from None
+        self.behind_pooler = True  # until the server has answered
         self._connection = connection
         self._socket = connection.fileno()
-        self._prepared = {}
+        self._prepared_statements = {}
         try:
-            self._begin(5, connection.pgconn.send_query, _SESSION)
-            pid, isolation = self._await(self._read)[0]
+            self._start_statement(5, connection.pgconn.send_query, _SESSION_INFO_SQL)
+            pid, isolation = self._wait_for_rows(self._read)[0]
             self.overrides_isolation = isolation in ("repeatable read", "serializable")
             # Most poolers tell their clients a process id of their own making.
-            self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
-            if self.session_liveness and self.pooled:  # its other clients would get the setting
+            self.behind_pooler = self._pooler_detected or pid != str(connection.pgconn.backend_pid)
+            if (
+                self.session_liveness and self.behind_pooler
+            ):  # its other clients would get the setting
                 log.warning(
                     "session liveness is disabled because the connection goes through a pooler"
                 )
             elif self.session_liveness:
-                self._begin(5, connection.pgconn.send_query, b"SET jobq.session_liveness = on")
-                self._await(self._read)
+                self._start_statement(
+                    5, connection.pgconn.send_query, b"SET jobq.session_liveness = on"
+                )
+                self._wait_for_rows(self._read)
         except ServerError as error:
-            raise self._lost(error) from None
+            raise self._close_with_error(error) from None
         return connection
 
     def close(self) -> None:
@@ -183,7 +189,7 @@ class Connection:
         can crash PgBouncer before version 1.21.
         """
         connection = self._connection
-        if connection is not None and not self.pooled:
+        if connection is not None and not self.behind_pooler:
             with contextlib.suppress(Exception):
                 if hasattr(connection, "cancel_safe"):  # it lets the other threads run meanwhile
                     connection.cancel_safe(timeout=5)
@@ -193,7 +199,7 @@ class Connection:
     def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
         """Runs one statement. Raises `Lost`, or `ServerError` if the server refuses it."""
         self.send(sql, *values, timeout=timeout)
-        return self._await(self.receive)
+        return self._wait_for_rows(self.receive)
 
     # The parts of a query
 
@@ -203,38 +209,40 @@ class Connection:
         self._sql = sql
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
         send: Callable[..., None]
-        if self.pooled or not sql.startswith(_FREQUENT):
+        if self.behind_pooler or not sql.startswith(_STATEMENTS_TO_PREPARE):
             send, statement = pg.send_query_params, sql.encode()
         else:
             send = pg.send_query_prepared
-            statement = self._prepared.get(sql) or self._prepare(pg, sql, timeout)
+            statement = self._prepared_statements.get(sql) or self._prepare(pg, sql, timeout)
         if self.overrides_isolation:
-            self._begin(timeout, _send_read_committed, pg, send, statement, encoded)
+            self._start_statement(timeout, _send_read_committed, pg, send, statement, encoded)
         else:
-            self._begin(timeout, send, statement, encoded)
+            self._start_statement(timeout, send, statement, encoded)
 
     def _prepare(self, pg: PGconn, sql: str, timeout: float) -> bytes:
         # The name depends on the text, so that it means the same in each session.
         name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
-        self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
-        self._await(self._read)
-        self._prepared[sql] = name
+        self._start_statement(min(timeout, 5), pg.send_prepare, name, sql.encode())
+        self._wait_for_rows(self._read)
+        self._prepared_statements[sql] = name
         return name
 
-    def _begin(self, timeout: float, send: Callable[..., None], *arguments: object) -> None:
+    def _start_statement(
+        self, timeout: float, send: Callable[..., None], *arguments: object
+    ) -> None:
         assert self._connection is not None
         pg = self._connection.pgconn
-        self.sent = time.monotonic()
-        self._end, self._rows, self._refused = self.sent + timeout, [], None
+        self.sent_at = time.monotonic()
+        self._deadline, self._rows, self._server_error = self.sent_at + timeout, [], None
         try:
             send(*arguments)
             while pg.flush():
                 self.wait(or_writable=True)
                 pg.consume_input()
         except psycopg.Error as error:
-            raise self._lost(error) from None
+            raise self._close_with_error(error) from None
 
-    def _await(self, read: Callable[[], Rows | None]) -> Rows:
+    def _wait_for_rows(self, read: Callable[[], Rows | None]) -> Rows:
         while (rows := read()) is None:  # _begin() may have read the answer already
             self.wait()
         return rows
@@ -243,22 +251,22 @@ class Connection:
         return self._socket
 
     def readable(self, seconds: float) -> bool:
-        return self._ready(seconds)
+        return self._poll_socket(seconds)
 
-    def overdue(self) -> bool:
-        return time.monotonic() >= self._end
+    def is_overdue(self) -> bool:
+        return time.monotonic() >= self._deadline
 
     def wait(self, or_writable: bool = False) -> None:
         """Waits until the server has sent something. Raises `Lost` if that is overdue."""
-        if not self._ready(self._end - time.monotonic(), or_writable):
-            raise self._lost("the server did not respond in time")
+        if not self._poll_socket(self._deadline - time.monotonic(), or_writable):
+            raise self._close_with_error("the server did not respond in time")
 
     def receive(self) -> Rows | None:
         """Reads what has come, without waiting. Returns None if the answer is not complete."""
         rows = self._read()
-        if rows is not None and self.problem is not None:
-            log.info("database is available again (%s connection)", self._role)
-            self.problem, self._pause = None, 0
+        if rows is not None and self.last_error is not None:
+            log.info("database is available again (%s connection)", self._purpose)
+            self.last_error, self._backoff = None, 0
         return rows
 
     def _read(self) -> Rows | None:
@@ -273,47 +281,50 @@ class Connection:
                     # In a pipeline, None only separates the statements.
                     if (
                         not (self.overrides_isolation and pg.pipeline_status)
-                        or pg.status == _BROKEN
+                        or pg.status == _CONNECTION_BAD
                     ):
                         break
-                elif result.status == _SYNCED:
+                elif result.status == _PIPELINE_SYNC:
                     pg.exit_pipeline_mode()
                 else:
-                    self._note(result)
-            if self._refused is not None and pg.transaction_status == TransactionStatus.INERROR:
+                    self._collect_result(result)
+            if (
+                self._server_error is not None
+                and pg.transaction_status == TransactionStatus.INERROR
+            ):
                 pg.send_query(b"ROLLBACK")  # the error has skipped the pipeline's COMMIT
                 return None
         except psycopg.Error as error:
-            raise self._lost(error) from None
-        if pg.status == _BROKEN:
-            raise self._lost(self._refused or "the connection was lost")
-        if self._refused is not None:
-            self._session_changes |= self._refused.sqlstate in _OTHER_SESSION
-            if self._is_session_fault(self._refused.sqlstate):
-                raise self._lost(self._refused)
-            raise self._refused
+            raise self._close_with_error(error) from None
+        if pg.status == _CONNECTION_BAD:
+            raise self._close_with_error(self._server_error or "the connection was lost")
+        if self._server_error is not None:
+            self._pooler_detected |= self._server_error.sqlstate in _SESSION_CHANGED_SQLSTATES
+            if self._requires_reconnect(self._server_error.sqlstate):
+                raise self._close_with_error(self._server_error)
+            raise self._server_error
         rows, self._rows = self._rows, []
         return rows
 
-    def _is_session_fault(self, state: str) -> bool:
+    def _requires_reconnect(self, state: str) -> bool:
         if state == "0A000":
             return any(call in self._sql for call in _NEEDS_READ_COMMITTED)
-        return state.startswith(_SESSION_FAULTS + _OTHER_SESSION)
+        return state.startswith(_RECONNECT_SQLSTATES + _SESSION_CHANGED_SQLSTATES)
 
-    def _note(self, result: PGresult) -> None:
-        if result.status == _REFUSED:
+    def _collect_result(self, result: PGresult) -> None:
+        if result.status == _FATAL_ERROR:
             state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
-            message, detail, hint = [result.error_field(field) for field in _TEXTS]
+            message, detail, hint = [result.error_field(field) for field in _MESSAGE_FIELDS]
             if not (detail or hint):
                 hint = SETUP_HINTS.get(state.decode(), "").encode()
-            more = [detail and b"DETAIL: " + detail, hint and b"HINT: " + hint]
-            text = b"\n".join(filter(None, [message or result.error_message, *more]))
-            self._refused = ServerError(state.decode(), text.decode(errors="replace").strip())
+            details = [detail and b"DETAIL: " + detail, hint and b"HINT: " + hint]
+            text = b"\n".join(filter(None, [message or result.error_message, *details]))
+            self._server_error = ServerError(state.decode(), text.decode(errors="replace").strip())
         for row in range(result.ntuples):
             cells = [result.get_value(row, column) for column in range(result.nfields)]
             self._rows.append(tuple([None if cell is None else cell.decode() for cell in cells]))
 
-    def _ready(self, seconds: float, or_writable: bool = False) -> bool:
+    def _poll_socket(self, seconds: float, or_writable: bool = False) -> bool:
         # Windows has no poll. Elsewhere, select fails for file descriptors above 1023.
         if not hasattr(select, "poll"):
             sockets = [self._socket]
@@ -322,20 +333,20 @@ class Connection:
         poll.register(self._socket, select.POLLIN | (select.POLLOUT if or_writable else 0))
         return bool(poll.poll(max(0, seconds) * 1000))
 
-    def _lost(self, why: object) -> Lost:
+    def _close_with_error(self, reason: object) -> ConnectionLost:
         self.close()
-        return Lost(str(why).strip())
+        return ConnectionLost(str(reason).strip())
 
-    def failed(self, error: Exception) -> float:
+    def record_failure(self, error: Exception) -> float:
         """Notes why a call has failed, and logs a new reason. Returns the pause in seconds."""
-        problem = f"database is unavailable ({self._role} connection), retrying: {error}"
-        if problem != self.problem:
-            log.warning("%s", problem, exc_info=not isinstance(error, Lost | ServerError))
-        self.problem, self.failed_at = problem, time.monotonic()
-        self._pause = min(max(self._pause * 2, FIRST_PAUSE), LONGEST_PAUSE)
-        return self._pause * random.uniform(0.5, 1)
+        problem = f"database is unavailable ({self._purpose} connection), retrying: {error}"
+        if problem != self.last_error:
+            log.warning("%s", problem, exc_info=not isinstance(error, ConnectionLost | ServerError))
+        self.last_error, self.failed_at = problem, time.monotonic()
+        self._backoff = min(max(self._backoff * 2, MIN_BACKOFF), MAX_BACKOFF)
+        return self._backoff * random.uniform(0.5, 1)
 
-    def insist(self, call: Callable[[], T], pause: Callable[[float], bool]) -> T:
+    def call_with_retry(self, call: Callable[[], T], back_off: Callable[[float], bool]) -> T:
         """Repeats a call until the server has answered it, connecting again as often as needed.
 
         `pause` waits for some seconds, and returns False when the caller gives up.
@@ -343,9 +354,9 @@ class Connection:
         while True:
             try:
                 return call()
-            except (Lost, ServerError) as error:
+            except (ConnectionLost, ServerError) as error:
                 if isinstance(error, ServerError) and not error.transient:
-                    self.problem = None  # the server has answered
+                    self.last_error = None  # the server has answered
                     raise
-                if not pause(self.failed(error)):
+                if not back_off(self.record_failure(error)):
                     raise

@@ -19,18 +19,20 @@ from .hints import add_hint
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
 # Yields a statement with its values and gets the rows, or yields a number of seconds to sleep.
-Steps = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
+QueryPlan = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
 
 
 @functools.lru_cache(maxsize=1000)
-def numbered(sql: str, style: str) -> str:
+def format_placeholders(sql: str, style: str) -> str:
     """Replaces each `{}` by the placeholder of a driver."""
     parts = sql.split("{}")
-    marks = [style.replace("#", str(n)) for n in range(1, len(parts))]
-    return "".join(a + b for a, b in zip(parts, [*marks, ""], strict=True))
+    placeholders = [style.replace("#", str(n)) for n in range(1, len(parts))]
+    return "".join(a + b for a, b in zip(parts, [*placeholders, ""], strict=True))
 
 
-def unnumbered(sql: str, values: Sequence[str | None]) -> tuple[str, list[str | None]]:
+def from_dollar_placeholders(
+    sql: str, values: Sequence[str | None]
+) -> tuple[str, list[str | None]]:
     """Turns a statement with `$1` and so on into one with `{}`, and returns it with its values."""
     ordered = [values[int(n) - 1] for n in re.findall(r"\$(\d+)", sql)]
     return re.sub(r"\$\d+", "CAST({} AS text)", sql), ordered
@@ -40,10 +42,10 @@ def unnumbered(sql: str, values: Sequence[str | None]) -> tuple[str, list[str | 
 def _sqlalchemy_text(sql: str) -> Any:
     from sqlalchemy import text
 
-    return text(numbered(sql, ":p#"))
+    return text(format_placeholders(sql, ":p#"))
 
 
-def _named(values: Sequence[str | None]) -> dict[str, str | None]:
+def _named_params(values: Sequence[str | None]) -> dict[str, str | None]:
     return {f"p{n}": value for n, value in enumerate(values, 1)}
 
 
@@ -55,7 +57,7 @@ def is_async(db: Any) -> bool:
     execute, commit = getattr(db, "execute", None), getattr(db, "commit", None)
     # asyncpg has no commit(), but a proxy that makes up a method for each name has.
     is_asyncpg = commit is None and hasattr(db, "fetchrow")
-    return is_asyncpg or any(inspect.iscoroutinefunction(one) for one in (execute, commit))
+    return is_asyncpg or any(inspect.iscoroutinefunction(method) for method in (execute, commit))
 
 
 def in_transaction(db: Any) -> bool:
@@ -72,7 +74,7 @@ def _is_sqlalchemy(db: Any) -> bool:
     return hasattr(db, "get_bind") or hasattr(db, "exec_driver_sql")
 
 
-def check(db: object) -> None:
+def check_connection(db: object) -> None:
     """Raises TypeError unless statements can run on this object."""
     # psycopg and Django have cursor(), as do other drivers that take %s. asyncpg has fetchrow().
     if not (hasattr(db, "cursor") or hasattr(db, "fetchrow") or _is_sqlalchemy(db)):
@@ -85,11 +87,11 @@ def check(db: object) -> None:
 
 def _sqlalchemy_execute(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if hasattr(db, "exec"):  # a session of SQLModel, whose execute() is deprecated
-        return db.exec(_sqlalchemy_text(sql), params=_named(values))
-    return db.execute(_sqlalchemy_text(sql), _named(values))
+        return db.exec(_sqlalchemy_text(sql), params=_named_params(values))
+    return db.execute(_sqlalchemy_text(sql), _named_params(values))
 
 
-def _plain_cursor(db: Any) -> Any:
+def _tuple_cursor(db: Any) -> Any:
     """A cursor that returns tuples, even if the application has asked psycopg for others."""
     if hasattr(db, "pgconn"):
         from psycopg.rows import tuple_row
@@ -104,32 +106,32 @@ async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
             result = await _sqlalchemy_execute(db, sql, values)
             return result.all() if result.returns_rows else []
         if hasattr(db, "fetchrow"):  # asyncpg
-            return await db.fetch(numbered(sql, "$#"), *values)
-        async with _plain_cursor(db) as cursor:
-            await cursor.execute(numbered(sql, "%s"), values)
+            return await db.fetch(format_placeholders(sql, "$#"), *values)
+        async with _tuple_cursor(db) as cursor:
+            await cursor.execute(format_placeholders(sql, "%s"), values)
             return await cursor.fetchall() if cursor.description else []
     except Exception as error:
         add_hint(error)
         raise
 
 
-def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
+def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if isinstance(db, Connection):  # one of the library's own
-        return db.query(numbered(sql, "$#"), *values, timeout=30)
+        return db.query(format_placeholders(sql, "$#"), *values, timeout=30)
     try:
         if _is_sqlalchemy(db):
             result = _sqlalchemy_execute(db, sql, values)
             return result.all() if result.returns_rows else []
-        check(db)
-        with _plain_cursor(db) as cursor:
-            cursor.execute(numbered(sql, "%s"), values)
+        check_connection(db)
+        with _tuple_cursor(db) as cursor:
+            cursor.execute(format_placeholders(sql, "%s"), values)
             return cursor.fetchall() if cursor.description else []
     except Exception as error:
         add_hint(error)
         raise
 
 
-def run(
+def run_query(
     db: Any, sql: str, values: Sequence[str | None], read: Callable[[Rows], T]
 ) -> T | Awaitable[T]:
     """Runs `sql`, with `{}` for each value, and returns what `read` makes of the rows.
@@ -137,46 +139,46 @@ def run(
     For an asynchronous connection the result is to be awaited.
     """
     if not is_async(db):
-        return read(_fetch_now(db, sql, values))
+        return read(_fetch_sync(db, sql, values))
 
-    async def later() -> T:
+    async def run_async() -> T:
         return read(await _fetch_async(db, sql, values))
 
-    return _labelled(later())
+    return _name_coroutine(run_async())
 
 
-def _labelled(call: Awaitable[T]) -> Awaitable[T]:
+def _name_coroutine(call: Awaitable[T]) -> Awaitable[T]:
     """Python's warning about a forgotten await shows this name."""
     call.__qualname__ = "jobq call"  # type: ignore[attr-defined]
     return call
 
 
-def run_steps(db: Any, steps: Steps[T]) -> T | Awaitable[T]:
+def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
     """Runs the statements that the generator yields, raises their errors in it, and returns its
     result. So one piece of code serves both kinds of connections.
     """
     if is_async(db):
-        return _labelled(_run_steps_async(db, steps))
+        return _name_coroutine(_run_plan_async(db, plan))
     try:
-        step = next(steps)
+        step = next(plan)
         while True:
             rows: Rows = []
             try:
                 if isinstance(step, tuple):
-                    rows = _fetch_now(db, *step)
+                    rows = _fetch_sync(db, *step)
                 else:
                     time.sleep(step)
             except BaseException as error:
-                step = steps.throw(error)
+                step = plan.throw(error)
             else:
-                step = steps.send(rows)
-    except StopIteration as end:
-        return end.value  # type: ignore[no-any-return]
+                step = plan.send(rows)
+    except StopIteration as stop:
+        return stop.value  # type: ignore[no-any-return]
 
 
-async def _run_steps_async(db: Any, steps: Steps[T]) -> T:
+async def _run_plan_async(db: Any, plan: QueryPlan[T]) -> T:
     try:
-        step = next(steps)
+        step = next(plan)
         while True:
             rows: Rows = []
             try:
@@ -185,8 +187,8 @@ async def _run_steps_async(db: Any, steps: Steps[T]) -> T:
                 else:
                     await asyncio.sleep(step)
             except BaseException as error:
-                step = steps.throw(error)
+                step = plan.throw(error)
             else:
-                step = steps.send(rows)
-    except StopIteration as end:
-        return end.value  # type: ignore[no-any-return]
+                step = plan.send(rows)
+    except StopIteration as stop:
+        return stop.value  # type: ignore[no-any-return]

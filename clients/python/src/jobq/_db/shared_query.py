@@ -14,43 +14,43 @@ from .. import _text
 from ..errors import ServerError
 from .connection import Connection, Url
 
-PAUSE = 0.1  # seconds between two queries
-PATIENCE = 30  # seconds that the server may be away
-IDLE = 10  # seconds until the connection is closed, if there is no more request
+POLL_INTERVAL = 0.1  # seconds between two queries
+OUTAGE_TIMEOUT = 30  # seconds that the server may be away
+IDLE_TIMEOUT = 10  # seconds until the connection is closed, if there is no more request
 
 Row = tuple[str | None, ...]
 
 
-class _Request(NamedTuple):
+class _PollRequest(NamedTuple):
     sql: str
     subject: int | str
     start_after: int
     row: concurrent.futures.Future[Row]
 
 
-class _Readers:
+class _SharedPollers:
     """A thread with a connection for each database that a process asks."""
 
     def __init__(self) -> None:
-        self._inboxes: dict[Url, queue.SimpleQueue[_Request]] = {}
+        self._inboxes: dict[Url, queue.SimpleQueue[_PollRequest]] = {}
         self._lock = threading.Lock()
 
-    def put(self, url: Url, request: _Request) -> None:
+    def put(self, url: Url, request: _PollRequest) -> None:
         with self._lock:
             if url not in self._inboxes:
-                reader = threading.Thread(target=self._serve, args=(url,), name="jobq reader")
+                reader = threading.Thread(target=self._poll_loop, args=(url,), name="jobq reader")
                 reader.daemon = True
                 reader.start()
                 self._inboxes[url] = queue.SimpleQueue()
             self._inboxes[url].put(request)
 
-    def _serve(self, url: Url) -> None:
+    def _poll_loop(self, url: Url) -> None:
         with self._lock:
             inbox = self._inboxes[url]
         connection = Connection(url, "log and event")
         while True:
             try:
-                first = inbox.get(timeout=IDLE)
+                first = inbox.get(timeout=IDLE_TIMEOUT)
             except queue.Empty:
                 with self._lock:
                     if inbox.empty():
@@ -60,37 +60,41 @@ class _Readers:
                 continue
             requests = [first, *(inbox.get() for _ in range(inbox.qsize()))]
             for sql in {request.sql for request in requests}:
-                _answer(connection, sql, [one for one in requests if one.sql == sql])
-            time.sleep(PAUSE)
+                _resolve_requests(
+                    connection, sql, [request for request in requests if request.sql == sql]
+                )
+            time.sleep(POLL_INTERVAL)
 
 
 @functools.cache
-def _readers_of(pid: int) -> _Readers:
+def _pollers_for_process(pid: int) -> _SharedPollers:
     """The callers have only a URL in common, so the process must remember their connection.
 
     A fork must not use the threads, the lock or the connections of its parent. The process id
     ensures that, also under uWSGI, which does not call the hooks of `os.register_at_fork`.
     """
-    return _Readers()
+    return _SharedPollers()
 
 
-def _answer(connection: Connection, sql: str, requests: list[_Request]) -> None:
+def _resolve_requests(connection: Connection, sql: str, requests: list[_PollRequest]) -> None:
     """A request that the server refuses, such as one for a dropped queue, fails no other."""
-    subjects = _text.array(request.subject for request in requests)
-    starts = _text.array(request.start_after for request in requests)
-    limit = time.monotonic() + PATIENCE
+    subjects = _text.array_literal(request.subject for request in requests)
+    starts = _text.array_literal(request.start_after for request in requests)
+    deadline = time.monotonic() + OUTAGE_TIMEOUT
 
-    def pause(seconds: float) -> bool:
+    def back_off(seconds: float) -> bool:
         time.sleep(seconds)
-        return time.monotonic() < limit
+        return time.monotonic() < deadline
 
     try:
-        rows = connection.insist(lambda: connection.query(sql, subjects, starts, timeout=10), pause)
+        rows = connection.call_with_retry(
+            lambda: connection.query(sql, subjects, starts, timeout=10), back_off
+        )
     except Exception as error:
-        refused = isinstance(error, ServerError) and not error.transient
+        is_permanent = isinstance(error, ServerError) and not error.transient
         for request in requests:
-            if refused and len(requests) > 1:
-                _answer(connection, sql, [request])
+            if is_permanent and len(requests) > 1:
+                _resolve_requests(connection, sql, [request])
             else:
                 request.row.set_exception(error)
     else:
@@ -98,7 +102,9 @@ def _answer(connection: Connection, sql: str, requests: list[_Request]) -> None:
             request.row.set_result(row)
 
 
-def ask(url: Url, sql: str, subject: int | str, start_after: int) -> concurrent.futures.Future[Row]:
+def poll_shared(
+    url: Url, sql: str, subject: int | str, start_after: int
+) -> concurrent.futures.Future[Row]:
     """The row for this request, from the next round.
 
     The statement gets an array of subjects and one of positions, and returns a row for each pair,
@@ -106,5 +112,5 @@ def ask(url: Url, sql: str, subject: int | str, start_after: int) -> concurrent.
     """
     row: concurrent.futures.Future[Row] = concurrent.futures.Future()
     row.set_running_or_notify_cancel()  # so that a task that is cancelled does not cancel it
-    _readers_of(os.getpid()).put(url, _Request(sql, subject, start_after, row))
+    _pollers_for_process(os.getpid()).put(url, _PollRequest(sql, subject, start_after, row))
     return row

@@ -21,7 +21,7 @@ class Action(enum.IntEnum):
     the latter, because the others release the rest of a group lease.
     """
 
-    NOTE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
+    UPDATE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
     PROGRESS = enum.auto()  # value
     STEP = enum.auto()  # name, result
     CHECKPOINT = enum.auto()  # value
@@ -31,8 +31,8 @@ class Action(enum.IntEnum):
     FAIL = enum.auto()  # error, retry_in, retry
     COOL_DOWN = enum.auto()  # queue, group key, delay; before other workers get the released jobs
     RELEASE = enum.auto()  # delay, reason
-    RELEASE_UNKNOWN = enum.auto()  # delay; for a job that has no handler
-    READ = enum.auto()  # fetches the job's state and attempts, which a claim does not return
+    RELEASE_UNHANDLED = enum.auto()  # delay; for a job that has no handler
+    READ_JOB = enum.auto()  # fetches the job's state and attempts, which a claim does not return
     RESULT_FITS = enum.auto()  # queue, result
     # Sends nothing, but waits until the server has all earlier operations of the job's lease.
     FLUSH = enum.auto()
@@ -42,35 +42,37 @@ class Action(enum.IntEnum):
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 
 
-def _batch(**columns: str) -> str:
+def _unnest_sql(**columns: str) -> str:
     """A FROM item that unnests the job IDs, the tokens and these columns, with their position n."""
     columns = {"job": "bigint", "token": "bigint", **columns}
     # Without the sub-selects, the planner would parse each array to estimate its length, and would
     # keep replanning for small batches.
-    arrays = (f"(SELECT ${i}::text::{kind}[])" for i, kind in enumerate(columns.values(), 1))
+    arrays = (
+        f"(SELECT ${i}::text::{sql_type}[])" for i, sql_type in enumerate(columns.values(), 1)
+    )
     return f"unnest({', '.join(arrays)}) WITH ORDINALITY x ({', '.join(columns)}, n)"
 
 
 # Each statement returns rows of position, status and payload. An outcome that needs no attention
 # may have no row.
-_STATEMENTS = {
-    Action.NOTE: f"""SELECT n::text,
+_ACTION_STATEMENTS = {
+    Action.UPDATE: f"""SELECT n::text,
         CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines, seq)::text END,
         CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END
-        FROM {_batch(lines="jsonb", seq="int", cost="int")}""",
+        FROM {_unnest_sql(lines="jsonb", seq="int", cost="int")}""",
     Action.PROGRESS: f"""SELECT n::text, jobq.progress(job, token, value)::text, NULL
-        FROM {_batch(value="jsonb")}""",
+        FROM {_unnest_sql(value="jsonb")}""",
     Action.STEP: f"""SELECT n::text, jobq.step(job, token, name, value)::text, NULL
-        FROM {_batch(name="text", value="jsonb")}""",
+        FROM {_unnest_sql(name="text", value="jsonb")}""",
     Action.CHECKPOINT: f"""SELECT n::text,
         jobq.step(job, token, '{CHECKPOINT_STEP}', value, 'replace')::text, NULL
-        FROM {_batch(value="jsonb")}""",
+        FROM {_unnest_sql(value="jsonb")}""",
     Action.SUSPEND: f"""SELECT n::text, status, payload::text
-        FROM {_batch(name="text", timeout="interval", run_at="timestamptz", any_of="text")},
+        FROM {_unnest_sql(name="text", timeout="interval", run_at="timestamptz", any_of="text")},
             jobq.suspend(job, token, name, timeout, run_at, any_of::text[])""",
     # The status is null if the children's queue has to be created first.
     Action.AWAIT: f"""SELECT n::text, status, payload
-        FROM {_batch(name="text", jobs="jsonb", queue="text")}, LATERAL (
+        FROM {_unnest_sql(name="text", jobs="jsonb", queue="text")}, LATERAL (
             SELECT min(status) AS status,
                 json_agg(json_build_array(job_id, state, result, error) ORDER BY i)::text AS payload
             FROM jobq.await(job, token, jobq.spawn(job, token, name, jobs))
@@ -82,30 +84,30 @@ _STATEMENTS = {
         WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')""",
     Action.COOL_DOWN: f"""SELECT n::text,
         jobq.cool_down(queue, least(delay, '1 day'), group_key)::text, NULL
-        FROM {_batch(queue="text", group_key="text", delay="interval")}""",
+        FROM {_unnest_sql(queue="text", group_key="text", delay="interval")}""",
     Action.RELEASE: f"""SELECT positions[i]::text, status, NULL
         FROM (SELECT delay, reason, array_agg(job) AS jobs, array_agg(token) AS tokens,
                 array_agg(n) AS positions
-            FROM {_batch(delay="interval", reason="text")}
+            FROM {_unnest_sql(delay="interval", reason="text")}
             GROUP BY delay, reason ORDER BY min(n)) alike,
             jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
     # All jobs get the last one's delay.
-    Action.RELEASE_UNKNOWN: """SELECT n, status, NULL
+    Action.RELEASE_UNHANDLED: """SELECT n, status, NULL
         FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
             no_handler => true) WITH ORDINALITY r (job_id, status, n)
         WHERE status <> 'ok'""",
-    Action.READ: f"""SELECT n::text, NULL, to_json(j)::text
-        FROM {_batch()}, LATERAL (
+    Action.READ_JOB: f"""SELECT n::text, NULL, to_json(j)::text
+        FROM {_unnest_sql()}, LATERAL (
             SELECT job_id, queue, name, state, priority, headers, worker, failures, result,
                 enqueued_at, started_at, finished_at
             FROM jobq.job(job)) j""",
     Action.RESULT_FITS: f"""SELECT n::text, jobq._result_fits(queue, result)::text, NULL
-        FROM {_batch(queue="text", result="jsonb")}""",
+        FROM {_unnest_sql(queue="text", result="jsonb")}""",
 }
 
 
-def statement_of(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, list[str | None]]:
+def build_statement(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, list[str | None]]:
     """Returns a batch's statement and parameters. Each row has a job ID, a token and the values.
 
     COMPLETE, FLUSH and HAND_OVER have no such statement.
@@ -113,4 +115,6 @@ def statement_of(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, li
     if action is Action.QUERY:
         ((_, _, sql, *parameters),) = rows
         return sql, parameters
-    return _STATEMENTS[action], [_text.array(column) for column in zip(*rows, strict=True)]
+    return _ACTION_STATEMENTS[action], [
+        _text.array_literal(column) for column in zip(*rows, strict=True)
+    ]

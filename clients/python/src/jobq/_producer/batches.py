@@ -9,15 +9,15 @@ from collections.abc import AsyncIterator, Awaitable, Iterator
 from typing import Any
 
 from .._db import drivers
-from .._db.drivers import Rows, Steps
+from .._db.drivers import QueryPlan, Rows
 from .._literals import MemberState
-from .calls import from_row, iterate, sync_or_async, sync_or_async_iterator
-from .producer import as_text
+from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
+from .producer import to_sql_param
 
-PAGE = 1000  # members in one query
+PAGE_SIZE = 1000  # members in one query
 
 # Finding the callback first avoids an error for a missing batch, which would abort the transaction.
-_CALLBACK = "jobq.job(CAST({} AS text)::bigint) callback"
+_CALLBACK_JOB_SQL = "jobq.job(CAST({} AS text)::bigint) callback"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -71,8 +71,8 @@ def get_batch(db: object, batch: int) -> BatchInfo | Awaitable[BatchInfo | None]
     def read(rows: Rows) -> BatchInfo | None:
         return from_row(BatchInfo, json.loads(rows[0][0])) if rows else None
 
-    sql = f"SELECT to_json(b)::text FROM {_CALLBACK}, jobq.batch(callback.job_id) b"
-    return drivers.run(db, sql, [as_text("batch", batch, "bigint")], read)
+    sql = f"SELECT to_json(b)::text FROM {_CALLBACK_JOB_SQL}, jobq.batch(callback.job_id) b"
+    return drivers.run_query(db, sql, [to_sql_param("batch", batch, "bigint")], read)
 
 
 @sync_or_async_iterator
@@ -86,15 +86,16 @@ def list_batch_members(
         batch: The ID from `open_batch`, which is `job.id` in the callback. An unknown batch has no
             members.
     """
-    batch_id = as_text("batch", batch, "bigint")
+    batch_id = to_sql_param("batch", batch, "bigint")
     sql = (
-        f"SELECT to_json(m)::text FROM {_CALLBACK},"
-        f" jobq.members(callback.job_id, CAST({{}} AS text)::bigint, {PAGE}) m (id) ORDER BY m.id"
+        f"SELECT to_json(m)::text FROM {_CALLBACK_JOB_SQL},"
+        f" jobq.members(callback.job_id, CAST({{}} AS text)::bigint, {PAGE_SIZE}) m (id)"
+        " ORDER BY m.id"
     )
 
-    def page(after: str | None) -> Steps[tuple[list[BatchMember], str | None]]:
+    def fetch_page(after: str | None) -> QueryPlan[tuple[list[BatchMember], str | None]]:
         rows = yield sql, [batch_id, after or "0"]
         members = [from_row(BatchMember, json.loads(row)) for (row,) in rows]
-        return members, str(members[-1].id) if len(members) == PAGE else None
+        return members, str(members[-1].id) if len(members) == PAGE_SIZE else None
 
-    return iterate(db, page)
+    return paginate(db, fetch_page)

@@ -11,10 +11,10 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
-from .._checks import checked_options
+from .._checks import validate_keywords
 from .._db import drivers
-from .._db.drivers import Steps
-from .producer import AsyncConnection, as_text, named_arguments, type_of
+from .._db.drivers import QueryPlan
+from .producer import AsyncConnection, named_arguments, option_sql_type, to_sql_param
 
 A = ParamSpec("A")
 T = TypeVar("T")
@@ -22,7 +22,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 # Skips a statement if nobody has used the queue yet and the role could create it. The server's
 # error for a missing queue would abort the caller's transaction.
-IF_USED = "WHERE NOT jobq._can_create_queue({})"
+IF_QUEUE_EXISTS = "WHERE NOT jobq._can_create_queue({})"
 
 
 class Unset:
@@ -35,7 +35,7 @@ class Unset:
 UNSET = Unset()
 
 
-class Function(Protocol[A, T_co]):
+class SyncOrAsyncFunction(Protocol[A, T_co]):
     @overload
     def __call__(
         self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
@@ -53,43 +53,45 @@ class IteratorFunction(Protocol[A, T_co]):
     def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Iterator[T_co]: ...
 
 
-def sync_or_async(function: Callable[Concatenate[object, A], T | Awaitable[T]]) -> Function[A, T]:
+def sync_or_async(
+    function: Callable[Concatenate[object, A], T | Awaitable[T]],
+) -> SyncOrAsyncFunction[A, T]:
     """Checks option names, and tells type checkers that `db` decides the result type."""
-    return cast("Function[A, T]", checked_options()(function))
+    return cast("SyncOrAsyncFunction[A, T]", validate_keywords()(function))
 
 
 def sync_or_async_iterator(
     function: Callable[Concatenate[object, A], Iterator[T] | AsyncIterator[T]],
 ) -> IteratorFunction[A, T]:
     """Like `sync_or_async`, for a function that returns an iterator."""
-    return cast("IteratorFunction[A, T]", checked_options()(function))
+    return cast("IteratorFunction[A, T]", validate_keywords()(function))
 
 
-def given_arguments(**options: object) -> tuple[str, list[str | None]]:
+def explicit_arguments(**options: object) -> tuple[str, list[str | None]]:
     """Like `named_arguments`, but omits the options that are UNSET."""
     return named_arguments({name: value for name, value in options.items() if value is not UNSET})
 
 
-def call_if_used(
+def call_if_queue_exists(
     db: object, function: str, queue: str, read: Callable[[str | None], T], **options: object
 ) -> T | Awaitable[T]:
     """Calls a SQL function on a queue. `read` gets its result, or None if the queue is unused."""
-    queue = as_text("queue", queue, "text")
-    named, values = given_arguments(**options)
-    sql = f"SELECT jobq.{function}({{}}{named})::text {IF_USED}"
-    return drivers.run(
+    queue = to_sql_param("queue", queue, "text")
+    named, values = explicit_arguments(**options)
+    sql = f"SELECT jobq.{function}({{}}{named})::text {IF_QUEUE_EXISTS}"
+    return drivers.run_query(
         db, sql, [queue, *values, queue], lambda rows: read(rows[0][0] if rows else None)
     )
 
 
-def iterate(
-    db: object, page: Callable[[str | None], Steps[tuple[list[T], str | None]]]
+def paginate(
+    db: object, fetch_page: Callable[[str | None], QueryPlan[tuple[list[T], str | None]]]
 ) -> Iterator[T] | AsyncIterator[T]:
     """Yields the items of all pages. `page` maps a cursor to its items and the next cursor."""
-    drivers.check(db)
+    drivers.check_connection(db)
 
     def fetch(cursor: str | None) -> Any:
-        return drivers.run_steps(db, page(cursor))
+        return drivers.run_plan(db, fetch_page(cursor))
 
     def items() -> Iterator[T]:
         cursor = None
@@ -111,27 +113,27 @@ def iterate(
     return items_async() if drivers.is_async(db) else items()
 
 
-def from_row(kind: type[T], row: Mapping[str, Any]) -> T:
+def from_row(cls: type[T], row: Mapping[str, Any]) -> T:
     """Builds a dataclass from a JSON row. Fields that end in `_at` are timestamps."""
-    values: dict[str, Any] = {name: row.get(name) for name in kind.__annotations__}
+    values: dict[str, Any] = {name: row.get(name) for name in cls.__annotations__}
     for name, value in values.items():
         if name.endswith("_at") and value is not None:
             values[name] = datetime.datetime.fromisoformat(value)
-    return kind(**values)
+    return cls(**values)
 
 
 def select_list(columns: Iterable[str]) -> str:
     """Selects intervals as seconds, because their text depends on the session's IntervalStyle."""
     return ", ".join(
-        f"extract(epoch FROM {name}) AS {name}" if type_of(name) == "interval" else name
+        f"extract(epoch FROM {name}) AS {name}" if option_sql_type(name) == "interval" else name
         for name in columns
     )
 
 
-def read_row(text: str) -> dict[str, Any]:
+def parse_row(text: str) -> dict[str, Any]:
     """Parses the JSON of a row that `select_list` has selected. Intervals become timedeltas."""
     row: dict[str, Any] = json.loads(text)
     for name, value in row.items():
-        if type_of(name) == "interval" and value is not None:
+        if option_sql_type(name) == "interval" and value is not None:
             row[name] = datetime.timedelta(seconds=value)
     return row

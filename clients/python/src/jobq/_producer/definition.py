@@ -10,19 +10,19 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, Protocol, TypeVar, Unpack, overload
 
-from .._checks import as_list, check_function, check_options, check_type, checked_options
+from .._checks import as_list, check_function, check_options, check_type, validate_keywords
 from .._db import drivers
-from .._db.drivers import Rows, Steps
-from .._text import Unreadable
+from .._db.drivers import QueryPlan, Rows
+from .._text import UnreadableJson
 from ..errors import raise_if_outcome
-from . import many as _many
+from . import bulk as _bulk
 from . import middleware
 from .actions import CHECKPOINT_STEP
-from .calls import IF_USED
+from .calls import IF_QUEUE_EXISTS
 from .job import Job
 from .middleware import EnqueueMiddleware, JobMiddleware, NewJob
-from .payload import Codec, parameters_of, to_jsonb
-from .pools import Pool
+from .payload import PayloadCodec, get_parameters, to_jsonb
+from .pools import PoolInfo
 from .producer import (
     AsyncConnection,
     ChildOptions,
@@ -30,57 +30,61 @@ from .producer import (
     ManyOptions,
     Options,
     ScheduleOptions,
-    arguments,
-    call_of,
-    describe,
+    build_call,
+    encode_job_options,
     enqueue_statement,
-    many_ids,
-    one_id,
+    non_null_arguments,
+    parse_job_id,
+    parse_job_ids,
 )
-from .queues import QueueOptions, add_queue
-from .run import Backoff, BaseDefinition, Many, Run, Signals, WithoutServer
-from .schedules import schedule_in_place
+from .queues import QueueOptions, ensure_queue
+from .run import Backoff, BaseDefinition, BulkHandler, InMemoryWriter, JobRun, Signals
+from .schedules import schedule_in_same_queue
 
 P = TypeVar("P")
 T = TypeVar("T")
 Function = Callable[..., Any]
 
-_OF_PAYLOAD = ("group_key", "unique_key", "cost")
-_FOR_SCHEDULES = ("priority", "max_attempts", "timeout", "expires_in", "group_key", "cost")
-_FOR_UNIQUE_KEYS = ("on_conflict", "unique_for", "max_delay")
-_KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
+_PAYLOAD_DERIVED_OPTIONS = ("group_key", "unique_key", "cost")
+_SCHEDULABLE_OPTIONS = ("priority", "max_attempts", "timeout", "expires_in", "group_key", "cost")
+_UNIQUE_KEY_OPTIONS = ("on_conflict", "unique_for", "max_delay")
+_OPTION_TYPES = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
 
-def _count_places(name: str, function: Function, has_tx: bool) -> int:
+def _count_positional_params(name: str, function: Function, has_tx: bool) -> int:
     """How many arguments the function gets. Raises TypeError if it expects something else."""
-    parameters = parameters_of(function)
-    places = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-    count = len(places)
+    parameters = get_parameters(function)
+    positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    count = len(positional)
     if any(p.kind is p.VAR_POSITIONAL for p in parameters):
         count = max(count, 3 if has_tx else 2)
-    others = [p for p in parameters if p.kind is p.KEYWORD_ONLY and p.default is p.empty]
-    others += [p for p in places[1:2] if not _is_job(p)] + places[3 if has_tx else 2 :]
-    if others or not count:
-        wrong = f'an unsupported parameter "{others[0].name}"' if others else "no parameters"
+    unsupported = [p for p in parameters if p.kind is p.KEYWORD_ONLY and p.default is p.empty]
+    unsupported += [p for p in positional[1:2] if not _is_job_parameter(p)] + positional[
+        3 if has_tx else 2 :
+    ]
+    if unsupported or not count:
+        problem = (
+            f'an unsupported parameter "{unsupported[0].name}"' if unsupported else "no parameters"
+        )
         raise TypeError(
-            f"handler {name}() has {wrong}: a handler takes one payload, optionally followed by"
+            f"handler {name}() has {problem}: a handler takes one payload, optionally followed by"
             " `job: jobq.Job` and, if tx is set, the connection. To pass several values, use a"
             " dataclass or dict"
         )
     return count
 
 
-def _is_job(parameter: inspect.Parameter) -> bool:
+def _is_job_parameter(parameter: inspect.Parameter) -> bool:
     annotation = getattr(parameter.annotation, "__forward_arg__", parameter.annotation)
     named = isinstance(annotation, str) and annotation.split(".")[-1] == "Job"
     return annotation is Job or named or parameter.name.strip("_") in ("job", "")
 
 
-def _celery_method(definition: object) -> None:
+def _reject_celery_method(definition: object) -> None:
     raise AttributeError("jobs have no delay() or apply_async(). Call enqueue(db, payload).")
 
 
-class _NoConnection:
+class _MissingConnection:
     """What a job with tx gets from `perform` if the test has passed no connection."""
 
     def __getattr__(self, name: str) -> Any:
@@ -94,7 +98,7 @@ class Definition(BaseDefinition[P]):
     """
 
     if not TYPE_CHECKING:  # so that type checkers still report these names
-        delay = apply_async = property(_celery_method)
+        delay = apply_async = property(_reject_celery_method)
 
     def __init__(
         self,
@@ -132,27 +136,29 @@ class Definition(BaseDefinition[P]):
                 f" error) -> delay, not {backoff!r}"
             )
         self.backoff = backoff
-        self.around_enqueue = middleware.managers(around_enqueue)
-        self.around_job = middleware.managers(around_job)
-        self.codec = Codec(function, parse)
+        self.around_enqueue = middleware.build_chain(around_enqueue)
+        self.around_job = middleware.build_chain(around_job)
+        self.codec = PayloadCodec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
-        self.places = _count_places(self.name, function, tx is not None)
-        self.many = self.choose = self.after = self.not_begun = None
-        self.reads_ahead = False
+        self.arity = _count_positional_params(self.name, function, tx is not None)
+        self.bulk = self.resolve = self.on_finished = self.on_begin_failed = None
+        self.prefetches_job_info = False
         self.queue_options = {}
-        self.describe = lambda error: None
-        self.pool: Pool | None = None  # that each job uses, if `tx` does not tell it
+        self.format_error = lambda error: None
+        self.pool: PoolInfo | None = None  # that each job uses, if `tx` does not tell it
         # What makes this definition in a child process, if no module has it. It is pickled.
-        self.origin: Callable[[], Definition[Any]] | None = None
+        self.loader: Callable[[], Definition[Any]] | None = None
         self._defaults: dict[str, Any] = dict(options)
-        self._keys = {key: self._defaults.pop(key) for key in _OF_PAYLOAD if key in options}
-        for key, of_payload in self._keys.items():
-            if not callable(of_payload):
+        self._derived_options = {
+            key: self._defaults.pop(key) for key in _PAYLOAD_DERIVED_OPTIONS if key in options
+        }
+        for key, derive in self._derived_options.items():
+            if not callable(derive):
                 raise TypeError(
                     f'the {key} option of job "{self.name}" must be a function that takes the'
                     " payload"
                 )
-        arguments(self._defaults)  # this checks their types
+        non_null_arguments(self._defaults)  # this checks their types
         self.__doc__ = function.__doc__
         self.__wrapped__ = function
 
@@ -163,52 +169,56 @@ class Definition(BaseDefinition[P]):
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
 
-    def inside(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
+    def with_middleware(self, around_job: Sequence[JobMiddleware]) -> Definition[P]:
         """Internal: returns a copy that is wrapped in a worker's middleware."""
         wrapped = copy.copy(self)
-        wrapped.around_job = middleware.managers(around_job) + self.around_job
+        wrapped.around_job = middleware.build_chain(around_job) + self.around_job
         return wrapped
 
-    def _add(
+    def _enqueue_plan(
         self,
         function: str,
         payloads: list[P],
         options: dict[str, Any],
         read: Callable[[Rows], T],
         **fixed: str | None,
-    ) -> Steps[T]:
+    ) -> QueryPlan[T]:
         """Checks a call of the SQL function at once, and returns the steps that make it."""
-        check_options(function, options, _KINDS.get(function, Options).__annotations__)
+        check_options(function, options, _OPTION_TYPES.get(function, Options).__annotations__)
         path = "payloads[{}]" if function == "enqueue_many" else "payload"
-        texts = [self.codec.write(payload, path.format(n)) for n, payload in enumerate(payloads)]
+        texts = [
+            self.codec.serialize(payload, path.format(n)) for n, payload in enumerate(payloads)
+        ]
         if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
             if options.get("group_keys") is not None:
                 raise TypeError("cannot specify both group_key and group_keys")
             options["group_keys"] = [key] * len(texts)
-        given = self._with_defaults(function, payloads, {**options, **fixed})
-        queue = given.pop("queue", self.queue)
-        headers = given.pop("headers", None)
+        merged = self._with_defaults(function, payloads, {**options, **fixed})
+        queue = merged.pop("queue", self.queue)
+        headers = merged.pop("headers", None)
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
         if len(headers) != len(texts):
             raise ValueError("headers must have one element for each payload")
         if not self.around_enqueue:
-            return send(function, queue, self.queue_options, texts, headers, given, read)
+            return send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
         jobs = [
-            NewJob(self.name, queue, json.loads(text), dict(own or {}), function == "schedule")
-            for text, own in zip(texts, headers, strict=True)
+            NewJob(
+                self.name, queue, json.loads(text), dict(job_headers or {}), function == "schedule"
+            )
+            for text, job_headers in zip(texts, headers, strict=True)
         ]
 
-        def in_middleware() -> Steps[T]:
-            with middleware.around_statement(self.around_enqueue, jobs):
+        def in_middleware() -> QueryPlan[T]:
+            with middleware.run_enqueue_middleware(self.around_enqueue, jobs):
                 texts = [to_jsonb(job.payload, path.format(n)) for n, job in enumerate(jobs)]
                 headers = [job.headers for job in jobs]
-                steps = send(function, queue, self.queue_options, texts, headers, given, read)
-                return (yield from steps)
+                plan = send_jobs(function, queue, self.queue_options, texts, headers, merged, read)
+                return (yield from plan)
 
         return in_middleware()
 
     @contextlib.contextmanager
-    def as_children(
+    def serialize_children(
         self, payloads: list[P], options: dict[str, Any], in_middleware: bool = True
     ) -> Iterator[str]:
         """Internal: builds the `jobs` argument of `jobq.spawn` for `job.run_many`."""
@@ -216,21 +226,21 @@ class Definition(BaseDefinition[P]):
         queue = options.get("queue", self.queue)
         headers = options.get("headers") or {}
         jobs = [
-            NewJob(self.name, queue, json.loads(self.codec.write(payload)), dict(headers))
+            NewJob(self.name, queue, json.loads(self.codec.serialize(payload)), dict(headers))
             for payload in payloads
         ]
-        given = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
-        with middleware.around_statement(self.around_enqueue if in_middleware else (), jobs):
+        merged = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
+        with middleware.run_enqueue_middleware(self.around_enqueue if in_middleware else (), jobs):
             yield to_jsonb(
                 [
                     {
-                        **describe(own),
+                        **encode_job_options(job_options),
                         "name": job.name,
                         "queue": job.queue,
                         "payload": job.payload,
                         "headers": job.headers or None,
                     }
-                    for job, own in zip(jobs, given, strict=True)
+                    for job, job_options in zip(jobs, merged, strict=True)
                 ],
                 "children",
             )
@@ -238,26 +248,31 @@ class Definition(BaseDefinition[P]):
     def _with_defaults(
         self, function: str, payloads: list[P], options: dict[str, Any]
     ) -> dict[str, Any]:
-        given = {**self._default_options(function, payloads), **options}
+        merged = {**self._default_options(function, payloads), **options}
         if options.get("run_at") is not None and "delay" not in options:
-            given.pop("delay", None)
-        if given.get("unique_key", "") is None and "unique_key" in self._keys:
+            merged.pop("delay", None)
+        if merged.get("unique_key", "") is None and "unique_key" in self._derived_options:
             # The function of the definition says that this job is not unique.
-            given = {name: value for name, value in given.items() if name not in _FOR_UNIQUE_KEYS}
-        return given
+            merged = {
+                name: value for name, value in merged.items() if name not in _UNIQUE_KEY_OPTIONS
+            }
+        return merged
 
     def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
         if function == "schedule":
             self._check_schedule()
-        keys = {key: [of(payload) for payload in payloads] for key, of in self._keys.items()}
+        keys = {
+            key: [derive(payload) for payload in payloads]
+            for key, derive in self._derived_options.items()
+        }
         if function == "enqueue_many":
             return {**self._defaults, **{f"{key}s": values for key, values in keys.items()}}
         return {**self._defaults, **{key: values[0] for key, values in keys.items()}}
 
     def _check_schedule(self) -> None:
         """Raises TypeError if the jobs of a schedule would lack an option of the definition."""
-        for option in (*self._defaults, *self._keys):
-            if option not in _FOR_SCHEDULES:
+        for option in (*self._defaults, *self._derived_options):
+            if option not in _SCHEDULABLE_OPTIONS:
                 raise TypeError(
                     f'cannot schedule job "{self.name}" because schedules do not support its'
                     f" {option} option: schedule a separate job that enqueues it"
@@ -291,9 +306,9 @@ class Definition(BaseDefinition[P]):
         Raises:
             ValueError: If the payload contains a NUL character or lone surrogate.
         """
-        drivers.check(db)
-        steps = self._add("enqueue", [payload], options, one_id, name=self.name)
-        return drivers.run_steps(db, steps)
+        drivers.check_connection(db)
+        plan = self._enqueue_plan("enqueue", [payload], options, parse_job_id, name=self.name)
+        return drivers.run_plan(db, plan)
 
     @overload
     def enqueue_many(  # type: ignore[overload-overlap]
@@ -317,11 +332,11 @@ class Definition(BaseDefinition[P]):
         Returns:
             The job IDs in payload order. A skipped duplicate has the ID 0.
         """
-        drivers.check(db)
-        steps = self._add(
-            "enqueue_many", as_list("payloads", payloads), options, many_ids, name=self.name
+        drivers.check_connection(db)
+        plan = self._enqueue_plan(
+            "enqueue_many", as_list("payloads", payloads), options, parse_job_ids, name=self.name
         )
-        return drivers.run_steps(db, steps)
+        return drivers.run_plan(db, plan)
 
     @overload
     def open_batch(  # type: ignore[overload-overlap]
@@ -343,9 +358,9 @@ class Definition(BaseDefinition[P]):
         Returns:
             The batch ID, which is also the callback job's ID.
         """
-        drivers.check(db)
-        steps = self._add("open_batch", [payload], options, one_id, name=self.name)
-        return drivers.run_steps(db, steps)
+        drivers.check_connection(db)
+        plan = self._enqueue_plan("open_batch", [payload], options, parse_job_id, name=self.name)
+        return drivers.run_plan(db, plan)
 
     @overload
     def schedule(  # type: ignore[overload-overlap]
@@ -391,9 +406,9 @@ class Definition(BaseDefinition[P]):
         """
         check_type("cron", cron, str, "a cron expression")
         fixed = {"name": name or None, "cron": cron, "job_name": self.name}
-        drivers.check(db)
-        steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
-        return drivers.run_steps(db, steps)
+        drivers.check_connection(db)
+        plan = self._enqueue_plan("schedule", [payload], options, lambda rows: None, **fixed)
+        return drivers.run_plan(db, plan)
 
     def perform(
         self,
@@ -421,34 +436,36 @@ class Definition(BaseDefinition[P]):
         Returns:
             The handler's result.
         """
-        run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
+        run = JobRun(0, "0", self.name, self.queue, json.loads(self.codec.serialize(payload)))
         run.definition = self
         run.priority = self._defaults.get("priority", run.priority)
         run.enqueued_at = time.time_ns() // 1000
-        run.server = WithoutServer(signals or {}, tx, on_checkpoint)
+        run.writer = InMemoryWriter(signals or {}, tx, on_checkpoint)
         run.steps = {CHECKPOINT_STEP: json.loads(to_jsonb(checkpoint, "checkpoint"))}
-        value = self.function(*self.arguments(run, _NoConnection() if tx is None else tx))
-        run.awaits = inspect.isawaitable(value)
+        value = self.function(
+            *self.handler_arguments(run, _MissingConnection() if tx is None else tx)
+        )
+        run.returned_awaitable = inspect.isawaitable(value)
         raise_if_outcome(value)
-        return _awaited_result(value) if run.awaits else value
+        return _await_result(value) if run.returned_awaitable else value
 
-    def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
+    def handler_arguments(self, run: JobRun, db: object = None) -> tuple[Any, ...]:
         """Internal: builds the handler's arguments."""
         payload = run.payload
-        if type(payload) is Unreadable:
+        if type(payload) is UnreadableJson:
             raise payload
         if (convert := self.codec.convert) is not None:
             payload = convert(payload)
-        return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
+        return (payload,) if self.arity == 1 else (payload, Job(run), db)[: self.arity]
 
 
-async def _awaited_result(call: Awaitable[T]) -> T:
+async def _await_result(call: Awaitable[T]) -> T:
     value = await call
     raise_if_outcome(value)
     return value
 
 
-def send(
+def send_jobs(
     function: str,
     queue: str,
     queue_options: QueueOptions,
@@ -456,57 +473,62 @@ def send(
     headers: list[Any],
     options: dict[str, Any],
     read: Callable[[Rows], T],
-) -> Steps[T]:
+) -> QueryPlan[T]:
     """Calls the SQL function with the JSON texts of the payloads."""
     if not texts:
         return read([])
-    many = function == "enqueue_many"
+    is_bulk = function == "enqueue_many"
     if any(headers):
-        options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
+        options = {
+            **options,
+            "headers": [job_headers or None for job_headers in headers] if is_bulk else headers[0],
+        }
     if function == "enqueue":
         statement = enqueue_statement(queue, texts[0], options)
         while (rows := (yield statement))[0][0] is None:
-            yield from add_queue(queue, **queue_options)
+            yield from ensure_queue(queue, **queue_options)
         return read(rows)
     if function == "schedule" and options["name"] is None:
         named = {**options, "name": options["job_name"]}
 
-        def define(on_conflict: str) -> Steps[Rows]:
-            given = {**named, "on_conflict": on_conflict}
-            return _call(function, queue, queue_options, texts, given)
+        def define(on_conflict: str) -> QueryPlan[Rows]:
+            merged = {**named, "on_conflict": on_conflict}
+            return _call_creating_queue(function, queue, queue_options, texts, merged)
 
         if (policy := options.get("on_conflict") or "replace") == "replace":
-            return read((yield from schedule_in_place(named["name"], queue, define)))
+            return read((yield from schedule_in_same_queue(named["name"], queue, define)))
         return read((yield from define(policy)))
-    return read((yield from _call(function, queue, queue_options, texts, options)))
+    return read((yield from _call_creating_queue(function, queue, queue_options, texts, options)))
 
 
-def _call(
+def _call_creating_queue(
     function: str,
     queue: str,
     queue_options: QueueOptions,
     texts: list[str],
     options: dict[str, Any],
-) -> Steps[Rows]:
+) -> QueryPlan[Rows]:
     """Calls the SQL function, and first creates the queue if it is unused."""
-    many = function == "enqueue_many"
-    call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
-    sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
-    order = " ORDER BY ord" if many else ""
-    rows = yield f"{sql} {IF_USED}{order}", [*values, queue]
+    is_bulk = function == "enqueue_many"
+    call, values = build_call(
+        function, queue, f"[{','.join(texts)}]" if is_bulk else texts[0], options
+    )
+    sql = f"SELECT job_id::text FROM {call}" if is_bulk else f"SELECT {call}::text"
+    order = " ORDER BY ord" if is_bulk else ""
+    rows = yield f"{sql} {IF_QUEUE_EXISTS}{order}", [*values, queue]
     if not rows:
-        yield from add_queue(queue, **queue_options)
+        yield from ensure_queue(queue, **queue_options)
         rows = yield sql + order, values
     return rows
 
 
-class Decorator(Protocol):
+class JobDecorator(Protocol):
     """What `job` returns. The first parameter of the function is the type of the payload."""
 
     def __call__(self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
 
 
-@checked_options(DefaultOptions)
+@validate_keywords(DefaultOptions)
 def job(
     *,
     queue: str,
@@ -517,7 +539,7 @@ def job(
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
-) -> Decorator:
+) -> JobDecorator:
     """Turns a function into a job definition, with the function as its handler.
 
     The handler takes the payload and, optionally, the `Job`. An `async def` runs in the worker's
@@ -580,13 +602,13 @@ def job(
     return define
 
 
-class ManyDecorator(Protocol):
+class BulkJobDecorator(Protocol):
     """What `job_many` returns. The first parameter of the function is a list of payloads."""
 
     def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
 
 
-@checked_options(DefaultOptions)
+@validate_keywords(DefaultOptions)
 def job_many(
     *,
     queue: str,
@@ -598,7 +620,7 @@ def job_many(
     around_enqueue: Sequence[EnqueueMiddleware] = (),
     around_job: Sequence[JobMiddleware] = (),
     **options: Unpack[DefaultOptions],
-) -> ManyDecorator:
+) -> BulkJobDecorator:
     """Defines a bulk handler, which processes a chunk of jobs in one call.
 
     The function takes a list of payloads and, optionally, a list of jobs. Return `None` to complete
@@ -645,14 +667,14 @@ def job_many(
 
     def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
         check_function("the handler", function)
-        if len(parameters_of(function)) not in (1, 2):
+        if len(get_parameters(function)) not in (1, 2):
             raise TypeError(
                 f"bulk handler {function.__name__}() must take a list of payloads, optionally"
                 " followed by a list of jobs"
             )
-        many = Many(function, size, wait)
-        one: Definition[P] = Definition(
-            _many.handler(many),
+        bulk = BulkHandler(function, size, wait)
+        definition: Definition[P] = Definition(
+            _bulk.to_single_handler(bulk),
             queue,
             name or function.__name__,
             None,
@@ -662,9 +684,9 @@ def job_many(
             around_job=around_job,
             **options,
         )
-        one.many, one.codec = many, Codec(function, parse, of_list=True)
-        one.is_async = inspect.iscoroutinefunction(function)
-        one.__doc__, one.__wrapped__ = function.__doc__, function
-        return one
+        definition.bulk, definition.codec = bulk, PayloadCodec(function, parse, takes_list=True)
+        definition.is_async = inspect.iscoroutinefunction(function)
+        definition.__doc__, definition.__wrapped__ = function.__doc__, function
+        return definition
 
     return define

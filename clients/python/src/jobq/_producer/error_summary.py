@@ -8,25 +8,25 @@ from __future__ import annotations
 
 import re
 
-SHORT_LINE = 8  # a first line with fewer words may be just a heading
-AFTER_SHORT_LINE = 5  # words to add; more would tend to include the job's data
-AFTER_OPENING = 20  # words to add to a line that ends in a colon or an opening bracket
-VISIBLE_BYTES = 180  # how much of a line is sure to be part of its kind
-PART_BYTES = 300  # the server reads only the start of an error
+MIN_SUMMARY_WORDS = 8  # a first line with fewer words may be just a heading
+WORDS_AFTER_SHORT_LINE = 5  # words to add; more would tend to include the job's data
+WORDS_AFTER_LEAD_IN = 20  # words to add to a line that ends in a colon or an opening bracket
+ERROR_KIND_BYTES = 180  # how much of a line is sure to be part of its kind
+MAX_PART_BYTES = 300  # the server reads only the start of an error
 
 
-def summary(message: str, root_causes: list[str]) -> str:
+def summary_line(message: str, root_causes: list[str]) -> str:
     """The message on one line, followed by the first root cause that it does not mention."""
-    line = _one_line(message)
-    for cause in map(_one_line, root_causes):
-        if not _mentions(line, cause):
-            return f"{_clip(line)}; caused by {cause}" if line else cause
+    line = _to_single_line(message)
+    for cause in map(_to_single_line, root_causes):
+        if not _includes_cause(line, cause):
+            return f"{_truncate(line)}; caused by {cause}" if line else cause
     return line
 
 
-def summarized(message: str, root_causes: list[str]) -> list[str]:
+def prepend_summary(message: str, root_causes: list[str]) -> list[str]:
     """The parts with which a stored error begins: its summary, and any more of its message."""
-    line = summary(message, root_causes)
+    line = summary_line(message, root_causes)
     if line.startswith(message):
         return [line]
     return [message] if message.startswith(f"{line}\n") else [line, message]
@@ -36,42 +36,44 @@ def _has_word(text: str) -> bool:
     return any(map(str.isalnum, text))
 
 
-def _clip(text: str) -> str:
+def _truncate(text: str) -> str:
     """Truncates between words, because the dashboard cannot recognize half of a secret."""
     data = text.encode(errors="backslashreplace")
-    if len(data) <= PART_BYTES:
+    if len(data) <= MAX_PART_BYTES:
         return text
-    return re.sub(r"[!#-~]*$", "", data[:PART_BYTES].decode(errors="ignore")) + "..."
+    return re.sub(r"[!#-~]*$", "", data[:MAX_PART_BYTES].decode(errors="ignore")) + "..."
 
 
-def _one_line(message: str) -> str:
+def _to_single_line(message: str) -> str:
     """A message's first line, continued from the following lines if it says too little."""
     line, *rest = map(str.strip, message.strip().split("\n"))
-    opens = line.endswith((":", "[", "{", "(")) or re.match(r"\s*\n", message)
-    if not opens and sum(map(_has_word, line.split())) >= SHORT_LINE:
+    is_lead_in = line.endswith((":", "[", "{", "(")) or re.match(r"\s*\n", message)
+    if not is_lead_in and sum(map(_has_word, line.split())) >= MIN_SUMMARY_WORDS:
         return line
-    wanted = AFTER_OPENING if opens else AFTER_SHORT_LINE
+    words_left = WORDS_AFTER_LEAD_IN if is_lead_in else WORDS_AFTER_SHORT_LINE
     for i, following in enumerate(rest):
         for word in following.split():
-            if wanted == 0:
+            if words_left == 0:
                 last = next(filter(_has_word, reversed(rest[i:])), None)
                 if not last:
                     return line
-                return f"{_clip(line)} [...] {_clip(last)}" if opens else f"{line} [...]"
+                return (
+                    f"{_truncate(line)} [...] {_truncate(last)}" if is_lead_in else f"{line} [...]"
+                )
             line += f" {word}"
-            wanted -= _has_word(word)
+            words_left -= _has_word(word)
     return line
 
 
-def _mentions(line: str, cause: str) -> bool:
+def _includes_cause(line: str, cause: str) -> bool:
     """Whether the line has the cause's message early enough for it to be part of the kind."""
     message = re.sub(r"(?a)^[\w.]+: ", "", cause)
-    at = line.find(message)
-    if at < 0:
+    index = line.find(message)
+    if index < 0:
         return False
     masked = re.sub(
         r"(?a)[\w.:/@+-]+",
         lambda word: "?" if re.search(r"[\d@]", word[0]) else word[0],
-        line[: at + len(message)],
+        line[: index + len(message)],
     )
-    return at == 0 or len(masked.encode(errors="replace")) <= VISIBLE_BYTES
+    return index == 0 or len(masked.encode(errors="replace")) <= ERROR_KIND_BYTES

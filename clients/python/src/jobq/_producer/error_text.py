@@ -8,27 +8,30 @@ import re
 import traceback
 
 from ..errors import Discard, RetryIn
-from .error_summary import summarized
+from .error_summary import prepend_summary
 
-ROOT = os.path.dirname(os.path.dirname(__file__))
-OWN_DIRECTORIES = {ROOT, *(os.path.join(ROOT, name) for name in ("_db", "_producer", "_worker"))}
-MAX_BYTES = 8000  # the server cuts an error after 8,192 bytes
-MAX_ERRORS = 10  # of a chain or a group
-GAP = b" [...] "
+PACKAGE_ROOT = os.path.dirname(os.path.dirname(__file__))
+LIBRARY_DIRECTORIES = {
+    PACKAGE_ROOT,
+    *(os.path.join(PACKAGE_ROOT, name) for name in ("_db", "_producer", "_worker")),
+}
+MAX_ERROR_BYTES = 8000  # the server cuts an error after 8,192 bytes
+MAX_CHAINED_ERRORS = 10  # of a chain or a group
+TRUNCATION_MARKER = b" [...] "
 
 
 def error_text(error: BaseException) -> str:
     """A text that the server accepts and does not cut. Its first line says what has happened."""
     if isinstance(error, RetryIn | Discard):
-        parts = summarized(_message(error), root_causes(error))
+        parts = prepend_summary(_error_message(error), root_causes(error))
     else:
-        parts = summarized(message_with_class(error), root_causes(error))
+        parts = prepend_summary(message_with_class(error), root_causes(error))
         if isinstance(error, SyntaxError):  # its headline also quotes the source
-            parts.append(headline(error))
-        parts.append(stack(error))
-    for cause in _with_causes(error)[1:]:
-        parts += [f"Caused by: {headline(cause)}", stack(cause)]
-    return fit(parts)
+            parts.append(format_headline(error))
+        parts.append(format_stack(error))
+    for cause in _error_chain(error)[1:]:
+        parts += [f"Caused by: {format_headline(cause)}", format_stack(cause)]
+    return join_truncated(parts)
 
 
 def root_causes(error: BaseException) -> list[str]:
@@ -36,13 +39,17 @@ def root_causes(error: BaseException) -> list[str]:
     roots: list[str] = []
     pending = [error]
     seen = set()
-    while pending and len(roots) < MAX_ERRORS:
-        one = pending.pop()
-        seen.add(id(one))
-        causes = [c for c in _causes_of(one) if id(c) not in seen and not _is_incidental(one, c)]
+    while pending and len(roots) < MAX_CHAINED_ERRORS:
+        current = pending.pop()
+        seen.add(id(current))
+        causes = [
+            c
+            for c in _direct_causes(current)
+            if id(c) not in seen and not _is_incidental(current, c)
+        ]
         pending += reversed(causes)
-        if not causes and one is not error:
-            roots.append(message_with_class(one))
+        if not causes and current is not error:
+            roots.append(message_with_class(current))
     return roots
 
 
@@ -53,39 +60,41 @@ def message_with_class(error: BaseException) -> str:
     return re.sub(r" \(\d+ sub-exceptions?\)", "", text)
 
 
-def headline(error: BaseException) -> str:
+def format_headline(error: BaseException) -> str:
     """The class and the message."""
     return "".join(traceback.format_exception_only(error)).strip()
 
 
-def stack(error: BaseException) -> str:
+def format_stack(error: BaseException) -> str:
     """Where the error was raised. The library's own part of the stack is left out."""
     frames = traceback.extract_tb(error.__traceback__)
-    own = [frame for frame in frames if os.path.dirname(frame.filename) not in OWN_DIRECTORIES]
-    return "".join(traceback.format_list(own)).rstrip()
+    user_frames = [
+        frame for frame in frames if os.path.dirname(frame.filename) not in LIBRARY_DIRECTORIES
+    ]
+    return "".join(traceback.format_list(user_frames)).rstrip()
 
 
-def fit(parts: list[str]) -> str:
+def join_truncated(parts: list[str]) -> str:
     """Joins the parts as lines. The longest lose their middle, so that none pushes out another."""
     texts = [p.replace("\0", "\\x00").encode(errors="backslashreplace") for p in parts if p]
-    room = MAX_BYTES
+    bytes_left = MAX_ERROR_BYTES
     for done, i in enumerate(sorted(range(len(texts)), key=lambda i: len(texts[i]))):
-        share = room // (len(texts) - done)
+        share = bytes_left // (len(texts) - done)
         if len(texts[i]) > share:
-            half = (share - len(GAP)) // 2
-            texts[i] = texts[i][:half] + GAP + texts[i][-half:]
-        room -= len(texts[i])
+            half = (share - len(TRUNCATION_MARKER)) // 2
+            texts[i] = texts[i][:half] + TRUNCATION_MARKER + texts[i][-half:]
+        bytes_left -= len(texts[i])
     return b"\n".join(texts).decode(errors="ignore")
 
 
-def _message(error: BaseException) -> str:
+def _error_message(error: BaseException) -> str:
     try:
         return str(error)
     except Exception:
         return type(error).__name__
 
 
-def _causes_of(error: BaseException) -> list[BaseException]:
+def _direct_causes(error: BaseException) -> list[BaseException]:
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
     context = None if error.__suppress_context__ else error.__context__
     cause = context if error.__cause__ is None else error.__cause__
@@ -106,13 +115,15 @@ def _is_incidental(error: BaseException, cause: BaseException) -> bool:
     return raised_in is not cause.__traceback__.tb_frame
 
 
-def _with_causes(error: BaseException) -> list[BaseException]:
+def _error_chain(error: BaseException) -> list[BaseException]:
     """The error, the members of groups, and the causes. Of a long chain, the root is kept."""
     found = [error]
     seen = {id(error)}
-    for one in found:
-        for cause in _causes_of(one):
+    for current in found:
+        for cause in _direct_causes(current):
             if id(cause) not in seen:
                 seen.add(id(cause))
                 found.append(cause)
-    return found if len(found) <= MAX_ERRORS else found[: MAX_ERRORS - 1] + found[-1:]
+    return (
+        found if len(found) <= MAX_CHAINED_ERRORS else found[: MAX_CHAINED_ERRORS - 1] + found[-1:]
+    )

@@ -12,20 +12,20 @@ from typing import Any
 
 from .._checks import check_url
 from .._db.connection import Url
-from .._db.shared_query import Row, ask
+from .._db.shared_query import Row, poll_shared
 
-PAGE = 1000  # lines of a job in one answer
+PAGE_SIZE = 1000  # lines of a job in one answer
 
 # The state is read before the log. If the job had ended then, the log has its last lines.
-_READ = f"""
+_READ_LOG_SQL = f"""
 SELECT j.state,
   CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)::text
-    FROM jobq.job_log(f.job, f.start_after, {PAGE}) l) END
+    FROM jobq.job_log(f.job, f.start_after, {PAGE_SIZE}) l) END
 FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, start_after, n)
   LEFT JOIN LATERAL jobq.job(f.job) j ON true
 ORDER BY f.n
 """
-_ENDED = (None, "completed", "dead", "cancelled", "expired")
+_FINISHED_STATES = (None, "completed", "dead", "cancelled", "expired")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -44,7 +44,7 @@ class LogLine:
     """A counter that increases whenever the handler restarts, even within the same attempt."""
 
 
-def _number(name: str, value: int) -> int:
+def _check_non_negative(name: str, value: int) -> int:
     if not 0 <= operator.index(value) < 2**63:
         raise ValueError(f"{name} must be a non-negative 64-bit integer, not {value}")
     return int(value)
@@ -55,28 +55,32 @@ class Follower:
 
     def __init__(self, url: Url, job_id: int, start_after: int) -> None:
         self._url = url
-        self._job_id = _number("job_id", job_id)
-        self._start_after = _number("start_after", start_after)
-        self._ended = False
+        self._job_id = _check_non_negative("job_id", job_id)
+        self._start_after = _check_non_negative("start_after", start_after)
+        self._finished = False
 
     def __iter__(self) -> Iterator[LogLine]:
-        while not self._ended:
-            yield from self._lines(ask(self._url, _READ, self._job_id, self._start_after).result())
+        while not self._finished:
+            yield from self._parse_lines(
+                poll_shared(self._url, _READ_LOG_SQL, self._job_id, self._start_after).result()
+            )
 
     async def __aiter__(self) -> AsyncIterator[LogLine]:
-        while not self._ended:
-            page = await asyncio.wrap_future(ask(self._url, _READ, self._job_id, self._start_after))
-            for line in self._lines(page):
+        while not self._finished:
+            page = await asyncio.wrap_future(
+                poll_shared(self._url, _READ_LOG_SQL, self._job_id, self._start_after)
+            )
+            for line in self._parse_lines(page):
                 yield line
 
-    def _lines(self, page: Row) -> Iterator[LogLine]:
+    def _parse_lines(self, page: Row) -> Iterator[LogLine]:
         state, text = page
         rows = json.loads(text or "[]")
         for row in rows:
             self._start_after = row["line_no"]
             at = datetime.datetime.fromisoformat(row["at"])
             yield LogLine(row["line_no"], row["attempt"], at, row["line"], row["run"])
-        self._ended = state in _ENDED and len(rows) < PAGE
+        self._finished = state in _FINISHED_STATES and len(rows) < PAGE_SIZE
 
 
 def follow(url: Url, job_id: int, start_after: int = 0) -> Follower:

@@ -6,9 +6,9 @@ from collections.abc import Awaitable
 from typing import Literal
 
 from .._db import drivers
-from .calls import call_if_used, sync_or_async
-from .producer import Key, as_text
-from .queues import create_and_call
+from .calls import call_if_queue_exists, sync_or_async
+from .producer import Key, to_sql_param
+from .queues import call_creating_queue
 
 
 @sync_or_async
@@ -23,8 +23,8 @@ def pause_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | Non
         queue: The queue name.
         group_key: The group key.
     """
-    key = as_text("group_key", group_key, "text")
-    return drivers.run_steps(db, create_and_call("pause_group", queue, group_key=key))
+    key = to_sql_param("group_key", group_key, "text")
+    return drivers.run_plan(db, call_creating_queue("pause_group", queue, group_key=key))
 
 
 @sync_or_async
@@ -38,7 +38,7 @@ def resume_group(db: object, queue: str, group_key: Key) -> Awaitable[None] | No
         queue: The queue name.
         group_key: The group key.
     """
-    return call_if_used(db, "resume_group", queue, lambda result: None, group_key=group_key)
+    return call_if_queue_exists(db, "resume_group", queue, lambda result: None, group_key=group_key)
 
 
 @sync_or_async
@@ -56,6 +56,6 @@ def unblock_group(
         head: `"retry"` (the default) runs the dead job again first. `"skip"` leaves it dead and
             continues with the next job.
     """
-    return call_if_used(
+    return call_if_queue_exists(
         db, "unblock_group", queue, lambda result: None, group_key=group_key, head=head
     )

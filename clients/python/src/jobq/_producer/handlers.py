@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from .definition import Definition
-from .run import Run
+from .run import JobRun
 
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # by queue and name
 
 
-def reports_death(run: Run) -> bool:
+def is_dead_letter(run: JobRun) -> bool:
     """A redriven job has an origin, too, but that is the job itself."""
     origin = run.headers.get("jobq_origin")
     return (
@@ -19,7 +19,7 @@ def reports_death(run: Run) -> bool:
     )
 
 
-class Handlers:
+class HandlerRegistry:
     def __init__(self, definitions: Definitions) -> None:
         self._by_queue: dict[str, dict[str | None, Definition[Any]]] = {}
         self._by_name: dict[str | None, Definition[Any]] = {}
@@ -27,11 +27,15 @@ class Handlers:
             self._by_queue.setdefault(queue, {})[name] = definition
             self._by_name.setdefault(name, definition)
 
-    def of(self, run: Run) -> Definition[Any] | None:
+    def for_job(self, run: JobRun) -> Definition[Any] | None:
         """A job that reports a death has the name of the dead job, but must not do its work."""
-        own = self._by_queue.get(run.queue) or {}
-        if run.name in own:
-            return own[run.name]
-        if reports_death(run):
-            return next(iter(own.values())) if len(own) == 1 else own.get("*")
-        return self._by_name.get(run.name) or own.get("*") or self._by_name.get("*")
+        queue_handlers = self._by_queue.get(run.queue) or {}
+        if run.name in queue_handlers:
+            return queue_handlers[run.name]
+        if is_dead_letter(run):
+            return (
+                next(iter(queue_handlers.values()))
+                if len(queue_handlers) == 1
+                else queue_handlers.get("*")
+            )
+        return self._by_name.get(run.name) or queue_handlers.get("*") or self._by_name.get("*")

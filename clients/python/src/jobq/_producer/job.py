@@ -25,11 +25,11 @@ from ..errors import ChildFailed, ServerError, raise_if_outcome, sqlstate
 from . import waits
 from .actions import CHECKPOINT_STEP, Action
 from .error_text import error_text
-from .names import Names
 from .payload import to_jsonb
 from .producer import ChildOptions, Time
-from .run import Answer, BaseDefinition, Run, check_definition
-from .waits import Wait
+from .run import BaseDefinition, JobRun, PendingResponse, check_definition
+from .step_names import UsedNames
+from .waits import WaitPlan
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -37,12 +37,12 @@ _Scalar = TypeVar("_Scalar", bool, int, float, str, None)
 _StoredAsText = datetime.date | datetime.time | datetime.timedelta | decimal.Decimal | uuid.UUID
 _StoredAsList = list[Any] | tuple[Any, ...] | Set[Any]
 _AsyncFunction = Callable[[], Awaitable[T]]
-_Awaited = Coroutine[Any, Any, T]
+_CoroutineOf = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
-_first_name = threading.Lock()
+_names_init_lock = threading.Lock()
 # Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
-_PERMANENT = ("22", "54", "JQ003", "JQ004")
+_PERMANENT_SQLSTATES = ("22", "54", "JQ003", "JQ004")
 
 
 class _Dataclass(Protocol):
@@ -52,12 +52,12 @@ class _Dataclass(Protocol):
 class Job:
     """A running job, as passed to handlers and middleware."""
 
-    __slots__ = ("_names", "_run", "_waits")
+    __slots__ = ("_active_waits", "_names", "_run")
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: JobRun) -> None:
         self._run = run
-        self._names: Names | None = None  # few jobs need it
-        self._waits = 0  # how many have begun since the job had none
+        self._names: UsedNames | None = None  # few jobs need it
+        self._active_waits = 0  # how many have begun since the job had none
 
     def __repr__(self) -> str:
         return repr(self._run)
@@ -137,7 +137,7 @@ class Job:
           If the lease turns out to be valid, returning completes the job, and raising releases it.
         - `"stop"`: the shutdown grace period is over. The job runs again without using an attempt.
         """
-        return self._run.reason
+        return self._run.abort_reason
 
     def check(self) -> None:
         """Stops a synchronous handler if the job has been aborted.
@@ -150,10 +150,10 @@ class Job:
             asyncio.CancelledError: If the handler should stop. `reason` says why.
         """
         run = self._run
-        if run.reason is None and time.monotonic() > run.lease_end:
+        if run.abort_reason is None and time.monotonic() > run.lease_expires_at:
             run.presume_lost()
-        if run.reason is not None:
-            raise asyncio.CancelledError(run.reason)
+        if run.abort_reason is not None:
+            raise asyncio.CancelledError(run.abort_reason)
 
     def progress(self, value: object) -> None:
         """Reports the job's progress as any JSON value, for `get_job` and the dashboard.
@@ -161,7 +161,7 @@ class Job:
         It returns immediately, so call it as often as you like. The worker stores the latest value
         at most once a second.
         """
-        self._run.note(progress=_text.to_json(value))
+        self._run.buffer_update(progress=_text.to_json(value))
 
     def log(self, line: object) -> None:
         """Appends a JSON value to the job log, which you can stream with `follow`.
@@ -171,7 +171,7 @@ class Job:
         """
         if isinstance(line, BaseException):
             line = error_text(line)
-        self._run.note(lines=[_text.to_json(line)])
+        self._run.buffer_update(lines=[_text.to_json(line)])
 
     def set_cost(self, cost: int) -> None:
         """Reports this attempt's actual cost, such as the API tokens it used.
@@ -181,7 +181,7 @@ class Job:
         """
         if not 0 <= operator.index(cost) < 2**31:
             raise ValueError(f"cost must be a non-negative 32-bit integer, not {cost}")
-        self._run.note(cost=int(cost))
+        self._run.buffer_update(cost=int(cost))
 
     @property
     def checkpoint(self) -> Any:
@@ -207,14 +207,14 @@ class Job:
             ServerError: If it is too large. A transactional handler gets its driver's error.
         """
         text = to_jsonb(value, "checkpoint")
-        if self._run.definition.is_async or self._run.awaits:
+        if self._run.definition.is_async or self._run.returned_awaitable:
             return self._save_checkpoint_async(text)
-        self._answer(self._run.call(Action.CHECKPOINT, text))
+        self._wait_for_response(self._run.call(Action.CHECKPOINT, text))
         self._steps[CHECKPOINT_STEP] = json.loads(text)
         return None
 
     async def _save_checkpoint_async(self, text: str) -> None:
-        await self._answer_async(self._run.call(Action.CHECKPOINT, text))
+        await self._wait_for_response_async(self._run.call(Action.CHECKPOINT, text))
         self._steps[CHECKPOINT_STEP] = json.loads(text)
 
     @property
@@ -225,13 +225,17 @@ class Job:
 
     # A synchronous function's result is Any, because the handler decides whether it is awaited.
     @overload
-    def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _Awaited[_Scalar]: ...
+    def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _CoroutineOf[_Scalar]: ...
     @overload
-    def step(self, name: str, function: _AsyncFunction[_StoredAsText]) -> _Awaited[str]: ...
+    def step(self, name: str, function: _AsyncFunction[_StoredAsText]) -> _CoroutineOf[str]: ...
     @overload
-    def step(self, name: str, function: _AsyncFunction[_StoredAsList]) -> _Awaited[list[Any]]: ...
+    def step(
+        self, name: str, function: _AsyncFunction[_StoredAsList]
+    ) -> _CoroutineOf[list[Any]]: ...
     @overload
-    def step(self, name: str, function: _AsyncFunction[_Dataclass]) -> _Awaited[dict[str, Any]]: ...
+    def step(
+        self, name: str, function: _AsyncFunction[_Dataclass]
+    ) -> _CoroutineOf[dict[str, Any]]: ...
     @overload
     def step(self, name: str, function: Callable[[], object]) -> Any: ...
     def step(self, name: str, function: Callable[[], Any]) -> Any:
@@ -257,54 +261,54 @@ class Job:
                 dead without a retry, even if the handler catches the error.
         """
         check_function("the second argument of step()", function)
-        self._run.check_steps()
-        name = self._used.full(name)
-        self._used.check_unused(name)
+        self._run.raise_step_error()
+        name = self._used_names.qualify_name(name)
+        self._used_names.check_unused(name)
         steps = self._steps
-        if self._run.definition.is_async or self._run.awaits:
+        if self._run.definition.is_async or self._run.returned_awaitable:
             return self._step_async(steps, name, function)
         if name not in steps:
-            with self._used.inside(name):
+            with self._used_names.in_step(name):
                 value = function()
             if inspect.iscoroutine(value):
                 value.close()
                 raise TypeError(f'step "{name}" is async, so its handler must be an async def')
-            with self._storing(steps, name, value) as text:
-                self._answer(self._run.call(Action.STEP, name, text))
-        self._used.finish(name)
+            with self._store_step(steps, name, value) as text:
+                self._wait_for_response(self._run.call(Action.STEP, name, text))
+        self._used_names.mark_finished(name)
         return steps[name]
 
     async def _step_async(
         self, steps: dict[str, Any], name: str, function: Callable[[], Any]
     ) -> Any:
         if name not in steps:
-            with self._used.inside(name):
+            with self._used_names.in_step(name):
                 value = function()
                 if inspect.isawaitable(value):
                     value = await value
-            with self._storing(steps, name, value) as text:
-                await self._answer_async(self._run.call(Action.STEP, name, text))
-        self._used.finish(name)
+            with self._store_step(steps, name, value) as text:
+                await self._wait_for_response_async(self._run.call(Action.STEP, name, text))
+        self._used_names.mark_finished(name)
         return steps[name]
 
     @contextlib.contextmanager
-    def _storing(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
+    def _store_step(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
         """Yields a step's result as JSON for the block to store, and then adds it to `steps`."""
         raise_if_outcome(value)
         try:
             text = _text.to_json(value)
             stored = json.loads(text)
         except Exception as error:
-            raise self._unstorable(name, error) from error
+            raise self._record_step_error(name, error) from error
         try:
             yield text
         except Exception as error:
-            if (sqlstate(error) or "").startswith(_PERMANENT):
-                raise self._unstorable(name, error) from error
+            if (sqlstate(error) or "").startswith(_PERMANENT_SQLSTATES):
+                raise self._record_step_error(name, error) from error
             raise
         steps[name] = stored
 
-    def _unstorable(self, name: str, cause: Exception) -> Exception:
+    def _record_step_error(self, name: str, cause: Exception) -> Exception:
         """The error stays on the run, so it decides the outcome even if the handler catches it."""
         self._run.step_error = RuntimeError(
             f'step "{name}" ran, but its result cannot be stored, '
@@ -313,19 +317,19 @@ class Job:
         return self._run.step_error
 
     @property
-    def _used(self) -> Names:
-        with _first_name:
-            self._names = self._names or Names()
+    def _used_names(self) -> UsedNames:
+        with _names_init_lock:
+            self._names = self._names or UsedNames()
             return self._names
 
-    def _as_step(self, name: str, wait: Wait[Any]) -> Wait[Any]:
-        self._used.check_unused(name)
+    def _wait_as_step(self, name: str, wait: WaitPlan[Any]) -> WaitPlan[Any]:
+        self._used_names.check_unused(name)
         try:
             result = yield from wait
         except ChildFailed:
-            self._used.finish(name)  # another call would get the same children
+            self._used_names.mark_finished(name)  # another call would get the same children
             raise
-        self._used.finish(name)
+        self._used_names.mark_finished(name)
         return result
 
     def suspend(
@@ -364,7 +368,7 @@ class Job:
         if isinstance(any_of, str):
             raise TypeError("any_of must be a list of signal names")
         names = None if any_of is None else list(any_of)
-        wait = waits.for_signal(self._run, self._used, name, timeout, run_at, names)
+        wait = waits.for_signal(self._run, self._used_names, name, timeout, run_at, names)
         return self._wait("suspend", wait)
 
     def run(
@@ -382,9 +386,9 @@ class Job:
             ChildFailed: If the child did not complete.
         """
         check_definition("child", child)
-        step = self._used.full(step)
+        step = self._used_names.qualify_name(step)
         wait = waits.for_child(self._run, step, child, payload, dict(options))
-        return self._wait("run", self._as_step(step, wait))
+        return self._wait("run", self._wait_as_step(step, wait))
 
     def run_many(
         self,
@@ -412,87 +416,87 @@ class Job:
             ChildFailed: If any child did not complete, once all have finished.
         """
         check_definition("child", child)
-        step = self._used.full(step)
+        step = self._used_names.qualify_name(step)
         wait = waits.for_children(
             self._run, step, child, as_list("payloads", payloads), dict(options)
         )
-        return self._wait("run_many", self._as_step(step, wait))
+        return self._wait("run_many", self._wait_as_step(step, wait))
 
-    def _wait(self, what: str, wait: Wait[Any]) -> Any:
-        self._run.check_steps()  # resuming would repeat the step
-        if self._run.definition.many is not None:
+    def _wait(self, method: str, wait: WaitPlan[Any]) -> Any:
+        self._run.raise_step_error()  # resuming would repeat the step
+        if self._run.definition.bulk is not None:
             raise RuntimeError(
-                f"a bulk handler cannot wait for signals or child jobs: call job.{what}() from a"
+                f"a bulk handler cannot wait for signals or child jobs: call job.{method}() from a"
                 " regular handler"
             )
-        if self._run.definition.is_async or self._run.awaits:
+        if self._run.definition.is_async or self._run.returned_awaitable:
             return self._wait_async(wait)
-        self._used.check_thread()
+        self._used_names.check_thread()
         self._begin_wait()
         try:
-            answer = next(wait)
+            response = next(wait)
             while True:
                 try:
-                    rows = self._answer(answer)
+                    rows = self._wait_for_response(response)
                 except BaseException as error:  # a middleware is around the statement
-                    answer = wait.throw(error)
+                    response = wait.throw(error)
                 else:
-                    answer = wait.send(rows)
-        except StopIteration as end:
-            return end.value
+                    response = wait.send(rows)
+        except StopIteration as stop:
+            return stop.value
         finally:
-            self._waits = 0
+            self._active_waits = 0
 
     def _begin_wait(self) -> None:
-        self._waits += 1
-        self._check_only_wait()
+        self._active_waits += 1
+        self._check_single_wait()
 
-    def _check_only_wait(self) -> None:
+    def _check_single_wait(self) -> None:
         """The first wait would end the handler, and nothing would wake the job for the second."""
-        if self._waits > 1:
+        if self._active_waits > 1:
             raise RuntimeError(
                 "a job can only wait for one thing at a time: use suspend(name, any_of=...) to"
                 " wait for one of several signals, or run_many() to wait for several child jobs"
             )
 
-    async def _wait_async(self, wait: Wait[Any]) -> Any:
+    async def _wait_async(self, wait: WaitPlan[Any]) -> Any:
         self._begin_wait()
         try:
             await asyncio.sleep(0)  # once the job is suspended, no error can fail its attempt
-            self._check_only_wait()
-            answer = next(wait)
+            self._check_single_wait()
+            response = next(wait)
             while True:
                 try:
-                    rows = await self._answer_async(answer)
+                    rows = await self._wait_for_response_async(response)
                 except BaseException as error:
-                    answer = wait.throw(error)
+                    response = wait.throw(error)
                 else:
-                    answer = wait.send(rows)
-        except StopIteration as end:
-            return end.value
+                    response = wait.send(rows)
+        except StopIteration as stop:
+            return stop.value
         finally:
-            self._waits = 0
+            self._active_waits = 0
 
-    def _answer(self, answer: Answer) -> Rows:
-        assert isinstance(answer, concurrent.futures.Future)
+    def _wait_for_response(self, response: PendingResponse) -> Rows:
+        assert isinstance(response, concurrent.futures.Future)
         while True:
             try:
-                return answer.result(timeout=0.5)
+                return response.result(timeout=0.5)
             except concurrent.futures.TimeoutError:
                 self.check()
             except ServerError as error:
-                self._refused(error)
+                self._raise_server_error(error)
 
-    async def _answer_async(self, answer: Answer) -> Rows:
-        if not isinstance(answer, concurrent.futures.Future):
-            return await answer
+    async def _wait_for_response_async(self, response: PendingResponse) -> Rows:
+        if not isinstance(response, concurrent.futures.Future):
+            return await response
         try:
-            return await asyncio.wrap_future(answer)
+            return await asyncio.wrap_future(response)
         except ServerError as error:
-            self._refused(error)
+            self._raise_server_error(error)
 
-    def _refused(self, error: ServerError) -> NoReturn:
+    def _raise_server_error(self, error: ServerError) -> NoReturn:
         if error.sqlstate != "JQ001":
             raise error
-        self._run.lose()
+        self._run.mark_lost()
         raise asyncio.CancelledError("lost") from None

@@ -9,12 +9,12 @@ from typing import get_args
 
 from .._checks import as_list, check_choice
 from .._db import drivers
-from .._db.drivers import Steps
+from .._db.drivers import QueryPlan
 from .._literals import JobOrder, JobState
 from ..errors import ServerError, sqlstate
 from .calls import sync_or_async
-from .jobs import ERROR_KIND, MAX_PAGE, JobInfo, job_info
-from .producer import as_text
+from .jobs import ERROR_KIND_COLUMN, MAX_PAGE_SIZE, JobInfo, to_job_info
+from .producer import to_sql_param
 
 
 @dataclasses.dataclass(frozen=True)
@@ -27,7 +27,7 @@ class JobQueryResult:
     """The number of matching jobs, regardless of `offset` and `limit`."""
 
 
-def _statement(direction: str) -> str:
+def _build_query(direction: str) -> str:
     """Reads payloads only for the page. An empty page is one row with the total and no job."""
     return f"""
         WITH matches AS (
@@ -36,7 +36,7 @@ def _statement(direction: str) -> str:
                 AND (attempt > 0) = ANY ($3::boolean[]))
         SELECT total::text, to_json(j)::text
         FROM (SELECT count(*) AS total FROM matches) t LEFT JOIN (
-            SELECT j.*, {ERROR_KIND}
+            SELECT j.*, {ERROR_KIND_COLUMN}
             FROM (SELECT job_id FROM matches ORDER BY enqueued_at {direction}, job_id {direction}
                 OFFSET $4::bigint LIMIT $5::int) page, jobq.job(page.job_id) j) j ON true
         ORDER BY j.enqueued_at {direction}, j.job_id {direction}"""
@@ -87,23 +87,25 @@ def query_jobs(
         check_choice("state", state, JobState)
     check_choice("order", order, JobOrder)
     values = [
-        as_text("queues", queues, "text[]"),
-        as_text("states", states, "text[]"),
-        "{t,f}" if attempted is None else "{" + as_text("attempted", attempted, "boolean") + "}",
-        as_text("offset", offset, "bigint"),
-        as_text("limit", limit, "int"),
+        to_sql_param("queues", queues, "text[]"),
+        to_sql_param("states", states, "text[]"),
+        "{t,f}"
+        if attempted is None
+        else "{" + to_sql_param("attempted", attempted, "boolean") + "}",
+        to_sql_param("offset", offset, "bigint"),
+        to_sql_param("limit", limit, "int"),
     ]
     if not 0 <= int(offset) < 2**63:
         raise ValueError(f"offset must be a non-negative 64-bit integer, not {offset}")
-    if not 0 <= int(limit) <= MAX_PAGE:
-        raise ValueError(f"limit must be between 0 and {MAX_PAGE}, not {limit}")
-    sql = _statement("DESC" if order == "newest" else "ASC")
-    return drivers.run_steps(db, _fetch(sql, values))
+    if not 0 <= int(limit) <= MAX_PAGE_SIZE:
+        raise ValueError(f"limit must be between 0 and {MAX_PAGE_SIZE}, not {limit}")
+    sql = _build_query("DESC" if order == "newest" else "ASC")
+    return drivers.run_plan(db, _fetch(sql, values))
 
 
-def _fetch(sql: str, values: list[str]) -> Steps[JobQueryResult]:
+def _fetch(sql: str, values: list[str]) -> QueryPlan[JobQueryResult]:
     try:
-        rows = yield drivers.unnumbered(sql, values)
+        rows = yield drivers.from_dollar_placeholders(sql, values)
     except Exception as error:
         if sqlstate(error) != "42P01":
             raise
@@ -113,4 +115,4 @@ def _fetch(sql: str, values: list[str]) -> Steps[JobQueryResult]:
             " work through a router: use list_jobs, or connect to a shard."
             " If jobq is not installed in this database, run CREATE EXTENSION jobq.",
         ) from error
-    return JobQueryResult([job_info(json.loads(job)) for _, job in rows if job], int(rows[0][0]))
+    return JobQueryResult([to_job_info(json.loads(job)) for _, job in rows if job], int(rows[0][0]))

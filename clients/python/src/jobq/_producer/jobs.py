@@ -11,28 +11,28 @@ from typing import Any, overload
 
 from .._checks import check_choice, check_type
 from .._db import drivers
-from .._db.drivers import Rows, Steps
+from .._db.drivers import QueryPlan, Rows
 from .._literals import CancelStatus, DeleteStatus, JobState, ListState
 from .calls import (
-    IF_USED,
+    IF_QUEUE_EXISTS,
     UNSET,
     Unset,
-    call_if_used,
+    call_if_queue_exists,
+    explicit_arguments,
     from_row,
-    given_arguments,
-    iterate,
+    paginate,
     sync_or_async,
     sync_or_async_iterator,
 )
-from .producer import AsyncConnection, Key, Time, arguments, as_text
+from .producer import AsyncConnection, Key, Time, non_null_arguments, to_sql_param
 
-MAX_PAGE = 1000  # jobs in one call of jobq.list_jobs
-MAX_REDRIVE = 1_000_000  # jobs in one call of jobq.redrive
+MAX_PAGE_SIZE = 1000  # jobs in one call of jobq.list_jobs
+MAX_REDRIVE_JOBS = 1_000_000  # jobs in one call of jobq.redrive
 
-_ID = "CAST({} AS text)::bigint"
-ERROR_KIND = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
-_SELECT_JOBS = f"SELECT to_json(j)::text FROM (SELECT *, {ERROR_KIND} FROM {{call}}) j"
-_JOB = _SELECT_JOBS.format(call=f"jobq.job({_ID})")
+_JOB_ID_PARAM = "CAST({} AS text)::bigint"
+ERROR_KIND_COLUMN = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
+_SELECT_JOBS_SQL = f"SELECT to_json(j)::text FROM (SELECT *, {ERROR_KIND_COLUMN} FROM {{call}}) j"
+_GET_JOB_SQL = _SELECT_JOBS_SQL.format(call=f"jobq.job({_JOB_ID_PARAM})")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -131,18 +131,18 @@ class Explanation:
     """A SQL statement that would help, if there is one."""
 
 
-def read_job(rows: Rows) -> JobInfo | None:
+def parse_job(rows: Rows) -> JobInfo | None:
     """Parses the job in the last column, if there is a row."""
-    return job_info(json.loads(rows[0][-1])) if rows else None
+    return to_job_info(json.loads(rows[0][-1])) if rows else None
 
 
-def job_info(row: dict[str, Any]) -> JobInfo:
+def to_job_info(row: dict[str, Any]) -> JobInfo:
     failures = [from_row(Failure, failure) for failure in row["failures"] or ()]
     return from_row(JobInfo, {**row, "id": row["job_id"], "failures": failures})
 
 
-def _id(job_id: int) -> str:
-    return as_text("job_id", job_id, "bigint")
+def _job_id_param(job_id: int) -> str:
+    return to_sql_param("job_id", job_id, "bigint")
 
 
 @sync_or_async
@@ -156,7 +156,7 @@ def get_job(db: object, job_id: int) -> JobInfo | Awaitable[JobInfo | None] | No
     Returns:
         The job, or `None` if it never existed or has been deleted from the history.
     """
-    return drivers.run(db, _JOB, [_id(job_id)], read_job)
+    return drivers.run_query(db, _GET_JOB_SQL, [_job_id_param(job_id)], parse_job)
 
 
 @sync_or_async
@@ -174,7 +174,7 @@ def find_job(db: object, queue: str, unique_key: Key) -> int | Awaitable[int | N
     Returns:
         The job ID, or `None` if there is no such job.
     """
-    return call_if_used(
+    return call_if_queue_exists(
         db, "find_job", queue, lambda found: int(found) if found else None, unique_key=unique_key
     )
 
@@ -200,7 +200,7 @@ def wait_job(
         TimeoutError: If the timeout passes first.
     """
     check_type("timeout", timeout, int | float, "a number of seconds")
-    return drivers.run_steps(db, _wait(job_id, timeout))
+    return drivers.run_plan(db, _poll_until_finished(job_id, timeout))
 
 
 def _timeout_advice(job: JobInfo) -> str:
@@ -215,15 +215,17 @@ def _timeout_advice(job: JobInfo) -> str:
     )
 
 
-def _wait(job_id: int, timeout: float) -> Steps[JobInfo | None]:
-    end, pause = time.monotonic() + timeout, 0.01
-    while (job := read_job((yield _JOB, [_id(job_id)]))) is not None and not job.ended:
-        if (left := end - time.monotonic()) <= 0:
+def _poll_until_finished(job_id: int, timeout: float) -> QueryPlan[JobInfo | None]:
+    deadline, delay = time.monotonic() + timeout, 0.01
+    while (
+        job := parse_job((yield _GET_JOB_SQL, [_job_id_param(job_id)]))
+    ) is not None and not job.ended:
+        if (remaining := deadline - time.monotonic()) <= 0:
             raise TimeoutError(
                 f"job {job_id} is still {job.state} after {timeout} s. {_timeout_advice(job)}"
             )
-        yield min(pause, left)
-        pause = min(pause * 2, 0.5)
+        yield min(delay, remaining)
+        delay = min(delay * 2, 0.5)
     return job
 
 
@@ -261,7 +263,7 @@ def list_jobs(
         error_kind: Only jobs with this error kind. Requires the state `"dead"`.
         page_size: Jobs per page, from 1 to 1000. Defaults to 100.
     """
-    pages = _JobPages(
+    pages = _JobPager(
         queue,
         page_size,
         state=state,
@@ -271,7 +273,7 @@ def list_jobs(
         has_text=has_text,
         error_kind=error_kind,
     )
-    return iterate(db, pages.fetch)
+    return paginate(db, pages.fetch)
 
 
 @sync_or_async
@@ -309,7 +311,7 @@ def list_jobs_page(
         The jobs and the next cursor, which is `None` after the last page. Only the last page can be
             short or empty.
     """
-    pages = _JobPages(
+    pages = _JobPager(
         queue,
         page_size,
         state=state,
@@ -320,36 +322,36 @@ def list_jobs_page(
         error_kind=error_kind,
     )
 
-    def steps() -> Steps[JobPage]:
+    def plan() -> QueryPlan[JobPage]:
         jobs, next_cursor = yield from pages.fetch(cursor)
         return JobPage(jobs, next_cursor)
 
-    return drivers.run_steps(db, steps())
+    return drivers.run_plan(db, plan())
 
 
-class _JobPages:
+class _JobPager:
     """A validated query for jobs."""
 
     def __init__(self, queue: str, page_size: int, **filters: object) -> None:
-        self._queue = as_text("queue", queue, "text")
-        self._size = int(as_text("page_size", page_size, "int"))
+        self._queue = to_sql_param("queue", queue, "text")
+        self._size = int(to_sql_param("page_size", page_size, "int"))
         if self._size < 1:
             raise ValueError("page_size must be at least 1")
         check_choice("state", filters["state"] or "all", ListState)
-        self._filters, self._values = arguments(filters)
+        self._filters, self._values = non_null_arguments(filters)
 
-    def fetch(self, cursor: str | None) -> Steps[tuple[list[JobInfo], str | None]]:
+    def fetch(self, cursor: str | None) -> QueryPlan[tuple[list[JobInfo], str | None]]:
         """Fills a page. That can take several calls, because the server limits each one's scan."""
         jobs: list[JobInfo] = []
         while (missing := self._size - len(jobs)) > 0:
-            paging, values = arguments(
-                {"start_after": cursor or None, "max_jobs": min(missing, MAX_PAGE)}
+            paging, values = non_null_arguments(
+                {"start_after": cursor or None, "max_jobs": min(missing, MAX_PAGE_SIZE)}
             )
             call = f"jobq.list_jobs({{}}{self._filters}{paging})"
-            sql = f"{_SELECT_JOBS.format(call=call)} {IF_USED}"
+            sql = f"{_SELECT_JOBS_SQL.format(call=call)} {IF_QUEUE_EXISTS}"
             texts = yield sql, [self._queue, *self._values, *values, self._queue]
             rows = [json.loads(text) for (text,) in texts]
-            jobs += [job_info(row) for row in rows if row["job_id"] is not None]
+            jobs += [to_job_info(row) for row in rows if row["job_id"] is not None]
             cursor = rows[-1]["next"] if rows else None
             if cursor is None:
                 break
@@ -367,8 +369,10 @@ def explain_job(db: object, job_id: int) -> list[Explanation] | Awaitable[list[E
     Returns:
         A list of findings, each with a suggested fix if there is one.
     """
-    sql = f"SELECT kind, message, fix FROM jobq.explain_job({_ID})"
-    return drivers.run(db, sql, [_id(job_id)], lambda rows: [Explanation(*row) for row in rows])
+    sql = f"SELECT kind, message, fix FROM jobq.explain_job({_JOB_ID_PARAM})"
+    return drivers.run_query(
+        db, sql, [_job_id_param(job_id)], lambda rows: [Explanation(*row) for row in rows]
+    )
 
 
 @sync_or_async
@@ -398,15 +402,15 @@ def alter_job(
     Raises:
         TypeError: If there is nothing to change, or a value other than `payload` is `None`.
     """
-    named, values = given_arguments(
+    named, values = explicit_arguments(
         payload=payload, priority=priority, run_at=run_at, max_attempts=max_attempts
     )
     if not values:
         raise TypeError(
             "alter_job() requires at least one of payload, priority, run_at or max_attempts"
         )
-    sql = f"SELECT jobq.alter_job({_ID}{named})::text"
-    return drivers.run(db, sql, [_id(job_id), *values], lambda rows: None)
+    sql = f"SELECT jobq.alter_job({_JOB_ID_PARAM}{named})::text"
+    return drivers.run_query(db, sql, [_job_id_param(job_id), *values], lambda rows: None)
 
 
 # With sync_or_async, mypy would widen the result to str.
@@ -431,8 +435,8 @@ def cancel(db: object, job_id: int) -> Any:
         `"cancelled"` if the job was waiting, `"active"` if it was asked to stop, `"finished"` if it
             had already finished, or `"not_found"`.
     """
-    sql = f"SELECT jobq.cancel({_ID})"
-    return drivers.run(db, sql, [_id(job_id)], lambda rows: rows[0][0])
+    sql = f"SELECT jobq.cancel({_JOB_ID_PARAM})"
+    return drivers.run_query(db, sql, [_job_id_param(job_id)], lambda rows: rows[0][0])
 
 
 @sync_or_async
@@ -447,10 +451,13 @@ def retry(db: object, job_id: int) -> bool | Awaitable[bool]:
         Whether the job was made ready. This is `False` for jobs in any other state.
     """
     sql = (
-        f"SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) FROM jobq.job({_ID}) j"
+        "SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id]))"
+        f" FROM jobq.job({_JOB_ID_PARAM}) j"
         " WHERE state IN ('dead', 'delayed')"
     )
-    return drivers.run(db, sql, [_id(job_id)], lambda rows: bool(rows) and rows[0][0] == "ok")
+    return drivers.run_query(
+        db, sql, [_job_id_param(job_id)], lambda rows: bool(rows) and rows[0][0] == "ok"
+    )
 
 
 @sync_or_async
@@ -466,8 +473,8 @@ def rerun(db: object, job_id: int) -> int | Awaitable[int]:
     Returns:
         The new job's ID.
     """
-    sql = f"SELECT jobq.rerun({_ID})::text"
-    return drivers.run(db, sql, [_id(job_id)], lambda rows: int(rows[0][0]))
+    sql = f"SELECT jobq.rerun({_JOB_ID_PARAM})::text"
+    return drivers.run_query(db, sql, [_job_id_param(job_id)], lambda rows: int(rows[0][0]))
 
 
 @sync_or_async
@@ -477,7 +484,7 @@ def retry_dead_jobs(
     *,
     job_ids: Iterable[int] | Unset = UNSET,
     error_kind: str | Unset = UNSET,
-    max_jobs: int = MAX_REDRIVE,
+    max_jobs: int = MAX_REDRIVE_JOBS,
     keep_steps: bool = True,
 ) -> int | Awaitable[int]:
     """Retries a queue's dead jobs with a fresh set of attempts.
@@ -497,7 +504,7 @@ def retry_dead_jobs(
     Returns:
         The number of jobs retried.
     """
-    return call_if_used(
+    return call_if_queue_exists(
         db,
         "redrive",
         queue,
@@ -524,5 +531,5 @@ def delete_jobs(
             which is not deleted.
     """
     sql = "SELECT status FROM jobq.delete_jobs(CAST({} AS text)::bigint[])"
-    ids = as_text("job_ids", job_ids, "bigint[]")
-    return drivers.run(db, sql, [ids], lambda rows: [status for (status,) in rows])
+    ids = to_sql_param("job_ids", job_ids, "bigint[]")
+    return drivers.run_query(db, sql, [ids], lambda rows: [status for (status,) in rows])

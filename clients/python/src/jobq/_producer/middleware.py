@@ -12,12 +12,12 @@ import inspect
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ..errors import Snooze, raise_if_outcome, ungrouped
+from ..errors import Snooze, raise_if_outcome, unwrap_exception_group
 from .job import Job
-from .run import Run
+from .run import JobRun
 
-Manager = contextlib.AbstractContextManager[Any]
-Around = Iterator[None] | Manager
+AnyContextManager = contextlib.AbstractContextManager[Any]
+MiddlewareResult = Iterator[None] | AnyContextManager
 
 
 @dataclasses.dataclass
@@ -39,7 +39,7 @@ class NewJob:
     """
 
 
-JobMiddleware = Callable[[Job], Around]
+JobMiddleware = Callable[[Job], MiddlewareResult]
 """Wraps a handler, for example to report errors or set up a per-job context.
 
 Write a generator function that takes the `Job` and yields once, or return a context manager. Both
@@ -50,16 +50,16 @@ failure into a success.
 
 Each job starts with empty context variables, so set the ones you need here.
 """
-EnqueueMiddleware = Callable[[list[NewJob]], Around]
+EnqueueMiddleware = Callable[[list[NewJob]], MiddlewareResult]
 """Wraps an enqueue or schedule call, and can change payloads and headers.
 
 It receives one `NewJob` per payload, and yields once to store them. If you encrypt payloads here,
 note that keys, steps, signals and results are still stored unencrypted.
 """
-Managers = tuple[Callable[[Any], Manager], ...]
+MiddlewareChain = tuple[Callable[[Any], AnyContextManager], ...]
 
 
-def check(middleware: object) -> None:
+def check_middleware(middleware: object) -> None:
     """Raises TypeError if this cannot be a middleware."""
     is_async = inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware)
     if is_async or not callable(middleware):
@@ -68,22 +68,22 @@ def check(middleware: object) -> None:
         )
 
 
-def managers(middleware: Sequence[Callable[[Any], Any]]) -> Managers:
+def build_chain(middleware: Sequence[Callable[[Any], Any]]) -> MiddlewareChain:
     """The value of an option as functions that return context managers."""
     if not isinstance(middleware, Sequence):
         raise TypeError("around_job and around_enqueue must be lists of middleware")
-    return tuple(map(_manager, middleware))
+    return tuple(map(_to_context_manager, middleware))
 
 
-def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
-    check(middleware)
+def _to_context_manager(middleware: Callable[[Any], Any]) -> Callable[[Any], AnyContextManager]:
+    check_middleware(middleware)
 
     @contextlib.contextmanager
     def from_generator(argument: object) -> Iterator[None]:
         raise_if_outcome((yield from middleware(argument)))
 
-    def from_function(argument: object) -> Manager:
-        manager: Manager = middleware(argument)
+    def from_function(argument: object) -> AnyContextManager:
+        manager: AnyContextManager = middleware(argument)
         raise_if_outcome(manager)
         return manager
 
@@ -91,20 +91,20 @@ def _manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Manager]:
 
 
 @contextlib.contextmanager
-def _inside(
-    added: Managers, argument: object, fails: Callable[[BaseException], bool]
+def _run_middleware(
+    chain: MiddlewareChain, argument: object, is_failure: Callable[[BaseException], bool]
 ) -> Iterator[None]:
     """An error of the block is raised whatever the middleware does, unless it raises another."""
     raised = None
     try:
         with contextlib.ExitStack() as stack:
-            for middleware in added:
+            for middleware in chain:
                 stack.enter_context(middleware(argument))
             try:
                 yield
             except BaseException as error:
                 raised = error
-                if fails(error):
+                if is_failure(error):
                     raise
         if raised is not None:
             raise raised
@@ -113,18 +113,20 @@ def _inside(
 
 
 @contextlib.contextmanager
-def around_run(run: Run) -> Iterator[None]:
+def run_job_middleware(run: JobRun) -> Iterator[None]:
     """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
 
-    def fails(error: BaseException) -> bool:
-        interrupted = run.gone or run.reason is not None
-        return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
+    def is_failure(error: BaseException) -> bool:
+        interrupted = run.lease_gone or run.abort_reason is not None
+        return run.abort_reason == "timeout" or not (
+            interrupted or isinstance(unwrap_exception_group(error), Snooze)
+        )
 
-    with _inside(run.definition.around_job, Job(run), fails):
+    with _run_middleware(run.definition.around_job, Job(run), is_failure):
         try:
             yield
         except BaseException as error:
-            if run.reason != "timeout":
+            if run.abort_reason != "timeout":
                 raise
             # The handler's error only tells of the abort, but its stack shows where it was.
             message = f"{run.name} timed out"
@@ -132,11 +134,11 @@ def around_run(run: Run) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def around_statement(added: Managers, jobs: list[NewJob]) -> Iterator[None]:
-    shown = list(jobs)
-    with _inside(added, shown, lambda error: True):
+def run_enqueue_middleware(chain: MiddlewareChain, jobs: list[NewJob]) -> Iterator[None]:
+    exposed_jobs = list(jobs)
+    with _run_middleware(chain, exposed_jobs, lambda error: True):
         # To ignore a replaced job would store in the clear what was to be encrypted.
-        if list(map(id, shown)) != list(map(id, jobs)):
+        if list(map(id, exposed_jobs)) != list(map(id, jobs)):
             raise TypeError(
                 "middleware must not add, remove or replace jobs: to change a payload, set"
                 " job.payload"

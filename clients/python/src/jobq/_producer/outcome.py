@@ -18,7 +18,7 @@ class Fail(NamedTuple):
 class Release(NamedTuple):
     delay: str = "0"
     reason: str | None = None
-    unknown: bool = False  # the worker has no handler for the job; the delay is chosen later
+    unhandled: bool = False  # the worker has no handler for the job; the delay is chosen later
     cool_down: tuple[str, str | None] | None = None  # the queue and the group that wait as long
 
 
@@ -27,7 +27,7 @@ class NoHandler(Exception):
 
 
 Outcome = Complete | Fail | Release
-WITHOUT_HANDLER = Release(unknown=True)  # a newer version of the worker may have one
-NOT_RENEWED = Release(reason="its lease could not be renewed in time")
-DONE = Complete(None)
+RELEASE_UNHANDLED = Release(unhandled=True)  # a newer version of the worker may have one
+LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
+COMPLETED = Complete(None)
 COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it

@@ -23,28 +23,28 @@ from .. import _text
 
 # PostgreSQL's jsonb has no NUL, and no half of a surrogate pair. The first alternatives skip the
 # escapes that are fine.
-_ESCAPES = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
-_UNSTORABLE = re.compile(r"[\0\ud800-\udfff]")
+_ESCAPE_PATTERN = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
+_NUL_OR_SURROGATE = re.compile(r"[\0\ud800-\udfff]")
 
 
-def storable(text: str) -> bool:
+def is_storable(text: str) -> bool:
     """Whether PostgreSQL takes this JSON text as jsonb."""
-    return "\\u" not in text or not any(_ESCAPES.findall(text))
+    return "\\u" not in text or not any(_ESCAPE_PATTERN.findall(text))
 
 
 def to_jsonb(value: object, name: str) -> str:
     """Returns JSON text that PostgreSQL can store, or raises ValueError with a path from `name`."""
     text = _text.to_json(value)
-    if not storable(text):
+    if not is_storable(text):
         _check_strings(json.loads(text), name)
     return text
 
 
 def _check_strings(value: object, path: str) -> None:
     if isinstance(value, str):
-        if found := _UNSTORABLE.search(value):
-            what = "a NUL character" if found[0] == "\0" else "a lone surrogate"
-            raise ValueError(f"{path} contains {what}, which PostgreSQL cannot store")
+        if found := _NUL_OR_SURROGATE.search(value):
+            description = "a NUL character" if found[0] == "\0" else "a lone surrogate"
+            raise ValueError(f"{path} contains {description}, which PostgreSQL cannot store")
     elif isinstance(value, dict):
         for key, item in value.items():
             member = f".{key}" if str(key).isidentifier() else f"[{json.dumps(str(key))}]"
@@ -58,65 +58,71 @@ def _check_strings(value: object, path: str) -> None:
 def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
     """The value itself, so that people can search it, or its text if jsonb would change it."""
     text = dumps(value)
-    return value if storable(text) and _stays(value) and not _is_text(value) else {"text": text}
+    return (
+        value
+        if is_storable(text) and _survives_jsonb(value) and not _is_text_wrapper(value)
+        else {"text": text}
+    )
 
 
 def unpack(stored: Any, loads: Callable[[str], Any] = json.loads) -> Any:
-    return loads(stored["text"]) if _is_text(stored) else stored
+    return loads(stored["text"]) if _is_text_wrapper(stored) else stored
 
 
-def _is_text(value: Any) -> bool:
+def _is_text_wrapper(value: Any) -> bool:
     return isinstance(value, dict) and list(value) == ["text"]
 
 
-def _stays(value: Any) -> bool:
+def _survives_jsonb(value: Any) -> bool:
     """jsonb sorts keys by their length and then by their bytes, and has only finite numbers."""
     if isinstance(value, dict):
         keys = [key.encode() for key in value if isinstance(key, str)]
-        in_order = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
-        return in_order and all(map(_stays, value.values()))
+        is_sorted = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
+        return is_sorted and all(map(_survives_jsonb, value.values()))
     if isinstance(value, list):
-        return all(map(_stays, value))
+        return all(map(_survives_jsonb, value))
     if isinstance(value, float):
         return math.isfinite(value)
     return value is None or isinstance(value, str | int)
 
 
-def _is_json(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
+def _is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
     """Whether each value of the type is made of JSON's own types."""
     if hint in (Any, object, None, type(None), dict, list, str, int, float, bool, *seen):
         return True
     origin, inner = typing.get_origin(hint), typing.get_args(hint)
     if typing.is_typeddict(hint):
-        return all(_is_json(h, (*seen, hint)) for h in typing.get_type_hints(hint).values())
+        return all(_is_json_type(h, (*seen, hint)) for h in typing.get_type_hints(hint).values())
     if origin is dict and inner and inner[0] not in (str, Any):
         return False
     is_container = origin in (dict, list, typing.Union, types.UnionType)
-    return is_container and all(_is_json(h, seen) for h in inner)
+    return is_container and all(_is_json_type(h, seen) for h in inner)
 
 
-def _same(sent: Any, arrives: Any) -> bool:
+def _deep_equal(sent: Any, received: Any) -> bool:
     """Like `==`, but that finds no time equal to one of another zone while clocks are changed."""
-    if sent is arrives or sent == arrives:
+    if sent is received or sent == received:
         return True
-    if type(sent) is not type(arrives):
+    if type(sent) is not type(received):
         return False
     if isinstance(sent, datetime.datetime):
-        return bool(sent.isoformat() == arrives.isoformat())
+        return bool(sent.isoformat() == received.isoformat())
     if isinstance(sent, dict):
-        return sent.keys() == arrives.keys() and all(_same(sent[k], arrives[k]) for k in sent)
+        return sent.keys() == received.keys() and all(
+            _deep_equal(sent[k], received[k]) for k in sent
+        )
     if isinstance(sent, list | tuple):
-        return len(sent) == len(arrives) and all(map(_same, sent, arrives))
+        return len(sent) == len(received) and all(map(_deep_equal, sent, received))
     if dataclasses.is_dataclass(sent):
         names = [field.name for field in dataclasses.fields(sent)]
     elif hasattr(sent, "__pydantic_private__"):
         names = ["__dict__", "__pydantic_extra__", "__pydantic_private__"]
     else:
         return False
-    return all(_same(getattr(sent, name), getattr(arrives, name)) for name in names)
+    return all(_deep_equal(getattr(sent, name), getattr(received, name)) for name in names)
 
 
-def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+def get_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
     """Their annotations can have names that come later in the file, or only for a type checker."""
     options: dict[str, Any] = {}
     if sys.version_info >= (3, 14):  # which evaluates annotations when they are read
@@ -126,23 +132,23 @@ def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
     return list(inspect.signature(function, **options).parameters.values())
 
 
-class Codec:
+class PayloadCodec:
     """Writes and reads the payloads of one function."""
 
     def __init__(
         self,
         function: Callable[..., Any],
         parse: Callable[[Any], Any] | None,
-        of_list: bool = False,
+        takes_list: bool = False,
     ) -> None:
-        self._of_list = of_list  # the function takes a list of payloads
+        self._takes_list = takes_list  # the function takes a list of payloads
         self._function = function
         self._parse = parse
 
     @functools.cached_property
     def _adapter(self) -> Any:
         """pydantic's TypeAdapter, or None. It is made late, when the module has all its names."""
-        first = parameters_of(self._function)[0]
+        first = get_parameters(self._function)[0]
         if self._parse is not None or first.annotation is first.empty:
             return None
         # The other annotations are left out, because they can have names only for a type checker.
@@ -150,9 +156,9 @@ class Codec:
         names = getattr(inspect.unwrap(self._function), "__globals__", {})
         try:
             hint = typing.get_type_hints(only_first, names, include_extras=True)["payload"]
-            if self._of_list:
+            if self._takes_list:
                 hint = next(iter(typing.get_args(hint)), Any)
-            if _is_json(hint):
+            if _is_json_type(hint):
                 return None
         except NameError:  # so has this one, and only JSON's own types can arrive
             return None
@@ -171,29 +177,29 @@ class Codec:
         """pydantic refuses a lone surrogate without saying where it is, or replaces it in a key."""
         options = {"by_alias": True, "round_trip": True, "warnings": False}
         try:
-            written: bytes = self._adapter.dump_json(payload, **options)
+            encoded: bytes = self._adapter.dump_json(payload, **options)
         except ValueError:
             _check_strings(self._adapter.dump_python(payload, **options), name)
             raise
-        if "\N{REPLACEMENT CHARACTER}".encode() in written:
+        if "\N{REPLACEMENT CHARACTER}".encode() in encoded:
             _check_strings(self._adapter.dump_python(payload, **options), name)
-        return written
+        return encoded
 
-    def write(self, payload: Any, name: str = "payload") -> str:
+    def serialize(self, payload: Any, name: str = "payload") -> str:
         """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
 
         What `parse` makes of a payload is the application's matter, so that is not compared.
         """
         if self._adapter is None:
             text = to_jsonb(payload, name)
-            arrives = payload if self._parse else _text.from_json(text)
+            received = payload if self._parse else _text.from_json(text)
         else:
             text = to_jsonb(json.loads(self._dump(payload, name)), name)
-            arrives = self._adapter.validate_json(text)
-        if not _same(payload, arrives):
+            received = self._adapter.validate_json(text)
+        if not _deep_equal(payload, received):
             raise TypeError(
                 f"payload {reprlib.repr(payload)} is not JSON-serializable without loss: the"
-                f" handler would receive {reprlib.repr(arrives)}. Pass plain JSON values, or"
+                f" handler would receive {reprlib.repr(received)}. Pass plain JSON values, or"
                 " annotate the handler's first parameter with the payload's exact type"
             )
         return text

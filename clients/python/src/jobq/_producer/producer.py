@@ -331,7 +331,7 @@ class Options(ChildOptions, total=False):
 
 
 # The SQL types of the options and columns that are not text.
-_BY_TYPE = {
+_OPTIONS_BY_SQL_TYPE = {
     "interval": (
         *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
         *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
@@ -350,44 +350,46 @@ _BY_TYPE = {
     "bigint[]": ("after", "job_ids"),
     "text[]": ("group_keys", "unique_keys", "events", "states", "reset"),
 }
-_TYPES = {name: kind for kind, names in _BY_TYPE.items() for name in names}
+_SQL_TYPES = {name: sql_type for sql_type, names in _OPTIONS_BY_SQL_TYPE.items() for name in names}
 
 
-def type_of(option: str) -> str:
-    return _TYPES.get(option, "text")
+def option_sql_type(option: str) -> str:
+    return _SQL_TYPES.get(option, "text")
 
 
-def as_text(name: str, value: Any, kind: str) -> str:
+def to_sql_param(name: str, value: Any, sql_type: str) -> str:
     """A value of a type of SQL as text. Raises TypeError with the name if it has another type.
 
     An error of the server would abort the transaction, and `str` makes a text of anything.
     """
-    if kind == "jsonb":
+    if sql_type == "jsonb":
         return to_jsonb(value, name)
-    if kind.endswith("[]"):
+    if sql_type.endswith("[]"):
         if isinstance(value, Iterable) and not isinstance(value, str):
-            each = f"each item in {name}"
-            return _text.array(v if v is None else as_text(each, v, kind[:-2]) for v in value)
-    elif kind == "text":
+            item_label = f"each item in {name}"
+            return _text.array_literal(
+                v if v is None else to_sql_param(item_label, v, sql_type[:-2]) for v in value
+            )
+    elif sql_type == "text":
         if isinstance(value, str) and "\0" in value:
             raise ValueError(f"{name} cannot contain a NUL character")
         if isinstance(value, Key):
             return str(value)
-    elif kind in ("int", "bigint"):
+    elif sql_type in ("int", "bigint"):
         if (text := str(value)).removeprefix("-").isdigit():
             return text
-    elif kind == "interval":
+    elif sql_type == "interval":
         if isinstance(value, Interval):
             return _text.interval(value)
-    elif kind == "timestamptz":
+    elif sql_type == "timestamptz":
         if isinstance(value, Time):
             return _text.timestamp(value)
     elif isinstance(value, bool):
         return str(value)
-    raise TypeError(f"{name} must be {_WANTED.get(kind, 'a list')}, not {value!r}")
+    raise TypeError(f"{name} must be {_TYPE_DESCRIPTIONS.get(sql_type, 'a list')}, not {value!r}")
 
 
-_WANTED = {
+_TYPE_DESCRIPTIONS = {
     "text": "a str, an int or a UUID",
     "int": "an integer",
     "bigint": "an integer",
@@ -397,37 +399,43 @@ _WANTED = {
 }
 
 
-_JSON = "CAST({} AS text)::jsonb"
+_JSONB_PARAM = "CAST({} AS text)::jsonb"
 
 
-def _mark(option: str) -> str:
-    return f"CAST({{}} AS text)::{type_of(option)}"
+def _placeholder(option: str) -> str:
+    return f"CAST({{}} AS text)::{option_sql_type(option)}"
 
 
-def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
+def non_null_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     """Like `named_arguments`, but omits the options that are None."""
     return named_arguments({name: value for name, value in options.items() if value is not None})
 
 
-def named_arguments(given: Mapping[str, Any]) -> tuple[str, list[str | None]]:
+def named_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     """The named arguments of a call, as SQL with `{}` for each value, and the values."""
-    sql = "".join(f", {name} => {_mark(name)}" for name in given)
-    return sql, [as_text(name, value, type_of(name)) for name, value in given.items()]
+    sql = "".join(f", {name} => {_placeholder(name)}" for name in options)
+    return sql, [
+        to_sql_param(name, value, option_sql_type(name)) for name, value in options.items()
+    ]
 
 
-def call_of(
+def build_call(
     function: str, queue: str, payload: str, options: Mapping[str, Any]
 ) -> tuple[str, list[str | None]]:
     """A call of a function that adds jobs, as SQL with `{}` for each value, and the values."""
-    sql, values = arguments(options)
+    sql, values = non_null_arguments(options)
     name = "payloads" if function == "enqueue_many" else "payload"
-    return f"jobq.{function}(queue => {{}}, {name} => {_JSON}{sql})", [queue, payload, *values]
+    return f"jobq.{function}(queue => {{}}, {name} => {_JSONB_PARAM}{sql})", [
+        queue,
+        payload,
+        *values,
+    ]
 
 
-def describe(options: Mapping[str, Any]) -> dict[str, Any]:
+def encode_job_options(options: Mapping[str, Any]) -> dict[str, Any]:
     """The options of one job as the object that `jobq._enqueue` and `jobq.spawn` take."""
     return {
-        name: value if name == "headers" else as_text(name, value, type_of(name))
+        name: value if name == "headers" else to_sql_param(name, value, option_sql_type(name))
         for name, value in options.items()
         if value is not None
     }
@@ -440,22 +448,24 @@ def enqueue_statement(
 
     It returns the id, 0 if the job is left out, or NULL if the queue has to be created first.
     """
-    members = describe(options)
-    values: list[str | None] = [queue, payload, members.pop("name", None)]
-    if not members:
+    job_options = encode_job_options(options)
+    values: list[str | None] = [queue, payload, job_options.pop("name", None)]
+    if not job_options:
         return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
     # A key is written without escapes, which a database in SQL_ASCII cannot read.
-    headers = members.pop("headers", None)
+    headers = job_options.pop("headers", None)
     parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
-    parts += [f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in members.items()]
+    parts += [
+        f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in job_options.items()
+    ]
     return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
 
 
-def one_id(rows: drivers.Rows) -> int:
-    return many_ids(rows)[0]
+def parse_job_id(rows: drivers.Rows) -> int:
+    return parse_job_ids(rows)[0]
 
 
-def many_ids(rows: drivers.Rows) -> list[int]:
+def parse_job_ids(rows: drivers.Rows) -> list[int]:
     return [int(job or 0) for (job,) in rows]
 
 
@@ -503,12 +513,12 @@ def signal(
             for a dead job), `"duplicate"` for a repeated unique key, or `"not_found"` if the job
             has finished or does not exist.
     """
-    job = None if job_id is None else as_text("job_id", job_id, "bigint")
-    name = as_text("name", name, "text")
-    key = None if unique_key is None else as_text("unique_key", unique_key, "text")
+    job = None if job_id is None else to_sql_param("job_id", job_id, "bigint")
+    name = to_sql_param("name", name, "text")
+    key = None if unique_key is None else to_sql_param("unique_key", unique_key, "text")
     values = [job, name, to_jsonb(True if payload is None else payload, "payload"), key]
     sql = "SELECT jobq.signal(CAST({} AS text)::bigint, {}, CAST({} AS text)::jsonb, {})"
-    return drivers.run(db, sql, values, lambda rows: str(rows[0][0]))
+    return drivers.run_query(db, sql, values, lambda rows: str(rows[0][0]))
 
 
 @overload
@@ -528,5 +538,5 @@ def close_batch(db: object, batch: int) -> Any:
         `True`, or `False` if the batch was already closed.
     """
     sql = "SELECT jobq.close_batch(CAST({} AS text)::bigint)::text"
-    values = [as_text("batch", batch, "bigint")]
-    return drivers.run(db, sql, values, lambda rows: rows[0][0] == "true")
+    values = [to_sql_param("batch", batch, "bigint")]
+    return drivers.run_query(db, sql, values, lambda rows: rows[0][0] == "true")

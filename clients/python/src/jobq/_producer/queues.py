@@ -9,7 +9,7 @@ from typing import Any, Literal, TypedDict, Unpack, cast
 
 from .._checks import check_options
 from .._db import drivers
-from .._db.drivers import Steps
+from .._db.drivers import QueryPlan
 from .._literals import (
     BackoffStrategy,
     OnCrash,
@@ -22,16 +22,16 @@ from .._literals import (
 from .._text import Interval
 from ..errors import ServerError
 from .calls import (
-    IF_USED,
+    IF_QUEUE_EXISTS,
     UNSET,
     Unset,
-    call_if_used,
+    call_if_queue_exists,
     from_row,
-    read_row,
+    parse_row,
     select_list,
     sync_or_async,
 )
-from .producer import arguments, as_text
+from .producer import non_null_arguments, to_sql_param
 
 
 class JobCounts(TypedDict):
@@ -212,35 +212,38 @@ class QueueInfo:
     """
 
 
-_STATES = list(JobCounts.__annotations__)
-_SETTINGS = [name for name in QueueOptions.__annotations__ if name != "on_conflict"]
-_COLUMNS = [
+_COUNTED_STATES = list(JobCounts.__annotations__)
+_SETTING_NAMES = [name for name in QueueOptions.__annotations__ if name != "on_conflict"]
+_QUEUE_INFO_COLUMNS = [
     "queue",
     "paused",
     "pause_reason",
     "oldest_ready_age",
     "completed_total",
-    *_STATES,
-    *_SETTINGS,
+    *_COUNTED_STATES,
+    *_SETTING_NAMES,
 ]
 
 
-def _select(columns: list[str]) -> str:
+def _select_queues_sql(columns: list[str]) -> str:
     return f"SELECT to_json(q)::text FROM (SELECT {select_list(columns)} FROM jobq.queues) q"
 
 
-def _queue_info(row: dict[str, Any]) -> QueueInfo:
-    counts = {state: row[state] for state in _STATES}
-    settings = {name: row[name] for name in _SETTINGS}
+def _to_queue_info(row: dict[str, Any]) -> QueueInfo:
+    counts = {state: row[state] for state in _COUNTED_STATES}
+    settings = {name: row[name] for name in _SETTING_NAMES}
     return from_row(
         QueueInfo, {**row, "name": row["queue"], "counts": counts, "settings": settings}
     )
 
 
-def _read_queue(queue: str, columns: list[str]) -> Steps[dict[str, Any] | None]:
+def _read_queue(queue: str, columns: list[str]) -> QueryPlan[dict[str, Any] | None]:
     """Returns the queue's row, or None if the queue is unused and the role could create it."""
-    queue = as_text("queue", queue, "text")
-    rows = yield f"SELECT ({_select(columns)} WHERE queue = {{}}) {IF_USED}", [queue, queue]
+    queue = to_sql_param("queue", queue, "text")
+    rows = yield (
+        f"SELECT ({_select_queues_sql(columns)} WHERE queue = {{}}) {IF_QUEUE_EXISTS}",
+        [queue, queue],
+    )
     if not rows:
         return None
     if rows[0][0] is None:
@@ -249,7 +252,7 @@ def _read_queue(queue: str, columns: list[str]) -> Steps[dict[str, Any] | None]:
             " create_queue(), or have its owner run jobq.grant_queue()"
         )
         raise ServerError("42704", message)
-    return read_row(rows[0][0])
+    return parse_row(rows[0][0])
 
 
 @sync_or_async
@@ -267,11 +270,11 @@ def get_queue(db: object, name: str) -> QueueInfo | Awaitable[QueueInfo | None] 
         ServerError: If your role can neither see the queue nor create it (SQLSTATE 42704).
     """
 
-    def steps() -> Steps[QueueInfo | None]:
-        row = yield from _read_queue(name, _COLUMNS)
-        return None if row is None else _queue_info(row)
+    def plan() -> QueryPlan[QueueInfo | None]:
+        row = yield from _read_queue(name, _QUEUE_INFO_COLUMNS)
+        return None if row is None else _to_queue_info(row)
 
-    return drivers.run_steps(db, steps())
+    return drivers.run_plan(db, plan())
 
 
 @sync_or_async
@@ -281,8 +284,10 @@ def list_queues(db: object) -> list[QueueInfo] | Awaitable[list[QueueInfo]]:
     Args:
         db: The connection or session to use. With an async connection, await the result.
     """
-    sql = f'{_select(_COLUMNS)} ORDER BY queue COLLATE "C"'
-    return drivers.run(db, sql, [], lambda rows: [_queue_info(read_row(row)) for (row,) in rows])
+    sql = f'{_select_queues_sql(_QUEUE_INFO_COLUMNS)} ORDER BY queue COLLATE "C"'
+    return drivers.run_query(
+        db, sql, [], lambda rows: [_to_queue_info(parse_row(row)) for (row,) in rows]
+    )
 
 
 @sync_or_async
@@ -300,35 +305,35 @@ def count_jobs(db: object, queue: str) -> JobCounts | Awaitable[JobCounts]:
         ServerError: If your role can neither see the queue nor create it (SQLSTATE 42704).
     """
 
-    def steps() -> Steps[JobCounts]:
-        row = yield from _read_queue(queue, ["queue", *_STATES])
-        return cast(JobCounts, {state: row[state] if row else 0 for state in _STATES})
+    def plan() -> QueryPlan[JobCounts]:
+        row = yield from _read_queue(queue, ["queue", *_COUNTED_STATES])
+        return cast(JobCounts, {state: row[state] if row else 0 for state in _COUNTED_STATES})
 
-    return drivers.run_steps(db, steps())
+    return drivers.run_plan(db, plan())
 
 
-def _create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
+def _create_queue(name: str, **options: Unpack[QueueOptions]) -> QueryPlan[bool]:
     check_options("create_queue", options, QueueOptions.__annotations__)
-    name = as_text("queue", name, "text")
-    reset = [key for key, value in options.items() if value is None and key in _SETTINGS]
-    sql, values = arguments({**options, "reset": reset or None})
+    name = to_sql_param("queue", name, "text")
+    reset = [key for key, value in options.items() if value is None and key in _SETTING_NAMES]
+    sql, values = non_null_arguments({**options, "reset": reset or None})
     rows = yield f"SELECT jobq.create_queue({{}}{sql})::text", [name, *values]
     return bool(rows[0][0] == "true")
 
 
-def add_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
+def ensure_queue(name: str, **options: Unpack[QueueOptions]) -> QueryPlan[bool]:
     """Creates a queue on demand. It is no error if another role has just created it."""
     options["on_conflict"] = "keep"
     return _create_queue(name, **options)
 
 
-def create_and_call(function: str, queue: str, **options: object) -> Steps[None]:
+def call_creating_queue(function: str, queue: str, **options: object) -> QueryPlan[None]:
     """Calls a SQL function on a queue, and first creates the queue if it is unused."""
-    queue = as_text("queue", queue, "text")
-    named, values = arguments(options)
+    queue = to_sql_param("queue", queue, "text")
+    named, values = non_null_arguments(options)
     sql = f"SELECT jobq.{function}({{}}{named})::text"
-    if not (yield f"{sql} {IF_USED}", [queue, *values, queue]):
-        yield from add_queue(queue)
+    if not (yield f"{sql} {IF_QUEUE_EXISTS}", [queue, *values, queue]):
+        yield from ensure_queue(queue)
         yield sql, [queue, *values]
 
 
@@ -349,7 +354,7 @@ def create_queue(db: object, name: str, **options: Unpack[QueueOptions]) -> bool
     Returns:
         `True` if the queue was created, or `False` if it already existed.
     """
-    return drivers.run_steps(db, _create_queue(name, **options))
+    return drivers.run_plan(db, _create_queue(name, **options))
 
 
 @sync_or_async
@@ -364,7 +369,7 @@ def pause_queue(db: object, name: str, reason: str | None = None) -> Awaitable[N
         name: The queue name.
         reason: A note for operators, which `get_queue` returns.
     """
-    return drivers.run_steps(db, create_and_call("pause_queue", name, reason=reason))
+    return drivers.run_plan(db, call_creating_queue("pause_queue", name, reason=reason))
 
 
 @sync_or_async
@@ -375,7 +380,7 @@ def resume_queue(db: object, name: str) -> Awaitable[None] | None:
         db: The connection or session to use. With an async connection, await the result.
         name: The queue name.
     """
-    return call_if_used(db, "resume_queue", name, lambda result: None)
+    return call_if_queue_exists(db, "resume_queue", name, lambda result: None)
 
 
 @sync_or_async
@@ -402,7 +407,7 @@ def purge_queue(
     Returns:
         The number of jobs deleted.
     """
-    return call_if_used(
+    return call_if_queue_exists(
         db, "purge_queue", queue, lambda count: int(count or 0), states=states, max_jobs=max_jobs
     )
 
@@ -422,4 +427,6 @@ def drop_queue(db: object, name: str, *, force: bool = False) -> bool | Awaitabl
     Returns:
         Whether the queue existed.
     """
-    return call_if_used(db, "drop_queue", name, lambda result: result is not None, force=force)
+    return call_if_queue_exists(
+        db, "drop_queue", name, lambda result: result is not None, force=force
+    )

@@ -22,4 +22,4 @@ def adopt(db: object) -> Awaitable[None] | None:
     Args:
         db: The connection or session to use. With an async connection, await the result.
     """
-    return drivers.run(db, "SELECT jobq.adopt()::text", [], lambda rows: None)
+    return drivers.run_query(db, "SELECT jobq.adopt()::text", [], lambda rows: None)

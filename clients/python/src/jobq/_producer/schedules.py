@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any
 
 from .._db import drivers
-from .._db.drivers import Rows, Steps
+from .._db.drivers import QueryPlan, Rows
 from .._literals import Missed, Overlap, ScheduleState
-from .calls import from_row, iterate, read_row, select_list, sync_or_async, sync_or_async_iterator
-from .producer import as_text
+from .calls import from_row, paginate, parse_row, select_list, sync_or_async, sync_or_async_iterator
+from .producer import to_sql_param
 
-PAGE = 1000  # schedules in one query
+PAGE_SIZE = 1000  # schedules in one query
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +68,9 @@ class ScheduleInfo:
     """Why the schedule is broken or failed to enqueue a job."""
 
 
-def schedule_in_place(name: str, queue: str, define: Callable[[str], Steps[Rows]]) -> Steps[Rows]:
+def schedule_in_same_queue(
+    name: str, queue: str, save: Callable[[str], QueryPlan[Rows]]
+) -> QueryPlan[Rows]:
     """Creates or updates a schedule, but never moves it. `define` takes the conflict policy.
 
     If a concurrent call creates the schedule first, "keep" returns NULL and the second lookup finds
@@ -82,8 +84,8 @@ def schedule_in_place(name: str, queue: str, define: Callable[[str], Steps[Rows]
                     f' job in queue "{queue}" as well, give each schedule a distinct name. To move'
                     f' the schedule, pass name "{name}".'
                 )
-            return (yield from define("replace"))
-        rows = yield from define(on_conflict)
+            return (yield from save("replace"))
+        rows = yield from save(on_conflict)
         if rows[0][0] is not None:
             break
     return rows
@@ -99,21 +101,21 @@ def list_schedules(
         db: The connection or session to use. With an async connection, iterate with `async for`.
         queue: Only list this queue's schedules. Defaults to all queues.
     """
-    values = [] if queue is None else [as_text("queue", queue, "text")]
-    in_queue = "" if queue is None else "AND queue = {}"
+    values = [] if queue is None else [to_sql_param("queue", queue, "text")]
+    queue_filter = "" if queue is None else "AND queue = {}"
     # The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
     sql = (
         f"SELECT to_json(s)::text FROM (SELECT {select_list(ScheduleInfo.__annotations__)}"
-        f" FROM jobq.schedules WHERE name > {{}} {in_queue} LIMIT {PAGE}) s"
+        f" FROM jobq.schedules WHERE name > {{}} {queue_filter} LIMIT {PAGE_SIZE}) s"
         " ORDER BY name"
     )
 
-    def page(after: str | None) -> Steps[tuple[list[ScheduleInfo], str | None]]:
+    def fetch_page(after: str | None) -> QueryPlan[tuple[list[ScheduleInfo], str | None]]:
         rows = yield sql, [after or "", *values]
-        schedules = [from_row(ScheduleInfo, read_row(row)) for (row,) in rows]
-        return schedules, schedules[-1].name if len(schedules) == PAGE else None
+        schedules = [from_row(ScheduleInfo, parse_row(row)) for (row,) in rows]
+        return schedules, schedules[-1].name if len(schedules) == PAGE_SIZE else None
 
-    return iterate(db, page)
+    return paginate(db, fetch_page)
 
 
 @sync_or_async
@@ -128,4 +130,6 @@ def unschedule(db: object, name: str) -> bool | Awaitable[bool]:
         Whether a schedule with this name existed and was visible to your role.
     """
     sql = "SELECT jobq.unschedule({})::text"
-    return drivers.run(db, sql, [as_text("name", name, "text")], lambda rows: rows[0][0] == "true")
+    return drivers.run_query(
+        db, sql, [to_sql_param("name", name, "text")], lambda rows: rows[0][0] == "true"
+    )

@@ -15,28 +15,30 @@ from typing import Any, get_args
 
 from .._checks import check_url
 from .._db.connection import Url
-from .._db.shared_query import Row, ask
+from .._db.shared_query import Row, poll_shared
 from .._literals import EventName, QueueEvent
 
 MAX_EVENTS = 100_000  # the most that jobq.events returns
 # What a queue with the events {all} reports.
-_ALL = get_args(QueueEvent)
-_KNOWN = get_args(EventName)
+_QUEUE_EVENTS = get_args(QueueEvent)
+_EVENT_NAMES = get_args(EventName)
 
-_REQUESTS = "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (queue, start_after, n)"
+_UNNEST_REQUESTS_SQL = (
+    "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (queue, start_after, n)"
+)
 
 # After position 0 the first row is "lost", so there is a position even if there is no event.
-_START = f"""
+_START_POSITION_SQL = f"""
 SELECT array_to_json(q.events), q.alert_dead, coalesce(e.max, f.start_after), e.count
-FROM {_REQUESTS} LEFT JOIN jobq.queues q USING (queue),
+FROM {_UNNEST_REQUESTS_SQL} LEFT JOIN jobq.queues q USING (queue),
   LATERAL (SELECT max(position), count(*) FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS})) e
 ORDER BY f.n
 """
-_READ = f"""
+_READ_EVENTS_SQL = f"""
 SELECT (SELECT json_agg(
     json_build_array(e, extract(epoch FROM e.delay), extract(epoch FROM e.duration)))
   FROM jobq.events(f.start_after, f.queue, {MAX_EVENTS}) e)
-FROM {_REQUESTS}
+FROM {_UNNEST_REQUESTS_SQL}
 ORDER BY f.n
 """
 
@@ -88,37 +90,46 @@ class Subscription:
         self._url = url
         self._queue = queue
         self._position = position
-        self._wanted = wanted
+        self._event_filter = wanted
 
     def __iter__(self) -> Iterator[Event]:
         while True:
-            yield from self._events(ask(self._url, _READ, self._queue, self._position).result())
+            yield from self._parse_events(
+                poll_shared(self._url, _READ_EVENTS_SQL, self._queue, self._position).result()
+            )
 
     async def __aiter__(self) -> AsyncIterator[Event]:
         while True:
-            page = await asyncio.wrap_future(ask(self._url, _READ, self._queue, self._position))
-            for event in self._events(page):
+            page = await asyncio.wrap_future(
+                poll_shared(self._url, _READ_EVENTS_SQL, self._queue, self._position)
+            )
+            for event in self._parse_events(page):
                 yield event
 
-    def _events(self, page: Row) -> Iterator[Event]:
+    def _parse_events(self, page: Row) -> Iterator[Event]:
         for row, *spans in json.loads(page[0] or "[]"):
             self._position = row["position"]
-            if self._wanted is None or row["event"] in ("lost", *self._wanted):
+            if self._event_filter is None or row["event"] in ("lost", *self._event_filter):
                 row["at"] = datetime.datetime.fromisoformat(row["at"])
                 for name, seconds in zip(("delay", "duration"), spans, strict=True):
                     row[name] = None if seconds is None else datetime.timedelta(seconds=seconds)
                 yield Event(**{field.name: row[field.name] for field in dataclasses.fields(Event)})
 
 
-def _check_reported(queue: str, wanted: Collection[str], chosen: list[str], alerts: bool) -> None:
+def _check_events_enabled(
+    queue: str, event_filter: Collection[str], configured: list[str], alerts: bool
+) -> None:
     """Raises an error unless the queue reports the wanted events, or any event if none is named."""
-    reported = [*(_ALL if "all" in chosen else chosen), *(["dead_alert"] if alerts else [])]
-    missing = [name for name in wanted if name not in ("lost", *reported)]
-    if reported and not missing:
+    enabled = [
+        *(_QUEUE_EVENTS if "all" in configured else configured),
+        *(["dead_alert"] if alerts else []),
+    ]
+    missing = [name for name in event_filter if name not in ("lost", *enabled)]
+    if enabled and not missing:
         return
     settings = [repr(queue)]
-    if added := [name for name in missing if name in _ALL] if missing else ["all"]:
-        settings.append(f"events={chosen + added}")
+    if added := [name for name in missing if name in _QUEUE_EVENTS] if missing else ["all"]:
+        settings.append(f"events={configured + added}")
     if "dead_alert" in missing:
         settings.append("alert_dead=1")
     raise ValueError(
@@ -146,17 +157,24 @@ def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = No
         A stream of `Event` objects, for `for` or `async for`.
     """
     check_url(url)
-    wanted = None if events is None else tuple(events)
-    if wanted is not None and not (wanted and all(name in _KNOWN for name in wanted)):
+    event_filter = None if events is None else tuple(events)
+    if event_filter is not None and not (
+        event_filter and all(name in _EVENT_NAMES for name in event_filter)
+    ):
         raise ValueError(
-            f"events must be a non-empty list of event names ({', '.join(_KNOWN)}), not {events!r}"
+            f"events must be a non-empty list of event names ({', '.join(_EVENT_NAMES)}),"
+            f" not {events!r}"
         )
     if not isinstance(queue, str):
         raise TypeError(f"queue must be a str, not {queue!r}")
     position = 0
     while True:  # the server can keep more events than one call returns
-        chosen, alert, last, count = ask(url, _START, queue, position).result()
-        _check_reported(queue, wanted or (), json.loads(chosen or "[]"), alert is not None)
+        configured, alert, last, count = poll_shared(
+            url, _START_POSITION_SQL, queue, position
+        ).result()
+        _check_events_enabled(
+            queue, event_filter or (), json.loads(configured or "[]"), alert is not None
+        )
         position = int(last or 0)
         if int(count or 0) < MAX_EVENTS:
-            return Subscription(url, queue, position, wanted)
+            return Subscription(url, queue, position, event_filter)

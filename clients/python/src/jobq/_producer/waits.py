@@ -19,13 +19,13 @@ from .._db.connection import Rows
 from .._text import Interval
 from ..errors import Child, ChildFailed
 from .actions import Action
-from .names import Names
 from .producer import Time
-from .queues import add_queue
-from .run import Answer, BaseDefinition, Run, WithoutServer
+from .queues import ensure_queue
+from .run import BaseDefinition, InMemoryWriter, JobRun, PendingResponse
+from .step_names import UsedNames
 
 T = TypeVar("T")
-Wait = Generator[Answer, Rows, T]
+WaitPlan = Generator[PendingResponse, Rows, T]
 
 SUSPENDED_MESSAGE = (
     "the job is suspended until its signal arrives or its child jobs finish. If you catch this"
@@ -33,83 +33,87 @@ SUSPENDED_MESSAGE = (
 )
 
 
-def _end_if_suspended(run: Run, status: str | None) -> None:
+def _raise_if_suspended(run: JobRun, status: str | None) -> None:
     if status in ("suspended", "cancelled"):
-        if run.transaction is None:
-            run.gone = True
+        if run.call_in_tx is None:
+            run.lease_gone = True
         else:
             run.suspended = True
         raise asyncio.CancelledError(SUSPENDED_MESSAGE if status == "suspended" else status)
 
 
 def for_signal(
-    run: Run,
-    used: Names,
+    run: JobRun,
+    used_names: UsedNames,
     name: str,
     timeout: Interval | None,
     run_at: Time | None,
     any_of: list[str] | None,
-) -> Wait[Any]:
-    if isinstance(run.server, WithoutServer):
-        return run.server.signal(name, any_of)
-    wait = used.next_wait(name)
-    limit = None if timeout is None else _text.interval(timeout)
-    end = None if run_at is None else _text.timestamp(run_at)
-    names = _text.array([name] if any_of is None else any_of)
-    ((_, status, text),) = yield run.call(Action.SUSPEND, wait, limit, end, names)
-    _end_if_suspended(run, status)
-    used.answered.add(wait)
+) -> WaitPlan[Any]:
+    if isinstance(run.writer, InMemoryWriter):
+        return run.writer.take_signal(name, any_of)
+    wait = used_names.next_wait_name(name)
+    timeout_text = None if timeout is None else _text.interval(timeout)
+    run_at_text = None if run_at is None else _text.timestamp(run_at)
+    names = _text.array_literal([name] if any_of is None else any_of)
+    ((_, status, text),) = yield run.call(Action.SUSPEND, wait, timeout_text, run_at_text, names)
+    _raise_if_suspended(run, status)
+    used_names.finished_waits.add(wait)
     if text is None:  # the time is over
         return None
-    sent = json.loads(text)
-    if sent["payload"] is None:
-        sent["payload"] = True
-    return sent["payload"] if any_of is None else sent
+    received = json.loads(text)
+    if received["payload"] is None:
+        received["payload"] = True
+    return received["payload"] if any_of is None else received
 
 
 def for_child(
-    run: Run, step: str, child: BaseDefinition[Any], payload: Any, options: dict[str, Any]
-) -> Wait[Any]:
+    run: JobRun, step: str, child: BaseDefinition[Any], payload: Any, options: dict[str, Any]
+) -> WaitPlan[Any]:
     return (yield from for_children(run, step, child, [payload], options))[0]
 
 
 def for_children(
-    run: Run, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
-) -> Wait[list[Any]]:
+    run: JobRun, step: str, child: BaseDefinition[Any], payloads: list[Any], options: dict[str, Any]
+) -> WaitPlan[list[Any]]:
     queue = options.get("queue", child.queue)
-    if isinstance(run.server, WithoutServer):
-        with child.as_children(payloads, options, in_middleware=False):  # this checks the options
-            return _results(child, [_perform(child, payload, run.server) for payload in payloads])
+    if isinstance(run.writer, InMemoryWriter):
+        with child.serialize_children(
+            payloads, options, in_middleware=False
+        ):  # this checks the options
+            return _child_results(
+                child, [_perform_child(child, payload, run.writer) for payload in payloads]
+            )
     if step in (run.steps or {}):
-        status, text = yield from _await(run, step, "[]", child, queue)
+        status, text = yield from _await_children(run, step, "[]", child, queue)
     elif not payloads:
         return []
     else:
-        with child.as_children(payloads, options) as jobs:
-            status, text = yield from _await(run, step, jobs, child, queue)
-    _end_if_suspended(run, status)
-    return _results(child, [Child(*row) for row in json.loads(text or "[]")])
+        with child.serialize_children(payloads, options) as jobs:
+            status, text = yield from _await_children(run, step, jobs, child, queue)
+    _raise_if_suspended(run, status)
+    return _child_results(child, [Child(*row) for row in json.loads(text or "[]")])
 
 
-def _await(
-    run: Run, step: str, jobs: str, child: BaseDefinition[Any], queue: str
-) -> Wait[tuple[str | None, ...]]:
+def _await_children(
+    run: JobRun, step: str, jobs: str, child: BaseDefinition[Any], queue: str
+) -> WaitPlan[tuple[str | None, ...]]:
     ((_, status, children),) = yield run.call(Action.AWAIT, step, jobs, queue)
     if status is None:
-        statement = next(add_queue(queue, **child.queue_options))
+        statement = next(ensure_queue(queue, **child.queue_options))
         assert isinstance(statement, tuple)
-        yield run.call(Action.QUERY, drivers.numbered(statement[0], "$#"), *statement[1])
+        yield run.call(Action.QUERY, drivers.format_placeholders(statement[0], "$#"), *statement[1])
         ((_, status, children),) = yield run.call(Action.AWAIT, step, jobs, queue)
     return status, children
 
 
-def _results(child: BaseDefinition[Any], children: list[Child]) -> list[Any]:
-    if any(one.state != "completed" for one in children):
+def _child_results(child: BaseDefinition[Any], children: list[Child]) -> list[Any]:
+    if any(item.state != "completed" for item in children):
         raise ChildFailed(child.name, children)
-    return [one.result for one in children]
+    return [item.result for item in children]
 
 
-def _perform(child: BaseDefinition[Any], payload: Any, server: WithoutServer) -> Child:
+def _perform_child(child: BaseDefinition[Any], payload: Any, server: InMemoryWriter) -> Child:
     """Runs a child for `perform`, with one attempt. The parent may be in an event loop."""
 
     async def finish(call: Any) -> Any:

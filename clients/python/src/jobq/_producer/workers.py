@@ -10,7 +10,7 @@ from collections.abc import Awaitable
 from .._db import drivers
 from .._literals import WorkerState
 from .calls import from_row, sync_or_async
-from .producer import as_text
+from .producer import to_sql_param
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,12 +53,12 @@ def list_workers(
         db: The connection or session to use. With an async connection, await the result.
         queue: Only list this queue's workers. Defaults to all queues that your role can monitor.
     """
-    values = [] if queue is None else [as_text("queue", queue, "text")]
-    in_queue = "" if queue is None else "WHERE queue = {}"
+    values = [] if queue is None else [to_sql_param("queue", queue, "text")]
+    queue_filter = "" if queue is None else "WHERE queue = {}"
     sql = (
         "SELECT to_json(w)::text FROM (SELECT worker AS name, * FROM jobq.workers) w"
-        f" {in_queue} ORDER BY name, queue"
+        f" {queue_filter} ORDER BY name, queue"
     )
-    return drivers.run(
+    return drivers.run_query(
         db, sql, values, lambda rows: [from_row(WorkerInfo, json.loads(row)) for (row,) in rows]
     )

@@ -7,11 +7,11 @@ from typing import Any
 
 from .. import _text
 from .._producer.outcome import Fail
-from .._producer.run import Run
+from .._producer.run import JobRun
 from ..errors import Discard, RetryIn, raise_if_outcome
 
 
-def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
+def plan_retry(run: JobRun, error: BaseException, text: str) -> Fail:
     """Returns the failure to report for this error and its text. Never raises.
 
     The server checks the syntax and range of the delay. Without one, it uses the queue's backoff.
@@ -22,7 +22,7 @@ def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
         return Fail(text, error.delay)
     backoff = run.definition.backoff
     # After a timeout, the server expires the lease at the deadline, with the queue's backoff.
-    if backoff is None or run.reason == "timeout":
+    if backoff is None or run.abort_reason == "timeout":
         return Fail(text)
     try:
         delay: Any = backoff(run.attempt, error)
@@ -41,7 +41,7 @@ def with_backoff(run: Run, error: BaseException, text: str) -> Fail:
         return Fail(text)
 
 
-def log_refused_delay(run: Run, error: Exception) -> None:
+def log_invalid_retry_delay(run: JobRun, error: Exception) -> None:
     """Logs that the server refused a retry delay with this error."""
     run.log(
         logging.ERROR,

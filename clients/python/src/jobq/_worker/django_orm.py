@@ -34,7 +34,7 @@ def in_use() -> bool:
     return settings is not None and bool(settings.configured)
 
 
-def _close() -> None:
+def _close_connections() -> None:
     """Closes this thread's connections. Ignores errors, which must not change a job's outcome."""
     if in_use():
         from django.db import connections
@@ -47,7 +47,7 @@ def _close() -> None:
 def close_in_loop() -> None:
     """Closes the connections that a coroutine has opened itself, where Django allows that."""
     if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
-        _close()
+        _close_connections()
 
 
 def call_isolated(function: Callable[[], T]) -> T:
@@ -62,7 +62,7 @@ def _call_and_close(function: Callable[[], T]) -> T:
     try:
         return function()
     finally:
-        _close()
+        _close_connections()
 
 
 class ClosingExecutor(ThreadPoolExecutor):
@@ -76,7 +76,7 @@ class ClosingExecutor(ThreadPoolExecutor):
 
 
 @contextlib.asynccontextmanager
-async def own_thread() -> AsyncIterator[None]:
+async def dedicated_thread() -> AsyncIterator[None]:
     """Gives the queries of an `async def` a thread and connections of their own, as under ASGI."""
     if not in_use():
         yield
@@ -89,20 +89,20 @@ async def own_thread() -> AsyncIterator[None]:
         finally:
             close_in_loop()
             # If an abort cancelled this call, the pool would never get its connection back.
-            await asyncio.shield(sync_to_async(_close)())
+            await asyncio.shield(sync_to_async(_close_connections)())
 
 
-def with_connections_of_caller(function: Callable[[], T]) -> T:
+def call_with_shared_connections(function: Callable[[], T]) -> T:
     """Calls the function in a new thread that shares the connections of this one. For tests."""
     from django.db import connections
 
     wrappers = connections.all()
 
     def call() -> T:
-        with contextlib.ExitStack() as at_end:
+        with contextlib.ExitStack() as cleanup:
             for wrapper in wrappers:
                 wrapper.inc_thread_sharing()
-                at_end.callback(wrapper.dec_thread_sharing)
+                cleanup.callback(wrapper.dec_thread_sharing)
                 connections[wrapper.alias] = wrapper
             return function()
 

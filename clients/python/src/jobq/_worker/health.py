@@ -19,18 +19,18 @@ async def serve_health(
     if port is None:
         return None
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_request(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             request = await reader.readuntil(b"\r\n\r\n")
             state = health()
-            good = state["healthy"] or request.partition(b" HTTP/")[0].endswith(b"/live")
+            ok = state["healthy"] or request.partition(b" HTTP/")[0].endswith(b"/live")
             body = json.dumps(state).encode()
             writer.write(
                 b"HTTP/1.1 %s\r\nContent-Type: application/json\r\nConnection: close\r\n"
                 b"Content-Length: %d\r\n\r\n%s"
-                % (b"200 OK" if good else b"503 Service Unavailable", len(body), body)
+                % (b"200 OK" if ok else b"503 Service Unavailable", len(body), body)
             )
             await writer.drain()
         writer.close()
 
-    return await asyncio.start_server(answer, port=port)
+    return await asyncio.start_server(handle_request, port=port)

@@ -18,11 +18,11 @@ from .._producer.middleware import JobMiddleware
 
 # In the environment, the process that must start no worker: a child, and during its imports also
 # each process that it starts. A thread of those imports can come to its worker after their end.
-NO_WORKER = "JOBQ_NO_WORKER"
-MAIN = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
+NO_WORKER_ENV_VAR = "JOBQ_NO_WORKER"
+CHILD_MAIN_MODULE = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
 
 
-class Imports:
+class ChildImports:
     """Is made in the worker and loaded in a child. Raises ValueError for what has no name."""
 
     def __init__(
@@ -32,70 +32,75 @@ class Imports:
         around_job: Iterable[JobMiddleware],
     ) -> None:
         # For the commands: functions that a child calls before and after it imports the jobs.
-        self.before: Callable[[], None] | None = None
-        self.after: Callable[[], None] | None = None
+        self.before_imports: Callable[[], None] | None = None
+        self.after_imports: Callable[[], None] | None = None
         main = sys.modules["__main__"]
         self._main_name: str | None = getattr(main.__spec__, "name", None)
         self._main_path: str | None = getattr(main, "__file__", None)
-        self._arguments = sys.argv
+        self._argv = sys.argv
         self._modules = [module.__name__ for module in modules]
-        self._origins = {
-            key: pickle.dumps(one.origin or _origin(one, [*modules, main]))
-            for key, one in definitions.items()
+        self._loaders = {
+            key: pickle.dumps(definition.loader or _make_loader(definition, [*modules, main]))
+            for key, definition in definitions.items()
         }
-        self._around_job = [_pickled(middleware) for middleware in around_job]
+        self._around_job = [_pickle_middleware(middleware) for middleware in around_job]
 
     def load(self) -> Definitions:
         """Imports the application. Returns its jobs, inside the middleware of the worker."""
-        sys.argv = self._arguments
-        os.environ[NO_WORKER] = "all"
+        sys.argv = self._argv
+        os.environ[NO_WORKER_ENV_VAR] = "all"
         try:
             self._import_main()
-            if self.before is not None:
-                self.before()
+            if self.before_imports is not None:
+                self.before_imports()
             for name in self._modules:
                 importlib.import_module(name)
             around = [pickle.loads(middleware) for middleware in self._around_job]
-            if self.after is not None:
-                self.after()
-            return {key: pickle.loads(one)().inside(around) for key, one in self._origins.items()}
+            if self.after_imports is not None:
+                self.after_imports()
+            return {
+                key: pickle.loads(loader)().with_middleware(around)
+                for key, loader in self._loaders.items()
+            }
         finally:
-            os.environ[NO_WORKER] = str(os.getpid())
+            os.environ[NO_WORKER_ENV_VAR] = str(os.getpid())
 
     def _import_main(self) -> None:
         """The `__main__` of a package is left out, because it usually has no guard."""
         if self._main_name is not None and self._main_name.split(".")[-1] != "__main__":
-            values = runpy.run_module(self._main_name, run_name=MAIN, alter_sys=True)
+            values = runpy.run_module(self._main_name, run_name=CHILD_MAIN_MODULE, alter_sys=True)
         elif self._main_name is None and os.path.isfile(self._main_path or ""):
-            values = runpy.run_path(self._main_path or "", run_name=MAIN)
+            values = runpy.run_path(self._main_path or "", run_name=CHILD_MAIN_MODULE)
         else:
             return
-        sys.modules["__main__"] = sys.modules[MAIN] = main = types.ModuleType(MAIN)
+        sys.modules["__main__"] = sys.modules[CHILD_MAIN_MODULE] = main = types.ModuleType(
+            CHILD_MAIN_MODULE
+        )
         vars(main).update(values)
 
 
-def refuse_in_child() -> None:
+def check_not_in_child() -> None:
     """Otherwise each child would start a worker with children of its own."""
-    if os.environ.get(NO_WORKER) in ("all", str(os.getpid())):
+    if os.environ.get(NO_WORKER_ENV_VAR) in ("all", str(os.getpid())):
         raise RuntimeError(
             "cannot start a worker inside a handler process: guard the call with if __name__ =="
             ' "__main__"'
         )
 
 
-def _origin(one: Definition[Any], modules: list[types.ModuleType]) -> Callable[[], Any]:
-    own = sys.modules.get(getattr(one.function, "__module__", ""))
-    for module in filter(None, [own, *modules]):
+def _make_loader(definition: Definition[Any], modules: list[types.ModuleType]) -> Callable[[], Any]:
+    defining_module = sys.modules.get(getattr(definition.function, "__module__", ""))
+    for module in filter(None, [defining_module, *modules]):
         for name, value in list(vars(module).items()):
-            if value is one:
-                return functools.partial(_find, module.__name__, name)
+            if value is definition:
+                return functools.partial(_import_definition, module.__name__, name)
     raise ValueError(
-        f'handler processes cannot import job "{one.name}": define it at the top level of a'
+        f'handler processes cannot import job "{definition.name}": define it at the top level of a'
         " module, and add that module to the worker's jobs"
     )
 
 
-def _find(module: str, name: str) -> Any:
+def _import_definition(module: str, name: str) -> Any:
     found = getattr(importlib.import_module(module), name, None)
     if not isinstance(found, Definition):
         raise ImportError(
@@ -105,7 +110,7 @@ def _find(module: str, name: str) -> Any:
     return found
 
 
-def _pickled(middleware: JobMiddleware) -> bytes:
+def _pickle_middleware(middleware: JobMiddleware) -> bytes:
     try:
         return pickle.dumps(middleware)
     except (pickle.PicklingError, AttributeError, TypeError) as error:

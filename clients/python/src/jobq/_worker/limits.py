@@ -13,14 +13,14 @@ def resident_bytes() -> int:
     import resource  # Windows lacks it, but must be able to import jobq.testing
 
     try:
-        with open("/proc/self/statm") as numbers:
-            return int(numbers.read().split()[1]) * resource.getpagesize()
+        with open("/proc/self/statm") as statm:
+            return int(statm.read().split()[1]) * resource.getpagesize()
     except OSError:
-        most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return most if sys.platform == "darwin" else most * 1024
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024
 
 
-class Limits:
+class WorkerLimits:
     """Belongs to the thread of the claims. A worker at a limit lets its jobs end, and stops."""
 
     def __init__(self, until_empty: bool, max_jobs: int | None, max_memory: int | None) -> None:
@@ -28,19 +28,19 @@ class Limits:
             raise ValueError("max_jobs and max_memory must be at least 1")
         self.until_empty = until_empty
         self.max_jobs = max_jobs or sys.maxsize
-        self.taken = 0  # jobs that were claimed, and have a handler
-        self.reached: str | None = None  # why the worker takes no more jobs
+        self.claimed_jobs = 0  # jobs that were claimed, and have a handler
+        self.stop_reason: str | None = None  # why the worker takes no more jobs
         self._max_memory = max_memory
 
-    def allow_claim(self) -> bool:
-        if self.taken >= self.max_jobs:
-            self.reach(f"reached the limit of {self.taken} jobs")
+    def can_claim(self) -> bool:
+        if self.claimed_jobs >= self.max_jobs:
+            self.mark_reached(f"reached the limit of {self.claimed_jobs} jobs")
         # A worker that is too large from its start still runs a job, so that the queue moves.
-        elif self._max_memory and self.taken and resident_bytes() > self._max_memory:
-            self.reach(f"memory usage exceeds the limit of {self._max_memory} bytes")
-        return self.reached is None
+        elif self._max_memory and self.claimed_jobs and resident_bytes() > self._max_memory:
+            self.mark_reached(f"memory usage exceeds the limit of {self._max_memory} bytes")
+        return self.stop_reason is None
 
-    def reach(self, why: str) -> None:
-        if self.reached is None:
-            self.reached = why
-            log.info("the worker is no longer claiming jobs: %s", why)
+    def mark_reached(self, reason: str) -> None:
+        if self.stop_reason is None:
+            self.stop_reason = reason
+            log.info("the worker is no longer claiming jobs: %s", reason)

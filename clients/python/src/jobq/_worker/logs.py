@@ -3,7 +3,7 @@
 import logging
 
 
-def show_logs() -> None:
+def configure_default_logging() -> None:
     """Prints the worker's messages unless the application, already imported, handles them.
 
     The root logger is left alone, because a handler there would turn the application's

@@ -8,23 +8,25 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._db.connection import Connection, Rows
-from .._producer.actions import Action, statement_of
-from .._producer.run import Run
+from .._producer.actions import Action, build_statement
+from .._producer.run import JobRun
 
-DEADLINE = 30  # seconds for a response
-OUTCOMES = frozenset({Action.COMPLETE, Action.FAIL, Action.RELEASE, Action.RELEASE_UNKNOWN})
+RESPONSE_TIMEOUT = 30  # seconds for a response
+OUTCOME_ACTIONS = frozenset(
+    {Action.COMPLETE, Action.FAIL, Action.RELEASE, Action.RELEASE_UNHANDLED}
+)
 
 # Nearly every job needs this statement, so it has a cheaper format than the others. It returns a
 # JSON array of [position, status] for the jobs that need attention, or null.
-_COMPLETE = "SELECT jobq._complete_many($1, $2, $3, $4)"
+_COMPLETE_SQL = "SELECT jobq._complete_many($1, $2, $3, $4)"
 
 
 class Operation:
     reply: concurrent.futures.Future[Rows] | None = None  # if a handler waits for the response
     lines: Sequence[str] = ()  # of a note, in case it has to be split
-    interruptions = 0
+    transient_failures = 0
 
-    def __init__(self, action: Action, run: Run, values: tuple[Any, ...]) -> None:
+    def __init__(self, action: Action, run: JobRun, values: tuple[Any, ...]) -> None:
         self.action = action
         self.run = run
         self.values = values
@@ -35,11 +37,11 @@ def query_batch(
 ) -> Rows:
     """Runs a statement with a lock timeout in milliseconds."""
     # The server evaluates the condition first. The connection prepares statements with this prefix.
-    limited = (
+    with_lock_timeout = (
         f"SELECT * FROM ({sql}) limited"
         f" WHERE (SELECT set_config('lock_timeout', ${len(values) + 1}, true)) <> ''"
     )
-    return connection.query(limited, *values, str(lock_timeout), timeout=DEADLINE)
+    return connection.query(with_lock_timeout, *values, str(lock_timeout), timeout=RESPONSE_TIMEOUT)
 
 
 def send_batch(connection: Connection, batch: list[Operation], lock_timeout: int) -> Rows:
@@ -49,7 +51,7 @@ def send_batch(connection: Connection, batch: list[Operation], lock_timeout: int
         return []
     if action is Action.COMPLETE:
         return _complete(connection, batch, lock_timeout)
-    sql, values = statement_of(action, [(op.run.id, op.run.token, *op.values) for op in batch])
+    sql, values = build_statement(action, [(op.run.id, op.run.token, *op.values) for op in batch])
     return query_batch(connection, sql, values, lock_timeout)
 
 
@@ -58,7 +60,9 @@ def _complete(connection: Connection, batch: list[Operation], lock_timeout: int)
     tokens = "{" + ",".join([op.run.token for op in batch]) + "}"
     results = [op.values[0] for op in batch]
     text = "[" + ",".join([result or "null" for result in results]) + "]" if any(results) else None
-    rows = connection.query(_COMPLETE, ids, tokens, text, str(lock_timeout), timeout=DEADLINE)
+    rows = connection.query(
+        _COMPLETE_SQL, ids, tokens, text, str(lock_timeout), timeout=RESPONSE_TIMEOUT
+    )
     if rows[0][0] is None:
         return []
     return [(str(position), status, None) for position, status in json.loads(rows[0][0])]

@@ -10,97 +10,103 @@ import time
 from collections.abc import Callable, Hashable
 
 from .._producer.actions import Action
-from .._producer.run import Run
+from .._producer.run import JobRun
 from .operations import Operation
 
-FIRST_WAIT = 250  # milliseconds for a lock, when something is sent for the first time
-NO_WAIT = 1
-FIRST_TRY = 0  # leaves the choice to `lock_timeout`
+INITIAL_LOCK_TIMEOUT = 250  # milliseconds for a lock, when something is sent for the first time
+MIN_LOCK_TIMEOUT = 1
+AUTO_LOCK_TIMEOUT = 0  # leaves the choice to `lock_timeout`
 
 
-def lease_of(run: Run) -> Hashable:
+def lease_key(run: JobRun) -> Hashable:
     """The same for all jobs whose results must keep their order."""
     return run.id if run.group_key is None else (run.token, run.group_key)
 
 
-class Tries:
+class PostponedLease:
     """What is postponed under one key, and when to try it again."""
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
-        self.round = self.patient_round = 1
-        self.plan()
+        self.round = self.next_blocking_round = 1
+        self.schedule_retry()
 
-    def plan(self) -> None:
-        self.due = time.monotonic() + min(0.1 * self.round, 1)
+    def schedule_retry(self) -> None:
+        self.retry_at = time.monotonic() + min(0.1 * self.round, 1)
 
 
-class Postponed:
+class PostponedOperations:
     """Belongs to the thread of the results. Other threads only read `count`."""
 
     def __init__(self) -> None:
         self.count = 0
-        self.locked_at = float("-inf")  # when a call has last met a lock
-        self._leases: dict[Hashable, Tries] = {}
-        self._patient_at = 0.0
+        self.last_lock_conflict_at = float("-inf")  # when a call has last met a lock
+        self._leases: dict[Hashable, PostponedLease] = {}
+        self._next_blocking_at = 0.0
 
-    def lock_timeout(self, wait: int) -> int:
+    def lock_timeout(self, requested: int) -> int:
         """How long the next call waits for a lock.
 
         One transaction can lock many jobs, so first tries do not wait for a second after a call
         has met a lock.
         """
-        if wait != FIRST_TRY:
-            return wait
-        return NO_WAIT if time.monotonic() - self.locked_at < 1 else FIRST_WAIT
+        if requested != AUTO_LOCK_TIMEOUT:
+            return requested
+        return (
+            MIN_LOCK_TIMEOUT
+            if time.monotonic() - self.last_lock_conflict_at < 1
+            else INITIAL_LOCK_TIMEOUT
+        )
 
     def add(self, operation: Operation) -> None:
-        self._leases.setdefault(lease_of(operation.run), Tries()).operations.append(operation)
+        self._leases.setdefault(lease_key(operation.run), PostponedLease()).operations.append(
+            operation
+        )
         self.count += 1
 
-    def has(self, run: Run) -> bool:
+    def has(self, run: JobRun) -> bool:
         """Whether any operation of the job's lease is postponed."""
-        tries = self._leases.get(lease_of(run))
-        return tries is not None and bool(tries.operations)
+        lease = self._leases.get(lease_key(run))
+        return lease is not None and bool(lease.operations)
 
-    def take_notes(self, run: Run) -> list[Operation]:
+    def take_updates(self, run: JobRun) -> list[Operation]:
         """Removes the job's postponed log lines and costs, and returns those operations."""
-        if (tries := self._leases.get(lease_of(run))) is None:
+        if (lease := self._leases.get(lease_key(run))) is None:
             return []
-        notes = [op for op in tries.operations if op.run is run and op.action is Action.NOTE]
-        tries.operations = [op for op in tries.operations if op not in notes]
-        self.count -= len(notes)
-        if not tries.operations:
-            del self._leases[lease_of(run)]
-        return notes
+        updates = [op for op in lease.operations if op.run is run and op.action is Action.UPDATE]
+        lease.operations = [op for op in lease.operations if op not in updates]
+        self.count -= len(updates)
+        if not lease.operations:
+            del self._leases[lease_key(run)]
+        return updates
 
-    def pause(self) -> float:
+    def time_until_due(self) -> float:
         """The seconds until `resend` has something to do."""
         if not self._leases:
             return math.inf
-        return max(min(tries.due for tries in self._leases.values()) - time.monotonic(), 0)
+        return max(min(lease.retry_at for lease in self._leases.values()) - time.monotonic(), 0)
 
-    def resend(self, send: Callable[[list[Operation], int], object]) -> None:
+    def retry(self, send: Callable[[list[Operation], int], object]) -> None:
         """Passes one due lease's operations to `send`, which can postpone them again.
 
         Most tries do not wait for a lock. But short transactions can keep a job locked all the
         time, so the rounds 1, 2, 4 and so on are patient. However many jobs are locked, patient
         tries take at most a fifth of the time.
         """
-        key, tries = min(self._leases.items(), key=lambda pair: pair[1].due)
+        key, lease = min(self._leases.items(), key=lambda pair: pair[1].retry_at)
         start = time.monotonic()
-        if start < tries.due:
+        if start < lease.retry_at:
             return
-        operations, tries.operations = tries.operations, []
+        operations, lease.operations = lease.operations, []
         self.count -= len(operations)
-        if tries.round < tries.patient_round or start < self._patient_at:
-            send(operations, NO_WAIT)
+        if lease.round < lease.next_blocking_round or start < self._next_blocking_at:
+            send(operations, MIN_LOCK_TIMEOUT)
         else:
-            tries.patient_round = 2 * tries.round
-            wait = min(125 * tries.round, 5000)
-            send(operations, wait)
-            self._patient_at = start + 5 * min(time.monotonic() - start, wait / 1000)
-        tries.round += 1
-        tries.plan()
-        if not tries.operations:
+            lease.next_blocking_round = 2 * lease.round
+            lock_timeout = min(125 * lease.round, 5000)
+            send(operations, lock_timeout)
+            self._next_blocking_at = start + 5 * min(time.monotonic() - start, lock_timeout / 1000)
+        lease.round += 1
+        lease.schedule_retry()
+        if not lease.operations:
             del self._leases[key]

@@ -29,50 +29,50 @@ from typing import Any
 from .._db.connection import Rows
 from .._producer.handlers import Definitions
 from .._producer.outcome import COMMITTED, Outcome, Release
-from .._producer.run import Run
+from .._producer.run import JobRun
 from . import child
-from .imports import Imports
-from .runner import of_error
+from .imports import ChildImports
+from .runner import outcome_from_error
 
-KILL_AFTER = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
-EXIT_WITHIN = 3.0  # seconds that an idle child has for the functions of atexit
-LOOK_AGAIN = 0.05  # seconds
+KILL_GRACE = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
+EXIT_TIMEOUT = 3.0  # seconds that an idle child has for the functions of atexit
+POLL_INTERVAL = 0.05  # seconds
 
-_PROGRAM = (
+_CHILD_BOOTSTRAP_CODE = (
     "import sys; sys.path[:] = sys.argv[3:];"
     " from jobq._worker.child import main; main(*map(int, sys.argv[1:3]))"
 )
 
 
-class _Process:
+class _HandlerProcess:
     """It is no process of multiprocessing: a daemon, as some web servers have, can start none of
     those, and a program that exits would wait for them.
     """
 
     def __init__(self) -> None:
-        self.pipe, theirs = multiprocessing.Pipe()
-        lifeline, self._lifeline = multiprocessing.Pipe(duplex=False)
-        with theirs, lifeline:
-            files = theirs.fileno(), lifeline.fileno()
+        self.pipe, child_pipe = multiprocessing.Pipe()
+        watchdog_reader, self._watchdog_pipe = multiprocessing.Pipe(duplex=False)
+        with child_pipe, watchdog_reader:
+            fds = child_pipe.fileno(), watchdog_reader.fileno()
             flags = ["-O"] * sys.flags.optimize + ["-B"] * sys.flags.dont_write_bytecode
             self._process = subprocess.Popen(
-                [sys.executable, *flags, "-c", _PROGRAM, *map(str, [*files, *sys.path])],
+                [sys.executable, *flags, "-c", _CHILD_BOOTSTRAP_CODE, *map(str, [*fds, *sys.path])],
                 stdin=subprocess.DEVNULL,
-                pass_fds=files,
+                pass_fds=fds,
                 process_group=0,
             )
         self.is_idle = False
-        self.retires = False  # it has grown too large
-        self.dismissed = threading.Event()  # it gets no more jobs
-        self._sending = threading.Lock()
+        self.over_memory_limit = False  # it has grown too large
+        self.retired = threading.Event()  # it gets no more jobs
+        self._send_lock = threading.Lock()
 
     def send(self, *message: Any) -> None:
-        with self._sending, contextlib.suppress(OSError):  # the next read shows that it has ended
+        with self._send_lock, contextlib.suppress(OSError):  # the next read shows that it has ended
             self.pipe.send(message)
 
     def receive(self) -> Any:
         """The next message, or () after a moment. Raises `EOFError` if the process has ended."""
-        if self.pipe.poll(LOOK_AGAIN):
+        if self.pipe.poll(POLL_INTERVAL):
             return self.pipe.recv()
         if self._process.poll() is not None and not self.pipe.poll():  # a fork of it has the pipe
             raise EOFError
@@ -87,23 +87,23 @@ class _Process:
             return f"exited with status {status}"
         return f"was killed by signal {-status} ({signal.strsignal(-status)})"
 
-    def end(self) -> None:
+    def shut_down(self) -> None:
         """An idle process ends as a program does. A busy one is killed."""
         if self.is_idle:
             self.send("exit")
             with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(EXIT_WITHIN)
+                self._process.wait(EXIT_TIMEOUT)
         self.kill()
-        self._lifeline.close()
+        self._watchdog_pipe.close()
 
-    def answer(self, number: int, call: concurrent.futures.Future[Rows]) -> None:
+    def send_response(self, call_id: int, call: concurrent.futures.Future[Rows]) -> None:
         error = call.exception()
-        refusal = error and (getattr(error, "sqlstate", "08006"), str(error))
-        self.send("answer", number, None if error else call.result(), refusal)
+        rejection = error and (getattr(error, "sqlstate", "08006"), str(error))
+        self.send("response", call_id, None if error else call.result(), rejection)
 
-    def supervise(self, run: Run) -> Outcome | None:
+    def run_job(self, run: JobRun) -> Outcome | None:
         """Lets the process run the job. Raises `EOFError` if it ends, or is to be killed."""
-        fields = {name: getattr(run, name) for name in child.FIELDS}
+        fields = {name: getattr(run, name) for name in child.JOB_FIELDS}
         self.send(
             "run",
             (run.definition.queue, run.definition.name),
@@ -111,36 +111,36 @@ class _Process:
         )
         kill_at = None
         while True:
-            if run.reason is not None and kill_at is None:
-                self.send("abort", run.reason, run.gone)
-                kill_at = time.monotonic() + KILL_AFTER
+            if run.abort_reason is not None and kill_at is None:
+                self.send("abort", run.abort_reason, run.lease_gone)
+                kill_at = time.monotonic() + KILL_GRACE
             if kill_at is not None and time.monotonic() > kill_at:
                 run.log(
                     logging.ERROR,
                     "is being killed: its handler did not stop when aborted (%s)",
-                    run.reason,
+                    run.abort_reason,
                 )
                 raise EOFError
             match self.receive():
-                case ("call", number, job, action, values) if job == (run.id, run.token):
-                    call = run.server.call(run, action, *values)
-                    call.add_done_callback(functools.partial(self.answer, number))
-                case ("call", number, *_):  # from a thread that has outlived an earlier job
-                    self.send("answer", number, None, ("JQ001", "the job has already finished"))
-                case ("note", lines, cost, progress):
-                    run.note(lines, cost, progress)
-                case ("lose",):
-                    run.lose()
-                case ("end", outcome, committed, gone, retires):
-                    run.gone |= gone
-                    self.retires = retires
+                case ("call", call_id, job, action, values) if job == (run.id, run.token):
+                    call = run.writer.call(run, action, *values)
+                    call.add_done_callback(functools.partial(self.send_response, call_id))
+                case ("call", call_id, *_):  # from a thread that has outlived an earlier job
+                    self.send("response", call_id, None, ("JQ001", "the job has already finished"))
+                case ("update", lines, cost, progress):
+                    run.buffer_update(lines, cost, progress)
+                case ("lease_lost",):
+                    run.mark_lost()
+                case ("finished", outcome, committed, gone, over_memory_limit):
+                    run.lease_gone |= gone
+                    self.over_memory_limit = over_memory_limit
                     return COMMITTED if committed else outcome
 
 
-class Processes:
+class ProcessPool:
     """Keeps `count` children, each with a thread that starts, ends and replaces it.
 
-    `change_limit` gets each change of the number of children that take jobs. `fail` gets the error
+    `adjust_limit` gets each change of the number of children that take jobs. `fail` gets the error
     if a child cannot start.
     """
 
@@ -148,69 +148,73 @@ class Processes:
         self,
         count: int,
         definitions: Definitions,
-        imports: Imports,
+        imports: ChildImports,
         max_memory: int | None,
-        change_limit: Callable[[int], None],
-        fail: Callable[[Exception], None],
+        adjust_limit: Callable[[int], None],
+        on_error: Callable[[Exception], None],
     ) -> None:
-        for one in definitions.values():
-            if one.many is not None:
+        for definition in definitions.values():
+            if definition.bulk is not None:
                 raise ValueError(
-                    f"{one.name}() is a bulk handler, which cannot be used with the processes"
-                    " option"
+                    f"{definition.name}() is a bulk handler, which cannot be used with the"
+                    " processes option"
                 )
         self.imports = imports
         self._count = count
         self._max_memory = max_memory
-        self._change_limit = change_limit
-        self._fail = fail
-        self._idle: queue.SimpleQueue[_Process] = queue.SimpleQueue()
-        self._all: set[_Process] = set()
-        self._keepers: list[threading.Thread] = []
+        self._adjust_limit = adjust_limit
+        self._on_error = on_error
+        self._idle: queue.SimpleQueue[_HandlerProcess] = queue.SimpleQueue()
+        self._processes: set[_HandlerProcess] = set()
+        self._supervisors: list[threading.Thread] = []
         self._closed = False
         # For the worker, each job is a function that blocks a thread.
-        self.stand_ins = {key: copy.copy(one) for key, one in definitions.items()}
-        for stand_in in self.stand_ins.values():
-            stand_in.is_async = False
-            stand_in.reads_ahead = False  # the reply would not reach the child
+        self.proxy_definitions = {
+            key: copy.copy(definition) for key, definition in definitions.items()
+        }
+        for proxy in self.proxy_definitions.values():
+            proxy.is_async = False
+            proxy.prefetches_job_info = False  # the reply would not reach the child
 
     def start(self) -> None:
         """The others start when the first is ready, so that a mistake is made only once."""
-        self._add_keeper(others=self._count - 1)
+        self._start_supervisor(extra_processes=self._count - 1)
 
     def close(self) -> None:
-        """Begins to end all children. `have_ended` tells when that is done."""
+        """Begins to end all children. `all_exited` tells when that is done."""
         self._closed = True
-        for process in list(self._all):
-            process.dismissed.set()
+        for process in list(self._processes):
+            process.retired.set()
 
-    def have_ended(self) -> bool:
-        return not any(keeper.is_alive() for keeper in self._keepers)
+    def all_exited(self) -> bool:
+        return not any(supervisor.is_alive() for supervisor in self._supervisors)
 
-    def _add_keeper(self, others: int = 0) -> None:
-        keeper = threading.Thread(target=self._keep, args=[others], name="jobq child", daemon=True)
-        keeper.start()
-        self._keepers.append(keeper)
+    def _start_supervisor(self, extra_processes: int = 0) -> None:
+        supervisor = threading.Thread(
+            target=self._supervise_process, args=[extra_processes], name="jobq child", daemon=True
+        )
+        supervisor.start()
+        self._supervisors.append(supervisor)
 
-    def _keep(self, others: int) -> None:
+    def _supervise_process(self, extra_processes: int) -> None:
         try:
             while not self._closed:
-                self._all.add(process := _Process())
+                self._processes.add(process := _HandlerProcess())
                 try:
-                    if self._becomes_ready(process):
+                    if self._wait_until_ready(process):
                         self._idle.put(process)
-                        self._change_limit(1)
-                        for _ in range(others):
-                            self._add_keeper()
-                        others = 0
-                        process.dismissed.wait()
+                        self._adjust_limit(1)
+                        for _ in range(extra_processes):
+                            self._start_supervisor()
+                        extra_processes = 0
+                        process.retired.wait()
                 finally:
-                    process.end()
-                    self._all.remove(process)
+                    process.shut_down()
+                    self._processes.remove(process)
         except Exception as error:
-            self._fail(ChildProcessError(f"cannot start a handler process: {error}"))
+            self._on_error(ChildProcessError(f"cannot start a handler process: {error}"))
 
-    def _becomes_ready(self, process: _Process) -> bool:
+    def _wait_until_ready(self, process: _HandlerProcess) -> bool:
         """Returns False if the worker ends before that."""
         process.send(self.imports, self._max_memory)
         while not self._closed:
@@ -225,26 +229,28 @@ class Processes:
                 return True
         return False
 
-    def run(self, run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+    def run(self, run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | None:
         """Takes the place of `runner.in_thread`."""
-        process = self._take()
+        process = self._acquire()
         if process is None:
             return Release()
         try:
-            outcome = process.supervise(run)
+            outcome = process.run_job(run)
             process.is_idle = True
         except (EOFError, OSError):
-            how = process.kill()
-            outcome = of_error(run, ChildProcessError(f"the handler process {how}"))
+            exit_reason = process.kill()
+            outcome = outcome_from_error(
+                run, ChildProcessError(f"the handler process {exit_reason}")
+            )
         except Exception as error:  # such as a payload that nests too deep for pickle
-            outcome = of_error(run, error)
-        if process.is_idle and not process.retires:
+            outcome = outcome_from_error(run, error)
+        if process.is_idle and not process.over_memory_limit:
             self._idle.put(process)
         else:
             self._replace(process)
         return outcome
 
-    def _take(self) -> _Process | None:
+    def _acquire(self) -> _HandlerProcess | None:
         """Returns None if the child for which the job was claimed has ended meanwhile."""
         with contextlib.suppress(queue.Empty):
             while True:
@@ -256,6 +262,6 @@ class Processes:
                 self._replace(process)
         return None
 
-    def _replace(self, process: _Process) -> None:
-        self._change_limit(-1)
-        process.dismissed.set()
+    def _replace(self, process: _HandlerProcess) -> None:
+        self._adjust_limit(-1)
+        process.retired.set()

@@ -8,28 +8,28 @@ import time
 from collections.abc import Mapping
 
 from .. import _text
-from .._db.connection import Connection, Lost
+from .._db.connection import Connection, ConnectionLost
 from ..errors import ServerError
 
 LIBRARY_VERSION = "1.0.0-rc1"
-EVERY = 10.0  # seconds
-LAST_WITHIN = 1.0  # seconds that the end of a worker waits for its last report
+REPORT_INTERVAL = 10.0  # seconds
+FINAL_REPORT_TIMEOUT = 1.0  # seconds that the end of a worker waits for its last report
 
-_REPORT = (
+_REPORT_WORKER_SQL = (
     "SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[], $4::text,"
     " $5::text, $6::text::interval, $7::text::boolean)"
 )
 
 
-class Report:
+class WorkerReporter:
     """`library` is the name without a version. `version` None: that of JOBQ_APP_VERSION."""
 
     def __init__(self, worker: str, library: str, version: str | None = None) -> None:
         self._worker = worker
         self._library = f"{library} {LIBRARY_VERSION}"
         self._version = version or os.environ.get("JOBQ_APP_VERSION") or None
-        self._started = time.monotonic()
-        self._last = 0.0
+        self._started_at = time.monotonic()
+        self._sent_at = 0.0
         self._queues: Mapping[str, int | None] = {}  # of the last report
 
     def send_if_due(self, connection: Connection, queues: Mapping[str, int | None]) -> None:
@@ -38,29 +38,29 @@ class Report:
         During trouble there is no report, because its success would count as the end of it.
         """
         now = time.monotonic()
-        due = queues != self._queues or (queues and now - self._last >= EVERY)
-        if due and connection.problem is None:
-            self._last, self._queues = now, queues or self._queues
+        due = queues != self._queues or (queues and now - self._sent_at >= REPORT_INTERVAL)
+        if due and connection.last_error is None:
+            self._sent_at, self._queues = now, queues or self._queues
             self._send(connection, stopped=not queues, timeout=5)
             self._queues = queues
 
-    def send_last(self, connection: Connection) -> None:
+    def send_stopped(self, connection: Connection) -> None:
         """Removes the worker from the view, if the server answers soon."""
         if self._queues and connection.connected:
-            with contextlib.suppress(Lost):
-                self._send(connection, stopped=True, timeout=LAST_WITHIN)
+            with contextlib.suppress(ConnectionLost):
+                self._send(connection, stopped=True, timeout=FINAL_REPORT_TIMEOUT)
 
     def _send(self, connection: Connection, stopped: bool, timeout: float) -> None:
         slots = [number for number in self._queues.values() if number is not None]
         with contextlib.suppress(ServerError):  # the next claim finds out what is wrong
             connection.query(
-                _REPORT,
+                _REPORT_WORKER_SQL,
                 self._worker,
-                _text.array(self._queues),
-                _text.array(slots) if slots else None,
+                _text.array_literal(self._queues),
+                _text.array_literal(slots) if slots else None,
                 self._library,
                 self._version,
-                f"{time.monotonic() - self._started:.0f} s",
+                f"{time.monotonic() - self._started_at:.0f} s",
                 str(stopped),
                 timeout=timeout,
             )

@@ -18,91 +18,95 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from .. import _text
-from .._db.connection import Connection, Lost, Rows, Url
+from .._db.connection import Connection, ConnectionLost, Rows, Url
 from .._producer.actions import Action
-from .._producer.error_text import fit
+from .._producer.error_text import join_truncated
 from .._producer.outcome import Complete, Fail, Release
-from .._producer.run import Run
+from .._producer.run import JobRun
 from ..errors import ServerError, sqlstate
-from .backoff import log_refused_delay
-from .faults import Fault, fault_of
-from .notes import Notes, in_small_batches, split_note, take_log
-from .operations import DEADLINE, OUTCOMES, Operation, send_batch
-from .postponed import FIRST_TRY, NO_WAIT, Postponed
+from .backoff import log_invalid_retry_delay
+from .error_class import ErrorClass, classify_error
+from .operations import OUTCOME_ACTIONS, RESPONSE_TIMEOUT, Operation, send_batch
+from .postponed import AUTO_LOCK_TIMEOUT, MIN_LOCK_TIMEOUT, PostponedOperations
+from .updates import UpdateScheduler, batch_by_size, split_update, take_log
 
 log = logging.getLogger("jobq")
 
 MAX_LAG = 1.0  # seconds: claims stop while an operation has been waiting longer than this
-MAX_UNSENT = 10_000  # and above this many operations, including postponed ones
-MAX_INTERRUPTIONS = 5  # per operation; outcomes are retried without limit
-PROGRESS_WAIT = 100  # lock timeout in ms: the handler's transaction may be finishing the job
-UNKNOWN_GAP = 0.001  # seconds between jobs without a handler, so that they don't swamp the worker
+MAX_UNSENT_OPERATIONS = 10_000  # and above this many operations, including postponed ones
+MAX_TRANSIENT_FAILURES = 5  # per operation; outcomes are retried without limit
+PROGRESS_LOCK_TIMEOUT = (
+    100  # lock timeout in ms: the handler's transaction may be finishing the job
+)
+UNHANDLED_SPACING = (
+    0.001  # seconds between jobs without a handler, so that they don't swamp the worker
+)
 
-_ACTION_OF: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
-_STEPS = (Action.STEP, Action.CHECKPOINT)
+_ACTION_BY_OUTCOME: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
+_STEP_ACTIONS = (Action.STEP, Action.CHECKPOINT)
 # These actions can overtake the postponed operations of their lease.
-_UNORDERED = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
+_UNORDERED_ACTIONS = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 
-_RELEASE_RUNNING = (
+_RELEASE_RUNNING_SQL = (
     "SELECT set_config('lock_timeout', $5, true), (SELECT count(*)"
     " FROM unnest($1::bigint[], $2::bigint[], $3::interval[]) x (job, token, delay),"
     " jobq.release_many(ARRAY[job], ARRAY[token], delay, $4))"
 )
 
 
-class Results(threading.Thread):
+class ResultWriter(threading.Thread):
     def __init__(self, url: Url, worker: str | None = None) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results", worker)
         # Called once the jobs' outcomes, or their cool-downs, are recorded or given up.
-        self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
-        self.on_cool_down: Callable[[Sequence[Run]], None] = lambda runs: None
-        self.lost = 0  # jobs whose lease ended before they did
+        self.on_recorded: Callable[[Sequence[JobRun]], None] = lambda runs: None
+        self.on_cool_down: Callable[[Sequence[JobRun]], None] = lambda runs: None
+        self.lost_leases = 0  # jobs whose lease ended before they did
         # The operations for the next round. None only wakes the thread.
-        self._queue: queue.SimpleQueue[Operation | None] = queue.SimpleQueue()
+        self._pending: queue.SimpleQueue[Operation | None] = queue.SimpleQueue()
         self._queued_at: float | None = None  # when the oldest of them was added
         self._round_queued_at: float | None = None  # the same for the round in progress
-        self._postponed = Postponed()
-        self._notes = Notes()
+        self._postponed = PostponedOperations()
+        self._updates = UpdateScheduler()
         self._closing = False
-        self._hurry = threading.Event()
-        self._unknown_due = 0.0  # when the last job without a handler comes back
-        self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
+        self._abandoned = threading.Event()
+        self._unhandled_retry_at = 0.0  # when the last job without a handler comes back
+        self._still_running: list[JobRun] = []  # jobs whose handlers have not stopped at the end
 
     def is_behind(self) -> bool:
         """Whether the worker must stop claiming. Unrecorded jobs would run again after a crash."""
         oldest = self._round_queued_at or self._queued_at
         if oldest is not None and time.monotonic() - oldest > MAX_LAG:
             return True
-        return self._queue.qsize() + self._postponed.count > MAX_UNSENT
+        return self._pending.qsize() + self._postponed.count > MAX_UNSENT_OPERATIONS
 
-    def put(self, run: Run) -> None:
+    def add_outcome(self, run: JobRun) -> None:
         """Queues the job's outcome."""
         outcome = run.outcome
         assert outcome is not None
         if type(outcome) is Release:
             self._release(run, outcome)
         else:
-            self._add(Operation(_ACTION_OF[type(outcome)], run, outcome))
+            self._add(Operation(_ACTION_BY_OUTCOME[type(outcome)], run, outcome))
 
-    def _release(self, run: Run, outcome: Release) -> None:
+    def _release(self, run: JobRun, outcome: Release) -> None:
         if outcome.cool_down is not None:
             self._add(Operation(Action.COOL_DOWN, run, (*outcome.cool_down, outcome.delay)))
-        if outcome.unknown:
+        if outcome.unhandled:
             now = time.monotonic()
-            due = self._unknown_due = max(self._unknown_due, now) + UNKNOWN_GAP
-            self._add(Operation(Action.RELEASE_UNKNOWN, run, (f"{due - now:.3f} s",)))
+            due = self._unhandled_retry_at = max(self._unhandled_retry_at, now) + UNHANDLED_SPACING
+            self._add(Operation(Action.RELEASE_UNHANDLED, run, (f"{due - now:.3f} s",)))
         else:
             self._add(Operation(Action.RELEASE, run, (outcome.delay, outcome.reason)))
 
-    def call(self, run: Run, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
+    def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         operation = Operation(action, run, values)
         reply = operation.reply = concurrent.futures.Future()
         # Otherwise cancelling the handler's task would also cancel the future.
         reply.set_running_or_notify_cancel()
-        if action is Action.HAND_OVER and run.notes is None:
+        if action is Action.HAND_OVER and run.updates is None:
             # With nothing to send, the handler need not wait for other jobs' statements.
-            run.handed_over = True
+            run.locked_by_tx = True
             reply.set_result([])
         else:
             self._add(operation)
@@ -113,70 +117,73 @@ class Results(threading.Thread):
         # so an empty queue never keeps a stale time.
         if self._queued_at is None:
             self._queued_at = time.monotonic()
-        self._queue.put(operation)
+        self._pending.put(operation)
 
-    def noted(self, run: Run) -> None:
-        if run not in self._notes.runs:
-            self._notes.runs.add(run)
-            self._queue.put(None)
+    def on_update_buffered(self, run: JobRun) -> None:
+        if run not in self._updates.runs:
+            self._updates.runs.add(run)
+            self._pending.put(None)
 
-    def lose(self, run: Run) -> None:
+    def on_lease_lost(self, run: JobRun) -> None:
         """Notes that another worker has the job, or can have it."""
-        self.lost += 1
+        self.lost_leases += 1
         run.log(
             logging.WARNING,
             "lost its lease, so its result is discarded. Did a handler hold the GIL, or was the"
             " database unreachable?",
         )
 
-    def close(self, running: list[Run]) -> None:
+    def close(self, running: list[JobRun]) -> None:
         """Ends the thread when all is sent, and these jobs are released although they still run."""
         for run in running:
-            run.gone = True
-        self._running = running
+            run.lease_gone = True
+        self._still_running = running
         self._closing = True
-        self._queue.put(None)
+        self._pending.put(None)
 
     def abandon(self) -> None:
         """Ends the thread even if the server does not answer."""
-        self._hurry.set()
+        self._abandoned.set()
 
     # The thread
 
     def run(self) -> None:
-        while not self._closing or not self._queue.empty():
-            self._round()
-        if self._running:
-            self._send_all([note for run in self._running for note in take_log(run)], FIRST_TRY)
-            self._release_running(self._running, "1s")
-        while self._postponed.count and not self._hurry.is_set():
-            self._round()
+        while not self._closing or not self._pending.empty():
+            self._send_round()
+        if self._still_running:
+            self._send_all(
+                [update for run in self._still_running for update in take_log(run)],
+                AUTO_LOCK_TIMEOUT,
+            )
+            self._release_running(self._still_running, "1s")
+        while self._postponed.count and not self._abandoned.is_set():
+            self._send_round()
         self.connection.close()
 
-    def _round(self) -> None:
-        operations = self._take()
-        for op in [op for op in operations if op.run.notes is not None]:
-            operations += self._notes.take(op.run, with_progress=op.action not in _STEPS)
-        if self._notes.runs:
-            operations += self._notes.take_due(self._postponed.has)
-        self._send_all(operations, FIRST_TRY)
+    def _send_round(self) -> None:
+        operations = self._take_pending()
+        for op in [op for op in operations if op.run.updates is not None]:
+            operations += self._updates.take(op.run, with_progress=op.action not in _STEP_ACTIONS)
+        if self._updates.runs:
+            operations += self._updates.take_due(self._postponed.has)
+        self._send_all(operations, AUTO_LOCK_TIMEOUT)
         self._round_queued_at = None
         if self._postponed.count:
-            self._postponed.resend(self._send_all)
+            self._postponed.retry(self._send_all)
 
-    def _take(self) -> list[Operation]:
+    def _take_pending(self) -> list[Operation]:
         """Empties the queue. Waits if there is nothing to do."""
-        pause = min(self._notes.pause(), self._postponed.pause())
+        delay = min(self._updates.time_until_due(), self._postponed.time_until_due())
         try:
-            taken = [self._queue.get(timeout=None if pause == math.inf else pause)]
+            taken = [self._pending.get(timeout=None if delay == math.inf else delay)]
         except queue.Empty:
             return []
-        taken += [self._queue.get() for _ in range(self._queue.qsize())]
+        taken += [self._pending.get() for _ in range(self._pending.qsize())]
         self._round_queued_at, self._queued_at = self._queued_at or time.monotonic(), None
         return list(filter(None, taken))
 
-    def _send_all(self, operations: list[Operation], wait: int) -> None:
-        """`wait` is the lock timeout in milliseconds, or FIRST_TRY."""
+    def _send_all(self, operations: list[Operation], lock_wait: int) -> None:
+        """`wait` is the lock timeout in milliseconds, or AUTO_LOCK_TIMEOUT."""
         by_action = collections.defaultdict(list)
         for operation in operations:
             by_action[operation.action].append(operation)
@@ -186,42 +193,42 @@ class Results(threading.Thread):
                     self._hand_over(operation)
             elif action is Action.QUERY:
                 for operation in batch:
-                    self._send([operation], wait)
-            elif action is Action.NOTE:
-                for some in in_small_batches(batch):
-                    self._send(some, wait)
+                    self._send_batch([operation], lock_wait)
+            elif action is Action.UPDATE:
+                for part in batch_by_size(batch):
+                    self._send_batch(part, lock_wait)
             else:
-                self._send(batch, wait)
+                self._send_batch(batch, lock_wait)
 
     def _hand_over(self, operation: Operation) -> None:
         run = operation.run
-        run.handed_over = True
-        notes = self._postponed.take_notes(run) + take_log(run)
+        run.locked_by_tx = True
+        updates = self._postponed.take_updates(run) + take_log(run)
         assert operation.reply is not None
-        operation.reply.set_result([note.values for note in notes])
+        operation.reply.set_result([update.values for update in updates])
 
-    def _send(self, operations: list[Operation], wait: int) -> None:
+    def _send_batch(self, operations: list[Operation], lock_wait: int) -> None:
         """Sends operations that have the same action, until each is finished or postponed."""
-        if not (batch := self._sendable(operations)):
+        if not (batch := self._filter_postponed(operations)):
             return
         try:
-            rows = self._query(batch, wait)
+            rows = self._query_with_retry(batch, lock_wait)
         except Exception as error:
-            self._recover(batch, error, wait)
+            self._recover_batch(batch, error, lock_wait)
             return
-        if batch[0].action not in OUTCOMES:
-            self._reply(batch, rows)
-        elif again := self._check_outcomes(batch, rows):
-            self._send(again, wait)
-            batch = list(set(batch).difference(again))
-        self._finished(operations[0].action, batch)
+        if batch[0].action not in OUTCOME_ACTIONS:
+            self._send_replies(batch, rows)
+        elif to_resend := self._check_outcomes(batch, rows):
+            self._send_batch(to_resend, lock_wait)
+            batch = list(set(batch).difference(to_resend))
+        self._finish_operation(operations[0].action, batch)
 
-    def _sendable(self, operations: list[Operation]) -> list[Operation]:
+    def _filter_postponed(self, operations: list[Operation]) -> list[Operation]:
         """Returns the operations that can be sent now.
 
         The others must stay behind a postponed operation of their lease, so they are postponed too.
         """
-        if not self._postponed.count or operations[0].action in _UNORDERED:
+        if not self._postponed.count or operations[0].action in _UNORDERED_ACTIONS:
             return operations
         sendable: list[Operation] = []
         for operation in operations:
@@ -231,49 +238,55 @@ class Results(threading.Thread):
                 sendable.append(operation)
         return sendable
 
-    def _query(self, batch: list[Operation], wait: int) -> Rows:
+    def _query_with_retry(self, batch: list[Operation], lock_wait: int) -> Rows:
         """Runs the batch's statement, and retries it while the server is unavailable."""
         while True:
-            lock_timeout = self._postponed.lock_timeout(wait)
+            lock_timeout = self._postponed.lock_timeout(lock_wait)
             if batch[0].action is Action.PROGRESS:
-                lock_timeout = min(lock_timeout, PROGRESS_WAIT)
+                lock_timeout = min(lock_timeout, PROGRESS_LOCK_TIMEOUT)
             try:
                 return self._execute(batch, lock_timeout)
-            except (Lost, ServerError) as error:
-                if fault_of(error) is not Fault.UNAVAILABLE:
+            except (ConnectionLost, ServerError) as error:
+                if classify_error(error) is not ErrorClass.UNAVAILABLE:
                     raise
-                if self._hurry.wait(self.connection.failed(error)):
+                if self._abandoned.wait(self.connection.record_failure(error)):
                     raise
 
     def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         return send_batch(self.connection, batch, lock_timeout)
 
-    def _reply(self, batch: list[Operation], rows: Rows) -> None:
+    def _send_replies(self, batch: list[Operation], rows: Rows) -> None:
         """Gives each waiting handler its rows."""
-        own = {1: rows} if len(batch) == 1 else {int(row[0] or 0): [row] for row in rows}
+        rows_by_position = (
+            {1: rows} if len(batch) == 1 else {int(row[0] or 0): [row] for row in rows}
+        )
         for position, operation in enumerate(batch, 1):
             if operation.reply is not None:
-                operation.reply.set_result(own.get(position, []))
+                operation.reply.set_result(rows_by_position.get(position, []))
 
     def _check_outcomes(self, batch: list[Operation], rows: Rows) -> list[Operation]:
         """Logs unusual statuses, and returns the outcomes to send again.
 
         Those are the jobs whose results were too large, and the later jobs of their groups.
         """
-        again = []
+        to_resend = []
         for position, status, _ in rows:
             operation = batch[int(position or 0) - 1]
             run = operation.run
             if status == "result_too_large":
                 self._drop_result(operation, "it is larger than the queue's max_payload_bytes")
-                again.append(operation)
-            elif status == "out_of_order" and again:
-                again.append(operation)
-            elif status == "lost" and run.reason == "timeout" and operation.action is Action.FAIL:
+                to_resend.append(operation)
+            elif status == "out_of_order" and to_resend:
+                to_resend.append(operation)
+            elif (
+                status == "lost"
+                and run.abort_reason == "timeout"
+                and operation.action is Action.FAIL
+            ):
                 pass  # the server has recorded the timeout itself
             elif status in ("lost", "out_of_order"):
                 run.outcome_rejected = True
-                self.lose(run)
+                self.on_lease_lost(run)
             elif status == "dead":
                 run.log(logging.ERROR, "failed permanently and is now dead")
             elif status == "blocked":
@@ -283,40 +296,42 @@ class Results(threading.Thread):
                     " unblock_group()",
                     run.group_key,
                 )
-        return again
+        return to_resend
 
-    def _recover(self, batch: list[Operation], error: Exception, wait: int) -> None:
+    def _recover_batch(self, batch: list[Operation], error: Exception, lock_wait: int) -> None:
         """Bisects a failed batch. The operation at fault is postponed, repaired or given up."""
-        if self._hurry.is_set():
+        if self._abandoned.is_set():
             for operation in batch:
-                self._failed(operation, error)
+                self._handle_failure(operation, error)
             return
-        self.connection.problem = None  # the server has responded
-        fault = fault_of(error)
-        if fault is Fault.LOCKED:
-            self._postponed.locked_at = time.monotonic()
+        self.connection.last_error = None  # the server has responded
+        error_class = classify_error(error)
+        if error_class is ErrorClass.LOCKED:
+            self._postponed.last_lock_conflict_at = time.monotonic()
         if len(batch) > 1:
             for half in batch[: len(batch) // 2], batch[len(batch) // 2 :]:
-                self._send(half, NO_WAIT if fault is Fault.LOCKED else wait)
-        elif self._should_retry(batch[0], fault):
+                self._send_batch(
+                    half, MIN_LOCK_TIMEOUT if error_class is ErrorClass.LOCKED else lock_wait
+                )
+        elif self._should_retry(batch[0], error_class):
             self._postponed.add(batch[0])
-        elif fault is Fault.REJECTED and (replacements := self._repair(batch[0], error)):
+        elif error_class is ErrorClass.REJECTED and (replacements := self._repair(batch[0], error)):
             for replacement in replacements:
-                self._send([replacement], wait)
+                self._send_batch([replacement], lock_wait)
         else:
-            self._failed(batch[0], error)
+            self._handle_failure(batch[0], error)
 
-    def _should_retry(self, operation: Operation, fault: Fault) -> bool:
-        if operation.action in OUTCOMES:
-            return fault is not Fault.REJECTED
-        if operation.action is Action.PROGRESS or operation.run.gone:
+    def _should_retry(self, operation: Operation, error_class: ErrorClass) -> bool:
+        if operation.action in OUTCOME_ACTIONS:
+            return error_class is not ErrorClass.REJECTED
+        if operation.action is Action.PROGRESS or operation.run.lease_gone:
             return False
         if operation.action in (Action.SUSPEND, Action.AWAIT) and operation.run.outcome is not None:
             return False  # the handler was aborted, and its outcome is waiting behind this
-        if fault is Fault.INTERRUPTED:
-            operation.interruptions += 1
-            return operation.interruptions < MAX_INTERRUPTIONS
-        return fault is Fault.LOCKED
+        if error_class is ErrorClass.TRANSIENT:
+            operation.transient_failures += 1
+            return operation.transient_failures < MAX_TRANSIENT_FAILURES
+        return error_class is ErrorClass.LOCKED
 
     def _repair(self, operation: Operation, error: Exception) -> list[Operation]:
         """Returns operations to send in place of a rejected one, or none.
@@ -324,8 +339,8 @@ class Results(threading.Thread):
         They lack the part that the server may have objected to.
         """
         action, run, state = operation.action, operation.run, sqlstate(error) or ""
-        if action is Action.NOTE and state != "JQ001":
-            return split_note(operation)
+        if action is Action.UPDATE and state != "JQ001":
+            return split_update(operation)
         if action is Action.COMPLETE and operation.values[0] is not None:
             self._drop_result(operation, str(error))
             return [operation]
@@ -333,15 +348,15 @@ class Results(threading.Thread):
             failure = Fail(*operation.values)
             if not failure.error.isascii():  # the database's encoding may lack a character
                 text = failure.error.encode("ascii", "backslashreplace").decode()
-                return [Operation(action, run, failure._replace(error=fit([text])))]
+                return [Operation(action, run, failure._replace(error=join_truncated([text])))]
             if failure.retry_in is not None:
-                log_refused_delay(run, error)
+                log_invalid_retry_delay(run, error)
                 return [Operation(action, run, failure._replace(retry_in=None))]
         if action is Action.RELEASE and state.startswith("22"):
             delay, reason = operation.values
             if reason is not None:
                 return [Operation(action, run, (delay, None))]
-            return [Operation(Action.FAIL, run, Fail(fit([str(error)])))]
+            return [Operation(Action.FAIL, run, Fail(join_truncated([str(error)])))]
         return []
 
     def _drop_result(self, operation: Operation, reason: str) -> None:
@@ -351,45 +366,48 @@ class Results(threading.Thread):
         operation.run.outcome_rejected = True
         operation.values = (None,)
 
-    def _failed(self, operation: Operation, error: Exception) -> None:
+    def _handle_failure(self, operation: Operation, error: Exception) -> None:
         """The operation will never succeed."""
         action, run = operation.action, operation.run
         if operation.reply is not None:
             operation.reply.set_exception(error)
-        elif action in OUTCOMES:
+        elif action in OUTCOME_ACTIONS:
             run.outcome_rejected = True
             run.log(logging.ERROR, "finished, but its outcome was not recorded: %s", error)
         elif action is Action.COOL_DOWN:
             run.log(logging.ERROR, "could not start its cool-down: %s", error)
-        elif sqlstate(error) == "JQ001" or run.gone or self._hurry.is_set():
+        elif sqlstate(error) == "JQ001" or run.lease_gone or self._abandoned.is_set():
             pass  # the heartbeat or the outcome reports this
         elif action is Action.PROGRESS:
             run.log(logging.INFO, "could not store its progress: %s", error)
         else:
-            what = "some log lines" if operation.lines else "its cost"
-            run.log(logging.ERROR, "could not store %s: %s", what, error)
-        self._finished(action, [operation])
+            description = "some log lines" if operation.lines else "its cost"
+            run.log(logging.ERROR, "could not store %s: %s", description, error)
+        self._finish_operation(action, [operation])
 
-    def _finished(self, action: Action, batch: list[Operation]) -> None:
-        if action in OUTCOMES:
-            self.on_end([operation.run for operation in batch])
+    def _finish_operation(self, action: Action, batch: list[Operation]) -> None:
+        if action in OUTCOME_ACTIONS:
+            self.on_recorded([operation.run for operation in batch])
         elif action is Action.COOL_DOWN:
             self.on_cool_down([operation.run for operation in batch])
 
-    def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
+    def _release_running(self, runs: list[JobRun], lock_timeout: str) -> None:
         """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
 
         Each waits for the length of its lease, so that it does not start beside its old run. If
         the transaction of a handler has locked its lease, the others are released one by one.
         """
-        jobs = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
-        delays = _text.array(f"{run.lease:.3f} s" for run in runs)
+        jobs = (
+            _text.array_literal(run.id for run in runs),
+            _text.array_literal(run.token for run in runs),
+        )
+        delays = _text.array_literal(f"{run.lease_duration:.3f} s" for run in runs)
         reason = "the worker shut down while the handler was still running"
         try:
             self.connection.query(
-                _RELEASE_RUNNING, *jobs, delays, reason, lock_timeout, timeout=DEADLINE
+                _RELEASE_RUNNING_SQL, *jobs, delays, reason, lock_timeout, timeout=RESPONSE_TIMEOUT
             )
-        except (Lost, ServerError) as error:
+        except (ConnectionLost, ServerError) as error:
             if isinstance(error, ServerError) and len(runs) > 1:
                 for run in runs:
                     self._release_running([run], "1ms")

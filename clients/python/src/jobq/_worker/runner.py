@@ -16,27 +16,27 @@ from .. import _text
 from .._db import drivers
 from .._producer import middleware
 from .._producer.actions import Action
-from .._producer.error_text import error_text, fit, stack
+from .._producer.error_text import error_text, format_stack, join_truncated
 from .._producer.outcome import (
     COMMITTED,
-    DONE,
-    NOT_RENEWED,
-    WITHOUT_HANDLER,
+    COMPLETED,
+    LEASE_NOT_RENEWED,
+    RELEASE_UNHANDLED,
     Complete,
     Fail,
     NoHandler,
     Outcome,
     Release,
 )
-from .._producer.run import Run
-from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, ungrouped
+from .._producer.run import JobRun
+from ..errors import Discard, RetryIn, Snooze, raise_if_outcome, sqlstate, unwrap_exception_group
 from . import django_orm
-from .backoff import with_backoff
-from .transaction import AlreadyDone, Transaction
+from .backoff import plan_retry
+from .transaction import AlreadyCompleted, JobTransaction
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
-TRY_AGAIN = {"40001", "40P01", "55P03"}
-_NOTHING = contextlib.nullcontext()
+TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
+_NULL_CONTEXT = contextlib.nullcontext()
 
 
 def run_forever(loop: asyncio.AbstractEventLoop) -> None:
@@ -51,112 +51,112 @@ def run_forever(loop: asyncio.AbstractEventLoop) -> None:
             return loop.run_forever()
 
 
-def in_loop(run: Run) -> Awaitable[Outcome | None]:
-    return _in_loop_with_django(run) if django_orm.in_use() else call_in_loop(run)
+def run_in_loop(run: JobRun) -> Awaitable[Outcome | None]:
+    return _run_in_loop_with_django(run) if django_orm.in_use() else call_in_loop(run)
 
 
-async def _in_loop_with_django(run: Run) -> Outcome | None:
+async def _run_in_loop_with_django(run: JobRun) -> Outcome | None:
     outcome = None
     with contextlib.suppress(asyncio.CancelledError):  # an abort while the connections are closed
-        async with django_orm.own_thread():
+        async with django_orm.dedicated_thread():
             outcome = await call_in_loop(run)
     return outcome
 
 
-async def call_in_loop(run: Run) -> Outcome | None:
+async def call_in_loop(run: JobRun) -> Outcome | None:
     """`in_loop` without the care for Django's connections."""
     definition = run.definition
     try:
-        with middleware.around_run(run) if definition.around_job else _NOTHING:
+        with middleware.run_job_middleware(run) if definition.around_job else _NULL_CONTEXT:
             if definition.tx is not None:
-                return await _in_transaction_async(run)
-            value = await definition.function(*definition.arguments(run))
+                return await _run_in_transaction_async(run)
+            value = await definition.function(*definition.handler_arguments(run))
             if value is not None:
-                if _is_unfinished(value):
-                    value = await _finish(value)
+                if _has_pending_work(value):
+                    value = await _resolve_result(value)
                 raise_if_outcome(value)
-            run.check_steps()
-        return DONE if value is None else Complete(result_text(run, value))
+            run.raise_step_error()
+        return COMPLETED if value is None else Complete(encode_result(run, value))
     except BaseException as error:
-        return of_error(run, error)
+        return outcome_from_error(run, error)
 
 
-def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+def run_in_thread(run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """If the handler returns something to await, it runs in `loop`, which has another thread."""
     try:
         if not run.definition.around_job:
             return _call_handler(run, loop)
-        with middleware.around_run(run):
+        with middleware.run_job_middleware(run):
             return _call_handler(run, loop)
     except BaseException as error:
-        return of_error(run, error)
+        return outcome_from_error(run, error)
 
 
-def _call_handler(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+def _call_handler(run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     definition = run.definition
-    if definition.choose is not None:
-        definition = run.definition = definition.choose(run)
+    if definition.resolve is not None:
+        definition = run.definition = definition.resolve(run)
     if definition.tx is not None:
-        return _in_transaction(run)
-    value = definition.function(*definition.arguments(run))
+        return _run_in_transaction(run)
+    value = definition.function(*definition.handler_arguments(run))
     if value is not None:
-        if _is_unfinished(value):
-            value = _finish_in(loop, run, value)
+        if _has_pending_work(value):
+            value = _resolve_result_in_loop(loop, run, value)
         raise_if_outcome(value)
-    run.check_steps()
-    return DONE if value is None else Complete(result_text(run, value))
+    run.raise_step_error()
+    return COMPLETED if value is None else Complete(encode_result(run, value))
 
 
 # A job completes only if its work has ended. But an async def under an ordinary decorator returns
 # before its work has begun.
 
-_GENERATORS = (types.GeneratorType, types.AsyncGeneratorType, map)
-_PLAIN = frozenset((str, int, float, bool, type(None)))
-_DEPTH = 4  # of the containers that are searched, which can form a circle
+_GENERATOR_TYPES = (types.GeneratorType, types.AsyncGeneratorType, map)
+_SCALAR_TYPES = frozenset((str, int, float, bool, type(None)))
+_MAX_SEARCH_DEPTH = 4  # of the containers that are searched, which can form a circle
 
 
-def _is_unfinished(value: Any, depth: int = _DEPTH) -> bool:
+def _has_pending_work(value: Any, depth: int = _MAX_SEARCH_DEPTH) -> bool:
     """Whether a handler has returned work instead of a result, or a container with such work."""
-    if type(value) in _PLAIN:
+    if type(value) in _SCALAR_TYPES:
         return False
     if type(value) not in (dict, list, tuple, set):
         return inspect.isawaitable(value) or isinstance(
-            value, (concurrent.futures.Future, *_GENERATORS)
+            value, (concurrent.futures.Future, *_GENERATOR_TYPES)
         )
     items = value.values() if type(value) is dict else value
-    if depth == 0 or _PLAIN.issuperset(map(type, items)):
+    if depth == 0 or _SCALAR_TYPES.issuperset(map(type, items)):
         return False
-    return any(_is_unfinished(item, depth - 1) for item in items)
+    return any(_has_pending_work(item, depth - 1) for item in items)
 
 
-async def _finish(value: Any) -> Any:
+async def _resolve_result(value: Any) -> Any:
     """Waits for the work that a handler has returned, and returns its result."""
-    while _is_unfinished(value):
+    while _has_pending_work(value):
         if isinstance(value, concurrent.futures.Future):
             value = await asyncio.wrap_future(value)
         elif inspect.isawaitable(value):
             value = await value
-        elif isinstance(value, _GENERATORS):
+        elif isinstance(value, _GENERATOR_TYPES):
             raise TypeError(
                 "the handler returned a generator, so its code never ran: remove the yield"
             )
         elif type(value) is dict:
-            value = {key: await _finish(item) for key, item in value.items()}
+            value = {key: await _resolve_result(item) for key, item in value.items()}
         else:
-            value = [await _finish(item) for item in value]
+            value = [await _resolve_result(item) for item in value]
     return value
 
 
-def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
+def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value: Any) -> Any:
     """The same from a thread. An abort of the job cancels the work."""
 
     async def finish() -> tuple[Any, BaseException | None]:
-        run.task, run.awaits = asyncio.current_task(), True
+        run.task, run.returned_awaitable = asyncio.current_task(), True
         try:
-            if run.reason is not None:
-                raise asyncio.CancelledError(run.reason)
-            async with django_orm.own_thread():
-                return await _finish(value), None
+            if run.abort_reason is not None:
+                raise asyncio.CancelledError(run.abort_reason)
+            async with django_orm.dedicated_thread():
+                return await _resolve_result(value), None
         except BaseException as error:  # a SystemExit would end the event loop
             return None, error
 
@@ -169,35 +169,35 @@ def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
 # A job with tx: the function, the completion and the commit succeed or fail together.
 
 
-def _call_with(run: Run, db: Any) -> Any:
+def _call_with_connection(run: JobRun, db: Any) -> Any:
     """Calls the handler, unless the job has had to wait too long for its transaction."""
-    if not run.may_start(time.monotonic()):
-        raise asyncio.CancelledError(run.reason)
-    return run.definition.function(*run.definition.arguments(run, db))
+    if not run.can_start(time.monotonic()):
+        raise asyncio.CancelledError(run.abort_reason)
+    return run.definition.function(*run.definition.handler_arguments(run, db))
 
 
-def _result(run: Run, value: object) -> str | None:
+def _encode_tx_result(run: JobRun, value: object) -> str | None:
     raise_if_outcome(value)
-    run.check_steps()
-    if run.reason is not None and not run.presumed_lost:
-        raise asyncio.CancelledError(run.reason)
-    if _is_unfinished(value):
+    run.raise_step_error()
+    if run.abort_reason is not None and not run.presumed_lost:
+        raise asyncio.CancelledError(run.abort_reason)
+    if _has_pending_work(value):
         raise TypeError(
             f"a transactional handler returned a {type(value).__name__}, so its work would run"
             " outside the transaction. If a decorator wraps an async def, the wrapper must also be"
             " async"
         )
-    return result_text(run, value)
+    return encode_result(run, value)
 
 
-def _committed(run: Run, own: Transaction) -> Outcome:
+def _outcome_after_commit(run: JobRun, job_tx: JobTransaction) -> Outcome:
     if run.suspended:
-        run.gone = True
+        run.lease_gone = True
         raise asyncio.CancelledError("suspended")
     return COMMITTED
 
 
-def _connection(transaction: Any, entered: Any) -> Any:
+def _transaction_connection(transaction: Any, entered: Any) -> Any:
     """What the context manager returned. Django's returns nothing: its connection is global."""
     db = entered
     if entered is None and type(transaction).__module__.startswith("django."):
@@ -213,7 +213,7 @@ def _connection(transaction: Any, entered: Any) -> Any:
     return db
 
 
-def _block(db: Any, is_async: bool) -> Any:
+def _transaction_block(db: Any, is_async: bool) -> Any:
     """After a commit, psycopg begins a new transaction unnoticed. In a block, it refuses one."""
     if hasattr(db, "pgconn") and not db.autocommit and drivers.is_async(db) == is_async:
         return db.transaction()
@@ -221,7 +221,7 @@ def _block(db: Any, is_async: bool) -> Any:
 
 
 @contextlib.contextmanager
-def _kept_open(db: Any) -> Iterator[None]:
+def _require_open_transaction(db: Any) -> Iterator[None]:
     """Discards the job if its handler ends the transaction. A broken connection keeps its own."""
     try:
         yield
@@ -233,72 +233,72 @@ def _kept_open(db: Any) -> Iterator[None]:
             )
 
 
-def _in_transaction(run: Run) -> Outcome:
+def _run_in_transaction(run: JobRun) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
-    if run.follows:  # the result of the job before comes first
-        run.server.call(run, Action.FLUSH).result()
-    for tries in range(4):
-        own, db, value = Transaction(run), None, None
+    if run.has_predecessor:  # the result of the job before comes first
+        run.writer.call(run, Action.FLUSH).result()
+    for attempt in range(4):
+        job_tx, db, value = JobTransaction(run), None, None
         try:
             with (transaction := definition.tx()) as entered:
-                db = _connection(transaction, entered)
-                with _block(db, is_async=False):
-                    with _kept_open(db), own.around_handler(db):
-                        value = _call_with(run, db)
-                    own.end(_result(run, value))
+                db = _transaction_connection(transaction, entered)
+                with _transaction_block(db, is_async=False):
+                    with _require_open_transaction(db), job_tx.around_handler(db):
+                        value = _call_with_connection(run, db)
+                    job_tx.finish(_encode_tx_result(run, value))
             break
-        except AlreadyDone:
+        except AlreadyCompleted:
             break
         except BaseException as error:
-            if db is None and definition.not_begun is not None:
-                definition.not_begun()
+            if db is None and definition.on_begin_failed is not None:
+                definition.on_begin_failed()
             with contextlib.suppress(Exception):
-                concurrent.futures.wait(own.restore_notes())
-            if tries == 3 or sqlstate(error) not in TRY_AGAIN:
+                concurrent.futures.wait(job_tx.resend_updates())
+            if attempt == 3 or sqlstate(error) not in TRANSIENT_SQLSTATES:
                 raise
-    return _committed(run, own)
+    return _outcome_after_commit(run, job_tx)
 
 
-async def _in_transaction_async(run: Run) -> Outcome:
+async def _run_in_transaction_async(run: JobRun) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
-    if run.follows:
-        await asyncio.wrap_future(run.server.call(run, Action.FLUSH))
-    for tries in range(4):
-        own, db, value = Transaction(run), None, None
+    if run.has_predecessor:
+        await asyncio.wrap_future(run.writer.call(run, Action.FLUSH))
+    for attempt in range(4):
+        job_tx, db, value = JobTransaction(run), None, None
         try:
             async with (transaction := definition.tx()) as entered:
-                db = _connection(transaction, entered)
-                async with _block(db, is_async=True):
-                    with _kept_open(db), own.around_handler(db):
-                        value = await _finish(_call_with(run, db))
-                    await own.end(_result(run, value))
+                db = _transaction_connection(transaction, entered)
+                async with _transaction_block(db, is_async=True):
+                    with _require_open_transaction(db), job_tx.around_handler(db):
+                        value = await _resolve_result(_call_with_connection(run, db))
+                    await job_tx.finish(_encode_tx_result(run, value))
             break
-        except AlreadyDone:
+        except AlreadyCompleted:
             break
         except BaseException as error:
-            if db is None and definition.not_begun is not None:
-                definition.not_begun()
+            if db is None and definition.on_begin_failed is not None:
+                definition.on_begin_failed()
             with contextlib.suppress(Exception):
-                await asyncio.gather(*map(asyncio.wrap_future, own.restore_notes()))
-            if tries == 3 or sqlstate(error) not in TRY_AGAIN:
+                await asyncio.gather(*map(asyncio.wrap_future, job_tx.resend_updates()))
+            if attempt == 3 or sqlstate(error) not in TRANSIENT_SQLSTATES:
                 raise
-    return _committed(run, own)
+    return _outcome_after_commit(run, job_tx)
 
 
 # What follows from the end of a handler
 
 
-def _snoozed(run: Run, snooze: Snooze) -> Release:
-    reason = fit([snooze.reason]) if snooze.reason else None
+def _snooze_outcome(run: JobRun, snooze: Snooze) -> Release:
+    reason = join_truncated([snooze.reason]) if snooze.reason else None
     if snooze.cool_down is None:
         return Release(snooze.delay, reason)
     group = run.group_key if snooze.cool_down == "group" else ""
     return Release(snooze.delay, reason, cool_down=(run.queue, group))
 
 
-def result_text(run: Run, value: object) -> str | None:
+def encode_result(run: JobRun, value: object) -> str | None:
     """The result as JSON. A value without a JSON form is no reason to do the work again."""
     if value is None:
         return None
@@ -309,35 +309,35 @@ def result_text(run: Run, value: object) -> str | None:
         return None
 
 
-def of_error(run: Run, error: BaseException) -> Outcome | None:
+def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
     """What follows from the error that a handler has raised. None: nothing is to be told."""
-    if run.gone:
+    if run.lease_gone:
         return None
     if run.step_error is not None:
-        return _failed(run, run.step_error)
-    if run.reason == "stop":
+        return _failure_outcome(run, run.step_error)
+    if run.abort_reason == "stop":
         return Release()
-    if run.reason == "cancelled":
+    if run.abort_reason == "cancelled":
         return Fail("cancelled")
-    error = ungrouped(error)
+    error = unwrap_exception_group(error)
     if run.presumed_lost and not isinstance(error, Discard | RetryIn | Snooze):
-        return NOT_RENEWED
+        return LEASE_NOT_RENEWED
     if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
-        mistake = ValueError('cool_down="group" requires a job with a group key')
-        error = mistake.with_traceback(error.__traceback__)
-    if run.reason == "timeout":
+        usage_error = ValueError('cool_down="group" requires a job with a group key')
+        error = usage_error.with_traceback(error.__traceback__)
+    if run.abort_reason == "timeout":
         text = "timed out (exceeded the timeout set on the job or its queue)"
         error = TimeoutError(text).with_traceback(error.__traceback__)
-        return _failed(run, error, fit([text, stack(error)]))
+        return _failure_outcome(run, error, join_truncated([text, format_stack(error)]))
     if isinstance(error, Snooze):
-        return _snoozed(run, error)
+        return _snooze_outcome(run, error)
     if isinstance(error, NoHandler):
-        return WITHOUT_HANDLER
-    return _failed(run, error)
+        return RELEASE_UNHANDLED
+    return _failure_outcome(run, error)
 
 
-def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
-    text = text or run.definition.describe(error) or error_text(error)
+def _failure_outcome(run: JobRun, error: BaseException, text: str | None = None) -> Fail:
+    text = text or run.definition.format_error(error) or error_text(error)
     run.log(
         logging.WARNING,
         "failed on attempt %d of %d: %s",
@@ -346,4 +346,4 @@ def _failed(run: Run, error: BaseException, text: str | None = None) -> Fail:
         text.partition("\n")[0],
         exc_info=None if isinstance(error, RetryIn | Discard) else error,
     )
-    return with_backoff(run, error, text)
+    return plan_retry(run, error, text)

@@ -9,51 +9,53 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
-SAME_WITHIN = 0.1  # seconds: uv and the like pass on a Ctrl-C that the process gets itself, too
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+SIGINT_DEBOUNCE = 0.1  # seconds: uv and the like pass on a Ctrl-C that the process gets itself, too
 
 
-class Interrupts:
+class StopSignalHandler:
     """Makes stops of signals. Only a second SIGINT aborts the running jobs."""
 
     def __init__(self, stop: Callable[[float | None], None]) -> None:
         self._stop = stop
-        self._first: float | None = None
+        self._first_sigint_at: float | None = None
 
-    def handle(self, number: int) -> None:
+    def handle(self, signum: int) -> None:
         grace = None
-        if number == signal.SIGINT:
+        if signum == signal.SIGINT:
             now = time.monotonic()
-            self._first = self._first or now
-            grace = 0 if now - self._first > SAME_WITHIN else None
+            self._first_sigint_at = self._first_sigint_at or now
+            grace = 0 if now - self._first_sigint_at > SIGINT_DEBOUNCE else None
         self._stop(grace)
 
 
 @contextlib.contextmanager
-def taken(handler: Callable[[int], None]) -> Iterator[None]:
+def install_handlers(handler: Callable[[int], None]) -> Iterator[None]:
     """Calls the handler at each of the signals. Afterwards, and in forks, all is as before."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError(
             "only the main thread can handle signals: in other threads, use run() and stop()"
         )
-    owner = os.getpid()
+    owner_pid = os.getpid()
     # None stands for a handler that Python has not installed, and cannot install again.
-    before = {number: signal.getsignal(number) or signal.SIG_DFL for number in SIGNALS}
+    previous_handlers = {
+        signum: signal.getsignal(signum) or signal.SIG_DFL for signum in STOP_SIGNALS
+    }
 
-    def give_back() -> None:
-        for number, earlier in before.items():
-            signal.signal(number, earlier)
+    def restore() -> None:
+        for signum, previous in previous_handlers.items():
+            signal.signal(signum, previous)
 
-    def handle(number: int, frame: object) -> None:
-        if os.getpid() == owner:
-            handler(number)
+    def handle(signum: int, frame: object) -> None:
+        if os.getpid() == owner_pid:
+            handler(signum)
         else:  # a job has forked this process, which must not ignore its terminate()
-            give_back()
-            signal.raise_signal(number)
+            restore()
+            signal.raise_signal(signum)
 
     try:
-        for number in SIGNALS:
-            signal.signal(number, handle)
+        for signum in STOP_SIGNALS:
+            signal.signal(signum, handle)
         yield
     finally:
-        give_back()
+        restore()

@@ -26,14 +26,14 @@ def call_in_new_thread(function: Callable[[], T]) -> T:
         except BaseException as error:
             done.put((None, error))
 
-    _start(call)
+    _start_thread(call)
     result, error = done.get()
     if error is not None:
         raise error
     return cast("T", result)
 
 
-def _start(function: Callable[[], None]) -> None:
+def _start_thread(function: Callable[[], None]) -> None:
     run = contextvars.Context().run
     threading.Thread(target=run, args=[function], name="jobq handler", daemon=True).start()
 
@@ -44,26 +44,26 @@ class ThreadPool:
     def __init__(self) -> None:
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._lock = threading.Lock()
-        self._idle = 0
+        self._idle_threads = 0
 
     def submit(self, function: Callable[[], None]) -> None:
         """Runs the function in one of the threads, without waiting for it."""
         with self._lock:
-            has_idle_thread = self._idle > 0
+            has_idle_thread = self._idle_threads > 0
             if has_idle_thread:
-                self._idle -= 1
+                self._idle_threads -= 1
         self._calls.put(function)
         if not has_idle_thread:
-            _start(self._work)
+            _start_thread(self._worker_loop)
 
     def close(self) -> None:
         """Lets each thread exit once it is idle. Does not wait for that."""
         self._calls.put(None)
 
-    def _work(self) -> None:
+    def _worker_loop(self) -> None:
         while (function := self._calls.get()) is not None:
             function()
             del function  # an idle thread must not keep its last job in memory
             with self._lock:
-                self._idle += 1
+                self._idle_threads += 1
         self._calls.put(None)  # stops the next thread

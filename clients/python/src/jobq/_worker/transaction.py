@@ -16,130 +16,134 @@ from typing import Any
 
 from .._db import drivers
 from .._db.connection import Rows
-from .._db.drivers import Steps
-from .._producer.actions import CHECKPOINT_STEP, Action, statement_of
-from .._producer.run import Answer, Run
+from .._db.drivers import QueryPlan
+from .._producer.actions import CHECKPOINT_STEP, Action, build_statement
+from .._producer.run import JobRun, PendingResponse
 from ..errors import sqlstate
 
 # A router has no tables. It would commit each call at once.
-_HAS_TABLES = "to_regnamespace('jobq_internal') IS NOT NULL"
-_COMPLETE = (
-    f"SELECT CASE WHEN {_HAS_TABLES} THEN jobq.complete("
+_NOT_ROUTER_SQL = "to_regnamespace('jobq_internal') IS NOT NULL"
+_COMPLETE_SQL = (
+    f"SELECT CASE WHEN {_NOT_ROUTER_SQL} THEN jobq.complete("
     "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
 )
-_IS_ACTIVE = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
-_AT_ROUTER = (
+_IS_ACTIVE_SQL = "SELECT 1 FROM jobq.job(CAST({} AS text)::bigint) WHERE state = 'active'"
+_ROUTER_UNSUPPORTED_MESSAGE = (
     "transactional handlers do not work through a router, which cannot commit the job together"
     " with the handler's writes: connect directly to the job's shard"
 )
 
 
-class AlreadyDone(Exception):
+class AlreadyCompleted(Exception):
     """An earlier try has committed, so this one must not."""
 
 
-class Transaction:
+class JobTransaction:
     """One try of a handler. For an `async def`, the results of `call` and `end` are awaited."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: JobRun) -> None:
         run.suspended = False
         self._run = run
         self._db: Any = None
-        self._handler_runs = False
-        self._notes: Rows = []  # what the transaction has stored of the log
-        self._turn = asyncio.Lock()  # steps can end at the same time
+        self._handler_running = False
+        self._updates: Rows = []  # what the transaction has stored of the log
+        self._send_lock = asyncio.Lock()  # steps can end at the same time
 
     @contextlib.contextmanager
     def around_handler(self, db: Any) -> Iterator[None]:
         """If a wait ends the handler, the block ends without an error, so that it is committed."""
         run, steps = self._run, self._run.steps
-        run.transaction, run.steps = self.call, dict(steps or {})
+        run.call_in_tx, run.steps = self.call, dict(steps or {})
         if CHECKPOINT_STEP in run.steps:  # the handler may modify it, and then roll back
             run.steps[CHECKPOINT_STEP] = copy.deepcopy(run.steps[CHECKPOINT_STEP])
-        run.ending = False
-        self._db, self._handler_runs = db, True
+        run.finishing_in_tx = False
+        self._db, self._handler_running = db, True
         try:
             yield
         except asyncio.CancelledError:
             if not self._run.suspended:
                 raise
         finally:
-            self._handler_runs = False
+            self._handler_running = False
             run.steps = steps  # another try runs the new ones again
 
-    def call(self, action: Action, *values: str | None) -> Answer:
+    def call(self, action: Action, *values: str | None) -> PendingResponse:
         """Takes the place of the worker's `call`."""
-        if not self._handler_runs:  # the connection may belong to another transaction by now
+        if not self._handler_running:  # the connection may belong to another transaction by now
             raise RuntimeError(
                 "cannot run a step or wait after the job's transaction has finished. Did you"
                 " forget an await?"
             )
-        return self._send(self._call(action, values), hand_over=True)
+        return self._send(self._call_plan(action, values), hand_over=True)
 
-    def end(self, result: str | None) -> Any:
+    def finish(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
-        self._run.ending = True
-        has_notes = self._run.notes is not None and not self._run.suspended
-        return self._send(self._end(result), hand_over=has_notes)
+        self._run.finishing_in_tx = True
+        has_updates = self._run.updates is not None and not self._run.suspended
+        return self._send(self._finish_plan(result), hand_over=has_updates)
 
-    def restore_notes(self) -> list[concurrent.futures.Future[Rows]]:
+    def resend_updates(self) -> list[concurrent.futures.Future[Rows]]:
         """Has the worker store the lines again that a rollback has removed."""
-        return [self._run.server.call(self._run, Action.NOTE, *values) for values in self._notes]
+        return [
+            self._run.writer.call(self._run, Action.UPDATE, *values) for values in self._updates
+        ]
 
     def _statement(
         self, action: Action, values: tuple[str | None, ...]
     ) -> tuple[str, list[str | None]]:
-        return drivers.unnumbered(*statement_of(action, [(self._run.id, self._run.token, *values)]))
+        return drivers.from_dollar_placeholders(
+            *build_statement(action, [(self._run.id, self._run.token, *values)])
+        )
 
-    def _call(self, action: Action, values: tuple[str | None, ...]) -> Steps[Rows]:
+    def _call_plan(self, action: Action, values: tuple[str | None, ...]) -> QueryPlan[Rows]:
         sql, parameters = self._statement(action, values)
-        rows = yield f"SELECT * FROM ({sql}) guarded WHERE (SELECT {_HAS_TABLES})", parameters
+        rows = yield f"SELECT * FROM ({sql}) guarded WHERE (SELECT {_NOT_ROUTER_SQL})", parameters
         if not rows and action is not Action.QUERY:  # steps and waits always return a row
-            raise RuntimeError(_AT_ROUTER)
+            raise RuntimeError(_ROUTER_UNSUPPORTED_MESSAGE)
         return [tuple(row) for row in rows]
 
-    def _end(self, result: str | None) -> Steps[Rows]:
+    def _finish_plan(self, result: str | None) -> QueryPlan[Rows]:
         if not self._run.suspended:
-            rows = yield _COMPLETE, [str(self._run.id), self._run.token, result]
+            rows = yield _COMPLETE_SQL, [str(self._run.id), self._run.token, result]
             if rows[0][0] is None:
-                raise RuntimeError(_AT_ROUTER)
+                raise RuntimeError(_ROUTER_UNSUPPORTED_MESSAGE)
             if rows[0][0] != "true":
-                raise AlreadyDone
-        elif (yield _IS_ACTIVE, [str(self._run.id)]):
+                raise AlreadyCompleted
+        elif (yield _IS_ACTIVE_SQL, [str(self._run.id)]):
             raise RuntimeError(
                 "the job's suspension was undone by a rollback to a savepoint: do not wait for"
                 " signals or child jobs inside a nested transaction"
             )
         return []
 
-    def _after_notes(self, unsent: Rows, steps: Steps[Rows]) -> Steps[Rows]:
+    def _with_updates_first(self, unsent: Rows, plan: QueryPlan[Rows]) -> QueryPlan[Rows]:
         """Writes the notes that the worker has handed over. A rejected one fails no job."""
-        self._notes += unsent
+        self._updates += unsent
         for values in unsent:
             yield "SAVEPOINT jobq_notes", ()
             try:
-                yield self._statement(Action.NOTE, values)
+                yield self._statement(Action.UPDATE, values)
             except Exception as error:
                 if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
                     raise
                 yield "ROLLBACK TO jobq_notes", ()
                 self._run.log(logging.ERROR, "could not store some log lines: %s", error)
             yield "RELEASE jobq_notes", ()
-        return (yield from steps)
+        return (yield from plan)
 
     def _hand_over(self) -> concurrent.futures.Future[Rows]:
-        return self._run.server.call(self._run, Action.HAND_OVER)
+        return self._run.writer.call(self._run, Action.HAND_OVER)
 
-    def _send(self, steps: Steps[Rows], hand_over: bool) -> Answer:
+    def _send(self, plan: QueryPlan[Rows], hand_over: bool) -> PendingResponse:
         if self._run.definition.is_async:
-            return self._send_async(steps, hand_over)
+            return self._send_async(plan, hand_over)
         unsent = self._hand_over().result() if hand_over else []
-        answer: concurrent.futures.Future[Any] = concurrent.futures.Future()
-        answer.set_result(drivers.run_steps(self._db, self._after_notes(unsent, steps)))
-        return answer
+        future: concurrent.futures.Future[Any] = concurrent.futures.Future()
+        future.set_result(drivers.run_plan(self._db, self._with_updates_first(unsent, plan)))
+        return future
 
-    async def _send_async(self, steps: Steps[Rows], hand_over: bool) -> Rows:
-        async with self._turn:
+    async def _send_async(self, plan: QueryPlan[Rows], hand_over: bool) -> Rows:
+        async with self._send_lock:
             unsent = await asyncio.wrap_future(self._hand_over()) if hand_over else []
-            rows = drivers.run_steps(self._db, self._after_notes(unsent, steps))
+            rows = drivers.run_plan(self._db, self._with_updates_first(unsent, plan))
             return await rows if inspect.isawaitable(rows) else rows

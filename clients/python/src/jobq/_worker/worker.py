@@ -19,34 +19,36 @@ import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
-from .._checks import as_list, check_type, check_url, checked_options
+from .._checks import as_list, check_type, check_url, validate_keywords
 from .._db.connection import Url
 from .._producer.definition import Definition
 from .._producer.handlers import Definitions
-from .._producer.middleware import JobMiddleware, managers
-from .._producer.pools import CONCURRENCY, Pools, pool_of
+from .._producer.middleware import JobMiddleware, build_chain
+from .._producer.pools import DEFAULT_CONCURRENCY, PoolUsage, find_pool
 from ..errors import Snooze
 from . import runner, signals
-from .claims import ClaimOptions, Claims
+from .claims import Claimer, ClaimOptions
 from .health import serve_health
-from .imports import Imports, refuse_in_child
-from .limits import Limits
+from .imports import ChildImports, check_not_in_child
+from .limits import WorkerLimits
 from .patching import require_real_threads
-from .processes import EXIT_WITHIN, Processes
-from .report import LAST_WITHIN, Report
-from .results import Results
-from .slots import Slots
+from .processes import EXIT_TIMEOUT, ProcessPool
+from .report import FINAL_REPORT_TIMEOUT, WorkerReporter
+from .results import ResultWriter
+from .slots import SlotManager
 
 log = logging.getLogger("jobq")
 
 MAX_LOGGED_QUEUES = 10  # in the startup message
-STOP_GRACE = 3.0  # seconds that an aborted handler has
-LOOK_AGAIN = 0.2  # seconds after which the main thread notices a signal that another one has got
+ABORT_GRACE = 3.0  # seconds that an aborted handler has
+SIGNAL_POLL_INTERVAL = (
+    0.2  # seconds after which the main thread notices a signal that another one has got
+)
 
 
 def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definitions:
     """The jobs that modules define or import."""
-    found: dict[tuple[str, str], Definition[Any]] = {}
+    definitions: dict[tuple[str, str], Definition[Any]] = {}
     for source in as_list("jobs", sources):
         expected = "a function decorated with @jobq.job, or a module"
         check_type("each item in jobs", source, types.ModuleType | Definition, expected)
@@ -54,17 +56,17 @@ def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definiti
         for value in values:
             if not isinstance(value, Definition):
                 continue
-            if found.setdefault((value.queue, value.name), value) is not value:
+            if definitions.setdefault((value.queue, value.name), value) is not value:
                 raise ValueError(
                     f'the worker already has a handler for jobs named "{value.name}": rename one'
                     " of the jobs"
                 )
-    if not found:
+    if not definitions:
         raise ValueError(
             "no handlers were found: pass functions decorated with @jobq.job, or the modules that"
             " define them"
         )
-    return found
+    return definitions
 
 
 class Worker:
@@ -127,9 +129,9 @@ class Worker:
         ValueError: If an option is out of range.
     """
 
-    _lifecycle_level = logging.INFO  # for the startup and exit messages
+    _lifecycle_log_level = logging.INFO  # for the startup and exit messages
 
-    @checked_options()
+    @validate_keywords()
     def __init__(
         self,
         url: Url = "",
@@ -159,8 +161,8 @@ class Worker:
         check_type("prefetch", prefetch, int, "an int")
         check_type("processes", processes, int | None, "an int")
         sources = as_list("jobs", jobs)
-        found = find_jobs(sources)
-        managers(around_job)  # this checks them
+        definitions = find_jobs(sources)
+        build_chain(around_job)  # this checks them
         if prefetch < 0 or (processes is not None and processes < 1):
             raise ValueError("prefetch must be non-negative, and processes must be at least 1")
         if groups not in (None, "big", "small"):
@@ -177,50 +179,57 @@ class Worker:
         self._health_port = health
         self._stop_after = stop_after
         self._stuck_after = stuck_after
-        self._processes: Processes | None = None
+        self._processes: ProcessPool | None = None
         if processes is None:
-            self._handler_pools = [(d.queue, d.pool or pool_of(d.tx)) for d in found.values()]
-            self._slots = Slots(prefetch)
-            found = {key: one.inside(around_job) for key, one in found.items()}
-            for one in found.values():
-                self._mind_pool(one)
+            self._handler_pools = [
+                (d.queue, d.pool or find_pool(d.tx)) for d in definitions.values()
+            ]
+            self._slots = SlotManager(prefetch)
+            definitions = {
+                key: definition.with_middleware(around_job)
+                for key, definition in definitions.items()
+            }
+            for definition in definitions.values():
+                self._guard_closed_pool(definition)
         else:
             self._handler_pools = []  # each child has its own, and one job at a time
-            self._slots = Slots(0)
+            self._slots = SlotManager(0)
             modules = [source for source in sources if isinstance(source, types.ModuleType)]
-            self._processes = Processes(
+            self._processes = ProcessPool(
                 processes,
-                found,
-                Imports(modules, found, around_job),
+                definitions,
+                ChildImports(modules, definitions, around_job),
                 max_memory,
-                self._slots.change_limit,
-                self._lacks_process,
+                self._slots.adjust_limit,
+                self._on_process_start_failed,
             )
-            found = self._processes.stand_ins
-            self._slots.limit, self._slots.in_thread = 0, self._processes.run
-        self._default_concurrency = processes or CONCURRENCY
-        self._chunk_sizes = {d.queue: d.many.size for d in found.values() if d.many is not None}
-        self._limits = Limits(until_empty, max_jobs, max_memory)
+            definitions = self._processes.proxy_definitions
+            self._slots.limit, self._slots.run_sync_handler = 0, self._processes.run
+        self._default_concurrency = processes or DEFAULT_CONCURRENCY
+        self._chunk_sizes = {
+            d.queue: d.bulk.size for d in definitions.values() if d.bulk is not None
+        }
+        self._limits = WorkerLimits(until_empty, max_jobs, max_memory)
         # The threads are made at the start, because a fork of the process can come before it.
-        self._new_claims = functools.partial(
-            Claims,
-            definitions=found,
+        self._make_claimer = functools.partial(
+            Claimer,
+            definitions=definitions,
             slots=self._slots,
             options=ClaimOptions(poll, groups, session_liveness, heartbeat_interval),
             stuck_after=stuck_after,
             limits=self._limits,
-            finish=self._finish,
+            stop_worker=self._stop_worker,
         )
-        self._claims: Claims | None = None
+        self._claimer: Claimer | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._stopped = asyncio.Event()
-        self._default_end = math.inf  # of the grace time, on the monotonic clock
-        self._given_ends: list[float] = []
+        self._stop_requested = asyncio.Event()
+        self._default_stop_deadline = math.inf  # of the grace time, on the monotonic clock
+        self._stop_deadlines: list[float] = []
         self._cancelled: asyncio.CancelledError | None = None
         self._error: Exception | None = None
         self._exit_reason: str | None = None
         self.set_queues(
-            dict.fromkeys(d.queue for d in found.values()) if queues is None else queues
+            dict.fromkeys(d.queue for d in definitions.values()) if queues is None else queues
         )
 
     def set_queues(self, queues: Mapping[str, int | None]) -> None:
@@ -243,13 +252,13 @@ class Worker:
             )
         if not all(n is None or (isinstance(n, int) and n >= 1) for n in queues.values()):
             raise ValueError("the concurrency of each queue must be a positive integer")
-        pools = Pools(self._handler_pools, dict(queues))
-        self._slots.set_queues(pools.slots(self._default_concurrency), self._chunk_sizes)
+        pools = PoolUsage(self._handler_pools, dict(queues))
+        self._slots.set_queues(pools.slots_by_queue(self._default_concurrency), self._chunk_sizes)
         self._pools = pools
-        if self._claims is not None:
-            self._warn_of_small_pools()
+        if self._claimer is not None:
+            self._warn_about_small_pools()
 
-    def _warn_of_small_pools(self) -> None:
+    def _warn_about_small_pools(self) -> None:
         for warning in self._pools.warnings():
             log.warning("%s", warning, extra={"worker": self.name})
 
@@ -259,7 +268,7 @@ class Worker:
         A second SIGINT aborts running jobs immediately. Call it from the main thread. It restores
         the previous signal handlers when it returns. Otherwise it behaves like `run`.
         """
-        with signals.taken(signals.Interrupts(self.stop).handle):
+        with signals.install_handlers(signals.StopSignalHandler(self.stop).handle):
             self.run()
 
     def run(self) -> None:
@@ -274,25 +283,25 @@ class Worker:
             Stuck: If stuck handlers fill all of a queue's slots.
         """
         errors: list[BaseException] = []
-        ended = threading.Event()
+        finished = threading.Event()
 
         def work() -> None:
             try:
                 self._serve_in_new_loop()
             except BaseException as error:
                 errors.append(error)
-            ended.set()
+            finished.set()
 
         # The event loop has its own thread, so that the error of a signal cannot hit a job.
         threading.Thread(target=work, name="jobq loop", daemon=True).start()
-        interrupts = signals.Interrupts(self.stop)
+        interrupts = signals.StopSignalHandler(self.stop)
         raised: BaseException | None = None
-        while not ended.is_set():
+        while not finished.is_set():
             try:
                 if raised is not None:
                     is_interrupt = isinstance(raised, KeyboardInterrupt)
                     interrupts.handle(signal.SIGINT if is_interrupt else signal.SIGTERM)
-                while not ended.wait(LOOK_AGAIN):
+                while not finished.wait(SIGNAL_POLL_INTERVAL):
                     pass
             except BaseException as error:
                 raised = error
@@ -328,12 +337,12 @@ class Worker:
         if grace is not None:
             if not (isinstance(grace, int | float) and grace >= 0):
                 raise ValueError("grace must be a non-negative number of seconds")
-            self._given_ends.append(now + grace)
-        self._default_end = min(self._default_end, now + self._stop_after)
+            self._stop_deadlines.append(now + grace)
+        self._default_stop_deadline = min(self._default_stop_deadline, now + self._stop_after)
         self._slots.stopping = True
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):  # it has ended already
-                self._loop.call_soon_threadsafe(self._stopped.set)
+                self._loop.call_soon_threadsafe(self._stop_requested.set)
 
     async def serve(self) -> None:
         """Runs the worker in your application's event loop until you call `stop()`.
@@ -348,7 +357,7 @@ class Worker:
         """
         if sys.platform == "win32":
             raise RuntimeError("jobq workers do not run on Windows: use WSL or a Linux container")
-        refuse_in_child()
+        check_not_in_child()
         require_real_threads()
         if self._slots.stopping:
             if self._loop is None:
@@ -362,14 +371,14 @@ class Worker:
         name = self.name or f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self.name = name
         try:
-            await self._work(name, self._loop)
+            await self._run_until_stopped(name, self._loop)
         except Exception as failure:
             self._error = failure
         finally:
             requested = "its task was cancelled" if self._cancelled else "a shutdown was requested"
-            self._exit_reason = str(self._error or self._limits.reached or requested)
+            self._exit_reason = str(self._error or self._limits.stop_reason or requested)
             log.log(
-                self._lifecycle_level,
+                self._lifecycle_log_level,
                 "worker %s has stopped: %s",
                 name,
                 self._exit_reason,
@@ -378,112 +387,115 @@ class Worker:
         if error := self._error or self._cancelled:
             raise error
 
-    async def _work(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
+    async def _run_until_stopped(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         health = await serve_health(self._health_port, self.health)
         with contextlib.closing(health) if health else contextlib.nullcontext():
             # Tracing libraries can pass the current span on to a new thread.
-            claims = contextvars.Context().run(self._start, name, loop)
+            claimer = contextvars.Context().run(self._start, name, loop)
             self._log_start()
-            self._warn_of_small_pools()
+            self._warn_about_small_pools()
             if not self._slots.stopping:
-                await self._outlast_cancel(self._stopped.wait())
-            await self._end(claims, self._slots.results)
+                await self._wait_deferring_cancel(self._stop_requested.wait())
+            await self._shut_down(claimer, self._slots.results)
 
     def _log_start(self) -> None:
-        queues = {name: queue.limit for name, queue in self._slots.active.items()}
-        shown = [f"{name} ({n} {'slot' if n == 1 else 'slots'})" for name, n in queues.items()]
-        if len(shown) > MAX_LOGGED_QUEUES:
-            shown[MAX_LOGGED_QUEUES:] = [f"and {len(shown) - MAX_LOGGED_QUEUES} more"]
+        queues = {name: queue.limit for name, queue in self._slots.active_queues.items()}
+        labels = [f"{name} ({n} {'slot' if n == 1 else 'slots'})" for name, n in queues.items()]
+        if len(labels) > MAX_LOGGED_QUEUES:
+            labels[MAX_LOGGED_QUEUES:] = [f"and {len(labels) - MAX_LOGGED_QUEUES} more"]
         log.log(
-            self._lifecycle_level,
+            self._lifecycle_log_level,
             'worker "%s" started on queues: %s',
             self.name,
-            ", ".join(shown) or "none",
+            ", ".join(labels) or "none",
             extra={"worker": self.name, "queues": queues},
         )
 
-    def _start(self, name: str, loop: asyncio.AbstractEventLoop) -> Claims:
-        results = Results(self._url, name)
+    def _start(self, name: str, loop: asyncio.AbstractEventLoop) -> Claimer:
+        results = ResultWriter(self._url, name)
         self._slots.open(loop, results)
-        report = Report(name, "Python", self._version)
-        self._claims = self._new_claims(self._url, name, report, results=results)
+        reporter = WorkerReporter(name, "Python", self._version)
+        self._claimer = self._make_claimer(self._url, name, reporter, results=results)
         if self._processes is not None:
             self._processes.start()
         results.start()
-        self._claims.start()
-        return self._claims
+        self._claimer.start()
+        return self._claimer
 
-    async def _outlast_cancel(self, wait: Awaitable[object]) -> None:
+    async def _wait_deferring_cancel(self, wait: Awaitable[object]) -> None:
         try:
             await wait
         except asyncio.CancelledError as error:
             self._cancelled = error
             self.stop()
 
-    def _is_late(self, seconds: float = 0) -> bool:
+    def _grace_expired(self, seconds: float = 0) -> bool:
         """Whether the grace time has ended so long ago."""
-        return time.monotonic() >= min(self._given_ends, default=self._default_end) + seconds
+        return (
+            time.monotonic()
+            >= min(self._stop_deadlines, default=self._default_stop_deadline) + seconds
+        )
 
-    async def _until(self, done: Callable[[], bool], seconds: float = math.inf) -> None:
+    async def _wait_until(self, done: Callable[[], bool], seconds: float = math.inf) -> None:
         """Waits during a stop, and aborts the jobs that run after the grace time.
 
         It polls, because it waits for threads, and only at the end.
         """
-        limit = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         while True:
-            if self._is_late():
+            if self._grace_expired():
                 for run in self._slots.running():
                     self._slots.abort(run, "stop")
-            if done() or time.monotonic() >= limit:
+            if done() or time.monotonic() >= deadline:
                 return
-            await self._outlast_cancel(asyncio.sleep(0.005))
+            await self._wait_deferring_cancel(asyncio.sleep(0.005))
 
-    async def _end(self, claims: Claims, results: Results) -> None:
+    async def _shut_down(self, claimer: Claimer, results: ResultWriter) -> None:
         def overdue() -> bool:
             """Whether the server has had its time to answer."""
-            return self._is_late(STOP_GRACE)
+            return self._grace_expired(ABORT_GRACE)
 
         def only_stuck() -> bool:
             busy = sum(q.running for q in self._slots.queues.values())
             return busy <= len(set(self._slots.running()) & set(self._slots.stuck))
 
         self._slots.release_waiting()
-        silent_at = time.monotonic() + STOP_GRACE
-        while claims.claiming and not overdue():  # its jobs are released, too
-            if claims.waits_long and time.monotonic() >= silent_at:
+        response_deadline = time.monotonic() + ABORT_GRACE
+        while claimer.claiming and not overdue():  # its jobs are released, too
+            if claimer.in_idle_wait and time.monotonic() >= response_deadline:
                 break  # the server does not answer, and nothing is lost with this call
-            claims.interrupt()
-            await self._until(lambda: not claims.claiming, 1)
-        await self._until(lambda: only_stuck() or self._is_late())
-        await self._until(only_stuck, STOP_GRACE)
-        running = [run for run in self._slots.running() if not run.gone]
+            claimer.interrupt()
+            await self._wait_until(lambda: not claimer.claiming, 1)
+        await self._wait_until(lambda: only_stuck() or self._grace_expired())
+        await self._wait_until(only_stuck, ABORT_GRACE)
+        running = [run for run in self._slots.running() if not run.lease_gone]
         for run in running:
             run.log(
                 logging.ERROR,
                 "did not stop before shutdown and will run again in %.0f s",
-                run.lease,
+                run.lease_duration,
             )
         # Results are worth waiting for: without them, the jobs run again.
         results.close(running)
         if self._processes is not None:
             self._processes.close()
-        await self._until(lambda: not results.is_alive(), 3 if running else 1)
-        await self._until(lambda: not results.is_alive() or overdue())
+        await self._wait_until(lambda: not results.is_alive(), 3 if running else 1)
+        await self._wait_until(lambda: not results.is_alive() or overdue())
         results.abandon()
-        claims.end()
-        self._slots.end_threads()
-        await self._until(lambda: not claims.is_alive(), LAST_WITHIN)
+        claimer.close()
+        self._slots.close_threads()
+        await self._wait_until(lambda: not claimer.is_alive(), FINAL_REPORT_TIMEOUT)
         if self._processes is not None:
-            await self._until(self._processes.have_ended, EXIT_WITHIN + 1)
+            await self._wait_until(self._processes.all_exited, EXIT_TIMEOUT + 1)
 
-    def _lacks_process(self, error: Exception) -> None:
+    def _on_process_start_failed(self, error: Exception) -> None:
         if not self._slots.stopping:  # else the signal for the worker may have ended the child
-            self._finish(error)
+            self._stop_worker(error)
 
-    def _mind_pool(self, definition: Definition[Any]) -> None:
+    def _guard_closed_pool(self, definition: Definition[Any]) -> None:
         """A closed pool of psycopg would fail each job. It stops the worker instead."""
-        known = pool_of(definition.tx)
-        pool: Any = known and known.identity
+        pool_info = find_pool(definition.tx)
+        pool: Any = pool_info and pool_info.identity
         if not hasattr(pool, "closed"):
             return
 
@@ -494,12 +506,12 @@ class Worker:
                     " the worker starts, and close it only after the worker has stopped"
                 )
                 if not self._slots.stopping:
-                    self._finish(RuntimeError(problem))
+                    self._stop_worker(RuntimeError(problem))
                 raise Snooze("1 s", problem)
 
-        definition.not_begun = snooze_if_closed
+        definition.on_begin_failed = snooze_if_closed
 
-    def _finish(self, error: Exception | None) -> None:
+    def _stop_worker(self, error: Exception | None) -> None:
         if error is not None:
             log.error("the worker is shutting down: %s", error, extra={"worker": self.name})
         self._error = self._error or error
@@ -520,28 +532,30 @@ class Worker:
         - `lost`: the number of leases lost before their jobs finished.
         - `unknown`: job names for which it has no handler.
         """
-        claims = self._claims
-        claim = claims.last_claim if claims else None
-        connections = [claims.connection, self._slots.results.connection] if claims else []
-        causes = [self._error, *(connection.problem for connection in connections)]
+        claimer = self._claimer
+        claim = claimer.last_claim_at if claimer else None
+        connections = [claimer.connection, self._slots.results.connection] if claimer else []
+        causes = [self._error, *(connection.last_error for connection in connections)]
         fatal = [str(cause) for cause in causes if cause]
         if self._exit_reason is not None:
             fatal = [f"the worker has stopped: {self._exit_reason}"]
-        if not fatal and not (claims and claims.checked):
+        if not fatal and not (claimer and claimer.extension_verified):
             fatal.append("the worker has not connected yet")
-        without_child = time.monotonic() - self._slots.limit_since if self._slots.limit == 0 else 0
-        if without_child > self._stuck_after:
+        time_without_child = (
+            time.monotonic() - self._slots.limit_changed_at if self._slots.limit == 0 else 0
+        )
+        if time_without_child > self._stuck_after:
             fatal.append("no handler process has finished starting up")
-        queues = self._slots.active
-        refused = [problem for q in queues.values() if (problem := q.problem)]
+        queues = self._slots.active_queues
+        queue_errors = [problem for q in queues.values() if (problem := q.last_error)]
         return {
-            "healthy": not fatal and (not queues or len(refused) < len(queues)),
-            "problems": fatal + refused + [f"{run!r} is stuck" for run in self._slots.stuck],
+            "healthy": not fatal and (not queues or len(queue_errors) < len(queues)),
+            "problems": fatal + queue_errors + [f"{run!r} is stuck" for run in self._slots.stuck],
             "worker": self.name,
-            "connected": claims is not None and claims.connection.connected,
+            "connected": claimer is not None and claimer.connection.connected,
             "stopping": self._slots.stopping,
             "running": sum(q.running for q in self._slots.queues.values()),
             "last_claim_seconds": None if claim is None else round(time.monotonic() - claim, 3),
-            "lost": self._slots.results.lost if claims else 0,
-            "unknown": sorted(claims.unknown.copy()) if claims else [],
+            "lost": self._slots.results.lost_leases if claimer else 0,
+            "unknown": sorted(claimer.unhandled_names.copy()) if claimer else [],
         }

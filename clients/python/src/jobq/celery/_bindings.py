@@ -14,37 +14,43 @@ import json
 from collections.abc import Iterable
 
 from .. import _text
-from .._db.drivers import Steps
-from .._producer.definition import send
-from .._producer.producer import one_id
-from .._producer.queues import QueueOptions, add_queue
+from .._db.drivers import QueryPlan
+from .._producer.definition import send_jobs
+from .._producer.producer import parse_job_id
+from .._producer.queues import QueueOptions, ensure_queue
 
-QUEUE = "celery.bindings"
-SHORTEST_LIFE = 60.0  # seconds
-RENEW_AFTER = SHORTEST_LIFE / 3
+BINDINGS_QUEUE = "celery.bindings"
+MIN_LIFETIME = 60.0  # seconds
+RENEW_INTERVAL = MIN_LIFETIME / 3
 
-_FOR_EVER = "99 years"
-SETTINGS: QueueOptions = {"keep_completed": "0"}
+_FOREVER = "99 years"
+QUEUE_SETTINGS: QueueOptions = {"keep_completed": "0"}
 # The result backend rpc requeues a result each time that the application asks for its state.
-_TEMPORARY: QueueOptions = {"keep_completed": "0", "keep_dead": "0", "max_attempts": 1_000_000}
+_TEMPORARY_QUEUE_SETTINGS: QueueOptions = {
+    "keep_completed": "0",
+    "keep_dead": "0",
+    "max_attempts": 1_000_000,
+}
 
-_PAGE = (
-    f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', start_after => {{}},"
-    f" name => {{}}, max_jobs => 1000) WHERE NOT jobq._can_create_queue('{QUEUE}')"
+_LIST_BINDINGS_SQL = (
+    f"SELECT payload::text, next FROM jobq.list_jobs('{BINDINGS_QUEUE}', 'delayed',"
+    " start_after => {}, name => {}, max_jobs => 1000)"
+    f" WHERE NOT jobq._can_create_queue('{BINDINGS_QUEUE}')"
 )
 # Each role that may add bindings can name any queue. So only one without a history is dropped.
-_DROP = (
+_DROP_QUEUE_SQL = (
     "SELECT count(jobq.drop_queue(queue, force => true)::text) FROM jobq.queues WHERE queue = {}"
     " AND keep_completed = '0' AND keep_dead = '0' AND 'own' = ANY (privileges)"
 )
-_SWEEP = f"""
+_SWEEP_EXPIRED_SQL = f"""
 SELECT jobq.complete(job_id, token), CASE WHEN payload->>'exchange' = ''
-  THEN ({_DROP.format("payload->>'queue'")}) END
-FROM jobq.dequeue('{QUEUE}', 100)
+  THEN ({_DROP_QUEUE_SQL.format("payload->>'queue'")}) END
+FROM jobq.dequeue('{BINDINGS_QUEUE}', 100)
 """
-_REMOVE = (
-    f"SELECT jobq.cancel(jobq.find_job('{QUEUE}', key)) FROM unnest(CAST({{}} AS text)::text[]) key"
-    f" WHERE NOT jobq._can_create_queue('{QUEUE}')"
+_REMOVE_BINDINGS_SQL = (
+    f"SELECT jobq.cancel(jobq.find_job('{BINDINGS_QUEUE}', key))"
+    " FROM unnest(CAST({} AS text)::text[]) key"
+    f" WHERE NOT jobq._can_create_queue('{BINDINGS_QUEUE}')"
 )
 
 
@@ -65,43 +71,45 @@ class Binding:
 
 def temporary_settings(settings: QueueOptions) -> QueueOptions:
     """The settings of a temporary queue, given those of the others."""
-    return {**settings, **_TEMPORARY}
+    return {**settings, **_TEMPORARY_QUEUE_SETTINGS}
 
 
-def store(binding: Binding) -> Steps[int]:
+def store(binding: Binding) -> QueryPlan[int]:
     """Adds the binding, or renews it."""
     options = {
         "name": binding.exchange or None,
-        "delay": _FOR_EVER if binding.life is None else f"{binding.life} s",
+        "delay": _FOREVER if binding.life is None else f"{binding.life} s",
         "unique_key": binding.key,
         "on_conflict": "replace",
     }
     payload = _text.to_json(dataclasses.asdict(binding))
-    return send("enqueue", QUEUE, SETTINGS, [payload], [None], options, one_id)
+    return send_jobs(
+        "enqueue", BINDINGS_QUEUE, QUEUE_SETTINGS, [payload], [None], options, parse_job_id
+    )
 
 
-def renew(bindings: Iterable[Binding], settings: QueueOptions) -> Steps[None]:
+def renew(bindings: Iterable[Binding], settings: QueueOptions) -> QueryPlan[None]:
     """Keeps temporary queues, or brings them back after an outage. Drops those that nobody uses."""
     for binding in bindings:
         yield from store(binding)
         if not binding.exchange:
-            yield from add_queue(binding.queue, **temporary_settings(settings))
-    yield _SWEEP, []
+            yield from ensure_queue(binding.queue, **temporary_settings(settings))
+    yield _SWEEP_EXPIRED_SQL, []
 
 
-def remove(bindings: Iterable[Binding]) -> Steps[None]:
-    yield _REMOVE, [_text.array(binding.key for binding in bindings)]
+def remove(bindings: Iterable[Binding]) -> QueryPlan[None]:
+    yield _REMOVE_BINDINGS_SQL, [_text.array_literal(binding.key for binding in bindings)]
 
 
-def drop_temporary(queue: str) -> Steps[None]:
-    yield _DROP, [queue]
+def drop_temporary(queue: str) -> QueryPlan[None]:
+    yield _DROP_QUEUE_SQL, [queue]
 
 
-def of_exchange(exchange: str) -> Steps[list[Binding]]:
+def list_for_exchange(exchange: str) -> QueryPlan[list[Binding]]:
     found: list[Binding] = []
     after = None
     while True:
-        rows = yield _PAGE, [after, exchange]
+        rows = yield _LIST_BINDINGS_SQL, [after, exchange]
         found += [Binding(**json.loads(payload)) for payload, _ in rows if payload]
         if not rows or (after := rows[-1][1]) is None:
             return found

@@ -18,13 +18,13 @@ from kombu.utils.uuid import uuid
 
 from .. import _text
 from .._db import drivers
-from .._db.connection import Connection, Lost
-from .._db.dequeue import PROBE
+from .._db.connection import Connection, ConnectionLost
+from .._db.dequeue import PROBE_SQL
 from .._producer.error_text import error_text
-from .._producer.handlers import reports_death
-from .._producer.outcome import DONE, WITHOUT_HANDLER, Fail
+from .._producer.handlers import is_dead_letter
+from .._producer.outcome import COMPLETED, RELEASE_UNHANDLED, Fail
 from .._producer.producer import enqueue_statement
-from .._producer.queues import QueueOptions, add_queue
+from .._producer.queues import QueueOptions, ensure_queue
 from ..errors import ServerError
 from . import _bindings, _json_body, _messages
 from ._bindings import Binding
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger("jobq")
 
-USUAL_PRIORITY = 1000  # in jobq, where a smaller number starts first
-DURABLE_LIFE = 86400.0  # seconds that a durable queue with auto_delete outlasts its last use
-CLOSE_TIME = 5.0  # seconds
+DEFAULT_PRIORITY = 1000  # in jobq, where a smaller number starts first
+DURABLE_LIFETIME = 86400.0  # seconds that a durable queue with auto_delete outlasts its last use
+CLOSE_TIMEOUT = 5.0  # seconds
 
 
 @dataclasses.dataclass
@@ -51,17 +51,17 @@ class _Consumer:
 
 
 @dataclasses.dataclass
-class Temporary:
+class TemporaryQueue:
     """A queue that ends when nobody uses it, such as that of a worker for remote control."""
 
     durable: bool
-    life: float  # seconds
+    lifetime: float  # seconds
     message_ttl: float | None
     bindings: set[Binding] = dataclasses.field(default_factory=set)
 
 
 @contextlib.contextmanager
-def _ignoring(*sqlstates: str) -> Iterator[None]:
+def _suppress_sqlstates(*sqlstates: str) -> Iterator[None]:
     try:
         yield
     except ServerError as error:
@@ -69,11 +69,11 @@ def _ignoring(*sqlstates: str) -> Iterator[None]:
             raise
 
 
-def _undecodable(error: BaseException) -> Fail:
+def _decode_failure(error: BaseException) -> Fail:
     return Fail(error_text(error), retry=False)
 
 
-class _Received(virtual.Message):
+class _ReceivedMessage(virtual.Message):
     """Records decoding errors, because Celery acknowledges a message that it cannot decode."""
 
     delivery: Delivery
@@ -82,7 +82,7 @@ class _Received(virtual.Message):
         try:
             return super().decode()
         except DecodeError as error:
-            self.delivery.task_outcome = _undecodable(error)
+            self.delivery.task_outcome = _decode_failure(error)
             raise
 
 
@@ -91,8 +91,8 @@ def _control_command(message: Message, exchange: str) -> Any:
     is_control = exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply.")
     if not is_control or message["headers"].get("compression"):
         return {}
-    kind, encoding = message["content-type"], message["content-encoding"]
-    return serialization.loads(message["body"], kind, encoding, accept={kind})
+    content_type, encoding = message["content-type"], message["content-encoding"]
+    return serialization.loads(message["body"], content_type, encoding, accept={content_type})
 
 
 class Channel(virtual.Channel):
@@ -103,15 +103,15 @@ class Channel(virtual.Channel):
     def __init__(self, connection: Any, **kwargs: Any) -> None:
         super().__init__(connection, **kwargs)
         self._receiver: Receiver | None = None
-        self._by_tag: dict[str, _Consumer] = {}
-        self._by_queue: dict[str, _Consumer] = {}
-        self._consumed: set[str] = set()  # all queues that have had a consumer
+        self._consumers_by_tag: dict[str, _Consumer] = {}
+        self._consumers_by_queue: dict[str, _Consumer] = {}
+        self._consumed_queues: set[str] = set()  # all queues that have had a consumer
         self._prefetch_count = 0
 
-    def _run(self, steps: drivers.Steps[T], db: object = None) -> T:
-        return cast(T, drivers.run_steps(db or self.connection.session, steps))
+    def _run(self, plan: drivers.QueryPlan[T], db: object = None) -> T:
+        return cast(T, drivers.run_plan(db or self.connection.session, plan))
 
-    def _value(self, sql: str, *values: str | None) -> str | None:
+    def _query_value(self, sql: str, *values: str | None) -> str | None:
         rows = self.connection.session.query(sql, *values)
         return rows[0][0] if rows else None
 
@@ -124,15 +124,15 @@ class Channel(virtual.Channel):
         """Creates the queue if it is missing. Raises ChannelError if the role may not."""
         queue = queue or f"amq.gen-{uuid()}"
         settings = self.connection.queue_settings
-        if not passive and (temporary := self._note_temporary(queue, **options)):
-            life = max(temporary.life, DURABLE_LIFE * temporary.durable)
+        if not passive and (temporary := self._register_temporary(queue, **options)):
+            lifetime = max(temporary.lifetime, DURABLE_LIFETIME * temporary.durable)
             # A role gets the privilege to enqueue with the first queue that it creates.
-            self._create_if_missing(_bindings.QUEUE, _bindings.SETTINGS)
-            self._bind(Binding(queue, life=life))
+            self._create_if_missing(_bindings.BINDINGS_QUEUE, _bindings.QUEUE_SETTINGS)
+            self._bind(Binding(queue, life=lifetime))
             settings = _bindings.temporary_settings(settings)
         if not passive:
             self._create_if_missing(queue, settings)
-        ready = self._value("SELECT ready FROM jobq.queues WHERE queue = $1", queue)
+        ready = self._query_value("SELECT ready FROM jobq.queues WHERE queue = $1", queue)
         if ready is None:
             hint = (
                 ""
@@ -147,23 +147,23 @@ class Channel(virtual.Channel):
         return queue_declare_ok_t(queue, int(ready), 0)
 
     def _create_if_missing(self, queue: str, settings: QueueOptions) -> None:
-        if self._value("SELECT jobq._can_create_queue($1)", queue) == "t":
-            self._run(add_queue(queue, **settings))
+        if self._query_value("SELECT jobq._can_create_queue($1)", queue) == "t":
+            self._run(ensure_queue(queue, **settings))
 
-    def _note_temporary(self, queue: str, **options: Any) -> Temporary | None:
-        given = options.get("arguments") or {}
-        expires, ttl = given.get("x-expires"), given.get("x-message-ttl")
+    def _register_temporary(self, queue: str, **options: Any) -> TemporaryQueue | None:
+        arguments = options.get("arguments") or {}
+        expires, ttl = arguments.get("x-expires"), arguments.get("x-message-ttl")
         if not (expires or options.get("auto_delete") or options.get("exclusive")):
             return None
-        life = max((expires or 0) / 1000, _bindings.SHORTEST_LIFE)
-        new = Temporary(bool(options.get("durable")), life, ttl / 1000 if ttl else None)
-        return cast(Temporary, self.connection.temporary.setdefault(queue, new))
+        lifetime = max((expires or 0) / 1000, _bindings.MIN_LIFETIME)
+        new = TemporaryQueue(bool(options.get("durable")), lifetime, ttl / 1000 if ttl else None)
+        return cast(TemporaryQueue, self.connection.temporary_queues.setdefault(queue, new))
 
     def _bind(self, binding: Binding) -> None:
-        temporary = self.connection.temporary.get(binding.queue)
+        temporary = self.connection.temporary_queues.get(binding.queue)
         if temporary is None:
             # A role that only enqueues needs no bindings, and the workers store the same ones.
-            with _ignoring("42501"):
+            with _suppress_sqlstates("42501"):
                 self._run(_bindings.store(binding))
             return
         try:
@@ -173,39 +173,45 @@ class Channel(virtual.Channel):
                 raise
             raise ChannelError(
                 f'cannot set up temporary queue "{binding.queue}": the role must be allowed to'
-                f' create queues and to use queue "{_bindings.QUEUE}". To run a worker without'
-                " temporary queues, set worker_enable_remote_control = False. Server error:"
+                f' create queues and to use queue "{_bindings.BINDINGS_QUEUE}". To run a worker'
+                " without temporary queues, set worker_enable_remote_control = False. Server error:"
                 f" {error}"
             ) from error
         temporary.bindings.add(binding)
 
-    def _binding(self, queue: str, exchange: str | None, routing_key: str | None) -> Binding:
+    def _make_binding(self, queue: str, exchange: str | None, routing_key: str | None) -> Binding:
         exchange = exchange or "amq.direct"
         binding = Binding(queue, exchange, routing_key or "", self.typeof(exchange).type)
-        temporary = self.connection.temporary.get(queue)
+        temporary = self.connection.temporary_queues.get(queue)
         if temporary is None:
             return binding
-        return dataclasses.replace(binding, life=temporary.life, message_ttl=temporary.message_ttl)
+        return dataclasses.replace(
+            binding, life=temporary.lifetime, message_ttl=temporary.message_ttl
+        )
 
     def queue_bind(
         self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
     ) -> None:
-        self._bind(self._binding(queue, exchange, routing_key))
+        self._bind(self._make_binding(queue, exchange, routing_key))
 
     def queue_unbind(
         self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
     ) -> None:
-        binding = self._binding(queue, exchange, routing_key)
-        if queue in self.connection.temporary:
-            self.connection.temporary[queue].bindings.discard(binding)
+        binding = self._make_binding(queue, exchange, routing_key)
+        if queue in self.connection.temporary_queues:
+            self.connection.temporary_queues[queue].bindings.discard(binding)
         self._run(_bindings.remove([binding]))
 
     def get_table(self, exchange: str) -> list[tuple[str, str | None, str]]:
-        return [self._table_row(one) for one in self._run(_bindings.of_exchange(exchange))]
+        return [
+            self._table_row(binding) for binding in self._run(_bindings.list_for_exchange(exchange))
+        ]
 
-    def _table_row(self, one: Binding) -> Any:
-        kind = self.exchange_types[one.type]
-        return kind.prepare_bind(one.queue, one.exchange, one.routing_key, None)
+    def _table_row(self, binding: Binding) -> Any:
+        exchange_type = self.exchange_types[binding.type]
+        return exchange_type.prepare_bind(
+            binding.queue, binding.exchange, binding.routing_key, None
+        )
 
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
@@ -213,8 +219,8 @@ class Channel(virtual.Channel):
         """Drops a temporary queue. Any other is only emptied, and keeps its settings and grants."""
         if if_empty and self.queue_declare(queue, passive=True).message_count:
             return
-        temporary = self.connection.temporary.pop(queue, None)
-        with _ignoring("42704"):
+        temporary = self.connection.temporary_queues.pop(queue, None)
+        with _suppress_sqlstates("42704"):
             if temporary is None:
                 self.queue_purge(queue)
             else:
@@ -222,12 +228,12 @@ class Channel(virtual.Channel):
                 self._run(_bindings.remove(temporary.bindings))
 
     def queue_purge(self, queue: str, **options: Any) -> int:
-        return int(self._value("SELECT jobq.purge_queue($1)", queue) or 0)
+        return int(self._query_value("SELECT jobq.purge_queue($1)", queue) or 0)
 
     def _renew(self, transport: Any, connection: Connection) -> None:
         """Keeps the temporary queues that have a consumer. The receiver's thread calls it."""
-        used = filter(None, map(transport.temporary.get, list(self._by_queue)))
-        if bindings := [one for temporary in used for one in list(temporary.bindings)]:
+        used = filter(None, map(transport.temporary_queues.get, list(self._consumers_by_queue)))
+        if bindings := [binding for temporary in used for binding in list(temporary.bindings)]:
             self._run(_bindings.renew(bindings, transport.queue_settings), connection)
 
     # Publishing
@@ -273,9 +279,9 @@ class Channel(virtual.Channel):
             else:
                 self._put_if_queue_exists(target, message, priority)
 
-    def _job_priority(self, given: Any) -> int:
+    def _job_priority(self, celery_priority: Any) -> int:
         """Redis and RabbitMQ have opposite orders, and only the user knows which one is meant."""
-        priority: int = max(0, min(int(given or 0), self.max_priority))
+        priority: int = max(0, min(int(celery_priority or 0), self.max_priority))
         low_first = self.connection.low_priority_first
         if priority and low_first is None:
             self.connection.warn_once(
@@ -283,15 +289,15 @@ class Channel(virtual.Channel):
                 " broker_transport_options, set low_priority_first to True for Redis-style"
                 " ordering, or to False to silence this warning"
             )
-        return USUAL_PRIORITY + (priority if low_first else -priority)
+        return DEFAULT_PRIORITY + (priority if low_first else -priority)
 
     def _route(self, exchange: str, routing_key: str) -> list[Binding]:
         """One binding for each queue that gets the message."""
         found = {}
-        for one in self._run(_bindings.of_exchange(exchange)):
-            kind = self.exchange_types[one.type]
-            if kind.lookup([self._table_row(one)], exchange, routing_key or "", None):
-                found[one.queue] = one
+        for binding in self._run(_bindings.list_for_exchange(exchange)):
+            exchange_type = self.exchange_types[binding.type]
+            if exchange_type.lookup([self._table_row(binding)], exchange, routing_key or "", None):
+                found[binding.queue] = binding
         return list(found.values())
 
     def _put_if_queue_exists(self, target: Binding, message: Message, priority: int) -> None:
@@ -299,26 +305,28 @@ class Channel(virtual.Channel):
         ttl = target.message_ttl and f"{target.message_ttl} s"
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
         sql, values = enqueue_statement(target.queue, _messages.to_payload(message), options)
-        with _ignoring("42704"):
-            drivers.run(self.connection.session, sql, values, len)
+        with _suppress_sqlstates("42704"):
+            drivers.run_query(self.connection.session, sql, values, len)
 
     # Consuming
 
-    def _started_receiver(self) -> Receiver:
+    def _ensure_receiver(self) -> Receiver:
         if self._receiver is None:
             from ._receiver import Receiver  # a program that only sends loads no worker
 
             transport = self.connection
             renew = functools.partial(self._renew, transport)
-            results, wake = transport.started_results(), transport.alarm().ring
+            results, wake = transport.ensure_ack_writer(), transport.wakeup().wake
             worker = node_name() or transport.worker
             self._receiver = Receiver(transport.url, worker, results, wake, renew)
         return self._receiver
 
     def _consumers_changed(self) -> None:
-        self._by_queue = {consumer.queue: consumer for consumer in self._by_tag.values()}
-        if self._by_queue or self._receiver is not None:
-            self._started_receiver().consume(self._by_queue, self._prefetch_count)
+        self._consumers_by_queue = {
+            consumer.queue: consumer for consumer in self._consumers_by_tag.values()
+        }
+        if self._consumers_by_queue or self._receiver is not None:
+            self._ensure_receiver().consume(self._consumers_by_queue, self._prefetch_count)
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: Any
@@ -328,13 +336,13 @@ class Channel(virtual.Channel):
             raise ChannelError(
                 f'invalid queue name "{queue}": jobq treats a trailing * as a wildcard'
             )
-        self._value(PROBE, _text.array([queue]))
-        self._by_tag[consumer_tag] = _Consumer(queue, no_ack, callback)
-        self._consumed.add(queue)
+        self._query_value(PROBE_SQL, _text.array_literal([queue]))
+        self._consumers_by_tag[consumer_tag] = _Consumer(queue, no_ack, callback)
+        self._consumed_queues.add(queue)
         self._consumers_changed()
 
     def basic_cancel(self, consumer_tag: str) -> None:
-        if self._by_tag.pop(consumer_tag, None):
+        if self._consumers_by_tag.pop(consumer_tag, None):
             self._consumers_changed()
 
     def basic_qos(
@@ -345,43 +353,43 @@ class Channel(virtual.Channel):
 
     def deliver(self) -> bool:
         """Calls a consumer with the next message. Returns False if there is none for now."""
-        taken = self._receiver and self._receiver.take()
-        if not taken:
+        delivered = self._receiver and self._receiver.take()
+        if not delivered:
             return False
-        consumer = self._by_queue.get(taken[1].queue)
+        consumer = self._consumers_by_queue.get(delivered[1].queue)
         if consumer is None:  # a signal handler has just cancelled it
-            self.basic_reject(taken[0], requeue=True)
-        elif (message := self._message(*taken, consumer.no_ack)) is not None:
+            self.basic_reject(delivered[0], requeue=True)
+        elif (message := self._build_message(*delivered, consumer.no_ack)) is not None:
             consumer.callback(message)
         return True
 
     def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
-        taken = self._started_receiver().get(self.connection.session, queue)
-        return taken and self._message(*taken, no_ack)
+        delivered = self._ensure_receiver().get(self.connection.session, queue)
+        return delivered and self._build_message(*delivered, no_ack)
 
-    def _message(self, tag: str, delivery: Delivery, no_ack: bool) -> Any:
+    def _build_message(self, tag: str, delivery: Delivery, no_ack: bool) -> Any:
         """The message of a job. A job that is none becomes a dead letter.
 
         A job that reports a death has the message of the dead task, which must not run for it.
         """
-        if reports_death(delivery):
-            self._started_receiver().settle(tag, lambda run: WITHOUT_HANDLER)
+        if is_dead_letter(delivery):
+            self._ensure_receiver().settle(tag, lambda run: RELEASE_UNHANDLED)
             return None
         try:
             raw = _messages.from_payload(delivery.payload)
             raw["properties"]["delivery_tag"] = tag
             raw["properties"]["delivery_info"]["redelivered"] = delivery.attempt > 1
-            message = _Received(raw, channel=self)
+            message = _ReceivedMessage(raw, channel=self)
         except Exception as error:
             failure = Fail(f"The payload is not a valid Celery message: {error!r}", retry=False)
-            self._started_receiver().settle(tag, lambda _: failure)
+            self._ensure_receiver().settle(tag, lambda _: failure)
             return None
         message.delivery = delivery
         if message.errors:  # decompression has failed
-            delivery.task_outcome = _undecodable(message.errors[0][1])
-        if delivery.name == _messages.NOTICE:
+            delivery.task_outcome = _decode_failure(message.errors[0][1])
+        if delivery.name == _messages.REVOKED_JOB_NAME:
             delivery.revoke()
-            delivery.task_outcome = DONE
+            delivery.task_outcome = COMPLETED
         if no_ack:
             self.basic_ack(tag)
         return message
@@ -392,24 +400,26 @@ class Channel(virtual.Channel):
                 "jobq does not support acknowledging multiple messages at once"
             )
         if self._receiver is not None:
-            self._receiver.settle(delivery_tag, Delivery.acknowledged)
+            self._receiver.settle(delivery_tag, Delivery.ack_outcome)
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         if self._receiver is not None:
-            self._receiver.settle(delivery_tag, lambda one: one.rejected(requeue))
+            self._receiver.settle(delivery_tag, lambda delivery: delivery.reject_outcome(requeue))
 
     def basic_recover(self, requeue: bool = False) -> None:
         if self._receiver is not None:
-            self._receiver.settle_all(Delivery.abandoned)
+            self._receiver.settle_all(Delivery.abandon_outcome)
 
     def close(self) -> None:
         """Gives back what is not acknowledged, and drops the consumed queues that are transient."""
         receiver, self._receiver = self._receiver, None
-        self._by_tag, self._by_queue = {}, {}
+        self._consumers_by_tag, self._consumers_by_queue = {}, {}
         if receiver is not None and self.connection.has_threads:
-            receiver.close(CLOSE_TIME)
-            with contextlib.suppress(Lost, ServerError):  # then they end with their bindings
-                for queue in self._consumed & self.connection.temporary.keys():
-                    if not self.connection.temporary[queue].durable:
+            receiver.close(CLOSE_TIMEOUT)
+            with contextlib.suppress(
+                ConnectionLost, ServerError
+            ):  # then they end with their bindings
+                for queue in self._consumed_queues & self.connection.temporary_queues.keys():
+                    if not self.connection.temporary_queues[queue].durable:
                         self.queue_delete(queue)
         super().close()

@@ -5,31 +5,34 @@ from __future__ import annotations
 import itertools
 import re
 
-from .._producer.error_summary import summary
-from .._producer.error_text import fit, message_with_class
+from .._producer.error_summary import summary_line
+from .._producer.error_text import join_truncated, message_with_class
 
-_CHAINED = re.compile(r"\n\n(The above exception was|During handling of the above) .*:\n\n")
-_FRAME = re.compile(r'(?m)^  File "(.*)", line \d+, in (.*)$')
-_GROUP_MEMBER = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
+_CHAIN_SEPARATOR = re.compile(r"\n\n(The above exception was|During handling of the above) .*:\n\n")
+_FRAME_PATTERN = re.compile(r'(?m)^  File "(.*)", line \d+, in (.*)$')
+_GROUP_MEMBER_PATTERN = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
 
 
 def failure_text(error: BaseException, traceback: str) -> str:
     """The error's summary, followed by the traceback that Celery has formatted."""
-    causes = _printed_root_causes(traceback)
-    return fit([summary(message_with_class(error), causes), traceback])
+    causes = _parse_root_causes(traceback)
+    return join_truncated([summary_line(message_with_class(error), causes), traceback])
 
 
-def _printed_root_causes(traceback: str) -> list[str]:
+def _parse_root_causes(traceback: str) -> list[str]:
     """Reads the root cause from a traceback, since pickling an exception drops its causes."""
-    member = _GROUP_MEMBER.search(traceback)
+    member = _GROUP_MEMBER_PATTERN.search(traceback)
     if member:
         traceback = re.sub(r"(?m)^ +\| ?", "", member[1])
-    *chain, root = _CHAINED.split(traceback)
+    *chain, root = _CHAIN_SEPARATOR.split(traceback)
     has_cause = bool(member)
     while chain:
         link, cause = chain.pop(), chain.pop()
         # As in error_text.py, a context counts only if the frame that caught it raised the error.
-        if link.startswith("During") and _FRAME.findall(root)[-1:] != _FRAME.findall(cause)[:1]:
+        if (
+            link.startswith("During")
+            and _FRAME_PATTERN.findall(root)[-1:] != _FRAME_PATTERN.findall(cause)[:1]
+        ):
             break
         root, has_cause = cause, True
     if not has_cause:

@@ -12,7 +12,7 @@ import re
 from typing import Any
 
 # Beyond these limits, a body could exceed jsonb's maximum size or the worker's recursion limit.
-MAX_LENGTH = 8 * 1024 * 1024
+MAX_BODY_LENGTH = 8 * 1024 * 1024
 MAX_DEPTH = 100
 
 _NUL_OR_SURROGATE = re.compile("[\0\ud800-\udfff]")
@@ -36,14 +36,14 @@ def encode(message: dict[str, Any]) -> bool:
         "application/json",
         "utf-8",
     )
-    if not is_json or message["headers"].get("compression") or len(body) > MAX_LENGTH:
+    if not is_json or message["headers"].get("compression") or len(body) > MAX_BODY_LENGTH:
         return False
     try:
         value = _parse(body if isinstance(body, str) else body.decode())
-        outline = _outline(value, 0)
+        key_order = _extract_key_order(value, 0)
     except (ValueError, RecursionError):
         return False
-    message.update(body=value, key_order=json.dumps(outline))
+    message.update(body=value, key_order=json.dumps(key_order))
     message["properties"]["body_encoding"] = "json"
     return True
 
@@ -51,12 +51,12 @@ def encode(message: dict[str, Any]) -> bool:
 def decode(message: dict[str, Any]) -> None:
     """Reverses `encode`. Leaves a message with another body encoding alone."""
     if message["properties"].get("body_encoding") == "json":
-        outline = json.loads(message.pop("key_order", "0"))
-        message["body"] = json.dumps(_reorder(message["body"], outline)).encode()
+        key_order = json.loads(message.pop("key_order", "0"))
+        message["body"] = json.dumps(_restore_key_order(message["body"], key_order)).encode()
         del message["properties"]["body_encoding"]
 
 
-def _outline(value: Any, depth: int) -> Any:
+def _extract_key_order(value: Any, depth: int) -> Any:
     """Replaces every part that has no keys with 0. Raises ValueError if jsonb cannot store it."""
     if not value:
         return 0
@@ -64,9 +64,9 @@ def _outline(value: Any, depth: int) -> Any:
         raise ValueError("the value is nested too deeply")
     if type(value) is dict:
         _check_string("".join(value))
-        return {key: _outline(item, depth + 1) for key, item in value.items()}
+        return {key: _extract_key_order(item, depth + 1) for key, item in value.items()}
     if type(value) is list:
-        items = [_outline(item, depth + 1) for item in value]
+        items = [_extract_key_order(item, depth + 1) for item in value]
         return items if any(items) else 0
     if type(value) is str:
         _check_string(value)
@@ -78,10 +78,14 @@ def _check_string(text: str) -> None:
         raise ValueError("jsonb cannot store a NUL or a lone surrogate")
 
 
-def _reorder(value: Any, outline: Any) -> Any:
+def _restore_key_order(value: Any, key_order: Any) -> Any:
     """Restores the key order. An edited value may not match its outline; new keys come last."""
-    if not outline or type(value) is not type(outline):
+    if not key_order or type(value) is not type(key_order):
         return value
     if type(value) is list:
-        return list(map(_reorder, value, itertools.chain(outline, itertools.repeat(0))))
-    return {key: _reorder(value[key], outline.get(key)) for key in outline | value if key in value}
+        return list(map(_restore_key_order, value, itertools.chain(key_order, itertools.repeat(0))))
+    return {
+        key: _restore_key_order(value[key], key_order.get(key))
+        for key in key_order | value
+        if key in value
+    }

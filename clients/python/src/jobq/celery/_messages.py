@@ -11,21 +11,21 @@ from typing import Any
 from kombu.utils import json as kombu_json
 
 from .. import _text
-from .._db.drivers import Steps
-from .._producer.definition import send
+from .._db.drivers import QueryPlan
+from .._producer.definition import send_jobs
 from .._producer.payload import pack, unpack
-from .._producer.producer import one_id
+from .._producer.producer import parse_job_id
 from .._producer.queues import QueueOptions
 from . import _json_body
 
 Message = dict[str, Any]
 
 GROUP_HEADER = "jobq_group"
-NOTICE = "celery.revoked"  # the name of a job that tells a worker of a revoked task
-_FOUND_AT_MOST = 10  # keys, by one call of jobq._search
-_PARTS = ("headers", "properties")  # their values can be anything
+REVOKED_JOB_NAME = "celery.revoked"  # the name of a job that tells a worker of a revoked task
+_MAX_SEARCH_RESULTS = 10  # keys, by one call of jobq._search
+_METADATA_SECTIONS = ("headers", "properties")  # their values can be anything
 
-_SEARCH = """
+_SEARCH_SQL = """
 SELECT prefix, string_agg(job_id::text, ' ')
 FROM unnest(CAST({} AS text)::text[]) prefix, jobq._search(prefix)
 WHERE kind = 'unique_key' GROUP BY prefix
@@ -33,8 +33,8 @@ WHERE kind = 'unique_key' GROUP BY prefix
 
 # Cancels a task that waits for its time. Celery has more to do then: it stores the state, sends
 # signals, and lets a chord fail. So a copy goes to a worker at once, which discards it.
-_REVOKE = f"""
-SELECT jobq.enqueue(job.queue, job.payload, name => '{NOTICE}', priority => 0)::text
+_REVOKE_SQL = f"""
+SELECT jobq.enqueue(job.queue, job.payload, name => '{REVOKED_JOB_NAME}', priority => 0)::text
 FROM unnest(CAST({{}} AS text)::bigint[]) id, jobq.job(id) job
 WHERE CASE WHEN job.state NOT IN ('active', 'dead') THEN jobq.cancel(job.job_id) = 'cancelled' END
 """
@@ -42,7 +42,10 @@ WHERE CASE WHEN job.state NOT IN ('active', 'dead') THEN jobq.cancel(job.job_id)
 
 def to_payload(message: Message) -> str:
     """The JSON text of a message. Only the values that jsonb would change are stored as text."""
-    parts = {part: {name: _pack(one) for name, one in message[part].items()} for part in _PARTS}
+    parts = {
+        part: {name: _pack(value) for name, value in message[part].items()}
+        for part in _METADATA_SECTIONS
+    }
     return _text.to_json(message | parts)
 
 
@@ -54,7 +57,7 @@ def _pack(value: Any) -> Any:
 
 def from_payload(payload: Any) -> Message:
     """Changes the payload into its message. Raises an error if it is none."""
-    for part in _PARTS:
+    for part in _METADATA_SECTIONS:
         values = payload[part]
         for name, value in values.items():
             if type(value) is dict:
@@ -63,7 +66,7 @@ def from_payload(payload: Any) -> Message:
     return payload  # type: ignore[no-any-return]
 
 
-def _eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
+def _parse_eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
     """What is no time with a zone is left to the worker, which knows what Celery makes of it."""
     try:
         eta = datetime.datetime.fromisoformat(headers.get("eta"))  # type: ignore[arg-type]
@@ -77,31 +80,33 @@ def _key_prefix(task_id: object) -> str:
     return f"celery:{hashlib.sha256(str(task_id).encode()).hexdigest()[:32]}:"
 
 
-def enqueue_task(queue: str, settings: QueueOptions, message: Message, priority: int) -> Steps[Any]:
+def enqueue_task(
+    queue: str, settings: QueueOptions, message: Message, priority: int
+) -> QueryPlan[Any]:
     """Adds the job of a task, and creates its queue with `settings` if that is missing."""
     headers = message["headers"]
     payloads = [to_payload(message)]
     options = {
         "name": headers["task"],
         "priority": priority,
-        "run_at": _eta(headers),
+        "run_at": _parse_eta(headers),
         "group_key": headers.get(GROUP_HEADER),
     }
     if options["run_at"] is not None:
         # Celery runs all messages with the same id, so none may be the duplicate of another.
         options["unique_key"] = _key_prefix(headers.get("id")) + secrets.token_hex(8)
-    yield from send("enqueue", queue, settings, payloads, [None], options, one_id)
+    yield from send_jobs("enqueue", queue, settings, payloads, [None], options, parse_job_id)
 
 
-def revoke(task_ids: list[str]) -> Steps[None]:
+def revoke(task_ids: list[str]) -> QueryPlan[None]:
     """Cancels those of the tasks that wait for their time, in all queues that the role reads."""
     prefixes = [_key_prefix(task_id) for task_id in task_ids]
     job_ids: set[str] = set()
     while prefixes:
-        rows = yield _SEARCH, [_text.array(prefixes)]
+        rows = yield _SEARCH_SQL, [_text.array_literal(prefixes)]
         prefixes = []
         for prefix, found in rows:
-            job_ids.update(some := found.split())
-            if len(some) >= _FOUND_AT_MOST:  # there can be more
+            job_ids.update(ids := found.split())
+            if len(ids) >= _MAX_SEARCH_RESULTS:  # there can be more
                 prefixes += [f"{prefix}{digit:x}" for digit in range(16)]
-    yield _REVOKE, [_text.array(sorted(job_ids))]
+    yield _REVOKE_SQL, [_text.array_literal(sorted(job_ids))]

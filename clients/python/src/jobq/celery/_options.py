@@ -9,9 +9,9 @@ from typing import Any
 from .._checks import check_options
 from .._producer.queues import QueueOptions
 
-_OWN = ("queue_settings", "low_priority_first")
+_JOBQ_OPTIONS = ("queue_settings", "low_priority_first")
 # kombu reads these for each transport. It also copies the retry policy of a message to the options.
-_OF_KOMBU = (
+_KOMBU_OPTIONS = (
     "body_encoding",
     "callback",
     "connect_retries_timeout",
@@ -24,7 +24,7 @@ _OF_KOMBU = (
     "polling_interval",
     "retry_errors",
 )
-_HINTS = {
+_OPTION_HINTS = {
     "priority_steps": "Set low_priority_first to run priority 0 first, as with Redis.",
     "queue_order_strategy": "Queues are not ranked: use task priorities or separate workers.",
     "visibility_timeout": "Remove visibility_timeout: the worker renews leases automatically.",
@@ -34,12 +34,14 @@ _HINTS = {
 def check(client: Any) -> None:
     """Raises an error if the transport cannot do what the connection of kombu asks for."""
     options = client.transport_options
-    if unknown := [name for name in options if name not in _OWN + _OF_KOMBU]:
+    if unknown := [name for name in options if name not in _JOBQ_OPTIONS + _KOMBU_OPTIONS]:
         problem = (
             f"unknown broker_transport_options: {', '.join(unknown)}. The jobq transport accepts"
-            f" {' and '.join(_OWN)}. Put connection options in the broker URL."
+            f" {' and '.join(_JOBQ_OPTIONS)}. Put connection options in the broker URL."
         )
-        raise TypeError(" ".join([problem, *(_HINTS[name] for name in unknown if name in _HINTS)]))
+        raise TypeError(
+            " ".join([problem, *(_OPTION_HINTS[name] for name in unknown if name in _OPTION_HINTS)])
+        )
     check_options("queue_settings", options.get("queue_settings", {}), QueueOptions.__annotations__)
     if client.ssl:
         raise TypeError(

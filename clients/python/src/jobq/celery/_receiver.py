@@ -18,64 +18,66 @@ from collections.abc import Callable, Iterable, Sequence
 from .. import _text
 from .._db import dequeue
 from .._db.connection import Connection, Rows
-from .._db.dequeue import CLAIM_WAIT, Claimed
+from .._db.dequeue import CLAIM_WAIT, ClaimRow
 from .._producer.outcome import Outcome, Release
-from .._producer.run import Run
-from .._worker.claims import MAX_JOBS, WINDOW, extend_leases
+from .._producer.run import JobRun
+from .._worker.claims import MAX_CLAIM_JOBS, MAX_CLAIM_QUEUES, extend_leases
 from .._worker.operations import Operation, query_batch
-from .._worker.results import Results
-from .._worker.slots import MAX_WAIT, PREFETCH_TIME
+from .._worker.results import ResultWriter
+from .._worker.slots import MAX_SLOT_WAIT, PREFETCH_WINDOW
 from ..errors import ServerError
 from . import _threads
-from ._bindings import RENEW_AFTER
-from ._report import shared_report
+from ._bindings import RENEW_INTERVAL
+from ._report import get_shared_reporter
 from ._requests import REVOKED, Delivery
-from ._session import named
+from ._session import with_application_name
 
-NO_LIMIT = 100  # jobs that are claimed at a time for a consumer without a prefetch count
+DEFAULT_CLAIM_SIZE = 100  # jobs that are claimed at a time for a consumer without a prefetch count
 
-_CANCEL = "SELECT count(jobq.cancel(id)) FROM unnest($1::bigint[]) id"
+_CANCEL_SQL = "SELECT count(jobq.cancel(id)) FROM unnest($1::bigint[]) id"
 
 
-class Acknowledgements(Results):
+class AckWriter(ResultWriter):
     """The thread that tells the server how the jobs of all channels have ended."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(named(url, "results"))
-        self._disconnect = False
-        self.on_end = _forget
-        self._queue = _threads.simple_queue()
-        self._hurry = _threads.Event()  # type: ignore[assignment]
+        super().__init__(with_application_name(url, "results"))
+        self._disconnect_requested = False
+        self.on_recorded = _untrack_deliveries
+        self._pending = _threads.simple_queue()
+        self._abandoned = _threads.Event()  # type: ignore[assignment]
         self.thread = _threads.start("jobq results", self.run)
 
-    def lose(self, run: Run) -> None:
+    def on_lease_lost(self, run: JobRun) -> None:
         """Only a task is worth a warning. The queue of a reply is often dropped before its end."""
         if run.name is not None:
-            super().lose(run)
+            super().on_lease_lost(run)
 
     def disconnect(self) -> None:
         """Asks the thread to close its connection. The next acknowledgement reconnects."""
-        self._disconnect = True
-        self._queue.put(None)
+        self._disconnect_requested = True
+        self._pending.put(None)
 
-    def _take(self) -> list[Operation]:
-        if self._disconnect:
-            self._disconnect = False
+    def _take_pending(self) -> list[Operation]:
+        if self._disconnect_requested:
+            self._disconnect_requested = False
             self.connection.close()
-        return super()._take()
+        return super()._take_pending()
 
     def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
         """Cancels the jobs of revoked tasks first. Without that privilege, they end up dead."""
         if revoked := [op.run.id for op in batch if op.run.outcome is REVOKED]:
             try:
-                query_batch(self.connection, _CANCEL, [_text.array(revoked)], lock_timeout)
+                query_batch(
+                    self.connection, _CANCEL_SQL, [_text.array_literal(revoked)], lock_timeout
+                )
             except ServerError as error:
                 if error.sqlstate != "42501":
                     raise
         return super()._execute(batch, lock_timeout)
 
 
-def _forget(runs: Sequence[Run]) -> None:
+def _untrack_deliveries(runs: Sequence[JobRun]) -> None:
     """The server knows how these jobs have ended, so their leases need no more extension."""
     for run in runs:
         assert isinstance(run, Delivery)
@@ -89,35 +91,37 @@ class Receiver:
         self,
         url: str,
         worker: str,
-        results: Acknowledgements,
+        results: AckWriter,
         wake: Callable[[], None],
         renew: Callable[[Connection], None],
     ) -> None:
-        self._connection = Connection(named(url, "claims"), "claims")
+        self._connection = Connection(with_application_name(url, "claims"), "claims")
         self._worker = worker
-        self._report = shared_report(url, worker)
+        self._reporter = get_shared_reporter(url, worker)
         self._results = results
         self._wake = wake
-        self._renew = renew
+        self._renew_bindings = renew
         self._queues: frozenset[str] = frozenset()
-        self._limit = 0  # Celery's prefetch count; 0: none
-        self._extra = 0  # further jobs that may wait here, because tasks end quickly
+        self._prefetch_count = 0  # Celery's prefetch count; 0: none
+        self._extra_prefetch = 0  # further jobs that may wait here, because tasks end quickly
         # A signal handler of Celery cancels consumers, whatever the main thread is doing.
         self._lock = _threads.RLock()
         self._claimed: set[Delivery] = set()  # until the server knows their end
         self._waiting: collections.deque[Delivery] = collections.deque()
         self._delivered: dict[str, Delivery] = {}  # by delivery tag, until they are settled
         self._settled: list[Delivery] = []  # not yet passed to the thread of the results
-        self._wants_turn = _threads.Event()
-        self._call: object | None = None  # stands for the claim or the wait that is under way
+        self._wakeup = _threads.Event()
+        self._current_call: object | None = (
+            None  # stands for the claim or the wait that is under way
+        )
         self._idle = False  # a claim has waited in vain, and no job has come since
-        self._ending = False
-        self._taken = 0  # since the last measurement
-        self._measured = self._last_take = time.monotonic()
-        self._next_heartbeat = float("inf")
-        self._next_renewal = 0.0
-        self._window = 0
-        self._cancels: list[threading.Thread] = []
+        self._closing = False
+        self._delivered_in_sample = 0  # since the last measurement
+        self._sample_started_at = self._last_delivery_at = time.monotonic()
+        self._next_heartbeat_at = float("inf")
+        self._next_renewal_at = 0.0
+        self._queue_offset = 0
+        self._cancel_threads: list[threading.Thread] = []
         self._thread = _threads.start("jobq claims", self._run)
 
     # For the consumer
@@ -125,51 +129,53 @@ class Receiver:
     def consume(self, queues: Iterable[str], limit: int) -> None:
         """Sets the queues and the prefetch count."""
         with self._lock:
-            before, self._queues, self._limit = self._queues, frozenset(queues), limit
-            self._release([one for one in self._waiting if one.queue not in self._queues])
-        if before != self._queues:
+            previous, self._queues, self._prefetch_count = self._queues, frozenset(queues), limit
+            self._release(
+                [delivery for delivery in self._waiting if delivery.queue not in self._queues]
+            )
+        if previous != self._queues:
             self._interrupt()
-        self._wants_turn.set()
+        self._wakeup.set()
         self._wake()
 
     def take(self) -> tuple[str, Delivery] | None:
         """The next job with its delivery tag, if the prefetch count allows another one."""
         with self._lock:
-            while self._waiting and self._free() > 0:
-                one = self._waiting.popleft()
-                self._last_take = time.monotonic()
-                self._taken += 1
-                self._ask_for_turn()
-                if delivered := self._deliver(one):
+            while self._waiting and self._free_slots() > 0:
+                delivery = self._waiting.popleft()
+                self._last_delivery_at = time.monotonic()
+                self._delivered_in_sample += 1
+                self._wake_if_needed()
+                if delivered := self._deliver(delivery):
                     return delivered
         return None
 
     def get(self, session: Connection, queue: str) -> tuple[str, Delivery] | None:
         """Takes a job that waits here, or else claims one on the connection of the caller."""
         with self._lock:
-            for one in [one for one in self._waiting if one.queue == queue]:
-                self._waiting.remove(one)
-                self._ask_for_turn()
-                if delivered := self._deliver(one):
+            for delivery in [delivery for delivery in self._waiting if delivery.queue == queue]:
+                self._waiting.remove(delivery)
+                self._wake_if_needed()
+                if delivered := self._deliver(delivery):
                     return delivered
-        claimed, taken = self._claim(session, [queue], 1, 0)
+        claimed, claimed_at = self._claim(session, [queue], 1, 0)
         if not claimed:
             return None
         with self._lock:
-            delivered = self._deliver(*self._hold(claimed, taken))
+            delivered = self._deliver(*self._create_deliveries(claimed, claimed_at))
         if self._idle:  # its wait could outlast the lease
             self._interrupt()
-        self._wants_turn.set()
+        self._wakeup.set()
         return delivered
 
     def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
         """Ends a job that was delivered. Does nothing if it has ended already."""
         with self._lock:
-            one = self._delivered.pop(tag, None)
-            if one is not None:
-                self._end(one, outcome(one))
-                one.forget_request()
-                self._ask_for_turn()
+            delivery = self._delivered.pop(tag, None)
+            if delivery is not None:
+                self._finish(delivery, outcome(delivery))
+                delivery.detach_request()
+                self._wake_if_needed()
         if self._waiting:
             self._wake()
 
@@ -179,127 +185,137 @@ class Receiver:
 
     def close(self, seconds: float) -> None:
         """Gives all jobs back. Waits up to `seconds` for a claim that is under way."""
-        self._ending = True
+        self._closing = True
         self.consume((), 0)
         self._thread.join(seconds)
-        self.settle_all(Delivery.abandoned)
+        self.settle_all(Delivery.abandon_outcome)
         self._send_settled()
-        if _threads.are_green():
-            for thread in self._cancels:
+        if _threads.is_gevent_patched():
+            for thread in self._cancel_threads:
                 thread.join(seconds)
 
     def _interrupt(self) -> None:
         """Ends the claim or the wait that is under way, if any. Call it without the lock."""
 
         def cancel() -> None:
-            while self._call is call:  # the server ignores a request that comes too early
+            while self._current_call is call:  # the server ignores a request that comes too early
                 self._connection.cancel()
                 time.sleep(0.05)
 
-        if (call := self._call) is not None:
-            self._cancels = [thread for thread in self._cancels if thread.is_alive()]
-            self._cancels.append(_threads.start("jobq cancel", cancel))
+        if (call := self._current_call) is not None:
+            self._cancel_threads = [thread for thread in self._cancel_threads if thread.is_alive()]
+            self._cancel_threads.append(_threads.start("jobq cancel", cancel))
 
-    def _deliver(self, one: Delivery) -> tuple[str, Delivery] | None:
+    def _deliver(self, delivery: Delivery) -> tuple[str, Delivery] | None:
         """Returns the job with its delivery tag, or None if another worker may have it by now."""
-        if one.gone:
-            self._claimed.discard(one)
-        elif one.has_expired():
-            self._end(one, Release())
+        if delivery.lease_gone:
+            self._claimed.discard(delivery)
+        elif delivery.has_expired():
+            self._finish(delivery, Release())
         else:
-            tag = f"{one.id}.{one.token}"
-            self._delivered[tag] = one
-            return tag, one
+            tag = f"{delivery.id}.{delivery.token}"
+            self._delivered[tag] = delivery
+            return tag, delivery
         return None
 
-    def _free(self) -> int:
-        return self._limit - len(self._delivered) if self._limit else NO_LIMIT
+    def _free_slots(self) -> int:
+        return (
+            self._prefetch_count - len(self._delivered)
+            if self._prefetch_count
+            else DEFAULT_CLAIM_SIZE
+        )
 
-    def _wanted(self) -> int:
+    def _claim_size(self) -> int:
         """How many jobs to claim. None until half of the extra ones are taken, to claim many."""
-        if not self._queues or len(self._waiting) * 2 > self._extra:
+        if not self._queues or len(self._waiting) * 2 > self._extra_prefetch:
             return 0
-        return min(self._free() + self._extra - len(self._waiting), MAX_JOBS)
+        return min(self._free_slots() + self._extra_prefetch - len(self._waiting), MAX_CLAIM_JOBS)
 
-    def _ask_for_turn(self) -> None:
-        if not self._wants_turn.is_set() and self._wanted() > 0:
-            self._wants_turn.set()
+    def _wake_if_needed(self) -> None:
+        if not self._wakeup.is_set() and self._claim_size() > 0:
+            self._wakeup.set()
 
-    def _end(self, one: Delivery, outcome: Outcome) -> None:
+    def _finish(self, delivery: Delivery, outcome: Outcome) -> None:
         """While jobs wait here, the thread has a turn in a moment, and sends many ends at once."""
-        one.outcome = outcome
-        self._settled.append(one)
-        if not self._waiting or not self._extra or one.group_key is not None:
+        delivery.outcome = outcome
+        self._settled.append(delivery)
+        if not self._waiting or not self._extra_prefetch or delivery.group_key is not None:
             self._send_settled()
 
     def _send_settled(self) -> None:
         with self._lock:
             settled, self._settled = self._settled, []
-            for one in settled:
-                self._results.put(one)
+            for delivery in settled:
+                self._results.add_outcome(delivery)
 
     def _release(self, waiting: list[Delivery]) -> None:
-        for one in waiting:
-            self._waiting.remove(one)
-            one.outcome = Release()
+        for delivery in waiting:
+            self._waiting.remove(delivery)
+            delivery.outcome = Release()
         self._settled += waiting
         self._send_settled()
 
     # The thread
 
     def _run(self) -> None:
-        while not self._ending:
+        while not self._closing:
             try:
-                self._turn()
+                self._run_once()
             except Exception as error:
                 self._idle = False
                 if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
-                    self._next_heartbeat = 0
-                    time.sleep(self._connection.failed(error))
-        self._report.remove(self._connection)
+                    self._next_heartbeat_at = 0
+                    time.sleep(self._connection.record_failure(error))
+        self._reporter.remove(self._connection)
         self._connection.close()
 
-    def _turn(self) -> None:
-        self._wants_turn.clear()
+    def _run_once(self) -> None:
+        self._wakeup.clear()
         self._send_settled()
         now = time.monotonic()
-        if now >= self._next_heartbeat:
-            self._extend(now)
-        self._report.update(self._connection, self._queues)
-        if now >= self._next_renewal:
-            self._next_renewal = now + RENEW_AFTER / 4  # if it fails, claims still get their turn
-            self._renew(self._connection)
-            self._next_renewal = now + RENEW_AFTER
+        if now >= self._next_heartbeat_at:
+            self._heartbeat(now)
+        self._reporter.update(self._connection, self._queues)
+        if now >= self._next_renewal_at:
+            self._next_renewal_at = (
+                now + RENEW_INTERVAL / 4
+            )  # if it fails, claims still get their turn
+            self._renew_bindings(self._connection)
+            self._next_renewal_at = now + RENEW_INTERVAL
         with self._lock:
-            self._measure(now)
-            wanted, queues = self._wanted(), sorted(self._queues)
-            surplus = self._waiting and (self._extra or len(self._waiting) > self._free())
-            pause = PREFETCH_TIME if surplus else CLAIM_WAIT
+            self._update_prefetch(now)
+            claim_size, queues = self._claim_size(), sorted(self._queues)
+            surplus = self._waiting and (
+                self._extra_prefetch or len(self._waiting) > self._free_slots()
+            )
+            delay = PREFETCH_WINDOW if surplus else CLAIM_WAIT
             if self._results.is_behind():
-                wanted, pause = 0, PREFETCH_TIME
+                claim_size, delay = 0, PREFETCH_WINDOW
             self._idle &= not self._claimed
-            self._call = object() if wanted > 0 else None
-        pause = max(0, min(pause, self._next_heartbeat - now))
-        if wanted <= 0:
-            if not self._wants_turn.wait(pause):
+            self._current_call = object() if claim_size > 0 else None
+        delay = max(0, min(delay, self._next_heartbeat_at - now))
+        if claim_size <= 0:
+            if not self._wakeup.wait(delay):
                 self._disconnect_if_unused()
             return
-        if len(queues) > WINDOW:  # the other queues are not seen meanwhile
-            self._window = (self._window + WINDOW) % len(queues)
-            queues, pause = (queues * 2)[self._window :][:WINDOW], min(pause, 0.05)
+        if len(queues) > MAX_CLAIM_QUEUES:  # the other queues are not seen meanwhile
+            self._queue_offset = (self._queue_offset + MAX_CLAIM_QUEUES) % len(queues)
+            queues, delay = (queues * 2)[self._queue_offset :][:MAX_CLAIM_QUEUES], min(delay, 0.05)
         random.shuffle(queues)
         try:
-            idle = self._idle and pause == CLAIM_WAIT and not self._at_router
-            if idle and not dequeue.wait(self._connection, queues, self._next_renewal - now):
+            idle = self._idle and delay == CLAIM_WAIT and not self._is_router
+            if idle and not dequeue.wait_for_job(
+                self._connection, queues, self._next_renewal_at - now
+            ):
                 return
-            claimed, taken = self._claim(self._connection, queues, wanted, pause)
+            claimed, claimed_at = self._claim(self._connection, queues, claim_size, delay)
         finally:
-            self._call = None
+            self._current_call = None
         with self._lock:
-            self._idle = not claimed and pause == CLAIM_WAIT
-            jobs = self._hold(claimed, taken)
+            self._idle = not claimed and delay == CLAIM_WAIT
+            jobs = self._create_deliveries(claimed, claimed_at)
             self._waiting += jobs
-            self._release([one for one in jobs if one.queue not in self._queues])
+            self._release([delivery for delivery in jobs if delivery.queue not in self._queues])
         if jobs:
             self._wake()
 
@@ -310,53 +326,79 @@ class Receiver:
             self._results.disconnect()
 
     @functools.cached_property
-    def _at_router(self) -> bool:
-        return dequeue.extension(self._connection) == "jobq_router"
+    def _is_router(self) -> bool:
+        return dequeue.find_extension(self._connection) == "jobq_router"
 
-    def _measure(self, now: float) -> None:
+    def _update_prefetch(self, now: float) -> None:
         """Lets as many further jobs wait as are taken in a moment. For slow tasks that is none."""
-        if now - self._measured < PREFETCH_TIME:
+        if now - self._sample_started_at < PREFETCH_WINDOW:
             return
-        rate = self._taken / (now - self._measured)
-        self._taken, self._measured = 0, now
-        if now - self._last_take > MAX_WAIT:
-            self._extra = 0
-            self._release(list(self._waiting)[max(0, self._free()) :])
+        rate = self._delivered_in_sample / (now - self._sample_started_at)
+        self._delivered_in_sample, self._sample_started_at = 0, now
+        if now - self._last_delivery_at > MAX_SLOT_WAIT:
+            self._extra_prefetch = 0
+            self._release(list(self._waiting)[max(0, self._free_slots()) :])
         elif rate:
-            self._extra = int(rate * PREFETCH_TIME)
+            self._extra_prefetch = int(rate * PREFETCH_WINDOW)
 
     def _claim(
-        self, connection: Connection, queues: list[str], most: int, wait: float
-    ) -> tuple[list[Claimed], float]:
-        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None, None)
-        rows = connection.query(dequeue.CLAIM, *call, timeout=wait + 5)
-        return dequeue.read(rows[0][0], connection.sent)
+        self, connection: Connection, queues: list[str], max_jobs: int, wait: float
+    ) -> tuple[list[ClaimRow], float]:
+        params = (
+            _text.array_literal(queues),
+            str(max_jobs),
+            self._worker,
+            f"{wait:.3f} s",
+            None,
+            None,
+            None,
+        )
+        rows = connection.query(dequeue.CLAIM_SQL, *params, timeout=wait + 5)
+        return dequeue.parse_claim(rows[0][0], connection.sent_at)
 
-    def _hold(self, claimed: list[Claimed], taken: float) -> list[Delivery]:
+    def _create_deliveries(self, claimed: list[ClaimRow], claimed_at: float) -> list[Delivery]:
         """Makes the records of claimed jobs, whose leases are extended from now on."""
         jobs = []
         for row in claimed:
-            job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *more = row
-            one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
-            one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
-            one.add(*more[:2])
-            one.lease_end = taken + one.lease
-            self._next_heartbeat = min(self._next_heartbeat, taken + min(10, one.lease / 3))
-            self._claimed.add(one)
-            jobs.append(one)
+            (
+                job_id,
+                token,
+                name,
+                payload,
+                attempt,
+                max_attempts,
+                lease,
+                _,
+                queue,
+                group_key,
+                *rest,
+            ) = row
+            delivery = Delivery(int(job_id), token, name, queue, payload, attempt, max_attempts)
+            delivery.group_key, delivery.lease_duration, delivery.claimed = (
+                group_key,
+                lease / 1000,
+                self._claimed,
+            )
+            delivery.set_headers_and_steps(*rest[:2])
+            delivery.lease_expires_at = claimed_at + delivery.lease_duration
+            self._next_heartbeat_at = min(
+                self._next_heartbeat_at, claimed_at + min(10, delivery.lease_duration / 3)
+            )
+            self._claimed.add(delivery)
+            jobs.append(delivery)
         return jobs
 
-    def _extend(self, now: float) -> None:
+    def _heartbeat(self, now: float) -> None:
         with self._lock:
-            jobs = [one for one in list(self._claimed) if not one.gone]
-            pauses = [min(10, one.lease / 3) for one in jobs]
-            self._next_heartbeat = now + min(pauses, default=float("inf"))
-        for one, status in extend_leases(self._connection, jobs, now, 5) if jobs else ():
-            assert isinstance(one, Delivery)
+            jobs = [delivery for delivery in list(self._claimed) if not delivery.lease_gone]
+            intervals = [min(10, delivery.lease_duration / 3) for delivery in jobs]
+            self._next_heartbeat_at = now + min(intervals, default=float("inf"))
+        for delivery, status in extend_leases(self._connection, jobs, now, 5) if jobs else ():
+            assert isinstance(delivery, Delivery)
             if status == "lost":
-                one.gone = True
-                if one.outcome is None:
-                    one.log(logging.WARNING, "lost its lease, so it may run twice")
-            elif status == "cancel" and one.reason is None:
-                one.reason = "cancelled"
-                one.revoke()
+                delivery.lease_gone = True
+                if delivery.outcome is None:
+                    delivery.log(logging.WARNING, "lost its lease, so it may run twice")
+            elif status == "cancel" and delivery.abort_reason is None:
+                delivery.abort_reason = "cancelled"
+                delivery.revoke()

@@ -17,18 +17,18 @@ from celery import signals
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated, TimeLimitExceeded
 from kombu.asynchronous import get_event_loop
 
-from .._producer.error_text import headline
-from .._producer.outcome import DONE, Fail, Outcome, Release
-from .._producer.run import Run
+from .._producer.error_text import format_headline
+from .._producer.outcome import COMPLETED, Fail, Outcome, Release
+from .._producer.run import JobRun
 from ._errors import failure_text
 
 REVOKED = Fail("The task was revoked or has expired.", retry=False)
 
-_WRAPPED = ("execute_using_pool", "on_accepted", "on_success", "on_failure", "on_timeout")
+_WRAPPED_METHODS = ("execute_using_pool", "on_accepted", "on_success", "on_failure", "on_timeout")
 _node_names: dict[int, str] = {}  # by process id, so that a pool process does not inherit the name
 
 
-class Delivery(Run):
+class Delivery(JobRun):
     """A job whose message is with a consumer, or waits for one."""
 
     __slots__ = ("claimed", "dispatched", "request", "task_outcome")
@@ -42,7 +42,7 @@ class Delivery(Run):
 
     def has_expired(self) -> bool:
         """Whether another worker may have the job by now."""
-        return self.gone or self.lease_end < time.monotonic()
+        return self.lease_gone or self.lease_expires_at < time.monotonic()
 
     def revoke(self) -> None:
         """Lets this worker discard the task, unless it has started."""
@@ -55,49 +55,49 @@ class Delivery(Run):
                 logging.INFO, "was cancelled, but cannot be revoked because it is not a Celery task"
             )
 
-    def acknowledged(self) -> Outcome:
+    def ack_outcome(self) -> Outcome:
         """Celery also acknowledges failed and revoked tasks, so this does not imply success."""
         if self.task_outcome is not None:
             return self.task_outcome
         if self.request is None or not self.dispatched:
-            return REVOKED if self._is_revoked() else DONE
+            return REVOKED if self._is_revoked() else COMPLETED
         acknowledged_early = self.request.time_start and not self.request.task.acks_late
-        return DONE if acknowledged_early else REVOKED
+        return COMPLETED if acknowledged_early else REVOKED
 
     def _is_revoked(self) -> bool:
         """Whether the worker has a record that this task was revoked or has expired."""
         if self.name is None:  # not a task
-            return self.reason == "cancelled"
+            return self.abort_reason == "cancelled"
         from celery.worker import state
 
         return self.payload["headers"].get("id") in state.revoked
 
-    def rejected(self, requeue: bool) -> Outcome:
+    def reject_outcome(self, requeue: bool) -> Outcome:
         """A requeue counts as an attempt. Otherwise the message would lack `redelivered`."""
-        if self.reason == "stop":
+        if self.abort_reason == "stop":
             return Release()
         if isinstance(self.task_outcome, Fail):
             return Fail(self.task_outcome.error, "0", retry=requeue)
         return Fail("The consumer rejected the message.", "0", retry=requeue)
 
-    def abandoned(self) -> Outcome:
+    def abandon_outcome(self) -> Outcome:
         """The channel is closed. A task that was only prefetched loses no attempt by that."""
         if self.request is not None and not self.request.time_start:
             return Release()
         return Fail("The consumer stopped before acknowledging the message.", "0")
 
-    def forget_request(self) -> None:
+    def detach_request(self) -> None:
         """Ends the cycles of references, which would keep the garbage collector busy."""
         if self.request is not None:
-            for method in _WRAPPED:
+            for method in _WRAPPED_METHODS:
                 vars(self.request).pop(method, None)
             self.request = None
 
 
 def connect_signals() -> None:
     signals.worker_init.connect(_enable_mingle)
-    signals.worker_init.connect(_note_node_name)
-    signals.task_received.connect(_follow)
+    signals.worker_init.connect(_record_node_name)
+    signals.task_received.connect(_track_request)
 
 
 def node_name() -> str | None:
@@ -105,7 +105,7 @@ def node_name() -> str | None:
     return _node_names.get(os.getpid())
 
 
-def _note_node_name(sender: Any, **details: Any) -> None:
+def _record_node_name(sender: Any, **details: Any) -> None:
     _node_names[os.getpid()] = sender.hostname
 
 
@@ -116,12 +116,12 @@ def _enable_mingle(**details: Any) -> None:
     Mingle.compatible_transports.add("jobq")
 
 
-def _follow(request: Any, **details: Any) -> None:
+def _track_request(request: Any, **details: Any) -> None:
     delivery = getattr(request.message, "delivery", None)
     if not isinstance(delivery, Delivery):  # the message comes from another broker
         return
     delivery.request = request
-    request.execute_using_pool = functools.partial(_execute, delivery, request)
+    request.execute_using_pool = functools.partial(_execute_using_pool, delivery, request)
     if request.task.acks_late:
         # Celery sends task_success and task_failure in the child process, which has no job.
         request.on_success = functools.partial(_on_success, delivery, request)
@@ -134,7 +134,7 @@ def _follow(request: Any, **details: Any) -> None:
         )
 
 
-def _execute(delivery: Delivery, request: Any, pool: Any) -> None:
+def _execute_using_pool(delivery: Delivery, request: Any, pool: Any) -> None:
     """Keeps a task that Celery has prefetched from starting after its lease.
 
     With prefork, it waits in a buffer that the event loop writes to the children. The other pools
@@ -142,36 +142,36 @@ def _execute(delivery: Delivery, request: Any, pool: Any) -> None:
     """
     delivery.dispatched = True
     if not pool.uses_semaphore:
-        request.on_accepted = functools.partial(_accept, delivery, request)
+        request.on_accepted = functools.partial(_on_accepted, delivery, request)
     job = type(request).execute_using_pool(request, pool)
     if not (buffer := getattr(getattr(pool, "_pool", None), "outbound_buffer", None)):
         return
-    before_each_turn = get_event_loop().on_tick
+    tick_callbacks = get_event_loop().on_tick
 
-    def watch() -> None:
+    def check_expiry() -> None:
         if request.time_start or delivery.has_expired():
-            before_each_turn.discard(watch)
-            if job in buffer and _give_back_if_expired(delivery, request):
+            tick_callbacks.discard(check_expiry)
+            if job in buffer and _release_if_expired(delivery, request):
                 buffer.remove(job)
                 job.discard()
                 pool.apply_async(int)  # the pool frees a slot only when a function has ended
 
-    before_each_turn.add(watch)
-    watch()
+    tick_callbacks.add(check_expiry)
+    check_expiry()
 
 
-def _accept(delivery: Delivery, request: Any, *arguments: Any) -> None:
-    if _give_back_if_expired(delivery, request):
+def _on_accepted(delivery: Delivery, request: Any, *arguments: Any) -> None:
+    if _release_if_expired(delivery, request):
         raise TaskRevokedError(request.id)
     type(request).on_accepted(request, *arguments)
 
 
-def _give_back_if_expired(delivery: Delivery, request: Any) -> bool:
+def _release_if_expired(delivery: Delivery, request: Any) -> bool:
     from celery.worker import state
 
     if expired := delivery.has_expired():
         delivery.log(logging.WARNING, "was not started because its lease expired")
-        delivery.reason = "stop"
+        delivery.abort_reason = "stop"
         state.task_ready(request)
         request.reject(requeue=True)
     return expired
@@ -187,7 +187,7 @@ def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) ->
         # separately. In a cold shutdown, closing the channel returns it to the queue.
         return None
     if not failed and not request.acknowledged:
-        delivery.task_outcome = DONE
+        delivery.task_outcome = COMPLETED
     return type(request).on_success(request, result, **kwargs)
 
 
@@ -195,7 +195,7 @@ def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwarg
     error = info.exception
     error = error.exc if isinstance(error, ExceptionWithTraceback) else error
     if isinstance(error, Retry | Ignore):
-        delivery.task_outcome = DONE
+        delivery.task_outcome = COMPLETED
     elif not request.acknowledged and not isinstance(error, Terminated):  # else it was revoked
         delivery.task_outcome = Fail(failure_text(error, str(info.traceback)), retry=False)
         request.send_event = functools.partial(_send_event, delivery, request)
@@ -211,14 +211,14 @@ def _send_event(delivery: Delivery, request: Any, event: str, **fields: Any) -> 
     Only the event reveals that. It comes before the event loop delivers the acknowledgement.
     """
     if event in ("task-succeeded", "task-retried"):
-        delivery.task_outcome = DONE
+        delivery.task_outcome = COMPLETED
     type(request).send_event(request, event, **fields)
 
 
 def _on_timeout(delivery: Delivery, request: Any, soft: bool, timeout: float) -> None:
     """The gevent pool reports a hard time limit only here, without calling `on_failure`."""
     if not soft and not request.acknowledged:
-        delivery.task_outcome = Fail(headline(TimeLimitExceeded(timeout)), retry=False)
+        delivery.task_outcome = Fail(format_headline(TimeLimitExceeded(timeout)), retry=False)
     type(request).on_timeout(request, soft, timeout)
     if not soft and not request.acknowledged:  # Celery 5.6 would leave the job active forever
         request.reject(requeue=True)

@@ -7,11 +7,11 @@ import threading
 
 from psycopg.conninfo import make_conninfo
 
-from .._db.connection import Connection, Lost, Rows
+from .._db.connection import Connection, ConnectionLost, Rows
 from ..errors import ServerError
 
 
-def named(url: str, purpose: str) -> str:
+def with_application_name(url: str, purpose: str) -> str:
     """Adds a default application_name, which the URL and PGAPPNAME can override."""
     return make_conninfo(url, fallback_application_name=f"jobq celery {purpose}")
 
@@ -20,25 +20,25 @@ class Session(Connection):
     """Raises `Lost` for all that another try can cure, so that kombu's retry policy applies."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(named(url, "messages"), "messages")
+        super().__init__(with_application_name(url, "messages"), "messages")
         self._pid = os.getpid()
         self._lock = threading.RLock()
         # Whether a database of Django, by its alias and its name, is the one of this session.
         self.same_database: dict[tuple[str, str], bool] = {}
 
     @property
-    def inherited(self) -> bool:
+    def inherited_from_parent(self) -> bool:
         """Whether this process is a fork of the one that has opened the connection."""
         return self._pid != os.getpid()
 
     def disconnect(self) -> None:
         """Closes the connection once no thread is using it. The next query reconnects."""
-        if not self.inherited:
+        if not self.inherited_from_parent:
             with self._lock:
                 self.close()
 
     def query(self, sql: str, *values: str | None, timeout: float = 30) -> Rows:
-        if self.inherited:
+        if self.inherited_from_parent:
             # The socket belongs to the parent. psycopg knows that, and does not close it.
             self._connection, self._pid, self._lock = None, os.getpid(), threading.RLock()
         with self._lock:
@@ -48,7 +48,7 @@ class Session(Connection):
                 return super().query(sql, *values, timeout=timeout)
             except ServerError as error:
                 if error.transient:
-                    raise Lost(str(error)) from error
+                    raise ConnectionLost(str(error)) from error
                 raise
             except BaseException:  # after a time limit of Celery, the answer is still to come
                 self.close()

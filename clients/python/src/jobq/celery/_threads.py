@@ -22,7 +22,7 @@ from typing import Any
 RLock = _thread.RLock
 
 
-def _monkey() -> Any:
+def _gevent_monkey() -> Any:
     """The module that knows what gevent has patched, or None without gevent."""
     try:
         from gevent import monkey
@@ -32,13 +32,13 @@ def _monkey() -> Any:
 
 
 def simple_queue() -> queue.SimpleQueue[Any]:
-    monkey = _monkey()
+    monkey = _gevent_monkey()
     return monkey.get_original("queue", "SimpleQueue")() if monkey else queue.SimpleQueue()
 
 
-def are_green() -> bool:
+def is_gevent_patched() -> bool:
     """Then `start` uses gevent, and Python can crash at its exit unless the threads have ended."""
-    monkey = _monkey()
+    monkey = _gevent_monkey()
     return bool(monkey and monkey.is_module_patched("threading"))
 
 
@@ -63,7 +63,9 @@ def start(name: str, function: Callable[[], None]) -> threading.Thread:
             while not roots[0].dead and os.getpid() == owner:
                 time.sleep(0.001)
 
-    thread = threading.Thread(target=in_pool if are_green() else function, name=name, daemon=True)
+    thread = threading.Thread(
+        target=in_pool if is_gevent_patched() else function, name=name, daemon=True
+    )
     thread.start()
     return thread
 
@@ -72,25 +74,25 @@ class Event:
     """Like threading.Event, for one real thread that waits. A signal handler may set it."""
 
     def __init__(self) -> None:
-        self._set = False
+        self._flag = False
         self._wakeups = simple_queue()
 
     def is_set(self) -> bool:
-        return self._set
+        return self._flag
 
     def set(self) -> None:
-        if not self._set:
-            self._set = True
+        if not self._flag:
+            self._flag = True
             self._wakeups.put(None)
 
     def clear(self) -> None:
-        self._set = False
+        self._flag = False
         while not self._wakeups.empty():
             self._wakeups.get()
 
     def wait(self, seconds: float) -> bool:
-        end = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         with contextlib.suppress(queue.Empty):
-            while not self._set:
-                self._wakeups.get(timeout=max(0, end - time.monotonic()))
-        return self._set
+            while not self._flag:
+                self._wakeups.get(timeout=max(0, deadline - time.monotonic()))
+        return self._flag

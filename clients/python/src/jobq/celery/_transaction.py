@@ -15,13 +15,15 @@ from .._db import drivers
 from ._session import Session
 
 # This tells databases apart, whatever address or pooler leads to them, and needs no privilege.
-_IDENTITY = "SELECT current_database() || extract(epoch FROM pg_postmaster_start_time())"
+_DATABASE_IDENTITY_SQL = (
+    "SELECT current_database() || extract(epoch FROM pg_postmaster_start_time())"
+)
 # These methods send what continues the running task, and then raise an exception. That rolls back
 # the transaction around them, while Celery acknowledges the old message. Only the stack shows them:
 # Celery sends no signal before, and does not mark each message of a chord that replaces a task.
-_CONTINUATIONS = (Task.retry.__code__, Task.replace.__code__)
+_RETRY_AND_REPLACE_CODE = (Task.retry.__code__, Task.replace.__code__)
 
-_chosen: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using")
+_current_connection: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using")
 
 
 @contextlib.contextmanager
@@ -43,25 +45,25 @@ def using(db: object) -> Iterator[None]:
             "cannot use an asynchronous connection, because Celery sends tasks synchronously. With"
             " SQLAlchemy, send them from a function passed to run_sync()"
         )
-    before = _chosen.set(db)
+    token = _current_connection.set(db)
     try:
         yield
     finally:
-        _chosen.reset(before)
+        _current_connection.reset(token)
 
 
 def connection_for_task(session: Session) -> object:
     """The connection whose transaction a task joins, or else `session`."""
     try:
-        db = _chosen.get()
+        db = _current_connection.get()
     except LookupError:
         db = _django_transaction(session)
-    return session if db is None or _continues_task() else db
+    return session if db is None or _in_retry_or_replace() else db
 
 
-def _continues_task() -> bool:
+def _in_retry_or_replace() -> bool:
     frames = traceback.walk_stack(None) if current_task else ()
-    return any(frame.f_code in _CONTINUATIONS for frame, _ in frames)
+    return any(frame.f_code in _RETRY_AND_REPLACE_CODE for frame, _ in frames)
 
 
 def _django_transaction(session: Session) -> object:
@@ -79,11 +81,11 @@ def _django_transaction(session: Session) -> object:
             key = (db.alias, db.settings_dict["NAME"])
             if key not in session.same_database:
                 # If the server restarts between the two calls, the second one fails.
-                session.same_database[key] = _identity(session) == _identity(db)
+                session.same_database[key] = _database_identity(session) == _database_identity(db)
             if session.same_database[key]:
                 return db
     return None
 
 
-def _identity(db: object) -> object:
-    return drivers.run(db, _IDENTITY, [], lambda rows: rows[0][0])
+def _database_identity(db: object) -> object:
+    return drivers.run_query(db, _DATABASE_IDENTITY_SQL, [], lambda rows: rows[0][0])

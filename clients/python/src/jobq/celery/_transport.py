@@ -19,15 +19,15 @@ from kombu.exceptions import ChannelError
 from kombu.transport import virtual
 from psycopg.conninfo import make_conninfo
 
-from .._db.connection import Lost
+from .._db.connection import ConnectionLost
 from .._producer.queues import QueueOptions
 from ..errors import ServerError
 from . import _options, _threads
-from ._channel import CLOSE_TIME, Channel, Temporary
+from ._channel import CLOSE_TIMEOUT, Channel, TemporaryQueue
 from ._session import Session
 
 if TYPE_CHECKING:
-    from ._receiver import Acknowledgements
+    from ._receiver import AckWriter
 
 log = logging.getLogger("jobq")
 
@@ -36,51 +36,53 @@ QUEUE_DEFAULTS: QueueOptions = {
     "on_dead": "skip",
     "max_payload_bytes": 128 * 1024 * 1024,  # a message carries the rest of its chain
 }
-TURN = 0.01  # seconds that the event loop spends on messages before it does something else
+DELIVERY_TIME_SLICE = (
+    0.01  # seconds that the event loop spends on messages before it does something else
+)
 
-_PASSWORD = re.compile(r"^(\w+://[^:@/]*):([^@/]*)(?=@)")
-_HAS_JOBQ = "SELECT to_regnamespace('jobq') IS NOT NULL"
+_URL_PASSWORD_PATTERN = re.compile(r"^(\w+://[^:@/]*):([^@/]*)(?=@)")
+_HAS_JOBQ_SQL = "SELECT to_regnamespace('jobq') IS NOT NULL"
 
 
-class Alarm:
+class WakeupSocket:
     """Lets a thread wake an event loop, or another thread."""
 
     def __init__(self) -> None:
-        self._ours, self._theirs = socket.socketpair()
-        self._ours.setblocking(False)
-        self._rung = False
+        self._reader, self._writer = socket.socketpair()
+        self._reader.setblocking(False)
+        self._signaled = False
 
     def fileno(self) -> int:
-        return self._ours.fileno()
+        return self._reader.fileno()
 
-    def ring(self) -> None:
-        if not self._rung:
-            self._rung = True
+    def wake(self) -> None:
+        if not self._signaled:
+            self._signaled = True
             with contextlib.suppress(OSError):  # it is closed
-                self._theirs.send(b"!")
+                self._writer.send(b"!")
 
     def reset(self) -> None:
         """The caller looks for work afterwards, so it misses no ring."""
         with contextlib.suppress(BlockingIOError):
-            self._ours.recv(100)
-        self._rung = False
+            self._reader.recv(100)
+        self._signaled = False
 
     def wait(self, seconds: float | None) -> None:
         poll = select.poll()
-        poll.register(self._ours, select.POLLIN)
+        poll.register(self._reader, select.POLLIN)
         poll.poll(None if seconds is None else seconds * 1000)
 
     def close(self) -> None:
-        self._ours.close()
-        self._theirs.close()
+        self._reader.close()
+        self._writer.close()
 
 
 def _conninfo(client: Any) -> str:
     """The connection string for libpq. What the URL leaves out comes from the PG variables."""
-    if found := _PASSWORD.match(client.hostname or ""):
+    if match := _URL_PASSWORD_PATTERN.match(client.hostname or ""):
         # `inspect stats` and the log show the host name, which is the whole URL, but no password.
-        client.password = urllib.parse.unquote(found[2])
-        client.hostname = found[1] + client.hostname[found.end() :]
+        client.password = urllib.parse.unquote(match[2])
+        client.hostname = match[1] + client.hostname[match.end() :]
     password = client.password or None
     if "://" in (client.hostname or ""):
         return make_conninfo(re.sub(r"^\w+:", "postgresql:", client.hostname), password=password)
@@ -109,7 +111,7 @@ class Transport(virtual.Transport):
     implements = virtual.Transport.implements.extend(
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
-    connection_errors = recoverable_connection_errors = (Lost,)
+    connection_errors = recoverable_connection_errors = (ConnectionLost,)
     channel_errors = (ChannelError, ServerError)
 
     def __init__(self, client: Any, **kwargs: Any) -> None:
@@ -120,10 +122,12 @@ class Transport(virtual.Transport):
         self.url = _conninfo(client)
         self.session = Session(self.url)
         self.worker = f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
-        self.temporary: dict[str, Temporary] = {}  # the temporary queues that it has declared
+        self.temporary_queues: dict[
+            str, TemporaryQueue
+        ] = {}  # the temporary queues that it has declared
         self._warned: set[str] = set()
-        self._results: Acknowledgements | None = None
-        self._alarm: Alarm | None = None
+        self._results: AckWriter | None = None
+        self._wakeup: WakeupSocket | None = None
         self._hub: Any = None
 
     @property
@@ -134,10 +138,10 @@ class Transport(virtual.Transport):
         return psycopg.__version__
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
-        return re.sub(r"(?<=[?&]password=)[^&]*", mask, _PASSWORD.sub(r"\1", uri or ""))
+        return re.sub(r"(?<=[?&]password=)[^&]*", mask, _URL_PASSWORD_PATTERN.sub(r"\1", uri or ""))
 
     def establish_connection(self) -> Any:
-        if self.session.query(_HAS_JOBQ)[0][0] != "t":
+        if self.session.query(_HAS_JOBQ_SQL)[0][0] != "t":
             raise ChannelError(
                 "the jobq extension is not installed in this database: run CREATE EXTENSION jobq,"
                 " or check the database URL"
@@ -150,15 +154,15 @@ class Transport(virtual.Transport):
         super().close_connection(connection)
         if self._results is not None and self.has_threads:
             self._results.close([])
-            self._results.thread.join(CLOSE_TIME)
+            self._results.thread.join(CLOSE_TIMEOUT)
             self._results.abandon()
-        if not self.session.inherited:
+        if not self.session.inherited_from_parent:
             self.session.close()
             if self._hub is not None:
-                self._hub.remove(self.alarm())
-        if self._alarm is not None:
-            self._alarm.close()
-        self._results = self._alarm = self._hub = None
+                self._hub.remove(self.wakeup())
+        if self._wakeup is not None:
+            self._wakeup.close()
+        self._results = self._wakeup = self._hub = None
 
     def warn_once(self, text: str) -> None:
         if text not in self._warned:
@@ -172,19 +176,19 @@ class Transport(virtual.Transport):
         """False in a child process, where the jobs and the temporary queues are the parent's."""
         return self._results is not None and self._results.thread.is_alive()
 
-    def started_results(self) -> Acknowledgements:
+    def ensure_ack_writer(self) -> AckWriter:
         if self._results is None or not self.has_threads:
-            from ._receiver import Acknowledgements  # a program that only sends loads no worker
+            from ._receiver import AckWriter  # a program that only sends loads no worker
 
-            self._results = Acknowledgements(self.url)
-            if _threads.are_green():
+            self._results = AckWriter(self.url)
+            if _threads.is_gevent_patched():
                 atexit.register(self.close_connection, self)
         return self._results
 
-    def alarm(self) -> Alarm:
-        if self._alarm is None:
-            self._alarm = Alarm()
-        return self._alarm
+    def wakeup(self) -> WakeupSocket:
+        if self._wakeup is None:
+            self._wakeup = WakeupSocket()
+        return self._wakeup
 
     def _deliver_one(self) -> bool:
         """The last channel goes first. It is that of remote control, which must not starve."""
@@ -192,22 +196,22 @@ class Transport(virtual.Transport):
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Delivers one message. Raises socket.timeout if none comes within `timeout` seconds."""
-        end = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else time.monotonic() + timeout
         while not self._deliver_one():
-            left = None if end is None else end - time.monotonic()
-            if left is not None and left <= 0:
+            remaining = None if deadline is None else deadline - time.monotonic()
+            if remaining is not None and remaining <= 0:
                 raise TimeoutError
-            self.alarm().wait(left)
-            self.alarm().reset()
+            self.wakeup().wait(remaining)
+            self.wakeup().reset()
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:
         self._hub = loop
-        loop.add_reader(self.alarm(), self._on_alarm)
+        loop.add_reader(self.wakeup(), self._on_wakeup)
 
-    def _on_alarm(self) -> None:
-        self.alarm().reset()
-        end = time.monotonic() + TURN
+    def _on_wakeup(self) -> None:
+        self.wakeup().reset()
+        deadline = time.monotonic() + DELIVERY_TIME_SLICE
         while self._deliver_one():
-            if time.monotonic() > end:
-                self.alarm().ring()
+            if time.monotonic() > deadline:
+                self.wakeup().wake()
                 break

@@ -22,10 +22,10 @@ from .._checks import option_hint
 from .._db import drivers
 from .._producer import middleware as _middleware
 from .._producer import payload as _payload
-from .._producer.definition import send
+from .._producer.definition import send_jobs
 from .._producer.jobs import JobInfo, get_job
 from .._producer.middleware import NewJob
-from .._producer.producer import Key, one_id
+from .._producer.producer import Key, parse_job_id
 from .._producer.queues import QueueOptions
 from .._producer.run import DEFAULT_PRIORITY
 from .._text import Interval
@@ -34,7 +34,7 @@ from ._interface import TaskResult, TaskResultStatus, normalize_json
 
 # Django does not retry, and its users do not expect that a failed task stops others.
 QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
-MIDDLEWARE = ("around_job", "around_enqueue")
+MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +72,7 @@ def import_task(path: str | None) -> _interface.Task:
     return task
 
 
-def _time(value: datetime.datetime | str | None) -> datetime.datetime | None:
+def _to_datetime(value: datetime.datetime | str | None) -> datetime.datetime | None:
     """A time as the setting USE_TZ wants it."""
     time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
     if time is None or settings.USE_TZ or timezone.is_naive(time):
@@ -80,7 +80,7 @@ def _time(value: datetime.datetime | str | None) -> datetime.datetime | None:
     return time.astimezone(timezone.get_default_timezone()).replace(tzinfo=None)
 
 
-def _status(job: JobInfo) -> TaskResultStatus:
+def _task_status(job: JobInfo) -> TaskResultStatus:
     if job.ended:
         return TaskResultStatus.SUCCESSFUL if job.state == "completed" else TaskResultStatus.FAILED
     return TaskResultStatus.RUNNING if job.state == "active" else TaskResultStatus.READY
@@ -105,7 +105,9 @@ class Backend(_interface.BaseTaskBackend):
         super().__init__(alias, params)
         self.queue_options = dict(self.options)
         self.database: str = self.queue_options.pop("database", DEFAULT_DB_ALIAS)
-        self._middleware = {option: self.queue_options.pop(option, []) for option in MIDDLEWARE}
+        self._middleware = {
+            option: self.queue_options.pop(option, []) for option in MIDDLEWARE_OPTIONS
+        }
         self.new_queue_options: Any = {**QUEUE_DEFAULTS, **self.queue_options}
 
     def middleware(self, option: str) -> list[Any]:
@@ -114,13 +116,13 @@ class Backend(_interface.BaseTaskBackend):
         The import is deferred because those modules may define tasks, which need the backend.
         """
         name, paths = f"{option} in TASKS[{self.alias!r}]", self._middleware[option]
-        if not isinstance(paths, list | tuple) or not all(isinstance(one, str) for one in paths):
+        if not isinstance(paths, list | tuple) or not all(isinstance(item, str) for item in paths):
             raise ImproperlyConfigured(f"{name} must be a list of dotted paths.")
         functions = []
         for path in paths:
             try:
                 functions.append(import_string(path))
-                _middleware.check(functions[-1])
+                _middleware.check_middleware(functions[-1])
             except (ImportError, TypeError) as error:
                 raise ImproperlyConfigured(f"{name} cannot use {path!r}: {error}") from error
         return functions
@@ -138,7 +140,7 @@ class Backend(_interface.BaseTaskBackend):
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         """Enqueues the task in the current database transaction, and returns its `TaskResult`."""
         self.validate_task(task)
-        self._warn_of_other_transaction(task)
+        self._warn_about_other_transaction(task)
         now = timezone.now()
         call = normalize_json({"args": args, "kwargs": kwargs})
         # A job forgets its run_at when it starts.
@@ -155,7 +157,7 @@ class Backend(_interface.BaseTaskBackend):
             if key := getattr(task, name, None):
                 options[name] = key(*args, **kwargs)
         job = NewJob(task.module_path, task.queue_name, _payload.pack(call), headers)
-        job_id = drivers.run_steps(connections[self.database], self._send(job, options))
+        job_id = drivers.run_plan(connections[self.database], self._send(job, options))
         if options.get("unique_key") is not None:  # the id can be that of an earlier job
             result = self.get_result(str(job_id))
         else:
@@ -175,17 +177,19 @@ class Backend(_interface.BaseTaskBackend):
         _interface.signals.task_enqueued.send(type(self), task_result=result)
         return result
 
-    def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.Steps[int]:
+    def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.QueryPlan[int]:
         """Enqueues the job inside the middleware, and returns its ID."""
-        around, queue = _middleware.managers(self.middleware("around_enqueue")), job.queue
-        if around:  # it must not change the arguments in the caller's TaskResult
+        chain, queue = _middleware.build_chain(self.middleware("around_enqueue")), job.queue
+        if chain:  # it must not change the arguments in the caller's TaskResult
             job.payload = copy.deepcopy(job.payload)
-        with _middleware.around_statement(around, [job]):
+        with _middleware.run_enqueue_middleware(chain, [job]):
             texts, headers = [_payload.to_jsonb(job.payload, "payload")], [job.headers]
-            steps = send("enqueue", queue, self.new_queue_options, texts, headers, options, one_id)
-            return (yield from steps)
+            plan = send_jobs(
+                "enqueue", queue, self.new_queue_options, texts, headers, options, parse_job_id
+            )
+            return (yield from plan)
 
-    def _warn_of_other_transaction(self, task: Task) -> None:
+    def _warn_about_other_transaction(self, task: Task) -> None:
         """The caller probably expects that a rollback of that transaction removes the task."""
         opened = (db for db in connections.all(initialized_only=True) if db.connection is not None)
         other = next((db.alias for db in opened if not db.get_autocommit()), None)
@@ -212,12 +216,12 @@ class Backend(_interface.BaseTaskBackend):
         job = get_job(connections[self.database], int(result_id)) if is_id else None
         try:
             if job is not None:
-                return self.result_of(job, job.payload)
+                return self.to_task_result(job, job.payload)
         except (ImportError, SuspiciousOperation, _interface.InvalidTask) as error:
             raise _interface.TaskResultDoesNotExist(result_id) from error
         raise _interface.TaskResultDoesNotExist(result_id)
 
-    def result_of(self, job: JobInfo, payload: Any) -> TaskResult:
+    def to_task_result(self, job: JobInfo, payload: Any) -> TaskResult:
         """Internal: converts a job to a `TaskResult`. Raises the same errors as `import_task`."""
         call = _payload.unpack(payload)
         call = call if isinstance(call, dict) else {}
@@ -233,7 +237,7 @@ class Backend(_interface.BaseTaskBackend):
         options = {
             "priority": max(-100, min(priority, 100)),
             "queue_name": job.queue,
-            "run_after": _time(times.get("run_after")),
+            "run_after": _to_datetime(times.get("run_after")),
             "backend": self.alias,
         }
         # In a task's new thread, `using` would create another backend to validate the copy.
@@ -242,11 +246,11 @@ class Backend(_interface.BaseTaskBackend):
         result = TaskResult(
             task=task,
             id=str(job.id),
-            status=_status(job),
-            enqueued_at=_time(times.get("enqueued_at", job.enqueued_at)),
-            started_at=_time(attempts[0][1]) if attempts else None,
-            finished_at=_time(job.finished_at),
-            last_attempted_at=_time(attempts[-1][1]) if attempts else None,
+            status=_task_status(job),
+            enqueued_at=_to_datetime(times.get("enqueued_at", job.enqueued_at)),
+            started_at=_to_datetime(attempts[0][1]) if attempts else None,
+            finished_at=_to_datetime(job.finished_at),
+            last_attempted_at=_to_datetime(attempts[-1][1]) if attempts else None,
             args=call.get("args", []),
             kwargs=call.get("kwargs", {}),
             backend=self.alias,
@@ -269,18 +273,22 @@ class Backend(_interface.BaseTaskBackend):
             yield checks.Error(message, id="jobq.E002")
         known = QueueOptions.__annotations__.keys() - {"on_conflict"}
         for option in self.queue_options.keys() - known:
-            hint = option_hint(option, ["database", *MIDDLEWARE, *sorted(known)])
+            hint = option_hint(option, ["database", *MIDDLEWARE_OPTIONS, *sorted(known)])
             yield checks.Error(
                 f"{name} has an unknown option {option!r}.", hint=hint, id="jobq.E003"
             )
-        for option in MIDDLEWARE:
+        for option in MIDDLEWARE_OPTIONS:
             try:
                 self.middleware(option)
             except ImproperlyConfigured as error:
                 yield checks.Error(str(error), id="jobq.E004")
 
 
-def backends_of(database: str) -> list[Backend]:
+def backends_for_database(database: str) -> list[Backend]:
     """The backends of the setting TASKS that keep their jobs in this database."""
     backends = _interface.task_backends.all()
-    return [one for one in backends if isinstance(one, Backend) and one.database == database]
+    return [
+        backend
+        for backend in backends
+        if isinstance(backend, Backend) and backend.database == database
+    ]

@@ -14,10 +14,18 @@ from django.urls import include, re_path
 from django.views.decorators.csrf import csrf_exempt
 
 from .._dashboard import pool
-from .._dashboard.mount import BAD_BODY, MAX_BODY, Call, DashboardUser, HttpError, Mount, Response
+from .._dashboard.mount import (
+    BAD_BODY,
+    MAX_BODY_BYTES,
+    DashboardCall,
+    DashboardMount,
+    DashboardUser,
+    HttpError,
+    Response,
+)
 
 
-def _superusers(request: Any) -> DashboardUser | None:
+def _authorize_superusers(request: Any) -> DashboardUser | None:
     if request.user.is_active and request.user.is_superuser:
         return {"name": str(request.user.get_username()), "access": "write"}
     return None
@@ -26,7 +34,7 @@ def _superusers(request: Any) -> DashboardUser | None:
 def dashboard(
     database: str = DEFAULT_DB_ALIAS,
     *,
-    authorize: Callable[[Any], Any] = _superusers,
+    authorize: Callable[[Any], Any] = _authorize_superusers,
     hide_payloads: bool = False,
     logger: logging.Logger | None = None,
 ) -> Any:
@@ -52,15 +60,15 @@ def dashboard(
     """
     if database not in connections:
         raise ValueError(f"the DATABASES setting has no alias {database!r}")
-    mount = Mount(authorize, hide_payloads, logger)
+    mount = DashboardMount(authorize, hide_payloads, logger)
 
-    def run(steps: pool.Steps) -> None:
+    def run(plan: pool.QueryPlan) -> None:
         # This is one of the mount's threads, so Django's request cleanup never sees its connection.
         connection = connections[database]
         connection.close_if_unusable_or_obsolete()
         try:
             with connection.cursor() as cursor, connection.wrap_database_errors:
-                pool.run_on_psycopg(cursor.connection, steps)
+                pool.run_on_psycopg(cursor.connection, plan)
         finally:
             connection.close_if_unusable_or_obsolete()
 
@@ -70,20 +78,20 @@ def dashboard(
             result = (async_to_sync(authorize) if is_async else authorize)(request)
         except Exception as error:
             result = error
-        call = Call(mount.admit(result), request.method, path, request.headers)
-        call.check()
+        call = DashboardCall(mount.require_user(result), request.method, path, request.headers)
+        call.validate()
         # Return the connection that loaded the user. Otherwise, waiting requests could hold the
         # whole pool, and leave none for the mount's threads.
         if not connections[database].in_atomic_block:
             connections[database].close_if_unusable_or_obsolete()
         if call.method == "POST":
             try:
-                call.set_body(request.read(MAX_BODY + 1))
+                call.set_body(request.read(MAX_BODY_BYTES + 1))
             except OSError:
                 raise HttpError(*BAD_BODY) from None
         future = mount.submit(call, run)
         try:
-            return future.result(pool.TIMEOUT)
+            return future.result(pool.DATABASE_TIMEOUT)
         except TimeoutError:
             future.cancel()
             raise call.abandon() from None

@@ -25,34 +25,34 @@ from .._producer import payload as _payload
 from .._producer.actions import Action
 from .._producer.definition import Definition
 from .._producer.job import Job
-from .._producer.jobs import JobInfo, read_job
+from .._producer.jobs import JobInfo, parse_job
 from .._producer.outcome import COMMITTED, Complete, NoHandler
-from .._producer.run import Read, Run
+from .._producer.run import JobLookup, JobRun
 from .._worker import django_orm
-from .._worker.claims import MAX_UNKNOWN
-from ..errors import Discard, Snooze, raise_if_outcome, ungrouped
+from .._worker.claims import MAX_UNHANDLED_NAMES
+from ..errors import Discard, Snooze, raise_if_outcome, unwrap_exception_group
 from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, normalize_json, signals
 
-SURELY_FITS = 1000  # bytes of a result
+SMALL_RESULT_BYTES = 1000  # bytes of a result
 # Each attempt gets a copy, because a new definition would inspect its function's signature.
-_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
+_DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
 
-def url_of(database: str) -> str:
+def database_url(database: str) -> str:
     """The connection string for the worker's own connections, from the setting DATABASES."""
     connection = connections[database]
     # The other parameters are arguments of psycopg, not of libpq.
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
-    given = {name: v for name, v in connection.get_connection_params().items() if name in known}
+    params = {name: v for name, v in connection.get_connection_params().items() if name in known}
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         role = role.replace("\\", "\\\\").replace(" ", "\\ ")
-        given["options"] = f"{given.get('options', '')} -c role={role}"
-    return make_conninfo(**given)
+        params["options"] = f"{params.get('options', '')} -c role={role}"
+    return make_conninfo(**params)
 
 
-def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
+def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
     """The definition for all jobs in the queues of the backend.
 
     A job whose task cannot be imported fails. With `release_unknown` it is left to other workers,
@@ -62,13 +62,13 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
     handler: Definition[Any] = Definition(lambda payload: None, "*", "*", around_job=around)
     logged: set[str | None] = set()
 
-    def choose(run: Run) -> Definition[Any]:
+    def resolve(run: JobRun) -> Definition[Any]:
         try:
-            return _Attempt(backend, run).definition()
+            return _TaskAttempt(backend, run).definition()
         except Discard as discard:
             if not (release_unknown and isinstance(discard.__context__, ImportError | SyntaxError)):
                 raise
-            if run.name not in logged and len(logged) < MAX_UNKNOWN:
+            if run.name not in logged and len(logged) < MAX_UNHANDLED_NAMES:
                 logged.add(run.name)
                 run.log(
                     logging.WARNING,
@@ -77,18 +77,18 @@ def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[An
                 )
             raise NoHandler from None
 
-    def after(run: Run) -> None:
+    def on_finished(run: JobRun) -> None:
         """The task has run in a child process, or there is no such task."""
         with contextlib.suppress(Discard):
-            _Attempt(backend, run).finished(run)
+            _TaskAttempt(backend, run).on_finished(run)
 
-    handler.choose = choose
-    handler.after = after
-    handler.reads_ahead = True
+    handler.resolve = resolve
+    handler.on_finished = on_finished
+    handler.prefetches_job_info = True
     return handler
 
 
-async def _awaited(work: Awaitable[Any]) -> Any:
+async def _await_and_close_connections(work: Awaitable[Any]) -> Any:
     """Awaits a task in the event loop that was created for it, and closes its connections."""
     asyncio.get_running_loop().set_default_executor(django_orm.ClosingExecutor())
     try:
@@ -97,45 +97,47 @@ async def _awaited(work: Awaitable[Any]) -> Any:
         django_orm.close_in_loop()
 
 
-def _closing(task: Any) -> Any:
+def _with_connection_cleanup(task: Any) -> Any:
     """Returns the task, or for an `async def` a copy whose coroutine ends as `_awaited` does."""
     if not inspect.iscoroutinefunction(task.func):
         return task
 
     @functools.wraps(task.func)
     async def func(*args: Any, **kwargs: Any) -> Any:
-        return await _awaited(task.func(*args, **kwargs))
+        return await _await_and_close_connections(task.func(*args, **kwargs))
 
     return dataclasses.replace(task, func=func)
 
 
-def _job_of(read: Read) -> JobInfo:
-    job = read_job(read.reply.result())
+def _require_job(lookup: JobLookup) -> JobInfo:
+    job = parse_job(lookup.reply.result())
     if job is None:
         raise Discard("the job has been deleted from the history")
     return job
 
 
-class _Attempt:
+class _TaskAttempt:
     """One run of a task, in the thread that it has for itself."""
 
-    def __init__(self, backend: Backend, run: Run) -> None:
+    def __init__(self, backend: Backend, run: JobRun) -> None:
         self._backend = backend
         self._run = run
-        self._completed: JobInfo | None = None  # the job, if the server accepts the return value
+        self._completed_job: JobInfo | None = (
+            None  # the job, if the server accepts the return value
+        )
         try:
             self._task = import_task(run.name)
         except Exception as error:
             raise Discard(_stored.error_text(error)) from None
 
     def definition(self) -> Definition[Any]:
-        definition = copy.copy(_TEMPLATE)
+        definition = copy.copy(_DEFINITION_TEMPLATE)
         definition.function = self._call
         definition.queue, definition.name = self._run.queue, self._task.module_path
         if getattr(self._task, "atomic", False):
             definition.tx = functools.partial(transaction.atomic, self._backend.database)
-        definition.after = self.finished
-        definition.describe = self._describe
+        definition.on_finished = self.on_finished
+        definition.format_error = self._format_error
         return definition
 
     @property
@@ -143,72 +145,79 @@ class _Attempt:
         """The exception with which the task has failed, if any."""
         if self._run.task_error is None:
             return None
-        error = ungrouped(self._run.task_error)
+        error = unwrap_exception_group(self._run.task_error)
         return None if isinstance(error, Snooze | asyncio.CancelledError) else error
 
-    def _describe(self, error: BaseException) -> str | None:
+    def _format_error(self, error: BaseException) -> str | None:
         return _stored.error_text(error) if error is self._error else None
 
     def _call(self, payload: Any, job: Job) -> Any:
         self._run.task_error = None  # an atomic task runs again after a conflict
         try:
-            read = self._run.read_ahead or self._run.read()
-            active = _job_of(read)
-            result = self._backend.result_of(active, self._run.payload)
+            lookup = self._run.prefetched_lookup or self._run.look_up()
+            active = _require_job(lookup)
+            result = self._backend.to_task_result(active, self._run.payload)
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
-            value = _closing(self._task).call(*context, *result.args, **result.kwargs)
+            value = _with_connection_cleanup(self._task).call(
+                *context, *result.args, **result.kwargs
+            )
             if inspect.isawaitable(value):  # an async def under an ordinary decorator
-                value = async_to_sync(_awaited)(value)
+                value = async_to_sync(_await_and_close_connections)(value)
             raise_if_outcome(value)
-            packed = self._pack(value)
+            packed = self._pack_result(value)
         except BaseException as error:
             self._run.task_error = error
             raise
         if active.started_at is not None:
             # The worker's own time of day could be earlier than the server's started_at.
-            now = active.started_at + datetime.timedelta(seconds=time.monotonic() - read.queued_at)
-            self._completed = dataclasses.replace(
+            now = active.started_at + datetime.timedelta(
+                seconds=time.monotonic() - lookup.queued_at
+            )
+            self._completed_job = dataclasses.replace(
                 active, state="completed", result=packed, finished_at=now
             )
         return packed
 
-    def _pack(self, value: Any) -> Any:
+    def _pack_result(self, value: Any) -> Any:
         """Django expects a task to fail if its return value cannot be stored."""
         try:
             packed = _payload.pack(normalize_json(value))
         except (TypeError, ValueError) as error:
             raise TypeError(f"the return value is not JSON serializable: {error}") from error
         text = json.dumps(packed)
-        if len(text) > SURELY_FITS and self._is_too_large(text):
+        if len(text) > SMALL_RESULT_BYTES and self._is_too_large(text):
             raise ValueError("the return value is larger than the queue's max_payload_bytes")
         return packed
 
     def _is_too_large(self, result: str) -> bool:
         """Gives up after an abort, because a child process would be killed with its result."""
-        response = self._run.server.call(self._run, Action.RESULT_FITS, self._run.queue, result)
+        response = self._run.writer.call(self._run, Action.RESULT_FITS, self._run.queue, result)
         while not concurrent.futures.wait([response], timeout=0.1).done:
-            if self._run.reason is not None:
+            if self._run.abort_reason is not None:
                 return False
         return response.result()[0][1] == "false"
 
-    def _recorded(self) -> JobInfo:
+    def _recorded_job(self) -> JobInfo:
         """Waits until the server has the outcome. Only reads the job if it may not be completed."""
         run = self._run
-        completed, self._completed = self._completed, None  # the run and this object form a cycle
+        completed, self._completed_job = (
+            self._completed_job,
+            None,
+        )  # the run and this object form a cycle
         if completed is not None:
             if run.outcome is COMMITTED:
                 return completed
-            if type(run.outcome) is Complete and not run.gone:
-                run.server.call(run, Action.FLUSH).result()
+            if type(run.outcome) is Complete and not run.lease_gone:
+                run.writer.call(run, Action.FLUSH).result()
                 if not run.outcome_rejected:
                     return completed
-        return _job_of(run.read())
+        return _require_job(run.look_up())
 
-    def finished(self, run: Run) -> None:
+    def on_finished(self, run: JobRun) -> None:
         """Sends task_finished once the server has the outcome, unless the job runs again."""
         try:
-            result = self._backend.result_of(self._recorded(), run.payload)
+            result = self._backend.to_task_result(self._recorded_job(), run.payload)
         except Exception as error:
             run.log(logging.WARNING, "could not send the task_finished signal: %s", error)
             return

@@ -20,7 +20,7 @@ from django.utils import autoreload
 from jobq._worker.worker import Worker
 
 
-def _must_wait(changed: set[Path], file_path: Path, **_: Any) -> bool:
+def _has_syntax_errors(changed: set[Path], file_path: Path, **_: Any) -> bool:
     """Whether a changed file has a syntax error, with which the program could not start again.
 
     Django does not reload if a receiver of `file_changed` returns True.
@@ -42,10 +42,10 @@ class ReloadingWorker(Worker):
     """At a change of the code, it stops in order, and starts its program again in this process."""
 
     _code_changed = False
-    _ends_for_good = False
+    _exit_requested = False
 
     def stop(self, grace: float | None = None) -> None:
-        self._ends_for_good = True
+        self._exit_requested = True
         super().stop(grace)
 
     def run(self) -> None:
@@ -55,7 +55,7 @@ class ReloadingWorker(Worker):
             super().run()
         finally:  # also if a task is stuck
             sys.stdout.flush()
-            if self._code_changed and not self._ends_for_good:
+            if self._code_changed and not self._exit_requested:
                 os.execv(command[0], command)
 
     def _watch_code(self) -> None:
@@ -65,7 +65,7 @@ class ReloadingWorker(Worker):
         for app in apps.get_app_configs():
             if not autoreload.is_django_path(app.path):
                 reloader.watch_dir(app.path, "**/*.py")
-        autoreload.file_changed.connect(functools.partial(_must_wait, set()), weak=False)
+        autoreload.file_changed.connect(functools.partial(_has_syntax_errors, set()), weak=False)
         try:
             reloader.run(threading.main_thread())
         except SystemExit:  # this is how Django tells of a change

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 import traceback
 
-from .._producer.error_summary import summary
+from .._producer.error_summary import summary_line
 from .._producer.error_text import message_with_class, root_causes
 from ._interface import TaskError
 
 MAX_ERROR_BYTES = 7900  # with the mark of the gap, the worker does not cut it again
-_HEAD = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")
+_HEADLINE_PATTERN = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")
 
 
 class JobError(Exception):
@@ -19,9 +19,11 @@ class JobError(Exception):
 
 def error_text(error: BaseException) -> str:
     """A line with the class and the summary, then the traceback. A long one loses its middle."""
-    kind = type(error)
+    error_type = type(error)
     message = message_with_class(error).partition(": ")[2]
-    line = summary(f"{kind.__module__}.{kind.__qualname__}: {message}", root_causes(error))
+    line = summary_line(
+        f"{error_type.__module__}.{error_type.__qualname__}: {message}", root_causes(error)
+    )
     text = f"{line[:1000]}\n{''.join(traceback.format_exception(error))}"
     data = text.replace("\0", "\\x00").encode(errors="backslashreplace")
     if len(data) > MAX_ERROR_BYTES:
@@ -31,7 +33,7 @@ def error_text(error: BaseException) -> str:
 
 def task_error(text: str) -> TaskError:
     """Reads what `error_text` has written, or an error of jobq."""
-    head = _HEAD.match(text)
+    head = _HEADLINE_PATTERN.match(text)
     if head is None:
         return TaskError(exception_class_path="jobq.django.JobError", traceback=text)
     return TaskError(exception_class_path=head[1], traceback=text[head.end() :].rstrip() + "\n")

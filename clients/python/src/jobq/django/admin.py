@@ -18,11 +18,11 @@ from ._backend import Backend
 from ._interface import task_backends
 from .models import Job
 
-COUNTED = ("ready", "delayed", "active", "dead")  # the view jobq.queues has their numbers
-STATES = (*COUNTED, "pending", "suspended", "completed", "cancelled", "expired")
+COUNTED_STATES = ("ready", "delayed", "active", "dead")  # the view jobq.queues has their numbers
+STATES = (*COUNTED_STATES, "pending", "suspended", "completed", "cancelled", "expired")
 
 
-def _rows(database: str, sql: str, *values: str | None) -> list[dict[str, Any]]:
+def _query_rows(database: str, sql: str, *values: str | None) -> list[dict[str, Any]]:
     with transaction.atomic(database), connections[database].cursor() as cursor:
         cursor.execute(sql, values)
         names = [column.name for column in cursor.description]
@@ -31,10 +31,12 @@ def _rows(database: str, sql: str, *values: str | None) -> list[dict[str, Any]]:
 
 def _databases() -> list[str]:
     backends = task_backends.all()
-    return list(dict.fromkeys(one.database for one in backends if isinstance(one, Backend)))
+    return list(
+        dict.fromkeys(backend.database for backend in backends if isinstance(backend, Backend))
+    )
 
 
-def _readable(stored: Any) -> str:
+def _pretty_json(stored: Any) -> str:
     return json.dumps(payload.unpack(stored), indent=2, ensure_ascii=False)
 
 
@@ -52,11 +54,11 @@ class JobAdmin(admin.ModelAdmin):
     def get_urls(self) -> list[Any]:
         view = self.admin_site.admin_view
         return [
-            path("", view(self._list), name="jobq_job_changelist"),
-            path("<int:job_id>/", view(self._detail), name="jobq_job_change"),
+            path("", view(self._list_view), name="jobq_job_changelist"),
+            path("<int:job_id>/", view(self._detail_view), name="jobq_job_change"),
         ]
 
-    def _database(self, request: Any) -> str:
+    def _selected_database(self, request: Any) -> str:
         """Checks the permission, and returns the database that the request is about."""
         if not self.has_view_permission(request):
             raise PermissionDenied
@@ -66,16 +68,16 @@ class JobAdmin(admin.ModelAdmin):
             raise Http404("No jobq backend uses this database.")
         return database
 
-    def _page(self, request: Any, template: str, **context: Any) -> TemplateResponse:
+    def _render_page(self, request: Any, template: str, **context: Any) -> TemplateResponse:
         request.current_app = self.admin_site.name
         context = {**self.admin_site.each_context(request), "opts": self.opts, **context}
         return TemplateResponse(request, f"admin/jobq/{template}.html", context)
 
-    def _list(self, request: Any) -> TemplateResponse:
-        database = self._database(request)
-        queues = _rows(
+    def _list_view(self, request: Any) -> TemplateResponse:
+        database = self._selected_database(request)
+        queues = _query_rows(
             database,
-            f"SELECT queue, paused, {', '.join(COUNTED)} FROM jobq.queues"
+            f"SELECT queue, paused, {', '.join(COUNTED_STATES)} FROM jobq.queues"
             " WHERE privileges && '{consume,manage,read}' ORDER BY queue",
         )
         names = [row["queue"] for row in queues]
@@ -90,10 +92,10 @@ class JobAdmin(admin.ModelAdmin):
                 " split_part(last_error, E'\\n', 1) AS error FROM jobq.list_jobs(%s, %s, %s)"
             )
             try:
-                jobs = _rows(database, sql, queue, state, request.GET.get("start_after"))
+                jobs = _query_rows(database, sql, queue, state, request.GET.get("start_after"))
             except DataError:
                 raise BadRequest("Invalid start_after parameter.") from None
-        return self._page(
+        return self._render_page(
             request,
             "jobs",
             title=f"{state.capitalize()} jobs in queue {queue}" if names else "Jobs",
@@ -107,25 +109,25 @@ class JobAdmin(admin.ModelAdmin):
             next=jobs[-1]["next"] if jobs else None,
         )
 
-    def _detail(self, request: Any, job_id: int) -> TemplateResponse:
-        connection = connections[self._database(request)]
+    def _detail_view(self, request: Any, job_id: int) -> TemplateResponse:
+        connection = connections[self._selected_database(request)]
         job = get_job(connection, job_id) if job_id < 2**63 else None
         if job is None:
             raise Http404(
                 "The job does not exist, or the database role lacks the read privilege on its"
                 " queue."
             )
-        facts = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
-        facts += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
-        texts = {"Arguments": _readable(job.payload)}
+        fields = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
+        fields += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
+        texts = {"Arguments": _pretty_json(job.payload)}
         if job.state == "completed":
-            texts["Return value"] = _readable(job.result)
+            texts["Return value"] = _pretty_json(job.result)
         for failure in job.failures:
             texts[f"Error on attempt {failure.attempt}"] = failure.error
-        return self._page(
+        return self._render_page(
             request,
             "job",
             title=f"Job {job.id}",
-            facts={name.replace("_", " "): getattr(job, name) for name in facts},
+            facts={name.replace("_", " "): getattr(job, name) for name in fields},
             texts=texts,
         )

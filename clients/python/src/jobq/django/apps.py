@@ -10,8 +10,8 @@ from django.db import DatabaseError, connections, transaction
 from django.db.models.signals import post_migrate
 
 from .._db import drivers
-from .._producer.queues import add_queue, create_queue
-from ._backend import Backend, backends_of
+from .._producer.queues import create_queue, ensure_queue
+from ._backend import Backend, backends_for_database
 
 
 class JobqConfig(AppConfig):
@@ -23,19 +23,19 @@ class JobqConfig(AppConfig):
         post_migrate.connect(_after_migrate, sender=self)
 
 
-def _is_true(connection: Any, condition: str) -> bool:
+def _query_bool(connection: Any, condition: str) -> bool:
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT {condition}")
         return bool(cursor.fetchone()[0])
 
 
 def _has_jobq(connection: Any) -> bool:
-    return _is_true(connection, "to_regproc('jobq.create_queue') IS NOT NULL")
+    return _query_bool(connection, "to_regproc('jobq.create_queue') IS NOT NULL")
 
 
 def create_extension(connection: Any) -> None:
     """Creates the extension if a backend uses this database, and if it is missing."""
-    if not backends_of(connection.alias) or _has_jobq(connection):
+    if not backends_for_database(connection.alias) or _has_jobq(connection):
         return
     try:
         with transaction.atomic(connection.alias), connection.cursor() as cursor:
@@ -56,7 +56,7 @@ def reset(connection: Any) -> None:
 
 def _after_migrate(using: str, **details: Any) -> None:
     connection = connections[using]
-    backends = backends_of(using)
+    backends = backends_for_database(using)
     modules = settings.MIGRATION_MODULES  # tests can turn migrations off, with an object of theirs
     if "jobq" in modules and modules["jobq"] is None:
         create_extension(connection)
@@ -66,14 +66,16 @@ def _after_migrate(using: str, **details: Any) -> None:
     if "plan" in details:
         for backend in backends:
             _create_queues(connection, backend)
-    elif _is_true(connection, "current_setting('jobq.test')::boolean"):
+    elif _query_bool(connection, "current_setting('jobq.test')::boolean"):
         reset(connection)
 
 
 def _create_queues(connection: Any, backend: Backend) -> None:
     """A queue that exists gets the options of the setting TASKS, and keeps its other settings."""
-    if not _is_true(connection, "has_function_privilege('jobq.create_queue'::regproc, 'EXECUTE')"):
+    if not _query_bool(
+        connection, "has_function_privilege('jobq.create_queue'::regproc, 'EXECUTE')"
+    ):
         return  # an administrator creates them
     for name in sorted(backend.queues):
-        if not drivers.run_steps(connection, add_queue(name, **backend.new_queue_options)):
+        if not drivers.run_plan(connection, ensure_queue(name, **backend.new_queue_options)):
             create_queue(connection, name, **backend.queue_options)

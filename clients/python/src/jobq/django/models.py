@@ -5,7 +5,7 @@ from typing import Any
 from django.db import models
 
 
-class _NoRows(models.Manager):
+class _EmptyManager(models.Manager):
     """A query would read all jobs, and dumpdata would write rows that loaddata cannot load."""
 
     def get_queryset(self) -> Any:
@@ -15,7 +15,7 @@ class _NoRows(models.Manager):
 class Job(models.Model):
     job_id = models.BigIntegerField(primary_key=True)
 
-    objects = _NoRows()
+    objects = _EmptyManager()
 
     class Meta:
         managed = False

@@ -9,7 +9,7 @@ from django.db import connections
 
 from .._text import Interval
 from .._worker.inline import run_inline
-from ._handler import handler_of
+from ._handler import make_handler
 from ._interface import task_backends
 from .apps import reset
 
@@ -27,9 +27,11 @@ def run_tasks(ahead: Interval | None = None, *, backend: str = "default") -> Non
             move.
         backend: The backend's alias in the `TASKS` setting.
     """
-    chosen = task_backends[backend]
-    handlers = {("*", "*"): handler_of(chosen)}
-    run_inline(connections[chosen.database], handlers, sorted(chosen.queues) or ["*"], ahead)
+    task_backend = task_backends[backend]
+    handlers = {("*", "*"): make_handler(task_backend)}
+    run_inline(
+        connections[task_backend.database], handlers, sorted(task_backend.queues) or ["*"], ahead
+    )
 
 
 def reset_tasks(*, backend: str = "default") -> None:

@@ -6,26 +6,31 @@
 import type { StdioOptions } from 'child_process';
 import { Worker as Thread } from 'worker_threads';
 
-export const STDIO = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'] satisfies StdioOptions;
-export const LIFELINE = STDIO.indexOf('pipe');
-export const EXIT_WITHIN = 3000; // milliseconds that an idle child gets to run its exit listeners
+export const CHILD_STDIO = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'] satisfies StdioOptions;
+export const WATCHDOG_FD = CHILD_STDIO.indexOf('pipe');
+export const EXIT_TIMEOUT_MS = 3000; // milliseconds that an idle child gets to run its exit listeners
 
 // The thread's code is a string, because bundlers would leave a separate file behind.
-const THREAD = `
+const WATCHDOG_SOURCE = `
 	const { Socket } = require('net');
 	const { workerData: busy } = require('worker_threads');
 	const kill = () => process.kill(0, 'SIGKILL');
-	new Socket({ fd: ${LIFELINE}, writable: false })
+	new Socket({ fd: ${WATCHDOG_FD}, writable: false })
 		.on('error', () => {})
-		.on('close', () => setTimeout(kill, Atomics.load(busy, 0) ? 0 : ${EXIT_WITHIN}))
+		.on('close', () => setTimeout(kill, Atomics.load(busy, 0) ? 0 : ${EXIT_TIMEOUT_MS}))
 		.resume();`;
 
 // The child's end of the pipe. The process must have been started with STDIO.
-export class Lifeline {
+export class ParentWatchdog {
 	#busy = new Int32Array(new SharedArrayBuffer(4));
 
 	constructor() {
-		new Thread(THREAD, { eval: true, execArgv: [], env: {}, workerData: this.#busy }).unref();
+		new Thread(WATCHDOG_SOURCE, {
+			eval: true,
+			execArgv: [],
+			env: {},
+			workerData: this.#busy,
+		}).unref();
 	}
 
 	// True while a handler runs. A busy child is killed without delay.

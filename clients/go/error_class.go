@@ -8,41 +8,41 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// fault classifies the error of a batch of operations, to decide whether and how to retry it.
-type fault int
+// errorClass classifies the error of a batch of operations, to decide whether and how to retry it.
+type errorClass int
 
 const (
 	// The server can take no writes for now. Retry the same batch after a backoff.
-	faultUnavailable fault = iota
+	classUnavailable errorClass = iota
 	// Another transaction has locked one of the jobs. Postpone that job.
-	faultLocked
+	classLocked
 	// A deadlock, a statement timeout or a resource limit, for which one job or the size of the
 	// batch may be responsible. A later try can succeed, but must not hold up the other jobs.
-	faultInterrupted
+	classTransient
 	// The server will always reject one of the operations. This is the default, so that an
 	// unforeseen error cannot block the worker.
-	faultRejected
+	classRejected
 )
 
 var (
-	interruptedStates = regexp.MustCompile("^(40|53200|53400|57014)")
-	unavailableStates = regexp.MustCompile("^(53|57|58)")
+	transientSQLStates   = regexp.MustCompile("^(40|53200|53400|57014)")
+	unavailableSQLStates = regexp.MustCompile("^(53|57|58)")
 )
 
-// faultOf classifies an error from connection.rows.
-func faultOf(err error) fault {
+// classifyError classifies an error from connection.rows.
+func classifyError(err error) errorClass {
 	var e *pgconn.PgError
 	switch {
 	case !errors.As(err, &e):
-		return faultUnavailable
+		return classUnavailable
 	case strings.HasPrefix(e.Message, "PL/Proxy"): // a router cannot reach a shard
-		return faultUnavailable
+		return classUnavailable
 	case e.Code == "55P03":
-		return faultLocked
-	case interruptedStates.MatchString(e.Code):
-		return faultInterrupted
-	case unavailableStates.MatchString(e.Code):
-		return faultUnavailable
+		return classLocked
+	case transientSQLStates.MatchString(e.Code):
+		return classTransient
+	case unavailableSQLStates.MatchString(e.Code):
+		return classUnavailable
 	}
-	return faultRejected
+	return classRejected
 }

@@ -6,16 +6,16 @@ import collections
 import threading
 from collections.abc import Iterable
 
-MAX_LINES = 100_000  # like the server, the buffer keeps the newest
+MAX_BUFFERED_LINES = 100_000  # like the server, the buffer keeps the newest
 
 
-class NoteBuffer:
+class UpdateBuffer:
     """Any thread can add notes while the worker takes them. Lines and progress are JSON text."""
 
     def __init__(self) -> None:
         self.seq = 0  # the number of lines that have become operations
-        self.progress_due = 0.0  # the earliest time for the next periodic update
-        self._lines: collections.deque[str] = collections.deque(maxlen=MAX_LINES)
+        self.next_progress_at = 0.0  # the earliest time for the next periodic update
+        self._lines: collections.deque[str] = collections.deque(maxlen=MAX_BUFFERED_LINES)
         self._cost: int | None = None
         self._progress: str | None = None
         self._lock = threading.Lock()

@@ -15,16 +15,19 @@ import threading
 from collections.abc import Callable
 
 from .._db.connection import Connection
-from .slots import Slots, Spare
+from .slots import SlotManager, SpareTask
 
-LOOK_AGAIN = 0.05  # seconds
+POLL_INTERVAL = 0.05  # seconds
 
 
-class Lookout:
+class AsyncClaimReader:
     """Serves one claim. `receive` reads without waiting, and says if the answer was complete."""
 
     def __init__(
-        self, slots: Slots, connection: Connection, receive: Callable[[Spare | None], bool]
+        self,
+        slots: SlotManager,
+        connection: Connection,
+        receive: Callable[[SpareTask | None], bool],
     ) -> None:
         assert slots.loop is not None
         self._loop = slots.loop
@@ -32,55 +35,55 @@ class Lookout:
         self._connection = connection
         self._receive = receive
         self._lock = threading.Lock()  # whoever has it may use the connection
-        self._over = False  # the event loop does not use the connection any more
+        self._loop_done = False  # the event loop does not use the connection any more
         self._outcome: bool | Exception = False
-        self._left = threading.Event()
+        self._detached = threading.Event()
         self._socket: int | None = None
-        self._spare: Spare | None = None
+        self._spare_task: SpareTask | None = None
 
     def wait(self) -> bool:
         """Returns or raises what `receive` did in the event loop, or False if it has not run."""
-        self._in_loop(self._watch)
-        while not self._left.wait(LOOK_AGAIN):
+        self._call_in_loop(self._attach)
+        while not self._detached.wait(POLL_INTERVAL):
             with self._lock:
-                if self._over or self._connection.overdue() or self._connection.readable(0):
-                    self._over = True
-                    self._in_loop(self._leave)
+                if self._loop_done or self._connection.is_overdue() or self._connection.readable(0):
+                    self._loop_done = True
+                    self._call_in_loop(self._detach)
                     break
         if isinstance(self._outcome, Exception):
             raise self._outcome
         return self._outcome
 
-    def _in_loop(self, function: Callable[[], None]) -> None:
+    def _call_in_loop(self, function: Callable[[], None]) -> None:
         with contextlib.suppress(RuntimeError):  # the event loop has ended
             self._loop.call_soon_threadsafe(function)
 
     # In the event loop
 
-    def _watch(self) -> None:
+    def _attach(self) -> None:
         with self._lock, contextlib.suppress(OSError):
-            if not self._over:
+            if not self._loop_done:
                 # The connection can be closed before the event loop leaves, so it gets a copy.
                 self._socket = os.dup(self._connection.fileno())
-                self._loop.add_reader(self._socket, self._read)
-                self._spare = self._slots.spare_task()
+                self._loop.add_reader(self._socket, self._on_readable)
+                self._spare_task = self._slots.create_spare_task()
 
-    def _read(self) -> None:
+    def _on_readable(self) -> None:
         with self._lock:
-            if self._over:
+            if self._loop_done:
                 return
-            self._over = True
+            self._loop_done = True
             try:
-                self._outcome = self._receive(self._spare)
+                self._outcome = self._receive(self._spare_task)
             except Exception as error:
                 self._outcome = error
-        self._loop.call_soon(self._leave)  # the first handler begins before that
+        self._loop.call_soon(self._detach)  # the first handler begins before that
 
-    def _leave(self) -> None:
+    def _detach(self) -> None:
         if self._socket is not None:
             self._loop.remove_reader(self._socket)
             os.close(self._socket)
             self._socket = None
-        if self._spare is not None and not self._spare.done():
-            self._spare.set_result(None)
-        self._left.set()
+        if self._spare_task is not None and not self._spare_task.done():
+            self._spare_task.set_result(None)
+        self._detached.set()

@@ -13,17 +13,17 @@ export const UNAVAILABLE = 'unavailable';
 export const LOCKED = 'locked';
 // A deadlock, a statement timeout or a resource limit, for which one job or the size of the batch
 // may be responsible. A later try can succeed, but must not hold up the other jobs.
-export const INTERRUPTED = 'interrupted';
+export const TRANSIENT = 'transient';
 // The server will always reject one of the operations. This is the default, so that an unforeseen
 // error cannot block the worker.
 export const REJECTED = 'rejected';
 
-export type Fault = typeof UNAVAILABLE | typeof LOCKED | typeof INTERRUPTED | typeof REJECTED;
+export type ErrorClass = typeof UNAVAILABLE | typeof LOCKED | typeof TRANSIENT | typeof REJECTED;
 
-export function faultOf({ disconnected, message, code = '' }: QueryError): Fault {
+export function classifyError({ disconnected, message, code = '' }: QueryError): ErrorClass {
 	// PL/Proxy's own errors mean that a router cannot reach a shard.
 	if (disconnected || /^PL\/Proxy/.test(message)) return UNAVAILABLE;
 	if (code === '55P03') return LOCKED;
-	if (/^(40|53200|53400|57014)/.test(code)) return INTERRUPTED;
+	if (/^(40|53200|53400|57014)/.test(code)) return TRANSIENT;
 	return /^(53|57|58)/.test(code) ? UNAVAILABLE : REJECTED;
 }

@@ -5,36 +5,36 @@
 
 import { setTimeout, clearTimeout } from 'timers';
 import { inspect, types } from 'util';
-import { errorText, reasonOf } from './error-text';
+import { errorText, describeError } from './error-text';
 import * as json from './json';
-import type { Log } from './log';
+import type { WorkerLog } from './log';
 import type { Operation } from './operations';
-import type { Run } from './run';
+import type { JobRun } from './run';
 import { isError } from './values';
 
-export type Note = Operation<'note'>;
+export type BufferedUpdate = Operation<'update'>;
 
-const INTERVAL = 100; // between periodic sends
-const PROGRESS_INTERVAL = 1000; // between a job's progress updates
-const MAX_LINES = 100000; // buffered per job
-const MAX_NOTE = 100000; // characters of log lines per operation
-const MAX_BATCH = 1000000; // and per statement
+const FLUSH_INTERVAL_MS = 100; // between periodic sends
+const PROGRESS_INTERVAL_MS = 1000; // between a job's progress updates
+const MAX_BUFFERED_LINES = 100000; // buffered per job
+const MAX_UPDATE_CHARS = 100000; // characters of log lines per operation
+const MAX_BATCH_CHARS = 1000000; // and per statement
 
 // JSON would make {} of these.
-function readable(value: unknown): unknown {
+function toLoggable(value: unknown): unknown {
 	if (typeof value !== 'object') return value;
 	if (isError(value)) return errorText(value);
 	return types.isMap(value) || types.isSet(value) ? inspect(value) : value;
 }
 
 // Returns the JSON text for the arguments of job.log().
-export function lineText(values: unknown[]): string {
+export function serializeLogLine(values: unknown[]): string {
 	if (values.length > 1) {
 		throw new TypeError(
 			'job.log() takes one value: to log several, wrap them in an array or an object',
 		);
 	}
-	return json.stringifyWith(values[0], readable) ?? 'null';
+	return json.stringifyWith(values[0], toLoggable) ?? 'null';
 }
 
 export function checkCost(cost: number): void {
@@ -44,19 +44,19 @@ export function checkCost(cost: number): void {
 }
 
 // seq is the number of the last line, which lets the server ignore a resend after a reconnect.
-function note(run: Run, lines: string[], seq: number): Note {
-	return { action: 'note', run, lines, value: `[${lines.join()}]`, seq };
+function logUpdate(run: JobRun, lines: string[], seq: number): BufferedUpdate {
+	return { action: 'update', run, lines, value: `[${lines.join()}]`, seq };
 }
 
 // Bisects a rejected note. Returns no operations if it is a single line or a cost.
-export function splitNote({ run, lines = [], seq }: Note): Note[] {
+export function splitUpdate({ run, lines = [], seq }: BufferedUpdate): BufferedUpdate[] {
 	if (lines.length < 2 || seq == null) return [];
 	const [first, second] = [lines.slice(0, lines.length >> 1), lines.slice(lines.length >> 1)];
-	return [note(run, first, seq - second.length), note(run, second, seq)];
+	return [logUpdate(run, first, seq - second.length), logUpdate(run, second, seq)];
 }
 
 // Cuts a list into consecutive slices, each of which ends once its size reaches the limit.
-function slices<T>(items: T[], sizeOf: (item: T) => number, limit: number): T[][] {
+function splitBySize<T>(items: T[], sizeOf: (item: T) => number, limit: number): T[][] {
 	const result: T[][] = [];
 	let size = limit;
 	for (const item of items) {
@@ -71,19 +71,19 @@ function slices<T>(items: T[], sizeOf: (item: T) => number, limit: number): T[][
 }
 
 // A statement needs several times its size in memory.
-export const inSmallBatches = (notes: Note[]) =>
-	slices(notes, ({ value }) => value?.length ?? 0, MAX_BATCH);
+export const batchBySize = (updates: BufferedUpdate[]) =>
+	splitBySize(updates, ({ value }) => value?.length ?? 0, MAX_BATCH_CHARS);
 
 // One job's unsent notes.
-export class NoteBuffer {
+export class UpdateBuffer {
 	lines: string[] = []; // as JSON text
 	cost: number | null = null;
 	progress: { value: unknown } | null = null; // serialized only if it is sent
-	progressDue = 0; // the earliest time for the next periodic update
+	nextProgressAt = 0; // the earliest time for the next periodic update
 	#run;
 	#seq = 0; // the number of lines taken so far
 
-	constructor(run: Run) {
+	constructor(run: JobRun) {
 		this.#run = run;
 	}
 
@@ -93,79 +93,80 @@ export class NoteBuffer {
 
 	// Like the server, keeps the newest lines.
 	addLine(text: string): void {
-		if (this.lines.push(text) > MAX_LINES) this.lines.splice(0, MAX_LINES / 10);
+		if (this.lines.push(text) > MAX_BUFFERED_LINES)
+			this.lines.splice(0, MAX_BUFFERED_LINES / 10);
 	}
 
 	// Removes the lines and the cost, and returns them as operations.
 	takeLog() {
-		const parts = slices(this.lines.splice(0), (line) => line.length, MAX_NOTE);
-		const notes = parts.map((part) => note(this.#run, part, (this.#seq += part.length)));
-		if (this.cost !== null) notes.push({ action: 'note', run: this.#run, cost: this.cost });
+		const parts = splitBySize(this.lines.splice(0), (line) => line.length, MAX_UPDATE_CHARS);
+		const updates = parts.map((part) => logUpdate(this.#run, part, (this.#seq += part.length)));
+		if (this.cost !== null) updates.push({ action: 'update', run: this.#run, cost: this.cost });
 		this.cost = null;
-		return notes;
+		return updates;
 	}
 
 	// Like takeLog(), but for the progress.
-	takeProgress(log: Log): Operation[] {
+	takeProgress(log: WorkerLog): Operation[] {
 		if (this.progress === null) return [];
 		const { value } = this.progress;
 		this.progress = null;
-		this.progressDue = performance.now() + PROGRESS_INTERVAL;
+		this.nextProgressAt = performance.now() + PROGRESS_INTERVAL_MS;
 		try {
 			return [{ action: 'progress', run: this.#run, value: json.stringify(value) }];
 		} catch (error) {
-			log.job('info', this.#run, `could not store its progress: ${reasonOf(error)}`);
+			log.job('info', this.#run, `could not store its progress: ${describeError(error)}`);
 			return [];
 		}
 	}
 }
 
 // Tracks the jobs that have buffered notes, and decides when to send them.
-export class Notes {
+export class UpdateScheduler {
 	isDue = false;
-	#runs = new Set<Run>();
+	#runs = new Set<JobRun>();
 	#log;
 	#onDue;
 	#timer?: NodeJS.Timeout; // runs for INTERVAL after each periodic send
 
 	// onDue() is called when it is time for takeDue().
-	constructor(log: Log, onDue: () => void) {
+	constructor(log: WorkerLog, onDue: () => void) {
 		this.#log = log;
 		this.#onDue = onDue;
 	}
 
-	add(run: Run): void {
+	add(run: JobRun): void {
 		this.#runs.add(run);
-		if (this.#timer === undefined) this.#becomeDue();
+		if (this.#timer === undefined) this.#markDue();
 	}
 
-	#becomeDue() {
+	#markDue() {
 		this.#timer = undefined;
 		this.isDue = this.#runs.size > 0;
 		if (this.isDue) this.#onDue();
 	}
 
 	// Returns the job's notes as operations, except those that would wait for its own transaction.
-	take(run: Run, withProgress: boolean): Operation[] {
-		const { notes } = run;
-		if (notes === null) return [];
-		const operations: Operation[] = run.locked ? [] : notes.takeLog();
-		if (withProgress && !run.ending && !run.over) {
-			operations.push(...notes.takeProgress(this.#log));
+	take(run: JobRun, withProgress: boolean): Operation[] {
+		const { updates } = run;
+		if (updates === null) return [];
+		const operations: Operation[] = run.lockedByTx ? [] : updates.takeLog();
+		if (withProgress && !run.finishingInTx && !run.leaseGone) {
+			operations.push(...updates.takeProgress(this.#log));
 		}
-		if (notes.isEmpty || run.over || run.ended) this.#runs.delete(run);
+		if (updates.isEmpty || run.leaseGone || run.finished) this.#runs.delete(run);
 		return operations;
 	}
 
 	// Returns the operations of the periodic send, if that is due. Skips postponed jobs.
-	takeDue(isPostponed: (run: Run) => boolean): Operation[] {
+	takeDue(isPostponed: (run: JobRun) => boolean): Operation[] {
 		if (!this.isDue) return [];
 		this.isDue = false;
-		this.#timer = setTimeout(() => this.#becomeDue(), INTERVAL).unref();
+		this.#timer = setTimeout(() => this.#markDue(), FLUSH_INTERVAL_MS).unref();
 		const now = performance.now();
 		return [...this.#runs]
 			.filter((run) => !isPostponed(run))
-			.flatMap((run) => this.take(run, now >= run.notes!.progressDue));
+			.flatMap((run) => this.take(run, now >= run.updates!.nextProgressAt));
 	}
 
 	close() {

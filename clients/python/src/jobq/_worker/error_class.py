@@ -4,30 +4,30 @@ from __future__ import annotations
 
 import enum
 
-from .._db.connection import Lost
+from .._db.connection import ConnectionLost
 from ..errors import sqlstate
 
 
-class Fault(enum.Enum):
+class ErrorClass(enum.Enum):
     # The server can take no writes for now. Retry the same batch after a backoff.
     UNAVAILABLE = enum.auto()
     # Another transaction has locked one of the jobs. Postpone that job.
     LOCKED = enum.auto()
     # A deadlock, a statement timeout or a resource limit, for which one job or the size of the
     # batch may be responsible. A later try can succeed, but must not hold up the other jobs.
-    INTERRUPTED = enum.auto()
+    TRANSIENT = enum.auto()
     # The server will always reject one of the operations. This is the default, so that an
     # unforeseen error cannot block the worker.
     REJECTED = enum.auto()
 
 
-def fault_of(error: Exception) -> Fault:
+def classify_error(error: Exception) -> ErrorClass:
     # PL/Proxy's own errors mean that a router cannot reach a shard.
-    if isinstance(error, Lost) or str(error).startswith("PL/Proxy"):
-        return Fault.UNAVAILABLE
+    if isinstance(error, ConnectionLost) or str(error).startswith("PL/Proxy"):
+        return ErrorClass.UNAVAILABLE
     state = sqlstate(error) or ""
     if state == "55P03":
-        return Fault.LOCKED
+        return ErrorClass.LOCKED
     if state.startswith(("40", "53200", "53400", "57014")):
-        return Fault.INTERRUPTED
-    return Fault.UNAVAILABLE if state.startswith(("53", "57", "58")) else Fault.REJECTED
+        return ErrorClass.TRANSIENT
+    return ErrorClass.UNAVAILABLE if state.startswith(("53", "57", "58")) else ErrorClass.REJECTED

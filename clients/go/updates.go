@@ -1,0 +1,249 @@
+package jobq
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"time"
+)
+
+const (
+	flushInterval    = 100 * time.Millisecond // between periodic sends of lines and costs
+	maxUpdateBytes   = 100000                 // bytes of lines in one operation
+	maxBatchBytes    = 1000000                // bytes of lines in one call
+	maxBufferedLines = 100000                 // of a job, that wait to be sent
+	maxBufferedBytes = 8000000                // of these lines together
+)
+
+const progressInterval = time.Second // between a job's progress updates
+
+// The lines of a job that has ended count towards maxUnsentOperations, as one result for so many bytes. Else
+// a slot could go on with ever more jobs whose lines wait.
+const logBytesPerOperation = 100
+
+// storeUpdatesSQL stores the lines and the cost of the job j with the token t.
+const storeUpdatesSQL = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
+	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
+
+// updateBuffer buffers a job's log lines, cost and progress, which handlers don't wait for.
+type updateBuffer struct {
+	lines          [][]byte
+	size           int  // their bytes
+	dropLogged     bool // the worker has logged that it drops lines
+	cost           string
+	seq            int  // the number of lines before these
+	flushScheduled bool // a timer and collectUpdates will send them
+
+	progress       []byte    // the latest value, if it has not been sent
+	nextProgressAt time.Time // the earliest time for the next periodic update
+}
+
+// Log appends a JSON value to the job log, which you can stream with [Follow].
+//
+// An error is logged as text. The call returns immediately, and lines are sent in the background.
+// If more than 100,000 lines or 8 MB are waiting to be sent, the worker drops the oldest and logs
+// that. Log returns an error if the value cannot be encoded.
+func (j *Job) Log(value any) error {
+	if err, ok := value.(error); ok {
+		value = errorText(err)
+	}
+	text, err := json.Marshal(value)
+	if err == nil {
+		j.bufferUpdate(func() { j.addLine(text) })
+	}
+	return err
+}
+
+// addLine keeps the newest lines, as the server does. The caller holds mu.
+func (j *Job) addLine(text []byte) {
+	buf := j.updates
+	buf.lines, buf.size = append(buf.lines, text), buf.size+len(text)
+	for len(buf.lines) > maxBufferedLines || buf.size > maxBufferedBytes && len(buf.lines) > 1 {
+		buf.size -= len(buf.lines[0])
+		buf.lines[0], buf.lines = nil, buf.lines[1:]
+		if !buf.dropLogged {
+			buf.dropLogged = true
+			j.log(j.runner.log.Warn,
+				"is logging faster than the server can store the lines, so the oldest lines are "+
+					"being dropped")
+		}
+	}
+}
+
+// SetCost reports this attempt's actual cost, such as the API tokens it used.
+//
+// The cost must be a non-negative 32-bit integer, and replaces the estimate counted against the
+// rate limits. It is sent in the background.
+func (j *Job) SetCost(cost int) error {
+	if cost < 0 || cost > math.MaxInt32 {
+		return fmt.Errorf("jobq: cost must be a non-negative 32-bit integer, not %d", cost)
+	}
+	j.bufferUpdate(func() { j.updates.cost = fmt.Sprint(cost) })
+	return nil
+}
+
+// bufferUpdate changes the job's notes, and has them sent in the background.
+func (j *Job) bufferUpdate(change func()) {
+	if j.runner == nil {
+		return
+	}
+	j.runner.mu.Lock()
+	defer j.runner.mu.Unlock()
+	if j.finished || j.leaseGone {
+		return
+	}
+	if j.updates == nil {
+		j.updates = &updateBuffer{}
+	}
+	change()
+	j.scheduleFlush()
+}
+
+// scheduleFlush adds the job to the next periodic send. All jobs' timers fire together, so that
+// their notes share a statement. The caller holds mu.
+func (j *Job) scheduleFlush() {
+	if j.updates.flushScheduled || j.slots == nil { // RunAllIn has no queues
+		return
+	}
+	j.updates.flushScheduled = true
+	time.AfterFunc(time.Until(time.Now().Truncate(flushInterval).Add(flushInterval)), func() {
+		j.runner.results.markUpdatesDue(j)
+	})
+}
+
+// markUpdatesDue has the job's notes sent in the next round.
+func (r *resultWriter) markUpdatesDue(j *Job) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.updatesDue = append(r.updatesDue, j)
+	r.workReady.Signal()
+}
+
+// collectUpdates queues the notes that are due, unless earlier notes of the same job are postponed.
+// It only runs between rounds, so during an outage, lines stay in their jobs' size-limited buffers.
+// The caller holds mu.
+func (r *resultWriter) collectUpdates() {
+	due := r.updatesDue
+	r.updatesDue = nil
+	for _, j := range due {
+		if r.postponed.hasUpdates(j) {
+			r.updatesDue = append(r.updatesDue, j)
+			continue
+		}
+		j.updates.flushScheduled = false
+		j.sendUpdates(!j.finishingInTx && time.Now().After(j.updates.nextProgressAt))
+		if j.updates.progress != nil && !j.finished && !j.leaseGone {
+			j.scheduleFlush()
+		}
+	}
+}
+
+// takeUpdates removes the first lines and the cost from a job. It returns nil if there is nothing.
+// The caller holds mu.
+func (j *Job) takeUpdates(maxBytes int) *operation {
+	buf, count, size := j.updates, 0, 0
+	if buf == nil {
+		return nil
+	}
+	for ; count < len(buf.lines) && size < maxBytes; count++ {
+		size += len(buf.lines[count])
+	}
+	if count == 0 && buf.cost == "" {
+		return nil
+	}
+	buf.seq, buf.size = buf.seq+count, buf.size-size
+	o := &operation{job: j, action: actionUpdate, lines: buf.lines[:count:count], seq: buf.seq, text: buf.cost}
+	buf.lines, buf.cost = buf.lines[count:], ""
+	if j.finished {
+		o.extraWeight = size / logBytesPerOperation
+	}
+	return o
+}
+
+// sendUpdates queues the job's notes, except those that would wait for its own transaction. The
+// caller holds mu.
+func (j *Job) sendUpdates(withProgress bool) {
+	buf := j.updates
+	if buf == nil || j.leaseGone || j.slots == nil {
+		return
+	}
+	if withProgress && buf.progress != nil {
+		j.runner.results.add(&operation{job: j, action: actionProgress, value: buf.progress})
+		buf.progress, buf.nextProgressAt = nil, time.Now().Add(progressInterval)
+	}
+	for !j.lockedByTx {
+		o := j.takeUpdates(maxUpdateBytes)
+		if o == nil {
+			return
+		}
+		j.runner.results.add(o)
+	}
+}
+
+// writeUpdates stores the notes before a call in the transaction db. They outlast its rollback,
+// unless it has locked the job before them.
+func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
+	j.runner.mu.Lock()
+	needsFlush := j.updates != nil && j.slots != nil && (!j.lockedByTx || withProgress && j.updates.progress != nil)
+	if needsFlush {
+		j.sendUpdates(withProgress)
+		j.lockedByTx = true
+	}
+	j.runner.mu.Unlock()
+	if needsFlush {
+		if _, err := j.execute(ctx, nil, &operation{action: actionFlush, final: true}, ""); err != nil {
+			return err
+		}
+	}
+	j.runner.mu.Lock()
+	o := j.takeUpdates(math.MaxInt)
+	j.runner.mu.Unlock()
+	if o == nil {
+		return nil
+	}
+	return db.QueryRow(ctx, `SELECT `+storeUpdatesSQL+` FROM (VALUES ($1::bigint, $2::bigint,
+		nullif($3::text, ''), NULL, nullif($4::text, ''))) x(j, t, lines, seq, cost)`,
+		j.ID, j.Token, o.linesJSON(), o.text).Scan(new(*string), new(*string))
+}
+
+// sendUpdateBatches sends notes in calls of about maxBatchBytes bytes, because a call needs several
+// times its size in memory.
+func (r *resultWriter) sendUpdateBatches(ops []*operation, wait time.Duration) {
+	first, size := 0, 0
+	for i, o := range ops {
+		for _, line := range o.lines {
+			size += len(line)
+		}
+		if size >= maxBatchBytes || i == len(ops)-1 {
+			r.sendBatch(ops[first:i+1], wait)
+			first, size = i+1, 0
+		}
+	}
+}
+
+func (o *operation) linesJSON() string {
+	if len(o.lines) == 0 {
+		return ""
+	}
+	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
+}
+
+// recoverUpdate bisects a rejected note to isolate the bad line or cost.
+func (r *resultWriter) recoverUpdate(o *operation, err error) {
+	switch {
+	case sqlState(err) == "JQ001": // the heartbeat or the result tells of the lost lease
+	case classifyError(err) == classRejected && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
+		half := max(len(o.lines)/2, 1)
+		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],
+			seq: o.seq - len(o.lines) + half}
+		r.sendBatch([]*operation{first}, minLockTimeout)
+		o.lines = o.lines[half:]
+		r.sendBatch([]*operation{o}, minLockTimeout)
+	case len(o.lines) > 0:
+		o.job.log(r.log.Error, "could not store some log lines: "+describeError(err))
+	default:
+		o.job.log(r.log.Error, "could not store its cost: "+describeError(err))
+	}
+}

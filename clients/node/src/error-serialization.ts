@@ -1,0 +1,50 @@
+// Carries a thrown value from one process to another. A structured clone would lose its class, its
+// name and its code.
+
+import { inspect } from 'util';
+import { DETAIL_PROPERTIES } from './error-text';
+import { Snooze, Discard, RetryIn, LeaseEnded } from './outcomes';
+import type { MaybeObject } from './types';
+
+export type SerializedError =
+	string | { classIndex: number; properties: Record<string, unknown>; causes: SerializedError[] };
+
+const ERROR_CLASSES: (new (argument: string) => Error)[] = [Snooze, Discard, RetryIn, LeaseEnded];
+const COPIED_PROPERTIES = [
+	'name',
+	'message',
+	'stack',
+	'delay',
+	'reason',
+	'coolDown',
+	...DETAIL_PROPERTIES,
+];
+const MAX_CAUSE_DEPTH = 10; // causes can form a circle
+
+export function serializeError(thrown: unknown, depth = 0): SerializedError {
+	if (typeof thrown === 'string') return thrown;
+	const error = thrown as MaybeObject;
+	if (typeof error?.stack !== 'string') return inspect(error);
+	const isCopied = (name: string) => ['string', 'number', 'boolean'].includes(typeof error[name]);
+	// A backoff function may need the application's own properties, such as retryAfter.
+	const names = [...COPIED_PROPERTIES, ...Object.keys(error)].filter(isCopied);
+	const inner = depth < MAX_CAUSE_DEPTH ? [error.errors, error.cause].flat().filter(Boolean) : [];
+	return {
+		classIndex: ERROR_CLASSES.findIndex((errorClass) => error instanceof errorClass),
+		properties: Object.fromEntries(names.map((name) => [name, error[name]])),
+		causes: inner.map((cause) => serializeError(cause, depth + inner.length)),
+	};
+}
+
+export function deserializeError(serialized: SerializedError): unknown {
+	if (typeof serialized === 'string') return serialized;
+	// Some classes need a delay. The members replace it.
+	const error = Object.assign(
+		new (ERROR_CLASSES[serialized.classIndex] ?? Error)('0'),
+		serialized.properties,
+	);
+	const causes = serialized.causes.map(deserializeError);
+	if (causes.length > 1) error.errors = causes;
+	else [error.cause] = causes;
+	return error;
+}

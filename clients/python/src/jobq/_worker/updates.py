@@ -1,0 +1,116 @@
+"""Turns buffered log lines, costs and progress values into operations.
+
+That happens periodically, and before any other operation of their job. During an outage, notes stay
+in the job's buffer, whose size is limited.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
+
+from .._producer.actions import Action
+from .._producer.run import JobRun
+from .operations import Operation
+
+T = TypeVar("T")
+
+FLUSH_INTERVAL = 0.1  # seconds between periodic sends
+PROGRESS_INTERVAL = 1.0  # seconds between a job's progress updates
+MAX_UPDATE_CHARS = 100_000  # characters of log lines per operation
+MAX_BATCH_CHARS = 1_000_000  # and per statement
+
+
+def _log_update(run: JobRun, lines: Sequence[str], seq: int) -> Operation:
+    """`seq` is the number of the last line, which lets the server ignore a resend."""
+    update = Operation(Action.UPDATE, run, (f"[{','.join(lines)}]", seq, None))
+    update.lines = lines
+    return update
+
+
+def split_update(update: Operation) -> list[Operation]:
+    """Bisects a rejected note. Returns no operations if it is a single line or a cost."""
+    if len(update.lines) < 2:
+        return []
+    half, (_, seq, _) = len(update.lines) // 2, update.values
+    first, second = update.lines[:half], update.lines[half:]
+    return [_log_update(update.run, first, seq - len(second)), _log_update(update.run, second, seq)]
+
+
+def _split_by_size(items: Iterable[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
+    """Cuts a list into consecutive slices, each of which ends once its size reaches the limit."""
+    slices: list[list[T]] = []
+    size = limit
+    for item in items:
+        if size >= limit:
+            slices.append([])
+            size = 0
+        slices[-1].append(item)
+        size += size_of(item)
+    return slices
+
+
+def batch_by_size(updates: list[Operation]) -> list[list[Operation]]:
+    """A statement needs several times its size in memory."""
+    return _split_by_size(updates, lambda update: len(update.values[0] or ""), MAX_BATCH_CHARS)
+
+
+def take_log(run: JobRun) -> list[Operation]:
+    """Removes the job's buffered lines and cost, and returns them as operations."""
+    if run.updates is None:
+        return []
+    lines, cost = run.updates.take_log()
+    updates = []
+    for part in _split_by_size(lines, len, MAX_UPDATE_CHARS):
+        run.updates.seq += len(part)
+        updates.append(_log_update(run, part, run.updates.seq))
+    if cost is not None:
+        updates.append(Operation(Action.UPDATE, run, (None, None, cost)))
+    return updates
+
+
+def take_progress(run: JobRun) -> list[Operation]:
+    """Like `take_log`, but for the progress."""
+    if run.updates is None or (value := run.updates.take_progress()) is None:
+        return []
+    run.updates.next_progress_at = time.monotonic() + PROGRESS_INTERVAL
+    return [Operation(Action.PROGRESS, run, (value,))]
+
+
+class UpdateScheduler:
+    """Tracks the jobs that have buffered notes. Other threads only add to `runs`."""
+
+    def __init__(self) -> None:
+        self.runs: set[JobRun] = set()
+        self._next_flush_at = 0.0
+
+    def time_until_due(self) -> float:
+        """The seconds until `take_due` has something to do."""
+        return max(0, self._next_flush_at - time.monotonic()) if self.runs else math.inf
+
+    def take(self, run: JobRun, with_progress: bool) -> list[Operation]:
+        """Returns the job's notes, except those that would wait for its own transaction."""
+        self.runs.discard(run)  # first, so that a concurrent note adds the job again
+        is_running = run.outcome is None and not run.lease_gone
+        operations = [] if run.locked_by_tx and is_running else take_log(run)
+        if with_progress and not run.lease_gone:
+            operations += take_progress(run)
+        if is_running and run.updates is not None and not run.updates.is_empty():
+            self.runs.add(run)
+        return operations
+
+    def take_due(self, is_postponed: Callable[[JobRun], bool]) -> list[Operation]:
+        """Returns the operations of the periodic send, if that is due. Skips postponed jobs."""
+        now = time.monotonic()
+        if now < self._next_flush_at:
+            return []
+        self._next_flush_at = now + FLUSH_INTERVAL
+        operations = []
+        for run in self.runs.copy():
+            if run.updates is not None and not is_postponed(run):
+                operations += self.take(
+                    run, now >= run.updates.next_progress_at and not run.finishing_in_tx
+                )
+        return operations
