@@ -629,7 +629,8 @@ func TestASecondHandlerIsRefused(t *testing.T) {
 	jobq.Handle(w, jobq.Define[int]("send", "mail"), send)
 	jobq.Handle(w, jobq.Define[int]("send", "sms"), send)
 	defer func() {
-		equal(t, "panic", recover(), `jobq: the worker already has a handler for jobs named "send"`)
+		equal(t, "panic", recover(),
+			`jobq: the worker already has a handler for jobs named "send": rename one of the jobs`)
 	}()
 	jobq.Handle(w, jobq.Define[int]("send", "sms"), send)
 }

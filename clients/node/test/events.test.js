@@ -51,9 +51,9 @@ test('a subscription that is refused says why, and fails no other', async (t) =>
 		subscribe(db, name, { events: ['death'] }),
 		subscribe(db, name, { signal: globalThis.AbortSignal.abort() }),
 	]);
-	assert.match(missing.reason.message, /create_queue\('missing', events => '{all}'/);
-	const hint = /alter_queue\('queue .*', events => '{dead,completed}'/;
+	assert.match(missing.reason.message, /createQueue\(db, 'missing', { events: \['all'\]/);
+	const hint = /createQueue\(db, 'queue .*', { events: \['dead', 'completed'\]/;
 	assert.match(unreported.reason.message, hint);
-	assert.match(misspelt.reason.message, /some of waiting, active/);
+	assert.match(misspelt.reason.message, /event names \(waiting, active/);
 	assert.equal((await right.value.next()).done, true);
 });

@@ -64,7 +64,7 @@ test('an unused queue does not abort the transaction', async (t) => {
 	t.after(() => client.end());
 	await client.query('BEGIN');
 	const job = jobq.defineJob('any', { queue: 'unused' });
-	await assert.rejects(jobq.subscribe(client, job.queue), /call jobq.create_queue/);
+	await assert.rejects(jobq.subscribe(client, job.queue), /call createQueue/);
 	await jobq.runAll(client, [job]);
 	assert.deepEqual(await jobq.enqueued(client, job), []);
 });

@@ -32,7 +32,8 @@ test('a wrong value is refused with the name of its option', async () => {
 	for (const option of ['groupKey', 'uniqueKey', 'cost']) {
 		const job = define({ [option]: (payload) => payload.value });
 		for (const payload of [{}, { value: {} }]) {
-			await assert.rejects(job.enqueue(db, payload), new RegExp(`TypeError: ${option}`));
+			const expected = new RegExp(`TypeError: (the )?${option}`);
+			await assert.rejects(job.enqueue(db, payload), expected);
 			await assert.rejects(job.enqueueMany(db, [payload]), new RegExp(option));
 		}
 	}

@@ -132,7 +132,7 @@ test('a payload that would lose its class on the way to the process is refused',
 	const job = defineJob('apart', { queue: 'any', parse });
 	const worker = new Worker(url, { queues: { any: 1 }, logger: quiet });
 	worker.handle(job, inSubprocess(require.resolve('./in-subprocess')));
-	await assert.rejects(job.perform('ada'), /an instance of Address cannot go/);
+	await assert.rejects(job.perform('ada'), /cannot send an instance of Address/);
 });
 
 test('a start that fails once fails only one job', async (t) => {

@@ -137,7 +137,7 @@ def test_parameters_as_for_celery_are_refused():
     def keyword(user_id, *, reason): ...
 
     for function in (typed, untyped, keyword):
-        with pytest.raises(TypeError, match="cannot have the parameter reason"):
+        with pytest.raises(TypeError, match='unsupported parameter "reason"'):
             jobq.job(queue="q")(function)
     with pytest.raises(TypeError, match="function that takes the payload"):
         jobq.job(queue="q", group_key="user")(lambda payload: None)

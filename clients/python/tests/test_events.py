@@ -60,9 +60,9 @@ def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, m
 
 def test_a_subscription_that_is_refused_says_why_and_fails_no_other(db, queue):
     jobq.create_queue(db, queue, events=["dead"])
-    with pytest.raises(ValueError, match="some of waiting, active"):
+    with pytest.raises(ValueError, match=r"event names \(waiting, active"):
         jobq.subscribe("", queue, events="dead")
-    with pytest.raises(ValueError, match=r"alter_queue\('q.*', events => '{dead,completed}'"):
+    with pytest.raises(ValueError, match=r"create_queue\(db, 'q.*', events=\['dead', 'completed'"):
         jobq.subscribe("", queue, events=["completed"])
     with concurrent.futures.ThreadPoolExecutor() as threads:
         missing, right = [threads.submit(jobq.subscribe, "", name) for name in ("missing", queue)]

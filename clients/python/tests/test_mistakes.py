@@ -30,7 +30,7 @@ def test_a_wrong_value_is_refused_with_the_name_of_its_option(db, queue, option)
     job = jobq.job(queue=queue, **{option: lambda payload: payload})(lambda payload: None)
     with pytest.raises(TypeError, match=f"{option} must be"):
         job.enqueue(db, 1.5)
-    with pytest.raises(TypeError, match=f"each of {option}s must be"):
+    with pytest.raises(TypeError, match=f"each item in {option}s must be"):
         job.enqueue_many(db, [{}])
     with pytest.raises(TypeError, match="priority must be an integer"):
         jobq.job(queue=queue, priority=len)(lambda payload: None)
