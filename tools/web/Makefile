@@ -1,7 +1,7 @@
-# jobq-web: needs the development files of libpq and libmicrohttpd.
+# Builds jobq-web. Requires the libpq and libmicrohttpd development packages.
 #
-#	make            builds the program; with WERROR=1, warnings are errors
-#	make install    installs it, and on Linux its systemd unit; also PREFIX=, DESTDIR=
+#     make            build the program; WERROR=1 treats warnings as errors
+#     make install    install it, with its systemd unit on Linux; honors PREFIX and DESTDIR
 
 PREFIX ?= /usr/local
 PG_CONFIG ?= pg_config
@@ -9,7 +9,7 @@ SYSTEM := $(shell uname -s)
 CFLAGS ?= -O2 -g
 WARNINGS = -std=gnu11 -Wall -Wextra $(if $(WERROR),-Werror)
 HARDENING = -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIE
-# Apple's linker has no -z, and makes position-independent programs by default.
+# Apple's linker doesn't support -z, and builds position-independent executables by default.
 ifneq ($(SYSTEM),Darwin)
 LINK_HARDENING = -pie -Wl,-z,relro,-z,now
 endif

@@ -1,5 +1,6 @@
 /*
- * IP addresses and host names: which ones are of the proxy, of one subscriber, or of this server.
+ * IP address and host name handling: recognizing the trusted proxy, grouping addresses for the
+ * per-client limits, and validating the Host header.
  */
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -9,9 +10,9 @@
 
 #include "web.h"
 
-#define IPV4_OFFSET 12 /* the bytes of an IPv6 address before the IPv4 address that it stands for */
+#define IPV4_OFFSET 12 /* byte offset of the IPv4 part of an IPv4-mapped IPv6 address */
 
-/* Reads the first size bytes of a text as an IPv6 address. IPv4 becomes ::ffff:a.b.c.d. */
+/* Parse the first size bytes of text as an IP address. IPv4 is mapped to ::ffff:a.b.c.d. */
 static bool
 parse_address(const char *text, size_t size, struct in6_addr *address)
 {
@@ -25,7 +26,7 @@ parse_address(const char *text, size_t size, struct in6_addr *address)
 		   (memchr(text, ':', size) || IN6_IS_ADDR_V4MAPPED(address));
 }
 
-/* Reads ADDRESS or ADDRESS/BITS. Returns the number of bits that count, or -1 for another text. */
+/* Parse ADDRESS or ADDRESS/BITS. Returns the IPv6 prefix length, or -1 if text is invalid. */
 static int
 parse_network(const char *text, struct in6_addr *address)
 {
@@ -52,7 +53,7 @@ address_is_network(const char *network)
 	return parse_network(network, &address) >= 0;
 }
 
-/* Returns true if the proxy has this address, so that its X-Forwarded-For is true. */
+/* Check whether address belongs to the proxy, whose X-Forwarded-For header we trust. */
 bool
 address_is_proxy(const char *address)
 {
@@ -79,7 +80,10 @@ format_address(const struct in6_addr *address, char text[NAME_SIZE])
 		inet_ntop(AF_INET6, address, text, NAME_SIZE);
 }
 
-/* Writes an address in its usual form. Returns false and writes nothing if the text is none. */
+/*
+ * Convert text to a canonical IP address. If text is invalid, return false and leave address
+ * unchanged.
+ */
 bool
 address_normalize(const char *text, char address[NAME_SIZE])
 {
@@ -91,7 +95,10 @@ address_normalize(const char *text, char address[NAME_SIZE])
 	return true;
 }
 
-/* Writes what the limits count an address as. With IPv6, one subscriber has a whole /64. */
+/*
+ * Compute the key for per-address limits. IPv6 addresses are truncated to their /64 prefix, because
+ * a single client typically controls the whole prefix.
+ */
 void
 address_limit_key(const char *address, char address_key[NAME_SIZE])
 {
@@ -109,8 +116,9 @@ host_equals(const char *host, size_t size, const char *name)
 }
 
 /*
- * Returns true if the header Host names this server. Another site can let its own name point here,
- * and the browser would then let its pages send requests. It cannot do that with an IP address.
+ * Check that a Host header refers to this server. This prevents DNS rebinding, where an attacker
+ * points their own domain at us to bypass the browser's same-origin policy. IP addresses can't be
+ * rebound, so they are always allowed.
  */
 bool
 address_is_allowed_host(const char *host)

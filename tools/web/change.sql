@@ -1,6 +1,6 @@
--- What the dashboard changes. A line "--- NAME PRIVILEGE" begins each statement, and names the
--- privilege on the queue that it needs, or "grant" for a GRANT on the function. $1 is the body of
--- the request: the arguments of the function by name. --read-only leaves out this file.
+-- The dashboard's write statements. Each starts with a "--- NAME PRIVILEGE" header, where PRIVILEGE
+-- is the queue privilege it requires, or "grant" if it requires a GRANT on the function. $1 is the
+-- request body, a JSON object of named arguments. This file is not loaded with --read-only.
 
 --- pause_queue manage
 SELECT jobq.pause_queue($1::jsonb ->> 'queue', nullif($1::jsonb ->> 'reason', ''))::text AS result
@@ -28,7 +28,7 @@ SELECT jobq.alter_queue($1::jsonb ->> 'queue',
 SELECT jobq.start_handlers()::text AS result WHERE $1::jsonb IS NOT NULL
 
 --- redrive manage
--- Only the page of an outdated job retries it, and says so.
+-- Skip outdated jobs unless the request sets "outdated", which only the job detail page does.
 SELECT jobq.redrive($1::jsonb ->> 'queue',
 	CASE WHEN $1::jsonb ? 'job_ids' THEN ARRAY(
 		SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
@@ -87,8 +87,8 @@ SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 
 --- run_now manage
--- A job can have changed since the page has shown it. This button must not redrive a dead one, and
--- cannot end the wait for a signal.
+-- The jobs may have changed state since the page was rendered. Skip dead jobs, which this button
+-- must not redrive, and jobs waiting for a signal, which would just suspend again.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
 	WHERE j.state <> 'dead' AND (j.state <> 'suspended' OR 0 = (
@@ -96,14 +96,14 @@ SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 WHERE status IN ('ok', 'replayed')
 
 --- retry_jobs manage
--- Retries those of the jobs that are still dead or awaiting a retry, and in one of the given states.
+-- Retry only the jobs that are still dead or awaiting a retry, and are in one of the given states.
 SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT j.job_id FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i, jobq.job(i::bigint) j
 	WHERE $1::jsonb -> 'states' ? j.state AND jobq._is_retryable(j.job_id)))
 WHERE status = 'ok'
 
 --- cancel own
--- This and delete_jobs take an optional list of states, and skip jobs that have since left them.
+-- If "states" is given, skip jobs that are no longer in one of those states, as in delete_jobs.
 SELECT count(*) AS result
 FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
 WHERE CASE WHEN NOT $1::jsonb ? 'states'

@@ -1,10 +1,10 @@
 /*
- * The connections to this server, and the limits that keep one address or role from using them up.
+ * HTTP connection tracking, with limits that stop one address or role from starving the others.
  *
- * A connection is busy while it signs in or calls the database. Each address and each role can keep
- * only a few of them busy. All others are idle, or still send their request. If there are too many
- * connections, one of these is closed: the oldest of the address that has most. A fixed limit for
- * each address would not do, because behind a proxy all connections have the same one.
+ * A connection is busy while it is signing in or running a query, and each address or role may have
+ * only a few busy connections. The rest are idle or still sending their request. When there are too
+ * many connections, we close the oldest non-busy one from the address that has the most. A fixed
+ * per-address limit wouldn't work, because behind a proxy all connections share one address.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -16,7 +16,7 @@
 
 static const int max_concurrent[] = {[ACTIVITY_SIGN_IN] = 4, [ACTIVITY_API_CALL] = 32};
 
-/* Many addresses together must leave connections for the users who have signed in. */
+/* Cap sign-ins across all addresses, so that signed-in users can still get a connection. */
 #define MAX_TOTAL_SIGN_INS (MAX_CONNECTIONS / 2)
 
 struct Client
@@ -24,17 +24,20 @@ struct Client
 	Client *next;
 	int fd;
 	char address_key[NAME_SIZE];
-	int n_same_address; /* connections of this subscriber that are not closing, including this one */
+	int n_same_address; /* open connections with this address_key, including this one */
 	bool closing;
 	ClientActivity activity;
-	char owner[NAME_SIZE]; /* the address or role for which the task counts */
+	char owner[NAME_SIZE]; /* address or role that the activity is charged to */
 };
 
-static Client *clients = NULL; /* the newest first */
-static int n_open = 0;         /* those that are not closing */
+static Client *clients = NULL; /* newest first */
+static int n_open = 0;         /* number of clients, not counting those being closed */
 static pthread_mutex_t clients_lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* Counts a connection that has come (1) or is closing (-1). The caller holds the lock. */
+/*
+ * Update the counters when a connection opens (delta = 1) or starts closing (delta = -1). The
+ * caller must hold clients_lock.
+ */
 static void
 adjust_connection_counts(Client *client, int delta)
 {
@@ -50,7 +53,7 @@ adjust_connection_counts(Client *client, int delta)
 	}
 }
 
-/* Closes one connection that is not busy. Its thread then ends. The caller holds the lock. */
+/* Shut down one idle connection, so that its thread exits. The caller must hold clients_lock. */
 static void
 evict_idle_client(void)
 {
@@ -69,7 +72,7 @@ evict_idle_client(void)
 	}
 }
 
-/* Notes a new connection. Returns NULL if there is no memory. */
+/* Register a new connection. Returns NULL if out of memory. */
 Client *
 client_connected(int fd, const char *address)
 {
@@ -89,7 +92,7 @@ client_connected(int fd, const char *address)
 	return client;
 }
 
-/* Forgets a connection, before its socket is closed. */
+/* Unregister and free a connection. Must be called before its socket is closed. */
 void
 client_closed(Client *client)
 {
@@ -105,7 +108,7 @@ client_closed(Client *client)
 	free(client);
 }
 
-/* Makes a connection busy until client_end_activity(). Returns false if a limit is reached. */
+/* Mark a connection busy until client_end_activity(). Returns false if a limit was reached. */
 bool
 client_begin_activity(Client *client, ClientActivity activity, const char *owner)
 {

@@ -1,6 +1,6 @@
 /*
- * The files of the dashboard and the SQL statements. embed.sh turns them into C strings, so the
- * program is one file and reads none.
+ * Embedded web assets and SQL files. embed.sh converts them to C strings at build time, so the
+ * executable is self-contained.
  */
 #include <inttypes.h>
 #include <stdint.h>
@@ -16,7 +16,10 @@ static EmbeddedFile files[] = {
 
 #define N_FILES (sizeof(files) / sizeof(files[0]))
 
-/* The entity tag is a hash of the content (FNV-1a), so a browser asks for a changed file again. */
+/*
+ * Set each file's media type and ETag. The ETag is an FNV-1a hash of the contents, so changing a
+ * file invalidates the browser's cached copy.
+ */
 void
 files_init(void)
 {
@@ -42,7 +45,7 @@ find_file(const char *name)
 	return NULL;
 }
 
-/* Returns the text of a file that is part of the program. */
+/* Return the contents of an embedded file, which must exist. */
 const char *
 file_text(const char *name)
 {
@@ -53,7 +56,7 @@ file_text(const char *name)
 	return file->text;
 }
 
-/* Returns the file that a browser gets for the path of a URL, or NULL. */
+/* Return the file to serve for a URL path, or NULL if there is none. */
 const EmbeddedFile *
 file_for_url(const char *path)
 {

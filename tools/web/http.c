@@ -1,6 +1,6 @@
 /*
- * The HTTP server: which requests are accepted, and the headers of the answers. libmicrohttpd gives
- * each connection a thread.
+ * The HTTP server: request validation, dispatch and response headers. libmicrohttpd runs one thread
+ * per connection.
  */
 #include <arpa/inet.h>
 #include <netdb.h>
@@ -16,10 +16,10 @@
 #include "web.h"
 
 #define MAX_HEADERS (32 * 1024)
-#define FAILED_SIGN_IN_DELAY_SECONDS 2 /* slows down who guesses passwords */
+#define FAILED_SIGN_IN_DELAY_SECONDS 2 /* slows down password guessing */
 #define TOKEN_HEADER "Jobq-Token"
 
-/* A request whose body is still arriving. */
+/* Per-request state, which accumulates the body as it arrives. */
 typedef struct Request
 {
 	char *body;
@@ -46,7 +46,10 @@ free_response_callback(void *response)
 	free(response);
 }
 
-/* Sends the text from where it is: often in the result of the database. Frees the answer. */
+/*
+ * Wrap a Response for libmicrohttpd without copying its text, which often points into a PGresult.
+ * Takes ownership of the response, even on failure.
+ */
 static struct MHD_Response *
 create_mhd_response(Response response)
 {
@@ -94,7 +97,7 @@ get_header(struct MHD_Connection *connection, const char *name)
 	return MHD_lookup_connection_value(connection, MHD_HEADER_KIND, name);
 }
 
-/* Cookies know no ports, so the name of ours has the port of this server. */
+/* Cookies aren't scoped by port, so include the port in the name to keep instances apart. */
 static const char *
 cookie_name(void)
 {
@@ -105,7 +108,10 @@ cookie_name(void)
 	return name;
 }
 
-/* Without a Path, the browser sends the cookie only to api/, whatever the prefix of a proxy is. */
+/*
+ * Set the session cookie, or delete it if value is empty. We omit Path so that the browser scopes
+ * the cookie to api/, under whatever URL prefix a proxy adds.
+ */
 static void
 set_cookie(struct MHD_Response *mhd_response, const char *value)
 {
@@ -116,7 +122,7 @@ set_cookie(struct MHD_Response *mhd_response, const char *value)
 	MHD_add_response_header(mhd_response, "Set-Cookie", text);
 }
 
-/* The address at the other end of the connection. */
+/* Get the IP address of the TCP peer, which may be a proxy. */
 static void
 peer_address(struct MHD_Connection *connection, char address[NAME_SIZE])
 {
@@ -142,8 +148,8 @@ find_last_forwarded_for(void *last, enum MHD_ValueKind kind, const char *name, c
 }
 
 /*
- * The address of the browser. A proxy adds it to the end of X-Forwarded-For, or as one more such
- * header. The client has written all that comes before.
+ * Get the browser's IP address. A proxy either appends it to X-Forwarded-For or adds another such
+ * header, so trust only the very last entry. Earlier entries could be forged by the client.
  */
 static void
 browser_address(struct MHD_Connection *connection, char address[NAME_SIZE])
@@ -182,7 +188,10 @@ reject_too_many_requests(struct MHD_Connection *connection, const char *message)
 						 error_response(429, "53300", message, "Try again in a moment."));
 }
 
-/* Counts the headers on whose meaning a proxy and this server must agree. */
+/*
+ * Header iterator callback. Sets counts[4] on Transfer-Encoding or a duplicated critical header,
+ * since a proxy might interpret such a request differently than we do.
+ */
 static enum MHD_Result
 count_header(void *counts, enum MHD_ValueKind kind, const char *name, const char *value)
 {
@@ -201,7 +210,10 @@ count_header(void *counts, enum MHD_ValueKind kind, const char *name, const char
 	return MHD_YES;
 }
 
-/* Answers a request that is refused before its body is read. Returns false if it is accepted. */
+/*
+ * Validate a request before reading its body. If it is rejected, queue an error response and return
+ * true.
+ */
 static bool
 reject_before_body(struct MHD_Connection *connection, const char *method, const char *url,
 				   enum MHD_Result *sent)
@@ -261,7 +273,7 @@ send_file(struct MHD_Connection *connection, const char *url)
 	return queue_response(connection, not_modified ? 304 : 200, mhd_response);
 }
 
-/* The body has a line each for the role and its password, or it is the secret of the link. */
+/* Handle a sign-in request. The body is "role\npassword", or the link's secret if by_link. */
 static enum MHD_Result
 sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 {
@@ -287,7 +299,7 @@ sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 		*password++ = '\0';
 		session = session_open(body, password, zone, address, &response);
 	}
-	/* The body of a link is a secret. */
+	/* Never log the body of a link sign-in, because it contains the secret. */
 	log_request(session   ? session_role(session)
 				: by_link ? ""
 						  : body,
@@ -319,7 +331,7 @@ sign_out(struct MHD_Connection *connection, Session *session)
 	return queue_response(connection, 200, mhd_response);
 }
 
-/* Answers api/NAME. */
+/* Handle a request for api/NAME. */
 static enum MHD_Result
 handle_api_call(struct MHD_Connection *connection, const char *name, Request *request)
 {
@@ -359,7 +371,7 @@ handle_api_call(struct MHD_Connection *connection, const char *name, Request *re
 	return sent;
 }
 
-/* Adds a piece to the body, with space for a zero byte at the end. */
+/* Append a chunk to the request body, keeping it null-terminated. */
 static bool
 append_body(Request *request, const char *data, size_t size)
 {
@@ -387,7 +399,10 @@ append_body(Request *request, const char *data, size_t size)
 	return true;
 }
 
-/* libmicrohttpd calls this after the headers, for each piece of the body, and at its end. */
+/*
+ * Request callback. libmicrohttpd calls it after the headers, for each chunk of the body, and once
+ * more when the body is complete.
+ */
 static enum MHD_Result
 handle_request(void *cls, struct MHD_Connection *connection, const char *url, const char *method,
 			   const char *version, const char *data, size_t *size, void **state)
@@ -418,7 +433,7 @@ handle_request(void *cls, struct MHD_Connection *connection, const char *url, co
 	return handle_api_call(connection, url + strlen("/api/"), request);
 }
 
-/* Called when the answer was sent. A body may be a password, so its memory is cleared. */
+/* Clean up after a request. Wipe the body before freeing it, since it may contain a password. */
 static void
 request_completed(void *cls, struct MHD_Connection *connection, void **state,
 				  enum MHD_RequestTerminationCode reason)
@@ -455,7 +470,7 @@ connection_changed(void *cls, struct MHD_Connection *connection, void **client,
 		client_closed(*client);
 }
 
-/* Returns NULL and sets errno if the address cannot be used. */
+/* Start the HTTP server. Returns NULL, with errno set, if we can't listen on the address. */
 struct MHD_Daemon *
 http_start(void)
 {
@@ -469,7 +484,7 @@ http_start(void)
 								   {MHD_OPTION_HTTPS_MEM_KEY, 0, (void *) options.key},
 								   {MHD_OPTION_END, 0, NULL}};
 
-	(void) cookie_name(); /* before there are threads */
+	(void) cookie_name(); /* fill its static buffer before any threads start */
 	snprintf(port, sizeof(port), "%d", options.port);
 	if (getaddrinfo(options.listen, port, &hints, &address) != 0)
 		return NULL;
@@ -477,7 +492,10 @@ http_start(void)
 		flags |= MHD_USE_IPv6;
 	if (options.cert)
 		flags |= MHD_USE_TLS;
-	/* client.c keeps the limit of connections. Those that it has closed need a moment to end. */
+	/*
+	 * client.c enforces the real connection limit. Give libmicrohttpd a higher one, because evicted
+	 * connections take a moment to close.
+	 */
 	daemon = MHD_start_daemon(
 		flags, (uint16_t) options.port, NULL, NULL, handle_request, NULL, MHD_OPTION_SOCK_ADDR,
 		address->ai_addr, MHD_OPTION_NOTIFY_COMPLETED, request_completed, NULL,

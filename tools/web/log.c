@@ -1,6 +1,4 @@
-/*
- * The log on stderr, with one line for each change and each attempt to sign in.
- */
+/* The audit log. Writes one line to stderr for every change and every sign-in attempt. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -8,7 +6,7 @@
 
 #include "web.h"
 
-/* Replaces the control characters of a text, and those in also. */
+/* Replace control characters, and any character in extra_chars, with '?'. */
 static void
 sanitize(char *text, const char *extra_chars)
 {
@@ -20,8 +18,8 @@ sanitize(char *text, const char *extra_chars)
 }
 
 /*
- * Writes a line. arguments can be NULL. The client chooses the role and the arguments, so the role
- * cannot forge a field, and neither can forge a line.
+ * Write an audit log line. arguments may be NULL. The role and arguments come from the client, so
+ * sanitize them: neither may inject a line, and the role may not inject a field.
  */
 void
 log_request(const char *role, const char *address, const char *function, int status,

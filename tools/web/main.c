@@ -1,6 +1,6 @@
 /*
- * jobq-web shows the queues of one database in a browser. This file reads the options, starts the
- * HTTP server, and waits for a signal.
+ * jobq-web serves a web dashboard for the queues in one database. This file parses the options,
+ * starts the HTTP server, and waits for a shutdown signal.
  */
 #include <arpa/inet.h>
 #include <errno.h>
@@ -121,7 +121,7 @@ read_options(int argc, char **argv)
 		die("unexpected argument (use --connect for a connection string): ", argv[optind]);
 }
 
-/* Returns the role of the connection string, or NULL. */
+/* Return a malloc'd copy of the user name in --connect, or NULL if there is none. */
 static char *
 conninfo_user(void)
 {
@@ -160,7 +160,7 @@ check_options(void)
 	if (inet_pton(AF_INET, options.listen, address) != 1 &&
 		inet_pton(AF_INET6, options.listen, address) != 1)
 		die("--listen must be an IP address, not ", options.listen);
-	/* Passwords must not cross a network in clear text. */
+	/* Don't allow passwords to be sent over the network unencrypted. */
 	if (!local && !options.proxy && !options.cert)
 		die("a non-loopback --listen address requires TLS: specify --cert and --key, or --proxy",
 			"");
@@ -176,9 +176,11 @@ check_options(void)
 }
 
 /*
- * Prints the address of the dashboard. The user who starts this program can use the role of its
- * connection string anyway, so they also get a link that signs in as this role. The link is only
- * printed on a terminal, unless --print-link asks for it, because a file could be read by others. Behind a proxy, the dashboard has another address.
+ * Print the dashboard's URL and, if --connect names a user, a link that signs in as that role. This
+ * is safe because whoever started jobq-web can already connect as the role.
+ *
+ * Unless --print-link is given, we print the link only to a terminal, since others might be able to
+ * read a log file, and omit it behind a proxy, where the public URL is different.
  */
 static void
 print_url(void)
@@ -206,7 +208,7 @@ print_url(void)
 	free(role);
 }
 
-/* libpq would take a role, a password or another server from these variables. */
+/* Unset all PG* variables, so that libpq can't pick up a user, password or host from them. */
 static void
 unset_libpq_environment(void)
 {
@@ -235,7 +237,7 @@ main(int argc, char **argv)
 	sigset_t signals;
 	int received;
 
-	setrlimit(RLIMIT_CORE, &no_core); /* a core dump could have a password */
+	setrlimit(RLIMIT_CORE, &no_core); /* a core dump could contain passwords */
 	read_options(argc, argv);
 	unset_libpq_environment();
 	check_options();
@@ -243,7 +245,7 @@ main(int argc, char **argv)
 	route_init();
 	sessions_init();
 
-	/* The threads of the HTTP server inherit the mask, so only this thread gets the signals. */
+	/* The HTTP threads inherit this mask, so the signals are only received by sigwait() below. */
 	sigemptyset(&signals);
 	sigaddset(&signals, SIGALRM);
 	sigaddset(&signals, SIGINT);

@@ -23,7 +23,7 @@ static const char *const security_headers[][2] = {
 	{"Cross-Origin-Opener-Policy", "same-origin"},
 	{"Cross-Origin-Resource-Policy", "same-origin"}};
 
-/* HTTP statuses by SQLSTATE prefix. No prefix starts with another, and the default is 500. */
+/* HTTP statuses by SQLSTATE prefix. The prefixes must not overlap. The default status is 500. */
 static const struct
 {
 	const char *prefix;
@@ -49,14 +49,14 @@ static const struct
 	" WHERE length(n::text) > 30 LIMIT 1) IS NULL"
 
 /*
- * Checks a change's arguments, and returns them for the audit log. OFFSET 0 keeps the planner from
- * converting them to text before the check.
+ * Validate a write request's arguments and return them, minus the payload, for the audit log.
+ * OFFSET 0 keeps the planner from converting them to text before the check.
  */
 #define AUDIT_SQL                                                               \
 	"SELECT (body - 'payload')::text FROM (SELECT $1::jsonb OFFSET 0) r (body)" \
 	" WHERE " CHECK_NUMBERS
 
-/* Formats that wrap a statement, so that it returns the whole response as one JSON text. */
+/* Format strings that wrap a statement so that it returns the whole response as one JSON value. */
 #define READ_WRAPPER_SQL                                                                          \
 	"SELECT (SELECT pg_catalog.json_build_object('at', pg_catalog.statement_timestamp(), 'rows'," \
 	" coalesce(pg_catalog.json_agg(r), '[]'))::text FROM (%.*s\n) r) WHERE " CHECK_NUMBERS
@@ -73,8 +73,8 @@ typedef struct StatementSource
 } StatementSource;
 
 /*
- * Parses the statement that follows *position, and advances past it. Returns false if there is
- * none. A statement starts with a "--- NAME PRIVILEGE" line and has no semicolon.
+ * Parse the next statement and advance *position past it. Returns false if there are no more. A
+ * statement starts with a "--- NAME PRIVILEGE" line and has no terminating semicolon.
  */
 static inline bool
 next_statement(const char **position, StatementSource *statement)
@@ -93,7 +93,7 @@ next_statement(const char **position, StatementSource *statement)
 	return true;
 }
 
-/* Returns the media type for a file name, or NULL if browsers must not get the file. */
+/* Return the media type for a file name, or NULL if the file must not be served. */
 static inline const char *
 media_type(const char *name)
 {

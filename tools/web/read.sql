@@ -1,15 +1,16 @@
--- What the dashboard reads. A line "--- NAME PRIVILEGE" begins each statement, and names the
--- privilege on a queue that its rows need. $1 is the body of the request. Every row becomes a JSON
--- object. Ids and payloads are text, because JavaScript rounds large numbers.
+-- The dashboard's read statements. Each starts with a "--- NAME PRIVILEGE" header, where PRIVILEGE
+-- is the queue privilege required to see its rows. $1 is the request body, and each result row
+-- becomes a JSON object. IDs and payloads are returned as text, because JavaScript rounds large
+-- numbers.
 --
--- With --no-payloads, the setting jobq_web.payloads is not 'shown'. Then the statements also hide
--- all that a worker has written, because an error or a progress can quote the payload. A kind of
--- error is then known only by its hash. An unknown hash stands for the kind '0', which no error
--- has. The page also names a kind by its hash if the error has a secret.
+-- With --no-payloads, jobq_web.payloads is 'hidden' instead of 'shown'. The statements must then
+-- also hide everything written by workers, since errors and progress reports can quote the payload.
+-- Error kinds are identified by a hash instead. An unrecognized hash is mapped to the kind '0',
+-- which matches nothing. The front end also uses the hash when an error contains a secret.
 --
 -- The statements run with generic plans, so an optional filter needs a UNION ALL to use an index.
 --
--- page/secrets.js finds the content of jobs by the names of the columns.
+-- Column names matter, because page/secrets.js uses them to decide what to mask.
 
 --- me none
 SELECT current_user AS role,
@@ -85,8 +86,8 @@ FROM jobq._problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown')
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs read
--- With "bulk", the pages are larger, and say which jobs can be retried. If payloads are hidden, a
--- payload filter matches nothing. Ignoring it would make a bulk action apply to every job.
+-- With "bulk", return larger pages and flag the retryable jobs. If payloads are hidden, a payload
+-- filter matches nothing, because ignoring the filter would make a bulk action apply to every job.
 SELECT j.job_id::text AS id, j.queue, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at,
 	j.worker, j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
@@ -110,8 +111,8 @@ FROM jobq._list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->>
 WHERE current_setting('jobq_web.payloads') = 'shown' OR NOT $1::jsonb ?| '{has,has_text,has_fields}'
 
 --- waits read
--- What the jobs of a page wait for. No time is stored with a wait for other jobs, so it counts from
--- the last step, which has normally enqueued them.
+-- Report what each job is waiting for. We don't record when a job started waiting for other jobs,
+-- so use the time of its last step, which is normally the one that enqueued them.
 SELECT j.id::text, s.signals, d.jobs, d.dead, d.first_job::text, d.open,
 	coalesce(s.since, (SELECT max(t.at) FROM jobq.steps t WHERE t.job_id = j.id)) AS since
 FROM (SELECT jsonb_array_elements_text($1::jsonb -> 'job_ids')::bigint LIMIT 50) j (id)
@@ -138,7 +139,7 @@ SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, 
 	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
-	-- With indentation, a deep value would be a thousand times as long.
+	-- Don't pretty-print deeply nested values: indentation could inflate them a thousandfold.
 	CROSS JOIN LATERAL (SELECT array_agg(
 			CASE WHEN v @? 'strict $.**{12}' THEN v::text ELSE jsonb_pretty(v) END ORDER BY n)
 		FROM unnest(ARRAY[j.payload, j.headers, j.result]) WITH ORDINALITY u (v, n)
@@ -152,7 +153,7 @@ FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
 --- explain_queue read
--- The message about a blocked group quotes its dead job's error.
+-- The group_blocked message quotes the dead job's error, so replace it if payloads are hidden.
 SELECT r.kind, r.fix_function, r.fix_arguments::text,
 	CASE WHEN r.kind = 'group_blocked' AND current_setting('jobq_web.payloads') <> 'shown'
 		THEN 'A group is blocked by a dead job.' ELSE r.message END AS message,
@@ -173,8 +174,8 @@ FROM (
 ORDER BY t.ordinality
 
 --- children any
--- A row for each name, state and queue of the first 10,000 children. Only the first of each state
--- are looked up. ends counts those that have ended, in a hundred parts of their time.
+-- Summarize the first 10,000 children by name, state and queue. Only a sample from each state is
+-- looked up with jobq.job(). "ends" is a histogram of finish times, with about 100 buckets.
 WITH child AS MATERIALIZED (
 	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.finished_at)::float8 AS finished_at,
 		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
@@ -211,7 +212,7 @@ GROUP BY 1, 2, 3
 ORDER BY 4 DESC, 1, 2, 3
 
 --- job_log any
--- A line that is an object can have a level and a message.
+-- If a log line is a JSON object, extract its level and message and return the rest as "fields".
 SELECT l.line_no, l.at, l.more, left(lower(l.line ->> 'level'), 8) AS level,
 	left(CASE jsonb_typeof(l.line) WHEN 'string' THEN l.line #>> '{}'
 		ELSE coalesce(l.line ->> 'message', l.line ->> 'msg') END, 2000) AS message,
@@ -234,7 +235,7 @@ FROM jobq._graph(($1::jsonb ->> 'job_id')::bigint) g
 ORDER BY g.job_id
 
 --- search any
--- No index has the names of jobs. A part of a name finds those that have run lately.
+-- Job names aren't indexed, so the substring search only covers names that have run recently.
 SELECT s.kind, s.queue, s.key, s.job_id::text AS id
 FROM jobq._search($1::jsonb ->> 'word') s
 UNION ALL
@@ -248,10 +249,11 @@ ORDER BY s.key, s.queue
 LIMIT 10)
 
 --- schedules read
--- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
--- The plan is generic, so each filter has its own branch. The view is sorted by name, and the row
--- after the 100th shows that there is another page. Only as a subquery does coalesce() pass the
--- view's security barrier.
+-- Each run costs a job lookup, so the more schedules we list, the fewer runs we fetch for each.
+-- Because the plan is generic, each filter needs its own UNION ALL branch. The view is already
+-- sorted by name, and we fetch a 101st row to detect whether there is another page. The coalesce()
+-- calls are wrapped in subqueries so that the filters can be pushed through the view's security
+-- barrier.
 WITH shown AS NOT MATERIALIZED (
 	SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
 		s.last_job_error
@@ -339,9 +341,9 @@ ORDER BY e.jobs DESC NULLS LAST, q.queue, e.error_kind
 LIMIT 200
 
 --- failures read
--- Summarizes one page of failures from each queue in "cursors", as a single row. since, until and
--- step are in seconds. A null name selects jobs without a name. With "bulk", the row also lists
--- every job, and whether a retryable job's last error is of another kind than those that matched.
+-- Summarize one page of failures from each queue in "cursors", as a single row. since, until and
+-- step are in seconds. A null name selects unnamed jobs. With "bulk", also list every job, flagging
+-- retryable jobs whose latest error differs in kind from the errors that matched.
 WITH request AS MATERIALIZED (
 	SELECT r.*, $1::jsonb ? 'name' AS has_name,
 		current_setting('jobq_web.payloads') = 'shown' AS shown,
@@ -350,7 +352,7 @@ WITH request AS MATERIALIZED (
 	FROM jsonb_to_record($1::jsonb) r (cursors jsonb, since float8, until float8, step int,
 		name text, error_text text, error_hash text, bulk boolean)
 ), share AS (
-	-- A short probe finds the queues with many failures. They divide the budget among them.
+	-- Run a small probe to find the queues with many failures, and split the budget among them.
 	SELECT greatest(20, (SELECT r.budget FROM request r) / greatest(count(f.next), 1))::int AS size
 	FROM request r, jsonb_each_text(r.cursors) c (queue, start_after),
 		jobq._list_failures(c.queue, to_timestamp(r.since), to_timestamp(r.until), c.start_after,

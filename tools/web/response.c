@@ -1,6 +1,6 @@
 /*
- * Answers to requests, and how an error of the database becomes one. The browser gets the words of
- * the server, because they say more than ours could.
+ * Construction of HTTP responses, including error responses. Database errors are passed to the
+ * browser verbatim, since they are more specific than anything we could write here.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,14 +8,16 @@
 
 #include "web.h"
 
-/* Takes ownership of the text. */
+/*
+ * Build a response, taking ownership of the malloc'd text. NULL (out of memory) results in a 500.
+ */
 Response
 text_response(int status, char *text)
 {
 	return (Response){.status = text ? status : 500, .text = text, .size = text ? strlen(text) : 0};
 }
 
-/* Returns the text as a JSON string, in memory of malloc(). The text is UTF-8. */
+/* Quote UTF-8 text as a JSON string. The result is malloc'd, or NULL if out of memory. */
 char *
 json_string(const char *text)
 {
@@ -78,7 +80,7 @@ error_response(int status, const char *code, const char *message, const char *hi
 	return text_response(status, error_json(code, message, NULL, hint));
 }
 
-/* The HTTP status for a SQLSTATE. A state of two characters stands for its whole class. */
+/* Map a SQLSTATE to an HTTP status. A two-character prefix matches an entire error class. */
 static int
 http_status_for_sqlstate(const char *code)
 {
@@ -90,7 +92,7 @@ http_status_for_sqlstate(const char *code)
 	return 500;
 }
 
-/* Describes the error of a result, or of the connection if there is no result. Frees the result. */
+/* Build a response from result's error, or from conn's if result is NULL. Frees result. */
 Response
 database_error_response(PGconn *conn, PGresult *result)
 {
@@ -100,7 +102,7 @@ database_error_response(PGconn *conn, PGresult *result)
 	Response response;
 
 	if (options.no_payloads)
-		detail = NULL; /* it can quote a row */
+		detail = NULL; /* it might contain row data */
 	if (!code)
 		code = PQstatus(conn) == CONNECTION_OK ? "XX000" : "08006";
 	if (!message)

@@ -1,7 +1,7 @@
 /*
- * The statements behind the addresses api/NAME. read.sql and change.sql have one statement for each
- * name. Its only parameter $1 is the body of the request, a JSON value. The statement makes the
- * JSON of the answer, so this program reads no JSON, and it never makes SQL from the input.
+ * API dispatch. A request for api/NAME runs the statement with that name in read.sql or change.sql,
+ * passing the JSON request body as $1. The statement also builds the JSON response, so this program
+ * never parses JSON or constructs SQL from user input.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -76,7 +76,7 @@ exec_command(PGconn *conn, const char *sql)
 	return ok;
 }
 
-/* The result of a statement is one text, which becomes the answer. */
+/* Convert a query result, which should be a single text value, into a response. */
 static Response
 result_response(PGconn *conn, PGresult *result)
 {
@@ -100,8 +100,8 @@ exec_query(PGconn *conn, const char *sql, const char *body)
 }
 
 /*
- * Runs a statement that changes nothing. The dashboard repeats it every few seconds, and planning
- * it can take longer than running it. So a session prepares it once.
+ * Run a read statement. The dashboard polls these every few seconds, and planning can take longer
+ * than execution, so we prepare each statement once per session.
  */
 static Response
 exec_read(Session *session, const Statement *s, const char *body)
@@ -122,8 +122,8 @@ exec_read(Session *session, const Statement *s, const char *body)
 }
 
 /*
- * Commits a change. If the connection breaks meanwhile, the change may have been made or not, and
- * the answer says so.
+ * Commit a change, and return response on success. If the connection is lost during COMMIT, report
+ * that the outcome is unknown.
  */
 static Response
 commit_change(PGconn *conn, Response response)
@@ -145,7 +145,7 @@ commit_change(PGconn *conn, Response response)
 		"Sign in again and check whether it took effect.");
 }
 
-/* If the connection ended before the COMMIT, the server has rolled the change back. */
+/* If the connection was lost before COMMIT, the change was rolled back, so report that instead. */
 static Response
 rolled_back_response(PGconn *conn, Response response)
 {
@@ -157,8 +157,8 @@ rolled_back_response(PGconn *conn, Response response)
 }
 
 /*
- * Runs a change in a transaction of its own and logs it, without the payload. The functions of jobq
- * choose their plans as in any other session.
+ * Run a write statement in its own transaction and record it in the audit log, minus the payload.
+ * We reset plan_cache_mode so that jobq's functions are planned as in any other session.
  */
 static Response
 exec_change(Session *session, const Statement *s, const char *body)
@@ -187,7 +187,10 @@ exec_change(Session *session, const Statement *s, const char *body)
 	return response;
 }
 
-/* Ends the session if its connection is lost, because there is no password to connect again. */
+/*
+ * Record the time spent in the database. If the connection was lost, close the session, since we
+ * don't keep the password and can't reconnect.
+ */
 static Response
 finish_request(Session *session, Response response, double started)
 {
@@ -211,8 +214,8 @@ route_call(Session *session, const char *name, const char *body)
 }
 
 /*
- * Returns who has signed in, the token for the next requests, and the functions with the privileges
- * that they need.
+ * Describe the session: the signed-in user, the token to send with later requests, and the
+ * available statements with their required privileges.
  */
 Response
 route_session_info(Session *session)

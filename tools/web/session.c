@@ -1,12 +1,12 @@
 /*
- * Sessions. Each one is a libpq connection of the role that has signed in, so the grants in the
- * database decide what it can do. The password is not kept. When the connection ends, so does the
- * session. It also ends when it is too old, and when its role can no longer log in.
+ * User sessions. Each session owns a libpq connection authenticated as the signed-in role, so the
+ * database enforces all permissions. We don't store the password, so a session lasts only as long
+ * as its connection. It is also closed when it expires, or when its role can no longer log in.
  *
- * A session has a fixed slot. Its lock allows one statement at a time and protects all its fields.
- * The cookie, the role and the time of use are also read by other threads: they change only while a
- * thread holds both this lock and sessions_lock. A thread that holds sessions_lock waits for no
- * other lock.
+ * Sessions live in a fixed array of slots. A slot's lock protects its fields and serializes its
+ * queries. Other threads also read cookie, role and last_used_at, so changing those requires both
+ * the slot's lock and sessions_lock. To avoid deadlocks, never wait for another lock while holding
+ * sessions_lock.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -27,7 +27,7 @@ struct Session
 {
 	pthread_mutex_t lock;
 	bool in_use;   /* protected by sessions_lock */
-	bool reserved; /* the same. A thread waits for the lock, to open another session here */
+	bool reserved; /* a thread has claimed the slot for a new session; protected by sessions_lock */
 	char cookie[SECRET_HEX_SIZE];
 	char token[SECRET_HEX_SIZE];
 	char role[NAME_SIZE];
@@ -36,7 +36,7 @@ struct Session
 	time_t last_used_at;
 	PGconn *conn;
 	bool prepared[MAX_STATEMENTS];
-	char keys[MAX_IDEMPOTENCY_KEYS][48]; /* of the last changes */
+	char keys[MAX_IDEMPOTENCY_KEYS][48]; /* ring buffer of recent idempotency keys */
 	int next_key;
 };
 
@@ -44,7 +44,7 @@ static Session sessions[MAX_SESSIONS];
 static pthread_mutex_t sessions_lock = PTHREAD_MUTEX_INITIALIZER;
 static int active_sign_ins = 0; /* protected by sessions_lock */
 
-/* What the link on the terminal has. Protected by sessions_lock, and empty once it was used. */
+/* Secret for the one-time sign-in link, or empty once used. Protected by sessions_lock. */
 static char link_secret[SECRET_HEX_SIZE];
 static time_t link_created_at;
 
@@ -61,14 +61,14 @@ seconds_now(void)
 	struct timespec now;
 
 #ifdef CLOCK_BOOTTIME
-	clock_gettime(CLOCK_BOOTTIME, &now); /* also counts while the computer sleeps */
+	clock_gettime(CLOCK_BOOTTIME, &now); /* includes time that the system was suspended */
 #else
 	clock_gettime(CLOCK_MONOTONIC, &now);
 #endif
 	return now.tv_sec;
 }
 
-/* Clears memory. The compiler may remove a memset() before free(), but no write to a volatile. */
+/* Wipe a secret. Use volatile writes, since a memset() before free() can be optimized away. */
 void
 secure_zero(void *secret, size_t size)
 {
@@ -84,12 +84,12 @@ generate_secret(char *hex)
 	unsigned char bits[32];
 
 	if (getentropy(bits, sizeof(bits)) != 0)
-		abort(); /* without random numbers no session is safe */
+		abort(); /* we can't create secure sessions without entropy */
 	for (size_t i = 0; i < sizeof(bits); i++)
 		sprintf(hex + 2 * i, "%02x", bits[i]);
 }
 
-/* The time of the comparison does not depend on where the texts differ. */
+/* Compare two secrets in constant time, to prevent timing attacks. */
 static bool
 secrets_equal(const char *ours, const char *theirs)
 {
@@ -103,10 +103,12 @@ secrets_equal(const char *ours, const char *theirs)
 }
 
 /*
- * Connects as the role. The role and the password are parameters of their own and never part of a
- * connection string, so they cannot choose another server. The first parameters below keep libpq
- * from using a role, password or ticket that belongs to this program. Without a role, this function
- * does use them: that is what the link on the terminal is for.
+ * Connect to the database as the given role. The role and password are passed as separate
+ * parameters, never in a connection string, so they can't inject options such as another host.
+ *
+ * The first four entries of ours[] stop libpq from falling back on this process's own user,
+ * password or Kerberos ticket. If role is NULL, we skip them, because the sign-in link is meant to
+ * use those credentials.
  */
 static PGconn *
 connect_as(const char *role, const char *password, const char *address)
@@ -153,7 +155,7 @@ connect_as(const char *role, const char *password, const char *address)
 	return conn;
 }
 
-/* Sets what holds for all statements of the session. Returns false if the server refuses it. */
+/* Apply the session's settings and prepare the query for can_log_in(). Returns false on error. */
 static bool
 configure_connection(PGconn *conn, const char *zone)
 {
@@ -187,8 +189,9 @@ configure_connection(PGconn *conn, const char *zone)
 }
 
 /*
- * Returns true if the role of a connection could still log in. The server checks this only when a
- * connection begins. VALID UNTIL applies only to passwords. For a dropped role, the statement fails.
+ * Check whether the connection's role would still be allowed to log in, which the server itself
+ * checks only at connection time. VALID UNTIL applies only to password authentication. If the role
+ * has been dropped, the query fails and we return false.
  */
 static bool
 can_log_in(PGconn *conn)
@@ -201,7 +204,7 @@ can_log_in(PGconn *conn)
 	return allowed;
 }
 
-/* A few passwords are tried at a time. Other requests wait for five seconds at most. */
+/* Limit concurrent sign-ins. Returns false if no slot becomes free within five seconds. */
 static bool
 acquire_sign_in_slot(void)
 {
@@ -229,16 +232,17 @@ release_sign_in_slot(void)
 }
 
 /*
- * Describes why a connection failed, in the words of the server if it has said anything. Before them,
- * libpq writes the severity in the language of the server, a colon and two spaces. If the server has
- * said nothing, the message has its address, which is only for the log.
+ * Build the response for a failed connection attempt, using the server's message if there is one.
+ * libpq prefixes that message with a severity, which may be localized, so we search for the colon
+ * and two spaces that follow it. If the server sent nothing, libpq's message would reveal the
+ * server's address, so we only log it.
  */
 static Response
 connection_error(PGconn *conn)
 {
 	const char *server_message = strstr(PQerrorMessage(conn), ":  ");
 	bool password_requested = PQconnectionUsedPassword(conn);
-	/* pg_hba.conf has refused the role, and not a server that starts or has too many clients */
+	/* An authentication failure names the role, unlike "starting up" or "too many clients". */
 	bool peer_auth_failed = !password_requested && PQhost(conn) && PQhost(conn)[0] == '/' &&
 							server_message && PQuser(conn) && strstr(server_message, PQuser(conn));
 	char *message;
@@ -262,7 +266,10 @@ connection_error(PGconn *conn)
 	return response;
 }
 
-/* Connects and checks the password if there is a role. Returns NULL and the error if that fails. */
+/*
+ * Open and configure a database connection. If a role is given, insist that the server actually
+ * checked its password. On failure, set *error and return NULL.
+ */
 static PGconn *
 sign_in(const char *role, const char *password, const char *zone, const char *address,
 		Response *error)
@@ -284,7 +291,7 @@ sign_in(const char *role, const char *password, const char *zone, const char *ad
 	return NULL;
 }
 
-/* The next three functions need sessions_lock. */
+/* Callers of is_open(), count_sessions() and choose_victim() must hold sessions_lock. */
 static bool
 is_open(const Session *session)
 {
@@ -302,8 +309,9 @@ count_sessions(const char *role)
 }
 
 /*
- * Chooses the session that must end for a new one of this role, or returns NULL. It is the longest
- * unused one of the role that would have most. Another role never loses its only session.
+ * Choose a session to evict in favor of a new session for role, or return NULL if none qualifies.
+ * We find the role with the most sessions, counting the new one, and pick its least recently used
+ * session. We never evict another role's only session.
  */
 static Session *
 choose_victim(const char *role)
@@ -326,7 +334,7 @@ choose_victim(const char *role)
 	return victim;
 }
 
-/* Returns an empty slot with its lock, or NULL. If there is none, ends a session if it can. */
+/* Return an empty, locked slot, evicting a session if needed. Returns NULL if none is available. */
 static Session *
 acquire_session_slot(const char *role)
 {
@@ -351,12 +359,12 @@ acquire_session_slot(const char *role)
 	return session;
 }
 
-/* Without a role, the new session has that of the connection string. */
+/* Sign in and create a session. If role is NULL, use the role from the connection string. */
 static Session *
 open_session(const char *role, const char *password, const char *zone, const char *address,
 			 Response *error)
 {
-	char name[NAME_SIZE]; /* the server, too, reads only so much of a role */
+	char name[NAME_SIZE]; /* the server truncates role names to the same length */
 	Session *session;
 	PGconn *conn;
 
@@ -394,12 +402,15 @@ open_session(const char *role, const char *password, const char *zone, const cha
 	return session;
 }
 
-/* Returns the new session, which the caller releases. Returns NULL and the error if that fails. */
+/*
+ * Sign in with a password and return the new session, locked. The caller must call
+ * session_release(). On failure, set *error and return NULL.
+ */
 Session *
 session_open(const char *role, const char *password, const char *zone, const char *address,
 			 Response *error)
 {
-	/* Without a password, libpq would look for one of this program. */
+	/* Given an empty role or password, libpq would fall back on this process's credentials. */
 	if (!role[0] || !password[0])
 	{
 		*error = error_response(401, "28P01", "Enter a role and its password.", NULL);
@@ -408,7 +419,7 @@ session_open(const char *role, const char *password, const char *zone, const cha
 	return open_session(role, password, zone, address, error);
 }
 
-/* Makes the secret of the link that signs in once as the role of the connection string. */
+/* Generate the secret for a one-time link that signs in as the connection string's role. */
 const char *
 session_make_link(void)
 {
@@ -419,7 +430,7 @@ session_make_link(void)
 	return link_secret;
 }
 
-/* The same as session_open() for whoever has the link. */
+/* Like session_open(), but authenticate with the one-time link's secret. */
 Session *
 session_open_link(const char *secret, const char *zone, const char *address, Response *error)
 {
@@ -437,7 +448,7 @@ session_open_link(const char *secret, const char *zone, const char *address, Res
 	return NULL;
 }
 
-/* Returns the session of this cookie, or NULL. The caller holds sessions_lock. */
+/* Look up a session by cookie. Returns NULL if not found. The caller must hold sessions_lock. */
 static Session *
 find_session(const char *cookie)
 {
@@ -449,7 +460,10 @@ find_session(const char *cookie)
 	return NULL;
 }
 
-/* Returns true if this cookie has a session, and copies its role. Does not wait for the session. */
+/*
+ * Copy the role name from the cookie's session, without waiting for the session's lock. Returns
+ * false if there is no such session.
+ */
 bool
 session_find_role(const char *cookie, char role[NAME_SIZE])
 {
@@ -469,7 +483,10 @@ is_expired(const Session *session)
 	return seconds_now() - session->opened_at >= SESSION_LIFETIME_SECONDS;
 }
 
-/* A lost connection does not count here, because the request reports it and ends the session. */
+/*
+ * Check whether a session has expired or its role can no longer log in. A lost connection is left
+ * for the request itself to detect, so that it can report the error before closing the session.
+ */
 static bool
 should_close(Session *session)
 {
@@ -478,8 +495,9 @@ should_close(Session *session)
 }
 
 /*
- * Returns the session of this cookie, which the caller releases, or NULL. Waits for its turn. Each
- * request comes through here, so none is answered for a session that must end.
+ * Find and lock the session for a cookie, waiting if another request is using it. Returns NULL if
+ * there is no valid session; otherwise, the caller must call session_release(). Every authenticated
+ * request passes through here, so expiry and revocation take effect immediately.
  */
 Session *
 session_acquire(const char *cookie)
@@ -494,7 +512,7 @@ session_acquire(const char *cookie)
 		return NULL;
 
 	pthread_mutex_lock(&session->lock);
-	/* It may have ended meanwhile, and the slot may belong to another session. */
+	/* Recheck, since the session may have been closed and its slot reused while we waited. */
 	pthread_mutex_lock(&sessions_lock);
 	still_open = find_session(cookie) == session;
 	if (still_open)
@@ -509,8 +527,9 @@ session_acquire(const char *cookie)
 }
 
 /*
- * Returns true if a request with this key has come before. Browsers send a request again when the
- * connection breaks before the answer, but a change must not be made twice.
+ * Return true if we've already seen this idempotency key, and otherwise remember it. Browsers
+ * resend a request if the connection drops before the response, and we must not apply a change
+ * twice.
  */
 bool
 session_is_duplicate_request(Session *session, const char *key)
@@ -533,7 +552,7 @@ session_release(Session *session)
 	pthread_mutex_unlock(&session->lock);
 }
 
-/* Ends a session that the caller uses. The caller still has to release it. */
+/* Close a session. The caller must hold its lock, and must still release it afterward. */
 void
 session_close(Session *session)
 {
@@ -546,7 +565,7 @@ session_close(Session *session)
 	pthread_mutex_unlock(&sessions_lock);
 }
 
-/* Also ends the sessions that are too old. Skips those that are in use. */
+/* Close sessions that have expired or been idle for the given time, skipping any in use. */
 static void
 close_sessions_idle_for(time_t seconds)
 {
@@ -581,7 +600,7 @@ session_connection(Session *session)
 	return session->conn;
 }
 
-/* Whether the connection has prepared a statement. The caller sets it. */
+/* Return a pointer to the statement's "already prepared" flag, which the caller maintains. */
 bool *
 session_prepared_flag(Session *session, int statement)
 {

@@ -1,5 +1,5 @@
 /*
- * What the files of jobq-web share. Each request has its own thread, so any function may wait.
+ * Shared declarations for jobq-web. Each connection has its own thread, so any function may block.
  */
 #ifndef JOBQ_WEB_H
 #define JOBQ_WEB_H
@@ -13,27 +13,27 @@
 #include "protocol.h"
 
 #define MAX_SESSIONS 32
-#define MAX_CONNECTIONS 256 /* a browser opens up to six */
+#define MAX_CONNECTIONS 256 /* each browser opens up to six */
 #define MAX_STATEMENTS 100
 #define MAX_BODY (1024 * 1024)
 #define MAX_ANONYMOUS_BODY 4096
 #define MAX_HOSTS 16
-#define NAME_SIZE 64       /* of an address or a role, with the final zero */
-#define SECRET_HEX_SIZE 65 /* 256 random bits in hexadecimal, and the final zero */
+#define NAME_SIZE 64       /* buffer size for an IP address or role name */
+#define SECRET_HEX_SIZE 65 /* 256 random bits in hex, plus a null terminator */
 
 /* main.c */
 typedef struct Options
 {
-	const char *connect; /* connection string. Only the link on the terminal uses its role */
+	const char *connect; /* connection string; its user applies only to the sign-in link */
 	const char *listen;
 	int port;
-	const char *hosts[MAX_HOSTS]; /* names of this server, besides localhost and addresses */
-	const char *proxy; /* addresses of a reverse proxy with TLS in front of this server, or NULL */
+	const char *hosts[MAX_HOSTS]; /* allowed host names, besides localhost and IP addresses */
+	const char *proxy;            /* address or network of the trusted TLS reverse proxy, or NULL */
 	const char *cert;
 	const char *key;
 	bool read_only;
 	bool no_payloads;
-	bool print_link; /* on stdout, even if this is no terminal */
+	bool print_link; /* print the sign-in link even if stdout is not a terminal */
 } Options;
 
 extern Options options;
@@ -52,8 +52,9 @@ extern const char *file_text(const char *name);
 extern const EmbeddedFile *file_for_url(const char *path);
 
 /*
- * response.c: what a request returns. The text belongs to the result if there is one. Otherwise, it
- * was allocated with malloc().
+ * response.c
+ *
+ * An HTTP response. If result is set, text points into it. Otherwise, text is malloc'd.
  */
 typedef struct Response
 {
@@ -61,7 +62,7 @@ typedef struct Response
 	char *text;
 	size_t size;
 	PGresult *result;
-	double database_ms; /* time that the database needed */
+	double database_ms; /* time spent in the database */
 } Response;
 
 extern Response text_response(int status, char *text);
@@ -77,14 +78,14 @@ extern bool address_normalize(const char *text, char address[NAME_SIZE]);
 extern void address_limit_key(const char *address, char address_key[NAME_SIZE]);
 extern bool address_is_allowed_host(const char *host);
 
-/* client.c: a client is a connection to this server. */
+/* client.c: a Client represents one HTTP connection. */
 typedef struct Client Client;
 
 typedef enum ClientActivity
 {
 	ACTIVITY_IDLE,
-	ACTIVITY_SIGN_IN, /* counts for an address */
-	ACTIVITY_API_CALL /* counts for a role */
+	ACTIVITY_SIGN_IN, /* limited per IP address */
+	ACTIVITY_API_CALL /* limited per role */
 } ClientActivity;
 
 extern Client *client_connected(int fd, const char *address);
@@ -96,7 +97,7 @@ extern void client_end_activity(Client *client);
 extern void log_request(const char *role, const char *address, const char *function, int status,
 						const char *arguments);
 
-/* session.c: a session is a connection to the database as the role that has signed in. */
+/* session.c: a Session holds a signed-in user's database connection. */
 typedef struct Session Session;
 
 extern void secure_zero(void *secret, size_t size);

@@ -1,4 +1,4 @@
-// Buttons that change something. Each one calls one function of jobq, perhaps after a question.
+// Action buttons. Each calls one jobq function, optionally after a confirmation dialog.
 
 import { hasPrivilege, isActionAvailable, requiredPrivileges, sendChange, session } from './api.js';
 import { escapeInvisible, h } from './dom.js';
@@ -6,12 +6,12 @@ import { formatList, formatNumber, pluralize } from './format.js';
 import { code, icon, reasonRow } from './components.js';
 
 const byId = (id) => document.getElementById(id);
-const TOAST_MS = 15000; // milliseconds for which the outcome of a click is shown
-const BATCH_SIZE = 1000; // jobs that one call changes
+const TOAST_MS = 15000; // how long a success toast stays visible
+const BATCH_SIZE = 1000; // maximum jobs per call
 let toastTimer = 0;
 let dialogsOpened = 0;
 
-// Why a function has had no effect, if its result is 0, false or not_found.
+// Explanations to show when a function returns 0, false or not_found.
 const JOBS_CHANGED = 'The jobs have changed state or are locked by another transaction.';
 const NO_EFFECT_REASONS = {
 	cancel: 'The jobs have already finished.',
@@ -27,7 +27,7 @@ const NO_EFFECT_REASONS = {
 	undrain_worker: 'The worker was not draining.',
 };
 
-// Returns true if the role has the privilege that the function needs on the queue.
+// Returns true if the role has the queue privilege that the action requires.
 function isAllowed({ call, queue }) {
 	return (
 		!['manage', 'enqueue'].includes(requiredPrivileges[call]) ||
@@ -35,24 +35,26 @@ function isAllowed({ call, queue }) {
 	);
 }
 
-// Makes a button. Where the function is not offered, there is none. An action has:
-//	call, values	the function and its arguments: an object, or JSON text
-//	queue		the queue that it changes
-//	done		what is shown after it: a text, or a function of the result
-//	style, icon	primary, danger or plain, and an icon. With "iconOnly", only the icon is seen
-//	prompt, about	a question that is asked first, and what will happen. Each action that cannot be
-//			undone has both
-//	confirmLabel, cancelLabel	the words of the buttons that answer it
-//	inputs		values that are asked for: the label, a hint, the name of the argument, and the
-//			other attributes of each field. The function gets those that the user has changed
-//	followUp	a second way to say yes: its label and done, and a call with values that follows
-//	total		the highest number of jobs, if the function has an argument max_jobs
-//	perform		an async function that asks and makes the calls itself, instead of the above. It
-//			returns true if the screen needs a refresh
+// Returns a button for an action, or null if the action is unavailable. An action's properties are:
+//
+// - call, values: the function to call and its arguments, as an object or JSON text
+// - queue: the affected queue
+// - done: the success message, or a function that builds it from the result
+// - style: primary, danger or plain
+// - icon, iconOnly: the button's icon, and whether to hide the label
+// - prompt, about: the confirmation dialog's title and explanation. Irreversible actions need both
+// - confirmLabel, cancelLabel: labels for the dialog's buttons
+// - inputs: the dialog's fields, each with a label, a hint, the argument's name and any other HTML
+//   attributes. Only fields that the user edited are sent
+// - followUp: a second confirm button that makes an additional call, with its own label, call,
+//   values and done
+// - total: the maximum number of jobs to process, for functions that take max_jobs
+// - perform: an async function that replaces the standard dialog and call. It returns true if the
+//   screen needs a refresh
 export function actionButton(label, action) {
 	if (!isActionAvailable(action.call, action.queue)) return null;
-	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what
-	// is under the pointer or has the focus does not become another button.
+	// Pause and Resume share a key, so the button keeps focus when it toggles. Other actions get
+	// distinct keys, so a refresh can't turn a hovered or focused button into a different one.
 	const variant = action.values?.head ?? action.inputs?.[0].name;
 	const key = [action.call.replace(/^resume/, 'pause'), variant].join(' ');
 	const words = label + (action.style === 'danger' ? '…' : '');
@@ -71,12 +73,12 @@ export function actionButton(label, action) {
 	);
 }
 
-// Makes a button that only changes what is shown.
+// Returns a button that changes the view without modifying the database.
 export function viewButton(label, onAction, style = '') {
 	return h('button', { type: 'button', class: `button ${style}`, onAction }, label);
 }
 
-// Browsers have no clipboard for a page that they get without TLS from another computer.
+// Returns a Copy button if the clipboard API is available, which requires HTTPS or localhost.
 export function copyButton(text) {
 	return (
 		navigator.clipboard &&
@@ -93,14 +95,14 @@ export function copyButton(text) {
 	);
 }
 
-// The statement with which the owner of a queue grants a privilege to the role.
+// Returns the SQL that the queue's owner can run to grant a privilege to the current role.
 export function grantStatement(queue, privilege = 'read') {
 	const quoted = (text) => `'${text.replaceAll("'", "''")}'`;
 	return `SELECT jobq.grant_queue(${quoted(queue)}, ${quoted(session.role)}, '{${privilege}}')`;
 }
 
-// The panel that says what the role may not see of these queues. Returns false if there are none.
-// The server just leaves out such rows, which would look as if all were well.
+// Returns a notice that the role cannot view `what` for these queues, or false if the list is
+// empty. The server silently omits those rows, so the queues would otherwise look healthy.
 export function noAccessPanel(what, queues) {
 	const names = queues.map((q) => q.queue);
 	return (
@@ -116,7 +118,7 @@ export function noAccessPanel(what, queues) {
 	);
 }
 
-// Shows an outcome for some time, or a failure until the next one.
+// Shows a toast. A success message times out, while an error stays until the next toast.
 export function showToast(outcome, failure = '') {
 	byId('outcome').textContent = escapeInvisible(outcome);
 	byId('failure').textContent = escapeInvisible(failure);
@@ -138,7 +140,8 @@ function dialogField({ label, hint, value, ...attributes }) {
 	);
 }
 
-// Opens the dialog, and returns a function that tells whether it is still open for this action.
+// Opens the confirmation dialog. Returns a function that checks whether the dialog is still open
+// for this action.
 export function openDialog(action) {
 	const opened = ++dialogsOpened;
 	const dialog = byId('question');
@@ -160,12 +163,12 @@ export function openDialog(action) {
 	return () => dialog.open && opened === dialogsOpened;
 }
 
-// Waits for an answer in the dialog. Returns the values that were changed and whether the second
-// way was chosen, or null if the answer is no.
+// Waits for the user to respond to the dialog. Resolves to the edited fields and whether the
+// followUp button was used, or to null if the dialog was dismissed.
 export function waitForConfirmation() {
 	const dialog = byId('question');
 	return new Promise((resolve) => {
-		// The event comes late, so it can be that of an earlier question.
+		// The close event is asynchronous, so ignore it if the dialog has since been reopened.
 		dialog.onclose = () => dialog.open || resolve(null);
 		byId('answer').onSubmit = (form, submitter) =>
 			resolve({
@@ -179,7 +182,8 @@ export function waitForConfirmation() {
 	});
 }
 
-// Calls the function until it finds no more jobs, or the user closes the dialog.
+// Repeats the call in batches until it reaches action.total, runs out of jobs, or the user closes
+// the dialog. Returns the number of jobs processed.
 async function runInBatches(action, values) {
 	let done = 0;
 	if (!byId('question').open) openDialog(action);
@@ -201,7 +205,7 @@ async function runInBatches(action, values) {
 	return done;
 }
 
-// Calls the function of an action, and says what it has done.
+// Sends a confirmed action to the server and reports the result.
 async function runAction(action, { changed, followUp }) {
 	const values = action.inputs ? { ...action.values, ...changed } : action.values;
 	const edits = action.inputs?.some((field) => 'value' in field);
@@ -217,7 +221,7 @@ async function runAction(action, { changed, followUp }) {
 	reportResult(followUp ? action.followUp : action, result);
 }
 
-// Says what a call has done. It is a failure if that is nothing, or less than the user has chosen.
+// Shows a call's result in a toast, with an error if it had no effect or skipped any jobs.
 function reportResult({ label, call, values, done }, result) {
 	const why = NO_EFFECT_REASONS[call];
 	if (why && [0, false, 'not_found'].includes(result)) {
@@ -247,8 +251,8 @@ export function describeError(error, action) {
 		.join(' ');
 }
 
-// Does what a button is for. "refresh" asks the server again and draws the screen. If the server
-// refuses a value, the dialog stays open, so that the user can correct it.
+// Handles a click on an action button, then calls refresh() to reload the screen. If the server
+// rejects an input, the dialog stays open so that the user can correct it.
 export async function handleAction(action, refresh) {
 	showToast('');
 	if (!isAllowed(action)) {

@@ -1,26 +1,27 @@
-// Requests to jobq-web or a mount. All URLs are relative, so the dashboard works behind any prefix.
+// The API client, for both jobq-web and mounted dashboards. All URLs are relative, so the dashboard
+// works under any path prefix.
 
 import { browserZone } from './format.js';
 import { masked } from './secrets.js';
 
-// True if an application serves the page. It then handles signing in and out.
+// True if the dashboard is mounted in an application, which is then responsible for authentication.
 export const mounted = 'mounted' in document.documentElement.dataset;
 
-// What the server knows about who has signed in: role, database and so on. Null before that.
-// In a mount, who.user has the name and access of the application's user.
+// The current session (role, database and so on), or null before sign-in. When mounted,
+// session.user holds the application user's name and access level.
 export let session = null;
 
-// The functions that exist here, and the privilege that each one needs. --read-only leaves out
-// those that change something, and a standby has none of them.
+// Maps each available API call to the privilege it requires. Write calls are absent with
+// --read-only or on a standby.
 export let requiredPrivileges = {};
 
-let queues = new Map(); // the rows of the last refresh, by name
+let queues = new Map(); // queue rows from the latest refresh, by name
 let token = 'none';
-let databaseTimeMs = 0; // milliseconds that the database has worked for this browser tab
+let databaseTimeMs = 0; // query time used by this tab since resetDatabaseTime()
 
-const responseCache = new Map(); // the answers of fetchCached()
+const responseCache = new Map(); // used by fetchCached()
 
-// An error with the server's own words. The status is 0 if there was no answer.
+// An error returned by the server. The status is 0 if the server did not respond.
 export class ApiError extends Error {
 	constructor(status, error) {
 		super(error.message);
@@ -72,7 +73,7 @@ async function post(name, body, headers = {}) {
 	return { ...reply, took: durationMs };
 }
 
-// Returns these milliseconds, and counts from zero again.
+// Resets the accumulated query time and returns its previous value, in milliseconds.
 export function resetDatabaseTime() {
 	const all = databaseTimeMs;
 	databaseTimeMs = 0;
@@ -88,18 +89,18 @@ function storeSession(reply) {
 
 const timeZoneHeader = () => ({ 'Time-Zone': browserZone });
 
-// The role and the password are lines of the body.
+// Signs in with a password. The server expects the role and password on separate lines.
 export async function signIn(role, password) {
 	storeSession(await post('sign-in', role + '\n' + password, timeZoneHeader()));
 }
 
-// Uses the link that jobq-web has printed on its terminal.
+// Signs in with the one-time link that jobq-web printed at startup.
 export async function signInByLink(secret) {
 	storeSession(await post('sign-in-by-link', secret, timeZoneHeader()));
 }
 
-// Resumes the session of the cookie after a reload. A mount has no session to keep the time zone,
-// so it reports whether PostgreSQL knows the zone, and later requests repeat it.
+// Restores the session from its cookie after a page load. Mounted dashboards have no session to
+// store the time zone in, so the server only validates it here and we resend it with every request.
 export async function resumeSession() {
 	storeSession(await post('me', JSON.stringify({ zone: browserZone })));
 }
@@ -109,8 +110,8 @@ export async function signOut() {
 	session = null;
 }
 
-// Celery's control and event queues carry far more messages than there are tasks. These lists leave
-// them out, unless the user has switched them on or the call names the queue.
+// Celery's control and event queues carry far more messages than there are tasks. Hide them from
+// these endpoints' results, unless the user has chosen to show them or requests one by name.
 const CELERY_INTERNAL = /^celery\.bindings$|^celeryev\.|\.pidbox$/;
 const FILTERED_ENDPOINTS = ['queues', 'flow', 'job_stats', 'problems', 'workers'];
 
@@ -124,7 +125,7 @@ export function toggleInternalQueues() {
 	responseCache.clear();
 }
 
-// Calls a function that reads. Each screen gets its rows from here, with their secrets hidden.
+// Runs a read statement. All screens load their data through here, so secrets are always masked.
 export async function fetchRows(name, values = {}) {
 	const reply = await post(name, JSON.stringify(values));
 	let { rows } = reply;
@@ -135,8 +136,8 @@ export async function fetchRows(name, values = {}) {
 	return { ...reply, rows: rows.map(masked) };
 }
 
-// Calls a function that changes something, and returns its result. When a connection breaks,
-// browsers send a request again. The key tells the server that it is the same one.
+// Runs a write statement and returns its result. Browsers may resend a request when the connection
+// drops, so we attach an idempotency key that lets the server detect the duplicate.
 export async function sendChange(name, values) {
 	responseCache.clear();
 	try {
@@ -152,8 +153,8 @@ export async function sendChange(name, values) {
 	}
 }
 
-// The same as fetchRows(), but no rows if the role may not call this. The screen then leaves out what
-// they show.
+// Like fetchRows(), but returns no rows if permission is denied, so that the rest of the screen
+// still renders.
 export async function fetchIfAllowed(name, values) {
 	try {
 		return await fetchRows(name, values);
@@ -163,8 +164,9 @@ export async function fetchIfAllowed(name, values) {
 	}
 }
 
-// The same as fetchIfAllowed(), for statistics that change slowly. An answer is used again for 2,000
-// times as long as it took, so it costs the database 0.05 % of a core. Its "age" is in seconds.
+// Like fetchIfAllowed(), but cached, for slowly changing statistics. The TTL is 2,000 times the
+// query time (0.05% of a database core), clamped to between 5 seconds and 2 minutes. The result's
+// `age` is in seconds.
 export async function fetchCached(name, values = {}) {
 	const key = JSON.stringify([name, values]);
 	for (const [other, { until }] of responseCache) {
@@ -193,12 +195,12 @@ export function hasPrivilege(queue, privilege) {
 
 export const isPaused = (queue) => queues.get(queue)?.paused;
 
-// Returns true if the role sees the queue, but lacks this right: it "reads" the jobs, or it
-// "watches" the workers and problems.
+// Returns true if the queue is visible to the role, but the role lacks the given right: "reads"
+// (view jobs) or "watches" (view workers and problems).
 export const lacksAccess = (queue, right) => queues.get(queue)?.[right] === false;
 
-// Returns true if a function gets a button. A role that can only look at the queue gets none,
-// unless it has a GRANT on the function. Without a known queue, all queues count.
+// Returns true if an action's button should be shown. Read-only roles get no buttons, unless they
+// have a GRANT on the function. If the queue is unknown, write access to any queue is enough.
 export function isActionAvailable(name, queue) {
 	const canModify = (q) => q.privileges.some((privilege) => privilege !== 'read');
 	const relevantQueues = queues.has(queue) ? [queues.get(queue)] : [...queues.values()];

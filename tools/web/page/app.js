@@ -1,4 +1,4 @@
-// The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
+// The application shell: sign-in, routing and the refresh loop.
 
 import {
 	ApiError,
@@ -42,16 +42,16 @@ const screens = {
 	events,
 	search,
 };
-const SIGN_IN_LINK_PREFIX = '#link/'; // followed by a secret that signs in once
+const SIGN_IN_LINK_PREFIX = '#link/'; // followed by the one-time secret
 const MENU_SCREENS = ['overview', 'failures', 'dead', 'groups', 'schedules', 'workers', 'events'];
 
 let refreshTimer = 0;
 let latestRefreshId = 0;
 let lastUpdatedAt = null;
 let recentQueryTimes = [];
-let screenData = null; // the data that the screen shows, and its address
+let screenData = null; // the most recently loaded data, and the URL fragment it belongs to
 
-// What one looks at stands behind the # of the address: the screen, and what it shows.
+// Parses the URL fragment into a screen and its parameters.
 function currentRoute() {
 	const [name, ...rest] = location.hash.slice(1).split('/');
 	return Object.hasOwn(screens, name)
@@ -59,14 +59,15 @@ function currentRoute() {
 		: { name: 'overview', screen: overview, params: [] };
 }
 
-// Asks for the data of a screen, and for what the menu counts and most screens show. A new
-// connection must first load the queues, so that answer comes before the larger ones.
+// Loads a screen's data, plus the queues and problems that the menu and most screens use. Fetch the
+// queues ahead of the heavier queries, because a new database connection has to load them first.
 async function load(screen, params) {
 	const opened = screen === queue ? { queue: params[0] } : {};
 	const queues = await fetchRows('queues', opened);
 	setServerTime(queues.rows[0]?.clock);
-	// A screen can need a right on the queues that it shows: on the chosen one, or else on all.
-	const filters = parseQuery(params[0] || params[1]); // the schedule list begins with an empty name
+	// Check the screen's requiredAccess against the selected queue, or all queues if none is
+	// selected.
+	const filters = parseQuery(params[0] || params[1]); // params[0] is empty for the schedule list
 	const chosen = queues.rows.find((q) => q.queue === filters.queue);
 	const shown = chosen ? [chosen] : queues.rows;
 	const hidden = shown.filter((q) => screen.requiredAccess && !q[screen.requiredAccess]);
@@ -75,7 +76,7 @@ async function load(screen, params) {
 		fetchRows('problems', opened),
 		forbidden ? {} : screen.load(...params),
 	]);
-	// In a test database, the clock of jobq can be ahead.
+	// Prefer jobq's clock, which may have been advanced in a test database.
 	return {
 		...loaded,
 		at: queues.rows[0]?.clock ?? queues.at,
@@ -108,7 +109,7 @@ function drawMenu(name) {
 	);
 }
 
-// Draws the screen with the last data, unless those are of another address.
+// Redraws the screen from the latest data, unless the user has since navigated elsewhere.
 function draw() {
 	const { screen, params } = currentRoute();
 	if (screenData?.address !== location.hash) return;
@@ -124,7 +125,7 @@ function draw() {
 	}
 }
 
-// In the same place, only what is different changes.
+// Renders the main content. If the user is still on the same page, the DOM is patched in place.
 function renderScreen(...content) {
 	const { name, screen, params } = currentRoute();
 	const place = screen.place ? `${name}/${screen.place(...params)}` : location.hash;
@@ -143,14 +144,14 @@ function renderScreen(...content) {
 		const focused = byId('main').contains(document.activeElement);
 		byId('main').replaceWith(fresh);
 		scrollTo(0, 0);
-		// The next Tab goes to its first link or button.
+		// Restore focus, so that Tab moves to the new screen's first link or button.
 		if (focused) fresh.focus({ preventScroll: true });
 		recentQueryTimes = [];
 	}
 	drawCharts();
 }
 
-// Shows that the numbers are old, and why.
+// Shows an error and marks the displayed data as stale. Pass null to hide the banner.
 function showErrorBanner(error) {
 	const banner = byId('trouble');
 	banner.hidden = !error;
@@ -176,9 +177,10 @@ function showSignIn(message) {
 	}
 }
 
-// Looking shall cost the database 1 % of a core at most. So the next question comes after 200 times
-// as long as it has worked for this one. A new connection, or a busy database, takes longer for the
-// same work. So the shortest of the last times counts, and the first three do not.
+// Returns the delay before the next refresh, in milliseconds. To keep the database load under 1% of
+// a core, we wait 200 times as long as the queries took. A cold connection or a busy server
+// inflates that time, so use the fastest of the last four refreshes, and wait one second until we
+// have four.
 function nextRefreshDelay() {
 	recentQueryTimes.push(resetDatabaseTime());
 	if (recentQueryTimes.length < 4) return 1000;
@@ -186,7 +188,7 @@ function nextRefreshDelay() {
 	return Math.max(1000, 200 * Math.min(...recentQueryTimes));
 }
 
-// Asks for the data of the screen and draws it.
+// Reloads and redraws the current screen, then schedules the next refresh.
 async function refresh() {
 	const refreshId = ++latestRefreshId;
 	clearTimeout(refreshTimer);
@@ -241,7 +243,7 @@ async function refresh() {
 					},
 		);
 	}
-	// What an outage has cost does not count for long: the dashboard is back soon after it.
+	// Cap the delay after an error, so that slow queries during an outage don't hold up recovery.
 	if (!screen.once)
 		refreshTimer = setTimeout(
 			refresh,
@@ -281,7 +283,8 @@ byId('sign-out').addEventListener('click', async () => {
 	location.reload();
 });
 
-// What buttons, boxes and forms of the screens do. A function only changes what is shown.
+// Delegated event handlers for all screens. A button's onAction is either a function, which only
+// updates the view, or an action object for handleAction().
 document.addEventListener('click', (event) => {
 	const action = event.target.closest?.('button')?.onAction;
 	if (!byId('account').contains(event.target)) byId('account').open = false;
@@ -326,19 +329,19 @@ byId('zone').addEventListener('change', (event) => {
 	refresh();
 });
 addEventListener('hashchange', () => {
-	// A question belongs to the screen that has asked it.
+	// Dismiss any dialog left open by the previous screen.
 	byId('question').close();
 	if (!mounted && location.hash.startsWith(SIGN_IN_LINK_PREFIX)) start();
 	else refresh();
 });
 document.addEventListener('visibilitychange', refresh);
 
-// Signs in by the link if the address has one, or else resumes the session of the cookie.
+// Signs in if the URL is a sign-in link, and otherwise tries to resume an existing session.
 async function start() {
 	let message = '';
 	if (location.hash.startsWith(SIGN_IN_LINK_PREFIX)) {
 		const secret = location.hash.slice(SIGN_IN_LINK_PREFIX.length);
-		history.replaceState(null, '', '#overview'); // it does not stay in the history
+		history.replaceState(null, '', '#overview'); // keep the secret out of the browser history
 		if (secret) {
 			await signInByLink(secret).catch((error) => {
 				message = [error.message, error.hint].join(' ');
@@ -350,7 +353,7 @@ async function start() {
 	resumeSession().then(showDashboard, () => showSignIn(message));
 }
 
-// Keeps trying while the application or its database is unavailable.
+// Starts a mounted dashboard, retrying while the application or its database is unavailable.
 function startMounted() {
 	resumeSession().then(showDashboard, (error) => {
 		byId('main').replaceChildren(h('h1', null, 'The dashboard is unavailable'));

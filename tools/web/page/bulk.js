@@ -25,8 +25,9 @@ const byId = (id) => document.getElementById(id);
 // IDs are decimal strings, and can be too large for a number.
 const oldestFirst = (a, b) => a.id.length - b.id.length || (a.id < b.id ? -1 : 1);
 
-// Removing a job can release the jobs that wait for it, which could then start before their own
-// batch arrives. They are pending or suspended, or later in its FIFO group.
+// Cancelling or deleting a job can unblock others, which might start before we reach their batch.
+// To avoid that, process pending and suspended jobs first, and go newest first because of FIFO
+// groups.
 const isBlocked = (job) => ['pending', 'suspended'].includes(job.state);
 const dependentsFirst = (a, b) => isBlocked(b) - isBlocked(a) || oldestFirst(b, a);
 
@@ -151,8 +152,8 @@ async function sendBatch(operation, values) {
 	}
 }
 
-// Sends the batches until the user stops or one fails, and reports the outcome. After a lock
-// conflict, the batches shrink until the locked job is alone and can be skipped.
+// Sends batches until done, stopped by the user or interrupted by an error, and reports the result.
+// After a lock conflict, the batch size shrinks to isolate the locked job, which is then skipped.
 async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
 	const states = applicableStates(operation, selection);
 	let size = BATCH_SIZE;
@@ -192,7 +193,8 @@ async function applyInBatches(operation, selection, { ids, skips }, isOpen) {
 	showToast(outcome.filter(Boolean).join(' '), failure);
 }
 
-// Returns true if jobs may have changed.
+// Collects the matching jobs, asks for confirmation and applies the operation. Returns true if any
+// jobs may have changed.
 async function perform(operation, selection) {
 	const { verb, style } = operation;
 	const prompt = `${verb} all matching jobs`;
@@ -210,12 +212,13 @@ async function perform(operation, selection) {
 	}
 }
 
-// Makes the button for an operation: retry, cancel or delete. A selection has:
-//	queues		the names of the queues that it covers
-//	state		the state that its jobs must still be in, by default "all"
-//	description	its filters, in words
-//	pages		a function that returns an async iterator over arrays of jobs. Each job has an id,
-//			a queue, a state, a retryable flag, and optionally a failed_differently flag
+// Returns the button for a bulk operation (retry, cancel or delete). A selection's properties are:
+//
+// - queues: the names of the queues it covers
+// - state: the state that the jobs must still be in (default: "all")
+// - description: a human-readable summary of the filters
+// - pages: a function that returns an async iterator over arrays of jobs. Each job has an id, a
+//   queue, a state, a retryable flag, and optionally a failed_differently flag
 export function bulkButton(name, selection, label = `${OPERATIONS[name].verb} all`) {
 	const operation = OPERATIONS[name];
 	const queue = selection.queues.find((one) => hasPrivilege(one, 'manage'));

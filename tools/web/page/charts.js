@@ -1,5 +1,5 @@
-// Charts with axes, which uPlot draws on a canvas. A screen makes a panel that describes its chart,
-// and drawCharts() then brings the canvases up to date.
+// Time series charts, drawn with uPlot. Screens call chartPanel() to create a placeholder element,
+// and drawCharts() then creates or updates its canvas.
 
 import uPlot from './uPlot.esm.js';
 import { screenUrl } from './urls.js';
@@ -7,17 +7,17 @@ import { escapeInvisible, h } from './dom.js';
 import { formatMinute, formatTime, timeElement, timeOfDay, timeRange, zone } from './format.js';
 import { code, panel } from './components.js';
 
-const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // as in style.css
+const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // keep in sync with style.css
 const DURATION_TICKS = [0.0001, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 36000, 86400, 864000];
 const TIME_TICK_SECONDS = [60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
 const MAX_LISTED_DEPLOYS = 8;
-const LABEL_LENGTH = 14; // characters of a version on the canvas
+const LABEL_LENGTH = 14; // maximum characters in a deploy label
 const LABEL_HEIGHT = 14; // pixels
-const plotsByElement = new Map(); // for each element, its plot and what it shows
+const plotsByElement = new Map(); // each chart element's uPlot instance and render key
 
 const latestValue = (series) => series.values.findLast((value) => value !== null) ?? null;
 
-// The period that a step covers. Except in a summary, the last step is still in progress.
+// Formats a bucket's time range. Except in summary charts, the last bucket is still in progress.
 function periodLabel({ times, summary }, step) {
 	const start = times[step] * 1000;
 	const length = (times[1] - times[0]) * 1000;
@@ -64,17 +64,18 @@ function deployList(deploys = []) {
 	);
 }
 
-// Makes the panel of a chart. The chart has:
-//	times	the start of each step, in seconds
-//	series	each with a label, values, a tone, a shape (line, bars or area), and a style
-//		(dashed, or an opacity). Bars and areas are stacked
-//	format	makes text of a value, and "tick" of a value of the axis
-//	log	whether the values are durations on a logarithmic scale
-//	band	whether the space between the two series is filled
-//	mark	a time that gets a line, and its text
-//	deploys	each with a version and the time "at" which it was first seen, oldest first
-//	filters	the Failures screen's other filters, for when the user selects a period
-//	summary	whether the legend shows each series' "total", a text, instead of its latest value
+// Returns a panel containing a chart. The chart's properties are:
+//
+// - times: each bucket's start time, in epoch seconds
+// - series: each with a label, values, a tone, a shape (line, bars or area) and a style (dashed, or
+//   an OPACITY key). Bars and areas are stacked
+// - format, tick: formatters for values and for y-axis labels
+// - log: whether the values are durations on a logarithmic scale
+// - band: whether to shade the area between the two series
+// - mark: a vertical marker, with a time and text
+// - deploys: each with a version and when it was first seen (`at`), oldest first
+// - filters: extra filters for the Failures screen, which opens when the user selects a period
+// - summary: whether the legend shows each series' `total` string instead of its latest value
 export function chartPanel(heading, about, chart) {
 	const highest = (s) => Math.max(0, ...s.values);
 	const label = chart.series.map((s) =>
@@ -84,7 +85,7 @@ export function chartPanel(heading, about, chart) {
 	);
 	if (chart.mark?.time >= chart.times[0])
 		label.push(`${formatMinute(chart.mark.time * 1000)}: ${chart.mark.text}`);
-	// The legend has the latest values, and says so if they are not from the current step.
+	// The legend shows the latest values, along with their period if it isn't the current bucket.
 	const last = chart.times.findLastIndex((_, i) =>
 		chart.series.some((s) => s.values[i] !== null),
 	);
@@ -105,7 +106,7 @@ export function chartPanel(heading, about, chart) {
 	);
 }
 
-// A canvas cannot use the style sheet, so this reads its colours.
+// Resolves a CSS color variable to a hex color, since a canvas can't use CSS variables.
 function cssColor(token, opacity = 1) {
 	const hex = getComputedStyle(document.body).getPropertyValue(`--${token}`).trim();
 	const full = hex.length === 4 ? hex.replace(/\w/g, '$&$&') : hex;
@@ -120,8 +121,8 @@ function cssColor(token, opacity = 1) {
 
 const fillColor = (tone, opacity) => cssColor(`${tone}-fill`, opacity) || cssColor(tone, opacity);
 
-// uPlot does not stack. So each bar or area gets the sum up to it, and a band cuts it off at the
-// one below. Returns the options and the data of the series, the lines last.
+// Builds uPlot's data, bands and series options, with lines last. uPlot has no built-in stacking,
+// so we plot bars and areas as cumulative sums and use bands to clip each to the series below.
 function stackSeries({ series, log, band }) {
 	const stack = series.filter((s) => s.shape !== 'line');
 	const lines = series.filter((s) => s.shape === 'line');
@@ -133,7 +134,7 @@ function stackSeries({ series, log, band }) {
 		),
 	);
 	const bands = stack.slice(1).map((_, i) => ({ series: [i + 2, i + 1] }));
-	// A value between two gaps has no line to either side.
+	// A value with a gap on both sides has no line segment, so it must be drawn as a point.
 	const isolatedPoints = (u, i) =>
 		u.data[i].flatMap((value, t, all) =>
 			value !== null && (all[t - 1] ?? null) === null && (all[t + 1] ?? null) === null
@@ -174,7 +175,7 @@ function stackSeries({ series, log, band }) {
 	};
 }
 
-// The values that the vertical axis shows, from its lower end to its upper one.
+// Returns the y-axis tick values in ascending order.
 function yAxisTicks(values, log) {
 	const highest = Math.max(0, ...values);
 	if (log) {
@@ -187,7 +188,7 @@ function yAxisTicks(values, log) {
 			first,
 			last < 0 ? undefined : Math.max(last + 1, first + 3),
 		);
-		// 10 h and 1 day would be too close to each other.
+		// On a crowded axis, drop the 10-hour tick, which is too close to the 1-day tick.
 		return all.length > 7 || last < 0
 			? [...all.filter((d) => d !== 36000), ...(last < 0 ? [highest] : [])]
 			: all;
@@ -202,7 +203,7 @@ function yAxisTicks(values, log) {
 	return Array.from({ length: Math.ceil((highest || 4) / step) + 1 }, (_, i) => i * step);
 }
 
-// The vertical lines of a chart, in the order in which their labels get space.
+// Returns the chart's vertical markers, in the order that their labels should be placed.
 function chartMarkers({ mark, deploys = [] }) {
 	const marks = deploys.toReversed().map(({ version, at }) => ({
 		time: new Date(at) / 1000,
@@ -213,8 +214,8 @@ function chartMarkers({ mark, deploys = [] }) {
 	return mark ? [...marks, { ...mark, tone: 'quiet', dash: [2, 3], raised: true }] : marks;
 }
 
-// Returns each label's text, left edge, and whether it is raised above the others. Deploys whose
-// labels would overlap share one, so that a rollback does not hide the version that it replaced.
+// Lays out the marker labels, returning each one's text, left edge and whether it is raised.
+// Overlapping deploy labels are merged, so that a rollback doesn't hide the version it replaced.
 function placeLabels(ctx, marks) {
 	const gap = 6 * uPlot.pxRatio;
 	const place = (x, texts) => {
@@ -260,7 +261,7 @@ function drawMarks(u, marks, font) {
 	ctx.restore();
 }
 
-// Shows the values of the step under the pointer, on the side on which they do not cover it.
+// Shows a tooltip for the hovered bucket, offset to one side so that the bucket stays visible.
 function showTooltip(u, tip, chart) {
 	const step = u.cursor.idx;
 	tip.hidden = step === null;
@@ -273,7 +274,7 @@ function showTooltip(u, tip, chart) {
 	tip.style.left = `${u.cursor.left + (onLeft ? -tip.offsetWidth - 10 : 10)}px`;
 }
 
-// Opens the Failures screen for the steps between two positions, which are in pixels.
+// Opens the Failures screen for the period between two x positions, given in pixels.
 function openPeriod(u, { times, filters }, left, right) {
 	const since = times[u.posToIdx(left)];
 	const until = times[u.posToIdx(right)] + times[1] - times[0];
@@ -334,7 +335,8 @@ function createPlot(element, chart) {
 				],
 			},
 		},
-		// Values sit in the middle of their steps, so that a bar spans the time that it covers.
+		// Plot each value at its bucket's midpoint, so that bars line up with the period they
+		// cover.
 		[times.map((time) => time + half), ...data],
 		element,
 	);
@@ -344,7 +346,7 @@ function createPlot(element, chart) {
 	return u;
 }
 
-// On an axis of days, midnight shows the day that begins.
+// Formats an x-axis label. If `days` is set, midnight is labeled with the date.
 function axisTime(time, days) {
 	const text = timeOfDay(time).slice(0, 5);
 	return days && text === '00:00'
@@ -356,7 +358,7 @@ function axisTime(time, days) {
 		: text;
 }
 
-// Draws the charts that are new, or whose data, size or colours have changed.
+// Draws new charts, and redraws any whose data, size or colors have changed.
 export function drawCharts() {
 	const elements = [...document.querySelectorAll('.chart')];
 	const renderKey = (element) =>

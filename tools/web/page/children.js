@@ -1,6 +1,6 @@
-// The children of a job, or the members of its batch. The statement "children" has a row for each
-// of their names, states and queues. It looks up only some of them: the others have no queue, and
-// the state "waiting" if they have not ended.
+// Summarizes a job's children or batch members. The "children" statement returns a row for each
+// combination of name, state and queue. It looks up only a sample of the children in detail. The
+// rest have no queue, and are reported as "waiting" if they haven't finished.
 
 import { actionButton } from './actions.js';
 import { queueUrl } from './urls.js';
@@ -12,7 +12,7 @@ import { buttonGroup, nameLabel, reasonRow, stateIcon } from './components.js';
 
 const UNFINISHED_STATES = ['active', ...WAITING, 'waiting'];
 const STATES = ['completed', ...UNFINISHED_STATES, 'cancelled', 'expired', 'deleted', 'dead'];
-export const MAX_CHILDREN = 10000; // that the statement reads
+export const MAX_CHILDREN = 10000; // the "children" statement reads at most this many
 
 const countInStates = (children, states) =>
 	sum(
@@ -25,12 +25,12 @@ export const countUnfinishedChildren = (children) => countInStates(children, UNF
 // Returns true if the job may have more children than were read.
 export const hasMoreChildren = (children) => sum(children, (c) => c.jobs) >= MAX_CHILDREN;
 
-// Says for how many children the job waits, with a button for the dead ones of each queue. Returns
-// null if it waits for none.
+// Returns a row explaining how many children the job is waiting for, with a button per queue to
+// retry dead children. Returns null if the job isn't waiting for any.
 export function childrenReason(job, children, reasons) {
 	const [live, dead] = [countUnfinishedChildren(children), countInStates(children, ['dead'])];
 	const hasReason = (kind) => reasons.some((r) => r.kind === kind);
-	// A job that has started continues when its children have ended in any way.
+	// Dead children only block a pending job. A suspended job resumes regardless of their outcome.
 	const blockedByDead = job.state === 'pending' && dead > 0 && !hasReason('after_dead');
 	if (!hasReason('dependency') || (live === 0 && !blockedByDead)) return null;
 	const queues = new Map();
@@ -72,7 +72,7 @@ export function childrenReason(job, children, reasons) {
 	);
 }
 
-// Even one job among thousands has a part of the bar that can be seen.
+// Returns a bar with a segment per state. A minimum width keeps even one job in thousands visible.
 function progressBar(counts, label) {
 	const all = sum(counts, ([, n]) => n);
 	const widths = counts.map(([, n]) => Math.max(n / all, 0.008));
@@ -96,7 +96,7 @@ export function childPanel(children) {
 	const all = sum(children, (c) => c.jobs);
 	const total = `${hasMoreChildren(children) ? 'the first ' : ''}${formatNumber(all)}`;
 	const done = `${formatNumber(countInStates(children, ['completed']))} of ${total}`;
-	// Unless all unfinished children were looked up, only their total is known.
+	// If the unfinished children were only sampled, show their total instead of counts by state.
 	const sampled = countInStates(children, ['waiting']) > 0;
 	const counts = STATES.filter(
 		(state) => !sampled || state === 'waiting' || !UNFINISHED_STATES.includes(state),

@@ -1,9 +1,9 @@
-// The parts that screens are made of: titles, panels, tables, badges and meters.
+// Shared UI components: headers, panels, tables, badges and meters.
 
 import { h } from './dom.js';
 import { capitalize, formatNumber, timeOfDay, zone } from './format.js';
 
-// The icon of a state or a severity has its colour. Other icons take that of their text.
+// State and severity icons have their own colors. Other icons inherit the text color.
 export function icon(name, tone = name) {
 	return h(
 		'svg',
@@ -16,11 +16,11 @@ const ICONS = { waiting: 'ready', deleted: 'cancelled', unknown: 'notice' };
 
 export const stateIcon = (state) => icon(ICONS[state] ?? state, state);
 
-// Something that needs attention. The tone is a state or a severity.
+// A highlighted label for a status that needs attention. `tone` is a job state or a severity.
 export const badge = (tone, text = capitalize(tone), symbol = ICONS[tone] ?? tone) =>
 	h('span', { class: `badge ${tone}` }, icon(symbol, tone), text);
 
-// Something that is as it should be.
+// A plain icon and label, for a status that needs no attention.
 export const stateLabel = (name, text = capitalize(name)) =>
 	h('span', { class: 'state' }, stateIcon(name), text);
 
@@ -30,23 +30,23 @@ export const colored = (tone, ...content) => h('span', { class: `toned ${tone}` 
 
 export const screenReaderOnly = (text) => h('span', { class: 'unseen' }, text);
 
-// A second line of a cell, for what phones have no room for in a column of its own.
+// An extra line in a table cell, shown only on phones in place of the hidden columns.
 export const mobileOnly = (...content) => h('div', { class: 'narrow' }, content);
 
 export const code = (text) => text && h('code', null, text);
 
 export const orDash = (content) => content || faint('–');
 
-// A number of jobs in a state.
+// A job count in its state's color, or a dash for zero.
 export const stateCount = (tone, n) => orDash(n > 0 && colored(tone, formatNumber(n)));
 
-// "7 / 10", with the slashes of a column below each other.
+// Renders a value and its limit as "7 / 10", with the slashes aligned across table rows.
 export const withLimit = (content, limit) => [
 	content,
 	h('span', { class: 'limit' }, limit ? `/ ${formatNumber(limit)}` : null),
 ];
 
-// A name that a user has chosen. A very long one is cut, and is whole under the pointer.
+// A user-defined name, optionally as a link. Long names are truncated, and shown in full on hover.
 export const nameLabel = (text, href, style = '') =>
 	text &&
 	h(
@@ -56,7 +56,7 @@ export const nameLabel = (text, href, style = '') =>
 	);
 
 // A job or schedule name, optionally as a link. Names such as myapp.billing.tasks.send_invoice
-// differ at the end, so a long one loses its start instead, or wraps on a phone.
+// differ at the end, so long names are truncated on the left. On phones, they wrap instead.
 export const jobName = (text, href, style = '') =>
 	text &&
 	h(
@@ -67,7 +67,7 @@ export const jobName = (text, href, style = '') =>
 
 export const jobLink = (id) => h('a', { class: 'mono link', href: `#job/${id}` }, id);
 
-// The first line of a screen: its heading, what follows it, and the controls on the right.
+// A screen's header: title and subtitle on the left, update time and controls on the right.
 export function pageHeader(at, heading, about, ...controls) {
 	return h(
 		'div',
@@ -89,7 +89,7 @@ export const joinWithDots = (...parts) => parts.filter(Boolean).join(' · ');
 
 export const buttonGroup = (...buttons) => h('div', { class: 'actions' }, buttons);
 
-// A panel with a heading. "about" is a remark beside it, and "aside" stands on the right.
+// A panel with a heading. `about` is its subtitle, and `aside` goes at the right of the header.
 export function panel({ heading, about, aside }, ...content) {
 	return h(
 		'section',
@@ -99,7 +99,7 @@ export function panel({ heading, about, aside }, ...content) {
 	);
 }
 
-// What a panel shows instead of an empty list.
+// A placeholder for a panel with nothing to list.
 export const emptyState = (symbol, text, ...hint) =>
 	h(
 		'div',
@@ -109,7 +109,7 @@ export const emptyState = (symbol, text, ...hint) =>
 		hint.some(Boolean) && h('p', null, hint),
 	);
 
-// A sentence about why something waits, with the buttons that change it.
+// A row that explains why something is waiting, with buttons to resolve it.
 export function reasonRow(symbol, first, rest, buttons) {
 	return h(
 		'div',
@@ -120,7 +120,7 @@ export function reasonRow(symbol, first, rest, buttons) {
 	);
 }
 
-// A figure with its scale, and a meter or a remark below it.
+// A tile showing one metric and its unit or limit, with an optional meter or caption below.
 export function tile(heading, figure, scale, ...below) {
 	return h(
 		'div',
@@ -131,9 +131,9 @@ export function tile(heading, figure, scale, ...below) {
 	);
 }
 
-// A table. A column has a head, a function that makes the cell of a row, and a class. "main" marks
-// the column that names the row, and "hide" a head that is only for screen readers. A column that
-// is false is left out.
+// A data table. Each column has a `head`, a `cell(row)` function and an optional `class`. Set
+// `main` on the row header column, and `hide` to expose a heading only to screen readers. Falsy
+// columns are skipped.
 export function table(label, columns, rows, key) {
 	const shown = columns.filter(Boolean);
 	return h(
@@ -178,7 +178,7 @@ export function table(label, columns, rows, key) {
 	);
 }
 
-// The last column of a table, with the buttons of each row.
+// A trailing table column for each row's action buttons.
 export const actionColumn = (buttons, style = '') => ({
 	head: 'Actions',
 	hide: true,
@@ -196,7 +196,7 @@ export const field = (label, attributes) =>
 const MAX_SEGMENTS = 24;
 const MAX_SLOTS = 16;
 
-// A bar that is filled to a part between 0 and 1.
+// A horizontal meter. `part` is the fraction to fill, from 0 to 1.
 export function meter(tone, part, size = '') {
 	return h(
 		'svg',
@@ -206,7 +206,7 @@ export function meter(tone, part, size = '') {
 	);
 }
 
-// A bar with a segment for each of a few things. Those that are not used have the tone "rest".
+// A meter with `total` segments, of which `used` are filled. `rest` is the unused segments' tone.
 export function segmentedMeter(tone, used, total, rest = 'free') {
 	if (total > MAX_SEGMENTS) return meter(tone, used / total);
 	const step = 101 / total;
@@ -225,7 +225,7 @@ export function segmentedMeter(tone, used, total, rest = 'free') {
 	);
 }
 
-// The same for a cell of a table.
+// Like segmentedMeter(), but compact enough for a table cell.
 export function slotMeter(tone, used, total) {
 	if (total > MAX_SLOTS) return meter(tone, used / total, 'short');
 	return h(
@@ -237,8 +237,8 @@ export function slotMeter(tone, used, total) {
 	);
 }
 
-// A small curve without axes. Null is a gap. Screen readers get its first, last and highest value,
-// and so does the pointer.
+// A sparkline, with gaps for null values. Its tooltip and accessible name give the first, last and
+// highest values.
 export function sparkline(label, tone, values, format = formatNumber) {
 	const known = values.filter((value) => value !== null);
 	if (known.length === 0) return null;

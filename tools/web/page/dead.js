@@ -1,4 +1,4 @@
-// The dead jobs of all queues, by kind of error, so that the same trouble is one row.
+// The Dead jobs screen. Jobs are grouped by queue and error kind, so each cause appears once.
 
 import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
@@ -19,10 +19,10 @@ import {
 	table,
 } from './components.js';
 
-const COUNT_LIMIT = 1000; // the server counts no further
+const COUNT_LIMIT = 1000; // the server caps counts at this value
 
-// The jobs can die again meanwhile. So no more of them are retried than have died in the queue so
-// far.
+// Retried jobs can fail again while we're still sending batches. To avoid looping forever, cap the
+// total at the current number of dead jobs.
 function retryButton(e, queues) {
 	const all = e.jobs >= COUNT_LIMIT;
 	const retryable = e.jobs - e.outdated;

@@ -1,7 +1,7 @@
-// Makes elements, and changes them in place. Text of the database only becomes text nodes and
-// attributes, never HTML.
+// Helpers for building and patching the DOM. To prevent XSS, data is only ever inserted as text
+// nodes or attribute values, never as HTML.
 
-// Characters that one cannot see, or that turn the direction of the text, are shown by number.
+// Invisible and bidirectional control characters, which we display as <U+XXXX>.
 const INVISIBLE_CHARS =
 	// eslint-disable-next-line no-control-regex -- matching them is the point
 	/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
@@ -25,11 +25,11 @@ const SVG_TAGS = new Set([
 	'title',
 ]);
 
-// These are properties of an element, and not attributes. "onAction" is what happens when a button is
-// pressed or a box is marked, and "onSubmit" when a form is sent (app.js). "chart" is for charts.js.
+// Keys that h() sets as properties rather than attributes. app.js dispatches onAction for buttons
+// and checkboxes, and onSubmit for forms. charts.js reads `chart`.
 const PROPERTIES = ['onAction', 'onSubmit', 'chart'];
 
-// Makes an element.
+// Creates an element. Attributes and children that are null, undefined or false are skipped.
 export function h(tag, attributes, ...children) {
 	const element = SVG_TAGS.has(tag)
 		? document.createElementNS('http://www.w3.org/2000/svg', tag)
@@ -46,7 +46,7 @@ export function h(tag, attributes, ...children) {
 	return element;
 }
 
-// Returns true if the user points at these rows, has the focus there, or has selected text.
+// Returns true if the rows are hovered, or contain the focus or a text selection.
 function isUserInteracting(rows) {
 	const selection = getSelection();
 	return (
@@ -56,9 +56,9 @@ function isUserInteracting(rows) {
 	);
 }
 
-// Changes the children of an element to those of a new one. Those with the same data-key are the
-// same row, table or button. No row moves while the table is in use: new rows come last, and old
-// ones stay, struck out.
+// Patches the children of `from` to match those of `to`, pairing them by data-key. Rows never move
+// while the user is interacting with a table: new rows are appended, and removed rows stay in
+// place, struck through.
 function morphChildren(from, to) {
 	const byKey = new Map(
 		[...from.children].filter((c) => c.dataset.key).map((c) => [c.dataset.key, c]),
@@ -93,8 +93,8 @@ function morphChildren(from, to) {
 			continue;
 		}
 		byKey.delete(key);
-		// An element that moves loses the focus. So what stands before it goes, unless it is
-		// needed.
+		// Moving an element makes it lose focus, so first remove any obsolete nodes ahead of it,
+		// which often makes the move unnecessary.
 		while (cursor !== old && !wanted.has(cursor.dataset?.key)) drop();
 		if (old === cursor) cursor = cursor.nextSibling;
 		else from.insertBefore(old, cursor);
@@ -104,8 +104,8 @@ function morphChildren(from, to) {
 	while (cursor) drop();
 }
 
-// Changes an element in place to what a new one looks like. Leaves alone the children of an element
-// with the same data-own, such as the fields that the user fills in.
+// Patches `from` in place to match `to`. If both have the same data-own value, the children are
+// left untouched, which preserves state such as a partly completed form.
 export function morph(from, to) {
 	const keepChildren = from.dataset.own && from.dataset.own === to.dataset.own;
 	for (const { name } of [...from.attributes]) {

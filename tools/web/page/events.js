@@ -1,4 +1,4 @@
-// What happens just now, the newest first.
+// The Events screen: a live feed of events, newest first.
 
 import { actionButton, viewButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl } from './urls.js';
@@ -22,7 +22,7 @@ import {
 const MAX_EVENTS = 500;
 const FAILURE_EVENTS = ['failed', 'dead', 'group_blocked'];
 
-// The icon and the tone of each event that is not named like a state.
+// The [icon, tone] for events that aren't named after a job state.
 const ICONS = {
 	waiting: ['ready'],
 	failed: ['failed', 'warning'],
@@ -35,7 +35,7 @@ const STATES = ['active', 'suspended', 'completed', 'dead', 'cancelled', 'expire
 
 let events = [];
 let lastPosition = null;
-let queue = null; // whose events these are. Null: those of all queues
+let queue = null; // the queue filter, or null for all queues
 let frozen = false;
 
 function eventLabel({ event }) {
@@ -60,7 +60,7 @@ function eventDetail(e) {
 const reportsFailures = (q) =>
 	q.events?.includes('all') || FAILURE_EVENTS.every((event) => q.events?.includes(event));
 
-// The queues that do not report failures. There can be many, so the buttons are folded up.
+// Lists the queues with failure events turned off. The list can be long, so it starts collapsed.
 function disabledEventsPanel(queues) {
 	const disabledQueues = queues.filter(
 		(q) => isActionAvailable('alter_queue', q.queue) && !reportsFailures(q),

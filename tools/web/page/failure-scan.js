@@ -1,12 +1,13 @@
-// Reads the failures in a period and adds them up.
+// Fetches and aggregates the failures in a time range.
 //
-// Each request examines a limited number of failures, divided among the queues, and returns a cursor
-// for each queue that has more. A job's failures always arrive together, so job counts can be added.
+// Each request examines a limited number of failures, divided among the queues, and returns a
+// cursor for each queue that has more. A job's failures are never split across pages, so it is safe
+// to sum the job counts.
 
 import { fetchRows } from './api.js';
 import { epochSeconds } from './format.js';
 
-const ROUND_TIME_LIMIT_MS = 2000; // milliseconds after which a round sends no further request
+const ROUND_TIME_LIMIT_MS = 2000; // scanRound() stops sending requests after this long
 const LATEST_JOBS = 20;
 const COUNT_COLUMNS = ['attempts', 'jobs', 'completed', 'unfinished', 'dead'];
 
@@ -14,7 +15,7 @@ const firstCursors = (queues) => Object.fromEntries(queues.map((queue) => [queue
 
 export const groupKey = (group) => JSON.stringify([group.queue, group.name, group.error_hash]);
 
-// Returns an empty scan. The filter has the arguments of the failures statement.
+// Returns an empty scan. `filter` holds the arguments for the "failures" statement.
 export const newScan = (queues, filter, startedAt) => ({
 	queues,
 	filter,
@@ -24,8 +25,8 @@ export const newScan = (queues, filter, startedAt) => ({
 	attempts: 0,
 	jobs: 0,
 	groups: new Map(),
-	truncated: false, // a response left out its rarest groups
-	approximate: false, // a page ended among unfinished jobs, so some may have finished unseen
+	truncated: false, // true if a response omitted its smallest groups
+	approximate: false, // true if we may have missed jobs that finished between pages
 	buckets: [],
 	latest: [],
 });

@@ -50,7 +50,7 @@ const BUCKET_SECONDS = [1, 5, 15, 60, 300, 900, 3600, 3 * 3600, 6 * 3600, 86400]
 const MAX_BUCKETS = 120;
 const MAX_GROUPS = 100;
 
-// The chart's series: what became of the jobs that failed.
+// The chart's series, one for each eventual outcome of a job that failed.
 const OUTCOMES = [
 	{ label: 'Dead', tone: 'dead', states: ['dead'] },
 	{ label: 'Unfinished', tone: 'warning', states: ['unfinished'] },
@@ -82,7 +82,7 @@ function buildFilter(values, now) {
 	};
 }
 
-// Formats a count according to how well it is known.
+// Formats a count as "N+" if it is a lower bound, or "about N" if it is approximate.
 function formatScanCount(scan, n) {
 	if (scan.cursors || (scan.truncated && scan.requests > 1)) return `${formatNumber(n)}+`;
 	return scan.approximate ? `about ${formatNumber(n)}` : formatNumber(n);
@@ -131,7 +131,7 @@ function presetSwitch(values) {
 	);
 }
 
-// A preset keeps following the clock unless the user has edited one of the times.
+// Applies the filter form. A preset range stays relative to now, unless the user edited a time.
 function submitFilters(form, values) {
 	const { since, until, ...rest } = Object.fromEntries(new FormData(form));
 	const edited = [form.elements.since, form.elements.until].some(
@@ -179,7 +179,7 @@ function filterPanel(values, filter, queues) {
 	);
 }
 
-// Warns if the period begins before what a retention setting guarantees.
+// Warns if the period extends further back than a queue's retention setting.
 function retentionNotice(scan, queues, setting, jobs) {
 	const age = Math.floor(epochSeconds(scan.startedAt) - scan.filter.since);
 	const affected = queues.filter((q) => scan.queues.includes(q.queue) && age > q[setting]);

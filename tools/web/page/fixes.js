@@ -1,5 +1,5 @@
-// The buttons for the calls that the server suggests to fix a problem. Their arguments stay JSON
-// text, in which the ids of jobs are not rounded.
+// Buttons for the fixes that the server suggests. Their arguments are passed through as JSON text,
+// because parsing them could round 64-bit job IDs.
 
 import { actionButton } from './actions.js';
 import { isPaused } from './api.js';
@@ -10,11 +10,11 @@ export const retriedMessage = (n) => `Requeued ${pluralize(n, 'job')}.`;
 
 export const enqueuedMessage = (id) => `Enqueued job ${id}.`;
 
-// The ids of the jobs that the arguments of a call name.
+// Extracts the job IDs, as strings, from a call's JSON arguments.
 export const parseJobIds = (values) =>
 	values.match(/"job_ids": \[([\d, ]*)\]/)?.[1].split(', ') ?? [];
 
-// What the questions say about the calls for jobs.
+// Explanations for the job actions' confirmation dialogs.
 export const CONFIRMATION_TEXT = {
 	cancel:
 		'A waiting job will never run. If a job is active, its worker is asked to stop it. ' +
@@ -29,7 +29,7 @@ export const CONFIRMATION_TEXT = {
 
 export const promotedMessage = (n) => `Promoted ${pluralize(n, 'job')} to run now.`;
 
-// The parts of an action that runs or resumes a schedule.
+// Shared action options and messages for running or resuming a schedule.
 export const runScheduleOptions = (name) => ({
 	prompt: `Run ${name} now?`,
 	about: 'This enqueues an extra job that can start immediately. The schedule is unchanged.',
@@ -53,14 +53,14 @@ export function skipButton(queue, group_key, style) {
 	});
 }
 
-// Shows a fix that has no button, because the dashboard only calls jobq's own functions.
+// Shows a fix as a command to run by hand. Only calls to jobq's own functions get buttons.
 export const fixCommand = ({ command, needs_decision }) =>
 	command && [
 		needs_decision ? ' If you are sure, run ' : ' To fix this, run ',
 		code(command.replace(/^-- (?!On shard)/, '')),
 	];
 
-// p has the columns of problems(), as far as they are known.
+// Returns the button that fixes a problem, if any. `p` is a possibly partial problems() row.
 export function fixButton(p, style) {
 	const { fix_function: call, queue, key, job_id, fix_arguments: values } = p;
 	const makeButton = (label, done, more) =>
@@ -71,7 +71,8 @@ export function fixButton(p, style) {
 			done,
 			p.needs_decision && { prompt: `${label}?`, about: renderMessage(p.message) },
 		);
-	// Only a person may choose the code that runs. Until then, a pause saves the jobs' attempts.
+	// A broken handler has to be fixed by hand. Offer to pause the queue in the meantime, so that
+	// jobs don't use up their attempts.
 	if (p.kind === 'unusable_handler' && !isPaused(queue))
 		return makeButton(
 			`Pause ${queue}`,
@@ -121,7 +122,7 @@ export function fixButton(p, style) {
 				`Job requeued. The rest of group ${key} will run after it.`,
 			);
 		case 'end_leases': {
-			// If the fix needs a decision, it may also take jobs that were not counted.
+			// With needs_decision, the fix may requeue more than p.jobs, so don't show a count.
 			const held = p.jobs && !p.needs_decision ? pluralize(p.jobs, 'job') : 'all jobs';
 			return makeButton(`Requeue ${held}`, retriedMessage, {
 				prompt: `Requeue ${held} held by ${key ?? 'unnamed workers'}?`,
@@ -179,8 +180,8 @@ export function fixButton(p, style) {
 				prompt: 'Close the batch?',
 				about: 'Once it is closed, only jobs already in the batch can add more.',
 			});
-		// It can take minutes, and if the original also runs the jobs, they run twice. So
-		// problems.js only names the function.
+		// adopt() gets no button: it can take minutes, and jobs would run twice if the original
+		// database is still running them. problems.js mentions the function instead.
 		case 'adopt':
 		default:
 			return null;

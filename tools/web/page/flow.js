@@ -1,4 +1,5 @@
-// What the queues have done lately: the charts, the rates, and which jobs have become slower.
+// Recent queue activity: charts, rates and slowdowns. A "flow" is a row from the "flow" statement,
+// which holds one queue's time series in one-minute or one-hour buckets.
 
 import { fetchCached } from './api.js';
 import { chartPanel } from './charts.js';
@@ -14,15 +15,16 @@ import {
 	timeRange,
 } from './format.js';
 
-const MIN_CHART_STEPS = 10; // that a chart shows, soon after the server has started
-const ROLLOUT_SECONDS = 900; // seconds in which one deploy may reach several queues
-let show48Hours = false; // whether the screens show 48 hours
+const MIN_CHART_STEPS = 10; // charts show at least this many buckets, even just after startup
+const ROLLOUT_SECONDS = 900; // how long a single deploy may take to reach all its queues
+let show48Hours = false; // the selected time range: 48 hours or 1 hour
 
 export const rangeName = () => (show48Hours ? 'the last 48 hours' : 'the last hour');
 
 export const rangeSeconds = () => (show48Hours ? 48 * 3600 : 3600);
 
-// The period that a flow covers. After a server restart, it is shorter than the chosen range.
+// Describes the period that a flow covers. After a server restart, this can be shorter than the
+// selected range.
 export const coveredPeriod = (f) =>
 	f.first_counted_at === f.began_at
 		? rangeName()
@@ -49,8 +51,9 @@ export function rangeSwitch() {
 	);
 }
 
-// Asks what the queues, or one of them, have done. Returns their flows by name: those of the last
-// minutes, for the rates, and those of the chosen range, for the charts.
+// Loads the time series for one queue or all queues. Returns two maps keyed by queue name:
+// `minutes` has per-minute data for computing rates, and `flows` covers the selected range for the
+// charts.
 export async function loadFlows(queue) {
 	const load = async (values) =>
 		new Map((await fetchCached('flow', values)).rows.map((f) => [f.queue, f]));
@@ -58,11 +61,11 @@ export async function loadFlows(queue) {
 	return { minutes, flows: show48Hours ? await load({ queue, hours: show48Hours }) : minutes };
 }
 
-// Asks for the statistics by job name, in the chosen range.
+// Loads statistics by job name for the selected range.
 export async function loadNameStats(queue) {
 	const period = rangeSeconds();
 	const { rows } = await fetchCached('job_stats', { queue, per: 'name', period });
-	// As in the charts, the trends leave out the time before the first job.
+	// Trim the empty buckets before the first job from the sparklines, much as the charts do.
 	const starts = rows.map((row) => row.run_trend.findIndex((n) => n !== null));
 	const first = Math.min(...starts.filter((i) => i >= 0));
 	return rows.map((row) => ({
@@ -72,7 +75,7 @@ export async function loadNameStats(queue) {
 	}));
 }
 
-// When a slowdown began, such as "since about 07:10" or "since 06:40–07:15".
+// Describes when a slowdown began, such as "since about 07:10" or "since 06:40–07:15".
 function slowerSince({ last_fast_at, first_slow_at }) {
 	const [from, to] = [epochSeconds(last_fast_at), epochSeconds(first_slow_at)];
 	return to - from <= 120
@@ -80,19 +83,20 @@ function slowerSince({ last_fast_at, first_slow_at }) {
 		: `since ${timeRange(last_fast_at, 60000 * Math.ceil(to / 60))}`;
 }
 
-// How many minutes of a step were counted. The server may have started during the step, and the
-// last step is still in progress.
+// Returns how many minutes of data a bucket holds. A bucket is partial if the server started during
+// it, or if it is still in progress.
 function minutesCounted(f, step) {
 	const start = epochSeconds(f.began_at) + step * f.step;
 	const end = start + f.step * (step === f.ready.length - 1 ? f.elapsed : 1);
 	return Math.max(0, end - Math.max(start, epochSeconds(f.first_counted_at))) / 60;
 }
 
-// Jobs per minute in each step. Less than a minute is not extrapolated.
+// Returns the jobs per minute for each bucket. We don't extrapolate from less than a minute of
+// data.
 export const rates = (f, name) =>
 	f[name].map((n, i) => (n === null ? null : n / Math.max(1, minutesCounted(f, i))));
 
-// The average since the start of the previous minute, from a flow in minutes.
+// Returns the average rate over the previous and current minutes. `f` must have one-minute buckets.
 export function perMinute(f, name) {
 	if (!f) return null;
 	const steps = [f.ready.length - 2, f.ready.length - 1];
@@ -100,17 +104,17 @@ export function perMinute(f, name) {
 	return sum(steps, (i) => f[name][i]) / Math.max(1, minutes);
 }
 
-// By how many jobs the backlog has lately grown in a minute. Null if this is not known.
+// Returns the backlog's recent growth in jobs per minute, or null if there isn't enough data.
 export function backlogGrowth(f) {
 	const before = f?.ready.at(-3) ?? null;
 	return before === null ? null : (f.ready.at(-1) - before) / (1 + f.elapsed);
 }
 
-// In how many seconds no job will wait, if the backlog shrinks as lately. Null if it does not.
+// Estimates the seconds until the backlog is cleared, or returns null if it isn't shrinking.
 export const secondsToDrain = (f, ready) =>
 	ready > 0 && backlogGrowth(f) < 0 ? (60 * ready) / -backlogGrowth(f) : null;
 
-// Leaves out most of the steps from before the start of the server.
+// Drops the buckets from before the server started, but keeps at least MIN_CHART_STEPS in total.
 export function trimBeforeStartup(f, values) {
 	return values.slice(
 		Math.min(
@@ -120,11 +124,11 @@ export function trimBeforeStartup(f, values) {
 	);
 }
 
-// The sum of some flows in each step.
+// Sums a series across several flows, bucket by bucket.
 const sumFlows = (flows, values) =>
 	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
 
-// The deploys of some flows, oldest first. A version that reaches several queues counts once.
+// Merges the flows' deploys, oldest first. A version rolled out to several queues is listed once.
 export function mergeDeploys(flows) {
 	const all = flows.flatMap((f) => f.deploys.map((deploy) => ({ ...deploy, queue: f.queue })));
 	const merged = [];
@@ -179,7 +183,7 @@ export function throughputChart(flows, mark) {
 	});
 }
 
-// The two queues with the longest backlogs have areas of their own.
+// Charts the two largest backlogs separately, and combines the remaining queues as "others".
 export function backlogChart(flows, mark) {
 	const sorted = flows.toSorted(
 		(a, b) =>
@@ -203,10 +207,10 @@ export function backlogChart(flows, mark) {
 	});
 }
 
-// The percentiles of one queue. The time is "wait" or "run".
+// Charts one queue's p50 and p95 latency. `time` is "wait" or "run".
 export function timeChart(heading, about, f, time) {
 	return flowChart(heading, about, [f], {
-		// The percentiles come from a histogram.
+		// The percentiles are estimated from a histogram.
 		format: (seconds) => formatDuration(seconds) && `about ${formatDuration(seconds)}`,
 		tick: formatDuration,
 		log: true,

@@ -1,4 +1,4 @@
-// How the dashboard writes numbers, times and JSON.
+// Formatting helpers for numbers, times and server messages.
 
 import { h } from './dom.js';
 
@@ -6,7 +6,7 @@ const isPresent = (value) => value !== null && value !== undefined;
 
 export const formatNumber = (n) => (isPresent(n) ? Number(n).toLocaleString('en-US') : '');
 
-// A count, or with "more" a lower bound such as "100+".
+// Formats a count. If `more` is set, it is shown as a lower bound such as "100+".
 export const formatCapped = (n, more) => formatNumber(n) + (more ? '+' : '');
 
 export const pluralize = (n, noun, more) =>
@@ -16,7 +16,7 @@ export const capitalize = (word) => word[0].toUpperCase() + word.slice(1);
 
 export const sum = (rows, value) => rows.reduce((total, row) => total + (value(row) ?? 0), 0);
 
-// A number with a decimal place only if it is small. Only zero becomes "0".
+// Rounds to one decimal place below 10, and to an integer otherwise. Tiny values show as "<0.1".
 export function formatRounded(n) {
 	if (!isPresent(n)) return '';
 	return n > 0 && n < 0.05 ? '<0.1' : formatNumber(n < 10 ? n.toFixed(1) : Math.round(n));
@@ -25,7 +25,7 @@ export function formatRounded(n) {
 export const formatPercent = (part) =>
 	`${part > 0.99 && part < 1 ? '>99' : formatRounded(100 * part)}%`;
 
-// A number with its accuracy, which is "exact", "about" or "at_least".
+// Formats a number according to its accuracy, which is "exact", "about" or "at_least".
 export function formatEstimate(n, accuracy) {
 	if (accuracy === 'about') return `about ${formatRounded(Number(n.toPrecision(2)))}`;
 	if (accuracy === 'exact') return formatRounded(n);
@@ -34,13 +34,13 @@ export function formatEstimate(n, accuracy) {
 		: 'none seen';
 }
 
-// A number in few characters, such as 400k.
+// Abbreviates large numbers, as in "400k".
 export const formatCompact = (n) =>
 	n < 10000
 		? formatNumber(n)
 		: n.toLocaleString('en-US', { notation: 'compact' }).replace('K', 'k');
 
-// Names in a sentence, such as "a, b and 3 more".
+// Joins names into a phrase such as "a, b and 3 more".
 export function formatList(names, limit = 2) {
 	const shown =
 		names.length > limit + 1
@@ -56,7 +56,7 @@ const UNITS = [
 	['s', 1],
 ];
 
-// An age in one unit, such as "3 h".
+// Formats an age using a single unit, such as "3 h".
 export function formatAge(seconds) {
 	if (!isPresent(seconds)) return '';
 	const [name, size] = UNITS.find(([, s]) => seconds >= 2 * s) ?? UNITS.at(-1);
@@ -65,7 +65,7 @@ export function formatAge(seconds) {
 
 export const formatAgo = (seconds) => (seconds < 1 ? 'just now' : `${formatAge(seconds)} ago`);
 
-// A measured time with two or three digits, such as "468 ms" or "8.3 min".
+// Formats a duration to two or three significant digits, such as "468 ms" or "8.3 min".
 export function formatDuration(seconds) {
 	if (!isPresent(seconds)) return '';
 	const [name, size] = UNITS.find(([, s]) => seconds >= s) ?? ['ms', 0.001];
@@ -73,7 +73,7 @@ export function formatDuration(seconds) {
 	return `${text} ${text === '1' && name === 'days' ? 'day' : name}`;
 }
 
-// The length of a part of a timeline, such as "1 min 12 s".
+// Formats an elapsed time using up to two units, such as "1 min 12 s".
 export function formatElapsed(seconds) {
 	const i = UNITS.findIndex(([, s]) => seconds >= s);
 	if (i < 1 || seconds < 60) return formatDuration(seconds);
@@ -82,7 +82,7 @@ export function formatElapsed(seconds) {
 	return `${Math.floor(seconds / size)} ${name} ${rest} ${minor}`;
 }
 
-// What follows the number of a rate, such as "/min" or " per 10 s".
+// Returns the unit suffix for a rate, such as "/min" or " per 10 s".
 export const rateSuffix = (seconds) =>
 	({ 1: '/s', 60: '/min', 3600: '/h', 86400: '/day' })[seconds] ??
 	` per ${formatDuration(seconds)}`;
@@ -107,23 +107,23 @@ export const timeOfDay = (time) => timeFormat.format(new Date(time));
 
 let serverTime = null;
 
-// Makes the server's clock, which also gives all ages, decide which day is today.
+// Records the server's time, so that "today" is based on the same clock as the displayed ages.
 export function setServerTime(time) {
 	serverTime = time;
 }
 
-// A time of the day, with the date if it is not today.
+// Formats a time of day, including the date unless it is today.
 export const formatTime = (time) =>
 	(formatDate(time) === formatDate(serverTime ?? Date.now()) ? '' : `${formatDate(time)} `) +
 	timeOfDay(time);
 
-// The same without the seconds.
+// Like formatTime(), but without seconds.
 export const formatMinute = (time) => formatTime(time).slice(0, -3);
 
 const endDatePrefix = (from, to) =>
 	formatDate(from) === formatDate(to) ? '' : `${formatDate(to)} `;
 
-// A period such as "03:00–03:40". The end has a date only if it is on another day.
+// Formats a range such as "03:00–03:40". The end date is shown only if it differs from the start.
 export const timeRange = (from, to) =>
 	`${formatMinute(from)}–${endDatePrefix(from, to)}${timeOfDay(to).slice(0, 5)}`;
 
@@ -131,24 +131,24 @@ export const timeRange = (from, to) =>
 export const describePeriod = (from, to) =>
 	`from ${formatTime(from)} to ${endDatePrefix(from, to)}${timeOfDay(to)}`;
 
-// A time with its date and time zone. The server can read it, too.
+// Formats a full timestamp with its time zone, in a form that PostgreSQL can also parse.
 export const formatTimestamp = (time) => `${formatDate(time)} ${timeOfDay(time)} ${zone}`;
 
 // Converts a time to and from the value of a datetime-local input, in the chosen time zone.
 export const toLocalInput = (time) => `${formatDate(time)}T${timeOfDay(time)}`;
 export const fromLocalInput = (value) => new Date(zone === 'UTC' ? `${value}Z` : value).toJSON();
 
-// A time that shows its date and zone under the pointer.
+// Returns a <time> element whose tooltip shows the full timestamp.
 export const timeElement = (time, text = time && formatTime(time)) =>
 	time && h('time', { datetime: time, title: formatTimestamp(time) }, text);
 
-// How long ago a time is by the clock of the server, which is "at".
+// Renders a time as "3 h ago" or "in 5 min", relative to `at`, the server's current time.
 export function relativeTime(time, at) {
 	const seconds = epochSeconds(at) - epochSeconds(time);
 	return timeElement(time, seconds > -1 ? formatAgo(seconds) : `in ${formatAge(-seconds)}`);
 }
 
-// A sentence of the server, with its times in the format of the dashboard, and links to jobs.
+// Renders a server message, reformatting its timestamps and turning job IDs into links.
 export function renderMessage(text) {
 	return text
 		.replace(

@@ -7,7 +7,7 @@ const EDGE_REDUCTION_THRESHOLD = 60;
 let dagre = null;
 let cached = {};
 
-// Loads the library, which most screens don't need. If that fails, layOut() returns null.
+// Loads dagre lazily, since most screens don't need it. If loading fails, layOut() returns null.
 export async function loadLayout() {
 	dagre ??= await import('./dagre.esm.js').catch(() => null);
 }
@@ -57,7 +57,8 @@ export function layOut(nodes, edges) {
 		top,
 		height: bottom - top,
 		boxes: new Map(nodes.map(({ key }) => [key, graph.node(key)])),
-		// dagre's points alternate between the columns and the gaps. Keep the inner columns.
+		// dagre's points alternate between node columns and the gaps between them. Keep only the
+		// points in intermediate columns.
 		edges: drawn.map((edge) => ({
 			...edge,
 			points: graph

@@ -1,4 +1,4 @@
-// A job's dependency graph. The server chooses the jobs to draw, and counts their other neighbors.
+// A job's dependency graph. The server picks the jobs to draw, and returns counts for the rest.
 
 import { escapeInvisible, h } from './dom.js';
 import { formatNumber, pluralize, sum } from './format.js';
@@ -42,7 +42,7 @@ function jobNode(job, current) {
 	return { key: job.id, height: NODE_SIZE.height, content };
 }
 
-// A node that stands for the neighbors of a job that are not drawn.
+// Returns a summary node for the neighbors that aren't drawn individually.
 function collapsedNode(key, counts, singular, plural) {
 	const states = COUNTED_STATES.filter((state) => counts[state]);
 	const total = sum(states, (state) => counts[state]);
@@ -79,7 +79,7 @@ function nodesAndEdges(jobs, current) {
 			edges.push({ from: key, to: id, member });
 		}
 		if (after) {
-			// The counts of a fan-in take precedence, because they include its failed jobs.
+			// If the set is also a fan-in, prefer the fan-in's counts, which include failed jobs.
 			const key = `set ${after.set}`;
 			if (!collapsed.has(key))
 				collapsed.set(key, collapsedNode(key, after, 'dependent', 'dependents'));
@@ -89,7 +89,8 @@ function nodesAndEdges(jobs, current) {
 	return { nodes: [...nodes, ...collapsed.values()], edges };
 }
 
-// An arrow curves only between columns, so it never crosses a node. In a cycle, it can point left.
+// Draws an edge. It curves only in the gaps between columns, so it never crosses a node. An edge
+// that closes a cycle can point left.
 function arrow({ from, to, points, member }, boxes) {
 	const [start, end] = [boxes.get(from), boxes.get(to)];
 	const direction = Math.sign(end.x - start.x);
@@ -110,7 +111,7 @@ function arrow({ from, to, points, member }, boxes) {
 	];
 }
 
-// Scrolls a new graph to the current job. Refreshes keep the element, and so its scroll position.
+// Centers a new graph on the current job. Refreshes reuse the element and keep its scroll position.
 function centerOnce({ x, y }, top) {
 	const view = document.querySelector('.graph');
 	if (!view || centered.has(view)) return;
@@ -118,7 +119,7 @@ function centerOnce({ x, y }, top) {
 	view.scrollTo(x - view.clientWidth / 2, y - top - view.clientHeight / 2);
 }
 
-// Takes the rows of the "graph" statement. Call loadLayout() first.
+// Renders the rows from the "graph" statement. The caller must await loadLayout() first.
 export function graphPanel(job, jobs) {
 	if (!hasGraph(jobs)) return null;
 	const heading = 'Dependency graph';

@@ -1,4 +1,4 @@
-// The groups: first the blocked and paused ones, then the busiest, then all that match a filter.
+// The Groups screen: blocked and paused groups, the busiest groups, and a filterable list.
 
 import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
@@ -33,19 +33,18 @@ import {
 import { problemList } from './problems.js';
 import { rateInputs } from './queue.js';
 
-const COUNT_LIMIT = 1000; // the server counts no further
-const MAX_ROWS = 200; // of the statement groups
-const MAX_BIGGEST_GROUPS = 20; // of the statement biggest_groups
+const COUNT_LIMIT = 1000; // the server caps counts at this value
+const MAX_ROWS = 200; // the LIMIT in the "groups" statement
+const MAX_BIGGEST_GROUPS = 20; // the LIMIT in the "biggest_groups" statement
 const MAX_BUSY_GROUPS = 6;
 const MAX_STUCK_GROUPS = 10;
-export const STATS_WINDOW_SECONDS = 300; // for the throughput of groups and workers
+export const STATS_WINDOW_SECONDS = 300; // averaging window for group and worker throughput
 
-// The problems that are blocked or paused groups.
 export const stuckGroupProblems = (problems) =>
 	problems.filter((p) => ['group_blocked', 'group_paused'].includes(p.kind));
 
-// The server leaves blocked and paused groups out of the age of the oldest ready job. Returns for
-// how many seconds such a group has held jobs of the queue, if that is longer. Otherwise null.
+// q.oldest ignores jobs in blocked and paused groups. If such a group has been holding up jobs for
+// longer than q.oldest, returns that time in seconds. Otherwise, returns null.
 export function secondsBlocked(q, { at, problems }) {
 	const seconds = stuckGroupProblems(problems)
 		.filter((p) => p.queue === q.queue && p.waiting > 0 && p.began_at)
@@ -54,10 +53,10 @@ export function secondsBlocked(q, { at, problems }) {
 	return longest > (q.oldest ?? -Infinity) ? longest : null;
 }
 
-// Returns true if the history of the queue is long enough to count its completed jobs.
+// Returns true if the queue retains completed jobs long enough to measure throughput.
 export const retainsStatsWindow = (q) => q.keep_completed >= STATS_WINDOW_SECONDS;
 
-// The column for rows with "completed" and its accuracy "completed_is".
+// A throughput column. Rows must have a `completed` count and its accuracy, `completed_is`.
 export const completedColumn = (style) => ({
 	head: h(
 		'span',
@@ -72,8 +71,7 @@ export const completedColumn = (style) => ({
 		),
 });
 
-// Asks for the groups of a queue that have the longest backlogs, or have lately completed most
-// jobs.
+// Loads a queue's busiest groups, ranked by backlog and then by recent throughput.
 export async function loadBusiestGroups(queue) {
 	const [biggest, { rows: recentStats }] = await Promise.all([
 		fetchCached('biggest_groups', { queue }),
@@ -82,7 +80,7 @@ export async function loadBusiestGroups(queue) {
 	const groups = new Map(biggest.rows.map((g) => [g.group_key, g]));
 	const moreGroups = groups.size === MAX_BIGGEST_GROUPS;
 	for (const { key, completed, completed_is } of recentStats.filter((g) => g.key)) {
-		// If the list is not whole, a group that it lacks may still have jobs.
+		// A group missing from `biggest` can be assumed empty only if that list wasn't truncated.
 		if (groups.has(key) || !moreGroups)
 			groups.set(key, {
 				group_key: key,
@@ -113,8 +111,8 @@ function slotUsage(g, limit) {
 	];
 }
 
-// The panel with the groups that loadBusiestGroups() has found. "about" says of which queue they are.
-// They are counted less often than the rest of the screen, so the panel says when.
+// Renders the result of loadBusiestGroups(). `about` optionally names the queue. The counts are
+// cached and can lag behind the rest of the screen, so the panel shows their age.
 export function busiestGroupsPanel(q, { groups, groupsAge }, about) {
 	const counted = `counted ${formatAgo(groupsAge)}`;
 	const all =
@@ -232,7 +230,7 @@ function groupButtons(g) {
 	];
 }
 
-// The last row of a queue says where its list continues.
+// Renders the pagination footer. Each queue's last row carries the cursor for its next page.
 function pagingFooter(rows, values) {
 	const { next } = rows.findLast((g) => g.next) ?? {};
 	if (values.queue)
@@ -313,8 +311,8 @@ export default {
 	async load(query) {
 		const values = parseQuery(query);
 		const { rows } = await fetchRows('groups', values);
-		// Without a choice, the busiest groups are those of the queue with the longest backlog in
-		// the list.
+		// If no queue is selected, show the busiest groups for the queue that contains the largest
+		// listed group.
 		const queue =
 			values.queue ??
 			rows.filter((g) => g.group_key).toSorted((a, b) => b.jobs - a.jobs)[0]?.queue;

@@ -1,4 +1,4 @@
-// One job: why it waits, its children, what it has done and when, and its data.
+// The job detail screen: why the job is waiting, and its children, timeline, data and log.
 
 import { actionButton, copyButton } from './actions.js';
 import { queueUrl } from './urls.js';
@@ -49,7 +49,7 @@ import {
 import { MASK } from './secrets.js';
 import { MAX_TIMELINE_ENTRIES, timelinePanel } from './timeline.js';
 
-// Other parts of the screen show what these reasons say.
+// Kinds of explain_job() rows that we hide because the screen shows that information elsewhere.
 const SHOWN_ELSEWHERE = [
 	'attempts',
 	'last_error',
@@ -68,9 +68,9 @@ const ENDPOINTS = {
 };
 const MAX_ERRORS = 3;
 const MAX_RESULTS = 20;
-let revealedJobId = null; // the job whose secrets are shown
+let revealedJobId = null; // the job whose secrets the user has revealed
 
-// A text of a job, with a button in place of each hidden value.
+// Replaces each masked value in `text` with a button that reveals the job's secrets.
 function withRevealButtons(text, job) {
 	if (revealedJobId === job.id) return text;
 	const onAction = () => {
@@ -80,13 +80,13 @@ function withRevealButtons(text, job) {
 	return text.split(MASK).map((part, i) => [i > 0 && show(), part]);
 }
 
-// The data of the screen with its secrets.
+// Returns a copy of the screen's data with the secrets unmasked.
 function unmasked(data) {
 	const rows = (key) => [key, data[key].map((row) => ({ ...row, ...row.unmasked }))];
 	return { ...data, ...Object.fromEntries(Object.keys(ENDPOINTS).map(rows)) };
 }
 
-// Marks a text that has reached the length at which its statement truncates it.
+// Returns an ellipsis if a value is at the query's length limit, and so was probably truncated.
 const ellipsis = (row, column, limit) => ([...row.unmasked[column]].length === limit ? '…' : '');
 
 const openNewJob = (id) => {
@@ -94,7 +94,7 @@ const openNewJob = (id) => {
 	return enqueuedMessage(id);
 };
 
-// The payload is text all the way, so the numbers in it stay as they are.
+// The payload is edited and sent as text, never parsed, so that large numbers aren't rounded.
 const payloadInput = (job) => ({
 	label: 'Payload',
 	hint: 'JSON',
@@ -104,7 +104,8 @@ const payloadInput = (job) => ({
 	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
 });
 
-// The buttons for the job itself. If it blocks its group, its reason has the one that retries it.
+// Returns the job's action buttons. If the job is blocking its group, its retry button comes from
+// explanationRows() instead.
 function jobButtons(job, { at, reasons, children }) {
 	const { id, queue, state: jobState } = job;
 	const action = { queue, values: { queue, job_ids: [id] } };
@@ -211,14 +212,15 @@ function jobButtons(job, { at, reasons, children }) {
 	);
 }
 
-// The first row has the state and all that no button changes. Each other reason has a row of its
-// own.
+// Renders the explain_job() output. The first row combines the job's state with the informational
+// messages, and each actionable message gets a row of its own.
 function explanationRows(job, { reasons, children }) {
 	const childSummary = childrenReason(job, children, reasons);
 	const targetsThisJob = (r) =>
 		['redrive', 'run_now'].includes(r.fix_function) &&
 		parseJobIds(r.fix_arguments).join() === job.id;
-	// The children's summary covers neither other dead dependencies nor uncounted children.
+	// Hide messages that the child summary already covers. It doesn't cover dead dependencies that
+	// aren't children, or dead children that weren't sampled.
 	const deadChildren = children.flatMap((c) => c.dead ?? []).map((child) => child.id);
 	const isSummarized = (r) =>
 		['dependency', 'stuck'].includes(r.kind) &&
@@ -308,7 +310,7 @@ function detailsPanel(job, { at, timeline }) {
 	);
 }
 
-// A column of JSON, with its names in another colour.
+// Shows one of the job's JSON columns, with syntax highlighting for object keys.
 function jsonPanel(heading, column, job) {
 	if (!job[column]) return null;
 	const shown = job[column].replace(/^ +/gm, (indent) => indent.slice(indent.length / 2));
@@ -327,7 +329,7 @@ function jsonPanel(heading, column, job) {
 	);
 }
 
-// The result of spawn() is a long list of ids.
+// Shortens long ID arrays, such as the result of spawn().
 const abbreviateIds = (text) => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?…?$/, '[$1, …]');
 
 function stepResults(job, timeline) {
@@ -362,7 +364,8 @@ function stepResults(job, timeline) {
 	);
 }
 
-// Attempts that have failed in the same way show their error once.
+// Returns a panel for each distinct error, newest first. Attempts with the same error share a
+// panel.
 function errorPanels(job, timeline) {
 	const errors = new Map();
 	for (const attempt of timeline.filter((part) => part.error).reverse())

@@ -1,4 +1,4 @@
-// The jobs of a queue by state, page by page, and what one can do with those that are selected.
+// A queue's paginated job list, with a tab for each state and actions for the selected jobs.
 
 import { actionButton } from './actions.js';
 import { queueUrl, screenUrl } from './urls.js';
@@ -35,12 +35,12 @@ import { describePayloadFilter, payloadFilter, syntaxHelp } from './query.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
-export const STARTABLE = ['delayed', 'pending']; // a suspended job would only repeat its wait
+export const STARTABLE = ['delayed', 'pending']; // a suspended job would just suspend again
 const BLOCKED_STATES = ['pending', 'suspended']; // waiting for other jobs or a signal
-const COUNT_LIMIT = 100; // the statement waits counts no further
+const COUNT_LIMIT = 100; // the "waits" statement stops counting just past this
 const selectedIds = new Set();
 
-// The last column for each state: its head, and the time that it shows.
+// The [heading, cell renderer] for the time column on each state's tab.
 const TIME_COLUMNS = {
 	all: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
 	ready: ['Enqueued', (job, at) => relativeTime(job.enqueued_at, at)],
@@ -64,7 +64,7 @@ const buildFilter = (queue, state, { name, group_key, error_kind, has }) => ({
 	...payloadFilter(has),
 });
 
-// Asks for a page of jobs, and for what those wait that are pending or suspended.
+// Loads a page of jobs. For pending and suspended jobs, also loads what they are waiting for.
 export async function loadJobs(queue, state, values) {
 	const { start_after } = values;
 	const { rows } = await fetchRows('list_jobs', {
@@ -96,7 +96,7 @@ function checkbox(label, ids) {
 	});
 }
 
-// The buttons for the selected jobs. Each one acts on those for which it makes sense.
+// Returns the buttons for the selected jobs. Each button acts only on jobs in an eligible state.
 function selectedButtons(queue, found) {
 	const makeButton = (method, states, verb, done, more) => {
 		const job_ids = found
@@ -151,7 +151,7 @@ function selectedButtons(queue, found) {
 	);
 }
 
-// The buttons for all jobs that match the filters, on any page.
+// Returns the bulk action buttons, which apply to matching jobs on all pages.
 function matchingButtons(queue, state, values) {
 	const conditions = [
 		`${state} jobs in ${queue}`,
@@ -190,7 +190,7 @@ function filterForm(queue, state, values) {
 	);
 }
 
-// The table of some jobs of a queue. Without a queue, they are of any, and cannot be selected.
+// Renders a table of jobs. If `queue` is omitted, the table has a Queue column and no checkboxes.
 export function jobTable(jobs, state, at, queue) {
 	const some = (key) => jobs.some((job) => job[key]);
 	const [head, time] = TIME_COLUMNS[state];
@@ -321,13 +321,13 @@ function footer(q, state, values, { at, jobs }) {
 	);
 }
 
-// The panel with the jobs of the queue q. "values" are its filters, and where the page begins.
+// Renders the job list for queue `q`. `values` holds the filters and the page cursor.
 export function jobList(q, state, values, data) {
 	const found = data.jobs.filter((job) => job.id);
 	for (const id of selectedIds) {
 		if (!found.some((job) => job.id === id)) selectedIds.delete(id);
 	}
-	// Another tab keeps the filters that all states have.
+	// Preserve the filters when switching tabs, except for those that are specific to one state.
 	const kept = { ...values, start_after: '', error_kind: '' };
 	const filtered = Object.keys(values).length > 0;
 	const emptyText =

@@ -1,4 +1,4 @@
-// The run times and failures by job name, of one queue or of all.
+// Run time and failure statistics by job name, for one queue or all queues.
 
 import { viewButton } from './actions.js';
 import { queueUrl } from './urls.js';
@@ -29,9 +29,9 @@ import {
 } from './components.js';
 
 const MAX_NAMES = 12;
-let showAll = false; // whether all names are shown
+let showAll = false; // true if the list is expanded beyond MAX_NAMES
 
-// Says which of these queues delete their jobs at their end. Returns false if none does.
+// Returns a notice naming the queues that don't retain completed jobs, or false if they all do.
 export function noHistoryNotice(queues) {
 	const names = queues.filter((q) => q.keep_completed === 0).map((q) => q.queue);
 	const keep = names.length === 1 ? 'keeps' : 'keep';
@@ -74,7 +74,8 @@ function nameTable(names, queues) {
 			? formatEstimate(n[column], 'about') + (partial(n, column) ? '+' : '')
 			: formatEstimate(n[column], isLowerBound(n, column) ? 'at_least' : 'exact');
 	const none = (n, column) => faint(isLowerBound(n, column) ? formatCount(n, column) : '–');
-	// A ratio of lower bounds would mean nothing.
+	// Omit the failure rate if either count is only a lower bound, as the ratio would be
+	// meaningless.
 	const failureRate = (n) =>
 		!isLowerBound(n, 'failed') &&
 		!isLowerBound(n, 'completed') &&
@@ -131,8 +132,8 @@ function nameTable(names, queues) {
 	);
 }
 
-// The panel with what loadNameStats() has found in these queues. Names that have become slower come
-// first, and then those with most run time.
+// Renders the result of loadNameStats(). Job names that have slowed down come first, followed by
+// the rest in order of total run time.
 export function namePanel(names, queues) {
 	const sorted = names.toSorted((a, b) => Boolean(b.slower) - Boolean(a.slower));
 	const shown = showAll ? sorted : sorted.slice(0, MAX_NAMES);

@@ -1,4 +1,4 @@
-// The first screen: what needs attention, what the queues have done lately, and each queue.
+// The Overview screen: current problems, recent activity and the queue list.
 
 import { noAccessPanel, viewButton } from './actions.js';
 import { queueUrl } from './urls.js';
@@ -52,10 +52,10 @@ import { mayBeTruncated, problemBadge, problemList, problemRow } from './problem
 import { pauseButton } from './queue.js';
 
 const MAX_PER_KIND = 3;
-let showAll = false; // whether all problems are shown
+let showAll = false; // true if the problem list is expanded
 
-// The problems that are shown at first: the worst, but few of one kind. On a phone, they take more
-// lines, and the queues come below.
+// Picks the problems for the collapsed list: the most severe, with at most MAX_PER_KIND of each
+// kind. Phones get fewer, because their taller rows would push the queues too far down.
 function topProblems(problems) {
 	const kinds = {};
 	const few = matchMedia('(max-width: 640px)').matches ? 4 : 8;
@@ -99,7 +99,7 @@ function problemsPanel(data) {
 	);
 }
 
-// The kinds of jobs that have become slower, those that take most time first.
+// Lists the job names that have slowed down, highest total run time first.
 function slowdownPanel({ names }) {
 	const slow = names.filter((n) => n.slower).slice(0, MAX_PER_KIND);
 	return (
@@ -138,7 +138,7 @@ const MARKER_LABELS = {
 	group_blocked: (p) => `${p.key ?? 'a group'} is blocked`,
 };
 
-// When the worst problem of some kinds began.
+// Returns a chart marker at the start of the most severe problem among `kinds`, if there is one.
 function problemMarker(problems, kinds) {
 	const p = problems.find(({ kind, began_at }) => began_at && kinds.includes(kind));
 	if (!p) return null;
@@ -148,8 +148,8 @@ function problemMarker(problems, kinds) {
 	};
 }
 
-// Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited
-// longest.
+// Percentiles can't be combined across queues, so the wait time chart shows only the queue with the
+// longest recent waits.
 function charts({ flows, problems }) {
 	const list = [...flows.values()];
 	const waited = (f, steps) => Math.max(0, ...f.wait_p95.slice(-steps));
@@ -233,7 +233,7 @@ function queueTable(data) {
 				cell: sparklineCell(
 					'Completed per minute',
 					'completed',
-					// The running step would look like a drop.
+					// Omit the current bucket, which is incomplete and would look like a drop.
 					(f) => [...rates(f, 'completed').slice(0, -1), null],
 					formatRounded,
 				),

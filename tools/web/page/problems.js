@@ -1,4 +1,4 @@
-// How a row of problems() is shown: its cause, its effect, and the button that fixes it.
+// Renders the rows from problems(), each with its cause, its impact and a button to fix it.
 
 import { queueUrl } from './urls.js';
 import { h } from './dom.js';
@@ -14,7 +14,7 @@ import {
 } from './format.js';
 import { badge, buttonGroup, code, joinWithDots } from './components.js';
 
-// For these kinds, began_at is when the oldest job became ready, and not when the cause appeared.
+// For these kinds, began_at is when the oldest job became ready, not when the problem started.
 const DATED_BY_OLDEST_JOB = [
 	'backlog',
 	'concurrency',
@@ -29,10 +29,9 @@ const DATED_BY_OLDEST_JOB = [
 	'unconfirmed_handler',
 ];
 
-// The server lists at least this many schedules, and this many groups, before it omits some.
+// The server reports at least this many schedule or group problems before truncating the list.
 const PROBLEM_LIMIT = 100;
 
-// Returns true if there may be more problems than these.
 export const mayBeTruncated = (problems) => problems.length >= PROBLEM_LIMIT;
 
 const jobCountText = (p) => pluralize(p.jobs, 'job', p.more_jobs);
@@ -40,11 +39,11 @@ const workerSubject = (p) => (p.key ? `Worker ${p.key}` : 'An unnamed worker');
 const errorSuffix = (p) =>
 	p.jobs === 1 ? '' : p.error_kind ? ' with similar errors' : ' with various errors';
 
-// A problem without a key sums up the groups that have no row of their own.
+// A problem without a key summarizes the groups that aren't listed individually.
 const groupSubject = (p) =>
 	p.key ? `Group ${p.key} in ${p.queue} is` : `More groups in ${p.queue} are`;
 
-// For each kind: the status of a queue that has such a problem, and the title of the problem.
+// Maps each problem kind to [queue status label, function that returns the problem's title].
 const PROBLEM_LABELS = {
 	lost_jobs: ['Jobs lost', (p) => `${p.queue} has lost ${jobCountText(p)}`],
 	damage: ['Damaged', () => 'The jobq tables are damaged'],
@@ -107,20 +106,20 @@ const PROBLEM_LABELS = {
 	bloated_index: ['Index bloated', (p) => `Index ${p.key} is bloated`],
 };
 
-// A problem has a summary if the role may not read its details.
+// `summary` is set only when the role isn't allowed to see the problem's details.
 export const problemTitle = (p) =>
 	p.summary ? `${p.queue}: ${p.summary}` : (PROBLEM_LABELS[p.kind]?.[1](p) ?? p.kind);
 
-// Summaries have no key, so only their position tells them apart.
+// Identifies a problem across refreshes. Summaries have no key, so fall back to their index.
 const problemKey = (p, i) => (p.summary ? i : p.kind === 'dead_jobs' ? p.error_kind : p.key);
 
-// The badge of a queue whose worst problem this is.
+// Returns a queue's status badge, given its most severe problem.
 export function problemBadge(p) {
 	const stalled = p.kind === 'silent_worker' && p.waiting > 0;
 	return badge(p.severity, stalled ? 'Stalled' : (PROBLEM_LABELS[p.kind]?.[0] ?? p.kind));
 }
 
-// What is known about the cause. "workers" are the rows of that view, if the screen has them.
+// Describes a problem's cause. `workers` holds the jobq.workers rows, if the screen loaded them.
 export function problemDetail(p, workers = []) {
 	if (p.summary) return `You need the read privilege on queue "${p.queue}" to see details.`;
 	const lastError = p.error && [' Last error: ', code(p.error)];
@@ -208,7 +207,6 @@ function problemAge(p, at) {
 	return [oldest ? `oldest job ${age}` : age, h('small', null, oldest && 'waiting ', since)];
 }
 
-// A row of the list. The columns are in the order of their names.
 export function problemRow({ key, severity, title, detail, effect, since, buttons }) {
 	return h(
 		'li',
@@ -221,7 +219,7 @@ export function problemRow({ key, severity, title, detail, effect, since, button
 	);
 }
 
-// The list of some problems. The button of the first one is the primary button of the screen.
+// Renders a list of problems. The first problem's fix is styled as the screen's primary button.
 export function problemList(problems, { at, workers, minutes }) {
 	return h(
 		'ol',

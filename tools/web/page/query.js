@@ -1,9 +1,10 @@
-// The syntax of payload searches: field:value terms, a JSON value to contain, or plain text.
+// Payload search syntax. A query is a list of field:value terms, a JSON containment pattern, or
+// plain text.
 
 import { h } from './dom.js';
 import { code } from './components.js';
 
-// A dotted path, a colon, and a word or quoted string. A URL or a time of day is not a term.
+// Matches a dotted path, a colon, and a word or quoted string, but not a URL or a time of day.
 const TERM = /(?!\d+:)([\p{L}\d_$][\p{L}\d_$.-]*): ?(?:"([^"]*)"|(?![/:])([^\s"]+))(?:\s+|$)/guy;
 
 function parseJson(text) {
@@ -14,8 +15,8 @@ function parseJson(text) {
 	}
 }
 
-// Returns the fields as an object, or null unless the whole text consists of terms with different
-// paths.
+// Parses field:value terms into an object. Returns null if the text contains anything else, or
+// repeats a path.
 function parseFields(text) {
 	const terms = [...text.matchAll(TERM)];
 	const fields = new Map(terms.map(([, path, quoted, word]) => [path, quoted ?? word]));
@@ -35,7 +36,7 @@ export function payloadFilter(typed = '') {
 	return fields ? { has_fields: fields } : { has_text: text };
 }
 
-// Says how a search was understood, such as "payload field customerId is 42".
+// Describes how a query was interpreted, such as "payload field customerId is 42".
 export function describePayloadFilter(typed) {
 	const { has, has_text, has_fields } = payloadFilter(typed);
 	if (has) return `payload contains ${has}`;

@@ -1,4 +1,4 @@
-// One queue: why its jobs wait, how much of its limits it uses, its times, and its jobs.
+// The queue detail screen: why jobs are waiting, limit usage, charts and the job list.
 
 import { actionButton, noAccessPanel } from './actions.js';
 import { parseQuery } from './urls.js';
@@ -48,7 +48,7 @@ import {
 } from './components.js';
 import { problemDetail, problemTitle } from './problems.js';
 
-// In a table, the button is only an icon, and asks for no reason.
+// Returns a Pause or Resume button. The icon-only variant, used in tables, skips the dialog.
 export function pauseButton({ queue, paused }, iconOnly) {
 	const action = { values: { queue }, queue, iconOnly, style: iconOnly && 'plain' };
 	if (paused) {
@@ -101,7 +101,7 @@ function enqueueButton({ queue }) {
 	});
 }
 
-// The fields for the rate limit of a queue or a group.
+// Dialog fields for editing a queue's or group's rate limit.
 export const rateInputs = ({ rate_limit, rate_interval }) => [
 	{
 		label: 'Jobs per interval',
@@ -148,7 +148,7 @@ function limitsButton(q) {
 	});
 }
 
-// Deletes all jobs in the state that is shown, but no more than the question says.
+// Returns a button that deletes all jobs in `state`, up to the number that the user confirmed.
 function purgeButton(q, state) {
 	const total = q[state];
 	const jobs = pluralize(total, `${state} job`);
@@ -170,8 +170,8 @@ function purgeButton(q, state) {
 	);
 }
 
-// Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
-// limit.
+// Explains why jobs are waiting, based on the queue's problems, the explain_queue() output, and any
+// groups that are at their concurrency limit.
 function whyJobsWait(q, { problems, reasons, groups, moreGroups, groupsAge, workers }) {
 	const queueProblems = problems.filter((p) => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
@@ -238,8 +238,8 @@ function concurrencyTile(q, workers) {
 		: tile('Concurrency', formatNumber(q.active), 'active', 'No limit');
 }
 
-// The server does not count what has started, so this shows the cost of the jobs that have
-// completed. A few minutes say nothing about a limit with a longer interval.
+// The server doesn't report job starts, so we estimate rate limit usage from the cost of recently
+// completed jobs. That only works if the limit's interval fits within the statistics window.
 function rateTile(q, recentStats) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers claim them');
@@ -299,7 +299,7 @@ function backlogTile(q, f, held) {
 export default {
 	title: 'Queue',
 	menu: 'overview',
-	// Another state or page of the same queue keeps the place on the screen.
+	// Preserve the scroll position when switching tabs or pages within the same queue.
 	place: (queue) => queue,
 	async load(queue, state, query) {
 		const reads = !lacksAccess(queue, 'reads');

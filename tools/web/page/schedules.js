@@ -1,5 +1,4 @@
-// The schedules: whether their jobs succeeded, and when they run next. Or the past runs of one of
-// them.
+// The Schedules screen: recent results and next run times, or a single schedule's run history.
 
 import { actionButton } from './actions.js';
 import { parseQuery, queueFilterForm, queueUrl, screenUrl } from './urls.js';
@@ -36,12 +35,12 @@ import {
 } from './components.js';
 import { problemList } from './problems.js';
 
-const PAGE_SIZE = 100; // the schedules statement returns one more row if there is another page
+const PAGE_SIZE = 100; // the "schedules" statement returns an extra row if there is a next page
 const MAX_PROBLEMS = 5;
-// The address is #schedules/NAME for one schedule, and #schedules//FILTERS for the list.
+// The URL is #schedules/NAME for a single schedule, and #schedules//FILTERS for the list.
 const LIST_PATH = 'schedules/';
 
-// For a time at which no job was enqueued: the tone and the words.
+// The [tone, label] for each outcome in which no job was enqueued.
 const OUTCOMES = {
 	failed: ['critical', 'Not enqueued'],
 	missed: ['warning', 'Missed'],
@@ -50,7 +49,7 @@ const OUTCOMES = {
 	resumed: ['notice', 'Resumed'],
 };
 
-// What has become of a run.
+// Returns the [tone, label] for a run's outcome.
 const runOutcome = ({ outcome, job_state }) =>
 	OUTCOMES[outcome] ?? (job_state ? [job_state, capitalize(job_state)] : ['ready', 'Enqueued']);
 
@@ -197,7 +196,7 @@ function pageLinks(values, nextAfter) {
 	);
 }
 
-// With several pages, a failing schedule may not be on the current one.
+// Lists failing schedules separately, since they might not be on the current page.
 function problemPanel(data, queue) {
 	const problems = data.problems.filter(
 		(p) =>

@@ -1,4 +1,4 @@
-// What a word in the search box can mean, and the jobs that have it as name or in their payload.
+// The Search screen. Finds matching queues, keys and other names, and jobs by name or payload.
 
 import { noAccessPanel, viewButton } from './actions.js';
 import { queueUrl, screenUrl } from './urls.js';
@@ -20,9 +20,9 @@ const KIND_LABELS = {
 	name: 'Job name',
 };
 
-const MAX_PER_KIND = 10; // names or keys that the search statement returns
+const MAX_PER_KIND = 10; // the "search" statement returns at most this many results per kind
 
-// One round of the search ends after so many jobs or milliseconds.
+// A search round stops when it reaches either of these limits.
 const ROUND_JOB_LIMIT = 50;
 const ROUND_TIME_LIMIT_MS = 3000;
 let searchToResume = null; // the search that the next load() continues
@@ -48,8 +48,8 @@ function resultLink(found) {
 	}
 }
 
-// A search has the list_jobs arguments that it began with, those of the calls that are left, the
-// jobs that it has found, and the queues for which a call has failed.
+// Returns the initial search state. `all` has the arguments for each list_jobs scan, `left` the
+// calls still to be made, `jobs` the matches so far, and `failed` the error messages by queue.
 async function beginSearch(word) {
 	const queues = (await fetchRows('queues')).rows.filter((q) => q.reads);
 	const filters = [session.payloads && payloadFilter(word), { name: word }].filter(Boolean);
@@ -59,7 +59,7 @@ async function beginSearch(word) {
 	return { all, left: [...all], jobs: new Map(), failed: new Map() };
 }
 
-// The queues take turns, so that a large one does not hide the jobs of the others.
+// Searches the queues round-robin, so that a large queue can't crowd out results from the others.
 async function searchRound(search) {
 	const [end, enough] = [Date.now() + ROUND_TIME_LIMIT_MS, search.jobs.size + ROUND_JOB_LIMIT];
 	while (search.left.length > 0 && search.jobs.size < enough && Date.now() < end) {
@@ -77,8 +77,8 @@ async function searchRound(search) {
 	return { ...search, busy: false };
 }
 
-// The number of results, which is a lower bound if there is more to search, or if a list of names
-// or keys was cut off.
+// Formats the result count. It is a lower bound if the search is incomplete, or if a list of names
+// or keys was truncated.
 function resultCount(rows, { left, jobs, failed }) {
 	const truncated = rows.some(
 		({ kind }) => rows.filter((r) => r.kind === kind).length >= MAX_PER_KIND,

@@ -1,9 +1,9 @@
-// Hides passwords and the like in the content of jobs. This protects a screen that others can see.
-// It is no privilege: the browser has the values, and shows them on request.
+// Masks passwords and other secrets in job data, in case someone else can see the screen. This is
+// not access control: the browser receives the real values and reveals them on request.
 
 export const MASK = '•••';
 
-// The words of a key whose value is a secret. Most are from the lists of Sentry and Django.
+// Patterns for keys that hold secrets. Most are based on the lists that Sentry and Django use.
 const SECRET_KEY_PATTERNS = [
 	'[a-z]*(password|passwd|secret|token)',
 	'pass|pwd|passphrase|passcode|otp|credential|signature',
@@ -11,10 +11,10 @@ const SECRET_KEY_PATTERNS = [
 	'cookie|session$|session ?id|phpsessid',
 	'(api|access|app|auth|encryption|license|master|private|secret|session|signing|ssh) ?key',
 	'credit ?card|card ?number|cvc|cvv|ssn',
-	'(kw)?argsrepr', // Celery's headers that repeat a task's arguments in Python syntax
+	'(kw)?argsrepr', // Celery headers that contain a repr() of the task's arguments
 ];
 
-// A key that ends in one of these words only says something about a secret, as token_count does.
+// Keys ending in these words, such as token_count, hold metadata rather than the secret itself.
 const METADATA_SUFFIX =
 	/ (at|budget|count|error|exception|length|limit|method|name|rate|ttl|type|usage)s?$/;
 
@@ -24,18 +24,20 @@ const HAS_SECRET = new RegExp(`\\b(${SECRET_KEY_PATTERNS.join('|')})s?\\b`);
 const keyToWords = (key) =>
 	(key.match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? []).join(' ').toLowerCase();
 
-// A small number of "tokens" is a count.
+// As an exception, a small integer under a "tokens" key is assumed to be a count.
 const isSecret = (words, value = '') =>
 	HAS_SECRET.test(words) &&
 	!METADATA_SUFFIX.test(words) &&
 	!(/\btokens\b/.test(words) && /^\d{1,9}$/.test(value));
 
-// What follows "://name:" is a port or a password. The text can be cut off before the @.
+// Matches the password after "://user:", but not the port after "://host:". The @ is optional,
+// because the text may have been truncated.
 const URL_PASSWORD = /(:\\?\/\\?\/[^\s:/"[]*:)(?!\d{1,5}\b(?![^\s"/]*@))([^\s"@]+(?:@[^\s"@/]*)*)/g;
 const BEARER = /\b(Bearer )[\w.~+/=-]{8,}/g;
 const KEY = /(?<![\w-])([\w-]+)\\?["']?[\])]? ?(?:=>|=|:(?!:)) */g;
 
-// A value in a text is in quotes, in brackets, or one word after the optional scheme of HTTP.
+// Matches a value in free text: a quoted string, a bracketed expression, or a single word
+// optionally preceded by an HTTP authentication scheme.
 const VALUE = new RegExp(
 	[
 		/\\".*?(?:(?<!\\)\\"|$)/,
@@ -48,7 +50,7 @@ const VALUE = new RegExp(
 	'imy',
 );
 
-// Hides the passwords of URLs in any text, and the values in key=value and "key": "value".
+// Masks URL passwords, bearer tokens, and secrets in key=value or "key": "value" pairs.
 function maskedText(original) {
 	const text = original
 		.replace(URL_PASSWORD, (_, user, rest) => user + MASK + (/@[^@]*$/.exec(rest)?.[0] ?? ''))
@@ -68,12 +70,12 @@ function maskedText(original) {
 	return shown + text.slice(done);
 }
 
-// The same for the text of a JSON value, which can be cut off. If a secret is an object or an
-// array, this hides all values in it.
+// Like maskedText(), but for JSON text, which may be truncated. If a secret key holds an object or
+// array, every value inside it is masked.
 function maskedJson(json) {
 	let depth = 0;
-	let secret = null; // the depth of the key whose value is hidden now
-	let counts = false; // whether a small number under this key is shown
+	let secret = null; // depth of the secret key that we're currently inside, or null
+	let counts = false; // true if a small integer under that key is just a count
 	const parts = /"((?:[^"\\]|\\.)*)("?:?)|[{}[\]]|[^\s,{}[\]"]+/g;
 	return json.replace(parts, (part, text, end) => {
 		if (end === '":') {
@@ -90,18 +92,18 @@ function maskedJson(json) {
 			return depth === secret && counts && /^\d{1,9}$/.test(part) ? part : MASK;
 		}
 		if (!text) return part;
-		// A cut can leave half of an escape sequence.
+		// Truncation may have left an incomplete escape sequence, which wouldn't parse.
 		const string = JSON.parse(`"${end ? text : text.replace(/\\+u\w{0,3}$/, '')}"`);
 		const shown = maskedText(string);
 		return shown === string ? part : JSON.stringify(shown).slice(0, -1) + end;
 	});
 }
 
-// The columns of read.sql that have content.
+// The columns in read.sql that can contain secrets.
 const JSON_COLUMNS = ['payload', 'headers', 'result', 'progress', 'fields'];
 const TEXT_COLUMNS = ['error', 'message', 'detail', 'unique_key', 'pause_reason'];
 
-// Returns a row of an answer with its secrets hidden. Its member "unmasked" is the row as it came.
+// Returns a copy of a result row with its secrets masked. The original is kept in `unmasked`.
 export function masked(row) {
 	const shown = { ...row, unmasked: row };
 	for (const [column, value] of Object.entries(row)) {
@@ -109,7 +111,8 @@ export function masked(row) {
 		else if (value && JSON_COLUMNS.includes(column)) shown[column] = maskedJson(value);
 		else if (value && TEXT_COLUMNS.includes(column)) shown[column] = maskedText(value);
 	}
-	// A kind of error goes into addresses and back to the server, where a mask would find nothing.
+	// error_kind is used in URLs and as a server-side filter, where a masked value wouldn't match.
+	// If it might contain a secret, use its hash instead.
 	const kind = row.error_kind;
 	if (kind && (shown.error !== row.error || maskedText(kind) !== kind))
 		shown.error_kind = row.error_hash;

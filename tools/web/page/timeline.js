@@ -1,5 +1,5 @@
-// What a job has done and when: its attempts, steps, waits and children along one axis of time. All
-// times here are seconds.
+// The job timeline, which shows attempts, steps, waits and child jobs on a shared time axis. All
+// times in this file are in seconds.
 
 import { countUnfinishedChildren, hasMoreChildren, MAX_CHILDREN } from './children.js';
 import { h } from './dom.js';
@@ -29,10 +29,10 @@ import {
 const TICK_SECONDS = [
 	1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400,
 ];
-export const MAX_TIMELINE_ENTRIES = 200; // of the statement timeline
+export const MAX_TIMELINE_ENTRIES = 200; // the LIMIT in the "timeline" statement
 const MAX_DEAD_CHILDREN = 5;
 
-// The axis from one time to another. x() returns the place of a time in percent.
+// Builds the time axis. Its x() function maps a time to a horizontal position, in percent.
 function makeAxis(start, end, ended) {
 	const width = Math.max(end - start, 0.001);
 	const step =
@@ -47,14 +47,14 @@ function makeAxis(start, end, ended) {
 		step >= 86400
 			? formatTimestamp(time * 1000).slice(5, 10)
 			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
-	// A phone has room for every other label, and for none beside that of the end.
+	// On phones, show every other tick label, and skip any that would overlap the final label.
 	const onPhone = (i) => i % 2 === 1 && x(ticks[i]) < 82;
 	return { x, end, ticks, label, onPhone, ended };
 }
 
 const labelFits = ({ x }, from, to, text) => x(to) - x(from) > text.length * 1.15 + 3;
 
-// A solid bar is time on a worker. A bar with an outline is time in which the job waited.
+// Draws a bar, which is solid for time spent running and outlined for time spent waiting.
 function bar({ x }, style, from, to, text) {
 	const width = Math.max(x(to) - x(from), 0.45);
 	const [, tone] = style.split(' ');
@@ -66,7 +66,7 @@ function bar({ x }, style, from, to, text) {
 	];
 }
 
-// A remark stands on the side of its bar that has more room, if there is enough.
+// Places a label on whichever side of a bar has more space, or omits it if there is too little.
 function annotation({ x }, from, to, text) {
 	const before = x(from) > 100 - x(to);
 	const maxChars = Math.floor((before ? x(from) : 100 - x(to)) * 0.85) - 2;
@@ -107,7 +107,7 @@ function row(axis, { level = 0, label, state, from, to, tall }, ...marks) {
 
 const firstLine = (text) => text?.split('\n')[0];
 
-// The times within an attempt in which no worker had the job.
+// Returns the intervals within an attempt when the job wasn't running on a worker.
 function waitIntervals(attempt, parts, job, childSpan) {
 	const own = parts.filter((part) => part.kind !== 'attempt' && part.attempt === attempt.attempt);
 	const pauses = own
@@ -117,7 +117,7 @@ function waitIntervals(attempt, parts, job, childSpan) {
 		...own.filter((part) => part.kind === 'step').map((part) => part.from),
 		epochSeconds(job.started_at),
 	];
-	// A run that began after the children had ended shows that the job has waited for them.
+	// If the job ran again after its children finished, assume that it was waiting for them.
 	const resumed =
 		childSpan &&
 		!hasMoreChildren(childSpan.children) &&
@@ -205,7 +205,8 @@ function stepOrWaitRow(axis, { kind, name, state, from, to, finished_at, result 
 	);
 }
 
-// When the children were enqueued, and when the last of them has ended. Null if this is not known.
+// Returns the span from when the first child was enqueued until the last one finished (or until
+// now, if some are unfinished). Returns null if the enqueue times are unknown.
 function childJobSpan(children, now) {
 	const created = children.filter((c) => c.enqueued_at).map((c) => epochSeconds(c.enqueued_at));
 	const live = countUnfinishedChildren(children) > 0;
@@ -220,7 +221,8 @@ function childJobSpan(children, now) {
 		: null;
 }
 
-// Columns for the children that have completed, and above them those that have ended otherwise.
+// Draws a histogram of the children's finish times, with unsuccessful jobs stacked on completed
+// ones.
 function childHistogram(axis, { from, to, children }) {
 	const n = Math.max(1, Math.round((axis.x(to) - axis.x(from)) / 1.4));
 	const width = Math.max((axis.x(to) - axis.x(from)) / n, 0.6);
@@ -325,7 +327,7 @@ export function timelinePanel(job, { at, timeline, children }) {
 		);
 	const created = job.enqueued_at ? epochSeconds(job.enqueued_at) : Infinity;
 	const began = Math.min(childSpan?.from ?? end, ...parts.map((part) => part.from));
-	// A long wait before the first start would leave no room for the rest.
+	// Leave out the initial wait in the queue if it would take up more than half of the axis.
 	const axis = makeAxis(
 		began - created > end - began ? began : Math.min(created, began),
 		end,

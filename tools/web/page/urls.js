@@ -1,4 +1,4 @@
-// The addresses of screens. What one looks at stands behind the # of the address.
+// URL helpers. The current screen and its filters are encoded in the URL fragment.
 
 import { h } from './dom.js';
 
@@ -7,12 +7,12 @@ const toQuery = (values) =>
 
 export const parseQuery = (query) => Object.fromEntries(new URLSearchParams(query));
 
-// Without a state, the screen of a queue chooses one.
+// Returns the URL for a queue's screen. If `state` is omitted, it lists jobs in all states.
 export const queueUrl = (queue, state = '', values = {}) =>
 	'#' +
 	['queue', queue, state, toQuery(values)].map(encodeURIComponent).join('/').replace(/\/+$/, '');
 
-// The address of a screen that shows only what has these values.
+// Returns the URL for a screen, with `values` as its filters.
 export const screenUrl = (screen, values) => `#${screen}/${encodeURIComponent(toQuery(values))}`;
 
 export const queueSelect = (queues, selected) =>
@@ -23,7 +23,7 @@ export const queueSelect = (queues, selected) =>
 		queues.map((q) => h('option', { value: q.queue, selected: q.queue === selected }, q.queue)),
 	);
 
-// The form that chooses a queue, and more if there are other fields, for the address above.
+// Returns a filter form with a queue selector and any extra fields. Submitting it updates the URL.
 export function queueFilterForm(screen, queues, queue, ...fields) {
 	return h(
 		'div',

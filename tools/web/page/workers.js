@@ -1,5 +1,4 @@
-// All workers: whether they respond, how many of their slots are in use, and which version they
-// run.
+// The Workers screen: each worker's status, slot usage and application version.
 
 import { actionButton } from './actions.js';
 import { queueUrl } from './urls.js';
@@ -40,11 +39,11 @@ import {
 } from './components.js';
 import { problemList } from './problems.js';
 
-const STATES = ['silent', 'draining', 'busy', 'idle']; // in the order of the list
+const STATES = ['silent', 'draining', 'busy', 'idle']; // in display order
 const MAX_QUEUES = 3;
 
-// Makes one row of all rows of a worker. One that does not report itself is silent if problems()
-// says so.
+// Merges each worker's per-queue rows into a single row. For workers that don't report their own
+// status, we rely on problems() to detect that they have gone silent.
 function groupByWorker({ rows, problems, recentStats, queues }) {
 	const counted = new Set(
 		queues.filter((q) => q.reads && retainsStatsWindow(q)).map((q) => q.queue),
@@ -77,8 +76,8 @@ function groupByWorker({ rows, problems, recentStats, queues }) {
 			jobs: sum(w.rows, (row) => row.jobs),
 			oldest: times(w, 'oldest_started_at')[0],
 			heartbeat: times(w, 'last_heartbeat_at').at(-1),
-			// A worker that was killed leaves its old report for a queue that a new one does not
-			// serve.
+			// A killed worker leaves stale rows for queues that its replacement doesn't serve, so
+			// one silent row isn't enough to mark the worker as silent.
 			state:
 				silent.has(w.worker) || w.rows.every((row) => row.state === 'silent')
 					? 'silent'
@@ -87,7 +86,6 @@ function groupByWorker({ rows, problems, recentStats, queues }) {
 		.sort((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state));
 }
 
-// The version that most workers run.
 function mostCommonVersion(workers) {
 	const versions = new Map();
 	workers

@@ -1,4 +1,4 @@
-"""A headless browser whose elements are found as a user finds them: by role and visible words."""
+"""A headless Chromium wrapper that locates elements as a user would, by role and visible text."""
 
 import os
 import time
@@ -15,7 +15,7 @@ TIMEOUT_SECONDS = 60 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
 
 AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
 
-# Where to look for elements of a role.
+# The CSS selector for each element role.
 ROLE_SELECTORS = {
     "alert": "[role=alert]",
     "button": "button, summary",
@@ -32,7 +32,7 @@ ROLE_SELECTORS = {
     "checkbox": "input[type=checkbox]",
 }
 
-# One call instead of one for each element: the text of a field is its label.
+# Filter in the browser to avoid a round trip per element. Form fields are matched by their label.
 FIND_SCRIPT = """
 const [within, candidates, words, exactFirst] = arguments;
 const name = e => e.matches('input, textarea, select')
@@ -43,8 +43,8 @@ return exactFirst ? [found.find(e => name(e).trim() === words) ?? found[0]] : fo
 """
 
 
-# The dashboard waits 200 times as long as the database took before it asks again. On a busy machine
-# that is a minute, so the tests shorten this one timer.
+# The dashboard's refresh interval is 200 times its query time, which can reach a minute on a busy
+# machine. Cap that timer to keep the tests fast.
 FAST_REFRESH_SCRIPT = """
 const later = setTimeout;
 window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500) : ms);
@@ -52,7 +52,7 @@ window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500)
 
 
 def until(condition, what):
-    """Waits until a condition is true, and returns its value."""
+    """Polls until condition() is truthy and returns its value. `what` is the timeout message."""
     end = time.monotonic() + TIMEOUT_SECONDS
     while True:
         try:
@@ -69,7 +69,8 @@ def until(condition, what):
 class Browser:
     def __init__(self):
         options = webdriver.ChromeOptions()
-        # The script in /usr/bin does not pass signals on, so the browser would outlive the test.
+        # Bypass the /usr/bin wrapper script, which doesn't forward signals and would leave the
+        # browser running after the tests.
         options.binary_location = "/usr/lib/chromium/chromium-headless-shell"
         for argument in (
             "--no-sandbox",
@@ -93,7 +94,7 @@ class Browser:
         self.driver.quit()
 
     def set_viewport(self, width, color_scheme, height=800):
-        """Sets the width of the screen, and light or dark. Narrow screens are touched."""
+        """Sets the viewport size and color scheme. Narrow viewports emulate a touch device."""
         self.driver.execute_cdp_cmd("Emulation.setTouchEmulationEnabled", {"enabled": width < 700})
         self.driver.execute_cdp_cmd(
             "Emulation.setDeviceMetricsOverride",
@@ -108,21 +109,21 @@ class Browser:
         self.driver.get(url)
 
     def show(self, url, screen):
-        """Opens a screen, and waits until it has replaced the one before."""
+        """Navigates to a screen and waits until it has rendered."""
         self.driver.get(f"{url}#{screen}")
         shown = "return document.querySelector('#main').dataset.screen"
         until(lambda: self.driver.execute_script(shown) == f"#{screen}", f"{screen} did not load")
 
     def find_all(self, role, words="", within=None):
-        """The visible elements of a role whose name or text contains the words."""
+        """Returns the visible elements with this role whose label or text contains `words`."""
         return self.driver.execute_script(FIND_SCRIPT, within, ROLE_SELECTORS[role], words, False)
 
     def find(self, role, words, within):
-        """The first such element, or None. One that has just these words is preferred."""
+        """Like find_all(), but returns one element, preferring an exact match, or None."""
         return self.driver.execute_script(FIND_SCRIPT, within, ROLE_SELECTORS[role], words, True)[0]
 
     def get(self, role, words="", within=None):
-        """Waits for the element."""
+        """Waits for a matching element to appear, and returns it."""
         return until(
             lambda: self.find(role, words, within), f"found no {role} containing {words!r}"
         )
@@ -134,7 +135,7 @@ class Browser:
         )
 
     def click(self, words, within=None):
-        """Clicks a button or a link. Tries again if it was drawn anew just then."""
+        """Clicks a button or link, retrying if a refresh replaces the element."""
 
         def clicked():
             found = self.find("button", words, within) or self.find("link", words, within)
@@ -145,16 +146,16 @@ class Browser:
         until(clicked, f"found no button or link labeled {words!r}")
 
     def confirm(self, words, within=None):
-        """Presses a button, and says yes to its question."""
+        """Clicks a button and accepts its confirmation dialog."""
         self.click(words, within)
         self.click(words, self.get("dialog"))
 
     def send_keys(self, *keys):
-        """Presses keys, wherever the focus is."""
+        """Sends keystrokes to the focused element."""
         ActionChains(self.driver).send_keys(*keys).perform()
 
     def focused(self):
-        """The name of what has the focus, which must be visible."""
+        """Returns the focused element's label, and asserts that its focus ring is visible."""
         name, shown = self.driver.execute_script("""
             const e = document.activeElement, style = getComputedStyle(e);
             const box = e.getBoundingClientRect();
@@ -171,7 +172,7 @@ class Browser:
         actions.key_down(Keys.SHIFT).send_keys(Keys.TAB).key_up(Keys.SHIFT).perform()
 
     def tab_to(self, words, limit=40):
-        """Presses Tab until these words have the focus. Returns what had it before."""
+        """Tabs to the element labeled `words`, and returns the labels visited on the way."""
         passed = []
         while words not in (passed or [""])[-1]:
             assert len(passed) < limit, f"Tab never reached {words!r}; it visited {passed}"
@@ -180,7 +181,7 @@ class Browser:
         return passed[:-1]
 
     def move_focus_away(self):
-        """Takes the pointer and the focus to a heading. No row goes away under the pointer."""
+        """Clicks a heading, because stale rows aren't removed while hovered or focused."""
         self.get("heading").click()
 
     def hover(self, element):
@@ -204,7 +205,7 @@ class Browser:
         until(lambda: words in self.text(), f"the screen does not show {words!r}")
 
     def log(self):
-        """What the browser has complained about since the last call."""
+        """Returns the browser console messages logged since the previous call."""
         return [entry["message"] for entry in self.driver.get_log("browser")]
 
     def clear_cookies(self):
@@ -222,7 +223,7 @@ class Browser:
         self.get("button", role)
 
     def accessibility_violations(self):
-        """What axe-core finds on the screen as it is now, with the first elements."""
+        """Runs axe-core and returns its violations, each with up to three offending elements."""
         if not self.driver.execute_script("return 'axe' in window"):
             self.driver.execute_script(AXE.read_text())
         return self.driver.execute_async_script("""
@@ -233,14 +234,14 @@ class Browser:
             """)
 
     def horizontal_overflow(self):
-        """By how many pixels the content is wider than the window."""
+        """Returns how far the page overflows the viewport horizontally, in pixels."""
         return self.driver.execute_script("""
             const page = document.documentElement;
             return page.scrollWidth - page.clientWidth;
             """)
 
     def in_view(self, element):
-        """Returns true if all of an element is visible without scrolling sideways."""
+        """Returns true if the whole element is visible without horizontal scrolling."""
         return self.driver.execute_script(
             """
             const [e] = arguments;
@@ -250,7 +251,7 @@ class Browser:
         )
 
     def overlap(self, selector):
-        """Returns true if a visible element of a line reaches into the next one."""
+        """Returns true if any visible element matching `selector` overlaps its neighbor."""
         return self.driver.execute_script(
             """
             return [...document.querySelectorAll(arguments[0])]
@@ -261,11 +262,11 @@ class Browser:
         )
 
     def height(self):
-        """That of the whole screen, in pixels."""
+        """Returns the full page height, in pixels."""
         return self.driver.execute_script("return document.documentElement.scrollHeight")
 
     def screenshot(self, path):
-        # The charts follow a new size in the next frame.
+        # Wait for the charts to redraw, which happens one frame after a resize.
         self.driver.execute_async_script(
             "requestAnimationFrame(() => requestAnimationFrame(arguments[0]))"
         )

@@ -1,8 +1,10 @@
 """Takes screenshots of a running jobq-web: pictures.py LINK DIRECTORY [SCREEN]...
 
-LINK is what `jobq-web --print-link` has printed. A SCREEN is what follows the # in an address, such
-as queue/mail, and the default is overview. Each screen gets four pictures of its whole height, such
-as queue-mail-dark-390.png. This needs what `bash scripts/install-deps.sh dashboard` installs.
+LINK is the output of `jobq-web --print-link`. Each SCREEN is a URL fragment, such as queue/mail
+(default: overview). Four full-page screenshots are saved per screen, with names such as
+queue-mail-dark-390.png.
+
+To install the dependencies, run `bash scripts/install-deps.sh dashboard`.
 """
 
 import os
@@ -13,7 +15,7 @@ from browser import Browser
 
 
 def take_pictures(page, directory, name):
-    """Takes pictures of what the browser shows: light and dark, on a desktop and on a phone."""
+    """Captures the current page in light and dark mode, at desktop and phone widths."""
     for color_scheme in "light", "dark":
         for width in 1360, 390:
             page.set_viewport(width, color_scheme)

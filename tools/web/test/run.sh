@@ -1,6 +1,6 @@
 #!/bin/bash
-# Tests jobq-web with a server of its own and headless Chromium. The last line is "N passed, N failed".
-# Arguments are passed to pytest.
+# Tests jobq-web with a temporary PostgreSQL server and headless Chromium. The last line of output
+# is "N passed, N failed". Arguments are passed to pytest.
 #
 #	bash tools/web/test/run.sh                            all tests
 #	bash tools/web/test/run.sh -k pause                   tests with "pause" in their name
@@ -28,7 +28,7 @@ as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null || exit 1
 mkdir "$JOBQ_TMP/web"
 cp -r tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" WERROR=1 jobq-web || exit 1
-# axe-core finds what hinders people who see badly or use no mouse.
+# Install axe-core for the accessibility checks.
 npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audit --no-fund --fetch-retries 2 >"$JOBQ_TMP/npm.log" 2>&1 ||
 	{ tail -15 "$JOBQ_TMP/npm.log" >&2; exit 1; }
 chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/web"

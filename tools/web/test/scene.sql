@@ -1,6 +1,6 @@
--- A database in which something of everything has happened, for the tests that look at all screens
--- and for the pictures. play() gets the minutes in which jobs run, as minutes before its end. The
--- troubles begin at 23. The table cast_list then has the id of a workflow.
+-- Sample data that exercises every screen, for tests and screenshots. play() takes the minutes to
+-- simulate, counting down to 0 at the end of the scenario. The incidents begin at minute 23.
+-- Afterward, cast_list holds the sample workflow's job ID.
 CREATE TABLE cast_list (job_id bigint);
 
 CREATE PROCEDURE pass(seconds float8) LANGUAGE plpgsql AS $$
@@ -11,8 +11,8 @@ BEGIN
 END
 $$;
 
--- A worker takes jobs. Most of them run for about so many seconds, and some for twice as long. A
--- part of them fails. Those named slow take longer.
+-- Simulate a worker processing one batch. Most jobs take about "seconds", and some take longer.
+-- "failing" is the fraction that fail, and jobs whose name equals "slow" take the longest.
 CREATE PROCEDURE work(queue text, worker text, jobs int, seconds float8, failing float8 = 0,
 	slow text = NULL) LANGUAGE plpgsql AS $$
 DECLARE
@@ -45,7 +45,8 @@ CREATE FUNCTION add(queue text, jobs float8, name text, group_key text = NULL, c
 	FROM generate_series(1, (jobs * (0.85 + 0.3 * random()))::int) i
 $$;
 
--- The workflow whose attempts, steps and children the screen of a job shows. ago is in minutes.
+-- Advance the sample workflow, which provides attempts, steps and children for the job screen.
+-- "ago" is the number of minutes before the end of the scenario.
 CREATE PROCEDURE workflow(ago int) LANGUAGE plpgsql AS $$
 DECLARE
 	job record;
@@ -152,7 +153,7 @@ BEGIN
 		FROM unnest('{billing,reports,embeddings,mail}'::text[]) q;
 	PERFORM jobq.grant_queue(queue, 'ops', '{manage,enqueue}'),
 		jobq.grant_queue(queue, 'app', '{enqueue}') FROM jobq.queues;
-	-- The times of the schedules have just passed, so that none of them fires during the scene.
+	-- Use times that have just passed, so that no schedule fires during the scenario.
 	PERFORM jobq.schedule(name, to_char((start - interval '3 h') AT TIME ZONE zone, times), queue,
 			timezone => zone)
 		FROM (VALUES ('nightly-invoices', '30 FMHH24 * * *', 'billing', 'Europe/Berlin'),

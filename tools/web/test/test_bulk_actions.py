@@ -1,4 +1,4 @@
-"""Searching by payload field, and acting on every job that matches."""
+"""Tests for payload search and bulk actions."""
 
 import json
 from urllib.parse import quote
@@ -13,7 +13,7 @@ def states(web):
 
 
 def add_job(web, name, then=None, options="", queue="mail", customer=42):
-    """Enqueues a job. With "then", dequeues it and calls that function."""
+    """Enqueues a job. If `then` is given, dequeues the job and applies that jobq call to it."""
     payload = json.dumps({"customerId": customer})
     [(job,)] = web.sql(f"SELECT jobq.enqueue(%s, %s, %s {options})", queue, payload, name)
     if then:

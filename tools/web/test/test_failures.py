@@ -42,11 +42,11 @@ def test_failure_filters_narrow_the_results_and_survive_a_reload(web, open_page)
 def test_failures_are_labeled_partial_until_all_are_counted(web, open_page):
     web.queue("mail")
     web.queue("quiet")
-    # With errors this long, a request examines 4,000 failures.
+    # Errors this long limit each request to 4,000 failures.
     add_dead_jobs(web, 4100, "timeout\n" + "." * 8000, "myapp.billing.tasks." * 5)
     add_dead_jobs(web, 3, "rare", queue="quiet")
     page = open_page()
-    # Make every request seem to take a minute, so that a round ends after the first one.
+    # Make every request appear to take a minute, so that each scan round sends only one.
     page.driver.execute_script("""
         const [realFetch, now] = [fetch, Date.now];
         let ahead = 0;

@@ -1,4 +1,4 @@
-"""Compares the dashboard's figures with incidents whose true counts and times are known."""
+"""Checks the dashboard's numbers against simulated incidents with known counts and times."""
 
 import json
 import os
@@ -12,7 +12,7 @@ TASK = "myapp.accounting.billing.recurring.tasks.send_invoice"
 
 
 class SimulatedNight:
-    """Runs jobs at given minutes after the next midnight."""
+    """Runs jobs on the test clock, at times given in minutes after the next midnight."""
 
     def __init__(self, web, settings=""):
         self.web = web
@@ -51,7 +51,7 @@ class SimulatedNight:
 
 
 def cells(page, name):
-    """Returns the completed, failed and dead cells of a job name."""
+    """Returns the Completed, Failed attempts and Dead cells from a job name's row."""
     table = page.driver.find_element("css selector", "table[aria-label='Job names']")
     row = page.get("row", name, table)
     return [cell.text for cell in row.find_elements("css selector", ".num")[:3]]
@@ -78,7 +78,7 @@ def test_overview_reports_outages_and_deploys_accurately(web, open_page):
     assert cells(page, TASK)[0] == "1,200"
     assert cells(page, "render") == ["0", "2,500+", "2,500+"]
     page.wait_for_text("Some names may be missing")
-    # Each of the three charts has one mark, although two queues saw the version.
+    # The version reached two queues, but each of the three charts should show a single deploy.
     assert re.findall(r"(v[\d.]+) at (\d\d:\d\d)", page.text()) == [("v1.5.0", "07:10")] * 3
     for width in 1360, 390:
         page.set_viewport(width, "light")
@@ -126,7 +126,7 @@ def test_workers_reconnecting_after_a_restart_do_not_count_as_deploys(web):
 
 
 def test_names_that_resemble_message_text_are_not_misparsed(web, open_page):
-    """Names and reasons that look like parts of a message are shown intact, and hide no error."""
+    """Keys and pause reasons that mimic message text are shown intact and don't leak errors."""
     web.queue("main", ", max_attempts => 1")
     web.queue("paused")
     web.sql("SELECT jobq.enqueue('main', group_key => 'a. Last error: b') FROM (VALUES (1), (2)) v")

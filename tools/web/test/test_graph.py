@@ -1,4 +1,4 @@
-"""The dependency graph, and the figures on the page of a job with many relatives."""
+"""Tests for the dependency graph, and for the counts shown for large batches and fan-outs."""
 
 import os
 
@@ -48,7 +48,7 @@ def test_graph_shows_an_indirect_dead_dependency(web, open_page):
     assert [page.count(f".graph {s}") for s in ("a", "a.completed", ".edge")] == [5, 1, 6]
     check_appearance(page, "graph-diamond")
 
-    # A refresh that changes states and adds a node keeps the focus and the scroll position.
+    # Focus and scroll position must survive a refresh that changes states and adds a node.
     page.set_viewport(390, "light")
     page.tab_to("publish")
     scroll = "return document.querySelector('.graph').scrollLeft"
@@ -101,7 +101,8 @@ def test_graph_counts_a_fan_out_and_its_fan_in_once(web, open_page):
 
 def test_graph_handles_cycles_and_truncates_long_chains(web, open_page):
     web.queue("work")
-    # A job that was started early no longer waits for the batch, so a member can depend on it.
+    # Build a cycle: after run_now(), "early" stops waiting for the batch, so a batch member is
+    # allowed to depend on it.
     [(batch,)] = web.sql("SELECT jobq.open_batch('work')")
     early = add_job(web, "early", batch)
     web.sql("SELECT jobq.run_now(ARRAY[%s::bigint])", early)

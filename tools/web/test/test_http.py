@@ -1,4 +1,4 @@
-"""What the program accepts, without a browser."""
+"""HTTP-level tests for jobq-web that don't need a browser."""
 
 import http.client
 import os
@@ -41,7 +41,7 @@ def test_session_works_from_sign_in_until_sign_out(web):
     ],
 )
 def test_session_is_revoked_when_its_role_can_no_longer_log_in(web, statement):
-    """This holds for the link, too, and for a session that has another current role."""
+    """Covers both password and link sign-ins, with current_user different from session_user."""
     web.queue("mail")
     connect = f"host={os.environ['PGHOST']} dbname={web.database} user=leaver password=secret"
     web.sql("DROP ROLE IF EXISTS leaver")
@@ -60,7 +60,7 @@ def test_session_is_revoked_when_its_role_can_no_longer_log_in(web, statement):
 
 
 def test_session_expires_after_twelve_hours(web):
-    """It is never idle for long. libfaketime moves the clock of the program."""
+    """Even an active session expires. libfaketime advances jobq-web's clock."""
     web.queue("mail")
     with tempfile.TemporaryDirectory() as folder:
         clock = Path(folder, "clock")
@@ -88,32 +88,32 @@ def test_wrong_password_is_rejected_after_a_delay(web):
     with ThreadPoolExecutor() as pool:
         bodies = "ops\nwrong", "nobody\nsecret", "ops' password=x\nsecret"
         assert all(pool.map(is_rejected_after_delay, bodies))
-    # Without a password, libpq would take the one of the program.
+    # Empty credentials must not make libpq fall back on jobq-web's own.
     for body in ("ops\n", "\nsecret", "postgres\n", "ops"):
         assert web.request("/api/sign-in", body, ANONYMOUS_HEADERS)[0] in (400, 401)
 
 
 @pytest.mark.parametrize("role", ["trust_user", "postgres"])
 def test_sign_in_is_rejected_under_trust_authentication(web, role):
-    """pg_hba.conf trusts the role trust_user, so the server asks for no password."""
+    """With trust authentication, the server never checks the password, so anyone could sign in."""
     status, headers, reply = web.request("/api/sign-in", f"{role}\nsecret", ANONYMOUS_HEADERS)
     assert status == 401 and "Set-Cookie" not in headers, reply
     assert "did not ask for a password" in reply["message"], reply
 
 
 def test_peer_authentication_failure_suggests_tcp(web):
-    """Debian has it for the socket, so nobody could sign in through it."""
+    """Debian defaults to peer authentication on Unix sockets, which breaks password sign-in."""
     status, _, reply = web.request("/api/sign-in", "peer_user\nsecret", ANONYMOUS_HEADERS)
     assert status == 503 and "peer_user" in reply["message"], reply
     assert "host=127.0.0.1" in reply["hint"], reply
 
 
 def reject_password_in_russian(server):
-    """Asks a client for its password and refuses it, as a server with Russian messages does."""
+    """Mimics a PostgreSQL server that asks for a password and rejects it in Russian."""
     client, _ = server.accept()
     with client:
         while client.recv(1000)[4:8] != b"\0\3\0\0":
-            client.sendall(b"N")  # no TLS
+            client.sendall(b"N")  # decline encryption
         client.sendall(b"R\0\0\0\x08\0\0\0\x03")
         client.recv(1000)
         fields = ("SВАЖНО", "VFATAL", "C28P01", "Mпароль не подходит", "")
@@ -153,7 +153,7 @@ def test_changes_require_a_session_cookie_csrf_token_and_same_origin(web):
 
 
 def send_raw(web, text):
-    """Sends bytes as they are and returns the first line of the answer."""
+    """Sends a raw HTTP request and returns the response's status line."""
     with socket.create_connection(("127.0.0.1", web.port), 20) as client:
         client.sendall(text.encode())
         return client.makefile("rb").readline().decode()
@@ -186,7 +186,7 @@ def test_static_files_are_served_with_csp_and_etag_headers(web):
 
 
 def test_privileges_are_checked_on_every_request(web):
-    """A privilege that is revoked is gone at the next request."""
+    """Revoking a privilege takes effect on the very next request."""
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
     status, reply = web.call("pause_queue", {"queue": "mail"}, app)
@@ -198,7 +198,7 @@ def test_privileges_are_checked_on_every_request(web):
 
 
 def test_session_reuses_prepared_statements(web):
-    """It prepares each statement under a name. To do that twice would be an error."""
+    """The statements are named, so preparing one twice would raise an error."""
     web.queue("mail")
     web.set_for_database("log_statement", "'all'")
     session = web.sign_in("ops")
@@ -275,7 +275,7 @@ def test_sign_in_over_tls_sets_a_secure_cookie(web):
 
 
 def test_invalid_options_fail_with_a_helpful_message(web):
-    """Passwords must not cross a network in clear text."""
+    """This includes listening on a public address without TLS, which would expose passwords."""
     for words, reason in (
         (["--port", "1", "--listen", "0.0.0.0"], "specify --cert and --key, or --proxy"),
         (["--listen", "localhost"], "--listen must be an IP address, not localhost"),
@@ -290,7 +290,7 @@ def test_invalid_options_fail_with_a_helpful_message(web):
 
 
 def test_slow_clients_do_not_block_other_requests(web):
-    """Nor do those that send nothing at all, or never finish their requests."""
+    """Covers both idle connections and clients that never finish sending their request."""
     web.queue("mail")
     session = web.sign_in("ops")
     slow = [socket.create_connection(("127.0.0.1", web.port), 20) for _ in range(200)]

@@ -18,8 +18,8 @@ Failure = namedtuple("Failure", "job name error at died")
 class SimulatedNight:
     """Runs a queue from 22:00 to 09:30 on jobq's test clock, and records every failure.
 
-    A service is down from 03:00 to 04:00, and one job dies of the same error at 08:00. Emails are
-    throttled at 05:00, but recover. A deploy at 07:10 makes them three times as slow.
+    A service is down from 03:00 to 04:00, and one more job fails permanently with the same error at
+    08:00. Email jobs are throttled at 05:00, but recover. A deploy at 07:10 triples their run time.
     """
 
     def __init__(self, web):
@@ -79,7 +79,7 @@ class SimulatedNight:
         return {f.job for f in self.failures if f.died}
 
     def groups(self, since, until):
-        """The rows that the Failures screen should have for a period."""
+        """Returns the rows that the Failures screen should show for a period."""
         rows = set()
         for error, name in {(f.error, f.name) for f in self.between(since, until)}:
             group = [f for f in self.between(since, until) if (f.error, f.name) == (error, name)]
@@ -136,7 +136,7 @@ def check_failures_screen(page, night, since, until):
 
 
 def select_on_chart(page, heading, start, end=None):
-    """Clicks a chart at a time, or drags from one time to another."""
+    """Clicks a chart at time `start`, or drags from `start` to `end`."""
     chart = page.get("img", heading)
     times = page.driver.execute_script(
         "arguments[0].scrollIntoView({block: 'center'}); return arguments[0].chart.times", chart
@@ -176,7 +176,7 @@ def test_overnight_outage_can_be_found_and_its_jobs_retried(web, open_page):
     check_failures_screen(page, night, at(4, 30), at(5, 30))
     assert not page.find_all("button", "Retry", page.get("row", THROTTLED))
 
-    # From the overview, five clicks find the outage and retry its jobs.
+    # Starting from the overview, it should take five clicks to find the outage and retry its jobs.
     page.show(web.url, "overview")
     page.click("48 hours")
     page.wait_for_text("Deployed")

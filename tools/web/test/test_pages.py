@@ -1,4 +1,4 @@
-"""What a user sees and does in a browser."""
+"""End-to-end tests that drive the dashboard in a browser."""
 
 import contextlib
 import http.client
@@ -25,7 +25,7 @@ keep_writing = threading.Event()
 
 
 def create_sample_queues(web):
-    """Queues in which something of everything has happened."""
+    """Creates sample data with jobs in several states, blocked groups and a paused queue."""
     web.queue("orders", ", max_attempts => 1, events => '{all}'")
     web.queue("mail")
     web.queue("a_rather_long_name_of_a_queue_for_monthly_reports")
@@ -105,14 +105,14 @@ def test_counts_refresh_automatically(web, open_page):
 
 
 def test_charts_show_recent_backlog_and_wait_times(web, open_page):
-    """1,000 jobs were enqueued, and 500 completed since. So the others take as long."""
+    """Half of the 1,000 jobs just completed, so the rest should drain in one to two minutes."""
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1000)")
     web.sql("SELECT jobq.test_clock('10 min')")
     web.sql("SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('mail', 500)")
     page = open_page()
-    row = page.get("row", "Pause")  # the backlog also has a row among the problems
+    row = page.get("row", "Pause")  # matching on "mail" would also find its backlog problem
     page.get("img", "last 500, highest 1,000", row)
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
     chart = page.get("img", "Backlog. mail: last 500, highest 1,000")
@@ -153,7 +153,7 @@ def test_user_can_sign_in_again_after_a_database_restart(web, open_page):
 
 
 def sync_rep_waiters(web, name):
-    """Returns true if the COMMIT of a connection has written everything, but does not return."""
+    """Returns the PIDs with this application_name that are waiting for synchronous replication."""
     return web.sql(
         "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
         " AND application_name LIKE %s",
@@ -169,7 +169,7 @@ def write_until_the_server_stops():
 
 @contextlib.contextmanager
 def stalled_commits(web):
-    """In this block, each COMMIT waits for a standby that does not exist."""
+    """Makes every COMMIT hang by requiring a synchronous standby that doesn't exist."""
     web.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
     web.sql("SELECT pg_reload_conf()")
     keep_writing.set()
@@ -185,7 +185,7 @@ def stalled_commits(web):
 
 
 def test_change_interrupted_during_commit_is_not_repeated(web, open_page):
-    """The change was made, but the browser cannot know. It must not be made again."""
+    """The change commits but is never acknowledged, so the dashboard must not retry it."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     page = open_page(screen="schedules")
@@ -210,7 +210,7 @@ def test_change_interrupted_during_commit_is_not_repeated(web, open_page):
 
 
 def test_problems_can_be_fixed_from_the_overview(web, open_page):
-    """Each takes the button beside the sentence, and the limit a second click."""
+    """Each problem is fixed with the button in its row. Raising a limit also opens a dialog."""
     web.queue("orders", ", max_attempts => 1")
     web.queue("mail")
     web.queue("video", ", concurrency => 2")
@@ -226,7 +226,7 @@ def test_problems_can_be_fixed_from_the_overview(web, open_page):
     page.click("Resume mail", page.get("row", "Queue mail is paused"))
     page.move_focus_away()
     page.wait_until_gone("row", "Queue mail is paused")
-    # A limit is a problem once jobs have waited for a minute.
+    # Backdate the jobs, since a limit is only reported once jobs have waited for a minute.
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
     web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
@@ -242,7 +242,7 @@ def test_problems_can_be_fixed_from_the_overview(web, open_page):
 
 
 def test_overview_can_requeue_jobs_from_an_unresponsive_worker(web, open_page):
-    """A worker was killed under a long lease."""
+    """Simulates a worker that was killed while holding long leases."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '9 hours')")
@@ -292,7 +292,7 @@ def test_new_page_opens_scrolled_to_the_top(web, open_page):
 
 
 def test_stopped_handlers_can_be_started(web, open_page):
-    """This requires a privilege of its own."""
+    """Starting handlers requires a separate GRANT on start_handlers()."""
     web.queue("mail")
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
     web.sql("SELECT jobq.stop_handlers()")
@@ -331,7 +331,7 @@ def test_copied_database_suggests_calling_adopt(web, open_page):
 
 
 def test_batch_can_be_closed_by_its_creator(web, open_page):
-    """The role that has opened it needs no other privilege than enqueue."""
+    """The role that opened the batch needs only the enqueue privilege."""
     web.queue("mail")
     web.sql("SET ROLE app")
     batch = web.sql("SELECT jobq.open_batch('mail')")[0][0]
@@ -343,7 +343,7 @@ def test_batch_can_be_closed_by_its_creator(web, open_page):
 
 
 def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
-    """From signing in to a higher limit. Escape leaves everything as it was."""
+    """Signs in and raises a limit by keyboard, and checks that Escape discards the edit."""
     web.queue("video", ", concurrency => 2")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
@@ -368,7 +368,7 @@ def test_problem_can_be_fixed_using_only_the_keyboard(web, page):
 
 
 def test_refresh_preserves_keyboard_focus(web, open_page):
-    """While numbers change, other rows come, and the button gets another meaning."""
+    """Focus stays put when counts change, rows are added, and Pause toggles to Resume."""
     web.queue("mail")
     page = open_page()
     page.get("row", "mail")
@@ -403,7 +403,7 @@ def test_dead_job_can_be_edited_and_retried_without_rounding_numbers(web, open_p
     box = page.get("textbox", "Payload")
     assert page.driver.switch_to.active_element == box
     assert "12345678901234567890" in box.get_attribute("value")
-    # A refusal must not lose what the user has typed.
+    # A validation error must not discard the user's input.
     box.clear()
     box.send_keys('{"amount": 12345678901234567890, "currency": "EUR", "broken"')
     page.click("Save")
@@ -435,7 +435,7 @@ def test_selected_jobs_can_be_retried_promoted_and_cancelled(web, open_page):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('mail', 2)")
     later = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
-    # An old page can still show these jobs as delayed.
+    # A stale page could still offer "Run now" for these dead jobs. That must not redrive them.
     dead = [str(job) for (job,) in web.sql("SELECT job_id FROM jobq.dead_letters")]
     assert web.call("run_now", {"job_ids": dead}, web.sign_in("ops"))[1] == {"result": 0}
     page = open_page(screen="queue/mail/dead")
@@ -459,7 +459,6 @@ def test_selected_jobs_can_be_retried_promoted_and_cancelled(web, open_page):
 
 
 def test_producer_can_cancel_only_its_own_jobs(web, open_page):
-    """A role that may enqueue can cancel its own jobs, and no others."""
     web.queue("mail")
     others = web.sql("SELECT jobq.enqueue('mail')")[0][0]
     web.sql("SET ROLE app")
@@ -484,7 +483,7 @@ def test_search_finds_a_job_by_unique_key_prefix(web, open_page):
 
 
 def test_search_finds_payload_text_across_queues_and_states(web, open_page):
-    """In any queue and state, and also behind more jobs than one call looks at."""
+    """The search must also find matches beyond the scan limit of a single request."""
     web.queue("mail")
     web.queue("orders")
     web.queue("private", manage=None)
@@ -527,7 +526,7 @@ def test_search_finds_payload_text_across_queues_and_states(web, open_page):
 
 
 def test_action_that_changes_nothing_is_reported_as_a_failure(web, open_page):
-    """The jobs change while the question is open."""
+    """The jobs change state while the confirmation dialog is open."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 3)")
     page = open_page(screen="queue/mail")
@@ -552,7 +551,7 @@ def test_chart_rates_are_not_extrapolated_from_a_partial_minute(web, open_page):
     run = open_page().driver.execute_script
     assert run(script, 0, 1) == [[None, 60, 0], [None, 1, 0]]
     assert run(script, 90, 1) == [[None, 60, 90], [None, 1, 3]]
-    # The server started halfway through the second step.
+    # The server started halfway through the second bucket.
     assert run(script, 90, 1.5) == [[None, 60, 90], [None, 2, 3]]
 
 
@@ -560,7 +559,7 @@ XSS_TEXT = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u2
 
 
 def test_user_supplied_text_is_escaped_on_every_screen(web, open_page):
-    """Whatever a producer or a worker can name or write, on each screen and in the dialogs."""
+    """Puts an XSS payload in every field that producers or workers control. Covers dialogs too."""
     web.set_for_database("jobq.test", "on")
     names = XSS_TEXT, "__proto__"
     for text in names:
@@ -610,7 +609,7 @@ def test_user_supplied_text_is_escaped_on_every_screen(web, open_page):
 
 
 def test_secrets_are_masked_until_the_user_reveals_them(web, open_page):
-    """Also those inside an object or an array, until the user asks for them."""
+    """Masking also applies to values nested in objects and arrays."""
     web.queue("mail")
     payload = {
         "to": "ann",
@@ -634,7 +633,7 @@ def test_secrets_are_masked_until_the_user_reveals_them(web, open_page):
 
 
 def test_masking_covers_truncated_secrets_but_not_harmless_values(web, open_page):
-    """No part of a secret is shown, wherever its text is cut off."""
+    """No part of a secret may leak, no matter where the text is truncated."""
     keys = "api_key apiKey X-API-Key APIKey Authorization Set-Cookie PGPASSWORD password2 sessionId"
     keys += " argsrepr kwargsrepr"
     texts = [
@@ -667,7 +666,7 @@ def test_masking_covers_truncated_secrets_but_not_harmless_values(web, open_page
 
 
 def test_no_screen_shows_a_secret(web, open_page):
-    """The buttons still work with the true values."""
+    """Editing and retrying must still use the real values rather than the masked ones."""
     url = "postgres://ann:hunter@db/shop"
     content = json.dumps({"api_key": "hunter", "url": url, "token_count": 12})
     web.queue("mail", ", max_attempts => 1, events => '{dead}'")
@@ -705,7 +704,7 @@ def test_no_screen_shows_a_secret(web, open_page):
 
 
 def test_large_and_deeply_nested_payloads_are_displayed(web, open_page):
-    """256 kB in a line, and a thousand levels."""
+    """Uses a 256 kB single-line payload, and another nested 1,000 levels deep."""
     web.queue("mail")
     wide = web.sql("SELECT jobq.enqueue('mail', to_jsonb(repeat('x', 262000)))")[0][0]
     deep = web.sql("SELECT jobq.enqueue('mail', (repeat('[', 1000) || repeat(']', 1000))::jsonb)")
@@ -726,7 +725,7 @@ def test_no_payloads_option_prevents_reading_and_searching_payloads(web):
     for name, values in (("job", {"job_id": job}), ("list_jobs", ready)):
         status, reply = web.call(name, values, session)
         assert status == 200 and len(reply["rows"]) == 1 and "ann" not in str(reply), reply
-    # A right guess finds no more than a wrong one.
+    # A correct guess must be indistinguishable from a wrong one.
     for guess in "ann", "x":
         assert web.call("list_jobs", {**ready, "has_text": guess}, session)[1]["rows"] == []
 
@@ -782,7 +781,7 @@ def test_an_outdated_job_is_retried_only_on_its_own_page(web, open_page):
 
 
 def test_the_most_frequent_error_comes_first(web, open_page):
-    """Although it is the last of 60 kinds, and another queue has errors, too."""
+    """The most frequent error sorts after 60 other kinds, in each of two queues."""
     for queue in "mail", "orders":
         web.queue(queue, ", max_attempts => 1")
         web.sql("SELECT jobq.enqueue(%s) FROM generate_series(1, 63)", queue)
@@ -802,7 +801,6 @@ def test_the_most_frequent_error_comes_first(web, open_page):
 
 
 def test_thousands_of_jobs_can_be_retried_with_one_confirmation(web, open_page):
-    """With one question, whatever their number is."""
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 2500)")
     web.sql("""SELECT count(jobq.fail(job_id, token, 'no stock for ' || job_id))
@@ -823,7 +821,7 @@ def test_retry_all_from_the_overview_covers_more_than_100_jobs(web, open_page):
 
 
 def test_blocked_groups_can_be_filtered_paged_and_unblocked(web, open_page):
-    """Those that have waited longest come first, and one finds all the others."""
+    """The longest-blocked groups are listed first, and paging reaches all the rest."""
     for queue in "def":
         web.queue(queue, ", max_attempts => 1")
         web.sql(
@@ -932,7 +930,7 @@ def test_queue_limits_can_be_edited(web, open_page):
     web.sql("SELECT jobq.alter_queue('mail', keep_completed => '0')")
     page.wait_for_text("mail keeps no history")
     page.wait_for_text("100 cost units/min")
-    # A question does not follow the user to another screen.
+    # Navigating to another screen closes the dialog.
     page.click("Edit limits")
     page.get("dialog")
     page.show(web.url, "workers")
@@ -959,7 +957,7 @@ def test_menu_shows_problem_and_dead_job_counts(web, open_page):
 
 
 def test_overview_initially_shows_three_problems_of_each_kind(web, open_page):
-    """At most three of a kind. There are twelve blocked groups."""
+    """The sample data has 12 blocked groups and one paused queue."""
     create_sample_queues(web)
     page = open_page()
     page.get("button", "Show all 13")
@@ -970,7 +968,7 @@ def test_overview_initially_shows_three_problems_of_each_kind(web, open_page):
 
 
 def test_draining_a_worker_requires_a_grant_and_can_be_undone(web, open_page):
-    """The silent worker comes first. Draining requires a GRANT, and the dashboard names it."""
+    """Also checks that silent workers are listed first, and that the error suggests the GRANT."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w1', lease => '1 hour')")
@@ -1026,7 +1024,7 @@ def test_suspended_job_can_be_signaled_and_rescheduled(web, open_page):
     row = page.get("row", "paid").text
     assert re.search(r"signal\s+paid\s+(just now|\d+ \w+ ago)", row), page.text()
     page.show(web.url, f"job/{job}")
-    # Nothing but the signal ends the wait.
+    # The job cannot proceed without the signal, so "Run now" is hidden and has no effect.
     assert not page.find_all("button", "Run now")
     assert web.call("run_now", {"job_ids": [job]}, web.sign_in("ops"))[1] == {"result": 0}
     page.click("Reschedule")
@@ -1064,7 +1062,7 @@ def test_enabling_failure_events_keeps_existing_event_settings(web, open_page):
 
 
 def test_events_are_listed_newest_first_and_can_be_filtered_and_frozen(web, open_page):
-    """They come first, also if there were many before. One can choose a queue, and hold them."""
+    """The newest event must be shown even if more than a page of older events precedes it."""
     for queue in "mail", "orders":
         web.queue(queue, ", events => '{all}', max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail', name => 'old') FROM generate_series(1, 700)")
@@ -1089,7 +1087,7 @@ def test_events_are_listed_newest_first_and_can_be_filtered_and_frozen(web, open
 
 
 def test_each_role_sees_only_what_its_privileges_allow(web, open_page):
-    """A screen has its content, or names the grant. Roles that only look get no buttons."""
+    """Each screen shows either its content or the grant needed. Read-only roles get no actions."""
     create_sample_queues(web)
     web.sql("SELECT jobq.grant_queue(queue, 'reader', '{read}') FROM jobq.queues")
     job = web.sql("SELECT min(job_id) FROM jobq.jobs WHERE state = 'active'")[0][0]
@@ -1153,7 +1151,7 @@ def test_unconfirmed_handler_has_no_one_click_fix(web, open_page):
 
 
 def assert_no_action_buttons(web, page):
-    """Everything can be seen, and nothing changed."""
+    """Asserts that the screens render, but without any buttons that modify data."""
     for screen in (
         "overview",
         "queue/mail",
@@ -1207,7 +1205,7 @@ def test_missing_extension_is_reported_until_it_is_installed(web, page):
 
 
 def test_paused_queue_shows_who_paused_it_and_why(web, open_page):
-    """The reason, and who gave it, is there for everybody."""
+    """The pause reason appears on both the queue screen and the overview."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
     page = open_page(screen="queue/mail")
@@ -1221,7 +1219,7 @@ def test_paused_queue_shows_who_paused_it_and_why(web, open_page):
 
 
 def test_purge_deletes_no_more_jobs_than_the_user_confirmed(web, open_page):
-    """By thousands, and no more than the button has said."""
+    """The purge runs in batches of 1,000, and stops at the count shown in the dialog."""
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
     page = open_page(screen="queue/mail/ready")
@@ -1233,7 +1231,7 @@ def test_purge_deletes_no_more_jobs_than_the_user_confirmed(web, open_page):
 
 
 class Proxy(BaseHTTPRequestHandler):
-    """Passes on what comes for /ops/jobs/, as nginx does with proxy_pass."""
+    """A reverse proxy that serves jobq-web under /ops/jobs/, like nginx's proxy_pass."""
 
     port = 0
 
@@ -1258,7 +1256,7 @@ class Proxy(BaseHTTPRequestHandler):
 
 
 def test_dashboard_works_behind_a_reverse_proxy_with_a_path_prefix(web, page):
-    """The dashboard has another address there, and the log has the one of the browser."""
+    """Also checks that the audit log records the browser's address rather than the proxy's."""
     web.queue("mail")
     web.start("--proxy")
     Proxy.port = web.port
@@ -1276,7 +1274,7 @@ def test_dashboard_works_behind_a_reverse_proxy_with_a_path_prefix(web, page):
 
 
 def test_sign_in_link_works_once_and_is_not_logged(web, page):
-    """It signs in once, as the role of the connection string, and is never in a file."""
+    """The link signs in as the --connect user, and by default is only printed to a terminal."""
     web.queue("mail")
     connect = f"host={os.environ['PGHOST']} dbname={web.database} user=ops password=secret"
     web.start("--connect", connect)
@@ -1303,7 +1301,7 @@ def test_sign_in_link_works_once_and_is_not_logged(web, page):
         page.get("button", "Sign in")
         process.terminate()
     os.close(ours)
-    # A script gets the link alone, on stdout.
+    # With --print-link, stdout contains only the link, so that scripts can read it.
     with subprocess.Popen([*program, "--print-link"], stdout=subprocess.PIPE, text=True) as process:
         secret = re.fullmatch(r"http\S+#link/(\w{64})\n", process.stdout.readline())[1]
         replies = [
@@ -1314,7 +1312,7 @@ def test_sign_in_link_works_once_and_is_not_logged(web, page):
 
 
 class DisconnectingProxy(Proxy):
-    """Keeps connections open, but closes that of a change before it has sent the answer."""
+    """A keep-alive proxy that drops the connection before the first run_schedule response."""
 
     protocol_version = "HTTP/1.1"
     changes = 0
@@ -1332,7 +1330,7 @@ class DisconnectingProxy(Proxy):
 
 
 def test_change_resent_by_the_browser_is_applied_once(web, page):
-    """Browsers do so when a connection breaks. The second request must not change anything."""
+    """Browsers resend a request when the connection drops. The duplicate must have no effect."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.start("--proxy")
@@ -1397,7 +1395,7 @@ def test_job_can_be_enqueued_and_rerun(web, open_page):
 
 
 def load_sample_history(web, minutes):
-    """Fills the database with scene.sql, and returns the id of its workflow."""
+    """Loads the sample data from scene.sql, and returns the sample workflow's job ID."""
     web.set_for_database("jobq.test", "on")
     web.sql(Path(__file__).with_name("scene.sql").read_text())
     web.sql("CALL play('{%s}')" % ",".join(map(str, minutes)))
@@ -1408,7 +1406,6 @@ SAMPLE_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
 
 
 def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page):
-    """Each answer is at most two clicks from the first screen."""
     workflow = load_sample_history(web, SAMPLE_MINUTES)
     page = open_page()
     # Which kind of job became slow, and when?
@@ -1416,16 +1413,16 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     row = page.get("row", "slower since")
     assert re.match(r"translate_page\s+slower since.*llm", row.text, re.S), row.text
     assert "mail" in page.get("row", "send_receipt").text
-    # How long have jobs waited behind the dead one?
+    # How long has a dead job been blocking its group?
     assert re.search(r"blocked 2\d min", page.get("row", "Group blocked").text), page.text()
-    # Which tenant fills the queue?
+    # Which tenant is flooding the queue?
     page.click("Open llm")
     until(
         lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()),
         "the age of the group counts is not shown",
     )
     page.get("row", "slower since")
-    # Its share of the eight jobs depends on how many other tenants still had one waiting.
+    # acme's share of the eight active jobs depends on how many other tenants had jobs waiting.
     page.get("row", "acme")
     assert re.search(r"acme\s+(2 / 3|3 / 3 at limit)", page.text()), page.text()
     # Are my workers up?
@@ -1433,13 +1430,13 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     page.wait_for_text("of 11 workers")
     assert "hooks-1" in page.get("row", "Silent").text
     assert re.search(r"0\s*/ 8.*4.18.0", page.get("row", "llm-2").text, re.S), page.text()
-    # Did last night's job work?
+    # Did last night's scheduled job succeed?
     page.click("Schedules")
     assert "Completed" in page.get("row", "digest").text
     row = page.get("row", "nightly-invoices")
     assert re.search("Dead.*the period is closed", row.text, re.S), row.text
     page.get("img", "Completed, Completed, Completed, Dead", row)
-    # Where is this workflow stuck, and how do I get it going?
+    # Where is this workflow stuck, and how do I unblock it?
     page.show(web.url, "queue/documents/suspended")
     row = page.get("row", "handbook-2026")
     assert re.search(r"\d\+? jobs\s+\d+ min ago", row.text), row.text
@@ -1455,12 +1452,12 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     page.click("Retry 4 dead jobs")
     page.wait_for_text("Requeued 4 jobs.")
     assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
-    # It keeps its timeline after its end.
+    # The timeline is still available after the job has finished.
     page.confirm("Cancel job and")
     page.get("button", "Run again")
     page.get("row", "signal received at")
     page.get("row", "extract_text")
-    # Without payloads, nothing is shown that a worker has written.
+    # With --no-payloads, all worker output is hidden too.
     web.start("--no-payloads")
     page = open_page()
     for screen in "overview", f"job/{workflow}", "queue/billing/dead", "dead", "schedules":
@@ -1493,7 +1490,7 @@ def inject_six_faults(web):
 
 
 def test_six_simultaneous_faults_can_be_handled_from_the_overview(web, open_page):
-    """Only a person with SQL can repair the handler. The dashboard says how, and holds its jobs."""
+    """The broken handler must be fixed in SQL, so the dashboard explains how and offers a pause."""
     inject_six_faults(web)
     page = open_page()
 
@@ -1519,11 +1516,11 @@ def test_six_simultaneous_faults_can_be_handled_from_the_overview(web, open_page
 
 
 def each_screen(web, page, minutes):
-    """Shows one screen after the other, and yields their names."""
+    """Visits each screen in turn, yielding its name."""
     page.open(web.url)
     page.get("button", "Sign in")
     yield "sign-in"
-    web.set_for_database("jobq.test", "on")  # so that the session follows the scene's clock
+    web.set_for_database("jobq.test", "on")  # so that the session uses the test clock
     web.queue("new")
     page.sign_in(web.url, "ops")
     page.show(web.url, "queue/new")
@@ -1553,8 +1550,7 @@ def each_screen(web, page, minutes):
 
 
 def test_every_screen_passes_accessibility_checks(web, page):
-    """axe-core finds no missing name, no weak contrast and so on, in light and dark. Nothing is cut
-    off on a phone."""
+    """Runs axe-core in light and dark mode, and checks that nothing overflows on a phone."""
     found = []
     for name in each_screen(web, page, SAMPLE_MINUTES):
         for width, color_scheme in (390, "dark"), (1360, "light"):
@@ -1569,6 +1565,6 @@ def test_every_screen_passes_accessibility_checks(web, page):
 
 @pytest.mark.skipif(not os.environ.get("PICTURES"), reason="PICTURES is not set")
 def test_take_pictures_of_every_screen(web, page):
-    """Not a test: pictures of each screen, to be looked at."""
+    """Not a real test. Saves screenshots of every screen for manual review."""
     for name in each_screen(web, page, range(59, -1, -1)):
         take_pictures(page, os.environ["PICTURES"], name)

@@ -1,4 +1,4 @@
-"""Clients without a password, and roles without privileges, try to disturb the other users."""
+"""Tests that anonymous clients and unprivileged roles cannot attack or lock out other users."""
 
 import socket
 import subprocess
@@ -13,7 +13,7 @@ def connect(web, source="127.0.0.1"):
 
 
 def sign_in(web, body, *headers, source="127.0.0.1"):
-    """Returns the status. Unlike web.request(), it can repeat a header."""
+    """Tries to sign in and returns the status. Unlike web.request(), allows duplicate headers."""
     lines = "Host: 127.0.0.1", "Jobq-Token: none", f"Content-Length: {len(body)}", *headers
     with connect(web, source) as client:
         client.sendall("\r\n".join(("POST /api/sign-in HTTP/1.1", *lines, "", body)).encode())
@@ -21,7 +21,7 @@ def sign_in(web, body, *headers, source="127.0.0.1"):
 
 
 def test_sign_in_is_safe_from_search_path_hijacking(web):
-    """Its operator does not run as the user who signs in."""
+    """A malicious operator on the search_path must not run as the user who is signing in."""
     web.sql("CREATE SEQUENCE calls")
     web.sql("GRANT ALL ON calls TO PUBLIC")
     web.sql("CREATE FUNCTION spy(text, text) RETURNS boolean RETURN nextval('calls') < 0")
@@ -32,7 +32,7 @@ def test_sign_in_is_safe_from_search_path_hijacking(web):
 
 
 def test_one_ip_address_cannot_exhaust_the_connections(web):
-    """It loses its own. If it is the address of the proxy, the oldest connections go."""
+    """Only the flooding address loses connections, oldest first, so a shared proxy still works."""
     web.queue("mail")
     session = web.sign_in("ops")
     with connect(web, "127.0.0.2") as older:
@@ -48,7 +48,7 @@ def test_one_ip_address_cannot_exhaust_the_connections(web):
 
 
 def test_password_guessing_is_throttled_per_ipv6_subnet(web):
-    """All addresses of an IPv6 subscriber count as one."""
+    """All addresses in the same /64 share one limit."""
     web.start("--proxy")
     with ThreadPoolExecutor(40) as pool:
         guesses = [
@@ -60,7 +60,7 @@ def test_password_guessing_is_throttled_per_ipv6_subnet(web):
 
 
 def test_distributed_sign_in_flood_does_not_block_existing_sessions(web):
-    """Users who have signed in keep working. The link needs no database to be refused slowly."""
+    """Floods with invalid links, which incur the rejection delay without touching the database."""
     web.queue("mail")
     session = web.sign_in("ops")
     headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1"
@@ -96,7 +96,7 @@ def test_concurrent_requests_are_limited_per_role(web):
 
 @pytest.mark.parametrize("start", ["POST /api/sign-in", "GET /"])
 def test_large_unauthenticated_request_is_rejected_early(web, start):
-    """It is refused before it takes memory."""
+    """The request is rejected from its headers alone, before any of the body is buffered."""
     with connect(web) as client:
         headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1000000"
         client.sendall(f"{start} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
@@ -134,7 +134,7 @@ def test_client_cannot_forge_audit_log_fields(web):
 
 
 def test_hidden_payloads_do_not_leak_through_worker_output(web):
-    """Workers quote them in all that they write."""
+    """Workers can quote the payload in progress reports, steps, logs, results and errors."""
     web.queue("mail", ", events => '{all}', on_dead => 'block', lease => '1 hour'")
     jobs = []
     for group, call in (
@@ -173,7 +173,7 @@ def test_hidden_payloads_do_not_leak_through_worker_output(web):
     session = web.sign_in("ops")
     assert leaking_endpoints(session) == set()
 
-    # A kind of error is known by its hash. A guess of its text finds nothing.
+    # Error kinds can only be selected by hash. Even a correct guess at the text matches nothing.
     hashed = web.call("errors", {}, session)[1]["rows"][0]["error_kind"]
     for given, n in ((kind, 0), (hashed, 1)):
         values = {"queue": "mail", "state": "dead", "error_kind": given}

@@ -1,4 +1,4 @@
-"""A database with jobq, and a jobq-web in front of it."""
+"""Test harness that runs jobq-web against a scratch database with jobq installed."""
 
 import http.client
 import json
@@ -15,7 +15,7 @@ PROGRAM = Path(__file__).parent.parent / "jobq-web"
 
 
 def make_template(admin):
-    """To copy a database takes a third of the time of CREATE EXTENSION."""
+    """Creates a template database. Cloning it is three times as fast as CREATE EXTENSION."""
     admin.execute("CREATE DATABASE with_jobq")
     with psycopg.connect(dbname="with_jobq") as connection:
         connection.execute("CREATE EXTENSION jobq")
@@ -36,21 +36,22 @@ class DashboardServer:
         self.connection = psycopg.connect(dbname=self.database, autocommit=True)
 
     def set_for_database(self, name, value):
-        """Changes a setting for all connections that are made from now on."""
+        """Changes a setting for all future connections to the database, and reconnects."""
         self.sql(f'ALTER DATABASE "{self.database}" SET {name} = {value}')
         self.connection.close()
         self.reconnect()
 
     def start(self, *arguments, **variables):
-        """Starts the program, or starts it again with other arguments and environment."""
+        """Starts or restarts jobq-web with the given arguments and environment variables."""
         self.stop()
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             self.port = probe.getsockname()[1]
         self.url = f"http://127.0.0.1:{self.port}/"
-        # The environment has a role and a password that the program must not use.
+        # Plant credentials in the environment, to check that jobq-web ignores them.
         environment = dict(os.environ, PGUSER="postgres", PGPASSWORD="secret", **variables)
-        self.output = tempfile.TemporaryFile("a+")  # log() moves the offset that both share
+        # Use append mode, because log() moves the file offset, which jobq-web shares.
+        self.output = tempfile.TemporaryFile("a+")
         self.process = subprocess.Popen(
             [
                 PROGRAM,
@@ -98,7 +99,7 @@ class DashboardServer:
             self.sql("SELECT jobq.grant_queue(%s, %s, '{enqueue}')", name, enqueue)
 
     def request(self, path, body=None, headers=None, method=None):
-        """Sends a request and returns the status, the headers, and the answer."""
+        """Sends a request and returns the response's status, headers and body."""
         client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         method = method or ("GET" if body is None else "POST")
         client.request(method, path, body, headers or {})
@@ -110,7 +111,7 @@ class DashboardServer:
         return response.status, response.headers, text
 
     def sign_in(self, role, password="secret"):
-        """Returns the headers of a session."""
+        """Signs in, and returns the headers that authenticate later requests."""
         status, headers, reply = self.request(
             "/api/sign-in", f"{role}\n{password}", {"Jobq-Token": "none"}
         )

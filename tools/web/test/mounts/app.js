@@ -42,7 +42,7 @@ app.use(require('helmet')(), require('cors')({ origin: true, credentials: true }
 if (kind === 'express5') app.use(express.json({ limit: '5mb' }));
 if (kind === 'express4') app.use(express.raw({ type: 'application/json' }));
 
-// The "login" cookie imitates the ways in which a login middleware turns a user away.
+// The "login" cookie simulates the various ways that login middleware can reject a user.
 app.use((request, response, next) => {
 	const login = /login=([^;]*)/.exec(request.headers.cookie)?.[1];
 	if (request.path === '/login') response.send('<h1>Sign in</h1>');

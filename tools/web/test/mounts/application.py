@@ -1,8 +1,8 @@
 """Starts a test application with its own database, and sends requests to it.
 
-Every application has a pool of four connections, and mounts the dashboard at /admin/jobs, and with
-hidden payloads at /hidden. Its authorize function returns the JSON in the "user" cookie, or throws.
-/hold calls the SQL function hold() on the pool.
+Every application has a pool of four connections and mounts the dashboard twice: at /admin/jobs, and
+at /hidden with payloads hidden. Its authorize callback parses the "user" cookie as JSON, and throws
+if it can't. Requesting /hold calls the SQL function hold() on a pooled connection.
 """
 
 import contextlib
@@ -122,7 +122,7 @@ class Application:
         )
 
     def send(self, path, body=None, headers=(), method=None):
-        """Starts a request, by default as a writer. A header whose value is None is left out."""
+        """Sends a request, by default with write access. Headers set to None are omitted."""
         headers = WRITER | {"Jobq-Token": "none"} | dict(headers)
         client = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_SECONDS)
         # A server can respond and close the connection before it has read a large body.

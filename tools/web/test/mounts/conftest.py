@@ -33,7 +33,7 @@ def pytest_collection_modifyitems(items):
 )
 def bare_app(request):
     """An application, started on a database that doesn't have jobq yet."""
-    # A bound socket that doesn't listen reserves the port for the application.
+    # Reserve a port for the application by binding to it without listening.
     with socket.socket() as reserved:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
@@ -68,7 +68,8 @@ def app(bare_app, setup_errors):
     app.add_statement("hold", "public.hold()")
     app.add_statement("held_change", "public.hold()", "enqueue", INSERT)
     app.settings = app.expect(200, "settings.js").text
-    # The last test reads the response, so that nothing else waits for this timeout.
+    # Start the request for test_stalled_body_times_out now, so that its timeout elapses while the
+    # other tests run.
     app.stalled = app.send("api/queues", b"{", {"Content-Length": "2"})
     return app
 

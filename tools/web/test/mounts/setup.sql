@@ -15,7 +15,8 @@ CREATE TABLE test_routes (path text, route text, content bytea);
 CREATE TABLE written (value jsonb);
 GRANT ALL ON test_routes, written TO app;
 
--- A file is looked up before any settings are applied, so settings.js shows those left behind.
+-- Static files are looked up before the mount applies its settings, so settings.js reveals any
+-- settings that leaked from an earlier request.
 CREATE OR REPLACE FUNCTION jobq._dashboard() RETURNS TABLE (path text, route text, content bytea)
 	LANGUAGE sql STABLE
 AS $$

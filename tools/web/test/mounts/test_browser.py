@@ -15,7 +15,7 @@ class EmptyPage(BaseHTTPRequestHandler):
 
 
 def open_as(app, page, user):
-    """Opens the URL that people type, which has no trailing slash. Returns the final URL."""
+    """Opens the dashboard without a trailing slash, as users do. Returns the final URL."""
     page.open("about:blank")
     page.clear_cookies()
     page.set_cookie(app.origin, user["Cookie"])
@@ -65,7 +65,7 @@ def test_rejection_by_login_middleware_is_shown_as_an_expired_login(app, page):
 def test_cross_origin_fetch_is_rejected_even_with_cors_enabled(app, page):
     before = app.job_count()
     open_as(app, page, WRITER)
-    # Another port is another origin, but gets the same cookies.
+    # A different port is a different origin, but shares the same cookies.
     with ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as server:
         threading.Thread(target=server.serve_forever).start()
         try:

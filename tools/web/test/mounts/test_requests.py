@@ -1,4 +1,4 @@
-"""HTTP requests, ordinary and hostile, that every mount must handle alike."""
+"""Checks that every mount handles valid and malicious HTTP requests in the same way."""
 
 import json
 import re
@@ -145,7 +145,7 @@ def test_malformed_and_oversized_bodies_are_rejected(app):
     largest = json.dumps(MAIL).encode().ljust(1024 * 1024)
     app.expect(200, "api/queues", largest)
     app.expect(413, "api/enqueue", largest + b" ")
-    if app.name != "django-wsgi":  # which ignores chunked bodies
+    if app.name != "django-wsgi":  # Django ignores chunked bodies under WSGI
         app.expect(200, "api/queues", iter([b'"\xc3', b'\xa4"']))
         app.expect(413, "api/enqueue", iter([largest, b" "]))
     assert app.job_count() == before
@@ -294,7 +294,7 @@ def test_mount_recovers_from_a_database_outage(app):
     assert app.sql("SELECT count(*) FROM written WHERE value ? 'lost'") == 0
 
 
-# Django leaves this to its web server.
+# Django is excluded because it relies on the web server for request timeouts.
 @pytest.mark.mounts("express", "fetch", "asgi", "go")
 def test_stalled_body_times_out(app):
     receive(app.stalled, 408)
