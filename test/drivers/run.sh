@@ -228,7 +228,8 @@ run_driver()
 	[ "$1 $2" != 'python direct' ] || run_first_job
 	run_steps "$1" "$2"
 	run_workers "$1" "$2"
-	check "$1, $2: verify() finds no problems" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
+	check "$1, $2: verify() finds no problems" \
+		diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
 }
 
 # Prints steps.txt, plus a generated step for each public function that it doesn't call. Generated

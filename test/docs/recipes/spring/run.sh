@@ -99,7 +99,8 @@ kill_application()
 	pid=
 }
 
-install_once "$jars" "$(cat "$here/pom.xml")" install_jars || jobq_die 'Maven could not install the dependencies'
+install_once "$jars" "$(cat "$here/pom.xml")" install_jars ||
+	jobq_die 'Maven could not install the dependencies'
 jobq_tmp
 trap 'kill_application; jobq_cleanup' EXIT
 app=$JOBQ_TMP/shop
@@ -187,7 +188,8 @@ check 'leases are renewed while the pool is exhausted' becomes "SELECT count(*) 
 	WHERE name = 'step' AND state = 'active' AND attempt = 1
 		AND now() > '$(jobq_sql "SELECT now() + '7 s'")'"
 rm "$app/hold-30"
-check 'all 200 grouped jobs complete' becomes "SELECT count(*) = 0 FROM jobq.jobs WHERE name = 'step'
+check 'all 200 grouped jobs complete' \
+	becomes "SELECT count(*) = 0 FROM jobq.jobs WHERE name = 'step'
 	AND state <> 'completed'"
 for account in 1 2 3 4 5; do
 	check "group $account commits each write exactly once and in order" booked $account 40
