@@ -225,8 +225,7 @@ const keyed = {
 	groupKey: (payload) => `g${payload.length}`,
 	uniqueKey: (payload) => `u${payload.length}`,
 };
-const jobOf = ({ name, queue }) =>
-	define(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
+const jobOf = ({ name, queue }) => define(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
 
 function seal(jobs, next) {
 	for (const job of jobs) {
@@ -326,14 +325,8 @@ async function runInTransaction(tx, { queue, jobs, ahead }) {
 }
 
 const commands = {
-	enqueue: (c) =>
-		within(c, (tx) =>
-			jobOf(c).enqueue(tx, c.payload, camel(c.options)),
-		),
-	enqueue_many: (c) =>
-		within(c, (tx) =>
-			jobOf(c).enqueueMany(tx, c.payloads, camel(c.options)),
-		),
+	enqueue: (c) => within(c, (tx) => jobOf(c).enqueue(tx, c.payload, camel(c.options))),
+	enqueue_many: (c) => within(c, (tx) => jobOf(c).enqueueMany(tx, c.payloads, camel(c.options))),
 	batch: (c) =>
 		within(c, async (tx) => {
 			const job = jobOf({ queue: c.queue });

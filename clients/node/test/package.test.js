@@ -108,7 +108,11 @@ test('two copies of the library work together, also if one is minified', async (
 		[jobq.Snooze, jobq.Discard, Later].map((kind) =>
 			[new copy.Snooze(1), new Later(1), null].map((error) => error instanceof kind),
 		),
-		[[true, true, false], [false, false, false], [false, true, false]],
+		[
+			[true, true, false],
+			[false, false, false],
+			[false, true, false],
+		],
 	);
 
 	const db = { query: sql };

@@ -383,10 +383,7 @@ test('mistakes are explained', async () => {
 		defineJob('mail', { queue: 'q' }).enqueue({ query: sql }, {}, { dealy: '1 hour' }),
 		/unknown option "dealy". Did you mean "delay"/,
 	);
-	await assert.rejects(
-		defineJob('mail', { queue: 'q' }).enqueue({}, {}),
-		/must be a connection/,
-	);
+	await assert.rejects(defineJob('mail', { queue: 'q' }).enqueue({}, {}), /must be a connection/);
 });
 
 test('unknown options are refused', () => {
