@@ -1,4 +1,4 @@
--- Made by generate.sh from the functions of jobq. Do not edit.
+-- Generated from the jobq extension by generate.sh. Do not edit.
 CREATE TYPE @extschema@.delivery AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text);
 CREATE FUNCTION jobq_router._can_create_queue(at int, queue text) RETURNS boolean
 	LANGUAGE plproxy
@@ -217,7 +217,7 @@ DECLARE
 		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
 	shards int := jobq_router.shards();
 	last int := nullif(current_setting('jobq_router.last', true), '');
-	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	-- Occasionally start at a random shard, so that a busy shard cannot starve the others.
 	places int[] := jobq_router.shard_order(queues,
 		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
@@ -232,14 +232,15 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
-		-- Without a queue, a shard says what is wrong.
+		-- If no queues were given, call shard 0 and let it report the error.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
 		asked_at := clock_timestamp();
-		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
+		-- Pass an out-of-range wait through unchanged, so that the shard rejects it.
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait
 			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
@@ -539,7 +540,7 @@ BEGIN
 	ELSIF job_id IS NOT NULL THEN
 		PERFORM @extschema@.complete(job_id, token, result);
 	END IF;
-	-- A call that has completed a job does not wait for others.
+	-- If we just completed a job, return promptly instead of waiting for new jobs.
 	RETURN QUERY SELECT * FROM @extschema@.dequeue(queue, max_jobs, lease, worker,
 		CASE WHEN job_id IS NULL THEN wait END, group_batch, groups);
 END
@@ -673,7 +674,7 @@ DECLARE
 		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
 	shards int := jobq_router.shards();
 	last int := nullif(current_setting('jobq_router.last', true), '');
-	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	-- Occasionally start at a random shard, so that a busy shard cannot starve the others.
 	places int[] := jobq_router.shard_order(queues,
 		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
@@ -688,14 +689,15 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
-		-- Without a queue, a shard says what is wrong.
+		-- If no queues were given, call shard 0 and let it report the error.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 		END IF;
 		asked_at := clock_timestamp();
-		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
+		-- Pass an out-of-range wait through unchanged, so that the shard rejects it.
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait
 			ELSE least(greatest(till - asked_at, '0'), CASE
 				WHEN NOT several THEN interval '1 s'
 				WHEN asked >= cardinality(up) THEN '250 ms'
@@ -1074,7 +1076,7 @@ DECLARE
 BEGIN
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
 		done := done + jobq_router.redrive(p, $1,
-			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- the default
+			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- job_ids was omitted
 				ELSE ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3, $4 - done::int, $5);
 		EXIT WHEN done >= $4;
@@ -1144,7 +1146,7 @@ DECLARE
 	shown boolean := false;
 	p int;
 BEGIN
-	-- Without a queue, a shard says what is wrong.
+	-- If no queues were given, call shard 0 and let it report the error.
 	FOREACH p IN ARRAY jobq_router.reachable(coalesce(nullif(places, '{}'), '{0}')) LOOP
 		BEGIN
 			shown := jobq_router.report_worker(p, $1, $2, $3, $4, $5, $6, $7) OR shown;
@@ -1256,7 +1258,7 @@ BEGIN
 		PERFORM pg_advisory_xact_lock(hashtext('jobq_router.schedule'), hashtext($1));
 		old := jobq_router.of_schedule($1);
 	END IF;
-	-- The schedule may have a queue on another shard. Only replace moves it.
+	-- The schedule may already exist on another shard. Move it only if on_conflict is "replace".
 	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
 	ELSIF old <> p AND on_conflict <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
