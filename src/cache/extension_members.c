@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * extension_members.c
- *		Which objects are members of the extension, and who owns them.
+ *		Look up the extension's member objects and their owners.
  *
- * The answers come from pg_depend and not from names, so they hold for each kind of object, and for
- * each schema that the extension creates.
+ * Membership is determined from pg_depend rather than by name, so these functions work for every
+ * object type and for every schema that the extension creates.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,8 +23,8 @@
 #include "cache/extension_members.h"
 
 /*
- * Returns the oid of the extension. Returns InvalidOid if there is none, or while its script or
- * pg_upgrade creates the members.
+ * Return the extension's OID, or InvalidOid if it is not installed or if an extension script or
+ * pg_upgrade is still creating its members.
  */
 Oid
 extension_oid_if_installed(void)
@@ -34,7 +34,7 @@ extension_oid_if_installed(void)
 	return creating_extension && CurrentExtensionObject == extension ? InvalidOid : extension;
 }
 
-/* Returns true if the extension is complete, and the object is one of its members. */
+/* Return true if the extension is fully installed and the object is one of its members. */
 bool
 extension_has_member(Oid catalog, Oid object)
 {
@@ -43,7 +43,7 @@ extension_has_member(Oid catalog, Oid object)
 	return OidIsValid(extension) && extension == extension_oid_if_installed();
 }
 
-/* Returns the name of a relation with its schema, for messages. */
+/* Return a relation's schema-qualified name, for use in messages. */
 char *
 qualified_relation_name(Oid relid)
 {
@@ -51,9 +51,10 @@ qualified_relation_name(Oid relid)
 }
 
 /*
- * Returns the owner of an object, or InvalidOid if it has none. Sets *schema to the schema of an
- * object that has both, and otherwise to InvalidOid. Sees the changes of the current command, so an
- * object access hook can call it.
+ * Return an object's owner, or InvalidOid if it has none. *schema is set to the object's schema, or
+ * to InvalidOid if the object has no schema or no owner.
+ *
+ * We scan with SnapshotSelf, so that object access hooks can see the current command's changes.
  */
 Oid
 get_object_owner(Oid catalog, Oid object, Oid *schema)
@@ -88,9 +89,9 @@ get_object_owner(Oid catalog, Oid object, Oid *schema)
 }
 
 /*
- * Returns a role that owns a member of the extension and is not a superuser, and sets *member to
- * that object. Returns InvalidOid if superusers own all members. In that case, *only_bootstrap says
- * whether the bootstrap superuser is the only owner.
+ * Search for an extension member that is owned by a non-superuser. If there is one, store its
+ * address in *member and return its owner. Otherwise return InvalidOid, and set *only_bootstrap to
+ * whether the bootstrap superuser owns all members.
  */
 Oid
 extension_nonsuperuser_owner(Oid extension, ObjectAddress *member, bool *only_bootstrap)

@@ -1,4 +1,4 @@
-/* extension_members.h: which objects are members of the extension, and who owns them */
+/* extension_members.h: look up the extension's member objects and their owners */
 #ifndef JOBQ_EXTENSION_MEMBERS_H
 #define JOBQ_EXTENSION_MEMBERS_H
 

@@ -1,12 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * handler_cache.c
- *		The handlers of queues: functions in this database that run jobs.
+ *		Per-session cache of each queue's in-database handlers.
  *
- * The table jobq_internal.handler stores the signature of the function as text, and the role as a
- * jobq_internal.role, so a dump can be restored in any order. The executor looks up the function
- * and the role when it runs a job. If one of them does not exist, the attempt fails with this
- * error.
+ * jobq_internal.handler stores the function's signature as text and the role as a
+ * jobq_internal.role, so a dump can be restored in any order. The executor resolves both when it
+ * runs a job. If either lookup fails, the attempt fails with the lookup's error.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,16 +33,19 @@
 #include "cache/handler_cache.h"
 #include "cache/spi.h"
 
-/* Executors are few, so a run always has a limit. */
+/* There are only a few executors, so a handler never runs without a timeout. */
 #define DEFAULT_TIMEOUT_USECS (30 * USECS_PER_SEC)
-/* The relay of the router only brings a job to its shard. The timeout of the job applies there. */
+/*
+ * The router's relay handler only forwards a job to its shard. The job's own timeout applies on the
+ * shard, not to the relay.
+ */
 #define ROUTER_RELAY_SIGNATURE "jobq_router.forward(jobq.delivery)"
 
-/* The handlers of a queue. */
+/* The cached handlers for one queue. */
 typedef struct HandlerCacheEntry
 {
 	int32 queue_id;          /* hash key */
-	uint32 queue_generation; /* QueueInfo.loads when the handlers were read */
+	uint32 queue_generation; /* QueueInfo.generation when the handlers were loaded */
 	MemoryContext context;
 	HandlerInfo *handlers;
 	int nhandlers;
@@ -52,8 +54,8 @@ typedef struct HandlerCacheEntry
 static HTAB *handler_cache = NULL;
 
 /*
- * Returns the row type that a handler can have as its argument instead of the payload. Raises 55000
- * if the type does not exist.
+ * Return the OID of jobq.delivery, the row type that a handler can accept instead of a bare
+ * payload. Raises 55000 if the type does not exist.
  */
 Oid
 handler_delivery_type(void)
@@ -78,7 +80,7 @@ copy_text_column(uint64 row, int column, MemoryContext context)
 	return MemoryContextStrdup(context, TextDatumGetCString(spi_value(row, column, &isnull)));
 }
 
-/* Reads the handlers of a queue from jobq_internal.handler into the memory context of the set. */
+/* Load a queue's handlers from jobq_internal.handler into the entry's memory context. */
 static void
 read_handlers(HandlerCacheEntry *entry)
 {
@@ -120,8 +122,8 @@ read_handlers(HandlerCacheEntry *entry)
 }
 
 /*
- * Returns the handlers of a queue. Reads them again if the settings of the queue have been read
- * since the last call. The caller has called check_call_allowed() in this transaction.
+ * Return a queue's handler cache entry, refreshing it if the queue's settings have been reloaded
+ * since the last call. The caller must have called check_call_allowed() in this transaction.
  */
 static HandlerCacheEntry *
 get_queue_handlers(QueueInfo *queue)
@@ -149,15 +151,15 @@ get_queue_handlers(QueueInfo *queue)
 		entry->context = AllocSetContextCreate(TopMemoryContext, "jobq handlers of a queue",
 											   ALLOCSET_SMALL_SIZES);
 	entry->nhandlers = 0;
-	entry->queue_generation = queue->generation - 1; /* read again after an error */
+	entry->queue_generation = queue->generation - 1; /* stays stale if the load fails */
 	read_handlers(entry);
 	entry->queue_generation = queue->generation;
 	return entry;
 }
 
 /*
- * Returns the handler for jobs with this name, which can be NULL. If there is none, returns the
- * default handler of the queue, or NULL if the queue has no default handler.
+ * Find the handler for the given job name, which may be NULL. Falls back to the queue's default
+ * handler, and returns NULL if there is no default either.
  */
 const HandlerInfo *
 handler_find(QueueInfo *queue, const char *name)
@@ -175,21 +177,21 @@ handler_find(QueueInfo *queue, const char *name)
 	return default_handler;
 }
 
-/* Returns one of the handler_count() handlers of a queue. */
+/* Return a queue's nth handler. position must be less than handler_count(). */
 const HandlerInfo *
 handler_get_nth(QueueInfo *queue, int position)
 {
 	return &get_queue_handlers(queue)->handlers[position];
 }
 
-/* Returns how many handlers the queue has. */
+/* Return the number of handlers registered for the queue. */
 int
 handler_count(QueueInfo *queue)
 {
 	return get_queue_handlers(queue)->nhandlers;
 }
 
-/* Returns true if the condition holds for at least one handler of the queue. */
+/* Return true if any of the queue's handlers satisfies the predicate. */
 bool
 handler_any_matches(QueueInfo *queue, bool (*predicate)(const HandlerInfo *handler))
 {
@@ -201,7 +203,7 @@ handler_any_matches(QueueInfo *queue, bool (*predicate)(const HandlerInfo *handl
 	return false;
 }
 
-/* A condition for handler_any_matches(). */
+/* Predicate for handler_any_matches(). */
 bool
 handler_is_unconfirmed(const HandlerInfo *handler)
 {
@@ -209,8 +211,8 @@ handler_is_unconfirmed(const HandlerInfo *handler)
 }
 
 /*
- * Returns how long a handler may run a job. of_job is the job's own timeout in microseconds, or 0.
- * The most specific setting counts, whether it is shorter or longer than the others.
+ * Return the time limit for running a job with this handler. job_timeout is the job's own timeout
+ * in microseconds, or 0 if it has none. The most specific setting wins, even if it is the longest.
  */
 HandlerTimeLimit
 handler_time_limit(const HandlerInfo *handler, const QueueInfo *queue, int64 job_timeout)
@@ -224,7 +226,10 @@ handler_time_limit(const HandlerInfo *handler, const QueueInfo *queue, int64 job
 	return (HandlerTimeLimit){DEFAULT_TIMEOUT_USECS, "default timeout; change it with alter_queue"};
 }
 
-/* Returns the longest time limit for jobs without a timeout, or 0 if the queue has no handler. */
+/*
+ * Return the longest time limit that any of the queue's handlers applies to jobs without their own
+ * timeout, or 0 if the queue has no handlers.
+ */
 int64
 handler_max_timeout(QueueInfo *queue)
 {
@@ -236,7 +241,7 @@ handler_max_timeout(QueueInfo *queue)
 	return longest;
 }
 
-/* Raises error 42501 if the role may not execute the function. */
+/* Raise 42501 unless the role has EXECUTE on the function and USAGE on its schema. */
 static void
 check_execute_privilege(Oid function, Oid role, const char *signature)
 {
@@ -256,9 +261,11 @@ check_execute_privilege(Oid function, Oid role, const char *signature)
 }
 
 /*
- * Returns the function with this oid. Raises an error if it cannot be a handler that runs as this
- * role: 42809 if it is not a plain function, 42883 for its arguments, 42P13 for its result, and
- * 42501 if the role may not execute it, or if its owner does not have the privileges of the role.
+ * Check that a function can run as a handler under the given role, and return its call information.
+ *
+ * Raises 42809 if it is not an ordinary function, 42883 if it has the wrong arguments, and 42P13 if
+ * its return type is unsupported. Raises 42501 if the role cannot execute the function, or if the
+ * function's owner does not have the role's privileges.
  */
 HandlerFunction
 handler_validate_function(Oid oid, Oid role, const char *signature)
@@ -290,7 +297,7 @@ handler_validate_function(Oid oid, Oid role, const char *signature)
 							   "type jsonb or jobq.delivery",
 							   signature),
 						errhint(HANDLER_ARGUMENTS_HINT)));
-	/* The function of a trigger or of a language expects another caller. */
+	/* Pseudo-types such as trigger and language_handler imply a special calling convention. */
 	if (form->proretset || (get_typtype(form->prorettype) == TYPTYPE_PSEUDO &&
 							form->prorettype != VOIDOID && form->prorettype != RECORDOID))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_FUNCTION_DEFINITION),
@@ -306,8 +313,8 @@ handler_validate_function(Oid oid, Oid role, const char *signature)
 }
 
 /*
- * Returns the role of a handler. Raises error 42704 if the role was dropped, and 42501 if the
- * handler must not run as this role.
+ * Return the OID of the role that a handler runs as. Raises 42704 if the role was dropped, and
+ * 42501 if handlers are not allowed to run as that role.
  */
 Oid
 handler_resolve_role(const HandlerInfo *handler)
@@ -324,7 +331,7 @@ handler_resolve_role(const HandlerInfo *handler)
 	return role;
 }
 
-/* Returns the function of a stored handler. Raises the errors of handler_validate_function(). */
+/* Look up a registered handler's function, and check it with handler_validate_function(). */
 HandlerFunction
 handler_resolve_function(const HandlerInfo *handler, Oid role)
 {
@@ -338,7 +345,7 @@ handler_resolve_function(const HandlerInfo *handler, Oid role)
 	return handler_validate_function(oid, role, handler->signature);
 }
 
-/* Returns true if stop_handlers() has stopped the handlers of this database. Is not cached. */
+/* Return true if stop_handlers() is in effect in this database. The result is not cached. */
 bool
 handlers_stopped(void)
 {

@@ -1,4 +1,4 @@
-/* handler_cache.h: the functions that run the jobs of a queue */
+/* handler_cache.h: per-session cache of in-database handlers */
 #ifndef JOBQ_HANDLER_CACHE_H
 #define JOBQ_HANDLER_CACHE_H
 
@@ -8,20 +8,20 @@
 	"Declare the handler with a jsonb argument to receive the payload, a " \
 	"jobq.delivery argument to receive the whole job, or no arguments."
 
-/* A cached row of the table handler. It is valid until the settings of the queue are read again. */
+/* A cached row of jobq_internal.handler, valid until the queue's settings are reloaded. */
 typedef struct HandlerInfo
 {
-	char *name;      /* name of the jobs; "*": for all names without a handler of their own */
-	uint32 id;       /* hash of the name, which identifies the handler within its queue; never 0 */
-	char *signature; /* signature of the function */
+	char *name;      /* job name, or "*" for the queue's default handler */
+	uint32 id;       /* hash of name, identifying the handler within its queue; never 0 */
+	char *signature; /* function signature */
 	RoleRef *role;
 	char *search_path;
 	int concurrency;
-	int64 timeout;  /* microseconds; 0: none was given */
-	bool confirmed; /* false: set_handler() has yet to confirm its role */
+	int64 timeout;  /* in microseconds, or 0 if not set */
+	bool confirmed; /* false if set_handler() still has to confirm the role */
 } HandlerInfo;
 
-/* The function behind a handler. */
+/* Information needed to call a handler's function. */
 typedef struct HandlerFunction
 {
 	Oid oid;
@@ -29,11 +29,11 @@ typedef struct HandlerFunction
 	Oid argument_type; /* jsonb, jobq.delivery, or InvalidOid if it has no argument */
 } HandlerFunction;
 
-/* How long a run may take. */
+/* The time limit for one handler invocation. */
 typedef struct HandlerTimeLimit
 {
 	int64 usecs;
-	const char *source; /* where the limit comes from, for the error of the attempt */
+	const char *source; /* the setting that imposed the limit, for error messages */
 } HandlerTimeLimit;
 
 extern const HandlerInfo *handler_find(QueueInfo *queue, const char *name);

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * installation.c
- *		What this session knows about the installation: the oids of the tables, the version of the
- *		extension and the identity of the database.
+ *		Per-session cache of relation OIDs, the extension version and the database's identity.
  *
- * The session caches all of this until a relcache invalidation arrives. Invalidating any jobq table
- * makes the OIDs stale. Invalidating jobq_internal.queue or jobq_internal.origin, as their triggers
- * do, also makes the identity stale. Stale data is reloaded on next use.
+ * Everything is cached until a relcache invalidation arrives. Invalidating any jobq table makes the
+ * OIDs stale. Invalidating jobq_internal.queue or jobq_internal.origin, as their triggers do, also
+ * makes the identity stale. Stale data is reloaded on next use.
  *
- * The Makefile defines two macros for this file alone. JOBQ_VERSION is the version of the library.
- * JOBQ_OLD_VERSION is the one before it, whose SQL objects the library also serves, or "".
+ * The Makefile defines two macros for this file only. JOBQ_VERSION is the library's version.
+ * JOBQ_OLD_VERSION is the previous version, whose SQL objects the library still supports, or "" if
+ * there is none.
  *
  *-------------------------------------------------------------------------
  */
@@ -53,7 +53,7 @@
 typedef struct TableAndIndexNames
 {
 	const char *name;
-	const char *indexes[MAX_INDEXES]; /* in the order of the index numbers in store.h */
+	const char *indexes[MAX_INDEXES]; /* order must match the index numbers in store.h */
 } TableAndIndexNames;
 
 static const TableAndIndexNames table_names[TABLE_HISTORY] = {
@@ -99,15 +99,15 @@ static const char *const sequence_names[NUM_SEQUENCES] = {
 
 static bool installation_stale = true;
 static bool adopted = false;
-static bool is_clone = false;             /* the identity was made for another database */
-static bool is_subscriber = false;        /* the identity was made for no database */
+static bool is_clone = false;             /* the identity row has another database's OID */
+static bool is_subscriber = false;        /* this is a logical replication subscriber */
 static bool has_multiple_origins = false; /* jobq_internal.origin has several rows */
-static uint32 adopted_generation = 0; /* installation_generation when `adopted` was determined */
+static uint32 adopted_generation = 0;     /* installation_generation when "adopted" was set */
 static Oid extension_oid = InvalidOid;
-static Oid owner_verified_ext_oid = InvalidOid; /* the extension, unless a role has changed since */
+static Oid owner_verified_ext_oid = InvalidOid; /* extension that passed owner_check() */
 static uint32 role_inval_count = 0;
-static bool settings_changed = false;    /* by the current transaction */
-static bool is_previous_version = false; /* the SQL objects have JOBQ_OLD_VERSION */
+static bool settings_changed = false;    /* has this transaction changed queue settings? */
+static bool is_previous_version = false; /* the SQL objects are still at JOBQ_OLD_VERSION */
 static Oid table_oids[NUM_TABLES];
 static Oid index_oids[NUM_TABLES][MAX_INDEXES];
 static Oid sequence_oids[NUM_SEQUENCES];
@@ -116,10 +116,10 @@ static DbSlot *db_slot = NULL;
 uint32 installation_generation = 1;
 
 /*
- * Relcache callback. It may only change flags and counters.
+ * Relcache invalidation callback. It must do nothing but update flags and counters.
  *
- * While the oids are looked up, an invalidation can arrive that the session cannot recognise yet.
- * So each one then counts as a change of the settings.
+ * Until the table OIDs have been looked up, we can't tell whether an invalidation is for one of our
+ * tables, so we treat every invalidation as a settings change.
  */
 static void
 relcache_callback(Datum arg, Oid relid)
@@ -140,7 +140,7 @@ relcache_callback(Datum arg, Oid relid)
 	}
 }
 
-/* Syscache callback for changes of roles: an owner may have lost SUPERUSER. */
+/* Syscache callback for role changes. The owner of a jobq object may have lost SUPERUSER. */
 static void
 role_syscache_callback(Datum arg, int cacheid, uint32 hashvalue)
 {
@@ -148,7 +148,7 @@ role_syscache_callback(Datum arg, int cacheid, uint32 hashvalue)
 	role_inval_count++;
 }
 
-/* Registers the callbacks. Called from _PG_init; touches no catalog. */
+/* Register the invalidation callbacks. Called from _PG_init(), so it can't access the catalogs. */
 void
 installation_init(void)
 {
@@ -156,11 +156,11 @@ installation_init(void)
 	CacheRegisterSyscacheCallback(AUTHOID, role_syscache_callback, (Datum) 0);
 }
 
-/* Calls owner_check(), and remembers its success until a role changes. */
+/* Run owner_check(), and cache a successful result until the next role change. */
 static void
 check_owners(void)
 {
-	uint32 generation = role_inval_count; /* from before the catalog is read */
+	uint32 generation = role_inval_count; /* to detect concurrent role changes */
 
 	owner_check(extension_oid);
 	if (generation == role_inval_count)
@@ -168,8 +168,9 @@ check_owners(void)
 }
 
 /*
- * Finds the oid of the extension. If it does not exist, returns false or raises
- * 55000. Raises 55000 if its version is neither that of the library nor the one before it.
+ * Look up the extension and set extension_oid. If it is not installed, returns false if missing_ok
+ * is true, and raises 55000 otherwise. Also raises 55000 if the installed version is neither the
+ * library's version nor the previous one.
  */
 static bool
 find_extension(bool missing_ok)
@@ -213,7 +214,7 @@ find_extension(bool missing_ok)
 		bool updating = creating_extension && CurrentExtensionObject == extension_oid;
 
 		extension_oid = InvalidOid;
-		/* While an update script runs, the catalog already has the new version. */
+		/* While an update script is running, pg_extension already shows the new version. */
 		if (updating)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 							errmsg("cannot update extension \"jobq\" while the old library is "
@@ -233,16 +234,16 @@ find_extension(bool missing_ok)
 }
 
 /*
- * If an invalidation has arrived, forgets all cached oids and finds the extension again. Returns
- * false if there is no extension and missing_ok is true. Raises the errors of find_extension() and
- * check_owners().
+ * If the cache has been invalidated, discard all cached OIDs and look up the extension again.
+ * Returns false if the extension is not installed and missing_ok is true. See find_extension() and
+ * owner_check() for possible errors.
  */
 static bool
 resolve_installation(bool missing_ok)
 {
 	if (!installation_stale && OidIsValid(extension_oid) && owner_verified_ext_oid == extension_oid)
 		return true;
-	installation_stale = false; /* an invalidation from now on sets it again */
+	installation_stale = false; /* clear first, so we don't miss a concurrent invalidation */
 	memset(table_oids, 0, sizeof(table_oids));
 	memset(index_oids, 0, sizeof(index_oids));
 	memset(sequence_oids, 0, sizeof(sequence_oids));
@@ -253,13 +254,13 @@ resolve_installation(bool missing_ok)
 	}
 	if (owner_verified_ext_oid != extension_oid)
 		check_owners();
-	/* From now on, the callback recognises changes of these tables. */
+	/* Look up these OIDs now, so that relcache_callback() can recognize the tables. */
 	(void) installation_table_oid(TABLE_QUEUE);
 	(void) installation_table_oid(TABLE_ORIGIN);
 	return true;
 }
 
-/* Returns the oid of a table, index or sequence of jobq. Raises 55000 if it does not exist. */
+/* Return the OID of a jobq table, index or sequence. Raises 55000 if it does not exist. */
 static Oid
 find_relation(const char *schema, const char *name)
 {
@@ -274,14 +275,14 @@ find_relation(const char *schema, const char *name)
 	return oid;
 }
 
-/* Returns the schema of a table. That of the outbox is the same as in the sender's database. */
+/* Return a table's schema name. The outbox must have the same schema as on the publisher. */
 static const char *
 table_schema(JobqTable table)
 {
 	return table == TABLE_OUTBOX ? JOBQ_SCHEMA : JOBQ_INTERNAL_SCHEMA;
 }
 
-/* Writes the name of a table into a buffer of NAMEDATALEN bytes, and returns the buffer. */
+/* Write a table's name into a buffer of NAMEDATALEN bytes, and return the buffer. */
 static char *
 table_name(JobqTable table, char *name)
 {
@@ -294,7 +295,7 @@ table_name(JobqTable table, char *name)
 	return name;
 }
 
-/* Does the same for an index of a table. Returns NULL if jobq has no index with this number. */
+/* Like table_name(), but for the table's nth index. Returns NULL if there is no such index. */
 static char *
 index_name(JobqTable table, int n, char *name)
 {
@@ -309,7 +310,7 @@ index_name(JobqTable table, int n, char *name)
 	return name;
 }
 
-/* Returns true if the C code finds an index by this name. Reads no catalog. */
+/* Return true if this is one of the indexes that we look up by name. Needs no catalog access. */
 bool
 installation_is_builtin_index(const char *index)
 {
@@ -323,8 +324,8 @@ installation_is_builtin_index(const char *index)
 }
 
 /*
- * Returns the oid of a table of jobq. The caller has called check_call_allowed() or another function that
- * finds the extension.
+ * Return the OID of a jobq table. The caller must already have looked up the extension, for example
+ * through check_call_allowed().
  */
 Oid
 installation_table_oid(JobqTable table)
@@ -336,7 +337,7 @@ installation_table_oid(JobqTable table)
 	return table_oids[table];
 }
 
-/* Raises 55000 for a relation that is gone since check_call_allowed(). Does not return. */
+/* Raise 55000 to report that a jobq relation has been dropped since check_call_allowed(). */
 void
 installation_dropped_error(void)
 {
@@ -346,11 +347,12 @@ installation_dropped_error(void)
 }
 
 /*
- * Opens a table of jobq. Raises 55000 if another session has dropped the extension since the caller
- * called check_call_allowed(), for example while this session was waiting for the lock.
+ * Open a jobq table. Raises 55000 if another session has dropped the extension since
+ * check_call_allowed(), for example while we were waiting for the lock.
  *
- * Also updates the cached oids, so those of the table's indexes are valid while it is locked.
- * Without the lock, REINDEX CONCURRENTLY can replace an index, also between a call and its commit.
+ * This also refreshes the cached OIDs, so the table's index OIDs are valid for as long as the lock
+ * is held. Without the lock, REINDEX CONCURRENTLY can replace an index at any time, even between a
+ * jobq call and its commit.
  */
 Relation
 installation_open_table(JobqTable table, LOCKMODE lockmode)
@@ -361,8 +363,8 @@ installation_open_table(JobqTable table, LOCKMODE lockmode)
 	Assert(IsTransactionState());
 
 	/*
-	 * table_open() would raise XX000 for a table that is gone, and try_table_open() would search
-	 * the catalog each time.
+	 * Open the relation by hand, because table_open() would raise XX000 for a dropped table, and
+	 * try_table_open() would cost a catalog lookup on every call.
 	 */
 	LockRelationOid(oid, lockmode);
 	rel = RelationIdGetRelation(oid);
@@ -373,16 +375,13 @@ installation_open_table(JobqTable table, LOCKMODE lockmode)
 	return rel;
 }
 
-/*
- * Returns the oid of the index with number n, counted from 0, on a table of jobq. Returns
- * InvalidOid if jobq has no such index.
- */
+/* Return the OID of a jobq table's nth index, counting from 0, or InvalidOid if there is none. */
 Oid
 installation_index_oid(JobqTable table, int n)
 {
 	if (n >= MAX_INDEXES)
 		return InvalidOid;
-	/* Invalidations name the table, so the callback must know its oid. */
+	/* Index changes invalidate the table, so relcache_callback() must know the table's OID. */
 	(void) installation_table_oid(table);
 	if (!OidIsValid(index_oids[table][n]))
 	{
@@ -396,8 +395,8 @@ installation_index_oid(JobqTable table, int n)
 }
 
 /*
- * Returns the oid of a sequence, and locks it as the server's functions for sequences do. Raises
- * 55000 like installation_open_table().
+ * Lock a jobq sequence in the same mode as nextval() does, and return its OID. Raises 55000 if the
+ * extension was dropped concurrently.
  */
 Oid
 installation_sequence_oid(JobqSequence sequence)
@@ -411,8 +410,8 @@ installation_sequence_oid(JobqSequence sequence)
 }
 
 /*
- * Returns the oid of the extension. If there is none, returns InvalidOid or raises 55000. Also
- * raises 55000 if the version of the extension is not that of the library.
+ * Return the extension's OID. If it is not installed, returns InvalidOid if missing_ok is true, and
+ * raises 55000 otherwise. Also raises 55000 if this library doesn't support the installed version.
  */
 Oid
 installation_extension_oid(bool missing_ok)
@@ -421,13 +420,13 @@ installation_extension_oid(bool missing_ok)
 }
 
 /*
- * Returns true if the extension with this oid exists, and false if it was dropped, even if it was
- * created again. Raises no error for its version.
+ * Return true if the extension with this OID still exists. An extension that was dropped and
+ * recreated doesn't count. Does not check the version.
  */
 bool
 installation_exists(Oid ext_oid)
 {
-	/* The extension goes together with its tables, and a lookup of a table needs no lock. */
+	/* Fast path: check for one of the extension's tables instead, which needs no lock. */
 	if (extension_oid == ext_oid && OidIsValid(table_oids[TABLE_QUEUE]))
 		return !installation_stale ||
 			   SearchSysCacheExists1(RELOID, ObjectIdGetDatum(table_oids[TABLE_QUEUE]));
@@ -435,9 +434,9 @@ installation_exists(Oid ext_oid)
 }
 
 /*
- * Returns true if the SQL objects are those of the version before the library's, because ALTER
- * EXTENSION UPDATE has not run yet. All that version's functions work, and none of the new tables
- * and columns exist. The caller has called check_call_allowed().
+ * Return true if the SQL objects are still at the previous version, because ALTER EXTENSION UPDATE
+ * has not been run yet. In that state, all of the previous version's functions work, but new tables
+ * and columns don't exist. The caller must have called check_call_allowed().
  */
 bool
 installation_is_previous_version(void)
@@ -446,9 +445,9 @@ installation_is_previous_version(void)
 }
 
 /*
- * Locks the creation of the extension in this database until the transaction ends. CREATE EXTENSION
- * waits for the lock. A scheduler does not, so the result is false if another session is creating
- * the extension.
+ * Acquire the lock that guards creation of the extension in this database, and hold it until the
+ * end of the transaction. CREATE EXTENSION waits for the lock. The scheduler passes wait = false,
+ * in which case we return false if another session is creating the extension.
  */
 bool
 installation_lock_creation(bool wait)
@@ -462,7 +461,7 @@ installation_lock_creation(bool wait)
 	return true;
 }
 
-/* Returns the slot of this database in shared memory. */
+/* Return this database's shared memory slot. */
 DbSlot *
 installation_db_slot(void)
 {
@@ -473,13 +472,16 @@ installation_db_slot(void)
 }
 
 /*
- * Checks that an SQL function can run in this transaction. Every SQL function calls this first.
- * function_name is its name, for the messages. Returns the slot of the database in shared memory.
+ * Check that a jobq function can run in the current transaction, and return the database's shared
+ * memory slot. Every SQL-callable function calls this first. function_name is used in error
+ * messages.
  *
- * Raises 25006 if the transaction is read-only or on a standby, and 0A000 for the isolation level.
- * Raises 55000 if the library was not preloaded, if the extension does not exist or has another
- * version, if jobq.enabled is off, if the database was not adopted, if it is not a test, or if the
- * function would write in a logical subscriber.
+ * Raises 55000 if the library was not preloaded, or if the extension is missing or has an
+ * unsupported version. Depending on the requirements, also raises:
+ * - 25006 in a read-only transaction or on a standby
+ * - 0A000 if the isolation level is higher than READ COMMITTED
+ * - 55000 if jobq.enabled or jobq.test is off, if the database is a copy that has not been adopted,
+ *   or if the function would write on a logical replication subscriber
  */
 DbSlot *
 check_call_allowed(const char *function_name, CallRequirements requirements)
@@ -510,7 +512,7 @@ check_call_allowed(const char *function_name, CallRequirements requirements)
 					 errhint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")));
 	}
 
-	/* The call must see all changes to queues that were committed before this call. */
+	/* Make sure that we see all queue changes committed before this call. */
 	AcceptInvalidationMessages();
 	(void) resolve_installation(false);
 
@@ -524,7 +526,7 @@ check_call_allowed(const char *function_name, CallRequirements requirements)
 						errhint("If this is a test database, run ALTER DATABASE ... SET jobq.test "
 								"= on as a superuser, then reconnect. If your tests create their "
 								"own databases, set it in the test server's postgresql.conf.")));
-	/* In a copy, tokens are invalid: the leases belong to workers of the original database. */
+	/* Tokens are invalid in a copy, because its leases belong to the original's workers. */
 	if ((requirements & REQUIRE_ADOPTED) && !installation_is_adopted())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot run jobs because this database is a copy that has not been "
@@ -542,9 +544,9 @@ check_call_allowed(const char *function_name, CallRequirements requirements)
 }
 
 /*
- * Reads the row of jobq_internal.identity or jobq_internal.origin with the latest snapshot. Sets
- * *db_oid if it is not NULL. Returns false if the table is empty. If a restore has added a second
- * row, the id is 0.
+ * Read the single row of jobq_internal.identity or jobq_internal.origin, using the latest snapshot.
+ * Sets *id, and also *db_oid unless db_oid is NULL. Returns false if the table is empty. If a
+ * restore has added a second row, *id is set to all zeros.
  */
 static bool
 read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
@@ -575,15 +577,15 @@ read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
 }
 
 /*
- * Returns true if a table has a row that is committed now. queue_id: only rows of that queue count,
- * by the first index of the table; 0: all rows.
+ * Return true if the table has any rows visible to the latest snapshot. If queue_id is not 0, only
+ * that queue's rows count, and they are looked up through the table's first index.
  */
 bool
 installation_table_has_rows(JobqTable table, int32 queue_id)
 {
 	Relation rel = installation_open_table(table, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	/* Opening an index is costly for a new session, and many tables are empty. */
+	/* Opening an index is expensive in a new session, so skip it if the table is empty. */
 	bool indexed = queue_id != 0 && RelationGetNumberOfBlocks(rel) > 0;
 	ScanKeyData key;
 	SysScanDesc scan;
@@ -600,8 +602,8 @@ installation_table_has_rows(JobqTable table, int32 queue_id)
 }
 
 /*
- * Returns true if a subscription writes to tables of jobq, other than the outbox. Reads only the
- * server's catalogs, so it also works without the extension.
+ * Return true if a subscription replicates into any jobq table other than the outbox. This reads
+ * only system catalogs, so it works even if the extension is not installed.
  */
 bool
 installation_has_subscription(void)
@@ -620,13 +622,14 @@ installation_has_subscription(void)
 }
 
 /*
- * Returns true if this database may run its jobs: they were created in it, or adopt() was called. A
- * copy must not run them, because the original database does. The exception is a test database that
- * was cloned from another one, as test runners do with CREATE DATABASE ... TEMPLATE.
+ * Return true if this database is allowed to run its jobs, either because they were created here or
+ * because adopt() was called. A copy must not run jobs that the original database is also running.
+ * We make an exception for cloned test databases, which test runners create with CREATE DATABASE
+ * ... TEMPLATE.
  *
- * jobq_internal.identity identifies this database, and jobq_internal.origin the one in which the
- * jobs were created. The latter is empty as long as there are no queues, and while a dump is being
- * restored.
+ * jobq_internal.identity identifies this database, while jobq_internal.origin identifies the
+ * database where the jobs were created. The origin table is empty until the first queue is created,
+ * and while a dump is being restored.
  */
 bool
 installation_is_adopted(void)
@@ -634,13 +637,16 @@ installation_is_adopted(void)
 	pg_uuid_t identity;
 	pg_uuid_t origin;
 	Oid db_oid = InvalidOid;
-	uint32 generation = installation_generation; /* from before the tables are read */
+	uint32 generation = installation_generation; /* to detect concurrent invalidations */
 
 	if (adopted_generation == generation)
 		return adopted && (!is_clone || jobq_test);
 	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
 	is_clone = db_oid != MyDatabaseId;
-	/* Before a new copy of the data, administrators truncate all tables, and so the mark. */
+	/*
+	 * A subscriber's identity row has an invalid database OID. That row is lost if an administrator
+	 * truncates all tables in order to resynchronize, so fall back to checking the catalogs.
+	 */
 	is_subscriber = adopted ? !OidIsValid(db_oid) : installation_has_subscription();
 	has_multiple_origins = false;
 	if (is_subscriber)
@@ -652,34 +658,37 @@ installation_is_adopted(void)
 	}
 	else if (adopted)
 	{
-		/* A dump restores the tables in any order. If one has rows, a restore is in progress. */
+		/* Tables are restored in any order, so rows without an origin mean a partial restore. */
 		adopted = !installation_table_has_rows(TABLE_QUEUE, 0) &&
 				  !installation_table_has_rows(TABLE_JOB, 0) &&
 				  !installation_table_has_rows(TABLE_READY, 0) &&
 				  !installation_table_has_rows(TABLE_DELAYED, 0) &&
 				  !installation_table_has_rows(TABLE_LEASE, 0) &&
 				  !installation_table_has_rows(TABLE_DEAD_LETTER, 0);
-		generation = 0; /* not cached, because the next row can change it */
+		generation = 0; /* don't cache: the next restored row could change the result */
 	}
 	adopted_generation = generation;
 	return adopted && (!is_clone || jobq_test);
 }
 
-/* Returns true from the moment a subscription has tables of jobq, until adopt() is called. */
+/* Return true if a subscription has included jobq tables, and adopt() hasn't been called since. */
 bool
 installation_is_subscriber(void)
 {
 	return !installation_is_adopted() && is_subscriber;
 }
 
-/* Returns true if a dump was restored after this database had had queues, until it is adopted. */
+/*
+ * Return true if a dump was restored into a database where queues had already been created, and
+ * adopt() hasn't been called since.
+ */
 bool
 installation_has_multiple_origins(void)
 {
 	return !installation_is_adopted() && has_multiple_origins;
 }
 
-/* Returns true if a user who may drop the extension has locked it. */
+/* Return true if a conflicting lock is held by a role that is allowed to drop the extension. */
 static bool
 is_locked_by_owner(const LOCKTAG *tag)
 {
@@ -697,15 +706,16 @@ is_locked_by_owner(const LOCKTAG *tag)
 }
 
 /*
- * Locks the extension until the transaction ends. A background worker calls this first in each
- * transaction. If the result is not INSTALLATION_LOCKED, it aborts the transaction.
+ * Try to lock the extension until the end of the transaction. Background workers call this at the
+ * start of every transaction, and must abort unless the result is INSTALLATION_LOCKED.
  *
- * Never waits. So a session that drops or updates the extension waits for at most one transaction
- * of a background worker, and no background worker waits for such a session.
+ * We never wait for the lock. A session that drops or updates the extension therefore never blocks
+ * a background worker, and waits for at most one of each worker's transactions.
  *
- * The server lets every user lock the extension: with ALTER FUNCTION ... DEPENDS ON EXTENSION, or
- * for a moment with a DROP EXTENSION that is refused. They must not stop the background workers. In
- * this case, a lock on jobq_internal.queue has to do, which DROP EXTENSION needs, too.
+ * PostgreSQL lets any user lock the extension, either with ALTER FUNCTION ... DEPENDS ON EXTENSION
+ * or, briefly, with a DROP EXTENSION that fails its permission check. Such users must not be able
+ * to stall the background workers, so in that case we lock jobq_internal.queue instead, which also
+ * blocks DROP EXTENSION.
  */
 InstallationLockResult
 installation_try_lock(Oid ext_oid)
@@ -727,7 +737,7 @@ installation_try_lock(Oid ext_oid)
 	return installation_is_adopted() ? INSTALLATION_LOCKED : INSTALLATION_NOT_ADOPTED;
 }
 
-/* Makes all sessions read the queues again: this session now, the others after the commit. */
+/* Invalidate cached queue settings, immediately in this session and at commit in all others. */
 void
 installation_invalidate_settings(void)
 {
@@ -736,14 +746,14 @@ installation_invalidate_settings(void)
 	CacheInvalidateRelcacheByRelid(installation_table_oid(TABLE_QUEUE));
 }
 
-/* Returns true if this transaction has changed settings, which other sessions do not see yet. */
+/* Return true if the current transaction has made uncommitted changes to queue settings. */
 bool
 installation_has_changed_settings(void)
 {
 	return settings_changed;
 }
 
-/* Called last before a commit. Cannot fail. */
+/* Pre-commit callback. This is the last step before the commit, and cannot fail. */
 void
 installation_precommit(void)
 {
@@ -752,10 +762,12 @@ installation_precommit(void)
 }
 
 /*
- * Called when a transaction has ended, before it wakes other sessions. The server invalidates their
- * cached queues only after that. A session that waits for a job would then take one from a queue
- * that this transaction has paused. So this function invalidates the caches first. Then it wakes
- * the sessions that wait for new queues.
+ * End-of-transaction callback, which must run before the transaction wakes other sessions.
+ *
+ * PostgreSQL sends invalidation messages only after the commit callbacks have run. A worker that we
+ * wake could then use stale settings, and claim a job from a queue that this transaction has just
+ * paused. To close that race, send the invalidation ourselves. Then wake any sessions that are
+ * waiting for new queues.
  */
 void
 installation_at_xact_end(bool committed)
@@ -769,7 +781,7 @@ installation_at_xact_end(bool committed)
 		message.rc.dbId = MyDatabaseId;
 		message.rc.relId = table_oids[TABLE_QUEUE];
 		SendSharedInvalidMessages(&message, 1);
-		pg_memory_barrier(); /* a session joins the waiters before it reads the queues */
+		pg_memory_barrier(); /* waiters register themselves before reading the queues */
 		if (db_slot)
 			queue_waiters_wake_all(&db_slot->new_queue_waiters);
 	}
@@ -777,7 +789,7 @@ installation_at_xact_end(bool committed)
 	settings_changed = false;
 }
 
-/* Returns true if the tables of jobq exist, and no script of jobq and no pg_upgrade is running. */
+/* Return true if jobq's tables exist, and neither a jobq script nor pg_upgrade is running. */
 bool
 installation_is_complete(void)
 {

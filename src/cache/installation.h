@@ -1,4 +1,4 @@
-/* installation.h: what this session knows about the installation */
+/* installation.h: per-session cache of relation OIDs, extension version and database identity */
 #ifndef JOBQ_INSTALLATION_H
 #define JOBQ_INSTALLATION_H
 
@@ -9,10 +9,10 @@
 #include "base/compat.h"
 #include "shmem/shmem.h"
 
-/* Number of history tables in all rings together. */
+/* Total number of history tables across all rings. */
 #define NUM_HISTORY_RING_TABLES 32
 
-/* The most indexes that jobq has on a table. */
+/* Maximum number of built-in indexes on a jobq table. */
 #define MAX_INDEXES 7
 
 typedef enum JobqTable
@@ -44,9 +44,9 @@ typedef enum JobqTable
 	TABLE_ONCE_RECORD,
 	TABLE_LOST_JOB,
 	TABLE_HISTORY_EXPIRY,
-	TABLE_HISTORY, /* first of the tables that are emptied as a whole; see store_history.c */
+	TABLE_HISTORY, /* first of the history ring tables; see store_history.c */
 	TABLE_HISTORY_FAR =
-		TABLE_HISTORY + NUM_HISTORY_RING_TABLES, /* for jobs that are kept longer than that */
+		TABLE_HISTORY + NUM_HISTORY_RING_TABLES, /* for retention too long for the rings */
 	NUM_TABLES
 } JobqTable;
 
@@ -60,12 +60,12 @@ typedef enum JobqSequence
 	NUM_SEQUENCES
 } JobqSequence;
 
-/* What an SQL function can require from its transaction and its database. */
-#define REQUIRE_WRITABLE 0x01    /* the transaction is not read-only, parallel or on a standby */
-#define REQUIRE_ADOPTED 0x02     /* the database is not a copy, or was adopted */
-#define REQUIRE_CAN_CLAIM 0x04   /* jobq.enabled is on, and the isolation level READ COMMITTED */
+/* Requirements that check_call_allowed() can enforce. */
+#define REQUIRE_WRITABLE 0x01    /* not read-only, in parallel mode or on a standby */
+#define REQUIRE_ADOPTED 0x02     /* the database is an original or an adopted copy */
+#define REQUIRE_CAN_CLAIM 0x04   /* jobq.enabled is on, and isolation is READ COMMITTED */
 #define REQUIRE_TEST_MODE 0x08   /* jobq.test is on */
-#define ALLOW_ON_SUBSCRIBER 0x10 /* the function may write in a logical subscriber */
+#define ALLOW_ON_SUBSCRIBER 0x10 /* allow writes on a logical replication subscriber */
 
 typedef enum CallRequirements
 {
@@ -81,12 +81,12 @@ typedef enum CallRequirements
 typedef enum InstallationLockResult
 {
 	INSTALLATION_LOCKED,
-	INSTALLATION_BLOCKED,    /* a session is changing or dropping the extension: try again later */
-	INSTALLATION_DROPPED,    /* the extension was dropped, or dropped and created again */
+	INSTALLATION_BLOCKED,    /* the extension is being altered or dropped; retry later */
+	INSTALLATION_DROPPED,    /* the extension was dropped, and possibly recreated */
 	INSTALLATION_NOT_ADOPTED /* the database is a copy, so its jobs must not run */
 } InstallationLockResult;
 
-/* Changes when the queues and the identity of the database must be read again. */
+/* Incremented whenever the cached queues and database identity become stale. */
 extern uint32 installation_generation;
 
 extern void installation_init(void);

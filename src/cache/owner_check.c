@@ -1,16 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * owner_check.c
- *		Checks that superusers own all members of the extension (rule 1 of SECURITY.md).
+ *		Check that all extension members are owned by superusers (rule 1 of SECURITY.md).
  *
  * Looking up every member would more than double the cost of a session's first call. Normally the
- * bootstrap superuser owns them all, and a session that finds this records it in shared memory. New
- * sessions then check only that role. Whether a role is a superuser is never shared, so changing a
- * role needs no invalidation.
+ * bootstrap superuser owns them all, so a session that has verified this caches the result in
+ * shared memory, and new sessions only need to check that one role. Superuser status itself is
+ * never cached there, so altering a role requires no invalidation.
  *
- * A transaction that alters a member clears the record, and holds a lock that keeps others from
- * setting it again until the transaction ends. A standby replays such changes without running
- * hooks, so it never sets the record.
+ * A transaction that alters a member clears the shared result, and holds a lock that prevents other
+ * sessions from setting it again until the transaction ends. A standby replays such changes without
+ * running hooks, so it never caches the result.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,11 +28,11 @@
 #include "cache/owner_check.h"
 #include "shmem/shmem.h"
 
-/* The lock's sub-ID. PostgreSQL locks the extension itself with 0. */
+/* Sub-ID for our lock tag. PostgreSQL's own locks on the extension use 0. */
 #define OWNER_LOCK_SUBID 1
 
 static bool first_check_done = false;
-static bool members_altered = false; /* what this session sees may be uncommitted */
+static bool members_altered = false; /* if true, we may be seeing our own uncommitted changes */
 
 static LOCKTAG
 owner_check_locktag(Oid extension)
@@ -43,7 +43,10 @@ owner_check_locktag(Oid extension)
 	return tag;
 }
 
-/* Returns the extension whose members all belong to the bootstrap superuser, or InvalidOid. */
+/*
+ * Return the extension's OID if the bootstrap superuser is known to own all of its members, or
+ * InvalidOid otherwise.
+ */
 static Oid
 get_verified_extension(void)
 {
@@ -59,7 +62,7 @@ get_verified_extension(void)
 	return extension;
 }
 
-/* Sets what get_verified_extension() returns, unless the database has no slot yet. */
+/* Store the result for get_verified_extension(). No-op if the database has no slot yet. */
 static void
 set_verified_extension(Oid extension)
 {
@@ -74,7 +77,7 @@ set_verified_extension(Oid extension)
 	LWLockRelease(&jobq_shared->lock);
 }
 
-/* Looks up the owner of every member, and updates the record. */
+/* Check every member's owner, and update the cached result in shared memory. */
 static void
 check_member_owners(Oid extension)
 {
@@ -85,7 +88,7 @@ check_member_owners(Oid extension)
 	bool only_bootstrap;
 	Oid owner;
 
-	InvalidateCatalogSnapshot(); /* The list of members must be newer than the lock. */
+	InvalidateCatalogSnapshot(); /* read the members with a snapshot taken after locking */
 	owner = extension_nonsuperuser_owner(extension, &member, &only_bootstrap);
 	set_verified_extension(locked && only_bootstrap && !OidIsValid(owner) ? extension : InvalidOid);
 	if (locked)
@@ -101,8 +104,9 @@ check_member_owners(Oid extension)
 }
 
 /*
- * Raises 55000 if a member of the extension belongs to a role that is not a superuser. That role
- * could have jobq run its code (hooks/owner_guard.c). Only a session's first check uses the record.
+ * Raise 55000 if any extension member is owned by a non-superuser, who could trick jobq into
+ * running arbitrary code (see hooks/owner_guard.c). Only a session's first check uses the result
+ * cached in shared memory.
  */
 void
 owner_check(Oid extension)
@@ -113,7 +117,7 @@ owner_check(Oid extension)
 	first_check_done = true;
 }
 
-/* Called when this transaction has altered, added or removed a member. */
+/* Clear the shared result, because this transaction has altered, added or removed a member. */
 void
 owner_check_invalidate(Oid extension)
 {

@@ -1,17 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * privileges.c
- *		The privileges of roles on queues.
+ *		Check and cache queue privileges.
  *
- * Every role can execute the functions that work on a queue. So the checks of this file are all
- * that separates the roles, and a function makes its check before it locks or changes anything.
+ * Any role can execute the functions that operate on queues, so the checks in this file are the
+ * only thing that isolates roles from each other. Every function must check privileges before it
+ * locks or modifies anything.
  *
- * The session caches the privileges of a role on a queue. It computes them again after a change of
- * any role or membership, and after a change of the queue's settings or grants. Triggers on both
- * tables report such a change to all sessions.
+ * Each session caches privileges by role and queue. An entry is recomputed after any change to a
+ * role or role membership, or to the queue's settings or grants. Triggers on the queue and
+ * queue_acl tables broadcast those changes to all sessions.
  *
- * A user without privileges on a queue cannot find out whether it exists: the error is the same. A
- * job of such a queue looks like one that does not exist.
+ * A user with no privileges on a queue must not be able to tell whether it exists, so we raise the
+ * same error either way. Likewise, the queue's jobs are treated as nonexistent.
  *
  *-------------------------------------------------------------------------
  */
@@ -45,7 +46,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 
-/* How many pairs of role and queue a session caches. */
+/* Maximum number of (role, queue) pairs cached per session. */
 #define MAX_CACHE_ENTRIES 10000
 
 /* Columns of jobq_internal.queue_acl. */
@@ -62,26 +63,26 @@ typedef struct PrivilegeCacheKey
 	Oid role;
 } PrivilegeCacheKey;
 
-/* The cached privileges of a role on a queue. */
+/* A role's cached privileges on one queue. */
 typedef struct PrivilegeCacheEntry
 {
 	PrivilegeCacheKey key;   /* hash key */
-	uint32 queue_generation; /* QueueInfo.loads when the privileges were computed */
-	uint32 roles_generation; /* roles_generation at that time */
+	uint32 queue_generation; /* QueueInfo.generation when the entry was computed */
+	uint32 roles_generation; /* roles_generation when the entry was computed */
 	uint32 privileges;
 } PrivilegeCacheEntry;
 
 static HTAB *privilege_cache = NULL;
-static uint32 roles_generation = 0; /* changes with every role and membership */
+static uint32 roles_generation = 0; /* incremented on every role or membership change */
 
-/* Syscache callback for changes of roles, of memberships and of the owner of the database. */
+/* Syscache callback for changes to roles, role memberships and database ownership. */
 static void
 role_syscache_callback(Datum arg, int cacheid, uint32 hashvalue)
 {
 	roles_generation++;
 }
 
-/* Creates the cache if there is none, or replaces it by an empty one if it is full. */
+/* Create the cache on first use, or reset it if it is full. */
 static void
 init_privilege_cache(void)
 {
@@ -106,7 +107,7 @@ init_privilege_cache(void)
 		hash_create("jobq privileges", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
-/* Returns true if the role has the privileges of another one, if that exists. */
+/* Like has_privs_of_role(), but takes a RoleRef. Returns false if that role was dropped. */
 static bool
 has_privs_of_role_ref(Oid role, const RoleRef *other)
 {
@@ -115,7 +116,7 @@ has_privs_of_role_ref(Oid role, const RoleRef *other)
 	return OidIsValid(oid) && has_privs_of_role(role, oid);
 }
 
-/* Returns the bit of a queue privilege such as "enqueue", or 0 if there is no such privilege. */
+/* Convert a privilege name such as "enqueue" to its bit. Returns 0 if the name is unrecognized. */
 uint32
 privileges_from_name(const char *privilege)
 {
@@ -130,7 +131,7 @@ privileges_from_name(const char *privilege)
 	return 0;
 }
 
-/* Returns the bits for the array of privilege names in a row of jobq_internal.queue_acl. */
+/* Convert an array of privilege names from jobq_internal.queue_acl to a bitmask. */
 static uint32
 privileges_from_array(ArrayType *array)
 {
@@ -146,10 +147,7 @@ privileges_from_array(ArrayType *array)
 	return privileges;
 }
 
-/*
- * Returns the privileges on a queue that were granted to a role, to roles of which it is a member,
- * and to public.
- */
+/* Return the queue privileges granted to a role directly, through membership, or via PUBLIC. */
 static uint32
 get_granted_privileges(int32 queue_id, Oid role)
 {
@@ -179,7 +177,7 @@ get_granted_privileges(int32 queue_id, Oid role)
 	return privileges;
 }
 
-/* Returns the privileges that a role has on all queues without a grant. */
+/* Return the privileges that a role implicitly has on every queue. */
 static uint32
 get_implicit_privileges(Oid role)
 {
@@ -191,8 +189,8 @@ get_implicit_privileges(Oid role)
 }
 
 /*
- * Returns the privileges of a role on a queue. queue is NULL if the queue was dropped. The caller
- * has called check_call_allowed() in this transaction.
+ * Return a role's privileges on a queue. Pass NULL for a queue that has been dropped. The caller
+ * must have called check_call_allowed() in this transaction.
  */
 uint32
 privileges_for_role(QueueInfo *queue, Oid role)
@@ -202,7 +200,7 @@ privileges_for_role(QueueInfo *queue, Oid role)
 	uint32 generation;
 	uint32 privileges;
 
-	/* The server caches who is a superuser, so this is faster than a search in our cache. */
+	/* Fast path: superuser_arg() has its own cache, which is cheaper than our hash lookup. */
 	if (superuser_arg(role) || queue == NULL)
 		return get_implicit_privileges(role);
 	memset(&key, 0, sizeof(key));
@@ -214,13 +212,16 @@ privileges_for_role(QueueInfo *queue, Oid role)
 		return entry->privileges;
 
 	init_privilege_cache();
-	generation = roles_generation; /* a change from now on makes the entry stale */
+	generation = roles_generation; /* read first, so a concurrent change makes the entry stale */
 	privileges = get_implicit_privileges(role);
 	if (has_privs_of_role_ref(role, queue->owner))
 		privileges |= PRIVILEGES_GRANTABLE | PRIVILEGE_OWNER | PRIVILEGE_MONITOR;
 	if ((privileges & PRIVILEGE_OWNER) == 0)
 		privileges |= get_granted_privileges(queue->id, role);
-	/* The queue can have the jobs of another one, which had its id in the dump. */
+	/*
+	 * After a restore into a database that already had queues, this queue may contain jobs from a
+	 * different queue that had the same ID in the dump. Don't expose them.
+	 */
 	if (installation_has_multiple_origins())
 		privileges &= get_implicit_privileges(role) | PRIVILEGE_ENQUEUE;
 	entry = hash_search(privilege_cache, &key, HASH_ENTER, NULL);
@@ -230,7 +231,7 @@ privileges_for_role(QueueInfo *queue, Oid role)
 	return privileges;
 }
 
-/* Returns true if the current user has at least one of the given privileges, or owns the queue. */
+/* Return true if the current user owns the queue or has any of the given privileges on it. */
 bool
 privileges_held(QueueInfo *queue, uint32 privileges)
 {
@@ -238,9 +239,9 @@ privileges_held(QueueInfo *queue, uint32 privileges)
 }
 
 /*
- * Returns true if the current user has at least one of the given privileges, or may enqueue to the
- * queue and has enqueued the job itself. enqueued_by is the column of that name, or NULL. queue is
- * NULL if the queue was dropped.
+ * Like privileges_held(), but also returns true if the current user enqueued the job and still has
+ * the enqueue privilege. enqueued_by is the job's enqueued_by column, or NULL. Pass a NULL queue if
+ * it has been dropped.
  */
 bool
 privileges_held_on_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_by)
@@ -252,8 +253,9 @@ privileges_held_on_job(QueueInfo *queue, uint32 privileges, const RoleRef *enque
 }
 
 /*
- * Returns true if the current user manages the queue of a job, or with `own` has enqueued the job.
- * Returns false if the user may not read the job, which then counts as one that does not exist.
+ * Check whether the current user can modify a job. Returns true if the user has the manage
+ * privilege on the queue, or if allow_enqueuer is set and the user enqueued the job. Returns false
+ * if the user can't even read the job, in which case the caller should treat it as nonexistent.
  * Otherwise raises 42501.
  */
 bool
@@ -270,21 +272,21 @@ privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef *enqueued_by
 	return false;
 }
 
-/* Does the same as privileges_held() for the id of a queue, which may have been dropped. */
+/* Like privileges_held(), but takes a queue ID. The queue may have been dropped. */
 bool
 privileges_held_on_queue_id(int32 queue_id, uint32 privileges)
 {
 	return superuser() || privileges_held(queue_by_id(queue_id), privileges);
 }
 
-/* Returns true if the current user has all privileges on all queues. */
+/* Return true if the current user has all privileges on all queues. */
 bool
 privileges_is_admin(void)
 {
 	return (get_implicit_privileges(GetUserId()) & PRIVILEGE_OWNER) != 0;
 }
 
-/* Returns true if a role has the privilege EXECUTE on a function of jobq. */
+/* Return true if the role has EXECUTE privilege on the named jobq function. */
 bool
 privileges_may_call(const char *function_name, Oid role)
 {
@@ -304,14 +306,14 @@ privileges_may_call(const char *function_name, Oid role)
 	return allowed;
 }
 
-/* Returns true if a role may create queues. */
+/* Return true if the role is allowed to create queues. */
 bool
 privileges_may_create_queue(Oid role)
 {
 	return privileges_may_call("create_queue", role);
 }
 
-/* Returns the name of a privilege that gives one of the privileges, for messages. */
+/* Pick one privilege from the bitmask to suggest in an error hint, and return its name. */
 static const char *
 privilege_name(uint32 privileges)
 {
@@ -325,9 +327,9 @@ privilege_name(uint32 privileges)
 }
 
 /*
- * Returns the queue with this name if the current user has at least one of the given privileges.
- * Otherwise raises 42501, also if there is no such queue. Raises 42704 for a missing queue only if
- * the user may know which queues exist.
+ * Look up a queue by name, and raise 42501 unless the current user has at least one of the given
+ * privileges on it. A missing queue raises 42704 if the user is allowed to know which queues exist,
+ * and 42501 otherwise.
  */
 QueueInfo *
 privileges_require_queue(const text *name, uint32 privileges)
@@ -337,7 +339,7 @@ privileges_require_queue(const text *name, uint32 privileges)
 
 	if (queue && privileges_held(queue, privileges))
 		return queue;
-	/* A user who may create queues could find it out by trying. */
+	/* A user who can create queues could discover that the name is unused just by trying it. */
 	if (queue == NULL &&
 		(get_implicit_privileges(GetUserId()) != 0 || privileges_may_create_queue(GetUserId())))
 		(void) queue_by_name(name); /* raises 42704 */
@@ -354,7 +356,10 @@ privileges_require_queue(const text *name, uint32 privileges)
 	return NULL; /* keep compiler quiet */
 }
 
-/* Does the same for an argument of an SQL function. Raises 22004 if it is null. */
+/*
+ * Like privileges_require_queue(), but takes the queue name from a function argument. Raises 22004
+ * if the argument is null.
+ */
 QueueInfo *
 privileges_require_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges)
 {
@@ -363,13 +368,13 @@ privileges_require_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileg
 }
 
 /*
- * Raises 42501 unless the current user has one of the privileges on some queue, or may create a
- * queue and so get them. This is for the functions that name no queue.
+ * Raise 42501 unless the current user has one of the given privileges on at least one queue, or
+ * could obtain them by creating a queue. This is for functions that take no queue argument.
  */
 void
 privileges_check_any_queue(const char *function_name, uint32 privileges)
 {
-	static int32 last_found = 0; /* spares the next call the search */
+	static int32 last_found = 0; /* queue that matched last time, which we try first */
 	int32 *ids;
 
 	if (privileges_is_admin() ||

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * privileges.h
- *		The privileges of roles on queues.
+ *		Check and cache queue privileges.
  *
- * Privileges are checked in the SQL-callable functions. The internal functions below them do not
- * check, because the scheduler and the executors use those too.
+ * Privileges are checked by the SQL-callable functions. Lower-level functions don't check them,
+ * because they are shared with the scheduler and the executors.
  *
  *-------------------------------------------------------------------------
  */
@@ -17,19 +17,19 @@
 
 #include "cache/queue_cache.h"
 
-/* Privileges on a queue, as bits. */
+/* Queue privilege bits. */
 #define PRIVILEGE_ENQUEUE 0x01
 #define PRIVILEGE_CONSUME 0x02
 #define PRIVILEGE_MANAGE 0x04
 #define PRIVILEGE_READ 0x08
-#define PRIVILEGE_OWNER 0x10   /* owner of the queue or database, superuser; includes all others */
-#define PRIVILEGE_MONITOR 0x20 /* member of pg_monitor: sees counts and states, but no content */
+#define PRIVILEGE_OWNER 0x10   /* queue owner, database owner or superuser; implies the rest */
+#define PRIVILEGE_MONITOR 0x20 /* pg_monitor: can see counts and states, but not job contents */
 #define PRIVILEGES_TO_MODIFY (PRIVILEGE_ENQUEUE | PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 #define PRIVILEGES_GRANTABLE (PRIVILEGES_TO_MODIFY | PRIVILEGE_READ)
 
 /*
- * What a role needs one of these privileges for: to read the jobs of a queue, to see its problems
- * and workers, to see that it exists, and to have schedules that enqueue jobs there.
+ * Any one privilege in these masks allows a role, respectively, to read a queue's jobs, to see its
+ * problems and workers, to see that it exists, and to own schedules that enqueue to it.
  */
 #define PRIVILEGES_TO_READ (PRIVILEGE_READ | PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 #define PRIVILEGES_TO_MONITOR (PRIVILEGES_TO_READ | PRIVILEGE_MONITOR)

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * queue_cache.c
- *		The per-session cache of queue settings.
+ *		Per-session cache of queue settings.
  *
- * A queue is read from jobq_internal.queue when it is first needed, and again after
- * installation_generation has changed. Its QueueInfo stays at the same address as long as the session
- * lives, so a call can keep a pointer to it.
+ * A queue is loaded from jobq_internal.queue on first use, and reloaded after
+ * installation_generation changes. Its QueueInfo stays at the same address for the life of the
+ * session, so callers can safely hold on to the pointer.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,7 +36,7 @@
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
 
-/* Columns of jobq_internal.queue, as the extension script makes it. */
+/* Columns of jobq_internal.queue. These must match the extension script. */
 enum
 {
 	Anum_queue_id = 1,
@@ -76,11 +76,11 @@ enum
 	Natts_queue = Anum_queue_group_concurrency
 };
 
-/* A column of a row whose values and null flags are in v and n. */
+/* Access a column of a tuple that has been deformed into v (values) and n (null flags). */
 #define COLUMN(col) v[Anum_queue_##col - 1], n[Anum_queue_##col - 1]
 #define VALUE(col) v[Anum_queue_##col - 1]
 
-/* So many microseconds a claim waits for the invalidation of a commit that it has seen. */
+/* How long a claim sleeps when a settings change is visible but its invalidation isn't here yet. */
 #define INVALIDATION_WAIT_USECS 100
 
 typedef struct QueueNameEntry
@@ -91,9 +91,9 @@ typedef struct QueueNameEntry
 
 static HTAB *queues_by_id = NULL;
 static HTAB *queues_by_name = NULL;
-static uint32 cache_generation = 0; /* installation_generation when the cached queues were read */
+static uint32 cache_generation = 0; /* installation_generation that the cache is valid for */
 
-/* Marks the cached queues as unknown if an invalidation has arrived since they were read. */
+/* Mark all cached queues for reloading if an invalidation has arrived since they were loaded. */
 static void
 invalidate_stale_queues(void)
 {
@@ -114,7 +114,7 @@ invalidate_stale_queues(void)
 		hash_search(queues_by_name, name->name, HASH_REMOVE, NULL);
 }
 
-/* Returns an interval in microseconds, or `otherwise` if it is null. */
+/* Convert an interval to microseconds, or return default_value if it is null. */
 static int64
 interval_or_default(Datum datum, bool isnull, int64 default_value)
 {
@@ -123,7 +123,7 @@ interval_or_default(Datum datum, bool isnull, int64 default_value)
 	return interval_to_usecs(DatumGetIntervalP(datum), "interval", PG_INT64_MIN, PG_INT64_MAX);
 }
 
-/* Returns the BackoffKind with this name, or -1 if there is none. */
+/* Convert a name to a BackoffKind. Returns -1 if the name is unrecognized. */
 int
 queue_parse_backoff(const char *name)
 {
@@ -135,7 +135,7 @@ queue_parse_backoff(const char *name)
 	return -1;
 }
 
-/* Returns the CrashPolicy with this name, or -1 if there is none. */
+/* Convert a name to a CrashPolicy. Returns -1 if the name is unrecognized. */
 int
 queue_parse_on_crash(const char *name)
 {
@@ -154,8 +154,9 @@ slot_belongs_to(const QueueSlot *slot, int32 queue_id)
 }
 
 /*
- * Returns the next slot of the queues that share their limits with this one, or NULL after the
- * last. If the queue shares nothing, that is only its own slot. *position begins at 0. Cannot fail.
+ * Iterate over the slots of all queues that share this queue's limits, including its own slot.
+ * Initialize *position to 0 before the first call. Returns NULL when there are no more slots.
+ * Cannot fail.
  */
 QueueSlot *
 queue_next_limit_member(const QueueInfo *queue, int *position)
@@ -172,7 +173,7 @@ queue_next_limit_member(const QueueInfo *queue, int *position)
 	return NULL;
 }
 
-/* Returns the number of the limit with this name, which several queues can share. It is never 0. */
+/* Hash the name of a shared limit. Never returns 0, which means "not shared". */
 static uint64
 hash_limit_name(const text *name)
 {
@@ -182,12 +183,13 @@ hash_limit_name(const text *name)
 }
 
 /*
- * The default burst is what a rate allows in so many microseconds. With a burst of 1, the time by
- * which a claim is late would be lost, and a worker would get only one job for each round trip.
+ * The default burst is the cost that the rate limit allows in this many microseconds. With a burst
+ * of 1, a late claim could never make up for lost time, and a worker would get only one job per
+ * round trip.
  */
 #define DEFAULT_BURST_USECS INT64CONST(20000)
 
-/* Returns the rate that a row of jobq_internal.queue sets. */
+/* Build a RateLimit from a deformed jobq_internal.queue tuple. */
 static RateLimit
 rate_from_row(const Datum *v, const bool *n)
 {
@@ -200,8 +202,8 @@ rate_from_row(const Datum *v, const bool *n)
 }
 
 /*
- * Adds the rate of a queue to the one that the queues of its limit share. That is the highest of
- * their rates, with the largest of their bursts. It keeps to the longest wait of each.
+ * Merge one queue's rate limit into a shared limit. The shared limit uses the highest rate, the
+ * largest burst and the shortest maximum wait among its queues.
  */
 static void
 merge_shared_rate(RateLimit *shared, RateLimit rate)
@@ -215,7 +217,7 @@ merge_shared_rate(RateLimit *shared, RateLimit rate)
 	shared->burst = Max(shared->burst, rate.burst);
 }
 
-/* Adds a queue to the members of the limit of another one. */
+/* Add the queue with the given ID to queue->limit_members. */
 static void
 add_limit_member(QueueInfo *queue, int32 id)
 {
@@ -229,7 +231,7 @@ add_limit_member(QueueInfo *queue, int32 id)
 	queue->lacks_slot |= slot == NULL;
 }
 
-/* Reads which queues share the limits of a queue, and the rate that they have together. */
+/* Find all queues that share this queue's limits, and compute their shared rate limit. */
 static void
 read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 {
@@ -261,8 +263,9 @@ read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 }
 
 /*
- * Notes in the slots of a limit whom the end of a job wakes. Settings that are not committed yet
- * say nothing about that, because the sessions that wait do not see them.
+ * Copy the limit settings into each member queue's slot, where they determine which sessions to
+ * wake when a job finishes. Uncommitted settings are not published, because the waiting sessions
+ * can't see them yet.
  */
 static void
 publish_limit(const QueueInfo *queue)
@@ -279,8 +282,8 @@ publish_limit(const QueueInfo *queue)
 }
 
 /*
- * Reads the cool-downs of a queue. The index has those of the whole queue first, so the scan ends
- * at the first one of a group.
+ * Load a queue's cool-down state. Queue-wide cool-downs sort first in the index, so we can stop at
+ * the first group cool-down.
  */
 static void
 read_cool_downs(QueueInfo *queue, Snapshot snapshot)
@@ -326,7 +329,7 @@ set_owner(QueueInfo *queue, const RoleRef *owner)
 		pfree(old);
 }
 
-/* Puts a row of the table queue into the cache, and replaces what it knew about that queue. */
+/* Create or refresh a queue's cache entry from its jobq_internal.queue tuple. */
 static QueueInfo *
 cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 {
@@ -399,8 +402,8 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 }
 
 /*
- * Reads a queue by one of the two keys of jobq_internal.queue and caches it. Returns NULL if the
- * latest snapshot shows no such row.
+ * Look up a queue in jobq_internal.queue by ID or by name, and cache it. Returns NULL if no
+ * matching row is visible to the latest snapshot.
  */
 static QueueInfo *
 load_queue(int index, int attnum, RegProcedure procedure, Datum value)
@@ -445,11 +448,12 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
 }
 
 /*
- * Returns the queue with a slot in shared memory that is its own, or NULL if the queue is gone.
+ * Make sure that a cached queue's slot pointer is up to date. Returns the queue, or NULL if it has
+ * been dropped.
  *
- * When a queue is dropped, its slot is freed before the invalidation arrives. So if the slot now
- * belongs to another queue, or if one was lacking and a slot has been freed since, this reads the
- * queue again.
+ * Dropping a queue frees its slot before the invalidation reaches us, so reload the queue if the
+ * slot no longer belongs to it. Also reload if we failed to get a slot earlier and one has been
+ * freed since.
  */
 static QueueInfo *
 revalidate_slot(QueueInfo *queue)
@@ -462,7 +466,7 @@ revalidate_slot(QueueInfo *queue)
 	return load_queue(0, Anum_queue_id, F_INT4EQ, Int32GetDatum(queue->id));
 }
 
-/* Returns the queue with this name, or NULL if there is none. */
+/* Look up a queue by name. Returns NULL if it does not exist. */
 QueueInfo *
 queue_find(const text *name)
 {
@@ -484,7 +488,7 @@ queue_find(const text *name)
 	return queue;
 }
 
-/* Raises 42704. Does not return. */
+/* Raise 42704 to report that the named queue does not exist. */
 void
 queue_not_found_error(const text *name)
 {
@@ -496,7 +500,7 @@ queue_not_found_error(const text *name)
 							"jobq.queues view. Queue names are case-sensitive.")));
 }
 
-/* Returns the queue with this name. Raises 42704 if there is none. */
+/* Like queue_find(), but raises 42704 if the queue does not exist. */
 QueueInfo *
 queue_by_name(const text *name)
 {
@@ -507,7 +511,7 @@ queue_by_name(const text *name)
 	return queue;
 }
 
-/* Returns the queue with this id, or NULL if there is none. */
+/* Look up a queue by ID. Returns NULL if it does not exist. */
 QueueInfo *
 queue_by_id(int32 id)
 {
@@ -524,8 +528,8 @@ queue_by_id(int32 id)
 }
 
 /*
- * Brings the settings of a queue up to date, for a claim that checks them with queue_is_stale().
- * Returns false if the queue was dropped.
+ * Refresh a queue's settings at the start of a claim. The claim can then use queue_is_stale() to
+ * detect concurrent changes. Returns false if the queue has been dropped.
  */
 bool
 queue_begin_claim(QueueInfo *queue)
@@ -547,8 +551,8 @@ queue_begin_claim(QueueInfo *queue)
 }
 
 /*
- * Reads the ids of all queues, in ascending order, into a new array in the given memory context.
- * Returns their number.
+ * Set *ids to an array of all queue IDs in ascending order, allocated in the given memory context.
+ * Returns the number of queues.
  */
 int
 queue_list_ids(MemoryContext context, int32 **ids)
@@ -569,8 +573,8 @@ queue_list_ids(MemoryContext context, int32 **ids)
 }
 
 /*
- * Raises the errors of json_enforce_limits(), with the limit of the queue. json can be NULL. what is the
- * name of the argument.
+ * Validate a JSON argument with json_enforce_limits(), using the queue's size limit. Does nothing
+ * if json is NULL. argname is used in error messages.
  */
 void
 queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *argname)

@@ -21,15 +21,15 @@ typedef enum BackoffKind
 	BACKOFF_EXPONENTIAL_JITTER
 } BackoffKind;
 
-/* Whether a crash is a failed attempt. */
+/* Whether a crash counts as a failed attempt. */
 typedef enum CrashPolicy
 {
-	ON_CRASH_AUTO,  /* only for a job with a single attempt */
+	ON_CRASH_AUTO,  /* only if the job is limited to one attempt */
 	ON_CRASH_RETRY, /* never */
 	ON_CRASH_FAIL   /* always */
 } CrashPolicy;
 
-/* The columns of jobq_internal.cool_down. */
+/* Columns of jobq_internal.cool_down. */
 enum
 {
 	Anum_cool_down_queue_id = 1,
@@ -40,12 +40,12 @@ enum
 
 typedef struct RateLimit
 {
-	double usecs_per_unit; /* microseconds for each unit of cost; 0: no limit */
-	int32 burst;           /* cost that can start at once */
-	int64 max_wait_usecs;  /* microseconds for which a debt can keep the next job waiting */
+	double usecs_per_unit; /* microseconds per cost unit, or 0 if unlimited */
+	int32 burst;           /* burst size, in cost units */
+	int64 max_wait_usecs;  /* longest that accumulated debt can delay the next job */
 } RateLimit;
 
-/* Returns the rate that allows a cost of limit in each interval. With 0, there is no limit. */
+/* Build a RateLimit that allows "limit" cost units per interval. A limit of 0 means unlimited. */
 static inline RateLimit
 rate_make(int64 limit, int64 interval, int32 burst)
 {
@@ -57,8 +57,8 @@ rate_make(int64 limit, int64 interval, int32 burst)
 }
 
 /*
- * Returns a cost or a debt, but at most the one after which the next job has the longest wait.
- * Otherwise a single job could stop all queues of a limit for years.
+ * Clamp a cost or debt so that it delays the next job by at most max_wait_usecs. Otherwise a single
+ * expensive job could stall every queue that shares the limit for years.
  */
 static inline double
 rate_clamp_cost(const RateLimit *rate, double cost)
@@ -68,7 +68,7 @@ rate_clamp_cost(const RateLimit *rate, double cost)
 			   : 0;
 }
 
-/* Returns how many microseconds a rate needs for a cost, within its bound. Rounds up. */
+/* Return how many microseconds it takes to pay off a cost, after clamping it. Rounds up. */
 static inline int64
 rate_cost_to_usecs(const RateLimit *rate, double cost)
 {
@@ -80,12 +80,12 @@ rate_cost_to_usecs(const RateLimit *rate, double cost)
 typedef struct SharedLimitMember
 {
 	int32 queue_id;
-	QueueSlot *slot; /* NULL: no slot was free */
+	QueueSlot *slot; /* NULL if no slot was available */
 } SharedLimitMember;
 
 /*
- * A queue as this session remembers it. The address stays valid for the life of the session, while
- * the content is replaced when the queue is read again. Times are in microseconds.
+ * A cached queue. The struct is updated in place when the queue is reloaded, so its address is
+ * valid for the life of the session. Durations are in microseconds.
  */
 typedef struct QueueInfo
 {
@@ -97,65 +97,63 @@ typedef struct QueueInfo
 	RoleRef *owner;
 	int32 max_attempts;
 	int64 lease;
-	int64 timeout; /* 0: none */
+	int64 timeout; /* 0 if there is no timeout */
 	BackoffKind backoff;
 	int64 backoff_base;
-	int64 backoff_cap;       /* PG_INT64_MAX: none */
-	int64 keep_completed;    /* 0: completed jobs are not kept */
-	bool predates_restart;   /* shared memory lacks its activity before the server started */
-	bool keep_payload;       /* the history has the payloads, too */
-	int32 dead_letter_queue; /* 0: none */
+	int64 backoff_cap;       /* PG_INT64_MAX if there is no cap */
+	int64 keep_completed;    /* history retention, or 0 to discard completed jobs */
+	bool predates_restart;   /* created before server start, so shared stats are incomplete */
+	bool keep_payload;       /* retain payloads in the history? */
+	int32 dead_letter_queue; /* queue ID, or 0 if none */
 	int32 max_payload_bytes;
 	CrashPolicy on_crash;
 
-	/* groups */
-	int32 group_concurrency; /* leases that a group can have; 0: the groups are ordered */
-	bool pass_on_retry;      /* the group continues while a failed job waits for its next attempt */
-	bool skip_on_dead;       /* a dead job does not block its group */
-	bool has_group_settings; /* some groups have settings of their own */
+	/* group settings */
+	int32 group_concurrency;   /* maximum leases per group, or 0 for FIFO groups */
+	bool pass_on_retry;        /* a job awaiting a retry does not block its group */
+	bool skip_on_dead;         /* a dead job does not block its group */
+	bool has_group_settings;   /* some groups override the queue's settings */
 	bool has_group_cool_downs; /* some groups may be cooling down */
-	int32 group_rate_limit;    /* cost of a group that starts in group_rate_interval; 0: no limit */
+	int32 group_rate_limit;    /* cost units per group per interval, or 0 if unlimited */
 	int64 group_rate_interval;
-	int64 group_lease;   /* 0: the same as lease */
-	int32 isolate_above; /* backlog from which a group moves to LANE_BULK; 0: never */
+	int64 group_lease;   /* 0 means use the queue's lease duration */
+	int32 isolate_above; /* backlog size that moves a group to LANE_BULK; 0 disables */
 
-	/* limits of the queue */
-	int32 concurrency; /* jobs that run at the same time; 0: no limit */
-	int32 rate_limit;  /* cost that starts in an interval; 0: no limit */
+	/* queue-wide limits */
+	int32 concurrency; /* maximum concurrent jobs, or 0 if unlimited */
+	int32 rate_limit;  /* cost units per interval, or 0 if unlimited */
 	RateLimit rates[NUM_RATES];
-	TimestampTz cool_down_until; /* end of the latest cool-down, which may be over; 0: none */
-	uint64
-		limit_name_hash; /* hash of the limit's name, if queues share these limits; 0: they do not */
-	SharedLimitMember *limit_members; /* these queues, including this one */
+	TimestampTz cool_down_until;      /* end of the latest cool-down (possibly past), or 0 */
+	uint64 limit_name_hash;           /* hash of the shared limit's name, or 0 if none */
+	SharedLimitMember *limit_members; /* queues sharing the limit, including this one */
 	int num_limit_members;
-	bool lacks_slot; /* this queue or one of the members has no slot */
-	bool
-		limit_has_reservations; /* at the last look, open transactions had reserved a part of the limit */
+	bool lacks_slot;             /* this queue or another limit member has no slot */
+	bool limit_has_reservations; /* open transactions held reservations at the last check */
 
-	bool aging;                /* old jobs of low priority sometimes come before new urgent ones */
-	uint32 events;             /* a bit for each EventKind that the queue records */
-	int32 alert_dead;          /* dead letters that raise an alert; 0: no alert */
-	int64 alert_dead_interval; /* counts only those that died in this time; 0: counts all */
+	bool aging;                /* let old low-priority jobs occasionally jump ahead */
+	uint32 events;             /* bitmask of the EventKinds to record */
+	int32 alert_dead;          /* number of dead jobs that triggers an alert; 0 disables */
+	int64 alert_dead_interval; /* time window for alert_dead, or 0 to count all dead jobs */
 
-	/* The last claim of this session has left a suspect, for which its worker had no room. */
+	/* True if this session's last claim skipped a suspect because of the worker's quota. */
 	bool skipped_suspects;
 
 	/*
-	 * When this session's last claim or probe is worth repeating, because a limit opens or a ticket
-	 * becomes due. The time may have passed already. DT_NOEND: there is no such time.
+	 * When to retry this session's last claim or probe: the time at which a limit frees up or a
+	 * ticket becomes due. May be in the past. DT_NOEND if there is no such time.
 	 */
 	TimestampTz retry_at;
 
-	uint64
-		settings_commits_seen; /* settings_commits_num_finished() at the last queue_begin_claim() */
-	bool stale;                /* queue_is_stale() has returned true since then */
+	/* Value of settings_commits_num_finished() at the last queue_begin_claim(). */
+	uint64 settings_commits_seen;
+	bool stale; /* set by queue_is_stale(), cleared by queue_begin_claim() */
 
-	QueueSlot *slot;         /* NULL: no slot was free */
-	uint32 slots_freed_seen; /* jobq_shared->slots_freed at that time */
-	uint32 generation;       /* changes with each reading, for caches that depend on the settings */
+	QueueSlot *slot;         /* NULL if no slot was available */
+	uint32 slots_freed_seen; /* jobq_shared->num_slots_freed when we requested the slot */
+	uint32 generation;       /* incremented on each reload, to invalidate dependent caches */
 } QueueInfo;
 
-/* Returns true if the groups of a queue are parallel, and false if they are ordered. */
+/* Return true if the queue has parallel groups rather than FIFO groups. */
 static inline bool
 queue_is_parallel(const QueueInfo *queue)
 {
@@ -163,8 +161,8 @@ queue_is_parallel(const QueueInfo *queue)
 }
 
 /*
- * Returns true if a snapshot may show jobs that are newer than the settings with which a claim has
- * begun. The claim must then take no more jobs.
+ * Return true if the snapshot might see jobs that are newer than the settings loaded by
+ * queue_begin_claim(). If so, the caller must stop claiming jobs.
  */
 static inline bool
 queue_is_stale(QueueInfo *queue, Snapshot snapshot)
@@ -174,7 +172,7 @@ queue_is_stale(QueueInfo *queue, Snapshot snapshot)
 	return queue->stale;
 }
 
-/* Returns true if a queue, or one that shares its limit, has no slot but could get one now. */
+/* Return true if this queue or another limit member lacks a slot, and one may be free now. */
 static inline bool
 queue_should_retry_slot_alloc(const QueueInfo *queue)
 {
@@ -182,7 +180,7 @@ queue_should_retry_slot_alloc(const QueueInfo *queue)
 		   queue->slots_freed_seen != pg_atomic_read_u32(&jobq_shared->num_slots_freed);
 }
 
-/* Returns true if a name is a pattern for the names of queues, which ends with an asterisk. */
+/* Return true if a queue name is a wildcard pattern, meaning that it ends with an asterisk. */
 static inline bool
 queue_name_is_pattern(const text *name)
 {

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * schedule_owner.c
- *		Whether the role of a schedule may enqueue its jobs, for the scheduler and for problems().
+ *		Check a schedule owner's privileges, for the scheduler and problems().
  *
  *-------------------------------------------------------------------------
  */
@@ -12,7 +12,7 @@
 #include "cache/privileges.h"
 #include "cache/schedule_owner.h"
 
-/* Raises an error if the role that created a schedule can no longer enqueue jobs to its queue. */
+/* Raise an error if a schedule's owner can no longer enqueue jobs to the schedule's queue. */
 void
 schedule_check_owner(const char *owner, int32 queue_id)
 {

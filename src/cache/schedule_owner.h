@@ -1,4 +1,4 @@
-/* schedule_owner.h: whether the role of a schedule may enqueue its jobs */
+/* schedule_owner.h: check a schedule owner's privileges */
 #ifndef JOBQ_SCHEDULE_OWNER_H
 #define JOBQ_SCHEDULE_OWNER_H
 

@@ -1,18 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * spi.c
- *		Runs SQL statements through SPI, for infrequent work.
+ *		SPI wrappers for running SQL statements outside the hot paths.
  *
- * Between spi_begin() and spi_end(), the session acts as the owner of jobq's tables, so a role
- * needs no privileges on them. It finds functions, operators and types only in pg_catalog. After an
- * error, the end of the transaction or subtransaction restores the user and the options, and closes
- * the SPI connection.
+ * Between spi_begin() and spi_end(), the session runs as the owner of jobq's tables, so the calling
+ * role needs no privileges on them. Unqualified functions, operators and types resolve only in
+ * pg_catalog. After an error, transaction or subtransaction abort restores the user ID and GUCs,
+ * and closes the SPI connection.
  *
  * JIT compilation is disabled. The planner cannot tell that these statements read few rows, and
  * compiling one can take a hundred times as long as running it.
  *
- * A statement sees everything that was committed before it began, whatever the isolation level.
- * Callers rely on locks, not on an old snapshot. Only spi_run_read_only() keeps the snapshot of its caller.
+ * Each statement sees everything committed before it started, regardless of the isolation level, so
+ * callers rely on locks rather than on a stable snapshot. The exception is spi_run_read_only(),
+ * which uses the caller's snapshot.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,7 +33,7 @@
 #include "cache/installation.h"
 #include "cache/spi.h"
 
-/* Returns the role that owns the tables of jobq. */
+/* Return the role that owns jobq's tables. */
 Oid
 spi_table_owner(void)
 {
@@ -47,7 +48,7 @@ spi_table_owner(void)
 	return owner;
 }
 
-/* Sets an option until the end of the scope. */
+/* Set a GUC for the rest of the current SPI scope. */
 void
 spi_set_option(const char *name, const char *value)
 {
@@ -56,9 +57,9 @@ spi_set_option(const char *name, const char *value)
 }
 
 /*
- * Makes the scope's statements use plain index scans. Use it where a LIMIT or a key should bound
- * the work: the statistics understate a large queue (see tables.sql), and a kept plan may date from
- * a time when the tables were small.
+ * Force plain index scans for the rest of the current SPI scope. Use this when a LIMIT or a key is
+ * supposed to bound the work: the statistics underestimate large queues (see tables.sql), and a
+ * cached plan may date from when the tables were small.
  */
 void
 spi_force_index_scans(void)
@@ -68,11 +69,12 @@ spi_force_index_scans(void)
 }
 
 /*
- * Begins a scope in which SQL statements can run. The caller has called check_call_allowed() in this
- * transaction. Scopes cannot be nested.
+ * Open an SPI scope for running SQL statements. Scopes cannot be nested. The caller must have
+ * called check_call_allowed() in this transaction.
  *
- * The statements find the tables by their names. So the extension must not be dropped from here on:
- * the owner of the database could create tables with these names, and triggers on them.
+ * Our statements refer to tables by name, so we acquire a lock that blocks DROP EXTENSION.
+ * Otherwise the database owner could substitute tables with the same names, whose triggers would
+ * run with our privileges.
  */
 void
 spi_begin(SpiScope *scope)
@@ -87,12 +89,12 @@ spi_begin(SpiScope *scope)
 	spi_set_option("search_path", "pg_catalog, pg_temp");
 	spi_set_option("jit", "off");
 	if (quote_all_identifiers)
-		spi_set_option("quote_all_identifiers", "off"); /* for the signatures of functions */
+		spi_set_option("quote_all_identifiers", "off"); /* it would alter function signatures */
 	if (SPI_connect() != SPI_OK_CONNECT)
 		elog(ERROR, "SPI_connect failed");
 }
 
-/* Ends the scope. Frees the memory of its statements, and restores the user and the options. */
+/* Close an SPI scope, freeing its memory and restoring the user ID and GUCs. */
 void
 spi_end(SpiScope *scope)
 {
@@ -103,7 +105,7 @@ spi_end(SpiScope *scope)
 	MemoryContextSwitchTo(scope->caller_context);
 }
 
-/* Runs a plan with a new snapshot. Returns the number of processed rows. */
+/* Execute a plan with a fresh snapshot. Returns the number of rows processed. */
 static uint64
 run_plan(SPIPlanPtr plan, const char *sql, int expected, Datum *values, const char *nulls)
 {
@@ -122,7 +124,7 @@ run_plan(SPIPlanPtr plan, const char *sql, int expected, Datum *values, const ch
 	return SPI_processed;
 }
 
-/* Returns the plan of a statement, which the session keeps. */
+/* Return a statement's cached plan, preparing it on first use. */
 static SPIPlanPtr
 get_cached_plan(SpiStatement *statement)
 {
@@ -141,10 +143,11 @@ get_cached_plan(SpiStatement *statement)
 }
 
 /*
- * Runs a statement inside a scope. Returns the number of processed rows. Until the next statement,
- * spi_value() reads the rows that it has returned.
+ * Execute a statement in the current SPI scope, and return the number of rows processed. Result
+ * rows can be read with spi_value() until the next statement is executed.
  *
- * nulls is NULL, or has a character for each value: 'n' if it is null, otherwise a space.
+ * nulls follows the SPI convention: one character per value, 'n' for null and ' ' otherwise. Pass
+ * NULL if no value is null.
  */
 uint64
 spi_run(SpiStatement *statement, Datum *values, const char *nulls)
@@ -164,7 +167,7 @@ spi_run(SpiStatement *statement, Datum *values, const char *nulls)
 	return processed;
 }
 
-/* Does the same for a SELECT, but with the active snapshot, as a stable function must. */
+/* Like spi_run(), but runs a SELECT with the active snapshot, as STABLE functions must. */
 uint64
 spi_run_read_only(SpiStatement *statement, Datum *values, const char *nulls)
 {
@@ -176,8 +179,8 @@ spi_run_read_only(SpiStatement *statement, Datum *values, const char *nulls)
 }
 
 /*
- * Runs a statement in a scope of its own. Returns the number of rows processed, but the rows
- * themselves cannot be read.
+ * Like spi_run(), but opens and closes its own SPI scope, so only the row count is available to the
+ * caller.
  */
 uint64
 spi_run_standalone(SpiStatement *statement, Datum *values, const char *nulls)
@@ -191,7 +194,7 @@ spi_run_standalone(SpiStatement *statement, Datum *values, const char *nulls)
 	return processed;
 }
 
-/* Does the same as spi_run() for a statement that is built at run time. Does not keep its plan. */
+/* Like spi_run(), but for dynamically built SQL. The plan is not cached. */
 uint64
 spi_run_uncached(const char *sql, int expected, int nargs, Oid *argtypes, Datum *values,
 				 const char *nulls)
@@ -208,8 +211,8 @@ spi_run_uncached(const char *sql, int expected, int nargs, Oid *argtypes, Datum 
 }
 
 /*
- * Returns a column of a row that the last statement has returned. Rows count from 0, columns
- * from 1. The value is valid until spi_end().
+ * Fetch a value from the last statement's result. Rows are numbered from 0, and columns from 1. The
+ * value is valid until spi_end().
  */
 Datum
 spi_value(uint64 row, int column, bool *isnull)
@@ -219,7 +222,7 @@ spi_value(uint64 row, int column, bool *isnull)
 	return SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column, isnull);
 }
 
-/* Returns a copy of a text column in the current memory context, or NULL. */
+/* Fetch a text column as a palloc'd string. Returns NULL if the value is null. */
 char *
 spi_text(uint64 row, int column)
 {
@@ -229,7 +232,7 @@ spi_text(uint64 row, int column)
 	return isnull ? NULL : TextDatumGetCString(datum);
 }
 
-/* Returns a bigint or timestamptz column, or 0 if it is null. */
+/* Fetch a bigint or timestamptz column. Returns 0 if the value is null. */
 int64
 spi_int64(uint64 row, int column)
 {

@@ -1,4 +1,4 @@
-/* spi.h: SQL statements that run as the owner of jobq, with a fixed search path */
+/* spi.h: run SQL statements as the owner of jobq's tables, with a safe search_path */
 #ifndef JOBQ_SPI_H
 #define JOBQ_SPI_H
 
@@ -6,25 +6,25 @@
 
 #define SPI_MAX_ARGS 22
 
-/* A statement whose plan the session keeps. Declare it static. */
+/* A statement whose plan is cached for the life of the session. Must be declared static. */
 typedef struct SpiStatement
 {
 	const char *sql;
-	int expected; /* the SPI_OK_... code that SPI must return */
+	int expected; /* expected SPI_OK_... result code */
 	int nargs;
 	Oid argtypes[SPI_MAX_ARGS];
-	bool generic_plan;     /* plan it once, not for each of the first values */
-	bool force_index_scan; /* for spi_run(): plan it once, under spi_force_index_scans() */
-	SPIPlanPtr plan;       /* NULL: not used yet */
+	bool generic_plan;     /* force a generic plan */
+	bool force_index_scan; /* force a generic plan with index scans (spi_run() only) */
+	SPIPlanPtr plan;       /* NULL until first use */
 } SpiStatement;
 
-/* What spi_end() restores. */
+/* State saved by spi_begin() and restored by spi_end(). */
 typedef struct SpiScope
 {
 	Oid userid;
 	int sec_context;
 	int guc_nestlevel;
-	MemoryContext caller_context; /* for results that the caller needs after the scope */
+	MemoryContext caller_context; /* for results that must outlive the scope */
 } SpiScope;
 
 extern Oid spi_table_owner(void);

@@ -1,15 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * commit.c
- *		Runs a transaction's deferred work at commit or rollback.
+ *		Run a transaction's deferred work at commit or abort.
  *
- * A jobq call changes its own rows immediately, but only records notes about its effects on other
- * jobs, other sessions and shared memory. The functions called from this file apply those notes.
- * transaction/README.md explains their order.
+ * A jobq call modifies its own rows immediately, but defers its effects on other jobs, other
+ * sessions and shared memory. The functions called from this file apply those deferred actions. See
+ * transaction/README.md for why they run in this order.
  *
- * Before the commit, they can write rows. If one of them raises an error, the transaction is rolled
- * back. After a commit or a rollback, none of them may allocate memory or fail, because an error
- * could not undo the commit any more.
+ * Pre-commit steps can write rows, and an error in any of them aborts the transaction. Steps that
+ * run after commit or abort must not allocate memory or fail, because it is too late to roll back.
  *
  *-------------------------------------------------------------------------
  */
@@ -43,11 +42,12 @@
 #include "transaction/xact.h"
 
 /*
- * Writes the rows that follow from the notes. Drops of queues are held off first, because a
- * transaction that drops a queue may wait for the locks of the next steps. Dependencies come before
- * backlogs, because a job that becomes ready may join a group.
+ * Apply the deferred actions that write rows. Nothing is written if this transaction has dropped
+ * the extension, since the tables are gone.
  *
- * Writes nothing if the transaction has dropped the extension, and the tables with it.
+ * We lock out concurrent queue drops first, because a transaction that is dropping a queue may wait
+ * for locks that the later steps acquire. Dependencies are resolved before group backlogs are
+ * updated, because a job that becomes ready may join a group.
  */
 static void
 perform_deferred_writes(bool prepare)
@@ -59,7 +59,7 @@ perform_deferred_writes(bool prepare)
 		return;
 	}
 	commit_wait_begin();
-	step_flush_deferred_progress(); /* It locks jobs, and they come before queues. */
+	step_flush_deferred_progress(); /* jobs must be locked before queues */
 	queue_drop_precommit(prepare);
 	dependency_resolve(prepare, false);
 	if (referenced_jobs.nitems > 0)
@@ -77,7 +77,7 @@ after_commit(void)
 	async_commit_at_xact_end(true);
 	rate_at_commit();
 	dependency_at_commit();
-	xact_at_commit(); /* the jobs first, then the events about them */
+	xact_at_commit(); /* publish jobs before the events that refer to them */
 	event_at_xact_end(true);
 	wake_job_waiters();
 	wake_drained_workers();
@@ -96,7 +96,7 @@ after_abort(void)
 	wake_reset();
 }
 
-/* Called after a commit, a rollback or a PREPARE TRANSACTION. */
+/* Reset per-transaction state after commit, abort or PREPARE TRANSACTION. */
 static void
 reset_deferred_state(void)
 {
@@ -119,8 +119,8 @@ handle_xact_event(XactEvent event)
 	if (!xact_uses_jobq)
 	{
 		/*
-		 * Another library may call a function of jobq in its own callback after this one. What that
-		 * call notes would be lost, so xact_commit_started makes it fail.
+		 * Another library's callback might run after ours and call a jobq function. That call's
+		 * deferred actions would be lost, so set xact_commit_started to make it fail instead.
 		 */
 		xact_commit_started = event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE;
 		return;
@@ -189,7 +189,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	group_action_at_subxact_end(subid, parent, committed);
 }
 
-/* Registers the callbacks. Called once, from _PG_init. */
+/* Register the transaction callbacks. Called once, from _PG_init(). */
 void
 commit_hooks_init(void)
 {

@@ -1,4 +1,4 @@
-/* commit.h: what happens when a transaction ends */
+/* commit.h: transaction commit and abort callbacks */
 #ifndef JOBQ_COMMIT_H
 #define JOBQ_COMMIT_H
 

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * function_renames.c
- *		Updates registered handlers when their function is renamed or moved to another schema.
+ *		Update registered handlers when their function is renamed or moved to another schema.
  *
- * The table has the signatures of these functions, and not their oids. While a statement renames
- * a function or a schema, this file notes the old signatures. Afterwards it stores the new ones. A
- * list from before the statement would not do, because other sessions can change it meanwhile.
+ * jobq_internal.handler refers to functions by signature rather than by OID. We collect the old
+ * signatures while a statement is renaming a function or schema, and store the new ones once it has
+ * finished. Collecting them before the statement starts would race with changes in other sessions.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,12 +30,12 @@ typedef struct FunctionRename
 	char old_signature[FLEXIBLE_ARRAY_MEMBER];
 } FunctionRename;
 
-/* Where the running statement collects its renames, or NULL if it can have none. */
+/* Renames collected for the current statement, or NULL if it can't rename functions. */
 static FunctionRenameState *current_renames = NULL;
 
 /*
- * Called before each utility statement. function_renames_end() must follow, also if it fails.
- * Statements nest, because an event trigger can run others.
+ * Prepare to collect renames for a utility statement. The caller must call function_renames_end()
+ * afterward, even on error. Calls can nest, because event triggers can run further statements.
  */
 void
 function_renames_begin(FunctionRenameState *renames, Node *statement)
@@ -88,7 +88,10 @@ record_schema_rename(Oid schema)
 	table_close(rel, AccessShareLock);
 }
 
-/* Called when the server has changed an object, while its caches still have the old name. */
+/*
+ * Record the old signatures for an altered function or schema. Called from the object access hook,
+ * while the syscache still shows the old name.
+ */
 void
 function_renames_record(Oid catalog, Oid object)
 {
@@ -99,9 +102,14 @@ function_renames_record(Oid catalog, Oid object)
 }
 
 /*
- * The function may have got the name of one that was dropped. It runs in that one's place only if
- * its owner and the current user have the privileges of the role. And a role does not follow a
- * function whose owner lacks its privileges, or that owner could lead it to any name.
+ * Point handlers at a renamed function's new signature, taking two security precautions.
+ *
+ * First, the new name may be that of a dropped function that is still registered as a handler. We
+ * mark such a handler unconfirmed, unless both the function's owner and the current user have the
+ * privileges of the handler's role.
+ *
+ * Second, a handler follows the rename only if the function's owner has the privileges of the
+ * handler's role. Otherwise the owner could redirect the handler to any name.
  */
 static void
 update_handler_signature(const FunctionRename *rename)
@@ -129,7 +137,7 @@ update_handler_signature(const FunctionRename *rename)
 				 errhint("To use another function, call jobq.set_handler().")));
 }
 
-/* Called after a statement that has succeeded. */
+/* Apply the collected renames. Called after the statement has succeeded. */
 void
 function_renames_apply(const FunctionRenameState *renames)
 {

@@ -4,11 +4,11 @@
 
 #include "nodes/pg_list.h"
 
-/* The functions that one statement has renamed. */
+/* The functions renamed by one utility statement. */
 typedef struct FunctionRenameState
 {
 	struct FunctionRenameState *outer;
-	MemoryContext context; /* of the list */
+	MemoryContext context; /* holds the entries list */
 	List *entries;
 } FunctionRenameState;
 

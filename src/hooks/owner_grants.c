@@ -1,12 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * owner_grants.c
- *		GRANT and REVOKE on the objects of jobq, by the owner of the database.
+ *		Handle GRANT and REVOKE on jobq's objects when issued by the database owner.
  *
- * The script of the extension gives pg_database_owner the grant option, so the server would record
- * that role as the grantor. But then only a superuser could restore a dump, because pg_dump
- * switches to the grantor with SET SESSION AUTHORIZATION. Nor could revoke_queue() and the owner
- * undo each other's grants. So jobq executes these statements as the owner of its objects.
+ * The extension script gives pg_database_owner the grant option, so PostgreSQL would normally
+ * record that role as the grantor. Only a superuser could then restore a dump, because pg_dump
+ * switches to the grantor with SET SESSION AUTHORIZATION. In addition, revoke_queue() could not
+ * revoke the database owner's grants, nor could the owner revoke jobq's. To avoid both problems, we
+ * execute these statements as the owner of jobq's objects.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +27,7 @@
 #include "cache/spi.h"
 #include "hooks/owner_grants.h"
 
-/* Returns the privilege that the owner may pass on for a kind of object, or NULL. */
+/* Return the privilege that the database owner can grant on this object type, or NULL if none. */
 static char *
 grantable_privilege(ObjectType type)
 {
@@ -46,7 +47,10 @@ grantable_privilege(ObjectType type)
 	}
 }
 
-/* Removes all other privileges from a GRANT. Returns true if it has named one of them. */
+/*
+ * Remove everything but grantable_privilege() from a GRANT's privilege list. Returns true if an
+ * explicitly listed privilege was removed.
+ */
 static bool
 strip_ungrantable_privileges(GrantStmt *grant)
 {
@@ -73,8 +77,8 @@ strip_ungrantable_privileges(GrantStmt *grant)
 }
 
 /*
- * Returns true if an object of the statement is a schema of jobq, or in one. Then also writes the
- * schema into its name, so that it means the same for another user and search path.
+ * Return true if the object is a jobq schema or belongs to one. As a side effect, schema-qualify
+ * its name, so that it still resolves to the same object after we switch user and search_path.
  */
 static bool
 qualify_if_jobq_object(const GrantStmt *grant, Node *object)
@@ -103,8 +107,9 @@ qualify_if_jobq_object(const GrantStmt *grant, Node *object)
 }
 
 /*
- * Returns true if the owner of the database has the grant option on all that is in the schemas. A
- * superuser may have revoked it, or added an object. The caller has called spi_begin().
+ * Return true if the database owner has the grant option on everything in jobq's schemas. That may
+ * not be so if a superuser has revoked it or added an object. The caller must have called
+ * spi_begin().
  */
 static bool
 owner_has_all_grant_options(void)
@@ -124,9 +129,12 @@ owner_has_all_grant_options(void)
 }
 
 /*
- * If a utility statement is such a GRANT or REVOKE, executes it for the objects of jobq. As with
- * grant_queue(), no event trigger fires. Returns what the server has yet to execute, or NULL. This
- * is all of a REVOKE, because the privilege may have either grantor.
+ * If the statement is a GRANT or REVOKE issued by the database owner, execute the part that applies
+ * to jobq's objects. As with grant_queue(), no event triggers fire.
+ *
+ * Returns the statement that PostgreSQL still has to execute, or NULL if nothing is left. A REVOKE
+ * is always returned in full, because the grantor could be either the object's owner or the
+ * database owner.
  */
 PlannedStmt *
 owner_grants_execute(PlannedStmt *pstmt)

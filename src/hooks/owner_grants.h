@@ -1,4 +1,4 @@
-/* owner_grants.h: GRANT and REVOKE by the owner of the database */
+/* owner_grants.h: GRANT and REVOKE issued by the database owner */
 #ifndef JOBQ_OWNER_GRANTS_H
 #define JOBQ_OWNER_GRANTS_H
 

@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * owner_guard.c
- *		Prevents non-superusers from replacing or overloading jobq's objects.
+ *		Prevent non-superusers from replacing or overloading jobq's objects.
  *
- * jobq runs its own SQL as a superuser, and finds the objects by their names. The owner of one of
- * them could replace it by other code. A role that adds a function to the schema could overload
- * one. So all members of the extension, and all objects in its schemas, belong to superusers.
+ * jobq runs its internal SQL as a superuser, and that SQL refers to objects by name. An object's
+ * owner could replace it with arbitrary code, and a role that adds a function to our schemas could
+ * overload one of ours. We therefore require all extension members, and all objects in the
+ * extension's schemas, to be owned by superusers.
  *
- * The guard looks at an object after it has changed, so the kind of statement does not matter. An
- * owner can also lose SUPERUSER later, which cache/owner_check.c notices.
+ * We check each object after it has changed, so it doesn't matter which command changed it. An
+ * owner that loses SUPERUSER later is caught by cache/owner_check.c.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,7 +37,10 @@ report_invalid_owner(Oid owner)
 							"EXECUTE on jobq.create_queue.")));
 }
 
-/* Called when an object was created or changed. Raises 42501 if it must not have its owner. */
+/*
+ * Check a newly created or altered object. Raises 42501 if it belongs to jobq or one of its
+ * schemas, but is owned by a non-superuser.
+ */
 void
 owner_guard_check_object(Oid catalog, Oid object)
 {
@@ -48,7 +52,7 @@ owner_guard_check_object(Oid catalog, Oid object)
 	owner = get_object_owner(catalog, object, &schema);
 	if (superuser_arg(owner) && extension_has_member(catalog, object))
 		owner_check_invalidate(extension_oid_if_installed());
-	/* The script of a trusted extension runs as a superuser, but its user chooses the schema. */
+	/* A trusted extension's script runs as a superuser, but the calling user picks the schema. */
 	if (creating_extension && superuser_arg(owner))
 		owner = GetOuterUserId();
 	if (OidIsValid(owner) && !superuser_arg(owner) &&
@@ -58,8 +62,8 @@ owner_guard_check_object(Oid catalog, Oid object)
 }
 
 /*
- * Called after ALTER EXTENSION ADD or DROP. For jobq, raises 42501 if the current user
- * is not a superuser, or if a member does not belong to one now.
+ * Check an ALTER EXTENSION ADD or DROP after it has run. If the extension is jobq, raises 42501
+ * unless the current user and the owners of all members are superusers.
  */
 void
 owner_guard_check_members(const AlterExtensionContentsStmt *statement)

@@ -1,13 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * shard_guard.c
- *		Protects the callers of a router from the owner of a shard's database.
+ *		Protect a router's users from a malicious database owner on a shard.
  *
- * PL/Proxy adds casts such as ::text to arguments, and cannot qualify them. The owner of a database
- * can set its search_path, and so could make each caller run the constraint of a domain "text". A
- * router cannot send a search_path of its own through PgBouncer. But it can send an
- * application_name, and each of its queries names a schema. So the shard refuses such a query
- * while it parses it, which is before it converts any argument.
+ * PL/Proxy adds casts such as ::text to arguments, and can't schema-qualify them. A database owner
+ * controls the database's search_path, and so could define a domain named "text" whose constraint
+ * would run with each caller's privileges.
+ *
+ * The router can't set its own search_path through PgBouncer. However, it can set application_name,
+ * and all of its queries contain a schema-qualified name. That lets the shard recognize an unsafe
+ * query and reject it during parse analysis, before any argument is converted.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,12 +25,12 @@
 #include "cache/extension_members.h"
 #include "hooks/shard_guard.h"
 
-/* The beginning of the application_name of a router. PgBouncer can add the host. */
+/* Prefix of a router's application_name. PgBouncer may append the client's host. */
 #define ROUTER_APP_NAME "jobq_router"
 
 /*
- * Returns true if no schema can come before pg_catalog. Reads the text of search_path, because a
- * schema that it names can appear at any moment.
+ * Return true if no schema can precede pg_catalog in the search path. We parse the raw search_path
+ * setting, because it may list a schema that doesn't exist yet but could be created at any moment.
  */
 static bool
 pg_catalog_is_first(void)
@@ -44,15 +46,18 @@ pg_catalog_is_first(void)
 }
 
 /*
- * Called when a name with this schema is looked up. While a query of a router is parsed, raises
- * 42501 if a role without SUPERUSER could decide what its names mean.
+ * Called whenever a name is looked up in the given schema. If we are parsing a router's query,
+ * raises 42501 if a non-superuser could control what its names resolve to.
  */
 void
 shard_guard_check(Oid schema)
 {
 	Oid unused;
 
-	/* The functions that a query calls, also at its commit, choose their names themselves. */
+	/*
+	 * Check only the router's own query. Functions that it calls, including at commit, are
+	 * responsible for their own name lookups.
+	 */
 	if (strncmp(application_name, ROUTER_APP_NAME, strlen(ROUTER_APP_NAME)) != 0 ||
 		ActivePortal != NULL || InLocalUserIdChange())
 		return;
@@ -63,7 +68,7 @@ shard_guard_check(Oid schema)
 				 errdetail("Types in an earlier schema could run code with the privileges of "
 						   "the router's users."),
 				 errhint("Remove pg_catalog from the search_path of the database or role.")));
-	/* The role that has created the extension can drop it, and make a schema with its name. */
+	/* The role that installed the extension could drop it and create its own "jobq" schema. */
 	if (!superuser_arg(get_object_owner(NamespaceRelationId, schema, &unused)))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("router cannot use a schema that is not owned by a superuser"),

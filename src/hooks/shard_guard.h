@@ -1,4 +1,4 @@
-/* shard_guard.h: protects the callers of a router from the owner of a shard */
+/* shard_guard.h: protects a router's users from a shard's database owner */
 #ifndef JOBQ_SHARD_GUARD_H
 #define JOBQ_SHARD_GUARD_H
 

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * subscription_guard.c
- *		Checks which tables a subscription writes.
+ *		Restrict which tables a subscription can write to.
  *
- * Replicated rows fire no statement-level triggers, so they bypass write_guard.c. A subscription
- * applies changes only to the tables that the publication had when the subscription was created or
- * refreshed. So it is enough to look at it whenever it changes.
+ * Replicated rows don't fire statement-level triggers, so they bypass write_guard.c. A subscription
+ * only applies changes to tables that were in the publication when the subscription was created or
+ * last refreshed, so it is enough to check whenever the subscription changes.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +26,7 @@
 #include "cache/extension_members.h"
 #include "hooks/subscription_guard.h"
 
-/* Returns true if this row of pg_subscription names the publication of an outbox. */
+/* Return true if this pg_subscription tuple lists the jobq_outbox publication. */
 static bool
 subscribes_to_outbox(HeapTuple row)
 {
@@ -62,9 +62,9 @@ check_subscribed_table(HeapTuple row, Oid table)
 }
 
 /*
- * Called when a subscription was created or changed. Raises 42501 if that of an outbox has another
- * table, or if one with a table of jobq does not belong to a superuser. Reads the latest state of
- * the catalog, whatever the snapshot of the transaction is.
+ * Check a newly created or altered subscription. Raises 42501 if an outbox subscription includes
+ * any table other than jobq.outbox, or if a subscription owned by a non-superuser includes a jobq
+ * table. Reads the latest catalog state, regardless of the transaction's snapshot.
  */
 void
 subscription_guard_check(Oid subscription)

@@ -1,4 +1,4 @@
-/* subscription_guard.h: checks which tables a subscription writes */
+/* subscription_guard.h: restricts which tables a subscription can write to */
 #ifndef JOBQ_SUBSCRIPTION_GUARD_H
 #define JOBQ_SUBSCRIPTION_GUARD_H
 

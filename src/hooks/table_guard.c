@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * table_guard.c
- *		Refuses changes to jobq's tables that jobq cannot honour.
+ *		Reject unsupported DDL on jobq's tables.
  *
- * jobq reads and writes its rows without the executor. So it would ignore a trigger, a constraint,
- * a rule or a policy, and a tool that relies on one would lose jobs. It also finds its tables and
- * indexes by their names, and the columns by their positions. An administrator can change how the
- * rows are stored, and can add indexes. Only the scripts of the extension can change more.
+ * jobq bypasses PostgreSQL's executor when it reads and writes rows, so it would ignore triggers,
+ * constraints, rules and policies, and a tool that relied on them would lose jobs. It also looks up
+ * tables and indexes by name, and columns by position. Administrators can change storage options
+ * and add indexes, but all other changes are reserved for the extension's scripts.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,11 +24,11 @@
 #include "cache/spi.h"
 #include "hooks/table_guard.h"
 
-static int utility_depth = 0; /* number of utility statements that are running */
+static int utility_depth = 0; /* nesting depth of utility statements */
 
 /*
- * Returns true for a table, view or sequence of the extension, and for an index that jobq knows by
- * its name. Returns false while a script of the extension or pg_upgrade makes them.
+ * Return true if the relation is one of the extension's tables, views, sequences or built-in
+ * indexes. Always returns false while an extension script or pg_upgrade is creating them.
  */
 static bool
 is_guarded(Oid relid)
@@ -42,8 +42,8 @@ is_guarded(Oid relid)
 }
 
 /*
- * Raises 0A000 if the relation is guarded. action continues "cannot". If the user does not own the
- * relation, returns, because the server raises its own error then.
+ * Raise 0A000 if the relation is guarded. action completes the message "cannot ...". If the user
+ * doesn't own the relation, do nothing and let PostgreSQL raise its usual permission error.
  */
 static void
 reject_if_guarded(const RangeVar *relation, const char *action)
@@ -61,7 +61,7 @@ reject_if_guarded(const RangeVar *relation, const char *action)
 					 " Control access to jobs with jobq.grant_queue().")));
 }
 
-/* Returns true if a part of ALTER TABLE changes only how or where the rows are stored. */
+/* Return true if an ALTER TABLE subcommand is safe for our tables, such as a storage change. */
 static bool
 is_allowed_alter_command(const AlterTableCmd *command)
 {
@@ -148,7 +148,7 @@ check_statement(Node *statement)
 			reject_if_guarded(((CreatePolicyStmt *) statement)->table, "create a policy on");
 			break;
 		case T_IndexStmt:
-			/* jobq would take a conflict there for one of a unique key. */
+			/* jobq would mistake a conflict in the new index for a duplicate unique key. */
 			if (((IndexStmt *) statement)->unique)
 				reject_if_guarded(((IndexStmt *) statement)->relation, "create a unique index on");
 			break;
@@ -188,8 +188,8 @@ enables_triggers(const AlterTableStmt *statement)
 }
 
 /*
- * jobq's own triggers must also fire for changes of logical replication. ENABLE TRIGGER makes them
- * ordinary ones, so this undoes that after the statement.
+ * Set a table's triggers back to ENABLE ALWAYS after an ENABLE TRIGGER command has made them
+ * ordinary triggers. jobq's triggers must also fire for changes applied by logical replication.
  */
 static void
 restore_enable_always_triggers(Oid relid)
@@ -211,8 +211,10 @@ restore_enable_always_triggers(Oid relid)
 }
 
 /*
- * Called before each utility statement. Raises 0A000 if it is refused. The result is for
- * table_guard_end(), since the statement itself may be freed by then.
+ * Check a utility statement before it runs, and raise 0A000 if it is not allowed.
+ *
+ * Returns the table whose triggers the statement enables, or InvalidOid. The caller passes this to
+ * table_guard_end(), since the statement itself may have been freed by then.
  */
 Oid
 table_guard_begin(Node *statement)
@@ -226,7 +228,7 @@ table_guard_begin(Node *statement)
 	return relid;
 }
 
-/* Called after the statement. If it has failed, the argument is InvalidOid. */
+/* Clean up after a statement. relid is table_guard_begin()'s result, or InvalidOid on error. */
 void
 table_guard_end(Oid relid)
 {
@@ -236,9 +238,10 @@ table_guard_end(Oid relid)
 }
 
 /*
- * Raises 0A000 for a new trigger. This also covers foreign keys, and tools that create their
- * triggers without SQL. Where jobq writes with SQL, a trigger would fire, but as the owner of the
- * tables. The exception is the internal trigger by which pglogical follows TRUNCATE.
+ * Raise 0A000 if a new trigger is on a guarded table. This also catches foreign keys, and tools
+ * that create triggers without going through SQL. Such a trigger would fire only where jobq writes
+ * through SPI, and would then run as the table owner. We do allow the internal trigger that
+ * pglogical uses to replicate TRUNCATE.
  */
 static void
 check_trigger(Oid trigger)
@@ -275,8 +278,9 @@ check_trigger(Oid trigger)
 }
 
 /*
- * Raises 0A000 if a tool such as pg_squeeze replaces the files of a table. Its copies of the rows
- * are invisible to older snapshots, so a call that is running would find the table empty.
+ * Raise 0A000 if a tool such as pg_squeeze swaps a table's files outside a utility statement. The
+ * copied tuples are invisible to older snapshots, so a concurrent jobq call would see an empty
+ * table.
  */
 static void
 check_rewrite(Oid relid)
@@ -289,7 +293,7 @@ check_rewrite(Oid relid)
 				 errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
 }
 
-/* Called when an object was created or changed. Raises 0A000 if this is refused. */
+/* Check a newly created or altered object, and raise 0A000 if the change is not allowed. */
 void
 table_guard_check_object(ObjectAccessType access, Oid catalog, Oid object)
 {

@@ -1,4 +1,4 @@
-/* table_guard.h: refuses changes to jobq's tables that jobq cannot honour */
+/* table_guard.h: rejects unsupported DDL on jobq's tables */
 #ifndef JOBQ_TABLE_GUARD_H
 #define JOBQ_TABLE_GUARD_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * utility.c
- *		jobq's hook for utility statements.
+ *		ProcessUtility and object access hooks.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,9 +32,11 @@ static ProcessUtility_hook_type prev_utility_hook = NULL;
 static object_access_hook_type prev_object_access_hook = NULL;
 
 /*
- * Returns true for a statement of the extension's scripts that another superuser than the bootstrap
- * superuser runs. The owner of jobq's objects can make each role run its code. So they must not
- * belong to a role that may later lose SUPERUSER, or whose objects may be reassigned.
+ * Return true if a jobq extension script is running as a superuser other than the bootstrap
+ * superuser, in which case we switch to the bootstrap superuser.
+ *
+ * The owner of jobq's objects can make every role run its code, so the objects must not belong to a
+ * role that might later lose SUPERUSER or have its objects reassigned.
  */
 static bool
 needs_bootstrap_superuser(void)
@@ -44,7 +46,7 @@ needs_bootstrap_superuser(void)
 		   CurrentExtensionObject == get_extension_oid("jobq", true);
 }
 
-/* Returns the table that a COPY FROM statement names, or InvalidOid. Takes no lock. */
+/* Return the target table of a COPY FROM, without locking it, or InvalidOid if there is none. */
 static Oid
 get_copy_target(const Node *statement)
 {
@@ -55,7 +57,7 @@ get_copy_target(const Node *statement)
 	return RangeVarGetRelid(copy->relation, NoLock, true);
 }
 
-/* Lets the server execute a statement, unless the guard of the tables refuses it. */
+/* Execute a utility statement, with the table guard and rename tracking wrapped around it. */
 static void
 run_utility_statement(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 					  ProcessUtilityContext context, ParamListInfo params,
@@ -97,7 +99,7 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 		Oid user;
 		int sec_context;
 
-		/* After an error, the end of the transaction or subtransaction restores the user. */
+		/* On error, transaction or subtransaction abort will restore the user ID. */
 		GetUserIdAndSecContext(&user, &sec_context);
 		SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, sec_context | SECURITY_LOCAL_USERID_CHANGE);
 		process_utility(pstmt, sql, read_only_tree, context, params, environment, dest, completion);
@@ -119,7 +121,7 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 	run_utility_statement(pstmt, sql, read_only_tree, context, params, environment, dest,
 						  completion);
 
-	/* A statement that can end its transaction, such as CALL, may have been freed by now. */
+	/* Test the saved tag: a statement that can commit, such as CALL, may have been freed. */
 	if (tag == T_AlterExtensionContentsStmt)
 		owner_guard_check_members((AlterExtensionContentsStmt *) pstmt->utilityStmt);
 	if (tag == T_ReassignOwnedStmt || tag == T_DropOwnedStmt || tag == T_AlterOwnerStmt ||
@@ -129,7 +131,7 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 		adopt_detect_restore(copy_relid);
 	if (tag == T_CreateSubscriptionStmt || tag == T_AlterSubscriptionStmt)
 		adopt_after_subscription_change();
-	/* The files of the database are gone, so not even a rollback brings it back. */
+	/* No need to wait for commit: the database's files are gone even if we roll back. */
 	if (OidIsValid(dropped_db_oid))
 		shmem_db_free(dropped_db_oid);
 }
@@ -150,13 +152,13 @@ on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, v
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_record(catalog, object);
-	/* The flag is false while the server computes the search path. */
+	/* ereport_on_violation is false when PostgreSQL is only computing the search path. */
 	if (access == OAT_NAMESPACE_SEARCH &&
 		((ObjectAccessNamespaceSearch *) arg)->ereport_on_violation)
 		shard_guard_check(object);
 }
 
-/* Installs the hooks. Called once, from _PG_init. */
+/* Install the hooks. Called once, from _PG_init(). */
 void
 utility_hooks_init(void)
 {

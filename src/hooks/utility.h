@@ -1,4 +1,4 @@
-/* utility.h: what jobq adds to utility statements */
+/* utility.h: ProcessUtility and object access hooks */
 #ifndef JOBQ_UTILITY_H
 #define JOBQ_UTILITY_H
 

@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * write_guard.c
- *		Lets only superusers write jobq's tables.
+ *		Prevent non-superusers from writing directly to jobq's tables.
  *
  * The C code trusts the rows that it reads, so a forged row could crash the server or run a handler
  * as another role. Privileges alone cannot prevent that, because pg_write_all_data bypasses them.
- * Every table therefore has a statement-level trigger that refuses other roles. Only the tables'
- * owner can disable or drop it, and table_guard.c refuses to replace it.
+ * Every table therefore has a statement-level trigger that rejects writes by non-superusers. Only
+ * the table owner can disable or drop the trigger, and table_guard.c prevents it from being
+ * replaced.
  *
- * jobq's own writes either bypass the executor or run as the owner of the tables.
+ * jobq's own writes either bypass the executor or run as the table owner.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +21,7 @@
 #include "cache/extension_members.h"
 #include "hooks/write_guard.h"
 
-/* Raises 42501 unless the user is a superuser. An insert is probably part of a restore. */
+/* Raise 42501 unless the user is a superuser. For inserts, the hint assumes a dump restore. */
 static void
 require_superuser(Oid relid, bool is_insert)
 {
@@ -36,7 +37,7 @@ require_superuser(Oid relid, bool is_insert)
 				 : errhint("Use jobq's functions instead.")));
 }
 
-/* Implements the trigger. Raises 42501 unless the user is a superuser. */
+/* Body of the write guard trigger. Raises 42501 unless the user is a superuser. */
 void
 write_guard_check(const TriggerData *trigger)
 {
@@ -45,8 +46,9 @@ write_guard_check(const TriggerData *trigger)
 }
 
 /*
- * Raises the trigger's error before a COPY into one of jobq's tables. Most roles lack the INSERT
- * privilege, so the server would refuse their restore before the trigger could say what to do.
+ * Perform the trigger's check up front for a COPY into a jobq table. Most roles lack INSERT
+ * privilege, so their restore would otherwise fail with a generic permission error before the
+ * trigger could give a useful hint.
  */
 void
 write_guard_check_copy(Oid relid)

@@ -1,4 +1,4 @@
-/* write_guard.h: lets only superusers write jobq's tables */
+/* write_guard.h: prevents non-superusers from writing directly to jobq's tables */
 #ifndef JOBQ_WRITE_GUARD_H
 #define JOBQ_WRITE_GUARD_H
 

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * batches.c
- *		jobq.batch() and jobq.members(): a batch's progress and its members' outcomes.
+ *		jobq.batch() and jobq.members(), which report batch progress and member outcomes.
  *
- * There is no counter, because members would wait for each other's commits. Both functions read the
- * view member_full, with one snapshot.
+ * We don't maintain a progress counter, because updating it would serialize the members' commits.
+ * Instead, both functions query the member_full view under a single snapshot.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,7 +30,7 @@ PG_FUNCTION_INFO_V1(jobq_is_ending);
 
 #define NUM_BATCH_COLUMNS 6
 
-/* The columns of members(). Two more follow in its statement. */
+/* Result columns of members(). Its query also fetches queue_id and enqueued_by after these. */
 enum
 {
 	MEMBER_JOB_ID,
@@ -43,8 +43,9 @@ enum
 };
 
 /*
- * Begins a call, and returns its first argument. Raises 22004 if that is null, and 42704 if it is
- * no job that the current user may read.
+ * Common setup for batch() and members(). Returns the batch ID from the first argument. Raises
+ * 22004 if it is null, and 42704 if the batch's callback job doesn't exist or the current user
+ * can't read it.
  */
 static int64
 begin_batch_call(FunctionCallInfo fcinfo, const char *function_name)
@@ -65,7 +66,7 @@ begin_batch_call(FunctionCallInfo fcinfo, const char *function_name)
 	return id;
 }
 
-/* Reads the first n columns of a row of the last statement. */
+/* Fetch the first n columns of an SPI result row. */
 static void
 read_row(uint64 row, int n, Datum *values, bool *nulls)
 {
@@ -73,7 +74,7 @@ read_row(uint64 row, int n, Datum *values, bool *nulls)
 		values[i] = spi_value(row, i + 1, &nulls[i]);
 }
 
-/* batch(batch): returns whether a batch is open, and the numbers of its members by state. */
+/* batch(batch): report whether a batch is open, and count its members by state. */
 Datum
 jobq_batch(PG_FUNCTION_ARGS)
 {
@@ -102,7 +103,7 @@ jobq_batch(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-/* Returns true if the user who has begun the scope may read the member in a row of members(). */
+/* Return true if the user who opened the SPI scope can read the job in this members() row. */
 static bool
 may_read_member(const SpiScope *scope, uint64 row)
 {
@@ -123,10 +124,10 @@ may_read_member(const SpiScope *scope, uint64 row)
 }
 
 /*
- * members(batch, start_after, max_jobs): returns the members of a batch whose ids are greater than
- * start_after. Of those that the current user may not read, it returns only the id and the state.
+ * members(batch, start_after, max_jobs): list the batch members with IDs greater than start_after.
+ * For members that the current user can't read, only the ID and state are returned.
  *
- * Errors: those of begin_batch_call(); 22023 if max_jobs is out of range.
+ * Raises 22023 if max_jobs is out of range. See begin_batch_call() for other errors.
  */
 Datum
 jobq_members(PG_FUNCTION_ARGS)
@@ -165,8 +166,9 @@ jobq_members(PG_FUNCTION_ARGS)
 }
 
 /*
- * is_ending(job_id): returns true if this transaction has ended a job, other than by deleting it.
- * Only the commit may keep its outcome, and until then member_full must not take it for deleted.
+ * is_ending(job_id): return true if the current transaction has finished the job, other than by
+ * deleting it. The outcome may not be stored until commit, so member_full uses this to avoid
+ * reporting the job as deleted in the meantime.
  */
 Datum
 jobq_is_ending(PG_FUNCTION_ARGS)

@@ -26,7 +26,7 @@
 /* Increase this if existing libraries could no longer serve the routes correctly. */
 #define DASHBOARD_PROTOCOL 1
 
-/* Applies the settings until the transaction finishes. $2 is the viewer's time zone. */
+/* Query that applies transaction-local settings. $2 is the viewer's time zone. */
 #define SETTINGS_SQL(more)                                                               \
 	"SELECT pg_catalog.count(pg_catalog.set_config(name, value, true))::pg_catalog.text" \
 	" FROM (VALUES " COMMON_SETTINGS ", ('TimeZone', $2::pg_catalog.text)" more          \
@@ -55,7 +55,7 @@ get_embedded_file(const char *name)
 	elog(ERROR, "dashboard file \"%s\" is missing", name);
 }
 
-/* Appends a key to an unfinished JSON object. The key must not need escaping. */
+/* Append a key to an open JSON object. The key must not need escaping. */
 static void
 append_key(StringInfo json, const char *key)
 {
@@ -69,7 +69,7 @@ append_member(StringInfo json, const char *key, const char *value)
 	escape_json(json, value);
 }
 
-/* Starts a route's JSON object. Without an etag, browsers must not store the response. */
+/* Start a route's JSON object. If etag is NULL, the response is marked as uncacheable. */
 static StringInfo
 begin_route(const char *access, const char *type, const char *etag)
 {
@@ -87,7 +87,7 @@ begin_route(const char *access, const char *type, const char *etag)
 	return route;
 }
 
-/* Adds a result row. route is a JSON object that still lacks its closing brace. */
+/* Emit a result row. route is a JSON object without its closing brace. */
 static void
 emit_route(ReturnSetInfo *rsinfo, const char *path, const char *route, const char *content)
 {
@@ -124,7 +124,7 @@ append_privileges(StringInfo json, const char *file)
 		append_member(json, statement.name, statement.privilege);
 }
 
-/* Returns the route with each access level's statements added, and the privileges they need. */
+/* Return a copy of the route that lists each access level's statements and required privileges. */
 static char *
 add_required_privileges(const char *route)
 {
@@ -165,7 +165,7 @@ emit_statement_routes(ReturnSetInfo *rsinfo, const char *file, bool is_write)
 							statement.sql));
 }
 
-/* jobq._dashboard(): needs no privilege, because the result is part of jobq's source code. */
+/* jobq._dashboard(): list the routes. Needs no privileges, as it exposes only jobq's source. */
 Datum
 jobq_dashboard(PG_FUNCTION_ARGS)
 {

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * events.c
- *		jobq.events(): returns events from the buffer in shared memory.
+ *		jobq.events(), which reads the event buffer in shared memory.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,9 +21,9 @@
 #include "jobs/event_buffer.h"
 
 #define READ_BATCH_SIZE 64
-#define MAX_EVENTS 100000 /* in one call */
+#define MAX_EVENTS 100000 /* upper limit for max_events */
 
-/* The columns of the result. */
+/* Result columns of events(). */
 enum
 {
 	COLUMN_POSITION,
@@ -43,7 +43,7 @@ enum
 	NUM_EVENT_COLUMNS
 };
 
-/* Returns a text of n bytes; NULL if there are none. */
+/* Convert n bytes to a text datum, or to SQL NULL if n is 0. */
 static Datum
 text_or_null(const char *bytes, int n, bool *isnull)
 {
@@ -51,7 +51,7 @@ text_or_null(const char *bytes, int n, bool *isnull)
 	return n == 0 ? (Datum) 0 : PointerGetDatum(cstring_to_text_with_len(bytes, n));
 }
 
-/* Returns a time as an interval; NULL if it is negative, which means that there is none. */
+/* Convert microseconds to an interval datum. A negative value becomes SQL NULL. */
 static Datum
 interval_or_null(int64 usecs, bool *isnull)
 {
@@ -65,7 +65,7 @@ interval_or_null(int64 usecs, bool *isnull)
 	return IntervalPGetDatum(interval);
 }
 
-/* Returns the result of the job; NULL if the event has none. */
+/* Return a copy of the job result stored in an event, or SQL NULL if there is none. */
 static Datum
 result_or_null(const EventRecord *record, bool *isnull)
 {
@@ -80,8 +80,8 @@ result_or_null(const EventRecord *record, bool *isnull)
 }
 
 /*
- * Adds an event to the result. Returns false if it is left out, because its queue was dropped or
- * the current user may not read the queue.
+ * Emit a result row for an event. Returns false if the event was skipped because its queue has been
+ * dropped or the current user can't read it.
  */
 static bool
 emit_event_row(ReturnSetInfo *rsinfo, const EventRecord *record)
@@ -115,7 +115,7 @@ emit_event_row(ReturnSetInfo *rsinfo, const EventRecord *record)
 	return true;
 }
 
-/* Adds a row of kind EVENT_LOST to the result: the buffer has overwritten some events. */
+/* Emit an EVENT_LOST row to report that some events were overwritten before they were read. */
 static void
 emit_lost_events_row(ReturnSetInfo *rsinfo, const EventReader *reader)
 {
@@ -133,12 +133,12 @@ emit_lost_events_row(ReturnSetInfo *rsinfo, const EventReader *reader)
 }
 
 /*
- * events(start_after, queue, max_events): returns the events that follow start_after, in their
- * order. If it is null, starts with the oldest event in the buffer. If queue is null, returns the
- * events of all queues that the current user may read.
+ * events(start_after, queue, max_events): return the events after position start_after, in order.
+ * If start_after is null, begin with the oldest event in the buffer. If queue is null, include all
+ * queues that the current user can read.
  *
- * Raises 42501 or 42704 for the queue like privileges_require_queue_arg(), and 22023 for other bad
- * arguments.
+ * Raises 42501 or 42704 for an inaccessible queue (see privileges_require_queue()), and 22023 for
+ * other invalid arguments.
  */
 PG_FUNCTION_INFO_V1(jobq_events);
 Datum
@@ -156,7 +156,7 @@ jobq_events(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("start_after must not be negative"),
 						errhint("Pass the position of the last event you read, or NULL.")));
-	/* No event has position 0. It means the same as a position from before the last restart. */
+	/* No event has position 0, so treat it like a position from before the last restart. */
 	if (!PG_ARGISNULL(0))
 		reader.last_position = Max(PG_GETARG_INT64(0), 1);
 	if (!PG_ARGISNULL(1))

@@ -1,12 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * explain_dependencies.c
- *		The part of explain_job() about the dependencies of a pending job.
+ *		Describe a pending job's dependencies for explain_job().
  *
- * A job can have a million dependencies, so there is a limit for how many are counted, how many are
- * looked up and how many are named. Dependencies that will not complete by themselves are named
- * first, because a user has to do something about them. Failed jobs that the job waits for
- * indirectly are named too.
+ * A job can have a million dependencies, so we limit how many we count, look up and show.
+ * Dependencies that can't complete without intervention are shown first, because the user has to
+ * act on them. We also show failed jobs that block the job indirectly.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,27 +24,26 @@
 #include "monitoring/related_jobs.h"
 #include "store/store.h"
 
-#define MAX_DEPS_COUNTED 1000 /* how many dependencies are counted */
-#define MAX_DEPS_SHOWN 3      /* how many are named in the answer */
-#define MAX_DEPS_CHECKED 64   /* how many are looked up, to choose which ones to name */
-#define DEPENDENCY_SCAN_LIMIT \
-	1500 /* how many index entries are read for that, including dead ones */
-/* The search for a cycle: how many jobs it follows, and how many index entries it reads. */
+#define MAX_DEPS_COUNTED 1000      /* stop counting dependencies beyond this */
+#define MAX_DEPS_SHOWN 3           /* maximum dependencies listed in the output */
+#define MAX_DEPS_CHECKED 64        /* maximum examined when choosing which to list */
+#define DEPENDENCY_SCAN_LIMIT 1500 /* index entries per scan, including dead ones */
+/* Limits on the number of jobs visited and index entries read during cycle detection. */
 #define CYCLE_CHECK_MAX_JOBS 100
 #define CYCLE_CHECK_SCAN_LIMIT 3000
 
-/* The dependencies that find_dependencies() has found. */
+/* Result of find_dependencies(). */
 typedef struct DependencySample
 {
 	int count;
-	bool truncated; /* there may be more of them */
+	bool truncated; /* the scan stopped early, so count may be too low */
 	int nids;
-	int64 ids[MAX_DEPS_CHECKED]; /* the jobs to look up */
+	int64 ids[MAX_DEPS_CHECKED]; /* IDs of the first dependencies found */
 } DependencySample;
 
 /*
- * Finds the dependencies that keep a job pending. step is store_entry_scan_next() or store_entry_scan_prev(),
- * which determines the end of the index from which the search starts.
+ * Count and sample the dependencies that are keeping a job pending. getnext selects the scan
+ * direction: pass store_entry_scan_next or store_entry_scan_prev.
  */
 static void
 find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
@@ -80,7 +78,7 @@ find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
 	store_entry_scan_end(&scan);
 }
 
-/* Returns which dependencies to name, as a list of RelatedJob. Finished jobs come first. */
+/* Choose which dependencies to show. Returns a list of RelatedJob, with finished jobs first. */
 static List *
 choose_dependencies_to_show(RelatedJobSearch *search, int64 id, const DependencySample *found)
 {
@@ -99,12 +97,12 @@ choose_dependencies_to_show(RelatedJobSearch *search, int64 id, const Dependency
 }
 
 /*
- * Returns true if the job waits for target, directly or through other jobs. Reads at most *budget
- * index entries, and subtracts the number of entries read. If search is not NULL, follows only jobs
- * that the current user can read.
+ * Return true if job "id" depends on "target", directly or indirectly. Reads at most *budget index
+ * entries, and decrements *budget accordingly. If search is not NULL, we follow only jobs that the
+ * current user can read.
  *
- * If target also waits for the job, this is a cycle. enqueue() raises an error for a cycle, but two
- * transactions can create one together at the same time.
+ * This is used to detect cycles. enqueue() rejects a cycle that it can see, but two concurrent
+ * transactions can each create half of one.
  */
 static bool
 depends_transitively_on(RelatedJobSearch *search, Snapshot snapshot, int64 id, int64 target,
@@ -148,7 +146,7 @@ depends_transitively_on(RelatedJobSearch *search, Snapshot snapshot, int64 id, i
 	return found;
 }
 
-/* Returns true if a job waits for itself through a dependency. Reads a limited number of rows. */
+/* Return true if a bounded search finds that job_id's dependency on on_job is part of a cycle. */
 bool
 dependency_is_in_cycle(int64 job_id, int64 on_job)
 {
@@ -160,7 +158,7 @@ dependency_is_in_cycle(int64 job_id, int64 on_job)
 	return found;
 }
 
-/* How a dependency that has ended is described. */
+/* Message fragments that describe a finished dependency. */
 static const char *const outcome_phrases[] = {
 	[OUTCOME_COMPLETED] = "has completed.",
 	[OUTCOME_CANCELLED] = "was cancelled and will not complete.",
@@ -168,7 +166,7 @@ static const char *const outcome_phrases[] = {
 	[OUTCOME_DEAD] = "is dead.",
 };
 
-/* Adds that a dependency is dead, and how to run it again. */
+/* Report a dead dependency, and suggest redriving it unless it is outdated. */
 static void
 describe_dead_dependency(ReasonList *list, const char *kind, const char *name,
 						 const JobInfo *dependency)
@@ -185,8 +183,8 @@ describe_dead_dependency(ReasonList *list, const char *kind, const char *name,
 }
 
 /*
- * Describes the dependency with this id. Returns true if it will not complete by itself. *budget is
- * that of depends_transitively_on().
+ * Describe one dependency. Returns true if it can't complete without intervention. budget is passed
+ * on to depends_transitively_on().
  */
 static bool
 describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSearch *search,
@@ -238,7 +236,7 @@ describe_dependency(ReasonList *list, const JobInfo *job, int64 id, RelatedJobSe
 	return stuck;
 }
 
-/* Names the failed jobs that a job waits for through other jobs. */
+/* Report failed jobs that are blocking this job indirectly, through its dependencies. */
 static void
 describe_indirect_blockers(ReasonList *list, const JobInfo *job, RelatedJobSearch *search)
 {
@@ -281,8 +279,8 @@ describe_indirect_blockers(ReasonList *list, const JobInfo *job, RelatedJobSearc
 }
 
 /*
- * Explains what happens to the job if one of its dependencies does not complete. Adds nothing if
- * the job then stays pending, which is the default.
+ * Describe what will happen to the job if a dependency doesn't complete. Nothing is reported for
+ * the default policy, which leaves the job pending.
  */
 static void
 describe_after_dead_policy(ReasonList *list, const JobInfo *job)
@@ -296,7 +294,7 @@ describe_after_dead_policy(ReasonList *list, const JobInfo *job)
 			   policy == AFTER_DEAD_CANCEL ? "will be cancelled" : "will run anyway");
 }
 
-/* Adds to the list what a pending job waits for, according to the snapshot. */
+/* Describe what a pending job is waiting for, as of the given snapshot. */
 void
 explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 {
@@ -315,8 +313,8 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 
 	find_dependencies(dependency, snapshot, job->id, store_entry_scan_next, &found);
 	/*
-	 * The oldest dependencies often complete first. Their dead entries at the beginning of the
-	 * index can be more than WALKED, so search from the end, too.
+	 * Older dependencies tend to complete first, and can leave more than DEPENDENCY_SCAN_LIMIT dead
+	 * entries at the start of the index range. If we found nothing else, try scanning backward.
 	 */
 	if (found.count == 0 && found.truncated)
 		find_dependencies(dependency, snapshot, job->id, store_entry_scan_prev, &found);

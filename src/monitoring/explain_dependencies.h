@@ -1,4 +1,4 @@
-/* explain_dependencies.h: the part of explain_job() about dependencies */
+/* explain_dependencies.h: describes a pending job's dependencies for explain_job() */
 #ifndef JOBQ_EXPLAIN_DEPENDENCIES_H
 #define JOBQ_EXPLAIN_DEPENDENCIES_H
 

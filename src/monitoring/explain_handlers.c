@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * explain_handlers.c
- *		Diagnoses in-database handlers that cannot run.
+ *		Diagnose in-database handlers that cannot run.
  *
- * This file makes the same checks as the process that runs the code, and reports their errors. So
- * it finds a dropped function or a revoked privilege before a job fails. It suggests no call,
- * because the code would run as the role that makes it.
+ * We run the same checks as the executor and report any errors, so a dropped function or revoked
+ * privilege shows up before a job fails. We don't offer a ready-made set_handler() call as the fix,
+ * because the handler would then run as whichever role executed that call.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,8 +26,8 @@ check_handler(void *handler)
 }
 
 /*
- * Returns why a handler cannot run, or NULL. The check runs as the owner of jobq, since the user
- * may not be allowed to use the function's schema.
+ * Return the error that prevents a handler from running, or NULL if there is none. The check runs
+ * as the owner of jobq's tables, since the current user may lack USAGE on the function's schema.
  */
 static ErrorData *
 get_handler_error(const HandlerInfo *handler)
@@ -42,7 +42,7 @@ get_handler_error(const HandlerInfo *handler)
 	return error;
 }
 
-/* Reports if each attempt with this handler would fail before its function is called. */
+/* Report a handler for which every attempt would fail before the function is even called. */
 void
 explain_handler(ReasonList *list, const QueueInfo *queue, const HandlerInfo *handler)
 {
@@ -61,7 +61,10 @@ explain_handler(ReasonList *list, const QueueInfo *queue, const HandlerInfo *han
 	reason->key = pstrdup(handler->signature);
 }
 
-/* Does the same for all handlers of a queue. Several job names can have the same one. */
+/*
+ * Call explain_handler() for each of a queue's handlers. Several job names can share a function, so
+ * duplicate messages are removed.
+ */
 void
 explain_handlers(ReasonList *list, QueueInfo *queue)
 {
@@ -80,8 +83,8 @@ explain_handlers(ReasonList *list, QueueInfo *queue)
 }
 
 /*
- * Adds the problems of the code of the queues in an array of ids. The caller is not in a scope of
- * spi_begin().
+ * Report unconfirmed and unusable handlers for the queues in the queue_ids array. Must not be
+ * called inside an SPI scope.
  */
 void
 explain_handler_problems(ReasonList *list, Datum queue_ids)

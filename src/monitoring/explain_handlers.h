@@ -1,4 +1,4 @@
-/* explain_handlers.h: handlers that cannot run */
+/* explain_handlers.h: diagnoses in-database handlers that cannot run */
 #ifndef JOBQ_EXPLAIN_HANDLERS_H
 #define JOBQ_EXPLAIN_HANDLERS_H
 

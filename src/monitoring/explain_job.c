@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * explain_job.c
- *		jobq.explain_job(): why a job is not running, or which worker runs it.
+ *		jobq.explain_job(), which explains why a job isn't running, or which worker is running it.
  *
- * The answer has a row for each sentence. Each of the functions below adds the sentences about one
- * subject, if they apply to the job. Each reason that can keep a job waiting needs a call in
- * describe_wait_reasons().
+ * The result has one row per message. Each describe_*() function covers one topic, and adds
+ * messages only if they apply to the job. Any new condition that can keep a job waiting needs a
+ * call in describe_wait_reasons().
  *
  *-------------------------------------------------------------------------
  */
@@ -47,10 +47,9 @@
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
 
-#define MAX_ERROR_CHARS 200    /* characters of an error or a reason that the answer contains */
-#define MAX_GROUPS_COUNTED 100 /* how many groups before the job's group are counted */
-#define BACKLOG_SCAN_LIMIT \
-	10000 /* index entries that are read to find the previous job of a group */
+#define MAX_ERROR_CHARS 200      /* truncate errors and release reasons to this length */
+#define MAX_GROUPS_COUNTED 100   /* limit when counting the groups ahead of the job's group */
+#define BACKLOG_SCAN_LIMIT 10000 /* maximum index entries read by previous_in_backlog() */
 
 typedef struct ExplainJobState
 {
@@ -58,27 +57,27 @@ typedef struct ExplainJobState
 	JobInfo *job;
 	Snapshot snapshot;
 	TimestampTz now;
-	const char *group_key; /* NULL: the job has no group */
-	bool can_read_queue;   /* the current user may read all jobs of the queue, not only its own */
+	const char *group_key; /* NULL if the job has no group */
+	bool can_read_queue;   /* the user can read all jobs in the queue, not just their own */
 	ReasonList list;
 } ExplainJobState;
 
-/* What keeps the group of a job waiting. At most one of leased, ready and delayed is true. */
+/* The state of a job's group. At most one of leased, ready and delayed is true. */
 typedef struct ExplainGroupInfo
 {
 	int64 id;
-	int64 prev_job_id; /* id of the last unfinished job before this one; 0: none */
+	int64 prev_job_id; /* closest unfinished job ahead of this one, or 0 */
 	bool leased;
 	Lease lease;
-	int64 dead_job_id; /* id of the dead job that blocks the group; 0: none */
+	int64 dead_job_id; /* dead job that is blocking the group, or 0 */
 	bool ready;
-	Ticket ticket; /* if ready or delayed */
+	Ticket ticket; /* valid only if ready or delayed */
 	bool delayed;
 	bool paused;
-	int64 nrunning; /* leases of a parallel group that has no room for more; else 0 */
+	int64 nrunning; /* number of leases if a parallel group is at its limit, else 0 */
 } ExplainGroupInfo;
 
-/* Adds a sentence of a kind to the answer. */
+/* Append a message of the given kind to the result. */
 #define add_reason(e, kind, ...) reason_add(&(e)->list, kind, __VA_ARGS__)
 
 static const char *
@@ -111,7 +110,7 @@ is_ready(const ExplainJobState *es)
 	return es->job->location <= JOB_JOINING_GROUP && es->job->backlog_row.not_before == 0;
 }
 
-/* Explains how a job has ended. */
+/* Describe a finished job's outcome. */
 static void
 describe_outcome(ExplainJobState *es)
 {
@@ -145,7 +144,7 @@ describe_outcome(ExplainJobState *es)
 			break;
 		case OUTCOME_DELETED:
 		case OUTCOME_NONE:
-			break; /* such a job has no row, so job_info_find() does not return it */
+			break; /* not reached: such jobs have no row for job_info_find() to find */
 	}
 }
 
@@ -158,7 +157,7 @@ describe_delay(ExplainJobState *es, TimestampTz due)
 			   reason_format_time(due));
 }
 
-/* Explains the state of the job. g is NULL if the ticket of a group does not matter for it. */
+/* Describe the job's state. group is NULL unless load_group_info() returned true. */
 static void
 describe_state(ExplainJobState *es, const ExplainGroupInfo *group)
 {
@@ -214,8 +213,9 @@ describe_state(ExplainJobState *es, const ExplainGroupInfo *group)
 }
 
 /*
- * If the last worker has released the job and given a reason, reports it and returns true. Each
- * later step of the job gives it a ticket with another time.
+ * If the last worker released the job with a reason, report that reason and return true. The stored
+ * reason is current only while the job's run_at matches its ticket's timestamp, since every later
+ * state change creates a ticket with a different timestamp.
  */
 static bool
 describe_release_reason(ExplainJobState *es)
@@ -236,7 +236,7 @@ describe_release_reason(ExplainJobState *es)
 	return true;
 }
 
-/* Adds details of the state: the lease, earlier attempts, and what happens next. */
+/* Describe the job's lease, its previous attempts, and what will happen to it next. */
 static void
 describe_details(ExplainJobState *es)
 {
@@ -288,7 +288,7 @@ describe_details(ExplainJobState *es)
 				   es->group_key);
 }
 
-/* Reports the crashes of a job that has not ended, and which worker can take it because of them. */
+/* Report an unfinished job's crash count, and any resulting limits on which workers can run it. */
 static void
 describe_crashes(ExplainJobState *es)
 {
@@ -320,7 +320,7 @@ describe_crashes(ExplainJobState *es)
 			JOBQ_MAX_SUSPECTS, JOBQ_CRASHES_TO_ISOLATE);
 }
 
-/* Explains for which signals a job waits. */
+/* Report the signals that the job is waiting for. */
 static void
 describe_signal_wait(ExplainJobState *es)
 {
@@ -350,7 +350,7 @@ describe_signal_wait(ExplainJobState *es)
 	}
 }
 
-/* Adds the time to live and the unique key of a waiting job. */
+/* Report a waiting job's TTL and unique key. */
 static void
 describe_expiry_and_key(ExplainJobState *es)
 {
@@ -369,8 +369,8 @@ describe_expiry_and_key(ExplainJobState *es)
 }
 
 /*
- * Returns the job before this one in the backlog of its group. Returns 0 if there is none, or if it
- * is not among the last BACKLOG_SCAN_LIMIT index entries before this job.
+ * Return the ID of the preceding job in the group's backlog. Returns 0 if there is none, or if we
+ * don't find it within BACKLOG_SCAN_LIMIT index entries.
  */
 static int64
 previous_in_backlog(ExplainJobState *es, const ExplainGroupInfo *group)
@@ -393,7 +393,7 @@ previous_in_backlog(ExplainJobState *es, const ExplainGroupInfo *group)
 	return previous;
 }
 
-/* Returns the last unfinished job among the first n jobs of a lease, or 0 if there is none. */
+/* Return the ID of the last unfinished job among a lease's first n jobs, or 0 if there is none. */
 static int64
 previous_in_lease(ExplainJobState *es, const Lease *lease, int n)
 {
@@ -411,7 +411,7 @@ previous_in_lease(ExplainJobState *es, const Lease *lease, int n)
 	return previous;
 }
 
-/* Finds out whether a group has a ticket, is leased or is blocked. */
+/* Determine whether the group is ready, delayed, blocked, leased or at its concurrency limit. */
 static void
 find_group_ticket(ExplainJobState *es, ExplainGroupInfo *group)
 {
@@ -455,8 +455,8 @@ find_group_ticket(ExplainJobState *es, ExplainGroupInfo *group)
 }
 
 /*
- * Fills *g with the state of the job's group. Returns false if the job has no group, or if the
- * group does not matter for the job in its state.
+ * Fill *group with the state of the job's group. Returns false if the job has no group, or if the
+ * group is irrelevant in the job's current state.
  */
 static bool
 load_group_info(ExplainJobState *es, ExplainGroupInfo *group)
@@ -508,8 +508,8 @@ load_group_info(ExplainJobState *es, ExplainGroupInfo *group)
 }
 
 /*
- * Returns how many tickets of the same lane and priority come before the ticket of a group. Stops
- * at MAX_GROUPS_COUNTED + 1.
+ * Count the tickets ahead of a group's ticket in the same lane and priority. Stops counting at
+ * MAX_GROUPS_COUNTED + 1.
  */
 static int
 count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
@@ -520,7 +520,7 @@ count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
 	StoreScan scan;
 	int n = 0;
 
-	/* Before the start of the claim cursor, only open intervals can have tickets. */
+	/* Tickets below the claim cursor's start_seq can exist only within its open intervals. */
 	if (slot == NULL ||
 		!claim_cursor_next_priority(slot, ticket->queue_id, ticket->lane, ticket->priority - 1,
 									&cursor) ||
@@ -544,7 +544,7 @@ count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
 	return n;
 }
 
-/* Names the function that continues a blocked group. */
+/* Suggest unblock_group() as the fix for the most recently added message. */
 static void
 suggest_unblock_group(ExplainJobState *es)
 {
@@ -554,7 +554,7 @@ suggest_unblock_group(ExplainJobState *es)
 									  reason_quote_json(es->group_key)));
 }
 
-/* Returns until when the group of a waiting job cools down, or 0. */
+/* Return the time when the cool-down on a waiting job's group ends, or 0 if there is none. */
 static TimestampTz
 get_group_cool_down(ExplainJobState *es)
 {
@@ -570,7 +570,7 @@ get_group_cool_down(ExplainJobState *es)
 	return until;
 }
 
-/* Explains why no worker can take the next jobs of the group, or which worker has taken them. */
+/* Explain why the group's next jobs can't be claimed, or which worker has leased the group. */
 static void
 describe_group_ticket(ExplainJobState *es, const ExplainGroupInfo *group)
 {
@@ -652,7 +652,7 @@ describe_group_ticket(ExplainJobState *es, const ExplainGroupInfo *group)
 	}
 }
 
-/* Explains how the group affects the job, or how a dead job affects its group. */
+/* Explain how the group is affecting the job or, for a dead job, whether it blocks the group. */
 static void
 describe_group(ExplainJobState *es, const ExplainGroupInfo *group)
 {
@@ -691,7 +691,7 @@ describe_missing_scheduler(ExplainJobState *es)
 			"The scheduler is not running, so the next dequeue() call will mark the job ready.");
 }
 
-/* Reports transactions that took the job and were rolled back, or have not ended yet. */
+/* Report claims of this job that were rolled back or are still uncommitted. */
 static void
 describe_uncommitted_claims(ExplainJobState *es)
 {
@@ -712,7 +712,7 @@ describe_uncommitted_claims(ExplainJobState *es)
 	}
 }
 
-/* Identifies the transaction that has locked an active job, if there is one. */
+/* Report the transaction that holds a lock on an active job, if any. */
 static void
 describe_active_job_lock(ExplainJobState *es)
 {
@@ -727,7 +727,7 @@ describe_active_job_lock(ExplainJobState *es)
 		reason_add_copy(&es->list, &reason);
 }
 
-/* If the queue has handlers, explains why they cannot run the job. */
+/* If the queue has in-database handlers, report anything that keeps them from running the job. */
 static void
 describe_handler_problems(ExplainJobState *es)
 {
@@ -747,7 +747,7 @@ describe_handler_problems(ExplainJobState *es)
 	explain_executors(&es->list, es->db, queue);
 }
 
-/* Explains what else can keep a waiting job from starting. g is as for describe_state(). */
+/* Report any other conditions that are keeping a waiting job from starting. group may be NULL. */
 static void
 describe_wait_reasons(ExplainJobState *es, const ExplainGroupInfo *group)
 {
@@ -769,7 +769,7 @@ describe_wait_reasons(ExplainJobState *es, const ExplainGroupInfo *group)
 	explain_counts(&es->list, es->db, queue);
 }
 
-/* Fills the list with what there is to say about a job. */
+/* Collect all messages about a job in *list. */
 static void
 explain_job_internal(int64 job_id, ReasonList *list)
 {
@@ -809,8 +809,8 @@ explain_job_internal(int64 job_id, ReasonList *list)
 }
 
 /*
- * explain_job(job_id): explains why a job does not run, or which worker runs it. If the current
- * user may not read the job, the answer is the same as for a job that does not exist.
+ * explain_job(job_id): explain why a job isn't running, or which worker is running it. A job that
+ * the current user can't read is reported in the same way as a nonexistent job.
  */
 Datum
 jobq_explain_job(PG_FUNCTION_ARGS)

@@ -21,7 +21,7 @@
 #include "jobs/claims/session_liveness.h"
 #include "monitoring/explain_locks.h"
 
-/* Returns another open transaction that has locked the row of a lease's job, if there is one. */
+/* Return the XID of another open transaction that has locked a leased job's row, if any. */
 static TransactionId
 get_job_row_locker(StoreTable *jobs, const Lease *lease, int position, Snapshot snapshot)
 {
@@ -31,9 +31,9 @@ get_job_row_locker(StoreTable *jobs, const Lease *lease, int position, Snapshot 
 }
 
 /*
- * Returns another open transaction or subtransaction that has locked an active job or its lease.
- * Returns InvalidTransactionId if there is none, or if the job has left the lease. A group lease
- * expires as a whole, so a lock on any of its jobs counts.
+ * Return the XID of another open transaction or subtransaction that has locked an active job or its
+ * lease. Returns InvalidTransactionId if there is none, or if the job is no longer part of the
+ * lease. A group lease expires as a whole, so a lock on any of its jobs counts.
  */
 TransactionId
 get_active_job_locker(const Lease *lease, int position, Snapshot snapshot)
@@ -57,7 +57,7 @@ get_active_job_locker(const Lease *lease, int position, Snapshot snapshot)
 	return xid;
 }
 
-/* Returns true if a lease has expired, and no heartbeat or grace period is keeping it alive. */
+/* Return true if a lease has expired, and no heartbeat or grace period is keeping it alive. */
 bool
 lease_is_overdue(const Lease *lease, TimestampTz now)
 {
@@ -65,14 +65,16 @@ lease_is_overdue(const Lease *lease, TimestampTz now)
 }
 
 /*
- * Appends the session or prepared transaction that owns xid to a reason's message, and replaces the
- * fix with a statement that aborts it. Returns false and changes nothing if the transaction has
- * finished, started after open_since, or belongs to a background process.
+ * Extend a reason's message to identify the session or prepared transaction that owns xid, and
+ * replace its fix with a statement that aborts the transaction. Returns false without changing
+ * anything if the transaction has finished, is newer than started_before, or belongs to a
+ * background process. Must not be called inside an SPI scope.
  *
  * abandoned means that the worker has stopped sending heartbeats. The fix is commented out unless
- * that is true and the session is waiting for its client. Process IDs, transaction IDs and prepared
- * transactions are public in PostgreSQL, but a session's state is not, so we use the state only if
- * the current user could see it in pg_stat_activity. Do not call this inside spi_begin().
+ * abandoned is true and the session is waiting for its client.
+ *
+ * PostgreSQL shows PIDs, XIDs and prepared transactions to everyone, but not session state, so we
+ * use the state only if the current user could see it in pg_stat_activity.
  */
 bool
 explain_lock_holder(Reason *reason, TransactionId xid, TimestampTz started_before, bool abandoned)
@@ -120,7 +122,7 @@ explain_lock_holder(Reason *reason, TransactionId xid, TimestampTz started_befor
 	}
 	reason->message = psprintf("%s The session with PID %d holds the lock%s.", reason->message, pid,
 							   idle ? " and is waiting for its client" : "");
-	/* By the time the fix runs, a pooled session may be serving another client. */
+	/* Match the XID too: by the time the fix runs, a pooled session may have another client. */
 	reason->fix_command = psprintf("SELECT pg_catalog.pg_terminate_backend(pid)"
 								   " FROM pg_catalog.pg_stat_get_activity(%d)"
 								   " WHERE backend_xid OPERATOR(pg_catalog.=) '%u';",

@@ -3,9 +3,10 @@
  * explain_outboxes.c
  *		Outbox checks for problems(): stalled outboxes and rejected jobs.
  *
- * When a subscription's worker fails, the server restarts it and it hits the same row again. A
- * worker that fails quickly is hardly ever connected. One that fails slowly is almost always
- * connected, but has started recently and is in the middle of a transaction.
+ * When a subscription's apply worker fails, PostgreSQL restarts it, and it hits the same row again.
+ * Such a failure loop has two possible symptoms. If the worker fails quickly, it is rarely
+ * connected. If it fails slowly, it is almost always connected, but has started recently and is in
+ * the middle of a transaction.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +21,7 @@
 #include "cache/spi.h"
 #include "monitoring/explain_outboxes.h"
 
-/* The columns of the statement. */
+/* Columns of the query in explain_outboxes(). */
 enum
 {
 	COLUMN_NAME = 1,
@@ -36,7 +37,7 @@ enum
 
 #define MAX_REJECTED_COUNTED 10000
 
-/* Returns a column of an outbox, or 0 if it is null. */
+/* Fetch a value from the SPI result, treating null as 0. */
 static Datum
 column_or_zero(uint64 row, int attnum)
 {
@@ -46,7 +47,7 @@ column_or_zero(uint64 row, int attnum)
 	return isnull ? (Datum) 0 : value;
 }
 
-/* Returns true if the outbox can enqueue to one of these queues. */
+/* Return true if the outbox's role can enqueue to any of the given queues. */
 static bool
 outbox_can_enqueue(uint64 row, const QueueStats *stats, int n)
 {
@@ -59,7 +60,7 @@ outbox_can_enqueue(uint64 row, const QueueStats *stats, int n)
 	return false;
 }
 
-/* Returns why no jobs arrive from an outbox, or NULL if they do. */
+/* Return a phrase that explains why an outbox is stalled, or NULL if it is healthy. */
 static const char *
 outbox_stall_reason(uint64 row, int64 min_wait)
 {
@@ -114,8 +115,9 @@ explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
 }
 
 /*
- * Adds the problems of the outboxes that concern the current user, who may watch these n queues.
- * Counts 10,000 refused jobs of each at most. The caller is not in a scope of spi_begin().
+ * Report outbox problems. stats holds the n queues that the current user can monitor; unless the
+ * user can monitor every queue, we report only outboxes that can enqueue to one of them. Counts at
+ * most MAX_REJECTED_COUNTED rejected jobs per outbox. Must not be called inside an SPI scope.
  */
 void
 explain_outboxes(ReasonList *list, const QueueStats *stats, int n, int64 min_wait)

@@ -1,4 +1,4 @@
-/* explain_outboxes.h: the part of problems() about the jobs of other databases */
+/* explain_outboxes.h: outbox checks for problems() */
 #ifndef JOBQ_EXPLAIN_OUTBOXES_H
 #define JOBQ_EXPLAIN_OUTBOXES_H
 

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * explain_queue.c
- *		Explains queue-wide reasons for waiting, which apply regardless of a job's group or name.
+ *		Explain queue-wide reasons for waiting, which apply regardless of a job's group or name.
  *
- * Each function adds the sentences about one subject, if they apply. explain_job(),
- * explain_queue() and problems() call them.
+ * Each function covers one topic, and adds messages only if they apply. They are shared by
+ * explain_job(), explain_queue() and problems().
  *
  *-------------------------------------------------------------------------
  */
@@ -31,7 +31,7 @@
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
-/* Explains why no job runs on this server, or in this database. */
+/* Report conditions that prevent any job from running on this server or in this database. */
 void
 explain_server(ReasonList *list)
 {
@@ -49,9 +49,9 @@ explain_server(ReasonList *list)
 }
 
 /*
- * Replaces the last sentence, which says that `what` is paused, by one that says when, by which
- * role and why. These are three columns of a row of the last statement, from `column` on. If they
- * are null, the sentence stays.
+ * Rewrite the most recently added message, "<subject> is paused", to say who paused it, when and
+ * why. The details come from three consecutive columns of an SPI result row (since, paused_by,
+ * reason), starting at "column". If they are null, the message is left unchanged.
  */
 static void
 describe_pause_details(ReasonList *list, const char *subject, uint64 row, int column)
@@ -70,7 +70,10 @@ describe_pause_details(ReasonList *list, const char *subject, uint64 row, int co
 							  pause->pause_reason ? psprintf(": %s", pause->pause_reason) : "");
 }
 
-/* Does the same for the pause of a queue, or of one of its groups if group_key is not empty. */
+/*
+ * Look up a jobq_internal.pause row and pass it to describe_pause_details(). An empty group_key
+ * refers to the whole queue.
+ */
 static void
 fetch_pause_details(ReasonList *list, int32 queue_id, const char *group_key, const char *subject)
 {
@@ -104,7 +107,7 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 				   reason_format_args("{\"queue\": %s}", reason_quote_json(queue->name)));
 }
 
-/* Reports that a group is paused. Returns what the sentence calls it. */
+/* Report that a group is paused. Returns the message's subject, for describe_pause_details(). */
 static const char *
 describe_paused_group(ReasonList *list, const char *queue, const char *group_key)
 {
@@ -117,7 +120,7 @@ describe_paused_group(ReasonList *list, const char *queue, const char *group_key
 	return subject;
 }
 
-/* Reports which role has paused a group. */
+/* Report that a group is paused, including who paused it, when and why. */
 void
 explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const char *group_key)
 {
@@ -125,8 +128,8 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 }
 
 /*
- * Does the same for a caller whose last statement has read since, paused_by and reason of
- * jobq_internal.pause. They are the columns of a row from `column` on.
+ * Like explain_group_pause(), but for callers whose current SPI result already contains since,
+ * paused_by and reason from jobq_internal.pause, starting at the given column.
  */
 void
 explain_group_pause_row(ReasonList *list, const char *queue, const char *group_key, uint64 row,
@@ -135,7 +138,7 @@ explain_group_pause_row(ReasonList *list, const char *queue, const char *group_k
 	describe_pause_details(list, describe_paused_group(list, queue, group_key), row, column);
 }
 
-/* Reports that cool_down() lets no job of a group start. */
+/* Report that a group's jobs can't start because of a cool_down() call. */
 void
 explain_group_cool_down(ReasonList *list, const char *queue, const char *group_key,
 						TimestampTz until)
@@ -147,11 +150,14 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 									  reason_quote_json(queue), reason_quote_json(group_key)));
 }
 
-/* Explains which limit of the queue keeps more jobs from starting now. */
+/* Report which queue limit, if any, is preventing more jobs from starting. */
 void
 explain_limits(ReasonList *list, QueueInfo *queue)
 {
-	/* Shared memory knows the claims under way, but has no counts for a while after a restart. */
+	/*
+	 * Check both ways: shared memory accounts for in-flight claims, but its counts are unavailable
+	 * for a while after a restart.
+	 */
 	bool has_capacity = limit_has_capacity(queue) && !limit_concurrency_reached(queue);
 	TimestampTz next_start = limit_next_start_time(queue);
 	TimestampTz now = clock_now();
@@ -185,7 +191,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	}
 }
 
-/* If the queue has handlers, explains why no executor runs them. */
+/* If the queue has in-database handlers, report anything that keeps executors from running them. */
 void
 explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 {
@@ -234,9 +240,9 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 }
 
 /*
- * Reports if no worker has asked for jobs of the queue for some time, in microseconds, and none has
- * a job. Workers whose jobs take long come back later. If the database is read-only, reports that
- * as the cause instead.
+ * Report that a queue has no worker if it hasn't been polled for threshold_usecs. We skip queues
+ * with active jobs, since a worker that is busy with a long job will poll again later. If the
+ * database is read-only, report that as the cause instead.
  */
 void
 explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_usecs)
@@ -266,7 +272,7 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 threshold_
 				   queue->name);
 }
 
-/* Says whether the job that oldest_job_find() has found waits for its group or for a worker. */
+/* Report whether the job found by oldest_job_find() is waiting for its group or for a worker. */
 void
 explain_backlog(ReasonList *list, const QueueStats *stats)
 {

@@ -8,7 +8,7 @@
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 
-/* A queue without a dequeue for this long has no worker, in microseconds. */
+/* If a queue hasn't been polled for this long, we assume that it has no worker. */
 #define NO_WORKER_THRESHOLD_USECS (60 * USECS_PER_SEC)
 
 extern void explain_server(ReasonList *list);

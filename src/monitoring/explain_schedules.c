@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_schedules.c
- *		The part of problems() about schedules: runs that have not happened, have not succeeded, or
- *		will fail.
+ *		Schedule checks for problems(): runs that were missed, have failed, or are going to fail.
  *
  *-------------------------------------------------------------------------
  */
@@ -19,10 +18,10 @@
 #include "monitoring/explain_schedules.h"
 #include "store/store.h"
 
-/* After so many unusable schedules, only the first one of each queue is reported. */
+/* Once this many unusable schedules have been reported, report only one per remaining queue. */
 #define MAX_UNUSABLE_REPORTED 100
 
-/* The columns of the statement in explain_schedules(). */
+/* Columns of the query in explain_schedules(). */
 enum
 {
 	COLUMN_QUEUE = 1,
@@ -31,16 +30,16 @@ enum
 	COLUMN_SINCE,
 	COLUMN_DETAIL,
 	COLUMN_JOB,
-	COLUMN_DEAD_LETTER, /* the same job, if it is a dead letter that is not outdated */
-	COLUMN_LIVE_JOB     /* the last job of the schedule, if it has not ended */
+	COLUMN_DEAD_LETTER, /* same as COLUMN_JOB if that job is dead and not outdated */
+	COLUMN_LIVE_JOB     /* the schedule's latest job, if it is unfinished */
 };
 
-/* A role whose schedules enqueue jobs to a queue. */
+/* A role that owns at least one schedule on a queue. */
 typedef struct ScheduleOwner
 {
 	char *role_name;
 	int32 queue_id;
-	bytea *role_ref; /* the role, as the schedule_queue index has it */
+	bytea *role_ref; /* the role as stored in the schedule_queue index */
 } ScheduleOwner;
 
 static bool
@@ -52,7 +51,7 @@ check_owner(void *arg)
 	return true;
 }
 
-/* Reports up to `limit` schedules of an owner that has failed its check. Returns how many. */
+/* Report up to "limit" schedules whose owner failed check_owner(). Returns the number found. */
 static int
 report_unusable_schedules(ReasonList *list, const ScheduleOwner *owner, const ErrorData *error,
 						  int limit)
@@ -84,11 +83,11 @@ report_unusable_schedules(ReasonList *list, const ScheduleOwner *owner, const Er
 	return n;
 }
 
-/* Finds the schedules whose next run will fail, because their roles are gone or may not enqueue. */
+/* Report schedules that will fail because their owner was dropped or can no longer enqueue. */
 static void
 explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 {
-	/* Skips through the index, reading one entry for each owner in a queue. */
+	/* Emulate a skip scan, reading one index entry per distinct queue and owner. */
 	static SpiStatement query = {
 		.sql = "WITH RECURSIVE o (queue_id, stored, role) AS ("
 			   "SELECT unnest($1), bytea '', NULL::text UNION ALL SELECT s.* FROM o, LATERAL ("
@@ -105,7 +104,7 @@ explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 	ScheduleOwner *owners;
 	bool isnull;
 
-	/* The check can run statements of its own, so all rows are read before. */
+	/* Copy all rows first, because check_owner() may run queries that replace the SPI result. */
 	MemoryContextSwitchTo(context);
 	owners = palloc((n + 1) * sizeof(ScheduleOwner));
 	for (uint64 i = 0; i < n; i++)
@@ -125,7 +124,7 @@ explain_invalid_owners(ReasonList *list, Datum queue_ids, MemoryContext context)
 	}
 }
 
-/* Returns true if one of the sentences from `first` on is about this schedule. */
+/* Return true if any message at or after index "first" is about the named schedule. */
 static bool
 schedule_already_reported(const ReasonList *list, int first, const char *name)
 {
@@ -135,7 +134,7 @@ schedule_already_reported(const ReasonList *list, int first, const char *name)
 	return false;
 }
 
-/* Reports the job of a schedule that has died or expired. error can be NULL. */
+/* Report a scheduled job that failed permanently or expired. error may be NULL. */
 static void
 explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char *error)
 {
@@ -167,7 +166,7 @@ explain_dead_run(ReasonList *list, uint64 row, const char *schedule, const char 
 		reason_append_error(problem, error);
 }
 
-/* Adds the sentence for a row of schedule_problems(). */
+/* Add the message for one schedule_problems() row. */
 static void
 explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 {
@@ -220,8 +219,9 @@ explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 }
 
 /*
- * Adds at most one problem for each schedule of the queues in an array of ids. The caller has
- * called spi_begin(). The sentences live in the given context, which is the current one afterwards.
+ * Report at most one problem per schedule for the queues in the queue_ids array. The caller must
+ * have called spi_begin(). Messages are allocated in "context", which is left as the current memory
+ * context.
  */
 void
 explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
@@ -232,7 +232,7 @@ explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 			   " AND NOT d.outdated),"
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
 			   " FROM jobq_internal.schedule_problems($1) s"
-		/* In the order of the alphabet, the worst kinds come first. */
+		/* Sorting by kind happens to put the most serious problems first. */
 		FAIR_ORDER_BY_SQL("s.queue_id", "s.kind, s.since") " LIMIT " PROBLEM_LIMIT_SQL,
 		.expected = SPI_OK_SELECT,
 		.force_index_scan = true,

@@ -1,4 +1,4 @@
-/* explain_schedules.h: the part of problems() about schedules */
+/* explain_schedules.h: schedule checks for problems() */
 #ifndef JOBQ_EXPLAIN_SCHEDULES_H
 #define JOBQ_EXPLAIN_SCHEDULES_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_settings.c
- *		Reports server settings that get in the way of jobs.
+ *		Report server settings that block or slow down jobs.
  *
  *-------------------------------------------------------------------------
  */
@@ -18,7 +18,7 @@
 
 #define READ_ONLY_GUC_NAME "default_transaction_read_only"
 
-/* Returns true if RESET would give this session the server's value of a setting. */
+/* Return true if this session's RESET value for a GUC is the server-wide value. */
 static bool
 resets_to_server_value(const char *name)
 {
@@ -32,8 +32,9 @@ resets_to_server_value(const char *name)
 }
 
 /*
- * Returns true if a new session in this database is read-only, unless its role says otherwise. The
- * caller's own value is no guide: monitoring tools turn it on, and administrators turn it off.
+ * Return true if new sessions in this database are read-only by default, ignoring per-role
+ * settings. We can't rely on our own session's value, because monitoring tools often turn it on and
+ * administrators turn it off.
  */
 static bool
 database_is_read_only(void)
@@ -66,7 +67,7 @@ database_is_read_only(void)
 	return read_only;
 }
 
-/* Does the same, but reuses the answer if the list has it for another queue. */
+/* Like database_is_read_only(), but infers the result from another queue's message if it can. */
 static bool
 database_is_read_only_cached(const ReasonList *list)
 {
@@ -81,8 +82,9 @@ database_is_read_only_cached(const ReasonList *list)
 }
 
 /*
- * If the database is read-only, reports this as the reason why no worker takes a queue's jobs, and
- * returns true. It is no problem for other queues, whose workers may override the setting.
+ * If the database is read-only, report that as the reason why a queue's jobs aren't being claimed,
+ * and return true. We report this per queue, because other queues' workers may override the
+ * setting.
  */
 bool
 explain_read_only(ReasonList *list, const QueueInfo *queue)
@@ -97,8 +99,8 @@ explain_read_only(ReasonList *list, const QueueInfo *queue)
 }
 
 /*
- * Warns when three quarters of the queue slots are in use. That leaves time to plan a restart,
- * given that a database with many queues cannot use the last eighth (shmem.c).
+ * Warn when three quarters of the queue slots are in use. That leaves time to plan a restart, given
+ * that a database with many queues cannot use the last eighth (see shmem.c).
  */
 void
 explain_max_queues(ReasonList *list)

@@ -1,4 +1,4 @@
-/* explain_settings.h: reports server settings that get in the way of jobs */
+/* explain_settings.h: reports server settings that block or slow down jobs */
 #ifndef JOBQ_EXPLAIN_SETTINGS_H
 #define JOBQ_EXPLAIN_SETTINGS_H
 

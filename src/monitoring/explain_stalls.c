@@ -1,13 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * explain_stalls.c
- *		Diagnoses unresponsive workers, hung jobs, and the jobs that they block.
+ *		Detect stalls: unresponsive workers, hung jobs and abandoned transactions.
  *
- * Both hold on to the slots of a limit, or to a group. A higher limit would only hide this. So
- * problems(), explain_queue() and explain_job() all ask stalls_find_root_cause() before they blame a limit.
+ * A stall ties up a group or part of a concurrency limit, and raising the limit would only mask it.
+ * problems(), explain_queue() and explain_job() therefore all consult stalls_find_root_cause()
+ * before blaming a limit.
  *
- * A worker extends the lease of a handler that hangs. So only a timeout ends that job, and that
- * can be hours away.
+ * A worker keeps extending the lease while its handler is hung, so only a timeout will stop the
+ * job, and that may be hours away.
  *
  * end_leases() cannot reclaim a job that an open transaction has locked, so such jobs are
  * attributed to the transaction instead of the worker.
@@ -35,13 +36,13 @@
 #include "monitoring/oldest_lease.h"
 #include "shmem/queue_flow.h"
 
-/* No job counts as hung before so many minutes, and no queue as stalled. */
+/* Minimum time before a job is considered hung, or a queue is considered stalled. */
 #define HUNG_THRESHOLD_MINUTES 10
 
 /* A transaction younger than this is probably just finishing its job, so it is not reported. */
 #define MIN_LOCK_AGE_USECS USECS_PER_SEC
 
-/* Finds workers that have jobs, and have sent no heartbeat for long. */
+/* Report workers that hold jobs but haven't sent a heartbeat recently. */
 static void
 find_silent_workers(StallReport *stalls)
 {
@@ -92,7 +93,10 @@ find_silent_workers(StallReport *stalls)
 	spi_end(&scope);
 }
 
-/* Returns the position of a worker of a queue among the holders, or -1. "" stands for no name. */
+/*
+ * Return the index in stalls->list of the entry for this queue and worker, or -1 if there is none.
+ * Pass "" for an unnamed worker.
+ */
 static int
 find_worker_stall(const StallReport *stalls, const QueueInfo *queue, const char *worker)
 {
@@ -107,7 +111,7 @@ find_worker_stall(const StallReport *stalls, const QueueInfo *queue, const char 
 	return -1;
 }
 
-/* Returns true if no attempt has ended in a queue for long. */
+/* Return true if no attempt in the queue has finished in the last HUNG_THRESHOLD_MINUTES. */
 static bool
 queue_lacks_progress(const QueueInfo *queue, TimestampTz now)
 {
@@ -123,22 +127,25 @@ queue_lacks_progress(const QueueInfo *queue, TimestampTz now)
 }
 
 /*
- * The columns of the statement in find_hung_jobs(). A lease has a row for each name of its active jobs.
- * That of a group has only one, because its jobs run one after the other.
+ * Columns of the query in find_hung_jobs(), which returns one row per lease and job name. A group
+ * lease has just one row, because its jobs run sequentially.
  */
 enum
 {
 	COLUMN_WORKER = 1,
 	COLUMN_STARTED,
-	COLUMN_FIRST_JOB_ID, /* the first of these jobs */
-	COLUMN_NUM_ACTIVE,   /* how many they are */
-	COLUMN_NUM_LEASED,   /* how many jobs the lease has had */
-	COLUMN_P95_USECS,    /* microseconds; -1: not known */
-	COLUMN_IS_EXECUTOR,  /* 1 or 0 */
-	COLUMN_HAS_TIMEOUT   /* 1 or 0 */
+	COLUMN_FIRST_JOB_ID, /* first active job covered by this row */
+	COLUMN_NUM_ACTIVE,   /* number of active jobs covered by this row */
+	COLUMN_NUM_LEASED,   /* number of jobs originally in the lease */
+	COLUMN_P95_USECS,    /* 95th percentile run time, or -1 if unknown */
+	COLUMN_IS_EXECUTOR,  /* 1 if an executor holds the lease, else 0 */
+	COLUMN_HAS_TIMEOUT   /* 1 if the lease has a deadline, else 0 */
 };
 
-/* Reports the jobs in a row of find_hung_jobs(). Of the jobs of a worker, only the first is named. */
+/*
+ * Report the hung jobs in one find_hung_jobs() row. Only a worker's first hung job gets a message;
+ * the rest are added to its job count.
+ */
 static void
 report_hung_job(StallReport *stalls, const QueueInfo *queue, uint64 row, bool stalled)
 {
@@ -172,7 +179,7 @@ report_hung_job(StallReport *stalls, const QueueInfo *queue, uint64 row, bool st
 					   : "",
 			   is_executor || spi_int64(row, COLUMN_HAS_TIMEOUT) != 0 ? "shorter " : "",
 			   is_executor ? " To stop its handler now, cancel the job." : "");
-	/* end_leases() leaves out the leases of executors, and only cancel() interrupts a handler. */
+	/* end_leases() skips executors' leases, and only cancel() interrupts a handler. */
 	if (is_executor)
 		reason_set_fix(list, "cancel",
 					   reason_format_args("{\"job_id\": " INT64_FORMAT "}", job_id));
@@ -193,10 +200,14 @@ report_hung_job(StallReport *stalls, const QueueInfo *queue, uint64 row, bool st
 }
 
 /*
- * Finds the jobs that seem to hang among the 1,000 oldest leases of a queue. Such a job has run ten
- * times as long as 95 per cent of the jobs with its name have needed in the last day. If that is
- * not known, it has until its timeout, or else an hour. If jobs wait and the queue is quiet, twice
- * as long as usual is enough, or HUNG_THRESHOLD_MINUTES.
+ * Look for hung jobs among a queue's 1,000 oldest leases. Jobs that started less than
+ * HUNG_THRESHOLD_MINUTES ago are never reported.
+ *
+ * Normally, a job is considered hung after ten times the 95th percentile run time for its name over
+ * the last day. Without statistics, we allow it an hour, or leave it alone if it has a timeout.
+ *
+ * If other jobs are waiting and the queue is making no progress, the threshold drops to twice the
+ * 95th percentile, or to HUNG_THRESHOLD_MINUTES without statistics.
  */
 static void
 find_hung_jobs(StallReport *stalls, const QueueStats *stats)
@@ -251,9 +262,10 @@ find_hung_jobs(StallReport *stalls, const QueueStats *stats)
 }
 
 /*
- * Notes where end_leases() would also hit jobs that are not the cause: those of the same worker in
- * leases that are not silent or hung. Without a name, it hits every such worker, also one that
- * takes a job before the fix runs.
+ * Add a warning to each end_leases() fix that would also reclaim healthy jobs, because the same
+ * worker has other leases that are neither silent nor hung. An unnamed worker always gets a
+ * warning, since the fix affects all unnamed workers, including any that claim a job before it
+ * runs.
  */
 static void
 add_fix_warnings(StallReport *stalls)
@@ -309,10 +321,10 @@ typedef struct LockedJobs
 	TimestampTz claimed_at; /* when the first job was claimed */
 	int njobs;
 	bool abandoned;      /* no heartbeats are arriving for any of the jobs */
-	List *stall_indexes; /* for each job that a holder also counts, that holder's position */
+	List *stall_indexes; /* index in StallReport.list for each job already counted there */
 } LockedJobs;
 
-/* Adds a lease's job to the entry for its locker in *locks, and returns that entry. */
+/* Count a locked job in the *locks entry for xid, creating it if needed. Returns the entry. */
 static LockedJobs *
 count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease *lease,
 				 int position)
@@ -343,8 +355,9 @@ count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease 
 }
 
 /*
- * Adds a lease's locked jobs to *locks if the lease has expired or its worker is silent. A hung job
- * that still gets heartbeats remains a hung_job, but with a fix that works despite the lock.
+ * Add a lease's locked jobs to *locks if the lease has expired or its worker is silent. A hung job
+ * that still gets heartbeats is still reported as hung_job, but with a fix that works despite the
+ * lock.
  */
 static void
 check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lease *lease,
@@ -352,7 +365,7 @@ check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lea
 {
 	int pos = find_worker_stall(stalls, queue, lease->worker ? text_to_cstring(lease->worker) : "");
 	Reason *stall = pos >= 0 ? &stalls->list.reasons[pos] : NULL;
-	/* If end_leases() would be harmful, some leases under this worker name are healthy. */
+	/* A fix warning means that some of this worker's leases may be healthy. */
 	bool counted = stall && (stall->fix_warning == NULL || lease->started <= stall->since);
 	bool silent = counted && stall->job_id == 0;
 	bool overdue = lease_is_overdue(lease, stalls->now);
@@ -377,9 +390,11 @@ check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lea
 }
 
 /*
- * Returns a list of LockedJobs. The scan uses a dirty snapshot, because it must also find leases
- * whose dequeue was never committed. A worker may legitimately run a job in its dequeue
- * transaction, without heartbeats, so those leases count only after HUNG_THRESHOLD_MINUTES.
+ * Find overdue jobs that are locked by open transactions, and return a list of LockedJobs.
+ *
+ * We scan with a dirty snapshot in order to see leases whose dequeue hasn't committed. A worker may
+ * legitimately run a job in its dequeue transaction, without heartbeats, so those leases count only
+ * after HUNG_THRESHOLD_MINUTES.
  */
 static List *
 collect_locked_jobs(StallReport *stalls)
@@ -424,7 +439,7 @@ collect_locked_jobs(StallReport *stalls)
 	return locks;
 }
 
-/* Reports a transaction's locked jobs, and subtracts them from the holders that counted them. */
+/* Report a transaction's locked jobs, and subtract them from any stalls that also counted them. */
 static void
 report_locked_jobs(StallReport *stalls, const LockedJobs *locked)
 {
@@ -448,7 +463,7 @@ report_locked_jobs(StallReport *stalls, const LockedJobs *locked)
 		lfirst_int(list_nth_cell(stalls->job_counts, lfirst_int(lc)))--;
 }
 
-/* Reports abandoned transactions, and removes the holders whose jobs are all locked by them. */
+/* Report abandoned transactions, and remove stalls whose jobs are all attributed to them. */
 static void
 find_abandoned_xacts(StallReport *stalls)
 {
@@ -469,8 +484,8 @@ find_abandoned_xacts(StallReport *stalls)
 }
 
 /*
- * Finds the silent workers, hung jobs and abandoned transactions of n queues. Call
- * oldest_job_find() and oldest_lease_find() first. Do not call this inside spi_begin().
+ * Detect silent workers, hung jobs and abandoned transactions in n queues. The caller must have run
+ * oldest_job_find() and oldest_lease_find() on stats, and must not be inside an SPI scope.
  */
 void
 stalls_detect(StallReport *stalls, const QueueStats *stats, int n, TimestampTz now)
@@ -492,8 +507,8 @@ is_hung_job(const Reason *stall)
 }
 
 /*
- * Returns true if a holder occupies a group. A holder that stands for several jobs, such as a
- * silent worker, is matched against all of its worker's jobs.
+ * Return true if a stall involves a job in the given group. For a stall that covers several jobs,
+ * such as a silent worker, we check all of the worker's jobs.
  */
 static bool
 stall_blocks_group(const Reason *stall, const QueueInfo *queue, const char *group_key)
@@ -513,7 +528,10 @@ stall_blocks_group(const Reason *stall, const QueueInfo *queue, const char *grou
 	return strcmp(stall->queue, queue->name) == 0 && spi_run_standalone(&query, values, NULL) > 0;
 }
 
-/* Returns how many active jobs a holder stands for. In a quiet queue, all of them seem to hang. */
+/*
+ * Return the number of active jobs attributed to stall i. If a queue has a hung job and is making
+ * no progress, assume that all of its active jobs are hung.
+ */
 static int64
 count_stalled_jobs(const StallReport *stalls, int i, const QueueStats *stats)
 {
@@ -523,8 +541,9 @@ count_stalled_jobs(const StallReport *stalls, int i, const QueueStats *stats)
 }
 
 /*
- * Returns the holder with most jobs, if holders have at least half of the active jobs of a queue.
- * With shared, all queues that share its limit count.
+ * If stalls account for at least half of a queue's active jobs, return the stall with the most
+ * jobs; otherwise return NULL. If "shared" is true, include all queues that share this queue's
+ * limit.
  */
 static Reason *
 find_dominant_stall(StallReport *stalls, const QueueInfo *queue, bool shared)
@@ -558,7 +577,9 @@ find_dominant_stall(StallReport *stalls, const QueueInfo *queue, bool shared)
 	return 2 * nstalled >= active ? cause : NULL;
 }
 
-/* Returns true if this kind of reason only says that all slots or workers are in use. */
+/*
+ * Return true if this reason kind only means that a concurrency limit or the workers are maxed out.
+ */
 static bool
 is_capacity_reason(const char *kind)
 {
@@ -567,8 +588,9 @@ is_capacity_reason(const char *kind)
 }
 
 /*
- * Returns the holder that is to blame for an obstacle in a queue, or NULL. obstacle is a kind of
- * reason. group_key is the group that the job waits for, or NULL if it waits for a worker or slot.
+ * Return the stall that is the underlying cause of a wait of kind reason_kind, or NULL if there is
+ * none. group_key is the group that the job is waiting for, or NULL if it is waiting for a worker
+ * or a concurrency slot.
  */
 Reason *
 stalls_find_root_cause(StallReport *stalls, const QueueInfo *queue, const char *reason_kind,
@@ -585,7 +607,7 @@ stalls_find_root_cause(StallReport *stalls, const QueueInfo *queue, const char *
 	return NULL;
 }
 
-/* Finds the holders in a queue and in those that share its limit, as far as the user may watch. */
+/* Detect stalls in a queue and all queues sharing its limit, if the user can monitor them. */
 static void
 detect_shared_limit_stalls(StallReport *stalls, DbSlot *db, QueueInfo *queue)
 {
@@ -611,9 +633,11 @@ detect_shared_limit_stalls(StallReport *stalls, DbSlot *db, QueueInfo *queue)
 }
 
 /*
- * For explain_job() and explain_queue(): names the holder because of which a ready job waits, if
- * there is one. The sentences from `first` on are the obstacles in its queue. The holder comes
- * before them, and a limit that it fills loses its fix. group_key is as for stalls_find_root_cause().
+ * If a stall is keeping a ready job waiting, report it. Used by explain_job() and explain_queue().
+ *
+ * The list entries from index "first" onward are the queue-level reasons found so far. If one of
+ * them is a capacity limit, we insert the stall ahead of it and remove its suggested fix, since
+ * raising the limit would only mask the stall. See stalls_find_root_cause() for group_key.
  */
 void
 explain_stall(ReasonList *list, int first, DbSlot *db, QueueInfo *queue, const char *group_key)

@@ -5,14 +5,14 @@
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 
-/* The silent workers, hung jobs and abandoned transactions of some queues. */
+/* The silent workers, hung jobs and abandoned transactions found in a set of queues. */
 typedef struct StallReport
 {
-	const QueueStats *stats; /* of these queues */
+	const QueueStats *stats; /* the queues that were checked */
 	int nqueues;
 	TimestampTz now;
 	ReasonList list;
-	List *job_counts; /* for each of the list, how many jobs it holds */
+	List *job_counts; /* number of jobs held by each stall, parallel to list */
 } StallReport;
 
 extern void stalls_detect(StallReport *stalls, const QueueStats *stats, int n, TimestampTz now);

@@ -1,8 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * explain_storage.c
- *		What is wrong with the tables of jobq, rather than with a queue: damage, history that was
- *		not deleted in time, dead rows that vacuum does not remove, and bloated indexes.
+ *		Storage checks for problems().
+ *
+ * These cover problems with jobq's tables rather than with a particular queue: corruption, history
+ * that is past its retention period, dead tuples that aren't being vacuumed, and index bloat.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,15 +26,13 @@
 #include "cache/spi.h"
 #include "monitoring/explain_storage.h"
 
-/*
- * How long after its time history is overdue. Short transactions can delay the scheduler a little.
- */
+/* Grace period before we report expired history, since short transactions can delay cleanup. */
 #define HISTORY_OVERDUE_USECS (10 * USECS_PER_MINUTE)
 
-/* Ten times the number of dead rows at which autovacuum starts on a small table of live jobs. */
+/* Ten times the autovacuum threshold of our live-job tables when they are small. */
 #define DEAD_TUPLE_THRESHOLD 50000
 
-/* Reports calls that have failed in the last day because of damaged rows. */
+/* Report corruption if it has caused a call to fail within the last day. */
 static void
 explain_corruption(ReasonList *list, DbSlot *db)
 {
@@ -51,8 +51,8 @@ explain_corruption(ReasonList *list, DbSlot *db)
 }
 
 /*
- * Reports the history tables that should have been emptied, and what prevents this. There are
- * rarely any, so a statement that is quicker to plan looks first.
+ * Report history tables that are overdue for cleanup, and what is blocking it. This is rare, so we
+ * first check with a query that is cheaper to plan.
  */
 static void
 explain_overdue_history(ReasonList *list)
@@ -100,9 +100,11 @@ explain_overdue_history(ReasonList *list)
 }
 
 /*
- * Reports a table with many dead rows, if something keeps autovacuum from removing them. Otherwise
- * they are no problem, because a busy queue makes as many between two runs of it. A transaction
- * counts after ten times min_wait, and a slot if it is not in use or far behind.
+ * Report a table with many dead tuples, but only if something is preventing autovacuum from
+ * removing them. A busy queue can easily accumulate that many between autovacuum runs.
+ *
+ * We blame a transaction once it has been open for ten times min_wait, and a replication slot if it
+ * is inactive or far behind.
  */
 static void
 explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
@@ -128,7 +130,7 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 	int64 dead_tuples = DatumGetInt64(DirectFunctionCall1(pg_stat_get_dead_tuples, values[0]));
 	SpiScope scope;
 
-	/* With its default settings, autovacuum waits until the dead rows are a fifth of the others. */
+	/* By default, autovacuum doesn't start until dead tuples reach 20% of live tuples. */
 	if (dead_tuples < DEAD_TUPLE_THRESHOLD ||
 		dead_tuples < DatumGetInt64(DirectFunctionCall1(pg_stat_get_live_tuples, values[0])) / 5)
 		return;
@@ -144,9 +146,11 @@ explain_dead_rows(ReasonList *list, Oid table, int64 min_wait)
 }
 
 /*
- * Reports an index that is far larger than its entries, as after a long backlog. Vacuum does not
- * shrink it, and must read it whole each time. The numbers are those of its last run. No entry
- * takes 400 bytes, and most take 30.
+ * Report an index that is much larger than its entries require, as happens after a large backlog.
+ * VACUUM doesn't shrink such an index, and has to scan all of it every time.
+ *
+ * We use the statistics from the last VACUUM, and allow 400 bytes per entry. No entry is that
+ * large, and most need about 30.
  */
 static void
 explain_index_bloat(ReasonList *list, Oid oid)
@@ -184,7 +188,7 @@ explain_indexes(ReasonList *list)
 			explain_index_bloat(list, installation_index_oid(table, i));
 }
 
-/* Adds all problems of the tables to the list. Must not be called inside spi_begin(). */
+/* Report all storage problems. Must not be called inside an SPI scope. */
 void
 explain_storage(ReasonList *list, DbSlot *db, int64 min_wait)
 {

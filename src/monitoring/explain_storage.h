@@ -1,4 +1,4 @@
-/* explain_storage.h: what is wrong with the tables of jobq, rather than with a queue */
+/* explain_storage.h: storage checks for problems() */
 #ifndef JOBQ_EXPLAIN_STORAGE_H
 #define JOBQ_EXPLAIN_STORAGE_H
 

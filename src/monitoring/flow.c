@@ -27,10 +27,10 @@
 
 PG_FUNCTION_INFO_V1(jobq_queue_flow);
 
-/* An array for each value, and two for each kind of time. */
+/* One array column per metric, plus p50 and p95 arrays for each kind of latency. */
 #define NUM_FLOW_ARRAYS (NUM_FLOW_METRICS + 2 * NUM_LATENCY_KINDS)
 
-/* The columns that follow queue, began_at and those arrays. */
+/* Result columns that follow queue, began_at and the array columns. */
 enum
 {
 	COLUMN_FIRST_COUNTED_AT = 2 + NUM_FLOW_ARRAYS,
@@ -39,7 +39,7 @@ enum
 	NUM_FLOW_COLUMNS
 };
 
-/* Returns the columns of a step that follow queue and since. */
+/* Convert one time bucket to NUM_FLOW_ARRAYS datums, one for each array column. */
 static void
 fill_bucket_columns(const FlowPeriod *bucket, Datum *values, bool *nulls)
 {
@@ -58,7 +58,7 @@ fill_bucket_columns(const FlowPeriod *bucket, Datum *values, bool *nulls)
 	}
 }
 
-/* Makes an array of each column of the steps. Before the first step, the elements are null. */
+/* Transpose n buckets into one array per column. Elements before index "first" are null. */
 static void
 build_column_arrays(const FlowPeriod *buckets, int n, int first, Datum *arrays)
 {
@@ -87,7 +87,7 @@ build_column_arrays(const FlowPeriod *buckets, int n, int first, Datum *arrays)
 	}
 }
 
-/* Sets the columns for a queue's deploys, if the user may see its workers. */
+/* Fill in a queue's deploy history. The arrays are empty unless the user can monitor the queue. */
 static void
 fill_deploy_columns(QueueInfo *queue, Datum *values)
 {
@@ -112,11 +112,11 @@ fill_deploy_columns(QueueInfo *queue, Datum *values)
 }
 
 /*
- * _queue_flow(hours, only_queue): returns a row for each queue that the current user may see, with
- * an array for each number. The arrays have an element for each of the last 60 minutes, or 48
- * hours. Elements from before the start of the server are null.
+ * _queue_flow(hours, only_queue): return one row per queue visible to the current user, with an
+ * array for each metric. The arrays have one element for each of the last 60 minutes, or for each
+ * of the last 48 hours if "hours" is true. Elements that predate server start are null.
  *
- * Errors: 22004.
+ * Raises 22004 if "hours" is null.
  */
 Datum
 jobq_queue_flow(PG_FUNCTION_ARGS)
@@ -137,7 +137,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 	bucket_usecs = hourly ? USECS_PER_HOUR : USECS_PER_MINUTE;
 	n = hourly ? FLOW_HOURS : FLOW_MINUTES;
 	since = (now / bucket_usecs - (n - 1)) * bucket_usecs;
-	/* The first step that did not end before the totals began. */
+	/* Skip buckets that ended before we started collecting statistics. */
 	first = db->totals_since > since ? (int) Min((db->totals_since - since) / bucket_usecs, n) : 0;
 	result_set_init(fcinfo);
 	if (rsinfo->setDesc->natts != NUM_FLOW_COLUMNS)

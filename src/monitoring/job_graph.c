@@ -26,11 +26,14 @@ PG_FUNCTION_INFO_V1(jobq_graph);
 
 #define MAX_NODES 200
 #define MAX_EDGES 500             /* limits the browser's layout time */
-#define MAX_EXPANDED_NEIGHBORS 16 /* more neighbors than this on one side are collapsed */
-#define MAX_SAMPLES_PER_OUTCOME 5 /* jobs drawn per notable outcome in a collapsed fan */
-#define MIN_SAMPLES 3             /* jobs drawn of any collapsed fan */
+#define MAX_EXPANDED_NEIGHBORS 16 /* collapse any fan-in or fan-out larger than this */
+#define MAX_SAMPLES_PER_OUTCOME 5 /* jobs shown per notable outcome when collapsing */
+#define MIN_SAMPLES 3             /* minimum number of jobs shown when collapsing */
 
-/* Scans read up to LONG_SCAN_LIMIT index entries until GRAPH_SCAN_BUDGET are used up, and then SHORT_SCAN_LIMIT. */
+/*
+ * Each scan reads at most LONG_SCAN_LIMIT index entries. Once we have read GRAPH_SCAN_BUDGET
+ * entries in total, the limit drops to SHORT_SCAN_LIMIT.
+ */
 #define GRAPH_SCAN_BUDGET 5000
 #define LONG_SCAN_LIMIT 1100
 #define SHORT_SCAN_LIMIT 20
@@ -57,7 +60,7 @@ typedef enum GraphDirection
 	NUM_DIRECTIONS
 } GraphDirection;
 
-/* A job's neighbors on one side. */
+/* A job's neighbors in one direction: either its dependencies or its dependents. */
 typedef struct NeighborSet
 {
 	bool expanded;
@@ -68,9 +71,9 @@ typedef struct NeighborSet
 typedef struct GraphNode
 {
 	RelatedJob *job;
-	GraphDirection direction; /* on which side of its neighbor it was found */
+	GraphDirection direction; /* direction of the search that found this node */
 	NeighborSet neighbors[NUM_DIRECTIONS];
-	List *edges; /* its dependencies that are in the graph */
+	List *edges; /* this job's dependencies that are in the graph */
 } GraphNode;
 
 typedef struct JobGraph
@@ -108,7 +111,10 @@ add_edge(JobGraph *graph, GraphNode *node, GraphDirection dir, GraphNode *neighb
 	graph->nedges++;
 }
 
-/* Returns the job's node, first adding it beside `node` if necessary. NULL: the graph is full. */
+/*
+ * Return the job's node, adding it as a neighbor of "node" if it isn't in the graph yet. Returns
+ * NULL if the graph is full.
+ */
 static GraphNode *
 add_neighbor(JobGraph *graph, GraphNode *node, GraphDirection dir, RelatedJob *job)
 {
@@ -127,7 +133,7 @@ add_neighbor(JobGraph *graph, GraphNode *node, GraphDirection dir, RelatedJob *j
 	return neighbor;
 }
 
-/* Adds the paths from the first node to the failed jobs that block it, where they fit. */
+/* Add the paths from the root node to the failed jobs that are blocking it, if they fit. */
 static void
 add_blockers(JobGraph *graph)
 {
@@ -163,8 +169,9 @@ filter_by_outcome(List *jobs, JobOutcome outcome)
 }
 
 /*
- * Chooses which jobs of a large fan to draw. Unfinished jobs are preferred only when few remain,
- * because otherwise the choice would change with every refresh.
+ * Choose which jobs to show from a large fan-in or fan-out. Failed jobs come first. Unfinished jobs
+ * are preferred only when few remain, because otherwise the selection would change on every
+ * refresh.
  */
 static List *
 choose_samples(List *jobs)
@@ -184,7 +191,7 @@ choose_samples(List *jobs)
 	return chosen;
 }
 
-/* Reads a node's neighbors on one side, and adds all or some of them to the graph. */
+/* Find a node's neighbors in one direction, and add them, or a sample of them, to the graph. */
 static void
 expand_node(JobGraph *graph, GraphNode *node, GraphDirection dir)
 {
@@ -217,8 +224,8 @@ expand_node(JobGraph *graph, GraphNode *node, GraphDirection dir)
 }
 
 /*
- * Adds the edges to a node's neighbors that are in the graph, and leaves only the others in the
- * fan. This comes last, so that MAX_EDGES cannot disconnect the graph.
+ * Add edges to all of a node's neighbors that made it into the graph, leaving only the omitted jobs
+ * in its NeighborSet. We do this last, so that hitting MAX_EDGES can't disconnect the graph.
  */
 static void
 connect_neighbors(JobGraph *graph, GraphNode *node, GraphDirection dir)
@@ -264,7 +271,10 @@ outcome_label(JobOutcome outcome)
 	return outcome == OUTCOME_DELETED ? "deleted" : store_outcome_name(outcome);
 }
 
-/* Returns true if two fans omit the same jobs. Incomplete fans are compared by their first job. */
+/*
+ * Return true if two neighbor sets omit the same jobs. If both are incomplete, we only check that b
+ * contains a's first job.
+ */
 static bool
 omitted_jobs_equal(const NeighborSet *a, const NeighborSet *b)
 {
@@ -276,8 +286,8 @@ omitted_jobs_equal(const NeighborSet *a, const NeighborSet *b)
 }
 
 /*
- * Returns a number for a nonempty fan's omitted jobs. A fan-out and the fan-in that follows it get
- * the same number, so that the page does not draw those jobs twice.
+ * Return an ID for a nonempty set of omitted jobs. A fan-out and the matching fan-in get the same
+ * ID, so that the dashboard doesn't draw those jobs twice.
  */
 static int
 get_omitted_set_id(const JobGraph *graph, const NeighborSet *neighbors)
@@ -290,7 +300,7 @@ get_omitted_set_id(const JobGraph *graph, const NeighborSet *neighbors)
 	return n;
 }
 
-/* Returns the counts of a fan's omitted jobs as jsonb. Sets *isnull if it has none. */
+/* Return a jsonb object that counts the omitted jobs by outcome, or SQL NULL if there are none. */
 static Datum
 omitted_counts_to_jsonb(const JobGraph *graph, const NeighborSet *neighbors, bool *isnull)
 {
@@ -357,7 +367,10 @@ emit_node_row(ReturnSetInfo *rsinfo, const JobGraph *graph, const GraphNode *nod
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
-/* _graph(job_id): returns no rows if the job does not exist or the current user cannot read it. */
+/*
+ * _graph(job_id): return one row per node of the job's dependency graph. Returns no rows if the job
+ * does not exist or the current user cannot read it.
+ */
 Datum
 jobq_graph(PG_FUNCTION_ARGS)
 {

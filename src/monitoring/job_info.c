@@ -1,15 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * job_info.c
- *		Reads all data of one job, for jobq.job() and explain_job(). Also has functions for the
- *		views of jobs and groups.
+ *		Look up a single job's details, for jobq.job() and explain_job().
  *
- * The view job_full returns the same columns for all jobs, and job() must agree with it. The
- * function exists because planning the view takes longer than the search for one job.
+ * job() must return the same data as the job_full view. It exists because planning the view takes
+ * longer than looking up one job.
  *
- * The search uses the indexes: first the row of a live job and its ticket or lease, then the dead
- * letters, then the history. It reads all tables with one snapshot, which shows each job in exactly
- * one state.
+ * We search by index, first for a live job and its ticket or lease, then in the dead-letter table,
+ * and finally in the history. All tables are read with the same snapshot, so the job appears in
+ * exactly one state.
+ *
+ * This file also contains helper functions for the job and group views.
  *
  *-------------------------------------------------------------------------
  */
@@ -68,7 +69,7 @@ set_state(JobInfo *info, JobLocation location, const char *state)
 	set_value(info, JOB_STATE, CStringGetTextDatum(state));
 }
 
-/* Copies a column of the job's row, which can be null. */
+/* Copy a possibly null attribute from the job's tuple to a result column. */
 static void
 copy_column(JobInfo *info, int column, int attnum)
 {
@@ -76,7 +77,7 @@ copy_column(JobInfo *info, int column, int attnum)
 	info->nulls[column] = info->slot->tts_isnull[attnum - 1];
 }
 
-/* Returns a text column as a new string, or NULL if it is null. */
+/* Return a text column as a palloc'd string, or NULL if the value is null. */
 const char *
 job_info_get_string(const JobInfo *info, int column)
 {
@@ -84,8 +85,8 @@ job_info_get_string(const JobInfo *info, int column)
 }
 
 /*
- * Reads the failures of a live job. Returns the number of the last attempt that failed, or 0 if
- * none has.
+ * Set a live job's failures and last_error columns. Returns the number of the last failed attempt,
+ * or 0 if there is none.
  */
 static int32
 read_failures(JobInfo *info, Snapshot snapshot)
@@ -103,7 +104,7 @@ read_failures(JobInfo *info, Snapshot snapshot)
 	return Max(attempt, 0);
 }
 
-/* Sets the last error of a finished job from its failures. */
+/* Set a finished job's last_error from the last element of its failures array. */
 static void
 set_last_error(JobInfo *info)
 {
@@ -126,8 +127,8 @@ set_last_error(JobInfo *info)
 }
 
 /*
- * Sets the columns that jobs, dead letters and the history have in common. The arguments are the
- * column numbers in the table of the row.
+ * Set the columns that the job, dead_letter and history tables have in common. The int arguments
+ * are attribute numbers in the table that info->slot came from.
  */
 static void
 set_common_columns(JobInfo *info, int queue_id, int created, int max_attempts, int priority,
@@ -152,7 +153,7 @@ set_common_columns(JobInfo *info, int queue_id, int created, int max_attempts, i
 	set_value(info, JOB_COST, Int32GetDatum(slot_job_cost(info->slot, cost)));
 }
 
-/* Finds the ticket of the job in ready or delayed. Returns false if it has none there. */
+/* Look for the job's ticket in TABLE_READY or TABLE_DELAYED. Returns false if not found. */
 static bool
 find_ticket(JobInfo *info, Snapshot snapshot, JobqTable table_id)
 {
@@ -170,7 +171,7 @@ find_ticket(JobInfo *info, Snapshot snapshot, JobqTable table_id)
 	return found;
 }
 
-/* Finds the job in the backlog of its group. Returns false if it is not there. */
+/* Look for the job in its group's backlog. Returns false if not found. */
 static bool
 find_in_backlog(JobInfo *info, Snapshot snapshot)
 {
@@ -187,7 +188,7 @@ find_in_backlog(JobInfo *info, Snapshot snapshot)
 	return found;
 }
 
-/* Finds the lease of the job. Returns false if it has none. */
+/* Look for the job's lease, and set the lease-related columns. Returns false if not found. */
 static bool
 find_lease(JobInfo *info, Snapshot snapshot)
 {
@@ -200,7 +201,7 @@ find_lease(JobInfo *info, Snapshot snapshot)
 		info->lease_index = lease_job_position(l, info->id);
 		found = info->lease_index >= 0;
 	}
-	/* Without the token, this reads all leases. */
+	/* Without a usable token, we have to scan all leases. */
 	found = found || store_lease_find_by_job(lease, snapshot, info->slot, l, &info->lease_index);
 	store_close(lease);
 	if (!found)
@@ -221,7 +222,7 @@ find_lease(JobInfo *info, Snapshot snapshot)
 	return true;
 }
 
-/* Sets a live job's progress. attempt is the one that it is running, or will run next. */
+/* Set a live job's progress column. attempt is the current attempt, or else the next one. */
 static void
 set_progress(JobInfo *info, Snapshot snapshot, int32 attempt)
 {
@@ -229,7 +230,7 @@ set_progress(JobInfo *info, Snapshot snapshot, int32 attempt)
 	bool no_progress = false;
 	Datum progress;
 
-	/* A running handler may have stored a newer value, although it has not committed. */
+	/* A running in-database handler may have newer, uncommitted progress in shared memory. */
 	if (info->location == JOB_IN_LEASE && info->lease.session < 0)
 		handler_progress = executor_slot_get_progress(info->id, info->lease.token);
 	progress = handler_progress ? PointerGetDatum(handler_progress)
@@ -238,7 +239,7 @@ set_progress(JobInfo *info, Snapshot snapshot, int32 attempt)
 		set_value(info, JOB_PROGRESS, progress);
 }
 
-/* Sets the state of a job that waits for a signal until the given time. */
+/* Set the state of a suspended job. "until" is its wakeup time, if it has one. */
 static void
 set_suspended_state(JobInfo *info, JobLocation location, TimestampTz until)
 {
@@ -248,7 +249,7 @@ set_suspended_state(JobInfo *info, JobLocation location, TimestampTz until)
 		set_time(info, JOB_RUN_AT, until);
 }
 
-/* Sets the state of a job in the backlog of its group. */
+/* Set the state of a job that is in its group's backlog. */
 static void
 set_backlog_state(JobInfo *info)
 {
@@ -264,8 +265,8 @@ set_backlog_state(JobInfo *info)
 }
 
 /*
- * Sets the state of a job with a ticket in delayed. The ticket of a pending job has no time, so its
- * run_at is the time that the producer gave, if any.
+ * Set the state of a job whose ticket is in the delayed table. A pending job's ticket has no due
+ * time, so we report the run_at given at enqueue time, if any.
  */
 static void
 set_delayed_state(JobInfo *info)
@@ -286,7 +287,7 @@ set_delayed_state(JobInfo *info)
 	}
 }
 
-/* Sets the state of a waiting job. Returns false if the job is not waiting. */
+/* Find where a job is waiting, and set its state. Returns false if it is not waiting. */
 static bool
 locate_waiting_job(JobInfo *info, Snapshot snapshot)
 {
@@ -304,9 +305,9 @@ locate_waiting_job(JobInfo *info, Snapshot snapshot)
 }
 
 /*
- * Returns an unfinished job's state as text, or 0 if the snapshot has no such job that the current
- * user may read. This is cheap enough to call for many jobs, because it does not read the payload,
- * failures or leases: a job that is not waiting is assumed to be active.
+ * Return an unfinished job's state as a text datum, or 0 if the job isn't visible to the snapshot
+ * or the current user can't read it. This is cheap enough to call for many jobs, because it doesn't
+ * read the payload, failures or leases: a job that is not waiting is assumed to be active.
  */
 Datum
 job_info_live_state(int64 id, Snapshot snapshot)
@@ -328,7 +329,7 @@ job_info_live_state(int64 id, Snapshot snapshot)
 	return info.values[JOB_STATE];
 }
 
-/* Reads a job that has not ended. Returns false if there is no such job. */
+/* Load an unfinished job. Returns false if not found. */
 static bool
 load_live_job(JobInfo *info, Snapshot snapshot)
 {
@@ -352,7 +353,7 @@ load_live_job(JobInfo *info, Snapshot snapshot)
 	last_failed_attempt = read_failures(info, snapshot);
 	if (locate_waiting_job(info, snapshot))
 	{
-		/* No ticket has the number of attempts, but each one that counts has left a failure. */
+		/* There is no ticket yet, so derive the attempt count from the recorded failures. */
 		if (info->location == JOB_JOINING_GROUP)
 			set_value(info, JOB_ATTEMPT, Int32GetDatum(last_failed_attempt));
 	}
@@ -373,7 +374,7 @@ load_live_job(JobInfo *info, Snapshot snapshot)
 	return true;
 }
 
-/* Sets the columns of a dead letter. */
+/* Fill in the result columns from a dead_letter tuple. */
 static void
 set_dead_letter_columns(JobInfo *info)
 {
@@ -402,7 +403,7 @@ set_dead_letter_columns(JobInfo *info)
 	info->dead_reason = TextDatumGetCString(slot_value(info->slot, Anum_dead_letter_reason));
 }
 
-/* Sets the columns of a job in the history. */
+/* Fill in the result columns from a history tuple. */
 static void
 set_history_columns(JobInfo *info)
 {
@@ -421,7 +422,7 @@ set_history_columns(JobInfo *info)
 	set_last_error(info);
 }
 
-/* Reads a job that has ended. Returns false if there is no such job. */
+/* Load a finished job from the dead-letter table or the history. Returns false if not found. */
 static bool
 load_finished_job(JobInfo *info, Snapshot snapshot)
 {
@@ -445,8 +446,8 @@ load_finished_job(JobInfo *info, Snapshot snapshot)
 }
 
 /*
- * Reads a job that is only known because a live job has waited for it. Most columns stay null.
- * Returns false if there is no such job.
+ * Load a finished job from its outcome row, which is retained because a live job has awaited it.
+ * Most columns are left null. Returns false if not found.
  */
 static bool
 load_retained_outcome(JobInfo *info, Snapshot snapshot)
@@ -470,12 +471,12 @@ load_retained_outcome(JobInfo *info, Snapshot snapshot)
 }
 
 /*
- * Reads all data of a job, in the current memory context. Returns NULL if the snapshot shows no
- * such job. The caller frees the result with job_info_free().
+ * Look up a job, or return NULL if it isn't visible to the snapshot. The result is allocated in the
+ * current memory context, and must be released with job_info_free(). token is the job's lease
+ * token, or 0 if unknown.
  *
- * Does not check any privileges. The caller must not show the data to a user who may not read the
- * job (job_info_may_read). token is that of the lease of the job, or 0 if the caller does not know
- * it.
+ * This does not check privileges. The caller must make sure that the user can read the job (see
+ * job_info_may_read()) before revealing any of its data.
  */
 JobInfo *
 job_info_find_unchecked(int64 id, int64 token, Snapshot snapshot)
@@ -499,14 +500,14 @@ job_info_find_unchecked(int64 id, int64 token, Snapshot snapshot)
 	return info;
 }
 
-/* Returns true if the current user may read the job. */
+/* Return true if the current user is allowed to read the job. */
 bool
 job_info_may_read(const JobInfo *info)
 {
 	return privileges_held_on_job(info->queue, PRIVILEGES_TO_READ, info->enqueued_by);
 }
 
-/* Like job_info_find_unchecked(), but returns NULL if the current user may not read the job. */
+/* Like job_info_find_unchecked(), but also returns NULL if the user can't read the job. */
 JobInfo *
 job_info_find(int64 id, Snapshot snapshot)
 {
@@ -529,8 +530,8 @@ job_info_free(JobInfo *info)
 }
 
 /*
- * job(job_id): returns one row with all data of the job, or no row if there is no such job that the
- * current user may read. Like the view, leaves out a damaged job that has neither a ticket nor a
+ * job(job_id): return a job's details, or no row if the job doesn't exist or the current user can't
+ * read it. Like the job_full view, this omits a corrupted job that has neither a ticket nor a
  * lease.
  */
 Datum
@@ -555,8 +556,8 @@ jobq_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * joining(): returns the ids of the jobs that this transaction has added to a group. Before the
- * commit, no table of waiting jobs contains them, so the views call this function.
+ * joining(): return the IDs of the jobs that will join a group when this transaction commits. The
+ * views need this because such jobs don't have a ticket or backlog row yet.
  */
 Datum
 jobq_joining(PG_FUNCTION_ARGS)
@@ -577,9 +578,9 @@ jobq_joining(PG_FUNCTION_ARGS)
 }
 
 /*
- * lease_end(token, lease_until): returns the end of a lease, whose row says lease_until. It is
- * later if the lease was extended while another transaction had locked the row. Returns null if an
- * argument is null. For the views.
+ * lease_end(token, lease_until): return a lease's effective expiry time, for use in views. This is
+ * normally the row's lease_until, but can be later if the lease was extended while another
+ * transaction had the row locked. Returns null if either argument is null.
  */
 Datum
 jobq_lease_end(PG_FUNCTION_ARGS)
@@ -591,14 +592,14 @@ jobq_lease_end(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	until = lease_extension_get_expiry(PG_GETARG_INT64(0), &queue_id);
-	/* Any role can call this function with the token of any lease. */
+	/* Check privileges, since any role can call this function with an arbitrary token. */
 	if (until <= PG_GETARG_TIMESTAMPTZ(1) ||
 		!privileges_held_on_queue_id(queue_id, PRIVILEGES_TO_LIST))
 		until = PG_GETARG_TIMESTAMPTZ(1);
 	PG_RETURN_TIMESTAMPTZ(until);
 }
 
-/* Returns true if the current user may read a job, which has not ended. */
+/* Return true if the job is unfinished and the current user can read it. */
 static bool
 may_read_live_job(int64 job_id)
 {
@@ -615,9 +616,9 @@ may_read_live_job(int64 job_id)
 }
 
 /*
- * handler_progress(job_id, token): returns the progress that a running handler has stored for a
- * job, although its transaction has not committed. Returns null if there is none, or if the current
- * user may not read the job. For the view jobs.
+ * handler_progress(job_id, token): return the uncommitted progress reported by a running
+ * in-database handler, for the jobs view. Returns null if there is none, or if the current user
+ * can't read the job.
  */
 Datum
 jobq_handler_progress(PG_FUNCTION_ARGS)
@@ -634,9 +635,10 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 }
 
 /*
- * long_backlogs(): returns the groups with the longest backlogs, and some others, with the number
- * of index pages that begin with each of them. Leaves out groups of queues that the current user
- * may not read. The view biggest_groups uses it.
+ * long_backlogs(): return candidates for the biggest_groups view. The result includes the groups
+ * with the longest backlogs, and possibly some others. Each group's size is estimated as the number
+ * of index pages that start with one of its entries. Queues that the current user can't read are
+ * omitted.
  */
 Datum
 jobq_long_backlogs(PG_FUNCTION_ARGS)

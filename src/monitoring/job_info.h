@@ -1,11 +1,11 @@
-/* job_info.h: all data of one job */
+/* job_info.h: look up a single job's details */
 #ifndef JOBQ_JOB_INFO_H
 #define JOBQ_JOB_INFO_H
 
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* The columns of job(). */
+/* Result columns of job(). */
 enum
 {
 	JOB_JOB_ID,
@@ -39,40 +39,40 @@ enum
 };
 
 /*
- * Where the job was found. This determines its state. explain_job() relies on the order: first the
- * ready jobs, then the other waiting jobs, then the rest.
+ * Where a job was found, which determines its state. explain_job() depends on the order of these
+ * values: ready jobs first, then other waiting jobs, then the rest.
  */
 typedef enum JobLocation
 {
 	JOB_IN_READY,
 	JOB_IN_BACKLOG,
-	JOB_JOINING_GROUP, /* it joins the backlog of its group when this transaction commits */
+	JOB_JOINING_GROUP, /* will join its group's backlog when this transaction commits */
 	JOB_IN_DELAYED,
-	JOB_IS_PENDING, /* its ticket is in delayed, without a time */
+	JOB_IS_PENDING, /* has a ticket in the delayed table, with no due time */
 	JOB_IN_LEASE,
-	JOB_IS_LOST,    /* it has a row, but neither a ticket nor a lease */
-	JOB_IS_FINISHED /* it is a dead letter or in the history; see outcome */
+	JOB_IS_LOST,    /* has a job row, but neither a ticket nor a lease */
+	JOB_IS_FINISHED /* dead or in the history; see JobInfo.outcome */
 } JobLocation;
 
 typedef struct JobInfo
 {
 	int64 id;
-	int64 token; /* of its lease, if the caller knows it; else 0 */
+	int64 token; /* lease token supplied by the caller, or 0 */
 	JobLocation location;
-	bool suspended; /* it waits for a signal, or with JOB_IS_PENDING in await() */
+	bool suspended; /* waiting for a signal, or in await() if JOB_IS_PENDING */
 	JobOutcome outcome;
 	int32 queue_id;
-	QueueInfo *queue;        /* NULL: the queue was dropped */
-	const text *enqueued_by; /* NULL: a role that manages the queue, or jobq */
+	QueueInfo *queue;        /* NULL if the queue was dropped */
+	const text *enqueued_by; /* NULL if enqueued by a queue manager or by jobq itself */
 	Datum values[NUM_JOB_COLUMNS];
 	bool nulls[NUM_JOB_COLUMNS];
-	TupleTableSlot *slot;     /* the job's row, or NULL; the values point into it */
-	Ticket ticket;            /* if it is ready, delayed or pending */
-	BacklogRow backlog_row;   /* if it is in the backlog of its group */
-	TransactionId locker_xid; /* another transaction that has locked its ticket or backlog row */
-	Lease lease;              /* if it is active */
-	int lease_index;          /* of the job in the lease */
-	const char *dead_reason;  /* why it is dead */
+	TupleTableSlot *slot;     /* the job's tuple, or NULL; values[] points into it */
+	Ticket ticket;            /* valid if the job is ready, delayed or pending */
+	BacklogRow backlog_row;   /* valid if the job is in a group backlog */
+	TransactionId locker_xid; /* other transaction locking the ticket or backlog row, if any */
+	Lease lease;              /* valid if the job is active */
+	int lease_index;          /* the job's position in the lease */
+	const char *dead_reason;  /* dead_letter.reason, if the job is dead */
 } JobInfo;
 
 extern JobInfo *job_info_find(int64 id, Snapshot snapshot);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * job_log.c
- *		jobq.job_log(): reads the log of a job.
+ *		jobq.job_log(), which returns a job's log lines.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,16 +24,16 @@ PG_FUNCTION_INFO_V1(jobq_job_log);
 #define DEFAULT_MAX_LINES 1000
 #define MAX_LINES 100000
 
-/* A call of job_log(). */
+/* Working state for one job_log() call. */
 typedef struct LogPage
 {
 	ReturnSetInfo *rsinfo;
 	int64 job_id;
 	int64 start_after;
-	int lines_left; /* lines that it may still return */
+	int lines_left; /* lines remaining before we reach max_lines */
 } LogPage;
 
-/* A LogEntryCallback that adds the lines of an entry to the result. */
+/* LogEntryCallback that emits an entry's lines. Returns false once the page is full. */
 static bool
 emit_log_lines(const LogEntry *entry, void *arg)
 {
@@ -60,7 +60,7 @@ emit_log_lines(const LogEntry *entry, void *arg)
 	return page->lines_left > 0;
 }
 
-/* Reads the log of a live job, if the current user may. Returns false if there is no such job. */
+/* Emit a live job's log if the user can read it. Returns false if there is no such live job. */
 static bool
 read_live_job_log(LogPage *page, Snapshot snapshot)
 {
@@ -77,7 +77,7 @@ read_live_job_log(LogPage *page, Snapshot snapshot)
 	return found;
 }
 
-/* Reads the log of a dead letter or of a job in the history, if the current user may. */
+/* Emit a job's log from the dead-letter table or the history, if the user can read it. */
 static void
 read_finished_job_log(LogPage *page, Snapshot snapshot)
 {
@@ -94,11 +94,11 @@ read_finished_job_log(LogPage *page, Snapshot snapshot)
 }
 
 /*
- * job_log(job_id, start_after, max_lines): returns the lines of a job's log that have a number
- * above start_after. Returns no row if there is no such job that the current user may read. Uses
- * one snapshot, so it finds the log also while the job ends.
+ * job_log(job_id, start_after, max_lines): return a job's log lines, starting after line number
+ * start_after. Returns no rows if the job doesn't exist or the current user can't read it. We use a
+ * single snapshot, so the log is found even if the job finishes concurrently.
  *
- * Errors: 22023.
+ * Raises 22023 if max_lines is out of range.
  */
 Datum
 jobq_job_log(PG_FUNCTION_ARGS)

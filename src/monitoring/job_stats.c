@@ -1,13 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * job_stats.c
- *		jobq._job_stats(): how many jobs have ended lately and how long they ran, by name, group or
- *		worker.
+ *		jobq._job_stats(): counts and run times of recent jobs, by name, group or worker.
  *
- * Per-name counters would slow down every completion, and the number of names is unbounded. The
- * statistics are therefore computed on demand from the history, the dead letters and the failures
- * of live jobs. A job's failures move with it between these tables. Each call reads a limited
- * number of rows, and says of each count whether it is exact, an estimate or a lower bound.
+ * Per-name counters would slow down every completion, and the number of names is unbounded. We
+ * therefore compute the statistics on demand from the history, the dead-letter table and the
+ * failures of live jobs. (A job's failures move with it from one table to the next.) Each call
+ * reads a bounded number of rows, and labels each count as exact, an estimate or a lower bound.
  *
  *-------------------------------------------------------------------------
  */
@@ -40,16 +39,17 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 
 #define DEFAULT_HISTORY_PAGES 150
 #define MAX_HISTORY_PAGES 2000
-#define DEAD_LETTER_SCAN_LIMIT 2500 /* of all queues together */
-#define FAILURE_SCAN_LIMIT 5000     /* of live jobs */
+#define DEAD_LETTER_SCAN_LIMIT 2500 /* shared among all queues */
+#define FAILURE_SCAN_LIMIT 5000     /* applies to the failures of live jobs */
 
 /*
- * A count is extrapolated only from jobs on at least this many sampled pages. Otherwise a job that
- * ran once would be multiplied by the sampling factor. Pages count because jobs come in bursts.
+ * Extrapolate a count only if its jobs appear on at least this many sampled pages. Otherwise a job
+ * that ran once would be multiplied by the sampling factor. We count pages rather than jobs because
+ * jobs arrive in bursts.
  */
 #define MIN_SAMPLED_PAGES 30
 
-/* The columns of _job_stats(). */
+/* Result columns of _job_stats(). */
 enum
 {
 	STATS_QUEUE,
@@ -74,13 +74,13 @@ enum
 	NUM_STATS_COLUMNS
 };
 
-/* What jobs can be counted by, and its columns in the tables. */
+/* An attribute that statistics can be grouped by, with its column number in each table. */
 typedef struct StatsDimension
 {
 	const char *name;
 	int history_attnum;
 	int dead_letter_attnum;
-	int job_attnum; /* 0: the row of the failure has it */
+	int job_attnum; /* 0 if the value comes from the failure row instead */
 } StatsDimension;
 
 static const StatsDimension dimensions[] = {
@@ -89,33 +89,33 @@ static const StatsDimension dimensions[] = {
 	{"worker", Anum_history_worker, Anum_dead_letter_worker, 0},
 };
 
-/* A job that has completed, died or failed. */
+/* A sampled job that has completed, is dead, or has had a failed attempt. */
 typedef struct JobSample
 {
 	int32 queue_id;
-	char *key; /* NULL: it has none */
+	char *key; /* grouping key, or NULL if the job has none */
 	bool completed;
 	bool dead;
 	int32 nfailures;
-	int32 cost; /* 0 unless it has completed */
+	int32 cost; /* 0 unless completed */
 	int bucket;
-	double run_seconds; /* seconds; 0 unless it has completed */
+	double run_seconds; /* 0 unless completed */
 	TimestampTz started_at;
 	double weight;
-	int page_number; /* its number among the sampled pages; 0 if its table was read completely */
+	int page_number; /* ordinal of the sampled page, or 0 if the table was read in full */
 } JobSample;
 
-/* A count that may come from a sample. */
+/* A count that may have to be extrapolated from a sample. */
 typedef struct SampledCount
 {
 	int64 observed;
 	double estimate;
-	Bitmapset *pages; /* the sampled pages that have contributed */
+	Bitmapset *pages; /* sampled pages that contributed to the count */
 } SampledCount;
 
 typedef struct JobStatsState
 {
-	int32 queue_id; /* 0: all queues that the user may read */
+	int32 queue_id; /* 0 means all queues that the user can read */
 	const StatsDimension *dimension;
 	TimestampTz period_start;
 	int64 period_usecs;
@@ -123,11 +123,11 @@ typedef struct JobStatsState
 	int njobs;
 	int capacity;
 	int max_pages;
-	int current_page;          /* the number of the current sampled page */
-	BlockNumber current_block; /* and its block */
+	int current_page;          /* ordinal of the page being sampled */
+	BlockNumber current_block; /* block number of that page */
 	bool history_sampled;      /* only part of the history was read */
-	bool failures_capped;      /* not all failures of live jobs were read */
-	List *capped_queue_ids;    /* the IDs of the queues whose dead letters were not all read */
+	bool failures_capped;      /* we hit FAILURE_SCAN_LIMIT */
+	List *capped_queue_ids;    /* queues whose dead-letter scan was cut short */
 } JobStatsState;
 
 static JobSample *
@@ -143,7 +143,7 @@ add_sample(JobStatsState *state, int32 queue_id, const text *key)
 	return &state->jobs[state->njobs++];
 }
 
-/* Returns how many elements of the column failures of a row lie in the period. */
+/* Count the entries in a row's failures array that fall within the reporting period. */
 static int32
 count_failures(const JobStatsState *state, TupleTableSlot *row, int column)
 {
@@ -153,7 +153,7 @@ count_failures(const JobStatsState *state, TupleTableSlot *row, int column)
 	int32 total = failures && JB_ROOT_IS_ARRAY(failures) ? JB_ROOT_COUNT(failures) : 0;
 	int32 n = 0;
 
-	/* The latest one is last. */
+	/* The array is in chronological order, so scan backward until we leave the period. */
 	for (; n < total; n++)
 	{
 		JsonbValue *failure = getIthJsonbValueFromContainer(&failures->root, total - 1 - n);
@@ -173,7 +173,7 @@ count_failures(const JobStatsState *state, TupleTableSlot *row, int column)
 	return n;
 }
 
-/* Adds a row of the history, if the caller asks for its queue, and it has completed or failed. */
+/* Sample a history row, if it matches the queue filter and the job completed or had failures. */
 static void
 sample_history_row(TupleTableSlot *row, double weight, void *arg)
 {
@@ -215,7 +215,7 @@ sample_history_row(TupleTableSlot *row, double weight, void *arg)
 	job->run_seconds = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
 }
 
-/* Adds up to `limit` of a queue's latest dead letters. Returns true if there may be more. */
+/* Sample up to "limit" of a queue's most recent dead jobs. Returns true if there may be more. */
 static bool
 sample_dead_jobs(JobStatsState *state, StoreTable *dead, int32 queue_id, int limit)
 {
@@ -244,7 +244,7 @@ sample_dead_jobs(JobStatsState *state, StoreTable *dead, int32 queue_id, int lim
 	return more;
 }
 
-/* Adds a live job's failure, if it lies in the period. */
+/* Sample a live job's failed attempt, if it falls within the reporting period. */
 static void
 sample_failure(JobStatsState *state, StoreTable *jobs, TupleTableSlot *failure)
 {
@@ -263,7 +263,7 @@ sample_failure(JobStatsState *state, StoreTable *jobs, TupleTableSlot *failure)
 	add_sample(state, queue_id, key)->nfailures = 1;
 }
 
-/* Adds a limited number of failures of live jobs, newest job first. */
+/* Sample up to FAILURE_SCAN_LIMIT failed attempts of live jobs, newest job first. */
 static void
 sample_live_job_failures(JobStatsState *state)
 {
@@ -310,7 +310,7 @@ collect_samples(JobStatsState *state)
 							  state->max_pages, sample_history_row, state);
 }
 
-/* Compares the rows of the result to which two jobs belong. */
+/* Compare two samples by queue and grouping key. Equal samples belong to the same result row. */
 static int
 compare_keys(const JobSample *a, const JobSample *b)
 {
@@ -319,7 +319,7 @@ compare_keys(const JobSample *a, const JobSample *b)
 	return a->key && b->key ? strcmp(a->key, b->key) : (a->key != NULL) - (b->key != NULL);
 }
 
-/* Within a row, the completed jobs come first, the quickest of them first. */
+/* qsort comparator: order by queue and key, then completed jobs first, then by run time. */
 static int
 compare_samples(const void *x, const void *y)
 {
@@ -333,7 +333,7 @@ compare_samples(const void *x, const void *y)
 					   : (a->run_seconds > b->run_seconds) - (a->run_seconds < b->run_seconds);
 }
 
-/* Returns the run time that this part of n sorted jobs does not exceed. */
+/* Return a weighted run time percentile. The n jobs must be sorted by run time. */
 static Datum
 run_time_percentile(const JobSample *jobs, int n, double fraction)
 {
@@ -351,7 +351,7 @@ run_time_percentile(const JobSample *jobs, int n, double fraction)
 	return Float8GetDatum(0);
 }
 
-/* Sets the columns for the trend and the slowdown of n completed jobs, sorted by run time. */
+/* Compute the trend and slowdown columns from n completed jobs, sorted by run time. */
 static void
 fill_trend_columns(const JobSample *jobs, int n, Datum *values, bool *nulls)
 {
@@ -402,7 +402,10 @@ sampled_count_add(SampledCount *tally, const JobSample *job, int n)
 		tally->pages = bms_add_member(tally->pages, job->page_number);
 }
 
-/* Sets a count and its accuracy. capped means that rows were left out, rather than sampled. */
+/*
+ * Set a count and its accuracy label. "capped" means that a scan was cut short, so the rows that we
+ * saw are not a representative sample and can't be extrapolated.
+ */
 static void
 fill_count_columns(const SampledCount *tally, bool sampled, bool capped, Datum *count,
 				   Datum *accuracy)
@@ -419,7 +422,7 @@ fill_count_columns(const SampledCount *tally, bool sampled, bool capped, Datum *
 	}
 }
 
-/* Adds the row for n sorted jobs with the same queue and key, if the user may read the queue. */
+/* Emit the row for n sorted samples with the same queue and key, if the user can read it. */
 static void
 emit_stats_row(ReturnSetInfo *rsinfo, const JobStatsState *state, const JobSample *jobs, int n)
 {
@@ -432,7 +435,7 @@ emit_stats_row(ReturnSetInfo *rsinfo, const JobStatsState *state, const JobSampl
 	double cost = 0;
 	double run_seconds = 0;
 	bool dead_capped = list_member_int(state->capped_queue_ids, jobs->queue_id);
-	int ncompleted = 0; /* the first jobs, which have completed */
+	int ncompleted = 0; /* completed jobs sort to the front of the array */
 
 	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_READ))
 		return;
@@ -464,7 +467,7 @@ emit_stats_row(ReturnSetInfo *rsinfo, const JobStatsState *state, const JobSampl
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
-/* Returns what the argument per names. Raises 22004 or 22023 if it names nothing. */
+/* Parse the "per" argument. Raises 22004 if it is null, and 22023 if it is unrecognized. */
 static const StatsDimension *
 get_dimension_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -481,10 +484,12 @@ get_dimension_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * _job_stats(queue, per, period, max_pages): returns a row for each name, group or worker whose
- * jobs have completed, died or failed in the period. A null queue means all readable queues.
+ * _job_stats(queue, per, period, max_pages): return one row for each job name, group or worker that
+ * had completed jobs, dead jobs or failed attempts during the period. A null queue means all
+ * readable queues.
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ * Raises 42501 or 42704 for an inaccessible queue, and 22004 or 22023 for a null or invalid
+ * argument.
  */
 Datum
 jobq_job_stats(PG_FUNCTION_ARGS)

@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * lease_counts.c
- *		Reads the leases for the view workers and for problems(): how many of their jobs have not
- *		ended, and the last heartbeats of their workers.
+ *		Report each lease's active job count and last heartbeat, for jobq.workers and problems().
  *
  *-------------------------------------------------------------------------
  */
@@ -28,7 +27,7 @@ PG_FUNCTION_INFO_V1(jobq_lease_counts);
 
 #define NUM_LEASE_COLUMNS 7
 
-/* Returns how many jobs of a lease are still active in it. */
+/* Count the jobs that are still active under a lease. */
 static int
 count_active_jobs(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, const Lease *lease)
 {
@@ -40,11 +39,11 @@ count_active_jobs(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, cons
 }
 
 /*
- * Returns the time of the last heartbeat of a lease, which is the end of the lease (`until`) minus
- * its length. An executor always counts as alive, because jobq ends its leases with its process.
+ * Estimate a lease's last heartbeat as its expiry time minus its duration. Executors are always
+ * considered alive, because their leases are reclaimed when the process exits.
  *
- * Returns DT_NOEND if this is not known. The lease of a group does not show when its worker
- * extended it up to the deadline, or for an unusual length.
+ * Returns DT_NOEND if we can't tell. That happens when a group lease has been extended all the way
+ * to its deadline, or by a nonstandard duration.
  */
 static TimestampTz
 estimate_last_heartbeat(const Lease *lease, TimestampTz expires_at, TimestampTz now)
@@ -66,8 +65,9 @@ estimate_last_heartbeat(const Lease *lease, TimestampTz expires_at, TimestampTz 
 }
 
 /*
- * Returns true if a worker has not extended its lease for two fifths of the length. Workers usually
- * do so after a third. A lease that ends soon, or has just begun, is no problem.
+ * Return true if two fifths of a lease's duration, and at least a minute, have passed without a
+ * heartbeat. Workers normally send one after a third. We ignore leases that have just started or
+ * are about to expire anyway.
  */
 static bool
 heartbeat_is_overdue(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
@@ -76,7 +76,7 @@ heartbeat_is_overdue(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
 		   now - heartbeat > Max((lease->lease_until - heartbeat) / 5 * 2, USECS_PER_MINUTE);
 }
 
-/* The reports of the workers, by name. Of two roles with the same name, the later one is first. */
+/* Worker reports sorted by name. If several roles use a name, the latest report comes first. */
 typedef struct SortedWorkerReports
 {
 	const WorkerReport **sorted;
@@ -106,7 +106,7 @@ read_reports(SortedWorkerReports *reports, DbSlot *db)
 	qsort(reports->sorted, reports->nreports, sizeof(WorkerReport *), compare_reports);
 }
 
-/* Returns the latest report of the worker of a lease for its queue, or NULL. */
+/* Find the latest report that matches a lease's worker and queue, or NULL if there is none. */
 static const WorkerReport *
 find_report(const SortedWorkerReports *reports, const Lease *lease)
 {
@@ -129,8 +129,9 @@ find_report(const SortedWorkerReports *reports, const Lease *lease)
 }
 
 /*
- * Returns true if the worker of a lease has reported itself, and has since sent neither a report
- * nor a heartbeat for too long. Then sets *heartbeat to the later one of both.
+ * Return true if a lease's worker has called report_worker(), but has since gone longer than its
+ * heartbeat timeout without a report or a heartbeat. If so, set *heartbeat to the last time we
+ * heard from it.
  */
 static bool
 has_stopped_reporting(const SortedWorkerReports *reports, const Lease *lease, TimestampTz now,
@@ -147,8 +148,9 @@ has_stopped_reporting(const SortedWorkerReports *reports, const Lease *lease, Ti
 }
 
 /*
- * lease_counts(silent): returns a row for each lease of the queues that the current user may read,
- * with the number of its jobs that have not ended. silent true: only leases of silent workers.
+ * lease_counts(silent): return one row per lease, with its number of active jobs, for all queues
+ * that the current user can monitor. If "silent" is true, return only the leases of unresponsive
+ * workers.
  */
 Datum
 jobq_lease_counts(PG_FUNCTION_ARGS)
@@ -189,7 +191,10 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 			continue;
 		expires_at = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
 		heartbeat = estimate_last_heartbeat(row, expires_at, now);
-		/* A worker that has extended a lease which its own transaction has locked is not silent. */
+		/*
+		 * If expires_at is later than the row's value, the worker extended the lease while its own
+		 * transaction had the row locked, so its heartbeat is not overdue.
+		 */
 		if (silent_only && !has_stopped_reporting(&reports, row, now, &heartbeat) &&
 			(expires_at > row->lease_until || !heartbeat_is_overdue(row, heartbeat, now)))
 			continue;

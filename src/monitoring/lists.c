@@ -3,9 +3,10 @@
  * lists.c
  *		list_jobs(), _list_groups(), _list_errors(), _list_failures(), _search() and _timeline().
  *
- * Their statements are SQL functions, in src/sql/lists.sql, failures.sql and steps.sql. These read
- * tables that the user may not read. So each function here checks its arguments and the privilege,
- * and run_list_query() runs the statement as the owner of jobq.
+ * The queries themselves are SQL functions, defined in lists.sql, failures.sql and steps.sql under
+ * src/sql. They read tables that users can't access directly, so each wrapper in this file
+ * validates its arguments, checks privileges, and then has run_list_query() run the query as the
+ * table owner.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,10 +33,10 @@
 #define DEFAULT_PAGE_ROWS 50
 #define MAX_PAGE_ROWS 1000
 #define MAX_FAILURE_PAGE_ROWS 20000
-#define MAX_TEXT_FILTER_BYTES 1000 /* bytes */
-#define MAX_JSON_FILTER_BYTES 2000 /* bytes of jsonb */
+#define MAX_TEXT_FILTER_BYTES 1000
+#define MAX_JSON_FILTER_BYTES 2000 /* measured in jsonb format */
 
-/* The arguments of list_jobs() that this file reads. _list_groups() has its state there, too. */
+/* Argument positions in list_jobs(). ARG_STATE also applies to _list_groups(). */
 #define ARG_STATE 1
 #define ARG_HAS 5
 #define ARG_HAS_TEXT 6
@@ -43,7 +44,7 @@
 #define ARG_MAX_JOBS 8
 #define ARG_HAS_FIELDS 9 /* only in _list_jobs() */
 
-/* The columns of job_page(). */
+/* Result columns of job_page(). */
 enum
 {
 	PAGE_JOB_ID = 1,
@@ -52,17 +53,17 @@ enum
 	PAGE_NEXT
 };
 
-/* A call of one of the SQL functions of this file. */
+/* A query to be executed by run_list_query(). */
 typedef struct ListQuery
 {
 	ReturnSetInfo *rsinfo;
 	SpiStatement *statement;
-	Datum values[SPI_MAX_ARGS]; /* the arguments of the statement */
+	Datum values[SPI_MAX_ARGS]; /* query parameters */
 	char nulls[SPI_MAX_ARGS];
-	void (*add_row)(ReturnSetInfo *result, uint64 row); /* adds a row of the statement */
+	void (*add_row)(ReturnSetInfo *result, uint64 row); /* emits one SPI result row */
 } ListQuery;
 
-/* Adds a row as it is. Its long values must not stay in a table that is unlocked afterwards. */
+/* Emit an SPI result row unchanged. Flatten TOAST pointers, as the table will be unlocked. */
 static void
 copy_row(ReturnSetInfo *rsinfo, uint64 row)
 {
@@ -70,7 +71,7 @@ copy_row(ReturnSetInfo *rsinfo, uint64 row)
 						toast_flatten_tuple(SPI_tuptable->vals[row], SPI_tuptable->tupdesc));
 }
 
-/* Begins a call whose statement gets the function's arguments. Any further parameters are NULL. */
+/* Set up a query whose parameters are the function's arguments. Any extra parameters are null. */
 static ListQuery
 begin_list_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement)
 {
@@ -88,9 +89,9 @@ begin_list_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatemen
 }
 
 /*
- * Like begin_list_query(), for a function whose first argument is a queue, and whose argument size_arg is
- * a page size. Raises an error if the current user may not read the queue. The statement gets the
- * queue's ID.
+ * Like begin_list_query(), but for a function that takes a queue name as its first argument and a
+ * page size at position size_arg. The queue name is replaced with the queue's ID. Raises an error
+ * if the current user can't read the queue.
  */
 static ListQuery
 begin_paged_query(FunctionCallInfo fcinfo, const char *function_name, SpiStatement *statement,
@@ -128,11 +129,11 @@ read_rows(void *arg)
 }
 
 /*
- * Runs the statement of a call as the owner of jobq, and adds its rows to the result.
+ * Run a query as the owner of jobq's tables, and emit its rows.
  *
- * The session keeps one plan, which follows the indexes whatever the statistics say. It runs in a
- * subtransaction that is rolled back, because that releases the locks. Otherwise a transaction that
- * has listed jobs would keep the scheduler from emptying the tables of the history.
+ * We cache a single generic plan, and force it to use the indexes regardless of statistics. The
+ * query runs in a subtransaction, which we roll back to release its locks. Otherwise, any open
+ * transaction that had listed jobs would prevent the scheduler from truncating the history tables.
  */
 static Datum
 run_list_query(ListQuery *query)
@@ -145,7 +146,10 @@ run_list_query(ListQuery *query)
 	return (Datum) 0;
 }
 
-/* Returns the argument state. Raises 22023 unless it is a word in choices, such as "a, b or c". */
+/*
+ * Return the "state" argument. Raises 22023 unless it is one of the choices, which are given in the
+ * form "a, b or c" so that they can also be used in the hint.
+ */
 static const char *
 get_state_arg(FunctionCallInfo fcinfo, const char *choices)
 {
@@ -159,8 +163,8 @@ get_state_arg(FunctionCallInfo fcinfo, const char *choices)
 }
 
 /*
- * Raises 22023 if a JSON filter from the dashboard is too large. Its users may have no SQL access,
- * and the memory that @> needs grows with the product of its operands' sizes.
+ * Raise 22023 if a JSON filter from the dashboard is too large. The memory used by @> grows with
+ * the product of its operands' sizes, and dashboard users may not be trusted with SQL access.
  */
 static void
 check_filter_size(FunctionCallInfo fcinfo, int argno)
@@ -172,8 +176,8 @@ check_filter_size(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * Adds the job that a row of job_page() names, if any, with the columns of job(). The statement
- * does not call job() itself, which knows no token and would read all leases for each active job.
+ * Expand a job_page() row to the columns of job(), and emit it. We do the lookup here because job()
+ * doesn't accept a lease token, and so would scan all leases for every active job.
  */
 static void
 emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
@@ -204,8 +208,11 @@ emit_job_row(ReturnSetInfo *rsinfo, uint64 row)
 
 /*
  * list_jobs(queue, state, start_after, name, group_key, has, has_text, error_kind, max_jobs):
- * returns a page of the jobs of a queue. Errors: 42501, 42704 queue; 22004; 22023 bad argument.
- * This also implements _list_jobs(), which adds the argument has_fields.
+ * return one page of a queue's jobs. This also implements _list_jobs(), which has an additional
+ * has_fields argument.
+ *
+ * Raises 42501 or 42704 for an inaccessible queue, and 22004 or 22023 for a null or invalid
+ * argument.
  */
 PG_FUNCTION_INFO_V1(jobq_list_jobs);
 Datum
@@ -239,8 +246,8 @@ jobq_list_jobs(PG_FUNCTION_ARGS)
 }
 
 /*
- * _list_groups(queue, state, start_after, begins, max_groups): returns a page of the groups of a
- * queue. Errors: as for list_jobs().
+ * _list_groups(queue, state, start_after, begins, max_groups): return one page of a queue's groups.
+ * Raises the same errors as list_jobs().
  */
 PG_FUNCTION_INFO_V1(jobq_list_groups);
 Datum
@@ -259,8 +266,8 @@ jobq_list_groups(PG_FUNCTION_ARGS)
 }
 
 /*
- * _list_errors(queue, start_after, max_errors): returns a page of the kinds of errors of the dead
- * letters of a queue. Errors: as for list_jobs().
+ * _list_errors(queue, start_after, max_errors): return one page of the error kinds found among a
+ * queue's dead jobs. Raises the same errors as list_jobs().
  */
 PG_FUNCTION_INFO_V1(jobq_list_errors);
 Datum
@@ -276,8 +283,8 @@ jobq_list_errors(PG_FUNCTION_ARGS)
 }
 
 /*
- * _list_failures(queue, start_at, stop_at, start_after, max_failures): returns a page of a queue's
- * failed attempts. Errors: as for list_jobs().
+ * _list_failures(queue, start_at, stop_at, start_after, max_failures): return one page of a queue's
+ * failed attempts. Raises the same errors as list_jobs().
  */
 PG_FUNCTION_INFO_V1(jobq_list_failures);
 Datum
@@ -295,7 +302,7 @@ jobq_list_failures(PG_FUNCTION_ARGS)
 	return run_list_query(&query);
 }
 
-/* _timeline(job_id): returns no row if there is no such job that the current user may read. */
+/* _timeline(job_id): return a job's timeline, or no rows if the job is missing or unreadable. */
 PG_FUNCTION_INFO_V1(jobq_timeline);
 Datum
 jobq_timeline(PG_FUNCTION_ARGS)
@@ -311,7 +318,7 @@ jobq_timeline(PG_FUNCTION_ARGS)
 	return run_list_query(&query);
 }
 
-/* Returns an array of the ids of the queues on which the current user has one of the privileges. */
+/* Return the IDs of all queues on which the user has any of the privileges, as an int4 array. */
 static Datum
 get_queue_ids_with_privilege(uint32 privileges)
 {
@@ -326,8 +333,11 @@ get_queue_ids_with_privilege(uint32 privileges)
 }
 
 /*
- * _search(word): returns what a word can mean. Leaves out what the current user may not read. A job
- * is looked up here, because it matters who has enqueued it. Errors: 22004; 22023 too long.
+ * _search(word): return the objects that match a search term and are visible to the current user.
+ * Job IDs are looked up here rather than in SQL, because a job's visibility also depends on who
+ * enqueued it.
+ *
+ * Raises 22004 if the term is null, and 22023 if it is too long.
  */
 PG_FUNCTION_INFO_V1(jobq_search);
 Datum
@@ -361,7 +371,10 @@ jobq_search(PG_FUNCTION_ARGS)
 	return run_list_query(&query);
 }
 
-/* place(part, key, at, a, b): returns "part,a,b,key". A time takes the place of a. */
+/*
+ * place(part, key, at, a, b): encode a page cursor as "part,a,b,key". If the timestamp "at" is not
+ * null, it is stored instead of "a".
+ */
 PG_FUNCTION_INFO_V1(jobq_place);
 Datum
 jobq_place(PG_FUNCTION_ARGS)
@@ -375,8 +388,9 @@ jobq_place(PG_FUNCTION_ARGS)
 }
 
 /*
- * Reads the three numbers of a place, and returns its key. Raises 22023 unless start_after is the
- * name of this list and a place. A place in another list would skip rows, or all of them.
+ * Decode a page cursor, storing its three numbers in numbers[] and returning its key. Raises 22023
+ * unless start_after consists of this list's name followed by a valid cursor. Accepting a cursor
+ * from a different list would silently skip rows.
  */
 static char *
 parse_page_cursor(char *start_after, const char *list, int64 *numbers)
@@ -399,7 +413,11 @@ parse_page_cursor(char *start_after, const char *list, int64 *numbers)
 	return end;
 }
 
-/* parts_left(parts, list, start_after): returns (part, key, at, a, b) for each part left. */
+/*
+ * parts_left(parts, list, start_after): return a (part, key, at, a, b) row for each part of a
+ * paginated list that the cursor hasn't passed yet. The last four columns give the position to
+ * resume from, and are null for parts that must be read from the beginning.
+ */
 PG_FUNCTION_INFO_V1(jobq_parts_left);
 Datum
 jobq_parts_left(PG_FUNCTION_ARGS)
@@ -429,8 +447,8 @@ jobq_parts_left(PG_FUNCTION_ARGS)
 }
 
 /*
- * _error_kind(error): returns what the errors of many jobs have in common: the first line, without
- * words that probably differ from job to job.
+ * _error_kind(error): normalize an error message so that similar errors can be grouped. Returns the
+ * first line, without any words that are likely to vary from job to job.
  */
 PG_FUNCTION_INFO_V1(jobq_error_kind);
 Datum

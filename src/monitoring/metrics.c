@@ -1,15 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * metrics.c
- *		Metrics for monitoring systems, as text and as rows.
+ *		Export metrics for monitoring systems.
  *
- * Two lists below define all metrics. jobq.metrics() writes them in the text format of Prometheus.
- * metric_values() returns the same values as rows, for queries. The manual lists their help texts.
+ * All metrics are defined in database_metrics[] and queue_metrics[], whose help texts also appear
+ * in the manual. jobq.metrics() returns them in the Prometheus text format, and metric_values()
+ * returns the same values as rows.
  *
- * The values come from shared memory, from the first ticket of each queue and priority, from the
- * oldest leases, and from the server's list of transactions. So the cost does not depend on the
- * waiting jobs. But if the counters of a queue are not exact, its jobs are counted in the tables:
- * soon after a start of the server, on a standby, and if the queue has no slot.
+ * The values come from shared memory, the first ticket at each priority in each queue, the oldest
+ * leases, and the server's list of running transactions, so the cost is independent of the backlog
+ * size. The exception is that we have to count rows when a queue's shared counters are inexact:
+ * shortly after server start, on a standby, or if the queue has no slot.
  *
  *-------------------------------------------------------------------------
  */
@@ -51,12 +52,12 @@ typedef enum MetricType
 
 typedef struct MetricDef
 {
-	const char *name; /* without the prefix "jobq_" or "jobq_queue_" */
+	const char *name; /* without the "jobq_" or "jobq_queue_" prefix */
 	MetricType type;
 	const char *help;
 } MetricDef;
 
-/* The metrics of the database. */
+/* Database-wide metrics. */
 enum
 {
 	DB_ENABLED,
@@ -123,7 +124,7 @@ static const MetricDef database_metrics[NUM_DB_METRICS] = {
 						   "Rejected outbox jobs awaiting retry_outbox() or discard_outbox()."},
 };
 
-/* The metrics of each queue, histograms last. */
+/* Per-queue metrics. Histograms must come last. */
 enum
 {
 	QUEUE_PAUSED,
@@ -236,7 +237,7 @@ static const MetricDef queue_metrics[NUM_QUEUE_METRICS] = {
 						   "Duration of each completed job's final attempt."},
 };
 
-/* Where the values go. One of the two is NULL. */
+/* Output destination. Exactly one of the fields is set. */
 typedef struct MetricsOutput
 {
 	StringInfo text;
@@ -244,7 +245,7 @@ typedef struct MetricsOutput
 } MetricsOutput;
 
 #define NUM_METRIC_COLUMNS 4 /* name, queue, le, value */
-#define NO_BUCKET_BOUND 0    /* the bound of a value that is not a bucket of a histogram */
+#define NO_BUCKET_BOUND 0    /* "bound" argument for samples that aren't histogram buckets */
 
 static double
 usecs_to_seconds(int64 usecs)
@@ -252,7 +253,7 @@ usecs_to_seconds(int64 usecs)
 	return (double) usecs / USECS_PER_SEC;
 }
 
-/* Returns the upper bound of a bucket in seconds. The last bucket has none. */
+/* Return a histogram bucket's upper bound in seconds. Not valid for the final +Inf bucket. */
 static double
 bucket_upper_bound(int bucket)
 {
@@ -260,9 +261,9 @@ bucket_upper_bound(int bucket)
 }
 
 /*
- * Finds the age of the oldest transaction that keeps vacuum from removing dead rows of this
- * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped
- * the handlers, and counts the schedules that are behind.
+ * Collect database metrics that require SQL queries: the age of the VACUUM horizon, the age of the
+ * oldest MultiXact, whether stop_handlers() is in effect, and the number of schedules that are
+ * behind.
  */
 static void
 query_database_metrics(double *values)
@@ -299,7 +300,7 @@ query_database_metrics(double *values)
 	spi_end(&scope);
 }
 
-/* Counts the outboxes, and the jobs from them that were refused. */
+/* Count outboxes, connected outboxes and rejected outbox jobs. */
 static void
 query_outbox_metrics(double *values)
 {
@@ -338,8 +339,8 @@ collect_database_metrics(DbSlot *db, int nqueues, double *values)
 }
 
 /*
- * Returns a gauge, or 0 if it is negative. This can happen for a moment, because transactions
- * change the counters one after the other.
+ * Clamp a gauge at zero. A counter can briefly go negative, because concurrent transactions may
+ * apply their changes out of order.
  */
 static double
 clamp_gauge(int64 count)
@@ -394,7 +395,7 @@ collect_queue_metrics(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_CLAIM_BUFFERS] = (double) stats->claim_buffers;
 }
 
-/* Appends the labels of a queue's value. The name of the queue gets escapes. */
+/* Append a per-queue sample's labels, escaping the queue name. */
 static void
 append_labels(StringInfo buf, const char *queue, double bound)
 {
@@ -439,7 +440,7 @@ append_row(ReturnSetInfo *rsinfo, const char *name, const char *queue, double bo
 		pfree(queue_text);
 }
 
-/* Begins a metric, and returns its whole name. */
+/* Write a metric's HELP and TYPE lines if the output is text, and return its full name. */
 static const char *
 begin_metric(const MetricsOutput *out, const char *prefix, const MetricDef *metric)
 {
@@ -452,7 +453,7 @@ begin_metric(const MetricsOutput *out, const char *prefix, const MetricDef *metr
 	return name;
 }
 
-/* Adds a value as a line or as a row. queue is NULL for a value of the database. */
+/* Emit one sample as a text line or a row. queue is NULL for database-wide metrics. */
 static void
 emit_sample(const MetricsOutput *out, const char *name, const char *queue, double bound,
 			double value)
@@ -464,7 +465,7 @@ emit_sample(const MetricsOutput *out, const char *name, const char *queue, doubl
 		append_row(out->rsinfo, name, queue, bound, value);
 }
 
-/* Adds the cumulative buckets, the sum and the count of one kind of time, for each queue. */
+/* Emit each queue's histogram for one kind of latency: cumulative buckets, sum and count. */
 static void
 emit_histograms(const MetricsOutput *out, const char *name, const QueueStats *stats, int n,
 				int kind)
@@ -502,9 +503,8 @@ emit_database_metrics(const MetricsOutput *out, DbSlot *db, int nqueues)
 }
 
 /*
- * Adds the metrics of the queues that the current user may see, and before them those of the
- * database if with_database is true. The metrics have the order of the lists above, and the queues
- * are in the order of their creation.
+ * Emit the database-wide metrics if with_database is true, followed by the metrics for all queues
+ * visible to the current user. Metrics appear in definition order, and queues in creation order.
  */
 static void
 emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
@@ -532,7 +532,7 @@ emit_all_metrics(const MetricsOutput *out, DbSlot *db, bool with_database)
 	}
 }
 
-/* metrics(): returns all metrics of this database in the text format of Prometheus. */
+/* metrics(): return this database's metrics in the Prometheus text format. */
 Datum
 jobq_metrics(PG_FUNCTION_ARGS)
 {
@@ -544,8 +544,8 @@ jobq_metrics(PG_FUNCTION_ARGS)
 }
 
 /*
- * metric_values(): returns a row for each value of metrics(). Any role can call it, so only a role
- * that may also call metrics() gets the values of the database.
+ * metric_values(): return the same samples as metrics(), one per row. Any role can call this
+ * function, so database-wide metrics are included only if the role can also execute metrics().
  */
 Datum
 jobq_metric_values(PG_FUNCTION_ARGS)

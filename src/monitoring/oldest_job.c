@@ -1,13 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * oldest_job.c
- *		Finds the job of a queue that has waited longest for a worker.
+ *		Find each queue's longest-waiting ready job.
  *
- * For ungrouped jobs, the oldest has the first ticket of some lane and priority. A group's ticket
- * says little about age, because it moves to the back of its lane after each turn, and a leased
- * group has no ticket. The groups themselves must therefore be searched too. Jobs and groups draw
- * their numbers from the same source, and a group gets its ID before any job joins it. Only groups
- * with an ID below the smallest group_seq found so far can contain an older job.
+ * The oldest ungrouped job always has the first ticket in some lane and priority. Groups are
+ * harder: a group's ticket moves to the back of its lane after each turn, and a leased group has no
+ * ticket at all, so we have to scan the groups themselves.
+ *
+ * That scan can be pruned, because group IDs and job sequence numbers come from the same counter,
+ * and a group gets its ID before any job joins it. Only a group whose ID is below the smallest
+ * group_seq found so far can contain an older job.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,10 +33,10 @@
 #include "store/store.h"
 #include "store/store_group_use.h"
 
-/* If a queue has more groups, the search reads those that have had jobs for the longest time. */
+/* If a queue has more groups than this, we examine only the oldest ones. */
 #define MAX_GROUPS_SCANNED 1000
 
-/* The search. It opens the tables once for all queues. */
+/* Working state for oldest_job_find(). The tables stay open across all queues. */
 typedef struct OldestJobSearch
 {
 	StoreTable *ready;
@@ -45,17 +47,19 @@ typedef struct OldestJobSearch
 	GroupSettingsTables group_tables;
 	StoreTable *backlog;
 	StoreTable *job;
-	TupleTableSlot *job_slot; /* for rows of job */
+	TupleTableSlot *job_slot; /* slot for tuples from the job table */
 	Snapshot snapshot;
 	QueueStats *stats;
-	bool waiting_on_group; /* the job that is read waits for other jobs of its group */
+	bool waiting_on_group; /* the current job is waiting behind other jobs in its group */
 	int64 oldest_seq;      /* the smallest group_seq found in the queue so far */
 } OldestJobSearch;
 
 /*
- * Returns true if the rate of a group holds its jobs back. If the group has room for a job, the
- * rate also counts for a moment after it has opened, in which the scheduler and a worker respond.
- * But a worker that takes longer than the gap between two starts is the narrower limit.
+ * Return true if a group's rate limit is what is holding its jobs back.
+ *
+ * If the group could otherwise start a job, we keep blaming the rate limit for a short grace period
+ * after its next start time, to give the scheduler and a worker time to react. If they take longer
+ * than the interval between job starts, the workers are the real bottleneck.
  */
 static bool
 group_is_rate_limited(OldestJobSearch *search, const text *key)
@@ -73,7 +77,7 @@ group_is_rate_limited(OldestJobSearch *search, const text *key)
 		   clock_now() - (search->waiting_on_group ? 0 : grace_usecs);
 }
 
-/* Takes a ready job into account. ticket has its job_id, job_tid and since. */
+/* Record a ready job if it is the oldest so far. ticket needs only job_id, job_tid and since. */
 static void
 consider_job(OldestJobSearch *search, Ticket *ticket)
 {
@@ -93,8 +97,8 @@ consider_job(OldestJobSearch *search, Ticket *ticket)
 }
 
 /*
- * Takes the backlog of a group into account. Its first jobs may have returned from a lease a moment
- * ago, so this reads on to one that has never left.
+ * Look for the oldest job in a group's backlog. The jobs at the front may have just been returned
+ * from a lease, so keep scanning until we reach one that has never left the backlog.
  */
 static void
 consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
@@ -124,8 +128,8 @@ consider_backlog(OldestJobSearch *search, int64 group_id, int64 from_group_seq)
 }
 
 /*
- * Takes a group into account. Each priority of a parallel group can have the oldest job. A group
- * that has a ticket only waits for a worker or for its rate.
+ * Look for the oldest job in a group. In a parallel group, it could be at any priority. If the
+ * group has a ticket, its next job is waiting only for a worker or for the group's rate limit.
  */
 static void
 consider_group(OldestJobSearch *search, int64 group_id)
@@ -149,9 +153,9 @@ consider_group(OldestJobSearch *search, int64 group_id)
 }
 
 /*
- * Returns true if a group is paused or blocked, cools down, or waits for its first job. Its jobs do
- * not wait for a worker then. Those of a group that waits for its rate count, as with the rate of a
- * queue.
+ * Return true if a group is paused, blocked or cooling down, or if its first job is delayed. Such a
+ * group's jobs aren't waiting for a worker, so we ignore them. A rate-limited group is not
+ * considered on hold, for consistency with queue-level rate limits.
  */
 static bool
 group_is_on_hold(OldestJobSearch *search, int64 group_id, const text *key)
@@ -176,7 +180,7 @@ group_is_on_hold(OldestJobSearch *search, int64 group_id, const text *key)
 		   rate.next_at < ticket.visible_at;
 }
 
-/* Searches the groups of the queue that can have an older job than those found so far. */
+/* Scan the queue's groups that could contain a job older than any found so far. */
 static void
 search_groups(OldestJobSearch *search)
 {
@@ -186,7 +190,7 @@ search_groups(OldestJobSearch *search)
 	StoreScan scan;
 	int n = 0;
 
-	/* Both indexes have the id, so the rows of younger groups are not read. */
+	/* Both indexes include the group ID, so newer groups are skipped without a heap fetch. */
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
 	ScanKeyInit(&keys[1], by_id ? 1 : 3, BTLessEqualStrategyNumber, F_INT8LE,
 				Int64GetDatum(search->oldest_seq));
@@ -213,10 +217,12 @@ search_groups(OldestJobSearch *search)
 }
 
 /*
- * Finds the first visible ticket with a sequence number from lo to hi, and updates the statistics
- * of the queue. start is the start of the claim cursor. If it is negative, the distance from it is
- * not measured: only tickets of groups with turns left have negative numbers
- * (jobs/groups/group_turn.c).
+ * Find the first visible ticket with a sequence number between lo and hi, and update the queue's
+ * statistics from it.
+ *
+ * "start" is the claim cursor's position, used to measure cursor_distance. We skip the measurement
+ * if it is negative, because negative sequence numbers are reserved for groups that have turns left
+ * (see jobs/groups/group_turn.c).
  */
 static void
 search_range(OldestJobSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)
@@ -240,7 +246,7 @@ search_range(OldestJobSearch *search, int lane, int priority, int64 lo, int64 hi
 		consider_job(search, &ticket);
 }
 
-/* Finds the first tickets of each priority of a lane. */
+/* Examine the first tickets at each priority in a lane. */
 static void
 search_lane(OldestJobSearch *search, int lane)
 {
@@ -276,11 +282,11 @@ search_lane(OldestJobSearch *search, int lane)
 }
 
 /*
- * Searches n queues, and sets the last fields of their QueueStats: since when the oldest job has
- * been ready, and how much of the index a claim must scan before it finds a ticket.
+ * For each of n queues, find the oldest ready job and measure how far a claim has to scan to reach
+ * a ticket. The results are stored in the QueueStats.
  *
- * If a job that a worker could take now has been ready since old_enough, the search does not go on
- * to look for an older one in the groups. DT_NOBEGIN: it always does.
+ * If we find a claimable job that has been ready since "cutoff" or earlier, we don't bother
+ * scanning the groups for an even older one. Pass DT_NOBEGIN to always scan them.
  */
 void
 oldest_job_find(QueueStats *stats, int n, TimestampTz cutoff)

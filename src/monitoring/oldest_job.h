@@ -1,4 +1,4 @@
-/* oldest_job.h: finds the job of a queue that has waited longest for a worker */
+/* oldest_job.h: finds each queue's longest-waiting ready job */
 #ifndef JOBQ_OLDEST_JOB_H
 #define JOBQ_OLDEST_JOB_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * oldest_lease.c
- *		Finds the job of a queue that has run longest.
+ *		Find each queue's longest-running job.
  *
  *-------------------------------------------------------------------------
  */
@@ -13,7 +13,7 @@
 #include "base/counters.h"
 #include "monitoring/oldest_lease.h"
 
-/* Leaves only the ids of the active jobs in a lease. */
+/* Remove jobs that are no longer active from the in-memory lease's job_ids array. */
 static void
 keep_active_jobs(StoreTable *job, Snapshot snapshot, Lease *lease)
 {
@@ -27,8 +27,8 @@ keep_active_jobs(StoreTable *job, Snapshot snapshot, Lease *lease)
 }
 
 /*
- * Sets oldest_lease for n queues. Reads the leases in the order of their tokens, which is that of
- * their starts, until each queue with active jobs has one.
+ * Set oldest_lease for each of n queues. We scan the leases in token order, which is also the order
+ * in which they started, and stop once we have found one for every queue with active jobs.
  */
 void
 oldest_lease_find(QueueStats *stats, int n)

@@ -1,4 +1,4 @@
-/* oldest_lease.h: finds the job of a queue that has run longest */
+/* oldest_lease.h: finds each queue's longest-running job */
 #ifndef JOBQ_OLDEST_LEASE_H
 #define JOBQ_OLDEST_LEASE_H
 

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * problems.c
- *		jobq.problems(): what keeps jobs from running, and needs attention.
+ *		jobq.problems(), which reports conditions that block jobs or need attention.
  *
- * Each problem is a row with the statement that fixes it. Those of whole queues come from shared
- * memory and from the first ticket of each queue. The others come from a few statements, each of
- * which reads a limited number of rows. So the cost does not depend on the number of jobs.
+ * Each result row describes one problem, along with a statement that fixes it. Queue-wide problems
+ * are detected from shared memory and each queue's first ticket. The rest come from a few queries
+ * that each read a bounded number of rows, so the cost is independent of the number of jobs.
  *
  * A problem that is only a symptom of another gets no row, and its jobs are attributed to the root
  * cause. Failures that need human attention never age out. Only retrying_jobs and lost_leases use a
- * time window, because their jobs eventually succeed or die.
+ * time window, because the affected jobs eventually either succeed or become dead jobs.
  *
  *-------------------------------------------------------------------------
  */
@@ -54,7 +54,7 @@ PG_FUNCTION_INFO_V1(jobq_problem_details);
 
 #define NUM_PROBLEM_COLUMNS 13
 
-/* The columns that _problems() has in addition. */
+/* Additional columns returned by _problems(). */
 enum
 {
 	DETAIL_DESCRIPTION = NUM_PROBLEM_COLUMNS,
@@ -69,31 +69,31 @@ enum
 	NUM_DETAIL_COLUMNS
 };
 
-/* The LIMITs of the statements below. A count that reaches one is a lower bound. */
+/* These must match the LIMITs in the queries. A count that hits its limit is a lower bound. */
 #define MAX_GROUP_JOBS 1000
 #define MAX_PENDING_SCANNED 200
 #define MAX_LOST_JOBS 10000
 
-/* How long ago a job has used its third or a later attempt that still is a problem. */
+/* How long we keep reporting retrying_jobs after a job fails its third or a later attempt. */
 #define RECENT_RETRY_WINDOW_USECS (15 * USECS_PER_MINUTE)
 
-/* A deployment may take so long, during which old workers release jobs of new names. */
+/* Grace period for a rolling deploy, during which old workers release jobs they can't handle. */
 #define NO_HANDLER_GRACE_USECS (10 * USECS_PER_MINUTE)
 
-/* A worker that has nothing to do takes a ready job in much less time. */
+/* An idle worker would claim a ready job well within this time. */
 #define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
 
-/* Fewer leases than this can expire in an hour because a worker was restarted. */
+/* Expired leases per hour at which we report lost_leases. Worker restarts can cause a few. */
 #define LOST_LEASES_THRESHOLD 10
 
-/* The first jobs of the queue q that wait for other jobs. */
+/* Subquery that returns the first 200 jobs in queue "q" that are waiting for other jobs. */
 #define PENDING_JOBS_SQL                                                    \
 	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
 	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
 /*
- * The blocked or paused groups of the queues $1 at the time $2. Reads 10,000 groups of a queue more
- * than it has pauses, so that these hide no blocked one.
+ * Query for the groups in queues $1 that were blocked or paused as of time $2. The per-queue limit
+ * is 10,000 plus the number of pauses, so that paused groups can't crowd out blocked ones.
  */
 #define BLOCKED_GROUPS_SQL                                                       \
 	"SELECT a.* FROM unnest($1) i CROSS JOIN LATERAL (SELECT *"                  \
@@ -104,25 +104,25 @@ enum
 
 typedef enum ProblemSeverity
 {
-	SEVERITY_CRITICAL, /* jobs are lost, or do not run until a user acts */
-	SEVERITY_WARNING,  /* jobs fail or are late */
-	SEVERITY_NOTICE    /* a user or a setting has asked for it, or it does no harm yet */
+	SEVERITY_CRITICAL, /* jobs were lost, or won't run without intervention */
+	SEVERITY_WARNING,  /* jobs are failing or running late */
+	SEVERITY_NOTICE    /* the condition is intentional, or harmless so far */
 } ProblemSeverity;
 
 typedef struct ProblemKind
 {
 	const char *name;
 	ProblemSeverity severity;
-	bool blocks_jobs; /* the jobs that it is about wait because of it */
+	bool blocks_jobs; /* count the problem's njobs as waiting jobs? */
 
 	/*
-	 * The message for a user who may not read the queue. NULL: the problem names no job, group or
-	 * schedule, and quotes nothing of them.
+	 * Redacted message for users who can't read the queue. NULL if no redaction is needed, because
+	 * the message reveals nothing about any job, group or schedule.
 	 */
 	const char *summary;
 } ProblemKind;
 
-/* All kinds of problems, the worst first. */
+/* All problem kinds, most severe first. */
 static const ProblemKind problem_kinds[] = {
 	{"lost_jobs", SEVERITY_CRITICAL, false, "Jobs were lost."},
 	{"damage", SEVERITY_CRITICAL, false, NULL},
@@ -171,34 +171,34 @@ static const ProblemKind problem_kinds[] = {
 	{"bloated_index", SEVERITY_NOTICE, false, NULL},
 };
 
-/* A job, and a problem that it belongs to. */
+/* Associates a job with a problem that involves it. */
 typedef struct ProblemJobLink
 {
 	int64 job_id;
-	int problem_index; /* position in the list */
+	int problem_index; /* index into ProblemScan.list */
 } ProblemJobLink;
 
-/* The search for problems. */
+/* Working state for one problems() call. */
 typedef struct ProblemScan
 {
 	DbSlot *db;
 	TimestampTz now;
-	int64 min_wait;    /* jobs and workers that wait for a shorter time are no problem */
-	QueueStats *stats; /* of the queues that the current user may watch */
+	int64 min_wait;    /* don't report waits shorter than this (microseconds) */
+	QueueStats *stats; /* one entry per queue that the user can monitor */
 	int nqueues;
-	Datum queue_ids;     /* the ids of these queues, as an array */
-	bool has_cool_downs; /* groups of one of them may be cooling down */
-	int64 npending;      /* how many of their jobs may be waiting for other jobs */
+	Datum queue_ids;     /* int4 array of those queues' IDs */
+	bool has_cool_downs; /* any of those queues may have a group cool-down */
+	int64 npending;      /* total pending and suspended jobs in those queues */
 	WorkerReport *workers;
 	int nworkers;
 	StallReport stalls;
 	SpiScope scope;
 	ReasonList list;
-	List *dead_jobs;    /* the dead jobs that the problems are about, as Involved */
-	List *blocked_jobs; /* the pending jobs that are counted as waiting for them */
+	List *dead_jobs;    /* ProblemJobLinks for dead jobs that we have reported */
+	List *blocked_jobs; /* ProblemJobLinks for pending jobs blocked by those dead jobs */
 } ProblemScan;
 
-/* The last problem that was added. */
+/* Return the most recently added problem. */
 static Reason *
 last_problem(ProblemScan *scan)
 {
@@ -214,7 +214,10 @@ link_job_to_problem(List *jobs, int64 job_id, int problem)
 	return lappend(jobs, job);
 }
 
-/* Returns the problem to which a job belongs, or -1. With problem >= 0, only that one counts. */
+/*
+ * Return the index of the problem that a job is linked to, or -1 if there is none. If problem >= 0,
+ * consider only links to that problem.
+ */
 static int
 find_problem_for_job(const List *jobs, int64 job_id, int problem)
 {
@@ -230,7 +233,7 @@ find_problem_for_job(const List *jobs, int64 job_id, int problem)
 	return -1;
 }
 
-/* Returns the problem of this kind that the search has found in a queue, or NULL. */
+/* Return a problem of this kind that we already reported for the queue, or NULL if none. */
 static Reason *
 find_problem(ProblemScan *scan, const QueueStats *stats, const char *kind)
 {
@@ -245,7 +248,7 @@ find_problem(ProblemScan *scan, const QueueStats *stats, const char *kind)
 	return NULL;
 }
 
-/* Says in the message of a problem how many jobs wait. */
+/* Append the number of waiting jobs to a problem's message. */
 static void
 append_waiting_count(Reason *problem, int64 jobs)
 {
@@ -256,9 +259,10 @@ append_waiting_count(Reason *problem, int64 jobs)
 }
 
 /*
- * Returns how long a queue can be without a dequeue before it counts as having no worker. A worker
- * that is known to be up may be busy with other queues. And no worker asks for a job that waits for
- * its group.
+ * Return how long a queue can go without being polled before we report no_worker.
+ *
+ * We allow the full min_wait if a worker is known to be alive, since it may be busy with other
+ * queues, or if the oldest job is waiting for its group, since workers then have no reason to poll.
  */
 static int64
 no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
@@ -270,7 +274,7 @@ no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
 								   : Min(scan->min_wait, NO_DEQUEUE_THRESHOLD_USECS);
 }
 
-/* Explains why the ready jobs of a queue wait, if a worker could take one of them. */
+/* Report why a queue's ready jobs aren't starting, if it is paused or they have waited min_wait. */
 static void
 check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 {
@@ -311,12 +315,12 @@ check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 	problem->queue = queue->name;
 	problem->njobs = stats->counts[COUNT_READY];
 	append_waiting_count(problem, problem->njobs);
-	/* For a pause, explain_pause() has set it. */
+	/* For a paused queue, keep the time set by explain_pause(). */
 	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready_at) && !queue->paused)
 		problem->since = stats->oldest_ready_at;
 }
 
-/* Adds the silent workers and hung jobs, when it is known how many jobs wait because of them. */
+/* Add the stalls to the result. Call this after check_ready_jobs() has attributed jobs to them. */
 static void
 report_stalls(ProblemScan *scan)
 {
@@ -328,16 +332,16 @@ report_stalls(ProblemScan *scan)
 	}
 }
 
-/* Names the period that a queue's per-minute counters cover. */
+/* Return a phrase that describes the period covered by a queue's per-minute counters. */
 static const char *
 describe_counter_period(const ProblemScan *scan, const QueueInfo *queue)
 {
 	if (queue->predates_restart && scan->now - scan->db->totals_since < USECS_PER_HOUR)
 		return "since the server started";
-	return "in about the last hour"; /* 59 whole minutes and the current one */
+	return "in about the last hour"; /* 59 full minutes plus the current one */
 }
 
-/* Counts the leases of a queue that have expired in the last hour. */
+/* Report a queue in which too many leases have expired during the last hour. */
 static void
 check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 {
@@ -366,7 +370,7 @@ check_lost_leases(ProblemScan *scan, QueueInfo *queue)
 		(scan->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
-/* Returns the elements of a column that is an array of bigints without nulls. */
+/* Return the elements of an SPI bigint[] value, and their count in *n. It must have no nulls. */
 static const int64 *
 get_id_array_column(uint64 row, int column, int *n)
 {
@@ -377,7 +381,7 @@ get_id_array_column(uint64 row, int column, int *n)
 	return (const int64 *) ARR_DATA_PTR(array);
 }
 
-/* Notes that the last problem is about a dead job. The first such job is its example. */
+/* Link a dead job to the most recent problem. The first one linked is shown as the example. */
 static void
 attach_dead_job(ProblemScan *scan, int64 job_id, const char *error)
 {
@@ -392,8 +396,9 @@ attach_dead_job(ProblemScan *scan, int64 job_id, const char *error)
 }
 
 /*
- * Runs a statement of the search. $1 are the ids of the queues, and $2 is a time. Until the next
- * statement, the caller reads the rows, and allocates memory that lives as long as the answer.
+ * Run a query with the queue ID array as $1 and the given time as $2, and return its row count.
+ * Also switches to the scope's caller_context, so that anything the caller allocates while reading
+ * the rows survives spi_end().
  */
 static uint64
 run_problem_query(ProblemScan *scan, SpiStatement *statement, TimestampTz time)
@@ -406,7 +411,8 @@ run_problem_query(ProblemScan *scan, SpiStatement *statement, TimestampTz time)
 }
 
 /*
- * Sets the first columns of a row: queue, key, jobs and since. A time that is known already stays.
+ * Set the most recent problem's queue, key, njobs and since fields from the first four columns of
+ * an SPI result row. An existing value of "since" is preserved.
  */
 static void
 set_problem_details(ProblemScan *scan, uint64 row)
@@ -421,10 +427,10 @@ set_problem_details(ProblemScan *scan, uint64 row)
 }
 
 /*
- * Finds the groups that are blocked, then those that are paused, and of both those that have waited
- * longest. Counts 1,000 jobs of each group that it returns.
+ * Report blocked and paused groups. Blocked groups take precedence, and within each kind, those
+ * that have been waiting longest. We count at most MAX_GROUP_JOBS jobs per group.
  *
- * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups.
+ * As in the groups view, OFFSET 0 forces the planner to do an index lookup for each group.
  */
 static void
 check_blocked_groups(ProblemScan *scan)
@@ -479,7 +485,7 @@ check_blocked_groups(ProblemScan *scan)
 	}
 }
 
-/* Sums up the groups that check_blocked_groups() has left out, in a problem for each queue and kind. */
+/* Summarize the groups beyond check_blocked_groups()'s limit, in one row per queue and kind. */
 static void
 summarize_unlisted_groups(ProblemScan *scan)
 {
@@ -510,7 +516,7 @@ summarize_unlisted_groups(ProblemScan *scan)
 	}
 }
 
-/* Finds groups that cool down, and whose first job has waited for long. */
+/* Report groups in cool-down whose first job has been waiting for at least min_wait. */
 static void
 check_group_cool_downs(ProblemScan *scan)
 {
@@ -541,7 +547,7 @@ check_group_cool_downs(ProblemScan *scan)
 	}
 }
 
-/* Adds a job that has failed, and its error, to the last problem. The job may be gone by now. */
+/* Attach a failing job and its last error to the most recent problem, if the job still exists. */
 static void
 attach_failing_job(ProblemScan *scan, int64 job_id)
 {
@@ -566,7 +572,7 @@ attach_failing_job(ProblemScan *scan, int64 job_id)
 	reason_append_error(problem, problem->error);
 }
 
-/* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
+/* Report repeated failures early, since jobs can take hours to exhaust their retries. */
 static void
 check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 {
@@ -595,8 +601,9 @@ check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 }
 
 /*
- * Adds the problem that jobs of a queue have died. If there are too many to list, the fix
- * names their kind of error instead of their ids. For various errors, it could only name all jobs.
+ * Add a dead_jobs problem for one ErrorSummary. The fix normally lists the job IDs, but if there
+ * are too many, it selects jobs by error kind instead. A summary of mixed errors always uses IDs,
+ * because the only alternative would be to redrive every dead job.
  */
 static void
 report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary *cause)
@@ -643,8 +650,8 @@ report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary 
 }
 
 /*
- * Finds the schedules that need attention. Returns the ids of the dead jobs that they are about, as
- * an array.
+ * Report schedules that need attention. Returns a bigint array of the dead jobs mentioned in those
+ * reports, so that they aren't reported twice.
  */
 static Datum
 check_schedules(ProblemScan *scan)
@@ -669,9 +676,9 @@ check_schedules(ProblemScan *scan)
 }
 
 /*
- * Finds the dead letters, except for those that block a group or are in the array `named`. Counts
- * up to 5,000 per queue and error kind, or fewer if more than four queues have dead letters. Reads
- * 10,000 blocked groups at most.
+ * Report dead jobs, except for those already covered because they block a group or are listed in
+ * reported_ids. We count up to 5,000 per queue and error kind, or fewer if more than four queues
+ * have dead jobs, and read at most 10,000 blocked groups.
  */
 static void
 check_dead_jobs(ProblemScan *scan, Datum reported_ids)
@@ -711,8 +718,8 @@ check_dead_jobs(ProblemScan *scan, Datum reported_ids)
 }
 
 /*
- * Counts the pending jobs of a row of check_stuck_jobs() as waiting for another problem, if that is
- * about the dead job for which they wait. Returns false if there is no such problem.
+ * If the dead dependency in a check_stuck_jobs() row has already been reported, add the row's
+ * pending jobs to that problem's waiting count and return true. Otherwise return false.
  */
 static bool
 attribute_to_root_cause(ProblemScan *scan, uint64 row)
@@ -727,7 +734,9 @@ attribute_to_root_cause(ProblemScan *scan, uint64 row)
 		if (find_problem_for_job(scan->blocked_jobs, ids[i], cause) >= 0)
 			continue;
 		scan->blocked_jobs = link_job_to_problem(scan->blocked_jobs, ids[i], cause);
-		/* Any other pending job could be waiting for this one, directly or not. */
+		/*
+		 * The count is only a lower bound if there are other pending jobs that might be affected.
+		 */
 		scan->list.reasons[cause].more_waiting =
 			++scan->list.reasons[cause].nwaiting < scan->npending;
 	}
@@ -735,10 +744,11 @@ attribute_to_root_cause(ProblemScan *scan, uint64 row)
 }
 
 /*
- * Finds pending jobs whose dependencies have ended without completing. Looks at the first 200
- * pending jobs of each queue, and at 50 dependencies of each of them.
+ * Report pending jobs whose dependencies finished without completing. We examine the first 200
+ * pending jobs per queue, and up to 50 dependencies per job.
  *
- * While on_job has a row in jobq_internal.job, it was redriven, and can still complete.
+ * A dependency that is back in jobq_internal.job has been redriven and may still complete, so we
+ * skip it.
  */
 static void
 check_stuck_jobs(ProblemScan *scan)
@@ -772,7 +782,7 @@ check_stuck_jobs(ProblemScan *scan)
 		int64 jobs = spi_int64(i, 3);
 		bool capped = scan->npending > MAX_PENDING_SCANNED;
 
-		/* The rows of a queue follow each other, and no other queue has the same pending jobs. */
+		/* Rows are grouped by queue, and queues share no jobs, so reset the list for each queue. */
 		if (i > 0 && strcmp(spi_text(i, 1), spi_text(i - 1, 1)) != 0)
 			scan->blocked_jobs = NIL;
 		if (attribute_to_root_cause(scan, i))
@@ -795,8 +805,9 @@ check_stuck_jobs(ProblemScan *scan)
 }
 
 /*
- * Finds cycles of dependencies, which two transactions can create together. In each cycle, a job
- * waits for a younger one that waits, too. Follows the first 10 such pairs of each queue.
+ * Report dependency cycles, which can be created by two concurrent transactions. Every cycle must
+ * contain a job that depends on a newer pending job, so we search from the first 10 such edges in
+ * each queue.
  */
 static void
 check_dependency_cycles(ProblemScan *scan)
@@ -831,8 +842,8 @@ check_dependency_cycles(ProblemScan *scan)
 }
 
 /*
- * Finds up to 10 batches of each queue that are open, although all members have ended, and the
- * youngest one did so min_wait ago.
+ * Report up to 10 batches per queue that appear to have been left open: all members have finished,
+ * and the newest member finished at least min_wait ago.
  */
 static void
 check_open_batches(ProblemScan *scan)
@@ -866,11 +877,12 @@ check_open_batches(ProblemScan *scan)
 }
 
 /*
- * Finds old jobs that a worker has just released because it has no handler for their name. Such
- * jobs are due within seconds, so this looks at the next 200 delayed tickets of each queue, but not
- * at those that are due in hours. For the ticket of a group, it looks at its first job.
+ * Report old jobs that a worker has just released because it has no handler for them. Such jobs
+ * become due again within seconds, so we examine only the next 200 delayed tickets per queue, and
+ * ignore any that are hours away. For a group ticket, we examine the group's first job.
  *
- * no_handler is out of date if the ticket has another time than run_at, as in explain_job().
+ * The no_handler flag is stale unless the job's run_at matches the ticket's timestamp. See
+ * describe_release_reason() in explain_job.c.
  */
 static void
 check_missing_handlers(ProblemScan *scan)
@@ -903,12 +915,12 @@ check_missing_handlers(ProblemScan *scan)
 				   " one, or cancel these jobs.",
 				   spi_text(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
 		set_problem_details(scan, i);
-		/* Such jobs also spend time in the ready state, where this search misses them. */
+		/* The results are incomplete, because the query misses jobs that are currently ready. */
 		last_problem(scan)->more_jobs = last_problem(scan)->began_earlier = true;
 	}
 }
 
-/* Finds the jobs of which jobq has found only the tickets. Counts 10,000 of each queue at most. */
+/* Report jobs whose ticket was found without a job row. Counts up to MAX_LOST_JOBS per queue. */
 static void
 check_lost_jobs(ProblemScan *scan)
 {
@@ -942,7 +954,7 @@ check_lost_jobs(ProblemScan *scan)
 	}
 }
 
-/* Leaves out the queues that the current user may not watch, and sums up the rest. */
+/* Remove queues that the user can't monitor from the scan, and compute totals for the rest. */
 static void
 filter_visible_queues(ProblemScan *scan)
 {
@@ -964,7 +976,7 @@ filter_visible_queues(ProblemScan *scan)
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 }
 
-/* Returns the position of the kind of a problem in kinds. */
+/* Return the index of a problem's kind in problem_kinds[]. */
 static int
 get_problem_rank(const Reason *problem)
 {
@@ -974,7 +986,7 @@ get_problem_rank(const Reason *problem)
 	elog(ERROR, "problem \"%s\" has no severity", problem->kind);
 }
 
-/* Leaves only the counts and the time of a problem, if the current user may not read the rest. */
+/* If the user can't read a problem's queue, hide its details, keeping only counts and times. */
 static void
 redact_problem(Reason *problem)
 {
@@ -998,7 +1010,7 @@ redact_problem(Reason *problem)
 							summary, problem->queue)};
 }
 
-/* The worst problems come first, then those that last longest. */
+/* qsort comparator: most severe problems first, then oldest first. */
 static int
 compare_problems(const void *a, const void *b)
 {
@@ -1013,7 +1025,7 @@ compare_problems(const void *a, const void *b)
 	return result != 0 || x->key == NULL || y->key == NULL ? result : strcmp(x->key, y->key);
 }
 
-/* Sorts the problems, and hides what the current user may not read. */
+/* Sort the problems, and redact details that the current user isn't allowed to see. */
 static void
 sort_problems(ReasonList *list)
 {
@@ -1027,8 +1039,8 @@ sort_problems(ReasonList *list)
 }
 
 /*
- * For explain_queue(): names the worst of the groups of a queue that are blocked or paused, or that
- * cool down, if there is one.
+ * Report a queue's most severe group problem (blocked, paused or cooling down), if it has any. Used
+ * by explain_queue().
  */
 void
 problems_explain_group(ReasonList *list, QueueStats *stats)
@@ -1054,7 +1066,7 @@ set_text_column(Datum *values, bool *nulls, int column, const char *value)
 	values[column] = value ? CStringGetTextDatum(value) : (Datum) 0;
 }
 
-/* Adds a result row. The tuple descriptor of problems() leaves out the details. */
+/* Emit a result row. problems() has a shorter tuple descriptor, which omits the detail columns. */
 static void
 emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 {
@@ -1094,11 +1106,12 @@ emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 }
 
 /*
- * problems(min_wait, queue): returns what keeps jobs from running in one queue, or in all that the
- * current user may watch. If a queue has reached a limit or has no worker, this is a problem when
- * its oldest job has waited for min_wait.
+ * Common code for problems(min_wait, queue) and _problems(). Checks the given queue or, if it is
+ * null, all queues that the current user can monitor. A queue that has hit a limit or has no worker
+ * is reported only after its oldest job has been waiting for min_wait.
  *
- * Errors: 22004; 22023 min_wait is negative or too long; 42501, 42704 queue.
+ * Raises 22004 if min_wait is null, 22023 if it is negative or too large, and 42501 or 42704 for an
+ * inaccessible queue.
  */
 static Datum
 problems_common(FunctionCallInfo fcinfo, const char *function, int columns)

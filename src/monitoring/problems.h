@@ -1,4 +1,4 @@
-/* problems.h: what keeps jobs from running, and needs attention */
+/* problems.h: reports conditions that block jobs or need attention */
 #ifndef JOBQ_PROBLEMS_H
 #define JOBQ_PROBLEMS_H
 

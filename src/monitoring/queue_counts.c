@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_counts.c
- *		jobq_internal.queue_counts() and jobq_internal.oldest_ready_age(), for the view jobq.queues.
+ *		queue_counts() and oldest_ready_age(), which back the jobq.queues view.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,7 +25,7 @@
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
 PG_FUNCTION_INFO_V1(jobq_oldest_ready_age);
 
-/* Columns of queue_counts(). */
+/* Number of columns returned by queue_counts(). */
 #define NUM_COUNTS_COLUMNS 19
 
 static void
@@ -50,9 +50,10 @@ emit_counts_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_sin
 }
 
 /*
- * queue_counts(queue_id): returns one row if the current user may see the queue, with the number
- * of jobs in each state, the totals, and when the next delayed job is due. exact shows whether the
- * counters come from shared memory. The totals count from totals_since.
+ * queue_counts(queue_id): return a queue's job counts by state, its cumulative totals since
+ * totals_since, and the time at which its next delayed job is due. The "exact" column is true if
+ * the counts came from shared memory. Returns no row if the queue isn't visible to the current
+ * user.
  */
 Datum
 jobq_queue_counts(PG_FUNCTION_ARGS)
@@ -74,10 +75,11 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 }
 
 /*
- * oldest_ready_age(queue_id): returns how long the oldest ready job of a queue has waited. Returns
- * null if there is none, or if the current user may not see the queue.
+ * oldest_ready_age(queue_id): return how long a queue's oldest ready job has been waiting. Returns
+ * null if no job is ready, or if the queue isn't visible to the current user.
  *
- * This reads tables. As a function of its own, it only runs for queries that use its column.
+ * This has to read tables, so it is separate from queue_counts() and runs only when a query uses
+ * its column.
  */
 Datum
 jobq_oldest_ready_age(PG_FUNCTION_ARGS)
@@ -89,7 +91,7 @@ jobq_oldest_ready_age(PG_FUNCTION_ARGS)
 	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_LIST))
 		PG_RETURN_NULL();
 	queue_stats_from_shmem(db, queue, &stats);
-	/* To search where there is nothing takes less time than to count the jobs first. */
+	/* If the counts are unknown, just force the search. That is cheaper than counting first. */
 	if (!stats.exact)
 		stats.counts[COUNT_READY] = stats.counts[COUNT_GROUPS] = 1;
 	oldest_job_find(&stats, 1, DT_NOBEGIN);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_reasons.c
- *		jobq.explain_queue(): what keeps the ready jobs of one queue from starting.
+ *		jobq.explain_queue(), which explains why a queue's ready jobs aren't starting.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,9 +22,11 @@
 PG_FUNCTION_INFO_V1(jobq_explain_queue);
 
 /*
- * Names the group of the oldest ready job, if that waits for its group and there is no other
- * obstacle. Then names the silent worker or hung job that causes the wait. If the groups of all
- * ready jobs are blocked, paused or cooling down, names one of these.
+ * Explain why the queue's oldest ready job is waiting.
+ *
+ * If all ready jobs are in blocked, paused or cooling-down groups, report one of those groups. If
+ * we have found no other reason and the oldest job is waiting for its group, report that. Finally,
+ * report any silent worker or hung job that is the underlying cause.
  */
 static void
 explain_oldest_job(ReasonList *list, DbSlot *db, QueueInfo *queue)
@@ -48,7 +50,7 @@ explain_oldest_job(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		explain_stall(list, 0, db, queue, group_key);
 }
 
-/* Reports when a worker has last asked for jobs. */
+/* Report when a worker last polled the queue. */
 static void
 explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 {
@@ -67,10 +69,10 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 }
 
 /*
- * explain_queue(queue): returns what keeps the ready jobs of a queue from starting, and some facts
- * about the queue.
+ * explain_queue(queue): report what is keeping a queue's ready jobs from starting, followed by its
+ * last poll time and job counts.
  *
- * Errors: 42501, 42704 queue; 22004.
+ * Raises 22004 if the queue name is null, and 42501 or 42704 for an inaccessible queue.
  */
 Datum
 jobq_explain_queue(PG_FUNCTION_ARGS)

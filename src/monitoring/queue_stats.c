@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * queue_stats.c
- *		The counters of each queue, for the view jobq.queues and the metrics.
+ *		Per-queue statistics for the jobq.queues view and the metrics.
  *
- * The counters come from shared memory if they are exact there. Otherwise, the jobs are counted in
- * the tables.
+ * We use the counters in shared memory when they are exact, and otherwise fall back to counting
+ * rows.
  *
- * These functions write no rows and take only AccessShareLock, so they also work on a standby.
+ * These functions write no rows and acquire only AccessShareLock, so they also work on a standby.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,8 +29,8 @@
 #include "store/store.h"
 
 /*
- * Returns in *stats what shared memory knows of a queue. Its counters may not be exact. If the
- * queue has no slot, they are all 0.
+ * Copy a queue's statistics from shared memory into *stats. The counters may be inexact, and are
+ * all zero if the queue has no slot.
  */
 void
 queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
@@ -41,7 +41,8 @@ queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 	stats->queue = queue;
 	stats->next_due = DT_NOBEGIN;
 	stats->oldest_ready_at = DT_NOEND;
-	if (slot == NULL || installation_is_subscriber()) /* replication does not count */
+	/* On a subscriber, the counters are useless because replicated changes don't update them. */
+	if (slot == NULL || installation_is_subscriber())
 		return;
 	SpinLockAcquire(&slot->mutex);
 	if (slot->db_oid == MyDatabaseId && slot->queue_id == queue->id)
@@ -60,7 +61,7 @@ queue_stats_from_shmem(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 	stats->claim_buffers = pg_atomic_read_u64(&slot->claim_buffer_reads);
 }
 
-/* Reads from the tables what the slot of the queue does not know. */
+/* Query the tables for any statistics that shared memory couldn't provide. */
 static void
 fill_stats_from_tables(QueueStats *stats)
 {
@@ -128,22 +129,23 @@ fill_stats_from_tables(QueueStats *stats)
 	spi_end(&scope);
 }
 
-/* Returns the counters of a queue in *stats. Leaves out what oldest_job_find() finds. */
+/*
+ * Fill *stats for a queue, except for the fields set by oldest_job_find() and oldest_lease_find().
+ */
 void
 queue_stats_get(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
 	queue_stats_from_shmem(db, queue, stats);
 	fill_stats_from_tables(stats);
-	/* The scheduler counts the jobs and makes the counters exact. */
+	/* Wake the scheduler so that it rebuilds the shared counters. */
 	if (!stats->exact && queue->slot && jobq_enabled && !RecoveryInProgress() &&
 		installation_is_adopted())
 		shmem_wake_scheduler(db);
 }
 
 /*
- * Returns the counters of all queues that the current user may see, in the order of their ids. The
- * result is a new array of *n elements in the current memory context. Leaves out what
- * oldest_job_find() finds.
+ * Call queue_stats_get() for every queue visible to the current user. Returns a palloc'd array
+ * ordered by queue ID, and sets *n to its length.
  */
 QueueStats *
 queue_stats_collect(DbSlot *db, int *n)

@@ -1,4 +1,4 @@
-/* queue_stats.h: counters of queues, for the views and the metrics */
+/* queue_stats.h: per-queue statistics for views and metrics */
 #ifndef JOBQ_QUEUE_STATS_H
 #define JOBQ_QUEUE_STATS_H
 
@@ -13,23 +13,23 @@
 typedef struct QueueStats
 {
 	QueueInfo *queue;
-	bool exact; /* the counters come from shared memory, not from the tables */
+	bool exact; /* counts came from shared memory rather than from table scans */
 	int64 counts[NUM_COUNTERS];
-	TimestampTz next_due; /* DT_NOEND: never */
+	TimestampTz next_due; /* when the next delayed job is due, or DT_NOEND if none */
 	bool dead_alert_raised;
-	TimestampTz last_repeated_failure; /* 0: none */
-	int64 retrying_job_id;             /* the job that has failed then */
+	TimestampTz last_repeated_failure; /* last failure of a third or later attempt, or 0 */
+	int64 retrying_job_id;             /* the job that failed at that time */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
 	int64 nclaims;
 	int64 claim_buffers;
-	/* Only oldest_job_find() sets these. */
-	TimestampTz oldest_ready_at; /* DT_NOEND: none */
-	char *oldest_group_key;      /* the key of its group, if it waits for that; else NULL */
-	bool oldest_rate_limited;    /* it waits for the rate of this group */
-	int64 cursor_distance;       /* longest distance from a claim cursor to its first ticket */
-	int cursor_intervals;        /* number of open intervals of the claim cursors */
-	/* Only oldest_lease_find() sets this. */
-	const Lease *oldest_lease; /* with only its active jobs; NULL: none */
+	/* These fields are set by oldest_job_find(). */
+	TimestampTz oldest_ready_at; /* when the oldest job became ready, or DT_NOEND if none */
+	char *oldest_group_key;      /* the group that is holding that job back, or NULL */
+	bool oldest_rate_limited;    /* that job is waiting for its group's rate limit */
+	int64 cursor_distance;       /* largest gap between a claim cursor and its first ticket */
+	int cursor_intervals;        /* total open intervals across the claim cursors */
+	/* This field is set by oldest_lease_find(). */
+	const Lease *oldest_lease; /* NULL if none; job_ids lists only active jobs */
 } QueueStats;
 
 extern QueueStats *queue_stats_collect(DbSlot *db, int *n);

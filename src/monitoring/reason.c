@@ -1,15 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * reason.c
- *		Builds the sentences that explain why jobs are waiting, each with a suggested fix.
+ *		Build diagnostic messages that explain why jobs are waiting, along with suggested fixes.
  *
- * The SQL functions return the sentences as rows. The column fix is a statement for a person, and
- * from fix_function and fix_arguments a program can make a button for the same call.
+ * The SQL functions return one row per message. The "fix" column is a statement that a person can
+ * run, while fix_function and fix_arguments describe the same call in machine-readable form, so
+ * that a UI can offer it as a button.
  *
- * An administrator reads and runs these texts, but producers have chosen the names and errors in
- * them. So the other files pass such strings as they are, and only reason_fill_columns() escapes them.
+ * Administrators read these messages and run the fixes, but the names and errors embedded in them
+ * come from untrusted producers. Callers pass such strings unescaped, and reason_fill_columns()
+ * does all the escaping in one place.
  *
- * All strings live in the memory context of the caller.
+ * All strings are allocated in the caller's memory context.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,40 +35,41 @@
 #include "cache/spi.h"
 #include "monitoring/reason.h"
 
-/* A message quotes so many characters of an error. */
+/* Errors quoted in a message are truncated to this many characters. */
 #define MAX_QUOTED_ERROR_CHARS 200
 
 #define NUM_REASON_COLUMNS 5
 
 /*
- * The fixes that only let jobs run which were meant to run. Any other one needs a decision, so it
- * is written as a comment, which \gexec passes over. So is one of these where it can do harm.
+ * Fixes that are safe to run unattended, because they only unblock jobs that were meant to run
+ * anyway. All other fixes need a human decision, so we emit them commented out, which makes \gexec
+ * skip them. Even a fix in this list is commented out if it carries a warning.
  */
 static const char *const safe_fix_functions[] = {
 	"end_leases",      "redrive",      "resume_group",   "resume_queue",
 	"resume_schedule", "run_schedule", "start_handlers", "unblock_group"};
 
-/* The characters with which a message could fake a line or a column, or hide or reverse text. */
+/* Characters that could be used to spoof a line or column break, or to hide or reorder text. */
 static const struct
 {
 	pg_wchar first;
 	pg_wchar last;
 } deceptive_char_ranges[] = {
-	{0x0000, 0x001f}, /* controls */
-	{'|', '|'},       /* the border of psql's columns */
-	{0x007f, 0x00a0}, /* controls, and a space */
-	{0x061c, 0x061c}, /* a mark of direction */
-	{0x2000, 0x200b}, /* spaces */
-	{0x200e, 0x200f}, /* marks of direction */
-	{0x2028, 0x202f}, /* ends of lines, and changes of direction */
-	{0x205f, 0x206f}, /* invisible characters, and changes of direction */
-	{0x2500, 0x257f}, /* the borders of psql's line style unicode */
-	{0x3000, 0x3000}, /* a space */
+	{0x0000, 0x001f}, /* control characters */
+	{'|', '|'},       /* psql's column separator */
+	{0x007f, 0x00a0}, /* control characters and no-break space */
+	{0x061c, 0x061c}, /* Arabic letter mark */
+	{0x2000, 0x200b}, /* Unicode spaces */
+	{0x200e, 0x200f}, /* left-to-right and right-to-left marks */
+	{0x2028, 0x202f}, /* line separators and bidirectional overrides */
+	{0x205f, 0x206f}, /* invisible characters and bidirectional isolates */
+	{0x2500, 0x257f}, /* box drawing, as in psql's unicode line style */
+	{0x3000, 0x3000}, /* ideographic space */
 };
 
 static char *format_text(const char *format, va_list args) pg_attribute_printf(1, 0);
 
-/* Returns the text of a buffer, and frees the buffer. Most texts fill only a small part of it. */
+/* Return an exact-size copy of a buffer's contents, and free the mostly unused buffer. */
 static char *
 copy_and_free_buffer(StringInfo buf)
 {
@@ -76,7 +79,7 @@ copy_and_free_buffer(StringInfo buf)
 	return result;
 }
 
-/* Returns the formatted text. */
+/* Like psprintf(), but takes a va_list. */
 static char *
 format_text(const char *format, va_list args)
 {
@@ -99,7 +102,7 @@ format_text(const char *format, va_list args)
 	}
 }
 
-/* Adds a sentence to the list, which begins as ReasonList list = {0}. */
+/* Append a printf-style message to the list. A new list must be zero-initialized. */
 void
 reason_add(ReasonList *list, const char *kind, const char *format, ...)
 {
@@ -120,7 +123,7 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	va_end(args);
 }
 
-/* Adds a copy of a sentence of another list. */
+/* Append a shallow copy of a Reason to the list. */
 void
 reason_add_copy(ReasonList *list, const Reason *reason)
 {
@@ -128,7 +131,7 @@ reason_add_copy(ReasonList *list, const Reason *reason)
 	list->reasons[list->count - 1] = *reason;
 }
 
-/* Names the function that changes what the last sentence reports. */
+/* Suggest a jobq function call as the fix for the most recently added message. */
 void
 reason_set_fix(ReasonList *list, const char *fix_function, const char *arguments)
 {
@@ -139,8 +142,8 @@ reason_set_fix(ReasonList *list, const char *fix_function, const char *arguments
 }
 
 /*
- * Does the same with a statement that is no call of jobq. It must do no harm, and must not contain
- * a name that a user has chosen.
+ * Like reason_set_fix(), but takes an arbitrary SQL statement. The statement is emitted verbatim,
+ * so it must be safe to run and must not contain user-supplied names.
  */
 void
 reason_set_fix_command(ReasonList *list, const char *command)
@@ -148,7 +151,7 @@ reason_set_fix_command(ReasonList *list, const char *command)
 	list->reasons[list->count - 1].fix_command = command;
 }
 
-/* Returns the arguments of a call that fixes a problem. The format is a JSON object. */
+/* Format the arguments for reason_set_fix(). The format string must produce a JSON object. */
 const char *
 reason_format_args(const char *format, ...)
 {
@@ -161,7 +164,7 @@ reason_format_args(const char *format, ...)
 	return result;
 }
 
-/* Returns a string as JSON. */
+/* Quote a string as a JSON literal. */
 const char *
 reason_quote_json(const char *value)
 {
@@ -173,8 +176,8 @@ reason_quote_json(const char *value)
 }
 
 /*
- * Returns the beginning of the first line of an error, for a message. A dead letter without an
- * error has its reason instead, and max_attempts would read like the name of an error.
+ * Truncate an error's first line for inclusion in a message. For a dead job with no error text, we
+ * are passed its reason code instead. Replace "max_attempts", which would look like an error name.
  */
 const char *
 reason_format_error(const char *line)
@@ -184,7 +187,7 @@ reason_format_error(const char *line)
 	return pnstrdup(line, utf8_clip_chars(line, MAX_QUOTED_ERROR_CHARS));
 }
 
-/* Appends a job's error to a message, and keeps the original message as the description. */
+/* Append a job's error to a message, saving the original message as the description. */
 void
 reason_append_error(Reason *reason, const char *line)
 {
@@ -192,7 +195,7 @@ reason_append_error(Reason *reason, const char *line)
 	reason->message = psprintf("%s Last error: %s", reason->message, reason_format_error(line));
 }
 
-/* Returns a time in whole seconds, as the settings of the session show it. */
+/* Format a timestamp using the session's settings, truncated to whole seconds. */
 const char *
 reason_format_time(TimestampTz t)
 {
@@ -202,8 +205,8 @@ reason_format_time(TimestampTz t)
 }
 
 /*
- * Appends a text, and writes some of its characters as in an E'' string. Only in UTF-8 is a code
- * point sure to give the same bytes again.
+ * Append a string, using E'' escape syntax for the characters selected by needs_escape. Unicode
+ * escapes are guaranteed to round-trip only in UTF-8, so other encodings get byte escapes.
  */
 static void
 append_escaped(StringInfo out, const char *string, bool (*needs_escape)(pg_wchar c))
@@ -233,7 +236,10 @@ is_deceptive_char(pg_wchar c)
 	return false;
 }
 
-/* Returns a message as one line. A run of spaces could push a text to the next one. */
+/*
+ * Make a message safe to display on one line. Besides escaping deceptive characters, collapse runs
+ * of spaces, which could be used to wrap text onto a new line.
+ */
 static char *
 sanitize_message(const char *message)
 {
@@ -250,8 +256,9 @@ sanitize_message(const char *message)
 }
 
 /*
- * A literal has only printable ASCII, so that no terminal or client encoding changes it. It has
- * nothing that ends it or a statement, or that a shell expands in psql -c "..".
+ * Return true if a character must be escaped in a fix's string literal. We allow only printable
+ * ASCII, which no terminal or client encoding will alter. We also escape anything that could end
+ * the literal or the statement, or that a shell would expand in psql -c "...".
  */
 static bool
 is_unsafe_in_literal(pg_wchar c)
@@ -259,7 +266,7 @@ is_unsafe_in_literal(pg_wchar c)
 	return c < ' ' || c > '~' || strchr("'\\;|\"$`!", (int) c) != NULL;
 }
 
-/* Appends a literal that means the same with either value of standard_conforming_strings. */
+/* Append a string literal that is correct regardless of standard_conforming_strings. */
 static void
 append_literal(StringInfo out, const char *string)
 {
@@ -271,7 +278,7 @@ append_literal(StringInfo out, const char *string)
 	pfree(escaped.data);
 }
 
-/* Returns a string as an SQL literal that is safe to use in a fix. */
+/* Quote a string as an SQL literal that is safe to use in a fix. */
 const char *
 reason_quote_literal(const char *value)
 {
@@ -292,9 +299,11 @@ is_safe_fix(const char *function)
 }
 
 /*
- * Returns a sentence on the harm of a call that runs dead jobs again, or NULL if it does none or is
- * another call. Only a job that still blocks its ordered group returns to its old place. This looks
- * at 1,000 dead letters, so a call for more of them counts as harmful.
+ * Return a warning if the fix retries dead jobs and could thereby duplicate or reorder work.
+ * Otherwise return NULL.
+ *
+ * A job in a FIFO group gets its original position back only if it is still blocking the group. We
+ * check at most 1,000 dead jobs for this, so a larger redrive always gets a warning.
  */
 static const char *
 get_redrive_warning(const char *function, Datum arguments)
@@ -340,7 +349,7 @@ get_redrive_warning(const char *function, Datum arguments)
 	return NULL;
 }
 
-/* Returns a message with one more sentence. A quoted error stays at the end. */
+/* Return the message with a sentence appended, but ahead of any trailing "Last error: ...". */
 static char *
 insert_sentence(const char *message, const char *sentence)
 {
@@ -351,8 +360,9 @@ insert_sentence(const char *message, const char *sentence)
 }
 
 /*
- * Returns a call as a statement. The arguments are strings, integers, and arrays of these. The
- * statement names no type or operator, so search_path does not matter.
+ * Build the SELECT statement that calls a fix function. Arguments can be strings, integers, or
+ * arrays of either. The statement uses no type names or operators, so it doesn't depend on
+ * search_path.
  */
 static char *
 build_fix_statement(const char *function, Jsonb *arguments, bool as_comment)
@@ -389,9 +399,10 @@ build_fix_statement(const char *function, Jsonb *arguments, bool as_comment)
 }
 
 /*
- * Sets four of the natts columns of a row: message and fix from the given position on, and
- * fix_function and fix_arguments, which are the last ones. Returns the sentence that it has added
- * about the harm that the fix can do, or NULL.
+ * Fill in a Reason's columns in a result row of natts columns. The message goes in message_column,
+ * followed by the fix, while fix_function and fix_arguments go in the last two columns.
+ *
+ * If the fix has a warning, it is added to the message and also returned. Otherwise returns NULL.
  */
 const char *
 reason_fill_columns(const Reason *reason, int natts, Datum *values, bool *nulls, int message_column)
@@ -419,8 +430,8 @@ reason_fill_columns(const Reason *reason, int natts, Datum *values, bool *nulls,
 }
 
 /*
- * Returns the list as the rows of a set-returning function: kind, message, fix, fix_function,
- * fix_arguments.
+ * Emit the list as the result of a set-returning function, with the columns kind, message, fix,
+ * fix_function and fix_arguments.
  */
 void
 reason_emit_rows(FunctionCallInfo fcinfo, const ReasonList *list)

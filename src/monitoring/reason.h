@@ -1,16 +1,17 @@
-/* reason.h: sentences that explain why jobs are waiting, each with a suggested fix */
+/* reason.h: diagnostic messages that explain why jobs are waiting, with suggested fixes */
 #ifndef JOBQ_REASON_H
 #define JOBQ_REASON_H
 
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 
-/* The harm of a fix that runs a job again which has gone to a dead letter queue. */
+/* Warning for a fix that reruns a job that was already forwarded to a dead-letter queue. */
 #define DUPLICATE_WORK_WARNING "Retrying may duplicate work already sent to the dead-letter queue."
 
 /*
- * For a statement that finds problems in the queues of the array $1: an order that begins with the
- * first row of each queue, and a number of rows that has room for all of these.
+ * ORDER BY and LIMIT clauses that keep one queue's problems from crowding out the others. Each
+ * queue's first row sorts to the front, and the limit allows at least one row for every queue in
+ * the array $1.
  */
 #define FAIR_ORDER_BY_SQL(queue, order) \
 	" ORDER BY row_number() OVER (PARTITION BY " queue " ORDER BY " order ") > 1, " order
@@ -18,24 +19,24 @@
 
 typedef struct Reason
 {
-	const char *kind; /* a word for programs */
+	const char *kind; /* machine-readable identifier */
 	char *message;
-	const char *fix_function;  /* the function of schema jobq that helps; NULL: there is none */
-	const char *fix_arguments; /* of that function, by name, as a JSON object */
-	const char *fix_command; /* a statement that helps, if no function does; NULL: there is none */
-	const char *fix_warning; /* a sentence on what else the fix would hit; NULL: none is known */
-	/* Only problems() sets these. */
-	const char *queue; /* NULL: the whole database */
-	const char *key;   /* the group, job, worker or schedule; NULL: none */
-	int64 njobs;       /* jobs that wait because of it, or that it is about */
-	TimestampTz since; /* 0: not known */
-	int64 nwaiting;    /* jobs that wait because of it, if they are others than `jobs` */
-	int64 job_id;      /* the dead job that it is about, or the last one; 0: none */
-	const char *error; /* the first line of its error; NULL: none */
-	int rank;          /* of its kind, among the kinds of problems */
+	const char *fix_function;  /* jobq function that fixes the problem, or NULL */
+	const char *fix_arguments; /* named arguments for fix_function, as a JSON object */
+	const char *fix_command;   /* SQL statement to use if there is no fix_function, or NULL */
+	const char *fix_warning;   /* warning about the fix's side effects, or NULL */
+	/* These fields are output only by problems() and _problems(). */
+	const char *queue; /* NULL for a database-wide problem */
+	const char *key;   /* affected group, job, worker or schedule, or NULL */
+	int64 njobs;       /* number of jobs directly affected */
+	TimestampTz since; /* when the problem began, or 0 if unknown */
+	int64 nwaiting;    /* additional jobs waiting because of it, not counted in njobs */
+	int64 job_id;      /* the affected job (for dead jobs, the latest), or 0 */
+	const char *error; /* first line of that job's error, or NULL */
+	int rank;          /* index of this kind in problem_kinds[] */
 
-	/* Only _problems() returns these. Its COMMENT describes them. */
-	const char *description; /* NULL: same as message. Must be set if message quotes `error` */
+	/* These fields are output only by _problems(). See its SQL COMMENT for details. */
+	const char *description; /* NULL means use message; required if message quotes error */
 	bool more_jobs;
 	bool more_waiting;
 	bool began_earlier;

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * recent_dead_jobs.c
- *		Groups a queue's dead jobs by error kind, for problems().
+ *		Group a queue's dead jobs by error kind, for problems().
  *
- * Usually there are few dead jobs, and one scan reads them all. Otherwise the index by error kind
- * gives each kind's first death exactly, and its count up to a limit. The kinds among the latest
- * deaths go first, so that thousands of old kinds cannot hide a new outage.
+ * Usually there are few dead jobs, and one scan reads them all. Otherwise we use the error kind
+ * index to find each kind's earliest failure, and to count its jobs up to a limit. We start with
+ * the kinds seen most recently, so that thousands of old kinds can't hide a new outage.
  *
  * Dead jobs that have since been canceled or replaced need no attention, and are not counted.
  *
@@ -33,7 +33,7 @@ begin_scan(StoreScan *scan, const DeadJobScan *search, int32 queue_id)
 	store_scan_begin(scan, search->dead_table, INDEX_DEAD_LETTER_OPEN, search->snapshot, &key, 1);
 }
 
-/* Returns true if the queue has a dead letter that needs a person, even if it is a skipped one. */
+/* Return true if the queue has any dead job that needs attention, disregarding excluded_ids. */
 bool
 recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id)
 {
@@ -52,7 +52,7 @@ compare_ids(const void *a, const void *b)
 	return (*(const int64 *) a > *(const int64 *) b) - (*(const int64 *) a < *(const int64 *) b);
 }
 
-/* Returns true if a dead job satisfies the predicate of dead_letter_open, and is not skipped. */
+/* Return true if a dead job matches the dead_letter_open index predicate and isn't excluded. */
 static bool
 needs_attention(const DeadJobScan *search, TupleTableSlot *row)
 {
@@ -72,7 +72,7 @@ get_failure_time(TupleTableSlot *row)
 	return DatumGetTimestampTz(slot_value(row, Anum_dead_letter_died));
 }
 
-/* Returns the ErrorSummary in *kinds for a dead job's error kind, appending one if necessary. */
+/* Return the ErrorSummary in *kinds for a dead job's error kind, appending one if necessary. */
 static ErrorSummary *
 find_or_add_summary(const DeadJobScan *search, List **kinds, TupleTableSlot *row)
 {
@@ -102,7 +102,7 @@ summary_add_id(const DeadJobScan *search, ErrorSummary *summary, int64 id)
 		summary->ids_truncated = true;
 }
 
-/* Counts a dead job. The latest job must be added first. */
+/* Add a dead job to a summary. Jobs must be added newest first. */
 static void
 summary_add_job(const DeadJobScan *search, ErrorSummary *summary, TupleTableSlot *row)
 {
@@ -119,7 +119,7 @@ summary_add_job(const DeadJobScan *search, ErrorSummary *summary, TupleTableSlot
 	summary->first_failed_at = get_failure_time(row);
 }
 
-/* Adds a queue's latest deaths to *kinds. Returns true if it has no others. */
+/* Add a queue's max_recent newest dead jobs to *kinds. Returns true if there are no more. */
 static bool
 count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 {
@@ -134,7 +134,10 @@ count_recent_dead_jobs(const DeadJobScan *search, int32 queue_id, List **kinds)
 	return n <= search->max_recent;
 }
 
-/* Counts the jobs of one error kind from scratch, and finds the first. Returns the cost in rows. */
+/*
+ * Recount the dead jobs of one error kind from scratch, and find the earliest failure time. Returns
+ * the cost of doing so, measured in rows.
+ */
 static int
 count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summary)
 {
@@ -169,7 +172,10 @@ count_error_kind(const DeadJobScan *search, int32 queue_id, ErrorSummary *summar
 	return ERROR_KIND_LOOKUP_COST + rows;
 }
 
-/* Returns the error kind that follows `after` in the index, or NULL. Pass NULL for the first. */
+/*
+ * Return the summary for the error kind that follows "after" in the index, or NULL at the end. Pass
+ * NULL to get the first kind.
+ */
 static ErrorSummary *
 next_error_kind(const DeadJobScan *search, int32 queue_id, List **kinds, const ErrorSummary *after)
 {
@@ -189,7 +195,10 @@ next_error_kind(const DeadJobScan *search, int32 queue_id, List **kinds, const E
 	return summary;
 }
 
-/* Recounts *kinds, and then adds the queue's other kinds. Returns true if it found them all. */
+/*
+ * Recount the error kinds in *kinds, and then add the queue's remaining kinds. Returns false if we
+ * ran out of budget before finding them all.
+ */
 static bool
 count_by_kind(const DeadJobScan *search, int32 queue_id, List **kinds)
 {
@@ -216,7 +225,7 @@ count_by_kind(const DeadJobScan *search, int32 queue_id, List **kinds)
 	return false;
 }
 
-/* Sorts the most frequent kinds first, and then alphabetically. */
+/* list_sort comparator: most frequent error kinds first, with ties in alphabetical order. */
 static int
 compare_summaries(const ListCell *x, const ListCell *y)
 {
@@ -244,7 +253,7 @@ merge_summaries(const DeadJobScan *search, ErrorSummary *into, const ErrorSummar
 	}
 }
 
-/* Sets the causes of a queue's dead jobs. What they point to is in the current memory context. */
+/* Summarize a queue's dead jobs by error kind. Results point into the current memory context. */
 void
 recent_dead_jobs_summarize(const DeadJobScan *search, int32 queue_id,
 						   ErrorSummary summaries[MAX_ERROR_SUMMARIES])

@@ -1,4 +1,4 @@
-/* recent_dead_jobs.h: a queue's most recent dead letters, by error */
+/* recent_dead_jobs.h: groups a queue's dead jobs by error kind */
 #ifndef JOBQ_RECENT_DEAD_JOBS_H
 #define JOBQ_RECENT_DEAD_JOBS_H
 
@@ -6,33 +6,33 @@
 
 #include "store/store.h"
 
-/* The most frequent errors are causes of their own. All others are the last cause together. */
+/* The most frequent error kinds get a summary each, and the rest are merged into the last one. */
 #define MAX_ERROR_SUMMARIES 3
 
-/* Which dead letters count. */
+/* Parameters for scanning dead jobs. */
 typedef struct DeadJobScan
 {
 	StoreTable *dead_table;
 	Snapshot snapshot;
-	int max_recent;            /* read this many of a queue's latest ones first */
-	int max_per_kind;          /* if there are more, count up to this many of each error kind */
-	const int64 *excluded_ids; /* not those with these ids, which are sorted */
+	int max_recent;            /* number of recent dead jobs to read in the first pass */
+	int max_per_kind;          /* limit per error kind, if a second pass is needed */
+	const int64 *excluded_ids; /* sorted array of job IDs to ignore */
 	int nexcluded;
 } DeadJobScan;
 
 typedef struct ErrorSummary
 {
-	int njobs;           /* 0: there is no such cause */
-	bool capped;         /* jobs is a lower bound */
-	int64 latest_job_id; /* the id of the last one that died */
+	int njobs;           /* 0 if this summary is unused */
+	bool capped;         /* njobs is only a lower bound */
+	int64 latest_job_id; /* the job that failed most recently */
 	int nids;
-	int64 *ids;                  /* up to DeadJobScan.max of those that are not outdated */
+	int64 *ids;                  /* up to max_recent job IDs, excluding outdated jobs */
 	bool ids_truncated;          /* ids may be incomplete */
-	TimestampTz first_failed_at; /* when the first of them died; 0: unknown */
-	TimestampTz last_failed_at;  /* when the last of them died */
-	char *error;                 /* the first line of the latest error */
-	char *error_kind;            /* the kind of that error */
-	bool mixed_kinds;            /* the errors are not all of one kind */
+	TimestampTz first_failed_at; /* earliest failure, or 0 if unknown */
+	TimestampTz last_failed_at;  /* latest failure */
+	char *error;                 /* first line of the latest error */
+	char *error_kind;            /* normalized error; see store_error_kind() */
+	bool mixed_kinds;            /* several error kinds were merged into this summary */
 } ErrorSummary;
 
 extern bool recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id);

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * related_jobs.c
- *		Bounded searches along the dependencies between jobs, for explain_job() and _graph().
+ *		Bounded traversal of the job dependency graph, for explain_job() and _graph().
  *
  * A search never returns a job that the current user cannot read, so it cannot continue through one
- * either. Limits count index entries, including dead ones. Each job is looked up once per search,
- * without its payload or result.
+ * either. Limits are measured in index entries, including dead ones. Each job is looked up only
+ * once per search, and its payload and result are not fetched.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,11 +21,14 @@
 #include "cache/queue_cache.h"
 #include "monitoring/related_jobs.h"
 
-/* How many index entries related_jobs_find_blockers() reads in total, and in each scan. */
+/* Total and per-scan limits on the index entries read by related_jobs_find_blockers(). */
 #define BLOCKER_SEARCH_BUDGET 5000
 #define BLOCKER_SCAN_LIMIT 500
 
-/* Starts a search. Its results are in the current memory context, and outlive related_jobs_end(). */
+/*
+ * Start a search. Results are allocated in the current memory context, and remain valid after
+ * related_jobs_end().
+ */
 void
 related_jobs_begin(RelatedJobSearch *search, Snapshot snapshot)
 {
@@ -60,8 +63,8 @@ fill_related_job(RelatedJob *job, int32 queue_id, const text *enqueued_by, const
 }
 
 /*
- * Looks up a job, and returns the same pointer for the same ID. A job that has left no trace counts
- * as deleted and readable, as in the dependencies view.
+ * Look up a job. Results are cached, so the same ID always yields the same pointer. As in the
+ * dependencies view, a job that can't be found anywhere is treated as deleted and readable.
  */
 RelatedJob *
 related_jobs_lookup(RelatedJobSearch *search, int64 id)
@@ -94,14 +97,14 @@ related_jobs_lookup(RelatedJobSearch *search, int64 id)
 	}
 	else if (store_outcome_find_summary(search->snapshot, id, &row))
 	{
-		/* The outcome still says dead after the dead job has been deleted. */
+		/* A "dead" outcome without a dead_letter row means that the job has been deleted. */
 		job->outcome = row.outcome == OUTCOME_DEAD ? OUTCOME_DELETED : row.outcome;
 		fill_related_job(job, row.queue_id, row.enqueued_by, row.name);
 	}
 	return job;
 }
 
-/* Returns the job at the other end of a member or dependency row, or NULL to skip the row. */
+/* Return the job at the other end of a member or dependency row, or NULL to skip the row. */
 static RelatedJob *
 follow_edge(RelatedJobSearch *search, JobRelationship relationship, TupleTableSlot *slot)
 {
@@ -115,7 +118,7 @@ follow_edge(RelatedJobSearch *search, JobRelationship relationship, TupleTableSl
 			return NULL;
 		return related_jobs_lookup(search, row.on_job);
 	}
-	/* Anyone can refer to an unknown ID, so such a row is no evidence of a relationship. */
+	/* Anyone can reference an unknown job ID, so such a row doesn't prove a relationship. */
 	if (slot_bool(slot, Anum_member_unknown))
 		return NULL;
 	if (relationship == RELATED_DEPENDENCIES)
@@ -126,8 +129,8 @@ follow_edge(RelatedJobSearch *search, JobRelationship relationship, TupleTableSl
 }
 
 /*
- * Appends a job's readable relatives to *found, without duplicates. Returns false if it had to stop
- * after `limit` index entries.
+ * Append the readable jobs that have the given relationship to "job" to *found, skipping
+ * duplicates. Returns false if the scan was cut short after "limit" index entries.
  */
 bool
 related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job, JobRelationship relationship,
@@ -150,7 +153,7 @@ related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job, JobRelatio
 	StoreEntryScan scan;
 	bool visible;
 
-	/* There may be nothing left by which to check the privileges on a deleted job. */
+	/* Don't follow a deleted job's edges, since we may be unable to check privileges on it. */
 	if (job->outcome == OUTCOME_DELETED)
 		return true;
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(job->id));
@@ -171,11 +174,12 @@ related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job, JobRelatio
 }
 
 /*
- * Returns up to `limit` jobs that finished without completing and that `start` waits for through
- * other jobs, nearest first. Its direct dependencies are not included. Each result's `blocks`
- * pointers lead back to `start`, so call this only once per search.
+ * Find the failed jobs that are indirectly blocking "start", and return up to "limit" of them,
+ * nearest first. A job counts as failed if it finished without completing. Direct dependencies are
+ * not included. *complete is set to false if some dependencies were not examined.
  *
- * Sets *complete to false if some dependencies were not examined.
+ * Each result's blocked_job pointers form a path back to "start". They are never reset, so call
+ * this only once per search.
  */
 List *
 related_jobs_find_blockers(RelatedJobSearch *search, RelatedJob *start, int limit, bool *complete)

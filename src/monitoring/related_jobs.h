@@ -1,4 +1,4 @@
-/* related_jobs.h: bounded searches along the dependencies between jobs */
+/* related_jobs.h: bounded traversal of the job dependency graph */
 #ifndef JOBQ_RELATED_JOBS_H
 #define JOBQ_RELATED_JOBS_H
 
@@ -11,13 +11,13 @@ typedef struct RelatedJob
 {
 	int64 id;
 	bool readable;      /* if false, nothing about the job may be shown */
-	bool retained;      /* it is unfinished, dead or in the history */
-	JobOutcome outcome; /* OUTCOME_NONE: unfinished */
+	bool retained;      /* still stored as a live, dead or history row */
+	JobOutcome outcome; /* OUTCOME_NONE if unfinished */
 	int32 queue_id;
-	const char *name;    /* or NULL */
-	bool may_be_blocked; /* it is unfinished, and has had dependencies */
+	const char *name;    /* NULL if unnamed or unknown */
+	bool may_be_blocked; /* unfinished, and has had dependencies */
 
-	/* Set by related_jobs_find_blockers(): the next job on the path back to where the search began. */
+	/* Next job on the path back to the starting job. Set by related_jobs_find_blockers(). */
 	struct RelatedJob *blocked_job;
 } RelatedJob;
 
@@ -25,7 +25,7 @@ typedef struct RelatedJobSearch
 {
 	Snapshot snapshot;
 	int nscanned;    /* index entries read so far */
-	HTAB *job_cache; /* of RelatedJob */
+	HTAB *job_cache; /* RelatedJob entries, keyed by job ID */
 	StoreTable *job_table;
 	StoreTable *member_table;
 	StoreTable *dependency_table;
@@ -37,10 +37,10 @@ typedef enum JobRelationship
 {
 	RELATED_DEPENDENCIES,    /* in any state, including batch members and children */
 	RELATED_DEPENDENTS,      /* in any state, including batch callbacks and parents */
-	RELATED_FAILED,          /* dependencies of an unfinished job that did not complete */
-	RELATED_FAILED_BLOCKING, /* the subset of those that it still waits for */
-	RELATED_OLDEST_BLOCKING, /* all dependencies that it still waits for, oldest first */
-	RELATED_NEWEST_BLOCKING  /* the same, newest first */
+	RELATED_FAILED,          /* an unfinished job's dependencies that failed to complete */
+	RELATED_FAILED_BLOCKING, /* failed dependencies that are still blocking the job */
+	RELATED_OLDEST_BLOCKING, /* all blocking dependencies, oldest first */
+	RELATED_NEWEST_BLOCKING  /* all blocking dependencies, newest first */
 } JobRelationship;
 
 extern void related_jobs_begin(RelatedJobSearch *search, Snapshot snapshot);

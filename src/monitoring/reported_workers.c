@@ -1,8 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * reported_workers.c
- *		jobq_internal.reported_workers(): the workers that are known without their leases, for the
- *		view workers. These are the workers that call report_worker(), and the executors.
+ *		jobq_internal.reported_workers(), which supports the workers view.
+ *
+ * It lists the workers that we know about even when they hold no lease: executors, and workers that
+ * call report_worker().
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +28,7 @@ PG_FUNCTION_INFO_V1(jobq_reported_workers);
 
 #define NUM_WORKER_COLUMNS 9
 
-/* Adds the row for a worker and one of its queues, if the current user may read that queue. */
+/* Emit a row for a worker and one of its queues, if the current user can monitor that queue. */
 static void
 emit_worker_row(ReturnSetInfo *rsinfo, const WorkerReport *report, int32 queue_id, int32 slots)
 {
@@ -56,7 +58,10 @@ emit_worker_row(ReturnSetInfo *rsinfo, const WorkerReport *report, int32 queue_i
 	}
 }
 
-/* Adds the executors of this database. Each has one slot for all queues whose handlers may run. */
+/*
+ * Emit rows for this database's executors. Each is shown as a worker with a single slot, serving
+ * every queue whose in-database handlers are allowed to run.
+ */
 static void
 emit_executor_rows(ReturnSetInfo *rsinfo, TimestampTz now)
 {
@@ -75,7 +80,7 @@ emit_executor_rows(ReturnSetInfo *rsinfo, TimestampTz now)
 	}
 }
 
-/* reported_workers(): returns a row for each worker and each queue that the user may read. */
+/* reported_workers(): return a row per worker and queue, for queues that the user can monitor. */
 Datum
 jobq_reported_workers(PG_FUNCTION_ARGS)
 {

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * slowdown.c
- *		Detects that jobs have become slower, and when, for _job_stats().
+ *		Detect whether and when jobs have slowed down, for _job_stats().
  *
- * The trend's medians show whether there is a slowdown, but a step can be hours long. To date it,
- * we classify the individual runs as fast or slow, and find the times that best separate the two.
- * The result is a range, which widens if runs are rare or their durations overlap.
+ * The per-bucket median run times tell us whether there is a slowdown, but a bucket can span hours.
+ * To narrow down when it began, we classify individual runs as fast or slow, and look for the
+ * change point that best separates them. The result is a time range, which is wider if runs are
+ * infrequent or the fast and slow durations overlap.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,14 +16,14 @@
 
 #include "monitoring/slowdown.h"
 
-#define MIN_BUCKETS_BEFORE 3 /* steps with jobs that are needed before and after the change */
+/* Minimum number of nonempty buckets before and after the change. */
+#define MIN_BUCKETS_BEFORE 3
 #define MIN_BUCKETS_AFTER 2
-#define BUSY_BUCKET_MIN_RUNS \
-	50 /* with this many runs, the last step is evidence enough by itself */
+#define BUSY_BUCKET_MIN_RUNS 50 /* with this many runs, the last bucket alone is enough */
 #define MIN_SLOWDOWN_FACTOR 2
 #define MIN_SLOWDOWN_SECONDS 0.1 /* smaller differences are noise */
 
-/* A time is plausible if its log-likelihood is within this much of the best: a factor of 150. */
+/* Accept change points within this much of the best log-likelihood (a factor of about 150). */
 #define LOG_LIKELIHOOD_MARGIN 5
 
 static int
@@ -51,7 +52,7 @@ median(const double *values, int n)
 	return sorted[n / 2];
 }
 
-/* Returns the log-likelihood of n runs, if each has the same chance of being one of the slow. */
+/* Return the log-likelihood of nslow slow runs out of n, assuming a constant probability. */
 static double
 log_likelihood(int nslow, int n)
 {
@@ -60,11 +61,14 @@ log_likelihood(int nslow, int n)
 	return nslow == 0 || nslow == n ? 0 : nslow * log(fraction) + (n - nslow) * log(1 - fraction);
 }
 
-/* Dates a slowdown from two or more runs, which it sorts. A run above the threshold is slow. */
+/*
+ * Estimate when a slowdown began. Runs that took longer than "threshold" count as slow. Requires at
+ * least two runs, and sorts the array in place.
+ */
 static void
 find_change_point(JobRun *runs, int n, double threshold, Slowdown *slowdown)
 {
-	double *scores = palloc(n * sizeof(double)); /* for a change just before each run */
+	double *scores = palloc(n * sizeof(double)); /* score for a change just before runs[i] */
 	double best = -HUGE_VAL;
 	int total_slow = 0;
 	int nslow = 0;
@@ -93,8 +97,9 @@ find_change_point(JobRun *runs, int n, double threshold, Slowdown *slowdown)
 }
 
 /*
- * Returns true, and sets *slowdown, if jobs have been much slower from some step on. medians has
- * the median of the runs in each step, or -1 if there are none. Overwrites the runs.
+ * Check whether jobs have been much slower ever since some bucket. If so, fill *slowdown and return
+ * true. medians holds each bucket's median run time, or -1 for an empty bucket. The runs array may
+ * be overwritten.
  */
 bool
 slowdown_detect(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
@@ -126,7 +131,7 @@ slowdown_detect(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
 			end++;
 		if (end < nbuckets)
 			continue;
-		/* Leave out distant runs, which may belong to another slowdown. */
+		/* Discard runs far from the change, since they may reflect a different slowdown. */
 		for (int i = 0; i < n; i++)
 			if (runs[i].bucket >= buckets[first - MIN_BUCKETS_BEFORE] &&
 				runs[i].bucket <= buckets[Min(first + MIN_BUCKETS_AFTER, nbuckets) - 1])

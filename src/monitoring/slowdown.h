@@ -1,16 +1,16 @@
-/* slowdown.h: detects that jobs have become slower, and when */
+/* slowdown.h: detects whether and when jobs have slowed down */
 #ifndef JOBQ_SLOWDOWN_H
 #define JOBQ_SLOWDOWN_H
 
 #include "datatype/timestamp.h"
 
-#define NUM_TREND_BUCKETS 30 /* a trend divides its period into this many steps */
+#define NUM_TREND_BUCKETS 30 /* number of time buckets in the reporting period */
 
 typedef struct JobRun
 {
 	TimestampTz started_at;
 	double run_seconds;
-	int bucket; /* in which it finished */
+	int bucket; /* time bucket in which the job finished */
 } JobRun;
 
 typedef struct Slowdown
