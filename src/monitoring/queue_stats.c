@@ -78,8 +78,8 @@ fill_stats_from_tables(QueueStats *stats)
 			" WHERE l.queue_id = $1),"
 			" (SELECT count(*) FROM jobq_internal.dead_letter WHERE queue_id = $1),"
 			" (SELECT count(*) FROM jobq_internal.job_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND " SQL_LANE_HAS_GROUPS
-			"),"
+			" (SELECT count(*) FROM jobq_internal.ready"
+			" WHERE queue_id = $1 AND " SQL_LANE_HAS_GROUPS "),"
 			" (SELECT CASE WHEN q.group_concurrency IS NULL"
 			" THEN (SELECT count(*) FROM jobq_internal.live_lease"
 			" WHERE queue_id = $1 AND group_id > 0)"
@@ -90,8 +90,8 @@ fill_stats_from_tables(QueueStats *stats)
 			" AND draining), (SELECT count(*) FROM jobq_internal.blocked_group"
 			" WHERE queue_id = $1), (SELECT count(*) FROM jobq_internal.delayed"
 			" WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
-			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND " SQL_LANE_HAS_SUSPECTS
-			"),"
+			" (SELECT count(*) FROM jobq_internal.ready"
+			" WHERE queue_id = $1 AND " SQL_LANE_HAS_SUSPECTS "),"
 			" (SELECT count(*) FROM jobq_internal.delayed"
 			" WHERE queue_id = $1 AND suspended) + b.suspended"
 			" FROM (SELECT count(*), count(l.not_before), count(l.suspended)"
