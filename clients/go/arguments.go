@@ -10,25 +10,26 @@ import (
 	"unicode/utf8"
 )
 
-// sqlCall collects the arguments of one call. Every value goes to the server as text, so no
-// driver's idea of types matters.
+// sqlCall collects the arguments for a call to a jobq SQL function. Values are sent as text and
+// cast on the server, so they don't depend on the driver's type mapping.
 type sqlCall struct {
 	function      string
-	bulkCount     int // the number of jobs of enqueue_many, else 0
+	bulkCount     int // number of jobs for enqueue_many, otherwise 0
 	args          map[string]namedArgument
 	headers       map[string]any
-	resetSettings []string // see Reset
+	resetSettings []string // setting names collected from Reset options
 	err           error
 }
 
-// namedArgument is a value, and the SQL expression for it, in which %s stands for its placeholder.
+// namedArgument pairs a value with the SQL expression that converts it. The %s in the expression is
+// replaced with the parameter placeholder.
 type namedArgument struct{ expression, value string }
 
 func newSQLCall(function string) *sqlCall {
 	return &sqlCall{function: function, args: map[string]namedArgument{}, headers: map[string]any{}}
 }
 
-// newCallWithOptions applies the options for a call of the SQL function.
+// newCallWithOptions creates a call to the SQL function and applies the options in order.
 func newCallWithOptions(function string, bulkCount int, options ...optionFunc) (*sqlCall, error) {
 	a := newSQLCall(function)
 	a.bulkCount = bulkCount
@@ -43,7 +44,8 @@ func (a *sqlCall) add(name, sqlType, value string) {
 	a.args[name] = namedArgument{"%s::text::" + sqlType, value}
 }
 
-// checkText refuses bytes that are no text. JSON would replace them, and so make two keys equal.
+// checkText sets a.err if a value is not valid UTF-8. JSON encoding would silently replace the
+// invalid bytes, which could make two distinct keys collide.
 func (a *sqlCall) checkText(name string, values ...string) {
 	for _, value := range values {
 		if !utf8.ValidString(value) {
@@ -52,9 +54,9 @@ func (a *sqlCall) checkText(name string, values ...string) {
 	}
 }
 
-// toSQL returns the call of the function, and its values.
+// toSQL returns the function call as a SQL expression, along with its parameter values.
 func (a *sqlCall) toSQL() (call string, values []any) {
-	names := slices.Sorted(maps.Keys(a.args)) // drivers prepare each text once
+	names := slices.Sorted(maps.Keys(a.args)) // a stable order lets drivers cache the statement
 	list := make([]string, len(names))
 	for i, name := range names {
 		values = append(values, a.args[name].value)
@@ -63,7 +65,7 @@ func (a *sqlCall) toSQL() (call string, values []any) {
 	return "jobq." + a.function + "(" + strings.Join(list, ", ") + ")", values
 }
 
-// encodeJobOptions returns the options of one job as the object that jobq._enqueue and jobq.spawn take.
+// encodeJobOptions returns a job's options as the object that jobq._enqueue and jobq.spawn expect.
 func (a *sqlCall) encodeJobOptions(headers map[string]any) map[string]any {
 	jobOptions := map[string]any{}
 	for name, argument := range a.args {
@@ -79,7 +81,7 @@ func setArg(name, sqlType, value string) optionFunc {
 	return func(a *sqlCall) { a.add(name, sqlType, value) }
 }
 
-// setStartTime is an option for the start of the job. It replaces an earlier one of either kind.
+// setStartTime returns an option that sets delay or run_at, overriding any earlier value of either.
 func setStartTime(name, sqlType, value string) optionFunc {
 	return func(a *sqlCall) {
 		delete(a.args, "delay")
@@ -88,7 +90,7 @@ func setStartTime(name, sqlType, value string) optionFunc {
 	}
 }
 
-// goOptionName makes CreateQueue of create_queue.
+// goOptionName converts a SQL name such as group_key to its Go name, GroupKey.
 func goOptionName(name string) (camel string) {
 	for _, word := range strings.Split(name, "_") {
 		camel += strings.ToUpper(word[:1]) + word[1:]
@@ -96,7 +98,8 @@ func goOptionName(name string) (camel string) {
 	return camel
 }
 
-// setArgPerJob sets a value that enqueue_many takes as an array with one element per job.
+// setArgPerJob is like setArg, but for an argument that enqueue_many takes as an array. In that
+// case, the value is repeated for every job.
 func setArgPerJob(name, sqlType, value string) optionFunc {
 	return func(a *sqlCall) {
 		if a.bulkCount == 0 {

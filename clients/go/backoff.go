@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the limit of jobq.fail
+const maxRetryDelay = 36525 * 24 * time.Hour // 100 years, the most that jobq.fail accepts
 
 // BackoffFunc decides when a failed job is retried. It gets the number of the failed attempt,
 // starting at 1, and the handler's error.

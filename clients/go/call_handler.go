@@ -8,9 +8,9 @@ import (
 	"runtime/debug"
 )
 
-// callHandler runs the job's middleware and handler, and turns a panic into an error. The results
-// are pointers so that it can also report runtime.Goexit. After a failure, it calls the backoff
-// function.
+// callHandler runs the job's middleware and handler, converting a panic into an error. If the
+// handler fails, it also calls the backoff function. The result and error are stored through
+// pointers so that they are set even if the handler calls runtime.Goexit.
 func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
@@ -40,8 +40,8 @@ func (r *jobRunner) callHandler(job *Job, result *[]byte, err *error) {
 	returned = true
 }
 
-// ensureUnwrappable returns an error that errors.Is and errors.As can examine. That is err itself, unless
-// its method Unwrap panics, as it usually does for a nil pointer.
+// ensureUnwrappable returns an error that is safe to pass to errors.Is and errors.As. It returns
+// err unchanged unless an Unwrap method panics, which typically happens with a typed nil pointer.
 func ensureUnwrappable(err error) (safe error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -49,11 +49,12 @@ func ensureUnwrappable(err error) (safe error) {
 				err, p, errorText(err))
 		}
 	}()
-	_ = errors.Is(err, errNotStarted) // no handler returns that one, so this visits the whole chain
+	_ = errors.Is(err, errNotStarted) // never matches, so this unwraps the whole chain
 	return err
 }
 
-// runInMiddleware gives the middleware a panic of the handler as an error.
+// runInMiddleware runs the handler inside its middleware chain. If the handler panics, the
+// middleware sees an ordinary error.
 func (h *handler) runInMiddleware(job *Job) (result []byte, err error) {
 	err = runMiddleware(job.ctx, h.middleware, job, func(ctx context.Context) (err error) {
 		defer func() {
@@ -74,8 +75,8 @@ func panicError(p any) error {
 	return errors.New(joinTruncated(append(parts, string(debug.Stack()))...))
 }
 
-// encodeResult returns a result as JSON, or nil if it cannot be encoded. The job's work is done, so
-// this is no reason to repeat it.
+// encodeResult returns a handler's result as JSON. If encoding fails, it logs the error and returns
+// nil, because failing the job would repeat work that has already succeeded.
 func (r *jobRunner) encodeResult(job *Job, value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {

@@ -22,7 +22,7 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	if err != nil {
 		return err
 	}
-	// Concurrent calls take turns, so that this run and the server agree on the latest value.
+	// Serialize concurrent calls so that the cached value matches the one on the server.
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
 	_, err = j.execute(ctx, j.db, &operation{action: actionCheckpoint, text: checkpointStep, value: text},

@@ -86,7 +86,8 @@ func RunMany[R, T any](ctx context.Context, job *Job, step string, child Definit
 	return results, err
 }
 
-// runChildren spawns the children unless the job has this step, and returns how they have ended.
+// runChildren spawns the child jobs, unless an earlier run already did, and returns their outcomes.
+// It returns ErrSuspended if they have not all finished.
 func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
 	options []ChildOption) (children []Child, err error) {
 	if job.runner == nil {
@@ -111,7 +112,8 @@ func (d Definition[T]) runChildren(ctx context.Context, job *Job, step string, p
 	return children, err
 }
 
-// serializeChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
+// serializeChildren builds the "jobs" argument for jobq.spawn and passes it to send, which runs
+// inside the enqueue middleware.
 func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, options []ChildOption,
 	send func(context.Context, []byte) error) error {
 	calls, jobs := make([]*sqlCall, len(payloads)), make([]*NewJob, len(payloads))
@@ -139,8 +141,8 @@ func (d Definition[T]) serializeChildren(ctx context.Context, payloads []T, opti
 	})
 }
 
-// awaitChildrenSQL is a query with the columns status and children, for the job j with the token t.
-// The status is null if the queue q has to be created first.
+// awaitChildrenSQL is a FROM item that spawns and awaits the children of job j with token t. It
+// produces the columns status and children. The status is NULL if queue q must be created first.
 const awaitChildrenSQL = `LATERAL (
 	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
 		'Result', result, 'Error', error) ORDER BY i)::text AS children
@@ -148,8 +150,8 @@ const awaitChildrenSQL = `LATERAL (
 		WITH ORDINALITY a(status, job_id, state, result, error, i)
 	WHERE NOT jobq._can_create_queue(q)) c`
 
-// awaitChildren calls spawn and await. It creates the queue of the children if it is missing and the role
-// may.
+// awaitChildren calls jobq.spawn and jobq.await. If the children's queue does not exist and the
+// role may create queues, it creates the queue and retries.
 func (j *Job) awaitChildren(ctx context.Context, step string, jobs []byte, queue string) (operationResponse, error) {
 	send := func() (operationResponse, error) {
 		return j.execute(ctx, j.db,
@@ -173,7 +175,8 @@ func (j *Job) awaitChildren(ctx context.Context, step string, jobs []byte, queue
 	return send()
 }
 
-// performChildren runs the children of a job in Perform, one after the other, with one attempt.
+// performChildren implements RunMany under Perform. It runs the children sequentially, without
+// retries.
 func (d Definition[T]) performChildren(
 	ctx context.Context, parent *Job, payloads []T,
 ) (children []Child, err error) {

@@ -1,8 +1,8 @@
 package jobq
 
-// Each job of a chunk goes through the middleware and the parsing of its payload in a goroutine of
-// its own. Then it waits in join. When all jobs have come so far or have ended, the function is
-// called, and each job ends with its part of the answer.
+// This file implements bulk handlers. Each job in a chunk runs its middleware and decodes its
+// payload in its own goroutine, and then blocks in chunkMember.join. Once every job has joined or
+// returned early, the bulk handler is called, and each goroutine resumes with its job's outcome.
 
 import (
 	"context"
@@ -59,7 +59,7 @@ func HandleMany[T any](w *Worker, definition Definition[T], size int, wait time.
 	}
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		member := job.member
-		if member == nil { // in the helpers for tests, the job is a chunk by itself
+		if member == nil { // the test helpers run each job as a chunk of one
 			member = &chunkMember{job: job, payload: &payload}
 			m.call(ctx, []*chunkMember{member})
 		} else {
@@ -81,7 +81,8 @@ func (r *jobRunner) addBulkHandler(name string, m *bulkHandler) {
 	r.setChunkSizes()
 }
 
-// setChunkSizes gives each queue the size of its largest chunks. The caller holds mu.
+// setChunkSizes sets each queue's chunkSize to the largest size among its bulk handlers. The caller
+// must hold mu.
 func (r *jobRunner) setChunkSizes() {
 	for _, m := range r.bulkHandlers {
 		for _, q := range r.slots.queues {
@@ -97,7 +98,7 @@ type bulkHandler struct {
 	queue string
 	size  int
 	wait  time.Duration
-	call  func(context.Context, []*chunkMember) // sets their outcomes
+	call  func(context.Context, []*chunkMember) // runs the handler and sets each outcome
 }
 
 // bulkHandlerFor returns the job's bulk handler, or nil.
@@ -108,23 +109,23 @@ func (r *jobRunner) bulkHandlerFor(job *Job) *bulkHandler {
 	return r.bulkHandlers[r.handlers.forJob(job)]
 }
 
-// jobChunk is the jobs that share one slot.
+// jobChunk is a set of jobs that share one slot and one call to a bulk handler.
 type jobChunk struct {
 	*bulkHandler
-	leases       [][]*Job // the jobs of one group lease, or a single one
+	leases       [][]*Job // the jobs by lease; only a group lease can have several
 	freeCapacity int
 	full         chan struct{}
-	arrived      sync.WaitGroup // the jobs have joined, or have ended before that
+	arrived      sync.WaitGroup // done once every job has joined or returned early
 	handlerDone  chan struct{}
 }
 
-// chunkMember is a job of a chunk that runs.
+// chunkMember holds the state of one job in a running chunk.
 type chunkMember struct {
 	job        *Job
 	chunk      *jobChunk
 	arriveOnce sync.Once
-	payload    any // a pointer, or nil if the job has not joined
-	outcome    any // what the function says about the job
+	payload    any // pointer to the decoded payload, or nil if the job has not joined
+	outcome    any // the bulk handler's result or error for this job
 	result     []byte
 	err        error
 }
@@ -137,8 +138,9 @@ func (m *chunkMember) join(payload any) {
 	<-m.chunk.handlerDone
 }
 
-// mustRunAlone is true of a third attempt, and of a last one after a failure. A bad payload fails its
-// whole chunk, and must neither delay the others for long nor make dead letters of them.
+// mustRunAlone reports whether the job needs a chunk to itself, which is the case on its third
+// attempt and on its final retry. One bad payload fails a whole chunk, so without this it would
+// keep delaying the other jobs and eventually use up their attempts.
 func (j *Job) mustRunAlone() bool {
 	return j.Attempt == 3 || j.Attempt > 1 && j.Attempt >= j.MaxAttempts
 }
@@ -148,7 +150,7 @@ func (c *jobChunk) accepts(job *Job) bool {
 		job.runner.bulkHandlerFor(job) == c.bulkHandler
 }
 
-// add adds a job, and those that follow it in the lease of its group.
+// add adds a job to the chunk, along with as many later jobs from its group lease as fit.
 func (c *jobChunk) add(first *Job) {
 	lease := []*Job{first}
 	c.freeCapacity--
@@ -161,7 +163,7 @@ func (c *jobChunk) add(first *Job) {
 	}
 }
 
-// fillChunks gives waiting jobs to the chunks that gather. The caller holds mu.
+// fillChunks moves waiting jobs into the queue's open chunks. The caller must hold mu.
 func (q *queueSlots) fillChunks() {
 	for c := range q.openChunks {
 		var remaining []*Job
@@ -176,8 +178,9 @@ func (q *queueSlots) fillChunks() {
 	}
 }
 
-// collectChunk makes a chunk that begins with this job. It waits for at most half of the time that the
-// job has left. The caller holds mu.
+// collectChunk opens a chunk with the given job and waits up to m.wait for it to fill. The wait is
+// capped at half the time remaining until the job's deadline. The caller must hold mu, which is
+// released while waiting.
 func (r *jobRunner) collectChunk(first *Job, m *bulkHandler) *jobChunk {
 	c := &jobChunk{bulkHandler: m, freeCapacity: m.size, full: make(chan struct{}),
 		handlerDone: make(chan struct{})}
@@ -202,7 +205,8 @@ func (r *jobRunner) collectChunk(first *Job, m *bulkHandler) *jobChunk {
 	return c
 }
 
-// runChunk gathers a chunk and runs it. The caller holds mu.
+// runChunk collects a chunk, runs it and queues the outcomes. The caller must hold mu, which is
+// released while the handler runs.
 func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
 	c, q := r.collectChunk(first, m), first.slots
 	var members []*chunkMember
@@ -233,12 +237,12 @@ func (r *jobRunner) runChunk(first *Job, m *bulkHandler) {
 		}
 	}
 	for _, member := range members {
-		member.job.finished = true // also those that have gone back after a failed job of their group
+		member.job.finished = true // including jobs requeued because a predecessor failed
 		member.job.cancel()
 	}
 }
 
-// run returns when all members have their result or error.
+// run runs the chunk's jobs, and blocks until every member has a result or an error.
 func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
 	var finished sync.WaitGroup
 	finished.Add(len(members))
@@ -253,7 +257,7 @@ func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
 	c.arrived.Wait()
 	var joined []*chunkMember
 	for _, lease := range c.leases {
-		predecessorsJoined := true // a job does not run before an earlier one of its group
+		predecessorsJoined := true // a job must not overtake an earlier job in its group
 		for i := 0; i < len(lease) && lease[i].member != nil; i++ {
 			member := lease[i].member
 			if predecessorsJoined = predecessorsJoined && member.payload != nil; predecessorsJoined {
@@ -264,7 +268,8 @@ func (c *jobChunk) run(r *jobRunner, members []*chunkMember) {
 		}
 	}
 	if len(joined) > 0 {
-		go c.callHandler(r.baseCtx, joined) // runtime.Goexit must not end the slot
+		// Use a separate goroutine so that runtime.Goexit in the handler cannot kill the slot.
+		go c.callHandler(r.baseCtx, joined)
 	} else {
 		close(c.handlerDone)
 	}

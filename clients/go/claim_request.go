@@ -11,20 +11,20 @@ const (
 	maxClaimJobs   = 10000 // per claim
 	maxGroupBatch  = 64    // jobs per group lease
 
-	noWaitLimit = time.Minute // request.wait if every queue has capacity
+	noWaitLimit = time.Minute // value of maxWait when every queue has capacity
 )
 
-// claimRequest is what one claim asks for.
+// claimRequest holds the parameters for one claim.
 type claimRequest struct {
 	queues         []*queueSlots
-	names          queryParam // text[]
-	queueLimits    string     // int[]: how many jobs of each queue
+	names          queryParam // text[] of queue names and patterns
+	queueLimits    string     // int[] with the job limit for each queue
 	maxJobs        int
-	groupBatchSize string        // int[]: how many jobs of one group, in each queue
-	maxWait        time.Duration // until a queue that it leaves out may have capacity
+	groupBatchSize string        // int[] with each queue's job limit per group lease
+	maxWait        time.Duration // time until an omitted full queue should be rechecked
 }
 
-// findQueue returns the queue of the request that has this name, or else the pattern for it.
+// findQueue returns the requested queue with this name, falling back to a matching pattern.
 func (r *claimRequest) findQueue(name string) (pattern *queueSlots) {
 	for _, q := range r.queues {
 		if q.name == name {
@@ -37,8 +37,8 @@ func (r *claimRequest) findQueue(name string) (pattern *queueSlots) {
 	return pattern
 }
 
-// nextRequest returns the next claim's request, or nil if there is no capacity. The queues take
-// turns being first. The caller holds mu.
+// nextRequest builds the next claim request, or returns nil if the worker cannot accept jobs now.
+// For fairness, the order of the queues rotates between calls. The caller must hold mu.
 func (c *claimer) nextRequest(now time.Time) *claimRequest {
 	if c.lifecycle.stopping || c.lifecycle.pauseReason != "" || c.limits.reached ||
 		c.results.isBehind(now) {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	maxSlotWait = 200 * time.Millisecond // a job that waits longer for a slot is released
-	claimWait   = time.Second            // if a claim finds no job in this time, the worker is idle
+	maxSlotWait = 200 * time.Millisecond // how long a job waits for a slot before we release it
+	claimWait   = time.Second            // how long a claim waits before the worker goes idle
 	idleWait    = 30 * time.Second       // how long an idle worker waits in one call
 )
 
-// claimer runs the worker's first connection, which claims jobs, waits for new ones and sends
-// heartbeats.
+// claimer runs the claim loop, which uses one of the worker's two connections to claim jobs, wait
+// for new ones and send heartbeats.
 type claimer struct {
 	*workerConfig
 	mu        *sync.Mutex
@@ -104,8 +104,8 @@ func (c *claimer) run() {
 		if c.conn.pg == nil && c.conn.connect() != nil {
 			continue
 		}
-		// Don't report while claims fail, because a successful report would look like a recovery.
-		// Without queues, however, there is no claim that could show a recovery.
+		// Skip the status report while claims are failing, because its success would be mistaken
+		// for a recovery. A worker with no queues never claims, so it has to report regardless.
 		failing := c.conn.backoff > 0
 		if reporter.isDue() && (!failing || c.queueCount == 0) && !c.wokenByJob {
 			reporter.sendAlive()
@@ -144,7 +144,7 @@ func (c *claimer) run() {
 }
 
 // checkLimits stops a worker that has reached a limit and finished its jobs. It reports whether the
-// worker should exit if its queues turn out to be empty. The caller holds mu.
+// worker should exit if its queues turn out to be empty. The caller must hold mu.
 func (c *claimer) checkLimits() (mayExit bool) {
 	isIdle := c.leases.isEmpty()
 	if !c.limits.canClaim(isIdle) && isIdle {
@@ -165,7 +165,7 @@ func (c *claimer) checkLimits() (mayExit bool) {
 
 // planClaim returns the next request, if any, and how long the loop may block. If that time is not
 // positive, a heartbeat is due. It also releases prefetched jobs that have waited too long. The
-// caller holds mu.
+// caller must hold mu.
 func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration) {
 	wait = idleWait
 	if due := c.leases.heartbeatDue(); !due.IsZero() {
@@ -183,7 +183,8 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 		if remaining := q.ready[0].claimedAt.Add(maxSlotWait).Sub(now); remaining > 0 {
 			wait = min(wait, remaining)
 		} else {
-			// The jobs have become slower, and other workers may have free slots.
+			// Jobs are running slower than predicted. Release the prefetched ones, since other
+			// workers may have free slots.
 			q.meanRunTime = max(q.meanRunTime, maxSlotWait)
 			c.runner.releaseWaiting(q)
 		}
@@ -226,7 +227,7 @@ func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	c.mu.Unlock()
 
 	if len(jobs) == 1 {
-		runtime.Gosched() // let its handler start before the next claim
+		runtime.Gosched() // let the job's handler start before the next claim
 	}
 	switch {
 	case err != nil:
@@ -240,7 +241,7 @@ func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	}
 }
 
-// maxClaimWait returns how long the next claim may wait in the server.
+// maxClaimWait returns how long the next claim may block on the server.
 func (c *claimer) maxClaimWait() time.Duration {
 	switch {
 	case c.poll || c.skipWait:
@@ -248,13 +249,13 @@ func (c *claimer) maxClaimWait() time.Duration {
 	case c.untilEmpty:
 		return 50 * time.Millisecond
 	case c.queueCount > maxClaimQueues:
-		return 100 * time.Millisecond // the remaining queues need their turn
+		return 100 * time.Millisecond // don't starve the queues left out of this claim
 	}
 	return claimWait
 }
 
-// exitIfEmpty is called when the worker has no jobs and has found all queues empty. Jobs that only
-// wait for a rate limit keep it running.
+// exitIfEmpty stops an UntilEmpty worker that has no jobs and found none in any queue, unless a
+// rate limit is holding jobs back.
 func (c *claimer) exitIfEmpty() {
 	heldBack := false
 	queues, _ := c.slots.list()
@@ -268,7 +269,7 @@ func (c *claimer) exitIfEmpty() {
 	}
 }
 
-// onQueuesReplaced makes the loop pick up a new list of queues. The caller holds mu.
+// onQueuesReplaced makes the loop pick up a new list of queues. The caller must hold mu.
 func (c *claimer) onQueuesReplaced() {
 	c.queuesChanged = true
 	c.wakeup.wake()
@@ -278,15 +279,15 @@ func (c *claimer) onQueuesReplaced() {
 // interrupt cancels the claim in flight, if any, and waits for it to return.
 func (c *claimer) interrupt() { c.interruptWhile(func() bool { return c.claiming }) }
 
-// interruptWhile interrupts the current claim until isObsolete, which runs with the worker locked,
-// returns false. At a router or pooler, a claim takes up to a second to return by itself.
-// interruptWhile does not wait for a server that has stopped answering.
+// interruptWhile repeatedly cancels the claim in flight until isObsolete returns false. It calls
+// isObsolete with mu held. Claims through a router or pooler are not cancelled, but return on their
+// own within a second. It gives up if the server is unresponsive.
 func (c *claimer) interruptWhile(isObsolete func() bool) {
 	for tries := 0; tries < 100; tries++ {
 		c.mu.Lock()
 		obsolete := isObsolete()
 		c.mu.Unlock()
-		// Never cancel at a router, because a shard may just have committed the claim.
+		// Never cancel through a router, because a shard may have just committed the claim.
 		if !obsolete || !c.isRouter && !c.conn.interrupt() {
 			return
 		}
@@ -294,17 +295,18 @@ func (c *claimer) interruptWhile(isObsolete func() bool) {
 	}
 }
 
-// handleRejection finds the queues that caused a claim to fail, and backs off from them. The other
-// queues continue.
+// handleRejection works out which queues caused a claim to fail and backs off from those, so that
+// the other queues are unaffected.
 func (c *claimer) handleRejection(r *claimRequest, err error) {
 	state := sqlState(err)
-	if state == sqlStateQueryCanceled { // by interruptWhile
+	if state == sqlStateQueryCanceled { // cancelled by interruptWhile
 		return
 	}
 	if state == "" || c.conn.pg == nil {
 		return
 	}
-	// Errors of class 42 are about a queue or a privilege. If no probe gets one, its cause is gone.
+	// A class 42 error means a missing queue or privilege. If none of the probes reproduces it, the
+	// problem has been fixed in the meantime and there is no need to back off.
 	causeFound := strings.HasPrefix(state, "42")
 	for _, q := range r.queues {
 		problem := err
@@ -323,7 +325,7 @@ func (c *claimer) handleRejection(r *claimRequest, err error) {
 	}
 }
 
-// backOff leaves the queue out of claims for a second, and logs why.
+// backOff excludes the queue from claims for one second, and logs the error if it is new.
 func (c *claimer) backOff(q *queueSlots, err error) {
 	problem := fmt.Sprintf("cannot claim jobs from queue %q: %s", q.name, describeError(err))
 	c.mu.Lock()

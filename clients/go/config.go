@@ -27,7 +27,8 @@ type Database interface {
 
 type configFunc = func(context.Context) (*pgx.ConnConfig, error)
 
-// newConfigSource makes a function of a Database. It returns an error if no later attempt could work.
+// newConfigSource converts a Database to a configFunc. A URL or fixed configuration is validated
+// immediately, because retrying could never fix it.
 func newConfigSource(database any) (source configFunc, err error) {
 	switch given := database.(type) {
 	case string:
@@ -44,13 +45,13 @@ func newConfigSource(database any) (source configFunc, err error) {
 	return source, err
 }
 
-// loadConfig returns a configuration that the caller may change.
+// loadConfig calls source and returns a copy of the configuration, which the caller may modify.
 func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error) {
 	config, err := source(ctx)
 	switch {
 	case err != nil && (strings.Contains(err.Error(), "failed to parse as URL") ||
 		strings.Contains(err.Error(), "invalid port")):
-		// These errors can quote the password, or a part of it.
+		// Don't pass these errors on, because they can contain all or part of the password.
 		return nil, errors.New("the database URL is malformed: use the form " +
 			"postgresql://user@host:port/dbname, and percent-encode special characters in the " +
 			"password")
@@ -62,8 +63,8 @@ func loadConfig(ctx context.Context, source configFunc) (*pgx.ConnConfig, error)
 	return config.Copy(), nil
 }
 
-// connConfig returns the configuration for one attempt to connect. It adds what a worker needs, unless
-// the application has chosen otherwise.
+// connConfig returns the configuration for one connection attempt, with the worker's defaults
+// filled in for anything that the application has not set.
 func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	config, err := loadConfig(ctx, s.configSource)
 	if err != nil {
@@ -71,13 +72,12 @@ func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) 
 	}
 	params := map[string]string{"application_name": "jobq " + s.name}
 	for name, value := range config.RuntimeParams {
-		// One URL serves a pool and the worker, but the server would refuse the pool's parameters.
+		// The URL may be shared with a pgxpool, whose pool_* parameters the server would reject.
 		if !strings.HasPrefix(name, "pool_") && (value != "" || name != "application_name") {
 			params[name] = value
 		}
 	}
-	// By default the server sends text in the encoding of the database, and pgx does not convert
-	// it.
+	// The server defaults to the database's encoding, and pgx does not convert text to UTF-8.
 	params["client_encoding"] = "UTF8"
 	config.RuntimeParams = params
 	if config.ConnectTimeout == 0 {
@@ -91,8 +91,8 @@ func (s *workerConfig) connConfig(ctx context.Context) (*pgx.ConnConfig, error) 
 	return config, nil
 }
 
-// withKeepalive lets idle connections send a keepalive after a second. After a failover that moves
-// the address, that tells the worker that the connection is dead.
+// withKeepalive wraps dial to send TCP keepalives after one idle second. This lets the worker
+// detect a dead connection quickly when a failover moves the IP address to another server.
 func withKeepalive(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)

@@ -14,38 +14,38 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// connection is one of the two connections of a worker. It connects again whenever that is
-// necessary. It works behind PgBouncer in transaction mode, because it sets nothing and prepares
-// no statements there.
+// connection is one of a worker's two database connections, and reconnects automatically. Behind a
+// pooler it uses no session settings or prepared statements, so it works with PgBouncer in
+// transaction mode.
 type connection struct {
 	*workerConfig
-	purpose   string                                     // the connection's purpose, for the log
+	purpose   string                                     // identifies the connection in the log
 	closed    <-chan struct{}                            // closed when the worker exits
-	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional
+	onConnect func(pg *pgconn.PgConn, pooled bool) error // optional hook to set up a new session
 
-	backoff   time.Duration // before the next attempt
-	mutex     sync.Mutex    // protects pg, pooled, problem and failedAt against other goroutines
+	backoff   time.Duration // delay before the next attempt
+	mutex     sync.Mutex    // protects pg, behindPooler, lastError and failedAt
 	pg        *pgconn.PgConn
-	lastError string    // why calls fail, until one succeeds
-	failedAt  time.Time // when a call last failed for such a reason
+	lastError string    // why calls are failing; cleared on success
+	failedAt  time.Time // time of the most recent failure
 
-	sentAt             time.Time         // when the last statement went out
-	behindPooler       bool              // each transaction may get another session
-	overridesIsolation bool              // the default level is above READ COMMITTED
-	poolerDetected     bool              // an error has revealed a pooler that looks like a server
-	preparedStatements map[string]string // the names of the statements that the session keeps
+	sentAt             time.Time         // when the last statement was sent
+	behindPooler       bool              // each transaction may run in a different session
+	overridesIsolation bool              // the default isolation is stricter than READ COMMITTED
+	poolerDetected     bool              // an error revealed a pooler that the PID check missed
+	preparedStatements map[string]string // maps SQL text to prepared statement name
 }
 
 func newConnection(s *workerConfig, purpose string, closed <-chan struct{}) *connection {
 	return &connection{workerConfig: s, purpose: purpose, closed: closed}
 }
 
-const sqlStateQueryCanceled = "57014" // the SQLSTATE of an interrupted statement
+const sqlStateQueryCanceled = "57014"
 
 const (
 	minBackoff     = 50 * time.Millisecond
 	maxBackoff     = 500 * time.Millisecond
-	connectTimeout = 5 * time.Second // for each host
+	connectTimeout = 5 * time.Second // per host
 )
 
 var (
@@ -55,12 +55,12 @@ var (
 		"off SessionLiveness")
 )
 
-// These errors are about the session or its server, not about the statement: it is read-only, or
-// has no working jobq. A new connection may reach a better one.
+// reconnectSQLStates matches errors caused by the session or server rather than the statement, such
+// as a read-only server or a missing jobq extension. Reconnecting may reach a usable server.
 var reconnectSQLStates = regexp.MustCompile("^(08|25006|3F000|42883|55000|57P)")
 
-// These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
-// code means that the request is unsupported.
+// needsReadCommitted matches the calls that raise SQLSTATE 0A000 under the wrong isolation level.
+// From any other call, that code means that the request is unsupported.
 var needsReadCommitted = regexp.MustCompile(`jobq\.(_dequeue_any|wait)\(`)
 
 func requiresReconnect(state, sql string) bool {
@@ -70,13 +70,13 @@ func requiresReconnect(state, sql string) bool {
 	return reconnectSQLStates.MatchString(state)
 }
 
-// A prepared statement is missing, or exists already. So there is a pooler after all.
+// sessionChangedSQLStates matches the errors for a missing or duplicate prepared statement. Either
+// one means that an undetected pooler has moved us to a different session.
 var sessionChangedSQLStates = regexp.MustCompile("^(26000|42P05)$")
 
-// query runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
-// binary format. If the response does not come within the limit, it closes the connection.
-// If the server refuses the statement, the error is a *pgconn.PgError. After all other errors it is
-// unknown whether the statement has run, and the connection is closed.
+// query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
+// format. If the server rejects the statement, the error is a *pgconn.PgError. After any other
+// error, including a timeout, the connection is closed and the statement may or may not have run.
 func (c *connection) query(timeout time.Duration, sql string, args []queryParam, onRow func([][]byte)) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
@@ -85,7 +85,8 @@ func (c *connection) query(timeout time.Duration, sql string, args []queryParam,
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// If the process has been stopped until the limit, the response can be there already.
+	// Allow an extra 100 ms after the timer fires. If this process was frozen past the timeout, the
+	// response may already be waiting in the socket.
 	defer time.AfterFunc(timeout, func() { time.AfterFunc(100*time.Millisecond, cancel) }).Stop()
 	values, formats := make([][]byte, len(args)), make([]int16, len(args))
 	for i, a := range args {
@@ -153,11 +154,11 @@ func (c *connection) runReadCommitted(
 	return nil
 }
 
-// statementsToPrepare matches claims, waits and batches of operations. They are prepared, because the server
-// would often take longer to parse and plan them than to run them.
+// statementsToPrepare matches claims, waits and operation batches. These are worth preparing
+// because parsing and planning them often takes longer than executing them.
 var statementsToPrepare = regexp.MustCompile(`^(SELECT jobq\._|CALL |SELECT \* FROM \()`)
 
-// send starts a statement, preparing it first if it is frequent.
+// send starts a statement. Frequently used statements are prepared, except behind a pooler.
 func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	formats []int16) (*pgconn.ResultReader, error) {
 	if c.behindPooler || !statementsToPrepare.MatchString(sql) {
@@ -165,7 +166,7 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
 	}
 	if c.preparedStatements[sql] == "" {
-		// The name depends on the text, so that it means the same in each session.
+		// Derive the name from the SQL, so that it refers to the same statement in every session.
 		name := fmt.Sprintf("jobq_%.8x", sha256.Sum256([]byte(sql)))
 		if _, err := c.pg.Prepare(ctx, name, sql, nil); err != nil {
 			return nil, err
@@ -176,8 +177,8 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	return c.pg.ExecPrepared(ctx, c.preparedStatements[sql], values, formats, []int16{1}), nil
 }
 
-// inspectSession returns whether a pooler has accepted the connection, and the default isolation level.
-// Most poolers tell their clients a process id of their own making.
+// inspectSession reports whether the connection goes through a pooler, and returns the default
+// isolation level. Most poolers give clients a fake process ID, which differs from the backend's.
 func (c *connection) inspectSession(pg *pgconn.PgConn) (pooled bool, isolation string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
@@ -189,8 +190,8 @@ func (c *connection) inspectSession(pg *pgconn.PgConn) (pooled bool, isolation s
 	return c.poolerDetected || decodeInt(r.Rows[0][0]) != int64(pg.PID()), string(r.Rows[0][1]), nil
 }
 
-// recordFailure notes why a call has failed, and logs a new reason. It returns the error without its
-// SQLSTATE, which says nothing about a statement.
+// recordFailure increases the backoff, and logs the error unless it repeats the previous one. The
+// returned error has no SQLSTATE, so that callers don't mistake it for a rejected statement.
 func (c *connection) recordFailure(err error) error {
 	c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
 	if err != errLivenessUnsupported {
@@ -203,7 +204,7 @@ func (c *connection) recordFailure(err error) error {
 	return err
 }
 
-// recordSuccess records that the server has responded.
+// recordSuccess resets the backoff, and logs the recovery if calls had been failing.
 func (c *connection) recordSuccess() {
 	if c.backoff > 0 && c.setLastError("") {
 		c.log.Info("database is available again (" + c.purpose + " connection)")
@@ -227,7 +228,7 @@ func (c *connection) failedWithin(d time.Duration) bool {
 	return time.Since(c.failedAt) < d
 }
 
-// currentError returns why calls are failing, or "".
+// currentError describes why calls are failing, or returns "" if they are not.
 func (c *connection) currentError() string {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -240,8 +241,9 @@ func (c *connection) waitBackoff() bool {
 	return !waitFor(c.closed, c.backoff/2+rand.N(c.backoff/2+1), nil)
 }
 
-// connect tries each host once, after the backoff. It gets the configuration each time, and so
-// reads the password file again. It returns an error if that fails or if the worker ends.
+// connect waits out the backoff and then tries each host once. It reloads the configuration on
+// every call to pick up changes to the password file. It returns errStopped if the worker has
+// exited.
 func (c *connection) connect() error {
 	if !c.waitBackoff() {
 		return errStopped
@@ -295,9 +297,9 @@ func (c *connection) close() {
 }
 
 // interrupt cancels the running statement. That statement, or in rare cases the next one, fails
-// with sqlStateQueryCanceled. It does nothing behind a pooler, where no wait exceeds a second, because a
-// cancel request can crash PgBouncer before 1.21. It returns false if the server has not responded
-// in time.
+// with sqlStateQueryCanceled. It does nothing behind a pooler, where no wait exceeds a second,
+// because a cancel request can crash PgBouncer before 1.21. It returns false if the server has not
+// responded in time.
 func (c *connection) interrupt() bool {
 	c.mutex.Lock()
 	pg, pooled := c.pg, c.behindPooler
@@ -311,7 +313,7 @@ func (c *connection) interrupt() bool {
 	return ctx.Err() == nil
 }
 
-// queryParam is an argument of a statement, as text or in PostgreSQL's binary format.
+// queryParam is a statement parameter in PostgreSQL's text or binary format.
 type queryParam struct {
 	value  []byte
 	format int16
@@ -319,7 +321,8 @@ type queryParam struct {
 
 func textParam(s string) queryParam { return queryParam{value: []byte(s)} }
 
-// arrayHeader starts an array of n elements of the type that has this oid.
+// arrayHeader returns the binary header for an array of n elements with the given type OID. The
+// buffer is preallocated for elements of size bytes each.
 func arrayHeader(oid uint32, n, size int) []byte {
 	b := make([]byte, 0, 20+n*(4+size))
 	if n == 0 {
@@ -331,7 +334,7 @@ func arrayHeader(oid uint32, n, size int) []byte {
 	return b
 }
 
-// bigintArrayParam makes a bigint[].
+// bigintArrayParam encodes n elements as a binary bigint[].
 func bigintArrayParam(n int, element func(i int) int64) queryParam {
 	b := arrayHeader(20, n, 8)
 	for i := 0; i < n; i++ {
@@ -340,7 +343,7 @@ func bigintArrayParam(n int, element func(i int) int64) queryParam {
 	return queryParam{b, 1}
 }
 
-// textArrayParam makes a text[], in which nil is NULL.
+// textArrayParam encodes n elements as a binary text[]. A nil element becomes NULL.
 func textArrayParam(n int, element func(i int) []byte) queryParam {
 	b := arrayHeader(25, n, 16)
 	for i := 0; i < n; i++ {
@@ -354,7 +357,7 @@ func textArrayParam(n int, element func(i int) []byte) queryParam {
 	return queryParam{b, 1}
 }
 
-// decodeInt reads an integer of 4 or 8 bytes. NULL is 0.
+// decodeInt decodes a binary int4 or int8. It returns 0 for NULL.
 func decodeInt(b []byte) int64 {
 	switch len(b) {
 	case 8:

@@ -140,7 +140,7 @@ func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 	case r.ContentLength > dashboardMaxBodyBytes:
 		return errDashboardTooLarge
 	}
-	// If a middleware hides this method, the server's own ReadTimeout still applies.
+	// This fails if middleware hides SetReadDeadline, but the server's ReadTimeout still applies.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(dashboardBodyTimeout))
 	body, err := io.ReadAll(io.LimitReader(r.Body, dashboardMaxBodyBytes+1))
 	c.body = string(body)
@@ -155,8 +155,9 @@ func (c *dashboardCall) readRequest(w http.ResponseWriter) *httpError {
 	return nil
 }
 
-// isSameOrigin uses only headers that scripts cannot set. With permissive CORS, another site could
-// send any other header, including X-Forwarded-Host.
+// isSameOrigin reports whether the request comes from the dashboard's own origin. It trusts only
+// headers that scripts cannot set, because a permissive CORS policy would let another site forge
+// any others, including X-Forwarded-Host.
 func isSameOrigin(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
 		return site == "same-origin"

@@ -30,7 +30,7 @@ var (
 	errDashboardTooLarge = requestError(413, "The request is larger than 1 MB.", "")
 )
 
-// dashboardSetupHints has hints for a failed lookup, by SQLSTATE.
+// dashboardSetupHints maps the SQLSTATE of a failed route lookup to a hint for the user.
 var dashboardSetupHints = map[string]string{
 	"0A000": "Connect the dashboard to a shard.",
 	"3F000": "Run CREATE EXTENSION jobq in this database.",
@@ -55,7 +55,8 @@ func (e *httpError) response(method string) dashboardResponse {
 	return newDashboardResponse(e.status, "Content-Type", "text/plain; charset=utf-8", body)
 }
 
-// newDashboardResponse builds an error or a redirect, whose headers cannot depend on the database.
+// newDashboardResponse builds an error or redirect response. The security headers are hard-coded
+// because the database, which normally supplies them, may be unavailable.
 func newDashboardResponse(status int, header, value string, body []byte) dashboardResponse {
 	return dashboardResponse{status, map[string]string{
 		"Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
@@ -65,15 +66,15 @@ func newDashboardResponse(status int, header, value string, body []byte) dashboa
 	}, body}
 }
 
-// toHTTPError turns a failed transaction's error into one for the user.
+// toHTTPError converts a transaction's error into an error that can be shown to the user.
 func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	var httpErr *httpError
 	if errors.As(err, &httpErr) {
 		return httpErr
 	}
-	var serverErr interface{ SQLState() string } // pgx and lib/pq
+	var serverErr interface{ SQLState() string } // implemented by pgx and lib/pq errors
 	if !errors.As(err, &serverErr) || connectionErrorCode.MatchString(serverErr.SQLState()) {
-		// Connection errors can name hosts and roles, so only the log gets them.
+		// Connection errors can reveal host and role names, so log them instead of showing them.
 		if c.request.Context().Err() == nil {
 			m.log().Warn("dashboard cannot reach the database", "err", err)
 		}
@@ -86,7 +87,7 @@ func (m *dashboardMount) toHTTPError(c *dashboardCall, err error) *httpError {
 	e := &httpError{status: 500, Code: serverErr.SQLState(), Message: err.Error()}
 	if pg, ok := serverErr.(*pgconn.PgError); ok {
 		e.Message, e.Hint = pg.Message, pg.Hint
-		if !m.options.HidePayloads { // the detail can quote a row
+		if !m.options.HidePayloads { // the detail may contain row data
 			e.Detail = pg.Detail
 		}
 	}

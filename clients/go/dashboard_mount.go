@@ -19,14 +19,14 @@ const (
 	routeLookupSQL           = "SELECT route, content FROM jobq._dashboard() WHERE path = $1"
 )
 
-// dashboardMount serves the files and statements that the extension provides. tools/web/README.md describes
-// the protocol.
+// dashboardMount serves the files and statements that the extension provides. tools/web/README.md
+// describes the protocol.
 type dashboardMount struct {
 	options DashboardOptions
 	pool    dashboardPool
 
 	mu              sync.Mutex
-	idempotencyKeys []string // idempotency keys of the latest changes
+	idempotencyKeys []string // keys of recent write requests, oldest first
 }
 
 type dashboardRoute struct {
@@ -39,14 +39,14 @@ type dashboardRoute struct {
 	Needs           map[Access]json.RawMessage
 }
 
-// dashboardCall is a request, and how far it has progressed.
+// dashboardCall holds the state of one dashboard request.
 type dashboardCall struct {
 	request        *http.Request
 	path           string // relative to the mount, without a leading slash
 	user           DashboardUser
 	body           string
 	route          dashboardRoute
-	auditArguments string // set just before a change runs
+	auditArguments string // for the audit log; set just before a write is executed
 }
 
 type dashboardResponse struct {
@@ -136,8 +136,8 @@ func (m *dashboardMount) run(c *dashboardCall, query dashboardQuery, statement s
 	return body, nil
 }
 
-// isDuplicate records the call's idempotency key, and reports whether it was already known. Browsers
-// resend a request if the connection breaks before the response arrives.
+// isDuplicate records the call's idempotency key, and reports whether it was already known.
+// Browsers resend a request if the connection breaks before the response arrives.
 func (m *dashboardMount) isDuplicate(c *dashboardCall) bool {
 	header := c.request.Header.Get("Idempotency-Key")
 	if header == "" {

@@ -23,8 +23,9 @@ type dashboardPool struct {
 
 type dashboardQuery func(statement string, args ...any) pgx.Row
 
-// transaction commits unless work returns an error. Cancelling ctx only stops the wait for a
-// connection, because interrupting a statement would cost the application that connection.
+// transaction runs work in a transaction, and commits unless it returns an error. Cancelling ctx
+// only aborts the wait for a connection, because interrupting a statement would make the driver
+// close one of the application's connections.
 func (p dashboardPool) transaction(ctx context.Context, work func(dashboardQuery) error) error {
 	acquireCtx, cancel := context.WithTimeout(ctx, dashboardTimeout)
 	defer cancel()

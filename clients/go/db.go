@@ -19,7 +19,7 @@ type DB interface {
 func SQL(db interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }) DB {
-	// bun would look for its own kind of placeholders in the query, so what it embeds is used.
+	// bun has its own placeholder syntax, so bypass it and use the embedded database/sql value.
 	if v := reflect.Indirect(reflect.ValueOf(db)); v.Kind() == reflect.Struct {
 		for _, name := range []string{"Tx", "Conn", "DB"} {
 			if f := v.FieldByName(name); f.IsValid() && f.CanInterface() {
@@ -47,7 +47,7 @@ func (s sqlAdapter) QueryRow(ctx context.Context, query string, args ...any) pgx
 	return s.db.QueryRowContext(ctx, query, args...)
 }
 
-// unwrapDB returns the connection or transaction that the application has passed.
+// unwrapDB returns the application's original connection or transaction, without any sqlAdapter.
 func unwrapDB(db DB) any {
 	if s, ok := db.(sqlAdapter); ok {
 		return s.db

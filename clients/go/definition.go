@@ -15,7 +15,7 @@ import (
 type Definition[T any] struct {
 	name, queue string
 	options     []EnqueueOption
-	keyFuncs    map[string]func(T) string // by the names of their SQL arguments
+	keyFuncs    map[string]func(T) string // keyed by SQL argument name
 	costFunc    func(T) int
 	backoff     BackoffFunc
 
@@ -189,7 +189,8 @@ func (d Definition[T]) defaults(payloads []T) optionFunc {
 	}
 }
 
-// buildCall returns those of an SQL function that adds jobs, except for the queue and the payloads.
+// buildCall prepares a call to one of the SQL functions that add jobs. The queue and payload
+// arguments are added later.
 func (d Definition[T]) buildCall(
 	function string, payloads []T, options optionFunc,
 ) (*sqlCall, error) {
@@ -207,7 +208,7 @@ func (d Definition[T]) buildCall(
 		a.add("name", "text", d.name)
 	}
 	if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey && d.keyFuncs["unique_key"] != nil {
-		// The function of the definition says that this job is not unique.
+		// The key function returned "" for this job, so drop the options that require a unique key.
 		for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
 			delete(a.args, name)
 		}
@@ -215,7 +216,8 @@ func (d Definition[T]) buildCall(
 	return a, nil
 }
 
-// sendJobs calls an SQL function that adds jobs, inside the middleware, and scans its answer.
+// sendJobs runs the enqueue middleware around a call to the given SQL function, and scans the
+// function's result into dest.
 func (d Definition[T]) sendJobs(
 	ctx context.Context, db DB, dest any, function string, payloads []T, options optionFunc,
 ) error {
@@ -244,8 +246,8 @@ func (d Definition[T]) sendJobs(
 	return d.runEnqueueMiddleware(ctx, exposedJobs, send)
 }
 
-// enqueue adds one job by the call that costs the server least. That returns null if the queue has
-// to be created.
+// enqueue is the fast path for a single job. It calls jobq._enqueue, which is cheapest for the
+// server. If that returns NULL, the queue is missing, so enqueue creates it and retries.
 func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
 	jobOptions := a.encodeJobOptions(job.Headers)
 	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), jobOptions["name"]}
@@ -270,8 +272,8 @@ func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) 
 	}
 }
 
-// send runs the statement. It creates the queue if it is missing and the role may, without an error
-// that would abort the transaction of the application.
+// send executes the call. If the queue is missing and the role may create queues, send creates it
+// without triggering a server error, which would abort the application's transaction.
 func (a *sqlCall) send(
 	ctx context.Context, db DB, dest any, queue string, jobs []NewJob,
 ) (err error) {

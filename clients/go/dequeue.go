@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// Handlers parse their payloads in parallel, so smaller claims would gain nothing.
+// maxClaimBytes limits the total size of the jobs in one claim. A lower limit would not help,
+// because handlers decode their payloads in parallel.
 const maxClaimBytes = maxPrefetchBytes
 
-// waitForJob waits until a queue of the request probably has a job, and returns false if none
-// comes. Unlike a claim, it holds no snapshot meanwhile.
+// waitForJob blocks until one of the requested queues is likely to have a job, and returns false on
+// timeout. Unlike a blocking claim, it does not hold a snapshot while waiting.
 func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, err error) {
-	if c.conn.behindPooler { // other clients may be waiting for the session
+	if c.conn.behindPooler { // other clients may be waiting for the server connection
 		wait = min(wait, claimWait)
 	}
 	err = c.conn.query(wait+5*time.Second, "CALL jobq.wait($1, $2, $3, NULL)",
@@ -23,9 +24,10 @@ func (c *claimer) waitForJob(r *claimRequest, wait time.Duration) (found bool, e
 	return found, err
 }
 
-// claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
+// claim dequeues jobs, blocking for up to wait if none are ready. Jobs that share a group lease are
+// adjacent in the result.
 func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err error) {
-	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
+	// Keep this statement short: behind a pooler, it is parsed and planned on every call.
 	err = c.conn.query(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
 		[]queryParam{
@@ -38,32 +40,32 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err e
 			}
 		})
 	if err != nil {
-		return nil, err // the server has taken them back, or their leases end
+		return nil, err // either the claim was rolled back, or its leases will expire
 	}
 	return jobs, nil
 }
 
-// probe claims no job, but returns the error with which the server would refuse a claim.
+// probe sends a claim for zero jobs, to find out whether the server rejects claims for this queue.
 func (c *claimer) probe(q *queueSlots) error {
 	name := textArrayParam(1, func(int) []byte { return []byte(q.name) })
 	_, err := c.claim(&claimRequest{names: name, maxJobs: 1, queueLimits: "{0}", groupBatchSize: "{1}"}, 0)
 	return err
 }
 
-// parseClaim makes the jobs of a claim. The response is a JSON array with a time, and then an array
-// for each job. Line feeds occur only before jobs, and tabs only between their values. So it needs
-// no parser, which would take longer than all else that the worker does for a job.
+// parseClaim decodes a claim response, which is a JSON array containing the elapsed server time
+// followed by one array per job. Newlines appear only before jobs and tabs only between fields, so
+// we can simply split it. A real JSON parser would cost more than all other per-job work combined.
 //
-// The response can have waited in the network, or for a frozen process. So leases and timeouts
-// count from when the claim was sent, plus that time, which it has spent in the server before its
-// jobs.
+// The response may have been delayed by the network or because this process was frozen. Leases and
+// timeouts therefore count from when the claim was sent, plus the time that the server spent before
+// it claimed the jobs.
 func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
 	elapsed, rest, _ := bytes.Cut(response[len("["):len(response)-len("]]")], []byte(",\n["))
 	now, sent := time.Now(), c.conn.sentAt
 	claimedAt := sent.Add(min(time.Duration(parseInt(elapsed))*time.Millisecond, now.Sub(sent)))
 	lines := bytes.Split(rest, []byte("],\n["))
 	jobs := make([]*Job, len(lines))
-	var slab []Job // memory for the next jobs
+	var slab []Job // jobs are allocated in blocks to reduce allocations
 	previous := &Job{}
 	for i, line := range lines {
 		if len(slab) == 0 {
@@ -92,7 +94,7 @@ func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
 	return jobs
 }
 
-// fieldScanner reads the JSON values of a claimed job, one after the other.
+// fieldScanner iterates over the tab-separated JSON fields of a claimed job.
 type fieldScanner struct{ rest []byte }
 
 func (v *fieldScanner) nextRaw() (value []byte) {
@@ -104,7 +106,7 @@ func (v *fieldScanner) nextRaw() (value []byte) {
 	return value
 }
 
-// nextNullable returns nil for null.
+// nextNullable is like nextRaw, but returns nil for a JSON null.
 func (v *fieldScanner) nextNullable() []byte {
 	if value := v.nextRaw(); string(value) != "null" {
 		return value
@@ -112,10 +114,11 @@ func (v *fieldScanner) nextNullable() []byte {
 	return nil
 }
 
-// nextInt reads an integer, which can be in quotes.
+// nextInt reads an integer, which may be quoted.
 func (v *fieldScanner) nextInt() int64 { return parseInt(v.nextRaw()) }
 
-// nextString reads a string. Null is "". If it is equal to likely, it takes no new memory.
+// nextString reads a string, treating null as "". If the value equals previous, it reuses that
+// string to avoid an allocation.
 func (v *fieldScanner) nextString(previous string) string {
 	value := v.nextNullable()
 	if value == nil {
@@ -132,7 +135,8 @@ func (v *fieldScanner) nextString(previous string) string {
 	return string(value)
 }
 
-// parseInt reads the digits of a valid integer, several times as fast as strconv.
+// parseInt parses an optionally quoted integer. It assumes valid input, and is several times faster
+// than strconv.
 func parseInt(value []byte) (n int64) {
 	sign := int64(1)
 	for _, c := range value {

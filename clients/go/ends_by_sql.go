@@ -9,8 +9,9 @@ import "time"
 // It implies Prefetch(0), so that jobs in a group never share a token.
 func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.prefetch = true, 0 } }
 
-// markFinishedBySQL changes the status "lost" to statusFinishedBySQL where that is the cause. The keys of
-// the responses are the arguments for jobAt. In doubt, a lease stays lost.
+// markFinishedBySQL replaces statusLost with statusFinishedBySQL for jobs that were completed or
+// suspended directly in SQL. jobAt returns the job for a key in responses. When in doubt, the lease
+// is still reported as lost.
 func (l *leaseTracker) markFinishedBySQL(c *connection, responses map[int]operationResponse, jobAt func(int) *Job) {
 	for i, resp := range responses {
 		if l.endsBySQL && resp.status == statusLost && l.wasFinishedBySQL(c, jobAt(i)) {
@@ -19,9 +20,9 @@ func (l *leaseTracker) markFinishedBySQL(c *connection, responses map[int]operat
 	}
 }
 
-// wasFinishedBySQL tells why the token of a job is no longer valid. The server does not say so, but
-// the number of attempts does: a crash or a timeout counts as an attempt, and a suspension does
-// not.
+// wasFinishedBySQL reports whether the job's token became invalid because the job was completed or
+// suspended in SQL. The server doesn't report the cause, so we infer it from the job's state and
+// attempt count: a crash or timeout counts as an attempt, but a suspension does not.
 func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 	if c.pg == nil {
 		return false
@@ -39,8 +40,9 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 		state == StateSuspended && attempt < job.Attempt {
 		return true
 	}
-	// A signal may have woken the job since, or its queue keeps no history. It looks the same if
-	// the server has lost the claim in a failover, so the lease must have been beyond doubt.
+	// The job may have been woken by a signal since, or completed in a queue that keeps no history.
+	// A claim lost in a failover looks the same, though, so assume this only if the lease has not
+	// expired and we have not reconnected since the claim.
 	l.mu.Lock()
 	now := time.Now()
 	leaseWasValid := !job.isOverdue(now) && now.Before(job.leaseExpiresAt) && l.connectedAt.Before(job.claimedAt)

@@ -8,16 +8,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// errorClass classifies the error of a batch of operations, to decide whether and how to retry it.
+// errorClass determines whether and how a failed batch of operations is retried.
 type errorClass int
 
 const (
-	// The server can take no writes for now. Retry the same batch after a backoff.
+	// The server is temporarily unable to accept writes. Retry the same batch after a backoff.
 	classUnavailable errorClass = iota
 	// Another transaction has locked one of the jobs. Postpone that job.
 	classLocked
-	// A deadlock, a statement timeout or a resource limit, for which one job or the size of the
-	// batch may be responsible. A later try can succeed, but must not hold up the other jobs.
+	// A deadlock, statement timeout or resource limit, possibly caused by one job or by the batch
+	// size. A retry may succeed, but must not hold up the other jobs.
 	classTransient
 	// The server will always reject one of the operations. This is the default, so that an
 	// unforeseen error cannot block the worker.
@@ -29,7 +29,7 @@ var (
 	unavailableSQLStates = regexp.MustCompile("^(53|57|58)")
 )
 
-// classifyError classifies an error from connection.rows.
+// classifyError classifies an error from connection.query.
 func classifyError(err error) errorClass {
 	var e *pgconn.PgError
 	switch {

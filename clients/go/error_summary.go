@@ -1,9 +1,10 @@
 package jobq
 
-// The first line of a stored error, from which the server derives the error kind. All libraries
-// follow the same rule, which doc/reference/workers.md describes.
+// This file builds the first line of a stored error, from which the server derives the error kind.
+// All client libraries follow the same rules, described in doc/reference/workers.md.
 //
-// Text is measured in words, or without its IDs, so that an ID's length cannot change the kind.
+// Lengths are measured in words, or with IDs removed, so that an ID's length cannot change the
+// kind.
 
 import (
 	"regexp"
@@ -13,9 +14,9 @@ import (
 
 const (
 	minSummaryWords     = 8   // a first line with fewer words may be just a heading
-	wordsAfterShortLine = 5   // words to add; more would tend to include the job's data
+	wordsAfterShortLine = 5   // words to append to a short line; more might include job data
 	wordsAfterLeadIn    = 20  // words to add to a line that ends in a colon or an opening bracket
-	errorKindBytes      = 180 // how much of a line is sure to be part of its kind
+	errorKindBytes      = 180 // length of the prefix that always counts toward the error kind
 	maxPartBytes        = 300 // the server reads only the start of an error
 )
 
@@ -41,8 +42,8 @@ func summaryLine(message string, rootCauses []string) string {
 	return line
 }
 
-// prependSummary returns the parts with which a stored error begins: its summary, and any more of its
-// text.
+// prependSummary returns the summary line followed by the full error text. If one already begins
+// with the other, only the longer one is returned.
 func prependSummary(line, text string) []string {
 	switch {
 	case strings.HasPrefix(line, text):
@@ -53,7 +54,8 @@ func prependSummary(line, text string) []string {
 	return []string{line, text}
 }
 
-// truncate truncates between words, because the dashboard cannot recognize half of a secret.
+// truncate shortens text to about maxPartBytes. It cuts at a word boundary, because the dashboard
+// could not recognize and redact a partial secret.
 func truncate(text string) string {
 	if len(text) <= maxPartBytes {
 		return text
@@ -61,7 +63,8 @@ func truncate(text string) string {
 	return partialWordPattern.ReplaceAllString(strings.ToValidUTF8(text[:maxPartBytes], ""), "") + "..."
 }
 
-// toSingleLine returns a message's first line, continued from the following lines if it says too little.
+// toSingleLine returns a message's first line. If that line is short or only introduces what
+// follows, words from the following lines are appended.
 func toSingleLine(message string) string {
 	lines := strings.Split(strings.TrimSpace(message), "\n")
 	line, rest := strings.TrimSpace(lines[0]), lines[1:]
@@ -94,7 +97,7 @@ func toSingleLine(message string) string {
 	return line
 }
 
-// includesCause reports whether the line has the cause early enough for it to be part of the kind.
+// includesCause reports whether cause appears early enough in line to be part of the error kind.
 func includesCause(line, cause string) bool {
 	before, _, found := strings.Cut(line, cause)
 	return found &&

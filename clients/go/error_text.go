@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	maxErrorBytes    = 8000 // the server cuts an error after 8,192 bytes
-	maxChainedErrors = 100  // of a chain, which may be a circle
+	maxErrorBytes    = 8000 // the server truncates errors at 8,192 bytes
+	maxChainedErrors = 100  // guards against cycles in an error chain
 )
 
-// errorText is what is stored of an error: its text, with the stack if it has one, and what that
-// text leaves out of its causes. The server accepts it, and does not cut it.
+// errorText formats an error for storage. It includes the message, any stack trace, and details
+// from wrapped errors that the message omits. The result is valid text within the server's size
+// limit.
 func errorText(err error) string {
 	parts := prependSummary(summaryLine(errorMessage(err), rootCauses(err)), fmt.Sprintf("%+v", err))
 	add := func(label, detail string) {
@@ -66,7 +67,8 @@ func rootCauses(err error) (roots []string) {
 	return roots
 }
 
-// joinTruncated joins the parts as lines. The longest lose their middle, so that none pushes out another.
+// joinTruncated joins the parts with newlines. To fit in maxErrorBytes, it cuts the middle out of
+// the longest parts, so that one long part cannot crowd out the others.
 func joinTruncated(parts ...string) string {
 	const marker = " [...] "
 	order := make([]int, len(parts))

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	pollInterval  = 100 * time.Millisecond // between two queries
-	outageTimeout = 30 * time.Second       // how long the server may be away
-	pageSize      = 1000                   // lines of a job, or events, in one answer
+	pollInterval  = 100 * time.Millisecond
+	outageTimeout = 30 * time.Second // how long to retry while the server is unavailable
+	pageSize      = 1000             // maximum events, or log lines per job, in a response
 )
 
 // LogLine is a line in the job log, as delivered by [Follow].
@@ -42,7 +42,8 @@ type logRequest struct {
 	reply      chan logPage
 }
 
-// logFollowers has the requests for the next query, of each database that is asked.
+// logFollowers holds the requests waiting for the next poll of each DB. An entry exists for as long
+// as that DB's pollLogs goroutine is running.
 var logFollowers = struct {
 	sync.Mutex
 	waiting map[DB][]logRequest
@@ -55,7 +56,7 @@ var logFollowers = struct {
 // ten times a second. If the job does not exist, the stream is empty.
 func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) error) error {
 	if startAfter < 0 {
-		// It would fail the query of all followers.
+		// Reject this here, or it would fail the query that all followers share.
 		return fmt.Errorf("jobq: startAfter must be a non-negative integer, not %d", startAfter)
 	}
 	if !reflect.TypeOf(unwrapDB(db)).Comparable() {
@@ -112,8 +113,8 @@ func pollLogs(db DB) {
 	}
 }
 
-// readLogs reads the state of each job before its log. If the job had ended then, the log has its
-// last lines.
+// readLogs fetches one page of log lines per request. It reads each job's state before its log, so
+// that a job reported as finished cannot be missing its final lines.
 func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
 	list, _ := json.Marshal(requests)
 	err = queryWithRetry(context.Background(), db, &pages, `SELECT json_agg(json_build_object(
@@ -128,8 +129,8 @@ func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
 	return pages, err
 }
 
-// queryWithRetry reads the JSON that a query returns into value. It tries again while the server is
-// away, for at most outageTimeout.
+// queryWithRetry runs a query and decodes its JSON result into value. If the server is unavailable,
+// it retries for up to outageTimeout.
 func queryWithRetry(ctx context.Context, db DB, value any, query string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, outageTimeout)
 	defer cancel()

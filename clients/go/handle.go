@@ -25,14 +25,15 @@ type noCommitTx struct{ pgx.Tx }
 
 func (noCommitTx) Commit(context.Context) error { return errCommitInHandler }
 
-// isTxClosedError tells whether the error comes from a transaction after its Commit or Rollback. A broken
-// connection has other errors. At the end of the context, database/sql rolls back by itself.
+// isTxClosedError reports whether err came from using a transaction after Commit or Rollback, as
+// opposed to a broken connection. It returns false once ctx is done, because database/sql then
+// rolls back automatically.
 func isTxClosedError(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed))
 }
 
-// txHasEnded tells whether a handler that has failed has ended its transaction before, in whatever
-// way. The server refuses a savepoint outside of a transaction.
+// txHasEnded reports whether a failed handler committed or rolled back its transaction, either
+// through the driver or in SQL. It probes with SAVEPOINT, which fails outside a transaction.
 func txHasEnded(ctx context.Context, db DB) bool {
 	err := db.QueryRow(ctx, "SAVEPOINT jobq").Scan()
 	return isTxClosedError(ctx, err) || sqlState(err) == "25P01"
@@ -129,7 +130,8 @@ func HandleIn[T, Tx any](w *Worker, definition Definition[T],
 	registerTxHandler(w, definition, nil, begin, fn)
 }
 
-// registerTxHandler is HandleIn that also gets the pool from which begin takes its connection, or nil.
+// registerTxHandler implements HandleTx, HandleSQL and HandleIn. source is the pool that begin
+// acquires its connection from, or nil if unknown.
 func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source any,
 	begin func(ctx context.Context, run func(Tx, DB) error) error,
 	fn func(ctx context.Context, payload T, job *Job, tx Tx) (any, error)) {
@@ -146,7 +148,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			}
 		}()
 		began, suspended, begin := false, false, begin
-		if tx, ok := unwrapDB(job.db).(Tx); ok { // RunAllIn has the transaction of a test
+		if tx, ok := unwrapDB(job.db).(Tx); ok { // under RunAllIn, use the test's transaction
 			db := job.db
 			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
 		}
@@ -160,7 +162,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 				return err
 			}
 			job.db = db
-			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
+			job.names.Store(nil) // any steps and waits from a previous try were rolled back
 			job.setFinishingInTx(false)
 			value, err = outcomeResultToError(fn(ctx, payload, job, tx))
 			if stepErr := job.stepError(); stepErr != nil {
@@ -168,7 +170,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			}
 			job.setFinishingInTx(true)
 			if suspended = errors.Is(err, ErrSuspended); suspended {
-				return nil // what the handler has written until here is committed
+				return nil // commit the handler's writes so far
 			}
 			if err != nil && job.runner != nil && txHasEnded(ctx, db) {
 				return errTxEnded
@@ -183,7 +185,8 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 					*result = string(text)
 				}
 			}
-			// A router has no tables. It would commit the completion at once.
+			// Skip the call on a router, which would commit the completion immediately, outside
+			// this transaction. A router has no jobq_internal schema.
 			resp, err := job.execute(ctx, db, nil,
 				`SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
@@ -195,7 +198,8 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 			return err
 		})
 		committed = err == nil
-		// Code of the application may have another pool for the next job.
+		// Stop the worker only if the closed pool is one we know. A custom begin function might use
+		// a different pool for the next job.
 		if !began && job.runner != nil && pool.source != nil && isClosedPool(err) {
 			return nil, w.pools.handleClosed(job, err)
 		}
@@ -208,7 +212,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 	}
 	Handle(w, definition, func(ctx context.Context, payload T, job *Job) (any, error) {
 		if job.hasPredecessor {
-			// The completion of the job before it has to come first.
+			// Wait until the completion of the previous job in the group has reached the server.
 			if _, err := job.execute(ctx, nil, &operation{action: actionFlush}, ""); err != nil {
 				return nil, err
 			}
@@ -216,7 +220,7 @@ func registerTxHandler[T, Tx any](w *Worker, definition Definition[T], source an
 		for attempt := 1; ; attempt++ {
 			value, err := runOnce(ctx, payload, job)
 			switch sqlState(err) {
-			case "40001", "40P01", "55P03": // another transaction was in the way
+			case "40001", "40P01", "55P03": // serialization failure, deadlock or lock timeout
 				if attempt < 4 && ctx.Err() == nil {
 					continue
 				}

@@ -9,15 +9,17 @@ import (
 
 // handler runs the jobs of one definition.
 type handler struct {
-	run        func(ctx context.Context, job *Job) ([]byte, error) // returns the result as JSON, or nil
-	middleware []JobMiddleware                                     // the worker's come first
-	backoff    BackoffFunc                                         // or nil
+	// run returns the job's result as JSON, or nil if there is none.
+	run        func(ctx context.Context, job *Job) ([]byte, error)
+	middleware []JobMiddleware // the worker's middleware, then the definition's
+	backoff    BackoffFunc     // nil to use the queue's backoff
 }
 
-// handlerRegistry selects a job's handler. See "How a handler is chosen" in doc/reference/workers.md.
+// handlerRegistry selects a job's handler. See "How a handler is chosen" in
+// doc/reference/workers.md.
 type handlerRegistry struct {
 	byQueue map[string]map[string]*handler
-	byName  map[string]*handler // the first one of each name
+	byName  map[string]*handler // the first handler registered under each name
 }
 
 func newHandlerRegistry() handlerRegistry {
@@ -38,8 +40,9 @@ func (h handlerRegistry) add(queue, name string, entry *handler) {
 	}
 }
 
-// forJob returns the handler of a job, or nil. A job that reports a death has the name of the dead job,
-// but must not do its work.
+// forJob returns the job's handler, or nil if there is none. A dead-letter job only matches
+// handlers in its own queue, because it has the dead job's name but must not repeat that job's
+// work.
 func (h handlerRegistry) forJob(job *Job) *handler {
 	queueHandlers := h.byQueue[job.Queue]
 	if exactMatch := queueHandlers[job.Name]; exactMatch != nil {
@@ -62,7 +65,8 @@ func (h handlerRegistry) forJob(job *Job) *handler {
 	return h.byName["*"]
 }
 
-// isDeadLetter tells whether the origin of the job is another one. A redriven job is its own.
+// isDeadLetter reports whether the job's jobq_origin header refers to another job in another queue.
+// A redriven job has that header too, but it refers to the job itself.
 func (j *Job) isDeadLetter() bool {
 	if !bytes.Contains(j.headers, []byte(`"jobq_origin"`)) {
 		return false

@@ -12,7 +12,7 @@ import (
 const connectionHint = "Check that PostgreSQL is running, and that the database URL has the " +
 	"right host, port, database, user and password."
 
-// setupHints has hints for errors that PostgreSQL raises before any jobq code runs, by SQLSTATE.
+// setupHints maps SQLSTATEs to hints, for errors that PostgreSQL raises before any jobq code runs.
 var setupHints = map[string]string{
 	"28000": connectionHint,
 	"28P01": connectionHint,

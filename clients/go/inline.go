@@ -20,7 +20,7 @@ const nextDueSQL = `SELECT coalesce(jobq._next_start(ARRAY(SELECT jsonb_array_el
 // [HandleSQL] handlers receive this transaction. A [HandleIn] handler must nest its own transaction
 // inside it, as GORM does with a savepoint.
 func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
-	// Another worker has the same handlers, so that this one keeps no trace of the jobs.
+	// Use a throwaway worker with the same handlers, so that the jobs leave no state behind in w.
 	in := &inlineRunner{ctx: ctx, db: tx, runner: NewWorker("", nil, Log(w.config.log)).runner}
 	in.runner.handlers = w.runner.handlers
 	names, _ := w.slots.list()
@@ -31,11 +31,13 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	in.queryValue("RELEASE jobq_job")
 	in.queryValue("SELECT jobq.test_settle()::text")
 	stopAt := in.queryValue("SELECT (jobq.clock() + $1::text::interval)::text", formatInterval(ahead))
-	checkedUntil := in.queryValue("SELECT jobq.clock()::text") // the claims see all that was due by then
+	// The claims below will see every job that is due by this time.
+	checkedUntil := in.queryValue("SELECT jobq.clock()::text")
 	in.runReady(string(queues), stopAt)
 	for due := ""; due != stopAt && in.err == nil; in.runReady(string(queues), stopAt) {
 		due = in.queryValue(nextDueSQL, string(queues), checkedUntil, stopAt)
-		// A rate that has allowed a start since the last claim has no time to tell.
+		// A rate limit may have freed up since the last claim, in which case nextDueSQL reports no
+		// start time for it. Claim again before advancing the clock.
 		for in.runReady(string(queues), stopAt) {
 			due = in.queryValue(nextDueSQL, string(queues), checkedUntil, stopAt)
 		}
@@ -48,16 +50,17 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	return in.handlerErr
 }
 
-// inlineRunner takes the place of a worker's connections. After an error, it runs no more statements.
+// inlineRunner runs jobs for RunAllIn, using the test's transaction instead of the worker's
+// connections. Once err is set, all further statements are skipped.
 type inlineRunner struct {
 	ctx        context.Context
 	db         DB
 	runner     *jobRunner
 	err        error
-	handlerErr error // the first error of a handler
+	handlerErr error // the first error returned by a handler
 }
 
-// queryValue returns a statement's only value, or "".
+// queryValue runs a statement and returns its single value, or "" on NULL, no rows or an error.
 func (in *inlineRunner) queryValue(query string, args ...any) string {
 	var value *string
 	if in.err == nil {
@@ -72,9 +75,10 @@ func (in *inlineRunner) queryValue(query string, args ...any) string {
 	return *value
 }
 
-// runReady returns whether a handler has run. Jobs without one are put off until the time end.
+// runReady runs all ready jobs, and reports whether any handler ran. Jobs with no handler are
+// delayed until stopAt.
 func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
-	var unhandled []*Job // they stay claimed meanwhile, so that they do not come again
+	var unhandled []*Job // held until the loop ends, so that we don't claim them again
 	for job := in.claim(queues); job != nil; job = in.claim(queues) {
 		if in.runner.handlers.forJob(job) == nil {
 			unhandled = append(unhandled, job)
@@ -113,8 +117,8 @@ func (in *inlineRunner) claim(queues string) *Job {
 	}
 }
 
-// run runs a job in a savepoint, which stands for the transaction of a handler that has one, and
-// outlasts a failed query.
+// run runs a job inside a savepoint. The savepoint stands in for a transactional handler's
+// transaction, and keeps a failed query from aborting the test's transaction.
 func (in *inlineRunner) run(job *Job) {
 	if in.queryValue("SAVEPOINT jobq_job"); in.err != nil {
 		return

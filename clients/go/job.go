@@ -33,18 +33,18 @@ type Job struct {
 	// When the job was enqueued, by the server's clock. Retries do not change it.
 	EnqueuedAt time.Time
 
-	payload, headers, steps []byte // JSON, or nil
+	payload, headers, steps []byte // raw JSON, or nil if absent
 
 	names         atomic.Pointer[usedNames] // nil until the first step or wait
 	stepErr       atomic.Pointer[error]     // see stepError
 	waiting       atomic.Bool               // a call that can suspend the job is in progress
-	noRetry       bool                      // see planRetry; set when the handler fails
-	retryIn       string                    // likewise
-	signals       []Signals                 // only in Perform
-	performWorker *Worker                   // only in Perform, for the handlers of child jobs
+	noRetry       bool                      // the backoff function returned Discard
+	retryIn       string                    // the backoff function's delay, as an interval
+	signals       []Signals                 // simulated signals; only set by Perform
+	performWorker *Worker                   // has the child jobs' handlers; only set by Perform
 
-	checkpoint   atomic.Pointer[[]byte] // the latest one saved in this run, or nil
-	checkpointMu sync.Mutex             // held while saving one
+	checkpoint   atomic.Pointer[[]byte] // latest checkpoint saved in this run, or nil
+	checkpointMu sync.Mutex             // serializes SaveCheckpoint calls
 
 	// The remaining fields are protected by the worker's mutex.
 	runner         *jobRunner  // nil in Perform
@@ -53,28 +53,28 @@ type Job struct {
 	cancel         context.CancelFunc
 	abortReason    AbortReason
 	abortedAt      time.Time
-	presumedLost   bool // only the local lease timer has aborted the handler
-	stuck          bool // the handler is still running long after its abort
+	presumedLost   bool // aborted by the local lease timer, not by the server
+	stuck          bool // the handler is still running long after being aborted
 	started        bool // the handler was called
 	finished       bool // the handler has returned
 	leaseGone      bool // the lease expired or was given up before the handler returned
-	draining       bool // no further job of the lease may start
-	hasPredecessor bool // the job is not the first of its group lease
+	draining       bool // no more jobs may start under this lease
+	hasPredecessor bool // an earlier job shares this group lease
 	hasTx          bool // the handler has begun a transaction
-	lockedByTx     bool // that transaction has locked the job, so notes would block
-	finishingInTx  bool // that transaction is finishing the job, so even progress would block
+	lockedByTx     bool // the handler's transaction has locked the job, so updates would block
+	finishingInTx  bool // the transaction is finishing the job, so even progress would block
 
 	claimedAt      time.Time
 	confirmedAt    time.Time // when the response to its claim or latest heartbeat arrived
 	leaseDuration  time.Duration
 	leaseExpiresAt time.Time     // when the lease expires, by the local clock
 	deadline       time.Time     // when the attempt times out, or zero
-	previous, next *Job          // in the ring of claimed jobs
-	nextInGroup    *Job          // the next job of the same group lease
-	blockedJobID   int64         // after its timeout, the ID of the group's next job
+	previous, next *Job          // links in leaseTracker's circular list
+	nextInGroup    *Job          // the next job in the same group lease
+	blockedJobID   int64         // job in the same group held back by deferBehindTimedOut
 	outcomeOp      operation     // records the job's outcome
-	updates        *updateBuffer // nil until the first note
-	member         *chunkMember  // if it runs in a chunk
+	updates        *updateBuffer // nil until the first buffered update
+	member         *chunkMember  // nil unless the job is running in a chunk
 	db             DB            // a transactional handler's transaction
 }
 
@@ -145,7 +145,8 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 		}
 		return result, err
 	}
-	db := job.db // if do outlives a transaction, its step must not be stored in another one
+	// Capture the transaction now. If do outlives it, the step must not be saved in a later one.
+	db := job.db
 	job.usedNames().inStep(ctx, name, func(stepCtx context.Context) {
 		if result, err = outcomeResultToError(do(stepCtx)); err != nil {
 			return
@@ -164,8 +165,8 @@ func runStep[T any](ctx context.Context, job *Job, name string,
 	return result, err
 }
 
-// encodeStep returns a step's result as JSON, and as later runs will decode it. A panic in a JSON
-// method becomes an error.
+// encodeStep returns a step's result as JSON, along with the decoded value that later runs will
+// see. A panic in MarshalJSON or UnmarshalJSON is returned as an error.
 func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -178,8 +179,8 @@ func encodeStep[T any](result T) (value []byte, decoded T, err error) {
 	return value, decoded, err
 }
 
-// isPermanent reports whether the server will always refuse a step: because of invalid data, a
-// PostgreSQL limit, too many steps, or results that are too large.
+// isPermanent reports whether the server rejected a step for a reason that a retry cannot fix:
+// invalid data, a PostgreSQL limit, too many steps or an oversized result.
 func isPermanent(err error) bool {
 	state := sqlState(err)
 	return strings.HasPrefix(state, "22") || strings.HasPrefix(state, "54") ||
@@ -194,7 +195,7 @@ func (j *Job) recordStepError(step string, cause error) error {
 	return err
 }
 
-// stepError returns the error that unstorable recorded, or nil. It overrides whatever the handler
+// stepError returns the error saved by recordStepError, or nil. It overrides whatever the handler
 // returns, because running the job again would repeat the step's side effects.
 func (j *Job) stepError() error {
 	if err := j.stepErr.Load(); err != nil {
@@ -203,7 +204,7 @@ func (j *Job) stepError() error {
 	return nil
 }
 
-// storedStep returns the result of a step that an earlier run has finished.
+// storedStep returns the step's saved result, if an earlier run completed the step.
 func (j *Job) storedStep(step string) (result json.RawMessage, ok bool) {
 	names := j.usedNames()
 	names.parseOnce.Do(func() { _ = json.Unmarshal(j.steps, &names.storedSteps) })
@@ -252,7 +253,8 @@ func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeo
 	return first.Name, err
 }
 
-// suspendSQL calls suspend for the job j with the token t. names is a JSON array.
+// suspendSQL is a FROM item that suspends job j with token t. names is a JSON array of signal
+// names.
 const suspendSQL = `LATERAL jobq.suspend(j, t, name, d::interval,
 	any_of => ARRAY(SELECT jsonb_array_elements_text(names::jsonb)))`
 
@@ -283,7 +285,8 @@ func (j *Job) suspend(
 	return resp, err
 }
 
-// checkSuspended returns ErrSuspended if the response says that the lease has ended.
+// checkSuspended returns ErrSuspended if the server responded to a wait by suspending or cancelling
+// the job. Either one releases the lease.
 func (j *Job) checkSuspended(resp operationResponse) error {
 	if resp.status != statusSuspended && resp.status != statusCancelled {
 		return nil
@@ -294,14 +297,15 @@ func (j *Job) checkSuspended(resp operationResponse) error {
 	return ErrSuspended
 }
 
-// markLeaseGone notes that the job is suspended, so that nothing is left to say about this attempt.
+// markLeaseGone records that suspending the job released its lease, so no outcome should be sent.
 func (j *Job) markLeaseGone() {
 	j.runner.mu.Lock()
 	defer j.runner.mu.Unlock()
 	j.leaseGone = true
 }
 
-// setLockedByTx notes whether the transaction of the handler has locked the job.
+// setLockedByTx records whether the handler's transaction holds a lock on the job. Clearing the
+// flag sends any updates that were held back.
 func (j *Job) setLockedByTx(locked bool) {
 	if j.runner != nil {
 		j.runner.mu.Lock()
@@ -311,7 +315,7 @@ func (j *Job) setLockedByTx(locked bool) {
 	}
 }
 
-// setFinishingInTx notes whether the transaction of the handler ends the job.
+// setFinishingInTx records whether the handler's transaction is about to finish the job.
 func (j *Job) setFinishingInTx(finishing bool) {
 	if j.runner != nil {
 		j.runner.mu.Lock()
@@ -341,13 +345,13 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 			return resp, err
 		}
 		if !j.waiting.CompareAndSwap(false, true) {
-			// If the other wait suspends the job, the error of the handler is not stored.
+			// Log the error too, because it won't be stored if the other wait suspends the job.
 			j.log(j.runner.log.Error, "tried to wait concurrently: "+errConcurrentWaits.Error())
 			return resp, errConcurrentWaits
 		}
 		defer j.waiting.Store(false)
 	}
-	// A call that may give up the lease is the last chance to store the progress.
+	// If this call may release the lease, it is our last chance to store the job's progress.
 	withProgress := request == nil || request.action != actionStep && request.action != actionCheckpoint
 	switch {
 	case db != nil:
@@ -383,7 +387,7 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 	return resp, withHint(err)
 }
 
-// sqlState returns the SQLSTATE of an error of the server, whatever the driver.
+// sqlState returns the SQLSTATE of a server error from any driver, or "" for other errors.
 func sqlState(err error) string {
 	var e interface{ SQLState() string }
 	if errors.As(err, &e) {

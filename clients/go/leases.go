@@ -9,15 +9,15 @@ import (
 
 const leaseNotRenewed = "its lease could not be renewed in time"
 
-// leaseTracker tracks every claimed job until its outcome is recorded. It renews their leases, and aborts
-// jobs that time out, are cancelled or lose their lease.
+// leaseTracker tracks every claimed job until its outcome is recorded. It renews their leases, and
+// aborts jobs that time out, are cancelled or lose their lease.
 type leaseTracker struct {
 	*workerConfig
 	mu     *sync.Mutex
 	wakeup *claimWakeup
 
-	head            Job       // sentinel of the ring of claimed jobs
-	nextHeartbeatAt time.Time // zero if none is planned
+	head            Job       // sentinel for the circular list of claimed jobs
+	nextHeartbeatAt time.Time // zero if no heartbeat is scheduled
 	deadlineTimer   *time.Timer
 	nextDeadline    time.Time // the earliest lease expiry or job deadline, or zero
 	connectedAt     time.Time // when the claim connection was last opened
@@ -30,25 +30,26 @@ func newLeaseTracker(s *workerConfig, mu *sync.Mutex, wakeup *claimWakeup) *leas
 	return l
 }
 
-// add starts tracking a claimed job. The caller holds mu.
+// add starts tracking a claimed job. The caller must hold mu.
 func (l *leaseTracker) add(job *Job) {
 	job.previous, job.next = l.head.previous, &l.head
 	job.previous.next, job.next.previous = job, job
 	l.scheduleChecks(job)
 }
 
-// remove stops tracking a job. The caller holds mu.
+// remove stops tracking a job. The caller must hold mu.
 func (l *leaseTracker) remove(job *Job) {
 	if job.next != nil {
 		job.previous.next, job.next.previous = job.next, job.previous
 		job.previous, job.next = nil, nil
 		if l.wakeup.asleep && l.isEmpty() {
-			l.wakeup.wake() // the worker may be at a limit
+			l.wakeup.wake() // the worker may be waiting to exit after reaching a limit
 		}
 	}
 }
 
-// all iterates over the claimed jobs. The caller holds mu, and must not remove jobs meanwhile.
+// all iterates over the claimed jobs. The caller must hold mu, and must not remove jobs while
+// iterating.
 func (l *leaseTracker) all() iter.Seq[*Job] {
 	return func(yield func(*Job) bool) {
 		for job := l.head.next; job != &l.head; job = job.next {
@@ -59,11 +60,11 @@ func (l *leaseTracker) all() iter.Seq[*Job] {
 	}
 }
 
-// isEmpty reports whether no job is claimed. The caller holds mu.
+// isEmpty reports whether no job is claimed. The caller must hold mu.
 func (l *leaseTracker) isEmpty() bool { return l.head.next == &l.head }
 
-// heartbeatDue returns the time of the next heartbeat, or zero if none is needed. The caller holds
-// mu.
+// heartbeatDue returns the time of the next heartbeat, or zero if none is needed. The caller must
+// hold mu.
 func (l *leaseTracker) heartbeatDue() time.Time {
 	if l.isEmpty() {
 		l.nextHeartbeatAt = time.Time{}
@@ -85,15 +86,15 @@ func (l *leaseTracker) recordConnect() {
 	l.connectedAt = time.Now()
 }
 
-// recordLoss counts and logs a lost lease. The caller holds mu.
+// recordLoss counts and logs a lost lease. The caller must hold mu.
 func (l *leaseTracker) recordLoss(job *Job) {
 	l.lostLeases++
 	job.log(l.log.Warn, "lost its lease, so its result is discarded. Was the process frozen, or "+
 		"the database unreachable?")
 }
 
-// scheduleChecks schedules the job's next heartbeat, and the alarm for its deadline or lease expiry. The
-// caller holds mu.
+// scheduleChecks schedules the job's next heartbeat, and sets the timer for its deadline or lease
+// expiry. The caller must hold mu.
 func (l *leaseTracker) scheduleChecks(job *Job) {
 	due := job.leaseExpiresAt.Add(job.leaseDuration/3 - job.leaseDuration)
 	// The interval counts from the server's response, so that slow heartbeats leave time for
@@ -117,8 +118,8 @@ func (l *leaseTracker) scheduleChecks(job *Job) {
 	}
 }
 
-// abortIfExpired keeps a job from starting after its lease has expired. If the process was frozen,
-// the alarm can fire too late for that. The caller holds mu.
+// abortIfExpired keeps a job from starting after its lease has expired. We can't rely on
+// deadlineTimer, which may not have fired yet if the process was frozen. The caller must hold mu.
 func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
 	if job.abortReason == "" && (!now.Before(job.leaseExpiresAt) || job.isOverdue(now)) {
 		job.log(l.log.Warn, "was not started because its lease expired")
@@ -126,36 +127,36 @@ func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
 	}
 }
 
-// checkCanStart is for a handler that has waited for its transaction. It returns the error of the job's
-// context if the job has been aborted meanwhile, or should have been.
+// checkCanStart rechecks a job after it has waited for a pool connection. It returns the context's
+// error if the job was aborted or its lease expired during the wait.
 func (j *Job) checkCanStart() error {
 	if j.runner == nil {
 		return nil
 	}
 	j.runner.mu.Lock()
 	defer j.runner.mu.Unlock()
-	if !j.leaseExpiresAt.IsZero() { // the leases of RunAllIn are not watched
+	if !j.leaseExpiresAt.IsZero() { // RunAllIn does not track leases
 		j.runner.leases.abortIfExpired(j, time.Now())
 	}
 	return j.ctx.Err()
 }
 
-// canContinueGroup reports whether a job may still begin after another one of its group lease. They share
-// the deadline, so later it would lack too much of its time.
+// canContinueGroup reports whether the job may still start after its predecessor in a group lease.
+// All jobs in the lease share one deadline, so a late start would cut this job's timeout short.
 func (j *Job) canContinueGroup() bool {
 	return j.deadline.IsZero() ||
 		time.Since(j.claimedAt) <= min(j.deadline.Sub(j.claimedAt)/10, time.Second)
 }
 
-// deferBehindTimedOut aborts new jobs that would run alongside a handler that has timed out but is not yet
-// stuck: its own retry, and one job of its group. This stalls a FIFO group, but not a parallel one.
-// The caller holds mu.
+// deferBehindTimedOut keeps newly claimed jobs from overlapping with a handler that has timed out
+// but is not yet considered stuck. It releases the timed-out job's retry and one other job from its
+// group, which stalls a FIFO group but not a parallel one. The caller must hold mu.
 func (l *leaseTracker) deferBehindTimedOut(jobs []*Job, now time.Time) {
 	for timedOut := range l.all() {
 		if timedOut.deadline.IsZero() || !timedOut.started || timedOut.finished {
 			continue
 		}
-		// The server can notice the timeout first.
+		// Allow a margin, because the server may detect the timeout before we do.
 		margin := min(timedOut.deadline.Sub(timedOut.claimedAt)/10, time.Second)
 		if overdue := now.Sub(timedOut.deadline); overdue < -margin || overdue >= l.stuckAfter {
 			continue
@@ -195,7 +196,7 @@ func (l *leaseTracker) checkDeadlines() {
 
 // presumeLost aborts a handler because its lease could not be renewed in time. The lease may still
 // be valid, as it is after a server restart, so heartbeats continue and the outcome is still sent.
-// The caller holds mu.
+// The caller must hold mu.
 func (l *leaseTracker) presumeLost(job *Job) {
 	job.abort(AbortLost)
 	job.presumedLost = job.abortReason == AbortLost && !job.leaseGone
@@ -209,14 +210,15 @@ func (j *Job) isOverdue(now time.Time) bool {
 	return !j.deadline.IsZero() && !now.Before(j.deadline)
 }
 
-// canAbort reports whether abort would set the job's reason. Any reason replaces a presumed loss.
+// canAbort reports whether abort would have any effect. A job is normally aborted only once, but a
+// presumed lease loss can be overridden by any other reason.
 func (j *Job) canAbort() bool { return (j.abortReason == "" || j.presumedLost) && !j.finished }
 
-// abort cancels the handler's context. The caller holds mu.
+// abort cancels the handler's context. The caller must hold mu.
 func (j *Job) abort(reason AbortReason) {
 	if j.canAbort() {
 		if reason == AbortLost && j.isOverdue(time.Now()) {
-			reason = AbortTimeout // and the server has noticed it first
+			reason = AbortTimeout // the server detected the timeout before we did
 		}
 		j.abortReason, j.abortedAt, j.presumedLost = reason, time.Now(), false
 		j.cancel()
@@ -263,7 +265,8 @@ func (l *leaseTracker) heartbeat(conn *connection) {
 	for i, job := range jobs {
 		status := responses[i].status
 		if status == statusFinishedBySQL {
-			job.leaseGone, job.leaseExpiresAt = true, now.AddDate(100, 0, 0) // only its timeout still holds
+			// Disable lease expiry. The job's timeout still applies.
+			job.leaseGone, job.leaseExpiresAt = true, now.AddDate(100, 0, 0)
 			continue
 		}
 		if status == statusLost {

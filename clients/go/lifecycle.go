@@ -37,7 +37,7 @@ func newLifecycle(s *workerConfig, mu *sync.Mutex) *lifecycle {
 	}
 }
 
-// start returns an error if the worker has run before.
+// start marks the worker as started. It returns an error if Run was already called.
 func (l *lifecycle) start() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +49,7 @@ func (l *lifecycle) start() error {
 	return nil
 }
 
-// pause sets or updates the reason for a pause. The caller holds mu.
+// pause sets or updates the reason for a pause. The caller must hold mu.
 func (l *lifecycle) pause(reason string) {
 	wasPaused := l.pauseReason != ""
 	l.pauseReason = "the worker is paused: " + reason
@@ -58,7 +58,7 @@ func (l *lifecycle) pause(reason string) {
 	}
 }
 
-// resume undoes pause, and reports whether the worker was paused. The caller holds mu.
+// resume undoes pause, and reports whether the worker was paused. The caller must hold mu.
 func (l *lifecycle) resume() bool {
 	if l.pauseReason == "" {
 		return false
@@ -76,7 +76,7 @@ func (l *lifecycle) requestStop(reason string, grace ...time.Duration) {
 }
 
 // stop begins the shutdown, or changes its grace period as described for Worker.Stop. The first
-// reason is kept. The caller holds mu.
+// reason is kept. The caller must hold mu.
 func (l *lifecycle) stop(reason string, grace ...time.Duration) {
 	now := time.Now()
 	if !l.stopping {
@@ -94,13 +94,13 @@ func (l *lifecycle) stop(reason string, grace ...time.Duration) {
 	}
 }
 
-// fail begins a shutdown after which Run returns err. The caller holds mu.
+// fail begins a shutdown after which Run returns err. The caller must hold mu.
 func (l *lifecycle) fail(err error) {
 	l.err = err
 	l.stop(err.Error())
 }
 
-// waitWithinGrace returns true if done is closed before the grace time is over.
+// waitWithinGrace waits for done to be closed, and returns false if the grace period expires first.
 func (l *lifecycle) waitWithinGrace(done <-chan struct{}) bool {
 	for {
 		l.mu.Lock()
@@ -115,8 +115,8 @@ func (l *lifecycle) waitWithinGrace(done <-chan struct{}) bool {
 	}
 }
 
-// recordExit logs why Run returns, and makes the worker unhealthy. Without that, a worker inside a
-// web server could exit unnoticed.
+// recordExit logs why Run is returning and marks the worker unhealthy. Otherwise, a worker embedded
+// in a web server could exit unnoticed.
 func (l *lifecycle) recordExit(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,7 +18,8 @@ func MaxJobs(n int) WorkerOption { return func(s *workerConfig) { s.maxJobs = n 
 // first. The default is no limit.
 func MaxMemory(bytes int64) WorkerOption { return func(s *workerConfig) { s.maxMemory = bytes } }
 
-// workerLimits decides when a worker stops by itself.
+// workerLimits tracks the conditions that stop a worker automatically, such as MaxJobs and
+// MaxMemory.
 type workerLimits struct {
 	*workerConfig
 
@@ -35,13 +36,13 @@ func (l *workerLimits) addJobs(n int) { l.claimedJobs += n }
 // remaining returns how many more jobs MaxJobs allows.
 func (l *workerLimits) remaining() int { return l.maxJobs - l.claimedJobs }
 
-// canClaim tells whether the worker is within its limits. The caller holds mu.
+// canClaim reports whether the worker is still within its limits. The caller must hold mu.
 func (l *workerLimits) canClaim(isIdle bool) bool {
 	switch {
 	case l.reached:
-	case l.claimedJobs >= l.maxJobs && isIdle: // until then, a job can still cease to count
+	case l.claimedJobs >= l.maxJobs && isIdle: // until idle, releasing a job may lower the count
 		l.markReached(fmt.Sprintf("reached the limit of %d jobs", l.claimedJobs))
-	// A worker that is too large from its start still runs a job, so that the queue moves.
+	// Run at least one job, so that a worker that starts out over the limit still makes progress.
 	case l.maxMemory > 0 && l.claimedJobs > 0 && residentBytes() > l.maxMemory:
 		l.markReached(fmt.Sprintf("memory usage exceeds the limit of %d bytes", l.maxMemory))
 	}
@@ -53,7 +54,8 @@ func (l *workerLimits) markReached(reason string) {
 	l.log.Info("the worker is no longer claiming jobs: " + reason)
 }
 
-// residentBytes returns the memory of this process. Without /proc it is what Go holds.
+// residentBytes returns the process's resident set size. If /proc is unavailable, it falls back to
+// the memory held by the Go runtime.
 func residentBytes() int64 {
 	var size, pages int64
 	if text, err := os.ReadFile("/proc/self/statm"); err == nil {

@@ -57,7 +57,7 @@ func ListJobsPage(
 		return nil, "", err
 	}
 	a.add("queue", "text", queue)
-	// The server limits how many jobs one call examines, so filling a page can take several.
+	// The server scans a limited number of jobs per call, so filling a page can take several calls.
 	for size := cmp.Or(filter.PageSize, 100); ; {
 		a.add("max_jobs", "int", fmt.Sprint(size-len(jobs)))
 		if cursor != "" {

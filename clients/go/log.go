@@ -43,7 +43,7 @@ func logStartup(log Logger, worker string, queues Queues) {
 // String identifies the job as it appears in the worker's log.
 func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }
 
-// log logs a sentence about the job, which begins with that job. level is a method of the Logger.
+// log logs a message prefixed with the job's ID and name. level is a Logger method, such as Warn.
 func (j *Job) log(level func(string, ...any), message string, extra ...any) {
 	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}
 	level(j.String()+" "+message, append(fields, extra...)...)

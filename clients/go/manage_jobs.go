@@ -80,7 +80,7 @@ func (j *JobInfo) Ended() bool {
 		j.State == StateCancelled || j.State == StateExpired
 }
 
-// jobRowsSQL returns a FROM item named j with the columns of JobInfo, for a call that returns jobs.
+// jobRowsSQL wraps a SQL call that returns jobs in a FROM item, aliased j, with JobInfo's columns.
 func jobRowsSQL(call string) string {
 	return `(SELECT *, CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind
 		FROM ` + call + ") j"
@@ -154,7 +154,7 @@ func Rerun(ctx context.Context, db DB, id int64) (newID int64, err error) {
 // cancelled or its deadline passes first.
 func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	for delay := 10 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
-		// A driver closes its connection if the context ends during a statement.
+		// Ignore cancellation here, because drivers close the connection when a query is cancelled.
 		job, err := GetJob(context.WithoutCancel(ctx), db, id)
 		if err != nil || job.Ended() {
 			return job, err

@@ -137,7 +137,8 @@ func CountJobs(ctx context.Context, db DB, queue string) (JobCounts, error) {
 	return *cmp.Or(counts, &JobCounts{}), err
 }
 
-// readQueue decodes a JSON expression over the queue's row v of the view jobq.queues.
+// readQueue evaluates a JSON expression on the queue's row in jobq.queues (aliased v), and decodes
+// the result. It returns nil if the queue has not been created yet.
 func readQueue[T any](ctx context.Context, db DB, queue, expression string) (row *T, err error) {
 	query := "(SELECT (" + expression + ")::text FROM jobq.queues v WHERE queue = $1)"
 	exists, err := queryIfQueueExists(ctx, db, queue, jsonScanner{&row}, query, queue)
@@ -250,7 +251,7 @@ func RetryDeadJobs(
 	return runBulkChange(ctx, db, "redrive", queue, Limit(1_000_000).apply, combineOptions(options))
 }
 
-// runBulkChange calls a SQL function that returns how many of the queue's jobs it has changed.
+// runBulkChange calls a SQL function that modifies a queue's jobs, and returns the number affected.
 func runBulkChange(
 	ctx context.Context, db DB, function, queue string, options ...optionFunc,
 ) (count int64, err error) {

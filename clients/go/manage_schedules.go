@@ -66,7 +66,7 @@ func listSchedulesSQL(queue string) string {
 	if queue == "" {
 		filter = "$2 = ''"
 	}
-	// The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
+	// The view is already sorted by name. An ORDER BY in the subquery could force a full scan.
 	return `SELECT json_agg(` + rowAsJSON("jitter", "timeout", "expires_in") +
 		` ORDER BY name)::text
 		FROM (SELECT * FROM jobq.schedules WHERE name > $1 AND ` + filter + ` LIMIT $3) v`

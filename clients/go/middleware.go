@@ -65,8 +65,9 @@ var (
 		"payload, set job.Payload")
 )
 
-// runEnqueueMiddleware runs send inside the middleware. To ignore a job that a middleware has replaced
-// would store in the clear what was to be encrypted.
+// runEnqueueMiddleware runs send inside the enqueue middleware. It fails if middleware replaces an
+// element of jobs, because ignoring the replacement could store a payload that was meant to be
+// encrypted in plaintext.
 func (d Definition[T]) runEnqueueMiddleware(ctx context.Context, jobs []*NewJob, send Next) error {
 	exposedJobs := append([]*NewJob{}, jobs...)
 	return runMiddleware(ctx, d.aroundEnqueue, exposedJobs, func(ctx context.Context) error {
@@ -79,8 +80,8 @@ func (d Definition[T]) runEnqueueMiddleware(ctx context.Context, jobs []*NewJob,
 	}, func(error) bool { return true })
 }
 
-// runMiddleware runs work inside the middleware, and returns its error unless a middleware returns
-// another one. The middleware sees only the errors for which fails is true.
+// runMiddleware runs work inside the middleware chain. It returns the middleware's error if there
+// is one, and otherwise work's. Middleware only sees errors for which isFailure returns true.
 func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, Next) error, argument T,
 	work Next, isFailure func(error) bool) error {
 	outcome, called := errNextNotCalled, false
@@ -104,8 +105,8 @@ func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, 
 	return outcome
 }
 
-// isFailure tells whether the attempt fails by this error of its handler. To snooze, to suspend, to be
-// cancelled and to be stopped are no failures.
+// isFailure reports whether a handler's error counts as a failed attempt. Snoozing, suspension,
+// cancellation and shutdown do not.
 func (j *Job) isFailure(err error) bool {
 	if err == errCommitted || errors.Is(err, ErrSuspended) || errors.Is(err, ErrLost) {
 		return false

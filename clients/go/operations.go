@@ -9,51 +9,53 @@ import (
 	"time"
 )
 
-// The lock timeout for progress is short, because the handler's transaction may be finishing the
-// job.
+// progressLockTimeout is short because the handler's transaction may have locked the job in order
+// to finish it.
 const progressLockTimeout = 100 * time.Millisecond
 
-// action is a kind of operation. Each round sends the actions in this order. A handler can return
-// without waiting for its step or wait, so these precede failures and releases. A wait follows the
-// completions of earlier jobs in its group lease.
+// action is the type of an operation. Within a round, actions are sent in the order listed here.
+// Steps and waits come before failures and releases, because a handler can return while one is
+// still pending. Waits come after completions, because earlier jobs in a group lease must complete
+// first.
 type action int
 
 const (
-	actionUpdate action = iota // lines of the log, and the cost
+	actionUpdate action = iota // log lines and cost
 	actionProgress
 	actionStep
 	actionCheckpoint
 	actionComplete
 	actionSuspend
 	actionAwait
-	actionCreateQueue // for children
+	actionCreateQueue // creates a missing queue for child jobs
 	actionFail
 	actionCoolDown
 	actionRelease
-	actionReleaseUnhandled // of a job for which the worker has no handler
-	actionFlush            // asks for nothing but the response that everything before it was sent
-	actionNone             // is never sent
+	actionReleaseUnhandled // releases a job that this worker has no handler for
+	actionFlush            // a barrier that replies once all earlier operations have been sent
+	actionNone             // never sent
 )
 
-// isOutcome reports whether the action records how an attempt has finished.
+// isOutcome reports whether the action records the outcome of an attempt.
 func (a action) isOutcome() bool {
 	return a == actionComplete || a == actionFail || a == actionRelease || a == actionReleaseUnhandled
 }
 
-// operation is one write for a job.
+// operation is a pending database write for one job.
 type operation struct {
-	job         *Job
-	action      action
-	text        string // an error or a reason, or the name of a step or signal, a cost, or a group key
-	value       []byte // JSON, or nil
-	delay       string // an interval, or ""
-	queue       string // of children, or of a cool-down
+	job    *Job
+	action action
+	// Depending on the action, text is an error, reason, step or wait name, cost or group key.
+	text        string
+	value       []byte // JSON argument, or nil if there is none
+	delay       string // SQL interval, or "" if there is none
+	queue       string // target queue for child jobs or a cool-down
 	lines       [][]byte
-	extraWeight int                    // additional weight against maxUnsentOperations
-	seq         int                    // the last line's number, so that the server can ignore duplicates
-	final       bool                   // fail: don't retry; flush: return postponed notes to the job
-	reply       chan operationResponse // if a handler waits for the response
-	logFailure  func()                 // logs a failure, if that is still to do
+	extraWeight int                    // extra count toward maxUnsentOperations
+	seq         int                    // last line's number; lets the server skip duplicates
+	final       bool                   // actionFail: don't retry; actionFlush: see restoreUpdates
+	reply       chan operationResponse // nil unless a handler is waiting for the response
+	logFailure  func()                 // if set, logs the failure once the server responds
 
 	transientFailures int
 }
@@ -81,8 +83,8 @@ const (
 	statusFinishedBySQL = "ended by SQL" // set by markFinishedBySQL, never by the server
 )
 
-// unnestSQL returns a FROM item with one row per operation, read from one array parameter per column.
-// Its columns are the job ID j, the token t, the given text columns, and the position n.
+// unnestSQL returns a FROM item with one row per operation, read from one array parameter per
+// column. Its columns are the job ID j, the token t, the given text columns, and the position n.
 //
 // The sub-selects hide the arrays' lengths from the planner, which would otherwise keep replanning
 // for small batches.
@@ -113,7 +115,7 @@ var (
 	})
 )
 
-// newColumnEncoder returns a text[] column, in which "" becomes NULL.
+// newColumnEncoder returns an encoder for a text[] parameter. Empty strings are sent as NULL.
 func newColumnEncoder(value func(*operation) string) columnEncoder {
 	return func(ops []*operation) queryParam {
 		return textArrayParam(len(ops), func(i int) []byte {
@@ -125,9 +127,9 @@ func newColumnEncoder(value func(*operation) string) columnEncoder {
 	}
 }
 
-// actionStatements holds each action's statement, and its parameters after the job IDs and tokens. Each result
-// row has the operation's position, a status, and for suspend and await a value. Completions use
-// the format of parseFailedStatuses instead.
+// actionStatements holds the SQL for each action, and encoders for the parameters that follow the
+// job IDs and tokens. Each result row contains the operation's position, a status, and a value (for
+// suspend and await only). Completions return a different format: see parseFailedStatuses.
 var actionStatements = [...]struct {
 	sql     string
 	columns []columnEncoder
@@ -199,7 +201,8 @@ func (r *resultWriter) execute(
 	}
 	args = append(args, textParam(strconv.FormatInt(lockTimeout.Milliseconds(), 10)))
 	if ops[0].action != actionComplete {
-		// The server evaluates the condition first.
+		// Set lock_timeout in the same statement. The WHERE clause is evaluated before the
+		// subquery.
 		statement.sql = fmt.Sprintf(`SELECT * FROM (%s) limited
 			WHERE (SELECT set_config('lock_timeout', $%d, true)) <> ''`, statement.sql, len(args))
 	}
@@ -214,7 +217,8 @@ func (r *resultWriter) execute(
 	return responses, err
 }
 
-// parseFailedStatuses reads a JSON array with the number and the status of each job that was not completed.
+// parseFailedStatuses decodes the result of jobq._complete_many into responses. The result is a
+// JSON array with a [position, status] pair for each job that could not be completed.
 func parseFailedStatuses(list []byte, responses map[int]operationResponse) {
 	var pairs []json.RawMessage
 	_ = json.Unmarshal(list, &pairs)
@@ -225,7 +229,7 @@ func parseFailedStatuses(list []byte, responses map[int]operationResponse) {
 	}
 }
 
-// resultsColumn returns a JSON array with the result of each job, or NULL if no job has one.
+// resultsColumn encodes the jobs' results as a JSON array, or as NULL if no job has a result.
 func resultsColumn(ops []*operation) queryParam {
 	var list []byte
 	for i, o := range ops {

@@ -91,7 +91,8 @@ type LimitOption interface {
 // callOption sets arguments of a SQL function.
 type callOption interface{ apply(*sqlCall) }
 
-// optionFunc implements all of these interfaces. A constructor's return type decides where it is valid.
+// optionFunc implements all of these interfaces. A constructor's return type decides where it is
+// valid.
 type optionFunc func(*sqlCall)
 
 func (o optionFunc) apply(a *sqlCall) { o(a) }

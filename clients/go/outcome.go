@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// outcomeError is an error by which a handler says what shall become of its job.
+// outcomeError is an error that a handler returns to choose its job's outcome, such as Snooze.
 type outcomeError struct {
 	error
 	action   action
-	delay    string        // an interval
-	retryIn  time.Duration // the argument of RetryIn
+	delay    string        // formatted as a SQL interval
+	retryIn  time.Duration // the delay passed to RetryIn
 	noRetry  bool
 	coolDown coolDownScope
 }
@@ -49,8 +49,8 @@ func snooze(d time.Duration, scope coolDownScope, reason []string) error {
 	return outcomeError{error: errors.New(message), action: actionRelease, delay: formatInterval(d), coolDown: scope}
 }
 
-// validateOutcome returns the error of a handler, or another one if that asks for something
-// impossible.
+// validateOutcome returns err unchanged, unless it requests an outcome that is invalid for this
+// job. In that case, it returns an ordinary error, which fails the attempt.
 func validateOutcome(job *Job, err error) error {
 	if requested, _ := asOutcome(err); requested.coolDown == scopeGroup && job.GroupKey == "" {
 		return errors.New("jobq: CoolDownGroup requires a job with a group key")
@@ -58,7 +58,8 @@ func validateOutcome(job *Job, err error) error {
 	return err
 }
 
-// coolDownOperation returns the cool-down that comes before the release of the job, or nil.
+// coolDownOperation returns the cool-down to send before releasing the job, or nil if there is
+// none.
 func (o outcomeError) coolDownOperation(job *Job) *operation {
 	switch o.coolDown {
 	case scopeQueue:
@@ -95,9 +96,10 @@ var ErrSuspended = errors.New("the job is suspended until its signal arrives or 
 var ErrLost = errors.New("the job lost its lease, so another worker may be running it: return " +
 	"this error from the handler")
 
-// asOutcome returns the outcome that the error of a handler asks for, or else a plain failure.
+// asOutcome extracts the outcome requested by a handler's error, and reports whether there was one.
+// An ordinary error yields actionFail.
 func asOutcome(err error) (outcomeError, bool) {
-	if err == nil { // most jobs end like that, and errors.As takes memory
+	if err == nil { // fast path: errors.As allocates
 		return outcomeError{}, false
 	}
 	requested := outcomeError{action: actionFail}
@@ -105,8 +107,9 @@ func asOutcome(err error) (outcomeError, bool) {
 	return requested, found
 }
 
-// outcomeResultToError takes the return values of a handler or step. If the result is an outcome, as in
-// "return Snooze(d), nil", it becomes the error, so that it cannot complete the job by accident.
+// outcomeResultToError normalizes the return values of a handler or step. An outcome returned as
+// the result, as in "return Snooze(d), nil", is moved to the error so that it doesn't complete the
+// job by accident.
 func outcomeResultToError[T any](result T, err error) (T, error) {
 	if returned, ok := any(result).(error); ok && err == nil && errors.As(returned, &outcomeError{}) {
 		var zero T

@@ -9,7 +9,8 @@ import (
 	"strconv"
 )
 
-// encodePayload returns the JSON of a payload, or an error if the handler would get something else.
+// encodePayload encodes a payload as JSON. It returns an error if the payload would not survive the
+// round trip to the handler.
 func encodePayload[T any](payload T) (json.RawMessage, error) {
 	text, err := marshalStorable("payload", payload)
 	switch {
@@ -28,7 +29,8 @@ func encodePayload[T any](payload T) (json.RawMessage, error) {
 
 var stringOrNumber = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\d[\d.eE+-]*`)
 
-// decodePayload is json.Unmarshal, but refuses to round an integer for a field of the type any.
+// decodePayload is like json.Unmarshal, but returns an error if a large integer would lose
+// precision by being decoded into a field of type any.
 func decodePayload[T any](text []byte) (payload T, err error) {
 	if raw, ok := any(&payload).(*json.RawMessage); ok {
 		*raw = bytes.Clone(text)
@@ -52,7 +54,8 @@ func decodePayload[T any](text []byte) (payload T, err error) {
 	return payload, nil
 }
 
-// hasLongNumber tells whether the text has more digits in a row than a float64 always keeps.
+// hasLongNumber reports whether text contains 16 or more consecutive digits, which a float64 may
+// not represent exactly.
 func hasLongNumber(text []byte) bool {
 	digits := 0
 	for _, c := range text {

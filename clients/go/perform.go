@@ -90,8 +90,9 @@ func noHandlerError(name string) error {
 	return errors.New("jobq: the worker has no handler for jobs named " + name)
 }
 
-// takeSignal is SuspendAny in Perform. It takes the first unread payload of one of the names. The
-// wait is over if there is none, but one of them is nil.
+// takeSignal implements SuspendAny under Perform. It consumes the first unread signal that matches
+// one of the names. If there is none, it simulates a timeout if any name maps to nil, and otherwise
+// returns ErrSuspended.
 func (j *Job) takeSignal(names []string, value any) (string, error) {
 	noSignalErr := ErrSuspended
 	for i, signals := range j.signals {

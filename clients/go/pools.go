@@ -26,19 +26,19 @@ type poolMonitor struct {
 	all []*txPool
 }
 
-// txPool is a pool of the application, from which handlers get their transactions.
+// txPool tracks an application pool that supplies connections to transactional handlers.
 type txPool struct {
-	source any      // a *pgxpool.Pool or a *sql.DB; nil for any other, whose size is not known
-	queues []string // of the definitions whose handlers use it
+	source any      // a *pgxpool.Pool or *sql.DB; nil for other types, whose size is unknown
+	queues []string // queues whose handlers use this pool
 
 	mu         sync.Mutex
 	usageByJob map[*Job]poolUsage
 
-	fullSince time.Time // since when all connections are in use; only checkUsage uses it
-	warning   string    // the mutex of the worker protects it
+	fullSince time.Time // when the pool became full; only used by detectExhaustion
+	warning   string    // current health problem; protected by the worker's mutex
 }
 
-// poolUsage says since when a job waits for a connection, or has one.
+// poolUsage records when a job started waiting for a connection, or when it acquired one.
 type poolUsage struct {
 	since         time.Time
 	hasConnection bool
@@ -64,8 +64,8 @@ func (ps *poolMonitor) register(source any, queueName string) (p *txPool) {
 	return p
 }
 
-// connectionCounts returns how many are in use, and the limit. That is 0 if there is none, or it is not
-// known.
+// connectionCounts returns the number of connections in use and the pool's maximum size. The limit
+// is 0 if the size is unlimited or unknown.
 func (p *txPool) connectionCounts() (inUse, limit int) {
 	switch pool := p.source.(type) {
 	case *pgxpool.Pool:
@@ -90,9 +90,9 @@ func (p *txPool) untrack(job *Job) {
 	delete(p.usageByJob, job)
 }
 
-// isClosedPool tells whether the error is that of a pool after its Close.
+// isClosedPool reports whether err came from using a closed pool.
 func isClosedPool(err error) bool {
-	// database/sql does not export its error, so a pool that is closed at once supplies it.
+	// database/sql doesn't export this error, so obtain it from a dummy pool that we close.
 	db := sql.OpenDB(struct{ driver.Connector }{})
 	_ = db.Close()
 	return errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, db.Ping())
@@ -112,11 +112,12 @@ func (ps *poolMonitor) handleClosed(job *Job, err error) error {
 	return Snooze(time.Second, err.Error())
 }
 
-// checkSizes warns of each pool that has fewer connections than its queues have slots.
+// checkSizes logs a warning for each pool that is smaller than its queues' total concurrency.
 func (ps *poolMonitor) checkSizes() {
 	names, concurrency := ps.slots.list()
 	for _, p := range ps.all {
-		// A handler whose queue the worker does not serve gets its jobs by name, from any queue.
+		// If the worker doesn't serve a handler's own queue, that handler is matched by job name
+		// and may receive jobs from any queue.
 		usedByAnyQueue := slices.ContainsFunc(p.queues,
 			func(queue string) bool { return !ps.slots.hasQueue(queue) })
 		slots := 0
@@ -133,11 +134,12 @@ func (ps *poolMonitor) checkSizes() {
 	}
 }
 
-// detectExhaustion returns what has been wrong with the pool for this time, or "".
+// detectExhaustion returns a warning if the pool has been exhausted for longer than threshold, and
+// otherwise "".
 //
-// The worker sees a job wait for its transaction. It cannot see a handler wait for a second
-// connection, because pools do not tell who waits. So it also reports a pool that stays full while
-// jobs keep their connections.
+// We know when a job is waiting to begin its transaction, but not when a handler is waiting for a
+// second connection, because pools don't expose their waiters. To catch that case, we also warn
+// when the pool stays full while jobs hold on to their connections.
 func (p *txPool) detectExhaustion(threshold time.Duration) (problem string) {
 	now := time.Now()
 	inUse, limit := p.connectionCounts()

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// All jobs of a worker share one connection, so no call on it waits long for a lock.
+// Lock timeouts are short because all of a worker's jobs share the results connection.
 const (
-	initialLockTimeout = 250 * time.Millisecond // when something is sent for the first time
+	initialLockTimeout = 250 * time.Millisecond // for an operation's first try
 	minLockTimeout     = time.Millisecond
-	autoLockTimeout    = 0 // leaves the choice to lockTimeout
+	autoLockTimeout    = 0 // let the lockTimeout method decide
 )
 
-// postponedOperations holds the operations of leases whose job another transaction has locked, and schedules
-// their retries. It belongs to the results loop.
+// postponedOperations holds operations that are blocked because another transaction has locked
+// their job, and schedules their retries. It is owned by the results loop.
 type postponedOperations struct {
 	mu        sync.Locker
 	workReady *sync.Cond // wakes the results loop
 	closed    <-chan struct{}
 
 	byLease            map[leaseKey]*postponedLease
-	dueLeases          []leaseKey // leases whose backoff has passed; protected by mu
-	nextBlockingAt     time.Time  // no retry waits for a lock before this time
-	lastLockConflictAt time.Time  // when a call last encountered a lock
+	dueLeases          []leaseKey // leases whose backoff has elapsed; protected by mu
+	nextBlockingAt     time.Time  // earliest time for the next blocking retry
+	lastLockConflictAt time.Time  // when a call last hit its lock timeout
 }
 
 func newPostponedOperations(work *sync.Cond, closed <-chan struct{}) *postponedOperations {
@@ -39,10 +39,10 @@ func (p *postponedOperations) count() (n int) {
 	return n
 }
 
-// hasDue reports whether a lease is due for a retry. The caller holds mu.
+// hasDue reports whether a lease is due for a retry. The caller must hold mu.
 func (p *postponedOperations) hasDue() bool { return len(p.dueLeases) > 0 }
 
-// nextDue removes and returns the first lease that is due for a retry. The caller holds mu.
+// nextDue removes and returns the first lease that is due for a retry. The caller must hold mu.
 func (p *postponedOperations) nextDue() (key leaseKey, ok bool) {
 	if ok = p.hasDue(); ok {
 		key, p.dueLeases = p.dueLeases[0], p.dueLeases[1:]
@@ -50,11 +50,10 @@ func (p *postponedOperations) nextDue() (key leaseKey, ok bool) {
 	return key, ok
 }
 
-// recordLockConflict records that a call has encountered a lock.
 func (p *postponedOperations) recordLockConflict() { p.lastLockConflictAt = time.Now() }
 
-// lockTimeout returns how long the next call waits for a lock. One transaction can lock many jobs,
-// so first tries do not wait for a second after a call has met a lock.
+// lockTimeout returns the lock timeout for the next call. For one second after a lock conflict,
+// even first tries use the minimum, because the same transaction may have locked many more jobs.
 func (p *postponedOperations) lockTimeout(requested time.Duration) time.Duration {
 	switch {
 	case requested != autoLockTimeout:
@@ -65,7 +64,7 @@ func (p *postponedOperations) lockTimeout(requested time.Duration) time.Duration
 	return initialLockTimeout
 }
 
-// leaseKey is the same for all jobs whose results must keep their order.
+// leaseKey identifies a lease. Operations with the same key must be sent in order.
 type leaseKey struct {
 	idOrToken int64
 	group     string
@@ -78,14 +77,15 @@ func leaseKeyFor(job *Job) leaseKey {
 	return leaseKey{job.Token, job.GroupKey}
 }
 
-// postponedLease has the ops of one lease that wait because another transaction has locked their job.
+// postponedLease holds one lease's postponed operations and their retry state.
 type postponedLease struct {
 	ops                      []*operation
 	round, nextBlockingRound int
 }
 
-// add keeps an operation for a later try, unless the worker has exited. It drops a lost job's
-// notes and an aborted handler's suspension, which would hold up shutdown or the job's outcome.
+// add postpones an operation, unless the worker has exited. It drops updates for a job that has
+// lost its lease, and waits whose handler has already returned, because they would only delay
+// shutdown or the job's outcome.
 func (p *postponedOperations) add(o *operation) {
 	p.mu.Lock()
 	obsolete := o.job.leaseGone && o.action == actionUpdate ||
@@ -118,8 +118,9 @@ func (p *postponedOperations) scheduleRetry(key leaseKey) {
 	})
 }
 
-// filterPostponed postpones operations that must follow postponed ones of the same lease, and returns the
-// rest. Notes only wait for notes of the same job.
+// filterPostponed returns the operations that can be sent now. To preserve order, it postpones
+// those whose lease already has postponed operations. An update is only held back by earlier
+// updates for the same job.
 func (p *postponedOperations) filterPostponed(ops []*operation) (sendable []*operation) {
 	for _, o := range ops {
 		lease := p.byLease[leaseKeyFor(o.job)]
@@ -165,9 +166,10 @@ func (p *postponedOperations) hasUpdates(j *Job) bool {
 	return false
 }
 
-// restoreUpdates gives the postponed notes back to a job whose transaction now writes its notes. A
-// statement of the handler may have locked the job, such as a replace of its own key. After the
-// commit, the server would take no more lines.
+// restoreUpdates moves a job's postponed updates back into its buffer, so that the handler's
+// transaction writes them instead. That transaction may itself hold the lock, for example after
+// replacing the job's own unique key. Waiting for it to commit would be too late, because the
+// server rejects log lines for a finished job.
 func (p *postponedOperations) restoreUpdates(j *Job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

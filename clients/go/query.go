@@ -24,8 +24,8 @@ func (j jsonScanner) Scan(value any) error {
 	return json.Unmarshal([]byte(text.String), j.target)
 }
 
-// rowAsJSON returns a SQL expression for the row v as a JSON object, with the named interval
-// columns in nanoseconds, as time.Duration needs them.
+// rowAsJSON returns a SQL expression that converts row v to a JSON object. The named interval
+// columns are converted to nanoseconds, so that they decode as time.Duration.
 func rowAsJSON(intervals ...string) string {
 	pairs := make([]string, len(intervals))
 	for i, column := range intervals {
@@ -34,10 +34,10 @@ func rowAsJSON(intervals ...string) string {
 	return "to_jsonb(v) || jsonb_build_object(" + strings.Join(pairs, ", ") + ")"
 }
 
-// queryIfQueueExists evaluates a SQL expression and scans its value into result, unless result is nil.
-// If the queue is missing and the role may create it, queryIfQueueExists returns false instead, without
-// a server error that would abort the application's transaction. For other roles, the expression
-// always runs, so that they cannot tell a missing queue from a hidden one.
+// queryIfQueueExists evaluates a SQL expression and scans its value into result, unless result is
+// nil. If the queue is missing and the role may create it, queryIfQueueExists returns false
+// instead, without a server error that would abort the application's transaction. For other roles,
+// the expression always runs, so that they cannot tell a missing queue from a hidden one.
 func queryIfQueueExists(
 	ctx context.Context, db DB, queue string, result any, expression string, values ...any,
 ) (bool, error) {
@@ -68,7 +68,8 @@ func queryCreatingQueue(
 	}
 }
 
-// paginate iterates over the pages that fetch returns. The first and the last cursor are "".
+// paginate iterates over the items on all pages. It first calls fetch with an empty cursor, and
+// stops when fetch returns an empty cursor.
 func paginate[T any](fetch func(cursor string) ([]*T, string, error)) iter.Seq2[*T, error] {
 	return func(yield func(*T, error) bool) {
 		for cursor := ""; ; {

@@ -12,7 +12,7 @@ import (
 const (
 	defaultQueryLimit      = 100
 	maxQueryLimit          = 1000
-	sqlStateUndefinedTable = "42P01" // SQLSTATE
+	sqlStateUndefinedTable = "42P01"
 )
 
 // JobOrder is the sort order of [QueryJobs], by enqueue time and then job ID.
@@ -52,7 +52,8 @@ type JobQueryResult struct {
 	Total int64
 }
 
-// jobQuerySQL reads whole jobs only for the page. Its format argument is the sort direction.
+// jobQuerySQL counts all matching jobs, but fetches full rows only for the requested page. Its
+// format argument is the sort direction.
 var jobQuerySQL = `WITH matches AS (
 		SELECT job_id, enqueued_at FROM jobq.jobs
 		WHERE queue = ANY ($1::text::text[]) AND state = ANY ($2::text::text[])

@@ -17,7 +17,8 @@ func LibraryVersion() string { return libraryVersion }
 // JOBQ_APP_VERSION environment variable.
 func Version(version string) WorkerOption { return func(s *workerConfig) { s.version = version } }
 
-// workerReporter keeps the worker's rows in the jobq.workers view up to date. It belongs to the claim loop.
+// workerReporter keeps the worker's rows in the jobq.workers view up to date. It belongs to the
+// claim loop.
 type workerReporter struct {
 	*workerConfig
 	slots *slotManager
@@ -39,7 +40,8 @@ func (r *workerReporter) sendAlive() {
 
 func (r *workerReporter) sendStopped() { r.send(true, time.Second) }
 
-// send ignores errors, because the next claim detects the same problem.
+// send calls jobq.report_worker. It ignores errors, because the next claim will hit the same
+// problem.
 func (r *workerReporter) send(stopped bool, timeout time.Duration) {
 	names, slots := r.slots.list()
 	_ = r.conn.query(timeout, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)", []queryParam{

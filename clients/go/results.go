@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	maxLag               = time.Second // claims stop while an operation has been waiting longer than this
-	maxUnsentOperations  = 10000       // and above this many operations, including postponed ones
+	maxLag               = time.Second // stop claiming if an operation has waited this long
+	maxUnsentOperations  = 10000       // stop claiming above this backlog, postponed included
 	maxTransientFailures = 5           // per operation; outcomes are retried without limit
 )
 
-// resultWriter runs the worker's second connection, which writes outcomes, steps and all other
-// operations in batches.
+// resultWriter runs the results loop, which uses one of the worker's two connections to write
+// outcomes, steps and all other operations in batches.
 type resultWriter struct {
 	*workerConfig
 	mu     *sync.Mutex
@@ -27,26 +27,26 @@ type resultWriter struct {
 	// Only used by the loop.
 	conn             *connection
 	postponed        *postponedOperations
-	unhandledRetryAt time.Time // when the last job released for lack of a handler is due again
+	unhandledRetryAt time.Time // when the most recently released unhandled job is due again
 
 	// Protected by mu.
 	workReady     *sync.Cond   // signaled when the loop has something to do
-	pending       []*operation // for the next round
-	updatesDue    []*Job       // jobs whose buffered notes are due
+	pending       []*operation // operations to send in the next round
+	updatesDue    []*Job       // jobs whose buffered updates are ready to flush
 	queuedAt      time.Time    // when the oldest pending operation was added, or zero
-	roundQueuedAt time.Time    // the same for the round in progress
+	roundQueuedAt time.Time    // like queuedAt, but for the round in progress
 	unsentCount   int          // operations that are pending, in flight or postponed
 	draining      bool         // the loop returns once everything is sent
 }
 
-// isBehind reports whether the worker must stop claiming. Every unrecorded job would run again
-// after a crash. The caller holds mu.
+// isBehind reports whether writes have fallen so far behind that the worker must stop claiming.
+// This limits how many finished jobs would run again after a crash. The caller must hold mu.
 func (r *resultWriter) isBehind(now time.Time) bool {
 	oldest := cmp.Or(r.roundQueuedAt, r.queuedAt)
 	return !oldest.IsZero() && now.Sub(oldest) > maxLag || r.unsentCount > maxUnsentOperations
 }
 
-// add queues an operation for the next round. The caller holds mu.
+// add queues an operation for the next round. The caller must hold mu.
 func (r *resultWriter) add(o *operation) {
 	if len(r.pending) == 0 {
 		r.queuedAt = time.Now()
@@ -104,7 +104,8 @@ func (r *resultWriter) run() {
 	}
 }
 
-// sendAll sends ops in the order of their actions. wait is the lock timeout, or autoLockTimeout.
+// sendAll groups a batch by action, and sends the groups in action order. lockTimeout may be
+// autoLockTimeout.
 func (r *resultWriter) sendAll(batch []*operation, lockTimeout time.Duration) {
 	actions := [actionNone][]*operation{actionComplete: make([]*operation, 0, len(batch))}
 	for _, o := range batch {
@@ -132,9 +133,10 @@ func (r *resultWriter) sendUnhandled(ops []*operation, lockTimeout time.Duration
 	r.sendBatch(ops, lockTimeout)
 }
 
-// releaseRunning releases jobs whose handlers do not stop, so that the end of the worker is no
-// crash. Each waits for the length of its lease, so that it does not start beside its old run. If
-// the transaction of a handler has locked its job, the others are released one by one.
+// releaseRunning releases jobs whose handlers are still running at shutdown, so that the server
+// doesn't count the exit as a crash. Each job is delayed by its lease duration to keep the next run
+// from overlapping with the old handler. If the statement fails, for example because a handler's
+// transaction has locked its job, the jobs are released individually.
 func (r *resultWriter) releaseRunning(jobs []*Job, lockTimeout string) {
 	if len(jobs) == 0 {
 		return
@@ -180,7 +182,7 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 		case classifyError(err) != classUnavailable:
 			r.recoverBatch(ops, err, lockTimeout)
 			return
-		case sqlState(err) != "": // after any other error, reconnecting includes the backoff
+		case sqlState(err) != "": // other errors force a reconnect, which does its own backoff
 			if _ = r.conn.recordFailure(err); !r.conn.waitBackoff() {
 				return
 			}
@@ -188,8 +190,8 @@ func (r *resultWriter) sendBatch(ops []*operation, lockTimeout time.Duration) {
 	}
 }
 
-// recoverBatch bisects a failed batch. The operation at fault is then postponed, repaired or given
-// up.
+// recoverBatch bisects a failed batch to isolate the offending operation, which it then postpones,
+// repairs or drops.
 func (r *resultWriter) recoverBatch(ops []*operation, err error, lockTimeout time.Duration) {
 	r.conn.recordSuccess()
 	class := classifyError(err)
@@ -229,9 +231,10 @@ func (o *operation) shouldRetry(class errorClass) bool {
 	return o.action.isOutcome() || o.transientFailures < maxTransientFailures
 }
 
-// repair takes from a failure or a release what the server may have objected to: characters that
-// the encoding of the database lacks, or else a delay that is out of range. It returns false if
-// there is nothing left to take.
+// repair modifies a rejected fail or release operation so that it can be resent. It first escapes
+// non-ASCII characters, which the database encoding may not support. If there are none, it assumes
+// that the delay is out of range, and fails the attempt without it. It returns false if there is
+// nothing left to try.
 func (o *operation) repair(rejection error) bool {
 	ascii := &strings.Builder{}
 	for _, c := range o.text {
@@ -254,8 +257,8 @@ func (o *operation) repair(rejection error) bool {
 	return true
 }
 
-// handleResponses processes a batch's responses. It returns the operations to resend immediately:
-// those whose results were too large, and the later jobs of their groups.
+// handleResponses processes a batch's responses, and returns the operations to resend immediately:
+// completions whose oversized result was dropped, and those that follow them in the same group.
 func (r *resultWriter) handleResponses(
 	ops []*operation, responses map[int]operationResponse,
 ) (toResend []*operation) {
@@ -278,7 +281,7 @@ func (r *resultWriter) handleResponses(
 	return toResend
 }
 
-// handleResponse processes the response to one operation. The caller holds mu.
+// handleResponse processes the response to one operation. The caller must hold mu.
 func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 	if o.logFailure != nil && resp.status != statusFinishedBySQL {
 		o.logFailure()

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-const maxUnhandledNames = 100 // names of jobs without a handler that are logged
+const maxUnhandledNames = 100 // maximum number of unknown job names to track and log
 
 var (
 	errNotStarted = errors.New("the handler was never started")
 	errCommitted  = errors.New("the job finished in the handler's transaction")
 )
 
-// jobRunner runs the handlers of claimed jobs in their queues' slots, and passes the outcomes to
-// results.
+// jobRunner runs the handlers for claimed jobs, within each queue's concurrency limit, and passes
+// their outcomes to the resultWriter.
 type jobRunner struct {
 	*workerConfig
 	mu        *sync.Mutex
@@ -37,7 +37,7 @@ type jobRunner struct {
 	idleGoroutines chan *queueSlots // idle goroutines wait here for a slot
 }
 
-// accept gives claimed jobs to the slots of their queues. The caller holds mu.
+// accept starts tracking newly claimed jobs, and queues them to run. The caller must hold mu.
 func (r *jobRunner) accept(jobs []*Job) {
 	if len(jobs) > 0 {
 		r.leases.deferBehindTimedOut(jobs, time.Now())
@@ -69,7 +69,7 @@ func (r *jobRunner) accept(jobs []*Job) {
 	}
 }
 
-// countTowardLimit adds n to the jobs that count against MaxJobs, if the job has a handler. The caller holds
+// countTowardLimit adds n to the MaxJobs count, unless the job has no handler. The caller must hold
 // mu.
 func (r *jobRunner) countTowardLimit(job *Job, n int) {
 	if r.handlers.forJob(job) != nil {
@@ -77,8 +77,8 @@ func (r *jobRunner) countTowardLimit(job *Job, n int) {
 	}
 }
 
-// onQueuesReplaced fills any new slots, and releases the jobs that wait in dropped queues. The caller
-// holds mu.
+// onQueuesReplaced fills any new slots, and releases jobs prefetched from the dropped queues. The
+// caller must hold mu.
 func (r *jobRunner) onQueuesReplaced(dropped []*queueSlots) {
 	for _, q := range r.slots.queues {
 		for range q.ready {
@@ -91,8 +91,8 @@ func (r *jobRunner) onQueuesReplaced(dropped []*queueSlots) {
 	r.setChunkSizes()
 }
 
-// startSlot starts one more slot for the queue's claimed jobs, if its concurrency allows that. The
-// caller holds mu.
+// startSlot assigns another goroutine to run the queue's claimed jobs, unless the queue is at its
+// concurrency limit. The caller must hold mu.
 func (r *jobRunner) startSlot(q *queueSlots) {
 	if r.lifecycle.stopping || q.running >= q.limit {
 		return
@@ -106,14 +106,14 @@ func (r *jobRunner) startSlot(q *queueSlots) {
 	}
 }
 
-// canKeepSlot reports whether a slot may start another job. The caller holds mu.
+// canKeepSlot reports whether a slot may start another job. The caller must hold mu.
 func (r *jobRunner) canKeepSlot(q *queueSlots) bool {
 	return !r.lifecycle.stopping && q.running <= q.limit
 }
 
-// serveSlots is a goroutine that runs one slot after the other, beginning with one of q. A new
-// goroutine would have to grow its stack before the handler begins. There are hardly more of them
-// than the worker has slots.
+// serveSlots runs a slot for q, and then waits to be reused for another slot. Reusing goroutines
+// avoids growing a new stack for each handler. Their number stays close to the worker's total
+// concurrency.
 func (r *jobRunner) serveSlots(q *queueSlots) {
 	for {
 		r.runJobs(q)
@@ -125,7 +125,7 @@ func (r *jobRunner) serveSlots(q *queueSlots) {
 	}
 }
 
-// runJobs is a slot of a queue: it runs jobs until no more are claimed.
+// runJobs occupies one of the queue's slots, and runs claimed jobs until none are left.
 func (r *jobRunner) runJobs(q *queueSlots) {
 	defer r.busySlots.Done()
 	r.mu.Lock()
@@ -142,8 +142,8 @@ func (r *jobRunner) runJobs(q *queueSlots) {
 	r.wakeup.capacityFreed(q)
 }
 
-// runJob runs a job. It returns the next job of the same group lease, if that may begin. The caller
-// holds mu.
+// runJob runs a job, and returns the next job in its group lease if that job may start. The caller
+// must hold mu, which is released while the handler runs.
 func (r *jobRunner) runJob(job *Job) *Job {
 	if job.slots.pendingCoolDowns > 0 {
 		job.abort(AbortStop)
@@ -163,7 +163,7 @@ func (r *jobRunner) runJob(job *Job) *Job {
 	var err error
 	returned := false
 	defer func() {
-		if !returned { // runtime.Goexit ends this goroutine, so another one gets its slot
+		if !returned { // the handler called runtime.Goexit, so hand the slot to a new goroutine
 			r.mu.Lock()
 			r.finish(job, nil, err)
 			r.busySlots.Add(1)
@@ -179,9 +179,9 @@ func (r *jobRunner) runJob(job *Job) *Job {
 }
 
 // finish queues a job's outcome. It returns the next job of the same group lease, if that job may
-// start. The caller holds mu.
+// start. The caller must hold mu.
 func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
-	job.finished, job.payload = true, nil // the outcome may have to wait for the server
+	job.finished, job.payload = true, nil // free the payload while the outcome waits to be sent
 	job.cancel()
 	job.sendUpdates(true)
 	next, op := job.nextInGroup, &job.outcomeOp
@@ -239,7 +239,7 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 		r.results.add(op)
 	}
 	if next != nil && !job.leaseGone && (err == nil || err == errCommitted) {
-		// In a chunk, the next job has run already.
+		// In a chunk, the next job has already run, so its outcome must be recorded regardless.
 		if r.canKeepSlot(job.slots) && !job.draining && next.canContinueGroup() || next.started {
 			return next
 		}
@@ -248,14 +248,14 @@ func (r *jobRunner) finish(job *Job, result []byte, err error) *Job {
 			return r.finish(next, nil, errNotStarted)
 		}
 	}
-	// The lease has ended, and the server has taken back the jobs that came after this one.
+	// The lease ends with this job, so the server requeues any later jobs that shared it.
 	for ; next != nil; next = next.nextInGroup {
 		r.leases.remove(next)
 	}
 	return nil
 }
 
-// releaseWaiting releases the queue's claimed jobs that have not started. The caller holds mu.
+// releaseWaiting releases the queue's claimed jobs that have not started. The caller must hold mu.
 func (r *jobRunner) releaseWaiting(q *queueSlots) {
 	ready := q.ready
 	q.ready = nil
@@ -272,8 +272,8 @@ func (r *jobRunner) releaseAllWaiting() {
 	}
 }
 
-// logFailure logs the first line of the error with which a job is about to fail. If the job
-// may have ended by SQL, that waits for the response of the server.
+// logFailure logs the first line of a failed job's error. With EndsBySQL, logging is deferred until
+// the server responds, because the job may turn out to have finished in SQL.
 func (r *jobRunner) logFailure(job *Job, fields ...any) {
 	reason, _, _ := strings.Cut(job.outcomeOp.text, "\n")
 	message := fmt.Sprintf("failed on attempt %d of %d: %s", job.Attempt, job.MaxAttempts, reason)

@@ -53,8 +53,9 @@ func (a *sqlCall) schedule(ctx context.Context, db DB, queue string) error {
 	if policy, ok := a.args["on_conflict"]; ok && policy.value != string(ConflictReplace) {
 		return send()
 	}
-	// Look first, so that a rejected call creates no queue. ConflictKeep then detects a concurrent
-	// call that created the schedule, and ConflictError one that our snapshot cannot see.
+	// Look up the schedule first, so that a rejected call doesn't create the queue. ConflictKeep
+	// then detects a concurrently created schedule. If our snapshot cannot see that schedule, the
+	// second pass fails with ConflictError.
 	for _, policy := range []ConflictPolicy{ConflictKeep, ConflictError} {
 		var current string
 		const lookup = "SELECT queue FROM jobq.schedules WHERE name = $1"

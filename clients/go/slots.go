@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Jobs that will start within this time are claimed before a slot is free.
+// prefetchWindow is how far ahead to prefetch: we claim the jobs that we expect to start within it.
 const prefetchWindow = 20 * time.Millisecond
 
 const (
@@ -24,13 +24,13 @@ type slotManager struct {
 }
 
 // replace sets the queues and their concurrency, and returns the queues that are no longer served.
-// The caller holds mu.
+// The caller must hold mu.
 func (s *slotManager) replace(queues Queues) (dropped []*queueSlots, changed bool) {
 	differs := func(q *queueSlots) bool { return queues[q.name] != q.limit }
 	if len(queues) == len(s.queues) && !slices.ContainsFunc(s.queues, differs) {
 		return nil, false
 	}
-	// A queue keeps its record, so that its running jobs count against the new limit.
+	// Reuse existing queueSlots, so that running jobs count against the new limit.
 	known := map[string]*queueSlots{}
 	for _, q := range slices.Concat(s.queues, s.removed) {
 		known[q.name] = q
@@ -66,7 +66,7 @@ func (s *slotManager) list() (names []string, slots []int) {
 	return names, slots
 }
 
-// concurrency returns the number of slots of each queue.
+// concurrency returns each queue's concurrency limit.
 func (s *slotManager) concurrency() Queues {
 	names, slots := s.list()
 	queues := Queues{}
@@ -82,23 +82,23 @@ func (s *slotManager) hasQueue(queue string) bool {
 	return slices.ContainsFunc(names, func(pattern string) bool { return matchesQueue(pattern, queue) })
 }
 
-// queueSlots holds the slots of one queue or pattern, and the jobs that wait for them.
+// queueSlots tracks the slots for one queue or pattern, and the claimed jobs waiting for them.
 type queueSlots struct {
 	name        string
-	limit       int           // 0 once SetQueues has removed the queue
-	prefetch    int           // maximum number of claimed jobs that wait for a slot
+	limit       int           // concurrency limit; 0 once SetQueues has removed the queue
+	prefetch    int           // maximum number of claimed jobs waiting for a slot
 	running     int           // slots in use
-	ready       []*Job        // claimed jobs that wait for a slot
+	ready       []*Job        // claimed jobs waiting for a slot
 	meanRunTime time.Duration // moving average of the jobs' run time
-	meanJobSize int           // estimated job size, which rises at once and falls slowly
+	meanJobSize int           // estimated job size in bytes; rises immediately, decays slowly
 	claimedAt   time.Time     // when the latest jobs arrived
-	lastError   string        // why the server rejects claims for this queue
-	retryAt     time.Time     // when to try again after that
+	lastError   string        // why the server is rejecting claims for this queue
+	retryAt     time.Time     // when to retry after a rejected claim
 
 	chunkSize        int                // jobs per slot, or 0 if the queue has no bulk handler
-	openChunks       map[*jobChunk]bool // chunks that have a slot and wait for more jobs
+	openChunks       map[*jobChunk]bool // chunks that hold a slot and are still filling
 	pendingCoolDowns int                // cool-downs that have not reached the server yet
-	claimIsStale     bool               // a cool-down began during the claim, so its jobs must not start
+	claimIsStale     bool               // a cool-down began mid-claim, so release the claimed jobs
 }
 
 // freeCapacity returns how many more jobs the slots can start, beyond those already waiting.
@@ -127,8 +127,9 @@ func (q *queueSlots) capacity() int {
 	return capacity
 }
 
-// timeUntilFreeSlot returns how long a claim may leave out a full queue: half the time until a slot is
-// likely to be free. After that, it is a small fraction of the run time, so slots are rarely idle.
+// timeUntilFreeSlot returns how long a claim that omits this full queue may block. This is half the
+// estimated time until a slot frees up. Once that estimate has passed, it is a small fraction of
+// the run time, so that slots don't sit idle for long.
 func (q *queueSlots) timeUntilFreeSlot(now time.Time) time.Duration {
 	since := now.Sub(q.claimedAt)
 	wait := max((q.meanRunTime/time.Duration(q.limit)-since)/2, max(q.meanRunTime, since)/16)
@@ -138,7 +139,7 @@ func (q *queueSlots) timeUntilFreeSlot(now time.Time) time.Duration {
 	return min(max(wait, 5*time.Millisecond), time.Second)
 }
 
-// recordRunTime records the run time of a job or chunk.
+// recordRunTime adds the run time of a job or chunk to the moving average.
 func (q *queueSlots) recordRunTime(elapsed time.Duration) {
 	if q.meanRunTime == 0 {
 		q.meanRunTime = elapsed

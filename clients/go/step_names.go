@@ -11,22 +11,22 @@ import (
 	"sync/atomic"
 )
 
-// usedNames has the names under which the server stores the steps and waits of a run.
+// usedNames tracks the step and wait names used during one run of a job.
 //
-// Each run of a job must come to the same names, although it skips the functions of finished steps.
-// So what such a function does has the name of its step before its own: "round 1/vote". The
-// context of the function has its place, under the key of these names.
+// Every run must generate the same names, even though later runs skip completed steps. Nested steps
+// and waits are therefore prefixed with the enclosing step's name, as in "round 1/vote". The prefix
+// is carried in a stepScope in the step's context, with the *usedNames as the key.
 type usedNames struct {
-	steps, waits sync.Map     // those that have given this run a result
-	runningSteps atomic.Int32 // functions of steps
+	steps, waits sync.Map     // names that have already returned a result in this run
+	runningSteps atomic.Int32 // number of step functions currently running
 
 	storedSteps map[string]json.RawMessage // step results from earlier runs
-	parseOnce   sync.Once                  // fills stored
+	parseOnce   sync.Once                  // initializes storedSteps
 }
 
-// stepScope says inside of which steps something runs. It is empty for the handler itself.
+// stepScope identifies the steps that enclose a call. The zero value is the handler's top level.
 type stepScope struct {
-	prefix string // of the names
+	prefix string // prepended to nested step and wait names
 	depth  int32
 }
 
@@ -46,8 +46,9 @@ func (j *Job) usedNames() *usedNames {
 	return names
 }
 
-// qualifyName returns the name for a step or wait that is called with this context. With a context from
-// outside of its step, a later run could take it for one that a skipped step has finished.
+// qualifyName prefixes a step or wait name with the enclosing steps recorded in ctx. It fails if
+// the caller is inside a step but passed an outer context. The name would then lack its prefix, so
+// a later run that skips the step could give the stored result to a different call.
 func (n *usedNames) qualifyName(ctx context.Context, name string) (string, error) {
 	scope, _ := ctx.Value(n).(stepScope)
 	if n.runningSteps.Load() > scope.depth && callerStepDepth() > scope.depth {
@@ -56,7 +57,7 @@ func (n *usedNames) qualifyName(ctx context.Context, name string) (string, error
 	return scope.prefix + name, nil
 }
 
-// inStep calls do with the context for the function of a step.
+// inStep calls do with a context scoped to the given step.
 func (n *usedNames) inStep(ctx context.Context, step string, do func(context.Context)) {
 	n.runningSteps.Add(1)
 	defer n.runningSteps.Add(-1)
@@ -64,9 +65,9 @@ func (n *usedNames) inStep(ctx context.Context, step string, do func(context.Con
 	do(context.WithValue(ctx, n, stepScope{step + "/", outer.depth + 1}))
 }
 
-// callerStepDepth counts the calls of inStep that this goroutine has made for its job. Nothing else
-// tells a step with the wrong context from one that runs in parallel. It serves only to refuse that
-// mistake: names never depend on it.
+// callerStepDepth counts the current job's inStep frames on this goroutine's stack. This is the
+// only way to distinguish a nested step that was given the wrong context from a step running in
+// parallel. It is used only to detect that mistake, and never affects step names.
 func callerStepDepth() (depth int32) {
 	callers := make([]uintptr, 1000)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
@@ -81,7 +82,7 @@ func callerStepDepth() (depth int32) {
 	}
 }
 
-// checkWait returns an error if a step runs, and the context of a wait belongs to no step.
+// checkWait rejects a top-level wait while a step is still running.
 func (n *usedNames) checkWait(ctx context.Context) error {
 	if n.runningSteps.Load() > 0 && ctx.Value(n) == nil {
 		return errWaitDuringStep
@@ -89,7 +90,8 @@ func (n *usedNames) checkWait(ctx context.Context) error {
 	return nil
 }
 
-// nextWaitName numbers the waits of a name, so that each one gets another signal: "vote", "vote#2".
+// nextWaitName numbers repeated waits with the same name ("vote", "vote#2" and so on), so that each
+// one consumes a different signal.
 func (n *usedNames) nextWaitName(name string) string {
 	for wait, number := name, 2; ; number++ {
 		if _, used := n.waits.Load(wait); !used {
@@ -99,8 +101,9 @@ func (n *usedNames) nextWaitName(name string) string {
 	}
 }
 
-// withUniqueStepName returns the result of a step, which gets its full name. It is an error if this run has
-// had a result under that name. The second step would get that result, and never do its work.
+// withUniqueStepName calls step with the fully qualified name. It returns an error if that name has
+// already produced a result in this run, because a duplicate step would reuse the first one's
+// result instead of running.
 func withUniqueStepName[T any](ctx context.Context, job *Job, name string,
 	step func(name string) (T, error)) (result T, err error) {
 	used := job.usedNames()

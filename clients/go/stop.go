@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A SIGINT within this time of the first is the same Ctrl-C, which a parent process has passed on.
+// A second SIGINT within sigintDebounce is treated as the same Ctrl-C, forwarded by a parent
+// process.
 const sigintDebounce = 100 * time.Millisecond
 
 // RunUntilSignal runs the worker, and shuts it down gracefully on SIGTERM or SIGINT (Ctrl+C).
@@ -51,7 +52,7 @@ func (w *Worker) Stop(grace ...time.Duration) {
 // shutDown carries out a requested shutdown, and returns the error for Run. The channels are closed
 // when the claim loop and the results loop have returned.
 func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
-	// The last claim can take longer than the grace time.
+	// Do this in the background, because the claim in flight may outlast the grace period.
 	released := runInBackground(func() {
 		w.claimer.interrupt()
 		w.mu.Lock()
@@ -68,7 +69,8 @@ func (w *Worker) shutDown(claimerDone, writerDone <-chan struct{}) error {
 	}
 	<-released
 	w.results.drain()
-	// Results are worth waiting for: without them, the jobs run again.
+	// Jobs run again if their outcomes aren't recorded, so use any remaining grace period to send
+	// them.
 	if !waitFor(writerDone, 5*time.Second, nil) {
 		w.lifecycle.waitWithinGrace(writerDone)
 	}

@@ -9,16 +9,17 @@ import (
 	"unicode/utf8"
 )
 
-// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches what jsonb
-// cannot store unchanged: NUL, a lone surrogate, or encoding/json's stand-in for invalid UTF-8.
+// escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches what
+// jsonb cannot store unchanged: NUL, a lone surrogate, or encoding/json's stand-in for invalid
+// UTF-8.
 var escapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
 
-// nulOrSurrogateEscape is a quick test that spares most texts the search for escapes.
+// nulOrSurrogateEscape is a cheap precheck that lets most values skip the escapePattern scan.
 var nulOrSurrogateEscape = regexp.MustCompile(`\\u(0000|[dDfF])`)
 
-// marshalStorable is json.Marshal, but refuses strings that PostgreSQL cannot store. The server's
-// error would abort the application's transaction, and would not name the field. The path in the
-// error begins with root.
+// marshalStorable is like json.Marshal, but rejects strings that PostgreSQL cannot store. Leaving
+// this to the server would abort the application's transaction without identifying the field. root
+// is the prefix for the field path in the error message.
 func marshalStorable(root string, value any) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil || unstorableReason(text) == "" {
@@ -28,7 +29,7 @@ func marshalStorable(root string, value any) ([]byte, error) {
 	return nil, fmt.Errorf("%s %s", strings.TrimPrefix(path, "."), reason)
 }
 
-// unstorableReason returns why PostgreSQL cannot store a JSON text, or "".
+// unstorableReason explains why PostgreSQL cannot store a JSON value, or returns "" if it can.
 func unstorableReason(text []byte) string {
 	const invalid = "is not valid UTF-8: truncate strings only at character boundaries, or use " +
 		"[]byte"

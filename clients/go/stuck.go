@@ -11,8 +11,8 @@ import (
 // your supervisor restart it.
 var ErrStuck = errors.New("stuck")
 
-// checkStuck logs handlers that ignore their abort, and stops the worker if they fill all of a
-// queue's slots. A shutdown does not wait for them.
+// checkStuck logs handlers that keep running after being aborted, and stops the worker if they fill
+// all of a queue's slots. Shutdown does not wait for stuck handlers.
 func (r *jobRunner) checkStuck() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,8 +46,9 @@ func (r *jobRunner) checkStuck() {
 	}
 }
 
-// isStuck says whether the handler has ignored its abort for too long. That of a chunk is aborted
-// when all its jobs are, and only the first of them counts as having a slot. The caller holds mu.
+// isStuck reports whether the job's handler is still running stuckAfter after being aborted. A
+// chunk is stuck only if all of its jobs are. They share one slot, so hasSlot is true only for the
+// first job checked, and the result is cached in chunks. The caller must hold mu.
 func (j *Job) isStuck(chunks map[*jobChunk]bool) (stuck, hasSlot bool) {
 	ignoresAbort := func(job *Job) bool {
 		return job.abortReason != "" && job.abortReason != AbortStop && !job.presumedLost &&

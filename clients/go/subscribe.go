@@ -87,8 +87,8 @@ type Event struct {
 type Subscription struct {
 	db          DB
 	queue       string
-	eventFilter map[EventName]bool // nil: all
-	position    int64              // of the last event that the server has returned
+	eventFilter map[EventName]bool // nil matches all events
+	position    int64              // position of the last event fetched
 	unread      []Event
 	nextPollAt  time.Time // when the next query is due
 }
@@ -114,8 +114,8 @@ func Subscribe(
 			s.eventFilter[event] = true
 		}
 	}
-	// After the position 0, the first row is "lost". So even a queue without events has a position,
-	// from which the server can tell later what was missed.
+	// Skip to the end of the stream. Reading from position 0 returns a "lost" row first, so even a
+	// queue with no events gives us a position from which the server can detect later gaps.
 	const maxEvents = 100000
 	for rows := maxEvents; rows >= maxEvents; {
 		err := db.QueryRow(ctx, `SELECT coalesce(max(position), $1::text::bigint), count(*)
@@ -128,7 +128,7 @@ func Subscribe(
 	return s, nil
 }
 
-// checkEventsEnabled returns an error if a subscriber would wait in vain.
+// checkEventsEnabled returns an error if the queue does not publish the requested events.
 func checkEventsEnabled(ctx context.Context, db DB, queue string, events []EventName) error {
 	var setting string
 	var alerts bool
@@ -189,7 +189,7 @@ func (s *Subscription) Next(ctx context.Context) (Event, error) {
 	return Event{}, ctx.Err()
 }
 
-// read gets the next events. Their intervals come as nanoseconds.
+// read fetches the next page of events, converting intervals to nanoseconds for time.Duration.
 func (s *Subscription) read(ctx context.Context) error {
 	var events []Event
 	err := queryWithRetry(ctx, s.db, &events, `SELECT coalesce(jsonb_agg(

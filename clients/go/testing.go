@@ -23,7 +23,7 @@ func (e *HandlerError) Error() string { return e.message }
 // Unwrap returns the handler's original error.
 func (e *HandlerError) Unwrap() error { return e.err }
 
-// errorCapturingLogger is a Logger that keeps the first error of a handler.
+// errorCapturingLogger is a Logger that captures the first handler error.
 type errorCapturingLogger struct {
 	Logger
 	firstErr chan error
@@ -65,15 +65,15 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		return err
 	}
 	defer func() { _ = conn.Close(context.Background()) }()
-	// jobq.wait_idle needs READ COMMITTED, and cannot run inside BEGIN. The condition keeps the
-	// setting from leaking through a pooler, which reports another process id.
+	// jobq.wait_idle requires READ COMMITTED and cannot run in a transaction block, so change the
+	// session default. The PID check skips this behind a pooler, where the setting would leak.
 	const setIsolationSQL = `SELECT set_config('default_transaction_isolation', 'read committed', false)
 		WHERE pg_backend_pid() = $1::bigint`
 	if _, err := conn.Exec(ctx, setIsolationSQL, int64(conn.PgConn().PID())); err != nil {
 		return err
 	}
 
-	// A worker runs only once, so another one with the same handlers does it.
+	// A worker can only be run once, so use a clone with the same handlers.
 	log := errorCapturingLogger{w.config.log, make(chan error, 1)}
 	clone := NewWorker(w.config.configSource, w.slots.concurrency(), Name(w.config.name), Log(log))
 	clone.runner.handlers = w.runner.handlers
@@ -98,7 +98,8 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 			return withHint(err)
 		}
 		health := clone.Health()
-		if until != nil && len(health.Unknown) > 0 { // they would come back again and again
+		// Jobs with no handler would be claimed and released forever.
+		if until != nil && len(health.Unknown) > 0 {
 			return fmt.Errorf("jobq: no handler for jobs named %s",
 				strings.Join(health.Unknown, ", "))
 		}

@@ -10,31 +10,32 @@ import (
 )
 
 const (
-	flushInterval    = 100 * time.Millisecond // between periodic sends of lines and costs
-	maxUpdateBytes   = 100000                 // bytes of lines in one operation
-	maxBatchBytes    = 1000000                // bytes of lines in one call
-	maxBufferedLines = 100000                 // of a job, that wait to be sent
-	maxBufferedBytes = 8000000                // of these lines together
+	flushInterval    = 100 * time.Millisecond // how often log lines and costs are sent
+	maxUpdateBytes   = 100000                 // log bytes per operation
+	maxBatchBytes    = 1000000                // log bytes per statement
+	maxBufferedLines = 100000                 // unsent log lines per job
+	maxBufferedBytes = 8000000                // unsent log bytes per job
 )
 
-const progressInterval = time.Second // between a job's progress updates
+const progressInterval = time.Second // minimum time between a job's progress updates
 
-// The lines of a job that has ended count towards maxUnsentOperations, as one result for so many bytes. Else
-// a slot could go on with ever more jobs whose lines wait.
+// logBytesPerOperation is how many bytes of a finished job's unsent log count as one operation
+// toward maxUnsentOperations. Without this backpressure, unsent logs would pile up as new jobs
+// start.
 const logBytesPerOperation = 100
 
-// storeUpdatesSQL stores the lines and the cost of the job j with the token t.
+// storeUpdatesSQL is a select list that stores the log lines and cost for job j with token t.
 const storeUpdatesSQL = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
 	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
 
-// updateBuffer buffers a job's log lines, cost and progress, which handlers don't wait for.
+// updateBuffer holds a job's log lines, cost and progress until they are sent in the background.
 type updateBuffer struct {
 	lines          [][]byte
-	size           int  // their bytes
-	dropLogged     bool // the worker has logged that it drops lines
+	size           int  // total bytes in lines
+	dropLogged     bool // we have already warned about dropped lines
 	cost           string
-	seq            int  // the number of lines before these
-	flushScheduled bool // a timer and collectUpdates will send them
+	seq            int  // number of lines already taken for sending
+	flushScheduled bool // the job is waiting for its flush timer or for collectUpdates
 
 	progress       []byte    // the latest value, if it has not been sent
 	nextProgressAt time.Time // the earliest time for the next periodic update
@@ -56,7 +57,8 @@ func (j *Job) Log(value any) error {
 	return err
 }
 
-// addLine keeps the newest lines, as the server does. The caller holds mu.
+// addLine buffers a log line. If the buffer is full, it drops the oldest lines, as the server does.
+// The caller must hold mu.
 func (j *Job) addLine(text []byte) {
 	buf := j.updates
 	buf.lines, buf.size = append(buf.lines, text), buf.size+len(text)
@@ -84,7 +86,8 @@ func (j *Job) SetCost(cost int) error {
 	return nil
 }
 
-// bufferUpdate changes the job's notes, and has them sent in the background.
+// bufferUpdate calls change with mu held to modify the job's update buffer, and schedules a flush.
+// It does nothing if the job has finished or lost its lease.
 func (j *Job) bufferUpdate(change func()) {
 	if j.runner == nil {
 		return
@@ -101,10 +104,10 @@ func (j *Job) bufferUpdate(change func()) {
 	j.scheduleFlush()
 }
 
-// scheduleFlush adds the job to the next periodic send. All jobs' timers fire together, so that
-// their notes share a statement. The caller holds mu.
+// scheduleFlush adds the job to the next periodic flush. Timers are aligned to flushInterval, so
+// that updates from all jobs are batched into one statement. The caller must hold mu.
 func (j *Job) scheduleFlush() {
-	if j.updates.flushScheduled || j.slots == nil { // RunAllIn has no queues
+	if j.updates.flushScheduled || j.slots == nil { // RunAllIn has no results loop
 		return
 	}
 	j.updates.flushScheduled = true
@@ -113,7 +116,7 @@ func (j *Job) scheduleFlush() {
 	})
 }
 
-// markUpdatesDue has the job's notes sent in the next round.
+// markUpdatesDue tells the results loop to send the job's buffered updates in its next round.
 func (r *resultWriter) markUpdatesDue(j *Job) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -121,9 +124,9 @@ func (r *resultWriter) markUpdatesDue(j *Job) {
 	r.workReady.Signal()
 }
 
-// collectUpdates queues the notes that are due, unless earlier notes of the same job are postponed.
-// It only runs between rounds, so during an outage, lines stay in their jobs' size-limited buffers.
-// The caller holds mu.
+// collectUpdates queues the buffered updates that are due, skipping jobs whose earlier updates are
+// still postponed. It only runs between rounds, so during an outage, log lines stay in each job's
+// bounded buffer. The caller must hold mu.
 func (r *resultWriter) collectUpdates() {
 	due := r.updatesDue
 	r.updatesDue = nil
@@ -140,8 +143,9 @@ func (r *resultWriter) collectUpdates() {
 	}
 }
 
-// takeUpdates removes the first lines and the cost from a job. It returns nil if there is nothing.
-// The caller holds mu.
+// takeUpdates removes the cost and about maxBytes of the oldest log lines from the job's buffer,
+// and returns them as an operation. It returns nil if there is nothing to send. The caller must
+// hold mu.
 func (j *Job) takeUpdates(maxBytes int) *operation {
 	buf, count, size := j.updates, 0, 0
 	if buf == nil {
@@ -162,8 +166,8 @@ func (j *Job) takeUpdates(maxBytes int) *operation {
 	return o
 }
 
-// sendUpdates queues the job's notes, except those that would wait for its own transaction. The
-// caller holds mu.
+// sendUpdates queues the job's buffered updates for the results loop. Log lines and the cost stay
+// buffered while the handler's transaction has the job locked. The caller must hold mu.
 func (j *Job) sendUpdates(withProgress bool) {
 	buf := j.updates
 	if buf == nil || j.leaseGone || j.slots == nil {
@@ -182,8 +186,9 @@ func (j *Job) sendUpdates(withProgress bool) {
 	}
 }
 
-// writeUpdates stores the notes before a call in the transaction db. They outlast its rollback,
-// unless it has locked the job before them.
+// writeUpdates stores the buffered updates before a call in the handler's transaction, db. They go
+// through the results connection if possible, so that they survive a rollback. If the transaction
+// has already locked the job, they are written in the transaction instead.
 func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
 	j.runner.mu.Lock()
 	needsFlush := j.updates != nil && j.slots != nil && (!j.lockedByTx || withProgress && j.updates.progress != nil)
@@ -208,8 +213,8 @@ func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error 
 		j.ID, j.Token, o.linesJSON(), o.text).Scan(new(*string), new(*string))
 }
 
-// sendUpdateBatches sends notes in calls of about maxBatchBytes bytes, because a call needs several
-// times its size in memory.
+// sendUpdateBatches splits updates into statements of about maxBatchBytes, because a statement
+// needs several times its own size in memory.
 func (r *resultWriter) sendUpdateBatches(ops []*operation, wait time.Duration) {
 	first, size := 0, 0
 	for i, o := range ops {
@@ -230,10 +235,10 @@ func (o *operation) linesJSON() string {
 	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
 }
 
-// recoverUpdate bisects a rejected note to isolate the bad line or cost.
+// recoverUpdate bisects a rejected update to isolate the bad log line or cost.
 func (r *resultWriter) recoverUpdate(o *operation, err error) {
 	switch {
-	case sqlState(err) == "JQ001": // the heartbeat or the result tells of the lost lease
+	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
 	case classifyError(err) == classRejected && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
 		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],

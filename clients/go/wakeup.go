@@ -2,8 +2,8 @@ package jobq
 
 import "time"
 
-// claimWakeup lets the other components wake the claim loop without depending on it. Except for sleep,
-// its methods require the worker's mutex.
+// claimWakeup lets the other components wake the claim loop without depending on it. Except for
+// sleep, its methods require the worker's mutex.
 type claimWakeup struct {
 	asleep bool          // the loop is waiting for capacity
 	signal chan struct{} // buffers one wake-up
@@ -14,7 +14,7 @@ func newWakeup(closed <-chan struct{}) *claimWakeup {
 	return &claimWakeup{signal: make(chan struct{}, 1), closed: closed}
 }
 
-// sleep waits until wake is called, the limit passes or the worker exits.
+// sleep blocks until wake is called, the timeout expires or the worker exits.
 func (u *claimWakeup) sleep(timeout time.Duration) { waitFor(u.signal, timeout, u.closed) }
 
 func (u *claimWakeup) wake() {

@@ -17,7 +17,7 @@ import (
 // Create one with [NewWorker]. It is also an http.Handler that serves a health check.
 type Worker struct {
 	config    *workerConfig
-	configErr error // what is wrong with the arguments of NewWorker
+	configErr error // set if NewWorker got invalid arguments; returned by Run
 
 	// The components share one mutex, so that a job passes from one to the next atomically. Each
 	// component only refers to those listed before it.
@@ -45,7 +45,7 @@ func NewWorker[D Database](database D, queues Queues, options ...WorkerOption) *
 	return w
 }
 
-// buildWorker creates a worker's components and connects them.
+// buildWorker creates a worker's components and wires them together.
 func buildWorker(s *workerConfig) *Worker {
 	w := &Worker{config: s}
 	mu, limits := &w.mu, &workerLimits{workerConfig: s}
@@ -132,14 +132,15 @@ func (w *Worker) Run(ctx context.Context) (err error) {
 	return w.shutDown(claimerDone, writerDone)
 }
 
-// runInBackground calls fn in a goroutine, and returns a channel that is closed when it has returned.
+// runInBackground calls fn in a goroutine, and returns a channel that is closed when fn returns.
 func runInBackground(fn func()) <-chan struct{} {
 	done := make(chan struct{})
 	go func() { defer close(done); fn() }()
 	return done
 }
 
-// waitFor returns true if done is closed before the time is over or sooner is closed.
+// waitFor waits to receive from done. It returns false if the timeout expires or interrupt fires
+// first. interrupt may be nil.
 func waitFor(done <-chan struct{}, timeout time.Duration, interrupt <-chan struct{}) bool {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()

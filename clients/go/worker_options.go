@@ -24,8 +24,8 @@ type workerConfig struct {
 
 	prefetch        int
 	poll            bool
-	groups          queryParam // NULL selects all jobs
-	sessionLiveness bool       // see SessionLiveness
+	groups          queryParam // value of the Groups option; NULL selects all jobs
+	sessionLiveness bool
 	endsBySQL       bool
 
 	untilEmpty bool
@@ -95,7 +95,8 @@ func Groups(which GroupSize) WorkerOption {
 // with an error. Off by default.
 func SessionLiveness() WorkerOption { return func(s *workerConfig) { s.sessionLiveness = true } }
 
-// defaultWorkerName has a random part, because containers can have the same host name and process id.
+// defaultWorkerName returns a name of the form host-pid-random. The random suffix is needed because
+// containers can have the same host name and process ID.
 func defaultWorkerName() string {
 	host, _ := os.Hostname()
 	random := make([]byte, 2)

@@ -25,7 +25,7 @@ func (queues Queues) validate() error {
 	return nil
 }
 
-// matchesQueue reports whether a key of Queues stands for the named queue.
+// matchesQueue reports whether a queue name matches pattern, which may end in a * wildcard.
 func matchesQueue(pattern, name string) bool {
 	prefix, isPattern := strings.CutSuffix(pattern, "*")
 	return name == pattern || isPattern && strings.HasPrefix(name, prefix)

@@ -18,20 +18,21 @@ import (
 	"jobq"
 )
 
-const exitDataError = 65 // EX_DATAERR of sysexits.h
+const exitDataError = 65 // EX_DATAERR from sysexits.h
 
-// stopSignalGrace is how long after a command the worker may receive a signal sent to the whole service.
-// It is a variable so that tests can extend it.
+// stopSignalGrace is how long to wait for the worker's own stop signal after one kills a command,
+// in case the whole service is being stopped. It is a variable so that tests can extend it.
 var stopSignalGrace = time.Second
 
-// commandTarget is the target that runs a command for each job.
+// commandTarget runs a command for each job.
 type commandTarget struct {
 	args       []string
 	copyOutput bool // --copy-output
 
-	// A file can be found and still not start, as a script without its interpreter. Only a job
-	// can show that, so the probe believes the last start until the file changes, or for a while.
-	// That is short, because the file itself may only have been missing for a moment.
+	// An executable can exist but fail to start, for example if its interpreter is missing. We only
+	// find that out by running a job, so probe returns the cached error until the file changes or
+	// brokenUntil passes. The cache is short-lived, since the file may have been only briefly
+	// missing.
 	mu          sync.Mutex
 	brokenFile  os.FileInfo
 	brokenUntil time.Time
@@ -42,7 +43,7 @@ func (p *commandTarget) startError(err error) error {
 	return unavailableError{fmt.Errorf("cannot start command %s: %w", p.args[0], err)}
 }
 
-// findExecutable looks for the command as a shell does.
+// findExecutable resolves the command using PATH, as a shell would.
 func (p *commandTarget) findExecutable() (path string, file os.FileInfo, err error) {
 	if path, err = exec.LookPath(p.args[0]); err == nil {
 		file, err = os.Stat(path)
@@ -74,7 +75,8 @@ func (p *commandTarget) run(ctx context.Context, job *jobq.Job, metadata []metad
 		stdout.copyTo, stderr.copyTo = os.Stdout, os.Stderr
 	}
 	if deadline, ok := job.Deadline(); ok {
-		// The server accepts no log lines after a timeout, so stdout cannot be held until then.
+		// The server rejects log lines once the job times out, so stop buffering stdout halfway
+		// there.
 		timer := time.AfterFunc(time.Until(deadline)/2, stdout.stopBuffering)
 		defer timer.Stop()
 	}
@@ -86,7 +88,7 @@ func (p *commandTarget) run(ctx context.Context, job *jobq.Job, metadata []metad
 	}
 	switch {
 	case ctx.Err() != nil && (result.Stopped || err != nil):
-		err = ctx.Err() // many programs exit with 0 after SIGTERM, in the middle of their work
+		err = ctx.Err() // many programs exit with status 0 on SIGTERM without finishing their work
 	case err != nil:
 		err = p.classifyStartError(err, file)
 	case !result.Finished:
@@ -103,8 +105,8 @@ func (p *commandTarget) run(ctx context.Context, job *jobq.Job, metadata []metad
 	return nil, err
 }
 
-// runCommand connects a command's standard streams, runs it, and waits for all of its output. An error
-// means that the command did not start, or that ctx was canceled.
+// runCommand connects a command's standard streams, runs it, and waits for all of its output. An
+// error means that the command did not start, or that ctx was canceled.
 func runCommand(
 	ctx context.Context, command *exec.Cmd, payload []byte, stdout, stderr *outputStream,
 ) (result supervisorReport, err error) {
@@ -123,13 +125,14 @@ func runCommand(
 	return runSupervised(ctx, command)
 }
 
-// classifyStartError returns the job's error for a command that did not start. The attempt counts only
-// if the job may be the cause. Releasing such a job would pause the worker over and over.
+// classifyStartError returns the job's error for a command that failed to start. If the job itself
+// may be the cause, the attempt fails, because releasing the job would pause the worker over and
+// over. Anything else is an unavailableError, which doesn't use an attempt.
 func (p *commandTarget) classifyStartError(err error, file os.FileInfo) error {
 	switch {
 	case errors.Is(err, errLargePayload):
 		return err
-	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL): // the job's variables
+	case errors.Is(err, syscall.E2BIG) || errors.Is(err, syscall.EINVAL): // caused by job metadata
 		return errors.New(p.startError(err).Error())
 	case err == syscall.ENOEXEC || err == syscall.ENOENT:
 		const hint = "check the interpreter in its #! line"
@@ -142,11 +145,12 @@ func (p *commandTarget) classifyStartError(err error, file os.FileInfo) error {
 	return p.startError(err)
 }
 
-// exitError returns the error of a command that did not exit with 0. Each stream has its own tail
-// in the error, so that a verbose stdout cannot push out the reason on stderr.
+// exitError builds the error for a command that exited unsuccessfully. It includes the tails of
+// stderr and stdout separately, so that a verbose stdout cannot crowd out the message on stderr.
 func exitError(status syscall.WaitStatus, stdout, stderr []byte) error {
 	exitReason := fmt.Sprint("exit status ", status.ExitStatus())
-	signal := syscall.Signal(status.ExitStatus() - 128) // as a shell reports the signal of its child
+	// A shell whose child was killed exits with 128 plus the signal number.
+	signal := syscall.Signal(status.ExitStatus() - 128)
 	if status.Signaled() {
 		signal = status.Signal()
 		exitReason = fmt.Sprintf("signal %d (%v)", signal, signal)
@@ -163,10 +167,11 @@ func exitError(status syscall.WaitStatus, stdout, stderr []byte) error {
 	return errors.New(message)
 }
 
-// inheritedEnv are those of this process without the secret. A parent in Node.js, such as
-// pm2, names a file of this process in NODE_CHANNEL_FD, and a command in Node.js would abort on it.
+// inheritedEnv returns the environment to pass on to commands. It omits the signing secret and
+// NODE_CHANNEL_FD. Node.js process managers such as pm2 set the latter to one of our file
+// descriptors, which would make a Node.js command abort.
 func inheritedEnv() []string {
-	variables := []string{} // for package exec, nil means all
+	variables := []string{} // not nil, which os/exec treats as "inherit everything"
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); name != secretEnvVar && name != "NODE_CHANNEL_FD" {
 			variables = append(variables, variable)
@@ -175,7 +180,7 @@ func inheritedEnv() []string {
 	return variables
 }
 
-// metadataEnv has a variable for each fact.
+// metadataEnv converts job metadata to environment variables, so Jobq-Job-Id becomes JOBQ_JOB_ID.
 func metadataEnv(metadata []metadataField) (variables []string) {
 	for _, f := range metadata {
 		variables = append(variables, strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)

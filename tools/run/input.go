@@ -7,18 +7,20 @@ import (
 	"syscall"
 )
 
-// errLargePayload is the fault of one job, so the worker goes on with others.
+// errLargePayload fails only the affected job, and does not pause the worker.
 var errLargePayload = errors.New("the payload is too large for a pipe and could not be written " +
 	"to a temporary file")
 
-// maxPipePayload is the default of max_payload_bytes. Larger pipes would use up the quota of pipe(7).
+// maxPipePayload matches the default max_payload_bytes. Larger pipes would exhaust the per-user
+// quota described in pipe(7).
 const maxPipePayload = 256 << 10
 
-// payloadStdin returns a standard input that already has all of a payload. If the worker wrote it while
-// the command reads, a kill of the worker would look like the end of the payload.
+// payloadStdin returns a file to use as the command's stdin, preloaded with the whole payload. If
+// we streamed the payload and the worker was killed, the command would mistake truncation for a
+// normal EOF.
 //
-// As for a here document of bash, that is a pipe if it can hold so much, and else a file without a
-// name. Some programs and security modules only work with a pipe.
+// As with a bash here document, this is a pipe if the payload fits, and otherwise an anonymous
+// file. Pipes are preferred because some programs and security modules require one.
 func payloadStdin(payload []byte) (*os.File, error) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -40,7 +42,7 @@ func payloadStdin(payload []byte) (*os.File, error) {
 			_ = os.Remove(file.Name())
 		}
 	}
-	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) { // no fault of this job
+	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) { // not the job's fault
 		return nil, err
 	} else if err == nil {
 		_, err = file.WriteAt(payload, 0)

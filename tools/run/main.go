@@ -1,7 +1,7 @@
 // jobq-run is a worker that runs a command or calls a URL for each job. See doc/guides/jobq-run.md.
 //
-// The library has the leases, the connections and the stop. This program adds two targets, in
-// command.go and request.go, and in runner.go what they have in common.
+// The Go client library handles leases, connections and shutdown. This program adds the command
+// target (command.go), the HTTP target (request.go) and the logic they share (runner.go).
 package main
 
 import (
@@ -36,11 +36,11 @@ Example: jobq-run thumbnails --jobs 4 -- ./resize.sh
 
 `
 
-// runConfig is what the command line asks for.
+// runConfig holds the parsed command-line options.
 type runConfig struct {
 	queues     jobq.Queues
 	target     target
-	healthAddr string // an address, or ""
+	healthAddr string // listen address for health checks, or "" to disable them
 	options    []jobq.WorkerOption
 }
 
@@ -60,7 +60,7 @@ func main() {
 	}
 }
 
-// parseArgs reads the command line. After --help or --version, it ends the program.
+// parseArgs parses the command line. For --help and --version, it prints the output and exits.
 func parseArgs(args []string) (s runConfig, err error) {
 	flags := pflag.NewFlagSet("jobq-run", pflag.ContinueOnError)
 	flags.SortFlags = false
@@ -138,10 +138,10 @@ func parseArgs(args []string) (s runConfig, err error) {
 	return s, err
 }
 
-// runWorker runs jobs until a signal or a limit ends the worker.
+// runWorker processes jobs until the worker receives a stop signal or reaches a limit.
 func runWorker(s runConfig) error {
 	worker := jobq.NewWorker(os.Getenv("DATABASE_URL"), s.queues, s.options...)
-	// A closed standard error must not end the worker. A command would inherit signal.Ignore.
+	// Don't die if stderr is closed. We avoid signal.Ignore, because commands would inherit it.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	// Let the kernel reap supervisors, and also orphans if this is PID 1 in a container. Commands
 	// do not inherit this setting, because the supervisor's Go runtime installs a handler again.
@@ -149,7 +149,7 @@ func runWorker(s runConfig) error {
 	// RunUntilSignal handles the other stopSignals.
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGQUIT)
-	if !signal.Ignored(syscall.SIGHUP) { // as it is after nohup
+	if !signal.Ignored(syscall.SIGHUP) { // respect nohup
 		signal.Notify(stop, syscall.SIGHUP)
 	}
 	go func() { <-stop; worker.Stop() }()
@@ -169,12 +169,12 @@ func runWorker(s runConfig) error {
 			return fmt.Errorf("--health: %w", err)
 		}
 		server := &http.Server{Handler: worker, ReadTimeout: 10 * time.Second}
-		go func() { _ = server.Serve(listener) }() // if this fails, so do the health checks
+		go func() { _ = server.Serve(listener) }() // an error shows up as failing health checks
 	}
 	return worker.RunUntilSignal()
 }
 
-// logger writes one line for each message to standard error.
+// logger writes each message to stderr as a single line.
 type logger struct{}
 
 func (l logger) Info(message string, _ ...any)  { l.print("INFO", message) }
@@ -186,8 +186,9 @@ var (
 	lastLogWritten chan struct{} // closed when the last line has been written
 )
 
-// print escapes control characters, so that no job can forge a line or steer a terminal. While
-// standard error is blocked, it drops the lines, because the worker must go on renewing its leases.
+// print logs a message, escaping control characters so that jobs cannot forge log lines or inject
+// terminal escape sequences. Messages are dropped while stderr is blocked, because the worker must
+// keep renewing its leases.
 func (logger) print(level, message string) {
 	var line strings.Builder
 	for _, c := range message {
@@ -206,7 +207,7 @@ func (logger) print(level, message string) {
 	}
 }
 
-// waitClosed waits until c is closed, and returns false if the limit passes first.
+// waitClosed waits for c to be closed, and returns false on timeout.
 func waitClosed(timeout time.Duration, c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	maxResultBytes  = 64 << 10 // bytes of output that can be a result
-	maxExcerptBytes = 2 << 10  // bytes of output in an error
+	maxResultBytes  = 64 << 10 // largest output that is stored as the job's result
+	maxExcerptBytes = 2 << 10  // how much output to quote in an error
 )
 
-// outputCapture takes any amount of output, and keeps both of its ends.
+// outputCapture is an io.Writer that retains only the beginning and end of the output.
 type outputCapture struct {
-	head []byte // one byte more than a result can have
-	tail []byte // an excerpt
+	head []byte // up to maxResultBytes+1 bytes, so that overflow is detectable
+	tail []byte // the last maxExcerptBytes bytes
 }
 
 func (c *outputCapture) Write(p []byte) (int, error) {
@@ -24,7 +24,7 @@ func (c *outputCapture) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// lastLine returns up to 200 bytes from the end of the last line that is not blank.
+// lastLine returns the last non-blank line, limited to its final 200 bytes.
 func (c *outputCapture) lastLine() string {
 	text := lastBytes(bytes.TrimSpace(c.tail), 200)
 	return sanitizeText(text[bytes.LastIndexByte(text, '\n')+1:])
@@ -44,8 +44,9 @@ func lastBytes(p []byte, n int) []byte {
 	return p
 }
 
-// outputToResult makes the result of a job from its output. JSON stays as it is, so that no number is
-// rounded. JSON with a NUL in a string does not fit into jsonb, and so it becomes a string.
+// outputToResult converts output to a job result, or nil if it is empty or too large. Valid JSON is
+// passed through verbatim to preserve numeric precision. Anything else becomes a string, including
+// JSON that contains a NUL, which jsonb cannot store.
 func outputToResult(output []byte) any {
 	if len(output) == 0 || len(output) > maxResultBytes {
 		return nil
@@ -57,12 +58,12 @@ func outputToResult(output []byte) any {
 	return sanitizeText(output)
 }
 
-// sanitizeText replaces what PostgreSQL cannot have in a text.
+// sanitizeText replaces NUL bytes and invalid UTF-8, which PostgreSQL cannot store as text.
 func sanitizeText(output []byte) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(string(output), "\uFFFD"), "\x00", "\uFFFD")
 }
 
-// withExcerpt returns the text of an error: a status, and an excerpt of the output if there is one.
+// withExcerpt builds an error message from a status and an optional output excerpt.
 func withExcerpt(status string, excerpt []byte) string {
 	if text := strings.TrimSpace(sanitizeText(excerpt)); text != "" {
 		return status + ": " + text

@@ -24,7 +24,8 @@ func (g processGroup) kill() {
 	g.awaitEmpty(time.Second, nil)
 }
 
-// awaitEmpty reports whether all processes exit before the limit passes or cancel is closed.
+// awaitEmpty waits for all processes in the group to exit. It returns false if the timeout expires
+// or cancel is closed first.
 func (g processGroup) awaitEmpty(timeout time.Duration, cancel <-chan struct{}) bool {
 	deadline := time.Now().Add(timeout)
 	for g.signal(0) != syscall.ESRCH {

@@ -21,9 +21,10 @@ import (
 )
 
 const (
-	connectTimeout    = 5 * time.Second        // with the lookup of the address and the TLS handshake
-	probeHoldTime     = 200 * time.Millisecond // for which the connection of a probe has to stay open
-	idleCheckHoldTime = 50 * time.Millisecond  // the same for a job, after a second without an answer
+	connectTimeout = 5 * time.Second        // includes DNS lookup and the TLS handshake
+	probeHoldTime  = 200 * time.Millisecond // how long a probe's connection must stay open
+	// How long a job's connection must stay open if the target hasn't responded in the last second.
+	idleCheckHoldTime = 50 * time.Millisecond
 )
 
 var (
@@ -31,12 +32,13 @@ var (
 	reservedHeaderPattern = regexp.MustCompile(`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
 		`accept-encoding|content-length|transfer-encoding|connection)$`)
 
-	// With TLS 1.3, a server refuses the client only after the client has finished its handshake.
+	// With TLS 1.3, a rejected client certificate is only reported after the handshake has
+	// returned.
 	clientCertRejectedPattern = regexp.MustCompile(`remote error: tls: (bad certificate|certificate required)$`)
 )
 
-// httpTarget is the target that sends each job to a URL. Its errors name only the host, because the
-// rest of a URL can have a password or a key.
+// httpTarget POSTs each job to a URL. Its errors mention only the host, because the rest of the URL
+// may contain a password or API key.
 type httpTarget struct {
 	url     *url.URL
 	headers http.Header
@@ -44,7 +46,7 @@ type httpTarget struct {
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	client  http.Client
 
-	lastResponseAt atomic.Int64 // the time of the last answer, in Unix milliseconds
+	lastResponseAt atomic.Int64 // in Unix milliseconds
 }
 
 func newHTTPTarget(address string, headers []string, insecure bool) (*httpTarget, error) {
@@ -86,20 +88,20 @@ func newHTTPTarget(address string, headers []string, insecure bool) (*httpTarget
 		return e.connect(ctx, idleCheckHoldTime)
 	}
 	e.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	e.client.Transport = &http.Transport{ // without a proxy, whatever the environment says
+	e.client.Transport = &http.Transport{ // deliberately ignores proxy environment variables
 		DialContext: connect, DialTLSContext: connect,
-		// If a kept connection breaks, it is unknown whether the target had closed it before or
-		// has got the job. With a new one for each job, a refusal is certain, and package http
-		// never repeats a request.
+		// If a reused connection breaks, we can't tell whether the target received the job. With a
+		// new connection per job, a refused connection proves that it didn't, and net/http never
+		// retries a request on its own.
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: 256 << 10,
 	}
 	return e, nil
 }
 
-// connect makes a connection, with its TLS handshake. Each error is an away. The connection has to
-// stay open for a time, because a forwarded port, such as one of Docker, accepts each connection,
-// and then closes it if the application is away.
+// connect opens a connection, including the TLS handshake, and checks that it stays open for
+// holdTime. Port forwarders such as Docker's accept every connection, and then close it if the
+// application is down. Any error is an unavailableError.
 func (e *httpTarget) connect(ctx context.Context, holdTime time.Duration) (net.Conn, error) {
 	port := e.url.Port()
 	if port == "" {
@@ -120,8 +122,9 @@ func (e *httpTarget) connect(ctx context.Context, holdTime time.Duration) (net.C
 	return bufferedConn{conn, reader}, nil
 }
 
-// bufferedConn leaves its errors to Read. A target can answer and close before it has read the whole
-// request, and package http would drop that answer for the error of the write.
+// bufferedConn ignores write errors and lets Read report the failure. A target may respond and
+// close the connection before reading the whole request, in which case net/http would discard the
+// response and return the write error.
 type bufferedConn struct {
 	net.Conn
 	reader *bufio.Reader
@@ -161,7 +164,7 @@ func (e *httpTarget) run(ctx context.Context, job *jobq.Job, metadata []metadata
 		e.lastResponseAt.Store(time.Now().UnixMilli())
 		return readResponse(response)
 	}
-	switch err = errors.Unwrap(err); { // the outer error has the URL
+	switch err = errors.Unwrap(err); { // unwrap to keep the URL out of the message
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.As(err, &unavailableError{}):
@@ -195,8 +198,8 @@ func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) htt
 	return h
 }
 
-// percentEncode encodes what CloudEvents asks for, and the plus, which some decoders take for a
-// space.
+// percentEncode escapes a header value as CloudEvents requires. It also escapes "+", which some
+// decoders treat as a space.
 func percentEncode(value string) string {
 	var encoded strings.Builder
 	for _, c := range []byte(value) {

@@ -18,7 +18,8 @@ const maxCoolDown = time.Hour
 
 var htmlTagPattern = regexp.MustCompile(`(?i)<(/?[a-z][a-z0-9-]*|!doctype)([\s/][^<>]*)?>`)
 
-// readResponse returns the body of an answer that completes its job, or else the outcome as an error.
+// readResponse returns the body of a successful response. For any other response, it returns an
+// error that determines the job's outcome.
 func readResponse(response *http.Response) ([]byte, error) {
 	code := response.StatusCode
 	status := strings.TrimSpace(fmt.Sprint("HTTP ", code, " ", http.StatusText(code)))
@@ -29,7 +30,7 @@ func readResponse(response *http.Response) ([]byte, error) {
 		status += " (Location: " + location + ")"
 	}
 	var excerpt []byte
-	if code != http.StatusSwitchingProtocols { // no context would end the reading of that body
+	if code != http.StatusSwitchingProtocols { // reading a 101 body would ignore the context
 		excerpt, _ = io.ReadAll(io.LimitReader(response.Body, maxExcerptBytes))
 	}
 	message := withExcerpt(status, excerpt)
@@ -44,8 +45,9 @@ func readResponse(response *http.Response) ([]byte, error) {
 	return nil, errors.New(message)
 }
 
-// redactedLocation returns the Location header for an error message. If the request has a query string,
-// the location's is hidden, because it often repeats the request's, which may contain an API key.
+// redactedLocation returns the Location header for use in an error message. If the request has a
+// query string, the location's query is redacted, because redirects often echo it and it may
+// contain an API key.
 func redactedLocation(response *http.Response) string {
 	location := response.Header.Get("Location")
 	if base, _, found := strings.Cut(location, "?"); found && response.Request.URL.RawQuery != "" {
@@ -54,14 +56,15 @@ func redactedLocation(response *http.Response) string {
 	return sanitizeText(firstBytes([]byte(location), maxExcerptBytes))
 }
 
-// readSuccess reads the whole body, because the application works until its end, and can still fail.
+// readSuccess handles a 2xx response. It reads the entire body, because the application may still
+// be working, and can still fail, after it has sent the status line.
 func readSuccess(status string, response *http.Response) ([]byte, error) {
 	var body outputCapture
 	if _, err := io.Copy(&body, response.Body); err != nil {
 		return nil, fmt.Errorf("%s, but the response body is incomplete: %w", status, err)
 	}
 	mediaType, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
-	// PHP answers a fatal error with 200 and a page, and so does a login form.
+	// Treat HTML as a failure: PHP fatal errors and login pages are both served with status 200.
 	if strings.EqualFold(strings.TrimSpace(mediaType), "text/html") && (htmlTagPattern.Match(body.head) || htmlTagPattern.Match(body.tail)) {
 		return nil, errors.New(withExcerpt(status+", but the response is an HTML page",
 			firstBytes(body.head, maxExcerptBytes)))
@@ -69,8 +72,9 @@ func readSuccess(status string, response *http.Response) ([]byte, error) {
 	return body.head, nil
 }
 
-// parseRetryAfter reads a number of seconds or a date, and returns false for all else. The delay is at
-// least a second, because a job that uses no attempts would otherwise run again without a pause.
+// parseRetryAfter parses a Retry-After header as seconds or an HTTP date, and returns false if it
+// is neither. The delay is at least one second, because a cool-down uses no attempt and the job
+// could otherwise retry in a tight loop.
 func parseRetryAfter(value string) (time.Duration, bool) {
 	var seconds float64
 	if n, err := strconv.ParseUint(value, 10, 64); err == nil || errors.Is(err, strconv.ErrRange) {

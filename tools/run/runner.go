@@ -12,34 +12,35 @@ import (
 	"jobq"
 )
 
-const maxHeadersBytes = 4 << 10 // bytes of a job's headers, as JSON
+const maxHeadersBytes = 4 << 10 // size limit for a job's JSON-encoded headers
 
-// target does the work of jobs: a command or a URL.
+// target executes jobs, by running a command or calling a URL.
 type target interface {
-	// run returns the output of a job that has succeeded. The error is an away if the target has
-	// certainly not got the job, and if the job is not the reason for that.
+	// run executes the job, and returns its output on success. It returns an unavailableError only
+	// if the target definitely did not receive the job, and the job itself was not the cause.
 	run(ctx context.Context, job *jobq.Job, metadata []metadataField) ([]byte, error)
 
-	// probe returns why the target could not begin a job now, or nil.
+	// probe returns an error if the target cannot currently accept jobs.
 	probe() error
 }
 
-// The errors of a target for which the job may not be to blame.
+// Target errors that may not be the job's fault.
 type (
 	unavailableError struct{ error }
-	noResponseError  struct{ error } // the connection has broken, before or after the target got the job
+	noResponseError  struct{ error } // the connection broke; the target may have received the job
 
-	// signaled means that a signal killed the command. During shutdown, the job is released.
+	// signalError means that a signal killed the command. During shutdown, the job is released.
 	signalError struct {
 		error
 		shutdownWait time.Duration // how long to wait for the worker's shutdown to begin
 	}
 )
 
-// metadataField is something that a target learns about a job. The name is that of the HTTP header.
+// metadataField is a job attribute that is passed to the target, identified by its HTTP header
+// name.
 type metadataField struct{ name, value string }
 
-// runner gives the jobs of a worker to a target.
+// runner dispatches a worker's jobs to a target.
 type runner struct {
 	worker           *jobq.Worker
 	target           target
@@ -56,7 +57,8 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 		r.pauseUntilAvailable(err)
 		return nil, jobq.Snooze(0, err.Error())
 	case errors.As(err, &noResponseError{}):
-		// The attempt counts, because the job may have crashed the target. Further jobs are spared.
+		// This attempt counts, because the job may have crashed the target. If the target is down,
+		// pause so that other jobs don't fail too.
 		if reason := r.target.probe(); reason != nil {
 			r.pauseUntilAvailable(reason)
 		}
@@ -67,8 +69,8 @@ func (r *runner) handle(ctx context.Context, _ json.RawMessage, job *jobq.Job) (
 	return outputToResult(output), err
 }
 
-// waitForShutdown returns true if the worker is stopping, or begins to within this time and before the
-// attempt is over. The processes of a service can get their signals in any order.
+// waitForShutdown reports whether the worker is stopping, or starts to before the timeout expires
+// or ctx is done. We have to wait because a service's processes can be signaled in any order.
 func (r *runner) waitForShutdown(ctx context.Context, timeout time.Duration) bool {
 	for deadline := time.Now().Add(timeout); !r.worker.Health().Stopping; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) || ctx.Err() != nil {
@@ -78,10 +80,11 @@ func (r *runner) waitForShutdown(ctx context.Context, timeout time.Duration) boo
 	return true
 }
 
-// jobMetadata has an empty value for what the job lacks, and for headers that are too large.
+// jobMetadata returns the job attributes to pass to the target. Unset attributes and oversized
+// headers have empty values.
 func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
 	headers := string(job.Headers())
-	// Percent-encoding can triple the size, and common servers take only 8 kB in a line.
+	// Percent-encoding can triple the size, and common servers limit a header line to 8 kB.
 	if len(headers) > maxHeadersBytes || len(percentEncode(headers)) > 8000 {
 		headers = ""
 		r.warnLargeHeaders.Do(func() {
@@ -102,7 +105,7 @@ func (r *runner) jobMetadata(job *jobq.Job) []metadataField {
 	}
 }
 
-// pauseUntilAvailable lets the worker take no jobs until a probe succeeds. It returns at once.
+// pauseUntilAvailable pauses the worker until a background probe succeeds. It does not block.
 func (r *runner) pauseUntilAvailable(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,11 +14,11 @@ import (
 
 const secretEnvVar = "JOBQ_SECRET"
 
-// signingKeys are the keys that sign requests as Standard Webhooks says.
+// signingKeys holds the keys used to sign requests, following the Standard Webhooks specification.
 type signingKeys [][]byte
 
-// readSecrets returns none if the variable is not set. If it is empty, that is an error, so that a
-// mistake in a deployment does not turn the signatures off.
+// readSecrets parses JOBQ_SECRET, and returns no keys if it is unset. An empty value is an error,
+// so that a deployment mistake cannot silently disable signing.
 func readSecrets() (keys signingKeys, err error) {
 	value, set := os.LookupEnv(secretEnvVar)
 	malformed := errors.New(secretEnvVar + " must contain space-separated base64 secrets, each " +
@@ -36,7 +36,7 @@ func readSecrets() (keys signingKeys, err error) {
 	return keys, nil
 }
 
-// sign adds a signature for each key to the headers of a request.
+// sign adds the webhook headers to h, with one signature per key.
 func (keys signingKeys) sign(h http.Header, id string, body []byte) {
 	if len(keys) == 0 {
 		return

@@ -16,17 +16,18 @@ import (
 )
 
 const (
-	maxLogLine    = 4 << 10  // bytes in a job log line; longer lines are split
-	maxCopiedLine = 32 << 10 // bytes of a line that --copy-output writes in one piece
+	maxLogLine    = 4 << 10  // maximum bytes per job log line; longer lines are split
+	maxCopiedLine = 32 << 10 // longest line that --copy-output copies in a single write
 	maxPipeSize   = 1 << 20  // bytes that a pipe can buffer under Linux's default limit
 )
 
-// outputStream sends a command's stdout or stderr to the job log, and keeps its beginning and its end.
+// outputStream forwards a command's stdout or stderr to the job log, and captures its head and
+// tail.
 type outputStream struct {
 	job    *jobq.Job
 	copyTo io.Writer // also receives the output
 
-	reader, writer *os.File      // a pipe, to which the command writes
+	reader, writer *os.File      // the two ends of the command's output pipe
 	done           chan struct{} // closed when all output has been read
 
 	mu        sync.Mutex
@@ -60,7 +61,8 @@ func (s *outputStream) close(ctx context.Context) error {
 	return nil
 }
 
-// readLines works line by line, so that concurrent jobs do not mix their lines in copyTo.
+// readLines forwards the output line by line, so that concurrent jobs don't interleave partial
+// lines in copyTo.
 func (s *outputStream) readLines() {
 	defer close(s.done)
 	defer s.reader.Close()
@@ -90,7 +92,7 @@ func (s *outputStream) addLine(line []byte) {
 	}
 }
 
-// stopBuffering sends the held output, and all later output, to the job log.
+// stopBuffering flushes the buffered output to the job log. Later output is logged immediately.
 func (s *outputStream) stopBuffering() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,11 +35,11 @@ var (
 	orphanGrace = time.Second     // for children, such as tee, to finish after the command exits
 )
 
-// stopSignals are the signals that process managers use to stop a service. Images based on
-// php:fpm or nginx use SIGQUIT. Apache's SIGWINCH is left out, because resizing a terminal sends it.
+// stopSignals are the signals that process managers use to stop a service. Images based on php:fpm
+// or nginx use SIGQUIT. Apache's SIGWINCH is left out, because resizing a terminal sends it.
 var stopSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
-// supervisorReport is what a supervisor tells the worker about its command.
+// supervisorReport is the command status that a supervisor sends to the worker.
 type supervisorReport struct {
 	StartError syscall.Errno
 	Group      processGroup
@@ -111,7 +111,8 @@ func awaitReport(pipe io.Reader) (supervisorReport, error) {
 // supervise is the supervisor's main function. It runs the executable at path, and returns once
 // the command's process group is empty or has been killed.
 func supervise(path string, args []string) {
-	// Survive a signal sent to the whole service. The command would inherit signal.Ignore.
+	// Survive signals sent to the whole service. Avoid signal.Ignore, which the command would
+	// inherit.
 	signal.Notify(make(chan os.Signal, 1), stopSignals...)
 	setProcessName(supervisorName)
 	// Zombies still count as members of a process group, and a container's init may not reap them.

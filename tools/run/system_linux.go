@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// executablePath returns a path to the running executable. The path stays valid when a deploy replaces
-// or removes the file, so a worker and its supervisors are always the same version.
+// executablePath returns a path to the running executable. The path stays valid when a deploy
+// replaces or removes the file, so a worker and its supervisors are always the same version.
 func executablePath() (string, error) { return "/proc/self/exe", nil }
 
 // setProcessName sets the name that ps and pkill see, which would otherwise be "exe".
