@@ -89,7 +89,7 @@ if typing.TYPE_CHECKING:
 else:
 
     def __getattr__(name):
-        """Loads the worker at its first use, because most programs only enqueue."""
+        """Imports `Worker` lazily, because most programs only enqueue jobs."""
         if name != "Worker":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from ._worker.worker import Worker

@@ -46,7 +46,7 @@ def _parse_worker_name(text: str) -> str:
 
 
 def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options of each command that starts a worker."""
+    """Adds the command-line options shared by all commands that start a worker."""
     add = parser.add_argument
     add(
         "-q",
@@ -86,7 +86,7 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
-    """The arguments of `Worker` that the command line has given."""
+    """Converts parsed command-line options to keyword arguments for `Worker`."""
     names = ["name", "health", "stop_after", "heartbeat_interval", "processes", "prefetch"]
     names += ["until_empty", "max_jobs", "max_memory", "groups", "session_liveness", "poll"]
     options = {name: parsed[name] for name in names if parsed[name] is not None}
@@ -99,19 +99,20 @@ def run_command(
     before_imports: Callable[[], None] | None = None,
     after_imports: Callable[[], None] | None = None,
 ) -> None:
-    """Runs the worker of a command, which owns its process.
+    """Runs a worker for a command-line entry point, forcing an exit if a handler is stuck.
 
-    Each child process calls the two functions around its imports, so they must be picklable.
+    Each child process calls `before_imports` and `after_imports`, so both must be picklable.
     """
     if worker._processes is not None:
         worker._processes.imports.before_imports = before_imports
         worker._processes.imports.after_imports = after_imports
-    if threading.current_thread() is not threading.main_thread():  # as call_command can be
+    # Only the main thread can handle signals, but Django's call_command() can run in any thread.
+    if threading.current_thread() is not threading.main_thread():
         return worker.run()
     try:
         worker.run_until_signal()
     except Stuck:
-        # At its exit, Python waits for the threads of executors, in which a handler may hang.
+        # Python joins executor threads at exit, so a hung handler could block the exit forever.
         exit_timer = threading.Timer(ABORT_GRACE, os._exit, [1])
         exit_timer.daemon = True
         exit_timer.start()
@@ -140,7 +141,8 @@ def main() -> None:
     configure_default_logging()
     url = os.environ.get("DATABASE_URL", "")
     worker = Worker(url, jobs=modules, around_job=around_job, **worker_options(vars(parsed)))
-    signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # one can still come after its end
+    # Don't let a SIGTERM that arrives after the worker has stopped kill the process.
+    signal.signal(signal.SIGTERM, lambda *_: worker.stop())
     run_command(worker, after_imports=configure_default_logging)
 
 

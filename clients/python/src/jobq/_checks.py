@@ -12,7 +12,7 @@ from typing import ParamSpec, TypeVar, get_args
 A = ParamSpec("A")
 T = TypeVar("T")
 
-# What BullMQ and Celery call our options, in lower case and without underscores.
+# BullMQ's and Celery's names for our options, in lowercase and without underscores.
 _OPTION_ALIASES = {
     "max_attempts": ("attempts", "retries", "maxretries"),
     "delay": ("countdown",),
@@ -37,7 +37,7 @@ _OPTION_ALIASES = {
 
 
 def check_options(function: str, names: Iterable[str], known: Collection[str]) -> None:
-    """Raises TypeError for an unknown option. A server error would abort the transaction."""
+    """Raises TypeError for an unknown option, before the server can abort the transaction."""
     for name in names:
         if name not in known:
             raise TypeError(f'{function}: unknown option "{name}". {option_hint(name, known)}')
@@ -53,19 +53,23 @@ def option_hint(name: str, known: Collection[str]) -> str:
 
 
 def validate_keywords(options: type | None = None) -> Callable[[Callable[A, T]], Callable[A, T]]:
-    """Applies `check_options` to a function's keywords. `options` describes its `**options`."""
+    """Returns a decorator that rejects unknown keyword arguments.
+
+    If the function takes `**options`, pass the TypedDict that describes them as `options`.
+    """
 
     def decorate(function: Callable[A, T]) -> Callable[A, T]:
         spec = inspect.getfullargspec(function)
         if spec.varkw and options is None:
-            return function  # it checks them itself
+            return function  # the function validates its own **options
         names = [*spec.args, *spec.kwonlyargs, *(options.__annotations__ if options else ())]
         known = [name for name in names if name != "self"]
         label = function.__qualname__.removesuffix(".__init__")
 
         @functools.wraps(function)
         def wrapper(*args: A.args, **kwargs: A.kwargs) -> T:
-            if args and not spec.args and callable(args[0]):  # a decorator without parentheses
+            # Detect a decorator that was used without parentheses.
+            if args and not spec.args and callable(args[0]):
                 raise TypeError(f'{label} needs options, as in @jobq.{label}(queue="email", ...)')
             check_options(label, kwargs, known)
             return function(*args, **kwargs)

@@ -1,4 +1,4 @@
-"""The states, statuses, reasons and policies, as types that a type checker can verify."""
+"""Literal types for states, statuses, reasons and policies."""
 
 from typing import Literal
 
@@ -66,7 +66,7 @@ BackoffStrategy = Literal["fixed", "linear", "exponential", "exponential_jitter"
 OnRetry = Literal["hold", "pass"]
 """What a FIFO group does while a job waits for its retry."""
 OnDead = Literal["block", "skip"]
-"""What a FIFO group does when a job dies."""
+"""What a FIFO group does when a job fails permanently."""
 OnCrash = Literal["auto", "retry", "fail"]
 """Whether a worker crash uses up an attempt."""
 JobOrder = Literal["newest", "oldest"]

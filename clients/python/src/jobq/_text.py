@@ -1,7 +1,7 @@
-"""Python values as the text that PostgreSQL reads, and back.
+"""Converts Python values to and from PostgreSQL's text format.
 
-Every parameter goes to the server as text, and the statement casts it. So it does not matter which
-types the driver of the application knows, or how the application has configured it.
+We send every parameter as text and cast it in SQL, so that we don't depend on the type adapters
+that the application's driver provides or has been configured with.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ Interval = str | datetime.timedelta
 
 
 class UnreadableJson(Exception):
-    """Stands in the place of a payload that Python cannot read."""
+    """Placeholder for a JSON value that Python cannot parse. It is raised when the job runs."""
 
 
 def interval(value: Interval) -> str:
-    """An interval in PostgreSQL's spelling: '5 min' stays as it is."""
+    """Formats a duration as a PostgreSQL interval. Strings are passed through unchanged."""
     if isinstance(value, datetime.timedelta):
         return f"{value // datetime.timedelta(microseconds=1)} microseconds"
     if isinstance(value, str):
@@ -33,12 +33,12 @@ def interval(value: Interval) -> str:
 
 
 def timestamp(value: str | datetime.datetime) -> str:
-    """A time. As everywhere in Python, a datetime without a time zone is local time."""
+    """Formats a timestamp. As usual in Python, a naive datetime is treated as local time."""
     return value.astimezone().isoformat() if isinstance(value, datetime.datetime) else value
 
 
 def array_literal(values: Iterable[object]) -> str:
-    """An array literal. None is NULL."""
+    """Formats a PostgreSQL array literal, mapping None to NULL."""
     return "{" + ",".join("NULL" if v is None else _quote_element(str(v)) for v in values) + "}"
 
 
@@ -49,7 +49,7 @@ def _quote_element(text: str) -> str:
 
 
 def _to_json_value(value: object) -> Any:
-    """What `json` cannot write itself, such as dataclasses, pydantic models and times."""
+    """Converts types that `json` can't serialize, such as dataclasses, models and datetimes."""
     import pydantic_core
 
     def reject(unknown: object) -> None:
@@ -58,7 +58,7 @@ def _to_json_value(value: object) -> Any:
             " values, a dataclass or a pydantic model"
         )
 
-    if isinstance(value, Iterator):  # to write it would use it up
+    if isinstance(value, Iterator):  # serializing would consume it
         reject(value)
     return pydantic_core.to_jsonable_python(value, fallback=reject)
 
@@ -72,9 +72,9 @@ def _expand_large_float(match: re.Match[str]) -> str:
 
 
 def to_json(value: object) -> str:
-    """The JSON text of a payload, a result or the like."""
+    """Serializes a value, such as a payload or result, to compact JSON."""
     text = _encode(value)
-    # jsonb makes an integer of 1e+22, but keeps a number with a fraction.
+    # jsonb would turn 1e+22 into an integer. Adding a fractional part keeps it a float.
     return _STRING_OR_LARGE_FLOAT.sub(_expand_large_float, text) if "e+" in text else text
 
 
@@ -83,5 +83,5 @@ def from_json(text: str) -> Any:
 
 
 def libpq_url(url: str) -> str:
-    """The URL for libpq, which does not know the drivers in those of SQLAlchemy."""
+    """Strips a SQLAlchemy driver suffix such as "+asyncpg", which libpq doesn't understand."""
     return re.sub(r"^postgres(ql)?\+\w+:", "postgresql:", url)

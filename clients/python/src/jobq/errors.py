@@ -111,10 +111,10 @@ def raise_if_outcome(value: object) -> None:
 
 
 def unwrap_exception_group(error: BaseException) -> BaseException:
-    """The error that decides how a job continues, since a `TaskGroup` wraps what its tasks raise.
+    """Returns the exception that determines the job's outcome, unwrapping `TaskGroup` errors.
 
-    Of a group that has only `Discard`, `RetryIn` and `Snooze`, it is the first in this order. Every
-    other error stands for itself.
+    If a group contains only `Discard`, `RetryIn` and `Snooze`, we pick one in that order of
+    precedence. Any other exception is returned unchanged.
     """
     if not isinstance(error, BaseExceptionGroup):
         return error
@@ -132,7 +132,7 @@ class Stuck(RuntimeError):
     """
 
 
-# The server is busy or full: another try may succeed.
+# Resource shortages, shutdowns, cancellations and lock conflicts, after which a retry may succeed.
 TRANSIENT_SQLSTATES = ("53", "57", "40001", "40P01", "55P03")
 
 
@@ -148,13 +148,13 @@ class ServerError(Exception):
 
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate
-        # Errors of PL/Proxy mean that a router does not reach a shard.
+        # A PL/Proxy error means that a router cannot reach a shard.
         self.transient = sqlstate.startswith(TRANSIENT_SQLSTATES) or message.startswith("PL/Proxy")
         super().__init__(message)
 
 
 def sqlstate(error: BaseException | None) -> str | None:
-    """The SQLSTATE of an error of any driver, also where an ORM has wrapped it."""
+    """Returns the SQLSTATE from any driver's exception, even if an ORM has wrapped it."""
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))

@@ -126,7 +126,7 @@ def run_all(
     if drivers.is_async(db):
         return run_async()
     with error_context as wrapped:
-        # A proxy of a connection, such as that of Flask or a scoped session, is callable, too.
+        # Connection proxies, such as Flask's or a scoped session, are also callable.
         if isinstance(db, str) or (callable(db) and not hasattr(db, "commit")):
             return _run_in_worker(db, wrapped, queues, ahead)
         return run_inline(db, wrapped, queues, ahead)
@@ -171,7 +171,7 @@ def _in_event_loop() -> bool:
 
 @contextlib.contextmanager
 def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> Iterator[Definitions]:
-    """Gives the definitions to run, and raises the first error of their jobs afterwards."""
+    """Yields definitions that record handler errors, and raises the first error on exit."""
     errors: list[BaseException] = []
 
     def record_errors(job: Job) -> Iterator[None]:
@@ -182,7 +182,8 @@ def _reraise_handler_errors(definitions: Definitions, ignore_errors: bool) -> It
                 errors.append(error)
             raise
 
-    # Outermost, it sees the errors of other middleware. Innermost, it sees those that they hide.
+    # Install the recorder twice: outermost to see errors raised by middleware, and innermost to see
+    # errors that middleware hides.
     wrapped = {
         key: definition.with_middleware([record_errors]) for key, definition in definitions.items()
     }
@@ -212,12 +213,12 @@ def _run_in_worker(
 
 
 def _use_read_committed(db: psycopg.Connection[Any]) -> None:
-    """jobq.wait_idle needs this level, but cannot run in a transaction block that would set it."""
+    """Sets READ COMMITTED for the whole session, as jobq.wait_idle can't run in a transaction."""
     sql = "SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
     pid, isolation = db.execute(sql).fetchall()[0]
     if isolation == "read committed":
         return
-    if pid != db.info.backend_pid:  # a pooler would pass the setting on to its other clients
+    if pid != db.info.backend_pid:  # the setting would leak to a pooler's other clients
         raise RuntimeError(
             "run_all() cannot use a connection pooler unless the default isolation level is READ"
             " COMMITTED: connect directly"
@@ -236,7 +237,7 @@ def _wait_idle(
     while True:
         (idle,) = db.execute(_WAIT_IDLE_SQL, (queues, until)).fetchall()[0]
         health = worker.health()
-        if until is not None and health["unknown"]:  # they would come back again and again
+        if until is not None and health["unknown"]:  # unhandled jobs would be retried forever
             raise LookupError(f"no handler for jobs named {', '.join(health['unknown'])}")
         if idle:
             return

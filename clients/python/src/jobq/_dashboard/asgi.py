@@ -53,7 +53,7 @@ def dashboard(
     Raises:
         TypeError: An argument has the wrong type.
     """
-    # A sessionmaker is callable, but returns no engine.
+    # Reject a sessionmaker: it is callable, but returns a session rather than an engine.
     if not pool.is_database(db) and (not callable(db) or hasattr(db, "begin")):
         raise TypeError(f"the dashboard needs a pool, an engine or a URL, not {type(db).__name__}")
     mount = DashboardMount(authorize, hide_payloads, logger)
@@ -95,7 +95,10 @@ def dashboard(
 
 
 async def _resolve_database(db: Any) -> Any:
-    """Calls a function here, in the request's task, so that it sees the request's context."""
+    """Returns the database to use, calling `db` if it is a function.
+
+    The call happens in the request's task, so that it sees the request's context variables.
+    """
     if pool.is_database(db):
         return db
     result = db()
@@ -115,7 +118,7 @@ def _relative_path(scope: Any) -> str:
 
 
 async def _call_authorize(authorize: Callable[[Any], Any], scope: Any) -> object:
-    """Returns the function's result, or the exception that it raised."""
+    """Calls `authorize` and returns its result, or the exception that it raised."""
     try:
         from starlette.requests import Request
     except ImportError:
@@ -137,7 +140,7 @@ async def _call_authorize(authorize: Callable[[Any], Any], scope: Any) -> object
 
 
 async def _read_body(receive: Any) -> bytes:
-    """Stops reading once the body exceeds the limit."""
+    """Reads the request body, stopping early if it exceeds MAX_BODY_BYTES."""
     body = bytearray()
     try:
         async with asyncio.timeout(_BODY_TIMEOUT):

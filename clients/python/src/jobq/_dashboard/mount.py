@@ -27,14 +27,14 @@ _ROUTE_LOOKUP_SQL = (
     "SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1"
 )
 
-# For errors and redirects, which cannot depend on the database.
+# Headers for errors and redirects, which must work without a database connection.
 SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
 }
 
-# Hints for a failed lookup, by SQLSTATE.
+# Hints for a failed route lookup, keyed by SQLSTATE.
 _SETUP_HINTS = {
     "0A000": "Connect the dashboard to a shard.",
     "3F000": "Run CREATE EXTENSION jobq in this database.",
@@ -99,7 +99,7 @@ class HttpError(Exception):
 
 @dataclasses.dataclass
 class DashboardCall:
-    """An authorized request, and how far it has progressed."""
+    """The state of an authorized dashboard request."""
 
     user: DashboardUser
     method: str
@@ -143,15 +143,15 @@ class DashboardCall:
             raise HttpError(*BAD_BODY) from None
 
     def abandon(self) -> HttpError:
-        """Keeps the change from starting later, and returns the error to report."""
+        """Prevents the call from starting later, and returns the error to report."""
         self.abandoned = True
         return HttpError(*_OUTCOME_UNKNOWN) if self.audit_arguments else HttpError(*_UNAVAILABLE)
 
 
 class DashboardMount:
-    """Runs calls in two threads, which limits its connections.
+    """Serves dashboard calls from a two-thread pool, which caps the connections in use.
 
-    A thread also finishes and logs its change if the client disconnects.
+    Using threads also ensures that a change is finished and logged if the client disconnects.
     """
 
     def __init__(
@@ -173,11 +173,11 @@ class DashboardMount:
 
     @property
     def _log(self) -> logging.Logger:
-        """Created on first use, because dictConfig disables the loggers that already exist."""
+        """The logger. It is created lazily, because dictConfig disables existing loggers."""
         return self._logger or logging.getLogger("jobq.dashboard")
 
     def require_user(self, result: object) -> DashboardUser:
-        """Takes what authorize returned or raised, and raises HttpError unless it is a user."""
+        """Returns the user from `authorize`'s result or exception, or raises HttpError 403."""
         match result:
             case {"name": str(name), "access": "read" | "write" as access} if name:
                 return {"name": name, "access": "write" if access == "write" else "read"}
@@ -192,7 +192,10 @@ class DashboardMount:
         raise HttpError(*_DENIED)
 
     def submit(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Future[Response]:
-        """`run` executes steps in a transaction. After a timeout, use `Call.abandon`."""
+        """Queues a call on the thread pool. `run` must execute a query plan in a transaction.
+
+        A caller that times out waiting for the response must call `DashboardCall.abandon`.
+        """
         return self._threads.submit(self._serve, call, run)
 
     def _serve(self, call: DashboardCall, run: Callable[[QueryPlan], None]) -> Response:
@@ -243,7 +246,10 @@ class DashboardMount:
             raise HttpError(500, "54000", "The response is too large.")
 
     def _reject_duplicate(self, call: DashboardCall) -> None:
-        """Browsers resend a request if the connection breaks before the response arrives."""
+        """Raises HttpError if we have already seen the request's idempotency key.
+
+        Browsers resend a request if the connection breaks before the response arrives.
+        """
         if header := call.headers.get("idempotency-key"):
             key = call.user["name"], header[:100]
             with self._keys_lock:
@@ -256,14 +262,14 @@ class DashboardMount:
             return error
         code, message, hint, detail = diagnostics(error)
         if code is None or code.startswith(("08", "28", "57P")):
-            # Connection errors can name hosts and roles, so only the log gets them.
+            # Connection errors can reveal host and role names, so keep them out of the response.
             self._log.warning("dashboard cannot reach the database: %r", error)
             return call.abandon()
         if not call.route:
             return HttpError(503, code, message, _SETUP_HINTS.get(code, hint))
         statuses = call.route.get("statuses", {})
         status = next((statuses[prefix] for prefix in statuses if code.startswith(prefix)), 500)
-        # The detail can quote a row.
+        # The error detail can contain row data, including payloads.
         return HttpError(status, code, message, hint, None if self._hide_payloads else detail)
 
     def _log_change(self, call: DashboardCall) -> None:

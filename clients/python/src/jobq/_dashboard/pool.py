@@ -37,7 +37,10 @@ def _to_psycopg_statement(sql: str, values: Sequence[str]) -> tuple[str, dict[st
 
 
 def _to_asyncpg_statement(sql: str, values: Sequence[str]) -> Statement:
-    """A text parameter bypasses the application's JSON codec. The subquery parses it only once."""
+    """Rewrites a jsonb parameter as text, to bypass the application's JSON codec.
+
+    The cast is in a subquery so that the server parses the JSON only once.
+    """
     return re.sub(r"\$1::(pg_catalog\.)?jsonb", "(SELECT $1::text::jsonb)", sql), tuple(values)
 
 
@@ -49,7 +52,7 @@ def _run_plan(plan: QueryPlan, query: Callable[[Statement], Any]) -> None:
 
 
 def run_on_psycopg(connection: psycopg.Connection[Any], plan: QueryPlan) -> None:
-    """Ignores the connection's cursor and row factories, and prepares nothing."""
+    """Runs the plan in a transaction, without custom cursor factories or prepared statements."""
 
     def query(statement: Statement) -> Any:
         cursor.execute(*_to_psycopg_statement(*statement), prepare=False)
@@ -103,7 +106,7 @@ async def _run_async(db: Any, plan: QueryPlan) -> None:
 
 
 def run(db: Any, loop: asyncio.AbstractEventLoop, plan: QueryPlan) -> None:
-    """Runs the steps in one transaction, and blocks until it has finished.
+    """Runs the plan in one transaction, and blocks until it has finished.
 
     An async pool is used on `loop`, which must be running in another thread.
     """

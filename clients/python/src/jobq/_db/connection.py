@@ -41,19 +41,20 @@ _MESSAGE_FIELDS = (
     DiagnosticField.MESSAGE_HINT,
 )
 
-# These errors are about the session or its server, not about the statement: it is read-only, or has
-# no working jobq. A new connection may reach a better one.
+# These errors indicate a problem with the session or server rather than the statement, such as a
+# read-only server or a missing extension. Reconnecting may reach a healthy server.
 _RECONNECT_SQLSTATES = ("08", "25006", "3F000", "42883", "55000", "57P")
 
 # These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 # code means that the request is unsupported.
 _NEEDS_READ_COMMITTED = ("jobq._dequeue_any(", "jobq.wait(")
 
-# A prepared statement is missing, or exists already. So there is a pooler after all.
+# A missing or duplicate prepared statement means that we are behind a pooler that we didn't detect
+# when connecting.
 _SESSION_CHANGED_SQLSTATES = ("26000", "42P05")
 
-# The URL and the PG variables can choose otherwise. After a failover that moves the address, the
-# next keepalive tells that the connection is dead.
+# The URL and the PG* environment variables override these defaults. Frequent keepalives quickly
+# detect a dead connection after a failover moves the server's address.
 _CONNINFO_DEFAULTS = {
     "connect_timeout": "5",
     "target_session_attrs": "read-write",
@@ -66,7 +67,8 @@ _CONNINFO_ENV_VARS = {
     "target_session_attrs": "PGTARGETSESSIONATTRS",
 }
 
-# The statements for each job. The server needs longer to parse and plan them than to run them.
+# Prefixes of the statements that run for every job. They take longer to parse and plan than to
+# execute, so we prepare them.
 _STATEMENTS_TO_PREPARE = ("SELECT jobq._", "SELECT * FROM (", "CALL ")
 
 _SESSION_INFO_SQL = b"SELECT pg_backend_pid(), current_setting('default_transaction_isolation')"
@@ -76,16 +78,19 @@ MAX_BACKOFF = 0.5
 
 
 class ConnectionLost(Exception):
-    """The connection has broken or is of no use, or an answer did not come in time."""
+    """The connection is broken or unusable, or the server did not respond in time."""
 
 
 def conninfo(url: Url) -> str:
-    """The connection string for libpq. If `url` is a function, this calls it."""
+    """Returns the libpq connection string, calling `url` if it is a function."""
     return _text.libpq_url(url() if callable(url) else url)
 
 
 def _parse_conninfo(text: str) -> dict[str, Any]:
-    """Most errors of libpq quote the password, which would reach the log and the health page."""
+    """Parses a connection string without leaking the password in error messages.
+
+    Most libpq parse errors quote the password, which would end up in the log and the health check.
+    """
     try:
         return conninfo_to_dict(text)
     except psycopg.ProgrammingError as error:
@@ -100,7 +105,7 @@ def _parse_conninfo(text: str) -> dict[str, Any]:
 def _send_read_committed(pg: PGconn, send: Callable[..., None], *arguments: object) -> None:
     """Sends a statement in its own READ COMMITTED transaction, in one round trip.
 
-    Claims need this level, and a SET would leak to the other clients of a pooler.
+    Claims require this isolation level, and a SET would leak to a pooler's other clients.
     """
     pg.enter_pipeline_mode()
     pg.send_query_params(b"BEGIN ISOLATION LEVEL READ COMMITTED", None)
@@ -116,21 +121,22 @@ class Connection:
         self._purpose = purpose
         self._connection: psycopg.Connection | None = None
         self._socket = -1
-        self._sql = ""  # the running statement
-        self._deadline = 0.0  # when the answer to the running statement is overdue
-        self._rows: Rows = []  # what has come of that answer
+        self._sql = ""  # the statement in flight
+        self._deadline = 0.0  # when the statement in flight times out
+        self._rows: Rows = []  # rows received so far
         self._server_error: ServerError | None = None
         self._backoff = 0.0
-        self.sent_at = 0.0  # when the last statement went out
-        self.last_error: str | None = None  # why calls fail, until one succeeds
-        self.failed_at = float("-inf")  # when a call last failed for such a reason
-        self.behind_pooler = False  # each transaction may get another session
-        self.overrides_isolation = False  # the session's default is above READ COMMITTED
-        self.session_liveness = False  # the groups of each new session are free as soon as it ends
-        self._pooler_detected = False  # an error has revealed a pooler that looks like a server
+        self.sent_at = 0.0  # when the last statement was sent
+        self.last_error: str | None = None  # latest failure; cleared by a successful call
+        self.failed_at = float("-inf")  # when last_error was last set
+        self.behind_pooler = False  # each transaction may run in a different session
+        self.overrides_isolation = False  # the session default is stricter than READ COMMITTED
+        self.session_liveness = False  # release our groups as soon as the session disconnects
+        self._pooler_detected = False  # an error revealed a pooler that the PID check missed
         self._prepared_statements: dict[
             str, bytes
-        ] = {}  # the names of the statements that the session keeps
+            # Maps SQL text to the name of its prepared statement in this session.
+        ] = {}
 
     @property
     def connected(self) -> bool:
@@ -149,9 +155,9 @@ class Connection:
             connection = psycopg.connect(autocommit=True, **options)
         except psycopg.OperationalError as error:
             raise ConnectionLost(f"{str(error).strip()}\nHINT: {CONNECTION_HINT}") from None
-        except Exception as error:  # also of the function that returns the URL
+        except Exception as error:  # includes errors from the URL callback
             raise ConnectionLost(str(error).strip() or repr(error)) from None
-        self.behind_pooler = True  # until the server has answered
+        self.behind_pooler = True  # assume a pooler until we have checked
         self._connection = connection
         self._socket = connection.fileno()
         self._prepared_statements = {}
@@ -159,11 +165,10 @@ class Connection:
             self._start_statement(5, connection.pgconn.send_query, _SESSION_INFO_SQL)
             pid, isolation = self._wait_for_rows(self._read)[0]
             self.overrides_isolation = isolation in ("repeatable read", "serializable")
-            # Most poolers tell their clients a process id of their own making.
+            # Most poolers report a fake backend PID to their clients.
             self.behind_pooler = self._pooler_detected or pid != str(connection.pgconn.backend_pid)
-            if (
-                self.session_liveness and self.behind_pooler
-            ):  # its other clients would get the setting
+            # A pooler would leak this setting to its other clients.
+            if self.session_liveness and self.behind_pooler:
                 log.warning(
                     "session liveness is disabled because the connection goes through a pooler"
                 )
@@ -183,28 +188,31 @@ class Connection:
                 connection.close()
 
     def cancel(self) -> None:
-        """Ends the running call with an error. Any thread can call it.
+        """Cancels the statement in flight. Safe to call from any thread.
 
-        Does nothing behind a pooler. No wait is longer than a second there, and a request to cancel
-        can crash PgBouncer before version 1.21.
+        This is a no-op behind a pooler, where we never wait longer than a second anyway, and where
+        a cancel request can crash PgBouncer before version 1.21.
         """
         connection = self._connection
         if connection is not None and not self.behind_pooler:
             with contextlib.suppress(Exception):
-                if hasattr(connection, "cancel_safe"):  # it lets the other threads run meanwhile
+                if hasattr(connection, "cancel_safe"):  # doesn't block other threads
                     connection.cancel_safe(timeout=5)
                 else:
                     connection.cancel()
 
     def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
-        """Runs one statement. Raises `Lost`, or `ServerError` if the server refuses it."""
+        """Runs a statement. Raises `ConnectionLost`, or `ServerError` if the server rejects it."""
         self.send(sql, *values, timeout=timeout)
         return self._wait_for_rows(self.receive)
 
-    # The parts of a query
+    # Lower-level interface, for sending a statement and receiving its response separately
 
     def send(self, sql: str, *values: str | None, timeout: float) -> None:
-        """Begins a statement. Raises `Lost`, or `ServerError` if it cannot be prepared."""
+        """Sends a statement without waiting for the response.
+
+        Raises `ConnectionLost`, or `ServerError` if the statement cannot be prepared.
+        """
         pg = (self._connection or self._connect()).pgconn
         self._sql = sql
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
@@ -220,7 +228,7 @@ class Connection:
             self._start_statement(timeout, send, statement, encoded)
 
     def _prepare(self, pg: PGconn, sql: str, timeout: float) -> bytes:
-        # The name depends on the text, so that it means the same in each session.
+        # Derive the name from the SQL, so that it refers to the same statement in every session.
         name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
         self._start_statement(min(timeout, 5), pg.send_prepare, name, sql.encode())
         self._wait_for_rows(self._read)
@@ -243,7 +251,8 @@ class Connection:
             raise self._close_with_error(error) from None
 
     def _wait_for_rows(self, read: Callable[[], Rows | None]) -> Rows:
-        while (rows := read()) is None:  # _begin() may have read the answer already
+        # Read before waiting, because _start_statement() may already have consumed the response.
+        while (rows := read()) is None:
             self.wait()
         return rows
 
@@ -257,12 +266,12 @@ class Connection:
         return time.monotonic() >= self._deadline
 
     def wait(self, or_writable: bool = False) -> None:
-        """Waits until the server has sent something. Raises `Lost` if that is overdue."""
+        """Waits for the socket to become ready. Raises `ConnectionLost` at the deadline."""
         if not self._poll_socket(self._deadline - time.monotonic(), or_writable):
             raise self._close_with_error("the server did not respond in time")
 
     def receive(self) -> Rows | None:
-        """Reads what has come, without waiting. Returns None if the answer is not complete."""
+        """Reads available input without blocking. Returns None if the response is incomplete."""
         rows = self._read()
         if rows is not None and self.last_error is not None:
             log.info("database is available again (%s connection)", self._purpose)
@@ -278,7 +287,7 @@ class Connection:
                 if pg.is_busy():
                     return None
                 if (result := pg.get_result()) is None:
-                    # In a pipeline, None only separates the statements.
+                    # In pipeline mode, None ends one statement's results, but more may follow.
                     if (
                         not (self.overrides_isolation and pg.pipeline_status)
                         or pg.status == _CONNECTION_BAD
@@ -292,7 +301,7 @@ class Connection:
                 self._server_error is not None
                 and pg.transaction_status == TransactionStatus.INERROR
             ):
-                pg.send_query(b"ROLLBACK")  # the error has skipped the pipeline's COMMIT
+                pg.send_query(b"ROLLBACK")  # the pipeline's COMMIT was skipped after the error
                 return None
         except psycopg.Error as error:
             raise self._close_with_error(error) from None
@@ -338,7 +347,7 @@ class Connection:
         return ConnectionLost(str(reason).strip())
 
     def record_failure(self, error: Exception) -> float:
-        """Notes why a call has failed, and logs a new reason. Returns the pause in seconds."""
+        """Records a failure, and logs it unless it is a repeat. Returns the backoff in seconds."""
         problem = f"database is unavailable ({self._purpose} connection), retrying: {error}"
         if problem != self.last_error:
             log.warning("%s", problem, exc_info=not isinstance(error, ConnectionLost | ServerError))
@@ -347,16 +356,16 @@ class Connection:
         return self._backoff * random.uniform(0.5, 1)
 
     def call_with_retry(self, call: Callable[[], T], back_off: Callable[[float], bool]) -> T:
-        """Repeats a call until the server has answered it, connecting again as often as needed.
+        """Calls `call`, retrying after connection failures and transient server errors.
 
-        `pause` waits for some seconds, and returns False when the caller gives up.
+        `back_off` must sleep for the given number of seconds, and return False to stop retrying.
         """
         while True:
             try:
                 return call()
             except (ConnectionLost, ServerError) as error:
                 if isinstance(error, ServerError) and not error.transient:
-                    self.last_error = None  # the server has answered
+                    self.last_error = None  # the connection itself is healthy
                     raise
                 if not back_off(self.record_failure(error)):
                     raise

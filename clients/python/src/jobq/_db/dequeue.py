@@ -14,15 +14,15 @@ from .connection import Connection
 # A claim is smaller than the prefetch buffer, so that the server can build the next response while
 # the worker is still parsing large payloads.
 MAX_CLAIM_BYTES = 1_000_000
-LARGE_JOB_CHARS = 2000  # characters; smaller jobs are faster to parse together
-CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
-IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
-POLL_INTERVAL = 0.25  # seconds between checks whether that call is still wanted
+LARGE_JOB_CHARS = 2000  # smaller jobs are faster to parse as a single JSON array
+CLAIM_WAIT = 1.0  # seconds that a claim waits for a job before the worker goes idle
+IDLE_WAIT = 30.0  # maximum duration of an idle worker's jobq.wait() call, in seconds
+POLL_INTERVAL = 0.25  # seconds between checks of whether to cancel jobq.wait()
 
-# Gets the queues, max_jobs, worker, wait, max_each, group_batch_each and groups of _dequeue_any.
-# Behind a pooler, the server parses and plans each call, so it is as short as possible.
+# Parameters: queues, max_jobs, worker, wait, max_each, group_batch_each and groups. The statement
+# is kept short, because behind a pooler the server has to parse and plan it on every call.
 CLAIM_SQL = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $7, $5, {MAX_CLAIM_BYTES}, $6)"
-# Claims no job, but raises the error with which the server would refuse a claim.
+# A dry run: claims no jobs, but fails with the same error as a real claim would.
 PROBE_SQL = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
 _WAIT_SQL = "CALL jobq.wait($1, $2, $3, NULL)"
 _FIND_EXTENSION_SQL = (
@@ -30,13 +30,13 @@ _FIND_EXTENSION_SQL = (
     " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
 )
 
-# The id and the token as texts, name, payload, attempt, max_attempts, the milliseconds until the
-# lease ends and until the deadline, queue, group_key, headers, steps, priority, and enqueued_at in
-# microseconds since 1970.
+# A claimed job. The fields are: ID and token (both as text), name, payload, attempt, max_attempts,
+# milliseconds until lease expiry, milliseconds until the deadline, queue, group_key, headers,
+# steps, priority, and enqueued_at in microseconds since the Unix epoch.
 ClaimRow = list[Any]
-_PAYLOAD_INDEX = 3  # its position
+_PAYLOAD_INDEX = 3  # index in a ClaimRow
 
-# Unlike json.loads, it searches no white space around the value. PostgreSQL writes none there.
+# Unlike json.loads, this doesn't scan for surrounding whitespace, which the server never sends.
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -50,11 +50,11 @@ class RawPayload(NamedTuple):
 
 
 def parse_claim(response: str | None, sent_at: float) -> tuple[list[ClaimRow], float]:
-    """The jobs of a claim, and the time from which their leases and timeouts count.
+    """Returns the claimed jobs and the start time for their lease and timeout timers.
 
-    The answer can have waited in the network, or for a frozen process. So that time is when the
-    claim was sent, plus what it has spent in the server before the jobs. A value that Python cannot
-    read becomes an `Unreadable`, and a payload can be a `RawPayload`.
+    We can't use the arrival time, because the network or a frozen process may have delayed the
+    response. Instead, we add the server's reported wait to the time we sent the claim. Values that
+    Python cannot parse become `UnreadableJson`, and payloads may be left as `RawPayload`.
     """
     if response is None:
         return [], sent_at
@@ -89,12 +89,13 @@ def wait_for_job(
     groups: str | None = None,
     is_stale: Callable[[], bool] | None = None,
 ) -> bool:
-    """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot.
+    """Waits for a job without holding a snapshot. Returns whether one is likely to be ready.
 
-    The procedure cannot run in an explicit transaction. On a connection that needs those, this
-    returns True immediately, so that the caller waits in its claim instead.
+    jobq.wait() cannot run in an explicit transaction. If the connection uses explicit transactions
+    to override the isolation level, we return True at once, and the caller waits in its claim
+    instead.
 
-    Once `obsolete` returns True, the call is cancelled, which raises `ServerError` 57014.
+    If `is_stale` returns True, the wait is cancelled, which raises `ServerError` 57014.
     """
     if connection.overrides_isolation:
         return True
@@ -111,6 +112,6 @@ def wait_for_job(
 
 
 def find_extension(connection: Connection) -> str | None:
-    """Which extension provides jobq's functions: "jobq", or "jobq_router" without `wait`."""
+    """Returns the installed extension: "jobq", "jobq_router" (which lacks `wait`), or None."""
     rows = connection.query(_FIND_EXTENSION_SQL, timeout=5)
     return rows[0][0] if rows else None

@@ -1,6 +1,6 @@
-"""Runs a statement on the connection of the application, whatever driver or ORM it belongs to.
+"""Runs statements on the application's connection, using any supported driver or ORM.
 
-The kinds are told apart by the methods that they have, so nothing needs to be imported for them.
+Drivers are detected by duck typing, so that we don't have to import them.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from .hints import add_hint
 
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
-# Yields a statement with its values and gets the rows, or yields a number of seconds to sleep.
+# A generator that yields either a statement and its parameters (and is sent the result rows), or a
+# number of seconds to sleep.
 QueryPlan = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
 
 
 @functools.lru_cache(maxsize=1000)
 def format_placeholders(sql: str, style: str) -> str:
-    """Replaces each `{}` by the placeholder of a driver."""
+    """Replaces each `{}` with the placeholder `style`, in which `#` is the parameter number."""
     parts = sql.split("{}")
     placeholders = [style.replace("#", str(n)) for n in range(1, len(parts))]
     return "".join(a + b for a, b in zip(parts, [*placeholders, ""], strict=True))
@@ -33,7 +34,7 @@ def format_placeholders(sql: str, style: str) -> str:
 def from_dollar_placeholders(
     sql: str, values: Sequence[str | None]
 ) -> tuple[str, list[str | None]]:
-    """Turns a statement with `$1` and so on into one with `{}`, and returns it with its values."""
+    """Converts `$n` placeholders to `{}`, and reorders the parameters to match."""
     ordered = [values[int(n) - 1] for n in re.findall(r"\$(\d+)", sql)]
     return re.sub(r"\$\d+", "CAST({} AS text)", sql), ordered
 
@@ -50,22 +51,23 @@ def _named_params(values: Sequence[str | None]) -> dict[str, str | None]:
 
 
 def is_async(db: Any) -> bool:
-    """Whether statements on this connection are awaited."""
-    # A wrong yes would make a call that nobody awaits, while a wrong no raises an error. So
-    # __aenter__ does not count: a proxy, such as that of Flask, has all special methods.
-    # A decorator can hide that execute() is an async def, as that of SQLModel does in Python 3.11.
+    """Whether `db` is an async connection or session."""
+    # Be conservative: a false positive creates a coroutine that is never awaited, while a false
+    # negative at least raises an error. We ignore __aenter__, because proxies such as Flask's
+    # define every special method. We check commit() as well as execute(), because a decorator can
+    # hide that execute() is async, as SQLModel's does on Python 3.11.
     execute, commit = getattr(db, "execute", None), getattr(db, "commit", None)
-    # asyncpg has no commit(), but a proxy that makes up a method for each name has.
+    # asyncpg has no commit(), which distinguishes it from a proxy that accepts any attribute name.
     is_asyncpg = commit is None and hasattr(db, "fetchrow")
     return is_asyncpg or any(inspect.iscoroutinefunction(method) for method in (execute, commit))
 
 
 def in_transaction(db: Any) -> bool:
-    """Whether what is done on this connection is committed together."""
+    """Whether statements on this connection run in a transaction rather than in autocommit."""
     for name in ("is_in_transaction", "in_transaction"):  # asyncpg, SQLAlchemy
         if hasattr(db, name):
             return bool(getattr(db, name)())
-    if hasattr(db, "pgconn"):  # psycopg, which begins a transaction at the first statement
+    if hasattr(db, "pgconn"):  # psycopg begins a transaction implicitly
         return not db.autocommit or db.info.transaction_status != 0
     return bool(getattr(db, "in_atomic_block", True))  # Django
 
@@ -75,7 +77,7 @@ def _is_sqlalchemy(db: Any) -> bool:
 
 
 def check_connection(db: object) -> None:
-    """Raises TypeError unless statements can run on this object."""
+    """Raises TypeError unless `db` is a supported connection or session."""
     # psycopg and Django have cursor(), as do other drivers that take %s. asyncpg has fetchrow().
     if not (hasattr(db, "cursor") or hasattr(db, "fetchrow") or _is_sqlalchemy(db)):
         raise TypeError(
@@ -86,13 +88,13 @@ def check_connection(db: object) -> None:
 
 
 def _sqlalchemy_execute(db: Any, sql: str, values: Sequence[str | None]) -> Any:
-    if hasattr(db, "exec"):  # a session of SQLModel, whose execute() is deprecated
+    if hasattr(db, "exec"):  # SQLModel sessions deprecate execute()
         return db.exec(_sqlalchemy_text(sql), params=_named_params(values))
     return db.execute(_sqlalchemy_text(sql), _named_params(values))
 
 
 def _tuple_cursor(db: Any) -> Any:
-    """A cursor that returns tuples, even if the application has asked psycopg for others."""
+    """Returns a cursor that produces tuples, regardless of the connection's row factory."""
     if hasattr(db, "pgconn"):
         from psycopg.rows import tuple_row
 
@@ -116,7 +118,7 @@ async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
 
 
 def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
-    if isinstance(db, Connection):  # one of the library's own
+    if isinstance(db, Connection):  # our internal connection class
         return db.query(format_placeholders(sql, "$#"), *values, timeout=30)
     try:
         if _is_sqlalchemy(db):
@@ -134,9 +136,9 @@ def _fetch_sync(db: Any, sql: str, values: Sequence[str | None]) -> Any:
 def run_query(
     db: Any, sql: str, values: Sequence[str | None], read: Callable[[Rows], T]
 ) -> T | Awaitable[T]:
-    """Runs `sql`, with `{}` for each value, and returns what `read` makes of the rows.
+    """Runs `sql`, which uses `{}` placeholders, and returns `read(rows)`.
 
-    For an asynchronous connection the result is to be awaited.
+    With an async connection, it returns an awaitable instead.
     """
     if not is_async(db):
         return read(_fetch_sync(db, sql, values))
@@ -148,14 +150,15 @@ def run_query(
 
 
 def _name_coroutine(call: Awaitable[T]) -> Awaitable[T]:
-    """Python's warning about a forgotten await shows this name."""
+    """Gives the coroutine a recognizable name for Python's "never awaited" warning."""
     call.__qualname__ = "jobq call"  # type: ignore[attr-defined]
     return call
 
 
 def run_plan(db: Any, plan: QueryPlan[T]) -> T | Awaitable[T]:
-    """Runs the statements that the generator yields, raises their errors in it, and returns its
-    result. So one piece of code serves both kinds of connections.
+    """Drives a query plan to completion and returns its result.
+
+    Errors are thrown into the generator. This lets sync and async connections share the same code.
     """
     if is_async(db):
         return _name_coroutine(_run_plan_async(db, plan))

@@ -14,7 +14,7 @@ CONNECTION_HINT = (
     " host, port, database, user and password."
 )
 
-# By SQLSTATE.
+# Keyed by SQLSTATE.
 SETUP_HINTS = {
     "3F000": "Run CREATE EXTENSION jobq in this database, or check the database URL.",
     "42P01": "If jobq is not installed in this database, run CREATE EXTENSION jobq.",
@@ -26,7 +26,7 @@ SETUP_HINTS = {
 
 
 def add_hint(error: Exception) -> None:
-    """Extends the error's message in place, so that its class and attributes are preserved."""
+    """Appends a setup hint to the message in place, preserving the error's type and attributes."""
     hint = SETUP_HINTS.get(sqlstate(error) or "")
     if hint and error.args and not _server_explained(error):
         error.args = (f"{error.args[0]}\nHINT: {hint}", *error.args[1:])

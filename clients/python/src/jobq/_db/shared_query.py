@@ -14,9 +14,9 @@ from .. import _text
 from ..errors import ServerError
 from .connection import Connection, Url
 
-POLL_INTERVAL = 0.1  # seconds between two queries
-OUTAGE_TIMEOUT = 30  # seconds that the server may be away
-IDLE_TIMEOUT = 10  # seconds until the connection is closed, if there is no more request
+POLL_INTERVAL = 0.1  # seconds between polls
+OUTAGE_TIMEOUT = 30  # seconds to keep retrying while the server is unreachable
+IDLE_TIMEOUT = 10  # seconds until an idle connection is closed
 
 Row = tuple[str | None, ...]
 
@@ -29,7 +29,7 @@ class _PollRequest(NamedTuple):
 
 
 class _SharedPollers:
-    """A thread with a connection for each database that a process asks."""
+    """Maintains one polling thread and connection per database URL."""
 
     def __init__(self) -> None:
         self._inboxes: dict[Url, queue.SimpleQueue[_PollRequest]] = {}
@@ -68,16 +68,20 @@ class _SharedPollers:
 
 @functools.cache
 def _pollers_for_process(pid: int) -> _SharedPollers:
-    """The callers have only a URL in common, so the process must remember their connection.
+    """Returns the process-wide pollers, through which callers with the same URL share a connection.
 
-    A fork must not use the threads, the lock or the connections of its parent. The process id
-    ensures that, also under uWSGI, which does not call the hooks of `os.register_at_fork`.
+    The cache is keyed by PID so that a forked child never uses its parent's threads, lock or
+    connections. `os.register_at_fork` isn't enough, because uWSGI doesn't run those hooks.
     """
     return _SharedPollers()
 
 
 def _resolve_requests(connection: Connection, sql: str, requests: list[_PollRequest]) -> None:
-    """A request that the server refuses, such as one for a dropped queue, fails no other."""
+    """Runs one query for all the requests and resolves their futures.
+
+    If the server rejects the query, we retry the requests individually, so that a bad one (for a
+    dropped queue, say) doesn't fail the rest.
+    """
     subjects = _text.array_literal(request.subject for request in requests)
     starts = _text.array_literal(request.start_after for request in requests)
     deadline = time.monotonic() + OUTAGE_TIMEOUT
@@ -105,12 +109,12 @@ def _resolve_requests(connection: Connection, sql: str, requests: list[_PollRequ
 def poll_shared(
     url: Url, sql: str, subject: int | str, start_after: int
 ) -> concurrent.futures.Future[Row]:
-    """The row for this request, from the next round.
+    """Adds a request to the next poll, and returns a future for its result row.
 
-    The statement gets an array of subjects and one of positions, and returns a row for each pair,
-    in their order.
+    `sql` takes an array of subjects (job IDs or queue names) and an array of positions, and must
+    return one row per pair, in order.
     """
     row: concurrent.futures.Future[Row] = concurrent.futures.Future()
-    row.set_running_or_notify_cancel()  # so that a task that is cancelled does not cancel it
+    row.set_running_or_notify_cancel()  # cancelling the awaiting task must not cancel the future
     _pollers_for_process(os.getpid()).put(url, _PollRequest(sql, subject, start_after, row))
     return row

@@ -1,6 +1,6 @@
-"""The kinds of calls that a worker makes for its jobs, and the statement for a batch of each.
+"""The operations that a worker performs on its jobs, and the SQL to send them in batches.
 
-A handler's transaction uses the same statements, with a batch of one.
+Transactional handlers use the same statements, with a batch size of one.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ CHECKPOINT_STEP = "jobq.checkpoint"
 
 
 class Action(enum.IntEnum):
-    """Each round sends the actions in this order. The comments list an operation's values.
+    """Operation types, in the order they are sent. The comments list each type's arguments.
 
-    Whatever needs the lease comes before anything that gives it up. Completions come first among
-    the latter, because the others release the rest of a group lease.
+    Actions that need the lease must precede those that release it. COMPLETE precedes the other
+    outcomes, because they also release the remaining jobs in a group lease.
     """
 
     UPDATE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
@@ -29,21 +29,22 @@ class Action(enum.IntEnum):
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
     AWAIT = enum.auto()  # step name, children, their queue
     FAIL = enum.auto()  # error, retry_in, retry
-    COOL_DOWN = enum.auto()  # queue, group key, delay; before other workers get the released jobs
+    COOL_DOWN = enum.auto()  # queue, group key, delay; must take effect before RELEASE
     RELEASE = enum.auto()  # delay, reason
     RELEASE_UNHANDLED = enum.auto()  # delay; for a job that has no handler
     READ_JOB = enum.auto()  # fetches the job's state and attempts, which a claim does not return
     RESULT_FITS = enum.auto()  # queue, result
-    # Sends nothing, but waits until the server has all earlier operations of the job's lease.
+    # A barrier: sends nothing, but waits until earlier operations on the job's lease have been
+    # sent.
     FLUSH = enum.auto()
-    # Sends the job's notes before its handler's transaction locks it. The response has the values
-    # of any notes that the transaction must write itself, because it holds the lock already.
+    # Flushes the job's buffered updates before the handler's transaction locks the job. If the
+    # transaction already holds the lock, the response contains the updates for it to write instead.
     HAND_OVER = enum.auto()
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 
 
 def _unnest_sql(**columns: str) -> str:
-    """A FROM item that unnests the job IDs, the tokens and these columns, with their position n."""
+    """Builds a FROM item that unnests the job IDs, tokens and `columns`, with ordinality `n`."""
     columns = {"job": "bigint", "token": "bigint", **columns}
     # Without the sub-selects, the planner would parse each array to estimate its length, and would
     # keep replanning for small batches.
@@ -53,8 +54,8 @@ def _unnest_sql(**columns: str) -> str:
     return f"unnest({', '.join(arrays)}) WITH ORDINALITY x ({', '.join(columns)}, n)"
 
 
-# Each statement returns rows of position, status and payload. An outcome that needs no attention
-# may have no row.
+# Each statement returns (position, status, payload) rows. It may omit the row for an outcome that
+# needs no further handling.
 _ACTION_STATEMENTS = {
     Action.UPDATE: f"""SELECT n::text,
         CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines, seq)::text END,
@@ -92,7 +93,7 @@ _ACTION_STATEMENTS = {
             GROUP BY delay, reason ORDER BY min(n)) alike,
             jobq.release_many(jobs, tokens, delay, reason) WITH ORDINALITY r (job_id, status, i)
         WHERE status <> 'ok'""",
-    # All jobs get the last one's delay.
+    # The last job's delay applies to the whole batch.
     Action.RELEASE_UNHANDLED: """SELECT n, status, NULL
         FROM jobq.release_many($1, $2, ($3::interval[])[cardinality($3::interval[])],
             no_handler => true) WITH ORDINALITY r (job_id, status, n)
@@ -108,9 +109,9 @@ _ACTION_STATEMENTS = {
 
 
 def build_statement(action: Action, rows: Iterable[Sequence[Any]]) -> tuple[str, list[str | None]]:
-    """Returns a batch's statement and parameters. Each row has a job ID, a token and the values.
+    """Returns the SQL and parameters for a batch of (job ID, token, *arguments) rows.
 
-    COMPLETE, FLUSH and HAND_OVER have no such statement.
+    Not valid for COMPLETE, FLUSH or HAND_OVER.
     """
     if action is Action.QUERY:
         ((_, _, sql, *parameters),) = rows

@@ -14,7 +14,7 @@ from .._literals import MemberState
 from .calls import from_row, paginate, sync_or_async, sync_or_async_iterator
 from .producer import to_sql_param
 
-PAGE_SIZE = 1000  # members in one query
+PAGE_SIZE = 1000  # members per query
 
 # Finding the callback first avoids an error for a missing batch, which would abort the transaction.
 _CALLBACK_JOB_SQL = "jobq.job(CAST({} AS text)::bigint) callback"

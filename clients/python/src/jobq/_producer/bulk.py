@@ -18,7 +18,7 @@ def call_handler(bulk: BulkHandler, payloads: list[Any], jobs: list[Job]) -> Any
 
 
 def to_single_handler(bulk: BulkHandler) -> Callable[[Any, Job], Any]:
-    """The handler of one job. In the helpers for tests, the job is a chunk by itself."""
+    """Wraps a bulk handler as a per-job handler. The test helpers run it with chunks of one job."""
 
     def handle(payload: Any, job: Job) -> Any:
         if (chunk := job._run.chunk) is not None:

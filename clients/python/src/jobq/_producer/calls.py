@@ -1,7 +1,7 @@
-"""What the management functions for jobs, queues, groups and schedules have in common.
+"""Shared helpers for the job, queue, group and schedule management functions.
 
-Each one runs on the caller's connection and in its transaction. With an asynchronous connection,
-it returns an awaitable or an asynchronous iterator.
+These functions run on the caller's connection and in its transaction. With an async connection,
+they return an awaitable or an async iterator.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ A = ParamSpec("A")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-# Skips a statement if nobody has used the queue yet and the role could create it. The server's
-# error for a missing queue would abort the caller's transaction.
+# Skips the statement if the queue doesn't exist yet but the role could create it. Otherwise, the
+# "queue does not exist" error would abort the caller's transaction.
 IF_QUEUE_EXISTS = "WHERE NOT jobq._can_create_queue({})"
 
 
 class Unset:
-    """The default of an argument for which None must not mean "omitted"."""
+    """Sentinel type for an omitted argument, where that must be distinguished from None."""
 
     def __repr__(self) -> str:
         return "UNSET"
@@ -56,7 +56,7 @@ class IteratorFunction(Protocol[A, T_co]):
 def sync_or_async(
     function: Callable[Concatenate[object, A], T | Awaitable[T]],
 ) -> SyncOrAsyncFunction[A, T]:
-    """Checks option names, and tells type checkers that `db` decides the result type."""
+    """Validates option names, and tells type checkers that the return type depends on `db`."""
     return cast("SyncOrAsyncFunction[A, T]", validate_keywords()(function))
 
 
@@ -75,7 +75,10 @@ def explicit_arguments(**options: object) -> tuple[str, list[str | None]]:
 def call_if_queue_exists(
     db: object, function: str, queue: str, read: Callable[[str | None], T], **options: object
 ) -> T | Awaitable[T]:
-    """Calls a SQL function on a queue. `read` gets its result, or None if the queue is unused."""
+    """Calls a SQL function on a queue and returns `read(result)`.
+
+    The result is None if the queue hasn't been created yet.
+    """
     queue = to_sql_param("queue", queue, "text")
     named, values = explicit_arguments(**options)
     sql = f"SELECT jobq.{function}({{}}{named})::text {IF_QUEUE_EXISTS}"
@@ -87,7 +90,7 @@ def call_if_queue_exists(
 def paginate(
     db: object, fetch_page: Callable[[str | None], QueryPlan[tuple[list[T], str | None]]]
 ) -> Iterator[T] | AsyncIterator[T]:
-    """Yields the items of all pages. `page` maps a cursor to its items and the next cursor."""
+    """Iterates over all pages. `fetch_page` takes a cursor and returns (items, next cursor)."""
     drivers.check_connection(db)
 
     def fetch(cursor: str | None) -> Any:
@@ -123,7 +126,7 @@ def from_row(cls: type[T], row: Mapping[str, Any]) -> T:
 
 
 def select_list(columns: Iterable[str]) -> str:
-    """Selects intervals as seconds, because their text depends on the session's IntervalStyle."""
+    """Builds a select list that returns intervals as seconds, independent of IntervalStyle."""
     return ", ".join(
         f"extract(epoch FROM {name}) AS {name}" if option_sql_type(name) == "interval" else name
         for name in columns
@@ -131,7 +134,7 @@ def select_list(columns: Iterable[str]) -> str:
 
 
 def parse_row(text: str) -> dict[str, Any]:
-    """Parses the JSON of a row that `select_list` has selected. Intervals become timedeltas."""
+    """Parses a JSON row selected with `select_list`, converting intervals to timedeltas."""
     row: dict[str, Any] = json.loads(text)
     for name, value in row.items():
         if option_sql_type(name) == "interval" and value is not None:

@@ -1,4 +1,4 @@
-"""`@jobq.job`: a function becomes a job that can be enqueued, and that a worker runs."""
+"""Job definitions, and the `job` and `job_many` decorators that create them."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _OPTION_TYPES = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
 
 def _count_positional_params(name: str, function: Function, has_tx: bool) -> int:
-    """How many arguments the function gets. Raises TypeError if it expects something else."""
+    """Returns how many arguments to pass to a handler. Raises TypeError for a bad signature."""
     parameters = get_parameters(function)
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     count = len(positional)
@@ -85,7 +85,7 @@ def _reject_celery_method(definition: object) -> None:
 
 
 class _MissingConnection:
-    """What a job with tx gets from `perform` if the test has passed no connection."""
+    """Placeholder passed to a transactional handler when `perform` is called without `tx`."""
 
     def __getattr__(self, name: str) -> Any:
         raise TypeError("this handler needs a transaction: call perform(payload, tx=db)")
@@ -97,7 +97,7 @@ class Definition(BaseDefinition[P]):
     Share it between the code that enqueues jobs and the workers that run them.
     """
 
-    if not TYPE_CHECKING:  # so that type checkers still report these names
+    if not TYPE_CHECKING:  # type checkers should still flag these names as missing
         delay = apply_async = property(_reject_celery_method)
 
     def __init__(
@@ -145,8 +145,8 @@ class Definition(BaseDefinition[P]):
         self.prefetches_job_info = False
         self.queue_options = {}
         self.format_error = lambda error: None
-        self.pool: PoolInfo | None = None  # that each job uses, if `tx` does not tell it
-        # What makes this definition in a child process, if no module has it. It is pickled.
+        self.pool: PoolInfo | None = None  # the handler's pool, if it can't be inferred from `tx`
+        # Recreates this definition in a child process if it can't be imported. Must be picklable.
         self.loader: Callable[[], Definition[Any]] | None = None
         self._defaults: dict[str, Any] = dict(options)
         self._derived_options = {
@@ -158,7 +158,7 @@ class Definition(BaseDefinition[P]):
                     f'the {key} option of job "{self.name}" must be a function that takes the'
                     " payload"
                 )
-        non_null_arguments(self._defaults)  # this checks their types
+        non_null_arguments(self._defaults)  # validate the option types
         self.__doc__ = function.__doc__
         self.__wrapped__ = function
 
@@ -183,7 +183,7 @@ class Definition(BaseDefinition[P]):
         read: Callable[[Rows], T],
         **fixed: str | None,
     ) -> QueryPlan[T]:
-        """Checks a call of the SQL function at once, and returns the steps that make it."""
+        """Validates the arguments eagerly, and returns a plan that calls the SQL function."""
         check_options(function, options, _OPTION_TYPES.get(function, Options).__annotations__)
         path = "payloads[{}]" if function == "enqueue_many" else "payload"
         texts = [
@@ -252,7 +252,7 @@ class Definition(BaseDefinition[P]):
         if options.get("run_at") is not None and "delay" not in options:
             merged.pop("delay", None)
         if merged.get("unique_key", "") is None and "unique_key" in self._derived_options:
-            # The function of the definition says that this job is not unique.
+            # This job has no unique key, so drop the options that require one.
             merged = {
                 name: value for name, value in merged.items() if name not in _UNIQUE_KEY_OPTIONS
             }
@@ -270,7 +270,7 @@ class Definition(BaseDefinition[P]):
         return {**self._defaults, **{key: values[0] for key, values in keys.items()}}
 
     def _check_schedule(self) -> None:
-        """Raises TypeError if the jobs of a schedule would lack an option of the definition."""
+        """Raises TypeError if the definition has an option that schedules don't support."""
         for option in (*self._defaults, *self._derived_options):
             if option not in _SCHEDULABLE_OPTIONS:
                 raise TypeError(
@@ -474,7 +474,7 @@ def send_jobs(
     options: dict[str, Any],
     read: Callable[[Rows], T],
 ) -> QueryPlan[T]:
-    """Calls the SQL function with the JSON texts of the payloads."""
+    """Calls the given SQL function to enqueue or schedule the JSON payloads in `texts`."""
     if not texts:
         return read([])
     is_bulk = function == "enqueue_many"
@@ -508,7 +508,7 @@ def _call_creating_queue(
     texts: list[str],
     options: dict[str, Any],
 ) -> QueryPlan[Rows]:
-    """Calls the SQL function, and first creates the queue if it is unused."""
+    """Calls the SQL function, creating the queue first if necessary."""
     is_bulk = function == "enqueue_many"
     call, values = build_call(
         function, queue, f"[{','.join(texts)}]" if is_bulk else texts[0], options
@@ -523,7 +523,7 @@ def _call_creating_queue(
 
 
 class JobDecorator(Protocol):
-    """What `job` returns. The first parameter of the function is the type of the payload."""
+    """The return type of `job`. Infers the payload type from the handler's first parameter."""
 
     def __call__(self, function: Callable[Concatenate[P, ...], Any]) -> Definition[P]: ...
 
@@ -603,7 +603,7 @@ def job(
 
 
 class BulkJobDecorator(Protocol):
-    """What `job_many` returns. The first parameter of the function is a list of payloads."""
+    """The return type of `job_many`. The handler's first parameter is a list of payloads."""
 
     def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
 

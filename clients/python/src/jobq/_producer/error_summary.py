@@ -11,12 +11,12 @@ import re
 MIN_SUMMARY_WORDS = 8  # a first line with fewer words may be just a heading
 WORDS_AFTER_SHORT_LINE = 5  # words to add; more would tend to include the job's data
 WORDS_AFTER_LEAD_IN = 20  # words to add to a line that ends in a colon or an opening bracket
-ERROR_KIND_BYTES = 180  # how much of a line is sure to be part of its kind
+ERROR_KIND_BYTES = 180  # prefix length that is guaranteed to be included in the error kind
 MAX_PART_BYTES = 300  # the server reads only the start of an error
 
 
 def summary_line(message: str, root_causes: list[str]) -> str:
-    """The message on one line, followed by the first root cause that it does not mention."""
+    """Returns a one-line message, plus the first root cause that it doesn't already mention."""
     line = _to_single_line(message)
     for cause in map(_to_single_line, root_causes):
         if not _includes_cause(line, cause):
@@ -25,7 +25,7 @@ def summary_line(message: str, root_causes: list[str]) -> str:
 
 
 def prepend_summary(message: str, root_causes: list[str]) -> list[str]:
-    """The parts with which a stored error begins: its summary, and any more of its message."""
+    """Returns the opening parts of a stored error: the summary, and the full message if needed."""
     line = summary_line(message, root_causes)
     if line.startswith(message):
         return [line]
@@ -37,7 +37,7 @@ def _has_word(text: str) -> bool:
 
 
 def _truncate(text: str) -> str:
-    """Truncates between words, because the dashboard cannot recognize half of a secret."""
+    """Truncates at a word boundary, because the dashboard cannot redact a partial secret."""
     data = text.encode(errors="backslashreplace")
     if len(data) <= MAX_PART_BYTES:
         return text
@@ -45,7 +45,7 @@ def _truncate(text: str) -> str:
 
 
 def _to_single_line(message: str) -> str:
-    """A message's first line, continued from the following lines if it says too little."""
+    """Returns the first line, extended with words from later lines if it is uninformative."""
     line, *rest = map(str.strip, message.strip().split("\n"))
     is_lead_in = line.endswith((":", "[", "{", "(")) or re.match(r"\s*\n", message)
     if not is_lead_in and sum(map(_has_word, line.split())) >= MIN_SUMMARY_WORDS:
@@ -66,7 +66,7 @@ def _to_single_line(message: str) -> str:
 
 
 def _includes_cause(line: str, cause: str) -> bool:
-    """Whether the line has the cause's message early enough for it to be part of the kind."""
+    """Whether the cause's message appears early enough in `line` to be part of the error kind."""
     message = re.sub(r"(?a)^[\w.]+: ", "", cause)
     index = line.find(message)
     if index < 0:

@@ -1,4 +1,4 @@
-"""The text that is stored with a failed attempt: the error, its causes, and their stacks."""
+"""Formats the error stored with a failed attempt, including its causes and tracebacks."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ LIBRARY_DIRECTORIES = {
     PACKAGE_ROOT,
     *(os.path.join(PACKAGE_ROOT, name) for name in ("_db", "_producer", "_worker")),
 }
-MAX_ERROR_BYTES = 8000  # the server cuts an error after 8,192 bytes
-MAX_CHAINED_ERRORS = 10  # of a chain or a group
+MAX_ERROR_BYTES = 8000  # the server truncates errors at 8,192 bytes
+MAX_CHAINED_ERRORS = 10  # per exception chain or group
 TRUNCATION_MARKER = b" [...] "
 
 
 def error_text(error: BaseException) -> str:
-    """A text that the server accepts and does not cut. Its first line says what has happened."""
+    """Formats an error to fit the server's size limit, with a summary on the first line."""
     if isinstance(error, RetryIn | Discard):
         parts = prepend_summary(_error_message(error), root_causes(error))
     else:
         parts = prepend_summary(message_with_class(error), root_causes(error))
-        if isinstance(error, SyntaxError):  # its headline also quotes the source
+        if isinstance(error, SyntaxError):  # include the offending source line
             parts.append(format_headline(error))
         parts.append(format_stack(error))
     for cause in _error_chain(error)[1:]:
@@ -35,7 +35,7 @@ def error_text(error: BaseException) -> str:
 
 
 def root_causes(error: BaseException) -> list[str]:
-    """The messages of the error's innermost causes, depth first."""
+    """Returns the messages of the error's innermost causes, in depth-first order."""
     roots: list[str] = []
     pending = [error]
     seen = set()
@@ -54,19 +54,19 @@ def root_causes(error: BaseException) -> list[str]:
 
 
 def message_with_class(error: BaseException) -> str:
-    """Like `headline`, but without a syntax error's location or a group's size."""
+    """Like `format_headline`, but omits syntax error locations and sub-exception counts."""
     lines = traceback.format_exception_only(error)
     text = "".join(itertools.dropwhile(lambda line: line.startswith(" "), lines)).strip()
     return re.sub(r" \(\d+ sub-exceptions?\)", "", text)
 
 
 def format_headline(error: BaseException) -> str:
-    """The class and the message."""
+    """Formats the exception's type and message."""
     return "".join(traceback.format_exception_only(error)).strip()
 
 
 def format_stack(error: BaseException) -> str:
-    """Where the error was raised. The library's own part of the stack is left out."""
+    """Formats the exception's traceback, omitting this library's frames."""
     frames = traceback.extract_tb(error.__traceback__)
     user_frames = [
         frame for frame in frames if os.path.dirname(frame.filename) not in LIBRARY_DIRECTORIES
@@ -75,7 +75,7 @@ def format_stack(error: BaseException) -> str:
 
 
 def join_truncated(parts: list[str]) -> str:
-    """Joins the parts as lines. The longest lose their middle, so that none pushes out another."""
+    """Joins the parts with newlines, eliding the middle of the longest so that all of them fit."""
     texts = [p.replace("\0", "\\x00").encode(errors="backslashreplace") for p in parts if p]
     bytes_left = MAX_ERROR_BYTES
     for done, i in enumerate(sorted(range(len(texts)), key=lambda i: len(texts[i]))):
@@ -102,10 +102,10 @@ def _direct_causes(error: BaseException) -> list[BaseException]:
 
 
 def _is_incidental(error: BaseException, cause: BaseException) -> bool:
-    """Whether the error merely occurred while the cause was being handled.
+    """Whether `error` is unrelated to `cause`, and merely occurred while handling it.
 
-    An except block that raises is wrapping what it caught. If a function that it calls raises, as
-    when fetching a value after a cache miss, that is a failure of its own.
+    An error raised directly in an except block is assumed to wrap the caught exception. An error
+    from a function that the block calls, such as a fetch after a cache miss, is independent.
     """
     if error.__suppress_context__ or cause is not error.__context__:
         return False
@@ -116,7 +116,7 @@ def _is_incidental(error: BaseException, cause: BaseException) -> bool:
 
 
 def _error_chain(error: BaseException) -> list[BaseException]:
-    """The error, the members of groups, and the causes. Of a long chain, the root is kept."""
+    """Flattens the error, its sub-exceptions and its causes. Truncation keeps the root cause."""
     found = [error]
     seen = {id(error)}
     for current in found:

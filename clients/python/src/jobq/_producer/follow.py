@@ -1,4 +1,4 @@
-"""Follows the logs of jobs."""
+"""Streams job logs."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from .._checks import check_url
 from .._db.connection import Url
 from .._db.shared_query import Row, poll_shared
 
-PAGE_SIZE = 1000  # lines of a job in one answer
+PAGE_SIZE = 1000  # log lines per job and query
 
-# The state is read before the log. If the job had ended then, the log has its last lines.
+# Read the state before the log, so that we can't miss the last lines of a job that has finished.
 _READ_LOG_SQL = f"""
 SELECT j.state,
   CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)::text
@@ -51,7 +51,7 @@ def _check_non_negative(name: str, value: int) -> int:
 
 
 class Follower:
-    """The lines of a job, for `for` or `async for`."""
+    """A stream of job log lines. Iterate with `for` or `async for`."""
 
     def __init__(self, url: Url, job_id: int, start_after: int) -> None:
         self._url = url

@@ -8,11 +8,11 @@ from typing import Any
 from .definition import Definition
 from .run import JobRun
 
-Definitions = Mapping[tuple[str, str], Definition[Any]]  # by queue and name
+Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job name)
 
 
 def is_dead_letter(run: JobRun) -> bool:
-    """A redriven job has an origin, too, but that is the job itself."""
+    """Whether this is a dead-letter job. Redriven jobs also have an origin: their own ID."""
     origin = run.headers.get("jobq_origin")
     return (
         type(origin) is dict and origin.get("job_id") != run.id and origin.get("queue") != run.queue
@@ -28,7 +28,11 @@ class HandlerRegistry:
             self._by_name.setdefault(name, definition)
 
     def for_job(self, run: JobRun) -> Definition[Any] | None:
-        """A job that reports a death has the name of the dead job, but must not do its work."""
+        """Returns the definition that handles the job, or None.
+
+        A dead-letter job has the same name as the job that failed, so it must not fall back to
+        another queue's handler, which would repeat the original work.
+        """
         queue_handlers = self._by_queue.get(run.queue) or {}
         if run.name in queue_handlers:
             return queue_handlers[run.name]

@@ -1,4 +1,4 @@
-"""The job as its handler sees it."""
+"""The `Job` object that is passed to handlers."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ class Job:
 
     def __init__(self, run: JobRun) -> None:
         self._run = run
-        self._names: UsedNames | None = None  # few jobs need it
-        self._active_waits = 0  # how many have begun since the job had none
+        self._names: UsedNames | None = None  # created lazily
+        self._active_waits = 0  # used to detect concurrent waits
 
     def __repr__(self) -> str:
         return repr(self._run)
@@ -223,7 +223,7 @@ class Job:
             self._run.steps = {}
         return self._run.steps
 
-    # A synchronous function's result is Any, because the handler decides whether it is awaited.
+    # With a sync function, the return type is Any: it is awaitable only if the handler is async.
     @overload
     def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _CoroutineOf[_Scalar]: ...
     @overload
@@ -293,7 +293,7 @@ class Job:
 
     @contextlib.contextmanager
     def _store_step(self, steps: dict[str, Any], name: str, value: object) -> Iterator[str]:
-        """Yields a step's result as JSON for the block to store, and then adds it to `steps`."""
+        """Yields a step's result as JSON for the caller to save, then caches it in `steps`."""
         raise_if_outcome(value)
         try:
             text = _text.to_json(value)
@@ -309,7 +309,7 @@ class Job:
         steps[name] = stored
 
     def _record_step_error(self, name: str, cause: Exception) -> Exception:
-        """The error stays on the run, so it decides the outcome even if the handler catches it."""
+        """Saves a step error on the run, so that the job fails even if the handler catches it."""
         self._run.step_error = RuntimeError(
             f'step "{name}" ran, but its result cannot be stored, '
             f"so the job is not retried: {cause}"
@@ -327,7 +327,7 @@ class Job:
         try:
             result = yield from wait
         except ChildFailed:
-            self._used_names.mark_finished(name)  # another call would get the same children
+            self._used_names.mark_finished(name)  # reusing the name would return the same children
             raise
         self._used_names.mark_finished(name)
         return result
@@ -438,7 +438,7 @@ class Job:
             while True:
                 try:
                     rows = self._wait_for_response(response)
-                except BaseException as error:  # a middleware is around the statement
+                except BaseException as error:  # let enqueue middleware see the error
                     response = wait.throw(error)
                 else:
                     response = wait.send(rows)
@@ -452,7 +452,10 @@ class Job:
         self._check_single_wait()
 
     def _check_single_wait(self) -> None:
-        """The first wait would end the handler, and nothing would wake the job for the second."""
+        """Rejects concurrent waits.
+
+        The first wait would suspend the job, and the second would never be able to wake it.
+        """
         if self._active_waits > 1:
             raise RuntimeError(
                 "a job can only wait for one thing at a time: use suspend(name, any_of=...) to"
@@ -462,7 +465,9 @@ class Job:
     async def _wait_async(self, wait: WaitPlan[Any]) -> Any:
         self._begin_wait()
         try:
-            await asyncio.sleep(0)  # once the job is suspended, no error can fail its attempt
+            # Let any concurrent wait start, so that we detect it now. Once the job is suspended, it
+            # is too late to fail the attempt.
+            await asyncio.sleep(0)
             self._check_single_wait()
             response = next(wait)
             while True:

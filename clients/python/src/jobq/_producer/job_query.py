@@ -28,7 +28,10 @@ class JobQueryResult:
 
 
 def _build_query(direction: str) -> str:
-    """Reads payloads only for the page. An empty page is one row with the total and no job."""
+    """Builds the query, which fetches payloads only for the requested page.
+
+    For an empty page, it returns a single row with the total and a NULL job.
+    """
     return f"""
         WITH matches AS (
             SELECT job_id, enqueued_at FROM jobq.jobs

@@ -1,4 +1,4 @@
-"""Reads and changes jobs."""
+"""Functions for inspecting and managing jobs."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from .calls import (
 )
 from .producer import AsyncConnection, Key, Time, non_null_arguments, to_sql_param
 
-MAX_PAGE_SIZE = 1000  # jobs in one call of jobq.list_jobs
-MAX_REDRIVE_JOBS = 1_000_000  # jobs in one call of jobq.redrive
+MAX_PAGE_SIZE = 1000  # jobs per jobq.list_jobs() call
+MAX_REDRIVE_JOBS = 1_000_000  # jobs per jobq.redrive() call
 
 _JOB_ID_PARAM = "CAST({} AS text)::bigint"
 ERROR_KIND_COLUMN = "CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind"
@@ -44,7 +44,7 @@ class Failure:
     error: str | None
     """The error message, if any."""
     worker: str | None
-    """The name of the worker that took the job."""
+    """The name of the worker that claimed the job."""
     started_at: datetime.datetime | None
     """When the attempt started, if known."""
     finished_at: datetime.datetime
@@ -80,7 +80,7 @@ class JobInfo:
     max_attempts: int | None
     """The maximum number of attempts, including the first."""
     worker: str | None
-    """The name of the worker that took the job."""
+    """The name of the worker that claimed the job."""
     progress: Any
     """The latest progress value that the handler reported."""
     result: Any
@@ -330,7 +330,7 @@ def list_jobs_page(
 
 
 class _JobPager:
-    """A validated query for jobs."""
+    """Validates the `list_jobs` filters and fetches pages of matching jobs."""
 
     def __init__(self, queue: str, page_size: int, **filters: object) -> None:
         self._queue = to_sql_param("queue", queue, "text")
@@ -341,7 +341,7 @@ class _JobPager:
         self._filters, self._values = non_null_arguments(filters)
 
     def fetch(self, cursor: str | None) -> QueryPlan[tuple[list[JobInfo], str | None]]:
-        """Fills a page. That can take several calls, because the server limits each one's scan."""
+        """Fetches a full page. This may take several queries, as the server bounds each scan."""
         jobs: list[JobInfo] = []
         while (missing := self._size - len(jobs)) > 0:
             paging, values = non_null_arguments(

@@ -1,7 +1,7 @@
-"""Middleware: the application's code around each job and around each enqueue.
+"""Runs application middleware around handlers and enqueue calls.
 
-A middleware is a generator function that yields once, or a function that returns a context manager.
-So the same one serves `def` and `async def`. The first of a list is the outermost.
+Middleware is either a generator function that yields once or a function that returns a context
+manager. Both forms work with sync and async code. The first in a list is the outermost.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ MiddlewareChain = tuple[Callable[[Any], AnyContextManager], ...]
 
 
 def check_middleware(middleware: object) -> None:
-    """Raises TypeError if this cannot be a middleware."""
+    """Raises TypeError unless `middleware` is a synchronous callable."""
     is_async = inspect.iscoroutinefunction(middleware) or inspect.isasyncgenfunction(middleware)
     if is_async or not callable(middleware):
         raise TypeError(
@@ -69,7 +69,7 @@ def check_middleware(middleware: object) -> None:
 
 
 def build_chain(middleware: Sequence[Callable[[Any], Any]]) -> MiddlewareChain:
-    """The value of an option as functions that return context managers."""
+    """Normalizes a middleware list to functions that return context managers."""
     if not isinstance(middleware, Sequence):
         raise TypeError("around_job and around_enqueue must be lists of middleware")
     return tuple(map(_to_context_manager, middleware))
@@ -94,7 +94,7 @@ def _to_context_manager(middleware: Callable[[Any], Any]) -> Callable[[Any], Any
 def _run_middleware(
     chain: MiddlewareChain, argument: object, is_failure: Callable[[BaseException], bool]
 ) -> Iterator[None]:
-    """An error of the block is raised whatever the middleware does, unless it raises another."""
+    """Runs the block inside the middleware, which can replace an error but not suppress it."""
     raised = None
     try:
         with contextlib.ExitStack() as stack:
@@ -114,7 +114,10 @@ def _run_middleware(
 
 @contextlib.contextmanager
 def run_job_middleware(run: JobRun) -> Iterator[None]:
-    """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
+    """Runs a handler inside its job middleware.
+
+    Snoozes, suspensions, cancellations and shutdowns are not reported to middleware as failures.
+    """
 
     def is_failure(error: BaseException) -> bool:
         interrupted = run.lease_gone or run.abort_reason is not None
@@ -128,7 +131,7 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
         except BaseException as error:
             if run.abort_reason != "timeout":
                 raise
-            # The handler's error only tells of the abort, but its stack shows where it was.
+            # Report the abort as a timeout, but keep the traceback to show where the handler was.
             message = f"{run.name} timed out"
             raise TimeoutError(message).with_traceback(error.__traceback__) from None
 
@@ -137,7 +140,8 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
 def run_enqueue_middleware(chain: MiddlewareChain, jobs: list[NewJob]) -> Iterator[None]:
     exposed_jobs = list(jobs)
     with _run_middleware(chain, exposed_jobs, lambda error: True):
-        # To ignore a replaced job would store in the clear what was to be encrypted.
+        # Silently ignoring a replaced job could store a payload that was meant to be encrypted as
+        # plaintext.
         if list(map(id, exposed_jobs)) != list(map(id, jobs)):
             raise TypeError(
                 "middleware must not add, remove or replace jobs: to change a payload, set"

@@ -19,15 +19,15 @@ class Release(NamedTuple):
     delay: str = "0"
     reason: str | None = None
     unhandled: bool = False  # the worker has no handler for the job; the delay is chosen later
-    cool_down: tuple[str, str | None] | None = None  # the queue and the group that wait as long
+    cool_down: tuple[str, str | None] | None = None  # (queue, group key) to cool down for `delay`
 
 
 class NoHandler(Exception):
-    """Raised by the adapter of a framework that finds no code for a job."""
+    """Raised by a framework adapter that has no handler for a job."""
 
 
 Outcome = Complete | Fail | Release
-RELEASE_UNHANDLED = Release(unhandled=True)  # a newer version of the worker may have one
+RELEASE_UNHANDLED = Release(unhandled=True)  # a newer worker may have the handler
 LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
 COMPLETED = Complete(None)
-COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it
+COMMITTED = Complete(None)  # already completed in the handler's transaction

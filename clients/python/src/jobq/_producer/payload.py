@@ -21,19 +21,19 @@ from typing import Any
 
 from .. import _text
 
-# PostgreSQL's jsonb has no NUL, and no half of a surrogate pair. The first alternatives skip the
-# escapes that are fine.
+# Captures the escapes that jsonb rejects: NUL and lone surrogates. The first two alternatives skip
+# over escaped backslashes and valid surrogate pairs.
 _ESCAPE_PATTERN = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
 _NUL_OR_SURROGATE = re.compile(r"[\0\ud800-\udfff]")
 
 
 def is_storable(text: str) -> bool:
-    """Whether PostgreSQL takes this JSON text as jsonb."""
+    """Whether PostgreSQL accepts this JSON text as jsonb."""
     return "\\u" not in text or not any(_ESCAPE_PATTERN.findall(text))
 
 
 def to_jsonb(value: object, name: str) -> str:
-    """Returns JSON text that PostgreSQL can store, or raises ValueError with a path from `name`."""
+    """Serializes a value for jsonb. Raises ValueError with the path to any unstorable string."""
     text = _text.to_json(value)
     if not is_storable(text):
         _check_strings(json.loads(text), name)
@@ -56,7 +56,11 @@ def _check_strings(value: object, path: str) -> None:
 
 
 def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
-    """The value itself, so that people can search it, or its text if jsonb would change it."""
+    """Prepares a value for lossless storage as jsonb.
+
+    If possible, the value is returned as is, so that it stays searchable. If jsonb would alter it,
+    it is serialized and wrapped as {"text": ...}.
+    """
     text = dumps(value)
     return (
         value
@@ -74,7 +78,10 @@ def _is_text_wrapper(value: Any) -> bool:
 
 
 def _survives_jsonb(value: Any) -> bool:
-    """jsonb sorts keys by their length and then by their bytes, and has only finite numbers."""
+    """Whether the value is unchanged by a round trip through jsonb.
+
+    jsonb sorts keys by length and then bytewise, and supports only finite numbers.
+    """
     if isinstance(value, dict):
         keys = [key.encode() for key in value if isinstance(key, str)]
         is_sorted = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
@@ -87,7 +94,7 @@ def _survives_jsonb(value: Any) -> bool:
 
 
 def _is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
-    """Whether each value of the type is made of JSON's own types."""
+    """Whether the type hint consists only of plain JSON types."""
     if hint in (Any, object, None, type(None), dict, list, str, int, float, bool, *seen):
         return True
     origin, inner = typing.get_origin(hint), typing.get_args(hint)
@@ -100,7 +107,10 @@ def _is_json_type(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
 
 
 def _deep_equal(sent: Any, received: Any) -> bool:
-    """Like `==`, but that finds no time equal to one of another zone while clocks are changed."""
+    """Like `==`, but also handles datetimes that fall in a daylight saving time transition.
+
+    Python never considers such a datetime equal to one in another time zone.
+    """
     if sent is received or sent == received:
         return True
     if type(sent) is not type(received):
@@ -123,9 +133,9 @@ def _deep_equal(sent: Any, received: Any) -> bool:
 
 
 def get_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
-    """Their annotations can have names that come later in the file, or only for a type checker."""
+    """Returns the function's parameters, tolerating annotations that cannot be resolved yet."""
     options: dict[str, Any] = {}
-    if sys.version_info >= (3, 14):  # which evaluates annotations when they are read
+    if sys.version_info >= (3, 14):  # annotations are evaluated on access
         import annotationlib
 
         options["annotation_format"] = annotationlib.Format.FORWARDREF
@@ -133,7 +143,7 @@ def get_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
 
 
 class PayloadCodec:
-    """Writes and reads the payloads of one function."""
+    """Serializes and deserializes a handler's payloads."""
 
     def __init__(
         self,
@@ -141,17 +151,17 @@ class PayloadCodec:
         parse: Callable[[Any], Any] | None,
         takes_list: bool = False,
     ) -> None:
-        self._takes_list = takes_list  # the function takes a list of payloads
+        self._takes_list = takes_list  # true for a bulk handler
         self._function = function
         self._parse = parse
 
     @functools.cached_property
     def _adapter(self) -> Any:
-        """pydantic's TypeAdapter, or None. It is made late, when the module has all its names."""
+        """The pydantic TypeAdapter, or None. Built lazily, so that forward references resolve."""
         first = get_parameters(self._function)[0]
         if self._parse is not None or first.annotation is first.empty:
             return None
-        # The other annotations are left out, because they can have names only for a type checker.
+        # Resolve only the payload's annotation. The others may use TYPE_CHECKING-only imports.
         only_first = types.SimpleNamespace(__annotations__={"payload": first.annotation})
         names = getattr(inspect.unwrap(self._function), "__globals__", {})
         try:
@@ -160,7 +170,7 @@ class PayloadCodec:
                 hint = next(iter(typing.get_args(hint)), Any)
             if _is_json_type(hint):
                 return None
-        except NameError:  # so has this one, and only JSON's own types can arrive
+        except NameError:  # unresolvable at runtime, so allow only plain JSON
             return None
         import pydantic
 
@@ -168,13 +178,16 @@ class PayloadCodec:
 
     @functools.cached_property
     def convert(self) -> Callable[[Any], Any] | None:
-        """What makes the first argument of the function from a JSON value. None: it is that."""
+        """The function that converts JSON to the handler's payload type, or None if not needed."""
         if self._adapter is None:
             return self._parse
         return lambda value: self._adapter.validate_json(json.dumps(value))
 
     def _dump(self, payload: Any, name: str) -> bytes:
-        """pydantic refuses a lone surrogate without saying where it is, or replaces it in a key."""
+        """Serializes a payload with pydantic, reporting the path to any lone surrogate.
+
+        pydantic's own error omits the location, and in keys it silently replaces the character.
+        """
         options = {"by_alias": True, "round_trip": True, "warnings": False}
         try:
             encoded: bytes = self._adapter.dump_json(payload, **options)
@@ -186,9 +199,9 @@ class PayloadCodec:
         return encoded
 
     def serialize(self, payload: Any, name: str = "payload") -> str:
-        """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
+        """Returns the payload as JSON. Raises TypeError or ValueError if it doesn't round-trip.
 
-        What `parse` makes of a payload is the application's matter, so that is not compared.
+        With a custom `parse` function, the round trip is the application's responsibility.
         """
         if self._adapter is None:
             text = to_jsonb(payload, name)

@@ -9,36 +9,37 @@ import functools
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-DEFAULT_CONCURRENCY = 10  # slots of a queue whose handlers use no pool
+DEFAULT_CONCURRENCY = 10  # for queues whose handlers don't use a pool
 
 
 class PoolInfo(NamedTuple):
-    """The adapter of a framework states its pool as `Definition.pool`."""
+    """Describes a connection pool. Framework adapters provide this in `Definition.pool`."""
 
     identity: object  # equal for all handlers that share the pool
     size: int
-    size_setting: str  # what the application raises to get more connections
+    size_setting: str  # the setting to increase for more connections
 
 
 def find_pool(tx: object) -> PoolInfo | None:
-    """The pool behind a method of psycopg_pool or SQLAlchemy, if it has a size."""
+    """Returns the psycopg or SQLAlchemy pool that `tx` is bound to, if it has a size limit."""
     while isinstance(tx, functools.partial):
         tx = tx.func
     owner: Any = getattr(tx, "__self__", None)
     if size := getattr(owner, "max_size", None):
         return PoolInfo(owner, size, "the pool's max_size")
-    engine = getattr(owner, "kw", {}).get("bind", owner)  # a sessionmaker has it there
+    engine = getattr(owner, "kw", {}).get("bind", owner)  # unwrap a sessionmaker
     pool: Any = getattr(engine, "pool", None)
-    # SQLAlchemy has no public name for max_overflow, so these connections do not count.
+    # SQLAlchemy doesn't expose max_overflow publicly, so we can't count overflow connections.
     if callable(getattr(pool, "size", None)) and pool.size():
         return PoolInfo(pool, pool.size(), "the engine's pool_size (max_overflow does not count)")
     return None
 
 
 class PoolUsage:
-    """`handlers` has the queue and the pool of each definition.
+    """Tracks which of a worker's queues use which connection pools.
 
-    `queues` has the slots of each queue or pattern of the worker, or None for the default.
+    `handlers` has a (queue, pool) pair per definition. `queues` maps each queue name or pattern to
+    its concurrency, or to None for the default.
     """
 
     def __init__(
@@ -49,12 +50,15 @@ class PoolUsage:
         pairs = list(handlers)
         for name in queues:
             queue_pools = [pool for queue, pool in pairs if _matches_queue(name, queue)]
-            # In a queue without handlers of its own, a job gets any handler that has its name.
+            # A queue with no handlers of its own can run any handler, matched by job name.
             for pool in filter(None, dict.fromkeys(queue_pools or (pool for _, pool in pairs))):
                 self._queues_by_pool.setdefault(pool, []).append(name)
 
     def slots_by_queue(self, default: int = DEFAULT_CONCURRENCY) -> dict[str, int]:
-        """The queues without a number share the connections that the others leave."""
+        """Returns each queue's concurrency.
+
+        Queues without an explicit concurrency split their pool's remaining connections evenly.
+        """
         shares: dict[str, int] = {}
         for pool, names in self._queues_by_pool.items():
             remaining = pool.size - sum(self._queues[name] or 0 for name in names)

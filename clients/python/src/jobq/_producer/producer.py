@@ -21,7 +21,7 @@ Key = str | int | uuid.UUID
 
 
 class AsyncConnection(Protocol):
-    """A connection or session whose statements are awaited."""
+    """An async connection or session."""
 
     async def execute(self, *args: Any, **kwargs: Any) -> Any: ...
 
@@ -358,9 +358,10 @@ def option_sql_type(option: str) -> str:
 
 
 def to_sql_param(name: str, value: Any, sql_type: str) -> str:
-    """A value of a type of SQL as text. Raises TypeError with the name if it has another type.
+    """Formats a value as a text parameter of type `sql_type`, or raises TypeError.
 
-    An error of the server would abort the transaction, and `str` makes a text of anything.
+    We validate types here because `str` accepts anything, and a server-side error would abort the
+    caller's transaction.
     """
     if sql_type == "jsonb":
         return to_jsonb(value, name)
@@ -412,7 +413,7 @@ def non_null_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None
 
 
 def named_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
-    """The named arguments of a call, as SQL with `{}` for each value, and the values."""
+    """Returns SQL named arguments with `{}` placeholders, and the matching parameters."""
     sql = "".join(f", {name} => {_placeholder(name)}" for name in options)
     return sql, [
         to_sql_param(name, value, option_sql_type(name)) for name, value in options.items()
@@ -422,7 +423,7 @@ def named_arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
 def build_call(
     function: str, queue: str, payload: str, options: Mapping[str, Any]
 ) -> tuple[str, list[str | None]]:
-    """A call of a function that adds jobs, as SQL with `{}` for each value, and the values."""
+    """Returns the SQL (with `{}` placeholders) and parameters for an enqueue function call."""
     sql, values = non_null_arguments(options)
     name = "payloads" if function == "enqueue_many" else "payload"
     return f"jobq.{function}(queue => {{}}, {name} => {_JSONB_PARAM}{sql})", [
@@ -433,7 +434,7 @@ def build_call(
 
 
 def encode_job_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options of one job as the object that `jobq._enqueue` and `jobq.spawn` take."""
+    """Encodes a job's options as the JSON object that `jobq._enqueue` and `jobq.spawn` expect."""
     return {
         name: value if name == "headers" else to_sql_param(name, value, option_sql_type(name))
         for name, value in options.items()
@@ -444,15 +445,17 @@ def encode_job_options(options: Mapping[str, Any]) -> dict[str, Any]:
 def enqueue_statement(
     queue: str, payload: str, options: Mapping[str, Any]
 ) -> tuple[str, list[str | None]]:
-    """The statement that adds one job at the least cost to the server, and its values.
+    """Returns the SQL and parameters for the single-job enqueue fast path.
 
-    It returns the id, 0 if the job is left out, or NULL if the queue has to be created first.
+    The statement returns the job ID, 0 for a skipped duplicate, or NULL if the queue has to be
+    created first.
     """
     job_options = encode_job_options(options)
     values: list[str | None] = [queue, payload, job_options.pop("name", None)]
     if not job_options:
         return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
-    # A key is written without escapes, which a database in SQL_ASCII cannot read.
+    # Avoid Unicode escapes in group and unique keys, because a SQL_ASCII database can't decode
+    # them.
     headers = job_options.pop("headers", None)
     parts = [f'"headers":{to_jsonb(headers, "headers")}'] if headers is not None else []
     parts += [

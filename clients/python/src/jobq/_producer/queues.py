@@ -112,7 +112,7 @@ class QueueOptions(TypedDict, total=False):
     A job that blocks a FIFO group is not deleted. Defaults to 30 days.
     """
     dead_letter_queue: str | None
-    """The queue that receives a new job whenever a job dies.
+    """The queue that receives a new job whenever a job fails permanently.
 
     It must exist, and needs its own handler. Defaults to none.
     """
@@ -175,8 +175,8 @@ class QueueOptions(TypedDict, total=False):
     `"retry"`.
     """
     on_dead: OnDead | None
-    """What a FIFO group does when a job dies: `"block"` (the default) waits for `unblock_group`,
-    and `"skip"` continues with the next job.
+    """What a FIFO group does when a job fails permanently: `"block"` (the default) waits for
+    `unblock_group`, and `"skip"` continues with the next job.
     """
     on_conflict: OnExisting | None
     """What happens if the queue exists: `"keep"` leaves it unchanged, and `"error"` fails with
@@ -238,7 +238,7 @@ def _to_queue_info(row: dict[str, Any]) -> QueueInfo:
 
 
 def _read_queue(queue: str, columns: list[str]) -> QueryPlan[dict[str, Any] | None]:
-    """Returns the queue's row, or None if the queue is unused and the role could create it."""
+    """Returns the queue's row, or None if it doesn't exist yet but the role could create it."""
     queue = to_sql_param("queue", queue, "text")
     rows = yield (
         f"SELECT ({_select_queues_sql(columns)} WHERE queue = {{}}) {IF_QUEUE_EXISTS}",
@@ -322,13 +322,13 @@ def _create_queue(name: str, **options: Unpack[QueueOptions]) -> QueryPlan[bool]
 
 
 def ensure_queue(name: str, **options: Unpack[QueueOptions]) -> QueryPlan[bool]:
-    """Creates a queue on demand. It is no error if another role has just created it."""
+    """Creates a queue if it doesn't exist, tolerating concurrent creation by another role."""
     options["on_conflict"] = "keep"
     return _create_queue(name, **options)
 
 
 def call_creating_queue(function: str, queue: str, **options: object) -> QueryPlan[None]:
-    """Calls a SQL function on a queue, and first creates the queue if it is unused."""
+    """Calls a SQL function on a queue, creating the queue first if necessary."""
     queue = to_sql_param("queue", queue, "text")
     named, values = non_null_arguments(options)
     sql = f"SELECT jobq.{function}({{}}{named})::text"

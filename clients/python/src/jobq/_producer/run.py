@@ -29,13 +29,12 @@ from .queues import QueueOptions
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")
-PendingResponse = (
-    concurrent.futures.Future[Rows] | Awaitable[Rows]
-)  # the latter only for an async def
+# Only async handlers can get an awaitable.
+PendingResponse = concurrent.futures.Future[Rows] | Awaitable[Rows]
 Backoff = Callable[[int, BaseException], _text.Interval | RetryIn | Discard | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
-DEFAULT_PRIORITY = 1000  # a smaller number starts first
+DEFAULT_PRIORITY = 1000  # lower numbers start first
 
 _log = logging.getLogger("jobq")
 _updates_init_lock = threading.Lock()
@@ -43,7 +42,7 @@ _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
 class BulkHandler(NamedTuple):
-    """How the jobs of a definition are handled in chunks."""
+    """A bulk handler function and its chunking settings."""
 
     function: Callable[..., Any]
     size: int
@@ -51,14 +50,14 @@ class BulkHandler(NamedTuple):
 
 
 class JobLookup(NamedTuple):
-    """An Action.READ that has been queued."""
+    """A queued Action.READ_JOB request."""
 
     reply: concurrent.futures.Future[Rows]
     queued_at: float
 
 
 class BaseDefinition(abc.ABC, Generic[P]):
-    """What a running job needs of its own `Definition`, and of those of its children."""
+    """The subset of `Definition` that is needed to run a job and spawn its children."""
 
     name: str
     queue: str
@@ -67,18 +66,17 @@ class BaseDefinition(abc.ABC, Generic[P]):
     tx: Callable[[], Any] | None
     around_job: tuple[Callable[[Any], contextlib.AbstractContextManager[Any]], ...]
     backoff: Backoff | None
-    bulk: BulkHandler | None  # if its jobs are handled in chunks
-    queue_options: QueueOptions  # for a queue that an enqueue creates
-    # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
-    # the job in place of this definition, and what is called when its outcome is on its way.
+    bulk: BulkHandler | None  # set only for bulk handlers
+    queue_options: QueueOptions  # applied if an enqueue has to create the queue
+    # Hooks for framework adapters, called in a sync handler's thread. `resolve` picks the
+    # definition that actually runs the job. `on_finished` is called once the outcome has been
+    # queued.
     resolve: Callable[[JobRun], BaseDefinition[Any]] | None
     on_finished: Callable[[JobRun], None] | None
-    prefetches_job_info: (
-        bool  # the adapter needs Action.READ, so the worker sends it for a whole claim
-    )
-    # What is called if `tx` gives no connection. Its error replaces that of `tx`.
+    prefetches_job_info: bool  # send Action.READ_JOB for each claim, on the adapter's behalf
+    # Called if `tx` fails to provide a connection. If it raises, its error is reported instead.
     on_begin_failed: Callable[[], None] | None
-    # The text to store for an error, if the framework has a format of its own, or else None.
+    # Formats an error in the framework's own style, or returns None to use the default format.
     format_error: Callable[[BaseException], str | None]
 
     @abc.abstractmethod
@@ -98,7 +96,7 @@ def check_definition(name: str, value: object) -> None:
 
 
 class ChunkProtocol(Protocol):
-    """What a running job needs of its chunk."""
+    """The interface through which a running job accesses its chunk."""
 
     runs: list[JobRun]
 
@@ -110,19 +108,19 @@ class ChunkProtocol(Protocol):
 
 
 class JobWriter(Protocol):
-    """What a running job needs of the worker: the connection for results."""
+    """The interface through which a running job uses the worker's results connection."""
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
-        """Sends an operation, after the job's notes. The future gets its rows after the commit."""
+        """Sends an operation after the job's buffered updates. The future resolves on commit."""
 
     def on_update_buffered(self, run: JobRun) -> None:
-        """The job has buffered a log line, a cost or a progress value."""
+        """Called when the job buffers a log line, cost or progress value."""
 
     def on_lease_lost(self, run: JobRun) -> None: ...
 
 
 class InMemoryWriter:
-    """Takes the place of the server when a test calls `perform`."""
+    """A `JobWriter` that stands in for the server when a test calls `perform`."""
 
     def __init__(
         self, signals: Signals, db: object, on_checkpoint: Callable[[Any], object] | None
@@ -133,7 +131,7 @@ class InMemoryWriter:
         self.db = db
 
     def take_signal(self, name: str, any_of: list[str] | None) -> Any:
-        """What `job.suspend` returns. The signals have come in the order of the list."""
+        """Consumes the first matching signal, and returns it as `job.suspend` would."""
         for position, (signal_name, payload) in enumerate(self._unread_signals):
             if signal_name in (any_of or [name]):
                 del self._unread_signals[position]
@@ -199,9 +197,9 @@ class JobRun:
     )
 
     definition: BaseDefinition[Any]
-    queue_pattern: str  # the name or the pattern by which the worker has its queue
+    queue_pattern: str  # the configured queue name or pattern that matched this job
     writer: JobWriter
-    suspended: bool  # with tx: a wait has ended the lease, if the transaction commits
+    suspended: bool  # suspended inside the handler's transaction; takes effect on commit
 
     def __init__(
         self,
@@ -222,40 +220,35 @@ class JobRun:
         self.attempt = attempt
         self.max_attempts = max_attempts
         self.priority = priority
-        self.enqueued_at = enqueued_at  # microseconds since 1970, by the server's clock
+        self.enqueued_at = enqueued_at  # microseconds since the Unix epoch (server clock)
         self.headers: Mapping[str, Any] = _NO_HEADERS
         self.group_key: str | None = None
-        self.abort_reason: AbortReason | None = None  # why the job is to stop, or None
-        self.aborted_at = 0.0  # when the worker has first seen that the handler has not stopped yet
-        self.returned_awaitable = (
-            False  # the handler is no async def, but has returned something to await
-        )
+        self.abort_reason: AbortReason | None = None  # None unless aborted
+        self.aborted_at = 0.0  # when we first saw the handler still running after an abort
+        self.returned_awaitable = False  # a sync handler returned an awaitable
         self.token = token
         self.steps: dict[str, Any] | None = None
         self.step_error: Exception | None = None  # a step ran, but its result can never be stored
-        self.task_error: BaseException | None = None  # kept by a framework adapter for `after`
-        self.lease_duration = 0.0  # its length in seconds
+        self.task_error: BaseException | None = None  # saved by an adapter for on_finished
+        self.lease_duration = 0.0  # seconds
         self.lease_expires_at = float("inf")
         self.deadline: float | None = None
-        self.group_start_deadline = float(
-            "inf"
-        )  # it does not follow a job of its group lease after this
-        self.started_at = 0.0  # 0: not yet
+        self.group_start_deadline = float("inf")  # cutoff for starting in a group lease
+        self.started_at = 0.0  # 0 until the handler starts
         self.task: asyncio.Task[None] | None = None
-        self.outcome: Outcome | None = None  # None: it runs, or its end does not matter
-        self.outcome_rejected = False  # the server has not recorded it, or only without the result
+        self.outcome: Outcome | None = None  # None while running, or if there is nothing to report
+        self.outcome_rejected = False  # the server rejected the outcome or its result
         self.prefetched_lookup: JobLookup | None = None
-        self.lease_gone = False  # the lease has ended, so the server expects no result
-        self.has_predecessor = False  # another job of the same group lease
-        self.next_in_group: JobRun | None = None  # the next job of the same group lease
-        self.updates: UpdateBuffer | None = None  # few jobs need one
+        self.lease_gone = False  # we no longer hold the lease, so no outcome is sent
+        self.has_predecessor = False  # an earlier job shares this group lease
+        self.next_in_group: JobRun | None = None  # the next job in the same group lease
+        self.updates: UpdateBuffer | None = None  # created lazily
         self.chunk: ChunkProtocol | None = None
-        self.call_in_tx: Callable[..., PendingResponse] | None = (
-            None  # with tx: sends operations in it
-        )
-        self.locked_by_tx = False  # that transaction locks the job, and stores its notes
-        self.finishing_in_tx = False  # it ends the job, so progress would wait for its commit
-        self.blocked_job_id: int | None = None  # after its timeout, the id of the group's next job
+        self.call_in_tx: Callable[..., PendingResponse] | None = None  # set for tx handlers
+        self.locked_by_tx = False  # the handler's transaction holds the lock and writes updates
+        # The handler's transaction is finishing the job, so progress updates would block on it.
+        self.finishing_in_tx = False
+        self.blocked_job_id: int | None = None  # the group's next job, if this one timed out
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
@@ -271,7 +264,7 @@ class JobRun:
         self._payload = value
 
     def log(self, level: int, message: str, *args: object, **options: Any) -> None:
-        """Logs a sentence about this job, which begins with it. The record gets its fields."""
+        """Logs a message prefixed with the job's ID and name, with job details as extra fields."""
         fields = {
             "job_id": self.id,
             "job_name": self.name,
@@ -281,7 +274,7 @@ class JobRun:
         _log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
 
     def set_headers_and_steps(self, headers: Any, steps: Any) -> None:
-        """What only some jobs have."""
+        """Stores the optional fields from a claim. If either is unreadable, the job will fail."""
         for value in (headers, steps):
             if type(value) is UnreadableJson:
                 self.payload = value
@@ -295,7 +288,7 @@ class JobRun:
         return self.writer.call(self, action, *values)
 
     def look_up(self) -> JobLookup:
-        """Requests the job's state after its earlier operations, without waiting for the reply."""
+        """Queues a lookup of the job's state behind its earlier operations, without blocking."""
         return JobLookup(self.writer.call(self, Action.READ_JOB), time.monotonic())
 
     def buffer_update(
@@ -329,7 +322,7 @@ class JobRun:
                     errors += error.exceptions
 
     def next_deadline(self) -> float:
-        """When the handler has to stop: at its deadline, or when a lease that it needs ends."""
+        """Returns when to abort the handler: at its timeout or lease expiry, whichever is first."""
         expires_at = (
             float("inf")
             if self.lease_gone or self.abort_reason == "lost"
@@ -338,7 +331,7 @@ class JobRun:
         return expires_at if self.deadline is None else min(expires_at, self.deadline)
 
     def can_start(self, now: float) -> bool:
-        """Whether the handler may be called now. If it is too late, the job stops."""
+        """Whether the handler may start. Aborts the job if its lease or deadline has expired."""
         if self.abort_reason is None and now >= self.next_deadline():
             self.log(logging.WARNING, "was not started because its lease expired")
             self.abort_reason = "stop"
@@ -346,7 +339,7 @@ class JobRun:
 
     @property
     def presumed_lost(self) -> bool:
-        """Whether only the local lease timer has aborted the handler."""
+        """Whether the local lease timer expired, but the server hasn't confirmed the loss."""
         return self.abort_reason == "lost" and not self.lease_gone
 
     def presume_lost(self) -> None:
@@ -359,10 +352,8 @@ class JobRun:
         self.log(logging.WARNING, "was aborted because %s", LEASE_NOT_RENEWED.reason)
 
     def mark_lost(self) -> None:
-        """Records that the server has rejected one of the handler's calls for a lost lease."""
-        if (
-            self.abort_reason is None or self.presumed_lost
-        ):  # any other abort has been logged already
+        """Records that the server rejected a call from the handler because the lease was lost."""
+        if self.abort_reason is None or self.presumed_lost:  # other aborts were already logged
             self.abort_reason = "lost"
             self.writer.on_lease_lost(self)
         self.lease_gone = True

@@ -13,7 +13,7 @@ from .._literals import Missed, Overlap, ScheduleState
 from .calls import from_row, paginate, parse_row, select_list, sync_or_async, sync_or_async_iterator
 from .producer import to_sql_param
 
-PAGE_SIZE = 1000  # schedules in one query
+PAGE_SIZE = 1000  # schedules per query
 
 
 @dataclasses.dataclass(frozen=True)
@@ -71,10 +71,11 @@ class ScheduleInfo:
 def schedule_in_same_queue(
     name: str, queue: str, save: Callable[[str], QueryPlan[Rows]]
 ) -> QueryPlan[Rows]:
-    """Creates or updates a schedule, but never moves it. `define` takes the conflict policy.
+    """Creates or updates a schedule, but never moves it to another queue.
 
-    If a concurrent call creates the schedule first, "keep" returns NULL and the second lookup finds
-    it. "error" covers a schedule that the transaction's snapshot cannot see.
+    `save` takes the conflict policy. If a concurrent call creates the schedule first, "keep"
+    returns NULL and the second lookup finds it. "error" covers a schedule that the transaction's
+    snapshot cannot see.
     """
     for on_conflict in ("keep", "error"):
         if found := (yield "SELECT queue FROM jobq.schedules WHERE name = {}", [name]):
@@ -103,7 +104,7 @@ def list_schedules(
     """
     values = [] if queue is None else [to_sql_param("queue", queue, "text")]
     queue_filter = "" if queue is None else "AND queue = {}"
-    # The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
+    # The view is already sorted by name. An ORDER BY in the subquery could force a full scan.
     sql = (
         f"SELECT to_json(s)::text FROM (SELECT {select_list(ScheduleInfo.__annotations__)}"
         f" FROM jobq.schedules WHERE name > {{}} {queue_filter} LIMIT {PAGE_SIZE}) s"

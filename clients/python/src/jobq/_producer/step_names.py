@@ -19,9 +19,9 @@ _running_step: contextvars.ContextVar[tuple[UsedNames | None, str]] = contextvar
 
 class UsedNames:
     def __init__(self) -> None:
-        self._finished_steps: set[str] = set()  # the steps that have given this run a result
-        self._running_steps: list[str] = []  # the steps whose functions are running
-        self.finished_waits: set[str] = set()  # the waits that have given this run an answer
+        self._finished_steps: set[str] = set()  # steps that have returned during this run
+        self._running_steps: list[str] = []
+        self.finished_waits: set[str] = set()  # waits that have returned during this run
 
     def qualify_name(self, name: str) -> str:
         check_type("the step name", name, str, "a str")
@@ -39,7 +39,7 @@ class UsedNames:
             _running_step.reset(token)
 
     def check_unused(self, step: str) -> None:
-        """A second step of this name would get the first one's result, and never do its work."""
+        """Rejects a duplicate step name, which would return the earlier result without running."""
         if step in self._finished_steps:
             raise ValueError(
                 f'step name "{step}" is used twice: step names must be unique, so in a loop,'
@@ -51,7 +51,11 @@ class UsedNames:
         self._finished_steps.add(step)
 
     def check_thread(self) -> None:
-        """A new thread has no context, so it is not known whether a step has started it."""
+        """Rejects a wait from another thread while a step is running.
+
+        New threads don't inherit context variables, so we can't tell if the wait is nested in the
+        step.
+        """
         if self._running_steps and _running_step.get()[0] is not self:
             raise RuntimeError(
                 "a job cannot wait while a step is running in another thread: wait in that step's"
@@ -59,7 +63,7 @@ class UsedNames:
             )
 
     def next_wait_name(self, name: str) -> str:
-        """Numbers the waits of a name, so that each one gets another signal: "vote", "vote#2"."""
+        """Numbers repeated waits ("vote", "vote#2"), so that each consumes a separate signal."""
         wait = name = self.qualify_name(name)
         number = 1
         while wait in self.finished_waits:

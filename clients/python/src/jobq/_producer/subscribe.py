@@ -1,7 +1,7 @@
-"""Reads the events of a queue.
+"""Streams queue events.
 
-It polls `jobq.events`, because LISTEN does not work behind a pooler, and would not tell what a
-broken connection has missed.
+We poll `jobq.events`, because LISTEN doesn't work behind a pooler and can't recover the events
+missed during a disconnection.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from .._db.connection import Url
 from .._db.shared_query import Row, poll_shared
 from .._literals import EventName, QueueEvent
 
-MAX_EVENTS = 100_000  # the most that jobq.events returns
-# What a queue with the events {all} reports.
+MAX_EVENTS = 100_000  # maximum rows per jobq.events() call
+# The events that the setting "all" enables.
 _QUEUE_EVENTS = get_args(QueueEvent)
 _EVENT_NAMES = get_args(EventName)
 
@@ -27,7 +27,7 @@ _UNNEST_REQUESTS_SQL = (
     "unnest($1::text::text[], $2::text::bigint[]) WITH ORDINALITY f (queue, start_after, n)"
 )
 
-# After position 0 the first row is "lost", so there is a position even if there is no event.
+# Reading from position 0 returns a "lost" row first, so we get a position even with no events.
 _START_POSITION_SQL = f"""
 SELECT array_to_json(q.events), q.alert_dead, coalesce(e.max, f.start_after), e.count
 FROM {_UNNEST_REQUESTS_SQL} LEFT JOIN jobq.queues q USING (queue),
@@ -119,7 +119,7 @@ class Subscription:
 def _check_events_enabled(
     queue: str, event_filter: Collection[str], configured: list[str], alerts: bool
 ) -> None:
-    """Raises an error unless the queue reports the wanted events, or any event if none is named."""
+    """Raises ValueError if the queue publishes no events, or not all of the requested ones."""
     enabled = [
         *(_QUEUE_EVENTS if "all" in configured else configured),
         *(["dead_alert"] if alerts else []),
@@ -168,7 +168,7 @@ def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = No
     if not isinstance(queue, str):
         raise TypeError(f"queue must be a str, not {queue!r}")
     position = 0
-    while True:  # the server can keep more events than one call returns
+    while True:  # reaching the end of the stream may take several calls
         configured, alert, last, count = poll_shared(
             url, _START_POSITION_SQL, queue, position
         ).result()

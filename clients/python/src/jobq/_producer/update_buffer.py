@@ -1,4 +1,4 @@
-"""Buffers a job's notes: its log lines, cost and progress, which handlers don't wait for."""
+"""Buffers a job's log lines, cost and progress until the worker sends them in the background."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import collections
 import threading
 from collections.abc import Iterable
 
-MAX_BUFFERED_LINES = 100_000  # like the server, the buffer keeps the newest
+MAX_BUFFERED_LINES = 100_000  # on overflow, drop the oldest lines, as the server does
 
 
 class UpdateBuffer:
-    """Any thread can add notes while the worker takes them. Lines and progress are JSON text."""
+    """A thread-safe buffer of unsent updates. Log lines and progress are stored as JSON text."""
 
     def __init__(self) -> None:
-        self.seq = 0  # the number of lines that have become operations
+        self.seq = 0  # number of log lines queued for sending so far
         self.next_progress_at = 0.0  # the earliest time for the next periodic update
         self._lines: collections.deque[str] = collections.deque(maxlen=MAX_BUFFERED_LINES)
         self._cost: int | None = None

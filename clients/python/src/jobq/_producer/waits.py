@@ -1,7 +1,7 @@
-"""How a running job waits for a signal or for its children.
+"""Implements waiting for signals and child jobs.
 
-Each wait is a generator that yields the future of a statement and gets its rows. So the same code
-serves `def` and `async def`.
+Each wait is a generator that yields a future for each statement and is sent the result rows, so
+sync and async handlers can share the same code.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def for_signal(
     ((_, status, text),) = yield run.call(Action.SUSPEND, wait, timeout_text, run_at_text, names)
     _raise_if_suspended(run, status)
     used_names.finished_waits.add(wait)
-    if text is None:  # the time is over
+    if text is None:  # timed out
         return None
     received = json.loads(text)
     if received["payload"] is None:
@@ -78,9 +78,7 @@ def for_children(
 ) -> WaitPlan[list[Any]]:
     queue = options.get("queue", child.queue)
     if isinstance(run.writer, InMemoryWriter):
-        with child.serialize_children(
-            payloads, options, in_middleware=False
-        ):  # this checks the options
+        with child.serialize_children(payloads, options, in_middleware=False):  # validate options
             return _child_results(
                 child, [_perform_child(child, payload, run.writer) for payload in payloads]
             )
@@ -114,7 +112,7 @@ def _child_results(child: BaseDefinition[Any], children: list[Child]) -> list[An
 
 
 def _perform_child(child: BaseDefinition[Any], payload: Any, server: InMemoryWriter) -> Child:
-    """Runs a child for `perform`, with one attempt. The parent may be in an event loop."""
+    """Runs a child job once for `perform`, even if the parent is inside an event loop."""
 
     async def finish(call: Any) -> Any:
         return await call

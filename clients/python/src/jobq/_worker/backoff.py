@@ -12,16 +12,16 @@ from ..errors import Discard, RetryIn, raise_if_outcome
 
 
 def plan_retry(run: JobRun, error: BaseException, text: str) -> Fail:
-    """Returns the failure to report for this error and its text. Never raises.
+    """Returns the `Fail` outcome for an error, including its retry delay. Never raises.
 
-    The server checks the syntax and range of the delay. Without one, it uses the queue's backoff.
+    The server validates the delay, and uses the queue's backoff if there is none.
     """
     if isinstance(error, Discard) or run.step_error is not None:
         return Fail(text, retry=False)
     if isinstance(error, RetryIn) and error.delay is not None:
         return Fail(text, error.delay)
     backoff = run.definition.backoff
-    # After a timeout, the server expires the lease at the deadline, with the queue's backoff.
+    # On a timeout, the server expires the lease itself and applies the queue's backoff.
     if backoff is None or run.abort_reason == "timeout":
         return Fail(text)
     try:
@@ -42,7 +42,7 @@ def plan_retry(run: JobRun, error: BaseException, text: str) -> Fail:
 
 
 def log_invalid_retry_delay(run: JobRun, error: Exception) -> None:
-    """Logs that the server refused a retry delay with this error."""
+    """Logs that the server rejected a job's retry delay."""
     run.log(
         logging.ERROR,
         "falls back to the queue's backoff because its retry delay is invalid: %s",

@@ -30,7 +30,7 @@ from ..errors import ServerError
 from . import django_orm, runner, signals, threads
 from .limits import resident_bytes
 
-# What a child needs to know of a run. The first seven are the arguments of Run.
+# The JobRun attributes that are sent to a child. The first seven are constructor arguments.
 JOB_FIELDS = (
     *("id", "token", "name", "queue", "payload", "attempt", "max_attempts"),
     *("group_key", "steps", "has_predecessor", "priority", "enqueued_at"),
@@ -44,14 +44,12 @@ def _flush_stdio() -> None:
 
 
 def main(socket: int, watchdog_fd: int) -> None:
-    """Imports the application, tells the worker whether that has worked, and runs its jobs."""
+    """Imports the application, reports success or failure to the worker, and then runs jobs."""
     for number in (socket, watchdog_fd):
         os.set_inheritable(number, False)
     _exit_with_parent(watchdog_fd)
     pipe = Connection(socket)
-    with signals.install_handlers(
-        lambda number: None
-    ):  # SIG_IGN would pass on to the programs of handlers
+    with signals.install_handlers(lambda number: None):  # subprocesses would inherit SIG_IGN
         try:
             imports, max_memory = pipe.recv()
             definitions = imports.load()
@@ -64,9 +62,9 @@ def main(socket: int, watchdog_fd: int) -> None:
 
 
 def _exit_with_parent(watchdog_fd: int) -> None:
-    """Has Linux kill the group when the worker's end of this pipe closes.
+    """Asks Linux to kill our process group when the worker's end of the watchdog pipe closes.
 
-    That also works while a handler keeps the GIL. On other systems, `_listen` has to notice it.
+    This works even while a handler holds the GIL. Other systems rely on `_listen` seeing EOF.
     """
     if sys.platform == "linux":
         import fcntl
@@ -77,9 +75,9 @@ def _exit_with_parent(watchdog_fd: int) -> None:
 
 
 class _HandlerServer:
-    """Runs the jobs that the worker sends, and stands in for the server meanwhile.
+    """Runs the jobs that the worker sends, and forwards their database calls to the worker.
 
-    One thread runs the `def` handlers, one runs the event loop, and one listens to the worker.
+    It uses three threads: one for sync handlers, one for the event loop, and one to read the pipe.
     """
 
     def __init__(self, pipe: Connection, definitions: Definitions, max_memory: int | None) -> None:
@@ -97,7 +95,7 @@ class _HandlerServer:
     def serve(self) -> None:
         threading.Thread(target=runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
-        # Handlers stay out of the main thread, as they do without child processes.
+        # Keep handlers off the main thread, for consistency with in-process workers.
         threads.call_in_new_thread(self._run_jobs)
 
     def _run_jobs(self) -> None:
@@ -151,7 +149,7 @@ class _HandlerServer:
         with self._send_lock:
             self._pipe.send(message)
 
-    # The methods of Server. A thread of a handler can call them after the end of its job.
+    # JobWriter methods. A thread started by a handler may call these after its job has finished.
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         call_id = next(self._call_ids)
@@ -161,7 +159,7 @@ class _HandlerServer:
         return future
 
     def on_update_buffered(self, run: JobRun) -> None:
-        with self._update_lock:  # so that lines of two threads stay in their order
+        with self._update_lock:  # keep log lines from concurrent threads in order
             if run is self._current_run and run.updates is not None:
                 self._send("update", *run.updates.take_log(), run.updates.take_progress())
 

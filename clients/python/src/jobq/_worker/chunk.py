@@ -1,8 +1,8 @@
 """Runs bulk handlers, which process a chunk of jobs in one call.
 
-Each job passes through middleware and payload parsing separately, and then waits in `Chunk.join`.
-Once every job has arrived or failed, the handler is called, and each job receives its own result.
-slots.py collects the jobs.
+Each job passes through middleware and payload parsing separately, and then waits in
+`JobChunk.join`. Once every job has joined or failed, the handler is called, and each job receives
+its own result. slots.py assigns jobs to chunks.
 """
 
 from __future__ import annotations
@@ -23,12 +23,16 @@ from . import django_orm, threads
 
 
 def must_run_alone(run: JobRun) -> bool:
-    """A bad payload fails its whole chunk, and must not delay the others for long, or kill them."""
+    """Whether to retry the job in a chunk of its own.
+
+    One bad payload can fail a whole chunk. Isolating the third and final attempts prevents it from
+    delaying the other jobs for long or using up all their attempts.
+    """
     return run.attempt == 3 or run.attempt >= max(run.max_attempts, 2)
 
 
 class JobChunk:
-    """The jobs that share one slot. Once they run, only the event loop uses it."""
+    """A set of jobs that share a slot. Once started, it is only accessed from the event loop."""
 
     def __init__(self, first: JobRun, pool: threads.ThreadPool) -> None:
         assert first.definition.bulk is not None
@@ -36,12 +40,10 @@ class JobChunk:
         self.definition = first.definition
         self.capacity = 1 if must_run_alone(first) else self.bulk.size
         self.runs: list[JobRun] = []
-        self.lease_heads: list[
-            JobRun
-        ] = []  # the first job of each lease of a group, and all other jobs
+        self.lease_heads: list[JobRun] = []  # the first (or only) job of each lease
         self._pool = pool
         self._joined: dict[JobRun, tuple[Any, Job, asyncio.Future[Any]]] = {}
-        self._pending_runs: set[JobRun] = set()  # neither joined nor ended
+        self._pending_runs: set[JobRun] = set()  # jobs that have neither joined nor failed yet
         self._handler_task: asyncio.Task[None] | None = None
         self.add(first)
 
@@ -49,7 +51,7 @@ class JobChunk:
         return self.capacity > 0 and run.definition is self.definition and not must_run_alone(run)
 
     def add(self, head: JobRun) -> None:
-        """Adds a job, and those that follow it in the lease of its group."""
+        """Adds a job, and as many of the following jobs in its group lease as fit."""
         self.lease_heads.append(head)
         run: JobRun | None = head
         while run is head or (run is not None and run.outcome is None and self.accepts(run)):
@@ -61,7 +63,7 @@ class JobChunk:
             run = run.next_in_group
 
     def is_aborted(self) -> bool:
-        """The function is asked to stop only if none of its jobs is left."""
+        """Whether every job has been aborted. Only then is the bulk handler cancelled."""
         return all(run.abort_reason is not None for run in self._joined or self.runs)
 
     def stop_if_aborted(self) -> None:
@@ -76,7 +78,7 @@ class JobChunk:
         return get_outcome()
 
     def mark_arrived(self, run: JobRun) -> None:
-        """Notes that a job has joined, or has ended before that. The last one makes the call."""
+        """Records that a job has joined or failed early. The last arrival starts the handler."""
         if run in self._pending_runs:
             self._pending_runs.remove(run)
             if not self._pending_runs:
@@ -84,7 +86,8 @@ class JobChunk:
                 asyncio.get_running_loop().call_soon(self._start_handler, context=context)
 
     def _start_handler(self) -> None:
-        for run in self.runs:  # a job does not run before an earlier one of its group
+        # To preserve group order, drop any job whose predecessor failed to join.
+        for run in self.runs:
             if run not in self._joined and run.next_in_group in self._joined:
                 assert run.next_in_group is not None
                 run.next_in_group.lease_gone = True
@@ -115,7 +118,7 @@ class JobChunk:
         errors = {id(e): (e, e.__traceback__) for e in outcomes if isinstance(e, BaseException)}
 
         def get_outcome(position: int) -> Any:
-            # Jobs can share an error, whose traceback would grow each time that one raises it.
+            # Reset the traceback. Jobs can share an exception, and each raise would extend it.
             if position < len(outcomes) and id(outcomes[position]) in errors:
                 error, original = errors[id(outcomes[position])]
                 error.__traceback__ = original
@@ -126,7 +129,7 @@ class JobChunk:
 
 
 async def _run_in_thread(pool: threads.ThreadPool, function: Callable[[], Any]) -> Any:
-    """Calls a function in the pool. A thread cannot be cancelled, so this waits for it."""
+    """Runs a function in the pool, ignoring cancellation because threads can't be interrupted."""
 
     def call() -> tuple[Any, BaseException | None]:
         try:

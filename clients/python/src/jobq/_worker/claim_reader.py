@@ -21,7 +21,10 @@ POLL_INTERVAL = 0.05  # seconds
 
 
 class AsyncClaimReader:
-    """Serves one claim. `receive` reads without waiting, and says if the answer was complete."""
+    """Reads the response to one claim.
+
+    `receive` must not block, and returns whether the response is complete.
+    """
 
     def __init__(
         self,
@@ -34,15 +37,15 @@ class AsyncClaimReader:
         self._slots = slots
         self._connection = connection
         self._receive = receive
-        self._lock = threading.Lock()  # whoever has it may use the connection
-        self._loop_done = False  # the event loop does not use the connection any more
+        self._lock = threading.Lock()  # protects the connection
+        self._loop_done = False  # the event loop must no longer use the connection
         self._outcome: bool | Exception = False
         self._detached = threading.Event()
         self._socket: int | None = None
         self._spare_task: SpareTask | None = None
 
     def wait(self) -> bool:
-        """Returns or raises what `receive` did in the event loop, or False if it has not run."""
+        """Returns the result of `receive`, or raises its error. Returns False if it never ran."""
         self._call_in_loop(self._attach)
         while not self._detached.wait(POLL_INTERVAL):
             with self._lock:
@@ -55,15 +58,15 @@ class AsyncClaimReader:
         return self._outcome
 
     def _call_in_loop(self, function: Callable[[], None]) -> None:
-        with contextlib.suppress(RuntimeError):  # the event loop has ended
+        with contextlib.suppress(RuntimeError):  # the event loop is closed
             self._loop.call_soon_threadsafe(function)
 
-    # In the event loop
+    # Methods that run in the event loop
 
     def _attach(self) -> None:
         with self._lock, contextlib.suppress(OSError):
             if not self._loop_done:
-                # The connection can be closed before the event loop leaves, so it gets a copy.
+                # Duplicate the socket, since the connection may be closed before we detach.
                 self._socket = os.dup(self._connection.fileno())
                 self._loop.add_reader(self._socket, self._on_readable)
                 self._spare_task = self._slots.create_spare_task()
@@ -77,7 +80,7 @@ class AsyncClaimReader:
                 self._outcome = self._receive(self._spare_task)
             except Exception as error:
                 self._outcome = error
-        self._loop.call_soon(self._detach)  # the first handler begins before that
+        self._loop.call_soon(self._detach)  # let the first handler start before we clean up
 
     def _detach(self) -> None:
         if self._socket is not None:

@@ -30,27 +30,27 @@ from .slots import MAX_SLOT_WAIT, PREFETCH_WINDOW, QueueSlots, SlotManager, Spar
 
 log = logging.getLogger("jobq")
 
-MAX_CLAIM_QUEUES = 64  # dequeue_any takes no more queues than that
+MAX_CLAIM_QUEUES = 64  # the limit imposed by jobq.dequeue_any()
 SMALL_CLAIM_JOBS = 50
 MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_CLAIM_JOBS = 1000
-MAX_UNHANDLED_NAMES = 100  # names of jobs without a handler that are logged
-QUEUE_RETRY_DELAY = 1.0  # seconds until a queue that the server has refused is tried again
+MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log
+QUEUE_RETRY_DELAY = 1.0  # seconds before retrying a queue whose claim was rejected
 FAST_CLAIM_TIME = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
 _EXTEND_LEASES_SQL = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
-# Ready jobs that a claim does not get yet because of a rate limit.
+# Checks for ready jobs that are being held back by a rate limit.
 _HELD_BACK_SQL = "SELECT FROM jobq._held_back($1::text::text[])"
 
 
 class FatalClaimError(Exception):
-    """The database cannot be used by a worker, now or later."""
+    """An unrecoverable error that stops the worker."""
 
 
 class ClaimOptions(NamedTuple):
-    """The options of `Worker` that say how it claims jobs."""
+    """The `Worker` options that control claiming."""
 
     poll: bool
     groups: str | None
@@ -61,13 +61,13 @@ class ClaimOptions(NamedTuple):
 def extend_leases(
     connection: Connection, runs: Sequence[JobRun], now: float, timeout: float
 ) -> list[tuple[JobRun, str]]:
-    """Extends the leases with one call, and notes their new ends. Returns the status of each."""
+    """Renews leases in one call and updates their expiry times. Returns (run, status) pairs."""
     ids, tokens = (
         _text.array_literal(run.id for run in runs),
         _text.array_literal(run.token for run in runs),
     )
     rows = connection.query(_EXTEND_LEASES_SQL, ids, tokens, timeout=timeout)
-    # In the order of the call, because an earlier run of the same job can still be here.
+    # Match by position rather than job ID, since we may still have an earlier run of the same job.
     statuses = list(zip(runs, (rows[0][0] or "").split(","), strict=True))
     for run, status in statuses:
         if status in ("ok", "drain"):
@@ -93,13 +93,13 @@ class Claimer(threading.Thread):
         self.connection = Connection(url, "claims", worker)
         self.connection.session_liveness = options.session_liveness
         self.last_claim_at: float | None = None
-        self.unhandled_names: set[str] = set()  # names of jobs for which this worker has no handler
-        self.extension_verified = False  # the server has answered that it has jobq
+        self.unhandled_names: set[str] = set()  # job names that we have no handler for
+        self.extension_verified = False
         self._stuck_after = stuck_after
-        self._next_stuck_check_at = 0.0  # when to look for handlers that are stuck
+        self._next_stuck_check_at = 0.0
         self._worker_name = worker
         self._reporter = reporter
-        self._queues: dict[str, QueueSlots] = {}  # the active queues when this turn began
+        self._queues: dict[str, QueueSlots] = {}  # snapshot of the active queues
         self._slots_by_queue: dict[str, int] = {}
         self._handlers = HandlerRegistry(definitions)
         self._all_async = all(definition.is_async for definition in definitions.values())
@@ -109,31 +109,27 @@ class Claimer(threading.Thread):
         self._poll = options.poll
         self._groups = options.groups
         self._limits = limits
-        self._stop_worker = (
-            stop_worker  # stops the worker, which then raises the error if there is one
-        )
-        self.claiming = False  # a claim is under way, or a wait for jobs
-        self.in_idle_wait = False  # it is a wait, which takes no jobs
+        self._stop_worker = stop_worker  # takes an optional error for the worker to raise
+        self.claiming = False  # a claim or idle wait is in flight
+        self.in_idle_wait = False  # the call in flight is an idle wait, so it claims no jobs
         self._closing = False
-        # A router refuses jobq.wait. And its claims are not cancelled, because the shard may just
-        # have committed them.
+        # Routers don't support jobq.wait(). We also never cancel a claim through a router, because
+        # the shard may already have committed it.
         self._is_router = False
-        self._next_heartbeat_at = float("inf")  # when the leases are to be extended
-        self._earliest_expiry = float("inf")  # when the first of them ends
-        self._idle = False  # a claim has waited in vain, and no job has come since
+        self._next_heartbeat_at = float("inf")
+        self._earliest_expiry = float("inf")  # when the first lease expires
+        self._idle = False  # the last claim timed out, and no job has arrived since
         self._sample_started_at = time.monotonic()
         self._finished_at_sample_start: dict[QueueSlots, int] = {}
-        self._mean_job_size = 100.0  # of a job, on average; it rises at once, and falls slowly
-        self._last_claim_was_large = False  # the last claim has brought many jobs
-        self._last_claim_size = (
-            0,
-            0,
-        )  # the size of the last answer, and the slots that its jobs need
+        self._mean_job_size = 100.0  # moving average that rises instantly and decays slowly
+        self._last_claim_was_large = False  # more than SMALL_CLAIM_JOBS
+        # The last claim's response length, and the number of slots that its jobs need.
+        self._last_claim_size = (0, 0)
         self._queue_offset = 0
         self._empty_windows = 0
 
     def interrupt(self) -> None:
-        """Ends the wait for jobs, if there is one. That can take time, so it has a thread."""
+        """Interrupts any wait for jobs. The cancel request can block, so it runs in a thread."""
         self._slots.capacity_available.set()
         if self.claiming and not self._is_router:
             threading.Thread(target=self.connection.cancel, daemon=True).start()
@@ -142,7 +138,7 @@ class Claimer(threading.Thread):
         self._closing = True
         self._slots.capacity_available.set()
 
-    # The thread
+    # Methods that run in the claims thread
 
     def run(self) -> None:
         while not self._closing:
@@ -159,7 +155,7 @@ class Claimer(threading.Thread):
                 self._stop_worker(error)
                 return
             except Exception as error:
-                if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
+                if getattr(error, "sqlstate", "") != "57014":  # ignore cancelled waits
                     self._back_off(self.connection.record_failure(error))
         self._reporter.send_stopped(self.connection)
         self.connection.close()
@@ -183,7 +179,7 @@ class Claimer(threading.Thread):
         return self._queues is not self._slots.active_queues
 
     def _update_queues(self) -> None:
-        """Picks up the effect of `Worker.set_queues`."""
+        """Applies changes made by `Worker.set_queues`."""
         self._slots.prune_removed_queues()
         if self._queues_changed():
             self._queues = self._slots.active_queues
@@ -191,10 +187,11 @@ class Claimer(threading.Thread):
             self._finished_at_sample_start = {q: q.finished_count for q in self._queues.values()}
             self._idle = False
         if not self._queues and self.connection.last_error is not None:
-            self.connection.query("SELECT", timeout=5)  # no claim would notice the recovery
+            # With no queues, we make no claims, so ping the server to detect that it has recovered.
+            self.connection.query("SELECT", timeout=5)
 
     def _check_stuck(self, now: float) -> None:
-        """Ends the worker if a queue has no slot left that works."""
+        """Stops the worker if stuck handlers occupy all of a queue's slots."""
         if now < self._next_stuck_check_at:
             return
         self._next_stuck_check_at = now + 0.5
@@ -211,7 +208,7 @@ class Claimer(threading.Thread):
             )
 
     def _back_off(self, seconds: float) -> None:
-        """Pauses after an error. The leases are extended first afterwards."""
+        """Sleeps after an error, and schedules an immediate heartbeat if we hold any leases."""
         deadline = time.monotonic() + seconds
         while (now := time.monotonic()) < deadline and not self._closing:
             time.sleep(min(0.05, deadline - now))
@@ -227,12 +224,12 @@ class Claimer(threading.Thread):
             except ServerError as error:
                 if not (self._is_router and error.transient):
                     raise
-                # A router says so if one shard does not answer. The others still have jobs.
+                # One shard is unreachable. Keep claiming jobs from the others.
                 log.warning("could not renew leases, retrying in 1 s: %s", error)
                 now = time.monotonic()
                 self._next_heartbeat_at = now + 1
         self._slots.capacity_available.clear()
-        if self._closing:  # the line above may have discarded the wake-up from end()
+        if self._closing:  # clear() may have discarded the wakeup from close()
             return
         self._update_prefetch(now)
         if self._results.is_behind():
@@ -250,7 +247,8 @@ class Claimer(threading.Thread):
             return
         self.claiming = True
         try:
-            if self._slots.stopping:  # it did not see the claim that begins here
+            # Recheck after setting the flag, or a concurrent shutdown could miss this claim.
+            if self._slots.stopping:
                 return
             if self._limits.until_empty and not self._slots.claimed:
                 self._claim_or_exit(queues, now)
@@ -261,10 +259,13 @@ class Claimer(threading.Thread):
         finally:
             self.claiming = False
 
-    # What to claim
+    # Claiming jobs
 
     def _update_prefetch(self, now: float) -> None:
-        """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
+        """Sets each queue's prefetch target to the number of jobs it finishes per PREFETCH_WINDOW.
+
+        This rounds down to zero for slow jobs.
+        """
         if now - self._sample_started_at < PREFETCH_WINDOW:
             return
         for slots in self._queues.values():
@@ -284,11 +285,11 @@ class Claimer(threading.Thread):
         return [q for q in self._queues.values() if q.has_capacity() and q.retry_at <= now]
 
     def _has_errors(self, queues: list[QueueSlots]) -> bool:
-        """Then a claim does not wait, so that its answer soon shows whether the trouble is over."""
+        """Whether the last claim failed. If so, claims don't block, to detect recovery sooner."""
         return self.connection.last_error is not None or any(q.last_error for q in queues)
 
     def _next_window(self, queues: list[QueueSlots]) -> list[QueueSlots]:
-        """At most 64 queues, in random order, so that each gets its share of the worker."""
+        """Picks up to MAX_CLAIM_QUEUES queues round-robin, and shuffles them for fairness."""
         if len(queues) > MAX_CLAIM_QUEUES:
             self._queue_offset = (self._queue_offset + MAX_CLAIM_QUEUES) % len(queues)
             queues = (queues[self._queue_offset :] + queues[: self._queue_offset])[
@@ -298,22 +299,25 @@ class Claimer(threading.Thread):
         return queues
 
     def _wait_timeout(self, queues: list[QueueSlots], now: float) -> float:
-        """How long a claim may wait for a job, in seconds."""
+        """Returns how long the next claim may wait for a job, in seconds."""
         if self._poll or self._has_errors(queues):
             return 0
-        if len(queues) > MAX_CLAIM_QUEUES:  # the other queues are not seen meanwhile
+        if len(queues) > MAX_CLAIM_QUEUES:  # a long wait would starve the queues outside this claim
             return 0.1 if self._empty_windows * MAX_CLAIM_QUEUES >= len(queues) else 0
         max_wait = 0.05 if self._limits.until_empty else CLAIM_WAIT
         wait_timeout = min(max_wait, self._next_heartbeat_at - now)
         for q in self._queues.values():
-            if not q.has_capacity():  # it is not in this claim, but soon has a free slot
+            if not q.has_capacity():  # return in time to fill this queue's next free slot
                 wait_timeout = min(wait_timeout, max(0.01, q.mean_run_time / max(1, q.limit)))
             elif q.waiting:
                 wait_timeout = min(wait_timeout, MAX_SLOT_WAIT)
         return max(0, wait_timeout)
 
     def _claim_or_exit(self, queues: list[QueueSlots], now: float) -> None:
-        """No job of this worker can enqueue another one now, so empty queues are its end."""
+        """Claims jobs in `until_empty` mode, and stops the worker if all queues are empty.
+
+        The worker must hold no jobs, because a running job could enqueue more.
+        """
         for first in range(0, len(queues), MAX_CLAIM_QUEUES):
             self._last_claim_size = 0, 0
             self._claim(queues[first : first + MAX_CLAIM_QUEUES], 0, now)
@@ -372,7 +376,7 @@ class Claimer(threading.Thread):
             q.prefetch = min(q.prefetch, int(MAX_PREFETCH_BYTES / self._mean_job_size))
 
     def _await_jobs(self) -> None:
-        """Returns when the claim has been answered, and its jobs are with the slots."""
+        """Waits for the claim's response, and dispatches its jobs to the slots."""
         idle = (
             self._all_async
             and not self._last_claim_was_large
@@ -383,11 +387,14 @@ class Claimer(threading.Thread):
         while not self._receive():
             self.connection.wait()
         if self._last_claim_size[1] == 1:
-            # Only one thread can use the interpreter, and the handler goes before the next claim.
+            # Release the GIL so that the handler can start before we prepare the next claim.
             time.sleep(0.0002)
 
     def _receive(self, spare: SpareTask | None = None) -> bool:
-        """Starts the jobs if the whole answer has come. A `Lookout` calls it in the event loop."""
+        """Dispatches the claimed jobs, or returns False if the response is still incomplete.
+
+        `AsyncClaimReader` also calls this from the event loop.
+        """
         rows = self.connection.receive()
         if rows is None:
             return False
@@ -398,9 +405,9 @@ class Claimer(threading.Thread):
         return True
 
     def _wait_for_job(self, queues: list[QueueSlots]) -> None:
-        """Waits as an idle worker, and claims the job at once if one comes."""
+        """Blocks while the worker is idle, and claims as soon as a job becomes available."""
         seconds = QUEUE_RETRY_DELAY if len(queues) < len(self._queues) else IDLE_WAIT
-        self._idle = False  # after an error, a claim comes first
+        self._idle = False  # if the wait fails, try a claim next
         names = [q.name for q in queues]
         self.in_idle_wait = True
         try:
@@ -417,7 +424,10 @@ class Claimer(threading.Thread):
             self._claim(queues, self._wait_timeout(queues, now), now)
 
     def _response_timeout(self, wait_timeout: float) -> float:
-        """Until the first lease ends, if that is soon: then a dead connection must be noticed."""
+        """Returns the network timeout, shortened when a lease is about to expire.
+
+        We must detect a dead connection early enough to reconnect and renew the lease.
+        """
         return min(
             wait_timeout + 5, max(wait_timeout + 2, self._earliest_expiry - time.monotonic())
         )
@@ -425,9 +435,10 @@ class Claimer(threading.Thread):
     def _find_failing_queues(
         self, window: list[QueueSlots], error: ServerError, now: float
     ) -> None:
-        """If a queue was dropped or a privilege revoked, the worker continues with the others.
+        """Finds the queues that made a claim fail, and skips them for QUEUE_RETRY_DELAY.
 
-        Raises the error if it is of another kind.
+        This keeps the other queues running after a queue is dropped or a privilege is revoked.
+        Other kinds of errors are re-raised.
         """
         if not error.sqlstate.startswith("42"):
             raise error
@@ -443,12 +454,15 @@ class Claimer(threading.Thread):
                 log.error("%s", problem, extra={"queue": q.name})
             q.last_error, q.retry_at = problem, now + QUEUE_RETRY_DELAY
 
-    # What was claimed
+    # Processing claimed jobs
 
     def _create_runs(self, claimed: list[ClaimRow], claimed_at: float) -> list[JobRun]:
-        """Makes the runs of a claim. Of a group lease it returns the first one, with the others."""
+        """Creates a JobRun for each claimed job, and returns the first run of each lease.
+
+        The remaining jobs in a group lease are linked through `next_in_group`.
+        """
         heads: list[JobRun] = []
-        last_by_token: dict[str, JobRun] = {}  # of each group lease
+        last_by_token: dict[str, JobRun] = {}  # the last job seen in each group lease
         shortest_lease = math.inf
         for (
             job_id, token, name, payload, attempt, max_attempts,
@@ -477,7 +491,8 @@ class Claimer(threading.Thread):
             )
             if deadline is not None:
                 run.deadline = claimed_at + deadline / 1000
-                # The jobs of a lease share the deadline. Later, this one would lack too much time.
+                # Jobs in a group lease share one deadline, so a job that starts late would lose too
+                # much of its time limit.
                 run.group_start_deadline = claimed_at + min(deadline / 1000 / 10, 1.0)
             if headers is not None or steps is not None:
                 run.set_headers_and_steps(headers, steps)
@@ -508,9 +523,10 @@ class Claimer(threading.Thread):
         return heads
 
     def _defer_behind_timed_out(self, runs: list[JobRun], now: float) -> None:
-        """Releases the jobs that would start beside a handler that has timed out, and is not stuck.
+        """Releases jobs that would overlap with a timed-out handler that isn't yet deemed stuck.
 
-        These are its retry and one job of its group. That stops an ordered group, but no other.
+        We release the timed-out job's retry and one job from its group. That is enough to hold up a
+        FIFO group, while a parallel group keeps running.
         """
         for timed_out in list(self._slots.claimed):
             if (
@@ -519,9 +535,8 @@ class Claimer(threading.Thread):
                 or timed_out.outcome is not None
             ):
                 continue
-            margin = min(
-                (timed_out.deadline - timed_out.started_at) / 10, 1
-            )  # the server can notice it first
+            # The server may detect the timeout slightly before we do.
+            margin = min((timed_out.deadline - timed_out.started_at) / 10, 1)
             if not -margin <= now - timed_out.deadline < self._stuck_after:
                 continue
             for run in runs:
@@ -534,7 +549,7 @@ class Claimer(threading.Thread):
                     run.outcome = Release("1 s", "a timed-out handler is still running")
 
     def _release_unhandled(self, run: JobRun) -> Release:
-        """Returns the outcome of a job without a handler, and logs each name once."""
+        """Returns the outcome for a job that has no handler, logging once per job name."""
         name = run.name or ""
         if name not in self.unhandled_names and len(self.unhandled_names) < MAX_UNHANDLED_NAMES:
             self.unhandled_names.add(name)
@@ -547,10 +562,10 @@ class Claimer(threading.Thread):
             )
         return RELEASE_UNHANDLED
 
-    # Leases
+    # Renewing leases
 
     def _heartbeat(self, now: float) -> None:
-        """Extends all leases with one call, and tells jobs that are to stop."""
+        """Renews all leases in one call, and aborts jobs that are lost, cancelled or draining."""
         runs = [run for run in list(self._slots.claimed) if not run.lease_gone]
         if not runs:
             self._next_heartbeat_at = self._earliest_expiry = float("inf")
@@ -565,5 +580,5 @@ class Claimer(threading.Thread):
             elif status == "cancel":
                 self._slots.abort(run, "cancelled")
             elif status == "drain" and not run.started_at:
-                # The server takes the group back when the job that runs has ended.
+                # Skip unstarted jobs, so that the group is released when its current job finishes.
                 self._slots.abort(run, "stop")

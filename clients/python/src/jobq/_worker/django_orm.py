@@ -23,14 +23,14 @@ T = TypeVar("T")
 
 
 def in_use() -> bool:
-    """Whether this process can have connections of Django.
+    """Whether this process has loaded and configured Django's ORM.
 
-    These are global, so the application passes nothing that would tell. To import Django for the
-    answer would slow down each program that merely has it installed.
+    Django's connections are global, so we can't tell from the worker's arguments. We check
+    `sys.modules`, because importing Django would slow down programs that merely have it installed.
     """
     if "django.db" not in sys.modules:
         return False
-    settings = getattr(sys.modules.get("django.conf"), "settings", None)  # it may be loading
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)  # may be partly imported
     return settings is not None and bool(settings.configured)
 
 
@@ -45,13 +45,13 @@ def _close_connections() -> None:
 
 
 def close_in_loop() -> None:
-    """Closes the connections that a coroutine has opened itself, where Django allows that."""
+    """Closes connections opened directly in the event loop with DJANGO_ALLOW_ASYNC_UNSAFE."""
     if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
         _close_connections()
 
 
 def call_isolated(function: Callable[[], T]) -> T:
-    """Calls a synchronous job in an empty context: in this thread, or under Django in a new one."""
+    """Runs a sync job in an empty context. Under Django, it also gets a new thread."""
     if in_use():
         return threads.call_in_new_thread(functools.partial(_call_and_close, function))
     # There can still be connections to close, because the job itself may set up Django.
@@ -66,9 +66,9 @@ def _call_and_close(function: Callable[[], T]) -> T:
 
 
 class ClosingExecutor(ThreadPoolExecutor):
-    """Closes the thread's connections after each call, for an event loop that serves one job.
+    """An executor for per-job event loops that closes Django's connections after each call.
 
-    Such a loop's threads exit with the job, and the pool would lose their connections for good.
+    Its threads exit with the job, and would otherwise leak their pooled connections.
     """
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
@@ -77,7 +77,7 @@ class ClosingExecutor(ThreadPoolExecutor):
 
 @contextlib.asynccontextmanager
 async def dedicated_thread() -> AsyncIterator[None]:
-    """Gives the queries of an `async def` a thread and connections of their own, as under ASGI."""
+    """Gives an async handler its own thread and connections for ORM queries, as ASGI does."""
     if not in_use():
         yield
         return
@@ -93,7 +93,7 @@ async def dedicated_thread() -> AsyncIterator[None]:
 
 
 def call_with_shared_connections(function: Callable[[], T]) -> T:
-    """Calls the function in a new thread that shares the connections of this one. For tests."""
+    """Calls the function in a new thread that shares this thread's connections. For tests."""
     from django.db import connections
 
     wrappers = connections.all()

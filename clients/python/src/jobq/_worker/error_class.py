@@ -1,4 +1,4 @@
-"""Classifies the errors of a batch of operations, to decide whether and how to retry it."""
+"""Classifies errors from a batch of operations, to decide whether and how to retry it."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from ..errors import sqlstate
 
 
 class ErrorClass(enum.Enum):
-    # The server can take no writes for now. Retry the same batch after a backoff.
+    # The server is temporarily unable to accept writes. Retry the same batch after a backoff.
     UNAVAILABLE = enum.auto()
     # Another transaction has locked one of the jobs. Postpone that job.
     LOCKED = enum.auto()
-    # A deadlock, a statement timeout or a resource limit, for which one job or the size of the
-    # batch may be responsible. A later try can succeed, but must not hold up the other jobs.
+    # A deadlock, statement timeout or resource limit, possibly caused by one job or by the batch
+    # size. A retry may succeed, but must not hold up the other jobs.
     TRANSIENT = enum.auto()
     # The server will always reject one of the operations. This is the default, so that an
     # unforeseen error cannot block the worker.

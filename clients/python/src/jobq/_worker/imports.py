@@ -1,4 +1,4 @@
-"""How a child process gets the jobs and the middleware of its worker: it imports them by name."""
+"""Lets a child process load the worker's jobs and middleware by importing them."""
 
 from __future__ import annotations
 
@@ -16,14 +16,18 @@ from .._producer.definition import Definition
 from .._producer.handlers import Definitions
 from .._producer.middleware import JobMiddleware
 
-# In the environment, the process that must start no worker: a child, and during its imports also
-# each process that it starts. A thread of those imports can come to its worker after their end.
+# Prevents a child process from starting its own worker. The value is "all" during the child's
+# imports, which also covers any subprocesses they start. Afterward it is the child's PID, because a
+# thread started at import time may try to start a worker later.
 NO_WORKER_ENV_VAR = "JOBQ_NO_WORKER"
-CHILD_MAIN_MODULE = "__mp_main__"  # the name of the main module in a child, as with multiprocessing
+CHILD_MAIN_MODULE = "__mp_main__"  # the child's name for __main__, as in multiprocessing
 
 
 class ChildImports:
-    """Is made in the worker and loaded in a child. Raises ValueError for what has no name."""
+    """A picklable description of what a child process must import.
+
+    The constructor raises ValueError if a job or middleware cannot be imported by name.
+    """
 
     def __init__(
         self,
@@ -31,7 +35,7 @@ class ChildImports:
         definitions: Definitions,
         around_job: Iterable[JobMiddleware],
     ) -> None:
-        # For the commands: functions that a child calls before and after it imports the jobs.
+        # Hooks for command-line entry points, which the child calls around its imports.
         self.before_imports: Callable[[], None] | None = None
         self.after_imports: Callable[[], None] | None = None
         main = sys.modules["__main__"]
@@ -46,7 +50,7 @@ class ChildImports:
         self._around_job = [_pickle_middleware(middleware) for middleware in around_job]
 
     def load(self) -> Definitions:
-        """Imports the application. Returns its jobs, inside the middleware of the worker."""
+        """Imports the application and returns its jobs, wrapped in the worker's middleware."""
         sys.argv = self._argv
         os.environ[NO_WORKER_ENV_VAR] = "all"
         try:
@@ -66,7 +70,7 @@ class ChildImports:
             os.environ[NO_WORKER_ENV_VAR] = str(os.getpid())
 
     def _import_main(self) -> None:
-        """The `__main__` of a package is left out, because it usually has no guard."""
+        """Imports the main module, except a package's `__main__`, which often has no main guard."""
         if self._main_name is not None and self._main_name.split(".")[-1] != "__main__":
             values = runpy.run_module(self._main_name, run_name=CHILD_MAIN_MODULE, alter_sys=True)
         elif self._main_name is None and os.path.isfile(self._main_path or ""):
@@ -80,7 +84,7 @@ class ChildImports:
 
 
 def check_not_in_child() -> None:
-    """Otherwise each child would start a worker with children of its own."""
+    """Raises RuntimeError in a handler process, to prevent spawning workers recursively."""
     if os.environ.get(NO_WORKER_ENV_VAR) in ("all", str(os.getpid())):
         raise RuntimeError(
             "cannot start a worker inside a handler process: guard the call with if __name__ =="

@@ -46,7 +46,7 @@ _SET_CLOCK_SQL = (
 
 
 def run_inline(db: Any, definitions: Definitions, queues: list[str], ahead: Interval | None) -> Any:
-    """With an asynchronous connection, the result is to be awaited."""
+    """Runs all ready jobs on `db`. Returns an awaitable if the connection is async."""
 
     async def run_async() -> None:
         inline = _InlineRunner(db, definitions, asyncio.get_running_loop())
@@ -71,7 +71,7 @@ def _loop_in_thread() -> Iterator[asyncio.AbstractEventLoop]:
 
 
 class _InlineRunner:
-    """Takes the place of the worker. What is asynchronous runs in `loop`, in another thread."""
+    """Stands in for the worker. Async code runs in `loop`, which must be in another thread."""
 
     def __init__(self, db: Any, definitions: Definitions, loop: asyncio.AbstractEventLoop) -> None:
         self._db = db
@@ -80,7 +80,7 @@ class _InlineRunner:
         self._in_transaction = False
         self._is_django = hasattr(db, "needs_rollback")
 
-    # What a running job needs of the worker
+    # JobWriter methods
 
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         if action is Action.HAND_OVER:
@@ -90,7 +90,7 @@ class _InlineRunner:
         if action is Action.FLUSH:
             return self._execute([])
         statements = []
-        if action in (Action.SUSPEND, Action.AWAIT):  # these can give up the lease
+        if action in (Action.SUSPEND, Action.AWAIT):  # these may release the lease
             statements = self._take_updates(run)
         statements.append(build_statement(action, [(run.id, run.token, *values)]))
         return self._execute(statements)
@@ -104,7 +104,7 @@ class _InlineRunner:
         return [build_statement(op.action, [(run.id, run.token, *op.values)]) for op in operations]
 
     def _execute(self, statements: list[_Statement]) -> concurrent.futures.Future[Rows]:
-        """Runs the statements in order. The future gets the rows of the last one."""
+        """Runs the statements in order, and returns a future for the last statement's rows."""
 
         def plan() -> drivers.QueryPlan[Rows]:
             rows: drivers.Rows = []
@@ -123,7 +123,7 @@ class _InlineRunner:
         rows = self._execute([(sql, list(values))]).result()
         return rows[0][0] if rows else None
 
-    # The loop
+    # Running jobs
 
     def run_all(self, queues: list[str], ahead: Interval | None) -> None:
         stop_at = self._query_value(
@@ -132,21 +132,21 @@ class _InlineRunner:
         self._in_transaction = drivers.in_transaction(self._db)
         if self._in_transaction:
             self._query_value("SELECT jobq.test_settle()::text")
-        checked_until = self._query_value(
-            "SELECT jobq.clock()::text"
-        )  # the claims see all that was due by then
+        # The claims below will see every job that was due by this time.
+        checked_until = self._query_value("SELECT jobq.clock()::text")
         self._run_ready(queues, stop_at)
         due = stop_at if ahead else None
         names = _text.array_literal(queues)
         while due:
             due = self._query_value(_NEXT_DUE_SQL, names, checked_until, stop_at)
-            # A rate that has allowed a start since the last claim has no time to tell.
+            # A rate-limited job that became eligible since our last claim has no future start time
+            # to report, so claim again before advancing the clock.
             while self._run_ready(queues, stop_at):
                 due = self._query_value(_NEXT_DUE_SQL, names, checked_until, stop_at)
             checked_until = self._query_value(
                 _SET_CLOCK_SQL, due or stop_at, str(self._in_transaction)
             )
-            # Outside of a transaction, the scheduler can have locked what has become due.
+            # Outside a transaction, the scheduler may have locked the due jobs, so wait for it.
             deadline = time.monotonic() + 5
             while not self._in_transaction and self._query_value(_OVERDUE_SQL, names):
                 if time.monotonic() > deadline:
@@ -155,8 +155,11 @@ class _InlineRunner:
             self._run_ready(queues, stop_at)
 
     def _run_ready(self, queues: list[str], stop_at: str | None) -> bool:
-        """Returns whether a handler has run. Jobs without one are put off until `end`."""
-        unhandled = []  # they stay claimed meanwhile, so that they do not come again
+        """Runs all ready jobs, and returns whether any handler ran.
+
+        Jobs that have no handler are delayed until `stop_at`.
+        """
+        unhandled = []  # held until the end, so that we don't claim them again
         ran = False
         while text := self._query_value(_CLAIM_SQL, _text.array_literal(queues)):
             job = json.loads(text)
@@ -173,7 +176,7 @@ class _InlineRunner:
             run.definition, ran = definition, True
             if self._is_django:
                 django_orm.call_with_shared_connections(functools.partial(self._perform, run))
-            else:  # in another thread, a scoped_session would not have the transaction of the test
+            else:  # stay in this thread, so that a scoped_session uses the test's transaction
                 contextvars.Context().run(self._perform, run)
         for run in unhandled:
             self._query_value(_RELEASE_UNTIL_SQL, str(run.id), run.token, stop_at)
@@ -189,14 +192,17 @@ class _InlineRunner:
     def _run(self, run: JobRun) -> Outcome | None:
         if not run.definition.is_async:
             return runner.run_in_thread(run, self._loop)
-        if self._is_django:  # then the queries of the ORM come back to this thread
+        if self._is_django:  # async_to_sync runs ORM queries in this thread
             from asgiref.sync import async_to_sync
 
             return async_to_sync(runner.call_in_loop)(run)
         return asyncio.run_coroutine_threadsafe(runner.call_in_loop(run), self._loop).result()
 
     def _run_isolated(self, run: JobRun) -> Outcome | None:
-        """A savepoint stands for the transaction of a job with tx, and outlasts a failed query."""
+        """Runs the job in a savepoint, so that a failed query can't abort the test's transaction.
+
+        For a transactional handler, the savepoint also stands in for its transaction.
+        """
         has_tx = run.definition.tx is not None
         if has_tx:
             run.definition = copy.copy(run.definition)
@@ -234,7 +240,7 @@ class _InlineRunner:
             self._query_value(sql, *job, outcome.delay, outcome.reason)
 
     def _fail(self, run: JobRun, failure: Fail) -> None:
-        """Like a worker, falls back to the queue's backoff if the server refuses the delay."""
+        """Fails the job, falling back to the queue's backoff if the server rejects the delay."""
         sql = (
             f"SELECT jobq.fail({_JOB_PARAMS}, $3, retry => $4::boolean,"
             " retry_in => $5::interval)::text"

@@ -9,8 +9,8 @@ log = logging.getLogger("jobq")
 
 
 def resident_bytes() -> int:
-    """The memory of this process. Without /proc it is the most that the process has had."""
-    import resource  # Windows lacks it, but must be able to import jobq.testing
+    """Returns the process's resident set size, or its peak size on systems without /proc."""
+    import resource  # imported lazily so that jobq.testing still loads on Windows
 
     try:
         with open("/proc/self/statm") as statm:
@@ -21,21 +21,21 @@ def resident_bytes() -> int:
 
 
 class WorkerLimits:
-    """Belongs to the thread of the claims. A worker at a limit lets its jobs end, and stops."""
+    """Decides when the worker should stop claiming and exit. Owned by the claims thread."""
 
     def __init__(self, until_empty: bool, max_jobs: int | None, max_memory: int | None) -> None:
         if any(limit is not None and limit < 1 for limit in (max_jobs, max_memory)):
             raise ValueError("max_jobs and max_memory must be at least 1")
         self.until_empty = until_empty
         self.max_jobs = max_jobs or sys.maxsize
-        self.claimed_jobs = 0  # jobs that were claimed, and have a handler
-        self.stop_reason: str | None = None  # why the worker takes no more jobs
+        self.claimed_jobs = 0  # excludes jobs that have no handler
+        self.stop_reason: str | None = None  # set once a limit is reached
         self._max_memory = max_memory
 
     def can_claim(self) -> bool:
         if self.claimed_jobs >= self.max_jobs:
             self.mark_reached(f"reached the limit of {self.claimed_jobs} jobs")
-        # A worker that is too large from its start still runs a job, so that the queue moves.
+        # Always run at least one job, so that a worker that starts over the limit makes progress.
         elif self._max_memory and self.claimed_jobs and resident_bytes() > self._max_memory:
             self.mark_reached(f"memory usage exceeds the limit of {self._max_memory} bytes")
         return self.stop_reason is None

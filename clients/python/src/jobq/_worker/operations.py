@@ -1,4 +1,4 @@
-"""One write that a worker makes for a job, and how to send a batch of them."""
+"""Represents a worker's pending writes, and sends them in batches."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .._db.connection import Connection, Rows
 from .._producer.actions import Action, build_statement
 from .._producer.run import JobRun
 
-RESPONSE_TIMEOUT = 30  # seconds for a response
+RESPONSE_TIMEOUT = 30  # seconds
 OUTCOME_ACTIONS = frozenset(
     {Action.COMPLETE, Action.FAIL, Action.RELEASE, Action.RELEASE_UNHANDLED}
 )
@@ -22,8 +22,8 @@ _COMPLETE_SQL = "SELECT jobq._complete_many($1, $2, $3, $4)"
 
 
 class Operation:
-    reply: concurrent.futures.Future[Rows] | None = None  # if a handler waits for the response
-    lines: Sequence[str] = ()  # of a note, in case it has to be split
+    reply: concurrent.futures.Future[Rows] | None = None  # set if a caller needs the response
+    lines: Sequence[str] = ()  # an UPDATE's log lines, kept in case it must be split
     transient_failures = 0
 
     def __init__(self, action: Action, run: JobRun, values: tuple[Any, ...]) -> None:
@@ -36,7 +36,8 @@ def query_batch(
     connection: Connection, sql: str, values: Sequence[str | None], lock_timeout: int
 ) -> Rows:
     """Runs a statement with a lock timeout in milliseconds."""
-    # The server evaluates the condition first. The connection prepares statements with this prefix.
+    # The WHERE clause is evaluated before the subquery. The prefix must match
+    # _STATEMENTS_TO_PREPARE in connection.py.
     with_lock_timeout = (
         f"SELECT * FROM ({sql}) limited"
         f" WHERE (SELECT set_config('lock_timeout', ${len(values) + 1}, true)) <> ''"

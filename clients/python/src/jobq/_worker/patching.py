@@ -7,12 +7,12 @@ import threading
 
 
 def require_real_threads() -> None:
-    """Raises RuntimeError if one handler that blocks would let all leases expire."""
+    """Raises RuntimeError under green threads, where a blocking handler would stop heartbeats."""
     ids = {threading.get_native_id()}
     probe = threading.Thread(target=lambda: ids.add(threading.get_native_id()))
     probe.start()
     probe.join()
-    # gevent can patch the queues alone, and then they do not work between threads.
+    # gevent may patch only the queue module, and its queues don't work across real threads.
     if len(ids) == 1 or queue.SimpleQueue.__module__.startswith("gevent"):
         raise RuntimeError(
             "the worker needs real threads to extend its leases, but gevent or eventlet has patched"

@@ -13,18 +13,18 @@ from .._producer.actions import Action
 from .._producer.run import JobRun
 from .operations import Operation
 
-INITIAL_LOCK_TIMEOUT = 250  # milliseconds for a lock, when something is sent for the first time
+INITIAL_LOCK_TIMEOUT = 250  # milliseconds, for an operation's first attempt
 MIN_LOCK_TIMEOUT = 1
-AUTO_LOCK_TIMEOUT = 0  # leaves the choice to `lock_timeout`
+AUTO_LOCK_TIMEOUT = 0  # let PostponedOperations.lock_timeout() choose
 
 
 def lease_key(run: JobRun) -> Hashable:
-    """The same for all jobs whose results must keep their order."""
+    """Returns a key that is shared by all jobs whose outcomes must be sent in order."""
     return run.id if run.group_key is None else (run.token, run.group_key)
 
 
 class PostponedLease:
-    """What is postponed under one key, and when to try it again."""
+    """One lease's postponed operations and their retry schedule."""
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
@@ -36,19 +36,19 @@ class PostponedLease:
 
 
 class PostponedOperations:
-    """Belongs to the thread of the results. Other threads only read `count`."""
+    """All postponed operations. Owned by the results thread; others may only read `count`."""
 
     def __init__(self) -> None:
         self.count = 0
-        self.last_lock_conflict_at = float("-inf")  # when a call has last met a lock
+        self.last_lock_conflict_at = float("-inf")
         self._leases: dict[Hashable, PostponedLease] = {}
         self._next_blocking_at = 0.0
 
     def lock_timeout(self, requested: int) -> int:
-        """How long the next call waits for a lock.
+        """Returns the lock timeout for the next statement, in milliseconds.
 
-        One transaction can lock many jobs, so first tries do not wait for a second after a call
-        has met a lock.
+        One transaction can lock many jobs. To avoid waiting for each in turn, first attempts use
+        the minimum timeout for one second after any lock conflict.
         """
         if requested != AUTO_LOCK_TIMEOUT:
             return requested
@@ -65,7 +65,7 @@ class PostponedOperations:
         self.count += 1
 
     def has(self, run: JobRun) -> bool:
-        """Whether any operation of the job's lease is postponed."""
+        """Whether the job's lease has any postponed operations."""
         lease = self._leases.get(lease_key(run))
         return lease is not None and bool(lease.operations)
 
@@ -81,17 +81,17 @@ class PostponedOperations:
         return updates
 
     def time_until_due(self) -> float:
-        """The seconds until `resend` has something to do."""
+        """Returns the number of seconds until the next retry is due."""
         if not self._leases:
             return math.inf
         return max(min(lease.retry_at for lease in self._leases.values()) - time.monotonic(), 0)
 
     def retry(self, send: Callable[[list[Operation], int], object]) -> None:
-        """Passes one due lease's operations to `send`, which can postpone them again.
+        """Retries one due lease's operations by calling `send`, which may postpone them again.
 
-        Most tries do not wait for a lock. But short transactions can keep a job locked all the
-        time, so the rounds 1, 2, 4 and so on are patient. However many jobs are locked, patient
-        tries take at most a fifth of the time.
+        Most retries fail fast if the job is locked. A stream of short transactions could starve
+        those forever, so rounds 1, 2, 4 and so on wait for the lock. These blocking retries are
+        limited to a fifth of the thread's time, however many jobs are locked.
         """
         key, lease = min(self._leases.items(), key=lambda pair: pair[1].retry_at)
         start = time.monotonic()

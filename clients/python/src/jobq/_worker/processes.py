@@ -34,8 +34,8 @@ from . import child
 from .imports import ChildImports
 from .runner import outcome_from_error
 
-KILL_GRACE = 2.0  # seconds that a handler has after its abort; less than a stopping worker waits
-EXIT_TIMEOUT = 3.0  # seconds that an idle child has for the functions of atexit
+KILL_GRACE = 2.0  # seconds from abort to SIGKILL; must be less than the worker's ABORT_GRACE
+EXIT_TIMEOUT = 3.0  # seconds allowed for an idle child's atexit handlers
 POLL_INTERVAL = 0.05  # seconds
 
 _CHILD_BOOTSTRAP_CODE = (
@@ -45,8 +45,10 @@ _CHILD_BOOTSTRAP_CODE = (
 
 
 class _HandlerProcess:
-    """It is no process of multiprocessing: a daemon, as some web servers have, can start none of
-    those, and a program that exits would wait for them.
+    """A child process that runs handlers.
+
+    We avoid `multiprocessing.Process` because daemonic processes, which some web servers use, can't
+    start one, and because Python would wait for it at exit.
     """
 
     def __init__(self) -> None:
@@ -62,33 +64,34 @@ class _HandlerProcess:
                 process_group=0,
             )
         self.is_idle = False
-        self.over_memory_limit = False  # it has grown too large
-        self.retired = threading.Event()  # it gets no more jobs
+        self.over_memory_limit = False
+        self.retired = threading.Event()  # set when the process should be shut down
         self._send_lock = threading.Lock()
 
     def send(self, *message: Any) -> None:
-        with self._send_lock, contextlib.suppress(OSError):  # the next read shows that it has ended
+        with self._send_lock, contextlib.suppress(OSError):  # receive() detects a dead child
             self.pipe.send(message)
 
     def receive(self) -> Any:
-        """The next message, or () after a moment. Raises `EOFError` if the process has ended."""
+        """Returns the next message, or () on timeout. Raises `EOFError` if the child has exited."""
         if self.pipe.poll(POLL_INTERVAL):
             return self.pipe.recv()
-        if self._process.poll() is not None and not self.pipe.poll():  # a fork of it has the pipe
+        # We can't rely on EOF, because a process forked by the child may be holding the pipe open.
+        if self._process.poll() is not None and not self.pipe.poll():
             raise EOFError
         return ()
 
     def kill(self) -> str:
-        """Kills the process with its process group. Returns words for how it has ended."""
+        """Kills the child and its process group, and returns a description of its exit status."""
         with contextlib.suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.kill()  # a handler can have changed its group
+        self._process.kill()  # in case a handler changed the process group
         if (status := self._process.wait()) >= 0:
             return f"exited with status {status}"
         return f"was killed by signal {-status} ({signal.strsignal(-status)})"
 
     def shut_down(self) -> None:
-        """An idle process ends as a program does. A busy one is killed."""
+        """Lets the child exit normally if it is idle, and otherwise kills it."""
         if self.is_idle:
             self.send("exit")
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -102,7 +105,7 @@ class _HandlerProcess:
         self.send("response", call_id, None if error else call.result(), rejection)
 
     def run_job(self, run: JobRun) -> Outcome | None:
-        """Lets the process run the job. Raises `EOFError` if it ends, or is to be killed."""
+        """Runs a job in the child. Raises `EOFError` if the child exits or needs to be killed."""
         fields = {name: getattr(run, name) for name in child.JOB_FIELDS}
         self.send(
             "run",
@@ -138,10 +141,10 @@ class _HandlerProcess:
 
 
 class ProcessPool:
-    """Keeps `count` children, each with a thread that starts, ends and replaces it.
+    """Maintains `count` child processes, each started and replaced by a supervisor thread.
 
-    `adjust_limit` gets each change of the number of children that take jobs. `fail` gets the error
-    if a child cannot start.
+    `adjust_limit` is called with 1 when a child becomes ready, and with -1 when it is retired.
+    `on_error` is called if a child fails to start.
     """
 
     def __init__(
@@ -168,7 +171,7 @@ class ProcessPool:
         self._processes: set[_HandlerProcess] = set()
         self._supervisors: list[threading.Thread] = []
         self._closed = False
-        # For the worker, each job is a function that blocks a thread.
+        # In the parent, every job looks like a sync handler that blocks until the child is done.
         self.proxy_definitions = {
             key: copy.copy(definition) for key, definition in definitions.items()
         }
@@ -177,11 +180,11 @@ class ProcessPool:
             proxy.prefetches_job_info = False  # the reply would not reach the child
 
     def start(self) -> None:
-        """The others start when the first is ready, so that a mistake is made only once."""
+        """Starts one child first, then the rest, so that an import error occurs only once."""
         self._start_supervisor(extra_processes=self._count - 1)
 
     def close(self) -> None:
-        """Begins to end all children. `all_exited` tells when that is done."""
+        """Starts shutting down all children. Poll `all_exited` to wait for them."""
         self._closed = True
         for process in list(self._processes):
             process.retired.set()
@@ -215,7 +218,7 @@ class ProcessPool:
             self._on_error(ChildProcessError(f"cannot start a handler process: {error}"))
 
     def _wait_until_ready(self, process: _HandlerProcess) -> bool:
-        """Returns False if the worker ends before that."""
+        """Waits for the child to finish its imports. Returns False if the pool is closed first."""
         process.send(self.imports, self._max_memory)
         while not self._closed:
             try:
@@ -230,7 +233,7 @@ class ProcessPool:
         return False
 
     def run(self, run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | None:
-        """Takes the place of `runner.in_thread`."""
+        """Runs a job in a child process. A drop-in replacement for `runner.run_in_thread`."""
         process = self._acquire()
         if process is None:
             return Release()
@@ -242,7 +245,7 @@ class ProcessPool:
             outcome = outcome_from_error(
                 run, ChildProcessError(f"the handler process {exit_reason}")
             )
-        except Exception as error:  # such as a payload that nests too deep for pickle
+        except Exception as error:  # e.g. the payload is too deeply nested to pickle
             outcome = outcome_from_error(run, error)
         if process.is_idle and not process.over_memory_limit:
             self._idle.put(process)
@@ -251,12 +254,12 @@ class ProcessPool:
         return outcome
 
     def _acquire(self) -> _HandlerProcess | None:
-        """Returns None if the child for which the job was claimed has ended meanwhile."""
+        """Returns an idle child, or None if the last one died after we claimed the job."""
         with contextlib.suppress(queue.Empty):
             while True:
                 process = self._idle.get_nowait()
                 process.is_idle = False
-                # The pipe has something if the child has ended, or talks out of turn.
+                # An idle child's pipe is readable only if it exited or sent an unexpected message.
                 if not process.pipe.poll():
                     return process
                 self._replace(process)

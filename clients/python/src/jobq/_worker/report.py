@@ -13,7 +13,7 @@ from ..errors import ServerError
 
 LIBRARY_VERSION = "1.0.0-rc1"
 REPORT_INTERVAL = 10.0  # seconds
-FINAL_REPORT_TIMEOUT = 1.0  # seconds that the end of a worker waits for its last report
+FINAL_REPORT_TIMEOUT = 1.0  # seconds to wait for the final report during shutdown
 
 _REPORT_WORKER_SQL = (
     "SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[], $4::text,"
@@ -22,7 +22,7 @@ _REPORT_WORKER_SQL = (
 
 
 class WorkerReporter:
-    """`library` is the name without a version. `version` None: that of JOBQ_APP_VERSION."""
+    """Sends status reports. `version` is the app's version, and defaults to JOBQ_APP_VERSION."""
 
     def __init__(self, worker: str, library: str, version: str | None = None) -> None:
         self._worker = worker
@@ -30,12 +30,13 @@ class WorkerReporter:
         self._version = version or os.environ.get("JOBQ_APP_VERSION") or None
         self._started_at = time.monotonic()
         self._sent_at = 0.0
-        self._queues: Mapping[str, int | None] = {}  # of the last report
+        self._queues: Mapping[str, int | None] = {}  # as last reported
 
     def send_if_due(self, connection: Connection, queues: Mapping[str, int | None]) -> None:
-        """`queues` has the slots of each queue, or None for all. Can raise `Lost`.
+        """Sends a report if one is due or the queues have changed. May raise `ConnectionLost`.
 
-        During trouble there is no report, because its success would count as the end of it.
+        `queues` maps names to slot counts, which are all None if unknown. We don't report while the
+        connection has an error, because a successful report would be mistaken for a recovery.
         """
         now = time.monotonic()
         due = queues != self._queues or (queues and now - self._sent_at >= REPORT_INTERVAL)
@@ -45,14 +46,14 @@ class WorkerReporter:
             self._queues = queues
 
     def send_stopped(self, connection: Connection) -> None:
-        """Removes the worker from the view, if the server answers soon."""
+        """Makes a best-effort attempt to remove the worker from jobq.workers."""
         if self._queues and connection.connected:
             with contextlib.suppress(ConnectionLost):
                 self._send(connection, stopped=True, timeout=FINAL_REPORT_TIMEOUT)
 
     def _send(self, connection: Connection, stopped: bool, timeout: float) -> None:
         slots = [number for number in self._queues.values() if number is not None]
-        with contextlib.suppress(ServerError):  # the next claim finds out what is wrong
+        with contextlib.suppress(ServerError):  # the next claim will surface the problem
             connection.query(
                 _REPORT_WORKER_SQL,
                 self._worker,

@@ -32,19 +32,15 @@ from .updates import UpdateScheduler, batch_by_size, split_update, take_log
 
 log = logging.getLogger("jobq")
 
-MAX_LAG = 1.0  # seconds: claims stop while an operation has been waiting longer than this
-MAX_UNSENT_OPERATIONS = 10_000  # and above this many operations, including postponed ones
+MAX_LAG = 1.0  # stop claiming while an operation has been pending for this many seconds
+MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and postponed operations
 MAX_TRANSIENT_FAILURES = 5  # per operation; outcomes are retried without limit
-PROGRESS_LOCK_TIMEOUT = (
-    100  # lock timeout in ms: the handler's transaction may be finishing the job
-)
-UNHANDLED_SPACING = (
-    0.001  # seconds between jobs without a handler, so that they don't swamp the worker
-)
+PROGRESS_LOCK_TIMEOUT = 100  # milliseconds; the handler's transaction may hold the job's lock
+UNHANDLED_SPACING = 0.001  # seconds between retries of unhandled jobs, to avoid a busy loop
 
 _ACTION_BY_OUTCOME: dict[type, Action] = {Complete: Action.COMPLETE, Fail: Action.FAIL}
 _STEP_ACTIONS = (Action.STEP, Action.CHECKPOINT)
-# These actions can overtake the postponed operations of their lease.
+# These actions don't have to wait behind their lease's postponed operations.
 _UNORDERED_ACTIONS = (Action.PROGRESS, Action.COOL_DOWN, Action.RESULT_FITS, Action.QUERY)
 
 _RELEASE_RUNNING_SQL = (
@@ -58,20 +54,20 @@ class ResultWriter(threading.Thread):
     def __init__(self, url: Url, worker: str | None = None) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results", worker)
-        # Called once the jobs' outcomes, or their cool-downs, are recorded or given up.
+        # Callbacks for when outcomes or cool-downs have been recorded, or have failed for good.
         self.on_recorded: Callable[[Sequence[JobRun]], None] = lambda runs: None
         self.on_cool_down: Callable[[Sequence[JobRun]], None] = lambda runs: None
-        self.lost_leases = 0  # jobs whose lease ended before they did
-        # The operations for the next round. None only wakes the thread.
+        self.lost_leases = 0  # number of leases lost before their jobs finished
+        # Operations for the next round. A None entry just wakes up the thread.
         self._pending: queue.SimpleQueue[Operation | None] = queue.SimpleQueue()
-        self._queued_at: float | None = None  # when the oldest of them was added
-        self._round_queued_at: float | None = None  # the same for the round in progress
+        self._queued_at: float | None = None  # when the oldest pending operation was queued
+        self._round_queued_at: float | None = None  # _queued_at for the round in progress
         self._postponed = PostponedOperations()
         self._updates = UpdateScheduler()
         self._closing = False
         self._abandoned = threading.Event()
-        self._unhandled_retry_at = 0.0  # when the last job without a handler comes back
-        self._still_running: list[JobRun] = []  # jobs whose handlers have not stopped at the end
+        self._unhandled_retry_at = 0.0  # when the last released unhandled job becomes due
+        self._still_running: list[JobRun] = []  # jobs whose handlers ignored the shutdown
 
     def is_behind(self) -> bool:
         """Whether the worker must stop claiming. Unrecorded jobs would run again after a crash."""
@@ -113,8 +109,8 @@ class ResultWriter(threading.Thread):
         return reply
 
     def _add(self, operation: Operation) -> None:
-        # This needs no lock: the time is set before the put, and `_take` clears it after its gets,
-        # so an empty queue never keeps a stale time.
+        # No lock is needed. We set the time before put(), and _take_pending() clears it after
+        # draining the queue, so an empty queue never has a stale time.
         if self._queued_at is None:
             self._queued_at = time.monotonic()
         self._pending.put(operation)
@@ -125,7 +121,7 @@ class ResultWriter(threading.Thread):
             self._pending.put(None)
 
     def on_lease_lost(self, run: JobRun) -> None:
-        """Notes that another worker has the job, or can have it."""
+        """Counts and logs a lost lease."""
         self.lost_leases += 1
         run.log(
             logging.WARNING,
@@ -134,7 +130,7 @@ class ResultWriter(threading.Thread):
         )
 
     def close(self, running: list[JobRun]) -> None:
-        """Ends the thread when all is sent, and these jobs are released although they still run."""
+        """Asks the thread to send all pending operations, release the `running` jobs, and exit."""
         for run in running:
             run.lease_gone = True
         self._still_running = running
@@ -142,10 +138,10 @@ class ResultWriter(threading.Thread):
         self._pending.put(None)
 
     def abandon(self) -> None:
-        """Ends the thread even if the server does not answer."""
+        """Stops retrying, so that the thread can exit even if the server is unreachable."""
         self._abandoned.set()
 
-    # The thread
+    # Methods that run in the results thread
 
     def run(self) -> None:
         while not self._closing or not self._pending.empty():
@@ -172,7 +168,7 @@ class ResultWriter(threading.Thread):
             self._postponed.retry(self._send_all)
 
     def _take_pending(self) -> list[Operation]:
-        """Empties the queue. Waits if there is nothing to do."""
+        """Drains the queue, first blocking until an operation arrives or other work is due."""
         delay = min(self._updates.time_until_due(), self._postponed.time_until_due())
         try:
             taken = [self._pending.get(timeout=None if delay == math.inf else delay)]
@@ -183,7 +179,7 @@ class ResultWriter(threading.Thread):
         return list(filter(None, taken))
 
     def _send_all(self, operations: list[Operation], lock_wait: int) -> None:
-        """`wait` is the lock timeout in milliseconds, or AUTO_LOCK_TIMEOUT."""
+        """Sends operations grouped by action. `lock_wait` is in ms, or AUTO_LOCK_TIMEOUT."""
         by_action = collections.defaultdict(list)
         for operation in operations:
             by_action[operation.action].append(operation)
@@ -226,7 +222,7 @@ class ResultWriter(threading.Thread):
     def _filter_postponed(self, operations: list[Operation]) -> list[Operation]:
         """Returns the operations that can be sent now.
 
-        The others must stay behind a postponed operation of their lease, so they are postponed too.
+        To preserve ordering, the rest are queued behind their lease's postponed operations.
         """
         if not self._postponed.count or operations[0].action in _UNORDERED_ACTIONS:
             return operations
@@ -256,7 +252,7 @@ class ResultWriter(threading.Thread):
         return send_batch(self.connection, batch, lock_timeout)
 
     def _send_replies(self, batch: list[Operation], rows: Rows) -> None:
-        """Gives each waiting handler its rows."""
+        """Resolves each operation's future with its result rows."""
         rows_by_position = (
             {1: rows} if len(batch) == 1 else {int(row[0] or 0): [row] for row in rows}
         )
@@ -265,9 +261,9 @@ class ResultWriter(threading.Thread):
                 operation.reply.set_result(rows_by_position.get(position, []))
 
     def _check_outcomes(self, batch: list[Operation], rows: Rows) -> list[Operation]:
-        """Logs unusual statuses, and returns the outcomes to send again.
+        """Logs unexpected statuses, and returns the outcomes that must be resent.
 
-        Those are the jobs whose results were too large, and the later jobs of their groups.
+        We resend a completion whose result was too large, along with the later jobs in its group.
         """
         to_resend = []
         for position, status, _ in rows:
@@ -299,12 +295,12 @@ class ResultWriter(threading.Thread):
         return to_resend
 
     def _recover_batch(self, batch: list[Operation], error: Exception, lock_wait: int) -> None:
-        """Bisects a failed batch. The operation at fault is postponed, repaired or given up."""
+        """Bisects a failed batch, and then postpones, repairs or drops the offending operation."""
         if self._abandoned.is_set():
             for operation in batch:
                 self._handle_failure(operation, error)
             return
-        self.connection.last_error = None  # the server has responded
+        self.connection.last_error = None  # the connection itself is healthy
         error_class = classify_error(error)
         if error_class is ErrorClass.LOCKED:
             self._postponed.last_lock_conflict_at = time.monotonic()
@@ -327,16 +323,16 @@ class ResultWriter(threading.Thread):
         if operation.action is Action.PROGRESS or operation.run.lease_gone:
             return False
         if operation.action in (Action.SUSPEND, Action.AWAIT) and operation.run.outcome is not None:
-            return False  # the handler was aborted, and its outcome is waiting behind this
+            return False  # the handler was aborted, so don't hold up its outcome
         if error_class is ErrorClass.TRANSIENT:
             operation.transient_failures += 1
             return operation.transient_failures < MAX_TRANSIENT_FAILURES
         return error_class is ErrorClass.LOCKED
 
     def _repair(self, operation: Operation, error: Exception) -> list[Operation]:
-        """Returns operations to send in place of a rejected one, or none.
+        """Returns replacements for a rejected operation, or an empty list if it can't be fixed.
 
-        They lack the part that the server may have objected to.
+        The replacements omit or isolate the value that probably caused the error.
         """
         action, run, state = operation.action, operation.run, sqlstate(error) or ""
         if action is Action.UPDATE and state != "JQ001":
@@ -346,7 +342,7 @@ class ResultWriter(threading.Thread):
             return [operation]
         if action is Action.FAIL and state.startswith("22"):
             failure = Fail(*operation.values)
-            if not failure.error.isascii():  # the database's encoding may lack a character
+            if not failure.error.isascii():  # may not fit the database's encoding
                 text = failure.error.encode("ascii", "backslashreplace").decode()
                 return [Operation(action, run, failure._replace(error=join_truncated([text])))]
             if failure.retry_in is not None:
@@ -367,7 +363,7 @@ class ResultWriter(threading.Thread):
         operation.values = (None,)
 
     def _handle_failure(self, operation: Operation, error: Exception) -> None:
-        """The operation will never succeed."""
+        """Gives up on an operation, and passes the error to its caller or logs it."""
         action, run = operation.action, operation.run
         if operation.reply is not None:
             operation.reply.set_exception(error)
@@ -392,10 +388,11 @@ class ResultWriter(threading.Thread):
             self.on_cool_down([operation.run for operation in batch])
 
     def _release_running(self, runs: list[JobRun], lock_timeout: str) -> None:
-        """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
+        """Releases jobs that are still running at shutdown, so they don't count as crashed.
 
-        Each waits for the length of its lease, so that it does not start beside its old run. If
-        the transaction of a handler has locked its lease, the others are released one by one.
+        Each job is delayed by its lease duration, to avoid overlapping with the old handler. If the
+        batch fails, say because a handler's transaction holds a lock, we release the jobs one by
+        one.
         """
         jobs = (
             _text.array_literal(run.id for run in runs),

@@ -1,4 +1,4 @@
-"""Runs one handler, in the event loop or in a thread, and says how it ended."""
+"""Runs a handler in the event loop or in a thread, and determines the job's outcome."""
 
 from __future__ import annotations
 
@@ -34,17 +34,16 @@ from . import django_orm
 from .backoff import plan_retry
 from .transaction import AlreadyCompleted, JobTransaction
 
-# The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
+# Errors after which we retry the transaction: serialization failure, deadlock and lock timeout.
 TRANSIENT_SQLSTATES = {"40001", "40P01", "55P03"}
 _NULL_CONTEXT = contextlib.nullcontext()
 
 
 def run_forever(loop: asyncio.AbstractEventLoop) -> None:
-    """Runs the event loop of handlers until it is stopped.
+    """Runs the handlers' event loop until it is stopped, even if a task calls `sys.exit`.
 
-    asyncio ends a loop if a task calls `sys.exit`. The handler that awaits this task would never
-    get the error, and its job would never end. The loop must not be in the main thread, where
-    signals raise the same errors.
+    asyncio normally exits the loop in that case, so a handler awaiting the task would hang forever.
+    Don't call this in the main thread, where it would also swallow exceptions from signal handlers.
     """
     while True:
         with contextlib.suppress(SystemExit, KeyboardInterrupt):
@@ -57,14 +56,14 @@ def run_in_loop(run: JobRun) -> Awaitable[Outcome | None]:
 
 async def _run_in_loop_with_django(run: JobRun) -> Outcome | None:
     outcome = None
-    with contextlib.suppress(asyncio.CancelledError):  # an abort while the connections are closed
+    with contextlib.suppress(asyncio.CancelledError):  # aborted while closing connections
         async with django_orm.dedicated_thread():
             outcome = await call_in_loop(run)
     return outcome
 
 
 async def call_in_loop(run: JobRun) -> Outcome | None:
-    """`in_loop` without the care for Django's connections."""
+    """Like `run_in_loop`, but without managing Django's connections."""
     definition = run.definition
     try:
         with middleware.run_job_middleware(run) if definition.around_job else _NULL_CONTEXT:
@@ -82,7 +81,7 @@ async def call_in_loop(run: JobRun) -> Outcome | None:
 
 
 def run_in_thread(run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | None:
-    """If the handler returns something to await, it runs in `loop`, which has another thread."""
+    """Runs a sync handler in this thread. Any awaitable that it returns is run in `loop`."""
     try:
         if not run.definition.around_job:
             return _call_handler(run, loop)
@@ -107,16 +106,16 @@ def _call_handler(run: JobRun, loop: asyncio.AbstractEventLoop) -> Outcome | Non
     return COMPLETED if value is None else Complete(encode_result(run, value))
 
 
-# A job completes only if its work has ended. But an async def under an ordinary decorator returns
-# before its work has begun.
+# A handler can return before its work is done, as when a sync decorator wraps an async function. We
+# must detect that, or the job would complete prematurely.
 
 _GENERATOR_TYPES = (types.GeneratorType, types.AsyncGeneratorType, map)
 _SCALAR_TYPES = frozenset((str, int, float, bool, type(None)))
-_MAX_SEARCH_DEPTH = 4  # of the containers that are searched, which can form a circle
+_MAX_SEARCH_DEPTH = 4  # bounds the recursion, since containers can be cyclic
 
 
 def _has_pending_work(value: Any, depth: int = _MAX_SEARCH_DEPTH) -> bool:
-    """Whether a handler has returned work instead of a result, or a container with such work."""
+    """Whether a handler's return value is or contains an awaitable, future or generator."""
     if type(value) in _SCALAR_TYPES:
         return False
     if type(value) not in (dict, list, tuple, set):
@@ -130,7 +129,7 @@ def _has_pending_work(value: Any, depth: int = _MAX_SEARCH_DEPTH) -> bool:
 
 
 async def _resolve_result(value: Any) -> Any:
-    """Waits for the work that a handler has returned, and returns its result."""
+    """Replaces the awaitables and futures in a handler's return value with their results."""
     while _has_pending_work(value):
         if isinstance(value, concurrent.futures.Future):
             value = await asyncio.wrap_future(value)
@@ -148,7 +147,7 @@ async def _resolve_result(value: Any) -> Any:
 
 
 def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value: Any) -> Any:
-    """The same from a thread. An abort of the job cancels the work."""
+    """Runs `_resolve_result` in `loop` and blocks until it is done. An abort cancels it."""
 
     async def finish() -> tuple[Any, BaseException | None]:
         run.task, run.returned_awaitable = asyncio.current_task(), True
@@ -157,7 +156,7 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
                 raise asyncio.CancelledError(run.abort_reason)
             async with django_orm.dedicated_thread():
                 return await _resolve_result(value), None
-        except BaseException as error:  # a SystemExit would end the event loop
+        except BaseException as error:  # don't let SystemExit stop the event loop
             return None, error
 
     result, error = asyncio.run_coroutine_threadsafe(finish(), loop).result()
@@ -166,11 +165,11 @@ def _resolve_result_in_loop(loop: asyncio.AbstractEventLoop, run: JobRun, value:
     return result
 
 
-# A job with tx: the function, the completion and the commit succeed or fail together.
+# Transactional handlers, whose writes commit atomically with the job's completion
 
 
 def _call_with_connection(run: JobRun, db: Any) -> Any:
-    """Calls the handler, unless the job has had to wait too long for its transaction."""
+    """Calls the handler, unless its lease or deadline expired while waiting for a connection."""
     if not run.can_start(time.monotonic()):
         raise asyncio.CancelledError(run.abort_reason)
     return run.definition.function(*run.definition.handler_arguments(run, db))
@@ -198,7 +197,10 @@ def _outcome_after_commit(run: JobRun, job_tx: JobTransaction) -> Outcome:
 
 
 def _transaction_connection(transaction: Any, entered: Any) -> Any:
-    """What the context manager returned. Django's returns nothing: its connection is global."""
+    """Returns the connection for a `tx` context manager, and checks that it is in a transaction.
+
+    Django's `atomic` yields None, so we look up its connection by alias.
+    """
     db = entered
     if entered is None and type(transaction).__module__.startswith("django."):
         from django.db import connections
@@ -214,7 +216,10 @@ def _transaction_connection(transaction: Any, entered: Any) -> Any:
 
 
 def _transaction_block(db: Any, is_async: bool) -> Any:
-    """After a commit, psycopg begins a new transaction unnoticed. In a block, it refuses one."""
+    """Returns a psycopg transaction block, which makes `commit()` raise inside the handler.
+
+    Otherwise psycopg would silently begin a new transaction, and we couldn't detect the commit.
+    """
     if hasattr(db, "pgconn") and not db.autocommit and drivers.is_async(db) == is_async:
         return db.transaction()
     return contextlib.nullcontext()
@@ -222,7 +227,10 @@ def _transaction_block(db: Any, is_async: bool) -> Any:
 
 @contextlib.contextmanager
 def _require_open_transaction(db: Any) -> Iterator[None]:
-    """Discards the job if its handler ends the transaction. A broken connection keeps its own."""
+    """Discards the job if its handler commits or rolls back.
+
+    A broken connection still reports an open transaction, so it doesn't trigger this check.
+    """
     try:
         yield
     finally:
@@ -236,7 +244,7 @@ def _require_open_transaction(db: Any) -> Iterator[None]:
 def _run_in_transaction(run: JobRun) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
-    if run.has_predecessor:  # the result of the job before comes first
+    if run.has_predecessor:  # the previous job's outcome must be recorded first
         run.writer.call(run, Action.FLUSH).result()
     for attempt in range(4):
         job_tx, db, value = JobTransaction(run), None, None
@@ -287,7 +295,7 @@ async def _run_in_transaction_async(run: JobRun) -> Outcome:
     return _outcome_after_commit(run, job_tx)
 
 
-# What follows from the end of a handler
+# Converting results and errors to outcomes
 
 
 def _snooze_outcome(run: JobRun, snooze: Snooze) -> Release:
@@ -299,7 +307,7 @@ def _snooze_outcome(run: JobRun, snooze: Snooze) -> Release:
 
 
 def encode_result(run: JobRun, value: object) -> str | None:
-    """The result as JSON. A value without a JSON form is no reason to do the work again."""
+    """Serializes a result. If that fails, we drop the result rather than run the job again."""
     if value is None:
         return None
     try:
@@ -310,7 +318,7 @@ def encode_result(run: JobRun, value: object) -> str | None:
 
 
 def outcome_from_error(run: JobRun, error: BaseException) -> Outcome | None:
-    """What follows from the error that a handler has raised. None: nothing is to be told."""
+    """Returns the outcome for a handler's exception, or None if we no longer hold the lease."""
     if run.lease_gone:
         return None
     if run.step_error is not None:

@@ -10,11 +10,12 @@ import time
 from collections.abc import Callable, Iterator
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-SIGINT_DEBOUNCE = 0.1  # seconds: uv and the like pass on a Ctrl-C that the process gets itself, too
+# Seconds. Launchers such as uv forward Ctrl-C, so one keypress can deliver SIGINT twice.
+SIGINT_DEBOUNCE = 0.1
 
 
 class StopSignalHandler:
-    """Makes stops of signals. Only a second SIGINT aborts the running jobs."""
+    """Starts a graceful shutdown on a signal. A second SIGINT aborts the running jobs."""
 
     def __init__(self, stop: Callable[[float | None], None]) -> None:
         self._stop = stop
@@ -31,13 +32,13 @@ class StopSignalHandler:
 
 @contextlib.contextmanager
 def install_handlers(handler: Callable[[int], None]) -> Iterator[None]:
-    """Calls the handler at each of the signals. Afterwards, and in forks, all is as before."""
+    """Temporarily handles SIGTERM and SIGINT. Forked children keep the previous behavior."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError(
             "only the main thread can handle signals: in other threads, use run() and stop()"
         )
     owner_pid = os.getpid()
-    # None stands for a handler that Python has not installed, and cannot install again.
+    # getsignal() returns None for a handler installed outside Python, which we cannot restore.
     previous_handlers = {
         signum: signal.getsignal(signum) or signal.SIG_DFL for signum in STOP_SIGNALS
     }
@@ -49,7 +50,7 @@ def install_handlers(handler: Callable[[int], None]) -> Iterator[None]:
     def handle(signum: int, frame: object) -> None:
         if os.getpid() == owner_pid:
             handler(signum)
-        else:  # a job has forked this process, which must not ignore its terminate()
+        else:  # we are in a process forked by a job, where terminate() must still work
             restore()
             signal.raise_signal(signum)
 

@@ -30,16 +30,14 @@ from .results import ResultWriter
 
 log = logging.getLogger("jobq")
 
-PREFETCH_WINDOW = 0.02  # seconds: the worker prefetches the jobs that start within this time
-MAX_SLOT_WAIT = (
-    0.2  # seconds: claimed jobs are released if no slot has become free within this time
-)
+PREFETCH_WINDOW = 0.02  # prefetch only the jobs that we expect to start within this many seconds
+MAX_SLOT_WAIT = 0.2  # release prefetched jobs if no slot frees up within this many seconds
 
-SpareTask = asyncio.Future[JobRun | None]  # gives a task its job; None ends it
+SpareTask = asyncio.Future[JobRun | None]  # passes a job to a pre-created task, or None to exit
 
 
 class QueueSlots:
-    """The slots of one queue, and the jobs that wait for them."""
+    """A queue's slots, and the prefetched jobs that are waiting for them."""
 
     def __init__(self, name: str, limit: int, max_prefetch: int) -> None:
         self.name = name
@@ -47,19 +45,17 @@ class QueueSlots:
         self.max_prefetch = max_prefetch
         self.running = 0
         self.waiting: collections.deque[JobRun] = collections.deque()
-        self.prefetch = 0  # how many may wait; the claims decide it
-        self.head: JobRun | None = None  # the first that waits, and since when it is the first
+        self.prefetch = 0  # target length of `waiting`, set by the claims thread
+        self.head: JobRun | None = None  # the job that has been first in line since head_since
         self.head_since = 0.0
         self.finished_count = 0
-        self.mean_run_time = 0.0  # of a job, in seconds, on average
-        self.last_error: str | None = None  # why the server refuses to give jobs of this queue
-        self.retry_at = 0.0  # when to ask it again
-        self.pending_cool_downs: list[
-            JobRun
-        ] = []  # jobs whose cool-down the server does not know yet
-        self.claim_is_stale = False  # one has begun since the last claim was sent
+        self.mean_run_time = 0.0  # seconds
+        self.last_error: str | None = None  # why the last claim on this queue was rejected
+        self.retry_at = 0.0  # when to claim again after an error
+        self.pending_cool_downs: list[JobRun] = []  # jobs whose cool-downs are not yet recorded
+        self.claim_is_stale = False  # a cool-down started after the last claim was sent
         self.open_chunks: list[JobChunk] = []
-        self.chunk_size = 1  # jobs that the next free slot will probably take
+        self.chunk_size = 1  # expected number of jobs per free slot
 
     def has_capacity(self) -> bool:
         """Whether to claim jobs: a slot is free, or half of the prefetched jobs have started."""
@@ -69,9 +65,10 @@ class QueueSlots:
         ) and not self.pending_cool_downs
 
     def capacity(self) -> int:
-        """How many jobs to claim now. A free slot can always take a whole group lease.
+        """Returns how many jobs to claim now.
 
-        A group waits for a commit after each lease, so short leases would keep `prefetch` low.
+        If a slot is free, we always allow a full group lease. A group has to wait for a commit
+        between leases, so small leases would limit throughput and keep `prefetch` from growing.
         """
         free = (self.limit - self.running) * self.chunk_size
         free += sum(chunk.capacity for chunk in self.open_chunks)
@@ -79,39 +76,39 @@ class QueueSlots:
         return max(free + self.prefetch - len(self.waiting), minimum)
 
     def group_batch_size(self) -> int:
-        """How many jobs of one group a slot can run in a short time, or in one chunk."""
+        """Returns how many jobs to claim per group: enough to fill PREFETCH_WINDOW or a chunk."""
         prefetchable = (
             int(min(64, PREFETCH_WINDOW / self.mean_run_time)) if self.mean_run_time else 1
         )
         return min(64, max(self.chunk_size, min(prefetchable, self.max_prefetch + 1)))
 
     def record_run_time(self, run_time: float) -> None:
-        """Notes that a job has ended. The average begins as a plain one, and then moves."""
+        """Updates the mean run time: a simple mean for 16 jobs, and a moving average after that."""
         self.finished_count += 1
         self.mean_run_time += (run_time - self.mean_run_time) / min(self.finished_count, 16)
 
 
 class SlotManager:
-    results: ResultWriter  # from `open` on
+    results: ResultWriter  # set by open()
 
     def __init__(self, max_prefetch: int) -> None:
-        # Both dicts are replaced, never changed, so other threads can read them without the lock.
+        # Both dicts are copy-on-write, so other threads can read them without the lock.
         self.active_queues: dict[str, QueueSlots] = {}  # the queues to claim from
-        self.queues: dict[str, QueueSlots] = {}  # those, then removed ones that may still have jobs
+        self.queues: dict[str, QueueSlots] = {}  # active queues, then removed ones still draining
         self._max_prefetch = max_prefetch
-        self.limit: int | None = None  # of the running jobs of all queues together
+        self.limit: int | None = None  # maximum running jobs across all queues
         self.limit_changed_at = -math.inf
         self.run_sync_handler = runner.run_in_thread
-        self.claimed: set[JobRun] = set()  # claimed, and not yet ended at the server
+        self.claimed: set[JobRun] = set()  # jobs whose outcomes are not yet recorded
         self.capacity_available = threading.Event()  # set when a queue may have capacity
-        self.stopping = False  # then no job begins
-        self.stuck: list[JobRun] = []  # handlers that still run long after their abort
+        self.stopping = False  # shutting down, so don't start any jobs
+        self.stuck: list[JobRun] = []  # jobs still running long after being aborted
         self.loop: asyncio.AbstractEventLoop | None = None
-        self._worker_task: asyncio.Task[None] | None = None  # the task of the worker itself
-        self._next_deadline = float("inf")  # when to look at the deadlines and leases
+        self._worker_task: asyncio.Task[None] | None = None  # the task running Worker.serve()
+        self._next_deadline = float("inf")  # when _check_deadlines() runs next
         self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
-        self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
+        self._chunk_tasks: set[asyncio.Task[None]] = set()  # the loop only holds weak references
         self._threads = threads.ThreadPool()
 
     def open(self, loop: asyncio.AbstractEventLoop, results: ResultWriter) -> None:
@@ -119,7 +116,7 @@ class SlotManager:
         results.on_recorded, results.on_cool_down = self.on_recorded, self.on_cool_down_recorded
 
     def set_queues(self, limits: dict[str, int], chunk_sizes: dict[str, int]) -> None:
-        """Replaces the active queues, and releases the prefetched jobs of those that change."""
+        """Replaces the active queues, and releases prefetched jobs for any whose limit changes."""
         for pattern in (name for name in limits if name.endswith("*")):
             for other in limits:
                 if other != pattern and other.startswith(pattern[:-1]):
@@ -144,7 +141,7 @@ class SlotManager:
         self.capacity_available.set()
 
     def prune_removed_queues(self) -> None:
-        """Drops the removed queues whose jobs have finished. No claim may be under way."""
+        """Forgets removed queues that have drained. Must not be called with a claim in flight."""
         if len(self.queues) > len(self.active_queues):
             with self._lock:
                 self.queues = {
@@ -154,13 +151,13 @@ class SlotManager:
                 }
 
     def adjust_limit(self, delta: int) -> None:
-        """Notes that a child process has become ready, or is no longer there."""
+        """Adjusts the overall concurrency limit when a child becomes ready or is retired."""
         with self._lock:
             self.limit, self.limit_changed_at = (self.limit or 0) + delta, time.monotonic()
         self.capacity_available.set()
 
     def find_queue_pattern(self, name: str) -> str:
-        """The name or pattern that a queue's jobs count against, preferring an active one."""
+        """Returns the configured name or pattern that matches a queue, preferring an active one."""
         return next(
             key
             for key in self.queues
@@ -168,15 +165,15 @@ class SlotManager:
         )
 
     def capacity(self) -> int:
-        """How many more jobs the limit for all queues allows."""
+        """Returns how many more jobs can run under the overall concurrency limit."""
         if self.limit is None:
             return sys.maxsize
         return self.limit - sum(q.running for q in self.queues.values())
 
-    # Jobs come
+    # Accepting claimed jobs
 
     def add(self, runs: Iterable[JobRun], spare: SpareTask | None) -> None:
-        """Starts jobs that were just claimed, or lets them wait. The first gets the spare task."""
+        """Starts newly claimed jobs or queues them for a slot. The first to start uses `spare`."""
         to_start = []
         with self._lock:
             for run in runs:
@@ -187,7 +184,7 @@ class SlotManager:
                     or slots.claim_is_stale
                     or not slots.limit
                 ):
-                    self._drop_lease(run, release=True)  # it must not start
+                    self._drop_lease(run, release=True)
                 elif slots.open_chunks and self._join_chunk(run):
                     pass
                 elif slots.running >= slots.limit or self.stopping:
@@ -219,17 +216,17 @@ class SlotManager:
         assert self.loop is not None
         try:
             self.loop.call_soon_threadsafe(function, argument)  # type: ignore[arg-type]
-        except RuntimeError:  # the loop is closed, so the leases will tell
+        except RuntimeError:  # the loop is closed, so any remaining leases will expire
             log.debug("the event loop is closed")
 
-    # Jobs run
+    # Running jobs
 
     def _start_tasks(self, runs: list[JobRun]) -> None:
         for run in runs:
             self._start_from_loop(run)
 
     def create_spare_task(self) -> SpareTask:
-        """Makes a task before its job has come, so that the job need not wait for that."""
+        """Creates an asyncio task ahead of time, to reduce the next job's startup latency."""
         assert self.loop is not None
         spare: SpareTask = self.loop.create_future()
 
@@ -257,7 +254,10 @@ class SlotManager:
         self._start_from_loop(self._advance_slot(run, self._record_outcome(run)))
 
     def _is_cancelled_with_worker(self, run: JobRun) -> bool:
-        """That happens at the end of `asyncio.run`, if the program has not awaited the worker."""
+        """Whether the application cancelled both the job's task and the worker's task.
+
+        `asyncio.run` does this on exit if the program hasn't awaited the worker.
+        """
         tasks = run.task, self._worker_task
         return run.abort_reason is None and all(task and task.cancelling() for task in tasks)
 
@@ -283,7 +283,7 @@ class SlotManager:
             self._start_runs([run])
 
     def _perform(self, run: JobRun) -> bool:
-        """Runs the handler in this thread. Returns what `_record_outcome` returns."""
+        """Runs the handler in this thread, and returns whether the job completed."""
         assert self.loop is not None
         if run.can_start(run.started_at):
             if (deadline := run.next_deadline()) < self._next_deadline:
@@ -292,7 +292,10 @@ class SlotManager:
         return self._record_outcome(run)
 
     def _schedule_deadline_check(self, deadline: float) -> None:
-        """One timer serves all jobs, because most of them end long before their limits."""
+        """Ensures that deadlines are checked no later than `deadline`.
+
+        All jobs share one timer, because most finish long before it would fire.
+        """
         assert self.loop is not None
         if deadline < self._next_deadline:
             if self._timer is not None:
@@ -301,7 +304,7 @@ class SlotManager:
             self._timer = self.loop.call_later(deadline - time.monotonic(), self._check_deadlines)
 
     def _check_deadlines(self) -> None:
-        """Aborts the jobs whose time or lease is over, also while the server does not answer."""
+        """Aborts jobs whose timeout or lease has expired, even if the server is unreachable."""
         self._next_deadline = float("inf")
         now = time.monotonic()
         for run in self.running():
@@ -314,10 +317,10 @@ class SlotManager:
             if run.next_deadline() > now:
                 self._schedule_deadline_check(run.next_deadline())
 
-    # Chunks. The caller of the first three methods has the lock.
+    # Chunks. Callers of _open_chunk(), _join_chunk() and _close_chunk() must hold the lock.
 
     def _open_chunk(self, first: JobRun) -> None:
-        """Begins a chunk in the slot of its first job, with the jobs that wait."""
+        """Opens a chunk in the first job's slot, and fills it with prefetched jobs."""
         slots, chunk = self.queues[first.queue_pattern], JobChunk(first, self._threads)
         slots.chunk_size = chunk.bulk.size
         for _ in range(len(slots.waiting)):
@@ -346,7 +349,7 @@ class SlotManager:
             self._call_in_loop(self._start_chunk, chunk)
 
     def _start_chunk_timer(self, chunk: JobChunk) -> None:
-        """Lets the chunk begin after its wait, but at the latest when half of a timeout is over."""
+        """Starts the chunk after its `wait`, or halfway to the first job's timeout if sooner."""
 
         def close(ref: weakref.ref[JobChunk]) -> None:
             with self._lock:
@@ -383,10 +386,10 @@ class SlotManager:
             self._drop_lease(run.next_in_group, release=completed)
         self._start_from_loop(self._free_slot(chunk.runs[0], None))
 
-    # Jobs end
+    # Finishing jobs
 
     def _advance_slot(self, run: JobRun, completed: bool) -> JobRun | None:
-        """Returns the job that gets the slot. `continues` is the answer of `_record_outcome`."""
+        """Passes a finished job's slot on, and returns the next job to start in it, if any."""
         next_run = run.next_in_group
         if next_run is not None and not (completed and self._can_continue_group(next_run)):
             self._drop_lease(next_run, release=completed)
@@ -401,7 +404,7 @@ class SlotManager:
         return run.outcome is None and time.monotonic() <= run.group_start_deadline
 
     def _record_outcome(self, run: JobRun) -> bool:
-        """Has the outcome sent. Returns whether the next job of the same lease may run."""
+        """Queues the job's outcome. Returns True if it completed and its group can continue."""
         outcome = run.outcome
         if outcome is None and run.abort_reason is not None and not run.lease_gone:
             should_release = run.abort_reason in ("stop", "lost")
@@ -418,14 +421,17 @@ class SlotManager:
             self.results.add_outcome(run)
         if run.definition.on_finished is not None:
             run.definition.on_finished(run)
-        run.payload = None  # the outcome may have to wait for the server
+        run.payload = None  # free the memory now, as sending the outcome may take a while
         if type(outcome) is not Complete:
             run.clear_errors()
             return False
         return not run.lease_gone
 
     def _free_slot(self, run: JobRun, next_run: JobRun | None) -> JobRun | None:
-        """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""
+        """Gives the slot to `next_run` or a prefetched job, or frees it if there is neither.
+
+        Returns the job that the caller must start, if any.
+        """
         now, slots = time.monotonic(), self.queues[run.queue_pattern]
         with self._lock:
             slots.record_run_time(now - run.started_at)
@@ -442,11 +448,11 @@ class SlotManager:
         return next_run
 
     def on_recorded(self, runs: Sequence[JobRun]) -> None:
-        """The server knows how these jobs have ended."""
+        """Stops tracking jobs whose outcomes have been recorded."""
         self.claimed.difference_update(runs)
 
     def on_cool_down_recorded(self, runs: Sequence[JobRun]) -> None:
-        """The cool-downs of these jobs no longer keep the worker from claiming."""
+        """Resumes claiming once the server has recorded these jobs' cool-downs."""
         for run in runs:
             slots = self.queues.get(run.queue_pattern)
             if slots is not None and run in slots.pending_cool_downs:
@@ -454,7 +460,10 @@ class SlotManager:
                 self.capacity_available.set()
 
     def _drop_lease(self, run: JobRun | None, release: bool) -> None:
-        """The rest of a group lease does not run here. The server has it back, or gets it now."""
+        """Drops `run` and the jobs after it in its group lease, without running them.
+
+        Pass `release=False` if an earlier job's outcome already gives up the lease.
+        """
         if run is not None and release:
             run.outcome = run.outcome or Release()
             self.results.add_outcome(run)
@@ -465,12 +474,12 @@ class SlotManager:
             run = run.next_in_group
 
     def abort(self, run: JobRun, reason: AbortReason) -> None:
-        """Asks the handler of a job to stop. The slot is free when it has returned."""
+        """Asks a job's handler to stop. The slot stays occupied until the handler returns."""
         if (run.abort_reason is not None and not run.presumed_lost) or run.outcome is not None:
             return
         run.lease_gone = reason == "lost"
         if run.lease_gone and run.deadline is not None and time.monotonic() >= run.deadline:
-            reason = "timeout"  # and the server has noticed it first
+            reason = "timeout"  # the server detected the timeout before we did
             run.log(logging.WARNING, "timed out")
         was_interrupted, run.abort_reason = run.abort_reason is not None, reason
         if reason == "lost":
@@ -485,12 +494,13 @@ class SlotManager:
             self._call_in_loop(lambda chunk: chunk.stop_if_aborted(), run.chunk)
 
     def _cancel(self, run: JobRun) -> None:
-        # A task that has not begun would end without a word; it looks at the reason when it begins.
+        # A task cancelled before it starts would never report an outcome. We leave it alone, since
+        # it checks abort_reason when it starts.
         if run.started_at and run.task is not None:
             run.task.cancel(run.abort_reason)
 
     def release_waiting(self) -> None:
-        """Releases the jobs that have not begun."""
+        """Releases all claimed jobs that have not started."""
         for slots in self.queues.values():
             self._release_queue(slots)
 
@@ -505,7 +515,7 @@ class SlotManager:
             self._drop_lease(run, release=True)
 
     def release_overdue(self, slots: QueueSlots, now: float) -> None:
-        """Slow jobs occupy all slots: what waits behind them is for other workers."""
+        """Releases prefetched jobs that are held up by slow ones, so other workers can run them."""
         with self._lock:
             first = slots.waiting[0] if slots.waiting else None
         if first is not slots.head:
@@ -514,13 +524,13 @@ class SlotManager:
             self._release_queue(slots, with_chunks=False)
 
     def find_stuck(self, now: float, stuck_after: float) -> QueueSlots | None:
-        """Logs handlers that ignore their abort. Returns a queue whose slots they all have."""
+        """Logs handlers that ignore an abort. Returns a queue whose slots are all stuck, if any."""
         aborted = [
             run
             for run in self.running()
             if run.abort_reason not in (None, "stop") and not run.presumed_lost
         ]
-        # A chunk counts once, and continues as long as one of its jobs does.
+        # Count each chunk once, and only if all of its jobs have been aborted.
         aborted = [
             run
             for run in aborted

@@ -57,7 +57,7 @@ class ThreadPool:
             _start_thread(self._worker_loop)
 
     def close(self) -> None:
-        """Lets each thread exit once it is idle. Does not wait for that."""
+        """Tells the threads to exit once they are idle, without waiting for them."""
         self._calls.put(None)
 
     def _worker_loop(self) -> None:

@@ -1,6 +1,6 @@
-"""The statements that a job with tx sends in its own transaction.
+"""Runs a transactional handler's job operations inside its own transaction.
 
-So its steps and waits are committed or rolled back together with its writes.
+This makes its steps, waits and completion atomic with its other writes.
 """
 
 from __future__ import annotations
@@ -35,23 +35,26 @@ _ROUTER_UNSUPPORTED_MESSAGE = (
 
 
 class AlreadyCompleted(Exception):
-    """An earlier try has committed, so this one must not."""
+    """An earlier transaction already completed the job, so this one must roll back."""
 
 
 class JobTransaction:
-    """One try of a handler. For an `async def`, the results of `call` and `end` are awaited."""
+    """One transaction attempt. For an async handler, `call` and `finish` return awaitables."""
 
     def __init__(self, run: JobRun) -> None:
         run.suspended = False
         self._run = run
         self._db: Any = None
         self._handler_running = False
-        self._updates: Rows = []  # what the transaction has stored of the log
-        self._send_lock = asyncio.Lock()  # steps can end at the same time
+        self._updates: Rows = []  # updates written in this transaction, to resend on rollback
+        self._send_lock = asyncio.Lock()  # steps can finish concurrently
 
     @contextlib.contextmanager
     def around_handler(self, db: Any) -> Iterator[None]:
-        """If a wait ends the handler, the block ends without an error, so that it is committed."""
+        """Routes the handler's operations through `db`.
+
+        The CancelledError from a suspension is swallowed, so that the transaction commits.
+        """
         run, steps = self._run, self._run.steps
         run.call_in_tx, run.steps = self.call, dict(steps or {})
         if CHECKPOINT_STEP in run.steps:  # the handler may modify it, and then roll back
@@ -65,10 +68,10 @@ class JobTransaction:
                 raise
         finally:
             self._handler_running = False
-            run.steps = steps  # another try runs the new ones again
+            run.steps = steps  # a retry must rerun the steps that were rolled back
 
     def call(self, action: Action, *values: str | None) -> PendingResponse:
-        """Takes the place of the worker's `call`."""
+        """Like `JobWriter.call`, but runs the operation in the handler's transaction."""
         if not self._handler_running:  # the connection may belong to another transaction by now
             raise RuntimeError(
                 "cannot run a step or wait after the job's transaction has finished. Did you"
@@ -83,7 +86,7 @@ class JobTransaction:
         return self._send(self._finish_plan(result), hand_over=has_updates)
 
     def resend_updates(self) -> list[concurrent.futures.Future[Rows]]:
-        """Has the worker store the lines again that a rollback has removed."""
+        """Resends rolled-back log lines and costs through the worker's connection."""
         return [
             self._run.writer.call(self._run, Action.UPDATE, *values) for values in self._updates
         ]
@@ -117,7 +120,7 @@ class JobTransaction:
         return []
 
     def _with_updates_first(self, unsent: Rows, plan: QueryPlan[Rows]) -> QueryPlan[Rows]:
-        """Writes the notes that the worker has handed over. A rejected one fails no job."""
+        """Writes the job's unsent updates, then runs `plan`. Rejected updates are only logged."""
         self._updates += unsent
         for values in unsent:
             yield "SAVEPOINT jobq_notes", ()

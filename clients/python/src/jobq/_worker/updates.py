@@ -1,7 +1,7 @@
 """Turns buffered log lines, costs and progress values into operations.
 
-That happens periodically, and before any other operation of their job. During an outage, notes stay
-in the job's buffer, whose size is limited.
+Updates are flushed periodically, and before any other operation on the same job. During an outage,
+they stay in the job's bounded buffer.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from .operations import Operation
 
 T = TypeVar("T")
 
-FLUSH_INTERVAL = 0.1  # seconds between periodic sends
+FLUSH_INTERVAL = 0.1  # seconds between periodic flushes
 PROGRESS_INTERVAL = 1.0  # seconds between a job's progress updates
 MAX_UPDATE_CHARS = 100_000  # characters of log lines per operation
-MAX_BATCH_CHARS = 1_000_000  # and per statement
+MAX_BATCH_CHARS = 1_000_000  # characters of log lines per statement
 
 
 def _log_update(run: JobRun, lines: Sequence[str], seq: int) -> Operation:
-    """`seq` is the number of the last line, which lets the server ignore a resend."""
+    """Builds a log operation. `seq` numbers the last line, so the server can skip duplicates."""
     update = Operation(Action.UPDATE, run, (f"[{','.join(lines)}]", seq, None))
     update.lines = lines
     return update
 
 
 def split_update(update: Operation) -> list[Operation]:
-    """Bisects a rejected note. Returns no operations if it is a single line or a cost."""
+    """Splits a rejected update in half. Returns an empty list for a single line or a cost."""
     if len(update.lines) < 2:
         return []
     half, (_, seq, _) = len(update.lines) // 2, update.values
@@ -40,7 +40,7 @@ def split_update(update: Operation) -> list[Operation]:
 
 
 def _split_by_size(items: Iterable[T], size_of: Callable[[T], int], limit: int) -> list[list[T]]:
-    """Cuts a list into consecutive slices, each of which ends once its size reaches the limit."""
+    """Splits items into consecutive slices, starting a new slice whenever one reaches `limit`."""
     slices: list[list[T]] = []
     size = limit
     for item in items:
@@ -53,7 +53,7 @@ def _split_by_size(items: Iterable[T], size_of: Callable[[T], int], limit: int) 
 
 
 def batch_by_size(updates: list[Operation]) -> list[list[Operation]]:
-    """A statement needs several times its size in memory."""
+    """Splits updates into batches, since a statement needs several times its size in memory."""
     return _split_by_size(updates, lambda update: len(update.values[0] or ""), MAX_BATCH_CHARS)
 
 
@@ -72,7 +72,7 @@ def take_log(run: JobRun) -> list[Operation]:
 
 
 def take_progress(run: JobRun) -> list[Operation]:
-    """Like `take_log`, but for the progress."""
+    """Removes the job's buffered progress value, and returns a list with its operation, if any."""
     if run.updates is None or (value := run.updates.take_progress()) is None:
         return []
     run.updates.next_progress_at = time.monotonic() + PROGRESS_INTERVAL
@@ -80,19 +80,19 @@ def take_progress(run: JobRun) -> list[Operation]:
 
 
 class UpdateScheduler:
-    """Tracks the jobs that have buffered notes. Other threads only add to `runs`."""
+    """Tracks the jobs that have buffered updates. Other threads may only add to `runs`."""
 
     def __init__(self) -> None:
         self.runs: set[JobRun] = set()
         self._next_flush_at = 0.0
 
     def time_until_due(self) -> float:
-        """The seconds until `take_due` has something to do."""
+        """Returns the number of seconds until the next periodic flush."""
         return max(0, self._next_flush_at - time.monotonic()) if self.runs else math.inf
 
     def take(self, run: JobRun, with_progress: bool) -> list[Operation]:
-        """Returns the job's notes, except those that would wait for its own transaction."""
-        self.runs.discard(run)  # first, so that a concurrent note adds the job again
+        """Removes and returns the job's updates, except any that would block on its transaction."""
+        self.runs.discard(run)  # do this first, so that a concurrent update re-adds the job
         is_running = run.outcome is None and not run.lease_gone
         operations = [] if run.locked_by_tx and is_running else take_log(run)
         if with_progress and not run.lease_gone:
@@ -102,7 +102,7 @@ class UpdateScheduler:
         return operations
 
     def take_due(self, is_postponed: Callable[[JobRun], bool]) -> list[Operation]:
-        """Returns the operations of the periodic send, if that is due. Skips postponed jobs."""
+        """Returns the operations for a periodic flush if one is due, skipping postponed jobs."""
         now = time.monotonic()
         if now < self._next_flush_at:
             return []

@@ -1,4 +1,4 @@
-"""The worker: starts the parts, waits for the end, and stops them in the right order."""
+"""The `Worker` class, which starts the worker's components and coordinates their shutdown."""
 
 from __future__ import annotations
 
@@ -40,14 +40,12 @@ from .slots import SlotManager
 log = logging.getLogger("jobq")
 
 MAX_LOGGED_QUEUES = 10  # in the startup message
-ABORT_GRACE = 3.0  # seconds that an aborted handler has
-SIGNAL_POLL_INTERVAL = (
-    0.2  # seconds after which the main thread notices a signal that another one has got
-)
+ABORT_GRACE = 3.0  # seconds to wait for an aborted handler to return
+SIGNAL_POLL_INTERVAL = 0.2  # seconds between checks for a signal delivered to another thread
 
 
 def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> Definitions:
-    """The jobs that modules define or import."""
+    """Collects job definitions, including those that the given modules define or import."""
     definitions: dict[tuple[str, str], Definition[Any]] = {}
     for source in as_list("jobs", sources):
         expected = "a function decorated with @jobq.job, or a module"
@@ -162,7 +160,7 @@ class Worker:
         check_type("processes", processes, int | None, "an int")
         sources = as_list("jobs", jobs)
         definitions = find_jobs(sources)
-        build_chain(around_job)  # this checks them
+        build_chain(around_job)  # validate the middleware
         if prefetch < 0 or (processes is not None and processes < 1):
             raise ValueError("prefetch must be non-negative, and processes must be at least 1")
         if groups not in (None, "big", "small"):
@@ -192,7 +190,7 @@ class Worker:
             for definition in definitions.values():
                 self._guard_closed_pool(definition)
         else:
-            self._handler_pools = []  # each child has its own, and one job at a time
+            self._handler_pools = []  # each child has its own pools and runs one job at a time
             self._slots = SlotManager(0)
             modules = [source for source in sources if isinstance(source, types.ModuleType)]
             self._processes = ProcessPool(
@@ -210,7 +208,7 @@ class Worker:
             d.queue: d.bulk.size for d in definitions.values() if d.bulk is not None
         }
         self._limits = WorkerLimits(until_empty, max_jobs, max_memory)
-        # The threads are made at the start, because a fork of the process can come before it.
+        # Don't create threads until the worker starts, because the process may fork before then.
         self._make_claimer = functools.partial(
             Claimer,
             definitions=definitions,
@@ -223,7 +221,7 @@ class Worker:
         self._claimer: Claimer | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stop_requested = asyncio.Event()
-        self._default_stop_deadline = math.inf  # of the grace time, on the monotonic clock
+        self._default_stop_deadline = math.inf  # end of the grace period (monotonic clock)
         self._stop_deadlines: list[float] = []
         self._cancelled: asyncio.CancelledError | None = None
         self._error: Exception | None = None
@@ -292,7 +290,7 @@ class Worker:
                 errors.append(error)
             finished.set()
 
-        # The event loop has its own thread, so that the error of a signal cannot hit a job.
+        # Run the event loop in its own thread, so that KeyboardInterrupt is never raised in a job.
         threading.Thread(target=work, name="jobq loop", daemon=True).start()
         interrupts = signals.StopSignalHandler(self.stop)
         raised: BaseException | None = None
@@ -309,7 +307,7 @@ class Worker:
             raise raised or errors[0]
 
     def _serve_in_new_loop(self) -> None:
-        # Not asyncio.run: it would wait for handlers that ignore the end.
+        # Avoid asyncio.run(), which would wait for handlers that ignore cancellation.
         with contextlib.closing(asyncio.new_event_loop()) as loop:
             serving = loop.create_task(self.serve())
             serving.add_done_callback(lambda _: loop.stop())
@@ -331,8 +329,8 @@ class Worker:
             grace: The grace period in seconds from now. Defaults to `stop_after`. Pass 0 to abort
                 immediately.
         """
-        # A signal can come at any moment, also while this thread has a lock. So the event loop does
-        # the rest.
+        # A signal handler can call this while the interrupted thread holds a lock, so only set
+        # flags here and leave the actual shutdown to the event loop.
         now = time.monotonic()
         if grace is not None:
             if not (isinstance(grace, int | float) and grace >= 0):
@@ -341,7 +339,7 @@ class Worker:
         self._default_stop_deadline = min(self._default_stop_deadline, now + self._stop_after)
         self._slots.stopping = True
         if self._loop is not None:
-            with contextlib.suppress(RuntimeError):  # it has ended already
+            with contextlib.suppress(RuntimeError):  # the loop is already closed
                 self._loop.call_soon_threadsafe(self._stop_requested.set)
 
     async def serve(self) -> None:
@@ -390,7 +388,7 @@ class Worker:
     async def _run_until_stopped(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         health = await serve_health(self._health_port, self.health)
         with contextlib.closing(health) if health else contextlib.nullcontext():
-            # Tracing libraries can pass the current span on to a new thread.
+            # Use an empty context, since tracing libraries may propagate the span to new threads.
             claimer = contextvars.Context().run(self._start, name, loop)
             self._log_start()
             self._warn_about_small_pools()
@@ -430,16 +428,16 @@ class Worker:
             self.stop()
 
     def _grace_expired(self, seconds: float = 0) -> bool:
-        """Whether the grace time has ended so long ago."""
+        """Whether the shutdown grace period expired at least `seconds` ago."""
         return (
             time.monotonic()
             >= min(self._stop_deadlines, default=self._default_stop_deadline) + seconds
         )
 
     async def _wait_until(self, done: Callable[[], bool], seconds: float = math.inf) -> None:
-        """Waits during a stop, and aborts the jobs that run after the grace time.
+        """Waits for a condition during shutdown, aborting jobs that outlast the grace period.
 
-        It polls, because it waits for threads, and only at the end.
+        The conditions depend on other threads, and polling is cheap enough for a shutdown.
         """
         deadline = time.monotonic() + seconds
         while True:
@@ -452,7 +450,7 @@ class Worker:
 
     async def _shut_down(self, claimer: Claimer, results: ResultWriter) -> None:
         def overdue() -> bool:
-            """Whether the server has had its time to answer."""
+            """Whether it is time to give up waiting for the server."""
             return self._grace_expired(ABORT_GRACE)
 
         def only_stuck() -> bool:
@@ -461,9 +459,10 @@ class Worker:
 
         self._slots.release_waiting()
         response_deadline = time.monotonic() + ABORT_GRACE
-        while claimer.claiming and not overdue():  # its jobs are released, too
+        # Wait for any claim in flight, so that we can release the jobs that it returns.
+        while claimer.claiming and not overdue():
             if claimer.in_idle_wait and time.monotonic() >= response_deadline:
-                break  # the server does not answer, and nothing is lost with this call
+                break  # the server is unresponsive, and an idle wait is safe to abandon
             claimer.interrupt()
             await self._wait_until(lambda: not claimer.claiming, 1)
         await self._wait_until(lambda: only_stuck() or self._grace_expired())
@@ -475,7 +474,7 @@ class Worker:
                 "did not stop before shutdown and will run again in %.0f s",
                 run.lease_duration,
             )
-        # Results are worth waiting for: without them, the jobs run again.
+        # Wait for outcomes to be recorded, or finished jobs would run again.
         results.close(running)
         if self._processes is not None:
             self._processes.close()
@@ -489,11 +488,11 @@ class Worker:
             await self._wait_until(self._processes.all_exited, EXIT_TIMEOUT + 1)
 
     def _on_process_start_failed(self, error: Exception) -> None:
-        if not self._slots.stopping:  # else the signal for the worker may have ended the child
+        if not self._slots.stopping:  # the shutdown signal may also have killed the child
             self._stop_worker(error)
 
     def _guard_closed_pool(self, definition: Definition[Any]) -> None:
-        """A closed pool of psycopg would fail each job. It stops the worker instead."""
+        """Stops the worker if the handler's psycopg pool closes, instead of failing every job."""
         pool_info = find_pool(definition.tx)
         pool: Any = pool_info and pool_info.identity
         if not hasattr(pool, "closed"):

@@ -25,7 +25,8 @@ RENEW_INTERVAL = MIN_LIFETIME / 3
 
 _FOREVER = "99 years"
 QUEUE_SETTINGS: QueueOptions = {"keep_completed": "0"}
-# The result backend rpc requeues a result each time that the application asks for its state.
+# max_attempts is high because the rpc result backend requeues a result whenever its state is
+# polled.
 _TEMPORARY_QUEUE_SETTINGS: QueueOptions = {
     "keep_completed": "0",
     "keep_dead": "0",
@@ -37,7 +38,8 @@ _LIST_BINDINGS_SQL = (
     " start_after => {}, name => {}, max_jobs => 1000)"
     f" WHERE NOT jobq._can_create_queue('{BINDINGS_QUEUE}')"
 )
-# Each role that may add bindings can name any queue. So only one without a history is dropped.
+# Any role that can add bindings can name an arbitrary queue in one. As a safeguard, we only drop
+# queues that keep no history, as temporary queues do.
 _DROP_QUEUE_SQL = (
     "SELECT count(jobq.drop_queue(queue, force => true)::text) FROM jobq.queues WHERE queue = {}"
     " AND keep_completed = '0' AND keep_dead = '0' AND 'own' = ANY (privileges)"
@@ -59,8 +61,8 @@ class Binding:
     queue: str
     exchange: str = ""
     routing_key: str = ""
-    type: str = "direct"  # of the exchange
-    life: float | None = None  # seconds after the last renewal; None: the queue is not temporary
+    type: str = "direct"  # the exchange type
+    life: float | None = None  # seconds from renewal to expiry, or None for a permanent queue
     message_ttl: float | None = None  # seconds
 
     @property
@@ -70,12 +72,12 @@ class Binding:
 
 
 def temporary_settings(settings: QueueOptions) -> QueueOptions:
-    """The settings of a temporary queue, given those of the others."""
+    """Returns `settings` with the overrides for temporary queues applied."""
     return {**settings, **_TEMPORARY_QUEUE_SETTINGS}
 
 
 def store(binding: Binding) -> QueryPlan[int]:
-    """Adds the binding, or renews it."""
+    """Adds or renews a binding."""
     options = {
         "name": binding.exchange or None,
         "delay": _FOREVER if binding.life is None else f"{binding.life} s",
@@ -89,7 +91,7 @@ def store(binding: Binding) -> QueryPlan[int]:
 
 
 def renew(bindings: Iterable[Binding], settings: QueueOptions) -> QueryPlan[None]:
-    """Keeps temporary queues, or brings them back after an outage. Drops those that nobody uses."""
+    """Renews temporary queues, recreating any lost during an outage, and drops expired ones."""
     for binding in bindings:
         yield from store(binding)
         if not binding.exchange:

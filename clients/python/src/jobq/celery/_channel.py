@@ -1,4 +1,4 @@
-"""A channel of kombu: declares queues, publishes messages, and gives them to consumers."""
+"""The kombu channel, which declares queues, publishes messages and delivers them to consumers."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger("jobq")
 
-DEFAULT_PRIORITY = 1000  # in jobq, where a smaller number starts first
-DURABLE_LIFETIME = 86400.0  # seconds that a durable queue with auto_delete outlasts its last use
+DEFAULT_PRIORITY = 1000  # jobq's default; lower numbers start first
+DURABLE_LIFETIME = 86400.0  # seconds that an unused durable auto_delete queue is kept
 CLOSE_TIMEOUT = 5.0  # seconds
 
 
@@ -52,7 +52,7 @@ class _Consumer:
 
 @dataclasses.dataclass
 class TemporaryQueue:
-    """A queue that ends when nobody uses it, such as that of a worker for remote control."""
+    """A queue that is dropped when no longer in use, such as a worker's remote control queue."""
 
     durable: bool
     lifetime: float  # seconds
@@ -87,7 +87,7 @@ class _ReceivedMessage(virtual.Message):
 
 
 def _control_command(message: Message, exchange: str) -> Any:
-    """The remote control command in an outgoing message, or an empty dict."""
+    """Returns the remote control command in an outgoing message, or an empty dict."""
     is_control = exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply.")
     if not is_control or message["headers"].get("compression"):
         return {}
@@ -96,7 +96,7 @@ def _control_command(message: Message, exchange: str) -> Any:
 
 
 class Channel(virtual.Channel):
-    """kombu's virtual channel contributes the exchanges and the encoding of messages."""
+    """A jobq channel. Exchange types and message encoding are inherited from kombu."""
 
     max_priority = 255
 
@@ -121,12 +121,12 @@ class Channel(virtual.Channel):
         return base.to_rabbitmq_queue_arguments(arguments, **options)
 
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
-        """Creates the queue if it is missing. Raises ChannelError if the role may not."""
+        """Creates the queue if needed. Raises ChannelError if it can't be created or accessed."""
         queue = queue or f"amq.gen-{uuid()}"
         settings = self.connection.queue_settings
         if not passive and (temporary := self._register_temporary(queue, **options)):
             lifetime = max(temporary.lifetime, DURABLE_LIFETIME * temporary.durable)
-            # A role gets the privilege to enqueue with the first queue that it creates.
+            # Do this before binding: a new role can't enqueue until it has created a queue.
             self._create_if_missing(_bindings.BINDINGS_QUEUE, _bindings.QUEUE_SETTINGS)
             self._bind(Binding(queue, life=lifetime))
             settings = _bindings.temporary_settings(settings)
@@ -162,7 +162,7 @@ class Channel(virtual.Channel):
     def _bind(self, binding: Binding) -> None:
         temporary = self.connection.temporary_queues.get(binding.queue)
         if temporary is None:
-            # A role that only enqueues needs no bindings, and the workers store the same ones.
+            # Ignore permission errors. An enqueue-only role can rely on the workers' bindings.
             with _suppress_sqlstates("42501"):
                 self._run(_bindings.store(binding))
             return
@@ -216,7 +216,7 @@ class Channel(virtual.Channel):
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
     ) -> None:
-        """Drops a temporary queue. Any other is only emptied, and keeps its settings and grants."""
+        """Drops a temporary queue. Others are only purged, to keep their settings and grants."""
         if if_empty and self.queue_declare(queue, passive=True).message_count:
             return
         temporary = self.connection.temporary_queues.pop(queue, None)
@@ -231,7 +231,7 @@ class Channel(virtual.Channel):
         return int(self._query_value("SELECT jobq.purge_queue($1)", queue) or 0)
 
     def _renew(self, transport: Any, connection: Connection) -> None:
-        """Keeps the temporary queues that have a consumer. The receiver's thread calls it."""
+        """Renews the temporary queues that have a consumer. Runs in the receiver thread."""
         used = filter(None, map(transport.temporary_queues.get, list(self._consumers_by_queue)))
         if bindings := [binding for temporary in used for binding in list(temporary.bindings)]:
             self._run(_bindings.renew(bindings, transport.queue_settings), connection)
@@ -241,7 +241,8 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         command = _control_command(message, exchange)
         if command.get("method") == "revoke" and not command.get("destination"):
-            # Workers remember a revoke only until they restart, and a job can wait much longer.
+            # Cancel delayed jobs in the database too, since workers forget revokes when they
+            # restart.
             self._run(_messages.revoke(maybe_list(command["arguments"]["task_id"]) or []))
         self._publish(message, exchange, routing_key)
         if "reply_to" in command:
@@ -280,7 +281,11 @@ class Channel(virtual.Channel):
                 self._put_if_queue_exists(target, message, priority)
 
     def _job_priority(self, celery_priority: Any) -> int:
-        """Redis and RabbitMQ have opposite orders, and only the user knows which one is meant."""
+        """Maps a Celery priority to a jobq priority.
+
+        Redis and RabbitMQ order priorities in opposite directions, so we warn if the user hasn't
+        chosen one.
+        """
         priority: int = max(0, min(int(celery_priority or 0), self.max_priority))
         low_first = self.connection.low_priority_first
         if priority and low_first is None:
@@ -292,7 +297,7 @@ class Channel(virtual.Channel):
         return DEFAULT_PRIORITY + (priority if low_first else -priority)
 
     def _route(self, exchange: str, routing_key: str) -> list[Binding]:
-        """One binding for each queue that gets the message."""
+        """Returns one matching binding per destination queue."""
         found = {}
         for binding in self._run(_bindings.list_for_exchange(exchange)):
             exchange_type = self.exchange_types[binding.type]
@@ -301,7 +306,7 @@ class Channel(virtual.Channel):
         return list(found.values())
 
     def _put_if_queue_exists(self, target: Binding, message: Message, priority: int) -> None:
-        """A reply, an event or a broadcast is dropped if its receiver has gone."""
+        """Enqueues a reply, event or broadcast, silently dropping it if the queue is gone."""
         ttl = target.message_ttl and f"{target.message_ttl} s"
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
         sql, values = enqueue_statement(target.queue, _messages.to_payload(message), options)
@@ -312,7 +317,7 @@ class Channel(virtual.Channel):
 
     def _ensure_receiver(self) -> Receiver:
         if self._receiver is None:
-            from ._receiver import Receiver  # a program that only sends loads no worker
+            from ._receiver import Receiver  # lazy, so that producers don't load the worker
 
             transport = self.connection
             renew = functools.partial(self._renew, transport)
@@ -331,7 +336,7 @@ class Channel(virtual.Channel):
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: Any
     ) -> None:
-        """Raises ServerError if the role may not take jobs of the queue."""
+        """Registers a consumer. Raises ServerError if the role can't consume from the queue."""
         if queue.endswith("*"):
             raise ChannelError(
                 f'invalid queue name "{queue}": jobq treats a trailing * as a wildcard'
@@ -352,12 +357,12 @@ class Channel(virtual.Channel):
         self._consumers_changed()
 
     def deliver(self) -> bool:
-        """Calls a consumer with the next message. Returns False if there is none for now."""
+        """Delivers the next message to its consumer. Returns False if no message is available."""
         delivered = self._receiver and self._receiver.take()
         if not delivered:
             return False
         consumer = self._consumers_by_queue.get(delivered[1].queue)
-        if consumer is None:  # a signal handler has just cancelled it
+        if consumer is None:  # a signal handler just cancelled the consumer
             self.basic_reject(delivered[0], requeue=True)
         elif (message := self._build_message(*delivered, consumer.no_ack)) is not None:
             consumer.callback(message)
@@ -368,9 +373,10 @@ class Channel(virtual.Channel):
         return delivered and self._build_message(*delivered, no_ack)
 
     def _build_message(self, tag: str, delivery: Delivery, no_ack: bool) -> Any:
-        """The message of a job. A job that is none becomes a dead letter.
+        """Builds a job's kombu message, or returns None if the job must not be delivered.
 
-        A job that reports a death has the message of the dead task, which must not run for it.
+        A job with an invalid payload fails permanently. A dead-letter job is released, because it
+        carries the failed task's message, and delivering it would run that task again.
         """
         if is_dead_letter(delivery):
             self._ensure_receiver().settle(tag, lambda run: RELEASE_UNHANDLED)
@@ -385,7 +391,7 @@ class Channel(virtual.Channel):
             self._ensure_receiver().settle(tag, lambda _: failure)
             return None
         message.delivery = delivery
-        if message.errors:  # decompression has failed
+        if message.errors:  # decompression failed
             delivery.task_outcome = _decode_failure(message.errors[0][1])
         if delivery.name == _messages.REVOKED_JOB_NAME:
             delivery.revoke()
@@ -411,14 +417,13 @@ class Channel(virtual.Channel):
             self._receiver.settle_all(Delivery.abandon_outcome)
 
     def close(self) -> None:
-        """Gives back what is not acknowledged, and drops the consumed queues that are transient."""
+        """Requeues unacknowledged messages, and drops our non-durable temporary queues."""
         receiver, self._receiver = self._receiver, None
         self._consumers_by_tag, self._consumers_by_queue = {}, {}
         if receiver is not None and self.connection.has_threads:
             receiver.close(CLOSE_TIMEOUT)
-            with contextlib.suppress(
-                ConnectionLost, ServerError
-            ):  # then they end with their bindings
+            # If this fails, the queues are dropped when their bindings expire.
+            with contextlib.suppress(ConnectionLost, ServerError):
                 for queue in self._consumed_queues & self.connection.temporary_queues.keys():
                     if not self.connection.temporary_queues[queue].durable:
                         self.queue_delete(queue)

@@ -14,7 +14,7 @@ _GROUP_MEMBER_PATTERN = re.compile(r"\+-+ 1 -+\n((?: +\|.*\n)+)(?= +\+--)")
 
 
 def failure_text(error: BaseException, traceback: str) -> str:
-    """The error's summary, followed by the traceback that Celery has formatted."""
+    """Returns the error's summary line, followed by Celery's formatted traceback."""
     causes = _parse_root_causes(traceback)
     return join_truncated([summary_line(message_with_class(error), causes), traceback])
 
@@ -28,7 +28,7 @@ def _parse_root_causes(traceback: str) -> list[str]:
     has_cause = bool(member)
     while chain:
         link, cause = chain.pop(), chain.pop()
-        # As in error_text.py, a context counts only if the frame that caught it raised the error.
+        # As in error_text.py, follow implicit chaining only if the except block itself raised.
         if (
             link.startswith("During")
             and _FRAME_PATTERN.findall(root)[-1:] != _FRAME_PATTERN.findall(cause)[:1]

@@ -19,7 +19,7 @@ _NUL_OR_SURROGATE = re.compile("[\0\ud800-\udfff]")
 
 
 def _exact_float(text: str) -> float:
-    """Raises ValueError for NaN, infinity, negative zero, and digits that a float would lose."""
+    """Parses a float. Raises ValueError for NaN, infinity, negative zero or loss of precision."""
     number = float(text)
     if repr(number) != text or text == "-0.0":
         raise ValueError(f"{text} does not survive a JSON round trip")
@@ -57,7 +57,10 @@ def decode(message: dict[str, Any]) -> None:
 
 
 def _extract_key_order(value: Any, depth: int) -> Any:
-    """Replaces every part that has no keys with 0. Raises ValueError if jsonb cannot store it."""
+    """Returns the value's outline, in which everything that contains no keys is replaced by 0.
+
+    Raises ValueError if jsonb cannot store the value.
+    """
     if not value:
         return 0
     if depth > MAX_DEPTH:

@@ -1,4 +1,4 @@
-"""Messages of kombu as jobs: how they are stored, enqueued and revoked."""
+"""Converts between kombu messages and jobs, and enqueues and revokes tasks."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from . import _json_body
 Message = dict[str, Any]
 
 GROUP_HEADER = "jobq_group"
-REVOKED_JOB_NAME = "celery.revoked"  # the name of a job that tells a worker of a revoked task
-_MAX_SEARCH_RESULTS = 10  # keys, by one call of jobq._search
-_METADATA_SECTIONS = ("headers", "properties")  # their values can be anything
+REVOKED_JOB_NAME = "celery.revoked"  # name of the job that notifies a worker of a revoked task
+_MAX_SEARCH_RESULTS = 10  # maximum keys returned per jobq._search() call
+_METADATA_SECTIONS = ("headers", "properties")  # may contain arbitrary values
 
 _SEARCH_SQL = """
 SELECT prefix, string_agg(job_id::text, ' ')
@@ -31,8 +31,8 @@ FROM unnest(CAST({} AS text)::text[]) prefix, jobq._search(prefix)
 WHERE kind = 'unique_key' GROUP BY prefix
 """
 
-# Cancels a task that waits for its time. Celery has more to do then: it stores the state, sends
-# signals, and lets a chord fail. So a copy goes to a worker at once, which discards it.
+# Cancels delayed tasks. Celery still needs to store the revoked state, send signals and fail any
+# chord, so we enqueue a copy for a worker to receive immediately and discard.
 _REVOKE_SQL = f"""
 SELECT jobq.enqueue(job.queue, job.payload, name => '{REVOKED_JOB_NAME}', priority => 0)::text
 FROM unnest(CAST({{}} AS text)::bigint[]) id, jobq.job(id) job
@@ -41,7 +41,7 @@ WHERE CASE WHEN job.state NOT IN ('active', 'dead') THEN jobq.cancel(job.job_id)
 
 
 def to_payload(message: Message) -> str:
-    """The JSON text of a message. Only the values that jsonb would change are stored as text."""
+    """Serializes a message to JSON, wrapping any metadata that jsonb would alter as text."""
     parts = {
         part: {name: _pack(value) for name, value in message[part].items()}
         for part in _METADATA_SECTIONS
@@ -56,7 +56,7 @@ def _pack(value: Any) -> Any:
 
 
 def from_payload(payload: Any) -> Message:
-    """Changes the payload into its message. Raises an error if it is none."""
+    """Converts a payload to a kombu message in place. Raises if it isn't a valid message."""
     for part in _METADATA_SECTIONS:
         values = payload[part]
         for name, value in values.items():
@@ -67,7 +67,7 @@ def from_payload(payload: Any) -> Message:
 
 
 def _parse_eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
-    """What is no time with a zone is left to the worker, which knows what Celery makes of it."""
+    """Returns the task's ETA. Returns None for a naive or invalid one, leaving it to Celery."""
     try:
         eta = datetime.datetime.fromisoformat(headers.get("eta"))  # type: ignore[arg-type]
     except (TypeError, ValueError):
@@ -76,14 +76,14 @@ def _parse_eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
 
 
 def _key_prefix(task_id: object) -> str:
-    """`revoke` finds the jobs of a task by this beginning of their keys. An id has any length."""
+    """Returns the unique key prefix that `revoke` searches for. Hashing bounds its length."""
     return f"celery:{hashlib.sha256(str(task_id).encode()).hexdigest()[:32]}:"
 
 
 def enqueue_task(
     queue: str, settings: QueueOptions, message: Message, priority: int
 ) -> QueryPlan[Any]:
-    """Adds the job of a task, and creates its queue with `settings` if that is missing."""
+    """Enqueues a task, creating its queue with `settings` if necessary."""
     headers = message["headers"]
     payloads = [to_payload(message)]
     options = {
@@ -93,13 +93,13 @@ def enqueue_task(
         "group_key": headers.get(GROUP_HEADER),
     }
     if options["run_at"] is not None:
-        # Celery runs all messages with the same id, so none may be the duplicate of another.
+        # Celery doesn't deduplicate by task ID, so add a random suffix to avoid key conflicts.
         options["unique_key"] = _key_prefix(headers.get("id")) + secrets.token_hex(8)
     yield from send_jobs("enqueue", queue, settings, payloads, [None], options, parse_job_id)
 
 
 def revoke(task_ids: list[str]) -> QueryPlan[None]:
-    """Cancels those of the tasks that wait for their time, in all queues that the role reads."""
+    """Cancels the given tasks if they are waiting for an ETA, in any queue the role can read."""
     prefixes = [_key_prefix(task_id) for task_id in task_ids]
     job_ids: set[str] = set()
     while prefixes:
@@ -107,6 +107,6 @@ def revoke(task_ids: list[str]) -> QueryPlan[None]:
         prefixes = []
         for prefix, found in rows:
             job_ids.update(ids := found.split())
-            if len(ids) >= _MAX_SEARCH_RESULTS:  # there can be more
+            if len(ids) >= _MAX_SEARCH_RESULTS:  # possibly truncated, so search longer prefixes
                 prefixes += [f"{prefix}{digit:x}" for digit in range(16)]
     yield _REVOKE_SQL, [_text.array_literal(sorted(job_ids))]

@@ -10,7 +10,7 @@ from .._checks import check_options
 from .._producer.queues import QueueOptions
 
 _JOBQ_OPTIONS = ("queue_settings", "low_priority_first")
-# kombu reads these for each transport. It also copies the retry policy of a message to the options.
+# Options that kombu reads for every transport, or copies in from a message's retry policy.
 _KOMBU_OPTIONS = (
     "body_encoding",
     "callback",
@@ -32,7 +32,7 @@ _OPTION_HINTS = {
 
 
 def check(client: Any) -> None:
-    """Raises an error if the transport cannot do what the connection of kombu asks for."""
+    """Raises an error if the kombu connection's configuration is not supported."""
     options = client.transport_options
     if unknown := [name for name in options if name not in _JOBQ_OPTIONS + _KOMBU_OPTIONS]:
         problem = (

@@ -1,8 +1,8 @@
-"""The thread of a channel that consumes: it claims jobs, and extends their leases.
+"""A consuming channel's background thread, which claims jobs and renews their leases.
 
-Celery can block its main thread for as long as a task runs, so the leases need a thread. Like the
-library's own worker, it connects again by itself. So a restart of the server does not restart
-Celery's consumer, and the tasks that run keep their leases.
+Leases need their own thread because a task can block Celery's main thread. The thread reconnects
+automatically, so a server restart doesn't restart Celery's consumer, and running tasks keep their
+leases.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from ._report import get_shared_reporter
 from ._requests import REVOKED, Delivery
 from ._session import with_application_name
 
-DEFAULT_CLAIM_SIZE = 100  # jobs that are claimed at a time for a consumer without a prefetch count
+DEFAULT_CLAIM_SIZE = 100  # jobs per claim if the consumer has no prefetch count
 
 _CANCEL_SQL = "SELECT count(jobq.cancel(id)) FROM unnest($1::bigint[]) id"
 
 
 class AckWriter(ResultWriter):
-    """The thread that tells the server how the jobs of all channels have ended."""
+    """The thread that sends job outcomes to the server for all of a transport's channels."""
 
     def __init__(self, url: str) -> None:
         super().__init__(with_application_name(url, "results"))
@@ -49,7 +49,7 @@ class AckWriter(ResultWriter):
         self.thread = _threads.start("jobq results", self.run)
 
     def on_lease_lost(self, run: JobRun) -> None:
-        """Only a task is worth a warning. The queue of a reply is often dropped before its end."""
+        """Warns only for tasks, since reply queues are often dropped before a reply is acked."""
         if run.name is not None:
             super().on_lease_lost(run)
 
@@ -65,7 +65,10 @@ class AckWriter(ResultWriter):
         return super()._take_pending()
 
     def _execute(self, batch: list[Operation], lock_timeout: int) -> Rows:
-        """Cancels the jobs of revoked tasks first. Without that privilege, they end up dead."""
+        """Sends a batch, first cancelling the jobs of any revoked tasks in it.
+
+        If the role isn't allowed to cancel jobs, they are marked dead instead.
+        """
         if revoked := [op.run.id for op in batch if op.run.outcome is REVOKED]:
             try:
                 query_batch(
@@ -78,14 +81,18 @@ class AckWriter(ResultWriter):
 
 
 def _untrack_deliveries(runs: Sequence[JobRun]) -> None:
-    """The server knows how these jobs have ended, so their leases need no more extension."""
+    """Stops renewing the leases of jobs whose outcomes have been recorded."""
     for run in runs:
         assert isinstance(run, Delivery)
         run.claimed.discard(run)
 
 
 class Receiver:
-    """`wake` says that `take` has a job. `renew` is called now and then, with a connection."""
+    """Claims and buffers jobs for one channel.
+
+    `wake` is called when `take` may have a job to return. `renew` is called periodically with the
+    receiver's connection, to keep temporary queues alive.
+    """
 
     def __init__(
         self,
@@ -102,21 +109,19 @@ class Receiver:
         self._wake = wake
         self._renew_bindings = renew
         self._queues: frozenset[str] = frozenset()
-        self._prefetch_count = 0  # Celery's prefetch count; 0: none
-        self._extra_prefetch = 0  # further jobs that may wait here, because tasks end quickly
-        # A signal handler of Celery cancels consumers, whatever the main thread is doing.
+        self._prefetch_count = 0  # Celery's prefetch count, or 0 for unlimited
+        self._extra_prefetch = 0  # additional jobs to buffer when tasks are fast
+        # Must be reentrant, because Celery's signal handlers can cancel consumers at any point.
         self._lock = _threads.RLock()
-        self._claimed: set[Delivery] = set()  # until the server knows their end
+        self._claimed: set[Delivery] = set()  # jobs whose outcomes are not yet recorded
         self._waiting: collections.deque[Delivery] = collections.deque()
-        self._delivered: dict[str, Delivery] = {}  # by delivery tag, until they are settled
-        self._settled: list[Delivery] = []  # not yet passed to the thread of the results
+        self._delivered: dict[str, Delivery] = {}  # unacknowledged jobs, by delivery tag
+        self._settled: list[Delivery] = []  # outcomes not yet passed to the AckWriter
         self._wakeup = _threads.Event()
-        self._current_call: object | None = (
-            None  # stands for the claim or the wait that is under way
-        )
-        self._idle = False  # a claim has waited in vain, and no job has come since
+        self._current_call: object | None = None  # identifies the claim or wait in flight
+        self._idle = False  # the last claim timed out, and no job has arrived since
         self._closing = False
-        self._delivered_in_sample = 0  # since the last measurement
+        self._delivered_in_sample = 0  # deliveries since _sample_started_at
         self._sample_started_at = self._last_delivery_at = time.monotonic()
         self._next_heartbeat_at = float("inf")
         self._next_renewal_at = 0.0
@@ -124,7 +129,7 @@ class Receiver:
         self._cancel_threads: list[threading.Thread] = []
         self._thread = _threads.start("jobq claims", self._run)
 
-    # For the consumer
+    # Methods called by the consumer
 
     def consume(self, queues: Iterable[str], limit: int) -> None:
         """Sets the queues and the prefetch count."""
@@ -139,7 +144,7 @@ class Receiver:
         self._wake()
 
     def take(self) -> tuple[str, Delivery] | None:
-        """The next job with its delivery tag, if the prefetch count allows another one."""
+        """Returns the next (tag, job), or None if the buffer is empty or the consumer is full."""
         with self._lock:
             while self._waiting and self._free_slots() > 0:
                 delivery = self._waiting.popleft()
@@ -151,7 +156,7 @@ class Receiver:
         return None
 
     def get(self, session: Connection, queue: str) -> tuple[str, Delivery] | None:
-        """Takes a job that waits here, or else claims one on the connection of the caller."""
+        """Returns a buffered job from the queue, or else claims one on the caller's connection."""
         with self._lock:
             for delivery in [delivery for delivery in self._waiting if delivery.queue == queue]:
                 self._waiting.remove(delivery)
@@ -163,13 +168,13 @@ class Receiver:
             return None
         with self._lock:
             delivered = self._deliver(*self._create_deliveries(claimed, claimed_at))
-        if self._idle:  # its wait could outlast the lease
+        if self._idle:  # the thread's idle wait could outlast the new lease
             self._interrupt()
         self._wakeup.set()
         return delivered
 
     def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
-        """Ends a job that was delivered. Does nothing if it has ended already."""
+        """Records a delivered job's outcome. This is a no-op if it has already been settled."""
         with self._lock:
             delivery = self._delivered.pop(tag, None)
             if delivery is not None:
@@ -184,7 +189,7 @@ class Receiver:
             self.settle(tag, outcome)
 
     def close(self, seconds: float) -> None:
-        """Gives all jobs back. Waits up to `seconds` for a claim that is under way."""
+        """Requeues all unsettled jobs, after waiting up to `seconds` for a claim in flight."""
         self._closing = True
         self.consume((), 0)
         self._thread.join(seconds)
@@ -195,10 +200,11 @@ class Receiver:
                 thread.join(seconds)
 
     def _interrupt(self) -> None:
-        """Ends the claim or the wait that is under way, if any. Call it without the lock."""
+        """Cancels the claim or wait in flight, if any. The caller must not hold the lock."""
 
         def cancel() -> None:
-            while self._current_call is call:  # the server ignores a request that comes too early
+            # Keep trying, because the server ignores a cancel that arrives before the statement.
+            while self._current_call is call:
                 self._connection.cancel()
                 time.sleep(0.05)
 
@@ -207,7 +213,7 @@ class Receiver:
             self._cancel_threads.append(_threads.start("jobq cancel", cancel))
 
     def _deliver(self, delivery: Delivery) -> tuple[str, Delivery] | None:
-        """Returns the job with its delivery tag, or None if another worker may have it by now."""
+        """Marks a job as delivered and returns (tag, job), or returns None if its lease expired."""
         if delivery.lease_gone:
             self._claimed.discard(delivery)
         elif delivery.has_expired():
@@ -226,7 +232,7 @@ class Receiver:
         )
 
     def _claim_size(self) -> int:
-        """How many jobs to claim. None until half of the extra ones are taken, to claim many."""
+        """Returns the claim size, which is 0 until the buffer is half empty, to batch claims."""
         if not self._queues or len(self._waiting) * 2 > self._extra_prefetch:
             return 0
         return min(self._free_slots() + self._extra_prefetch - len(self._waiting), MAX_CLAIM_JOBS)
@@ -236,7 +242,11 @@ class Receiver:
             self._wakeup.set()
 
     def _finish(self, delivery: Delivery, outcome: Outcome) -> None:
-        """While jobs wait here, the thread has a turn in a moment, and sends many ends at once."""
+        """Sets a job's outcome and queues it for sending.
+
+        While extra jobs are buffered, the receiver thread wakes frequently, so we let it send
+        outcomes in batches. Group jobs are sent immediately.
+        """
         delivery.outcome = outcome
         self._settled.append(delivery)
         if not self._waiting or not self._extra_prefetch or delivery.group_key is not None:
@@ -255,7 +265,7 @@ class Receiver:
         self._settled += waiting
         self._send_settled()
 
-    # The thread
+    # Methods that run in the receiver thread
 
     def _run(self) -> None:
         while not self._closing:
@@ -263,7 +273,7 @@ class Receiver:
                 self._run_once()
             except Exception as error:
                 self._idle = False
-                if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
+                if getattr(error, "sqlstate", "") != "57014":  # ignore cancelled waits
                     self._next_heartbeat_at = 0
                     time.sleep(self._connection.record_failure(error))
         self._reporter.remove(self._connection)
@@ -277,9 +287,8 @@ class Receiver:
             self._heartbeat(now)
         self._reporter.update(self._connection, self._queues)
         if now >= self._next_renewal_at:
-            self._next_renewal_at = (
-                now + RENEW_INTERVAL / 4
-            )  # if it fails, claims still get their turn
+            # Schedule a retry first, so that a failing renewal can't starve claims.
+            self._next_renewal_at = now + RENEW_INTERVAL / 4
             self._renew_bindings(self._connection)
             self._next_renewal_at = now + RENEW_INTERVAL
         with self._lock:
@@ -298,7 +307,7 @@ class Receiver:
             if not self._wakeup.wait(delay):
                 self._disconnect_if_unused()
             return
-        if len(queues) > MAX_CLAIM_QUEUES:  # the other queues are not seen meanwhile
+        if len(queues) > MAX_CLAIM_QUEUES:  # rotate quickly, so that no queue is starved
             self._queue_offset = (self._queue_offset + MAX_CLAIM_QUEUES) % len(queues)
             queues, delay = (queues * 2)[self._queue_offset :][:MAX_CLAIM_QUEUES], min(delay, 0.05)
         random.shuffle(queues)
@@ -320,7 +329,7 @@ class Receiver:
             self._wake()
 
     def _disconnect_if_unused(self) -> None:
-        """A channel can stay in kombu's pool long after its last consumer was cancelled."""
+        """Closes idle connections, since kombu may pool a channel long after its last consumer."""
         if self._connection.connected and not self._queues and not self._claimed:
             self._connection.close()
             self._results.disconnect()
@@ -330,7 +339,7 @@ class Receiver:
         return dequeue.find_extension(self._connection) == "jobq_router"
 
     def _update_prefetch(self, now: float) -> None:
-        """Lets as many further jobs wait as are taken in a moment. For slow tasks that is none."""
+        """Sizes the extra buffer to the number of deliveries per PREFETCH_WINDOW (0 if slow)."""
         if now - self._sample_started_at < PREFETCH_WINDOW:
             return
         rate = self._delivered_in_sample / (now - self._sample_started_at)
@@ -357,7 +366,7 @@ class Receiver:
         return dequeue.parse_claim(rows[0][0], connection.sent_at)
 
     def _create_deliveries(self, claimed: list[ClaimRow], claimed_at: float) -> list[Delivery]:
-        """Makes the records of claimed jobs, whose leases are extended from now on."""
+        """Creates a Delivery for each claimed job, and starts renewing its lease."""
         jobs = []
         for row in claimed:
             (

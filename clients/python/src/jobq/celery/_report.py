@@ -27,7 +27,7 @@ class SharedReporter:
         self._send_lock = _threads.RLock()  # keeps an older report from overtaking a newer one
 
     def update(self, connection: Connection, queues: frozenset[str]) -> None:
-        """Sets the queues that a connection consumes, and reports if due. Can raise `Lost`."""
+        """Sets a connection's queues, and sends a report if due. May raise `ConnectionLost`."""
         if queues:
             self._queues[connection] = queues
         elif not self._queues.pop(connection, None) or not connection.connected:
@@ -42,7 +42,7 @@ class SharedReporter:
             self._send_lock.release()
 
     def remove(self, connection: Connection) -> None:
-        """Withdraws a connection's queues. Once none are left, the worker leaves the view."""
+        """Removes a connection's queues, and unregisters the worker if none are left."""
         with contextlib.suppress(ConnectionLost):
             self.update(connection, frozenset())
 
@@ -52,5 +52,5 @@ _reporters = weakref.WeakValueDictionary()
 
 
 def get_shared_reporter(url: str, worker: str) -> SharedReporter:
-    """Returns this process's report for a worker name and database."""
+    """Returns this process's reporter for the given database and worker name."""
     return _reporters.setdefault((os.getpid(), url, worker), SharedReporter(worker))

@@ -25,27 +25,27 @@ from ._errors import failure_text
 REVOKED = Fail("The task was revoked or has expired.", retry=False)
 
 _WRAPPED_METHODS = ("execute_using_pool", "on_accepted", "on_success", "on_failure", "on_timeout")
-_node_names: dict[int, str] = {}  # by process id, so that a pool process does not inherit the name
+_node_names: dict[int, str] = {}  # keyed by PID, so that pool processes don't inherit the name
 
 
 class Delivery(JobRun):
-    """A job whose message is with a consumer, or waits for one."""
+    """A claimed job whose message is buffered or has been delivered to a consumer."""
 
     __slots__ = ("claimed", "dispatched", "request", "task_outcome")
 
     def __init__(self, *columns: Any) -> None:
         super().__init__(*columns)
-        self.claimed: set[Delivery]  # the jobs whose leases are extended together with this one
-        self.request: Any = None  # Celery's record of the task
-        self.dispatched = False  # sent to the pool; celery-batches, for one, runs tasks by itself
+        self.claimed: set[Delivery]  # the owning receiver's set of claimed jobs
+        self.request: Any = None  # Celery's Request object
+        self.dispatched = False  # sent to the pool, which extensions like celery-batches bypass
         self.task_outcome: Outcome | None = None  # set when the task succeeds or fails
 
     def has_expired(self) -> bool:
-        """Whether another worker may have the job by now."""
+        """Whether the lease has expired, so that another worker may have claimed the job."""
         return self.lease_gone or self.lease_expires_at < time.monotonic()
 
     def revoke(self) -> None:
-        """Lets this worker discard the task, unless it has started."""
+        """Marks the task as revoked, so that this worker discards it if it hasn't started."""
         from celery.worker import state
 
         try:
@@ -56,7 +56,7 @@ class Delivery(JobRun):
             )
 
     def ack_outcome(self) -> Outcome:
-        """Celery also acknowledges failed and revoked tasks, so this does not imply success."""
+        """Returns the outcome for an ack. Celery acks failed and revoked tasks as well."""
         if self.task_outcome is not None:
             return self.task_outcome
         if self.request is None or not self.dispatched:
@@ -73,7 +73,7 @@ class Delivery(JobRun):
         return self.payload["headers"].get("id") in state.revoked
 
     def reject_outcome(self, requeue: bool) -> Outcome:
-        """A requeue counts as an attempt. Otherwise the message would lack `redelivered`."""
+        """Returns the outcome for a reject. A requeue uses an attempt, which sets `redelivered`."""
         if self.abort_reason == "stop":
             return Release()
         if isinstance(self.task_outcome, Fail):
@@ -81,13 +81,13 @@ class Delivery(JobRun):
         return Fail("The consumer rejected the message.", "0", retry=requeue)
 
     def abandon_outcome(self) -> Outcome:
-        """The channel is closed. A task that was only prefetched loses no attempt by that."""
+        """Returns the outcome when the channel closes. Unstarted tasks don't use an attempt."""
         if self.request is not None and not self.request.time_start:
             return Release()
         return Fail("The consumer stopped before acknowledging the message.", "0")
 
     def detach_request(self) -> None:
-        """Ends the cycles of references, which would keep the garbage collector busy."""
+        """Breaks the reference cycles with Celery's request, to reduce garbage collection work."""
         if self.request is not None:
             for method in _WRAPPED_METHODS:
                 vars(self.request).pop(method, None)
@@ -101,7 +101,7 @@ def connect_signals() -> None:
 
 
 def node_name() -> str | None:
-    """The name of the Celery worker in this process, such as celery@host, if there is one."""
+    """Returns the name of this process's Celery worker, such as celery@host, or None."""
     return _node_names.get(os.getpid())
 
 
@@ -123,7 +123,8 @@ def _track_request(request: Any, **details: Any) -> None:
     delivery.request = request
     request.execute_using_pool = functools.partial(_execute_using_pool, delivery, request)
     if request.task.acks_late:
-        # Celery sends task_success and task_failure in the child process, which has no job.
+        # We can't use the task_success and task_failure signals, because Celery sends them in the
+        # child process, which has no access to the job.
         request.on_success = functools.partial(_on_success, delivery, request)
         request.on_failure = functools.partial(_on_failure, delivery, request)
         request.on_timeout = functools.partial(_on_timeout, delivery, request)
@@ -135,10 +136,10 @@ def _track_request(request: Any, **details: Any) -> None:
 
 
 def _execute_using_pool(delivery: Delivery, request: Any, pool: Any) -> None:
-    """Keeps a task that Celery has prefetched from starting after its lease.
+    """Dispatches a task to the pool, ensuring that it doesn't start after its lease expires.
 
-    With prefork, it waits in a buffer that the event loop writes to the children. The other pools
-    run it in this process, and call `on_accepted` just before.
+    With prefork, tasks wait in an outbound buffer, which we check on every event loop tick. Other
+    pools run tasks in this process and call `on_accepted` first, so we check there.
     """
     delivery.dispatched = True
     if not pool.uses_semaphore:
@@ -154,7 +155,7 @@ def _execute_using_pool(delivery: Delivery, request: Any, pool: Any) -> None:
             if job in buffer and _release_if_expired(delivery, request):
                 buffer.remove(job)
                 job.discard()
-                pool.apply_async(int)  # the pool frees a slot only when a function has ended
+                pool.apply_async(int)  # run a no-op, since only a finished call frees the slot
 
     tick_callbacks.add(check_expiry)
     check_expiry()
@@ -178,8 +179,8 @@ def _release_if_expired(delivery: Delivery, request: Any) -> bool:
 
 
 def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) -> Any:
-    """The pool calls this for failed tasks, too. Celery passes those on to `on_failure`."""
-    if isinstance(result, ExceptionInfo):  # outside prefork, a task has raised a BaseException
+    """Records a task's success. The pool also calls this for failures, which go to `on_failure`."""
+    if isinstance(result, ExceptionInfo):  # a task raised BaseException in a non-prefork pool
         return request.on_failure(result)
     failed, _, runtime = result
     if failed is False and runtime is None:
@@ -196,7 +197,7 @@ def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwarg
     error = error.exc if isinstance(error, ExceptionWithTraceback) else error
     if isinstance(error, Retry | Ignore):
         delivery.task_outcome = COMPLETED
-    elif not request.acknowledged and not isinstance(error, Terminated):  # else it was revoked
+    elif not request.acknowledged and not isinstance(error, Terminated):  # not revoked
         delivery.task_outcome = Fail(failure_text(error, str(info.traceback)), retry=False)
         request.send_event = functools.partial(_send_event, delivery, request)
     try:
@@ -206,9 +207,10 @@ def _on_failure(delivery: Delivery, request: Any, info: Any, *args: Any, **kwarg
 
 
 def _send_event(delivery: Delivery, request: Any, event: str, **fields: Any) -> None:
-    """After losing a child process, Celery 5.7 may find a stored result, or send a retry.
+    """Marks the job completed if Celery reports a success or retry while handling a failure.
 
-    Only the event reveals that. It comes before the event loop delivers the acknowledgement.
+    After losing a child process, Celery 5.7 may find a stored result or send a retry. This event is
+    our only sign of that, and it arrives before the event loop delivers the acknowledgement.
     """
     if event in ("task-succeeded", "task-retried"):
         delivery.task_outcome = COMPLETED
@@ -216,7 +218,7 @@ def _send_event(delivery: Delivery, request: Any, event: str, **fields: Any) -> 
 
 
 def _on_timeout(delivery: Delivery, request: Any, soft: bool, timeout: float) -> None:
-    """The gevent pool reports a hard time limit only here, without calling `on_failure`."""
+    """Records a hard timeout, for which the gevent pool doesn't call `on_failure`."""
     if not soft and not request.acknowledged:
         delivery.task_outcome = Fail(format_headline(TimeLimitExceeded(timeout)), retry=False)
     type(request).on_timeout(request, soft, timeout)

@@ -17,18 +17,18 @@ def with_application_name(url: str, purpose: str) -> str:
 
 
 class Session(Connection):
-    """Raises `Lost` for all that another try can cure, so that kombu's retry policy applies."""
+    """A connection that raises all transient errors as `ConnectionLost`, so kombu retries them."""
 
     def __init__(self, url: str) -> None:
         super().__init__(with_application_name(url, "messages"), "messages")
         self._pid = os.getpid()
         self._lock = threading.RLock()
-        # Whether a database of Django, by its alias and its name, is the one of this session.
+        # Caches whether each Django database, keyed by (alias, name), is the broker's database.
         self.same_database: dict[tuple[str, str], bool] = {}
 
     @property
     def inherited_from_parent(self) -> bool:
-        """Whether this process is a fork of the one that has opened the connection."""
+        """Whether the connection was inherited from a parent process through a fork."""
         return self._pid != os.getpid()
 
     def disconnect(self) -> None:
@@ -39,10 +39,10 @@ class Session(Connection):
 
     def query(self, sql: str, *values: str | None, timeout: float = 30) -> Rows:
         if self.inherited_from_parent:
-            # The socket belongs to the parent. psycopg knows that, and does not close it.
+            # Just drop the parent's connection. psycopg won't close a socket inherited by a fork.
             self._connection, self._pid, self._lock = None, os.getpid(), threading.RLock()
         with self._lock:
-            if self.connected and self.readable(0):  # the server has ended the idle session
+            if self.connected and self.readable(0):  # the server closed the idle connection
                 self.close()
             try:
                 return super().query(sql, *values, timeout=timeout)
@@ -50,6 +50,6 @@ class Session(Connection):
                 if error.transient:
                     raise ConnectionLost(str(error)) from error
                 raise
-            except BaseException:  # after a time limit of Celery, the answer is still to come
+            except BaseException:  # e.g. a Celery time limit, which leaves a response unread
                 self.close()
                 raise

@@ -17,13 +17,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-# A lock that belongs to a real thread. Its holder must not yield to another greenlet. The name is
-# not documented, but gevent also changes what the original threading.RLock returns.
+# A lock owned by an OS thread. Don't yield to another greenlet while holding it. We use this
+# undocumented name because gevent also affects what the original threading.RLock returns.
 RLock = _thread.RLock
 
 
 def _gevent_monkey() -> Any:
-    """The module that knows what gevent has patched, or None without gevent."""
+    """Returns the gevent.monkey module, or None if gevent is not installed."""
     try:
         from gevent import monkey
     except ImportError:
@@ -37,13 +37,13 @@ def simple_queue() -> queue.SimpleQueue[Any]:
 
 
 def is_gevent_patched() -> bool:
-    """Then `start` uses gevent, and Python can crash at its exit unless the threads have ended."""
+    """Whether gevent has patched threading. If so, join our threads or Python may crash at exit."""
     monkey = _gevent_monkey()
     return bool(monkey and monkey.is_module_patched("threading"))
 
 
 def start(name: str, function: Callable[[], None]) -> threading.Thread:
-    """Calls the function in a real thread. A greenlet that joins the result lets the others run."""
+    """Runs the function in an OS thread. Joining the result doesn't block other greenlets."""
 
     def in_pool() -> None:
         from gevent import getcurrent
@@ -51,15 +51,17 @@ def start(name: str, function: Callable[[], None]) -> threading.Thread:
 
         pool = ThreadPool(1)
         owner = os.getpid()
-        # Twice: greenlet can take a single reference to a dead root for a leak, and free the root.
+        # Hold two references to the thread's root greenlet. With only one, greenlet may decide that
+        # the dead root has leaked and free it.
         roots = pool.spawn(lambda: [getcurrent().parent] * 2).get()
         try:
             pool.spawn(function).get()
         finally:
             pool.kill()
-            # `kill` returns before the thread has ended. At its exit, Python would end the thread
-            # with pthread_exit, whose unwinding makes greenlet free objects without the GIL. The
-            # root greenlet dies when its thread has left Python for good, and never in a fork.
+            # kill() returns before the thread exits, so wait for it. Otherwise, interpreter
+            # shutdown would stop the thread with pthread_exit(), and the unwinding would make
+            # greenlet free objects without the GIL. The root greenlet dies once its thread is done
+            # with Python, which never happens in a forked child.
             while not roots[0].dead and os.getpid() == owner:
                 time.sleep(0.001)
 
@@ -71,7 +73,7 @@ def start(name: str, function: Callable[[], None]) -> threading.Thread:
 
 
 class Event:
-    """Like threading.Event, for one real thread that waits. A signal handler may set it."""
+    """Like threading.Event, but for one waiting OS thread. Safe to set in a signal handler."""
 
     def __init__(self) -> None:
         self._flag = False

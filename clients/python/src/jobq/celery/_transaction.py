@@ -1,4 +1,4 @@
-"""Finds the connection of the application on which a task is to be enqueued."""
+"""Chooses the connection to enqueue a task on, so that it joins the application's transaction."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from celery import Task, current_task
 from .._db import drivers
 from ._session import Session
 
-# This tells databases apart, whatever address or pooler leads to them, and needs no privilege.
+# Identifies a database regardless of the address or pooler used to reach it. Needs no privileges.
 _DATABASE_IDENTITY_SQL = (
     "SELECT current_database() || extract(epoch FROM pg_postmaster_start_time())"
 )
-# These methods send what continues the running task, and then raise an exception. That rolls back
-# the transaction around them, while Celery acknowledges the old message. Only the stack shows them:
-# Celery sends no signal before, and does not mark each message of a chord that replaces a task.
+# retry() and replace() send a follow-up task and then raise. The exception would roll back an
+# enclosing transaction and lose that task, while Celery still acknowledges the original message. We
+# have to detect these calls on the stack, because Celery sends no signal beforehand and doesn't
+# mark every message in a replacement chord.
 _RETRY_AND_REPLACE_CODE = (Task.retry.__code__, Task.replace.__code__)
 
 _current_connection: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using")
@@ -53,7 +54,7 @@ def using(db: object) -> Iterator[None]:
 
 
 def connection_for_task(session: Session) -> object:
-    """The connection whose transaction a task joins, or else `session`."""
+    """Returns the connection whose transaction a new task should join, or `session` if none."""
     try:
         db = _current_connection.get()
     except LookupError:
@@ -67,9 +68,9 @@ def _in_retry_or_replace() -> bool:
 
 
 def _django_transaction(session: Session) -> object:
-    """A connection of Django that has an open transaction in the database of the broker."""
-    # Without this module there is no transaction. Importing it would harm programs that only have
-    # Django installed: its lazy settings make a later patch of gevent fail.
+    """Returns a Django connection with an open transaction on the broker's database, or None."""
+    # If django.db isn't loaded, there is no transaction. Avoid importing it, because Django's lazy
+    # settings would break a later gevent patch in programs that merely have Django installed.
     if "django.db" not in sys.modules:
         return None
     from django.conf import settings
@@ -80,7 +81,7 @@ def _django_transaction(session: Session) -> object:
         if db.vendor == "postgresql" and db.in_atomic_block:
             key = (db.alias, db.settings_dict["NAME"])
             if key not in session.same_database:
-                # If the server restarts between the two calls, the second one fails.
+                # A restart between the calls can't cache a false mismatch: the second would fail.
                 session.same_database[key] = _database_identity(session) == _database_identity(db)
             if session.same_database[key]:
                 return db

@@ -1,4 +1,4 @@
-"""The transport: one connection of kombu, and what its channels share."""
+"""The kombu transport, which holds the state shared by a connection's channels."""
 
 from __future__ import annotations
 
@@ -32,13 +32,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("jobq")
 
 QUEUE_DEFAULTS: QueueOptions = {
-    "max_attempts": 5,  # only a requeue uses one up
+    "max_attempts": 5,  # only requeued messages are retried
     "on_dead": "skip",
     "max_payload_bytes": 128 * 1024 * 1024,  # a message carries the rest of its chain
 }
-DELIVERY_TIME_SLICE = (
-    0.01  # seconds that the event loop spends on messages before it does something else
-)
+DELIVERY_TIME_SLICE = 0.01  # seconds to spend on deliveries before yielding to the event loop
 
 _URL_PASSWORD_PATTERN = re.compile(r"^(\w+://[^:@/]*):([^@/]*)(?=@)")
 _HAS_JOBQ_SQL = "SELECT to_regnamespace('jobq') IS NOT NULL"
@@ -58,11 +56,11 @@ class WakeupSocket:
     def wake(self) -> None:
         if not self._signaled:
             self._signaled = True
-            with contextlib.suppress(OSError):  # it is closed
+            with contextlib.suppress(OSError):  # already closed
                 self._writer.send(b"!")
 
     def reset(self) -> None:
-        """The caller looks for work afterwards, so it misses no ring."""
+        """Clears the wakeup. The caller must check for work afterward, to avoid a lost wakeup."""
         with contextlib.suppress(BlockingIOError):
             self._reader.recv(100)
         self._signaled = False
@@ -78,15 +76,16 @@ class WakeupSocket:
 
 
 def _conninfo(client: Any) -> str:
-    """The connection string for libpq. What the URL leaves out comes from the PG variables."""
+    """Builds the libpq connection string. The PG* environment variables provide defaults."""
     if match := _URL_PASSWORD_PATTERN.match(client.hostname or ""):
-        # `inspect stats` and the log show the host name, which is the whole URL, but no password.
+        # Move the password out of `hostname`, which holds the whole URL and is shown in logs and by
+        # `inspect stats`.
         client.password = urllib.parse.unquote(match[2])
         client.hostname = match[1] + client.hostname[match.end() :]
     password = client.password or None
     if "://" in (client.hostname or ""):
         return make_conninfo(re.sub(r"^\w+:", "postgresql:", client.hostname), password=password)
-    # kombu takes the URLs of a list apart when it fails over.
+    # When failing over between several URLs, kombu gives us the parsed components instead.
     parts = {"host": client.hostname, "port": client.port, "user": client.userid}
     return make_conninfo(dbname=client.virtual_host.strip("/") or None, password=password, **parts)
 
@@ -122,9 +121,7 @@ class Transport(virtual.Transport):
         self.url = _conninfo(client)
         self.session = Session(self.url)
         self.worker = f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
-        self.temporary_queues: dict[
-            str, TemporaryQueue
-        ] = {}  # the temporary queues that it has declared
+        self.temporary_queues: dict[str, TemporaryQueue] = {}  # declared through this transport
         self._warned: set[str] = set()
         self._results: AckWriter | None = None
         self._wakeup: WakeupSocket | None = None
@@ -149,7 +146,7 @@ class Transport(virtual.Transport):
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:
-        """Waits a moment until the server has the last acknowledgements."""
+        """Closes the transport, waiting up to CLOSE_TIMEOUT to flush pending acknowledgements."""
         atexit.unregister(self.close_connection)
         super().close_connection(connection)
         if self._results is not None and self.has_threads:
@@ -169,16 +166,18 @@ class Transport(virtual.Transport):
             self._warned.add(text)
             log.warning("%s", text)
 
-    # What the consumers share
+    # Resources shared by all consumers
 
     @property
     def has_threads(self) -> bool:
-        """False in a child process, where the jobs and the temporary queues are the parent's."""
+        """Whether our threads are running. False in a forked child, which must not clean up the
+        parent's jobs and temporary queues.
+        """
         return self._results is not None and self._results.thread.is_alive()
 
     def ensure_ack_writer(self) -> AckWriter:
         if self._results is None or not self.has_threads:
-            from ._receiver import AckWriter  # a program that only sends loads no worker
+            from ._receiver import AckWriter  # lazy, so that producers don't load the worker
 
             self._results = AckWriter(self.url)
             if _threads.is_gevent_patched():
@@ -191,11 +190,11 @@ class Transport(virtual.Transport):
         return self._wakeup
 
     def _deliver_one(self) -> bool:
-        """The last channel goes first. It is that of remote control, which must not starve."""
+        """Delivers one message, trying the last channel first so remote control isn't starved."""
         return any(channel.deliver() for channel in reversed(self.channels))
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
-        """Delivers one message. Raises socket.timeout if none comes within `timeout` seconds."""
+        """Delivers one message. Raises socket.timeout if none arrives within `timeout` seconds."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self._deliver_one():
             remaining = None if deadline is None else deadline - time.monotonic()

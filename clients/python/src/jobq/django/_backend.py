@@ -32,7 +32,7 @@ from .._text import Interval
 from . import _interface, _stored
 from ._interface import TaskResult, TaskResultStatus, normalize_json
 
-# Django does not retry, and its users do not expect that a failed task stops others.
+# Django tasks aren't retried by default, and users don't expect a failed task to block others.
 QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
 MIDDLEWARE_OPTIONS = ("around_job", "around_enqueue")
 
@@ -65,7 +65,7 @@ class Task(_interface.Task):
 
 
 def import_task(path: str | None) -> _interface.Task:
-    """Raises ImportError, or SuspiciousOperation if the path leads to anything but a task."""
+    """Imports a task. Raises ImportError, or SuspiciousOperation if the object isn't a task."""
     task = import_string(path or "")
     if not isinstance(task, _interface.Task):
         raise SuspiciousOperation(f"{path} is not a task")
@@ -73,7 +73,7 @@ def import_task(path: str | None) -> _interface.Task:
 
 
 def _to_datetime(value: datetime.datetime | str | None) -> datetime.datetime | None:
-    """A time as the setting USE_TZ wants it."""
+    """Converts a value to a datetime, which is naive if USE_TZ is off."""
     time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
     if time is None or settings.USE_TZ or timezone.is_naive(time):
         return time
@@ -143,7 +143,7 @@ class Backend(_interface.BaseTaskBackend):
         self._warn_about_other_transaction(task)
         now = timezone.now()
         call = normalize_json({"args": args, "kwargs": kwargs})
-        # A job forgets its run_at when it starts.
+        # Keep these times in the headers, because a job's run_at is cleared when it starts.
         times = {"enqueued_at": now, "run_after": task.run_after}
         headers = {"django": {name: at.isoformat() for name, at in times.items() if at}}
         options: dict[str, Any] = {
@@ -158,7 +158,7 @@ class Backend(_interface.BaseTaskBackend):
                 options[name] = key(*args, **kwargs)
         job = NewJob(task.module_path, task.queue_name, _payload.pack(call), headers)
         job_id = drivers.run_plan(connections[self.database], self._send(job, options))
-        if options.get("unique_key") is not None:  # the id can be that of an earlier job
+        if options.get("unique_key") is not None:  # job_id may refer to an existing job
             result = self.get_result(str(job_id))
         else:
             result = TaskResult(
@@ -180,7 +180,7 @@ class Backend(_interface.BaseTaskBackend):
     def _send(self, job: NewJob, options: dict[str, Any]) -> drivers.QueryPlan[int]:
         """Enqueues the job inside the middleware, and returns its ID."""
         chain, queue = _middleware.build_chain(self.middleware("around_enqueue")), job.queue
-        if chain:  # it must not change the arguments in the caller's TaskResult
+        if chain:  # middleware must not mutate the arguments in the caller's TaskResult
             job.payload = copy.deepcopy(job.payload)
         with _middleware.run_enqueue_middleware(chain, [job]):
             texts, headers = [_payload.to_jsonb(job.payload, "payload")], [job.headers]
@@ -190,7 +190,7 @@ class Backend(_interface.BaseTaskBackend):
             return (yield from plan)
 
     def _warn_about_other_transaction(self, task: Task) -> None:
-        """The caller probably expects that a rollback of that transaction removes the task."""
+        """Warns if the open transaction is on another database, and so won't cover the task."""
         opened = (db for db in connections.all(initialized_only=True) if db.connection is not None)
         other = next((db.alias for db in opened if not db.get_autocommit()), None)
         if other is not None and connections[self.database].get_autocommit():
@@ -240,7 +240,8 @@ class Backend(_interface.BaseTaskBackend):
             "run_after": _to_datetime(times.get("run_after")),
             "backend": self.alias,
         }
-        # In a task's new thread, `using` would create another backend to validate the copy.
+        # Avoid `using` if possible: in each task's new thread, it would instantiate a backend just
+        # to validate the copy.
         if any(getattr(task, name) != value for name, value in options.items()):
             task = task.using(**options)
         result = TaskResult(
@@ -257,7 +258,7 @@ class Backend(_interface.BaseTaskBackend):
             errors=[_stored.task_error(text) for text in errors],
             worker_ids=[worker or "" for worker, _ in attempts],
         )
-        # Django gives a backend no other way to set the return value. Its own backends do the same.
+        # Django has no public way to set the return value. Its built-in backends also do this.
         object.__setattr__(result, "_return_value", _payload.unpack(job.result))
         return result
 
@@ -285,7 +286,7 @@ class Backend(_interface.BaseTaskBackend):
 
 
 def backends_for_database(database: str) -> list[Backend]:
-    """The backends of the setting TASKS that keep their jobs in this database."""
+    """Returns the jobq backends in the TASKS setting that use this database alias."""
     backends = _interface.task_backends.all()
     return [
         backend

@@ -96,7 +96,7 @@ def dashboard(
             future.cancel()
             raise call.abandon() from None
 
-    @csrf_exempt  # Call.check() prevents CSRF without a token
+    @csrf_exempt  # DashboardCall.validate() prevents CSRF without Django's token
     def view(request: Any, jobq_path: str = "", **prefix_arguments: object) -> Any:
         try:
             status, headers, body = serve(request, jobq_path)

@@ -1,4 +1,4 @@
-"""Runs tasks: one handler for the jobs of all names, and the signals around each task."""
+"""Runs Django tasks through a single catch-all handler, and sends the task signals."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, normalize_json, signals
 
-SMALL_RESULT_BYTES = 1000  # bytes of a result
-# Each attempt gets a copy, because a new definition would inspect its function's signature.
+SMALL_RESULT_BYTES = 1000  # results up to this size skip the server-side size check
+# Copied for each attempt, to avoid the signature inspection in Definition's constructor.
 _DEFINITION_TEMPLATE: Definition[Any] = Definition(lambda payload, job: None, "*", "*")
 
 
 def database_url(database: str) -> str:
-    """The connection string for the worker's own connections, from the setting DATABASES."""
+    """Builds the connection string for the worker's own connections from the DATABASES setting."""
     connection = connections[database]
-    # The other parameters are arguments of psycopg, not of libpq.
+    # Filter out psycopg-specific arguments, which libpq doesn't accept.
     known = {option.keyword.decode() for option in Conninfo.get_defaults()}
     params = {name: v for name, v in connection.get_connection_params().items() if name in known}
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
@@ -53,10 +53,10 @@ def database_url(database: str) -> str:
 
 
 def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
-    """The definition for all jobs in the queues of the backend.
+    """Returns a catch-all definition that runs the backend's tasks.
 
-    A job whose task cannot be imported fails. With `release_unknown` it is left to other workers,
-    which may have newer code.
+    By default, a job fails if its task cannot be imported. With `release_unknown`, it is released
+    for other workers, which may have newer code.
     """
     around = backend.middleware("around_job")
     handler: Definition[Any] = Definition(lambda payload: None, "*", "*", around_job=around)
@@ -78,7 +78,7 @@ def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[
             raise NoHandler from None
 
     def on_finished(run: JobRun) -> None:
-        """The task has run in a child process, or there is no such task."""
+        """Fallback hook for a task that ran in a child process or could not be imported."""
         with contextlib.suppress(Discard):
             _TaskAttempt(backend, run).on_finished(run)
 
@@ -89,7 +89,7 @@ def make_handler(backend: Backend, release_unknown: bool = False) -> Definition[
 
 
 async def _await_and_close_connections(work: Awaitable[Any]) -> Any:
-    """Awaits a task in the event loop that was created for it, and closes its connections."""
+    """Awaits a task in its dedicated event loop, and then closes its database connections."""
     asyncio.get_running_loop().set_default_executor(django_orm.ClosingExecutor())
     try:
         return await work
@@ -98,7 +98,7 @@ async def _await_and_close_connections(work: Awaitable[Any]) -> Any:
 
 
 def _with_connection_cleanup(task: Any) -> Any:
-    """Returns the task, or for an `async def` a copy whose coroutine ends as `_awaited` does."""
+    """Wraps an async task so that it closes its connections. Sync tasks are returned unchanged."""
     if not inspect.iscoroutinefunction(task.func):
         return task
 
@@ -117,14 +117,12 @@ def _require_job(lookup: JobLookup) -> JobInfo:
 
 
 class _TaskAttempt:
-    """One run of a task, in the thread that it has for itself."""
+    """A single attempt to run a task, in a dedicated thread."""
 
     def __init__(self, backend: Backend, run: JobRun) -> None:
         self._backend = backend
         self._run = run
-        self._completed_job: JobInfo | None = (
-            None  # the job, if the server accepts the return value
-        )
+        self._completed_job: JobInfo | None = None  # expected state once completion is recorded
         try:
             self._task = import_task(run.name)
         except Exception as error:
@@ -142,7 +140,7 @@ class _TaskAttempt:
 
     @property
     def _error(self) -> BaseException | None:
-        """The exception with which the task has failed, if any."""
+        """The exception that made the task fail, if any."""
         if self._run.task_error is None:
             return None
         error = unwrap_exception_group(self._run.task_error)
@@ -152,7 +150,7 @@ class _TaskAttempt:
         return _stored.error_text(error) if error is self._error else None
 
     def _call(self, payload: Any, job: Job) -> Any:
-        self._run.task_error = None  # an atomic task runs again after a conflict
+        self._run.task_error = None  # reset, since atomic tasks are rerun after a conflict
         try:
             lookup = self._run.prefetched_lookup or self._run.look_up()
             active = _require_job(lookup)
@@ -162,7 +160,7 @@ class _TaskAttempt:
             value = _with_connection_cleanup(self._task).call(
                 *context, *result.args, **result.kwargs
             )
-            if inspect.isawaitable(value):  # an async def under an ordinary decorator
+            if inspect.isawaitable(value):  # an async function wrapped by a sync decorator
                 value = async_to_sync(_await_and_close_connections)(value)
             raise_if_outcome(value)
             packed = self._pack_result(value)
@@ -170,7 +168,8 @@ class _TaskAttempt:
             self._run.task_error = error
             raise
         if active.started_at is not None:
-            # The worker's own time of day could be earlier than the server's started_at.
+            # Derive finished_at from the server's clock, so that skew can't put it before
+            # started_at.
             now = active.started_at + datetime.timedelta(
                 seconds=time.monotonic() - lookup.queued_at
             )
@@ -180,7 +179,7 @@ class _TaskAttempt:
         return packed
 
     def _pack_result(self, value: Any) -> Any:
-        """Django expects a task to fail if its return value cannot be stored."""
+        """Packs a return value for storage, or fails the task as Django expects if it can't."""
         try:
             packed = _payload.pack(normalize_json(value))
         except (TypeError, ValueError) as error:
@@ -191,7 +190,10 @@ class _TaskAttempt:
         return packed
 
     def _is_too_large(self, result: str) -> bool:
-        """Gives up after an abort, because a child process would be killed with its result."""
+        """Asks the server whether the result exceeds the queue's size limit.
+
+        We stop waiting after an abort, or a child process would be killed and its result lost.
+        """
         response = self._run.writer.call(self._run, Action.RESULT_FITS, self._run.queue, result)
         while not concurrent.futures.wait([response], timeout=0.1).done:
             if self._run.abort_reason is not None:
@@ -199,12 +201,10 @@ class _TaskAttempt:
         return response.result()[0][1] == "false"
 
     def _recorded_job(self) -> JobInfo:
-        """Waits until the server has the outcome. Only reads the job if it may not be completed."""
+        """Returns the job once its outcome is recorded, skipping the lookup if it completed."""
         run = self._run
-        completed, self._completed_job = (
-            self._completed_job,
-            None,
-        )  # the run and this object form a cycle
+        # Drop the reference now, since this object is in a reference cycle with the run.
+        completed, self._completed_job = (self._completed_job, None)
         if completed is not None:
             if run.outcome is COMMITTED:
                 return completed
@@ -215,7 +215,7 @@ class _TaskAttempt:
         return _require_job(run.look_up())
 
     def on_finished(self, run: JobRun) -> None:
-        """Sends task_finished once the server has the outcome, unless the job runs again."""
+        """Sends task_finished once the outcome is recorded, unless the job will run again."""
         try:
             result = self._backend.to_task_result(self._recorded_job(), run.payload)
         except Exception as error:
@@ -229,5 +229,5 @@ class _TaskAttempt:
             return
         try:
             raise self._error
-        except BaseException:  # receivers find the error with sys.exc_info()
+        except BaseException:  # make the error available to receivers through sys.exc_info()
             send(task_result=result)

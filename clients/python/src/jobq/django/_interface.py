@@ -1,7 +1,6 @@
-"""The interface of tasks: `django.tasks` from Django 6 on, and the package django-tasks before.
+"""Imports the Tasks API from `django.tasks`, or from the django-tasks package before Django 6.
 
-Django does not document `normalize_json`, but only that function tells which values its results
-accept.
+`normalize_json` is undocumented, but it is the only way to tell which values a task result accepts.
 """
 
 from typing import TYPE_CHECKING

@@ -1,7 +1,7 @@
-"""The worker of `jobq_worker --reload`.
+"""Implements `jobq_worker --reload`.
 
-Django's `run_with_reloader` adds a parent process, which kills its child at SIGTERM or Ctrl-C. So
-only the watcher of files is Django's, and one process takes the signals as any worker does.
+Django's `run_with_reloader` adds a parent process that kills its child on SIGTERM or Ctrl-C. To
+keep graceful shutdowns, we use only Django's file watcher and stay in a single process.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from jobq._worker.worker import Worker
 
 
 def _has_syntax_errors(changed: set[Path], file_path: Path, **_: Any) -> bool:
-    """Whether a changed file has a syntax error, with which the program could not start again.
+    """Whether any changed file has a syntax error that would prevent a restart.
 
-    Django does not reload if a receiver of `file_changed` returns True.
+    This is a `file_changed` receiver. Returning True stops Django from reloading.
     """
     changed.add(file_path)
     for path in changed:
@@ -39,7 +39,7 @@ def _has_syntax_errors(changed: set[Path], file_path: Path, **_: Any) -> bool:
 
 
 class ReloadingWorker(Worker):
-    """At a change of the code, it stops in order, and starts its program again in this process."""
+    """A worker that shuts down gracefully and re-executes itself when the code changes."""
 
     _code_changed = False
     _exit_requested = False
@@ -53,21 +53,21 @@ class ReloadingWorker(Worker):
         threading.Thread(target=self._watch_code, name="jobq reloader", daemon=True).start()
         try:
             super().run()
-        finally:  # also if a task is stuck
+        finally:  # restart even if a task is stuck
             sys.stdout.flush()
             if self._code_changed and not self._exit_requested:
                 os.execv(command[0], command)
 
     def _watch_code(self) -> None:
         reloader = autoreload.get_reloader()
-        # Django watches what this process has imported, but a task is imported only for its first
-        # job, and perhaps in a child process.
+        # Watch whole apps. By default, Django only watches imported modules, but tasks are imported
+        # on first use, possibly in a child process.
         for app in apps.get_app_configs():
             if not autoreload.is_django_path(app.path):
                 reloader.watch_dir(app.path, "**/*.py")
         autoreload.file_changed.connect(functools.partial(_has_syntax_errors, set()), weak=False)
         try:
             reloader.run(threading.main_thread())
-        except SystemExit:  # this is how Django tells of a change
+        except SystemExit:  # Django's reloader exits when it detects a change
             self._code_changed = True
             super().stop()

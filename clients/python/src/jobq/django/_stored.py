@@ -1,4 +1,4 @@
-"""How the errors of tasks are stored in jobs."""
+"""Converts task errors to and from the text stored with a job."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from .._producer.error_summary import summary_line
 from .._producer.error_text import message_with_class, root_causes
 from ._interface import TaskError
 
-MAX_ERROR_BYTES = 7900  # with the mark of the gap, the worker does not cut it again
+MAX_ERROR_BYTES = 7900  # leaves room for the "[...]" marker within the worker's own limit
 _HEADLINE_PATTERN = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")
 
 
@@ -18,7 +18,7 @@ class JobError(Exception):
 
 
 def error_text(error: BaseException) -> str:
-    """A line with the class and the summary, then the traceback. A long one loses its middle."""
+    """Formats the class path, summary and traceback, eliding the middle if it is too long."""
     error_type = type(error)
     message = message_with_class(error).partition(": ")[2]
     line = summary_line(
@@ -32,7 +32,7 @@ def error_text(error: BaseException) -> str:
 
 
 def task_error(text: str) -> TaskError:
-    """Reads what `error_text` has written, or an error of jobq."""
+    """Parses the output of `error_text`. Any other text is reported as a `JobError`."""
     head = _HEADLINE_PATTERN.match(text)
     if head is None:
         return TaskError(exception_class_path="jobq.django.JobError", traceback=text)

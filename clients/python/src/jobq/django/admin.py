@@ -1,4 +1,4 @@
-"""Read-only pages for the admin site. They page with `jobq.list_jobs`, and count no rows."""
+"""Read-only admin pages. They paginate with `jobq.list_jobs`, which avoids counting rows."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ._backend import Backend
 from ._interface import task_backends
 from .models import Job
 
-COUNTED_STATES = ("ready", "delayed", "active", "dead")  # the view jobq.queues has their numbers
+COUNTED_STATES = ("ready", "delayed", "active", "dead")  # counts come from jobq.queues
 STATES = (*COUNTED_STATES, "pending", "suspended", "completed", "cancelled", "expired")
 
 
@@ -59,7 +59,7 @@ class JobAdmin(admin.ModelAdmin):
         ]
 
     def _selected_database(self, request: Any) -> str:
-        """Checks the permission, and returns the database that the request is about."""
+        """Checks the view permission, and returns the requested database alias."""
         if not self.has_view_permission(request):
             raise PermissionDenied
         databases = _databases()

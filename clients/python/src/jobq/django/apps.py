@@ -1,4 +1,4 @@
-"""The application: creates the queues after `migrate`, and empties them after `flush` in tests."""
+"""The app config, which creates queues after `migrate` and empties them after `flush` in tests."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _has_jobq(connection: Any) -> bool:
 
 
 def create_extension(connection: Any) -> None:
-    """Creates the extension if a backend uses this database, and if it is missing."""
+    """Creates the extension if it is missing and a backend uses this database."""
     if not backends_for_database(connection.alias) or _has_jobq(connection):
         return
     try:
@@ -49,7 +49,7 @@ def create_extension(connection: Any) -> None:
 
 
 def reset(connection: Any) -> None:
-    """Deletes all jobs, and sets the clock of jobq back. Raises an error outside of tests."""
+    """Deletes all jobs and resets jobq's clock. Fails unless this is a test database."""
     with connection.cursor() as cursor:
         cursor.execute("SELECT jobq.test_reset()")
 
@@ -57,12 +57,13 @@ def reset(connection: Any) -> None:
 def _after_migrate(using: str, **details: Any) -> None:
     connection = connections[using]
     backends = backends_for_database(using)
-    modules = settings.MIGRATION_MODULES  # tests can turn migrations off, with an object of theirs
+    # Test runners can disable migrations by replacing this setting with a dict-like object.
+    modules = settings.MIGRATION_MODULES
     if "jobq" in modules and modules["jobq"] is None:
         create_extension(connection)
     if not backends or not _has_jobq(connection):
         return
-    # flush sends this signal too, but without a plan. migrate must keep the jobs of a developer.
+    # flush also sends post_migrate, but without a plan. Only flush may delete jobs.
     if "plan" in details:
         for backend in backends:
             _create_queues(connection, backend)
@@ -71,11 +72,11 @@ def _after_migrate(using: str, **details: Any) -> None:
 
 
 def _create_queues(connection: Any, backend: Backend) -> None:
-    """A queue that exists gets the options of the setting TASKS, and keeps its other settings."""
+    """Creates the backend's queues. Existing queues only get the options specified in TASKS."""
     if not _query_bool(
         connection, "has_function_privilege('jobq.create_queue'::regproc, 'EXECUTE')"
     ):
-        return  # an administrator creates them
+        return  # an administrator must create the queues
     for name in sorted(backend.queues):
         if not drivers.run_plan(connection, ensure_queue(name, **backend.new_queue_options)):
             create_queue(connection, name, **backend.queue_options)

@@ -1,4 +1,4 @@
-"""The model that gives jobs their place and their permission in the admin site."""
+"""A placeholder model that gives jobs an entry and a view permission in the admin site."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from django.db import models
 
 
 class _EmptyManager(models.Manager):
-    """A query would read all jobs, and dumpdata would write rows that loaddata cannot load."""
+    """Returns no rows, to avoid scanning all jobs or dumping rows that loaddata can't restore."""
 
     def get_queryset(self) -> Any:
         return super().get_queryset().none()

@@ -1,4 +1,4 @@
-"""Creates the extension. Migrating backwards keeps it, because to drop it would delete all jobs."""
+"""Creates the extension. Reversing this migration is a no-op, to avoid deleting all jobs."""
 
 from typing import Any
 

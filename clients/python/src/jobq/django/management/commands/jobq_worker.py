@@ -1,4 +1,4 @@
-"""`manage.py jobq_worker` runs the tasks of a backend."""
+"""The `manage.py jobq_worker` command, which runs a backend's tasks."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _parse_backend(alias: str) -> str:
 def _resolve_queues(
     backend: Backend, requested: dict[str, int | None], excluded: list[str]
 ) -> dict[str, int | None]:
-    """The names for the worker. If QUEUES has names, a pattern stands for those that it matches."""
+    """Returns the worker's queues, expanding wildcards against the backend's QUEUES if set."""
     queues: dict[str, int | None] = {}
     for name, jobs in requested.items():
         if name.endswith("*") and backend.queues:
@@ -69,18 +69,18 @@ def _resolve_queues(
 
 
 def _configure_logging(verbosity: int, stream: Any) -> None:
-    """Django's own configuration shows nothing of these loggers in production."""
+    """Enables worker and task logging, which Django's default configuration hides in production."""
     if settings.LOGGING:
         return
     level = (logging.CRITICAL, logging.INFO, logging.DEBUG)[min(verbosity, 2)]
     for logger in (logging.getLogger("jobq"), signals.logger):
         logger.setLevel(level)
         logger.handlers = [logging.StreamHandler(stream)]
-        logger.propagate = logger.name != "jobq" and not settings.DEBUG  # to mail_admins
+        logger.propagate = logger.name != "jobq" and not settings.DEBUG  # for mail_admins
 
 
 def _prepare_child(names: dict[str, str], verbosity: int) -> None:
-    """`names` are those of the worker's databases, which a test has changed."""
+    """Sets up Django in a child, using the parent's database names in case a test changed them."""
     for alias, name in names.items():
         settings.DATABASES[alias]["NAME"] = name
     django.setup()
@@ -92,12 +92,12 @@ def _make_child_handler(alias: str, release_unknown: bool) -> Definition[Any]:
 
 
 def _pooled_connections() -> list[Any]:
-    """The connections that have the option "pool"."""
+    """Returns the connections that use Django's "pool" option."""
     return [db for db in connections.all() if db.vendor == "postgresql" and db.pool is not None]
 
 
 def _smallest_pool() -> PoolInfo | None:
-    """A task can use any database."""
+    """Returns the smallest pool, which limits concurrency since a task can use any database."""
     pools = (
         PoolInfo(db.alias, db.pool.max_size, f"the pool's max_size in DATABASES[{db.alias!r}]")
         for db in _pooled_connections()
@@ -136,10 +136,10 @@ class Command(BaseCommand):
         release_unknown = not options.get("until_empty")
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
-                connection.close()  # the checks may have opened it, and tasks have their own
+                connection.close()  # possibly opened by system checks; tasks use their own
         with contextlib.ExitStack() as cleanup:
             for db in _pooled_connections():
-                if db.pool.closed:  # else the caller of the command uses it, too
+                if db.pool.closed:  # a pool that is already open belongs to our caller
                     cleanup.callback(db.close_pool)
             handler = make_handler(backend, release_unknown)
             handler.pool = _smallest_pool()
