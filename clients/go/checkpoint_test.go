@@ -12,7 +12,7 @@ import (
 	"jobq"
 )
 
-func TestARetriedTransactionForgetsItsCheckpoint(t *testing.T) {
+func TestTransactionRetryDiscardsCheckpoint(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -29,39 +29,42 @@ func TestARetriedTransactionForgetsItsCheckpoint(t *testing.T) {
 		})
 	must(kind.Enqueue(ctx, pool, 0))
 	check(w.RunAll(ctx, 0))
-	equal(t, "job", value(t, state, name), "completed 1 [false, true, false, true]")
+	equal(t, "job outcome", value(t, state, name), "completed 1 [false, true, false, true]")
 }
 
-func TestARejectedCheckpointLeavesThePreviousOne(t *testing.T) {
+func TestRejectedCheckpointKeepsPreviousValue(t *testing.T) {
 	name := queue(t, ", max_payload_bytes => 100")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
 		check(job.SaveCheckpoint(ctx, 7))
 		for _, bad := range []any{strings.Repeat("x", 5000), func() {}, struct{ page int }{1}} {
-			equal(t, fmt.Sprintf("%T is rejected", bad), job.SaveCheckpoint(ctx, bad) != nil, true)
+			equal(t, fmt.Sprintf("SaveCheckpoint rejects an unstorable %T", bad),
+				job.SaveCheckpoint(ctx, bad) != nil, true)
 		}
 		_, _, err := jobq.Checkpoint[string](job)
-		equal(t, "reading another type fails", err != nil, true)
+		equal(t, "Checkpoint fails for a mismatched type", err != nil, true)
 		saved, _, err := jobq.Checkpoint[int](job)
 		return saved, err
 	})
 	must(kind.Enqueue(ctx, pool, 0))
 	check(w.RunAll(ctx, 0))
-	equal(t, "job", value(t, state, name), "completed 1 7")
+	equal(t, "job outcome", value(t, state, name), "completed 1 7")
 }
 
-func TestAnAbortedHandlerCanSaveACheckpoint(t *testing.T) {
+func TestAbortedHandlerCanSaveCheckpoint(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
 		w.Stop(0)
 		<-ctx.Done()
-		equal(t, "error", job.SaveCheckpoint(context.WithoutCancel(ctx), 7), nil)
+		equal(t, "SaveCheckpoint() error after abort",
+			job.SaveCheckpoint(context.WithoutCancel(ctx), 7), nil)
 		return nil, ctx.Err()
 	})
 	id := must(kind.Enqueue(ctx, pool, 0))
 	check(w.Run(ctx))
-	equal(t, "checkpoint", value(t, "SELECT result FROM jobq.steps WHERE job_id = $1", id), 7)
+	equal(t, "stored checkpoint",
+		value(t, "SELECT result FROM jobq.steps WHERE job_id = $1", id), 7)
 }

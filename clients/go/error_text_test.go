@@ -12,7 +12,7 @@ type opaqueError struct{ cause error }
 func (*opaqueError) Error() string   { return "sync failed" }
 func (e *opaqueError) Unwrap() error { return e.cause }
 
-func TestFirstLineNamesTheRootCause(t *testing.T) {
+func TestErrorSummaryIncludesRootCause(t *testing.T) {
 	refused := errors.New("refused")
 	sentence := "the invoice could not be sent to the customer"
 	long := strings.Repeat("step: ", 40)
@@ -34,7 +34,7 @@ func TestFirstLineNamesTheRootCause(t *testing.T) {
 		{panicError(&opaqueError{refused}), "panic: sync failed; caused by refused"},
 	} {
 		if got, _, _ := strings.Cut(errorText(c.err), "\n"); got != c.want {
-			t.Errorf("got %q, want %q", got, c.want)
+			t.Errorf("first line of errorText() = %q, want %q", got, c.want)
 		}
 	}
 }

@@ -25,8 +25,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// A program enqueues a job in its own transaction, and a worker runs it. Here pool is a
-// *pgxpool.Pool, and the PG variables name the database.
+// This example enqueues a job in the application's transaction, and runs it in a worker. Here, pool
+// is a *pgxpool.Pool, and the PG* environment variables select the database.
 func Example() {
 	type Mail struct{ To string }
 	sendMail := jobq.Define[Mail]("send_mail", "mail")
@@ -42,7 +42,7 @@ func Example() {
 	worker := jobq.NewWorker("", jobq.Queues{"mail": 50})
 	jobq.Handle(worker, sendMail, func(ctx context.Context, m Mail, job *jobq.Job) (any, error) {
 		fmt.Println("send a mail to", m.To)
-		worker.Stop() // a real program runs until a signal, with RunUntilSignal
+		worker.Stop() // a real program would use RunUntilSignal instead
 		return nil, nil
 	})
 	if err := worker.Run(ctx); err != nil {
@@ -51,7 +51,7 @@ func Example() {
 	// Output: send a mail to ada@example.org
 }
 
-// Perform tests a handler without a database. This one has a step, and waits for a signal.
+// Perform tests a handler without a database. This handler runs a step and waits for a signal.
 func ExamplePerform() {
 	ship := jobq.Define[int]("ship", "orders")
 	worker := jobq.NewWorker("", jobq.Queues{"orders": 1})
@@ -76,7 +76,7 @@ func ExamplePerform() {
 	// "not paid" <nil>
 }
 
-// A job runs children, and then waits for the first of two signals.
+// This job runs child jobs, and then waits for either of two signals.
 func ExampleRunMany() {
 	price := jobq.Define[string]("price", "orders")
 	offer := jobq.Define[[]string]("offer", "orders")
@@ -399,7 +399,7 @@ func ExampleJob_SaveCheckpoint() {
 	// checkpoint: 4
 }
 
-// An admin page shows the newest jobs of two queues, and how many there are.
+// An admin page can show the newest jobs across two queues, along with the total count.
 func ExampleQueryJobs() {
 	must(jobq.Define[int]("resize", "photos").EnqueueMany(ctx, pool, []int{1, 2}))
 	must(jobq.Define[int]("transcode", "videos").Enqueue(ctx, pool, 3))

@@ -2,8 +2,8 @@ package jobq
 
 import "time"
 
-// PreparedRuns completes no jobs twice in a new session, and returns how often the session has run
-// prepared statements. After each completion, it runs the statement between.
+// PreparedRuns sends two empty completion batches in a new session, running the SQL in between
+// after each one. It returns the number of prepared statement executions.
 func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 	defer w.results.conn.close()
 	none := bigintArrayParam(0, nil)

@@ -1,4 +1,4 @@
-// A worker inside another program: its signals, contexts, configuration and pools.
+// Tests for embedding a worker in an application: signals, contexts, configuration and pools.
 
 package jobq_test
 
@@ -23,8 +23,8 @@ import (
 	"jobq"
 )
 
-func TestOnlyASecondInterruptAborts(t *testing.T) {
-	late := make(chan os.Signal, 1) // a signal after the end of the worker must not end the test
+func TestOnlySecondSIGINTAbortsHandlers(t *testing.T) {
+	late := make(chan os.Signal, 1) // keep a late signal from killing the test process
 	signal.Notify(late, os.Interrupt, syscall.SIGTERM)
 	t.Cleanup(func() { signal.Stop(late) })
 	name := queue(t, "")
@@ -46,13 +46,13 @@ func TestOnlyASecondInterruptAborts(t *testing.T) {
 	said.expect(t, "started", "started")
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM} {
 		_ = syscall.Kill(os.Getpid(), s)
-		<-late // the worker gets it at the same time
+		<-late // the worker receives the signal at the same time
 		w.Stop()
 	}
 	close(resume)
 	untilValue(t, `completed 1 "resumed"`, state, name)
-	equal(t, "aborts", len(said), 0)
-	until(t, "an interrupt that is late enough to be the second", func() bool {
+	equal(t, "handlers aborted before the second SIGINT", len(said), 0)
+	until(t, "a second SIGINT to abort the handler", func() bool {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
 		return len(said) > 0
 	})
@@ -61,23 +61,23 @@ func TestOnlyASecondInterruptAborts(t *testing.T) {
 	w.Stop(0)
 }
 
-func TestAStoppedWorkerDoesNotConnect(t *testing.T) {
+func TestStoppedWorkerDoesNotConnect(t *testing.T) {
 	config := func(context.Context) (*pgx.ConnConfig, error) {
-		t.Error("the worker connects")
+		t.Error("the worker tried to connect after it was stopped")
 		return nil, errRollback
 	}
 	w := jobq.NewWorker(config, jobq.Queues{"mail": 1})
 	w.Stop()
-	equal(t, "after Stop", w.Run(ctx), nil)
+	equal(t, "Run() after Stop", w.Run(ctx), nil)
 	over, cancel := context.WithCancel(ctx)
 	cancel()
-	equal(t, "after the end of the context",
+	equal(t, "Run() with a cancelled context",
 		jobq.NewWorker(config, jobq.Queues{"mail": 1}).Run(over), nil)
 }
 
 type path struct{}
 
-func TestMiddlewareExtendsTheContextOfRun(t *testing.T) {
+func TestMiddlewareContextValuesReachHandler(t *testing.T) {
 	name := queue(t, "")
 	through := func(place string) jobq.JobMiddleware {
 		return func(ctx context.Context, _ *jobq.Job, next jobq.Next) error {
@@ -100,11 +100,11 @@ func TestMiddlewareExtendsTheContextOfRun(t *testing.T) {
 	_, _ = jobq.Perform(outer, w, kind, 0)
 	_, _ = kind.Enqueue(ctx, pool, 0)
 	equal(t, "RunAllIn", pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		equal(t, "error", w.RunAllIn(outer, tx, 0), nil)
+		equal(t, "RunAllIn() error", w.RunAllIn(outer, tx, 0), nil)
 		return errRollback
 	}), errRollback)
-	equal(t, "Run", w.Run(outer), nil)
-	equal(t, "contexts", seen, "[start startabcdef startabcdef]")
+	equal(t, "Run()", w.Run(outer), nil)
+	equal(t, "context values seen by the handler", seen, "[start startabcdef startabcdef]")
 }
 
 func TestHandlersInheritValuesButNotCancellation(t *testing.T) {
@@ -138,22 +138,23 @@ func TestHandlersInheritValuesButNotCancellation(t *testing.T) {
 			return []any{describe(ctx)}, nil
 		})
 	check(w.Run(outer))
-	equal(t, "handlers with a live context and the value", value(t,
+	equal(t, "handlers whose context has Run's values but not its cancellation", value(t,
 		`SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND result = '"shop <nil> false"'`,
 		name), 3)
 }
 
-func TestAMiddlewareCannotReplaceAJob(t *testing.T) {
+func TestEnqueueMiddlewareCannotReplaceJob(t *testing.T) {
 	replace := func(ctx context.Context, jobs []*jobq.NewJob, next jobq.Next) error {
 		jobs[0] = &jobq.NewJob{Payload: []byte(`"sealed"`)}
 		return next(ctx)
 	}
 	_, err := jobq.Define[string]("do", queue(t, "")).WithAroundEnqueue(replace).Enqueue(ctx, pool,
 		"secret")
-	equal(t, "refused", strings.Contains(fmt.Sprint(err), "remove or replace jobs"), true)
+	equal(t, "replacing a job is rejected",
+		strings.Contains(fmt.Sprint(err), "remove or replace jobs"), true)
 }
 
-func TestAWorkerTakesAConfiguration(t *testing.T) {
+func TestWorkerAcceptsConnConfig(t *testing.T) {
 	name := queue(t, "")
 	config := pool.Config().ConnConfig
 	var dialed, connected atomic.Int32
@@ -167,25 +168,26 @@ func TestAWorkerTakesAConfiguration(t *testing.T) {
 		return nil
 	}
 	before := fmt.Sprint(config.RuntimeParams)
-	equal(t, "Run",
-		jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t))).Run(ctx), nil)
-	equal(t, "the dialer and the hook have run", dialed.Load() > 0 && connected.Load() > 0, true)
-	equal(t, "the parameters of the caller", config.RuntimeParams, before)
+	equal(t, "Run()",
+		jobq.NewWorker(config, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(newTestLogger(t))).Run(ctx), nil)
+	equal(t, "the worker calls the config's DialFunc and AfterConnect",
+		dialed.Load() > 0 && connected.Load() > 0, true)
+	equal(t, "the caller's RuntimeParams after Run", config.RuntimeParams, before)
 
 	for _, bad := range []*pgx.ConnConfig{nil, {}} {
-		equal(t, "Run", jobq.NewWorker(bad, jobq.Queues{name: 1}).Run(ctx),
+		equal(t, "Run()", jobq.NewWorker(bad, jobq.Queues{name: 1}).Run(ctx),
 			"jobq: the worker's connection config must be created by pgx.ParseConfig")
 	}
-	equal(t, "Run", worker(t, jobq.Queues{name: 1}, jobq.Groups("")).Run(ctx),
+	equal(t, "Run()", worker(t, jobq.Queues{name: 1}, jobq.Groups("")).Run(ctx),
 		`jobq: Groups must be "big" or "small", not ""`)
 }
 
-func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
+func TestPoolSizeWarningSumsSlotsAcrossQueues(t *testing.T) {
 	queues(t, "mail", "sms", "other")
 	db := stdlib.OpenDBFromPool(pool)
 	defer db.Close()
 	for limit, warns := range map[int]bool{0: false, 4: true, 5: false} {
-		log := logged(t)
+		log := newTestLogger(t)
 		w := jobq.NewWorker("", jobq.Queues{"mail": 2, "sms": 3, "other": 9}, jobq.UntilEmpty(),
 			jobq.Log(log))
 		for i, name := range []string{"mail", "mail", "sms"} {
@@ -193,13 +195,13 @@ func TestSlotsOfAllQueuesCountAgainstAPool(t *testing.T) {
 				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 		}
 		db.SetMaxOpenConns(limit)
-		equal(t, "Run", w.Run(ctx), nil)
-		equal(t, fmt.Sprint("a warning with ", limit),
+		equal(t, "Run()", w.Run(ctx), nil)
+		equal(t, fmt.Sprint("pool size warning is logged for a pool of ", limit),
 			log.has(fmt.Sprint("5 slots, but the handlers' pool has only ", limit, " conn")), warns)
 	}
 }
 
-func TestAClosedPoolStopsTheWorker(t *testing.T) {
+func TestClosedPoolStopsWorker(t *testing.T) {
 	name := queue(t, "")
 	closed, err := pgxpool.New(ctx, "")
 	if err != nil {
@@ -210,7 +212,7 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 	_ = db.Close()
 	for _, with := range []string{"pgx", "sql"} {
 		kind := jobq.Define[int](with, name, jobq.MaxAttempts(1))
-		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t)))
+		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(newTestLogger(t)))
 		if with == "pgx" {
 			jobq.HandleTx(w, kind, closed,
 				func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) { return nil, nil })
@@ -219,33 +221,34 @@ func TestAClosedPoolStopsTheWorker(t *testing.T) {
 				func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 		}
 		ids, _ := kind.EnqueueMany(ctx, pool, make([]int, 2))
-		equal(t, "Run", strings.Contains(fmt.Sprint(w.Run(ctx)), "close it only after"), true)
-		equal(t, "healthy", w.Health().Healthy, false)
+		equal(t, "Run reports the closed pool",
+			strings.Contains(fmt.Sprint(w.Run(ctx)), "close it only after"), true)
+		equal(t, "Health().Healthy with a closed pool", w.Health().Healthy, false)
 		for _, id := range ids {
 			job, _ := jobq.GetJob(ctx, pool, id)
-			equal(t, "the job waits", job.State == jobq.StateReady ||
+			equal(t, "a job is requeued when its pool is closed", job.State == jobq.StateReady ||
 				job.State == jobq.StateDelayed, true)
 			_, _ = jobq.Cancel(ctx, pool, id)
 		}
 	}
 }
 
-func TestAClosedPoolInAFunctionOfTheProgramOnlyFailsTheJob(t *testing.T) {
+func TestHandleInWithClosedPoolDoesNotStopWorker(t *testing.T) {
 	name := queue(t, "")
 	old := stdlib.OpenDBFromPool(pool)
 	_ = old.Close()
 	kind := jobq.Define[int]("do", name, jobq.MaxAttempts(1))
-	w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(logged(t)))
+	w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(newTestLogger(t)))
 	jobq.HandleIn(w, kind,
 		func(context.Context, func(*sql.Tx, jobq.DB) error) error { return old.Ping() },
 		func(context.Context, int, *jobq.Job, *sql.Tx) (any, error) { return nil, nil })
 	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 2))
-	equal(t, "Run", fmt.Sprint(w.Run(ctx)), "<nil>")
-	equal(t, "dead letters",
+	equal(t, "Run()", fmt.Sprint(w.Run(ctx)), "<nil>")
+	equal(t, "number of dead jobs",
 		value(t, "SELECT count(*) FROM jobq.dead_letters WHERE queue = $1", name), 2)
 }
 
-func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
+func TestPoolExhaustionIsReported(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	for slots, want := range map[int]string{1: "all 1 pool connections",
@@ -254,7 +257,7 @@ func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log := logged(t)
+		log := newTestLogger(t)
 		w := worker(t, jobq.Queues{name: slots}, jobq.StuckAfter(time.Millisecond), jobq.Log(log))
 		patience, giveUp := context.WithCancel(ctx)
 		jobq.HandleTx(w, kind, small, func(context.Context, int, *jobq.Job, pgx.Tx) (any, error) {
@@ -267,10 +270,10 @@ func TestHandlersThatWaitForEachOtherAreReported(t *testing.T) {
 			return strings.Contains(fmt.Sprint(w.Health().Problems), want) &&
 				log.has("its queues, and have handlers")
 		})
-		equal(t, "a warning at the start",
+		equal(t, "an undersized pool is logged at startup",
 			log.has("3 slots, but the handlers' pool has only 1 connections"), slots == 3)
 		giveUp()
-		until(t, "the end",
+		until(t, "the pool warning to clear",
 			func() bool { return len(w.Health().Problems) == 0 && log.has("are available again") })
 		stop()
 		small.Close()

@@ -30,18 +30,18 @@ type mail struct {
 
 var errRollback = errors.New("rollback")
 
-// state is what the server says about the latest job of a queue.
+// state is a query that summarizes the most recent job in a queue.
 const state = `SELECT concat_ws(' ', state, attempt, result, last_error) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1`
 
 func TestMain(m *testing.M) {
 	if err := inNewDatabase(func() { m.Run() }); err != nil {
-		fmt.Fprintln(os.Stderr, "The tests need a server that preloads jobq, and a superuser:",
+		fmt.Fprintln(os.Stderr, "The tests need superuser access to a server that preloads jobq:",
 			"set PGHOST, PGPORT and PGUSER.", err)
 		os.Exit(1)
 	}
 }
 
-// inNewDatabase runs the tests while PGDATABASE names a new database with jobq.
+// inNewDatabase creates a temporary database with jobq, points PGDATABASE at it and runs the tests.
 func inNewDatabase(tests func()) error {
 	if os.Getenv("PGDATABASE") == "" {
 		os.Setenv("PGDATABASE", "postgres")
@@ -74,7 +74,7 @@ func inNewDatabase(tests func()) error {
 	return nil
 }
 
-// run executes statements.
+// run executes SQL statements, and fails the test on the first error.
 func run(t *testing.T, statements ...string) {
 	t.Helper()
 	for _, s := range statements {
@@ -84,7 +84,7 @@ func run(t *testing.T, statements ...string) {
 	}
 }
 
-// value returns the text of the only value of a query.
+// value runs a query and returns its single value as a string, or "<nil>" if there is none.
 func value(t *testing.T, query string, args ...any) (text string) {
 	t.Helper()
 	var v any
@@ -94,7 +94,7 @@ func value(t *testing.T, query string, args ...any) (text string) {
 	return fmt.Sprint(v)
 }
 
-// equal fails the test if the two differ.
+// equal fails the test unless got and want have the same string representation.
 func equal(t *testing.T, what string, got, want any) {
 	t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -102,29 +102,29 @@ func equal(t *testing.T, what string, got, want any) {
 	}
 }
 
-// until polls until the condition holds.
+// until polls until holds returns true, and fails the test after a minute.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within a minute", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// untilValue polls until the query has this answer.
+// untilValue polls until the query returns want.
 func untilValue(t *testing.T, want, query string, args ...any) {
 	t.Helper()
 	until(t, query+" = "+want, func() bool { return value(t, query, args...) == want })
 }
 
-// queue makes the queue of a test, which has the test's name.
+// queue creates a queue named after the test. Any settings must start with a comma.
 func queue(t *testing.T, settings string) string {
 	t.Helper()
 	name := t.Name()
 	run(t, fmt.Sprintf("SELECT jobq.create_queue('%s' %s)", name, settings))
 	t.Cleanup(func() {
-		sound(t)
+		verifyTables(t)
 		if !t.Failed() {
 			run(t, "SELECT jobq.drop_queue('"+name+"', force => true)")
 		}
@@ -132,35 +132,35 @@ func queue(t *testing.T, settings string) string {
 	return name
 }
 
-// queues makes queues with these names for one test.
+// queues creates the named queues, and drops them when the test finishes.
 func queues(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		run(t, "SELECT jobq.create_queue('"+name+"', backoff => 'fixed', backoff_base => '1 hour', keep_completed => '30 days')")
 	}
 	t.Cleanup(func() {
-		sound(t)
+		verifyTables(t)
 		for _, name := range names {
 			run(t, "SELECT jobq.drop_queue('"+name+"', force => true)")
 		}
 	})
 }
 
-// sound fails the test if the tables of jobq do not fit together.
-func sound(t *testing.T) {
+// verifyTables fails the test if jobq.verify() finds an inconsistency.
+func verifyTables(t *testing.T) {
 	t.Helper()
 	equal(t, "verify()", value(t, "SELECT string_agg(v::text, E'\\n') FROM jobq.verify() v"), "<nil>")
 }
 
-// journal keeps what a worker logs.
-type journal struct {
+// testLogger records a worker's log messages.
+type testLogger struct {
 	sync.Mutex
 	text string
 }
 
-// logged returns a journal that is shown if the test fails.
-func logged(t *testing.T) *journal {
-	log := &journal{}
+// newTestLogger returns a logger whose output is printed if the test fails.
+func newTestLogger(t *testing.T) *testLogger {
+	log := &testLogger{}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(log.text)
@@ -169,22 +169,22 @@ func logged(t *testing.T) *journal {
 	return log
 }
 
-func (j *journal) Info(message string, args ...any) {
+func (j *testLogger) Info(message string, args ...any) {
 	j.Lock()
 	defer j.Unlock()
 	j.text += fmt.Sprintln(time.Now().Format("05.000"), message, args)
 }
 
-func (j *journal) Warn(message string, args ...any)  { j.Info(message, args...) }
-func (j *journal) Error(message string, args ...any) { j.Info(message, args...) }
+func (j *testLogger) Warn(message string, args ...any)  { j.Info(message, args...) }
+func (j *testLogger) Error(message string, args ...any) { j.Info(message, args...) }
 
-func (j *journal) has(text string) bool {
+func (j *testLogger) has(text string) bool {
 	j.Lock()
 	defer j.Unlock()
 	return strings.Contains(j.text, text)
 }
 
-// start runs a worker until the function that it returns is called, or until the test ends.
+// start runs a worker in the background until stop is called or the test finishes.
 func start(t *testing.T, w *jobq.Worker) (stop func()) {
 	t.Helper()
 	ended := make(chan error, 1)
@@ -196,10 +196,10 @@ func start(t *testing.T, w *jobq.Worker) (stop func()) {
 			select {
 			case err := <-ended:
 				if err != nil {
-					t.Errorf("Run: %v", err)
+					t.Errorf("Run() = %v, want nil", err)
 				}
 			case <-time.After(40 * time.Second):
-				t.Error("Run does not end")
+				t.Error("Run did not return within 40 seconds of Stop")
 			}
 		})
 	}
@@ -207,7 +207,7 @@ func start(t *testing.T, w *jobq.Worker) (stop func()) {
 	return stop
 }
 
-// worker makes a worker whose log is shown if the test fails.
+// worker creates a worker whose log is printed if the test fails.
 func worker(t *testing.T, queues jobq.Queues, options ...jobq.WorkerOption) *jobq.Worker {
-	return jobq.NewWorker("", queues, append([]jobq.WorkerOption{jobq.Log(logged(t))}, options...)...)
+	return jobq.NewWorker("", queues, append([]jobq.WorkerOption{jobq.Log(newTestLogger(t))}, options...)...)
 }

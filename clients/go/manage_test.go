@@ -18,13 +18,13 @@ import (
 	"jobq"
 )
 
-func TestQueueSettingsHasAllSettings(t *testing.T) {
+func TestQueueSettingsCoversEverySQLSetting(t *testing.T) {
 	var names []string
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[jobq.QueueSettings]()) {
 		names = append(names, field.Tag.Get("json"))
 	}
 	slices.Sort(names)
-	equal(t, "settings", strings.Join(names, " "), value(t, `
+	equal(t, "QueueSettings JSON tags", strings.Join(names, " "), value(t, `
 		SELECT string_agg(a, ' ' ORDER BY a COLLATE "C") FROM pg_proc, unnest(proargnames) a
 		WHERE oid = 'jobq.alter_queue'::regproc AND a NOT IN ('queue', 'reset')`))
 }
@@ -39,14 +39,14 @@ func TestGetQueueReadsDurationsThroughDatabaseSQL(t *testing.T) {
 	equal(t, "durations", []any{info.Timeout, info.AlertDeadInterval}, "[1.5s 24h0m0s]")
 }
 
-func TestAnEmptyListSelectsNoJobs(t *testing.T) {
+func TestEmptyFilterListMatchesNoJobs(t *testing.T) {
 	name := queue(t, "")
 	value(t, "SELECT count(jobq.enqueue($1)) FROM generate_series(1, 2)", name)
 	value(t, "SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue($1)", name)
 	retried, err1 := jobq.RetryDeadJobs(ctx, pool, name, jobq.JobIDs())
 	purged, err2 := jobq.PurgeQueue(ctx, pool, name, jobq.States())
 	statuses, err3 := jobq.DeleteJobs(ctx, pool, nil)
-	equal(t, "results", []any{retried, purged, statuses}, "[0 0 []]")
+	equal(t, "retried, purged and deleted jobs", []any{retried, purged, statuses}, "[0 0 []]")
 	equal(t, "errors", errors.Join(err1, err2, err3), nil)
 }
 
@@ -61,10 +61,10 @@ func TestListSchedulesReadsAllPages(t *testing.T) {
 		equal(t, "timeout", schedule.Timeout, time.Minute)
 		next++
 	}
-	equal(t, "end", next, 1501)
+	equal(t, "number after the last listed schedule", next, 1501)
 }
 
-func TestRunningJobsCountAgainstANewConcurrency(t *testing.T) {
+func TestRunningJobsCountAgainstLoweredConcurrency(t *testing.T) {
 	name := queue(t, "")
 	kind, finish := jobq.Define[int]("wait", name), make(chan struct{})
 	var started atomic.Int32
@@ -77,20 +77,20 @@ func TestRunningJobsCountAgainstANewConcurrency(t *testing.T) {
 	})
 	start(t, w)
 	_, _ = kind.EnqueueMany(ctx, pool, []int{1, 1, 1})
-	until(t, "three jobs run", func() bool { return started.Load() == 3 })
+	until(t, "three jobs to start", func() bool { return started.Load() == 3 })
 	const slots = "SELECT max(slots) FROM jobq.workers WHERE queue = $1"
 	equal(t, "error", w.SetQueues(nil), nil)
 	untilValue(t, "<nil>", slots, name)
 	equal(t, "error", w.SetQueues(jobq.Queues{name: 1}), nil)
 	untilValue(t, "1", slots, name)
-	equal(t, "running", w.Health().Running, 3)
+	equal(t, "Health().Running after lowering concurrency", w.Health().Running, 3)
 	_, _ = kind.EnqueueMany(ctx, pool, []int{2, 2, 2})
 	close(finish)
 	untilValue(t, "111",
 		"SELECT string_agg(result::text, '') FROM jobq.jobs WHERE queue = $1 AND payload = '2'", name)
 }
 
-func TestRunAllWhereTheDefaultIsSerializable(t *testing.T) {
+func TestRunAllWorksUnderSerializableIsolation(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("echo", name)
 	w := jobq.NewWorker("default_transaction_isolation=serializable", jobq.Queues{name: 1})
@@ -100,23 +100,24 @@ func TestRunAllWhereTheDefaultIsSerializable(t *testing.T) {
 	equal(t, "state", value(t, "SELECT state FROM jobq.job($1)", id), "completed")
 }
 
-func TestUntilEmptyWithoutQueues(t *testing.T) {
+func TestUntilEmptyExitsWithNoQueues(t *testing.T) {
 	w := worker(t, nil, jobq.UntilEmpty())
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	equal(t, "error", w.Run(limited), nil)
-	equal(t, "problems", w.Health().Problems, "[the worker has stopped: no queues are configured]")
+	equal(t, "Health().Problems",
+		w.Health().Problems, "[the worker has stopped: no queues are configured]")
 }
 
-func TestAWorkerSaysWhyItHasExited(t *testing.T) {
-	log := logged(t)
+func TestWorkerReportsExitReason(t *testing.T) {
+	log := newTestLogger(t)
 	w := worker(t, jobq.Queues{queue(t, ""): 1}, jobq.Log(log))
 	limited, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
 	equal(t, "error", w.Run(limited), nil)
 	const why = "the worker has stopped: context deadline exceeded"
-	equal(t, "logged", log.has(why), true)
-	equal(t, "reported", slices.Contains(w.Health().Problems, why), true)
+	equal(t, "the exit reason is logged", log.has(why), true)
+	equal(t, "Health reports the exit reason", slices.Contains(w.Health().Problems, why), true)
 }
 
 func TestQueryJobsQuotesQueueNames(t *testing.T) {
@@ -138,18 +139,20 @@ func TestListBatchMembersReadsAllPages(t *testing.T) {
 	for member, err := range jobq.ListBatchMembers(ctx, pool, batch) {
 		listed = append(listed, must(member, err).ID)
 	}
-	equal(t, "members", listed, ids)
+	equal(t, "ListBatchMembers() IDs", listed, ids)
 }
 
-func TestTheStartupMessageNamesTenQueues(t *testing.T) {
-	log, patterns := logged(t), jobq.Queues{}
+func TestStartupMessageListsAtMostTenQueues(t *testing.T) {
+	log, patterns := newTestLogger(t), jobq.Queues{}
 	for n := range 12 {
 		patterns[fmt.Sprintf("start%02d*", n)] = n + 1
 	}
 	w := worker(t, patterns, jobq.Name("w"), jobq.Log(log), jobq.UntilEmpty())
 	check(w.RunAll(ctx, 0))
-	equal(t, "RunAll logs", log.text, "")
+	equal(t, "log output from RunAll", log.text, "")
 	check(w.Run(ctx))
-	equal(t, "first", log.has(`worker "w" started on queues: start00* (1 slot), start01*`), true)
-	equal(t, "last", log.has("start09* (10 slots), and 2 more"), true)
+	equal(t, "the startup message lists the first queues",
+		log.has(`worker "w" started on queues: start00* (1 slot), start01*`), true)
+	equal(t, "the startup message stops after ten queues",
+		log.has("start09* (10 slots), and 2 more"), true)
 }

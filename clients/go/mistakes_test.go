@@ -15,17 +15,17 @@ import (
 	"jobq"
 )
 
-func TestCreateQueueChangesOnlyTheSettingsThatItNames(t *testing.T) {
+func TestCreateQueuePreservesUnspecifiedSettings(t *testing.T) {
 	name := queue(t, ", max_attempts => 7")
 	created, err := jobq.CreateQueue(ctx, pool, name, jobq.Setting("lease", time.Minute),
 		jobq.Setting("aging", true),
 		jobq.Setting("events", []string{"dead"}), jobq.Setting("group_rate_limit", 5))
-	equal(t, "the answer", []any{created, err}, []any{false, nil})
+	equal(t, "CreateQueue() on an existing queue", []any{created, err}, []any{false, nil})
 	untilValue(t, "7 00:01:00 t {dead} 5",
 		"SELECT concat_ws(' ', max_attempts, lease, aging, events, group_rate_limit) FROM jobq.queues WHERE queue = $1", name)
 }
 
-func TestRunAllInWaitsForARate(t *testing.T) {
+func TestRunAllInRunsRateLimitedJobs(t *testing.T) {
 	name := queue(t, ", rate_limit => 2, rate_burst => 40")
 	kind := jobq.Define[int]("call", name, jobq.Cost(100), jobq.MaxAttempts(1))
 	w := worker(t, jobq.Queues{name: 1})
@@ -42,21 +42,22 @@ func TestRunAllInWaitsForARate(t *testing.T) {
 	defer tx.Rollback(ctx)
 	ids, _ := kind.EnqueueMany(ctx, tx, []int{1, 2, 3, 4})
 	err = w.RunAllIn(ctx, tx, time.Hour)
-	equal(t, "no group",
+	equal(t, "CoolDownGroup fails for a job with no group key",
 		strings.Contains(fmt.Sprint(err), "CoolDownGroup requires a job with a group key"), true)
 	var lines string
 	err = tx.QueryRow(ctx,
 		"SELECT json_agg(line)::text FROM unnest($1::bigint[]) id, jobq.job_log(id)", ids).Scan(&lines)
-	equal(t, "the lines", []any{err, strings.Count(lines, "rollback")}, "[<nil> 3]")
+	equal(t, "query error and number of job log lines",
+		[]any{err, strings.Count(lines, "rollback")}, "[<nil> 3]")
 }
 
-func TestASecondWaitAtTheSameTimeIsRefused(t *testing.T) {
+func TestConcurrentSuspendIsRejected(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
 	first := make(chan error, 2)
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
-		// The lock keeps the first wait from ending before the second one has begun.
+		// Lock the job so that the first wait is still in progress when the second one starts.
 		tx, err := pool.Begin(ctx)
 		if err != nil {
 			return nil, err
@@ -75,10 +76,11 @@ func TestASecondWaitAtTheSameTimeIsRefused(t *testing.T) {
 	})
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	start(t, w)
-	equal(t, "the error", strings.Contains(fmt.Sprint(<-first), "SuspendAny"), true)
+	equal(t, "the error suggests SuspendAny",
+		strings.Contains(fmt.Sprint(<-first), "SuspendAny"), true)
 }
 
-func TestAWaitWithoutTheContextOfItsStepIsRefused(t *testing.T) {
+func TestSuspendInsideStepRequiresStepContext(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -94,7 +96,7 @@ func TestAWaitWithoutTheContextOfItsStepIsRefused(t *testing.T) {
 	untilValue(t, "completed 1 true", state, name)
 }
 
-func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
+func TestStepRejectsOuterContextUnlessParallel(t *testing.T) {
 	kind := jobq.Define[int]("steps", "unused")
 	w := jobq.NewWorker("", jobq.Queues{"unused": 1})
 	jobq.Handle(w, kind, func(outer context.Context, _ int, job *jobq.Job) (any, error) {
@@ -113,11 +115,11 @@ func TestAStepWithAnOuterContextIsRefusedUnlessItRunsInParallel(t *testing.T) {
 		})
 	})
 	result, err := jobq.Perform(ctx, w, kind, 0)
-	equal(t, "the refusals", []any{string(result), err},
+	equal(t, "which steps were rejected", []any{string(result), err},
 		[]any{"[false,false,true,false,true]", nil})
 }
 
-func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
+func TestTransactionRetryReusesStepAndWaitNames(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("wait", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -125,7 +127,7 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	jobq.HandleTx(w, kind, pool,
 		func(ctx context.Context, _ int, job *jobq.Job, _ pgx.Tx) (any, error) {
 			_, err := jobq.Step(ctx, job, "round", func(ctx context.Context) (bool, error) {
-				end := make(chan error) // the context names the step, in any goroutine
+				end := make(chan error) // ctx identifies the step, even in another goroutine
 				go func() { _, err := job.Suspend(ctx, "vote", 0, nil); end <- err }()
 				return true, <-end
 			})
@@ -141,7 +143,7 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	untilValue(t, "round/vote", "SELECT name FROM jobq._timeline($1) WHERE kind = 'wait'", id)
 }
 
-func TestPerformGivesEachSignalOfAName(t *testing.T) {
+func TestPerformDeliversRepeatedSignalsInOrder(t *testing.T) {
 	kind := jobq.Define[int]("poll", "unused")
 	w := jobq.NewWorker("", jobq.Queues{"unused": 1})
 	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
@@ -153,30 +155,31 @@ func TestPerformGivesEachSignalOfAName(t *testing.T) {
 	})
 	result, err := jobq.Perform(ctx, w, kind, 0,
 		jobq.Signals{"vote": "a"}, jobq.Signals{"vote": "b"}, jobq.Signals{"vote": nil})
-	equal(t, "the votes", []any{string(result), err}, []any{`"ab"`, nil})
+	equal(t, "Perform() with repeated signals", []any{string(result), err}, []any{`"ab"`, nil})
 }
 
-func TestAnOutcomeReturnedAsTheResultCountsAsTheError(t *testing.T) {
+func TestSnoozeReturnedAsResultIsTreatedAsError(t *testing.T) {
 	kind, snooze := jobq.Define[int]("do", "unused"), fmt.Errorf("busy: %w", jobq.Snooze(time.Hour))
 	w := worker(t, jobq.Queues{"unused": 1})
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return snooze, nil })
 	_, err := jobq.Perform(ctx, w, kind, 0)
-	equal(t, "error", err, snooze)
+	equal(t, "Perform() error", err, snooze)
 }
 
-func TestABackoffFunctionCannotReturnOtherErrors(t *testing.T) {
+func TestInvalidBackoffResultFallsBackToQueueBackoff(t *testing.T) {
 	name := queue(t, ", backoff => 'fixed', backoff_base => '1 hour'")
 	for _, choice := range []error{errRollback, jobq.Snooze(0)} {
 		kind := jobq.Define[int]("do", name).WithBackoff(func(int, error) error { return choice })
-		log := logged(t)
+		log := newTestLogger(t)
 		w := worker(t, jobq.Queues{name: 1}, jobq.UntilEmpty(), jobq.Log(log))
 		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) {
 			return nil, errRollback
 		})
 		must(kind.Enqueue(ctx, pool, 0))
 		check(w.Run(ctx))
-		equal(t, "job", value(t, state, name), "delayed 1 rollback")
-		equal(t, "logged", log.has("did not return RetryIn, Discard or nil"), true)
+		equal(t, "job outcome", value(t, state, name), "delayed 1 rollback")
+		equal(t, "the invalid backoff result is logged",
+			log.has("did not return RetryIn, Discard or nil"), true)
 	}
 }
 
@@ -193,12 +196,14 @@ func TestConcurrentUnnamedSchedulesDoNotReplaceEachOther(t *testing.T) {
 	untilValue(t, "1", `SELECT count(*) FROM pg_stat_activity
 		WHERE datname = current_database() AND wait_event_type = 'Lock' AND query ~ 'cron =>'`)
 	check(tx.Commit(ctx))
-	equal(t, "rejected", strings.Contains(fmt.Sprint(<-second), `exists in queue "tenant_a"`), true)
-	equal(t, "queue", value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"),
+	equal(t, "the second Schedule call is rejected",
+		strings.Contains(fmt.Sprint(<-second), `exists in queue "tenant_a"`), true)
+	equal(t, "the schedule's queue",
+		value(t, "SELECT queue FROM jobq.schedules WHERE name = 'digest'"),
 		"tenant_a")
 }
 
-func TestRegisteringANilHandlerOrPoolPanics(t *testing.T) {
+func TestNilHandlerOrPoolPanics(t *testing.T) {
 	kind, w := jobq.Define[int]("do", "unused"), worker(t, jobq.Queues{"unused": 1})
 	panics := func(argument string, register func()) {
 		defer func() {

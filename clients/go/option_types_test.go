@@ -23,7 +23,7 @@ func compiledPackage() *types.Package {
 }
 
 // This test type-checks every exported option in every call that takes options.
-func TestAnOptionOnlyCompilesInTheCallsThatSupportIt(t *testing.T) {
+func TestOptionsCompileOnlyWhereSupported(t *testing.T) {
 	const (
 		job      = "Cost ExpiresIn GroupKey Headers MaxAttempts OnConflict Priority Timeout "
 		child    = job + "Delay GroupLease RunAt UniqueFor UniqueKey "

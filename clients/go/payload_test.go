@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
+func TestPayloadThatCannotRoundTripIsRejected(t *testing.T) {
 	type hidden struct{ to string }
 	for why, payload := range map[string]any{
 		"9007199254740993 would lose":  map[string]any{"id": int64(9007199254740993)},
@@ -18,7 +18,7 @@ func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
 		"no exported field":            hidden{"ada"},
 	} {
 		if _, err := encodePayload(payload); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%v: the error is %v", payload, err)
+			t.Errorf("encodePayload(%v) error = %v, want %q", payload, err, why)
 		}
 	}
 	if _, err := encodePayload[any]([]any{"\ufffd \\ufffd 9007199254740993", int64(1) << 52, 6.02e23}); err != nil {
@@ -26,9 +26,9 @@ func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
 	}
 	text := []byte(`{"ID": 9007199254740993, "Other": 9007199254740995}`)
 	if got, err := decodePayload[struct{ ID int64 }](text); err != nil || got.ID != 9007199254740993 {
-		t.Error(got, err)
+		t.Errorf("decodePayload() = %v, %v, want ID 9007199254740993", got, err)
 	}
 	if got, err := decodePayload[struct{ ID any }](text); err == nil {
-		t.Error("it has arrived as", got)
+		t.Error("decodePayload() rounded a large integer instead of failing:", got)
 	}
 }

@@ -30,7 +30,7 @@ func chargeBadly(ctx context.Context, kind string, job *jobq.Job) (any, error) {
 	return nil, nil
 }
 
-func TestAStepWithAnUnserializableResultIsNotRetried(t *testing.T) {
+func TestStepWithUnserializableResultIsNotRetried(t *testing.T) {
 	name := queue(t, "")
 	plain, inTx := jobq.Define[string]("plain", name), jobq.Define[string]("tx", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -41,7 +41,7 @@ func TestAStepWithAnUnserializableResultIsNotRetried(t *testing.T) {
 		})
 	for _, pay := range []jobq.Definition[string]{plain, inTx} {
 		_, err := pay.EnqueueMany(ctx, pool, []string{"nan", "panic", "func"})
-		equal(t, "the enqueue error", err, nil)
+		equal(t, "EnqueueMany() error", err, nil)
 	}
 	defer start(t, w)()
 	untilValue(t, "6", notRetried, name, unstorable)
@@ -58,13 +58,14 @@ func TestRunAllInReportsAnUnserializableStepResult(t *testing.T) {
 	}
 	defer tx.Rollback(ctx)
 	_, _ = pay.Enqueue(ctx, tx, "nan")
-	equal(t, "reported", strings.Contains(fmt.Sprint(w.RunAllIn(ctx, tx, 0)), unstorable), true)
+	equal(t, "RunAllIn returns the step error",
+		strings.Contains(fmt.Sprint(w.RunAllIn(ctx, tx, 0)), unstorable), true)
 	var dead string
 	err = tx.QueryRow(ctx, notRetried, name, unstorable).Scan(&dead)
 	equal(t, "dead jobs", []any{dead, err}, []any{1, nil})
 }
 
-func TestAStepReturnsItsStoredResultOnTheFirstRun(t *testing.T) {
+func TestStepResultRoundTripsThroughJSONOnFirstRun(t *testing.T) {
 	count := jobq.Define[int]("count", "unused")
 	w := worker(t, jobq.Queues{"unused": 1})
 	var got any
@@ -73,5 +74,5 @@ func TestAStepReturnsItsStoredResultOnTheFirstRun(t *testing.T) {
 		return nil, err
 	})
 	_, err := jobq.Perform(ctx, w, count, 7)
-	equal(t, "the result's type", []any{fmt.Sprintf("%T", got), err}, []any{"float64", nil})
+	equal(t, "type of the step's result", []any{fmt.Sprintf("%T", got), err}, []any{"float64", nil})
 }

@@ -9,7 +9,7 @@ import (
 	"jobq"
 )
 
-func TestAnEventHasItsColumns(t *testing.T) {
+func TestSubscribePopulatesEventFields(t *testing.T) {
 	name := queue(t, ", events => '{all}'")
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -25,11 +25,11 @@ func TestAnEventHasItsColumns(t *testing.T) {
 		[]any{nil, "retrying", name, id, "do", "g", 1, 2, 24 * time.Hour, "no luck", true, false})
 	cancel()
 	_, err = sub.Next(ctx)
-	equal(t, "the end", err, context.Canceled)
+	equal(t, "Next() error after cancellation", err, context.Canceled)
 }
 
-// The queue has had no event, so the subscription cannot begin after one.
-func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
+// Lost events must be detected even if the queue had no events when the subscription started.
+func TestSlowSubscriberReceivesLostEvent(t *testing.T) {
 	name := queue(t, ", events => '{waiting,dead}'")
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -37,7 +37,8 @@ func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := 0; i < 3; i++ { // no transaction loses events, but the buffer does
+	// Each transaction fits in the event buffer, but together they overflow it.
+	for i := 0; i < 3; i++ {
 		value(t, `SELECT count(jobq.enqueue($1))
 			FROM generate_series(1, current_setting('jobq.event_buffer')::int * 2 / 5)`, name)
 	}
@@ -45,7 +46,7 @@ func TestASlowSubscriberLearnsOfItsLoss(t *testing.T) {
 	equal(t, "event", []any{e.Event, e.Count > 0, err}, "[lost true <nil>]")
 }
 
-func TestNoSubscriberWaitsInVain(t *testing.T) {
+func TestSubscribeRejectsDisabledOrUnknownEvents(t *testing.T) {
 	name := queue(t, ", events => '{dead}'")
 	for event, want := range map[jobq.EventName]string{
 		"completed":  `CreateQueue(ctx, db, "` + name + `", Events("dead", "completed"))`,
@@ -53,7 +54,7 @@ func TestNoSubscriberWaitsInVain(t *testing.T) {
 		"complete":   `unknown event "complete"`,
 	} {
 		if _, err := jobq.Subscribe(ctx, pool, name, event); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", event, err)
+			t.Errorf("Subscribe(%s) error = %v, want %q", event, err, want)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"jobq"
 )
 
-// The second job is only due in time if the first one runs at its own time, not at the end. Its
-// queue does not exist until then.
+// RunAll must advance the clock in steps: the follow-up job only becomes due within 48 hours if the
+// first job runs on time. The follow-up's queue does not exist until then.
 func TestRunAllWithAQueuePattern(t *testing.T) {
 	play := func(t *testing.T, db jobq.DB, runAll func(*jobq.Worker, time.Duration) error) {
 		first := jobq.Define[string]("first", t.Name()+".a")
@@ -27,7 +27,7 @@ func TestRunAllWithAQueuePattern(t *testing.T) {
 			ran <- text
 			return nil, nil
 		})
-		equal(t, "error without a matching queue", runAll(w, time.Hour), nil)
+		equal(t, "error when no queue matches the pattern", runAll(w, time.Hour), nil)
 		// The pattern doesn't cover a dead-letter queue, so RunAll must not wait for this job.
 		must(jobq.Define[string]("first", t.Name()+".z").Enqueue(ctx, db, "dead letter"))
 		must(jobq.CreateQueue(ctx, db, t.Name()+".a", jobq.DeadLetterQueue(t.Name()+".z")))
@@ -38,7 +38,7 @@ func TestRunAllWithAQueuePattern(t *testing.T) {
 		for len(ran) > 0 {
 			texts = append(texts, <-ran)
 		}
-		equal(t, "jobs", texts, "[due follow-up]")
+		equal(t, "jobs that ran", texts, "[due follow-up]")
 	}
 	t.Run("worker", func(t *testing.T) {
 		defer run(t, "SELECT jobq.test_clock('0')", `SELECT jobq.drop_queue(queue, force => true)
@@ -63,7 +63,7 @@ func TestPerformSuspendsWithoutASignal(t *testing.T) {
 		return job.Suspend(ctx, "paid", time.Hour, nil)
 	})
 	_, err := jobq.Perform(ctx, w, ship, 7)
-	equal(t, "suspended", errors.Is(err, jobq.ErrSuspended), true)
+	equal(t, "Perform returns ErrSuspended", errors.Is(err, jobq.ErrSuspended), true)
 }
 
 func TestPerformRunsABulkHandler(t *testing.T) {

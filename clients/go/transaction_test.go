@@ -17,8 +17,9 @@ const (
 	terminate = "SELECT pg_terminate_backend(pg_backend_pid())"
 )
 
-// ends runs a job, and compares its state, its attempts and the number of its writes.
-func ends(t *testing.T, kind jobq.Definition[string], what, want string) {
+// checkOutcome runs a job, and checks its final state, attempt count and number of committed
+// writes.
+func checkOutcome(t *testing.T, kind jobq.Definition[string], what, want string) {
 	t.Helper()
 	run(t, "CREATE TABLE IF NOT EXISTS entry (n int)", "DELETE FROM entry")
 	id, _ := kind.Enqueue(ctx, pool, what)
@@ -52,12 +53,12 @@ func TestHandleTxWritesOnce(t *testing.T) {
 	}
 	jobq.HandleTx(w, kind, pool, handler)
 	start(t, w)
-	ends(t, kind, "commit", "dead 1 0 must not commit")
-	ends(t, kind, "rollback", "dead 1 0 must not commit")
-	ends(t, kind, "COMMIT and fail", "dead 1 1 must not commit")
-	ends(t, kind, "no JSON", "completed 1 1")
-	ends(t, kind, "fail", "completed 2 1")
-	ends(t, kind, "break", "completed 2 1")
+	checkOutcome(t, kind, "commit", "dead 1 0 must not commit")
+	checkOutcome(t, kind, "rollback", "dead 1 0 must not commit")
+	checkOutcome(t, kind, "COMMIT and fail", "dead 1 1 must not commit")
+	checkOutcome(t, kind, "no JSON", "completed 1 1")
+	checkOutcome(t, kind, "fail", "completed 2 1")
+	checkOutcome(t, kind, "break", "completed 2 1")
 }
 
 func TestHandleSQLWritesOnce(t *testing.T) {
@@ -78,13 +79,13 @@ func TestHandleSQLWritesOnce(t *testing.T) {
 	}
 	jobq.HandleSQL(w, kind, stdlib.OpenDBFromPool(pool), handler)
 	start(t, w)
-	ends(t, kind, "commit", "dead 1 1 must not commit")
-	ends(t, kind, "commit and fail", "dead 1 1 must not commit")
-	ends(t, kind, "break", "completed 2 1")
+	checkOutcome(t, kind, "commit", "dead 1 1 must not commit")
+	checkOutcome(t, kind, "commit and fail", "dead 1 1 must not commit")
+	checkOutcome(t, kind, "break", "completed 2 1")
 }
 
-// A goroutine ends its step when the write has been rolled back and the next try has begun.
-func TestStepThatOutlivesItsTransaction(t *testing.T) {
+// A step in another goroutine finishes after its transaction has rolled back and a retry has begun.
+func TestStepFailsIfItOutlivesItsTransaction(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[string]("book", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -92,7 +93,7 @@ func TestStepThatOutlivesItsTransaction(t *testing.T) {
 	handler := func(ctx context.Context, _ string, job *jobq.Job, tx pgx.Tx) (any, error) {
 		if tries++; tries > 1 {
 			turn <- true
-			equal(t, "the late step", <-late, pgx.ErrTxClosed)
+			equal(t, "error from the step that outlived its transaction", <-late, pgx.ErrTxClosed)
 			return tx.Exec(ctx, book)
 		}
 		go func() {
@@ -107,10 +108,10 @@ func TestStepThatOutlivesItsTransaction(t *testing.T) {
 	}
 	jobq.HandleTx(w, kind, pool, handler)
 	start(t, w)
-	ends(t, kind, "late", "completed 1 1")
+	checkOutcome(t, kind, "late", "completed 1 1")
 }
 
-func TestJobThatTimesOutBeforeItsTransactionNeverBegins(t *testing.T) {
+func TestTimeoutWhileWaitingForTransactionSkipsHandler(t *testing.T) {
 	name := queue(t, ", timeout => '1 s'")
 	kind := jobq.Define[int]("late", name)
 	w := worker(t, jobq.Queues{name: 1}, jobq.MaxJobs(1))
@@ -123,6 +124,6 @@ func TestJobThatTimesOutBeforeItsTransactionNeverBegins(t *testing.T) {
 		return nil, nil
 	})
 	_, _ = kind.Enqueue(ctx, pool, 0)
-	equal(t, "Run has failed", w.Run(ctx) != nil, false)
-	equal(t, "the handler has begun", begun, false)
+	equal(t, "Run returned an error", w.Run(ctx) != nil, false)
+	equal(t, "the timed-out job's handler was called", begun, false)
 }

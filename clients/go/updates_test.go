@@ -15,8 +15,8 @@ type warnings struct {
 
 func (w *warnings) Warn(string, ...any) { w.count++ }
 
-// The worker does not run, so nothing is sent, as if the server did not answer.
-func TestUnsentLinesHaveALimit(t *testing.T) {
+// The worker is never started, so nothing is sent. This simulates an unresponsive server.
+func TestJobLogBufferIsBounded(t *testing.T) {
 	log := &warnings{}
 	w := NewWorker("", nil, Log(log))
 	job := &Job{runner: w.runner, slots: &queueSlots{}}
@@ -36,7 +36,8 @@ func TestUnsentLinesHaveALimit(t *testing.T) {
 	lines := job.updates.lines
 	if len(w.results.pending) > 0 || len(lines) != maxBufferedLines ||
 		string(lines[maxBufferedLines-1]) != strconv.Itoa(maxBufferedLines) {
-		t.Errorf("%d calls and %d lines wait", len(w.results.pending), len(lines))
+		t.Errorf("got %d pending operations and %d buffered lines, want 0 and the newest %d",
+			len(w.results.pending), len(lines), maxBufferedLines)
 	}
 	w.mu.Unlock()
 	for n := 0; n < 10; n++ {
@@ -45,9 +46,10 @@ func TestUnsentLinesHaveALimit(t *testing.T) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(job.updates.lines) != 4 || log.count != 1 {
-		t.Errorf("%d long lines wait, after %d warnings", len(job.updates.lines), log.count)
+		t.Errorf("got %d buffered lines and %d warnings, want 4 and 1",
+			len(job.updates.lines), log.count)
 	}
 	if job.takeUpdates(math.MaxInt); job.updates.size != 0 {
-		t.Errorf("%d bytes are counted without a line", job.updates.size)
+		t.Errorf("buffer size after takeUpdates() = %d, want 0", job.updates.size)
 	}
 }

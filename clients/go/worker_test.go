@@ -17,10 +17,10 @@ import (
 	"jobq"
 )
 
-func TestOutcomes(t *testing.T) {
+func TestHandlerOutcomesAreRecorded(t *testing.T) {
 	name := queue(t, ", max_attempts => 2, backoff => 'fixed', backoff_base => '0'")
 	kind := jobq.Define[string]("do", name)
-	log := logged(t)
+	log := newTestLogger(t)
 	w := worker(t, jobq.Queues{name: 4}, jobq.Log(log))
 	jobq.Handle(w, kind, func(ctx context.Context, what string, job *jobq.Job) (any, error) {
 		switch what {
@@ -65,14 +65,16 @@ func TestOutcomes(t *testing.T) {
 		}
 		untilValue(t, c.want, state, name)
 	}
-	equal(t, "the reason of Snooze", value(t, `SELECT bool_or(e::text ~ 'the shop is closed')
+	equal(t, "explain_job shows the snooze reason",
+		value(t, `SELECT bool_or(e::text ~ 'the shop is closed')
 		FROM jobq.jobs, jobq.explain_job(job_id) e WHERE queue = $1 AND state = 'delayed'`, name), true)
-	equal(t, "the log has the failed attempt", log.has("failed on attempt 1 of 2: no luck"), true)
-	equal(t, "and its fields", log.has("job_name do queue TestOutcomes attempt 1 err no luck"), true)
+	equal(t, "a failed attempt is logged", log.has("failed on attempt 1 of 2: no luck"), true)
+	equal(t, "the failure log entry has the job's fields",
+		log.has("job_name do queue TestHandlerOutcomesAreRecorded attempt 1 err no luck"), true)
 	if _, err := kind.Enqueue(ctx, pool, "panic"); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "a panic fails the job", func() bool {
+	until(t, "the panicking job to fail with a stack trace", func() bool {
 		s := value(t, state, name)
 		return strings.HasPrefix(s, "dead 2 panic: oh\n") && strings.Contains(s, "worker_test.go")
 	})
@@ -81,11 +83,11 @@ func TestOutcomes(t *testing.T) {
 		"json: cannot unmarshal array into Go value of type string", state, name)
 }
 
-// The worker splits the answer to a claim at its tabs and line feeds.
-func TestTextsThatLookLikeSeparators(t *testing.T) {
+// The worker splits claim responses on tabs and newlines, so job data must not confuse it.
+func TestClaimParsesValuesContainingSeparators(t *testing.T) {
 	name, odd := queue(t, ""), "ä\",\t\\],\n[null"
-	// That encoding is the default of sessions in a database that has it.
-	w := jobq.NewWorker("options='-c client_encoding=LATIN1'", jobq.Queues{name: 3}, jobq.Log(logged(t)))
+	// Simulate the default client encoding of a LATIN1 database.
+	w := jobq.NewWorker("options='-c client_encoding=LATIN1'", jobq.Queues{name: 3}, jobq.Log(newTestLogger(t)))
 	jobq.Handle(w, jobq.Define[*string]("*", name), func(_ context.Context, p *string, job *jobq.Job) (any, error) {
 		var header *string
 		job.Header("h", &header)
@@ -103,7 +105,7 @@ func TestTextsThatLookLikeSeparators(t *testing.T) {
 		AND result = jsonb_build_array(payload, coalesce(name, ''), coalesce(group_key, ''), payload)`, name)
 }
 
-func TestPoisonResultAmongMany(t *testing.T) {
+func TestUnstorableResultDoesNotAffectOtherJobs(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 50})
@@ -124,7 +126,7 @@ func TestPoisonResultAmongMany(t *testing.T) {
 	untilValue(t, "1000 900", "SELECT count(*) || ' ' || count(result) FROM jobq.jobs WHERE queue = $1 AND state = 'completed' AND coalesce(result, payload) = payload", name)
 }
 
-func TestGroupsKeepTheirOrder(t *testing.T) {
+func TestFIFOGroupsPreserveOrder(t *testing.T) {
 	name := queue(t, ", max_attempts => 5, backoff => 'fixed', backoff_base => '1 ms'")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 8})
@@ -134,7 +136,7 @@ func TestGroupsKeepTheirOrder(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if running[job.GroupKey]++; running[job.GroupKey] != 1 {
-			t.Errorf("two jobs of %s at the same time", job.GroupKey)
+			t.Errorf("two jobs in group %s ran concurrently", job.GroupKey)
 		}
 		mu.Unlock()
 		time.Sleep(time.Duration(n%7) * 10 * time.Microsecond)
@@ -160,13 +162,13 @@ func TestGroupsKeepTheirOrder(t *testing.T) {
 	for key, list := range seen {
 		for i, n := range list {
 			if n != i {
-				t.Fatalf("%s: job %d came at place %d", key, n, i)
+				t.Fatalf("group %s ran out of order: got job %d, want job %d", key, n, i)
 			}
 		}
 	}
 }
 
-// Each job says here that it has begun, and why its context has ended.
+// events receives "started" when a handler starts, and the abort reason if it is aborted.
 type events chan string
 
 func (e events) handler(ctx context.Context, limit int, job *jobq.Job) (any, error) {
@@ -187,40 +189,42 @@ func (e events) expect(t *testing.T, want ...string) {
 		case got := <-e:
 			equal(t, "event", got, word)
 		case <-time.After(time.Minute):
-			t.Fatalf("no %q within a minute", word)
+			t.Fatalf("timed out waiting for handler event %q", word)
 		}
 	}
 }
 
-func TestReasons(t *testing.T) {
+func TestAbortedHandlerSeesAbortReason(t *testing.T) {
 	name := queue(t, ", lease => '3 s'")
 	kind := jobq.Define[int]("sleep", name)
-	said, log := make(events, 10), logged(t)
+	said, log := make(events, 10), newTestLogger(t)
 	w := worker(t, jobq.Queues{name: 4}, jobq.StopAfter(50*time.Millisecond), jobq.Log(log))
 	jobq.Handle(w, kind, said.handler)
 	stop := start(t, w)
 
 	_, _ = kind.Enqueue(ctx, pool, 3500)
 	said.expect(t, "started")
-	untilValue(t, `completed 1 "slept"`, state, name) // the lease was extended
+	untilValue(t, `completed 1 "slept"`, state, name) // heartbeats renewed the 3-second lease
 
 	id, _ := kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
-	equal(t, "cancel", value(t, "SELECT jobq.cancel($1)", id), "active")
+	equal(t, "jobq.cancel() status", value(t, "SELECT jobq.cancel($1)", id), "active")
 	said.expect(t, "cancelled")
 	untilValue(t, "cancelled 1 cancelled", state, name)
 
-	// An administrator ends the lease, and another worker takes the job.
+	// Release the job behind the worker's back, so that it loses the lease.
 	id, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
 	run(t, fmt.Sprintf("SELECT jobq.release(%d, (SELECT token FROM jobq_internal.lease WHERE %[1]d = ANY(job_ids)), '1 hour')", id))
 	said.expect(t, "lost")
 	if health := w.Health(); !health.Healthy || health.Lost != 1 {
-		t.Errorf("health: %+v", health)
+		t.Errorf("Health() = %+v, want healthy with 1 lost lease", health)
 	}
-	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d (sleep) lost its lease", id)) })
+	until(t, "the lost lease to be logged",
+		func() bool { return log.has(fmt.Sprintf("job %d (sleep) lost its lease", id)) })
 
-	// This comes after the count of lost leases, because the server can end the attempt before the worker does.
+	// Test timeouts after checking the lost lease count, because the server may detect a timeout
+	// before the worker does.
 	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
 	said.expect(t, "started", "timeout")
 	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
@@ -232,7 +236,7 @@ func TestReasons(t *testing.T) {
 	untilValue(t, "ready 0", state, name)
 }
 
-func TestDeadline(t *testing.T) {
+func TestDeadlineReflectsJobTimeout(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("deadline", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -259,12 +263,13 @@ func TestStopWaitsForHandlers(t *testing.T) {
 		return said.handler(ctx, ms, job)
 	})
 	_, _ = kind.EnqueueMany(ctx, pool, []int{500, 1})
-	equal(t, "Run", w.Run(ctx), nil)
+	equal(t, "Run()", w.Run(ctx), nil)
 	said.expect(t, "started")
-	equal(t, "jobs", value(t, "SELECT string_agg(state || ' ' || attempt, '; ' ORDER BY job_id) FROM jobq.jobs WHERE queue = $1", name), "completed 1; ready 0")
+	equal(t, "job states after Stop",
+		value(t, "SELECT string_agg(state || ' ' || attempt, '; ' ORDER BY job_id) FROM jobq.jobs WHERE queue = $1", name), "completed 1; ready 0")
 }
 
-func TestTransaction(t *testing.T) {
+func TestHandleTxCommitsOnlyOnSuccess(t *testing.T) {
 	name := queue(t, ", max_attempts => 2, backoff => 'fixed', backoff_base => '0'")
 	kind := jobq.Define[string]("book", name)
 	run(t, "CREATE TABLE IF NOT EXISTS booked (what text)", "TRUNCATE booked")
@@ -298,11 +303,12 @@ func TestTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 		untilValue(t, c.want, state, name)
-		equal(t, c.what+" is booked", value(t, "SELECT count(*) FROM booked WHERE what = $1", c.what), c.booked)
+		equal(t, c.what+": committed rows",
+			value(t, "SELECT count(*) FROM booked WHERE what = $1", c.what), c.booked)
 	}
 }
 
-func TestStepsAndSignals(t *testing.T) {
+func TestResumedJobSkipsCompletedSteps(t *testing.T) {
 	name := queue(t, ", backoff => 'fixed', backoff_base => '0'")
 	for _, how := range []string{"plain", "tx"} {
 		kind := jobq.Define[string](how, name)
@@ -338,15 +344,15 @@ func TestStepsAndSignals(t *testing.T) {
 		}
 		untilValue(t, "suspended 0", state, name)
 		if status, err := jobq.Signal(ctx, pool, id, "paid", map[string]int{"euro": 30}); status != "woken" || err != nil {
-			t.Error(status, err)
+			t.Errorf("Signal() = %v, %v, want woken, nil", status, err)
 		}
 		untilValue(t, "completed 1 [17, true, 30, false]", state, name)
-		equal(t, "charged", charged, 1)
+		equal(t, "number of times the step ran", charged, 1)
 		stop()
 	}
 }
 
-func TestProgress(t *testing.T) {
+func TestLatestProgressIsStored(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 2})
@@ -366,9 +372,9 @@ func TestProgress(t *testing.T) {
 	untilValue(t, "completed 999", "SELECT state || ' ' || progress FROM jobq.jobs WHERE queue = $1", name)
 }
 
-// The transaction of a handler locks its job with a step, or with a statement that the library does
-// not see. The results of other jobs do not wait for its progress.
-func TestProgressOfALockedJob(t *testing.T) {
+// A handler's transaction locks its job, either through Step or with SQL that the library cannot
+// see. That job's progress update must not delay other jobs' outcomes.
+func TestProgressOnLockedJobDoesNotBlockOtherJobs(t *testing.T) {
 	name := queue(t, "")
 	locks, quick := jobq.Define[string]("locks", name), jobq.Define[int]("quick", name)
 	w := worker(t, jobq.Queues{name: 5})
@@ -398,10 +404,11 @@ func TestProgressOfALockedJob(t *testing.T) {
 		next <- true
 		untilValue(t, `"done"`, "SELECT result::text FROM jobq.job($1)", job)
 	}
-	equal(t, "none of them waited long", value(t, "SELECT max(finished_at - enqueued_at) < '5 s' FROM jobq.jobs WHERE queue = $1 AND name = 'quick'", name), true)
+	equal(t, "the other jobs finish within 5 s",
+		value(t, "SELECT max(finished_at - enqueued_at) < '5 s' FROM jobq.jobs WHERE queue = $1 AND name = 'quick'", name), true)
 }
 
-func TestManyQueuesTwoConnections(t *testing.T) {
+func TestWorkerUsesTwoConnectionsForManyQueues(t *testing.T) {
 	queue(t, "")
 	queues := jobq.Queues{}
 	for i := 0; i < 70; i++ {
@@ -422,7 +429,7 @@ func TestManyQueuesTwoConnections(t *testing.T) {
 	equal(t, "connections", value(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq many'"), 2)
 }
 
-func TestBrokenConnectionsAndQueues(t *testing.T) {
+func TestWorkerSurvivesDisconnectsAndMissingQueue(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 10, "comes later": 1}, jobq.Name("broken"))
@@ -435,16 +442,16 @@ func TestBrokenConnectionsAndQueues(t *testing.T) {
 		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq broken'")
 		time.Sleep(20 * time.Millisecond)
 	}
-	// What a claim took whose answer was lost runs again when its lease ends.
+	// If a claim's response was lost, its jobs stay active until their leases expire.
 	run(t, "SELECT jobq.create_queue('comes later')", "SELECT jobq.enqueue('comes later', '1', name => 'do')")
 	untilValue(t, "completed", "SELECT state FROM jobq.jobs WHERE queue = 'comes later'")
 	untilValue(t, fmt.Sprint(jobs), "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state IN ('completed', 'active')", name)
 	run(t, "SELECT jobq.drop_queue('comes later', force => true)")
 }
 
-// A worker waits for jobs of one queue while the slots of another are full. It cancels no statement
-// when a slot is free, because the server would log an error each time.
-func TestFreeSlotsCancelNothing(t *testing.T) {
+// The worker is blocked waiting on an empty queue when a slot frees up in a full one. It must not
+// cancel the wait, because the server would log an error each time.
+func TestFreedSlotDoesNotCancelBlockingClaim(t *testing.T) {
 	name := queue(t, "")
 	queues(t, "quiet")
 	kind := jobq.Define[int]("do", name)
@@ -462,12 +469,13 @@ func TestFreeSlotsCancelNothing(t *testing.T) {
 	untilValue(t, "0", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq cancels'")
 	after, _ := strconv.Atoi(value(t, rollbacks))
 	if after-before > 20 {
-		t.Errorf("%d statements have failed", after-before)
+		t.Errorf("got %d rolled-back statements, want at most 20", after-before)
 	}
 }
 
-// The same while the other queue also has jobs.
-func TestFreeSlotsAreFilledDuringAWait(t *testing.T) {
+// A full queue's slot must be refilled promptly while the worker is also claiming from another
+// queue.
+func TestFreedSlotIsRefilledWhileServingAnotherQueue(t *testing.T) {
 	name := queue(t, "")
 	queues(t, "quiet")
 	w := worker(t, jobq.Queues{name: 1, "quiet": 1})
@@ -490,26 +498,27 @@ func TestFreeSlotsAreFilledDuringAWait(t *testing.T) {
 	}
 	_, _ = slow.EnqueueMany(ctx, pool, pauses)
 	quicks := 0
-	until(t, "the slow jobs end", func() bool {
+	until(t, "the slow jobs to complete", func() bool {
 		_, _ = quick.Enqueue(ctx, pool, 0)
 		quicks++
 		return value(t, "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name) == "60"
 	})
-	equal(t, "60 jobs of 50 ms took less than 30 s", value(t, "SELECT max(finished_at) - min(started_at) < '30 s' FROM jobq.jobs WHERE queue = $1", name), true)
+	equal(t, "60 jobs of 50 ms each finish within 30 s",
+		value(t, "SELECT max(finished_at) - min(started_at) < '30 s' FROM jobq.jobs WHERE queue = $1", name), true)
 	untilValue(t, fmt.Sprint(quicks), "SELECT count(*) FROM jobq.jobs WHERE queue = 'quiet' AND state = 'completed'")
 	mu.Lock()
 	defer mu.Unlock()
-	equal(t, "jobs that have run", len(runs), 60+quicks)
+	equal(t, "number of jobs that ran", len(runs), 60+quicks)
 	for id, n := range runs {
 		if n != 1 {
-			t.Errorf("job %d has run %d times", id, n)
+			t.Errorf("job %d ran %d times, want 1", id, n)
 		}
 	}
 }
 
-// Quick jobs let the worker claim more than it can run at once. If a slow one then takes its slot,
-// the others go back to the queue.
-func TestClaimedJobsDoNotWaitForSlowOnes(t *testing.T) {
+// Quick jobs make the worker prefetch. If a slow job then occupies the only slot, the prefetched
+// jobs must be released for other workers.
+func TestPrefetchedJobsAreReleasedBehindSlowJob(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[bool]("do", name)
 	resume := make(chan bool)
@@ -532,8 +541,8 @@ func TestClaimedJobsDoNotWaitForSlowOnes(t *testing.T) {
 	untilValue(t, "507 1", "SELECT count(*) FILTER (WHERE state = 'completed') || ' ' || count(*) FILTER (WHERE state = 'active') FROM jobq.jobs WHERE queue = $1", name)
 }
 
-// After ten idle seconds a worker waits in another way, which costs the server less.
-func TestIdleWorker(t *testing.T) {
+// An idle worker switches from blocking claims to jobq.wait, which is cheaper for the server.
+func TestIdleWorkerWakesAndStopsPromptly(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	for _, option := range []jobq.WorkerOption{jobq.Name("idle"), jobq.Poll()} {
@@ -543,12 +552,12 @@ func TestIdleWorker(t *testing.T) {
 		_, _ = kind.Enqueue(ctx, pool, 1)
 		untilValue(t, "completed", "SELECT state FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
 		if health := w.Health(); health.LastClaimSeconds == nil || health.Worker == "" || !health.Connected {
-			t.Errorf("health: %+v", health)
+			t.Errorf("Health() = %+v, want Connected, Worker and LastClaimSeconds to be set", health)
 		}
 		begin := time.Now()
 		stop()
 		if took := time.Since(begin); took > 4*time.Second {
-			t.Errorf("an idle worker took %v to stop", took)
+			t.Errorf("an idle worker took %v to stop, want at most 4s", took)
 		}
 	}
 	w := worker(t, jobq.Queues{name: 1}, jobq.Name("long idle"))
@@ -557,12 +566,13 @@ func TestIdleWorker(t *testing.T) {
 	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'jobq long idle' AND query LIKE 'CALL jobq.wait(%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
-	equal(t, "it started at once", value(t, "SELECT started_at - enqueued_at < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
+	equal(t, "a new job wakes the idle worker promptly",
+		value(t, "SELECT started_at - enqueued_at < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
 	stop()
 }
 
-// A handler that does not return has not done its work. The worker keeps its slots.
-func TestGoexit(t *testing.T) {
+// runtime.Goexit and panic(nil) must fail the job with a stack trace, without leaking its slot.
+func TestGoexitAndNilPanicFailJob(t *testing.T) {
 	name := queue(t, ", max_attempts => 1")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 2})
@@ -586,7 +596,7 @@ type wrapper struct{ inner error }
 func (e *wrapper) Error() string { return e.inner.Error() }
 func (e *wrapper) Unwrap() error { return e.inner }
 
-func TestANilPointerAsAnError(t *testing.T) {
+func TestTypedNilErrorFailsJob(t *testing.T) {
 	name := queue(t, ", max_attempts => 1")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 1})
@@ -600,30 +610,30 @@ func TestANilPointerAsAnError(t *testing.T) {
 		WHERE queue = $1 AND state = 'dead' AND last_error ~ 'cannot be unwrapped'`, name)
 }
 
-func TestTheURLOfAPool(t *testing.T) {
+func TestWorkerAcceptsURLWithPoolParameters(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	url := "postgres:///?pool_max_conns=4&default_query_exec_mode=simple_protocol"
-	w := jobq.NewWorker(url, jobq.Queues{name: 1}, jobq.Log(logged(t)))
+	w := jobq.NewWorker(url, jobq.Queues{name: 1}, jobq.Log(newTestLogger(t)))
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	_, _ = kind.Enqueue(ctx, pool, 0)
 	equal(t, "RunAll", w.RunAll(ctx, 0), nil)
-	equal(t, "job", value(t, state, name), "completed 1")
+	equal(t, "job outcome", value(t, state, name), "completed 1")
 }
 
-func TestAMalformedURLShowsNoPassword(t *testing.T) {
-	// Newer versions of pgx accept some of these. The worker then tries to connect until it is stopped.
+func TestMalformedURLErrorHidesPassword(t *testing.T) {
+	// Newer pgx versions accept some of these URLs, and the worker would keep trying to connect.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for _, password := range []string{"secret%zz", "secret#1"} {
 		err := jobq.NewWorker("postgres://app:"+password+"@127.0.0.1:1/shop", jobq.Queues{"mail": 1}).Run(ctx)
 		if err != nil && strings.Contains(err.Error(), "secret") {
-			t.Errorf("Run: %v", err)
+			t.Errorf("Run() error reveals the password: %v", err)
 		}
 	}
 }
 
-func TestASecondHandlerIsRefused(t *testing.T) {
+func TestDuplicateHandlerPanics(t *testing.T) {
 	w := worker(t, jobq.Queues{"mail": 1, "sms": 1})
 	send := func(context.Context, int, *jobq.Job) (any, error) { return nil, nil }
 	jobq.Handle(w, jobq.Define[int]("send", "mail"), send)
@@ -635,9 +645,9 @@ func TestASecondHandlerIsRefused(t *testing.T) {
 	jobq.Handle(w, jobq.Define[int]("send", "sms"), send)
 }
 
-// The PG variables and the password file are read for each connection. The name of the application
-// stands in for the password, which the server of the tests does not ask for.
-func TestTheURLIsReadAgain(t *testing.T) {
+// The PG* variables and the password file must be reread on every reconnect. The test server does
+// not require a password, so we change PGAPPNAME instead.
+func TestConfigIsReloadedOnReconnect(t *testing.T) {
 	name := queue(t, "")
 	t.Setenv("PGAPPNAME", "before")
 	start(t, worker(t, jobq.Queues{name: 1}))
@@ -648,7 +658,7 @@ func TestTheURLIsReadAgain(t *testing.T) {
 	untilValue(t, "1", "SELECT count(*)"+sessions, "after")
 }
 
-func TestRunAllWithARateLimitAndWithErrors(t *testing.T) {
+func TestRunAllHonorsRateLimitAndReturnsErrors(t *testing.T) {
 	name := queue(t, ", rate_limit => 1, rate_interval => '1 hour'")
 	defer run(t, "SELECT jobq.test_clock('0')")
 	kind := jobq.Define[int]("call", name)
@@ -661,46 +671,50 @@ func TestRunAllWithARateLimitAndWithErrors(t *testing.T) {
 	})
 	const completed = "SELECT completed_total FROM jobq.queues WHERE queue = $1"
 	_, _ = kind.EnqueueMany(ctx, pool, []int{1, 2, 3})
-	equal(t, "now", []any{w.RunAll(ctx, 0), value(t, completed, name)}, "[<nil> 1]")
-	equal(t, "later", []any{w.RunAll(ctx, 24*time.Hour), value(t, completed, name)}, "[<nil> 3]")
+	equal(t, "RunAll(0) error and completed jobs",
+		[]any{w.RunAll(ctx, 0), value(t, completed, name)}, "[<nil> 1]")
+	equal(t, "RunAll(24h) error and completed jobs",
+		[]any{w.RunAll(ctx, 24*time.Hour), value(t, completed, name)}, "[<nil> 3]")
 	_, _ = kind.Enqueue(ctx, pool, 0, jobq.MaxAttempts(1))
-	equal(t, "the error of the handler", errors.Is(w.RunAll(ctx, 0), errRollback), true)
+	equal(t, "RunAll returns the handler's error", errors.Is(w.RunAll(ctx, 0), errRollback), true)
 	_, _ = jobq.Define[int]("other", name).Enqueue(ctx, pool, 0)
-	equal(t, "unknown", w.RunAll(ctx, 24*time.Hour), "jobq: no handler for jobs named other")
+	equal(t, "RunAll() with an unhandled job",
+		w.RunAll(ctx, 24*time.Hour), "jobq: no handler for jobs named other")
 }
 
-func TestMistakesAreExplained(t *testing.T) {
+func TestWrongQueueNameProducesHint(t *testing.T) {
 	_, err := jobq.Define[int]("do", "mail*").Enqueue(ctx, pool, 1)
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
-		t.Errorf("no hint: %v", err)
+		t.Errorf("Enqueue() error = %v, want it to include the server's hint", err)
 	}
 	kind := jobq.Define[int]("do", "mial")
 	for _, name := range []string{"mail", "mial"} {
-		log := logged(t)
+		log := newTestLogger(t)
 		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log))
 		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
-		equal(t, "logged", log.has(`add "mial" to the worker's queues`), name == "mail")
+		equal(t, "a handler for an unserved queue logs a warning",
+			log.has(`add "mial" to the worker's queues`), name == "mail")
 	}
 }
 
 func TestBatchesShareAGenericPlan(t *testing.T) {
 	plans, err := jobq.GenericPlans(worker(t, jobq.Queues{"any": 1}))
-	equal(t, "the error", err, nil)
-	equal(t, "the generic plans", plans, int64(3)) // PostgreSQL always starts with five custom plans
+	equal(t, "GenericPlans() error", err, nil)
+	equal(t, "generic plans", plans, int64(3)) // PostgreSQL always starts with five custom plans
 }
 
 func TestDirectConnectionPreparesFrequentStatements(t *testing.T) {
 	w := worker(t, jobq.Queues{"any": 1})
 	for session := 0; session < 2; session++ {
 		runs, err := jobq.PreparedRuns(w, "SELECT")
-		equal(t, "the error", err, nil)
-		equal(t, "the runs", runs, int64(2))
+		equal(t, "PreparedRuns() error", err, nil)
+		equal(t, "prepared statement executions", runs, int64(2))
 	}
 
-	// As behind a pooler that passes on the process id of the server.
+	// Simulate a pooler that passes the PID check but loses prepared statements.
 	_, err := jobq.PreparedRuns(w, "DEALLOCATE ALL")
-	equal(t, "the first try fails", err != nil, true)
+	equal(t, "a lost prepared statement causes an error", err != nil, true)
 	_, err = jobq.PreparedRuns(w, "DEALLOCATE ALL")
-	equal(t, "the error of the second", err, nil)
+	equal(t, "error after falling back to unprepared statements", err, nil)
 }

@@ -14,14 +14,14 @@ import (
 	"testing"
 )
 
-// shell is a command that runs the payload, a string, so that each job can behave in another way.
+// shell is a command that runs the payload as a shell script, so each job can behave differently.
 var shell = []string{"--", "sh", "-c", `eval "$(sed 's/^"//; s/"$//; s/\\\(.\)/\1/g')"`}
 
 func (f *fixture) enqueueScript(script, options string) string {
 	return f.enqueue(query("to_jsonb($1::text)", script), options)
 }
 
-func TestOutcomesOfCommands(t *testing.T) {
+func TestCommandExitStatusAndOutputDetermineOutcome(t *testing.T) {
 	f := setUp(t, "")
 	want := map[string]string{}
 	for script, outcome := range map[string]string{
@@ -53,14 +53,14 @@ func TestOutcomesOfCommands(t *testing.T) {
 	}
 }
 
-func TestResultAboveTheLimitOfTheQueue(t *testing.T) {
+func TestOversizedResultStillCompletesJob(t *testing.T) {
 	f := setUp(t, ", max_payload_bytes => 1024")
 	id := f.enqueueScript(`printf %5000s`, "")
 	f.drain(shell...)
-	f.equal("outcome", outcome(id), "completed 1")
+	f.equal("job outcome", outcome(id), "completed 1")
 }
 
-func TestWhatACommandGets(t *testing.T) {
+func TestCommandReceivesPayloadAndEnvironment(t *testing.T) {
 	f := setUp(t, "")
 	f.env = []string{"JOBQ_SECRET=aHVzaA==", "JOBQ_NAME=inherited", "JOBQ_HEADERS=inherited", "NODE_CHANNEL_FD=3"}
 	odd := f.enqueue(`{"z":1.10,"a":["é\t\n<",123456789012345678901234567890]}`,
@@ -70,33 +70,38 @@ func TestWhatACommandGets(t *testing.T) {
 	f.enqueue("null", large)
 	f.drain("--", "sh", "-c", `cat >$JOBQ_JOB_ID.in; printf %s "$JOBQ_QUEUE|$JOBQ_NAME|$JOBQ_GROUP_KEY|`+
 		`$JOBQ_ATTEMPT|$JOBQ_MAX_ATTEMPTS|$JOBQ_HEADERS|$JOBQ_SECRET$NODE_CHANNEL_FD|$0" >$JOBQ_JOB_ID.env; false`, "--url")
-	f.equal("input", f.read(odd+".in"), query("SELECT payload FROM jobq.job("+odd+")"))
-	f.equal("input", f.read(plain+".in"), "null")
-	f.equal("variables", f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")
-	f.equal("variables", f.read(plain+".env"), t.Name()+"|||1|25|||--url")
-	f.equal("notes on headers", strings.Count(f.read("log"), "without its headers"), 1)
-	f.equal("the name is escaped", strings.Contains(f.read("log"), `é\nWARN) has failed`), true)
+	f.equal("command stdin", f.read(odd+".in"), query("SELECT payload FROM jobq.job("+odd+")"))
+	f.equal("command stdin", f.read(plain+".in"), "null")
+	f.equal("command environment",
+		f.read(odd+".env"), t.Name()+"|$(x) é\nWARN|a=b\nc|1|25|{\"k\": \"v\"}||--url")
+	f.equal("command environment", f.read(plain+".env"), t.Name()+"|||1|25|||--url")
+	f.equal("warnings about oversized headers",
+		strings.Count(f.read("log"), "without its headers"), 1)
+	f.equal("the job name is escaped in the log",
+		strings.Contains(f.read("log"), `é\nWARN) has failed`), true)
 }
 
-func TestLargePayloadThatIsNotRead(t *testing.T) {
+func TestUnreadLargePayloadDoesNotBlockJob(t *testing.T) {
 	f := setUp(t, ", max_payload_bytes => 8000000")
 	id := f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, "")
 	f.drain("--", "true")
-	f.equal("outcome", outcome(id), "completed 1")
+	f.equal("job outcome", outcome(id), "completed 1")
 }
 
-func TestStandardErrorIsTheLog(t *testing.T) {
+func TestStderrGoesToJobLog(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueueScript(`(printf 'a\0\n\n.'; printf %3000s | sed 's/ /é/g') >&2`, "")
 	flood := f.enqueueScript(`head -c 20000000 /dev/zero | tr '\0' x >&2`, "")
 	f.drain(shell...)
-	f.equal("lines", query(`SELECT array_agg(length(line #>> '{}') ORDER BY line_no) FROM jobq.job_log(`+id+`)`),
+	f.equal("job log line lengths",
+		query(`SELECT array_agg(length(line #>> '{}') ORDER BY line_no) FROM jobq.job_log(`+id+`)`),
 		"{2,0,2048,953}")
-	f.equal("flood", outcome(flood), "completed 1")
+	f.equal("outcome after flooding stderr", outcome(flood), "completed 1")
 }
 
-// JSON makes six bytes of each <, so these jobs end faster than the server takes their lines.
-func TestUnsentLinesStopTheClaims(t *testing.T) {
+// JSON escapes each "<" to six bytes, so these jobs log faster than the server can keep up. drain
+// checks that the worker's memory usage stays bounded.
+func TestLogBacklogThrottlesClaims(t *testing.T) {
 	f := setUp(t, "")
 	for i := 0; i < 30; i++ {
 		f.enqueueScript(`head -c 1000000 /dev/zero | tr '\0' '<' >&2`, "")
@@ -108,7 +113,7 @@ func TestUnsentLinesStopTheClaims(t *testing.T) {
 const family = `sleep 100 & sh -c 'trap "" TERM; echo $0 $$ . >pids; exec sleep 100' "$$ $!" & ` +
 	`until [ -s pids ]; do sleep 0.02; done; `
 
-// survivors counts the processes of the family that are still running.
+// survivors counts how many processes from the family script are still running.
 func (f *fixture) survivors() string {
 	count := 0
 	for _, pid := range strings.Fields(f.read("pids"))[:3] {
@@ -119,7 +124,7 @@ func (f *fixture) survivors() string {
 	return fmt.Sprint(count)
 }
 
-func TestNoProcessOutlastsItsJob(t *testing.T) {
+func TestNoProcessOutlivesItsJob(t *testing.T) {
 	t.Parallel()
 	for how, want := range map[string]string{
 		"exit":            "completed 1",
@@ -152,13 +157,14 @@ func TestNoProcessOutlastsItsJob(t *testing.T) {
 			}
 			f.awaitOutcome(id, want)
 			f.await("0", f.survivors)
-			f.equal("logged", strings.Contains(jobLog(id), "left running"), how == "exit")
+			f.equal("leftover processes are logged",
+				strings.Contains(jobLog(id), "left running"), how == "exit")
 		})
 	}
 }
 
-// The child gets its grace period even though the command exits at once.
-func TestWorkerKilledDuringTheGracePeriod(t *testing.T) {
+// The child process gets its grace period even though the command itself exits immediately.
+func TestKillingWorkerDuringGracePeriodKillsChildren(t *testing.T) {
 	f := setUp(t, "")
 	f.env = []string{"JOBQ_RUN_KILL_AFTER=5m"}
 	f.write("child", `trap 'sleep 0.2; echo TERM >signal' TERM; echo $$ >pid; `+
@@ -184,7 +190,7 @@ func TestDaemonDoesNotBlockItsJob(t *testing.T) {
 	f.awaitOutcome(id, "completed 1 7")
 }
 
-func TestWorkerAsPID1(t *testing.T) {
+func TestWorkerReapsOrphansAsPID1(t *testing.T) {
 	f := setUp(t, "")
 	unshare := []string{"unshare", "--map-root-user", "--pid", "--kill-child"}
 	if err := exec.Command("env", append(unshare, "true")...).Run(); err != nil {
@@ -202,10 +208,10 @@ func TestWorkerAsPID1(t *testing.T) {
 	must(0, os.Remove(filepath.Join(f.dir, "daemon")))
 	f.await("[]", func() string { return fmt.Sprint(childrenOf(pid)) })
 	must(0, syscall.Kill(pid, syscall.SIGTERM))
-	f.equal("the worker's exit", worker.Wait(), nil)
+	f.equal("worker exit error", worker.Wait(), nil)
 }
 
-func TestSupervisorBeforeAndAfterADeploy(t *testing.T) {
+func TestSupervisorStartsAfterBinaryIsReplaced(t *testing.T) {
 	f := setUp(t, "")
 	worker := f.command(append([]string{f.queue}, shell...)...)
 	installed := filepath.Join(f.dir, "jobq-run")
@@ -218,16 +224,16 @@ func TestSupervisorBeforeAndAfterADeploy(t *testing.T) {
 	f.awaitOutcome(f.enqueueScript("echo 7", ""), "completed 1 7")
 }
 
-func TestOutputOfAChildThatEndsLater(t *testing.T) {
+func TestChildOutputIsCapturedAfterCommandExits(t *testing.T) {
 	f := setUp(t, "")
 	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
 	id := f.enqueueScript(`(while kill -0 $$ 2>&-; do sleep 0.2; done; echo 7) &`, "")
 	f.drain(shell...)
-	f.equal("outcome", outcome(id), "completed 1 7")
+	f.equal("job outcome", outcome(id), "completed 1 7")
 }
 
-// The worker is frozen before the command reads, so nothing of the payload can still be with it.
-func TestPayloadIsCompleteAtTheStart(t *testing.T) {
+// Freeze the worker before the command reads stdin, to prove that the payload was written up front.
+func TestPayloadIsWrittenBeforeCommandStarts(t *testing.T) {
 	for size, kind := range map[int]string{2: "fifo", 262144: "fifo", 4000000: "regular file"} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			f := setUp(t, ", max_payload_bytes => 8000000")
@@ -242,27 +248,28 @@ func TestPayloadIsCompleteAtTheStart(t *testing.T) {
 	}
 }
 
-// freeze stops processes.
+// freeze sends SIGSTOP to a process and waits until it has stopped.
 func (f *fixture) freeze(pid int) {
 	must(0, syscall.Kill(pid, syscall.SIGSTOP))
 	f.await("stopped", func() string { return procFile(pid, "status") })
 }
 
-func TestJobsShareNoFiles(t *testing.T) {
+func TestFileDescriptorsDoNotLeakBetweenJobs(t *testing.T) {
 	f := setUp(t, "")
 	query("SELECT count(jobq.enqueue($1)) FROM generate_series(1, 40)", f.queue)
 	f.drain("--jobs", "8", "--", "sh", "-c", `find /proc/self/fd/ -lname 'pipe:*' -o -lname 'socket:*' -o -lname '/memfd:*' | wc -l`)
-	f.equal("kinds", query("SELECT count(DISTINCT result) FROM jobq.jobs WHERE queue = $1", f.queue), 1)
+	f.equal("distinct file descriptor counts",
+		query("SELECT count(DISTINCT result) FROM jobq.jobs WHERE queue = $1", f.queue), 1)
 }
 
-func TestSystemWithLowLimits(t *testing.T) {
+func TestFileSizeLimitFailsOnlyLargePayloads(t *testing.T) {
 	f := setUp(t, ", max_payload_bytes => 8000000")
 	large, id := f.enqueue(`"`+strings.Repeat("x", 4000000)+`"`, ""), f.enqueue("{}", "")
 	worker := f.command(f.queue, "--until-empty", "--", "echo", "7")
 	worker.Path, worker.Args = must(exec.LookPath("prlimit")), append([]string{"prlimit", "--fsize=9999"}, worker.Args...)
 	must(worker.CombinedOutput())
 	f.awaitOutcome(large, "delayed 1 the payload is too large for a pipe")
-	f.equal("outcome", outcome(id), "completed 1 7")
+	f.equal("job outcome", outcome(id), "completed 1 7")
 }
 
 func TestArgumentsReachTheCommand(t *testing.T) {
@@ -273,10 +280,10 @@ func TestArgumentsReachTheCommand(t *testing.T) {
 	f.equal("arguments", f.read("args"), strings.Join(args, "|")+"|")
 }
 
-// pid reads a process id from a file.
+// pid reads a process ID from a file.
 func (f *fixture) pid(name string) int { return must(strconv.Atoi(strings.TrimSpace(f.read(name)))) }
 
-// procFile reads a file of a process, and is empty if that is gone.
+// procFile returns the contents of /proc/<pid>/<name>, or "" if the process no longer exists.
 func procFile(pid int, name string) string {
 	text, _ := os.ReadFile(fmt.Sprint("/proc/", pid, "/", name))
 	return string(text)
@@ -287,14 +294,14 @@ func isRunning(pid int) bool {
 	return status != "" && !strings.Contains(status, "zombie")
 }
 
-// awaitExit waits for the file "pid", and then until the process that it names has exited.
+// awaitExit waits for the "pid" file to be written, and then for that process to exit.
 func (f *fixture) awaitExit() {
 	f.Helper()
 	f.awaitFile("pid", "\n")
 	f.await("false", func() string { return fmt.Sprint(isRunning(f.pid("pid"))) })
 }
 
-func TestStopThatSignalsAllProcesses(t *testing.T) {
+func TestServiceWideSIGTERMReleasesKilledJobs(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	want := map[string]string{}
 	for onSignal, outcome := range map[string]string{
@@ -338,26 +345,26 @@ func TestSIGQUITStopsGracefully(t *testing.T) {
 	must(0, worker.Process.Signal(syscall.SIGQUIT))
 	f.awaitOutcome(killed, "ready 0")
 	f.write("finish", "")
-	f.equal("the worker's exit status", worker.Wait(), nil)
-	f.equal("outcome", outcome(running), "completed 1")
+	f.equal("worker exit error", worker.Wait(), nil)
+	f.equal("job outcome", outcome(running), "completed 1")
 }
 
-func TestStopThatReachesTheWorkerLate(t *testing.T) {
+func TestJobIsReleasedIfCommandIsSignaledBeforeWorker(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	f.env = []string{"JOBQ_RUN_SIGNAL_LAG=5m"}
 	id := f.enqueueScript(`echo $PPID >pid; kill $$`, "")
 	worker := f.start(shell...)
 	f.awaitExit()
 	f.stop(worker)
-	f.equal("outcome", outcome(id), "ready 0")
+	f.equal("job outcome", outcome(id), "ready 0")
 }
 
 // Claiming the last job is not a shutdown. Otherwise, a crashing job would be retried forever.
-func TestCrashOfTheLastJobCounts(t *testing.T) {
+func TestCrashAtMaxJobsLimitUsesAttempt(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueueScript(`kill -9 $$`, "")
 	f.drain(append([]string{"--max-jobs", "1"}, shell...)...)
-	f.equal("outcome", outcome(id), "delayed 1 signal 9 (killed)")
+	f.equal("job outcome", outcome(id), "delayed 1 signal 9 (killed)")
 }
 
 // childrenOf returns a process's children, including zombies.
@@ -371,14 +378,14 @@ func childrenOf(parent int) (children []int) {
 	return children
 }
 
-// signalsIn reads a set of signals from the status of a process.
+// signalsIn parses a signal mask, such as SigIgn, from the contents of /proc/<pid>/status.
 func signalsIn(status, field string) (has func(syscall.Signal) bool) {
 	_, rest, _ := strings.Cut(status, field+":")
 	set := must(strconv.ParseUint(strings.Fields(rest)[0], 16, 64))
 	return func(s syscall.Signal) bool { return set&(1<<(s-1)) != 0 }
 }
 
-func TestEndJustBeforeAStop(t *testing.T) {
+func TestCommandExitJustBeforeShutdownCompletesJob(t *testing.T) {
 	f := setUp(t, "")
 	f.env = []string{"JOBQ_RUN_LINGERING=5m"}
 	id := f.enqueueScript(`sleep 100 & echo $$ >pid`, "")
@@ -386,10 +393,10 @@ func TestEndJustBeforeAStop(t *testing.T) {
 	f.awaitFile("pid", "\n")
 	f.await("true", func() string { return fmt.Sprint(procFile(f.pid("pid"), "status") == "") })
 	f.stop(worker)
-	f.equal("outcome", outcome(id), "completed 1")
+	f.equal("job outcome", outcome(id), "completed 1")
 }
 
-func TestNoZombies(t *testing.T) {
+func TestWorkerLeavesNoZombies(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueueScript(`cat /proc/$$/status >status`, "")
 	worker := f.start(shell...)
@@ -400,7 +407,7 @@ func TestNoZombies(t *testing.T) {
 	f.await("[]", func() string { return fmt.Sprint(childrenOf(worker.Process.Pid)) })
 }
 
-func TestTimeoutOfACommand(t *testing.T) {
+func TestTimeoutKillsCommand(t *testing.T) {
 	f := setUp(t, ", timeout => '1 s'")
 	id := f.enqueue("{}", "")
 	f.drain("--", "sh", "-c", `trap "" TERM; sleep 100`)
@@ -411,11 +418,11 @@ func TestTimeoutIsNotLoggedAsALostLease(t *testing.T) {
 	f := setUp(t, ", timeout => '5 s', lease => '1 min'")
 	f.enqueue("{}", "")
 	f.drain("--", "sleep", "100")
-	f.equal("timeout", strings.Contains(f.read("log"), "timed out"), true)
-	f.equal("lost lease", strings.Contains(f.read("log"), "lost its lease"), false)
+	f.equal("the timeout is logged", strings.Contains(f.read("log"), "timed out"), true)
+	f.equal("a lost lease is logged", strings.Contains(f.read("log"), "lost its lease"), false)
 }
 
-func TestCommandThatCannotBeStarted(t *testing.T) {
+func TestCommandStartFailurePausesWorker(t *testing.T) {
 	f := setUp(t, "")
 	id := f.enqueue("{}", "")
 	worker := f.start("--max-jobs", "1", "--", "./job") // the released job must not count
@@ -425,42 +432,42 @@ func TestCommandThatCannotBeStarted(t *testing.T) {
 	f.awaitOutcome(id, "ready 0")
 	f.write("job", "#!/bin/sh\n")
 	f.awaitOutcome(id, "completed 1")
-	f.equal("the end of the worker", worker.Wait(), nil)
+	f.equal("worker exit error", worker.Wait(), nil)
 }
 
-func TestJobThatEndsItself(t *testing.T) {
+func TestCommandCanFinishJobInSQL(t *testing.T) {
 	t.Parallel()
 	call := func(function, more string) string {
 		return `psql -XAtqc "SELECT jobq.` + function + `($JOBQ_JOB_ID, $JOBQ_TOKEN` + more + `)" >/dev/null; `
 	}
 	suspend := call("suspend", ", 'w'")
-	// A second job runs as long as the first, and its lease shows when heartbeats have passed.
+	// A witness job runs alongside the job under test. Its lease renewals reveal the heartbeats.
 	const witness = `until [ -s pid ] && ! kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done`
 	const linger = `lease() { psql -XAtc "SELECT lease_expires_at FROM jobq.job($witness)"; }; ` +
 		`for _ in 1 2; do old=$(lease); while [ "$(lease)" = "$old" ]; do sleep 0.2; done; done; `
 	for name, c := range map[string]struct{ settings, script, want string }{
-		"completed":  {"", call("complete", ", '7'") + linger, "completed 1 7"},
-		"fails":      {"", call("complete", ", '7'") + "trap 'exit 1' 0; ", "completed 1 7"},
-		"no_history": {", keep_completed => '0'", call("complete", "") + linger, ""},
-		"suspended":  {"", suspend + linger, "suspended 0"},
-		"at_once":    {"", suspend, "suspended 0"},
-		"woken":      {"", suspend + `psql -Xqc "SELECT jobq.signal($JOBQ_JOB_ID, 'w')"; ` + linger, "ready 0"},
+		"completed":          {"", call("complete", ", '7'") + linger, "completed 1 7"},
+		"complete_then_fail": {"", call("complete", ", '7'") + "trap 'exit 1' 0; ", "completed 1 7"},
+		"no_history":         {", keep_completed => '0'", call("complete", "") + linger, ""},
+		"suspended":          {"", suspend + linger, "suspended 0"},
+		"suspend_and_exit":   {"", suspend, "suspended 0"},
+		"woken":              {"", suspend + `psql -Xqc "SELECT jobq.signal($JOBQ_JOB_ID, 'w')"; ` + linger, "ready 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, ", lease => '6 s'"+c.settings)
 			start := "echo $$ >pid; witness=" + f.enqueueScript(witness, "") + "; "
 			id := f.enqueueScript(start+c.script+"echo yes >ended", "")
 			f.drain(append([]string{"--jobs", "2", "--max-jobs", "2"}, shell...)...)
-			f.equal("the command has ended", f.read("ended"), "yes\n")
+			f.equal("marker showing that the command ran to completion", f.read("ended"), "yes\n")
 			f.equal("warnings", strings.Count(f.read("log"), "WARN"), 0)
 			if c.want != "" {
-				f.equal("outcome", outcome(id), c.want)
+				f.equal("job outcome", outcome(id), c.want)
 			}
 		})
 	}
 }
 
-func TestLostLeaseEndsTheCommand(t *testing.T) {
+func TestLostLeaseKillsCommand(t *testing.T) {
 	f := setUp(t, ", lease => '6 s'")
 	id := f.enqueueScript(family+"wait", "")
 	f.start(append([]string{"--max-jobs", "1"}, shell...)...)
@@ -470,7 +477,7 @@ func TestLostLeaseEndsTheCommand(t *testing.T) {
 	f.await("0", f.survivors)
 }
 
-func TestDroppedQueueEndsTheCommand(t *testing.T) {
+func TestDroppingQueueKillsCommand(t *testing.T) {
 	f := setUp(t, ", lease => '6 s'")
 	f.enqueueScript(family+"wait", "")
 	f.start(shell...)

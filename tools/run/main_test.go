@@ -1,5 +1,5 @@
-// The tests start their own program as jobq-run, against a new database on the server of the PG
-// variables. Each test has a queue with its name. This file has what they share.
+// Shared test fixtures. The tests re-execute the test binary as jobq-run, using a temporary
+// database on the server selected by the PG* variables. Each test gets a queue named after it.
 
 package main
 
@@ -65,14 +65,15 @@ func query(sql string, args ...any) (text string) {
 	return text
 }
 
-// fixture is a test with its queue and its directory, in which its workers run.
+// fixture holds a test's queue, and the working directory and environment for its workers.
 type fixture struct {
 	*testing.T
 	queue, dir string
 	env        []string
 }
 
-// setUp makes a queue whose failed jobs stay delayed. The settings begin with a comma.
+// setUp creates a fixture whose queue has a one-hour backoff, so failed jobs stay delayed. Any
+// settings must start with a comma.
 func setUp(t *testing.T, settings string) *fixture {
 	t.Parallel()
 	f := &fixture{T: t, queue: strings.ReplaceAll(t.Name(), "/", "_"), dir: t.TempDir()}
@@ -80,7 +81,8 @@ func setUp(t *testing.T, settings string) *fixture {
 	return f
 }
 
-// enqueue returns the id of a new job. The options begin with a comma, and can use $3 and so on.
+// enqueue adds a job and returns its ID. Any options must start with a comma, and can refer to args
+// as $3, $4 and so on.
 func (f *fixture) enqueue(payload, options string, args ...any) string {
 	return query("jobq.enqueue($1, $2::text::jsonb"+options+")", append([]any{f.queue, payload}, args...)...)
 }
@@ -101,7 +103,7 @@ func (f *fixture) await(want string, text func() string) {
 	f.Helper()
 	for end := time.Now().Add(time.Minute); !strings.Contains(text(), want); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			f.Fatalf("got %.500q, want %.500q in it", text(), want)
+			f.Fatalf("timed out: got %.500q, want it to contain %.500q", text(), want)
 		}
 	}
 }
@@ -121,8 +123,8 @@ func (f *fixture) awaitFile(name, want string) {
 	f.await(want, func() string { return f.read(name) })
 }
 
-// write makes a file that can be run. Another process writes it, because a child that another test
-// forks meanwhile would inherit the open file, and keep it from starting.
+// write creates an executable file. It uses a subprocess, because a child forked by a parallel test
+// could otherwise inherit the open descriptor and make executing the file fail with ETXTBSY.
 func (f *fixture) write(name, text string) {
 	command := exec.Command("sh", "-c", `printf %s "$1" >new && chmod +x new && mv new "$0"`, name, text)
 	command.Dir = f.dir
@@ -135,12 +137,12 @@ func (f *fixture) command(args ...string) *exec.Cmd {
 	return command
 }
 
-// start starts a worker for the queue, which logs to the file "log".
+// start starts a worker on the test's queue, with stderr redirected to the file "log".
 func (f *fixture) start(args ...string) *exec.Cmd {
 	return f.launch(f.command(append([]string{f.queue}, args...)...))
 }
 
-// launch is start for a worker that the test has prepared itself.
+// launch is like start, but takes a command that the test has already built.
 func (f *fixture) launch(worker *exec.Cmd) *exec.Cmd {
 	log := must(os.Create(filepath.Join(f.dir, "log")))
 	defer log.Close()
@@ -149,7 +151,7 @@ func (f *fixture) launch(worker *exec.Cmd) *exec.Cmd {
 	f.Cleanup(func() {
 		_, _ = worker.Process.Kill(), worker.Wait()
 		if f.Failed() {
-			f.Logf("the log of the worker:\n%.5000s", f.read("log"))
+			f.Logf("worker log:\n%.5000s", f.read("log"))
 		}
 	})
 	return worker
@@ -158,20 +160,20 @@ func (f *fixture) launch(worker *exec.Cmd) *exec.Cmd {
 func (f *fixture) stop(worker *exec.Cmd) {
 	f.Helper()
 	must(0, worker.Process.Signal(syscall.SIGTERM))
-	f.equal("the end of the worker", worker.Wait(), nil)
+	f.equal("worker exit error after SIGTERM", worker.Wait(), nil)
 }
 
-// drain runs a worker until the queue is empty, and checks that it has needed little memory.
+// drain runs a worker until the queue is empty, and checks its peak memory usage.
 func (f *fixture) drain(args ...string) {
 	f.Helper()
 	worker := f.start(append([]string{"--until-empty"}, args...)...)
-	f.equal("the end of the worker", worker.Wait(), nil)
+	f.equal("worker exit error", worker.Wait(), nil)
 	if kB := worker.ProcessState.SysUsage().(*syscall.Rusage).Maxrss; kB > 100000 {
-		f.Errorf("the worker has used %d kB", kB)
+		f.Errorf("worker peak RSS = %d kB, want at most 100000", kB)
 	}
 }
 
-func TestCommandLine(t *testing.T) {
+func TestInvalidArgumentsAreRejected(t *testing.T) {
 	f := setUp(t, "")
 	f.equal("version", string(must(f.command("--version").Output())), jobq.LibraryVersion()+"\n")
 	for _, c := range []struct{ env, args, want string }{
@@ -196,12 +198,13 @@ func TestCommandLine(t *testing.T) {
 		f.env = strings.Fields(c.env)
 		output, err := f.command(strings.Split(c.args, " ")...).CombinedOutput()
 		if text := string(output); err == nil || !strings.Contains(text, c.want) || strings.Contains(text, "hush") {
-			t.Errorf("%v: %v, %s", c, err, text)
+			t.Errorf("case %+v: got %v, %q; want a matching error that hides the secret",
+				c, err, text)
 		}
 	}
 }
 
-func TestScriptOfTheManual(t *testing.T) {
+func TestDocumentedExampleScriptWorks(t *testing.T) {
 	f := setUp(t, "")
 	_, script, _ := strings.Cut(string(must(os.ReadFile("../../doc/guides/jobq-run.md"))), "```sh suite=run\n")
 	script, _, _ = strings.Cut(script, "```")
@@ -212,7 +215,7 @@ func TestScriptOfTheManual(t *testing.T) {
 	f.equal("log", query("SELECT line FROM jobq.job_log("+id+")"), `"attempt 1 of 25"`)
 }
 
-func TestLogThatNobodyReads(t *testing.T) {
+func TestBlockedStderrDoesNotStallWorker(t *testing.T) {
 	f := setUp(t, "")
 	query("SELECT count(jobq.enqueue($1)) FROM generate_series(1, 100)", f.queue)
 	server := f.serve(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, strings.Repeat("x", 2000), 500) })
@@ -224,7 +227,7 @@ func TestLogThatNobodyReads(t *testing.T) {
 	f.stop(worker)
 }
 
-func TestClosedLogAndHangUp(t *testing.T) {
+func TestWorkerSurvivesClosedStderrAndStopsOnSIGHUP(t *testing.T) {
 	f := setUp(t, "")
 	ids := []string{f.enqueue("1", ""), f.enqueue("2", "")}
 	worker := f.command(f.queue, "--", "false")
@@ -236,17 +239,17 @@ func TestClosedLogAndHangUp(t *testing.T) {
 	}
 	if !signal.Ignored(syscall.SIGHUP) {
 		must(0, worker.Process.Signal(syscall.SIGHUP))
-		f.equal("the end of the worker", worker.Wait(), nil)
+		f.equal("worker exit error after SIGHUP", worker.Wait(), nil)
 	}
 }
 
-func TestPortThatClosesBeforeTheRequest(t *testing.T) {
+func TestImmediateDisconnectMarksTargetUnavailable(t *testing.T) {
 	e := must(newHTTPTarget("http://h", nil, false))
 	e.dial = func(context.Context, string, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
 		return ours, theirs.Close()
 	}
 	if _, err := e.client.Post("http://h", "", nil); !errors.As(err, &unavailableError{}) {
-		t.Errorf("got %v, want an away", err)
+		t.Errorf("Post() error = %v, want an unavailableError", err)
 	}
 }

@@ -24,7 +24,8 @@ func (f *fixture) serve(handler http.HandlerFunc) *httptest.Server {
 	return server
 }
 
-// serveRaw answers each request with its payload, a string, and closes the connection.
+// serveRaw starts a server that sends each payload back as the raw HTTP response, with "|" standing
+// for CRLF, and then closes the connection. It returns the server's URL.
 func (f *fixture) serveRaw(requests *atomic.Int32) string {
 	return f.serve(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
@@ -36,7 +37,7 @@ func (f *fixture) serveRaw(requests *atomic.Int32) string {
 	}).URL
 }
 
-func TestOutcomesOfRequests(t *testing.T) {
+func TestHTTPResponseDeterminesOutcome(t *testing.T) {
 	f := setUp(t, ", max_payload_bytes => 1000000")
 	const html = "HTTP/1.1 200 OK|Content-Type: Text/HTML; charset=UTF-8||"
 	long := strings.Repeat("x", 300000)
@@ -66,18 +67,19 @@ func TestOutcomesOfRequests(t *testing.T) {
 	}
 	var requests atomic.Int32
 	url := strings.Replace(f.serveRaw(&requests), "//", "//user:secret@", 1) + "/?key=secret"
-	f.drain("--url", url, "--header", "Idempotency-Key: 1") // package http would repeat such a request
+	f.drain("--url", url, "--header", "Idempotency-Key: 1") // makes net/http willing to retry
 	f.equal("requests", requests.Load(), len(want))
 	for id := range want {
 		got := outcome(id)
 		if !strings.HasPrefix(got, want[id]) || want[id][0] == 'c' && got != want[id] || len(got) > 2200 {
-			t.Errorf("got %.200q, want %.200q", got, want[id])
+			t.Errorf("job outcome = %.200q, want %.200q", got, want[id])
 		}
-		f.equal("the URL is shown", strings.Contains(got+f.read("log"), "secret"), false)
+		f.equal("the URL's credentials are leaked",
+			strings.Contains(got+f.read("log"), "secret"), false)
 	}
 }
 
-func TestRedirectShowsItsLocation(t *testing.T) {
+func TestRedirectErrorIncludesLocation(t *testing.T) {
 	f := setUp(t, "")
 	server := f.serve(func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, "/login?next="+r.RequestURI, http.StatusFound)
@@ -92,7 +94,7 @@ func TestRedirectShowsItsLocation(t *testing.T) {
 	}
 }
 
-func TestRetryAfter(t *testing.T) {
+func TestRetryAfterHeaderDelaysQueue(t *testing.T) {
 	f := setUp(t, "")
 	for value, want := range map[string]string{
 		"7": "7s true", "0": "1s true", "99999999999999999999999": "1h0m0s true", "1.5": "0s false", "": "0s false",
@@ -105,10 +107,10 @@ func TestRetryAfter(t *testing.T) {
 	f.awaitOutcome(busy, "delayed 0")
 	f.await("cool", func() string { return query("SELECT string_agg(message, ' ') FROM jobq.explain_job(" + next + ")") })
 	f.stop(worker)
-	f.equal("the next job", outcome(next), "ready 0")
+	f.equal("state of the next job during the cool-down", outcome(next), "ready 0")
 }
 
-func TestWhatARequestHas(t *testing.T) {
+func TestRequestIncludesPayloadMetadataAndSignatures(t *testing.T) {
 	f := setUp(t, "")
 	f.env = []string{"JOBQ_SECRET=whsec_b2xk bmV3"}
 	requests := make(chan *http.Request, 2)
@@ -139,7 +141,7 @@ func TestWhatARequestHas(t *testing.T) {
 	} {
 		id := f.enqueue(`{"b":1.0,"a":"é<"}`, c.options)
 		f.drain("--url", server.URL, "--header", "X-Key: a, b", "--header", "Host: app")
-		f.equal("outcome", outcome(id), "completed 1")
+		f.equal("job outcome", outcome(id), "completed 1")
 		c.want["Ce-Id"], c.want["Webhook-Id"] = id, id
 		r := <-requests
 		for name, want := range c.want {
@@ -148,7 +150,7 @@ func TestWhatARequestHas(t *testing.T) {
 	}
 }
 
-func TestPageThatIsCompressed(t *testing.T) {
+func TestGzippedHTMLResponseFailsJob(t *testing.T) {
 	f := setUp(t, "")
 	server := f.serve(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
@@ -159,11 +161,11 @@ func TestPageThatIsCompressed(t *testing.T) {
 	})
 	id := f.enqueue("{}", "")
 	f.drain("--url", server.URL)
-	f.equal("outcome", outcome(id),
+	f.equal("job outcome", outcome(id),
 		"delayed 1 HTTP 200 OK, but the response is an HTML page: <form>")
 }
 
-func TestEndlessAnswer(t *testing.T) {
+func TestEndlessResponseTimesOut(t *testing.T) {
 	f := setUp(t, ", timeout => '1 s'")
 	id := f.enqueue("{}", "")
 	f.drain("--url", f.serve(func(w http.ResponseWriter, _ *http.Request) {
@@ -174,14 +176,15 @@ func TestEndlessAnswer(t *testing.T) {
 	f.awaitOutcome(id, "delayed 1")
 }
 
-// freeAddress is on a host of its own, so that no other test gets the port while it is closed.
+// freeAddress returns an unused address on host. Each caller passes a different loopback IP, so
+// that no other test can take the port while it is closed.
 func freeAddress(host string) string {
 	listener := must(net.Listen("tcp", host+":0"))
 	defer listener.Close()
 	return listener.Addr().String()
 }
 
-func TestTargetThatIsAway(t *testing.T) {
+func TestUnreachableTargetPausesWorker(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	address, healthAddress := freeAddress("127.0.0.71"), freeAddress("127.0.0.72")
 	health := func() string {
@@ -194,7 +197,7 @@ func TestTargetThatIsAway(t *testing.T) {
 		return fmt.Sprint(response.StatusCode, strings.Contains(body, "cannot connect to "+address))
 	}
 	f.start("--url", "http://"+address, "--health", healthAddress)
-	for round := 1; round <= 2; round++ { // away at the start, and then after it has answered
+	for round := 1; round <= 2; round++ { // the target is down at startup, then goes down again
 		var ids []string
 		for len(ids) < 20 {
 			ids = append(ids, f.enqueue("{}", ", group_key => $3", fmt.Sprint(len(ids)%3)))
@@ -208,14 +211,14 @@ func TestTargetThatIsAway(t *testing.T) {
 		}
 		f.await("200 false", health)
 		server.Close()
-		// A child that another test has just forked keeps the port open for a moment.
+		// A child just forked by a parallel test can keep the port open briefly.
 		f.await("refused", func() string { return fmt.Sprint(net.Dial("tcp", address)) })
 	}
-	f.equal("beginnings", strings.Count(f.read("log"), "is paused"), 2)
-	f.equal("ends", strings.Count(f.read("log"), "has resumed"), 2)
+	f.equal("number of pauses logged", strings.Count(f.read("log"), "is paused"), 2)
+	f.equal("number of resumes logged", strings.Count(f.read("log"), "has resumed"), 2)
 }
 
-func TestForwardedPortWithoutItsTarget(t *testing.T) {
+func TestForwardedPortWithNoBackendPausesWorker(t *testing.T) {
 	f := setUp(t, ", max_attempts => 1")
 	var gone atomic.Bool
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
@@ -235,7 +238,7 @@ func TestForwardedPortWithoutItsTarget(t *testing.T) {
 	f.awaitOutcome(last, "completed 1")
 }
 
-func TestAnswerBeforeTheRequestIsRead(t *testing.T) {
+func TestEarlyResponseCompletesJob(t *testing.T) {
 	f := setUp(t, "")
 	query("SELECT count(jobq.enqueue($1, to_jsonb(repeat('x', 250000)))) FROM generate_series(1, 100)", f.queue)
 	f.drain("--url", f.serve(func(w http.ResponseWriter, _ *http.Request) {
@@ -243,10 +246,10 @@ func TestAnswerBeforeTheRequestIsRead(t *testing.T) {
 		defer conn.Close()
 		_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
 	}).URL)
-	f.equal("failures", strings.Count(f.read("log"), "failed on attempt"), 0)
+	f.equal("number of failed attempts", strings.Count(f.read("log"), "failed on attempt"), 0)
 }
 
-func TestTLS(t *testing.T) {
+func TestTLSRequiresTrustedCertificate(t *testing.T) {
 	f := setUp(t, "")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -255,9 +258,9 @@ func TestTLS(t *testing.T) {
 	id := f.enqueue("{}", "")
 	f.start("--url", server.URL)
 	f.awaitFile("log", "certificate")
-	f.equal("with an unknown certificate", outcome(id), "ready 0")
+	f.equal("outcome with an untrusted certificate", outcome(id), "ready 0")
 	f.write("ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	f.env = []string{"SSL_CERT_FILE=ca.pem"}
 	f.drain("--url", server.URL)
-	f.equal("with a known one", outcome(id), "completed 1")
+	f.equal("outcome with a trusted certificate", outcome(id), "completed 1")
 }

@@ -14,7 +14,7 @@ func jobLog(id string) string {
 		FROM jobq.job_log($1::text::bigint, max_lines => 100000)`, id)
 }
 
-func TestOutputThatIsNotTheResultIsLogged(t *testing.T) {
+func TestNonResultOutputGoesToJobLog(t *testing.T) {
 	numbers := func(count int) string {
 		return query("SELECT string_agg(n::text, '|') FROM generate_series(1, $1::int) n", count)
 	}
@@ -41,14 +41,15 @@ func TestOutputThatIsNotTheResultIsLogged(t *testing.T) {
 			f := setUp(t, "")
 			id := f.enqueueScript(c.script, "")
 			f.drain(shell...)
-			f.equal("outcome", outcome(id), c.outcome)
+			f.equal("job outcome", outcome(id), c.outcome)
 			f.equal("job log", jobLog(id), c.log)
-			f.equal("notice", strings.Contains(f.read("log"), "ends with: 20000"), name == "large")
+			f.equal("oversized stdout is reported",
+				strings.Contains(f.read("log"), "ends with: 20000"), name == "large")
 		})
 	}
 }
 
-func TestOutputOfAStoppedCommandIsLogged(t *testing.T) {
+func TestAbortedCommandOutputIsLogged(t *testing.T) {
 	t.Parallel()
 	for how, settings := range map[string]string{"cancel": "", "timeout": ", timeout => '20 s'"} {
 		t.Run(how, func(t *testing.T) {
@@ -65,7 +66,7 @@ func TestOutputOfAStoppedCommandIsLogged(t *testing.T) {
 	}
 }
 
-func TestCopyOutput(t *testing.T) {
+func TestCopyOutputForwardsStdoutAndStderr(t *testing.T) {
 	f := setUp(t, "")
 	for option, want := range map[string]string{"true": "7\n", "false": ""} {
 		id := f.enqueue("{}", "")
@@ -76,7 +77,7 @@ func TestCopyOutput(t *testing.T) {
 		must(0, f.launch(worker).Wait())
 		f.equal("stdout", stdout.String(), want)
 		f.equal("stderr is copied", strings.Contains(f.read("log"), "remark\n"), option)
-		f.equal("outcome", outcome(id), "completed 1 7")
+		f.equal("job outcome", outcome(id), "completed 1 7")
 		f.equal("job log", jobLog(id), "remark")
 	}
 }
@@ -100,6 +101,6 @@ func TestBufferedOutputIsReadAfterTheDeadline(t *testing.T) {
 	must(writer.WriteString("buffered"))
 	must(0, reader.SetReadDeadline(time.Unix(1, 0)))
 	if got := string(must(io.ReadAll(&drainingReader{pipe: reader}))); got != "buffered" {
-		t.Errorf("got %q", got)
+		t.Errorf("ReadAll() = %q, want \"buffered\"", got)
 	}
 }

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs jobq-run's Go tests on a private server. The last line is "N passed, N failed".
-# The arguments are those of go test, such as -run Away.
+# Runs jobq-run's Go tests against a temporary server. Arguments such as "-run TLS" are passed to go
+# test. The last line of output is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null

@@ -11,11 +11,11 @@ import (
 	"jobq/test/drivers"
 )
 
-func TestEnqueueInEveryDriver(t *testing.T) {
+func TestEnqueueIsTransactionalWithEveryDriver(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[mail]("send", name)
 	if value(t, "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "false" {
-		t.Setenv("PGSSLMODE", "disable") // by default, lib/pq insists on SSL
+		t.Setenv("PGSSLMODE", "disable") // lib/pq requires SSL by default
 	}
 	all, err := drivers.Open("", pgx.QueryExecModeCacheStatement)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestEnqueueInEveryDriver(t *testing.T) {
 				}
 				sent, err := kind.Enqueued(ctx, db)
 				if err != nil || len(sent) != 3 || sent[0] != to {
-					t.Errorf("the transaction sees %v, %v", sent, err)
+					t.Errorf("Enqueued() = %v, %v, want the 3 uncommitted payloads", sent, err)
 				}
 				return nil
 			}

@@ -1,4 +1,4 @@
-"""Gives each test a queue and processes of its own, and ends it with jobq.verify()."""
+"""Fixtures that give each test its own queue and processes, and run jobq.verify() afterward."""
 
 import contextlib
 import os
@@ -17,10 +17,10 @@ from psycopg.types.json import Jsonb
 
 
 def until(condition):
-    """Waits until the function returns a true value, and returns that value."""
+    """Polls until condition returns a truthy value, and returns that value."""
     deadline = time.monotonic() + 60
     while not (value := condition()):
-        assert time.monotonic() < deadline, "the condition has not become true"
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(0.05)
     return value
 
@@ -31,7 +31,7 @@ def free_port():
 
 
 class Process(subprocess.Popen):
-    """A program in a process group of its own. It may listen on the port."""
+    """A subprocess that runs in its own process group and may listen on a port."""
 
     def __init__(self, command, log, port, env):
         self.log, self.port, self.url = log, port, f"http://127.0.0.1:{port}"
@@ -54,7 +54,7 @@ class Process(subprocess.Popen):
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def complaint(self):
-        """Returns the body of a worker's health endpoint if the status is 503, and None for 200."""
+        """Returns the health check's response body if the worker is unhealthy, otherwise None."""
         try:
             urllib.request.urlopen(self.url + "/health", timeout=60).close()
         except urllib.error.HTTPError as error:
@@ -66,12 +66,12 @@ class Process(subprocess.Popen):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.pid, signal.SIGKILL)
             self.wait()
-            # Its children may still accept a connection, and then break it.
+            # Child processes can still accept connections briefly before they exit.
             until(lambda: not self.listens())
 
 
 class Queue:
-    """A queue whose jobs have two attempts, without a wait between them."""
+    """A queue that allows two attempts per job, with no backoff."""
 
     def __init__(self, db, start):
         self.db, self.start, self.name = db, start, f"q{uuid.uuid4().hex}"
@@ -91,7 +91,7 @@ class Queue:
         ).fetchone()
 
     def ended(self, job_id):
-        """Waits until the job has ended, and returns it."""
+        """Waits for the job to finish, and returns it."""
         until(lambda: self.job(job_id).state in ("completed", "dead", "cancelled"))
         return self.job(job_id)
 
@@ -113,14 +113,14 @@ def db():
 
 @pytest.fixture
 def start(db, tmp_path):
-    """Starts a program, and waits until it listens. A test that fails shows its output."""
+    """Starts a program and waits for it to listen. Its output is shown if the test fails."""
     processes = []
 
     def start(command, port, **env):
         process = Process(command, tmp_path / f"{len(processes)}.log", port, env)
         processes.append(process)
         until(lambda: process.listens() or process.poll() is not None)
-        assert process.returncode is None, "the program has ended"
+        assert process.returncode is None, "the program exited during startup"
         return process
 
     yield start

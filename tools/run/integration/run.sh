@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs jobq-run against programs of other authors, which it installs in pinned versions. The
-# arguments are those of pytest. The last line is "N passed, N failed".
+# Tests jobq-run against pinned versions of third-party programs, which this script installs.
+# Arguments are passed to pytest. The last line of output is "N passed, N failed".
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 . scripts/lib/server.sh

@@ -1,4 +1,4 @@
-"""What doc/guides/jobq-run.md promises, with programs of other authors as the targets of jobq-run."""
+"""Tests the behavior documented in doc/guides/jobq-run.md against third-party targets."""
 
 import base64
 import contextlib
@@ -20,13 +20,13 @@ TARGETS = Path(__file__).parent / "targets"
 NOT_ASCII = {"text": "Grüße, 世界 🐘 <&>\u2028"}
 
 
-# 1. The verifiers of Standard Webhooks
+# 1. Standard Webhooks verifiers
 
 
 @pytest.mark.parametrize(
     "verifier", ["python verifier.py", "node verifier.cjs", "java Verifier.java"]
 )
-def test_signatures(queue, start, verifier):
+def test_third_party_verifiers_accept_only_valid_signatures(queue, start, verifier):
     right, wrong = ("whsec_" + base64.b64encode(key * 32).decode() for key in (b"\xfb", b"w"))
     program, source = verifier.split()
     port = free_port()
@@ -57,7 +57,7 @@ def function(queue, start):
     return server
 
 
-def test_function_gets_id_type_and_data(queue, function):
+def test_function_receives_cloudevent_id_type_and_data(queue, function):
     named, unnamed = queue.run(NOT_ASCII, name="mail.send"), queue.run([1, 2])
     assert [json.loads(event) for event in re.findall("^event (.*)", function.output(), re.M)] == [
         [str(named.job_id), "mail.send", NOT_ASCII],
@@ -66,7 +66,7 @@ def test_function_gets_id_type_and_data(queue, function):
     assert [(job.state, job.result) for job in (named, unnamed)] == [("completed", "OK")] * 2
 
 
-def test_function_with_an_exception_fails(queue, function):
+def test_exception_in_function_fails_job(queue, function):
     job = queue.run({"raise": True})
     assert (job.state, job.attempt) == ("dead", 2)
     assert "500" in job.last_error and "RuntimeError: no luck" in function.output()
@@ -89,11 +89,11 @@ def httpbin(start):
         (302, "dead", 2),
         (410, "dead", 1),
         (422, "dead", 1),
-        (429, "dead", 2),  # The answer has no Retry-After.
+        (429, "dead", 2),  # The response has no Retry-After header.
         (500, "dead", 2),
     ],
 )
-def test_httpbin_status(queue, httpbin, status, state, attempts):
+def test_http_status_determines_outcome(queue, httpbin, status, state, attempts):
     queue.worker("--url", f"{httpbin.url}/status/{status}")
     job = queue.run()
     assert (job.state, job.attempt, job.result) == (state, attempts, None)
@@ -101,17 +101,17 @@ def test_httpbin_status(queue, httpbin, status, state, attempts):
     assert re.findall(r"(\S+) HTTP/1", httpbin.output()) == [f"/status/{status}"] * attempts
 
 
-def test_httpbin_delay_beyond_a_timeout(queue, httpbin):
+def test_job_timeout_aborts_slow_request(queue, httpbin):
     queue.worker("--url", f"{httpbin.url}/delay/10", "--jobs", 1)
     job = queue.run(timeout="1 s")
     assert (job.state, job.attempt) == ("dead", 2)
     assert re.search("timeout|timed out", job.last_error)
-    # The only slot was free for the second attempt before the first answer was due.
+    # The timeout must free the only slot for the retry, without waiting for the first response.
     first, second = (datetime.fromisoformat(failure["started_at"]) for failure in job.failures)
     assert abs(second - first) < timedelta(seconds=10)
 
 
-def test_httpbin_delay_beyond_a_lease_runs_once(queue, httpbin):
+def test_request_longer_than_lease_runs_once(queue, httpbin):
     queue.call("alter_queue", lease="3 s", on_crash="fail")
     queue.worker("--url", f"{httpbin.url}/delay/7")
     job = queue.run()
@@ -119,7 +119,7 @@ def test_httpbin_delay_beyond_a_lease_runs_once(queue, httpbin):
     assert httpbin.output().count("POST /delay/7") == 1
 
 
-def test_httpbin_gets_the_headers(queue, httpbin):
+def test_httpbin_receives_job_headers(queue, httpbin):
     queue.worker("--url", f"{httpbin.url}/anything", "--header", "X-Shop: north 1")
     headers = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01", "city": "Köln"}
     job = queue.run(NOT_ASCII, name="grüßen", group_key="a\nb 100%+", headers=Jsonb(headers))
@@ -145,19 +145,19 @@ def test_httpbin_gets_the_headers(queue, httpbin):
     assert got["jobq-token"] and got["ce-source"]
 
 
-def test_httpbin_answer_above_64_kb_is_no_result(queue, httpbin):
+def test_response_over_64_kb_is_not_stored(queue, httpbin):
     queue.worker("--url", f"{httpbin.url}/anything")
-    # The answer has the payload twice.
+    # httpbin echoes the payload twice, so the response is double its size.
     below, above = queue.run("x" * 30_000), queue.run("x" * 34_000)
     assert (below.state, below.result["json"]) == ("completed", below.payload)
     assert (above.state, above.result) == ("completed", None)
 
 
-# 4. PHP's own server, without a php.ini
+# 4. PHP's built-in web server, without a php.ini
 
 
 def manual(language):
-    """Returns the first block of code in this language of doc/guides/jobq-run.md."""
+    """Returns the first code block in the given language from doc/guides/jobq-run.md."""
     page = (TARGETS.parents[3] / "doc/guides/jobq-run.md").read_text()
     return re.search(rf"^```{language}\b.*?\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
 
@@ -178,7 +178,7 @@ def php(db, start, tmp_path):
 
 
 def on_shipment(db, statement, timing="IMMEDIATE"):
-    """Runs the statement for each shipment: after its INSERT, or with DEFERRED at its COMMIT."""
+    """Adds a trigger that runs the statement per shipment, on INSERT or (if DEFERRED) on COMMIT."""
     db.execute(f"""
         CREATE OR REPLACE FUNCTION on_shipment() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN {statement}; RETURN NULL; END';
@@ -190,7 +190,7 @@ def shipments(db):
     return [row.job_id for row in db.execute("SELECT job_id FROM shipment ORDER BY id")]
 
 
-def test_php_fatal_error_fails(queue, php, tmp_path):
+def test_php_fatal_error_fails_job(queue, php, tmp_path):
     (tmp_path / "fatal.php").write_text("<?php no_such_function();")
     queue.worker("--url", php("fatal.php").url)
     job = queue.run()
@@ -198,10 +198,10 @@ def test_php_fatal_error_fails(queue, php, tmp_path):
     assert "200" in job.last_error and "Fatal error" in job.last_error
 
 
-def test_php_has_each_effect_once_and_in_order(db, queue, php):
+def test_php_writes_exactly_once_and_in_order_despite_crashes(db, queue, php):
     @contextlib.contextmanager
     def held_at(lock):
-        """Waits until a request waits for the lock in its transaction, and releases it later."""
+        """Enters once a request is blocked on the advisory lock, and releases the lock on exit."""
         waiting = (
             "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted"
         )
@@ -209,7 +209,7 @@ def test_php_has_each_effect_once_and_in_order(db, queue, php):
         yield
         db.execute("SELECT pg_advisory_unlock(%s)", [lock])
 
-    # Each quarter of the jobs needs a lock, so that the faults come while requests are under way.
+    # Each quarter of the jobs takes a different lock, so we can inject faults mid-request.
     on_shipment(db, "PERFORM pg_advisory_xact_lock_shared(NEW.payload::int / 125)")
     db.execute("SELECT pg_advisory_lock(n) FROM generate_series(1, 3) n")
     queue.call("alter_queue", max_attempts=3, backoff_base="1 s", lease="3 s")
@@ -217,7 +217,7 @@ def test_php_has_each_effect_once_and_in_order(db, queue, php):
     server = php()
     worker = queue.worker("--url", server.url)
 
-    # The requests of the killed worker still have their leases when they complete their jobs.
+    # Kill the worker. Its in-flight requests complete their jobs before the leases expire.
     with held_at(1):
         worker.kill()
     worker = queue.worker("--url", server.url)
@@ -225,10 +225,10 @@ def test_php_has_each_effect_once_and_in_order(db, queue, php):
     with held_at(2):
         server.kill_group()
     until(worker.complaint)
-    time.sleep(10)  # The outage is longer than all attempts of a job would take.
+    time.sleep(10)  # Long enough for a job to use up all its attempts, if they counted.
     server = php(port=server.port)
 
-    # This time, they go on only after a lease has ended.
+    # Kill the worker again, but this time block its requests until a lease has expired.
     with held_at(3):
         crashes = "SELECT crashes_total FROM jobq.queues WHERE queue = %s"
         before = db.execute(crashes, [queue.name]).fetchone()
@@ -243,14 +243,14 @@ def test_php_has_each_effect_once_and_in_order(db, queue, php):
         assert [job_id for job_id in shipped if job_id in group] == group
 
 
-def test_php_one_pair_goes_on_while_the_other_is_away(db, queue, php):
+def test_healthy_worker_takes_over_when_one_target_is_down(db, queue, php):
     on_shipment(db, "PERFORM pg_advisory_xact_lock_shared(1)")
     servers = [php(), php()]
     workers = [queue.worker("--url", server.url) for server in servers]
     job_ids = []
     for away, well in ((0, 1), (1, 0)):
         servers[away].kill_group()
-        # The lock keeps the other worker from running all jobs before this one has tried any.
+        # Keep the healthy worker from draining the queue before the other one notices the outage.
         db.execute("SELECT pg_advisory_lock(1)")
         job_ids += [queue.enqueue(max_attempts=1) for _ in range(30)]
         until(workers[away].complaint)
@@ -263,7 +263,7 @@ def test_php_one_pair_goes_on_while_the_other_is_away(db, queue, php):
     assert not any(re.search("WARN.*lease", worker.output()) for worker in workers)
 
 
-# 5. nginx, which waits for one second, before a route that takes three
+# 5. nginx with a 1-second timeout, in front of a route that takes 3 seconds
 
 
 @pytest.mark.parametrize(
@@ -271,7 +271,9 @@ def test_php_one_pair_goes_on_while_the_other_is_away(db, queue, php):
     [(2, 0, 2, "dead"), (1, 0, 25, "completed"), (0, 3, 25, "completed")],
     ids=["always late", "late once", "slow commit"],
 )
-def test_nginx(db, queue, start, php, tmp_path, late_attempts, commit_seconds, max_attempts, state):
+def test_nginx_timeout_does_not_duplicate_writes(
+    db, queue, start, php, tmp_path, late_attempts, commit_seconds, max_attempts, state
+):
     on_shipment(db, f"PERFORM pg_sleep({commit_seconds})", "DEFERRED")
     application, port = php(TARGETS / "slow.php"), free_port()
     settings = Template((TARGETS / "nginx.conf").read_text())
@@ -298,7 +300,7 @@ def test_sha256sum_returns_the_hash(queue):
 
 
 @pytest.mark.parametrize("command", [["yes"], ["sh", "-c", "yes >&2"]], ids=["stdout", "stderr"])
-def test_yes_leaves_the_worker_small(queue, command):
+def test_worker_memory_is_bounded_with_endless_output(queue, command):
     worker = queue.worker("--", *command)
     job = queue.run(timeout="2 s")
     assert (job.state, job.attempt) == ("dead", 2)
@@ -308,7 +310,7 @@ def test_yes_leaves_the_worker_small(queue, command):
 
 
 def commands_of(queue):
-    """Returns the names of the processes that jobs of the queue have started."""
+    """Returns the names of the running processes that the queue's jobs started."""
     names = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
@@ -318,7 +320,7 @@ def commands_of(queue):
 
 
 @pytest.mark.parametrize("end", ["cancel", "SIGKILL"])
-def test_no_process_is_left(db, queue, end):
+def test_no_process_survives_cancellation_or_worker_kill(db, queue, end):
     queue.call("alter_queue", lease="6 s")
     worker = queue.worker("--", "sh", "-c", "sleep 100 & wait")
     job_id = queue.enqueue()
@@ -331,10 +333,10 @@ def test_no_process_is_left(db, queue, end):
     until(lambda: not commands_of(queue))
 
 
-def test_a_missing_command_costs_no_attempt(queue, tmp_path):
+def test_missing_command_does_not_use_an_attempt(queue, tmp_path):
     command = tmp_path / "missing"
     worker = queue.worker("--", command)
-    # The command is missing at the worker's start, and then again while the worker runs.
+    # The command is missing at startup, and then disappears again while the worker is running.
     for _ in range(2):
         job_id = queue.enqueue(max_attempts=1)
         until(lambda: str(command) in (worker.complaint() or ""))

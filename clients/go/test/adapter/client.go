@@ -25,10 +25,10 @@ func keyed(queue string) jobq.Definition[json.RawMessage] {
 		WithGroupKey(key("g")).WithUniqueKey(key("u"))
 }
 
-// sealing is set by the command "middleware".
+// sealing is set by the "middleware" command.
 var sealing atomic.Bool
 
-// define makes a definition, which has middleware after that command.
+// define returns a job definition, with the sealing middleware if it has been enabled.
 func define[T any](name, queue string) jobq.Definition[T] {
 	kind := jobq.Define[T](name, queue)
 	if os.Getenv("JOBQ_BACKOFF") != "" {

@@ -1,4 +1,4 @@
-// The adapter of the conformance tests: clients/conformance/README.md says what it does.
+// This program is the Go adapter for the conformance tests. See clients/conformance/README.md.
 package main
 
 import (
@@ -28,7 +28,7 @@ import (
 
 type object = map[string]any
 
-// payload is a list of actions. Each is an object with one member.
+// payload is a list of actions for the handler to perform, each an object with a single key.
 type payload = []map[string]json.RawMessage
 
 var (
@@ -52,7 +52,7 @@ func tell(line object) {
 	os.Stdout.Write(append(text, '\n'))
 }
 
-// interval reads "1 hour", "500 ms" and the like.
+// interval parses a duration such as "1 hour" or "500 ms".
 func interval(text string) time.Duration {
 	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "min": time.Minute, "hour": time.Hour, "day": 24 * time.Hour}
 	number, unit, _ := strings.Cut(text, " ")
@@ -74,12 +74,12 @@ func must(err error) {
 	}
 }
 
-// What the handlers do
+// Job handlers
 
-// mark is the key of a value in the context in which the worker starts.
+// mark is a context key for checking that handlers inherit values from Run's context.
 type mark struct{}
 
-// wrapper is an error whose text leaves out its cause.
+// wrapper is an error whose message omits its cause.
 type wrapper struct{ cause error }
 
 func (wrapper) Error() string   { return "no invoice " + strings.Repeat("x", 20000) }
@@ -323,7 +323,7 @@ func playChunk(ctx context.Context, payloads []payload, jobs []*jobq.Job) (outco
 	return outcomes, nil
 }
 
-// What the commands do
+// Commands from the test runner
 
 func follow(c command) {
 	id, err := strconv.ParseInt(c.Job, 10, 64)
@@ -546,7 +546,7 @@ func startWorker(c command) error {
 	if c.Options["embedded"] == true {
 		run = func() error { return worker.Run(outer) }
 	}
-	// RunUntilSignal needs this, too, because SIGTERM may come before its goroutine has begun.
+	// This is needed even with RunUntilSignal, in case SIGTERM arrives before its goroutine starts.
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM)
 	go func() {
@@ -558,7 +558,7 @@ func startWorker(c command) error {
 		must(run())
 		tell(object{"event": "exit", "healthy": worker.Health().Healthy})
 		close(ended)
-		time.Sleep(50 * time.Millisecond) // the answer to "stop"
+		time.Sleep(50 * time.Millisecond) // allow time to send the response to "stop"
 		os.Exit(0)
 	}()
 	return nil

@@ -10,7 +10,7 @@ import (
 	"jobq"
 )
 
-// convert changes a value's type by way of JSON.
+// convert converts a value to T with a round trip through JSON.
 func convert[T any](value any) (converted T) {
 	text, err := json.Marshal(value)
 	must(err)
@@ -18,7 +18,7 @@ func convert[T any](value any) (converted T) {
 	return converted
 }
 
-// fieldsOf fills a struct from options with SQL names.
+// fieldsOf builds a struct from options with snake_case names.
 func fieldsOf[T any](options object) T {
 	fields := object{}
 	for name, value := range options {
@@ -42,7 +42,7 @@ func queueSummary(q *jobq.QueueInfo) any {
 	}
 }
 
-// manage runs the management calls of the command "client".
+// manage handles the management calls for the "client" command.
 func manage(db jobq.DB, c command, id int64) (any, error) {
 	switch c.Call {
 	case "get_queue":

@@ -7,7 +7,7 @@ import (
 	"jobq"
 )
 
-// options converts a command's options to the type that its call takes.
+// options converts a command's options to the option type O.
 func options[O any](given object) (list []O) {
 	for name, value := range given {
 		list = append(list, option(name, value).(O))

@@ -1,4 +1,4 @@
-// Package drivers opens transactions with each driver and ORM that the library works with.
+// Package drivers opens transactions with each supported driver and ORM.
 package drivers
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
-	_ "github.com/lib/pq" // the driver "postgres"
+	_ "github.com/lib/pq" // registers the "postgres" driver
 	"github.com/uptrace/bun"
 	"github.com/uptrace/bun/dialect/pgdialect"
 	"gorm.io/driver/postgres"
@@ -22,8 +22,9 @@ import (
 // Transaction runs a function in a transaction, and rolls back if the function returns an error.
 type Transaction func(ctx context.Context, do func(jobq.DB) error) error
 
-// Open returns the transactions of all drivers, by name. Those of pgx execute queries in this mode,
-// unless their name says another one: behind PgBouncer, it must be one without prepared statements.
+// Open returns a Transaction for each driver, keyed by name. Drivers based on pgx use the given
+// query mode, unless their name specifies another. Behind PgBouncer, choose a mode that does not
+// use prepared statements.
 func Open(url string, mode pgx.QueryExecMode) (map[string]Transaction, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {

@@ -5,7 +5,7 @@ import com.standardwebhooks.exceptions.WebhookVerificationException;
 import com.sun.net.httpserver.HttpServer;
 import java.net.InetSocketAddress;
 
-/** Verifier PORT SECRET: answers 204 to a request that is signed with the secret, or else 401. */
+/** Usage: Verifier PORT SECRET. Responds 204 to correctly signed requests, otherwise 401. */
 public class Verifier {
     public static void main(String[] args) throws Exception {
         var webhook = new Webhook(args[1]);

@@ -1,4 +1,4 @@
-// verifier.cjs PORT SECRET: answers 204 to a request that is signed with the secret, or else 401.
+// Usage: verifier.cjs PORT SECRET. Responds 204 to correctly signed requests, otherwise 401.
 const { createServer } = require("node:http");
 const { buffer } = require("node:stream/consumers");
 const { Webhook } = require("standardwebhooks");

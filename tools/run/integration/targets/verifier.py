@@ -1,4 +1,4 @@
-"""verifier.py PORT SECRET: answers 204 to a request that is signed with the secret, or else 401."""
+"""Usage: verifier.py PORT SECRET. Responds 204 to correctly signed requests, otherwise 401."""
 
 import sys
 
