@@ -78,7 +78,7 @@ func TestCommandReceivesPayloadAndEnvironment(t *testing.T) {
 	f.equal("warnings about oversized headers",
 		strings.Count(f.read("log"), "without its headers"), 1)
 	f.equal("the job name is escaped in the log",
-		strings.Contains(f.read("log"), `é\nWARN) has failed`), true)
+		strings.Contains(f.read("log"), `é\nWARN) failed on attempt`), true)
 }
 
 func TestUnreadLargePayloadDoesNotBlockJob(t *testing.T) {
