@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * jobq.c
- *		What happens when the server loads the library.
+ *		Module initialization, and functions used by the extension script.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,9 +27,9 @@ PG_FUNCTION_INFO_V1(jobq_write_guard);
 void _PG_init(void);
 
 /*
- * Called when the server loads the library. Does nothing if this is not at server start. pg_upgrade
- * loads the library without preloading it, so this must not raise an error. check_call_allowed() does it
- * later.
+ * Module load callback. Does nothing unless we are in shared_preload_libraries. We can't throw an
+ * error in that case, because pg_upgrade loads the library without preloading it;
+ * check_call_allowed() complains on first use instead.
  */
 void
 _PG_init(void)
@@ -46,19 +46,20 @@ _PG_init(void)
 }
 
 /*
- * Called by the last statement of the extension script. From the commit on, the server knows that
- * this database needs a scheduler.
+ * Register this database as needing a scheduler, effective at commit. Called at the end of the
+ * extension script.
  */
 Datum
 jobq_register_database(PG_FUNCTION_ARGS)
 {
 	(void) check_call_allowed("register_database", CALL_WRITES);
-	(void) installation_lock_creation(true); /* no scheduler frees the slot before the commit */
+	/* Keep a scheduler from freeing the database's slot before we commit. */
+	(void) installation_lock_creation(true);
 	xact_register_database(installation_extension_oid(false));
 	PG_RETURN_VOID();
 }
 
-/* Trigger function of the tables with settings: makes every session read them again. */
+/* Trigger on the settings tables that invalidates every session's cached copy. */
 Datum
 jobq_settings_changed(PG_FUNCTION_ARGS)
 {
@@ -67,7 +68,7 @@ jobq_settings_changed(PG_FUNCTION_ARGS)
 	PG_RETURN_POINTER(NULL);
 }
 
-/* Trigger function of every table: raises 42501 unless the user is a superuser. */
+/* Trigger on all our tables that rejects direct writes by non-superusers with 42501. */
 Datum
 jobq_write_guard(PG_FUNCTION_ARGS)
 {

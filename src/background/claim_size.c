@@ -17,14 +17,14 @@
 #include "base/minmax.h"
 #include "shmem/executor_slots.h"
 
-/* An executor takes as many jobs at once as it can probably run in this time. */
+/* An executor claims as many jobs at once as it expects to finish in this much time. */
 #define TARGET_BATCH_USECS (50 * 1000)
 #define MAX_CLAIM_SIZE 32
 
 typedef struct RunTimeEstimate
 {
 	int32 queue_id;
-	double avg_usecs; /* moving average of the length of a run */
+	double avg_usecs; /* moving average of the run time */
 } RunTimeEstimate;
 
 static RunTimeEstimate run_time_estimates[16];
@@ -44,8 +44,8 @@ get_estimate(int32 queue_id)
 }
 
 /*
- * Returns how many jobs to take at once: as many as run within TARGET_BATCH_USECS, but not more than the
- * share of this executor in the ready jobs.
+ * Choose how many jobs to claim at once: as many as we expect to run in TARGET_BATCH_USECS, but no
+ * more than half of our fair share of the ready jobs, so that other executors get some too.
  */
 int
 claim_size_choose(QueueSlot *slot)
@@ -58,7 +58,7 @@ claim_size_choose(QueueSlot *slot)
 	return (int) Max(Min(n, share), 1);
 }
 
-/* Notes the length of a run that has ended now. */
+/* Update the queue's run time estimate with a job that has just finished. */
 void
 claim_size_record_run(int32 queue_id, TimestampTz start_time)
 {

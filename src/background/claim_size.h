@@ -1,4 +1,4 @@
-/* claim_size.h: how many jobs an executor takes at once */
+/* claim_size.h: batch sizing for executor claims */
 #ifndef JOBQ_CLAIM_SIZE_H
 #define JOBQ_CLAIM_SIZE_H
 

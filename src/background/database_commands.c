@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * database_commands.c
- *		Lets a session drop, copy, rename or move a database in which jobq has processes.
+ *		Stops jobq's processes in a database that is being dropped, copied, renamed or moved.
  *
- * The server refuses these commands while another process is connected to the database. So the
- * session first ends the processes of jobq there. It takes the lock on the database that the
- * command would take a moment later. No process can connect as long as the session has this lock,
- * and the launcher starts them again afterwards.
+ * PostgreSQL rejects these commands while another process is connected to the database, so we
+ * terminate our background workers first. Before that, we acquire the database lock that the
+ * command itself is about to acquire. This keeps new processes from connecting until the
+ * transaction ends, at which point the launcher restarts them.
  *
- * Nothing happens here unless the server will let the user run the command. Otherwise each role
- * could lock any database, and interrupt its handlers.
+ * We do this only if the user is allowed to run the command. Otherwise any role could lock any
+ * database and interrupt its handlers.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,7 +33,7 @@
 #include "base/guc.h"
 #include "shmem/executor_slots.h"
 
-/* The server waits as long for the sessions of a database to end. */
+/* How long to wait for other sessions to disconnect. Matches PostgreSQL's own timeout. */
 #define SESSION_EXIT_TIMEOUT_USECS (5 * USECS_PER_SEC)
 #define POLL_MS 10
 
@@ -45,12 +45,12 @@ typedef enum DatabaseCommandKind
 	COMMAND_MOVE
 } DatabaseCommandKind;
 
-/* A statement that needs a database without other processes. */
+/* A statement that fails if other processes are connected to its target database. */
 typedef struct DatabaseCommand
 {
 	DatabaseCommandKind kind;
 	const char *dbname;
-	bool force; /* the server will terminate the sessions */
+	bool force; /* DROP DATABASE ... WITH (FORCE) */
 } DatabaseCommand;
 
 static DefElem *
@@ -64,7 +64,7 @@ find_option(List *options, const char *name)
 	return NULL;
 }
 
-/* Returns what a statement needs. database is NULL if it is not one of these commands. */
+/* Classify a utility statement. dbname is NULL in the result if the statement is of no interest. */
 static DatabaseCommand
 classify_statement(Node *statement)
 {
@@ -90,7 +90,7 @@ classify_statement(Node *statement)
 	return (DatabaseCommand){.dbname = NULL};
 }
 
-/* Returns true if the server lets the current user run the command on the database. */
+/* Check whether PostgreSQL will allow the current user to run the command on the database. */
 static bool
 command_is_allowed(DatabaseCommandKind command, Oid db_oid, bool top_level)
 {
@@ -115,8 +115,8 @@ command_is_allowed(DatabaseCommandKind command, Oid db_oid, bool top_level)
 }
 
 /*
- * Returns the pids of jobq's processes in a database, except this one. Sets *sessions to the number
- * of other sessions of clients there.
+ * Return the PIDs of jobq's background workers in a database, and set *nsessions to the number of
+ * client sessions connected to it. Both exclude the current process.
  */
 static List *
 find_jobq_processes(Oid db_oid, int *nsessions)
@@ -133,7 +133,10 @@ find_jobq_processes(Oid db_oid, int *nsessions)
 					  process->st_backendType == B_BACKEND;
 	}
 	pgstat_clear_backend_activity_snapshot();
-	/* A process that exits leaves pg_stat_activity before it stops being in the way. */
+	/*
+	 * Scan the PGPROCs, because an exiting process disappears from pg_stat_activity while it can
+	 * still block the command.
+	 */
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
 		const PGPROC *process = &ProcGlobal->allProcs[i];
@@ -150,11 +153,12 @@ find_jobq_processes(Oid db_oid, int *nsessions)
 }
 
 /*
- * Terminates the processes of jobq in a database, and waits until they have exited. A handler that
- * runs has jobq.stop_timeout to finish.
+ * Terminate jobq's processes in a database and wait for them to exit. A running handler gets
+ * jobq.stop_timeout to finish.
  *
- * If the database has sessions, the command will fail, and must not interrupt a handler. So this
- * function waits for them as the server would, and raises the server's error 55006 if they stay.
+ * If client sessions are connected, the command is going to fail anyway (unless it uses FORCE), and
+ * we don't want to interrupt handlers for nothing. In that case, wait for the sessions as
+ * PostgreSQL would, and raise the same error (55006) if they don't disconnect.
  */
 static void
 terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
@@ -173,7 +177,10 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 
 		if (nsessions == 0 || cmd->force)
 		{
-			/* A second signal would not leave a scheduler the time to save its state. */
+			/*
+			 * Signal each process only once: a second SIGTERM makes a scheduler exit without saving
+			 * its state.
+			 */
 			foreach (lc, pids)
 				if (!list_member_int(signaled, lfirst_int(lc)) &&
 					kill(lfirst_int(lc), SIGTERM) == 0)
@@ -194,9 +201,10 @@ terminate_jobq_processes(const DatabaseCommand *cmd, Oid db_oid)
 }
 
 /*
- * Called before the server executes a utility statement. If the statement needs a database without
- * other processes, ends those of jobq, and keeps them away until the transaction ends. Returns the
- * oid of the database if the statement drops it, otherwise InvalidOid.
+ * Called before each utility statement. If the statement requires that nobody else be connected to
+ * a database, terminate jobq's processes there and lock them out until the end of the transaction.
+ *
+ * Returns the database's OID if the statement is going to drop it, else InvalidOid.
  */
 Oid
 database_commands_prepare(Node *statement, bool top_level)
@@ -210,7 +218,7 @@ database_commands_prepare(Node *statement, bool top_level)
 	LockSharedObject(DatabaseRelationId, db_oid, 0, mode);
 	if (get_database_oid(cmd.dbname, true) != db_oid)
 	{
-		/* Another session has dropped or renamed it meanwhile. */
+		/* The database was dropped or renamed concurrently, so start over. */
 		UnlockSharedObject(DatabaseRelationId, db_oid, 0, mode);
 		return database_commands_prepare(statement, top_level);
 	}

@@ -1,4 +1,4 @@
-/* database_commands.h: lets a session drop, copy, rename or move a database that has jobq */
+/* database_commands.h: support for dropping, copying, renaming or moving a jobq database */
 #ifndef JOBQ_DATABASE_COMMANDS_H
 #define JOBQ_DATABASE_COMMANDS_H
 

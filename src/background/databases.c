@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * databases.c
- *		What the launcher knows about the databases of the server.
+ *		pg_database lookups for the launcher.
  *
- * The functions here run transactions of their own, and read only shared catalogs.
+ * These functions start their own transactions and read only shared catalogs.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,11 +23,14 @@
 
 #include "background/databases.h"
 
-/* The databases that allowed no connections at the last databases_list(), and the time of that. */
+/* The databases that disallowed connections as of the last databases_list(), and when it ran. */
 static List *closed_databases = NIL;
 static TimestampTz listed_at = 0;
 
-/* Returns all databases, in TopMemoryContext. The caller frees them with list_free_deep(). */
+/*
+ * Return a DatabaseInfo for every database. The list is allocated in TopMemoryContext, and the
+ * caller must free it with list_free_deep().
+ */
 List *
 databases_list(void)
 {
@@ -70,7 +73,7 @@ databases_list(void)
 	return databases;
 }
 
-/* Returns the database with this oid from such a list, or NULL. */
+/* Look up a database by OID in the result of databases_list(). Returns NULL if not found. */
 DatabaseInfo *
 databases_find(List *databases, Oid oid)
 {
@@ -82,7 +85,7 @@ databases_find(List *databases, Oid oid)
 	return NULL;
 }
 
-/* Returns true if a new process would have to wait for the lock on the database. */
+/* Check whether a new connection would block on the database's lock. */
 static bool
 database_is_locked(Oid oid)
 {
@@ -99,8 +102,9 @@ database_is_locked(Oid oid)
 }
 
 /*
- * Returns whether a background worker can connect to the database now. In a locked database it
- * would use a worker slot while it waits, and fail if the database is then gone.
+ * Determine whether a background worker could connect to the database right now. We avoid starting
+ * a worker in a locked database, because it would tie up a worker slot while waiting, and then fail
+ * if the database was being dropped.
  */
 DatabaseState
 database_state(Oid oid)
@@ -110,7 +114,7 @@ database_state(Oid oid)
 	DatabaseInfo *database;
 	DatabaseState state;
 
-	/* The launcher asks about each closed database again and again. One list answers for all. */
+	/* The launcher polls every closed database, so let one catalog scan serve them all. */
 	if (age >= 0 && age < DATABASE_CLOSED_RETRY_USECS / 2 && list_member_oid(closed_databases, oid))
 		return DATABASE_CLOSED;
 	if (database_is_locked(oid))

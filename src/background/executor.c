@@ -1,21 +1,21 @@
 /*-------------------------------------------------------------------------
  *
  * executor.c
- *		A process that takes jobs and runs their handlers.
+ *		Background worker that claims jobs and runs their in-database handlers.
  *
- * An executor takes a few jobs of one queue in one transaction. When that transaction has reached
- * the disk, the executor runs the jobs one after the other. Each run is one transaction, which
- * calls the handler with the privileges of its role and then completes the job. So both take
- * effect, or neither does. If a run fails, another transaction counts the failed attempt.
+ * An executor claims a small batch of jobs from one queue, waits for that transaction to be
+ * flushed, and then runs the jobs sequentially. Each job gets its own transaction, which calls the
+ * handler as the handler's role and then completes the job, so the two commit atomically. If the
+ * transaction fails, we record the failed attempt in a new one.
  *
- * If that fails too, the process exits. The scheduler then finds its leases by their key and ends
- * them. Only the first unfinished job of each lease counts an attempt. A full disk is the
- * exception: the executor keeps its leases and retries its own writes until there is space.
+ * If even that fails, the process exits, and the scheduler finds its leases by their liveness key
+ * and reclaims them. Only the first unfinished job in each lease is charged an attempt. A full disk
+ * is the exception: the executor keeps its leases and retries its own writes until there is space.
  *
- * An executor runs the handlers of one role only (handler_run.c). When jobs of other roles wait, it
- * exits, and the launcher starts a new process for them.
+ * An executor only ever runs handlers for one role (see handler_run.c). When jobs are waiting for
+ * another role's handlers, it exits so that the launcher can start a fresh process.
  *
- * Between jobs, and while it sleeps, an executor has no transaction and holds no lock.
+ * An executor holds no transaction or lock between jobs or while sleeping.
  *
  *-------------------------------------------------------------------------
  */
@@ -64,54 +64,52 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* A lease lasts this much longer than the longest run that the handlers may have. */
+/* Safety margin added to the handler timeout to get the lease duration. */
 #define LEASE_MARGIN_USECS (15 * USECS_PER_SEC)
-/* Pause before the next try, while another session changes or drops the extension. */
+/* Retry delay while another session is altering or dropping the extension. */
 #define LOCK_RETRY_DELAY_MS 200
 #define HANDLER_WAIT_MS 1000
-/* Longest sleep while a limit or a lock holds jobs back. */
+/* Maximum sleep time while ready jobs are held back by a limit or a lock. */
 #define THROTTLED_SLEEP_MS 1000
 /* Delay before retrying a write that failed because the disk is full. */
 #define DISK_FULL_DELAY_MS 1000
-/* Pause before the next executor starts, while the database is read-only. */
+/* Delay before starting another executor while the database is read-only. */
 #define READ_ONLY_BACKOFF_USECS USECS_PER_SEC
-/* As long as an executor has jobs of its role, it works at least this long before it exits. */
+/* Minimum time that a busy executor runs before it exits to make way for another process. */
 #define MIN_LIFETIME_USECS USECS_PER_SEC
 
-/* A job that this process has taken. */
+/* A job that this executor has claimed. */
 typedef struct ExecutorJob
 {
 	int64 job_id;
 	int64 token;
-	char *name; /* NULL: none */
+	char *name; /* NULL if the job has no name */
 	Datum values[NUM_DELIVERY_COLUMNS];
 	bool nulls[NUM_DELIVERY_COLUMNS];
-	int64 timeout_usecs;         /* the job's own, in microseconds; 0: none */
-	uint32 handler_id;           /* number of the handler; 0 if the queue has only one */
-	int concurrency;             /* of the handler */
-	HandlerTimeLimit time_limit; /* how long the run may take; the lease lasts longer */
-	bool
-		needs_lease_recheck; /* some time has passed since the claim, so check the lease before the run */
-	bool skipped; /* the job must not run here and now, for example because it is cancelled */
-	bool recording_outcome; /* jobq is recording the outcome, so an error is not the handler's */
-	bool done;              /* nothing is left to do for this job */
+	int64 timeout_usecs;         /* per-job timeout, or 0 if there is none */
+	uint32 handler_id;           /* 0 if the queue has only one handler */
+	int concurrency;             /* the handler's concurrency limit */
+	HandlerTimeLimit time_limit; /* maximum run time; shorter than the lease */
+	bool needs_lease_recheck;    /* lease may have changed since the claim */
+	bool skipped;                /* release without running, e.g., if cancelled */
+	bool recording_outcome;      /* if true, errors come from jobq, not the handler */
+	bool done;                   /* no further processing needed */
 } ExecutorJob;
 
 static int my_slot;
 static Oid ext_oid;
 static DbSlot *db = NULL;
-static int64 my_liveness_key; /* marks the leases of this process */
+static int64 my_liveness_key; /* identifies our leases */
 static text *my_name;
 static bool slot_attached = false;
-static bool may_have_leases =
-	false; /* claim_and_run_jobs() has not ended all the jobs that it took */
-static MemoryContext batch_context; /* for the jobs of one claim */
+static bool may_have_leases = false; /* claimed jobs may still be unfinished */
+static MemoryContext batch_context;  /* reset before each claim */
 static TupleDesc delivery_desc;
-static bool need_new_process = false;         /* there are jobs that only another process can run */
-static TimestampTz retry_claim_at = DT_NOEND; /* when a rate limit or a lock may allow a claim */
+static bool need_new_process = false;         /* found jobs that this process cannot run */
+static TimestampTz retry_claim_at = DT_NOEND; /* when to retry a throttled or blocked claim */
 static bool owns_timer = false;               /* see wait_timer_begin_check() */
 
-/* Passes the shared timer to an idle executor, before this process runs jobs or exits. */
+/* Hand the shared timer over to an idle executor before we start running jobs or exit. */
 static void
 hand_over_timer(void)
 {
@@ -120,7 +118,7 @@ hand_over_timer(void)
 	owns_timer = false;
 }
 
-/* Frees the slot when the process exits, and asks the scheduler to end the leases that are left. */
+/* Exit callback: free our slot, and ask the scheduler to reclaim any leases we still hold. */
 static void
 executor_exit(int code, Datum arg)
 {
@@ -137,9 +135,10 @@ executor_exit(int code, Datum arg)
 }
 
 /*
- * Starts a transaction with an active snapshot, and locks the extension in it, so that it cannot be
- * dropped. commit() ends the transaction. Returns INSTALLATION_LOCKED. Any other result says why
- * the lock is not possible, and then there is no transaction.
+ * Start a transaction, lock the extension so that it cannot be dropped, and push a snapshot.
+ *
+ * Returns INSTALLATION_LOCKED on success, and the caller must then call commit_xact(). Any other
+ * result indicates why the lock was unavailable, and no transaction is left open.
  */
 static InstallationLockResult
 begin_xact_with_isolation(const char *activity, int isolation_level)
@@ -160,7 +159,7 @@ begin_xact_with_isolation(const char *activity, int isolation_level)
 	return lock;
 }
 
-/* Does the same for the executor's own work. */
+/* Like begin_xact_with_isolation(), but always READ COMMITTED. Used for our own bookkeeping. */
 static InstallationLockResult
 begin_xact(const char *activity)
 {
@@ -172,24 +171,24 @@ commit_xact(void)
 {
 	PopActiveSnapshot();
 	CommitTransactionCommand();
-	/* If this was a run, no timeout and no cancel() can hit it any more. */
+	/* If we were running a handler, it is no longer subject to its timeout or to cancel(). */
 	(void) handler_run_end();
 	(void) pgstat_report_stat(false);
 }
 
-/* Sleeps for ms milliseconds, or until the latch is set. Then handles interrupts. */
+/* Sleep for ms milliseconds or until the latch is set, then process interrupts. */
 static void
 sleep_for(long ms)
 {
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
 					 wait_event_compat());
 	ResetLatch(MyLatch);
-	QueryCancelPending = false; /* the cancel was meant for a handler that has ended */
+	QueryCancelPending = false; /* ignore a late cancel aimed at the previous handler */
 	CHECK_FOR_INTERRUPTS();
 	background_worker_reload_config();
 }
 
-/* Sleeps for DISK_FULL_DELAY_MS even if the latch is set, unless the process must exit. */
+/* Sleep for the full DISK_FULL_DELAY_MS, ignoring the latch, unless we are asked to exit. */
 static void
 disk_full_backoff(void)
 {
@@ -204,9 +203,9 @@ disk_full_backoff(void)
 }
 
 /*
- * Call this in PG_CATCH. If the error is a full disk, logs it, aborts the transaction, sleeps, and
- * returns true so that the caller can retry. Returns false and leaves the error alone if it has
- * another cause, or if the process must exit.
+ * Handle a disk-full error in a PG_CATCH block: log it, abort the transaction, sleep, and return
+ * true so that the caller can retry. Returns false, leaving the error untouched, if it is some
+ * other error or we have been asked to exit.
  */
 static bool
 wait_if_disk_full(void)
@@ -225,7 +224,7 @@ wait_if_disk_full(void)
 }
 
 /*
- * Reads the n jobs of a claim into batch_context. lease is the length of their lease in
+ * Copy n claimed jobs from the tuplestore into batch_context. lease is the lease duration in
  * microseconds.
  */
 static ExecutorJob *
@@ -249,14 +248,14 @@ read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 			job->nulls[a] = slot->tts_isnull[a];
 			if (job->nulls[a])
 				continue;
-			/* A pointer into the TOAST table is valid only in the transaction that has read it. */
+			/* Detoast now, since TOAST pointers are not safe to use after the transaction. */
 			job->values[a] = attr->attlen == -1
 								 ? PointerGetDatum(PG_DETOAST_DATUM_COPY(slot->tts_values[a]))
 								 : datumCopy(slot->tts_values[a], attr->attbyval, attr->attlen);
 		}
 		job->job_id = DatumGetInt64(job->values[DELIVERY_JOB_ID]);
 		job->token = DatumGetInt64(job->values[DELIVERY_TOKEN]);
-		/* the deadline minus the start of the lease */
+		/* Derive the job's timeout by subtracting the lease's start time from the deadline. */
 		if (!job->nulls[DELIVERY_DEADLINE])
 			job->timeout_usecs = DatumGetTimestampTz(job->values[DELIVERY_DEADLINE]) -
 								 (DatumGetTimestampTz(job->values[DELIVERY_LEASE_UNTIL]) - lease);
@@ -264,7 +263,7 @@ read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 			job->nulls[DELIVERY_NAME] ? NULL : TextDatumGetCString(job->values[DELIVERY_NAME]);
 		handler = handler_find(queue, job->name);
 		if (handler == NULL)
-			continue; /* the attempt will fail */
+			continue; /* find_handler() will fail the attempt later */
 		job->time_limit = handler_time_limit(handler, queue, job->timeout_usecs);
 		if (multiple_handlers)
 		{
@@ -277,11 +276,12 @@ read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 	return jobs;
 }
 
-/* Takes jobs of a queue in a transaction that waits for the disk. Returns their number. */
+/* Claim a batch of jobs from a queue and commit durably. Returns the number of jobs claimed. */
 static int
 claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 {
-	static bool may_run = false; /* A later stop_handlers() asks this process to leave. */
+	/* Safe to cache once true, because a later stop_handlers() asks us to exit. */
+	static bool may_run = false;
 	InstallationLockResult lock = begin_xact("claim jobs");
 	ClaimRequest request;
 	Tuplestorestate *store;
@@ -290,21 +290,24 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 
 	if (lock != INSTALLATION_LOCKED)
 	{
-		/* The launcher counts on this process, so it must not sleep while the jobs wait. */
+		/* The launcher expects us to run the ready jobs, so either retry soon or exit. */
 		if (lock == INSTALLATION_BLOCKED)
 			retry_claim_at = min_int64(retry_claim_at, clock_now() + LOCK_RETRY_DELAY_MS * 1000);
 		else
 			need_new_process = true;
 		return 0;
 	}
-	/* a handler may crash the server, so the attempt must be on disk, but not on a standby */
+	/*
+	 * A handler could crash the server, so the attempt must be flushed before it runs. A local
+	 * flush is enough for that.
+	 */
 	if (synchronous_commit < SYNCHRONOUS_COMMIT_LOCAL_FLUSH)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 								 GUC_ACTION_LOCAL, true, 0, false);
 	memset(&request, 0, sizeof(request));
 	request.db = check_call_allowed("executor", CALL_CLAIMS);
 	request.queue = queue_by_id(slot->queue_id);
-	/* The scheduler may not have read the latest change of the handlers yet. */
+	/* Recheck the handlers, as the scheduler may not have picked up a recent change yet. */
 	may_run = may_run || !handlers_stopped();
 	if (!may_run || request.queue == NULL || handler_count(request.queue) == 0 ||
 		handler_any_matches(request.queue, handler_is_unconfirmed))
@@ -338,7 +341,7 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 	{
 		hand_over_timer();
 		*jobs = read_claimed_jobs(store, request.queue, request.lease_usecs, n);
-		/* Do this before the commit, because cancel() can find the lease from then on. */
+		/* This must precede the commit, which makes the lease visible to cancel(). */
 		executor_slot_begin_job(my_slot, (*jobs)[0].job_id);
 	}
 	tuplestore_end(store);
@@ -347,9 +350,9 @@ claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 }
 
 /*
- * Ends the attempt of a job that was not completed, in a transaction of its own. With an error, the
- * attempt has failed. With NULL, the job is released, and the attempt does not count. Raises JQ001
- * if the lease is lost.
+ * Fail or release a job that was not completed, in a separate transaction. If error is not NULL,
+ * record a failed attempt; otherwise release the job without using up an attempt. Raises JQ001 if
+ * the lease has been lost.
  */
 static void
 fail_or_release_job(ExecutorJob *job, const text *error)
@@ -371,8 +374,8 @@ fail_or_release_job(ExecutorJob *job, const text *error)
 }
 
 /*
- * Calls fail_or_release_job() and catches its errors. If the lease is lost, there is nothing left to do.
- * Retries while the disk is full. After any other error the process exits.
+ * Error-handling wrapper around fail_or_release_job(). We ignore a lost lease, keep retrying if the
+ * disk is full, and exit on any other error.
  */
 static void
 fail_or_release_with_retry(ExecutorJob *job, const text *error)
@@ -416,8 +419,8 @@ fail_or_release_with_retry(ExecutorJob *job, const text *error)
 }
 
 /*
- * Extends the lease of a job, unless it lasts long enough for the run. If the lease is lost,
- * the job is checked again before it runs.
+ * Extend the job's lease if it might expire before the handler times out. If the lease turns out to
+ * be lost, flag the job to be rechecked before it runs.
  */
 static void
 try_extend_lease(ExecutorJob *job)
@@ -461,9 +464,7 @@ extend_lease(ExecutorJob *job)
 	}
 }
 
-/*
- * Returns the handler of a job. Raises 42704 if there is none, and JQ001 if the queue was dropped.
- */
+/* Look up the job's handler. Raises 42704 if there is none, or JQ001 if the queue was dropped. */
 static const HandlerInfo *
 find_handler(const ExecutorJob *job, QueueInfo *queue)
 {
@@ -484,9 +485,10 @@ find_handler(const ExecutorJob *job, QueueInfo *queue)
 }
 
 /*
- * Returns true if the whole server or database is read-only, as when its disk is nearly full. That
- * is not the fault of a job, so none may use an attempt. This process then exits, because only a
- * new one sees a change by ALTER DATABASE.
+ * Check whether the whole server or database has been made read-only, for example because the disk
+ * is nearly full. The jobs are not at fault, so they must not be charged an attempt. If we return
+ * true, the process goes on to exit, because only a new connection would see a later ALTER
+ * DATABASE.
  */
 static bool
 back_off_if_read_only(void)
@@ -508,13 +510,15 @@ get_group_key(const ExecutorJob *job)
 }
 
 /*
- * Calls the handler of a job, and ends the job in the same transaction. What the handler itself has
- * said of the job comes first: if it has completed, failed, released or cancelled the job, that
- * holds, and its return value does not matter. Otherwise the job is completed.
+ * Run a job's handler and complete the job in the same transaction. If the handler has already
+ * completed, failed, released or cancelled the job itself, that outcome stands and its return value
+ * is ignored.
  *
- * Raises the errors of the handler and of the completion. Raises P0001 if a boolean handler has
- * returned false or null. Returns the result of begin(): if it is not INSTALLATION_LOCKED, the
- * handler was not called. With INSTALLATION_BLOCKED the caller tries again.
+ * Errors from the handler or from completing the job propagate to the caller. A boolean handler
+ * that returns false or NULL causes error P0001.
+ *
+ * Returns the result of locking the extension. Anything other than INSTALLATION_LOCKED means that
+ * the handler was not called; on INSTALLATION_BLOCKED, the caller should retry.
  */
 static InstallationLockResult
 run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
@@ -532,8 +536,8 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 	(void) check_call_allowed("executor", CALL_WRITES);
 	queue = queue_by_id(slot->queue_id);
 	/*
-	 * The last handler may have been dropped since the claim. The job may be cancelled, or an
-	 * earlier one may have failed or begun a cool-down.
+	 * Things may have changed since the claim: the queue's last handler may have been dropped, the
+	 * job may have been cancelled, or an earlier job may have failed or started a cool-down.
 	 */
 	if ((queue && handler_count(queue) == 0) ||
 		(job->needs_lease_recheck && (extend_peek_status(job->job_id, job->token) != ITEM_OK ||
@@ -552,7 +556,7 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 	}
 	if (handler_run_start_session(handler))
 	{
-		/* The settings of the role apply from the next transaction on. */
+		/* The role's settings only take effect in a new transaction. */
 		commit_xact();
 		return run_and_finish_job(job, slot);
 	}
@@ -563,7 +567,7 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 		return lock;
 	}
 	limit = handler_time_limit(handler, queue, job->timeout_usecs);
-	/* The lease is long enough only for the limit that the job had at the claim. */
+	/* The lease was sized for the time limit in effect at claim time, so never raise the limit. */
 	if (job->time_limit.usecs == 0 || limit.usecs < job->time_limit.usecs)
 		job->time_limit = limit;
 	if (role_session_clamp_timeout(job->time_limit.usecs) < job->time_limit.usecs)
@@ -590,7 +594,7 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 		finish_handler_run(job->job_id, job->token, result, start_time);
 		xact_call_end(false);
 	}
-	/* Deferred triggers are the handler's work, so run them apart from the rest of the commit. */
+	/* Fire deferred triggers now, so that their errors are attributed to the handler. */
 	job->recording_outcome = false;
 	AfterTriggerFireDeferred();
 	job->recording_outcome = true;
@@ -599,9 +603,11 @@ run_and_finish_job(ExecutorJob *job, QueueSlot *slot)
 }
 
 /*
- * Runs one job. If it fails, counts the attempt. If it was interrupted or must not run, releases
- * it. Either way, a cancelled job ends. Returns false if the extension could not be locked. The job
- * is then unchanged, and the caller tries again.
+ * Run one job. Record a failed attempt if it fails, or release it if it was interrupted or skipped.
+ * In both cases, a pending cancellation request takes effect.
+ *
+ * Returns false if the extension could not be locked. The job is then untouched, and the caller
+ * should retry.
  */
 static bool
 run_job(ExecutorJob *job, QueueSlot *slot)
@@ -628,7 +634,7 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 		interrupt = handler_run_end();
 		if (interrupt == HANDLER_NOT_INTERRUPTED && handler_run_is_shutdown_error(edata))
 			interrupt = HANDLER_STOPPED;
-		/* The handler's own errors always count, because it may be what fills the disk. */
+		/* Errors in the handler always use an attempt, as it may be what is filling the disk. */
 		disk_full = job->recording_outcome && edata->sqlerrcode == ERRCODE_DISK_FULL;
 		error = handler_run_format_error(edata, interrupt, job->time_limit);
 		ereport(disk_full ? LOG : DEBUG1,
@@ -654,11 +660,11 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 	else if (error)
 		fail_or_release_with_retry(job, error);
 	else if (db->executor_failures > 0)
-		db->executor_failures = 0; /* this process works, whatever ended earlier ones */
+		db->executor_failures = 0; /* we are healthy, so reset the restart backoff */
 	return true;
 }
 
-/* Waits until the handler's concurrency allows this run. Returns false to end the process. */
+/* Wait until the handler is below its concurrency limit. Returns false if we must exit. */
 static bool
 wait_for_handler_capacity(ExecutorJob *job)
 {
@@ -675,7 +681,7 @@ wait_for_handler_capacity(ExecutorJob *job)
 	return true;
 }
 
-/* Takes jobs of a queue and runs them. Returns false if there were none. */
+/* Claim a batch of jobs from a queue and run them. Returns false if nothing was claimed. */
 static bool
 claim_and_run_jobs(QueueSlot *slot)
 {
@@ -706,7 +712,7 @@ claim_and_run_jobs(QueueSlot *slot)
 		claim_size_record_run(slot->queue_id, start_time);
 		background_worker_reload_config();
 	}
-	/* the process must exit: release the jobs that have not run */
+	/* If we stopped early in order to exit, release the jobs that we didn't get to. */
 	for (int i = 0; i < n; i++)
 		if (!jobs[i].done)
 			fail_or_release_with_retry(&jobs[i], NULL);
@@ -715,7 +721,7 @@ claim_and_run_jobs(QueueSlot *slot)
 	return n > 0;
 }
 
-/* Returns true if shared memory does not rule out that the queue has a job for an executor. */
+/* Quick check, using only shared memory, for whether the queue might have a job for us. */
 static bool
 may_have_work(QueueSlot *slot)
 {
@@ -730,9 +736,8 @@ may_have_work(QueueSlot *slot)
 }
 
 /*
- * Runs jobs of the next queue that has any, starting after the queue that the executors of this
- * database have visited last, so that all queues get their share. Returns false if no queue has a
- * job.
+ * Run a batch from the next queue that has jobs. For fairness, the database's executors serve the
+ * queues in round-robin order. Returns false if no queue had a job.
  */
 static bool
 serve_next_queue(void)
@@ -759,9 +764,9 @@ serve_next_queue(void)
 }
 
 /*
- * Enters the slot of this process. Returns false if the database has no extension or was not
- * adopted, or if the process started too late and the slot was freed. Raises 55P03 if a table
- * stays locked for STARTUP_LOCK_TIMEOUT.
+ * Attach to our executor slot. Returns false if the extension is not installed, the database has
+ * not been adopted, or we started so late that the slot has already been freed. Raises 55P03 if we
+ * wait longer than STARTUP_LOCK_TIMEOUT for a table lock.
  */
 static bool
 attach_to_slot(void)
@@ -795,7 +800,7 @@ attach_to_slot(void)
 	return true;
 }
 
-/* Arms the shared timer, and returns how many milliseconds to sleep, or 0 if it is time to exit. */
+/* Arm the shared timer. Returns the number of milliseconds to sleep, or 0 if we should exit. */
 static long
 prepare_to_sleep(TimestampTz now, TimestampTz last_work_at)
 {
@@ -809,8 +814,9 @@ prepare_to_sleep(TimestampTz now, TimestampTz last_work_at)
 }
 
 /*
- * Sleeps for up to ms milliseconds. While jobs are held back, a set latch alone does not end the
- * sleep: each claim leaves an alarm from handler_run_set_watchdog() behind, which would trigger the next.
+ * Sleep for up to ms milliseconds. While jobs are being throttled, ignore spurious latch wakeups.
+ * Every claim leaves one watchdog alarm pending (see handler_run_set_watchdog()), and if that alarm
+ * triggered another claim, we would never stop polling.
  */
 static void
 sleep_while_idle(long ms)
@@ -822,12 +828,12 @@ sleep_while_idle(long ms)
 		sleep_for(ms);
 		ms = TimestampDifferenceMilliseconds(clock_now(), end);
 		if (ms > THROTTLED_SLEEP_MS)
-			break; /* nothing is held back, or the clock was set back */
+			break; /* not throttled, or the clock went backwards */
 	} while (ms > 0 && !TIMESTAMP_IS_NOEND(retry_claim_at) && !handler_run_should_exit() &&
 			 pg_atomic_read_u32(&jobq_executors[my_slot].idle) != 0);
 }
 
-/* The main function of an executor. arg is the index of its slot. */
+/* Main entry point for an executor. arg is the index of its slot. */
 void
 jobq_executor_main(Datum arg)
 {
@@ -867,8 +873,9 @@ jobq_executor_main(Datum arg)
 		if (need_new_process || executor_share_maybe_yield(my_slot, true))
 			break;
 		/*
-		 * From here on, a commit with a new job wakes this process. A commit before this has called
-		 * executor_slot_flag_demand() instead, so look at its note.
+		 * Once we are marked idle, any commit that adds a job will wake us. A commit that raced
+		 * ahead of us will have called executor_slot_flag_demand() instead, so check that flag
+		 * before sleeping.
 		 */
 		pg_atomic_write_u32(idle, 1);
 		pg_memory_barrier();
@@ -879,7 +886,7 @@ jobq_executor_main(Datum arg)
 		}
 		now = clock_now();
 		if (last_work_at > now)
-			last_work_at = now; /* the clock was set back */
+			last_work_at = now; /* the clock went backwards */
 		ms = prepare_to_sleep(now, last_work_at);
 		if (ms == 0)
 			break;
@@ -889,6 +896,6 @@ jobq_executor_main(Datum arg)
 		sleep_while_idle(ms);
 		pg_atomic_write_u32(idle, 0);
 	}
-	handler_run_set_watchdog(true); /* the exit can commit, and so wait for a standby */
+	handler_run_set_watchdog(true); /* exit callbacks may commit and wait for a standby */
 	proc_exit(0);
 }

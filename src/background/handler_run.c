@@ -3,25 +3,28 @@
  * handler_run.c
  *		Runs an in-database handler once, enforcing its privileges and timeout.
  *
- * Privileges: the session user of the process is a superuser. During a run, the current user is the
- * role of the handler. SECURITY_LOCAL_USERID_CHANGE prevents the handler from changing it with SET
- * ROLE, SET SESSION AUTHORIZATION or RESET. The role stays until the transaction has ended, because
- * deferred triggers and the queries of held cursors run inside the commit.
+ * Privileges: the executor connects as a superuser, and switches to the handler's role to run it.
+ * SECURITY_LOCAL_USERID_CHANGE keeps the handler from switching back with SET ROLE, SET SESSION
+ * AUTHORIZATION or RESET. We keep the role until the transaction has ended, because deferred
+ * triggers and WITH HOLD cursors execute user code during commit.
  *
- * A process runs the code of one role only. Procedural languages keep compiled functions for the
- * session. So a handler could call a function of another role with a search path on which the types
- * of its variables are domains of its own. When the other role later runs that function in the same
- * session, it would execute the CHECK constraints of these domains, with its privileges.
+ * Each process runs code for only one role, because procedural languages cache compiled functions
+ * for the life of the session. A malicious handler could otherwise call another role's function
+ * with a search_path that resolves the function's variable types to the attacker's domains. When
+ * the victim later ran the cached function, it would execute those domains' CHECK constraints with
+ * its own privileges.
  *
- * Time: a timer ticks while the process works. If the run takes longer than its timeout, if its job
- * was cancelled, or if the process must exit and has waited long enough, the tick cancels the
- * query. A handler can catch that error and continue. Each tick then cancels it again, and in the
- * end the process exits.
+ * Timeouts: a watchdog timer ticks whenever the process is busy. It cancels the running query if
+ * the handler times out, the job is cancelled, or the shutdown grace period runs out. A handler can
+ * catch the error and keep going, so we repeat the cancel on every tick and eventually terminate
+ * the process.
  *
- * A commit that waits for a synchronous standby is not cancelled, because other sessions would then
- * see what a failover can still lose. Only SIGTERM ends that wait, and the process with it.
+ * We never cancel a commit that is waiting for a synchronous standby, since other sessions would
+ * then see changes that could still be lost in a failover. Only SIGTERM interrupts that wait, by
+ * terminating the process.
  *
- * After a run, handler_run_reset_session() removes what the handler has left in the session.
+ * After each run, handler_run_reset_session() discards any session state that the handler left
+ * behind.
  *
  *-------------------------------------------------------------------------
  */
@@ -62,27 +65,26 @@
 
 #define TICK_MS 20
 /*
- * If a handler still runs this many ticks after the first cancel, the process exits. A process that
- * must exit has the same time to record how its last job ended.
+ * Terminate the process if a handler is still running this many ticks after the first cancel. A
+ * process that is shutting down gets the same amount of time to record its last job's outcome.
  */
 #define MAX_OVERDUE_TICKS 250
 
 static ExecutorSlot *my_slot = NULL;
 static TimeoutId watchdog_timer;
-static volatile sig_atomic_t got_sigterm = false; /* the process has received SIGTERM */
+static volatile sig_atomic_t got_sigterm = false;
 static volatile TimestampTz sigterm_at = 0;
-static volatile sig_atomic_t sigterm_from_handler =
-	false; /* the SIGTERM came from the handler that runs */
+static volatile sig_atomic_t sigterm_from_handler = false; /* sent by the handler itself */
 static volatile sig_atomic_t handler_running = false;
-static volatile sig_atomic_t committing = false; /* the transaction can no longer be cancelled */
+static volatile sig_atomic_t committing = false; /* too late to cancel the transaction */
 static volatile sig_atomic_t interrupt_reason = HANDLER_NOT_INTERRUPTED; /* a HandlerInterrupt */
 static volatile TimestampTz deadline = 0;
-static volatile int overdue_ticks = 0; /* since the run, or the process, had to end */
+static volatile int overdue_ticks = 0; /* ticks since the handler or process should have stopped */
 
 /*
- * Handles SIGTERM. The run can still finish, within jobq.stop_timeout. If the signal comes from
- * outside, the run that it interrupts is not to blame, so its attempt does not count. But a handler
- * that terminates its own process would do so each time it runs, without an end.
+ * SIGTERM handler. A running job gets jobq.stop_timeout to finish. If we then have to interrupt it,
+ * it is normally not at fault and is not charged an attempt. But a handler that terminates its own
+ * process would be retried forever under that rule, so remember who sent the signal.
  */
 static void
 handle_sigterm(int signo, siginfo_t *info, void *context)
@@ -99,14 +101,14 @@ handle_sigterm(int signo, siginfo_t *info, void *context)
 	errno = save_errno;
 }
 
-/* Returns true if the process must exit. */
+/* Has this executor been asked to exit? */
 bool
 handler_run_should_exit(void)
 {
 	return got_sigterm || my_slot->exit_requested || !jobq_enabled;
 }
 
-/* Returns true if the process must exit now, even if a handler runs. Called by a signal handler. */
+/* Has the shutdown grace period run out? Called from a signal handler. */
 static bool
 must_interrupt(TimestampTz now)
 {
@@ -118,7 +120,10 @@ must_interrupt(TimestampTz now)
 	return now >= my_slot->interrupt_at;
 }
 
-/* Returns why the run must be interrupted now, or HANDLER_NOT_INTERRUPTED. Called by a signal handler. */
+/*
+ * Return the reason to interrupt the running job, or HANDLER_NOT_INTERRUPTED if there is none.
+ * Called from a signal handler.
+ */
 static HandlerInterrupt
 get_interrupt_reason(TimestampTz now)
 {
@@ -132,8 +137,8 @@ get_interrupt_reason(TimestampTz now)
 }
 
 /*
- * The timer calls this function every TICK_MS milliseconds, in a signal handler. While no handler
- * runs, it never cancels anything, because a job may be about to be recorded as ended.
+ * Watchdog callback, invoked from a signal handler every TICK_MS. We don't cancel queries between
+ * jobs, because the executor may be in the middle of recording a job's outcome.
  */
 static void
 watchdog_tick(void)
@@ -158,7 +163,7 @@ watchdog_tick(void)
 	SetLatch(MyLatch);
 }
 
-/* Installs the signal handlers of the process and registers its timer. slot is its own slot. */
+/* Install the executor's signal handlers and register the watchdog. slot is our own slot. */
 void
 handler_run_init(ExecutorSlot *slot)
 {
@@ -172,9 +177,9 @@ handler_run_init(ExecutorSlot *slot)
 }
 
 /*
- * Starts or stops the timer. Without it, SIGTERM ends no wait for a lock or a standby. So it stops
- * only while the process is idle, to save wake-ups. A stopped timer still wakes the process once,
- * so a wake-up alone must not start it again.
+ * Start or stop the watchdog. SIGTERM relies on it to interrupt a wait for a lock or a standby, so
+ * we stop it only while idle, to avoid needless wakeups. An alarm that is already scheduled still
+ * sets the latch once, so callers must not restart the watchdog merely because they were woken.
  */
 void
 handler_run_set_watchdog(bool on)
@@ -187,8 +192,8 @@ handler_run_set_watchdog(bool on)
 }
 
 /*
- * commit.c calls this function with true when a transaction has done all its work and is about to
- * commit, and with false when it has ended. With true, raises the error of a pending interrupt.
+ * Called from commit.c, with on = true when a transaction is about to commit and on = false after
+ * it has ended. The first call also services pending interrupts, so it may throw an error.
  */
 void
 handler_run_set_committing(bool on)
@@ -200,7 +205,7 @@ handler_run_set_committing(bool on)
 		CHECK_FOR_INTERRUPTS();
 }
 
-/* Converts the value that a handler returned to the result of its job. NULL: no result. */
+/* Convert a handler's return value to the job's result. Returns NULL for void or SQL NULL. */
 static Jsonb *
 result_to_jsonb(Datum value, bool isnull, Oid type)
 {
@@ -212,7 +217,7 @@ result_to_jsonb(Datum value, bool isnull, Oid type)
 		return NULL;
 	if (type == JSONBOID)
 		return DatumGetJsonbP(value);
-	/* to_jsonb() reads the type of its argument from the expression */
+	/* to_jsonb() needs a call expression to determine its argument type. */
 	fmgr_info(F_TO_JSONB, &flinfo);
 	fmgr_info_set_expr((Node *) makeFuncExpr(F_TO_JSONB, JSONBOID,
 											 list_make1(makeNullConst(type, -1, InvalidOid)),
@@ -225,20 +230,22 @@ result_to_jsonb(Datum value, bool isnull, Oid type)
 	return fcinfo->isnull ? NULL : DatumGetJsonbP(result);
 }
 
-/* Returns false if the process has run code of another role, so it must not run this handler. */
+/* Can this process run the handler? Not if it has already run code for a different role. */
 bool
 handler_run_role_matches(const HandlerInfo *handler)
 {
 	Oid role = OidIsValid(my_slot->role) ? role_ref_oid(handler->role) : InvalidOid;
 
-	/* handler_run() raises an error for a role that was dropped. */
+	/* Let a dropped role through, so that the attempt to run the handler reports the error. */
 	return !OidIsValid(role) || role == my_slot->role;
 }
 
 /*
- * Makes the process like a session of the handler's role, and returns true. The caller then
- * commits, and calls handler_run_end(). Returns false if an earlier call has done this.
- * handler_run_role_matches() has returned true for this handler.
+ * Set the process up as if the handler's role had logged in. The caller must have checked
+ * handler_run_role_matches().
+ *
+ * Returns false if this has been done already. Otherwise returns true, and the caller must commit
+ * and then call handler_run_end().
  */
 bool
 handler_run_start_session(const HandlerInfo *handler)
@@ -254,19 +261,18 @@ handler_run_start_session(const HandlerInfo *handler)
 }
 
 /*
- * Calls a handler in the current transaction, with the privileges of its role. The handler gets
- * the payload, the delivery or nothing, depending on its argument. Returns the result of the job,
- * or NULL. timeout is in microseconds.
+ * Call a handler in the current transaction, as the handler's role. Depending on its signature, the
+ * handler receives the payload, the delivery, or no argument. timeout is in microseconds.
  *
- * Sets *refused if the function returns boolean, and has not returned true. Then the job is not
- * done.
+ * Returns the job's result, or NULL if there is none. Sets *reported_failure if a boolean handler
+ * returned anything other than true, meaning that the job did not succeed.
  *
- * The role stays the current user until the end of the transaction. The caller calls
- * handler_run_end() after the commit, and also after an error, when it has aborted the transaction.
- * handler_run_role_matches() has returned true for this handler, and handler_run_start_session() false.
+ * The caller must have checked that handler_run_role_matches() returns true and that
+ * handler_run_start_session() returns false. The role remains in effect until the end of the
+ * transaction, and the caller must call handler_run_end() after committing or aborting.
  *
- * Raises any error of the handler; 57014 if the run was interrupted; and errors of
- * handler_resolve_function() if the role cannot call the function.
+ * The handler's errors propagate to the caller. We also raise 57014 if it was interrupted, and
+ * handler_resolve_function() fails if the role cannot execute the function.
  */
 Jsonb *
 handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
@@ -300,10 +306,10 @@ handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, Tuple
 	value = FunctionCallInvoke(fcinfo);
 	result = result_to_jsonb(value, fcinfo->isnull, function.result_type);
 	if (read_only)
-		XactReadOnly = false; /* to complete the job */
+		XactReadOnly = false; /* completing the job requires writes */
 	*reported_failure =
 		getBaseType(function.result_type) == BOOLOID && (fcinfo->isnull || !DatumGetBool(value));
-	/* the handler has caught the cancel and continued */
+	/* Fail even if the handler caught the cancellation error and returned normally. */
 	if (interrupt_reason == HANDLER_TIMED_OUT || interrupt_reason == HANDLER_CANCELLED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
 						errmsg("handler ignored a cancellation request")));
@@ -311,15 +317,15 @@ handler_run(const HandlerInfo *handler, Datum payload, HeapTuple delivery, Tuple
 }
 
 /*
- * Restores the state of the process after the transaction of a run has committed or aborted.
- * Returns whether, and why, the run was interrupted.
+ * Reset the process's state after a handler's transaction has committed or aborted. Returns the
+ * reason the handler was interrupted, if any.
  */
 HandlerInterrupt
 handler_run_end(void)
 {
 	HandlerInterrupt reason;
 
-	handler_running = false; /* first, because a tick can come between any two of these lines */
+	handler_running = false; /* must come first, as the watchdog can fire at any point */
 	reason = interrupt_reason;
 	interrupt_reason = HANDLER_NOT_INTERRUPTED;
 	overdue_ticks = 0;
@@ -329,8 +335,8 @@ handler_run_end(void)
 }
 
 /*
- * Returns true if a server shutdown caused a handler's error. A shutdown terminates the handler's
- * parallel workers immediately, without waiting for jobq.stop_timeout.
+ * Check whether a handler's error was caused by a server shutdown. A shutdown terminates the
+ * handler's parallel workers immediately, without waiting for jobq.stop_timeout.
  */
 bool
 handler_run_is_shutdown_error(const ErrorData *error)
@@ -339,8 +345,8 @@ handler_run_is_shutdown_error(const ErrorData *error)
 }
 
 /*
- * Appends a label and a text to an error message. If the text has bytes that are invalid in the
- * database encoding, writes them and all later non-ASCII bytes as \x and two hex digits.
+ * Append a labeled field to an error message. If the text is not valid in the database encoding,
+ * all non-ASCII bytes from the first invalid one onward are escaped as \xNN.
  */
 static void
 append_error_field(StringInfo buf, const char *label, const char *text)
@@ -355,11 +361,11 @@ append_error_field(StringInfo buf, const char *label, const char *text)
 	valid = pg_encoding_verifymbstr(GetDatabaseEncoding(), text, len);
 	appendBinaryStringInfo(buf, text, valid);
 	if (text[len] != '\0' && len - valid < MAX_MULTIBYTE_CHAR_LEN)
-		return; /* the limit has cut the last character */
+		return; /* just a multibyte character split by the length limit */
 	utf8_append_escaped(buf, text + valid, len - valid);
 }
 
-/* Returns the text that the failed attempt stores for an error. Needs no transaction. */
+/* Format an error for storage with the failed attempt. Can be called outside a transaction. */
 text *
 handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, HandlerTimeLimit limit)
 {
@@ -383,9 +389,9 @@ handler_run_format_error(const ErrorData *error, HandlerInterrupt reason, Handle
 }
 
 /*
- * Removes what a run may have left in the session. Call it outside of a transaction. It removes the
- * same as DISCARD ALL, except for cached plans, which jobq needs again. It starts a transaction
- * only if there are temporary tables.
+ * Discard any session state that a handler left behind. This is like DISCARD ALL, except that we
+ * keep cached plans, which jobq will reuse. Must be called outside a transaction; we start one only
+ * if there may be temporary tables to drop.
  */
 void
 handler_run_reset_session(void)

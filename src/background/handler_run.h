@@ -8,14 +8,14 @@
 #include "cache/handler_cache.h"
 #include "shmem/shmem.h"
 
-/* Why a run was interrupted. */
+/* Reasons for interrupting a handler. */
 typedef enum HandlerInterrupt
 {
-	HANDLER_NOT_INTERRUPTED, /* it was not interrupted */
+	HANDLER_NOT_INTERRUPTED,
 	HANDLER_TIMED_OUT,
-	HANDLER_CANCELLED,      /* cancel() was called for its job */
-	HANDLER_STOPPED,        /* the process must exit */
-	HANDLER_SELF_TERMINATED /* the same, because the handler itself has terminated the process */
+	HANDLER_CANCELLED,      /* cancel() was called on the job */
+	HANDLER_STOPPED,        /* the executor is shutting down */
+	HANDLER_SELF_TERMINATED /* the handler sent SIGTERM to its own process */
 } HandlerInterrupt;
 
 extern void handler_run_init(ExecutorSlot *slot);

@@ -3,12 +3,12 @@
  * launch_executors.c
  *		The part of the launcher that starts executors, the processes that run handlers.
  *
- * Shared memory has all that the launcher needs for this: how many jobs of each queue are ready,
- * and how many executors its handlers allow (maintenance/read_handlers.c). An executor chooses its
- * queue itself, and exits when it has had nothing to do for a while.
+ * The launcher works entirely from shared memory, which holds each queue's ready count and the
+ * number of executors that its handlers allow (see maintenance/read_handlers.c). Executors pick
+ * their own queues, and exit after being idle for a while.
  *
  * A free slot goes to the database with the fewest executors. If no slot is free, the launcher asks
- * running executors to give one up, following the rules in shmem/executor_share.c.
+ * running executors to yield one, following the rules in shmem/executor_share.c.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,27 +26,30 @@
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
-/* How often the launcher looks again while jobs wait for an executor. */
+/* How often the launcher retries while jobs are waiting for an executor. */
 #define RETRY_DELAY_USECS (200 * 1000)
-/* A database asks others for a slot at most this often, because each change costs a new process. */
+/*
+ * Minimum time from a database's last executor start until it may ask another executor to yield its
+ * slot. Each handover costs a new process.
+ */
 #define SLOT_REQUEST_INTERVAL_USECS USECS_PER_SEC
 
-/* What a database needs. */
+/* One database's demand for executors. */
 typedef struct ExecutorDemand
 {
 	DbSlot *db;
 	Oid db_oid;
-	int nrunning; /* it has so many */
-	int nneeded;  /* so many more could work now */
+	int nrunning; /* executors already running */
+	int nneeded;  /* additional executors that it could use now */
 	ExecutorUrgency urgency;
 } ExecutorDemand;
 
-/* The process in each executor slot, if this launcher has started it; otherwise NULL. */
+/* Worker handle for each executor slot, or NULL unless this launcher started the process. */
 static BackgroundWorkerHandle **executor_handles = NULL;
 
 /*
- * Forgets the executors that have ended, and frees the slots of those that never entered them. This
- * includes the slots that an earlier launcher has reserved.
+ * Discard the handles of executors that have exited, and free any slot whose process never attached
+ * to it. This also covers slots reserved by a previous launcher.
  */
 static void
 reap_executors(void)
@@ -74,7 +77,7 @@ reap_executors(void)
 	}
 }
 
-/* Returns the entry of a database in the list. Adds one if there is none. */
+/* Find the database's entry in the list, creating it if necessary. */
 static ExecutorDemand *
 find_or_add_demand(List **demands, DbSlot *db)
 {
@@ -92,8 +95,8 @@ find_or_add_demand(List **demands, DbSlot *db)
 }
 
 /*
- * Returns a Demand for each database with ready jobs for handlers. Sets *held_back if a queue with
- * such jobs has no executor, and may not have one now.
+ * Return an ExecutorDemand for each database that has ready jobs for in-database handlers. Sets
+ * *starved if a queue with such jobs has no executor and is not currently allowed one.
  */
 static List *
 collect_demands(bool *starved)
@@ -102,8 +105,9 @@ collect_demands(bool *starved)
 	ListCell *lc;
 
 	/*
-	 * Clear the flags before counting: a commit that finds no free executor later sets them again.
-	 * An executor that is about to sleep would have seen the flag, so it is woken instead.
+	 * Clear the demand flags before counting, so that a later commit that finds no idle executor
+	 * sets them again. An executor that is about to sleep could miss the flag that we just cleared,
+	 * so wake the executors too.
 	 */
 	for (int i = 0; i < jobq_max_databases; i++)
 		if (jobq_dbs[i].executors_needed && executor_slot_clear_demand(&jobq_dbs[i]))
@@ -146,8 +150,8 @@ collect_demands(bool *starved)
 }
 
 /*
- * Returns the database that is next in turn, or NULL: that with the fewest executors, and among
- * these the one that has waited longest.
+ * Pick the database that gets the next executor: the one with the fewest executors, with ties going
+ * to the one that has waited longest. Returns NULL if no database needs more.
  */
 static ExecutorDemand *
 most_urgent_demand(List *demands)
@@ -167,7 +171,7 @@ most_urgent_demand(List *demands)
 	return best;
 }
 
-/* Starts an executor in a free slot. Returns false if the server has no worker slot for it. */
+/* Start an executor in a free slot. Returns false if we are out of background worker slots. */
 static bool
 start_executor(ExecutorDemand *demand, int slot)
 {
@@ -185,8 +189,8 @@ start_executor(ExecutorDemand *demand, int slot)
 }
 
 /*
- * Returns true if the time t has not come yet. It does not count if it is more than limit
- * microseconds ahead, because then the clock was set back.
+ * Check whether t is in the future, but by no more than limit microseconds. A time further ahead
+ * means that the clock went backwards, so we don't wait for it.
  */
 static bool
 is_in_near_future(TimestampTz t, int64 limit)
@@ -196,7 +200,7 @@ is_in_near_future(TimestampTz t, int64 limit)
 	return t > now && t - now <= limit;
 }
 
-/* Gives a database one more executor. Returns false if it has to wait. */
+/* Try to start one more executor for a database. Returns false if the database has to wait. */
 static bool
 try_add_executor(ExecutorDemand *demand)
 {
@@ -230,7 +234,7 @@ try_add_executor(ExecutorDemand *demand)
 	return false;
 }
 
-/* Starts the executors that are missing. Returns when to call this function again. */
+/* Start executors wherever they are needed. Returns the time at which to call this again. */
 TimestampTz
 launch_executors(void)
 {
@@ -251,7 +255,7 @@ launch_executors(void)
 			demand->nneeded--;
 			continue;
 		}
-		/* With the flag set, further commits do not wake the launcher. */
+		/* Set the demand flag, so that further commits don't keep waking the launcher. */
 		(void) executor_slot_flag_demand(demand->db);
 		demand->nneeded = 0;
 		waiting = true;

@@ -1,17 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * launcher.c
- *		One process per server, which starts a scheduler in each database that needs one.
- *		launch_executors.c is the part that starts the executors.
+ *		Server-wide background worker that starts a scheduler in each database that needs one.
  *
- * After its start, the launcher makes a scheduler check each database once for the extension. Such
- * a check is called a probe. Only a few probes run at the same time. After the check, the scheduler
- * exits if its database does not have the extension. Otherwise it stays, and no longer counts as a
- * probe.
+ * The launcher also starts the executors; see launch_executors.c.
  *
- * Then the launcher sleeps until a scheduler is wanted, until a scheduler that left an idle
- * database is due again, or until one of its schedulers has ended. If more databases need one than
- * the server has worker slots, they take turns (worker_slots.c).
+ * At startup, the launcher "probes" each database by starting a scheduler there to check whether
+ * the extension is installed. Only a few probes run concurrently. If the extension is missing, the
+ * scheduler exits. Otherwise it keeps running and no longer counts as a probe.
+ *
+ * After that, the launcher sleeps until a scheduler is requested, an idle database's next task
+ * comes due, or one of its schedulers exits. If there are not enough background worker slots, the
+ * databases take turns (see worker_slots.c).
  *
  * The launcher counts every scheduler start as a failure, and a healthy scheduler resets the count.
  * A scheduler that keeps failing is therefore restarted with increasing backoff.
@@ -42,14 +42,14 @@
 #include "shmem/executor_slots.h"
 #include "shmem/shmem.h"
 
-/* A scheduler starts this much earlier than its next task is due. */
+/* Start a scheduler this long before its next task is due. */
 #define STARTUP_LEAD_USECS (250 * 1000)
-/* Limits the delay when the clock is set forward while the launcher sleeps. */
+/* Cap each sleep, so that we don't oversleep by much if the clock jumps forward. */
 #define MAX_SLEEP_USECS (60 * USECS_PER_SEC)
 #define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 #define MAX_PROBE_ATTEMPTS 5
 
-/* A database that still needs a probe. */
+/* A database that has yet to be checked for the extension. */
 typedef struct DatabaseProbe
 {
 	Oid db_oid;
@@ -57,11 +57,11 @@ typedef struct DatabaseProbe
 	TimestampTz not_before;
 } DatabaseProbe;
 
-/* A scheduler that this process has started. */
+/* A scheduler started by this launcher. */
 typedef struct SchedulerProcess
 {
 	Oid db_oid;
-	int probe_slot; /* index into JobqShared.probed, or -1 */
+	int probe_slot; /* index into JobqShared.probed_dbs, or -1 if not probing */
 	BackgroundWorkerHandle *handle;
 } SchedulerProcess;
 
@@ -69,7 +69,7 @@ static List *pending_probes = NIL;
 static List *schedulers = NIL;
 static bool probe_list_built = false;
 
-/* Registers the launcher. _PG_init() calls it while the server loads its preloaded libraries. */
+/* Register the launcher. Called from _PG_init() while shared_preload_libraries is processed. */
 void
 launcher_register(void)
 {
@@ -89,7 +89,7 @@ launcher_exit(int code, Datum arg)
 	SpinLockRelease(&jobq_shared->launcher_mutex);
 }
 
-/* Notes that every database needs a probe, except templates. */
+/* Schedule a probe for every non-template database. */
 static void
 build_probe_list(void)
 {
@@ -115,9 +115,8 @@ build_probe_list(void)
 }
 
 /*
- * Frees the slots of databases that were dropped while the server was a standby. It reads the slots
- * before it reads the catalog: a database that gets a slot after that cannot look as if it were
- * missing.
+ * Free the slots of databases that were dropped while the server was a standby. We must read the
+ * slots before the catalog, or a concurrently created database could be mistaken for a dropped one.
  */
 static void
 free_dropped_databases(void)
@@ -141,8 +140,8 @@ free_dropped_databases(void)
 }
 
 /*
- * Asks for a scheduler in each database that has a slot. This is called after another database has
- * found no free slot: a scheduler frees the slot if its database no longer has the extension.
+ * Request a scheduler for every database that has a slot. We do this after running out of database
+ * slots, because a scheduler frees its slot if the extension is no longer installed.
  */
 static void
 request_all_schedulers(void)
@@ -189,8 +188,8 @@ drop_probe(DatabaseProbe *probe)
 }
 
 /*
- * If the scheduler has checked its database, removes the probe. From then on, the scheduler does
- * not keep other probes from starting.
+ * If the scheduler has finished probing its database, remove the probe from the pending list and
+ * make its probe slot available again.
  */
 static void
 check_probe_completion(SchedulerProcess *scheduler)
@@ -208,7 +207,7 @@ check_probe_completion(SchedulerProcess *scheduler)
 		drop_probe(probe);
 }
 
-/* Notes when to try a probe again that has ended without an answer. */
+/* Handle a probe that exited without reporting back: retry with backoff, or give up. */
 static void
 handle_probe_failure(SchedulerProcess *scheduler)
 {
@@ -228,7 +227,7 @@ handle_probe_failure(SchedulerProcess *scheduler)
 		probe->not_before = clock_now() + (USECS_PER_SEC << (probe->nattempts - 1));
 }
 
-/* Removes the schedulers that have ended from the list, and the probes that were answered. */
+/* Clean up after schedulers that have exited and probes that have completed. */
 static void
 reap_schedulers(void)
 {
@@ -252,7 +251,7 @@ reap_schedulers(void)
 	}
 }
 
-/* Notes in the slot of a database, if it has one, that a scheduler was started for it. */
+/* Record a scheduler start in the database's slot, if it has one. */
 static void
 record_scheduler_start(Oid db_oid)
 {
@@ -271,8 +270,8 @@ record_scheduler_start(Oid db_oid)
 }
 
 /*
- * Starts a scheduler. probe is an index into JobqShared.probed, or -1 if this is no probe. Returns
- * false if there is no free background worker slot.
+ * Start a scheduler. probe is an index into JobqShared.probed_dbs, or -1 if this is not a probe.
+ * Returns false if no background worker slot is free.
  */
 static bool
 start_scheduler(Oid db_oid, int probe)
@@ -300,7 +299,7 @@ start_scheduler(Oid db_oid, int probe)
 	return true;
 }
 
-/* Returns an index into JobqShared.probed that no running probe uses, or -1. */
+/* Return an unused index into JobqShared.probed_dbs, or -1 if all are in use. */
 static int
 find_free_probe_slot(void)
 {
@@ -317,7 +316,7 @@ find_free_probe_slot(void)
 	return -1;
 }
 
-/* Returns true if a scheduler runs in the database. */
+/* Is a scheduler running in the database? */
 static bool
 has_scheduler(Oid db_oid)
 {
@@ -332,7 +331,7 @@ has_scheduler(Oid db_oid)
 	return found;
 }
 
-/* Starts the probes that are due. Returns when the next one is due. */
+/* Start any probes that are due. Returns the time at which the next one is due. */
 static TimestampTz
 start_probes(void)
 {
@@ -346,7 +345,7 @@ start_probes(void)
 		DatabaseState state;
 
 		if (index < 0)
-			break; /* the launcher wakes up when one of them ends */
+			break; /* we will be woken when a running probe finishes */
 		if (find_scheduler(probe->db_oid))
 			continue;
 		state = database_state(probe->db_oid);
@@ -368,8 +367,8 @@ start_probes(void)
 }
 
 /*
- * Returns the earliest time for the next start of a scheduler, which depends on earlier failures.
- * The caller holds db->mutex.
+ * Return the earliest time at which the database's scheduler may be restarted, applying exponential
+ * backoff after failures. The caller must hold db->mutex.
  */
 static TimestampTz
 earliest_start_time(DbSlot *db)
@@ -380,11 +379,11 @@ earliest_start_time(DbSlot *db)
 		return DT_NOBEGIN;
 	if (db->scheduler_failures > 1)
 		backoff = Min(USECS_PER_SEC << Min(db->scheduler_failures - 1, 10), MAX_BACKOFF_USECS);
-	/* if the last start is in the future, the clock was set back */
+	/* A start time in the future means that the clock went backwards, so skip the backoff. */
 	return db->scheduler_started_at > clock_now() ? DT_NOBEGIN : db->scheduler_started_at + backoff;
 }
 
-/* Delays the scheduler of a database that was dropped. Returns the new start time. */
+/* Apply the maximum backoff to a dropped database's scheduler. Returns the new start time. */
 static TimestampTz
 postpone_scheduler(DbSlot *db)
 {
@@ -397,10 +396,7 @@ postpone_scheduler(DbSlot *db)
 	return now + MAX_BACKOFF_USECS;
 }
 
-/*
- * Returns when the database needs a scheduler, or DT_NOEND. set_back is true if the clock was set
- * back.
- */
+/* Return the time at which to start the database's scheduler, or DT_NOEND if there is no need. */
 static TimestampTz
 scheduler_due_time(DbSlot *db, bool clock_went_back)
 {
@@ -411,7 +407,7 @@ scheduler_due_time(DbSlot *db, bool clock_went_back)
 	SpinLockAcquire(&db->mutex);
 	if (OidIsValid(db->db_oid) && db->scheduler_pid == 0)
 	{
-		/* a schedule may now be due before wake_at */
+		/* If the clock went backwards, a schedule may be due before scheduler_restart_at. */
 		if (clock_went_back && !TIMESTAMP_IS_NOEND(db->scheduler_restart_at))
 			db->scheduler_restart_at = DT_NOBEGIN;
 		if (!TIMESTAMP_IS_NOEND(db->scheduler_restart_at))
@@ -432,8 +428,8 @@ scheduler_due_time(DbSlot *db, bool clock_went_back)
 }
 
 /*
- * Starts a scheduler in every database that needs one, first in those that have had none for the
- * longest time. Returns when to call this function again.
+ * Start a scheduler in every database that needs one, least recently started first. Returns the
+ * time at which to call this again.
  */
 static TimestampTz
 start_due_schedulers(void)
@@ -451,7 +447,7 @@ start_due_schedulers(void)
 		TimestampTz due = scheduler_due_time(&jobq_dbs[i], clock_went_back);
 
 		if (TIMESTAMP_IS_NOEND(due) || find_scheduler(jobq_dbs[i].db_oid))
-			continue; /* the launcher wakes up when that scheduler ends */
+			continue; /* we will be woken by a request or a scheduler's exit */
 		if (due > now)
 			next = Min(next, due);
 		else
@@ -482,11 +478,11 @@ start_due_schedulers(void)
 	return next;
 }
 
-/* Does all that is due now. Returns when to call this function again. */
+/* Perform one cycle of the launcher's work. Returns the time at which the next cycle is due. */
 static TimestampTz
 check_databases(void)
 {
-	/* A free worker slot goes to the first of these that needs it. */
+	/* Order matters: earlier steps get first pick of the free worker slots. */
 	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes,
 												 start_due_schedulers, worker_slots_reclaim};
 	TimestampTz next = DT_NOEND;
@@ -494,7 +490,7 @@ check_databases(void)
 	reap_schedulers();
 	if (!jobq_enabled)
 	{
-		/* an executor reads the changed setting only after its handler has ended */
+		/* Executors don't reload the configuration during a job, so tell them to exit. */
 		(void) executor_slot_request_exit_all(
 			InvalidOid, timestamp_add(GetCurrentTimestamp(), jobq_stop_timeout * INT64CONST(1000)));
 		return DT_NOEND;
@@ -521,12 +517,12 @@ jobq_launcher_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	before_shmem_exit(launcher_exit, (Datum) 0);
 	BackgroundWorkerUnblockSignals();
-	/* without a database, for the shared catalogs only */
+	/* We only read shared catalogs, so don't connect to any particular database. */
 	BackgroundWorkerInitializeConnection(NULL, NULL, 0);
 
 	SpinLockAcquire(&jobq_shared->launcher_mutex);
 	jobq_shared->launcher_latch = MyLatch;
-	/* it is already set if the launcher was restarted while the server ran on */
+	/* These are already set if only the launcher was restarted, not the whole server. */
 	if (jobq_shared->running_since == 0)
 		jobq_shared->running_since = clock_now();
 	if (jobq_shared->enabled_since == 0)

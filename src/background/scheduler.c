@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * scheduler.c
- *		One process per database that has the extension. It runs the tasks of scheduler_tasks.c.
+ *		Per-database background worker that runs the tasks listed in scheduler_tasks.c.
  *
- * The launcher starts it. When there is nothing to do for jobq.scheduler_idle_timeout, it exits. It
- * exits sooner if the launcher needs its worker slot. The launcher starts it again when there is
- * new work, or shortly before the next task is due.
+ * A scheduler exits after being idle for jobq.scheduler_idle_timeout, or sooner if the launcher
+ * needs its worker slot. The launcher restarts it when new work arrives, or shortly before the next
+ * task is due.
  *
- * While it sleeps, it has no transaction and no snapshot, and holds no lock.
+ * The scheduler holds no transaction, snapshot or lock while sleeping.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,24 +36,23 @@
 #include "cache/installation.h"
 #include "shmem/test_clock.h"
 
-/* Limits the delay when the clock is set forward while the scheduler sleeps. */
+/* Cap each sleep, so that we don't oversleep by much if the clock jumps forward. */
 #define MAX_SLEEP_USECS (60 * USECS_PER_SEC)
-/* Pauses before the next try, while another session changes or drops the extension. */
+/* Retry backoff while another session is altering or dropping the extension. */
 #define MIN_BACKOFF_USECS (20 * 1000)
 #define MAX_BACKOFF_USECS USECS_PER_SEC
-/* A busy scheduler goes on for this long when its worker slot is needed. */
+/* How long a busy scheduler may keep working after being asked to yield its worker slot. */
 #define YIELD_GRACE_USECS USECS_PER_SEC
 
 static TaskContext task_context;
-static int
-	my_probe_slot; /* index into JobqShared.probed for the answer to the launcher; -1: none */
-static uint32 requests_seen;       /* DbSlot.requests before this process looked at the extension */
-static bool slot_attached = false; /* this process is in the slot of its database */
+static int my_probe_slot;          /* index into JobqShared.probed_dbs, or -1 */
+static uint32 requests_seen;       /* DbSlot.num_start_requests as of our startup */
+static bool slot_attached = false; /* are we attached to the database's slot? */
 
 /*
- * These settings replace those of ALTER ROLE, ALTER DATABASE and the configuration file, which must
- * not stop or change the tasks. Commits do not wait for the disk: if a crash undoes a task, the
- * scheduler does it again.
+ * Override settings from ALTER ROLE, ALTER DATABASE and the configuration file that could break the
+ * tasks or change their behavior. Asynchronous commit is safe, because the scheduler simply redoes
+ * any work lost in a crash.
  */
 static const BackgroundWorkerSetting fixed_settings[] = {
 	{"role", "none"},
@@ -63,9 +62,9 @@ static const BackgroundWorkerSetting fixed_settings[] = {
 	{"default_transaction_deferrable", "off"},
 	{"synchronous_commit", "off"},
 	{"statement_timeout", "0"},
-	/* a task that waits for a lock must not stop the other tasks */
+	/* a task that is waiting for a lock must not hold up the others */
 	{"lock_timeout", "2s"},
-	/* nor must a task whose commit waits for other commits with the same groups */
+	/* likewise for a commit that is waiting for concurrent commits on the same groups */
 	{"jobq.commit_timeout", "500ms"},
 	{"idle_in_transaction_session_timeout", "0"},
 	{"idle_session_timeout", "0"},
@@ -91,7 +90,7 @@ static const BackgroundWorkerSetting fixed_settings[] = {
 	{"transform_null_equals", "off"},
 };
 
-/* Leaves the slot and wakes the launcher, which starts a new scheduler after an error. */
+/* Exit callback: detach from the slot and wake the launcher, which restarts us after an error. */
 static void
 scheduler_exit(int code, Datum arg)
 {
@@ -114,7 +113,7 @@ scheduler_exit(int code, Datum arg)
 	shmem_wake_launcher();
 }
 
-/* Enters the slot of the database. Returns false if it already has a scheduler. */
+/* Attach to the database's slot. Returns false if another scheduler is already attached. */
 static bool
 attach_to_slot(DbSlot *db)
 {
@@ -135,8 +134,8 @@ attach_to_slot(DbSlot *db)
 }
 
 /*
- * Reports to the launcher that this process has checked the database, whatever the result is. The
- * launcher can then use the same index for the next probe, so this process answers only once.
+ * Tell the launcher that we have probed the database, whether or not we found the extension. We
+ * must report only once, because the launcher may then reuse our probe slot.
  */
 static void
 report_probe_done(void)
@@ -151,7 +150,7 @@ report_probe_done(void)
 	}
 }
 
-/* Returns the slot of the database, or NULL if it has none. */
+/* Return the current database's slot, or NULL if it has none. */
 static DbSlot *
 find_slot(void)
 {
@@ -163,7 +162,7 @@ find_slot(void)
 	return db;
 }
 
-/* Notes which requests for a scheduler this process answers. */
+/* Remember the start request count, so that report_cannot_run() can detect newer requests. */
 static void
 save_request_count(void)
 {
@@ -177,11 +176,11 @@ save_request_count(void)
 }
 
 /*
- * Logs why the scheduler cannot run, and cancels the requests for one that save_request_count() has seen.
- * Repeated tries log this only at DEBUG1. Needs a transaction.
+ * Log why the scheduler cannot run (only at DEBUG1 after the first time), and clear the pending
+ * start request. Must be called in a transaction.
  *
- * A later request stays, because it can come from a commit that has removed the reason, such as
- * that of adopt() or CREATE EXTENSION.
+ * If a new request has arrived since save_request_count(), leave it in place. It may come from a
+ * transaction that fixed the problem, for example by running adopt() or CREATE EXTENSION.
  */
 static void
 report_cannot_run(const char *reason)
@@ -206,11 +205,10 @@ report_cannot_run(const char *reason)
 }
 
 /*
- * Frees the slot of the database if the extension does not exist. Needs a transaction.
+ * Free the database's slot if the extension is not installed. Must be called in a transaction.
  *
- * If another session is creating the extension, the slot is already that of the new extension, and
- * the commit asks there for a scheduler. This process cannot see the extension yet, so it leaves
- * the slot alone.
+ * Leave the slot alone if CREATE EXTENSION is running concurrently. We can't see the new extension
+ * yet, but it already owns the slot, and will use it to request a scheduler at commit.
  */
 static void
 free_slot_if_uninstalled(void)
@@ -222,8 +220,8 @@ free_slot_if_uninstalled(void)
 }
 
 /*
- * Returns the slot of the database and sets *ext_oid. Returns NULL if the database does not have
- * the extension, or is a copy that was not adopted.
+ * Return the database's slot and set *ext_oid. Returns NULL if the extension is not installed, or
+ * if the database is a copy that has not been adopted.
  */
 static DbSlot *
 find_installation(Oid *ext_oid)
@@ -250,8 +248,8 @@ find_installation(Oid *ext_oid)
 }
 
 /*
- * Calls find_installation(). If that fails because the extension is damaged or has another version,
- * logs this and returns NULL.
+ * Like find_installation(), but if the extension is corrupt or its version is incompatible, log the
+ * problem and return NULL instead of throwing an error.
  */
 static DbSlot *
 try_find_installation(Oid *ext_oid)
@@ -284,8 +282,8 @@ try_find_installation(Oid *ext_oid)
 }
 
 /*
- * The handler of SIGTERM. Ends the task that runs, so that the process can save the rates and exit.
- * A second signal ends the process at once.
+ * SIGTERM handler. Cancel the running task, so that we can save the rate limit state and exit. A
+ * second SIGTERM terminates the process immediately.
  */
 static void
 handle_sigterm(SIGNAL_ARGS)
@@ -304,8 +302,8 @@ handle_sigterm(SIGNAL_ARGS)
 }
 
 /*
- * Exits if the process was terminated. No task runs now. The exit code 1 makes scheduler_exit() ask
- * for a new scheduler.
+ * Exit if we have received SIGTERM. Must be called between tasks. Exit code 1 makes
+ * scheduler_exit() request a replacement scheduler.
  */
 static void
 exit_if_terminated(void)
@@ -320,7 +318,7 @@ exit_if_terminated(void)
 	CHECK_FOR_INTERRUPTS();
 }
 
-/* Sleeps until the given time, or until another process sets the latch. */
+/* Sleep until the given time, or until another process sets our latch. */
 static void
 sleep_until(TimestampTz next)
 {
@@ -343,9 +341,9 @@ sleep_until(TimestampTz next)
 }
 
 /*
- * Exits because the tasks cannot continue. A commit that has removed the reason meanwhile has only
- * set the latch of this process. So another scheduler checks the database, unless its slot is
- * freed.
+ * Exit because the tasks cannot continue. A concurrent commit may have just fixed the problem, but
+ * would only have set our latch, so request a new scheduler to check again. The request is
+ * discarded if we free the database's slot.
  */
 static void
 exit_with_reason(SchedulerExitReason reason)
@@ -372,10 +370,11 @@ exit_with_reason(SchedulerExitReason reason)
 }
 
 /*
- * Exits because there is nothing to do before the time next. Returns if a task has become due in
- * the meantime. A session that still found the latch of this process in the slot has only set the
- * latch, and has not asked for a new scheduler. So the function first removes the latch from the
- * slot, and then checks once more.
+ * Exit because nothing is due before "next", unless new work has just arrived, in which case we
+ * return.
+ *
+ * A session that finds our latch in the slot just sets it, and doesn't request a new scheduler. To
+ * avoid losing such a wakeup, we remove the latch first and then check for work one last time.
  */
 static void
 exit_if_still_idle(TimestampTz next)
@@ -401,7 +400,7 @@ exit_if_still_idle(TimestampTz next)
 		proc_exit(0);
 }
 
-/* Exits, and asks the launcher for a new scheduler. It starts one while jobq.enabled is on. */
+/* Exit and request a new scheduler, which the launcher starts provided jobq.enabled is on. */
 static void
 exit_and_request_restart(void)
 {
@@ -411,7 +410,7 @@ exit_and_request_restart(void)
 	proc_exit(0);
 }
 
-/* Notes that this process works, whatever ended earlier ones. */
+/* Reset the launcher's restart backoff, now that this scheduler has proven healthy. */
 static void
 reset_failure_count(void)
 {
@@ -423,8 +422,8 @@ reset_failure_count(void)
 }
 
 /*
- * Returns true if the launcher needs the worker slot of this process. Exits if that has been so for
- * a while, although there is still work.
+ * Return true if the launcher has asked us to yield our worker slot. After YIELD_GRACE_USECS, exit
+ * even if there is still work to do.
  */
 static bool
 check_yield_request(void)
@@ -446,7 +445,7 @@ main_loop(void)
 {
 	TimestampTz last_work_at = clock_now();
 	int64 backoff = 0;
-	bool trimmed = false; /* TASK_TRIM_HISTORY has run a last time, so this process can exit */
+	bool trimmed = false; /* have we done the final TASK_TRIM_HISTORY run before exiting? */
 
 	for (;;)
 	{
@@ -492,7 +491,7 @@ main_loop(void)
 	}
 }
 
-/* The main function of a scheduler. arg is the value of probe. */
+/* Main entry point for a scheduler. arg is the probe slot, or -1 if this is not a probe. */
 void
 jobq_scheduler_main(Datum arg)
 {
@@ -512,7 +511,7 @@ jobq_scheduler_main(Datum arg)
 	if (!attach_to_slot(task_context.db))
 		proc_exit(0);
 	slot_attached = true;
-	shmem_wake_launcher(); /* executors can start now, or this process must make room */
+	shmem_wake_launcher(); /* it can now start executors, or ask us to yield */
 	task_context.run_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq maintenance", ALLOCSET_DEFAULT_SIZES);
 	main_loop();

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * scheduler_tasks.c
- *		Runs each task of the scheduler when it is due. If a task fails, runs it again later.
+ *		Runs the scheduler's tasks as they come due, and retries those that fail.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,14 +15,15 @@
 #include "base/clock.h"
 #include "base/guc.h"
 
-#define MAX_BACKOFF_USECS (60 * USECS_PER_SEC) /* longest pause after a failure */
-#define NUM_SINGLE_ITEM_RUNS 100 /* runs with one item per transaction, after a failure */
+#define MAX_BACKOFF_USECS (60 * USECS_PER_SEC) /* maximum retry delay */
+/* After a failure, process one item per transaction for this many runs. */
+#define NUM_SINGLE_ITEM_RUNS 100
 
 typedef struct TaskRetryState
 {
-	int consecutive_failures;  /* failed runs in a row */
-	int single_item_runs_left; /* number of further runs with one item per transaction */
-	TimestampTz not_before;    /* the task does not run before this time */
+	int consecutive_failures;
+	int single_item_runs_left; /* remaining runs in single-item mode */
+	TimestampTz not_before;    /* earliest time for the next run */
 } TaskRetryState;
 
 static const SchedulerTask *const tasks[NUM_TASKS] = {
@@ -54,10 +55,10 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 };
 
 static TaskRetryState retry_states[NUM_TASKS];
-static volatile sig_atomic_t task_running = false; /* a task runs */
-static TimestampTz last_clock_reading = 0;         /* time of the last check_for_clock_jump() */
+static volatile sig_atomic_t task_running = false;
+static TimestampTz last_clock_reading = 0; /* time of the last check_for_clock_jump() */
 
-/* Undoes a run that failed, or that could not begin. Cannot fail. */
+/* Undo the effects of a run that failed or could not start. Must not throw an error. */
 static void
 undo_run(TaskContext *task)
 {
@@ -68,9 +69,11 @@ undo_run(TaskContext *task)
 }
 
 /*
- * Logs the error that has ended a run, undoes the run, and decides when to try again. If the task
- * named the item that it worked on, the tasks skip this item for a while. Otherwise, the next runs
- * take one item per transaction, to find it. If this does not help either, the task pauses.
+ * Log a task's error, undo the run, and decide how to retry.
+ *
+ * If the task registered the item it was working on, all tasks skip that item for a while.
+ * Otherwise we switch to one item per transaction to isolate the bad item. If that doesn't help
+ * either, the whole task backs off.
  */
 static void
 handle_task_failure(TaskContext *task)
@@ -92,21 +95,21 @@ handle_task_failure(TaskContext *task)
 		state->not_before = clock_now() + Min((USECS_PER_SEC / 2) << state->consecutive_failures,
 											  MAX_BACKOFF_USECS);
 	}
-	/* if this task could not start a transaction, the others cannot either */
+	/* If this task could not even start a transaction, no other task will be able to. */
 	if (!task->xact_started && task->exit_reason == SCHEDULER_EXIT_NONE)
 		task->exit_reason = SCHEDULER_EXIT_FAILED;
 	RESUME_INTERRUPTS();
 	MemoryContextSwitchTo(task->run_context);
 }
 
-/* Adds the name of the task to its error messages. */
+/* Error context callback that identifies the running task. */
 static void
 task_error_callback(void *arg)
 {
 	errcontext("jobq maintenance: %s", ((TaskContext *) arg)->name);
 }
 
-/* Runs a task once. Catches its errors. */
+/* Run a task once, catching any error. */
 static void
 run_task(TaskContext *task, TaskId id)
 {
@@ -121,7 +124,7 @@ run_task(TaskContext *task, TaskId id)
 	error_context_stack = &context;
 	PG_TRY();
 	{
-		if (task->got_sigterm) /* just before running was set */
+		if (task->got_sigterm) /* signal arrived before we set task_running */
 			scheduler_tasks_interrupt();
 		CHECK_FOR_INTERRUPTS();
 		tasks[id]->run(task);
@@ -144,7 +147,7 @@ run_task(TaskContext *task, TaskId id)
 	error_context_stack = context.previous;
 }
 
-/* Has every task run if the clock was set back, because the times that they wait for are wrong. */
+/* If the clock has gone backwards, the stored due times are wrong, so run every task now. */
 static void
 check_for_clock_jump(TaskContext *task)
 {
@@ -171,7 +174,7 @@ check_for_clock_jump(TaskContext *task)
 	shmem_request_task(task->db, TASK_FIRE_SCHEDULES, DT_NOBEGIN);
 }
 
-/* Returns when a task runs next. */
+/* Return the time at which a task should run next. */
 static TimestampTz
 task_due_time(TaskContext *task, TaskId id)
 {
@@ -191,7 +194,7 @@ task_due_time(TaskContext *task, TaskId id)
 	return TIMESTAMP_IS_NOEND(due) ? due : Max(due, retry_states[id].not_before);
 }
 
-/* Returns when the next task is due. */
+/* Return the earliest due time of any task. */
 TimestampTz
 scheduler_tasks_next_due(TaskContext *task)
 {
@@ -207,10 +210,11 @@ scheduler_tasks_next_due(TaskContext *task)
 }
 
 /*
- * Runs each task that is due once. Returns when the next one is due, which may be in the past. Sets
- * *worked if a task ran that keeps an idle scheduler from leaving (see is_tidying). Stops early if
- * the run of a task sets task->leave or task->blocked, or if a signal sets task->terminated. The
- * caller must respond to them.
+ * Run each due task once, and return the next due time, which may be in the past. Sets *did_work if
+ * we ran a task that resets the idle timeout (see allows_idle_exit).
+ *
+ * We stop early if a task sets exit_reason or blocked_by_ddl, or a signal sets got_sigterm. The
+ * caller must check all three fields.
  */
 TimestampTz
 scheduler_tasks_run(TaskContext *task, bool *did_work)
@@ -231,7 +235,7 @@ scheduler_tasks_run(TaskContext *task, bool *did_work)
 	return scheduler_tasks_next_due(task);
 }
 
-/* Ends the run of a task with an error, if one runs. Called by a signal handler. */
+/* Cancel the running task, if any. Called from a signal handler. */
 void
 scheduler_tasks_interrupt(void)
 {
@@ -241,7 +245,7 @@ scheduler_tasks_interrupt(void)
 	InterruptPending = true;
 }
 
-/* Undoes the run of a task for a process that ends during it. Cannot fail. */
+/* Undo the current run if the process exits in the middle of a task. Must not throw an error. */
 void
 scheduler_tasks_undo(TaskContext *task)
 {

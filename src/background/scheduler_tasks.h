@@ -1,4 +1,4 @@
-/* scheduler_tasks.h: the tasks of the scheduler, and when they run */
+/* scheduler_tasks.h: dispatching of the scheduler's tasks */
 #ifndef JOBQ_SCHEDULER_TASKS_H
 #define JOBQ_SCHEDULER_TASKS_H
 

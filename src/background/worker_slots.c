@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * worker_slots.c
- *		Shares the server's slots for background workers among the databases.
+ *		Shares the server's background worker slots among databases.
  *
- * A server has only max_worker_processes slots, 8 by default, but can have far more databases. So
- * when the launcher finds no free slot, it asks the schedulers that have run longest to exit. They
- * come back when their next task is due, after the databases that have waited longer.
+ * A server has only max_worker_processes slots (8 by default), but may have far more databases.
+ * When the launcher runs out of slots, it asks the longest-running schedulers to exit. They are
+ * restarted when their next task is due, queuing behind any databases that have waited longer.
  *
  * An executor can occupy its slot for as long as a handler runs. Executors therefore start only
  * while a scheduler is running, which leaves at least that slot for schedulers.
@@ -24,23 +24,22 @@
 #include "base/guc.h"
 #include "shmem/shmem.h"
 
-/* The launcher is not told when processes of other libraries end, so it tries again this often. */
+/* How often to poll for a free slot. We aren't notified when other extensions' workers exit. */
 #define RETRY_DELAY_USECS USECS_PER_SEC
-/* If no process of a kind could start for this long, the log gets a warning. */
+/* Log a warning once we have been unable to start a given kind of worker for this long. */
 #define WARN_AFTER_USECS (2 * USECS_PER_SEC)
 
 typedef struct WorkerSlotShortage
 {
-	int shortfall; /* processes that could not start since worker_slots_reclaim() */
-	TimestampTz
-		first_failure_at; /* all starts have failed since this time; 0: there is no shortage */
-	TimestampTz last_failure_at; /* when the last one failed */
+	int shortfall;                /* failed starts since the last worker_slots_reclaim() */
+	TimestampTz first_failure_at; /* when the shortage began, or 0 if there is none */
+	TimestampTz last_failure_at;  /* time of the most recent failed start */
 	bool warned;
 } WorkerSlotShortage;
 
 static WorkerSlotShortage shortages[NUM_WORKER_KINDS];
 
-/* Returns true if a scheduler runs in any database. */
+/* Is a scheduler running in any database? */
 bool
 worker_slots_have_scheduler(void)
 {
@@ -66,8 +65,8 @@ warn_no_free_slot(WorkerKind kind)
 }
 
 /*
- * Starts a process as background_worker_start() does. Returns false if there is no slot for it.
- * Logs when such a shortage has lasted for a while, and when it ends.
+ * Like background_worker_start(), but also track slot shortages, logging a message when one
+ * persists and again when it is over. Returns false if no slot is free.
  */
 bool
 worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg, BackgroundWorkerHandle **handle)
@@ -85,7 +84,7 @@ worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg, BackgroundWorkerHa
 		return true;
 	}
 	shortage->shortfall++;
-	/* After a longer time without a try, this is a new shortage. */
+	/* If we haven't tried in a while, treat this as a new shortage. */
 	if (shortage->first_failure_at == 0 || now < shortage->last_failure_at ||
 		now - shortage->last_failure_at > 5 * RETRY_DELAY_USECS)
 		shortage->first_failure_at = now;
@@ -98,14 +97,14 @@ worker_slots_start(WorkerKind kind, Oid db_oid, int main_arg, BackgroundWorkerHa
 	return false;
 }
 
-/* Notes that further schedulers wait behind one that could not start. */
+/* Account for additional schedulers that are queued behind one that failed to start. */
 void
 worker_slots_add_shortfall(int nschedulers)
 {
 	shortages[WORKER_SCHEDULER].shortfall += nschedulers;
 }
 
-/* Sorts a list of DbSlots by the last start of their schedulers, the earliest first. */
+/* list_sort() comparator that orders DbSlots by scheduler start time, oldest first. */
 int
 worker_slots_cmp_start_time(const ListCell *a, const ListCell *b)
 {
@@ -114,8 +113,8 @@ worker_slots_cmp_start_time(const ListCell *a, const ListCell *b)
 }
 
 /*
- * Asks the n schedulers that have run longest to exit, including those that were asked before. With
- * keep_one, the youngest one stays in any case.
+ * Ask the n longest-running schedulers to exit. Those that have already been asked count toward n.
+ * If keep_one is true, always spare the most recently started scheduler.
  */
 static void
 ask_schedulers_to_yield(int n, bool keep_one)
@@ -142,8 +141,8 @@ ask_schedulers_to_yield(int n, bool keep_one)
 }
 
 /*
- * Frees slots for the processes that could not start since the last call. Returns when to try again
- * to start them.
+ * Ask schedulers to yield their slots to the workers that have failed to start since the last call.
+ * Returns the time at which to retry starting those workers.
  */
 TimestampTz
 worker_slots_reclaim(void)

@@ -1,4 +1,4 @@
-/* worker_slots.h: shares the server's slots for background workers among the databases */
+/* worker_slots.h: shares the server's background worker slots among databases */
 #ifndef JOBQ_WORKER_SLOTS_H
 #define JOBQ_WORKER_SLOTS_H
 

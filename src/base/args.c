@@ -1,8 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * args.c
- *		Checks of arguments that several SQL functions share. "what" is always the name of the
- *		argument for the error message.
+ *		Argument validation shared by the SQL functions.
+ *
+ * Throughout this file, argname is the argument name to use in error messages.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,7 +29,7 @@
 #include "base/limits.h"
 #include "base/utf8.h"
 
-/* Reports that a value which is required is null. */
+/* Report that a required argument is NULL. */
 void
 arg_null_error(const char *argname)
 {
@@ -37,8 +38,8 @@ arg_null_error(const char *argname)
 }
 
 /*
- * Returns the text if it has 1 .. max_bytes bytes. Raises 22023 otherwise, and 22021 if it has no
- * form in UTF-8.
+ * Validate a text argument and return it. Raises 22023 if it is empty or longer than max_bytes, or
+ * 22021 if it cannot be converted to UTF-8.
  */
 text *
 check_text_arg(text *value, const char *argname, int max_bytes)
@@ -57,7 +58,7 @@ check_text_arg(text *value, const char *argname, int max_bytes)
 	return value;
 }
 
-/* Returns a text argument, or NULL. Raises the errors of check_text_arg(). */
+/* Fetch an optional text argument and validate it with check_text_arg(). May return NULL. */
 text *
 arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes)
 {
@@ -65,7 +66,7 @@ arg_text(FunctionCallInfo fcinfo, int argno, const char *argname, int max_bytes)
 							   : check_text_arg(PG_GETARG_TEXT_PP(argno), argname, max_bytes);
 }
 
-/* Returns a bigint argument. Raises 22004 if it is null. */
+/* Fetch a required bigint argument. Raises 22004 if it is NULL. */
 int64
 arg_int64(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
@@ -74,8 +75,9 @@ arg_int64(FunctionCallInfo fcinfo, int argno, const char *argname)
 }
 
 /*
- * Raises 22004 if an argument that narrows a change is null. A null often comes from a query that
- * has found nothing, so it must not mean "all". The hint says how to ask for that.
+ * Raise 22004 if a filter argument is NULL. A NULL often comes from a subquery that found no rows,
+ * so it would be dangerous to treat it as "match everything". hint should explain how to request
+ * that explicitly.
  */
 void
 arg_require_filter(FunctionCallInfo fcinfo, int argno, const char *argname, const char *hint)
@@ -85,7 +87,10 @@ arg_require_filter(FunctionCallInfo fcinfo, int argno, const char *argname, cons
 						errmsg("%s must not be null", argname), errhint("%s", hint)));
 }
 
-/* Does the same for a name, and returns it. Returns NULL for '', which is not a valid name. */
+/*
+ * Fetch a name argument, rejecting SQL NULL as arg_require_filter() does. The empty string, which
+ * is never a valid name, is returned as a NULL pointer.
+ */
 text *
 arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *argname, const char *hint)
 {
@@ -96,10 +101,7 @@ arg_name_or_none(FunctionCallInfo fcinfo, int argno, const char *argname, const 
 	return VARSIZE_ANY_EXHDR(name) == 0 ? NULL : check_text_arg(name, argname, JOBQ_MAX_NAME);
 }
 
-/*
- * Returns an int argument, or the value otherwise if it is null. Raises 22023 if it is out of
- * range.
- */
+/* Fetch an integer argument, or default_value if it is NULL. Raises 22023 if out of range. */
 int32
 arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *argname, int32 default_value,
 				int32 min, int32 max)
@@ -116,8 +118,8 @@ arg_int32_range(FunctionCallInfo fcinfo, int argno, const char *argname, int32 d
 }
 
 /*
- * Returns an interval argument in microseconds, or the value otherwise if it is null. Raises 22023
- * if it is out of range.
+ * Fetch an interval argument as microseconds, or default_value if it is NULL. Raises 22023 if out
+ * of range.
  */
 int64
 arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname, int64 default_value,
@@ -128,7 +130,7 @@ arg_interval(FunctionCallInfo fcinfo, int argno, const char *argname, int64 defa
 	return interval_to_usecs(PG_GETARG_INTERVAL_P(argno), argname, min, max);
 }
 
-/* Reads the argument groups of the functions that take jobs. Raises 22023 for an unknown word. */
+/* Parse the "groups" argument of the dequeue functions. Raises 22023 if it is invalid. */
 GroupFilter
 arg_group_filter(FunctionCallInfo fcinfo, int argno)
 {
@@ -145,7 +147,7 @@ arg_group_filter(FunctionCallInfo fcinfo, int argno)
 	return strcmp(value, "small") == 0 ? GROUPS_SMALL : GROUPS_BIG;
 }
 
-/* Returns the argument run_at. Raises 22023 if it is infinite or too far away. */
+/* Fetch the run_at argument. Raises 22023 if it is infinite or too far in the future. */
 TimestampTz
 arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now)
 {
@@ -162,8 +164,8 @@ arg_run_at(FunctionCallInfo fcinfo, int argno, TimestampTz now)
 }
 
 /*
- * Returns the elements of a text array as C strings, and sets *n to their number. Raises 22004 if
- * one of them is null.
+ * Convert a text array to an array of C strings, and set *n to its length. Raises 22004 if any
+ * element is NULL.
  */
 char **
 text_array_to_cstrings(ArrayType *array, const char *argname, int *n)
@@ -185,8 +187,8 @@ text_array_to_cstrings(ArrayType *array, const char *argname, int *n)
 }
 
 /*
- * Sets names to the elements of the argument queues, and returns their number, which is 1 ..
- * JOBQ_MAX_DEQUEUE_QUEUES. Raises 22004 for nulls and 22023 for another number.
+ * Extract the "queues" array argument into names[] and return its length. Raises 22004 if the array
+ * or an element is NULL, or 22023 unless it has 1 to JOBQ_MAX_DEQUEUE_QUEUES elements.
  */
 int
 arg_queue_names(FunctionCallInfo fcinfo, int argno, text **names)
@@ -214,9 +216,9 @@ arg_queue_names(FunctionCallInfo fcinfo, int argno, text **names)
 }
 
 /*
- * Returns the elements of a bigint[] argument, with null_value for those that are null, and sets *n
- * to their number. A null array counts as empty. Raises 22023 if the array has more than one
- * dimension or more than JOBQ_MAX_ARRAY_LENGTH elements.
+ * Fetch a bigint[] argument as a C array, and set *n to its length. NULL elements are replaced with
+ * null_value, and a NULL array is treated as empty. Raises 22023 if the array is multidimensional
+ * or longer than JOBQ_MAX_ARRAY_LENGTH.
  */
 int64 *
 arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname, int64 null_value, int *n)
@@ -248,9 +250,9 @@ arg_int64_array(FunctionCallInfo fcinfo, int argno, const char *argname, int64 n
 }
 
 /*
- * Returns the elements of an array argument that has one for each of the n elements of job_ids, and
- * sets *nulls. If the argument is null, all elements are. Raises 22023 if the array has another
- * length or more than one dimension.
+ * Deconstruct an array argument that runs parallel to job_ids, which has n elements. Returns the
+ * values and sets *nulls. A NULL array is treated as n NULL elements. Raises 22023 if the array is
+ * multidimensional or has the wrong length.
  */
 Datum *
 arg_per_job_array(FunctionCallInfo fcinfo, int argno, const char *argname, int n, bool **nulls)
@@ -290,10 +292,7 @@ compare_ids(const void *a, const void *b)
 	return x < y ? -1 : x > y;
 }
 
-/*
- * Returns the ids in a bigint[] argument in ascending order, without duplicates and nulls, and sets
- * *n to their number. Raises the errors of arg_int64_array().
- */
+/* Like arg_int64_array(), but sort the IDs in ascending order and remove duplicates and NULLs. */
 int64 *
 arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n)
 {
@@ -309,10 +308,7 @@ arg_id_set(FunctionCallInfo fcinfo, int argno, const char *argname, int *n)
 	return ids;
 }
 
-/*
- * Returns the value of an argument on_conflict, or otherwise if it is null. Raises 22023 if it is
- * not valid.
- */
+/* Parse an on_conflict argument, using default_value if it is NULL. Raises 22023 if invalid. */
 OnConflict
 arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value, bool allow_skip)
 {
@@ -337,7 +333,7 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict default_value, bo
 	return CONFLICT_ERROR;
 }
 
-/* Returns an argument that is a JSON object, or NULL. Raises 22023 for another JSON value. */
+/* Fetch an optional jsonb argument. Raises 22023 if it is neither NULL nor a JSON object. */
 Jsonb *
 arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
@@ -350,8 +346,8 @@ arg_json_object(FunctionCallInfo fcinfo, int argno, const char *argname)
 }
 
 /*
- * Returns where the arguments of a function begin in a text such as "f(integer)", or the end of the
- * text if it is only a name.
+ * Return a pointer to the opening parenthesis in a signature such as "f(integer)", or to the end of
+ * the string if there is no argument list.
  */
 const char *
 signature_find_args(const char *signature)
@@ -364,9 +360,11 @@ signature_find_args(const char *signature)
 }
 
 /*
- * Returns the function with a signature such as "f(integer)". If it does not exist, returns
- * InvalidOid if missing_ok, else raises 42883. Raises 42602 if this is no signature. From version
- * 16 on, to_regprocedure() would take it for a function that does not exist.
+ * Look up a function by a signature such as "f(integer)". If it does not exist, return InvalidOid
+ * if missing_ok, else raise 42883.
+ *
+ * Raises 42602 for a malformed signature. We check the syntax ourselves because, since PostgreSQL
+ * 16, to_regprocedure() doesn't distinguish bad syntax from a missing function.
  */
 Oid
 function_by_signature(const char *signature, bool missing_ok)
@@ -389,8 +387,8 @@ function_by_signature(const char *signature, bool missing_ok)
 }
 
 /*
- * Returns the signature by which the tables name a function, or its oid if it was dropped. The
- * text does not depend on the settings of the session, so signatures can be compared.
+ * Return a function's signature in the form stored in our tables, or its OID as text if it has been
+ * dropped. The result is independent of session settings, so signatures can be compared as strings.
  */
 char *
 function_signature(Oid function)
@@ -406,10 +404,11 @@ function_signature(Oid function)
 }
 
 /*
- * Raises 42501 if the owner of a function does not have the privileges of the role that will run
- * it. The owner could replace the function, and do anything with these privileges. The same is true
- * of any role that creates a function under the name of one that was dropped. SECURITY DEFINER does
- * not help: the function can leave a deferred trigger, which then runs as the role.
+ * Raise 42501 unless the function's owner has the privileges of the role that will run it.
+ *
+ * Otherwise the owner could gain those privileges by redefining the function, as could any role
+ * that reuses the name of a dropped function. SECURITY DEFINER is no protection, because the
+ * function could queue a deferred trigger, which would then fire as the calling role.
  */
 void
 function_check_owner(Oid function, Oid role)

@@ -1,4 +1,4 @@
-/* args.h: checks of arguments that several SQL functions share */
+/* args.h: argument validation shared by the SQL functions */
 #ifndef JOBQ_ARGS_H
 #define JOBQ_ARGS_H
 
@@ -11,12 +11,12 @@
 #include "base/compat.h"
 #include "base/lanes.h"
 
-/* What happens if the name or key of a new object is taken: the argument on_conflict. */
+/* Values of the on_conflict argument: what to do if a name or key is already in use. */
 typedef enum OnConflict
 {
-	CONFLICT_KEEP,    /* the existing object stays as it is */
-	CONFLICT_SKIP,    /* the same, and the call returns no id */
-	CONFLICT_REPLACE, /* it gets the new content */
+	CONFLICT_KEEP,    /* leave the existing object unchanged */
+	CONFLICT_SKIP,    /* like CONFLICT_KEEP, but don't return its ID */
+	CONFLICT_REPLACE, /* overwrite the existing object */
 	CONFLICT_ERROR
 } OnConflict;
 
@@ -49,7 +49,7 @@ extern Oid function_by_signature(const char *signature, bool missing_ok);
 extern char *function_signature(Oid function);
 extern void function_check_owner(Oid function, Oid role);
 
-/* Raises 22004 if the argument is null. */
+/* Raise 22004 if the argument is NULL. */
 static inline void
 arg_not_null(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
@@ -57,7 +57,7 @@ arg_not_null(FunctionCallInfo fcinfo, int argno, const char *argname)
 		arg_null_error(argname);
 }
 
-/* Returns true if the texts have the same bytes, or if both are NULL. */
+/* Compare two text values bytewise. Two NULL pointers are considered equal. */
 static inline bool
 text_equals(const text *a, const text *b)
 {

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * background_worker.c
- *		What the background workers of jobq have in common: how they start and connect.
+ *		Startup and connection code shared by jobq's background workers.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,13 +16,13 @@
 
 #include "base/background_worker.h"
 
-static Oid saved_userid =
-	InvalidOid; /* while the process runs with the privileges of another role */
+static Oid saved_userid = InvalidOid; /* user to restore after running as another role */
 static int saved_sec_context;
 
 /*
- * Fills in the fields that are the same for all background workers. kind is launcher, scheduler or
- * executor. They start when the server accepts writes, so on a standby after its promotion.
+ * Fill in the fields common to all our background workers. kind is "launcher", "scheduler" or
+ * "executor". Workers start only after recovery has finished, so a standby runs none until it is
+ * promoted.
  */
 void
 background_worker_init(BackgroundWorker *worker, const char *kind)
@@ -38,9 +38,8 @@ background_worker_init(BackgroundWorker *worker, const char *kind)
 }
 
 /*
- * Starts a background worker for a database. Its main function gets number as argument. The
- * postmaster signals the current process when the worker has started and when it has ended. Returns
- * false if no worker slot is free.
+ * Start a background worker for a database, passing main_arg to its main function. The postmaster
+ * signals us when the worker starts and when it exits. Returns false if no worker slot is free.
  */
 bool
 background_worker_start(const char *kind, Oid db_oid, int main_arg, BackgroundWorkerHandle **handle)
@@ -55,7 +54,7 @@ background_worker_start(const char *kind, Oid db_oid, int main_arg, BackgroundWo
 	return RegisterDynamicBackgroundWorker(&worker, handle);
 }
 
-/* Applies settings for the life of the process. RESET returns to these values. */
+/* Override settings for the life of the process. The new values also survive RESET. */
 static void
 override_settings(const BackgroundWorkerSetting *settings, int n)
 {
@@ -65,9 +64,9 @@ override_settings(const BackgroundWorkerSetting *settings, int n)
 }
 
 /*
- * Connects a background worker to its database, and applies the settings, which ALTER ROLE or ALTER
- * DATABASE may have changed. Skips settings that this server version does not have.
- * Raises 55P03 if a catalog stays locked for STARTUP_LOCK_TIMEOUT.
+ * Connect a background worker to its database and apply the given settings, overriding ALTER ROLE
+ * and ALTER DATABASE. Settings unknown to this server version are skipped. Raises 55P03 if we wait
+ * longer than STARTUP_LOCK_TIMEOUT for a catalog lock.
  */
 void
 background_worker_connect(const BackgroundWorkerSetting *settings, int n)
@@ -76,7 +75,7 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 
 	memcpy(&db_oid, MyBgworkerEntry->bgw_extra, sizeof(db_oid));
 	BackgroundWorkerUnblockSignals();
-	/* SetConfigOption() would ask for the current user, and there is none yet. */
+	/* We can't use SetConfigOption() yet, because it requires a current user. */
 	(void) set_config_option_ext("lock_timeout", STARTUP_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
 								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
@@ -84,7 +83,7 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 	override_settings(settings, n);
 }
 
-/* Reads the configuration files again if SIGHUP has arrived. Call it outside of a transaction. */
+/* Reload the configuration if we have received SIGHUP. Must be called outside a transaction. */
 void
 background_worker_reload_config(void)
 {
@@ -96,7 +95,7 @@ background_worker_reload_config(void)
 	ProcessConfigFile(PGC_SIGHUP);
 }
 
-/* Starts a transaction for jobq's own work, whatever the settings say about new transactions. */
+/* Start a read-write READ COMMITTED transaction, ignoring the default_transaction_* settings. */
 void
 background_worker_begin_xact(void)
 {
@@ -108,9 +107,9 @@ background_worker_begin_xact(void)
 }
 
 /*
- * Runs the rest of the transaction with the privileges of a role. The role is also the session
- * user, because functions and row security policies of applications look at it. Nothing in the
- * transaction can change to another role.
+ * Switch to the given role for the rest of the transaction, and prevent any further role changes.
+ * We set the session user too, because application functions and row-level security policies may
+ * check it.
  */
 void
 background_worker_set_role(Oid role)
@@ -122,12 +121,12 @@ background_worker_set_role(Oid role)
 }
 
 /*
- * Restores the original user of the process, if it has become another role.
+ * Restore the original user after background_worker_set_role(). A no-op if that was never called.
  *
- * commit.c calls this function at the end of each transaction. Deferred triggers have then run with
- * the privileges of the role. The server has not yet restored session_authorization and role, and
- * must not do so in a security context. But that can make the other role the current user again. So
- * a process that continues calls this function a second time after the transaction.
+ * commit.c calls this at the end of every transaction. By then, deferred triggers have fired as the
+ * handler's role, but PostgreSQL has yet to restore session_authorization and role, which it cannot
+ * do under our security context. Restoring those settings can make the handler's role the current
+ * user again, so a process that keeps running must call this a second time after the transaction.
  */
 void
 background_worker_reset_role(void)

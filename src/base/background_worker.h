@@ -1,12 +1,12 @@
-/* background_worker.h: what the background workers of jobq have in common */
+/* background_worker.h: startup and connection code shared by jobq's background workers */
 #ifndef JOBQ_BACKGROUND_WORKER_H
 #define JOBQ_BACKGROUND_WORKER_H
 
 #include "postmaster/bgworker.h"
 
 /*
- * How long a process waits for a lock while it starts. It has a worker slot by then, but cannot yet
- * be asked to give it up for another database.
+ * Lock timeout during worker startup. A starting process already occupies a worker slot, but cannot
+ * yet be asked to yield it to another database.
  */
 #define STARTUP_LOCK_TIMEOUT "2s"
 
@@ -26,7 +26,7 @@ extern void background_worker_begin_xact(void);
 extern void background_worker_set_role(Oid role);
 extern void background_worker_reset_role(void);
 
-/* The main functions, in launcher.c, scheduler.c and executor.c. */
+/* Entry points, defined in launcher.c, scheduler.c and executor.c. */
 extern PGDLLEXPORT void jobq_launcher_main(Datum arg);
 extern PGDLLEXPORT void jobq_scheduler_main(Datum arg);
 extern PGDLLEXPORT void jobq_executor_main(Datum arg);

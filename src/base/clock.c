@@ -3,8 +3,8 @@
  * clock.c
  *		The clock, and time arithmetic that saturates instead of overflowing.
  *
- * Times are in microseconds. As when PostgreSQL compares intervals, a month has 30 days and a day
- * has 24 hours.
+ * Times are in microseconds. We treat a month as 30 days and a day as 24 hours, as PostgreSQL's
+ * interval comparisons do.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,7 +28,7 @@ server_now(void)
 
 JobqClock jobq_clock = {server_now};
 
-/* Returns a * b, or the nearest int64. */
+/* Return a * b, clamped to the range of int64. */
 int64
 saturating_mul(int64 a, int64 b)
 {
@@ -40,9 +40,8 @@ saturating_mul(int64 a, int64 b)
 }
 
 /*
- * Returns the length of an interval in microseconds. Raises 22023 if it is not between min and max,
- * which are also in microseconds. what is the name of the argument for the error message. So min =
- * 0 refuses negative intervals.
+ * Convert an interval to microseconds. Raises 22023, naming argname, unless the result is between
+ * min and max. Pass min = 0 to reject negative intervals.
  */
 int64
 interval_to_usecs(const Interval *interval, const char *argname, int64 min, int64 max)
@@ -65,7 +64,7 @@ interval_to_usecs(const Interval *interval, const char *argname, int64 min, int6
 	return result;
 }
 
-/* Returns a text for an interval, such as "500 ms" or "2 min", under any IntervalStyle. */
+/* Format a duration as, for example, "500 ms" or "2 min", regardless of IntervalStyle. */
 char *
 format_duration(int64 usecs)
 {
@@ -78,7 +77,7 @@ format_duration(int64 usecs)
 	return psprintf(INT64_FORMAT " ms", usecs / 1000);
 }
 
-/* Returns t + usecs, or the nearest finite timestamp. */
+/* Return t + usecs, clamped to the range of finite timestamps. */
 TimestampTz
 timestamp_add(TimestampTz t, int64 usecs)
 {

@@ -1,11 +1,11 @@
-/* clock.h: the clock, and arithmetic with times and intervals */
+/* clock.h: the clock, and timestamp and interval arithmetic */
 #ifndef JOBQ_CLOCK_H
 #define JOBQ_CLOCK_H
 
 #include "datatype/timestamp.h"
 #include "utils/timestamp.h"
 
-/* The only clock of jobq. It is a struct, so that a test can replace the function. */
+/* jobq's time source. We call it through a function pointer so that tests can replace it. */
 typedef struct JobqClock
 {
 	TimestampTz (*now)(void);

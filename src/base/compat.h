@@ -1,8 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * compat.h
- *		All differences between PostgreSQL 15 and 19, as small wrappers. No other file uses
- *		PG_VERSION_NUM.
+ *		Thin wrappers that hide the API differences among PostgreSQL 15 through 19.
+ *
+ * No other file may use PG_VERSION_NUM.
  *
  *-------------------------------------------------------------------------
  */
@@ -74,7 +75,7 @@ index_beginscan_compat(Relation heap, Relation index, Snapshot snapshot, int nke
 #endif
 }
 
-/* Begins a scan of all rows of a table. */
+/* Begin a sequential scan with no scan keys. */
 static inline TableScanDesc
 table_beginscan_compat(Relation table, Snapshot snapshot)
 {
@@ -85,7 +86,7 @@ table_beginscan_compat(Relation table, Snapshot snapshot)
 #endif
 }
 
-/* Creates or finds a hash table of fixed size in shared memory. Its keys are plain bytes. */
+/* Create or attach to a fixed-size shared hash table with binary keys. */
 static inline HTAB *
 shmem_init_hash_compat(const char *name, int size, HASHCTL *info)
 {
@@ -97,10 +98,13 @@ shmem_init_hash_compat(const char *name, int size, HASHCTL *info)
 }
 
 /*
- * Stops sleeping on a condition variable and wakes another sleeper, if this one may have consumed a
- * signal. Up to version 15 the server does this itself. From 16 on it does not, and its result
- * misses a signal that came while the process slept on another variable. So one more sleeper is
- * always woken there, unless the caller has a fallback for that rare case.
+ * Cancel a condition variable sleep, forwarding any signal that we may have consumed to another
+ * waiter.
+ *
+ * PostgreSQL 15 forwards the signal itself. Later versions only report whether we were signaled,
+ * and miss a signal that arrived while we were sleeping on a different condition variable. On those
+ * versions we therefore wake another waiter unconditionally, unless the caller has a fallback for
+ * that rare case.
  */
 static inline void
 condition_variable_cancel_compat(ConditionVariable *cv, bool has_fallback)
@@ -114,12 +118,12 @@ condition_variable_cancel_compat(ConditionVariable *cv, bool has_fallback)
 #endif
 }
 
-/* Declared in libpq/libpq.h, which needs headers of Kerberos on some systems. */
+/* Declared here because libpq/libpq.h requires Kerberos headers on some systems. */
 extern bool pq_check_connection(void);
 
 /*
- * Returns false if the client has closed its connection, or has died. The answer is always true for
- * background workers, and on systems that cannot tell. Resets the latch of the process.
+ * Check whether the client is still connected. Always returns true in background workers and on
+ * platforms that can't detect a closed socket. Note that this resets our latch.
  */
 static inline bool
 client_is_connected_compat(void)
@@ -127,7 +131,7 @@ client_is_connected_compat(void)
 	return MyProcPort == NULL || !WaitEventSetCanReportClosed() || pq_check_connection();
 }
 
-/* Adds a row to every index of its table. */
+/* Insert index entries for a new heap tuple. */
 static inline List *
 exec_insert_index_tuples_compat(ResultRelInfo *rri, TupleTableSlot *slot, EState *estate)
 {
@@ -141,7 +145,8 @@ exec_insert_index_tuples_compat(ResultRelInfo *rri, TupleTableSlot *slot, EState
 }
 
 /*
- * Does the same for a speculative row. Sets *conflict if a unique index already contains the key.
+ * Like exec_insert_index_tuples_compat(), but for a speculative insertion. Sets *conflict instead
+ * of raising an error if a unique index already contains the key.
  */
 static inline List *
 exec_insert_index_tuples_unique_compat(ResultRelInfo *rri, TupleTableSlot *slot, EState *estate,
@@ -156,7 +161,7 @@ exec_insert_index_tuples_unique_compat(ResultRelInfo *rri, TupleTableSlot *slot,
 #endif
 }
 
-/* Deletes a row. Waits for a transaction that has locked it, if wait is true. */
+/* Delete a tuple. If wait is true, block until any conflicting transaction has finished. */
 static inline TM_Result
 table_tuple_delete_compat(Relation rel, ItemPointer tid, CommandId cid, bool wait,
 						  TM_FailureData *failure)
@@ -170,8 +175,8 @@ table_tuple_delete_compat(Relation rel, ItemPointer tid, CommandId cid, bool wai
 }
 
 /*
- * Replaces a row. Waits for a transaction that has locked it. Sets *new_entries if the new version
- * needs index entries.
+ * Update a tuple, waiting for any conflicting transaction. Sets *new_entries if the caller must
+ * insert index entries for the new version.
  */
 static inline TM_Result
 table_tuple_update_compat(Relation rel, ItemPointer tid, TupleTableSlot *slot, CommandId cid,
@@ -199,9 +204,7 @@ table_tuple_update_compat(Relation rel, ItemPointer tid, TupleTableSlot *slot, C
 	return result;
 }
 
-/*
- * The state of a jsonb value that is being built. The server has this type from version 19 on.
- */
+/* State for building a jsonb value. PostgreSQL 19 and later define this type themselves. */
 #if PG_VERSION_NUM < 190000
 typedef struct JsonbInState
 {
@@ -220,17 +223,14 @@ push_jsonb_value_compat(JsonbInState *state, JsonbIteratorToken token, JsonbValu
 #endif
 }
 
-/* Returns true between the first and the last token of a jsonb value. */
+/* Does the value under construction still have an unclosed object or array? */
 static inline bool
 jsonb_in_progress_compat(const JsonbInState *state)
 {
 	return state->parseState != NULL;
 }
 
-/*
- * Writes a message into the WAL, also if the transaction is rolled back. Returns the end of its
- * record.
- */
+/* Write a non-transactional logical message to the WAL. Returns the record's end LSN. */
 static inline XLogRecPtr
 log_logical_message_compat(const char *prefix, const char *message, size_t size)
 {
@@ -251,7 +251,7 @@ function_aclcheck_compat(Oid function, Oid role)
 #endif
 }
 
-/* Returns true if the role owns the table, or can do everything that its owner can. */
+/* Does the role have the privileges of the table's owner? */
 static inline bool
 table_ownercheck_compat(Oid table, Oid role)
 {
@@ -262,7 +262,7 @@ table_ownercheck_compat(Oid table, Oid role)
 #endif
 }
 
-/* Does the same for an extension. */
+/* Does the role have the privileges of the extension's owner? */
 static inline bool
 extension_ownercheck_compat(Oid extension, Oid role)
 {
@@ -273,7 +273,7 @@ extension_ownercheck_compat(Oid extension, Oid role)
 #endif
 }
 
-/* Returns true if the role has the privilege CONNECT on the current database. */
+/* Does the role have CONNECT privilege on the current database? */
 static inline bool
 has_connect_privilege_compat(Oid role)
 {
@@ -284,7 +284,7 @@ has_connect_privilege_compat(Oid role)
 #endif
 }
 
-/* Returns all settings of this process, and sets *n to their number. */
+/* Return the array of all GUC variables, and set *n to its length. */
 static inline struct config_generic **
 guc_variables_compat(int *n)
 {
@@ -296,7 +296,7 @@ guc_variables_compat(int *n)
 #endif
 }
 
-/* Returns true if the current user may create databases. */
+/* Is the current user allowed to create databases? */
 static inline bool
 have_createdb_privilege_compat(void)
 {
@@ -314,7 +314,7 @@ have_createdb_privilege_compat(void)
 #endif
 }
 
-/* Returns true if this backend holds the heavyweight lock in exactly the given mode. */
+/* Does this backend hold the heavyweight lock in exactly the given mode? */
 static inline bool
 lock_held_by_me_compat(const LOCKTAG *tag, LOCKMODE mode)
 {
@@ -325,7 +325,7 @@ lock_held_by_me_compat(const LOCKTAG *tag, LOCKMODE mode)
 #endif
 }
 
-/* Returns the process that runs a transaction, or NULL if it has ended or is prepared. */
+/* Return the PGPROC for a virtual transaction, or NULL if it is prepared or its backend is gone. */
 static inline PGPROC *
 vxid_get_proc_compat(VirtualTransactionId transaction)
 {
@@ -348,7 +348,7 @@ schema_aclcheck_compat(Oid schema, Oid role)
 #endif
 }
 
-/* Returns the index of this process in an array of MaxBackends elements. */
+/* Return this backend's zero-based index, for use with arrays of size MaxBackends. */
 static inline int
 backend_index_compat(void)
 {
@@ -360,8 +360,9 @@ backend_index_compat(void)
 }
 
 /*
- * Returns the n-th process of pg_stat_activity, from 1 to pgstat_fetch_stat_numbackends(). It is
- * valid until the transaction ends or pgstat_clear_backend_activity_snapshot() is called.
+ * Return the nth pg_stat_activity entry, where n ranges from 1 to pgstat_fetch_stat_numbackends().
+ * The pointer is valid until the end of the transaction or the next
+ * pgstat_clear_backend_activity_snapshot().
  */
 static inline const PgBackendStatus *
 backend_status_compat(int n)
@@ -373,7 +374,7 @@ backend_status_compat(int n)
 #endif
 }
 
-/* Returns the wait event that pg_stat_activity shows while a session waits for jobs. */
+/* Return the wait event to show in pg_stat_activity while waiting for jobs. */
 static inline uint32
 wait_event_compat(void)
 {

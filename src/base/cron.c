@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * cron.c
- *		Parses the cron expressions of schedules.
+ *		Parser for cron expressions.
  *
- * An expression that is not valid, or that no day can ever match, raises 22023. The message names
- * the field and the value.
+ * We raise 22023 for an expression that is malformed or can never match. The error message
+ * identifies the offending field and value.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,7 +24,7 @@ typedef struct CronField
 {
 	const char *name;
 	int min;
-	int max; /* the largest number that a user can write */
+	int max; /* largest accepted value */
 	const char *const *names;
 	int first_name_value; /* value of names[0] */
 	const char *hint;
@@ -64,13 +64,13 @@ static const CronField cron_fields[NUM_FIELDS] = {
 					   "month), or a comma-separated list."},
 };
 
-/* The values of a field while it is parsed. */
+/* The result of parsing one field. */
 typedef struct CronFieldValues
 {
 	uint64 mask;
-	uint64 last_weekday_mask; /* values with an L behind them */
+	uint64 last_weekday_mask; /* weekdays with an "L" suffix */
 	bool last_day;
-	bool starts_with_star; /* the field begins with * */
+	bool starts_with_star;
 } CronFieldValues;
 
 JOBQ_NORETURN static void
@@ -90,7 +90,7 @@ report_invalid_expression(const char *expr_text, const char *detail, const char 
 					errhint("%s", hint)));
 }
 
-/* Returns true if p is the L behind a day of the week, which means the last one of the month. */
+/* Does p point to a weekday's "L" suffix, as in "5L" (the last Friday of the month)? */
 static bool
 is_last_weekday_suffix(const CronField *f, const char *p)
 {
@@ -98,8 +98,8 @@ is_last_weekday_suffix(const CronField *f, const char *p)
 }
 
 /*
- * Reads a number or a name at *p and moves *p behind it. Returns false if there is none. A number
- * with too many digits becomes a value that is out of range.
+ * Parse a number or name at *p and advance *p past it. Returns false if there is neither. To avoid
+ * overflow, huge numbers are clamped to a value that is still out of range.
  */
 static bool
 read_value(const char **p, const CronField *f, int *value)
@@ -125,7 +125,7 @@ read_value(const char **p, const CronField *f, int *value)
 	return false;
 }
 
-/* Parses one element of a field's list and adds its values to *result. Raises 22023. */
+/* Parse one list element and add its values to *result. Raises 22023 if it is invalid. */
 static void
 parse_item(const char *expr_text, int field, const char *item, CronFieldValues *result)
 {
@@ -165,14 +165,14 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 					expr_text, field, item,
 					psprintf("The value must be between %d and %d.", f->min, f->max));
 			if (field == FIELD_WEEKDAY && hi == 0)
-				hi = 7; /* for sat-sun */
+				hi = 7; /* allow ranges such as "sat-sun" */
 			if (lo > hi)
 				report_invalid_field(
 					expr_text, field, item,
 					"A range cannot wrap around. Split it into two comma-separated ranges.");
 		}
 		else if (*p != '/')
-			hi = lo; /* 5/15 means from 5 to the end */
+			hi = lo; /* a single value, whereas "5/15" runs from 5 to the maximum */
 		else if (field == FIELD_WEEKDAY && lo == 7)
 			hi = 7;
 	}
@@ -187,12 +187,12 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 	}
 	if (*p != '\0')
 		report_invalid_field(expr_text, field, item, NULL);
-	Assert(lo >= 0 && hi < 64); /* the bits of a set */
+	Assert(lo >= 0 && hi < 64); /* must fit in the bitmask */
 	for (int n = lo; n <= hi; n += step)
 		result->mask |= UINT64CONST(1) << (field == FIELD_WEEKDAY ? n % 7 : n);
 }
 
-/* Parses a field. Changes the string that value points to. Raises 22023. */
+/* Parse a comma-separated field, scribbling on the input. Raises 22023 if it is invalid. */
 static void
 parse_field(const char *expr_text, int field, char *value, CronFieldValues *result)
 {
@@ -211,11 +211,14 @@ parse_field(const char *expr_text, int field, char *value, CronFieldValues *resu
 	}
 }
 
-/* Raises 22023 if no day can match, as with the 31st of February. */
+/* Raise 22023 if the expression can never match, for example February 31. */
 static void
 check_satisfiable(const char *expr_text, const CronExpr *e)
 {
-	/* If both kinds of days are fixed, a day of the week is enough, and every month has it. */
+	/*
+	 * Every month has a last day. Also, if both day fields are restricted, matching the weekday is
+	 * sufficient, and every weekday occurs in every month.
+	 */
 	if (e->last_day || (!e->any_weekday && !e->any_day))
 		return;
 	for (int month = 1; month <= 12; month++)
@@ -249,7 +252,7 @@ parse_fields(const char *expr_text, char **words, CronExpr *e)
 	check_satisfiable(expr_text, e);
 }
 
-/* Parses @daily and the like. */
+/* Parse a shorthand such as @daily. */
 static void
 parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 {
@@ -275,7 +278,7 @@ parse_nickname(const char *expr_text, const char *word, CronExpr *e)
 		"Use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.");
 }
 
-/* Parses "every UNIT" or "every N UNIT". */
+/* Parse "every UNIT" or "every N UNIT". */
 static void
 parse_every(const char *expr_text, char **words, int n, CronExpr *e)
 {
@@ -319,7 +322,7 @@ parse_every(const char *expr_text, char **words, int n, CronExpr *e)
 	e->kind = CRON_EVERY;
 }
 
-/* Reads a fixed number of digits at *p and moves *p behind them. Returns -1 if there are fewer. */
+/* Parse a fixed-width number at *p and advance *p past it. Returns -1 if it is too short. */
 static int
 read_digits(const char **p, int digits)
 {
@@ -335,8 +338,8 @@ read_digits(const char **p, int digits)
 }
 
 /*
- * Reads an offset from UTC, such as Z, +01 or +01:30, which must be the rest of the text. Returns
- * false if it is something else. If there is no text left, sets *given to false.
+ * Parse an optional trailing UTC offset, such as Z, +01 or +01:30, and set *has_offset to whether
+ * there was one. Returns false if the remaining text is anything else.
  */
 static bool
 read_offset(const char *p, bool *has_offset, int *seconds)
@@ -361,7 +364,7 @@ read_offset(const char *p, bool *has_offset, int *seconds)
 	return hours >= 0 && hours <= 15 && minutes >= 0 && minutes <= 59 && *p == '\0';
 }
 
-/* Parses the words after "at": YYYY-MM-DD HH:MM[:SS][offset]. */
+/* Parse the words following "at", in the format YYYY-MM-DD HH:MM[:SS][offset]. */
 static void
 parse_at(const char *expr_text, char **words, int n, CronExpr *e)
 {
@@ -398,7 +401,7 @@ parse_at(const char *expr_text, char **words, int n, CronExpr *e)
 					  hour * 3600 + minute * 60 + second - offset;
 }
 
-/* Parses an expression into *e. Raises 22023 if it is not valid. */
+/* Parse a cron expression into *e. Raises 22023 if it is invalid. */
 void
 cron_parse(const char *text, CronExpr *e)
 {
@@ -442,8 +445,8 @@ cron_parse(const char *text, CronExpr *e)
 }
 
 /*
- * Reads an offset such as +03:00, -0530 or UTC+3, and sets *seconds to how far it is east of UTC.
- * Returns false for any other text.
+ * Parse a time zone given as an offset, such as +03:00, -0530 or UTC+3, into seconds east of UTC.
+ * Returns false if the name is not in that form.
  */
 static bool
 read_zone_offset(const char *name, int *seconds)
@@ -474,8 +477,9 @@ read_zone_offset(const char *name, int *seconds)
 }
 
 /*
- * Returns true if the server may read a name as a POSIX specification, whose offsets count to the
- * west. Each of these has a digit, and so have only a few names of the time zone database.
+ * Might PostgreSQL interpret this name as a POSIX time zone specification, in which positive
+ * offsets are west of UTC? Every such specification contains a digit, whereas only a handful of
+ * IANA zone names do.
  */
 static bool
 is_posix_zone(const char *name)
@@ -495,8 +499,8 @@ is_posix_zone(const char *name)
 }
 
 /*
- * Returns the time zone with a name, or with an offset that has the sign of ISO 8601. Raises 22023
- * if there is none.
+ * Look up a time zone by name or by UTC offset, using the ISO 8601 sign convention. Raises 22023 if
+ * it is not recognized.
  */
 pg_tz *
 cron_lookup_timezone(const char *name)

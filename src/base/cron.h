@@ -1,4 +1,4 @@
-/* cron.h: cron expressions, and the times that they match in a time zone */
+/* cron.h: parsing and evaluation of cron expressions */
 #ifndef JOBQ_CRON_H
 #define JOBQ_CRON_H
 
@@ -12,7 +12,7 @@ typedef enum CronKind
 	CRON_AT
 } CronKind;
 
-/* A parsed expression. The sets are bit masks: bit n represents the value n. */
+/* A parsed cron expression. Each field is a bitmask in which bit n is set if value n matches. */
 typedef struct CronExpr
 {
 	CronKind kind;
@@ -22,30 +22,30 @@ typedef struct CronExpr
 	bool last_day;
 	uint32 months;
 	uint32 weekdays;
-	uint32 last_weekdays; /* those written with an L: the last one of the month */
-	bool any_hour;        /* the hours begin with *, or are all 24 */
-	bool any_day;         /* the days of the month begin with * */
+	uint32 last_weekdays; /* weekdays with an "L" (last of the month) suffix */
+	bool any_hour;        /* hour field starts with "*" or covers all 24 hours */
+	bool any_day;         /* day-of-month field starts with "*" */
 	bool any_weekday;
-	int64 interval_secs; /* seconds */
-	int64 at_unix_time;  /* seconds since 1970, in UTC if at_is_utc, else on the wall clock */
-	bool at_is_utc;      /* the expression contains an offset from UTC */
+	int64 interval_secs; /* for CRON_EVERY */
+	int64 at_unix_time;  /* for CRON_AT: in UTC if at_is_utc, else local time */
+	bool at_is_utc;      /* the expression included a UTC offset */
 } CronExpr;
 
 /*
- * A search for the matching times of an expression, in ascending order. Instants are in seconds
- * since 1970. Local times are what the wall clock shows, in the same unit: instant + offset.
+ * Iterator over the times that match an expression, in ascending order. An "instant" is a Unix time
+ * in seconds, and a "local time" is an instant plus the zone's UTC offset.
  */
 typedef struct CronIterator
 {
 	const CronExpr *expr;
 	pg_tz *tz;
-	int64 after; /* the next instant is later than this */
-	int64 end;   /* and not later than this */
-	/* The current segment: the time between two changes of the zone's offset. */
-	int64 segment_end; /* PG_INT64_MAX: the offset never changes again */
+	int64 after; /* exclusive lower bound for the next instant */
+	int64 end;   /* inclusive upper bound for the next instant */
+	/* The current segment, that is, the period between two UTC offset transitions. */
+	int64 segment_end; /* PG_INT64_MAX if there are no more transitions */
 	long utc_offset;
-	int64 next_local_time; /* the local time from which the search continues */
-	int64 max_local_time;  /* the latest local time that the segments before have reached */
+	int64 next_local_time; /* local time at which to resume searching */
+	int64 max_local_time;  /* latest local time reached in earlier segments */
 } CronIterator;
 
 extern void cron_parse(const char *text, CronExpr *expr);

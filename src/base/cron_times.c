@@ -1,17 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * cron_times.c
- *		Finds the times that an expression matches in a time zone.
+ *		Computes the times at which a cron expression fires in a given time zone.
  *
- * The offset of a time zone changes when the clock is set, as for daylight saving time. The time
- * between two changes is a segment, in which the wall clock runs evenly. The search goes from
- * segment to segment, and inside a segment from one matching local time to the next.
+ * A zone's UTC offset changes from time to time, usually because of daylight saving time. We call
+ * the period between two transitions a segment. Local time is continuous within a segment, so we
+ * search one segment at a time, stepping from one matching local time to the next.
  *
- * If the hours of an expression are fixed:
- * - local times that the clock skips run once, at the moment when it is set forward
- * - local times that come twice run only the first time, unless they are part of a series
- * With any_hour, it runs whenever the wall clock shows a matching time. So skipped
- * times do not run, and repeated times run twice.
+ * If the expression specifies particular hours:
+ * - times skipped by a forward transition fire once, at the moment of the transition
+ * - times repeated by a backward transition fire only on their first occurrence, unless they are
+ *   part of a series (see fires_in_repeated_hour())
+ *
+ * An any_hour expression simply follows the wall clock, so skipped times don't fire and repeated
+ * times fire twice.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,19 +26,19 @@
 #include "base/cron.h"
 
 /*
- * The longest pause of a possible expression is shorter than this. It is that of a 29 February
- * which must be a certain day of the week.
+ * Upper bound on the gap between two matches of any valid expression. The worst case is February 29
+ * restricted to a particular day of the week.
  */
 #define SEARCH_HORIZON_SECS (INT64CONST(101) * 366 * SECS_PER_DAY)
 /*
- * No clock is ever set back by more than this. A search starts so much earlier, to know which local
- * times have been reached before.
+ * Upper bound on how far a transition can move local time backwards. We start searching this much
+ * earlier, to learn which local times have already occurred.
  */
 #define MAX_CLOCK_SETBACK_SECS (3 * SECS_PER_DAY)
 
 #define EPOCH_OFFSET_SECS ((int64) (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * SECS_PER_DAY)
 
-/* Returns a / b, rounded down. */
+/* Integer division that rounds toward negative infinity. */
 static inline int64
 floor_div(int64 a, int64 b)
 {
@@ -56,8 +58,8 @@ from_unix(int64 seconds)
 }
 
 /*
- * Returns true if a day matches. As in other crons, one of the two fields for days is enough,
- * unless one of them begins with *.
+ * Check whether a date matches. As in standard cron, the day-of-month and day-of-week fields are
+ * ORed together, unless one of them starts with "*".
  */
 static bool
 day_matches(const CronExpr *e, int day, int days_in_month, int weekday)
@@ -69,7 +71,7 @@ day_matches(const CronExpr *e, int day, int days_in_month, int weekday)
 	return e->any_day || e->any_weekday ? by_day && by_weekday : by_day || by_weekday;
 }
 
-/* Returns the first matching minute of a day, not earlier than from, or -1 if there is none. */
+/* Return the first matching minute of the day at or after "from", or -1 if there is none. */
 static int
 next_matching_minute(const CronExpr *e, int from)
 {
@@ -85,11 +87,11 @@ next_matching_minute(const CronExpr *e, int from)
 			   : pg_rightmost_one_pos32(hours) * MINS_PER_HOUR + pg_rightmost_one_pos64(e->minutes);
 }
 
-/* Finds the first matching local time in [from, end). Returns false if there is none. */
+/* Find the first matching local time in [from, end). Returns false if there is none. */
 static bool
 next_matching_local_time(const CronExpr *e, int64 from, int64 end, int64 *local)
 {
-	int64 start = -floor_div(-from, SECS_PER_MINUTE); /* rounded up */
+	int64 start = -floor_div(-from, SECS_PER_MINUTE); /* round up to a whole minute */
 	int64 jday = floor_div(start, MINS_PER_HOUR * HOURS_PER_DAY);
 	int minute = (int) (start - jday * MINS_PER_HOUR * HOURS_PER_DAY);
 	int year;
@@ -135,9 +137,9 @@ next_matching_local_time(const CronExpr *e, int64 from, int64 end, int64 *local)
 }
 
 /*
- * Returns true if a matching local time runs again when the clock shows it a second time. It does
- * if it is part of a series, which would otherwise pause for an hour: the expression also runs in a
- * neighbouring hour, or more than twice in this one.
+ * Should a matching local time fire again when it repeats after the clocks go back? It should if it
+ * is part of a series that would otherwise stall for an hour, which we take to mean that the
+ * expression also fires in an adjacent hour, or more than twice in this one.
  */
 static bool
 fires_in_repeated_hour(const CronExpr *e, int64 local)
@@ -150,7 +152,7 @@ fires_in_repeated_hour(const CronExpr *e, int64 local)
 		   (e->any_hour || (e->hours & adjacent_hours) != 0 || pg_popcount64(e->minutes) > 2);
 }
 
-/* Finds the segment that contains an instant. */
+/* Position the iterator on the segment that contains the given instant. */
 static void
 find_segment(CronIterator *iter, int64 at)
 {
@@ -168,8 +170,8 @@ find_segment(CronIterator *iter, int64 at)
 }
 
 /*
- * Goes to the next segment. Returns true if the clock skips a local time that an expression with
- * fixed hours matches, and sets *instant to the moment when the clock is set.
+ * Advance to the next segment. If the transition skips over a match of a fixed-hour expression, set
+ * *instant to the time of the transition and return true.
  */
 static bool
 next_segment(CronIterator *iter, int64 *instant)
@@ -189,12 +191,12 @@ next_segment(CronIterator *iter, int64 *instant)
 		*instant = start;
 	}
 	if (jumped)
-		iter->next_local_time++; /* the first minute after the change is this same moment */
+		iter->next_local_time++; /* don't fire twice at the instant of the transition */
 	iter->next_local_time = Max(iter->next_local_time, iter->after + 1 + iter->utc_offset);
 	return jumped;
 }
 
-/* Starts a search for the matching times after a given time. expr must live as long as the walk. */
+/* Initialize an iterator over the matches later than "after". expr must outlive the iterator. */
 void
 cron_iterator_init(CronIterator *iter, const CronExpr *expr, pg_tz *tz, TimestampTz after)
 {
@@ -213,7 +215,7 @@ cron_iterator_init(CronIterator *iter, const CronExpr *expr, pg_tz *tz, Timestam
 		(void) next_segment(iter, &ignored);
 }
 
-/* Finds the next matching time. Returns false if there is none. */
+/* Fetch the next matching time. Returns false if there are no more. */
 bool
 cron_iterator_next(CronIterator *iter, TimestampTz *instant)
 {
@@ -245,14 +247,14 @@ cron_iterator_next(CronIterator *iter, TimestampTz *instant)
 		}
 	if (found > iter->end)
 		return false;
-	/* No other segment, and no later call, returns this time again. */
+	/* Advance the bounds, so that this instant can never be returned again. */
 	iter->after = found;
 	iter->end = Min(found + SEARCH_HORIZON_SECS, to_unix(END_TIMESTAMP) - 1);
 	*instant = from_unix(found);
 	return true;
 }
 
-/* Finds the first matching time after a given time. Returns false if there is none. */
+/* Find the first match later than "after". Returns false if there is none. */
 bool
 cron_next_match(const CronExpr *expr, pg_tz *tz, TimestampTz after, TimestampTz *instant)
 {
@@ -263,9 +265,9 @@ cron_next_match(const CronExpr *expr, pg_tz *tz, TimestampTz after, TimestampTz 
 }
 
 /*
- * Finds the latest matching times in [from, to], at most max of them, in ascending order. Returns
- * their number. Searches a short time before to first, and goes further back while there are too
- * few.
+ * Store the last "max" matches in [from, to] into instants[], in ascending order, and return how
+ * many were found. To avoid scanning the whole range, we start with a small window ending at "to"
+ * and widen it until we have enough.
  */
 int
 cron_latest_matches(const CronExpr *expr, pg_tz *tz, TimestampTz from, TimestampTz to,

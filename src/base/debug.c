@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * debug.c
- *		Debug points: places in the code where a test can stop a session.
+ *		Injection points at which a test can pause a session.
  *
- * The test takes the advisory lock hashtext(name) in another session and sets jobq.debug_point in
- * the session to stop. At the point with this name, that session waits until the lock is free.
+ * The test acquires the advisory lock hashtext(name) in one session, and sets jobq.debug_point in
+ * the session that it wants to pause. On reaching the named point, that session blocks until the
+ * lock is released.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,9 +26,9 @@
 #include "base/guc.h"
 
 /*
- * Waits while another session holds the advisory lock of this point. Must not be called under an
- * LWLock. A background worker ignores its short lock_timeout here, so that a slow test still finds
- * it waiting.
+ * If this debug point is enabled, block while another session holds its advisory lock. Must not be
+ * called while holding an LWLock. Background workers disable their short lock_timeout here, so that
+ * they stay paused even if the test is slow.
  */
 void
 debug_point(const char *name)
@@ -56,7 +57,7 @@ debug_point(const char *name)
 }
 
 /*
- * Simulates a full disk. Raises 53100 if jobq.debug_point contains "disk-full" and another session
+ * Simulate a full disk. Raises 53100 if jobq.debug_point contains "disk-full" and another session
  * holds the advisory lock whose key is the table's OID.
  */
 void

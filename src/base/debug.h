@@ -1,4 +1,4 @@
-/* debug.h: points at which an isolation test can stop a session; a normal build has none */
+/* debug.h: injection points for concurrency tests, compiled out of normal builds */
 #ifndef JOBQ_DEBUG_H
 #define JOBQ_DEBUG_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * event_kind.c
- *		The kinds of events and their names.
+ *		Event types and their names.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,8 +31,8 @@ const char *const event_names[NUM_EVENTS] = {
 };
 
 /*
- * Returns a bit mask with a bit for each named event. The name "all" means all events that a queue
- * can choose. Raises 22023 for an unknown name and 22004 for a null.
+ * Convert an array of event names to a bitmask. "all" selects every event that can be enabled on a
+ * queue. Raises 22023 for an unrecognized name, or 22004 for a NULL.
  */
 uint32
 event_mask_from_names(ArrayType *names)

@@ -1,4 +1,4 @@
-/* event_kind.h: the kinds of events and their names */
+/* event_kind.h: event types and their names */
 #ifndef JOBQ_EVENT_KIND_H
 #define JOBQ_EVENT_KIND_H
 
@@ -18,7 +18,7 @@ typedef enum EventKind
 	EVENT_DELETED,
 	EVENT_GROUP_BLOCKED,
 	EVENT_GROUP_UNBLOCKED,
-	NUM_QUEUE_EVENTS, /* a queue can choose the events above */
+	NUM_QUEUE_EVENTS, /* only the events above can be enabled per queue */
 	EVENT_DEAD_ALERT = NUM_QUEUE_EVENTS,
 	EVENT_LOST,
 	NUM_EVENTS

@@ -35,7 +35,7 @@ int jobq_debug_clock = 0;
 #endif
 
 #ifdef JOBQ_DEBUG
-/* Defines the settings that only a debug build has. */
+/* Define the GUCs that exist only in debug builds. */
 static void
 define_debug_gucs(void)
 {
@@ -50,7 +50,7 @@ define_debug_gucs(void)
 }
 #endif
 
-/* Defines all settings. Called once, when the server loads the library at its start. */
+/* Define our GUCs. Called once, when the library is preloaded at server start. */
 void
 guc_init(void)
 {

@@ -1,4 +1,4 @@
-/* guc.h: the settings jobq.* */
+/* guc.h: the jobq.* settings */
 #ifndef JOBQ_GUC_H
 #define JOBQ_GUC_H
 

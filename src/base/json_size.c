@@ -3,13 +3,13 @@
  * json_size.c
  *		Enforces the limits on JSON values, in both their jsonb and text forms.
  *
- * Clients get a value as text, which can be much longer than the jsonb. The number 1e131071 takes
- * 12 bytes and has 131,072 digits. So the size of a value is that of its jsonb or that of its text,
- * whichever is greater.
+ * Clients receive values as text, which can be much larger than the jsonb. For example, 1e131071 is
+ * stored in 12 bytes but prints as 131,072 digits. We therefore define a value's size as the larger
+ * of its jsonb size and its text length.
  *
- * Each enqueue measures its payload. So this file computes the length of the text without making
- * it, from the format of jsonb and numeric on disk. This format cannot change, because pg_upgrade
- * keeps the data files.
+ * Every enqueue measures its payload, so for speed we compute the text length directly from the
+ * on-disk jsonb and numeric formats, without serializing the value. It is safe to rely on those
+ * formats, because pg_upgrade requires them to stay the same.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,13 +21,13 @@
 #include "base/json_text.h"
 #include "base/utf8.h"
 
-/* The longest text of a byte in a string, as in \u0001. */
+/* Longest escape sequence for a single byte, as in \u0001. */
 #define MAX_ESCAPE_LENGTH 6
 
-/* What the text of a value that nests too deep counts as. */
+/* Sentinel length for a value that is nested too deeply. */
 #define LENGTH_TOO_DEEP PG_INT64_MAX
 
-/* Returns the nth word of a number, which need not be aligned. */
+/* Read the nth 16-bit word of a possibly unaligned numeric. */
 static inline int16
 read_numeric_word(const char *data, int n)
 {
@@ -38,9 +38,11 @@ read_numeric_word(const char *data, int n)
 }
 
 /*
- * Returns the length of the text of a number. Its first word has the sign and the number of decimal
- * places. The weight follows, or is in that word, too (numeric.c). Then come the digits in base
- * 10,000, of which weight + 1 are before the decimal point.
+ * Compute the length of a numeric's text representation.
+ *
+ * The header word holds the sign and display scale. The weight is either packed into the header too
+ * (short format) or stored in the next word; see PostgreSQL's numeric.c. The base-10000 digits
+ * follow, with weight + 1 of them before the decimal point.
  */
 static inline int64
 numeric_text_length(const char *numeric)
@@ -53,7 +55,7 @@ numeric_text_length(const char *numeric)
 	int digits = is_short ? 1 : 2;
 	int64 length = 1;
 
-	/* Zero has no digits. */
+	/* The size check excludes zero, which is stored without any digits. */
 	if (weight >= 0 && VARSIZE_ANY_EXHDR(numeric) > digits * sizeof(int16))
 	{
 		int first = read_numeric_word(data, digits);
@@ -65,7 +67,7 @@ numeric_text_length(const char *numeric)
 	return places > 0 ? length + 1 + places : length;
 }
 
-/* Returns the length of the text of a string, as escape_json() writes it. */
+/* Compute a string's length after escape_json() has quoted and escaped it. */
 static inline int64
 escaped_string_length(const char *string, uint32 bytes)
 {
@@ -77,7 +79,7 @@ escaped_string_length(const char *string, uint32 bytes)
 	return length;
 }
 
-/* Returns the length of the text of an array or object at this level, or LENGTH_TOO_DEEP. */
+/* Compute the text length of a container at the given depth. May return LENGTH_TOO_DEEP. */
 static int64
 container_text_length(const JsonbContainer *container, int level)
 {
@@ -85,7 +87,7 @@ container_text_length(const JsonbContainer *container, int level)
 	const char *data = (const char *) &container->children[entries];
 	uint32 end = 0;
 
-	/* Two brackets, and two bytes between the entries: a comma or a colon, and a space. */
+	/* Count the two brackets, plus a two-byte separator (", " or ": ") between entries. */
 	int64 length = JsonContainerIsScalar(container) ? 0 : 2 * (int64) Max(entries, 1);
 
 	if (level > JOBQ_MAX_JSON_DEPTH)
@@ -115,7 +117,10 @@ container_text_length(const JsonbContainer *container, int level)
 	return length;
 }
 
-/* Returns the length of the text of all numbers in an array or object that is not deep. */
+/*
+ * Sum the text lengths of all numbers in a container. There is no recursion check, so the caller
+ * must know that the nesting depth is limited.
+ */
 static int64
 sum_numeric_text_lengths(const JsonbContainer *container)
 {
@@ -124,7 +129,7 @@ sum_numeric_text_lengths(const JsonbContainer *container)
 	uint32 offset = 0;
 	int64 length = 0;
 
-	/* This skips the keys of an object, and computes only the offsets that it needs. */
+	/* For speed, skip object keys and compute offsets lazily. */
 	for (const JEntry *entry = data - JsonContainerSize(container); entry < data; entry++)
 	{
 		const void *value;
@@ -142,7 +147,7 @@ sum_numeric_text_lengths(const JsonbContainer *container)
 	return length;
 }
 
-/* Returns the size of a value in bytes. One that nests too deep has the size of its jsonb. */
+/* Return a value's size in bytes. If it is nested too deeply, just return its jsonb size. */
 int64
 json_size(const Jsonb *json)
 {
@@ -152,9 +157,11 @@ json_size(const Jsonb *json)
 }
 
 /*
- * Returns a number that the size of a value does not exceed, after a look at its numbers only. No
- * other byte has a longer text than an escaped one. Returns more than any limit if the value could
- * nest too deep: a level takes at least 8 bytes.
+ * Compute a cheap upper bound on a value's size. Only numbers need to be examined, since any other
+ * stored byte expands to at most MAX_ESCAPE_LENGTH bytes of text.
+ *
+ * If the value is large enough that it could exceed the depth limit (each level takes at least 8
+ * bytes), return a size that fails every limit.
  */
 int64
 json_size_upper_bound(const Jsonb *json)
@@ -166,7 +173,7 @@ json_size_upper_bound(const Jsonb *json)
 	return stored_size * MAX_ESCAPE_LENGTH + sum_numeric_text_lengths(&json->root);
 }
 
-/* Returns whether a value has at most max_bytes, and at most JOBQ_MAX_JSON_DEPTH levels. */
+/* Check a value against max_bytes and JOBQ_MAX_JSON_DEPTH. */
 static inline JsonCheckResult
 check_size_and_depth(const Jsonb *json, int32 max_bytes)
 {
@@ -183,7 +190,7 @@ check_size_and_depth(const Jsonb *json, int32 max_bytes)
 									 : JSON_WITHIN_LIMITS;
 }
 
-/* Like check_size_and_depth(), but also checks that the text of the value has a form in UTF-8. */
+/* Like check_size_and_depth(), but also check that the value can be converted to UTF-8. */
 JsonCheckResult
 json_check_limits(const Jsonb *json, int32 max_bytes)
 {
@@ -200,9 +207,9 @@ json_check_limits(const Jsonb *json, int32 max_bytes)
 }
 
 /*
- * Raises JQ004 if a value has more than max_bytes, 22023 if it nests too deep, and 22021 if it has
- * no form in UTF-8. what is the name of the argument. queue is the name of the queue whose limit
- * this is, or NULL.
+ * Raise JQ004 if a value exceeds max_bytes, 22023 if it is nested too deeply, or 22021 if it cannot
+ * be converted to UTF-8. argname and queue are used in the error message; pass NULL for queue if
+ * the limit is not a queue setting.
  */
 void
 json_enforce_limits(const Jsonb *json, int32 max_bytes, const char *argname, const char *queue)

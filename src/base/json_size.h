@@ -4,7 +4,7 @@
 
 #include "utils/jsonb.h"
 
-/* The deepest nesting of a value. Many JSON parsers refuse values that nest deeper. */
+/* Maximum nesting depth. Many JSON parsers reject anything deeper. */
 #define JOBQ_MAX_JSON_DEPTH 1000
 
 typedef enum JsonCheckResult

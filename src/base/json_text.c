@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * json_text.c
- *		Writes the text of JSON values.
+ *		Fast jsonb-to-text serialization.
  *
- * The output matches jsonb_out(). That function copies each string and then appends it byte by
- * byte, which accounted for half the time of a claim with many jobs or a large payload. This file
- * reads jsonb's on-disk format directly, as json_size.c does.
+ * The output is identical to that of jsonb_out(), which copies each string and then appends it byte
+ * by byte. That accounted for half the cost of claiming many jobs or a large payload, so we read
+ * jsonb's on-disk format directly instead, as json_size.c does.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,7 +16,7 @@
 
 #include "base/json_text.h"
 
-/* Like appendBinaryStringInfo(), but inline, and without a zero byte at the end. */
+/* Like appendBinaryStringInfo(), but inlined, and doesn't null-terminate the buffer. */
 static inline void
 append_bytes(StringInfo out, const char *data, int bytes)
 {
@@ -26,7 +26,7 @@ append_bytes(StringInfo out, const char *data, int bytes)
 	out->len += bytes;
 }
 
-/* Appends a string in quotes. Leaves no zero byte at the end of out. */
+/* Append a quoted and escaped string. Does not null-terminate the buffer. */
 void
 json_append_string(StringInfo out, const char *string, uint32 bytes)
 {
@@ -50,7 +50,7 @@ json_append_string(StringInfo out, const char *string, uint32 bytes)
 	append_bytes(out, "\"", 1);
 }
 
-/* Appends the key or value of an entry. *offset is where its data begins, and moves to its end. */
+/* Append the key or value whose data starts at *offset, and advance *offset past it. */
 static inline void
 append_entry(StringInfo out, JEntry entry, const char *data, uint32 *offset)
 {
@@ -75,8 +75,9 @@ append_entry(StringInfo out, JEntry entry, const char *data, uint32 *offset)
 }
 
 /*
- * Appends the root of a jsonb value, or an array or object in it. Leaves no zero byte at the end of
- * out. Raises 54000 if out would exceed 1 GB, and 54001 if the value nests too deep for the stack.
+ * Append a jsonb container (the root, or a nested array or object) as text. Does not null-terminate
+ * the buffer. Raises 54000 if the output would exceed 1 GB, or 54001 if we exceed the stack depth
+ * limit.
  */
 void
 json_append(StringInfo out, const JsonbContainer *container)

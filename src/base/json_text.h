@@ -1,18 +1,18 @@
-/* json_text.h: the text of JSON values */
+/* json_text.h: fast jsonb-to-text serialization */
 #ifndef JOBQ_JSON_TEXT_H
 #define JOBQ_JSON_TEXT_H
 
 #include "lib/stringinfo.h"
 #include "utils/jsonb.h"
 
-/* An object has an entry for each key, then one for each value. Their data follows the entries. */
+/* Count the JEntries that precede a container's data. Objects have one per key and per value. */
 static inline uint32
 json_count_entries(const JsonbContainer *container)
 {
 	return JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
 }
 
-/* Returns true if one of the eight bytes of a word is less than limit, which is at most 128. */
+/* Is any of the eight bytes in word less than limit? limit must not exceed 128. */
 static inline bool
 json_has_byte_below(uint64 word, uint8 limit)
 {
@@ -21,7 +21,7 @@ json_has_byte_below(uint64 word, uint8 limit)
 	return ((word - ones * limit) & ~word & ones * 0x80) != 0;
 }
 
-/* Returns the first byte from start on that a JSON string must escape, or else end. */
+/* Find the first byte in [start, end) that needs JSON escaping. Returns end if there is none. */
 static inline const char *
 json_next_escape(const char *start, const char *end)
 {
@@ -40,7 +40,7 @@ json_next_escape(const char *start, const char *end)
 	return start;
 }
 
-/* Returns the letter that follows the backslash for a byte that is escaped: u if it has none. */
+/* Return the character after the backslash in c's escape, or 'u' if there is no short form. */
 static inline char
 json_escape_letter(char c)
 {

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * jsonb_push.c
- *		Builds a jsonb value, which begins as JsonbInState state = {0}.
+ *		Helpers for building jsonb values.
  *
- * The value refers to the strings until jsonb_push_finish() copies them. So they must stay unchanged
- * until then.
+ * Start with a zero-initialized JsonbInState. Strings are not copied until jsonb_push_finish(), so
+ * the caller must not modify or free them before then.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,14 +14,14 @@
 
 #include "base/jsonb_push.h"
 
-/* Begins or ends an object or an array. */
+/* Open or close an object or array. */
 void
 jsonb_push(JsonbInState *state, JsonbIteratorToken token)
 {
 	push_jsonb_value_compat(state, token, NULL);
 }
 
-/* Ends the outermost object or array, and returns a copy of the whole. */
+/* Close the outermost object or array, and return the finished jsonb value. */
 Jsonb *
 jsonb_push_finish(JsonbInState *state, JsonbIteratorToken token)
 {
@@ -29,7 +29,7 @@ jsonb_push_finish(JsonbInState *state, JsonbIteratorToken token)
 	return JsonbValueToJsonb(state->result);
 }
 
-/* Adds a key. The caller adds its value. */
+/* Add an object key. The caller must push its value next. */
 void
 jsonb_push_key(JsonbInState *state, const char *key)
 {
@@ -41,7 +41,7 @@ jsonb_push_key(JsonbInState *state, const char *key)
 	push_jsonb_value_compat(state, WJB_KEY, &v);
 }
 
-/* Adds a key with a string, or with null if value is NULL. */
+/* Add a string field. A NULL value becomes a JSON null. */
 void
 jsonb_push_string(JsonbInState *state, const char *key, const char *value)
 {
@@ -58,7 +58,7 @@ jsonb_push_string(JsonbInState *state, const char *key, const char *value)
 	push_jsonb_value_compat(state, WJB_VALUE, &v);
 }
 
-/* Adds a key with a number. */
+/* Add an integer field. */
 void
 jsonb_push_number(JsonbInState *state, const char *key, int64 value)
 {
@@ -88,7 +88,7 @@ push_json(JsonbInState *state, JsonbIteratorToken token, Jsonb *value)
 	push_jsonb_value_compat(state, token, &v);
 }
 
-/* Adds a key with any jsonb value, or with null if value is NULL. */
+/* Add a field with an arbitrary jsonb value. A NULL value becomes a JSON null. */
 void
 jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
 {
@@ -96,14 +96,14 @@ jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
 	push_json(state, WJB_VALUE, value);
 }
 
-/* Adds any jsonb value to an array. */
+/* Append an arbitrary jsonb value to the current array. */
 void
 jsonb_push_json_element(JsonbInState *state, Jsonb *value)
 {
 	push_json(state, WJB_ELEM, value);
 }
 
-/* Adds a number to an array. */
+/* Append an integer to the current array. */
 void
 jsonb_push_number_element(JsonbInState *state, int64 value)
 {

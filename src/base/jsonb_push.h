@@ -1,4 +1,4 @@
-/* jsonb_push.h: builds a jsonb value */
+/* jsonb_push.h: helpers for building jsonb values */
 #ifndef JOBQ_JSONB_PUSH_H
 #define JOBQ_JSONB_PUSH_H
 

@@ -1,17 +1,17 @@
-/* lanes.h: the lanes in which ready tickets wait, and which lanes a worker takes */
+/* lanes.h: lanes, which partition a queue's ready tickets by kind of work */
 #ifndef JOBQ_LANES_H
 #define JOBQ_LANES_H
 
-/* The lanes of a priority, as in the column lane of jobq_internal.ready. */
+/* Values of jobq_internal.ready.lane. Each priority has its own set of lanes. */
 typedef enum JobqLane
 {
-	LANE_RETURNED = 0, /* jobs that wait again after an attempt, and delayed jobs that were due */
-	LANE_FRESH = 1,    /* new jobs; the seq of the ticket is the id of the job */
-	LANE_GROUP = 2,    /* groups */
-	LANE_BULK = 3,     /* groups with a long backlog (isolate_above) */
-	LANE_SUSPECT = 4,  /* suspects */
+	LANE_RETURNED = 0,      /* requeued jobs, and delayed jobs that have come due */
+	LANE_FRESH = 1,         /* new jobs, whose ticket uses the job ID as its seq */
+	LANE_GROUP = 2,         /* ordinary groups */
+	LANE_BULK = 3,          /* groups with a long backlog (isolate_above) */
+	LANE_SUSPECT = 4,       /* jobs suspected of crashing workers */
 	LANE_SUSPECT_GROUP = 5, /* groups whose first job is a suspect */
-	NUM_LANES               /* src/sql/restore.sql also has this limit */
+	NUM_LANES               /* keep in sync with src/sql/restore.sql */
 } JobqLane;
 
 /* SQL equivalents of lane_has_groups() and lane_has_suspects(), for jobq_internal.ready. */
@@ -30,16 +30,16 @@ lane_has_suspects(int lane)
 	return lane >= LANE_SUSPECT;
 }
 
-/* Which jobs a worker takes: the argument groups of dequeue(). */
+/* Values of dequeue()'s "groups" argument, which restricts the lanes to claim from. */
 typedef enum GroupFilter
 {
 	GROUPS_ALL,
-	GROUPS_SMALL, /* all but those of LANE_BULK */
-	GROUPS_BIG,   /* only those of LANE_BULK */
+	GROUPS_SMALL, /* every lane except LANE_BULK */
+	GROUPS_BIG,   /* LANE_BULK only */
 	NUM_GROUP_FILTERS
 } GroupFilter;
 
-/* Returns true if a worker with this choice takes tickets of the lane. */
+/* May a worker with this filter claim tickets from the lane? */
 static inline bool
 lane_matches_filter(GroupFilter filter, int lane)
 {

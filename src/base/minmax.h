@@ -2,7 +2,7 @@
 #ifndef JOBQ_MINMAX_H
 #define JOBQ_MINMAX_H
 
-/* Min() and Max() evaluate an argument twice. So the result of a call goes through these. */
+/* Use these when an argument is a function call, which Min() and Max() would evaluate twice. */
 static inline int64
 min_int64(int64 a, int64 b)
 {

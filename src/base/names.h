@@ -5,7 +5,7 @@
 #define JOBQ_SCHEMA "jobq"
 #define JOBQ_INTERNAL_SCHEMA "jobq_internal"
 
-/* The start of the unique key of the jobs of a schedule that must not overlap. */
+/* Unique key prefix used to keep a schedule's jobs from overlapping. */
 #define JOBQ_SCHEDULE_KEY_PREFIX "schedule:"
 
 #endif

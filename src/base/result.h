@@ -1,4 +1,4 @@
-/* result.h: how an SQL function returns rows */
+/* result.h: support for set-returning functions */
 #ifndef JOBQ_RESULT_H
 #define JOBQ_RESULT_H
 
@@ -6,11 +6,11 @@
 #include "funcapi.h"
 
 /*
- * Prepares a set-returning function for its rows: sets setResult and setDesc of its ReturnSetInfo.
- * Raises 0A000 if the caller cannot take a set.
+ * Set up a materialized set-returning function, filling in setResult and setDesc in its
+ * ReturnSetInfo. Raises 0A000 if called in a context that cannot accept a set.
  *
- * The rows get the columns that the calling statement expects, and not those in the catalog. An
- * update of the extension may have added one since the statement has begun.
+ * We use the tuple descriptor that the calling statement expects rather than the catalog's, because
+ * an extension update may have added a column since the statement started.
  */
 static inline void
 result_set_init(FunctionCallInfo fcinfo)

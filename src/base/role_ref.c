@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * role_ref.c
- *		The type jobq_internal.role, by which the tables refer to roles.
+ *		The jobq_internal.role type, which our tables use to reference roles.
  *
  * A value stores the role's OID, so it survives a rename and never refers to another role that
- * reuses the name. Its text form is the name, so a dump can be restored on any server. regrole does
- * the same, but rejects unknown role names, which would make a restore lose whole tables. This type
- * keeps an unknown name, and looks it up on each use.
+ * reuses the name. Its text form is the name, so a dump can be restored on any server. regrole
+ * works the same way but rejects unknown role names, which would make a restore lose whole tables.
+ * This type instead stores an unknown name as is, and looks it up on each use.
  *
- * A value with an oid begins with a zero byte, which no name can have.
+ * A leading zero byte, which cannot occur in a name, marks a value that holds an OID.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,7 +24,7 @@
 
 #define OID_REF_SIZE (1 + sizeof(Oid))
 
-/* Returns a new value for a role. */
+/* Build a reference to the given role. */
 RoleRef *
 role_ref_make(Oid role)
 {
@@ -34,7 +34,7 @@ role_ref_make(Oid role)
 	return cstring_to_text_with_len(bytes, OID_REF_SIZE);
 }
 
-/* Returns the oid in a value, or InvalidOid if it contains a name. */
+/* Return the OID stored in a reference, or InvalidOid if it holds a name instead. */
 static Oid
 stored_oid(const RoleRef *ref)
 {
@@ -45,7 +45,7 @@ stored_oid(const RoleRef *ref)
 	return role;
 }
 
-/* Returns the role that a value means now, or InvalidOid if there is no such role. */
+/* Resolve a reference to a role OID. Returns InvalidOid if the role does not exist. */
 Oid
 role_ref_oid(const RoleRef *ref)
 {
@@ -56,7 +56,7 @@ role_ref_oid(const RoleRef *ref)
 	return SearchSysCacheExists1(AUTHOID, ObjectIdGetDatum(role)) ? role : InvalidOid;
 }
 
-/* Returns the present name of the role. A role that was dropped gets a name that none can have. */
+/* Return the role's current name, or a placeholder with the reserved pg_ prefix if dropped. */
 char *
 role_ref_name(const RoleRef *ref)
 {

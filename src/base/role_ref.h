@@ -1,8 +1,8 @@
-/* role_ref.h: the type jobq_internal.role */
+/* role_ref.h: the jobq_internal.role type */
 #ifndef JOBQ_ROLE_REF_H
 #define JOBQ_ROLE_REF_H
 
-/* A value of the type jobq_internal.role. It can have a short header. */
+/* A jobq_internal.role datum. May have a short varlena header. */
 typedef struct varlena RoleRef;
 
 extern RoleRef *role_ref_make(Oid role);

@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * role_session.c
- *		Sets up a background worker to behave like a session of the role whose functions it runs.
+ *		Sets up a background worker as if the handler's role had logged in.
  *
  * Administrators restrict and audit sessions through per-role settings and session libraries. A
  * background worker loads none of those libraries, and gets the settings of the superuser it
  * connects as. It cannot simply connect as the role, which may lack LOGIN.
  *
- * So the process first undoes the settings of the superuser. When it knows its role, it applies the
- * settings of that role and loads the libraries, in the order in which a session does.
+ * We therefore start by undoing the superuser's settings. Once the role is known, we apply its
+ * settings and load the libraries, in the same order as a regular backend.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,7 +23,7 @@
 #include "base/compat.h"
 #include "base/role_session.h"
 
-/* A setting that the server has from its configuration files or its command line. */
+/* A server-wide setting from the configuration files or the command line. */
 typedef struct ServerSetting
 {
 	struct config_generic *variable;
@@ -34,7 +34,7 @@ typedef struct ServerSetting
 
 static List *server_settings = NIL;
 
-/* Remembers the settings of the server. Call it before the process connects to its database. */
+/* Save the server-wide settings. Must be called before connecting to a database. */
 static void
 save_server_settings(void)
 {
@@ -58,7 +58,7 @@ save_server_settings(void)
 	MemoryContextSwitchTo(old);
 }
 
-/* Gives a setting the value of the server again, as its current value and for RESET. */
+/* Restore a GUC's server-wide value, as both its current value and its RESET value. */
 static void
 restore_server_setting(struct config_generic *variable)
 {
@@ -68,15 +68,16 @@ restore_server_setting(struct config_generic *variable)
 	foreach (lc, server_settings)
 		if (((ServerSetting *) lfirst(lc))->variable == variable)
 			setting = *(ServerSetting *) lfirst(lc);
-	/* The server would ignore a value from a source with a lower priority. */
+	/* Lower the recorded source first, or GUC would ignore our lower-priority value. */
 	variable->reset_source = PGC_S_DEFAULT;
 	SetConfigOption(variable->name, setting.value, setting.context, setting.source);
 	SetConfigOption(variable->name, NULL, PGC_SUSET, PGC_S_SESSION);
 }
 
 /*
- * Applies the settings of ALTER ROLE for a role, in this database and in all. With InvalidOid,
- * applies those for all roles, which include those of ALTER DATABASE. Needs a transaction.
+ * Apply a role's ALTER ROLE settings, both database-specific and global. If role is InvalidOid,
+ * apply the settings common to all roles, including those from ALTER DATABASE. Must be called in a
+ * transaction.
  */
 static void
 apply_role_settings(Oid role)
@@ -92,8 +93,8 @@ apply_role_settings(Oid role)
 }
 
 /*
- * Undoes the settings of the superuser as which the process has connected. It may be exempt from
- * auditing, for example.
+ * Undo the per-role settings of the superuser that we connected as. They might, for example,
+ * disable auditing.
  */
 static void
 reset_superuser_settings(void)
@@ -112,8 +113,8 @@ reset_superuser_settings(void)
 }
 
 /*
- * Connects a process that runs functions of users to its database. Neither ALTER DATABASE nor ALTER
- * ROLE changes its fixed settings.
+ * Connect a worker that will run user code to its database. The settings listed here override ALTER
+ * DATABASE and ALTER ROLE.
  */
 void
 role_session_connect(void)
@@ -121,7 +122,7 @@ role_session_connect(void)
 	static const BackgroundWorkerSetting fixed[] = {
 		{"role", "none"},
 		{"session_replication_role", "origin"},
-		/* These would end the process, which has a timer of its own for each function. */
+		/* These timeouts would kill the process, and handlers have their own timeout. */
 		{"idle_in_transaction_session_timeout", "0"},
 		{"idle_session_timeout", "0"},
 		{"transaction_timeout", "0"},
@@ -133,9 +134,11 @@ role_session_connect(void)
 }
 
 /*
- * Applies the settings of a role for the life of the process, and loads the libraries of its
- * sessions. The rest of the transaction runs as the role. Raises an error if a library cannot be
- * loaded. Then no code of the role may run, until another call has succeeded.
+ * Apply a role's settings for the life of the process, and load its session libraries. The rest of
+ * the transaction runs as that role.
+ *
+ * Throws an error if a library cannot be loaded, in which case the caller must not run any of the
+ * role's code until a later call succeeds.
  */
 void
 role_session_start(Oid role)
@@ -146,8 +149,8 @@ role_session_start(Oid role)
 }
 
 /*
- * Raises 42501 if the role has no CONNECT on this database. LOGIN does not matter: a role for jobs
- * often has none, and neither has a role that an administrator has locked out.
+ * Raise 42501 if the role lacks CONNECT privilege on this database. We deliberately don't require
+ * LOGIN: service roles often lack it, as do roles that an administrator has locked out.
  */
 void
 role_session_check_access(Oid role)
@@ -160,8 +163,8 @@ role_session_check_access(Oid role)
 }
 
 /*
- * Returns true if default_transaction_read_only is on for the whole server or database, and the
- * role has no setting of its own. role_session_start() has been called.
+ * Is default_transaction_read_only enabled at the server or database level, as opposed to just for
+ * this role? Only valid after role_session_start().
  */
 bool
 role_session_database_is_read_only(void)
@@ -178,7 +181,7 @@ role_session_database_is_read_only(void)
 	return false;
 }
 
-/* Returns a time limit in microseconds, or statement_timeout if that is shorter. */
+/* Cap a time limit, in microseconds, at statement_timeout. */
 int64
 role_session_clamp_timeout(int64 limit)
 {

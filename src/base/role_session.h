@@ -1,4 +1,4 @@
-/* role_session.h: sets up a background worker to behave like a session of a given role */
+/* role_session.h: sets up a background worker as if a given role had logged in */
 #ifndef JOBQ_ROLE_SESSION_H
 #define JOBQ_ROLE_SESSION_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * subtransaction.c
- *		Runs a function so that an error undoes only what this function has done.
+ *		Runs a callback in a subtransaction, so that an error rolls back only its changes.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,9 +14,11 @@
 #include "base/subtransaction.h"
 
 /*
- * Runs a function in a subtransaction, and commits it if the function returns true. Otherwise, and
- * after an error, rolls it back and returns false. Sets *error to the error, copied to the current
- * memory context, or to NULL. The caller can raise it again with ReThrowError().
+ * Run a callback in a subtransaction. If it returns true, commit and return true. If it returns
+ * false or throws an error, roll back and return false.
+ *
+ * *error is set to a copy of the error in the caller's memory context, suitable for ReThrowError(),
+ * or to NULL if there was none.
  */
 bool
 subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error)
@@ -50,7 +52,7 @@ subtransaction_run(bool (*function)(void *arg), void *arg, ErrorData **error)
 	return succeeded;
 }
 
-/* Returns true if the cause of an error is the server or its state, and not the function. */
+/* Is this error caused by conditions on the server, rather than by the callback itself? */
 static bool
 is_server_state_error(int sqlstate)
 {
@@ -64,8 +66,8 @@ is_server_state_error(int sqlstate)
 }
 
 /*
- * Like subtransaction_run(), but returns the error or NULL. Raises an error again if it comes from
- * the state of the server, as a cancellation does.
+ * Like subtransaction_run(), but return the error, or NULL if there was none. Errors that are not
+ * the callback's fault, such as a query cancel, are rethrown.
  */
 ErrorData *
 subtransaction_try(bool (*function)(void *arg), void *arg)

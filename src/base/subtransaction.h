@@ -1,4 +1,4 @@
-/* subtransaction.h: runs a function so that an error undoes only what this function has done */
+/* subtransaction.h: runs a callback in a subtransaction and catches its errors */
 #ifndef JOBQ_SUBTRANSACTION_H
 #define JOBQ_SUBTRANSACTION_H
 

@@ -18,7 +18,7 @@
 
 #include "base/utf8.h"
 
-/* Returns true if a text of this database has a form in UTF-8. Needs a transaction. */
+/* Can this database-encoded text be converted to UTF-8? Must be called in a transaction. */
 bool
 utf8_is_convertible(const char *data, int bytes)
 {
@@ -32,7 +32,7 @@ utf8_is_convertible(const char *data, int bytes)
 		return pg_encoding_verifymbstr(PG_UTF8, data, bytes) == bytes;
 	conversion = FindDefaultConversionProc(encoding, PG_UTF8);
 	if (!OidIsValid(conversion))
-		return true; /* no client of this database can read UTF-8 */
+		return true; /* UTF-8 clients can't use this database anyway */
 	while (bytes > 0)
 	{
 		int nconverted =
@@ -49,8 +49,8 @@ utf8_is_convertible(const char *data, int bytes)
 }
 
 /*
- * Returns the code point of the first character of a C string, and sets *bytes to its length.
- * Returns 0 if Unicode has no such character. Needs a transaction.
+ * Return the Unicode code point of a string's first character, or 0 if it has none, and set *bytes
+ * to the character's length. Must be called in a transaction.
  */
 pg_wchar
 utf8_decode(const char *string, int *bytes)
@@ -77,7 +77,7 @@ utf8_decode(const char *string, int *bytes)
 	return utf8_to_unicode(converted);
 }
 
-/* Appends a text, and writes each byte that is not ASCII as \x and two hex digits. */
+/* Append text to a buffer, escaping non-ASCII bytes as \xNN. */
 void
 utf8_append_escaped(StringInfo out, const char *data, int bytes)
 {
@@ -89,8 +89,8 @@ utf8_append_escaped(StringInfo out, const char *data, int bytes)
 }
 
 /*
- * Like pg_mbcliplen(): returns the length of the whole characters that fit into max_bytes. In
- * SQL_ASCII, that function takes each byte for a character, so it would split those of UTF-8.
+ * Like pg_mbcliplen(), but treat SQL_ASCII text as UTF-8, so that truncating it to max_bytes
+ * doesn't split a multibyte character.
  */
 int
 utf8_clip(const char *data, int bytes, int max_bytes)
@@ -103,7 +103,7 @@ utf8_clip(const char *data, int bytes, int max_bytes)
 								 max_bytes);
 }
 
-/* The same for pg_mbcharcliplen() and a C string. In SQL_ASCII, the limit is one of bytes. */
+/* Like utf8_clip(), but limit a C string to max_chars characters (bytes, in SQL_ASCII). */
 int
 utf8_clip_chars(const char *string, int max_chars)
 {
@@ -114,7 +114,7 @@ utf8_clip_chars(const char *string, int max_chars)
 	return pg_mbcharcliplen(string, bytes, max_chars);
 }
 
-/* Raises 22021 for a text that has no form in UTF-8. what is the name of the argument. */
+/* Raise 22021 for an argument that cannot be converted to UTF-8. */
 void
 utf8_conversion_error(const char *argname)
 {

@@ -7,7 +7,7 @@
 
 #include "base/compat.h"
 
-/* Returns true if each text of this database has a form in UTF-8, so that no check is needed. */
+/* Fast path: is all text in this database's encoding known to be convertible to UTF-8? */
 static inline bool
 utf8_always_convertible(void)
 {

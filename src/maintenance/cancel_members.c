@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * cancel_members.c
- *		Cancels the members and children of cancelled jobs (jobs/cancel.c).
+ *		Cascades cancellation to batch members and child jobs (see jobs/cancel.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -13,11 +13,11 @@
 #include "jobs/cancel.h"
 #include "maintenance/task.h"
 
-#define MAX_JOBS_PER_XACT 500         /* jobs in one transaction */
-#define MIN_BACKOFF_USECS (20 * 1000) /* first pause if only locked jobs are left */
+#define MAX_JOBS_PER_XACT 500
+#define MIN_BACKOFF_USECS (20 * 1000) /* initial backoff when only locked jobs remain */
 #define MAX_BACKOFF_USECS USECS_PER_SEC
 
-static int64 backoff_usecs = 0; /* the last such pause */
+static int64 backoff_usecs = 0; /* current backoff */
 
 static bool
 begin_job(int64 id)

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * count_rolled_back_claims.c
- *		Counts a crash for jobs whose claims are rolled back again and again.
+ *		Records a crash against jobs whose claims keep getting rolled back.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,12 +22,12 @@
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define LOCK_RETRY_DELAY_USECS (50 * 1000) /* before a locked job is tried again */
+#define LOCK_RETRY_DELAY_USECS (50 * 1000) /* delay before retrying a locked job */
 
 /*
- * Counts the crash of a job whose claims were rolled back too often, and returns how its attempt
- * has failed. The job waits for the backoff of its queue, because rollbacks can follow each other
- * much faster than leases expire.
+ * Record a crash for a job whose claim was rolled back too many times, and return the failure to
+ * apply to it. We use the queue's normal retry backoff, because rollbacks can repeat much faster
+ * than leases expire.
  */
 static JobFailure
 record_rollback_crash(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -42,7 +42,7 @@ record_rollback_crash(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 	return failure;
 }
 
-/* Counts a crash for a job that waits behind others of its group. It keeps its place. */
+/* Record a crash for a job that is not at the head of its group, preserving its position. */
 static JobRemoveResult
 record_follower_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
 {
@@ -59,8 +59,9 @@ record_follower_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot, Tu
 }
 
 /*
- * Does the same for the jobs that were rolled back together with the first one of a lease. If that
- * job left its place before, the next one would be taken for a job that has run.
+ * Record crashes for the jobs that were rolled back along with the group's head job. This must
+ * happen before the head is failed, or the next job could become the head and be treated as though
+ * it had run.
  */
 static void
 record_follower_crashes(JobTables *tables, QueueInfo *queue, Snapshot snapshot, const Lease *first)
@@ -78,7 +79,7 @@ record_follower_crashes(JobTables *tables, QueueInfo *queue, Snapshot snapshot, 
 	}
 }
 
-/* Counts a crash for a job of an ordered group. */
+/* Record a crash for a job in a FIFO group. */
 static JobRemoveResult
 record_ordered_group_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot,
 						   TupleTableSlot *job)
@@ -101,7 +102,7 @@ record_ordered_group_crash(JobTables *tables, QueueInfo *queue, Snapshot snapsho
 											: result;
 }
 
-/* Counts a crash for a job, if it still waits in this queue. */
+/* Record a crash for a job, provided that it is still waiting in the given queue. */
 static JobRemoveResult
 record_crash_if_waiting(JobTables *tables, int32 queue_id, int64 job_id)
 {
@@ -133,8 +134,9 @@ record_crash_if_waiting(JobTables *tables, int32 queue_id, int64 job_id)
 }
 
 /*
- * Counts a crash for each job whose claims were rolled back ROLLBACK_LIMIT times in a row.
- * Otherwise, a job that makes its workers fail before they commit their dequeue() runs forever.
+ * Record a crash for each job whose claim has been rolled back ROLLBACK_LIMIT times in a row.
+ * Without this, a job that kills its worker before the dequeue() commits would be redelivered
+ * forever.
  */
 static void
 count_rolled_back_claims_run(TaskContext *task)
@@ -165,7 +167,10 @@ count_rolled_back_claims_run(TaskContext *task)
 		transition_end(&tables);
 		task_commit_xact(task);
 		task_set_current_item(0);
-		/* if the crash was counted, the commit has cleared the rollbacks: new ones stay */
+		/*
+		 * If we recorded the crash, our commit has already reset the rollback count. Clearing it
+		 * again could discard newer rollbacks.
+		 */
 		if (result == JOB_REMOVE_NOT_WAITING)
 			shmem_rollback_clear(MyDatabaseId, job_id, count);
 		else if (result == JOB_REMOVE_BUSY)

@@ -4,8 +4,8 @@
  *		Deletes expired once() records, unique key reservations that have no job, and leftover
  *		dependency data.
  *
- * No session waits for this task, because a session that needs such a key replaces the row. So the
- * task waits until it can delete many rows together.
+ * This cleanup is not urgent, because a session that needs an expired key simply replaces the row.
+ * We therefore let expired rows accumulate and delete them in batches.
  *
  *-------------------------------------------------------------------------
  */
@@ -19,14 +19,14 @@
 #include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 
-#define DELETE_DELAY_USECS (60 * USECS_PER_SEC) /* after the first row has expired */
-#define MAX_ROWS_PER_XACT 500                   /* rows in one transaction */
+#define DELETE_DELAY_USECS (60 * USECS_PER_SEC) /* measured from the earliest expiry */
+#define MAX_ROWS_PER_XACT 500
 
-/* The statements for one kind of rows. */
+/* The cleanup statements for one table. */
 typedef struct CleanupStatements
 {
-	SpiStatement purge;       /* deletes or renews at most $2 rows that have expired by $1 */
-	SpiStatement next_expiry; /* returns when the earliest row expires */
+	SpiStatement purge;       /* deletes or renews up to $2 rows expired as of $1 */
+	SpiStatement next_expiry; /* returns the earliest expiry time */
 } CleanupStatements;
 
 static CleanupStatements once_record_cleanup = {
@@ -52,9 +52,9 @@ static CleanupStatements unique_window_cleanup = {
 					.expected = SPI_OK_SELECT}};
 
 /*
- * A statement for a table with the column check_at. until is an expression about a row r: when to
- * look at it again, or null if it is not needed any more. The statement returns a row for each one.
- * also_set has further assignments for a renewed row t.
+ * Build the purge statement for a table with a check_at column. "until" is an SQL expression that
+ * yields the next check time for row r, or NULL to delete the row. "also_set" holds extra SET
+ * clauses for a renewed row, aliased as t. The statement returns one row for each row processed.
  */
 #define DELETE_OR_RENEW(table, until, also_set)                                                   \
 	"WITH due AS MATERIALIZED (SELECT r.tid, " until " AS until FROM (SELECT ctid AS tid, *"      \
@@ -67,9 +67,10 @@ static CleanupStatements unique_window_cleanup = {
 	" SELECT FROM due"
 
 /*
- * A cancellation passes through members that are gone. So the search goes up from a member until it
- * finds a job that is kept, or a row that is not due. Deeper rows are due a little later, which
- * keeps the next search short.
+ * Cancellation cascades through intermediate jobs that no longer exist, so a member row is needed
+ * as long as any of its ancestors is retained. We climb the tree until we find a retained job or a
+ * member row that is not yet due. Deeper rows get slightly later check times, so that ancestors are
+ * renewed first next time and the climb stays short.
  */
 static CleanupStatements member_cleanup = {
 	.purge = {.sql = DELETE_OR_RENEW(
@@ -96,7 +97,7 @@ static CleanupStatements member_cleanup = {
 	.next_expiry = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
 					.expected = SPI_OK_SELECT}};
 
-/* Clears the result and error of an outcome t, unless they are still needed. */
+/* SET clause that clears the result and error of outcome row t, unless they are still needed. */
 #define ERASE_UNUSED                                                                \
 	", (result, error) = (SELECT t.result, t.error"                                 \
 	" WHERE num_nonnulls(t.result, t.error) = 0 OR t.check_at = '-infinity'"        \
@@ -108,8 +109,9 @@ static CleanupStatements member_cleanup = {
 	" OR (SELECT true FROM jobq_internal.history WHERE id = abs(t.job_id) LIMIT 1))"
 
 /*
- * Takes a dead or expired run t out of the outcome_bad_run index once a later job has completed,
- * died or expired. problems() reports only the latest of these.
+ * SET clause that removes a dead or expired scheduled run from the outcome_bad_run index once a
+ * later run has completed, failed permanently or expired. problems() reports only the latest such
+ * run.
  */
 #define DISMISS_SUPERSEDED                                                            \
 	", revived = coalesce(t.revived, (SELECT 1 FROM jobq_internal.schedule_run s,"    \
@@ -121,14 +123,16 @@ static CleanupStatements member_cleanup = {
 	" WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"
 
 /*
- * The hour of a row of a long or prepared transaction begins here. A row also stays as long as a
- * death of its job, which would otherwise count as the end.
+ * Long-running and prepared transactions write outcomes with check_at = '-infinity', so that their
+ * one-hour retention starts only when we first see them. An outcome must also outlive any earlier
+ * "dead" outcome for the same job, which would otherwise be mistaken for the final one.
  *
- * Each schedule keeps up to 100 rows, so those without an error text are checked less often as they
- * age.
+ * Each schedule retains up to 100 outcomes, so we check those without an error message less often
+ * as they age.
  *
- * A renewed row keeps its result or error only while the job exists or a dependent can still run,
- * as in erase.c. Such a row is checked daily. Open transactions do not rely on a row that is due.
+ * As in erase.c, a renewed row keeps its result or error only while the job exists or a dependent
+ * can still run. Such rows are checked daily. Open transactions never rely on a row that is already
+ * due.
  */
 static CleanupStatements outcome_cleanup = {
 	.purge = {.sql = DELETE_OR_RENEW(
@@ -150,7 +154,7 @@ static CleanupStatements outcome_cleanup = {
 	.next_expiry = {.sql = "SELECT check_at FROM jobq_internal.outcome ORDER BY check_at LIMIT 1",
 					.expected = SPI_OK_SELECT}};
 
-/* Deletes at most MAX_ROWS_PER_XACT rows that have expired, and sets when the task runs next. */
+/* Delete up to MAX_ROWS_PER_XACT expired rows, and schedule the task's next run. */
 static void
 delete_expired(TaskContext *task, CleanupStatements *statements)
 {
@@ -167,7 +171,7 @@ delete_expired(TaskContext *task, CleanupStatements *statements)
 	else if (spi_run(&statements->next_expiry, NULL, NULL) > 0)
 	{
 		task->next_run_at = DatumGetTimestampTz(spi_value(0, 1, &isnull));
-		/* A transaction that uses the key has locked the row. */
+		/* The expiry can be in the past if a transaction using the key has the row locked. */
 		task->next_run_at = Max(task->next_run_at, now);
 	}
 	spi_end(&scope);

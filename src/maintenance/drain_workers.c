@@ -1,12 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * drain_workers.c
- *		Marks the next group leases of workers that drain_worker() was called
- *		for.
+ *		Gradually migrates group leases away from workers after a drain_worker() call.
  *
- * A worker that is draining has at most `step` marked leases at a time. It
- * gives up a marked lease after its current job. Every `pause`, this task
- * marks as many again, until the worker has no group lease left.
+ * At most "step" of a worker's leases are marked for migration at a time, and the worker releases a
+ * marked lease after its current job. This task marks more leases once per "pause" interval, until
+ * the worker has no group leases left.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,8 +30,8 @@ typedef struct DrainingWorker
 } DrainingWorker;
 
 /*
- * Marks the next leases of every draining worker. The rows of workers that have none left stay,
- * because these workers get no jobs, but have nothing to do here any more.
+ * Mark the next batch of leases for each draining worker. A fully drained worker needs nothing more
+ * from us, but keeps its row so that it receives no new jobs.
  */
 static void
 drain_workers_run(TaskContext *task)

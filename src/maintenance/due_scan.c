@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * due_scan.c
- *		Finds the rows that are due, in an index that is ordered by time.
+ *		Incremental scans for due rows in a time-ordered index.
  *
- * due_scan.h explains how the functions work together.
+ * See due_scan.h for an overview.
  *
  *-------------------------------------------------------------------------
  */
@@ -18,13 +18,13 @@
 #include "base/minmax.h"
 #include "maintenance/due_scan.h"
 
-#define MAX_PEEK_ENTRIES 2000         /* index entries that peek() reads at most */
-#define MIN_BACKOFF_USECS (20 * 1000) /* first pause before locked rows are tried again */
+#define MAX_PEEK_ENTRIES 2000         /* limit for peek_next_due_time() */
+#define MIN_BACKOFF_USECS (20 * 1000) /* initial delay before retrying locked rows */
 #define MAX_BACKOFF_USECS USECS_PER_SEC
 
 /*
- * Begins a walk. It starts at the cursor or, if a pass is running, where the last walk has stopped.
- * If the announced time is earlier, it starts there.
+ * Set up a scan. We start at the cursor or, in the middle of a pass, where the previous scan
+ * stopped. If a newly committed row is due before that point, we back up to earliest_new_due.
  */
 void
 due_scan_begin(DueScanState *state, const DueScanPass *pass, TimestampTz cursor,
@@ -39,9 +39,7 @@ due_scan_begin(DueScanState *state, const DueScanPass *pass, TimestampTz cursor,
 	state->scanned_up_to = state->start_time;
 }
 
-/*
- * Reads the index entries that match the keys. Returns false if it has stopped before the last one.
- */
+/* Process the index entries that match the scan keys. Returns false if we stopped early. */
 static bool
 scan_key_range(DueScanState *state, const DueScanSpec *spec, Snapshot snapshot, ScanKey keys,
 			   int nkeys)
@@ -63,8 +61,8 @@ scan_key_range(DueScanState *state, const DueScanSpec *spec, Snapshot snapshot, 
 			full = true;
 		complete = !full && scan.nentries < spec->max_entries;
 		/*
-		 * Without an id, the next walk begins at this time again, so continue until the time
-		 * changes.
+		 * Without an ID column, the next scan will restart at this timestamp. We must get past the
+		 * start time to guarantee progress.
 		 */
 		if (!spec->has_id_column && state->scanned_up_to <= state->start_time)
 			complete = true;
@@ -74,8 +72,8 @@ scan_key_range(DueScanState *state, const DueScanSpec *spec, Snapshot snapshot, 
 }
 
 /*
- * Returns when the next row after `now` is due, or DT_NOEND. If there are too many dead entries
- * before it, returns an earlier time.
+ * Return the first due time after "now", or DT_NOEND if there is none. If we have to give up
+ * because of too many dead index entries, the result is only a lower bound.
  */
 static TimestampTz
 peek_next_due_time(const DueScanSpec *spec, Snapshot snapshot, TimestampTz now)
@@ -99,8 +97,8 @@ peek_next_due_time(const DueScanSpec *spec, Snapshot snapshot, TimestampTz now)
 }
 
 /*
- * Reads the rows that are due, as far as the limits of one transaction allow, and calls take() for
- * each. If it reaches the end, finds out when the next row is due.
+ * Pass each due row to spec->callback, up to the per-transaction limits. If we get through all of
+ * them, also determine when the next row is due.
  */
 void
 due_scan_run(DueScanState *state, const DueScanPass *pass, const DueScanSpec *spec,
@@ -134,10 +132,7 @@ due_scan_run(DueScanState *state, const DueScanPass *pass, const DueScanSpec *sp
 	state->next_due_at = peek_next_due_time(spec, snapshot, now);
 }
 
-/*
- * Notes that take() has left a row that is due at `at`, and that the task tries it again at
- * `until`.
- */
+/* Record that the callback skipped a row due at due_at, which should be retried at retry_at. */
 void
 due_scan_skip(DueScanPass *pass, TimestampTz due_at, TimestampTz retry_at)
 {
@@ -146,8 +141,8 @@ due_scan_skip(DueScanPass *pass, TimestampTz due_at, TimestampTz retry_at)
 }
 
 /*
- * Notes that take() has left a row because another transaction has locked it. The task tries it
- * again after a pause, which grows with each pass that finds locked rows.
+ * Record that the callback skipped a row locked by another transaction. The retry delay doubles
+ * with each consecutive pass that encounters locked rows.
  */
 void
 due_scan_skip_locked(DueScanPass *pass, TimestampTz due_at)
@@ -156,7 +151,7 @@ due_scan_skip_locked(DueScanPass *pass, TimestampTz due_at)
 	pass->skipped_locked_rows = true;
 }
 
-/* Ends a pass. Returns when the task tries the rows again that it has left. */
+/* Finish a pass. Returns the time at which to retry any skipped rows. */
 static TimestampTz
 end_pass(DueScanPass *pass)
 {
@@ -177,8 +172,8 @@ end_pass(DueScanPass *pass)
 }
 
 /*
- * Ends a walk after its commit. Returns the new cursor, and sets *next to the time of the next
- * walk.
+ * Finish a scan after its transaction has committed. Returns the new cursor, and sets *next to the
+ * time of the next scan.
  */
 TimestampTz
 due_scan_end(const DueScanState *state, DueScanPass *pass, TimestampTz *next)

@@ -1,29 +1,29 @@
 /*-------------------------------------------------------------------------
  *
  * due_scan.h
- *		Finds the rows that are due, in an index that is ordered by time.
+ *		Incremental scans for due rows in a time-ordered index.
  *
- * The scheduler reads a limited number of index entries per transaction. A "pass" is a series of
- * transactions that together read everything that is due.
+ * The scheduler reads a limited number of index entries per transaction. We call one transaction's
+ * share a "scan", and a series of scans that covers all due rows a "pass".
  *
- * Shared memory holds three timestamps per index (per queue, for delayed tickets): the cursor,
- * before which nothing is due; the announced time, which is the earliest due time committed since
- * the last walk; and the time of the next walk.
+ * Shared memory holds three timestamps per index (per queue, for delayed tickets):
+ * - the cursor, before which there are no due rows
+ * - the requested time, which is the earliest due time committed since the last scan
+ * - the time of the next scan
  *
- * A commit can add a row before the cursor, or during a walk. The walk finds it by the announced
- * time. The task takes this time out of shared memory before it takes its snapshot. So if the
- * snapshot does not show a row, its commit announces the time afterwards, and the next walk begins
- * there.
+ * The requested time is how we find rows that commit behind the cursor or concurrently with a scan.
+ * A task must read and reset it before taking its snapshot. Any row that is invisible to that
+ * snapshot will then set the requested time afterward, so the next scan picks it up.
  *
- * A task does this:
- *		take the announced time out of shared memory
- *		due_scan_begin()
- *		due_scan_run(), with a snapshot
- *		commit
- *		due_scan_end()
- *		store the cursor and the time of the next walk in shared memory
+ * The calling sequence is:
+ * 1. read and reset the requested time
+ * 2. call due_scan_begin()
+ * 3. take a snapshot and call due_scan_run()
+ * 4. commit
+ * 5. call due_scan_end()
+ * 6. store the cursor and the next scan time in shared memory
  *
- * If the transaction fails, the task must put back the announced time.
+ * If the transaction fails, the task must restore the requested time.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,16 +34,16 @@
 
 #include "store/store.h"
 
-/* The state of a pass. The process keeps it between transactions. */
+/* Process-local state of a pass, which persists across transactions. */
 typedef struct DueScanPass
 {
-	bool in_progress;      /* the last transaction has not reached the end */
-	TimestampTz resume_at; /* the last index entry that it has read */
+	bool in_progress;      /* the previous scan stopped early */
+	TimestampTz resume_at; /* last index entry read by the previous scan */
 	int64 resume_id;
-	TimestampTz earliest_skipped; /* the earliest row that the pass has left; DT_NOEND: none */
-	TimestampTz retry_at;         /* when to try these rows again */
-	bool skipped_locked_rows;     /* it has left rows that other transactions have locked */
-	int64 backoff_usecs;          /* before locked rows are tried again, in microseconds */
+	TimestampTz earliest_skipped; /* due time of earliest skipped row, or DT_NOEND */
+	TimestampTz retry_at;         /* when to retry the skipped rows */
+	bool skipped_locked_rows;     /* did we skip any rows because they were locked? */
+	int64 backoff_usecs;          /* current delay before retrying locked rows */
 } DueScanPass;
 
 #define DUE_SCAN_PASS_INIT                                 \
@@ -51,30 +51,27 @@ typedef struct DueScanPass
 		.earliest_skipped = DT_NOEND, .retry_at = DT_NOEND \
 	}
 
-/* The walk of one transaction. */
+/* State of one transaction's scan. */
 typedef struct DueScanState
 {
-	TimestampTz start_time;    /* the walk begins at this time */
-	bool resuming;             /* it resumes where the last one has stopped */
-	bool has_more;             /* it has stopped before the end of what is due */
-	TimestampTz scanned_up_to; /* it has read everything before this time */
+	TimestampTz start_time;    /* lower bound of the scan */
+	bool resuming;             /* continuing where the previous scan stopped? */
+	bool has_more;             /* stopped early, so more rows may be due */
+	TimestampTz scanned_up_to; /* all earlier entries have been read */
 	int64 last_scanned_id;
-	TimestampTz next_due_at; /* when the next row is due, if more is false */
+	TimestampTz next_due_at; /* next row's due time; valid only if !has_more */
 } DueScanState;
 
-/* The index to read, and what to do with the rows. */
+/* Describes the index to scan and how to process its rows. */
 typedef struct DueScanSpec
 {
 	StoreTable *table;
 	int index;
-	int time_column; /* the column of the index that has the time */
-	bool
-		has_id_column; /* the next column is an id, so a walk can stop between rows of the same time */
-	ScanKeyData prefix_key; /* if the time is the second column: the scan key of the first one */
-	int max_entries;        /* index entries in one transaction, dead ones included */
-	/*
-	 * Called for each row that is due and that the snapshot shows. Returns false to end the walk.
-	 */
+	int time_column;        /* index column that holds the due time */
+	bool has_id_column;     /* next column is an ID that breaks ties when resuming */
+	ScanKeyData prefix_key; /* scan key for column 1, if time_column is 2 */
+	int max_entries;        /* index entries per transaction, including dead ones */
+	/* Called for each due row that is visible to the snapshot. Return false to stop the scan. */
 	bool (*callback)(void *arg, TupleTableSlot *slot, TimestampTz at);
 	void *callback_arg;
 } DueScanSpec;

@@ -3,9 +3,9 @@
  * expire_jobs.c
  *		Expires jobs that are still waiting when their TTL runs out.
  *
- * If a job is active when its time to live ends, it keeps running. The cursor of the walk
- * (due_scan.h) passes it. If the job goes back to wait, the transition announces its time to the
- * scheduler again. dequeue() also ends such jobs, if it finds them before this task does.
+ * A job that is active when its TTL runs out keeps running, and our scan cursor (see due_scan.h)
+ * moves past it. If the job is requeued later, that transition reports its expiry time to the
+ * scheduler again. dequeue() also expires any such jobs that it encounters before we do.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,10 +24,10 @@
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define MAX_JOBS_PER_XACT 500     /* jobs in one transaction */
-#define MAX_ENTRIES_PER_XACT 5000 /* index entries in one transaction, dead ones included */
+#define MAX_JOBS_PER_XACT 500
+#define MAX_ENTRIES_PER_XACT 5000 /* index entries, including dead ones */
 
-/* A job to end, whose ticket this transaction has deleted. */
+/* An expired job whose ticket we have already deleted. */
 typedef struct ExpiredJob
 {
 	int64 job_id;
@@ -36,12 +36,12 @@ typedef struct ExpiredJob
 	int32 attempt; /* number of attempts so far */
 } ExpiredJob;
 
-/* The jobs that one transaction ends. */
+/* The jobs being expired in the current transaction. */
 typedef struct ExpiredJobBatch
 {
 	JobTables tables;
 	Snapshot snapshot;
-	int capacity; /* size of the list */
+	int capacity; /* allocated length of jobs[] */
 	int njobs;
 	ExpiredJob *jobs;
 } ExpiredJobBatch;
@@ -49,8 +49,8 @@ typedef struct ExpiredJobBatch
 static DueScanPass scan_pass = DUE_SCAN_PASS_INIT;
 
 /*
- * Takes a job out of the table where it waits. Leaves it if another transaction has locked it, or
- * if the task must skip it. Returns false if there are enough jobs for this transaction.
+ * Scan callback: remove an expired job from the queue and add it to the batch, unless it is locked
+ * or on the skip list. Returns false when the batch is full.
  */
 static bool
 collect_expired_job(void *arg, TupleTableSlot *job, TimestampTz expires)
@@ -89,7 +89,7 @@ collect_expired_job(void *arg, TupleTableSlot *job, TimestampTz expires)
 	return batch->njobs < batch->capacity;
 }
 
-/* Takes the jobs whose time to live has ended, and finds out when the next one ends. */
+/* Collect a batch of jobs whose TTL has run out, and determine the next expiry time. */
 static void
 collect_expired_jobs(ExpiredJobBatch *batch, DueScanState *scan_state)
 {
@@ -108,11 +108,11 @@ collect_expired_jobs(ExpiredJobBatch *batch, DueScanState *scan_state)
 	store_release_snapshot(batch->snapshot);
 }
 
-/* Ends the jobs that were taken. */
+/* Move the collected jobs to the expired state. */
 static void
 finish_expired_jobs(ExpiredJobBatch *batch)
 {
-	/* The tickets are deleted, so no other transaction can change the jobs after this snapshot. */
+	/* Having deleted the tickets, we know that nobody can modify the jobs after this snapshot. */
 	Snapshot snapshot = store_get_snapshot();
 
 	for (int i = 0; i < batch->njobs; i++)
@@ -132,7 +132,7 @@ finish_expired_jobs(ExpiredJobBatch *batch)
 	store_release_snapshot(snapshot);
 }
 
-/* Ends at most MAX_JOBS_PER_XACT jobs whose time to live has ended. */
+/* Expire up to MAX_JOBS_PER_XACT jobs whose TTL has run out. */
 static void
 expire_jobs_run(TaskContext *task)
 {

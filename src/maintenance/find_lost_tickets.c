@@ -1,17 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * find_lost_tickets.c
- *		Searches for tickets that the hints in shared memory have lost.
+ *		Periodically rescans for tickets that the shared memory cursors have missed.
  *
- * Claims scan the tickets from a cursor on, and the tasks for delayed tickets, leases and times to
- * live begin at a time that they have reached. If an announcement is lost (COMMIT PREPARED makes
- * none), they never find a ticket that is before the cursor. So this task searches what is before
- * the cursors, a few thousand index entries in each transaction. A commit may be about to announce
- * the ticket itself. So the task looks again a second later, and announces the tickets that are
- * still there.
+ * Claims start scanning at a cursor, as do the tasks that handle delayed tickets, leases and TTLs.
+ * If a ticket commits behind the cursor without being published (as happens with COMMIT PREPARED),
+ * they will never find it. This task therefore scans the index ranges behind the cursors, a few
+ * thousand entries per transaction. A ticket found there may belong to a commit that is just about
+ * to publish it, so we recheck a second later and publish only the tickets that still exist.
  *
- * A search starts only if there has been activity since the last one. The task spends at most 1% of
- * elapsed time searching.
+ * A rescan starts only if there has been activity since the last one, and rescans take up at most
+ * 1% of elapsed time.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,51 +28,49 @@
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
 
-#define MAX_ENTRIES_PER_XACT 5000 /* index entries in one transaction */
-#define INDEX_DESCENT_COST 20     /* a search in the index costs as much as so many entries */
-#define MAX_TAIL_ENTRIES 2000     /* index entries in one call of check_tail() */
+#define MAX_ENTRIES_PER_XACT 5000 /* index entry budget per transaction */
+#define INDEX_DESCENT_COST 20     /* cost of one index descent, in entries */
+#define MAX_TAIL_ENTRIES 2000     /* index entries per check_tail() call */
 #define MAX_CANDIDATES 256
-#define RECHECK_DELAY_USECS USECS_PER_SEC /* pause before it */
-#define IDLE_TIME_FACTOR 100 /* pause after a search, as a multiple of the time that it took */
+#define RECHECK_DELAY_USECS USECS_PER_SEC /* delay before STAGE_RECHECK */
+#define IDLE_TIME_FACTOR 100              /* minimum ratio of idle time to rescan time */
 
 typedef enum RescanStage
 {
 	STAGE_IDLE,
-	STAGE_QUEUES,       /* ready and delayed tickets of each queue */
-	STAGE_LEASES,       /* leases that have expired */
-	STAGE_EXPIRED_JOBS, /* jobs whose time to live is over */
-	STAGE_RECHECK       /* announces the tickets that are still there */
+	STAGE_QUEUES,       /* each queue's ready and delayed tickets */
+	STAGE_LEASES,       /* expired leases */
+	STAGE_EXPIRED_JOBS, /* jobs whose TTL has run out */
+	STAGE_RECHECK       /* publish the candidates that still exist */
 } RescanStage;
 
-/* Tickets that are before the start of a cursor, and which claims may not know. */
+/* A range of tickets behind a claim cursor, which claims may have missed. */
 typedef struct LostTicketCandidate
 {
 	QueueSlot *slot;
 	int32 queue_id;
 	int16 lane;
 	int16 priority;
-	int64 lo; /* the first and the last sequence number */
+	int64 lo; /* inclusive range of sequence numbers */
 	int64 hi;
 } LostTicketCandidate;
 
-/* The position of the running search, which takes many transactions. */
+/* State of the current rescan, which spans many transactions. */
 static RescanStage stage = STAGE_IDLE;
-static int slot_index;            /* the current queue, in jobq_queues */
-static int current_lane;          /* NUM_LANES: the delayed tickets of the queue */
-static int last_scanned_priority; /* all priorities of the lane up to this one are searched */
-static int64 resume_key;          /* the sequence number or time that the search has reached */
-static int32 resume_queue_id;     /* queue and priority to which resume_key belongs */
+static int slot_index;            /* current queue's index in jobq_queues */
+static int current_lane;          /* NUM_LANES stands for the delayed tickets */
+static int last_scanned_priority; /* last priority fully scanned in this lane */
+static int64 resume_key;          /* sequence number or timestamp to resume from */
+static int32 resume_queue_id;     /* queue and priority that resume_key applies to */
 static int16 resume_priority;
-static int64 elapsed_usecs; /* by this search, in microseconds */
+static int64 elapsed_usecs; /* time spent on this rescan so far */
 static TimestampTz recheck_at;
 static LostTicketCandidate lost_candidates[MAX_CANDIDATES];
 static int num_lost_candidates;
-static int entry_budget;              /* index entries that this transaction may still read */
-static bool rescan_requested = false; /* another search was requested during this one */
+static int entry_budget;              /* index entries left for this transaction */
+static bool rescan_requested = false; /* another rescan was requested during this one */
 
-/*
- * Returns when the next search begins. There is none if nothing was committed since the last one.
- */
+/* Return when the next rescan is due, or DT_NOEND if nothing has committed since the last. */
 static TimestampTz
 next_due_time(TaskContext *task)
 {
@@ -88,7 +85,7 @@ next_due_time(TaskContext *task)
 	return due;
 }
 
-/* Advances to the next lane of the queue, to its delayed tickets, or to the next queue. */
+/* Advance to the queue's next lane, then to its delayed tickets, then to the next queue. */
 static void
 next_lane(void)
 {
@@ -101,7 +98,7 @@ next_lane(void)
 	}
 }
 
-/* Announces tickets again, unless an open interval of the cursor contains them already. */
+/* Publish a ticket range to its claim cursor, unless the cursor is already due to rescan it. */
 static void
 republish_tickets(LostTicketCandidate *cand)
 {
@@ -117,8 +114,8 @@ republish_tickets(LostTicketCandidate *cand)
 }
 
 /*
- * Adds a ticket that is before the cursor to the suspects. If the array is full, extends the last
- * entry, or announces it to free an entry.
+ * Remember a ticket that we found behind the cursor. If the array is full, widen the last range if
+ * possible, or else publish that range now to free its entry.
  */
 static void
 add_candidate(QueueSlot *slot, int32 queue_id, int16 priority, int64 seq)
@@ -143,7 +140,7 @@ add_candidate(QueueSlot *slot, int32 queue_id, int16 priority, int64 seq)
 	}
 }
 
-/* Sets the scan keys for a lane of a queue, and returns their number. */
+/* Initialize the scan keys that select one lane of a queue. Returns the number of keys. */
 static int
 init_lane_scan_keys(ScanKey keys, int32 queue_id, int lane)
 {
@@ -153,8 +150,8 @@ init_lane_scan_keys(ScanKey keys, int32 queue_id, int lane)
 }
 
 /*
- * Finds the next priority of the lane that has index entries. They may all be dead. Returns false
- * if there is none.
+ * Find the next priority in the current lane that has any index entries, live or dead. Returns
+ * false if there is none.
  */
 static bool
 next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int16 *priority)
@@ -178,9 +175,9 @@ next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int16 *prior
 }
 
 /*
- * Checks the tickets from position on, if the cursor says that none are left, or if there is no
- * cursor. Announces the first one that it finds. If it finds only dead entries, and there are more,
- * announces the last of them, so that claims search from there.
+ * If the cursor is exhausted or missing, verify that there really are no tickets at or after
+ * "position", and publish the first one if there are. If we hit the scan limit having seen only
+ * dead entries, publish the last of those so that claims continue from there.
  */
 static void
 check_tail(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot, int16 priority,
@@ -213,8 +210,8 @@ check_tail(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot
 }
 
 /*
- * Searches one priority of a lane: the tickets before its cursor, then those behind it
- * (check_tail). Stops when the budget is used up, and continues in the next transaction.
+ * Scan one priority in the current lane: first the range that its cursor has passed, then the rest
+ * with check_tail(). If the budget runs out, we resume in the next transaction.
  */
 static void
 scan_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot, int16 priority)
@@ -263,9 +260,9 @@ scan_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 }
 
 /*
- * Searches the index entries from resume_key up to the time `limit`, without it. Returns the time of
- * the first row that the snapshot shows, or DT_NOEND. Sets *end to false if it had to stop before
- * it has seen all entries.
+ * Scan a time-ordered index from resume_key up to, but not including, limit. Returns the timestamp
+ * of the first visible row, or DT_NOEND if there is none. Sets *complete to false if the budget ran
+ * out.
  */
 static TimestampTz
 scan_time_index(StoreTable *t, int index, Snapshot snapshot, ScanKey keys, int n, int column,
@@ -287,7 +284,7 @@ scan_time_index(StoreTable *t, int index, Snapshot snapshot, ScanKey keys, int n
 	{
 		CHECK_FOR_INTERRUPTS();
 		at = DatumGetTimestampTz(store_entry_get_key(&entry_scan, column));
-		/* The next transaction begins at this time again, so continue until the time changes. */
+		/* We will resume at this timestamp, so get past the start time to guarantee progress. */
 		*complete = --entry_budget > 0 || at <= start;
 	}
 	store_entry_scan_end(&entry_scan);
@@ -297,8 +294,8 @@ scan_time_index(StoreTable *t, int index, Snapshot snapshot, ScanKey keys, int n
 }
 
 /*
- * Searches the delayed tickets of a queue that are before its cursor. At the end, has the scheduler
- * look for the next due ticket of the queue, because the time that it knows may be wrong.
+ * Look for delayed tickets behind a queue's cursor. When done, make the scheduler recompute the
+ * queue's next due time, since the cached value may be wrong.
  */
 static void
 scan_delayed_tickets(QueueSlot *slot, int32 queue_id, StoreTable *delayed, Snapshot snapshot)
@@ -329,7 +326,7 @@ scan_delayed_tickets(QueueSlot *slot, int32 queue_id, StoreTable *delayed, Snaps
 	next_lane();
 }
 
-/* Searches the queues from the current position on, as far as the budget allows. */
+/* Continue scanning the queues until we finish or run out of budget. */
 static void
 scan_queues(TaskContext *task, StoreTable *ready, StoreTable *delayed, Snapshot snapshot)
 {
@@ -360,8 +357,8 @@ scan_queues(TaskContext *task, StoreTable *ready, StoreTable *delayed, Snapshot 
 }
 
 /*
- * Searches a table for rows whose time is before the cursor, and announces to the scheduler when
- * the task for them is due. Returns true if the search has ended.
+ * Look for rows behind due_task's cursor, and ask that task to resume from the earliest one found.
+ * Returns true if the scan is finished.
  */
 static bool
 scan_behind_cursor(TaskContext *task, JobqTable table_id, int index, Snapshot snapshot,
@@ -396,8 +393,8 @@ scan_leases(TaskContext *task, Snapshot snapshot)
 }
 
 /*
- * Searches for jobs whose time to live has ended. This also finds active jobs, which the task
- * expire_jobs then skips once more.
+ * Look for missed jobs whose TTL has run out. This also turns up active jobs, but the expire_jobs
+ * task will just skip them again.
  */
 static void
 scan_expired_jobs(TaskContext *task, Snapshot snapshot)
@@ -409,7 +406,7 @@ scan_expired_jobs(TaskContext *task, Snapshot snapshot)
 	recheck_at = num_lost_candidates > 0 ? clock_now() + RECHECK_DELAY_USECS : DT_NOBEGIN;
 }
 
-/* Announces the suspects of which at least one ticket still exists. */
+/* Publish each candidate range that still contains a ticket. */
 static void
 recheck_candidates(StoreTable *ready, Snapshot snapshot)
 {
@@ -430,7 +427,6 @@ recheck_candidates(StoreTable *ready, Snapshot snapshot)
 	}
 }
 
-/* Begins a search. */
 static void
 start_rescan(TaskContext *task)
 {
@@ -443,12 +439,12 @@ start_rescan(TaskContext *task)
 	elapsed_usecs = 0;
 	SpinLockAcquire(&task->db->mutex);
 	task->db->activity_at_rescan = task->db->activity_count;
-	/* In case this process ends before the search does. finish() sets the final time. */
+	/* Provisional value, in case we exit before finish_rescan() sets the real one. */
 	task->db->next_rescan_at = clock_now() + jobq_rescan_interval * USECS_PER_SEC;
 	SpinLockRelease(&task->db->mutex);
 }
 
-/* Ends a search, and sets when the next one may begin. */
+/* Finish the rescan, and set the earliest time for the next one. */
 static void
 finish_rescan(TaskContext *task)
 {
@@ -459,7 +455,7 @@ finish_rescan(TaskContext *task)
 	SpinLockRelease(&task->db->mutex);
 }
 
-/* Does one part of a search in a transaction, and begins a search if none is running. */
+/* Do one transaction's worth of rescanning, starting a new rescan if none is in progress. */
 static void
 find_lost_tickets_run(TaskContext *task)
 {

@@ -1,16 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * fire_schedules.c
- *		Enqueues the jobs of schedules that are due.
+ *		Enqueues jobs for schedules that are due.
  *
- * Each schedule is processed in a subtransaction of its own, with its row locked. One commit
- * contains the job, the record of this time in schedule_run, and the next time of the schedule. So
- * each time enqueues its job only once. If a schedule fails, the task records the error and sets
- * its next time, and the other schedules continue. The task skips a row that another transaction
- * has locked, and tries it again later.
+ * Each schedule is processed in its own subtransaction, with its row locked. The job, its
+ * schedule_run row and the schedule's new next_run all commit together, so each occurrence enqueues
+ * only one job. If a schedule fails, we record the error, advance it to its next run time, and
+ * carry on with the others. Schedules locked by another transaction are skipped and retried later.
  *
- * The commit waits until its WAL is on the disk of this server. Otherwise, a job that a worker has
- * already seen could be enqueued again after a crash.
+ * The commit waits for a local WAL flush. Otherwise, a job that a worker had already seen could be
+ * enqueued again after a crash.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,18 +34,18 @@
 #include "cache/spi.h"
 #include "maintenance/task.h"
 
-#define MAX_SCHEDULES_PER_XACT 100 /* schedules in one transaction */
-#define MAX_JOBS_PER_XACT 1000     /* jobs in one transaction */
+#define MAX_SCHEDULES_PER_XACT 100
+#define MAX_JOBS_PER_XACT 1000
 #define MIN_BACKOFF_USECS (20 * 1000)
 #define MAX_BACKOFF_USECS USECS_PER_SEC
 #define REPLAN_INTERVAL_USECS USECS_PER_HOUR
-#define MAX_ERROR_BYTES 1000 /* an error message is cut to so many bytes */
+#define MAX_ERROR_BYTES 1000 /* longer error messages are truncated */
 
-/* The statements below and schedule_trim_runs() contain these numbers. */
+/* These limits are hard-coded in the SQL below and in schedule_trim_runs(). */
 StaticAssertDecl(SCHEDULE_RUNS_RETAINED == 100 && MAX_SCHEDULES_PER_XACT == 100,
 				 "SQL statements in fire_schedules.c must match these limits");
 
-/* A schedule that the task processes. */
+/* Working state for one schedule. */
 typedef struct DueSchedule
 {
 	text *name;
@@ -54,24 +53,24 @@ typedef struct DueSchedule
 	char *cron;
 	char *timezone;
 	char *owner;
-	char *last_error; /* NULL: the last run did not fail */
+	char *last_error; /* NULL unless the last run failed */
 	bool skip_missed;
 	bool fire_all_missed;
 	bool skip_overlap;
 	bool has_next_run;
 	TimestampTz next_run;
-	TimestampTz last_run; /* the last time that was processed; DT_NOBEGIN: none */
-	int64 last_job;       /* the last job that it has enqueued; 0: none */
-	int64 version;        /* of its row */
-	/* The rest is set while the schedule is processed. */
-	bool cron_is_valid;    /* its expression and its time zone are valid */
-	TimestampTz fire_time; /* the time that is processed: the latest one that is due */
+	TimestampTz last_run; /* last occurrence processed, or DT_NOBEGIN */
+	int64 last_job;       /* ID of the last job enqueued, or 0 */
+	int64 version;        /* the row's version column */
+	/* The remaining fields are filled in during processing. */
+	bool cron_is_valid;    /* expression and time zone parsed successfully */
+	TimestampTz fire_time; /* latest occurrence that is due */
 	bool has_new_next_run;
-	TimestampTz new_next_run; /* the next time after this run */
-	const char *outcome;      /* of the last time in schedule_run */
-	bool has_missed;          /* this run has recorded a missed time */
+	TimestampTz new_next_run; /* new value for next_run */
+	const char *outcome;      /* last outcome written to schedule_run */
+	bool has_missed;          /* did we record a missed run? */
 	int njobs;                /* number of jobs enqueued */
-	int nruns;                /* number of new rows in schedule_run */
+	int nruns;                /* number of rows added to schedule_run */
 } DueSchedule;
 
 /* A position in the schedule_due index. */
@@ -81,17 +80,17 @@ typedef struct ScheduleScanPosition
 	char name[JOBQ_MAX_NAME + 1];
 } ScheduleScanPosition;
 
-static bool has_run = false;    /* in this process */
-static int64 backoff_usecs = 0; /* before locked schedules are tried again */
+static bool has_run = false;    /* has the task run in this process yet? */
+static int64 backoff_usecs = 0; /* current delay before retrying locked schedules */
 /*
- * No schedule comes before this position, unless a commit has announced one. The earlier index
- * entries are dead. The name matters when many schedules are due at the same time.
+ * Where to start the next scan. All earlier index entries are dead, unless a commit has since
+ * requested an earlier time. Including the name helps when many schedules are due at the same time.
  */
 static ScheduleScanPosition scan_position = {.next_run = DT_NOBEGIN};
 
 /*
- * Returns DT_NOBEGIN until the task has run once in this process, because the clock or the time
- * zones may have changed while no scheduler ran. Then commits announce when a schedule is due.
+ * Force one run when the scheduler starts, because the clock or the time zone rules may have
+ * changed while it was down. After that, commits tell us when a schedule is due.
  */
 static TimestampTz
 next_due_time(TaskContext *task)
@@ -100,7 +99,8 @@ next_due_time(TaskContext *task)
 }
 
 /*
- * Returns the n rows of the last statement, which selects COLUMNS, in memory of the given context.
+ * The select list expected by read_schedules(), which copies the n rows of the last SPI result into
+ * the given memory context.
  */
 #define SCHEDULE_COLUMNS                                                                  \
 	"name, cron, timezone, owner::text, last_error, missed, overlap, next_run, last_run," \
@@ -138,8 +138,8 @@ read_schedules(int n, MemoryContext context)
 }
 
 /*
- * Records in schedule_run what happened at a time of the schedule. job_id is 0 if there is no job,
- * and detail may be NULL. The caller has called spi_begin().
+ * Record the outcome of one occurrence in schedule_run. job_id is 0 if no job was enqueued, and
+ * detail may be NULL. The caller must have called spi_begin().
  */
 static void
 record_run(DueSchedule *sched, TimestampTz instant, const char *outcome, int64 job_id,
@@ -163,8 +163,8 @@ record_run(DueSchedule *sched, TimestampTz instant, const char *outcome, int64 j
 }
 
 /*
- * Sets the next time of a schedule, and the result of this run. error is NULL if the run did not
- * fail. Deletes old rows of schedule_run. The caller has called spi_begin().
+ * Update the schedule's row with its next run time and the result of this run, and prune old
+ * schedule_run rows. error is NULL on success. The caller must have called spi_begin().
  */
 static void
 set_next_run(DueSchedule *sched, const char *error)
@@ -206,8 +206,8 @@ set_next_run(DueSchedule *sched, const char *error)
 }
 
 /*
- * Enqueues the job for one time of the schedule. If the schedule must not overlap and one of its
- * jobs has not ended, records the time as skipped instead. The caller has called spi_begin().
+ * Enqueue the job for one occurrence. If the schedule disallows overlap and still has an unfinished
+ * job, record the occurrence as skipped instead. The caller must have called spi_begin().
  */
 static void
 fire_occurrence(DueSchedule *sched, TimestampTz instant)
@@ -222,7 +222,7 @@ fire_occurrence(DueSchedule *sched, TimestampTz instant)
 	int64 live_job_id;
 
 	if (spi_run(&find_run, values, NULL) > 0)
-		return; /* the job exists already: the clock was set back */
+		return; /* already processed, so the clock must have gone backwards */
 	if (sched->skip_overlap && schedule_overlaps(values[0], sched->version, &live_job_id))
 	{
 		record_run(sched, instant, "skipped", 0,
@@ -237,8 +237,8 @@ fire_occurrence(DueSchedule *sched, TimestampTz instant)
 }
 
 /*
- * Records that the schedule has missed all times from next_run to latest. The caller has called
- * spi_begin().
+ * Record that every occurrence from next_run through "latest" was missed. The caller must have
+ * called spi_begin().
  */
 static void
 record_missed_runs(DueSchedule *sched, TimestampTz latest)
@@ -251,9 +251,11 @@ record_missed_runs(DueSchedule *sched, TimestampTz latest)
 }
 
 /*
- * Returns the position of the first of n due times that gets a job. A time is missed if the
- * database could not run jobs then. All of them are missed if the schedule is far overdue, as it is
- * after a clock jump or when a suspended machine resumes. Other times are only late.
+ * Given n due occurrences, return the index of the first one that should get a job.
+ *
+ * An occurrence counts as missed if the database couldn't run jobs at that time. All of them count
+ * as missed if the schedule is far overdue, as happens after a clock jump or when a suspended
+ * machine resumes. Any other occurrence is merely late, and still fires.
  */
 static int
 first_to_fire(const DueSchedule *sched, const CronExpr *expr, const TimestampTz *instants, int n)
@@ -265,17 +267,17 @@ first_to_fire(const DueSchedule *sched, const CronExpr *expr, const TimestampTz 
 
 	while (first < n && (far_overdue || instants[first] < running_since) && !sched->fire_all_missed)
 		first++;
-	/* A schedule with a single time ("at") never misses it. */
+	/*
+	 * Fire at least the latest occurrence, unless the schedule skips missed runs and the grace
+	 * period is over. A one-time ("at") schedule always fires.
+	 */
 	if (!sched->skip_missed || expr->kind == CRON_AT ||
 		instants[n - 1] >= clock_now() - SCHEDULE_GRACE_USECS)
 		first = Min(first, n - 1);
 	return first;
 }
 
-/*
- * Processes a schedule that is due: enqueues its jobs, records the times that it has missed, and
- * sets its next time.
- */
+/* Process a due schedule: enqueue its jobs, record any missed runs, and advance next_run. */
 static bool
 fire_schedule(void *arg)
 {
@@ -292,7 +294,7 @@ fire_schedule(void *arg)
 	tz = cron_lookup_timezone(sched->timezone);
 	n = cron_latest_matches(&expr, tz, sched->next_run, now, instants, lengthof(instants));
 	if (n == 0)
-		instants[n++] = sched->next_run; /* the rules of the time zone have changed */
+		instants[n++] = sched->next_run; /* the time zone rules must have changed */
 	sched->fire_time = instants[n - 1];
 	sched->has_new_next_run =
 		schedule_compute_next_run(&expr, tz, now, sched->fire_time, &sched->new_next_run);
@@ -311,8 +313,8 @@ fire_schedule(void *arg)
 }
 
 /*
- * Records that a schedule could not enqueue its job, and sets its next time. Also logs the error,
- * unless the last run failed with the same one.
+ * Record that a schedule failed to enqueue its job, and advance next_run. We also log the error,
+ * unless the previous run failed the same way.
  */
 static void
 record_failure(DueSchedule *sched, ErrorData *error)
@@ -345,7 +347,7 @@ record_failure(DueSchedule *sched, ErrorData *error)
 	spi_end(&scope);
 }
 
-/* Computes the next time of a schedule from the current time. */
+/* Compute a schedule's next run time as of now. */
 static bool
 compute_next_run(void *arg)
 {
@@ -362,9 +364,9 @@ compute_next_run(void *arg)
 }
 
 /*
- * Sets the next time of each schedule that waits longer than it should, because the clock was set
- * back or the rules of its time zone have changed. Does the same for a schedule without a next
- * time, whose time zone may have been unknown before. Without `all`, checks only the latter.
+ * Recompute next_run for schedules where it is too late, because the clock went backwards or the
+ * time zone rules changed. Also retry schedules that have no next_run, since their time zone may be
+ * recognized now. If "all" is false, only the latter are checked.
  */
 static void
 replan_schedules(bool all)
@@ -415,7 +417,7 @@ replan_schedules(bool all)
 			continue;
 		values[2] = TimestampTzGetDatum(sched->new_next_run);
 		spi_begin(&scope);
-		/* Forget the times that were processed while the clock was wrong: they come again. */
+		/* Delete the runs recorded while the clock was ahead, so that they can fire again. */
 		if (spi_run(&update, values, NULL) > 0 && sched->last_run > limit)
 		{
 			values[1] = TimestampTzGetDatum(limit);
@@ -426,8 +428,8 @@ replan_schedules(bool all)
 }
 
 /*
- * Processes the due schedules from *from on, and sets *fired if there were any. Advances *from to
- * the first schedule that is left, and returns when the task must run again.
+ * Process due schedules starting at *from, and set *fired if there were any. Advances *from to the
+ * first remaining schedule, and returns the time at which the task should run again.
  */
 static TimestampTz
 fire_due_schedules(ScheduleScanPosition *from, bool *fired)
@@ -466,7 +468,7 @@ fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 
 		CHECK_FOR_INTERRUPTS();
 		if (rows[i].next_run > clock_now())
-			continue; /* the clock was set back before we locked the row */
+			continue; /* the clock went backwards before we locked the row */
 		error = subtransaction_try(fire_schedule, &rows[i]);
 		if (error)
 			record_failure(&rows[i], error);
@@ -481,7 +483,7 @@ fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 		strlcpy(from->name, spi_text(0, 2), sizeof(from->name));
 	}
 	spi_end(&scope);
-	/* Other transactions have locked all schedules that are due. */
+	/* Back off if all the due schedules are locked by other transactions. */
 	if (n == 0 && from->next_run <= now)
 	{
 		backoff_usecs =
@@ -493,8 +495,8 @@ fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 }
 
 /*
- * Returns true if a new scheduler process can trust the next times of the schedules. An idle
- * scheduler exits and restarts often, and must not read all schedules each time.
+ * Were the next_run values verified recently enough for a new scheduler to trust them? In a mostly
+ * idle database the scheduler restarts often, and we don't want to read every schedule each time.
  */
 static bool
 recently_replanned(DbSlot *db)
@@ -509,8 +511,8 @@ recently_replanned(DbSlot *db)
 }
 
 /*
- * Processes the schedules that are due. After a start, and when a commit requests an immediate run,
- * also checks their next times.
+ * Fire the schedules that are due. At startup, or when an immediate run was requested, verify their
+ * next run times first.
  */
 static void
 fire_schedules_run(TaskContext *task)

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * log_dead_jobs.c
- *		Writes a server log line for each queue in which jobs have died.
+ *		Writes a server log line for each queue that has new dead jobs.
  *
- * Commits count dead jobs in the queue's slot. The task pauses after logging, so a flood of
- * failures produces only a few lines. Error messages are left out, because they can quote the
- * payload.
+ * Committing transactions count their dead jobs in the queue's slot. Logging is rate limited, so a
+ * flood of failures produces only a few lines. We omit the jobs' error messages, because they may
+ * quote the payload.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,7 +16,7 @@
 
 #define LOG_INTERVAL_USECS (10 * USECS_PER_SEC)
 
-/* Logs the deaths that are noted in a slot, and forgets them. */
+/* Log the number of new dead jobs in a queue, and reset the count. */
 static void
 log_dead_jobs_in_queue(QueueSlot *slot)
 {

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * notify_listeners.c
- *		Sends NOTIFY to clients that listen for jobs or for events.
+ *		Sends notifications to clients that LISTEN for new jobs or events.
  *
- * Only the scheduler sends these messages, so that no other commit takes the lock of the server's
- * notification queue. Each message contains as many events as fit. The scheduler sends messages at
- * most every MIN_SEND_INTERVAL_USECS.
+ * Only the scheduler issues NOTIFY, so that other commits don't contend for the server-wide
+ * notification queue lock. We pack as many events as possible into each notification, and send at
+ * most once per MIN_SEND_INTERVAL_USECS.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,16 +26,13 @@
 #include "maintenance/task.h"
 
 #define READ_BATCH_SIZE 64                  /* events read from the buffer at once */
-#define MIN_SEND_INTERVAL_USECS (50 * 1000) /* between two runs of either task */
-#define MAX_EVENTS_PER_XACT 2048            /* events in one transaction */
-#define MAX_PAYLOAD_BYTES 7900              /* of a message; NOTIFY allows less than 8000 */
-#define MAX_RESULT_BYTES 4000 /* of a result in a message; all else takes less than the rest */
-#define STALL_RETRY_USECS USECS_PER_SEC /* before looking again for the events of a slow commit */
+#define MIN_SEND_INTERVAL_USECS (50 * 1000) /* applies to each task separately */
+#define MAX_EVENTS_PER_XACT 2048
+#define MAX_PAYLOAD_BYTES 7900          /* NOTIFY payloads must be under 8000 bytes */
+#define MAX_RESULT_BYTES 4000           /* leaves room for the event's other fields */
+#define STALL_RETRY_USECS USECS_PER_SEC /* polling interval during a slow commit */
 
-/*
- * Returns the name of the channel of a queue. It is cut to the length of an identifier, as LISTEN
- * does it.
- */
+/* Build a queue's channel name, truncated to identifier length just as LISTEN would. */
 static char *
 channel_name(const char *prefix, const char *queue)
 {
@@ -47,7 +44,7 @@ channel_name(const char *prefix, const char *queue)
 	return name;
 }
 
-/* Sends a notification for each queue that has got jobs since the last run. */
+/* Send a notification for each queue that has received jobs since the last run. */
 static void
 notify_listeners_run(TaskContext *task)
 {
@@ -65,16 +62,16 @@ notify_listeners_run(TaskContext *task)
 	task->min_delay_usecs = MIN_SEND_INTERVAL_USECS;
 }
 
-/* The next message to the listeners of one queue. */
+/* A notification being assembled for one queue's listeners. */
 typedef struct EventNotification
 {
 	int32 queue_id;
-	const char *queue_name; /* its name; NULL: the queue was dropped */
-	int nevents;            /* number of events */
+	const char *queue_name; /* NULL if the queue has been dropped */
+	int nevents;
 	StringInfoData payload;
 } EventNotification;
 
-/* Appends a key and a string of n bytes to a JSON object. Appends nothing if n is 0. */
+/* Append an n-byte string field to a JSON object. The field is omitted if n is 0. */
 static void
 append_string(StringInfo buf, const char *key, const char *bytes, int n)
 {
@@ -88,7 +85,7 @@ append_string(StringInfo buf, const char *key, const char *bytes, int n)
 	escape_json(buf, value);
 }
 
-/* Appends a time in seconds. Appends nothing if it is negative, which means that there is none. */
+/* Append a duration field, in seconds. The field is omitted if usecs is negative. */
 static void
 append_seconds(StringInfo buf, const char *key, int64 usecs)
 {
@@ -97,7 +94,10 @@ append_seconds(StringInfo buf, const char *key, int64 usecs)
 						 (int) (usecs % USECS_PER_SEC));
 }
 
-/* Appends the result of the job, unless its text is long. A number can be longer than its Jsonb. */
+/*
+ * Append the job's result, unless it is too long. We have to check the text form, because numbers
+ * can be much longer as text than as jsonb.
+ */
 static void
 append_result(StringInfo buf, const EventRecord *record)
 {
@@ -115,7 +115,7 @@ append_result(StringInfo buf, const EventRecord *record)
 	pfree(result);
 }
 
-/* Appends an event as a JSON object. */
+/* Append an event as a JSON object. */
 static void
 append_event(StringInfo buf, const EventRecord *record)
 {
@@ -141,7 +141,7 @@ append_event(StringInfo buf, const EventRecord *record)
 	appendStringInfoChar(buf, '}');
 }
 
-/* Begins an empty message. */
+/* Reset a message's payload to contain no events. */
 static void
 begin_payload(EventNotification *message)
 {
@@ -152,7 +152,7 @@ begin_payload(EventNotification *message)
 	message->nevents = 0;
 }
 
-/* Sends the message at commit, if it contains events, and begins a new one. */
+/* If the message contains any events, queue it for delivery at commit and start a new one. */
 static void
 send_message(EventNotification *message)
 {
@@ -163,10 +163,7 @@ send_message(EventNotification *message)
 	begin_payload(message);
 }
 
-/*
- * Adds the text of an event to a message. Sends the message first if the event does not fit any
- * more.
- */
+/* Add a serialized event to a message, flushing the message first if the event won't fit. */
 static void
 add_to_message(EventNotification *message, const StringInfo event)
 {
@@ -177,7 +174,7 @@ add_to_message(EventNotification *message, const StringInfo event)
 	appendBinaryStringInfo(&message->payload, event->data, event->len);
 }
 
-/* Returns the message of a queue. Creates it if there is none. */
+/* Find the message for a queue, creating it if necessary. */
 static EventNotification *
 find_or_add_message(List **messages, int32 queue_id)
 {
@@ -205,8 +202,8 @@ find_or_add_message(List **messages, int32 queue_id)
 }
 
 /*
- * Adds the event "lost" to the message of each queue that has lost events after the position
- * `sent`.
+ * Add a "lost" event for each queue whose unsent events (those after position "sent") have been
+ * evicted from the buffer.
  */
 static void
 add_lost_events(TaskContext *task, List **messages, const EventReader *reader, uint64 sent)
@@ -234,7 +231,7 @@ add_lost_events(TaskContext *task, List **messages, const EventReader *reader, u
 	}
 }
 
-/* Sends the new events. */
+/* Deliver new events from the shared buffer to listeners. */
 static void
 send_events_run(TaskContext *task)
 {
@@ -273,13 +270,13 @@ send_events_run(TaskContext *task)
 		send_message(lfirst(lc));
 	task_commit_xact(task);
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	/* The position may be higher already if the extension was created again meanwhile. */
+	/* Never move backwards: a concurrent re-creation of the extension may have advanced this. */
 	if (reader.last_position + 1 > task->db->unsent_event_pos)
 		task->db->unsent_event_pos = reader.last_position + 1;
 	LWLockRelease(&jobq_shared->event_lock);
 	/*
-	 * A transaction that is committing announces its events to the scheduler. If its commit takes
-	 * long, look again after a pause.
+	 * The reader stalls on events whose transaction is still committing. That transaction will wake
+	 * us when it is done, but poll anyway in case it takes a long time.
 	 */
 	if (reader.has_more)
 		task->next_run_at = DT_NOBEGIN;

@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * promote_due_jobs.c
- *		Makes delayed tickets ready when they are due.
+ *		Promotes delayed tickets to ready when they come due.
  *
- * Each queue has its own walk over the index of delayed tickets (due_scan.h). Its times are in the
- * slot of the queue: delayed_cursor, delayed_low (the announced time) and next_due.
+ * We scan the delayed ticket index separately for each queue. The three timestamps described in
+ * due_scan.h are stored in the queue's slot, as delayed_cursor, earliest_new_due_at and
+ * next_due_at.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,44 +29,42 @@
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define MAX_TICKETS_PER_XACT 500 /* in one transaction */
-#define MAX_QUEUES_PER_XACT 64   /* in one transaction */
-#define MAX_ENTRIES_PER_QUEUE \
-	5000 /* index entries of one queue in one transaction, dead ones included */
-#define SLOTLESS_POLL_USECS USECS_PER_SEC /* between searches in queues without a slot */
+#define MAX_TICKETS_PER_XACT 500
+#define MAX_QUEUES_PER_XACT 64
+#define MAX_ENTRIES_PER_QUEUE 5000        /* index entries per transaction, including dead ones */
+#define SLOTLESS_POLL_USECS USECS_PER_SEC /* polling interval for queues without a slot */
 
-/* The pass over the delayed tickets of a queue. */
+/* Hash table entry that tracks the pass over one queue's delayed tickets. */
 typedef struct QueuePassEntry
 {
 	int32 queue_id; /* hash key */
 	DueScanPass pass;
 } QueuePassEntry;
 
-/* A queue whose tickets the running transaction makes ready. */
+/* Per-queue working state for the current transaction. */
 typedef struct QueuePromotionState
 {
 	DueScanPass *pass;
-	QueueSlot *slot; /* NULL: the queue has none */
+	QueueSlot *slot; /* NULL if the queue has no slot */
 	int32 queue_id;
-	TimestampTz earliest_new_due_at; /* the announced time, taken out of the slot */
+	TimestampTz earliest_new_due_at; /* value consumed from the slot */
 	DueScanState scan_state;
 	StoreTable *delayed_table;
-	StoreTable *job_table; /* NULL: not open */
+	StoreTable *job_table; /* NULL until first needed */
 	Snapshot snapshot;
-	int capacity;       /* for so many tickets */
-	int ntickets;       /* number of tickets deleted from delayed */
-	int64 first_job_id; /* job of the first ticket; 0: none */
+	int capacity;       /* allocated length of tickets[] */
+	int ntickets;       /* number of delayed tickets deleted */
+	int64 first_job_id; /* first ticket's job ID, or 0 if none */
 	Ticket *tickets;
 } QueuePromotionState;
 
-static HTAB *passes_by_queue = NULL; /* of QueuePassEntry */
+static HTAB *passes_by_queue = NULL; /* entries are QueuePassEntry */
 static QueuePromotionState due_queues[MAX_QUEUES_PER_XACT];
 static int num_due_queues = 0;
-static int next_slot = 0; /* the last slot that a run has looked at: the next one resumes there */
-static TimestampTz next_slotless_scan_at =
-	DT_NOBEGIN; /* the next search in queues without a slot */
+static int next_slot = 0; /* round-robin position in jobq_queues */
+static TimestampTz next_slotless_scan_at = DT_NOBEGIN;
 
-/* Returns the pass of a queue. Creates it if there is none. */
+/* Find the pass state for a queue, creating it if necessary. */
 static DueScanPass *
 get_queue_pass(int32 queue_id)
 {
@@ -87,7 +86,7 @@ get_queue_pass(int32 queue_id)
 	return &state->pass;
 }
 
-/* Returns when the earliest delayed ticket of the database is due. */
+/* Return the earliest due time of any delayed ticket in the database. */
 static TimestampTz
 next_due_time(TaskContext *task)
 {
@@ -103,14 +102,11 @@ next_due_time(TaskContext *task)
 		due = Min(due, slot->next_due_at);
 		SpinLockRelease(&slot->mutex);
 	}
-	/* Commits cannot announce the tickets of queues without a slot to the scheduler. */
+	/* Queues without a slot have nowhere to record their due times, so we must poll them. */
 	return task->db->queues_overflowed ? Min(due, next_slotless_scan_at) : due;
 }
 
-/*
- * Adds a queue to due_queues if one of its tickets is due, and takes the announced time out of its
- * slot.
- */
+/* If the queue has a due ticket, add it to due_queues and consume its earliest_new_due_at. */
 static void
 add_queue_if_due(TaskContext *task, QueueSlot *slot, TimestampTz now)
 {
@@ -134,12 +130,12 @@ add_queue_if_due(TaskContext *task, QueueSlot *slot, TimestampTz now)
 	SpinLockRelease(&slot->mutex);
 	if (!is_due)
 		return;
-	num_due_queues++; /* from now on, undo() puts back the announced time */
+	num_due_queues++; /* from here on, the undo callback restores the slot on error */
 	state->pass = get_queue_pass(state->queue_id);
 	due_scan_begin(&state->scan_state, state->pass, cursor, state->earliest_new_due_at);
 }
 
-/* Returns true if a job cannot join its group now, and sets *until to when to try again. */
+/* Check whether a job must wait before joining its group. If so, *until is the retry time. */
 static bool
 group_join_is_blocked(QueuePromotionState *state, Ticket *ticket, TimestampTz *until)
 {
@@ -155,8 +151,8 @@ group_join_is_blocked(QueuePromotionState *state, Ticket *ticket, TimestampTz *u
 }
 
 /*
- * Deletes a ticket that is due from delayed. Leaves it if another transaction has locked it, or if
- * the task must skip it. Returns false if the array of tickets is full.
+ * Scan callback: delete a due ticket from the delayed table and collect it, unless it is locked or
+ * has to be skipped for now. Returns false when the ticket array is full.
  */
 static bool
 remove_due_ticket(void *arg, TupleTableSlot *slot, TimestampTz visible_at)
@@ -183,7 +179,7 @@ remove_due_ticket(void *arg, TupleTableSlot *slot, TimestampTz visible_at)
 	return state->ntickets < state->capacity;
 }
 
-/* Makes at most `capacity` due tickets of one queue ready, and returns their number. */
+/* Promote up to "capacity" due tickets in one queue. Returns the number promoted. */
 static int
 promote_queue_tickets(TaskContext *task, QueuePromotionState *state, StoreTable *delayed,
 					  StoreTable *ready, int capacity)
@@ -217,7 +213,7 @@ promote_queue_tickets(TaskContext *task, QueuePromotionState *state, StoreTable 
 	return state->ntickets;
 }
 
-/* Stores the new times in the slot of the queue, after the commit. */
+/* After commit, store the new cursor and next due time in the queue's slot. */
 static void
 save_scan_progress(TaskContext *task, QueuePromotionState *state)
 {
@@ -240,8 +236,8 @@ save_scan_progress(TaskContext *task, QueuePromotionState *state)
 }
 
 /*
- * Makes due tickets ready in queues that have no slot, because there are more queues than slots.
- * Returns when to search again: DT_NOBEGIN means at once, DT_NOEND that all queues have a slot.
+ * Promote due tickets in queues that didn't get a shared memory slot. Returns the time at which to
+ * poll again: DT_NOBEGIN for immediately, or DT_NOEND if every queue now has a slot.
  */
 static TimestampTz
 promote_in_slotless_queues(TaskContext *task, StoreTable *delayed, StoreTable *ready, int *capacity)
@@ -251,8 +247,8 @@ promote_in_slotless_queues(TaskContext *task, StoreTable *delayed, StoreTable *r
 	TimestampTz next = DT_NOEND;
 
 	/*
-	 * This comes before the search, which does not see queues whose creation is committed later.
-	 * The next commit of a delayed job into such a queue sets the flag again.
+	 * Clear the flag before listing the queues. We may miss a queue that is created concurrently,
+	 * but committing a delayed job to it will then set the flag again.
 	 */
 	task->db->queues_overflowed = false;
 	pg_memory_barrier();
@@ -278,7 +274,7 @@ promote_in_slotless_queues(TaskContext *task, StoreTable *delayed, StoreTable *r
 	return next;
 }
 
-/* Makes due tickets ready, at most MAX_TICKETS_PER_XACT of at most MAX_QUEUES_PER_XACT queues. */
+/* Promote up to MAX_TICKETS_PER_XACT due tickets, from up to MAX_QUEUES_PER_XACT queues. */
 static void
 promote_due_jobs_run(TaskContext *task)
 {
@@ -318,8 +314,8 @@ promote_due_jobs_run(TaskContext *task)
 }
 
 /*
- * Puts the announced times back into the slots after a failed run. It may have ended its search for
- * queues without a slot too early, so the next run searches again.
+ * Restore each slot's earliest_new_due_at after a failed run. We may also have failed partway
+ * through the slotless queues, so set queues_overflowed to have them scanned again.
  */
 static void
 promote_due_jobs_undo(TaskContext *task)

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * raise_dead_alerts.c
- *		Warns of queues that have too many dead letters.
+ *		Raises alerts for queues that have too many dead jobs.
  *
- * The commit that brings a queue to its limit notices it, and asks the
- * scheduler for the alert.
+ * The transaction that takes a queue to its alert_dead threshold detects this at commit, and asks
+ * the scheduler to raise the alert.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +20,7 @@
 #include "jobs/event_buffer.h"
 #include "maintenance/task.h"
 
-/* Logs a warning about a queue's dead letters, and adds an event. */
+/* Log a warning about a queue's dead jobs, and publish a dead_alert event. */
 static void
 raise_alert(DbSlot *db, QueueInfo *queue, int64 count)
 {
@@ -42,7 +42,7 @@ raise_alert(DbSlot *db, QueueInfo *queue, int64 count)
 	event_publish_now(db, queue, EVENT_DEAD_ALERT, count);
 }
 
-/* Raises the alerts that commits have asked for (shmem/dead_alert.c). */
+/* Raise all requested alerts (see shmem/dead_alert.c). */
 static void
 raise_dead_alerts_run(TaskContext *task)
 {

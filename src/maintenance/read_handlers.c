@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * read_handlers.c
- *		Reads the handlers when they have changed, for the launcher and the executors.
+ *		Publishes handler changes to the launcher and executors.
  *
- * The task writes into the slot of each queue how many executors may work for it. This is 0 if the
- * queue has no handler, has one that is not confirmed, or is paused, or if handlers are stopped in
- * the database. The launcher then starts the executors that are missing
- * (background/launch_executors.c).
+ * This task stores each queue's executor limit in its shared memory slot. The limit is 0 if the
+ * queue is paused, has no handlers or has an unconfirmed handler, or if handlers are stopped for
+ * the whole database. The launcher then starts executors as needed (see
+ * background/launch_executors.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +20,7 @@
 #include "maintenance/task.h"
 #include "shmem/executor_slots.h"
 
-/* Writes into the slot of each queue how many executors may work for it. */
+/* Compute each queue's executor limit, and store it in the queue's slot. */
 static void
 publish_executor_limits(TaskContext *task)
 {
@@ -48,7 +48,7 @@ publish_executor_limits(TaskContext *task)
 	}
 	spi_end(&scope);
 
-	/* This creates slots for queues that have none yet. */
+	/* Looking up a queue allocates its slot as a side effect, if it has none yet. */
 	for (int i = 0; i < n; i++)
 		(void) queue_by_id(ids[i]);
 	for (int q = 0; q < jobq_max_queues; q++)

@@ -1,13 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * recheck_dependencies.c
- *		Checks pending jobs whose dependencies may have ended.
+ *		Rechecks pending jobs whose dependencies may have finished.
  *
- * Usually the commit that ends a dependency resolves its dependents
- * (jobs/workflows/dependency_resolve.c). This task does the rest: dependents whose ticket another
- * transaction had locked then, dependencies that ended in a prepared transaction, and jobs of a
- * restored database. It runs when a commit asks for it, and once after a start. The task only notes
- * the jobs to check. The code that runs before each commit then checks them.
+ * Normally, the transaction that finishes a job resolves its dependents at commit (see
+ * jobs/workflows/dependency_resolve.c). This task covers the remaining cases: dependents whose
+ * ticket was locked at the time, dependencies that finished in a prepared transaction, and jobs in
+ * a restored database. It runs on request, and once after startup.
+ *
+ * We only record deferred actions here. The regular pre-commit code does the actual work.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,11 +26,11 @@
 #include "maintenance/task.h"
 #include "store/store.h"
 
-#define MAX_JOBS_PER_XACT 500         /* jobs in one transaction */
-#define MIN_BACKOFF_USECS (20 * 1000) /* first pause before all jobs are checked again */
+#define MAX_JOBS_PER_XACT 500
+#define MIN_BACKOFF_USECS (20 * 1000) /* initial delay between passes */
 #define MAX_BACKOFF_USECS USECS_PER_SEC
 
-/* The job up to which the pending jobs were checked. All of them take many transactions. */
+/* The last pending job checked so far. A full pass can span many transactions. */
 typedef struct RecheckPosition
 {
 	int32 queue_id;
@@ -37,11 +38,11 @@ typedef struct RecheckPosition
 } RecheckPosition;
 
 static RecheckPosition position = {0};
-static bool last_run_failed = false;   /* the last run failed, and may have left out a job */
-static bool need_another_pass = false; /* a row was locked: check all jobs once more */
-static int64 backoff_usecs = 0;        /* the pause before that */
+static bool last_run_failed = false;   /* if so, we may have missed a job */
+static bool need_another_pass = false; /* must rescan, e.g., because a row was locked */
+static int64 backoff_usecs = 0;        /* current delay between passes */
 
-/* Returns true if a job that was dead has ended in another way since. */
+/* Has a formerly dead job since finished with a different outcome? */
 static bool
 has_newer_outcome(Snapshot snapshot, int64 id)
 {
@@ -53,8 +54,8 @@ has_newer_outcome(Snapshot snapshot, int64 id)
 }
 
 /*
- * Notes what the commit must check for one pending job: dependencies that may have ended, or
- * whether it depends on no job any more.
+ * Record the deferred actions for one pending job: verify each dependency that may have finished,
+ * or check whether the job is ready if nothing keeps it pending.
  */
 static void
 recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snapshot snapshot,
@@ -88,7 +89,7 @@ recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snaps
 		dependency_record_action(DEP_ACTION_CHECK_READY, id, 0);
 }
 
-/* Checks the pending jobs of one queue from the position on. Returns false if there may be more. */
+/* Check one queue's pending jobs, resuming at "position". Returns false if more may remain. */
 static bool
 recheck_queue(int32 queue_id, int *capacity)
 {
@@ -122,9 +123,7 @@ recheck_queue(int32 queue_id, int *capacity)
 	return *capacity > 0;
 }
 
-/*
- * Checks the pending jobs of all queues from the position on. Returns false if there may be more.
- */
+/* Check all queues' pending jobs, resuming at "position". Returns false if more may remain. */
 static bool
 recheck_all_queues(TaskContext *task)
 {
@@ -147,15 +146,15 @@ recheck_all_queues(TaskContext *task)
 }
 
 /*
- * Checks at most MAX_JOBS_PER_XACT pending jobs. After the last one, begins again if a row was locked or
- * if a commit has asked for it meanwhile.
+ * Check up to MAX_JOBS_PER_XACT pending jobs. At the end of a pass, schedule another one if we
+ * encountered a locked row or received a new request in the meantime.
  */
 static void
 recheck_dependencies_run(TaskContext *task)
 {
 	bool complete;
 
-	/* A commit may have asked because of a job before the position. */
+	/* A request or failure in the middle of a pass may concern a job that we already passed. */
 	if (position.queue_id != 0 && (last_run_failed || TIMESTAMP_IS_NOBEGIN(task->requested_run_at)))
 		need_another_pass = true;
 	last_run_failed = true;
@@ -169,7 +168,7 @@ recheck_dependencies_run(TaskContext *task)
 		task->next_run_at = DT_NOBEGIN;
 		return;
 	}
-	/* The commit of this run also asks for the task if a ticket was locked. */
+	/* Our own commit requests another run, too, if it found a ticket locked. */
 	need_another_pass |= TIMESTAMP_IS_NOBEGIN(task_consume_request(task));
 	memset(&position, 0, sizeof(position));
 	backoff_usecs = !need_another_pass   ? 0

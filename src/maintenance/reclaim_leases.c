@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * reclaim_leases.c
- *		Ends leases that have expired, and leases whose session has ended.
+ *		Reclaims expired leases, and orphaned leases whose session has exited.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,26 +20,25 @@
 #include "store/store.h"
 #include "transaction/xact.h"
 
-#define MAX_LEASES_PER_XACT 50    /* in one transaction */
-#define MAX_ENTRIES_PER_XACT 5000 /* index entries in one transaction */
-#define LOCK_RETRY_DELAY_USECS \
-	(50 * 1000) /* before locked leases of ended sessions are tried again */
+#define MAX_LEASES_PER_XACT 50
+#define MAX_ENTRIES_PER_XACT 5000          /* index entries */
+#define LOCK_RETRY_DELAY_USECS (50 * 1000) /* delay before retrying a locked orphaned lease */
 
-/* The leases that one transaction ends. */
+/* The leases being reclaimed in the current transaction. */
 typedef struct ExpiredLeaseBatch
 {
 	TimestampTz now;
-	int nleases;  /* number of leases */
-	int capacity; /* size of the array */
+	int nleases;
+	int capacity; /* allocated length of leases[] */
 	Lease *leases;
 } ExpiredLeaseBatch;
 
 static DueScanPass scan_pass = DUE_SCAN_PASS_INIT;
-static TimestampTz orphan_retry_at = DT_NOEND; /* when to try leases of ended sessions again */
+static TimestampTz orphan_retry_at = DT_NOEND; /* when to retry skipped orphaned leases */
 
 /*
- * Returns the next free element of the array, and enlarges it if necessary. There can be more than
- * MAX_LEASES_PER_XACT, because the walk does not stop between leases that expire at the same time.
+ * Return the next free array element, enlarging the array if necessary. A batch can exceed
+ * MAX_LEASES_PER_XACT, because the scan can't always stop between leases with the same expiry time.
  */
 static Lease *
 next_free_entry(ExpiredLeaseBatch *batch)
@@ -56,8 +55,8 @@ next_free_entry(ExpiredLeaseBatch *batch)
 }
 
 /*
- * Collects a lease whose time is over. Leaves it if the task must skip it, or if its worker still
- * has time (liveness_grace_deadline). Returns false if there are enough for this transaction.
+ * Scan callback: add an expired lease to the batch, unless it is on the skip list or still within
+ * its grace period (see liveness_grace_deadline()). Returns false when the batch is full.
  */
 static bool
 collect_expired_lease(void *arg, TupleTableSlot *slot, TimestampTz expires_at)
@@ -83,14 +82,14 @@ collect_expired_lease(void *arg, TupleTableSlot *slot, TimestampTz expires_at)
 	return batch->nleases < MAX_LEASES_PER_XACT;
 }
 
-/* Notes that another transaction has locked an expired lease. */
+/* Arrange to retry an expired lease that is locked by another transaction. */
 static void
 skip_locked_lease(TimestampTz expires_at)
 {
 	due_scan_skip_locked(&scan_pass, expires_at);
 }
 
-/* Ends at most MAX_LEASES_PER_XACT leases that have expired. */
+/* Reclaim one batch of expired leases. */
 static void
 reclaim_expired_leases_run(TaskContext *task)
 {
@@ -116,7 +115,7 @@ reclaim_expired_leases_run(TaskContext *task)
 	batch.nleases = expired_lease_lock(lease, batch.leases, batch.nleases, skip_locked_lease);
 	if (batch.nleases > 1 && task_batch_size(MAX_LEASES_PER_XACT) == 1)
 	{
-		/* This transaction ends only the first lease. The next walk begins at the second one. */
+		/* In single-item mode, reclaim only the first lease and resume at the second. */
 		batch.nleases = 1;
 		scan_state.has_more = true;
 		scan_state.scanned_up_to = batch.leases[1].lease_until;
@@ -133,7 +132,7 @@ reclaim_expired_leases_run(TaskContext *task)
 	SpinLockRelease(&task->db->mutex);
 }
 
-/* Notes that another transaction has locked a lease of an ended session. */
+/* Arrange to retry an orphaned lease that is locked by another transaction. */
 static void
 skip_locked_orphan(TimestampTz expires_at)
 {
@@ -141,8 +140,8 @@ skip_locked_orphan(TimestampTz expires_at)
 }
 
 /*
- * Locks leases whose session has ended, at most MAX_LEASES_PER_XACT, and returns their number. Passes
- * those that another transaction has locked, so that they do not hold up the others.
+ * Lock up to MAX_LEASES_PER_XACT leases whose session has exited, and return the number locked. We
+ * skip leases locked by other transactions, so that they don't hold up the rest.
  */
 static int
 lock_orphaned_leases(StoreTable *lease, Lease *rows)
@@ -175,7 +174,7 @@ lock_orphaned_leases(StoreTable *lease, Lease *rows)
 	return n;
 }
 
-/* Ends leases whose session has ended, although they have not expired yet. */
+/* Reclaim leases whose session has exited, without waiting for them to expire. */
 static void
 reclaim_orphaned_leases_run(TaskContext *task)
 {

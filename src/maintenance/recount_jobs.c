@@ -1,18 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * recount_jobs.c
- *		Counts the jobs of queues whose counters in shared memory do not agree
- *		with the tables.
+ *		Rebuilds the shared memory job counters from the tables.
  *
- * This happens after a start, for a queue that is new in shared memory, and after PREPARE
- * TRANSACTION, because the counters do not get the changes of a prepared transaction.
+ * A recount is needed after server startup, when a queue first gets a slot, and after PREPARE
+ * TRANSACTION, since prepared transactions don't update the counters.
  *
- * Commits continue during the count. It uses a single snapshot, which the task publishes in DbSlot
- * under count_lock. Each commit applies its changes to the counters. While a recount runs, it also
- * adds them to QueueSlot.recount, unless the snapshot shows the transaction. So the count plus
- * QueueSlot.recount is exact when the task stores it. The published snapshot stays in DbSlot after
- * the recount: a transaction that it shows may apply its changes only later, and must then leave
- * them out.
+ * Other transactions keep committing while we count, so we use a single snapshot and publish it in
+ * DbSlot under count_lock. During a recount, a committing transaction that is not visible to that
+ * snapshot adds its changes to QueueSlot.recount_deltas as well as to the counters. Our row count
+ * plus recount_deltas is therefore exact.
+ *
+ * The snapshot stays published afterward. A transaction that is visible to it may not have updated
+ * the counters yet, and needs to know that its changes have already been counted.
  *
  *-------------------------------------------------------------------------
  */
@@ -40,12 +40,12 @@
 #define MIN_BACKOFF_USECS USECS_PER_SEC
 #define MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 
-/* What the task counts for one queue. The gauges are in the order of JobqCounter. */
+/* Recount results for one queue. gauges[] is indexed by JobqCounter. */
 typedef struct QueueRecount
 {
 	QueueSlot *slot;
 	int32 queue_id;
-	int32 alert_dead; /* number of dead letters that raises an alert; 0: no alert */
+	int32 alert_dead; /* dead job alert threshold, or 0 if none */
 	int64 gauges[NUM_GAUGES];
 } QueueRecount;
 
@@ -53,7 +53,7 @@ typedef struct QueueRecount
 	" UNION ALL SELECT g.queue_id FROM jobq_internal.job_group g" \
 	" JOIN jobq_internal.group_backlog b ON b.group_id = g.id WHERE "
 
-/* The rows that each gauge counts. */
+/* For each gauge, a FROM clause that yields the rows to count. */
 static const char *const gauge_queries[NUM_GAUGES] = {
 	[COUNT_READY] =
 		"jobq_internal.ready WHERE group_id IS NULL" UNION_BACKLOG_WHERE "not_before IS NULL",
@@ -80,13 +80,10 @@ static const char *const gauge_queries[NUM_GAUGES] = {
 };
 
 static bool slots_synced = false;            /* this process has called sync_queue_slots() */
-static TimestampTz waiting_since = DT_NOEND; /* first run in a row that could not count */
-static bool snapshot_published = false;      /* this process has set DbSlot.recounting */
+static TimestampTz waiting_since = DT_NOEND; /* start of the current series of retries */
+static bool snapshot_published = false;      /* we have set DbSlot.recount_in_progress */
 
-/*
- * Returns DT_NOBEGIN if the counters of a queue are not exact, or if this process has not run the
- * task yet.
- */
+/* The task is due immediately if any queue's counters are inexact, and at scheduler startup. */
 static TimestampTz
 next_due_time(TaskContext *task)
 {
@@ -97,9 +94,7 @@ next_due_time(TaskContext *task)
 	return needed ? DT_NOBEGIN : DT_NOEND;
 }
 
-/*
- * Has the task run again after a pause. The longer it has waited already, the longer is the pause.
- */
+/* Schedule a retry, with a delay proportional to how long we have been waiting. */
 static void
 retry_later(TaskContext *task)
 {
@@ -113,9 +108,9 @@ retry_later(TaskContext *task)
 }
 
 /*
- * Returns true if a prepared transaction that has written to the tables of jobq is still open. It
- * holds locks on these tables, and only the locks of prepared transactions belong to no process.
- * Other prepared transactions do not matter, and may stay open forever.
+ * Check for an outstanding prepared transaction that has written to our tables. We recognize it by
+ * its table locks, which have no PID in pg_locks. Unrelated prepared transactions must be ignored,
+ * as they could stay open indefinitely.
  */
 static bool
 has_open_prepared_xact(void)
@@ -137,8 +132,8 @@ has_open_prepared_xact(void)
 }
 
 /*
- * Takes a snapshot, publishes it in DbSlot, and returns it registered. Returns NULL if it has more
- * transactions in progress than fit there.
+ * Take a snapshot and publish it in DbSlot. Returns the registered snapshot, or NULL if it has too
+ * many in-progress XIDs to fit in shared memory.
  */
 static Snapshot
 publish_snapshot(DbSlot *db)
@@ -148,8 +143,8 @@ publish_snapshot(DbSlot *db)
 
 	LWLockAcquire(&db->count_lock, LW_EXCLUSIVE);
 	/*
-	 * This allocates no memory, so it cannot fail while we hold the lock: GetLatestSnapshot() fills
-	 * a static snapshot, whose arrays exist since the first snapshot of this transaction.
+	 * This can't fail while we hold the lock, because it allocates no memory. GetLatestSnapshot()
+	 * fills in a static snapshot whose arrays have already been allocated.
 	 */
 	snapshot = GetLatestSnapshot();
 	fits = snapshot->xcnt <= RECOUNT_MAX_XIDS;
@@ -177,8 +172,8 @@ publish_snapshot(DbSlot *db)
 }
 
 /*
- * Sets *counts to an array with the queues to count, in memory of task->cycle, and returns their
- * number. all: includes queues whose counters are exact.
+ * Build an array of the queues to recount in task->run_context, and return its length. Queues whose
+ * counters are already exact are included only if "all" is true.
  */
 static int
 collect_queues_to_count(TaskContext *task, bool all, QueueRecount **counts)
@@ -213,7 +208,7 @@ compare_by_queue_id(const void *a, const void *b)
 	return x < y ? -1 : x > y;
 }
 
-/* Stores a row of the count: the number of the gauge, the id of the queue, and the value. */
+/* Copy one result row, of the form (gauge, queue_id, count), into counts[]. */
 static void
 read_gauge_row(QueueRecount *counts, int n, uint64 row)
 {
@@ -228,7 +223,7 @@ read_gauge_row(QueueRecount *counts, int n, uint64 row)
 			DatumGetInt64(spi_value(row, 3, &isnull));
 }
 
-/* Counts the jobs of the given queues as the snapshot shows them. Sorts counts by queue. */
+/* Count the given queues' jobs as of the snapshot. As a side effect, sorts counts[] by queue ID. */
 static void
 count_rows(Snapshot snapshot, QueueRecount *counts, int n)
 {
@@ -268,8 +263,8 @@ count_rows(Snapshot snapshot, QueueRecount *counts, int n)
 }
 
 /*
- * Stores the counts in shared memory, with the changes of commits that the snapshot does not show,
- * and ends the recount. Asks for alerts if queues have too many dead letters.
+ * Finish the recount by storing the counts in shared memory, adding the deltas from commits that
+ * our snapshot couldn't see. Also request an alert for any queue with too many dead jobs.
  */
 static void
 install_counts(TaskContext *task, QueueRecount *counts, int n)
@@ -305,8 +300,8 @@ compare_ids(const void *a, const void *b)
 }
 
 /*
- * Frees the slots of queues that were dropped or whose creation was rolled back. Gives a slot to
- * each queue that has none, as long as there are free ones.
+ * Free the slots of queues that were dropped or whose creation was rolled back, then assign slots
+ * to any queues that lack one, as far as space permits.
  */
 static void
 sync_queue_slots(TaskContext *task)
@@ -317,9 +312,9 @@ sync_queue_slots(TaskContext *task)
 	int n;
 
 	/*
-	 * It reads the slots before the table, so a queue that has committed and counted jobs cannot
-	 * look as if it were missing. A queue whose creation is not committed yet gets another slot
-	 * later, and is counted again.
+	 * We read the slots before the table, so a committed queue with live counters can't be mistaken
+	 * for a dropped one. We might free the slot of a queue whose creation hasn't committed yet, but
+	 * it will get a new slot later and be recounted.
 	 */
 	dependency_lock_slots(ExclusiveLock);
 	n = queue_list_ids(task->run_context, &ids);
@@ -332,7 +327,7 @@ sync_queue_slots(TaskContext *task)
 	slots_synced = true;
 }
 
-/* Ends a recount that failed. */
+/* Clean up shared memory after a failed recount. */
 static void
 recount_jobs_undo(TaskContext *task)
 {
@@ -344,8 +339,8 @@ recount_jobs_undo(TaskContext *task)
 }
 
 /*
- * Counts the queues whose counters are not exact, or all queues. Returns false if the snapshot has
- * too many transactions in progress, so that the task must try again.
+ * Recount the queues with inexact counters, or every queue if "all" is true. Returns false if too
+ * many transactions are in progress, in which case the caller must retry.
  */
 static bool
 recount_queues(TaskContext *task, bool all)
@@ -366,14 +361,14 @@ recount_queues(TaskContext *task, bool all)
 }
 
 /*
- * Counts the queues. After PREPARE TRANSACTION, tries again until no prepared transaction of jobq
- * is open, and then counts all queues. Each try has all tasks run once, since one prepared
- * transaction may have committed while another is still open.
+ * Recount queues as needed. After a PREPARE TRANSACTION, we keep retrying until no prepared
+ * transaction involving jobq remains, and then recount every queue. Each retry also triggers the
+ * other tasks, since one prepared transaction may have committed while another is still open.
  */
 static void
 recount_jobs_run(TaskContext *task)
 {
-	/* This task is requested when rows may have changed unseen, as by a prepared transaction. */
+	/* An explicit request means that rows may have changed behind our back, e.g., through 2PC. */
 	bool prepared = !TIMESTAMP_IS_NOEND(task->requested_run_at);
 	bool done;
 
@@ -386,10 +381,11 @@ recount_jobs_run(TaskContext *task)
 		waiting_since = DT_NOEND;
 	else
 		retry_later(task);
-	/* COMMIT PREPARED does not announce its tickets, ended jobs and handlers to the scheduler. */
+	/* COMMIT PREPARED doesn't notify us of new tickets, finished jobs or handler changes. */
 	if (prepared)
 	{
-		pg_atomic_fetch_add_u32(&task->db->num_prepared_checks, 1); /* see dependency_at_commit() */
+		/* See dependency_at_commit() for how this counter is used. */
+		pg_atomic_fetch_add_u32(&task->db->num_prepared_checks, 1);
 		task_request_all(task);
 	}
 }

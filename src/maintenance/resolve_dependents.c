@@ -1,16 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * resolve_dependents.c
- *		Resolves the dependents that commits have left in jobq_internal.unresolved.
+ *		Resolves dependents that other transactions deferred to jobq_internal.unresolved.
  *
- * The task only turns the oldest rows into notes. Its commit then does the work, with the limits of
- * any other commit (jobs/workflows/dependency_resolve.c). What is left gets new rows at the end, so
- * a job with very many dependents takes turns with the others.
+ * This task just converts the oldest rows into deferred actions. The actual work happens when it
+ * commits, subject to the same limits as any other commit (see
+ * jobs/workflows/dependency_resolve.c). Leftover work goes to the back of the table, so a job with
+ * a huge number of dependents can't starve the others.
  *
- * The commit does not wait for locks, so a job locked by another commit also gets a new row. But if
- * commits that reference a job overlap continuously, waiting is the only way to get its lock. In
- * that case, the task also takes a single row and waits briefly. A timeout suggests a hanging
- * commit, so the task avoids waiting again for ten times that long.
+ * Our commit doesn't wait for locks, so a job that is locked by another commit is requeued as well.
+ * But if the commits that reference a job overlap continuously, waiting is the only way to acquire
+ * its lock. After skipping a locked job, we therefore also process a single row with a short lock
+ * timeout. Hitting the timeout suggests a hung commit, so we don't block again until ten times the
+ * timeout has passed.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,17 +30,20 @@
 #include "jobs/workflows/dependency_resolve.h"
 #include "maintenance/task.h"
 
-#define MAX_ROWS_PER_XACT 500         /* rows in one transaction */
-#define MIN_BACKOFF_USECS (10 * 1000) /* first pause if only locked jobs are left */
+#define MAX_ROWS_PER_XACT 500
+#define MIN_BACKOFF_USECS (10 * 1000) /* initial backoff when only locked jobs remain */
 #define MAX_BACKOFF_USECS (200 * 1000)
-#define MIN_LOCK_TIMEOUT_MS 25 /* first wait for a lock, in milliseconds */
+#define MIN_LOCK_TIMEOUT_MS 25
 #define MAX_LOCK_TIMEOUT_MS 400
 
-static int64 backoff_usecs = 0;                   /* the last such pause */
-static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS; /* the next such wait */
-static TimestampTz last_timeout_at = 0;           /* when the last one ran out */
+static int64 backoff_usecs = 0;                   /* current backoff */
+static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS; /* timeout for the next blocking attempt */
+static TimestampTz last_timeout_at = 0;           /* when a blocking attempt last timed out */
 
-/* Deletes the oldest rows after an offset, and notes them for the commit. Returns their number. */
+/*
+ * Delete up to "limit" of the oldest rows, after skipping "offset" rows, and turn them into
+ * deferred actions. Returns the number of rows deleted.
+ */
 static int
 consume_unresolved_rows(int limit, int offset)
 {
@@ -80,7 +85,7 @@ consume_unresolved_rows(int limit, int offset)
 	return (int) n;
 }
 
-/* Takes any of the n oldest rows, in a transaction that waits for its locks. */
+/* Resolve one of the n oldest rows, chosen at random, waiting for locks if necessary. */
 static void
 resolve_one_blocking(TaskContext *task, int n)
 {

@@ -3,9 +3,9 @@
  * save_rates.c
  *		Compacts the rows that persist each queue's rate limit usage.
  *
- * Claims insert rows into jobq_internal.queue_rate, with times a little later than the true ones
- * (jobs/claims/rate.c). This task keeps one row for each rate. When the scheduler is terminated,
- * the row gets the true time, so that only a crash costs a queue the margin.
+ * Claims insert rows into jobq_internal.queue_rate that overstate the usage by a small margin (see
+ * jobs/claims/rate.c). This task collapses them to one row per rate limit. On SIGTERM, the
+ * scheduler stores the exact usage, so a queue loses the margin only after a crash.
  *
  *-------------------------------------------------------------------------
  */
@@ -18,7 +18,7 @@
 #include "jobs/claims/rate.h"
 #include "maintenance/task.h"
 
-/* Returns true if the rows of a rate must be replaced. With is_last, no job starts any more. */
+/* Do this rate limit's rows need rewriting? at_shutdown means that no more jobs will start. */
 static bool
 needs_saving(TaskContext *task, QueueSlot *slot, RateKind kind, bool at_shutdown)
 {
@@ -60,7 +60,7 @@ save_rates_run(TaskContext *task)
 	save_changed_rates(task, false);
 }
 
-/* Saves the true rates before the scheduler ends because the server stops. */
+/* Persist the exact rate limit usage before the scheduler shuts down. */
 void
 save_rates_at_shutdown(TaskContext *task)
 {

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * sync_role_dependencies.c
- *		Updates the role dependencies that sessions could not (admin/role_dependencies.c).
+ *		Applies role dependency updates deferred by sessions (see admin/role_dependencies.c).
  *
  *-------------------------------------------------------------------------
  */

@@ -1,14 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * task.c
- *		What the scheduler's tasks have in common: their transactions, and the
- *		items that they skip.
+ *		Transaction handling and error isolation for scheduler tasks.
  *
- * An item is a job or a lease. If a task fails because of one item, the item
- * is skipped for a while, so that it delays neither the items behind it nor
- * the other tasks. The work for groups happens at commit and fails for the
- * whole transaction. The task then takes a single item in each transaction,
- * which shows the item that fails.
+ * An "item" is a job or a lease. If one item makes a task fail, we put it on a skip list for a
+ * while, so that it holds up neither later items nor other tasks. Group processing happens at
+ * commit, where an error can't be attributed to a particular item. In that case the task falls back
+ * to one item per transaction to find the culprit.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,18 +26,18 @@
 #include "transaction/xact.h"
 
 #define MAX_SKIPPED_ITEMS 10000
-#define INITIAL_SKIP_USECS (10 * USECS_PER_SEC)     /* how long an item is skipped at first */
-#define LOCK_TIMEOUT_SKIP_USECS (2 * USECS_PER_SEC) /* the same after a lock timeout */
+#define INITIAL_SKIP_USECS (10 * USECS_PER_SEC)     /* skip time after the first error */
+#define LOCK_TIMEOUT_SKIP_USECS (2 * USECS_PER_SEC) /* skip time after the first lock timeout */
 #define MAX_SKIP_USECS (10 * 60 * USECS_PER_SEC)
 
 typedef struct SkippedItem
 {
-	int64 id; /* hash key: id of a job or token of a lease; tokens are far greater than ids */
+	int64 id; /* hash key: job ID or lease token (tokens are far larger than IDs) */
 	TimestampTz skip_until;
-	int64 backoff_usecs; /* how long it is skipped this time */
+	int64 backoff_usecs; /* length of the current skip period */
 } SkippedItem;
 
-/* A flag of a queue that task_consume_flag() has taken. */
+/* A queue flag that task_consume_flag() cleared, and that must be restored on error. */
 typedef struct ConsumedFlag
 {
 	QueueSlot *slot;
@@ -47,11 +45,11 @@ typedef struct ConsumedFlag
 } ConsumedFlag;
 
 static int64 current_item = 0;        /* see task_set_current_item() */
-static bool single_item_mode = false; /* the running task takes one item in each transaction */
+static bool single_item_mode = false; /* process only one item per transaction? */
 static HTAB *skipped_items = NULL;
-static List *consumed_flags = NIL; /* TakenFlags of the running task */
+static List *consumed_flags = NIL; /* ConsumedFlags for the current run */
 
-/* Takes the announced time of the running task out of shared memory, and returns it. */
+/* Fetch and reset the current task's requested run time in shared memory. */
 TimestampTz
 task_consume_request(TaskContext *task)
 {
@@ -65,7 +63,7 @@ task_consume_request(TaskContext *task)
 	return requested_run_at;
 }
 
-/* Begins the run of a task. single_item: the task takes one item in each transaction. */
+/* Prepare to run a task. If single_item is true, it processes one item per transaction. */
 void
 task_prepare(TaskContext *task, TaskId id, const char *name, bool single_item)
 {
@@ -83,8 +81,8 @@ task_prepare(TaskContext *task, TaskId id, const char *name, bool single_item)
 }
 
 /*
- * Ends a run that succeeded: the task runs next at the time that it has set, or at one announced
- * meanwhile.
+ * Finish a successful run. The next run is at the time that the task chose, or sooner if another
+ * process has requested that in the meantime.
  */
 void
 task_finish(TaskContext *task)
@@ -96,7 +94,7 @@ task_finish(TaskContext *task)
 	SpinLockRelease(&task->db->mutex);
 }
 
-/* Ends a run that failed: puts back what it has taken out of shared memory. Cannot fail. */
+/* Restore the requests that a failed run consumed from shared memory. Must not throw an error. */
 void
 task_restore_requests(TaskContext *task)
 {
@@ -116,9 +114,9 @@ task_restore_requests(TaskContext *task)
 }
 
 /*
- * Makes every task run once, after a change that commits do not announce to the scheduler.
- * Recounting the jobs is left out, as the counters do not depend on it. So is firing schedules,
- * which would read all of them.
+ * Request a run of every task, after a change that the scheduler isn't otherwise notified of. We
+ * omit the recount, since the counters don't depend on this, and schedule firing, which would have
+ * to read every schedule.
  */
 void
 task_request_all(TaskContext *task)
@@ -129,9 +127,11 @@ task_request_all(TaskContext *task)
 }
 
 /*
- * Starts a transaction during which the extension cannot be dropped or updated. Returns false if
- * there is no transaction; `blocked` and `leave` of the task say whether the scheduler waits or
- * ends. Results that outlive the transaction are allocated in task->cycle.
+ * Start a transaction, and lock the extension so that it can't be dropped or updated.
+ *
+ * Returns false, with no transaction open, if that isn't possible. task->blocked_by_ddl or
+ * task->exit_reason then tells the scheduler whether to wait or exit. Anything that must outlive
+ * the transaction should be allocated in task->run_context.
  */
 bool
 task_begin_xact(TaskContext *task)
@@ -161,7 +161,7 @@ task_begin_xact(TaskContext *task)
 	return true;
 }
 
-/* Commits the transaction that task_begin_xact() started, and switches to task->cycle. */
+/* Commit the transaction started by task_begin_xact(), and switch to task->run_context. */
 void
 task_commit_xact(TaskContext *task)
 {
@@ -172,7 +172,7 @@ task_commit_xact(TaskContext *task)
 	MemoryContextSwitchTo(task->run_context);
 }
 
-/* Returns true if a queue's slot belongs to this installation of the extension. */
+/* Does this queue slot belong to our database and our installation of the extension? */
 bool
 task_owns_slot(TaskContext *task, QueueSlot *slot)
 {
@@ -180,8 +180,8 @@ task_owns_slot(TaskContext *task, QueueSlot *slot)
 }
 
 /*
- * Takes a flag out of the slot of a queue. Returns the queue if the flag was set, else NULL. If the
- * run fails, the flag is set again.
+ * Test and clear a flag in a queue's slot. Returns the queue if the flag was set, else NULL. The
+ * flag is restored if the run fails.
  */
 QueueInfo *
 task_consume_flag(TaskContext *task, QueueSlot *slot, bool *flag)
@@ -208,8 +208,8 @@ task_consume_flag(TaskContext *task, QueueSlot *slot, bool *flag)
 }
 
 /*
- * Names the item that the task works on, or 0 for none. If the task fails, the item is skipped for
- * a while.
+ * Register the job or lease being processed (0 for none), so that it can be skipped for a while if
+ * the task fails.
  */
 void
 task_set_current_item(int64 id)
@@ -217,14 +217,14 @@ task_set_current_item(int64 id)
 	current_item = id;
 }
 
-/* Returns the item that task_set_current_item() has named, or 0. */
+/* Return the item registered with task_set_current_item(), or 0 if there is none. */
 int64
 task_current_item(void)
 {
 	return current_item;
 }
 
-/* Returns true if the task must skip an item, and sets *until to the end of that time. */
+/* Check whether an item is on the skip list. If so, set *until to the time to retry it. */
 bool
 task_should_skip_item(int64 id, TimestampTz *until)
 {
@@ -239,7 +239,7 @@ task_should_skip_item(int64 id, TimestampTz *until)
 	return true;
 }
 
-/* Forgets the items that no task has met for a long time. */
+/* Remove skip list entries that expired long ago. */
 static void
 prune_skipped_items(TimestampTz now)
 {
@@ -253,8 +253,9 @@ prune_skipped_items(TimestampTz now)
 }
 
 /*
- * Returns how many items a task may take in one transaction: `usual`, or 1. If it is 1, the task
- * must name the item (task_set_current_item) before task_commit_xact(), too.
+ * Return the number of items to process per transaction: default_size, or 1 in single-item mode. In
+ * that mode, the task must also call task_set_current_item() before task_commit_xact(), so that a
+ * commit failure is blamed on the item.
  */
 int
 task_batch_size(int default_size)
@@ -263,8 +264,8 @@ task_batch_size(int default_size)
 }
 
 /*
- * Has the tasks skip the current item, each time for longer. waited: it failed with a lock timeout.
- * Returns false if there are too many such items.
+ * Add the current item to the skip list, with exponential backoff. The delay is shorter if the
+ * failure was a lock timeout. Returns false if the list is full.
  */
 bool
 task_skip_item(bool lock_timed_out)
@@ -294,7 +295,7 @@ task_skip_item(bool lock_timed_out)
 	return true;
 }
 
-/* Has the tasks try all skipped items again. */
+/* Make all skipped items eligible for an immediate retry. */
 void
 task_retry_skipped(void)
 {

@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * task.h
- *		Scheduler tasks: the background work of a database.
+ *		Scheduler tasks, which perform a database's background maintenance.
  *
- * A task runs when another process has announced work for it (scheduler_request_task()), at the time that
- * its last run has set, or when its own due() says so. All this is in shared memory and needs no
- * transaction.
+ * A task runs when another process requests it with scheduler_request_task(), at the time chosen by
+ * its previous run, or at the time returned by its due_time callback. The scheduler can check all
+ * of these without starting a transaction.
  *
- * A run does a limited amount of work in a short transaction. If it fails, the scheduler undoes and
- * logs it, and tries it again later (background/scheduler_tasks.c). The other tasks continue.
+ * Each run does a bounded amount of work in a short transaction. If it fails, the scheduler logs
+ * the error, undoes the run and retries it later (see background/scheduler_tasks.c). Other tasks
+ * are unaffected.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,33 +23,33 @@
 #include "cache/queue_cache.h"
 #include "shmem/shmem.h"
 
-/* Why the scheduler ends. */
+/* Reasons for the scheduler to exit. */
 typedef enum SchedulerExitReason
 {
 	SCHEDULER_EXIT_NONE,
-	SCHEDULER_EXIT_DROPPED,     /* the extension was dropped, or is another installation */
-	SCHEDULER_EXIT_NOT_ADOPTED, /* the database is a copy of another one */
-	SCHEDULER_EXIT_FAILED       /* no transaction could be started; a new process may succeed */
+	SCHEDULER_EXIT_DROPPED,     /* the extension was dropped or re-created */
+	SCHEDULER_EXIT_NOT_ADOPTED, /* the database is an unadopted copy */
+	SCHEDULER_EXIT_FAILED       /* couldn't start a transaction; a restart may help */
 } SchedulerExitReason;
 
-/* The scheduler, and the run of a task. */
+/* State of the scheduler and of the task that it is currently running. */
 typedef struct TaskContext
 {
 	DbSlot *db;
 	Oid ext_oid;
 	MemoryContext run_context; /* reset before each run */
-	bool blocked_by_ddl;       /* a session changes or drops the extension: wait a moment */
+	bool blocked_by_ddl;       /* extension is being altered or dropped; retry soon */
 	SchedulerExitReason exit_reason;
-	volatile sig_atomic_t got_sigterm; /* the server or a user ends this process: start no task */
+	volatile sig_atomic_t got_sigterm; /* shutting down, so don't start another task */
 
 	TaskId id;
 	const char *name;
 	bool xact_started;            /* task_begin_xact() succeeded */
-	TimestampTz requested_run_at; /* the earliest announced time; DT_NOEND: none */
+	TimestampTz requested_run_at; /* earliest requested time, or DT_NOEND if none */
 
-	/* For the run to set. */
-	TimestampTz next_run_at; /* when the task has something to do again; at first DT_NOEND */
-	int64 min_delay_usecs;   /* the task does not run again before this time has passed */
+	/* Output fields, set by the task. */
+	TimestampTz next_run_at; /* when to run again; defaults to DT_NOEND */
+	int64 min_delay_usecs;   /* minimum delay before the next run */
 } TaskContext;
 
 typedef struct SchedulerTask
@@ -56,12 +57,11 @@ typedef struct SchedulerTask
 	const char *name;
 	void (*run)(TaskContext *task);
 
-	/* The rest may be 0. */
-	TimestampTz (*due_time)(
-		TaskContext *task);          /* when the task is due, if commits do not announce it */
-	void (*undo)(TaskContext *task); /* undoes a failed run in shared memory; must not fail */
-	int64 delay_usecs;               /* the task may run this much later than the announced time */
-	bool allows_idle_exit;           /* does not keep an idle scheduler from leaving */
+	/* The remaining fields are optional. */
+	TimestampTz (*due_time)(TaskContext *task); /* due time, apart from explicit requests */
+	void (*undo)(TaskContext *task);            /* restores shared memory on error; must not fail */
+	int64 delay_usecs;                          /* how long to postpone a requested run */
+	bool allows_idle_exit;                      /* runs don't reset the scheduler's idle timeout */
 } SchedulerTask;
 
 /* task.c */
@@ -84,7 +84,7 @@ extern QueueInfo *task_consume_flag(TaskContext *task, QueueSlot *slot, bool *fl
 /* save_rates.c */
 extern void save_rates_at_shutdown(TaskContext *task);
 
-/* The tasks, by the names of their files; background/scheduler_tasks.c lists them. */
+/* The tasks themselves. See background/scheduler_tasks.c for the order in which they run. */
 extern const SchedulerTask cancel_members;
 extern const SchedulerTask count_rolled_back_claims;
 extern const SchedulerTask delete_expired_once_records;

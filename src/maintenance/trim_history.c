@@ -1,17 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * trim_history.c
- *		Deletes history that has expired, old dead letters, and other rows that
- *		are no longer needed.
+ *		Deletes expired history, old dead jobs, and other rows that are no longer needed.
  *
- * A pass goes through the rings of history tables, history_far, the rates and the dead letters.
- * Each transaction does a limited part of it. The pass finds out when the next one is needed, so
- * that an idle database needs no scheduler until then.
+ * A pass covers the history table rings, history_far, group rate limits and dead jobs, doing a
+ * bounded amount of work per transaction. It also works out when the next pass will be needed, so
+ * that an idle database can go without a scheduler until then.
  *
- * The task empties a table of a ring with TRUNCATE. It takes the lock for this only if no other
- * transaction uses the table, so completions and pg_dump never wait for it.
- * jobq_internal.history_expiry says which tables have expired, so the task reads none of their
- * rows.
+ * Ring tables are emptied with TRUNCATE. We acquire the lock only if nobody else is using the
+ * table, so that job completions and pg_dump never queue up behind our lock request.
+ * jobq_internal.history_expiry tells us which tables have expired without our having to read them.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,39 +30,38 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-#define MIN_PASS_INTERVAL_USECS (60 * USECS_PER_SEC) /* the shortest time between two passes */
-#define ACTIVE_PASS_INTERVAL_USECS USECS_PER_HOUR /* between two passes while there is activity */
-#define MAX_ROWS_PER_DELETE 1000 /* the limit of each DELETE; the statements contain it, too */
-#define OUTBOX_RETENTION_USECS (30 * USECS_PER_DAY) /* how long jobs of other databases are known */
+#define MIN_PASS_INTERVAL_USECS (60 * USECS_PER_SEC)
+#define ACTIVE_PASS_INTERVAL_USECS USECS_PER_HOUR   /* used while the database is active */
+#define MAX_ROWS_PER_DELETE 1000                    /* must match the LIMIT clauses below */
+#define OUTBOX_RETENTION_USECS (30 * USECS_PER_DAY) /* how long to keep received outbox rows */
 
 typedef enum TrimStage
 {
 	STAGE_IDLE,
-	STAGE_HISTORY_RINGS, /* empty the tables of the rings that have expired */
+	STAGE_HISTORY_RINGS, /* truncate expired ring tables */
 	STAGE_HISTORY_FAR,   /* delete from history_far */
-	STAGE_RATES,         /* delete rates of groups */
+	STAGE_RATES,         /* delete obsolete group rate limit state */
 	STAGE_DAILY,         /* see trim_daily() */
-	STAGE_DEAD_LETTERS   /* delete dead letters */
+	STAGE_DEAD_LETTERS   /* delete old dead jobs */
 } TrimStage;
 
 static TrimStage stage = STAGE_IDLE;
-static TimestampTz next_pass_at; /* set at the end of a pass */
-static TimestampTz
-	earliest_needed_at; /* when the next pass is needed, as far as this one has found out */
+static TimestampTz next_pass_at;       /* set at the end of a pass */
+static TimestampTz earliest_needed_at; /* earliest future work found by this pass */
 static TimestampTz last_pass_at = 0;
-static uint64 last_activity = 0; /* db->activity at the end of the last pass */
-static int current_part; /* this pass has dealt with the tables of the rings up to this one */
+static uint64 last_activity = 0; /* db->activity_count at the end of the last pass */
+static int current_part;         /* last ring table processed in this pass */
 
 /*
- * This pass has deleted all rows up to this time from the dead letters of current_queue_id, or from
- * history_far. The next DELETE begins there, and does not read the dead index entries again.
+ * How far this pass has gotten through history_far, or through current_queue_id's dead jobs. The
+ * next DELETE starts here, to avoid rescanning dead index entries.
  */
 static TimestampTz deleted_up_to;
-static int32 current_queue_id; /* 0: history_far */
+static int32 current_queue_id; /* 0 means history_far */
 
 /*
- * Returns when to begin a pass because there was activity. The last pass has not seen newer jobs,
- * and no commit requests a pass from a scheduler that is never idle.
+ * Schedule periodic passes while the database is active. The previous pass couldn't account for
+ * newer jobs, and nothing else would request a pass from a scheduler that never goes idle.
  */
 static TimestampTz
 next_due_time(TaskContext *task)
@@ -79,14 +76,14 @@ next_due_time(TaskContext *task)
 			   : DT_NOEND;
 }
 
-/* Notes that there is something to delete at a time. */
+/* Record that there will be something to delete at time t. */
 static void
 request_pass_at(TimestampTz t)
 {
 	earliest_needed_at = Min(earliest_needed_at, t);
 }
 
-/* Ends a pass, and sets the time of the next one. */
+/* Finish the current pass and schedule the next one. */
 static void
 end_pass(void)
 {
@@ -98,9 +95,9 @@ end_pass(void)
 }
 
 /*
- * Empties the current table, unless other transactions use it. One of them may just have written
- * jobs of a new period, so the check whether the table has expired is repeated with the lock. The
- * caller has called spi_begin().
+ * Truncate the current ring table, unless another transaction is using it. Someone may have just
+ * inserted jobs for a new period, so recheck the expiry after acquiring the lock. The caller must
+ * have called spi_begin().
  */
 static void
 truncate_table(void)
@@ -122,7 +119,7 @@ truncate_table(void)
 		request_pass_at(clock_now());
 }
 
-/* Empties the next table of the rings that has expired. If there is none, begins the next stage. */
+/* Truncate the next expired ring table, or advance to the next stage if there is none. */
 static void
 trim_history_rings(void)
 {
@@ -137,7 +134,7 @@ trim_history_rings(void)
 	SpiScope scope;
 	uint64 n;
 
-	current_part = NUM_HISTORY_RING_TABLES; /* if the search fails, the stage ends */
+	current_part = NUM_HISTORY_RING_TABLES; /* skip to the next stage if the query fails */
 	spi_begin(&scope);
 	n = spi_run(&tables, &after, NULL);
 	for (uint64 i = 0; i < n && !expired; i++)
@@ -159,8 +156,8 @@ trim_history_rings(void)
 }
 
 /*
- * Runs a DELETE with RETURNING for rows older than `before`, and returns how many it has deleted.
- * queue_id is 0 for history_far. The caller has called spi_begin().
+ * Run a DELETE ... RETURNING on rows older than cutoff, and return the number deleted. queue_id is
+ * 0 for history_far. The caller must have called spi_begin().
  */
 static uint64
 delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz cutoff)
@@ -186,8 +183,8 @@ delete_batch(SpiStatement *statement, int32 queue_id, TimestampTz cutoff)
 }
 
 /*
- * Locks a table for a DELETE until the end of the transaction. If another transaction has locked it
- * against that, returns false, and the next pass begins soon.
+ * Try to lock a table for DELETE until the end of the transaction. If a conflicting lock is held,
+ * request another pass soon and return false.
  */
 static bool
 try_lock_for_delete(JobqTable table_id)
@@ -198,7 +195,7 @@ try_lock_for_delete(JobqTable table_id)
 	return false;
 }
 
-/* Does the same for a table of jobs, and the tables that erase_flush_jobs() changes. */
+/* Like try_lock_for_delete(), but also lock the tables that erase_flush_jobs() modifies. */
 static bool
 try_lock_job_tables(JobqTable table_id)
 {
@@ -207,8 +204,8 @@ try_lock_job_tables(JobqTable table_id)
 }
 
 /*
- * Deletes expired rows from history_far, which has the jobs whose history is kept for longer than
- * the rings cover.
+ * Delete expired rows from history_far, which holds the jobs whose retention period is too long for
+ * the rings.
  */
 static void
 trim_history_far(void)
@@ -243,8 +240,8 @@ trim_history_far(void)
 }
 
 /*
- * Deletes the rates of groups whose next job may start at any time. Without a row, it may do so,
- * too. Also deletes their cool-downs that are over.
+ * Delete group_rate rows whose next start time has passed, since they are equivalent to having no
+ * row. Also delete expired group cool-downs.
  */
 static void
 trim_group_rates(void)
@@ -286,15 +283,16 @@ trim_group_rates(void)
 }
 
 /*
- * Once a day, deletes rows that are out of date and that no index finds, so this reads two whole
- * tables. db remembers when it was done, since a scheduler may run only for seconds.
+ * Delete obsolete rows that can only be found by sequential scans. We do this once a day, and track
+ * the last run in shared memory because a scheduler may live for only a few seconds.
  *
- * - Signals of jobs that are neither live nor dead letters. Usually a job's end deletes its
- *   signals. But it leaves those that another transaction has locked.
- * - Jobs of other databases that have become jobs here. Until then, their rows are needed if the
- *   other database sends them again, and to find the jobs that others name with after.
+ * - Signals for jobs that are neither live nor dead. Finishing a job normally deletes its signals,
+ *   but skips any that are locked by another transaction.
+ * - Outbox rows received from other databases more than OUTBOX_RETENTION_USECS ago. Until then, we
+ *   need them to deduplicate resent jobs and to resolve "after" references.
  *
- * This also runs first after each start or promotion, so it publishes the new ids and tokens.
+ * This also runs in the first pass after a restart or promotion, so we save the new ID and token
+ * high-water marks here.
  */
 static void
 trim_daily(DbSlot *db)
@@ -319,7 +317,7 @@ trim_daily(DbSlot *db)
 	Datum cutoff = TimestampTzGetDatum(now - USECS_PER_HOUR);
 	bool more = false;
 
-	/* A time in the future means that the clock was set back. */
+	/* If last_daily_trim is in the future, the clock went backwards, so don't trust it. */
 	if (db->last_daily_trim <= now && now - db->last_daily_trim < USECS_PER_DAY)
 	{
 		stage = STAGE_DEAD_LETTERS;
@@ -333,23 +331,23 @@ trim_daily(DbSlot *db)
 	if (try_lock_for_delete(TABLE_OUTBOX))
 		more |= spi_run_standalone(&delete_received, &cutoff, NULL) == MAX_ROWS_PER_DELETE;
 	if (more)
-		return; /* the next transaction continues */
+		return; /* continue in the next transaction */
 	db->last_daily_trim = now;
 	stage = STAGE_DEAD_LETTERS;
 }
 
-/* A dead letter that blocks its group is kept, because unblock_group() may still need it. */
+/* Keep any dead job that is blocking its group, because unblock_group() may still need it. */
 #define NOT_BLOCKING_GROUP \
 	"id NOT IN (SELECT h.dead_job FROM jobq_internal.blocked_group h WHERE h.dead_job IS NOT NULL)"
 
 typedef struct DeadLetterRetention
 {
 	int32 queue_id;
-	int64 keep_dead_usecs;      /* the setting keep_dead, in microseconds */
-	TimestampTz oldest_died_at; /* when its oldest dead letter died */
+	int64 keep_dead_usecs;      /* the queue's keep_dead setting */
+	TimestampTz oldest_died_at; /* failure time of its oldest dead job */
 } DeadLetterRetention;
 
-/* Sets *queues to an array of the queues that have dead letters. Returns their number. */
+/* Set *queues to an array of the queues that have dead jobs, and return its length. */
 static int
 list_queues_with_dead_jobs(DeadLetterRetention **queues)
 {
@@ -382,8 +380,8 @@ list_queues_with_dead_jobs(DeadLetterRetention **queues)
 }
 
 /*
- * Deletes old dead letters, queue by queue. Stops when one DELETE has reached its limit, because
- * the next transaction continues.
+ * Delete old dead jobs, one queue at a time. If a DELETE hits its row limit, stop and continue in
+ * the next transaction.
  */
 static void
 trim_dead_letters(void)
@@ -427,7 +425,7 @@ trim_dead_letters(void)
 		queue = queue_by_id(queues[i].queue_id);
 		if (queue && deleted > 0)
 			xact_add_count(queue, COUNT_DEAD, -(int64) deleted);
-		/* Rows that are locked, or not old enough yet, are left to the next pass. */
+		/* Rows that are locked or not yet old enough will be handled by a later pass. */
 		more = deleted == MAX_ROWS_PER_DELETE;
 		request_pass_at(now);
 	}
@@ -435,7 +433,7 @@ trim_dead_letters(void)
 		end_pass();
 }
 
-/* Does one part of a pass in a transaction, and begins a pass if none is running. */
+/* Do one transaction's worth of trimming, starting a new pass if none is in progress. */
 static void
 trim_history_run(TaskContext *task)
 {
@@ -456,8 +454,8 @@ trim_history_run(TaskContext *task)
 		stage = STAGE_RATES;
 	}
 	/*
-	 * After an error, continue with the next table or stage. So a table that cannot be emptied does
-	 * not prevent the rest forever.
+	 * On error, advance to the next table or stage, so that one bad table can't block the remaining
+	 * cleanup forever.
 	 */
 	PG_TRY();
 	{

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * wake_next_waiter.c
- *		Wakes another waiting session if the one that was woken has not taken the job.
+ *		Wakes another waiting session if the one that was woken doesn't claim the job.
  *
- * CALL jobq.wait() only reports to its client that there is a job. The client can die before it
- * calls dequeue, or do something else. So wait() has this task run a moment later if other sessions
- * wait. If the job is gone by then, the shared timer may still need a new keeper.
+ * CALL jobq.wait() only tells its client that a job is available, and the client might crash or
+ * never call dequeue(). If other sessions are waiting, wait() therefore schedules this task to run
+ * shortly afterward. Even if the job is gone by then, the shared timer may still need a new owner.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,7 +16,7 @@
 #include "base/lanes.h"
 #include "maintenance/task.h"
 
-/* Wakes a session of each kind that waits for a queue with ready jobs. */
+/* For each queue with ready jobs, wake one waiting session per group filter. */
 static void
 wake_next_waiter_run(TaskContext *task)
 {
