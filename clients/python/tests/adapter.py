@@ -1,7 +1,6 @@
-"""The adapter of the conformance tests. clients/conformance/README.md describes it.
+"""The Python adapter for the conformance tests. See clients/conformance/README.md.
 
-Its handlers are asynchronous. With JOBQ_THREADS in the environment, they are plain functions, which
-the worker runs in threads.
+Handlers are async by default. If JOBQ_THREADS is set, they are sync functions that run in threads.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ MILLISECOND = datetime.timedelta(milliseconds=1)
 output = threading.Lock()
 mark: contextvars.ContextVar[str | None] = contextvars.ContextVar("mark", default=None)
 workers: list[jobq.Worker] = []
-stops: list[Any] = []  # ids of the stop commands
+stops: list[Any] = []  # IDs of stop commands to acknowledge once the worker exits
 
 
 def tell(**line: Any) -> None:
@@ -48,11 +47,11 @@ def tell(**line: Any) -> None:
         sys.stdout.flush()
 
 
-# The jobs
+# Jobs
 
 
 def maybe_plain(handler: Any) -> Any:
-    """The handler, or a plain function that does the same. In a thread, nothing has to await."""
+    """With JOBQ_THREADS, wraps an async handler as a sync function. It must never suspend."""
 
     @functools.wraps(handler)
     def plain(*args: Any) -> Any:
@@ -124,7 +123,7 @@ def run_step(job: jobq.Job, name: str, value: Any) -> Any:
 
 
 async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
-    """One action. What it returns is the result of the job, if it is not None."""
+    """Performs one scripted action. A return value other than None becomes the job's result."""
     if kind == "first":
         return await act(*next(iter(value.items())), job, db) if job.attempt == 1 else None
     if kind == "sleep":
@@ -132,7 +131,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "deaf":
         await deaf(value / 1000, job)
     elif kind == "block":
-        ctypes.PyDLL(None).usleep(value * 1000)  # it keeps the GIL
+        ctypes.PyDLL(None).usleep(value * 1000)  # sleeps without releasing the GIL
     elif kind == "return":
         return named(value)
     elif kind == "fail":
@@ -305,7 +304,7 @@ async def many(payloads: list[list[dict[str, Any]]], jobs: list[jobq.Job]) -> An
 JOBS = {"do": do, "tx": tx, "strict": strict}
 
 
-# The middleware
+# Middleware
 
 
 def seal(jobs: list[jobq.NewJob]) -> Any:
@@ -330,7 +329,7 @@ def unseal(job: jobq.Job) -> Any:
 
 
 SEALING: dict[str, Any] = {"around_enqueue": [seal], "around_job": [unseal]}
-# Child processes find a job by its name in the module.
+# These must be module-level names, so that child processes can import them.
 sealed_do = jobq.job(queue="unused", name="do", **SEALING)(do.function)
 sealed_tx = jobq.job(queue="unused", tx=tx.tx, **SEALING)(tx.function)
 
@@ -339,7 +338,7 @@ def is_sealed(job: Any) -> bool:
     return job in (sealed_do, sealed_tx)
 
 
-# The commands
+# Commands
 
 
 def job_named(name: str | None) -> Any:
@@ -530,7 +529,7 @@ def answer(command: dict[str, Any]) -> None:
 
 
 def embed(worker: jobq.Worker) -> None:
-    """Runs the worker as a framework does, which takes SIGTERM itself."""
+    """Runs the worker as if embedded in a framework that handles SIGTERM itself."""
 
     async def application() -> None:
         def shut_down() -> None:
@@ -571,7 +570,7 @@ def main() -> None:
     handler.setFormatter(logging.Formatter(line, defaults=dict.fromkeys(fields)))
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     tell(event="up", drivers=list(TRANSACTIONS))
-    # The runner may send SIGTERM before the worker has its own handler.
+    # The runner may send SIGTERM before the worker has installed its own handler.
     signal.signal(signal.SIGTERM, lambda *_: [worker.stop() for worker in workers])
     starts: queue.Queue[Callable[[], None]] = queue.Queue()
     threading.Thread(target=listen, args=(starts,), daemon=True).start()

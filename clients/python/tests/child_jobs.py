@@ -1,4 +1,4 @@
-"""The jobs of test_processes.py. Each child imports this module, so it needs little."""
+"""Jobs for test_processes.py. Every child process imports this module, so keep it lightweight."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def in_transaction(payload, job, tx):
 
 
 def _use_thread():
-    """Returns how many jobs this thread has run, and what the previous one left in the context."""
+    """Returns this thread's job count, and any context value leaked by the previous job."""
     local.jobs = getattr(local, "jobs", 0) + 1
     inherited = path.get()
     path.set("previous job")
@@ -77,7 +77,7 @@ async def _leave():
 @jobq.job(queue="unused")
 async def work(what, job):
     if what == "crash":
-        if os.fork() == 0:  # this one keeps the pipe to the worker open
+        if os.fork() == 0:  # the forked process keeps the worker's pipe open
             time.sleep(600)  # noqa: ASYNC251
         os.kill(os.getpid(), signal.SIGKILL)
     if what == "exit":

@@ -1,6 +1,6 @@
-"""What all tests use: a database, a queue of their own, a worker in a thread, and `until`.
+"""Shared fixtures and helpers: the test database, per-test queues and a threaded worker.
 
-The PG environment variables select the server. `verify()` must pass after each test.
+The PG* environment variables select the server. `jobq.verify()` must pass after each test.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ numbers = itertools.count(1)
 
 @pytest.fixture(scope="session", autouse=True)
 def database() -> Iterator[None]:
-    """Makes the database of the tests, and lets PGDATABASE name it."""
+    """Creates the test database, and points PGDATABASE at it."""
     drop = f"DROP DATABASE IF EXISTS {DATABASE} WITH (FORCE)"
     with contextlib.ExitStack() as at_end:
         try:
@@ -34,7 +34,7 @@ def database() -> Iterator[None]:
             admin.execute(drop)
             admin.execute(f"CREATE DATABASE {DATABASE} TEMPLATE template0 ENCODING 'UTF8'")
             at_end.callback(admin.execute, drop)
-            # The setting comes first, so that the scheduler that comes with the extension has it.
+            # Set this before creating the extension, so that its scheduler starts in test mode.
             admin.execute(f"ALTER DATABASE {DATABASE} SET jobq.test = on")
             with psycopg.connect(dbname=DATABASE) as connection:
                 connection.execute("CREATE EXTENSION jobq")
@@ -45,7 +45,7 @@ def database() -> Iterator[None]:
                 returncode=1,
             )
         os.environ["PGDATABASE"] = DATABASE
-        os.environ.pop("DATABASE_URL", None)  # python -m jobq would prefer it
+        os.environ.pop("DATABASE_URL", None)  # would override PGDATABASE in python -m jobq
         yield
 
 
@@ -59,14 +59,14 @@ def until(condition: Callable[[], Any], seconds: float = 60) -> Any:
     """Polls until the condition is true, and returns its value."""
     limit = time.monotonic() + seconds
     while not (value := condition()):
-        assert time.monotonic() < limit, "this did not become true in time"
+        assert time.monotonic() < limit, "timed out waiting for the condition"
         time.sleep(0.005)
     return value
 
 
 @contextlib.contextmanager
 def working(*jobs: Any, url: str = "", **options: Any) -> Iterator[jobq.Worker]:
-    """A worker in a thread, which is stopped at the end."""
+    """Runs a worker in a background thread for the duration of the block."""
     worker = jobq.Worker(url, jobs=jobs, **options)
     thread = threading.Thread(target=worker.run)
     thread.start()
@@ -95,7 +95,7 @@ def queue(db: psycopg.Connection[Any]) -> str:
 
 
 class Jobs:
-    """What the server knows about the jobs of a queue."""
+    """Helpers for inspecting a queue's jobs in the database."""
 
     def __init__(self, db: psycopg.Connection[Any], queue: str) -> None:
         self.db = db
@@ -109,7 +109,7 @@ class Jobs:
         return not self.column("job_id", "state IN ('ready', 'active', 'delayed', 'pending')")
 
     def states(self) -> list[str]:
-        """How all jobs have ended."""
+        """Waits for all jobs to finish or suspend, and returns their states."""
         until(self.ended)
         return self.column("state")
 

@@ -1,6 +1,6 @@
 """Opens a transaction with each supported driver and ORM, as an application would.
 
-Each imports its library itself, so that a process which uses only one of them starts quickly.
+Drivers are imported lazily, so that a process that uses only one of them starts quickly.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import psycopg.rows
 
 
 class Undo(Exception):
-    """Rolls a transaction back."""
+    """Raised to roll back a transaction."""
 
 
 def with_driver(url: str, driver: str) -> str:
@@ -25,7 +25,7 @@ def with_driver(url: str, driver: str) -> str:
 
 @contextlib.contextmanager
 def of_psycopg(url: str) -> Iterator[Any]:
-    # With rows of another kind, which must not matter.
+    # Use a custom row factory, to check that the library doesn't depend on the default.
     with psycopg.connect(url, row_factory=psycopg.rows.dict_row, prepare_threshold=None) as db:
         yield db
 
@@ -136,7 +136,7 @@ TRANSACTIONS: dict[str, Callable[[str], Any]] = {
 
 
 def transact(driver: str, url: str, work: Callable[[Any], Any], rollback: bool = False) -> Any:
-    """Calls `work` in a transaction of the driver, and returns what it returned."""
+    """Calls `work` in a transaction opened with the given driver, and returns its result."""
     transaction = TRANSACTIONS[driver](url)
     if hasattr(transaction, "__aenter__"):
         return asyncio.run(transact_async(transaction, work, rollback))

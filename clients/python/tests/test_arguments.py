@@ -1,4 +1,4 @@
-"""A wrong argument raises an error that names it, before anything is sent to the server."""
+"""Invalid arguments raise a descriptive error before anything is sent to the server."""
 
 import psycopg
 import pytest
@@ -51,13 +51,13 @@ MISTAKES = [
 
 
 @pytest.mark.parametrize(("call", "message"), MISTAKES)
-def test_a_wrong_argument_is_named(call, message):
+def test_invalid_argument_raises_a_descriptive_error(call, message):
     with psycopg.connect() as db:
         with pytest.raises((TypeError, ValueError), match=message):
             call(db)
         assert db.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
 
 
-def test_celery_methods_point_to_enqueue():
+def test_calling_delay_suggests_enqueue():
     with pytest.raises(AttributeError, match="Call enqueue"):
         send.delay(1)

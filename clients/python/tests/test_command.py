@@ -28,7 +28,7 @@ def run_worker(folder, queue, setup, *options):
 
 
 @pytest.mark.parametrize("options", [["--heartbeat-interval", "0.5"], ["--processes", "1"]])
-def test_the_application_provides_logging_and_middleware(db, queue, tmp_path, options):
+def test_command_uses_application_logging_and_middleware(db, queue, tmp_path, options):
     db.execute("SELECT jobq.enqueue(%s, name => 'work', priority => 7)", [queue])
     setup = "logging.basicConfig(level='INFO', stream=sys.stdout, format='APP %(message)s')"
     worker = run_worker(tmp_path, queue, setup, "--around-job", "app:announce", *options)
@@ -37,7 +37,7 @@ def test_the_application_provides_logging_and_middleware(db, queue, tmp_path, op
     assert "APP priority 7" in worker.stdout
 
 
-def test_without_a_log_handler_the_command_prints_why_it_exits(queue, tmp_path):
+def test_command_logs_its_exit_reason_if_no_log_handler_is_configured(queue, tmp_path):
     setup = "import logging.config; logging.config.dictConfig({'version': 1})"
     assert "has stopped: all queues are empty" in run_worker(tmp_path, queue, setup).stderr
 

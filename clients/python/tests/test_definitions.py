@@ -1,4 +1,4 @@
-"""What a definition accepts: parameters, payloads and options. And middleware."""
+"""Tests for job definitions: handler signatures, payloads, options and middleware."""
 
 import asyncio
 import dataclasses
@@ -61,7 +61,7 @@ def job_of(queue, hint, name, got):
     return jobq.job(queue=queue, name=name)(handler)
 
 
-def test_a_payload_arrives_as_it_was_sent(db, queue, jobs):
+def test_typed_payloads_round_trip(db, queue, jobs):
     cases = [
         (Run, Run(dryRun=True)),
         (dict[str, Mail], {"a": Mail("ada")}),
@@ -84,7 +84,7 @@ def test_a_payload_arrives_as_it_was_sent(db, queue, jobs):
     assert [repr(got[str(n)]) for n in range(len(cases)) if n not in (0, 4)] == [
         repr(value) for n, (_, value) in enumerate(cases) if n not in (0, 4)
     ]
-    assert (got["0"], got["4"]) == (cases[0][1], cases[4][1])  # the class of their zone differs
+    assert (got["0"], got["4"]) == (cases[0][1], cases[4][1])  # their tzinfo reprs differ
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_a_payload_arrives_as_it_was_sent(db, queue, jobs):
     ],
     ids=ascii,
 )
-def test_a_payload_that_would_change_is_refused(db, queue, jobs, hint, value):
+def test_payload_that_does_not_round_trip_is_rejected(db, queue, jobs, hint, value):
     definition = job_of(queue, hint, "any", {})
     with db.transaction():
         with pytest.raises((TypeError, ValueError)):
@@ -113,14 +113,14 @@ def test_a_payload_that_would_change_is_refused(db, queue, jobs, hint, value):
         assert jobs.column("job_id") == []  # the transaction is still usable
 
 
-def test_a_time_in_the_hour_that_comes_twice_is_accepted():
+def test_ambiguous_datetime_during_a_dst_change_is_accepted():
     at = datetime.datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=zoneinfo.ZoneInfo("Europe/Berlin"))
     got = {}
     job_of("q", dict[str, list[Run]], "any", got).perform({"a": [Run(at=at)]})
     assert got["any"]["a"][0].at.timestamp() == at.timestamp()
 
 
-def test_work_inside_of_a_result_is_awaited(db, queue, jobs):
+def test_awaitables_nested_in_a_result_are_awaited(db, queue, jobs):
     @jobq.job(queue=queue)
     def nested(payload):
         return {"sent": [[asyncio.sleep(0, payload)]], "more": {asyncio.sleep(0, 2)}}
@@ -131,7 +131,7 @@ def test_work_inside_of_a_result_is_awaited(db, queue, jobs):
     assert jobs.column("result") == [{"sent": [[1]], "more": [2]}]
 
 
-def test_parameters_as_for_celery_are_refused():
+def test_celery_style_signatures_and_invalid_options_are_rejected():
     def typed(user_id: int, reason: str): ...
     def untyped(user_id, reason="none"): ...
     def keyword(user_id, *, reason): ...
@@ -145,7 +145,7 @@ def test_parameters_as_for_celery_are_refused():
         jobq.job(queue="q", attempts=3)(lambda payload: None)
 
 
-def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
+def test_same_middleware_wraps_async_and_transactional_handlers(db, queue, jobs):
     seen = []
 
     def note(job):
@@ -174,7 +174,7 @@ def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
         jobq.job(queue=queue, around_enqueue=note)(writes.function)
 
 
-def test_a_middleware_cannot_replace_a_job(db, queue):
+def test_enqueue_middleware_cannot_replace_a_job(db, queue):
     def replace(jobs):
         jobs[0] = jobq.NewJob(jobs[0].name, queue, "sealed", {})
         yield
@@ -184,7 +184,7 @@ def test_a_middleware_cannot_replace_a_job(db, queue):
         send.enqueue(db, "secret")
 
 
-def test_perform_runs_no_middleware():
+def test_perform_skips_middleware():
     def never(argument):
         raise AssertionError
 
@@ -193,7 +193,7 @@ def test_perform_runs_no_middleware():
     assert parent.perform(1) == 2
 
 
-def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
+def test_client_calls_and_middleware_work_on_an_async_connection(queue):
     errors = []
 
     def note(jobs):
@@ -227,20 +227,20 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
         ("create_queue", jobq.QueueOptions),
     ],
 )
-def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, options):
+def test_option_types_match_the_sql_function_signatures(db, queue, function, options):
     sql = (
         "SELECT proargtypes[array_position(proargnames, %s) - 1] = %s::regtype FROM pg_proc"
         " WHERE oid = %s::regproc"
     )
-    # enqueue_many makes an array of one group key.
+    # enqueue_many has no group_key argument in SQL. The library expands it to group_keys.
     names = set(options.__annotations__) - ({"group_key"} if function == "enqueue_many" else set())
     for name in names:
         values = name, producer._SQL_TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="it evaluates annotations at once")
-def test_annotations_can_have_names_that_are_not_defined_yet():
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="requires lazily evaluated annotations")
+def test_annotations_can_use_forward_references():
     @jobq.job(queue="q")
     def one(payload: Later, context: Job) -> Unknown:  # noqa: F821
         return type(payload).__name__

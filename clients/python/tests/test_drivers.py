@@ -19,7 +19,7 @@ import jobq
 from jobq._db import drivers
 from jobq.testing import enqueued, run_all
 
-URL = f"postgresql:///{DATABASE}"  # the rest comes from the PG variables
+URL = f"postgresql:///{DATABASE}"  # other parameters come from the PG* environment variables
 
 
 def run(driver, work, rollback=False):
@@ -27,7 +27,7 @@ def run(driver, work, rollback=False):
 
 
 @pytest.mark.parametrize("driver", TRANSACTIONS)
-def test_commit_and_rollback(db, queue, jobs, driver):
+def test_producer_calls_commit_or_roll_back_with_the_transaction(db, queue, jobs, driver):
     @jobq.job(queue=queue)
     def send(payload): ...
 
@@ -51,7 +51,7 @@ def test_commit_and_rollback(db, queue, jobs, driver):
 
 
 @pytest.mark.filterwarnings("error::DeprecationWarning:jobq")
-def test_the_sessions_of_sqlmodel_do_not_warn(queue, jobs):
+def test_sqlmodel_sessions_emit_no_deprecation_warning(queue, jobs):
     from sqlmodel import Session
     from sqlmodel.ext.asyncio.session import AsyncSession
 
@@ -73,7 +73,7 @@ def test_the_sessions_of_sqlmodel_do_not_warn(queue, jobs):
     assert jobs.column("payload") == ["committed", "committed, too"]
 
 
-def test_every_option(db, queue, jobs):
+def test_enqueue_options_are_stored_on_the_job(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(payload: int | datetime.date): ...
 
@@ -104,7 +104,7 @@ def test_every_option(db, queue, jobs):
     assert row == ("2026-12-24", 5, "2050-01-01", key, "7", 2, {"a": "b"})
 
 
-def test_many_jobs_are_added_all_or_none(db, queue, jobs):
+def test_enqueue_many_is_atomic(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(payload): ...
 
@@ -113,7 +113,7 @@ def test_many_jobs_are_added_all_or_none(db, queue, jobs):
     assert jobs.column("payload") == []
 
 
-def test_a_definition_debounces_the_jobs_that_have_a_key(db, queue):
+def test_definition_debounces_only_jobs_with_a_unique_key(db, queue):
     def index(payload): ...
 
     debounced = jobq.job(
@@ -124,7 +124,7 @@ def test_a_definition_debounces_the_jobs_that_have_a_key(db, queue):
     assert jobq.job(queue=queue)(index).enqueue(db, 1, unique_key=1, on_conflict="skip") == 0
 
 
-def test_a_schedule_gets_the_options_of_the_definition(db, queue):
+def test_schedule_inherits_the_definition_options(db, queue):
     @jobq.job(queue=queue, group_key=str, timeout="1 min")
     def each(payload): ...
 
@@ -134,7 +134,7 @@ def test_a_schedule_gets_the_options_of_the_definition(db, queue):
     db.execute("SELECT jobq.unschedule('each')")
 
 
-def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):
+def test_misspelled_option_does_not_abort_the_transaction(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(payload): ...
 
@@ -148,7 +148,7 @@ def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):
     assert jobs.column("payload") == [1]
 
 
-def test_no_connection():
+def test_enqueue_rejects_a_url_in_place_of_a_connection():
     @jobq.job(queue="q")
     def send(payload): ...
 
@@ -156,11 +156,11 @@ def test_no_connection():
         send.enqueue("postgresql://", 1)
 
 
-# Handlers with tx
+# Transactional handlers
 
 
 def transactions_for_jobs():
-    """What a job can have as tx, whether that is async, and how its connection takes SQL."""
+    """Returns (tx function, is_async, SQL wrapper) for each supported kind of transaction."""
     engine = create_engine(URL.replace("postgresql", "postgresql+psycopg", 1))
     async_engine = create_async_engine(URL.replace("postgresql", "postgresql+asyncpg", 1))
     return {
@@ -175,7 +175,7 @@ def transactions_for_jobs():
 
 
 @pytest.mark.parametrize("kind", transactions_for_jobs())
-def test_a_job_commits_with_its_writes(db, queue, jobs, kind):
+def test_handler_writes_commit_atomically_with_the_job(db, queue, jobs, kind):
     tx, is_async, sql = transactions_for_jobs()[kind]
     db.execute(f'CREATE TABLE "{queue}" (n int, attempt int)')
 
@@ -209,7 +209,10 @@ def test_a_job_commits_with_its_writes(db, queue, jobs, kind):
 
 
 def write_and_then(db, queue, jobs, kind, action):
-    """Runs a job that writes, and calls `action` in its first attempt. Returns what is written."""
+    """Runs a job that inserts its attempt number, and returns the committed values.
+
+    The first attempt also calls `action` and then fails.
+    """
     begin, is_async, sql = transactions_for_jobs()[kind]
     db.execute(f'CREATE TABLE "{queue}" (attempt int)')
 
@@ -234,19 +237,19 @@ def write_and_then(db, queue, jobs, kind, action):
 
 
 @pytest.mark.parametrize("kind", transactions_for_jobs())
-def test_a_job_that_commits_writes_once(db, queue, jobs, kind):
+def test_explicit_commit_in_a_handler_does_not_duplicate_writes(db, queue, jobs, kind):
     def commit(job, tx, sql):
         return tx.execute("COMMIT") if kind == "asyncpg" else tx.commit()
 
     written = write_and_then(db, queue, jobs, kind, commit)
-    if kind.startswith("psycopg"):  # the commit is refused
+    if kind.startswith("psycopg"):  # psycopg rejects the commit
         assert written == [2]
     else:
         assert written == [1]
         assert "must not commit" in jobs.column("last_error", "state = 'dead'")[0]
 
 
-def test_a_job_that_commits_and_returns(db, queue, jobs):
+def test_job_is_marked_dead_if_its_handler_commits_and_returns(db, queue, jobs):
     @jobq.job(queue=queue, tx=transactions_for_jobs()["engine"][0])
     def write(payload, job, tx):
         tx.commit()
@@ -259,7 +262,7 @@ def test_a_job_that_commits_and_returns(db, queue, jobs):
 
 @pytest.mark.parametrize("kind", transactions_for_jobs())
 @pytest.mark.parametrize("failure", ["pg_terminate_backend(pg_backend_pid())", "1 / 0"])
-def test_a_broken_transaction_is_no_commit(db, queue, jobs, kind, failure):
+def test_failed_transaction_is_not_mistaken_for_a_commit(db, queue, jobs, kind, failure):
     def fail(job, tx, sql):
         return tx.execute(sql(f"SELECT {failure}"))
 
@@ -308,7 +311,7 @@ def test_steps_and_waits_are_part_of_the_transaction(db, queue, jobs, kind):
     assert [line for (line,) in lines] == [1, 2, 3, 4, 5]
 
 
-def test_a_wait_in_a_savepoint_fails(db, queue):
+def test_suspending_inside_a_savepoint_fails_the_job(db, queue):
     @jobq.job(queue=queue, tx=psycopg.connect)
     def wait(nested, job, tx):
         tx.execute("SELECT jobq.assert_lease(%s, %s)", [job.id, job.token])
@@ -322,7 +325,7 @@ def test_a_wait_in_a_savepoint_fails(db, queue):
         assert [jobq.get_job(db, one).state for one in ids] == ["suspended", "dead"]
 
 
-def test_tx_without_a_transaction(db, queue, jobs):
+def test_job_fails_if_tx_does_not_begin_a_transaction(db, queue, jobs):
     engine = create_engine(URL.replace("postgresql", "postgresql+psycopg", 1))
 
     @jobq.job(queue=queue, tx=engine.connect)
@@ -338,7 +341,7 @@ def test_tx_without_a_transaction(db, queue, jobs):
     assert all("without a transaction" in error for error in jobs.column("last_error"))
 
 
-def test_django(db, queue, jobs):
+def test_django_atomic_rolls_back_a_failed_attempt(db, queue, jobs):
     set_up_django(URL)
     from django.db import connection, transaction
 
@@ -358,7 +361,7 @@ def test_django(db, queue, jobs):
     assert db.execute(f'SELECT count(*) FROM "{queue}"').fetchone() == (1,)
 
 
-def test_a_deadlock_is_tried_again_at_once(db, queue, jobs):
+def test_deadlock_is_retried_without_using_an_attempt(db, queue, jobs):
     tries = []
 
     @contextlib.contextmanager
@@ -379,7 +382,7 @@ def test_a_deadlock_is_tried_again_at_once(db, queue, jobs):
     assert jobs.column("attempt") == [1]
 
 
-def test_a_worker_closes_the_persistent_connections_of_django(db, queue, jobs, monkeypatch):
+def test_worker_closes_persistent_django_connections(db, queue, jobs, monkeypatch):
     set_up_django(URL)
     from django.db import connection
 
@@ -397,7 +400,7 @@ def test_a_worker_closes_the_persistent_connections_of_django(db, queue, jobs, m
         until(lambda: opened[0].closed)
 
 
-def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):
+def test_async_jobs_recover_from_a_broken_django_connection(db, queue, jobs):
     set_up_django(URL)
     from asgiref.sync import sync_to_async
     from django.db import connection
@@ -413,7 +416,7 @@ def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):
 
 
 @pytest.mark.parametrize("driver", TRANSACTIONS)
-def test_run_all_in_a_transaction_that_is_rolled_back(db, queue, driver):
+def test_run_all_works_inside_a_rolled_back_transaction(db, queue, driver):
     seen = []
 
     @jobq.job(queue=f"{queue} new")

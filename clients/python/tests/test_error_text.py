@@ -1,4 +1,4 @@
-"""The first line of a stored error tells causes apart."""
+"""Checks that the first line of a stored error identifies its root cause."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Subscriptions to the events of a queue, and the connection that they share with `follow`."""
+"""Tests for queue event subscriptions and the connection that they share with `follow`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 import jobq
 from jobq._producer import subscribe
 
-# Forks while the parent has a thread that reads. As under uWSGI, no hook of the library is called.
+# Forks while the parent's polling thread is running. As under uWSGI, no at-fork hooks are called.
 FORK = """
 import os, signal, sys
 import psycopg
@@ -32,7 +32,7 @@ os._exit(0)
 """
 
 
-def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, queue):
+def test_subscription_delivers_only_new_events_with_their_fields(db, queue):
     jobq.create_queue(db, queue, events=["all"])
     db.execute("SELECT jobq.enqueue(%s, delay => '1 day')", [queue])
     events = iter(jobq.subscribe("", queue, events=["waiting", "retrying"]))
@@ -45,7 +45,7 @@ def test_an_event_has_the_columns_of_events_and_earlier_ones_are_left_out(db, qu
     assert event.at.tzinfo and event.duration is None
 
 
-def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, monkeypatch):
+def test_subscription_skips_multiple_pages_of_earlier_events(db, queue, monkeypatch):
     monkeypatch.setattr(
         subscribe, "_START_POSITION_SQL", subscribe._START_POSITION_SQL.replace("100000", "2")
     )
@@ -58,7 +58,7 @@ def test_more_earlier_events_than_one_call_returns_are_left_out_too(db, queue, m
     assert next(events).job_id == job_id
 
 
-def test_a_subscription_that_is_refused_says_why_and_fails_no_other(db, queue):
+def test_invalid_subscription_fails_without_affecting_others(db, queue):
     jobq.create_queue(db, queue, events=["dead"])
     with pytest.raises(ValueError, match=r"event names \(waiting, active"):
         jobq.subscribe("", queue, events="dead")

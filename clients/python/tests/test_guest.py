@@ -24,7 +24,7 @@ import jobq.testing
 from jobq._worker import signals
 
 
-def test_a_worker_that_is_stopped_before_its_start_does_not_connect():
+def test_worker_stopped_before_starting_does_not_connect():
     urls = []
     worker = jobq.Worker(lambda: urls.append(1), jobs=[jobq.job(queue="q")(lambda payload: None)])
     with pytest.raises(ValueError, match="number of seconds"):
@@ -36,7 +36,7 @@ def test_a_worker_that_is_stopped_before_its_start_does_not_connect():
     assert not urls
 
 
-def test_a_cancellation_that_comes_again_and_again_aborts_nothing(db, queue, jobs):
+def test_repeatedly_cancelling_serve_does_not_abort_jobs(db, queue, jobs):
     started, resume = asyncio.Event(), asyncio.Event()
 
     @jobq.job(queue=queue)
@@ -49,7 +49,7 @@ def test_a_cancellation_that_comes_again_and_again_aborts_nothing(db, queue, job
         serving = asyncio.create_task(worker.serve())
         await started.wait()
         worker.stop()
-        for turn in range(10**9):  # as anyio does
+        for turn in range(10**9):  # cancel repeatedly, as anyio does
             if not serving.cancel():
                 break
             if turn == 1000:
@@ -62,7 +62,7 @@ def test_a_cancellation_that_comes_again_and_again_aborts_nothing(db, queue, job
     assert jobs.column("state") == ["completed"]
 
 
-def test_a_job_keeps_its_attempt_if_the_event_loop_ends_before_the_worker(db, queue, jobs):
+def test_job_is_released_if_the_event_loop_exits_before_the_worker(db, queue, jobs):
     started, tasks = asyncio.Event(), []
 
     @jobq.job(queue=queue, max_attempts=1)
@@ -79,13 +79,13 @@ def test_a_job_keeps_its_attempt_if_the_event_loop_ends_before_the_worker(db, qu
     assert jobs.column("state") == ["ready"]
 
 
-def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
+def test_run_installs_no_signal_handlers_and_stops_gracefully_on_ctrl_c(db, queue, jobs):
     @jobq.job(queue=queue)
     async def interrupt(payload):
         assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         os.kill(os.getpid(), signal.SIGINT)
         until(lambda: worker.health()["stopping"])
-        await asyncio.to_thread(until, lambda: not worker._claimer.claiming)  # the stop has acted
+        await asyncio.to_thread(until, lambda: not worker._claimer.claiming)  # shutdown has begun
 
     interrupt.enqueue(db, 1)
     worker = jobq.Worker(jobs=[interrupt])
@@ -96,7 +96,7 @@ def test_run_takes_no_signal_and_ends_in_order_after_ctrl_c(db, queue, jobs):
     assert jobs.column("state") == ["completed"]
 
 
-def test_only_a_second_ctrl_c_aborts(monkeypatch):
+def test_only_a_second_ctrl_c_aborts_running_jobs(monkeypatch):
     graces = []
     interrupts = signals.StopSignalHandler(graces.append)
     for now, name in [(1, "TERM"), (2, "TERM"), (3, "INT"), (3.05, "INT"), (4, "TERM"), (5, "INT")]:
@@ -106,7 +106,7 @@ def test_only_a_second_ctrl_c_aborts(monkeypatch):
     assert graces == [None] * 5 + [0]
 
 
-def test_a_worker_that_was_made_before_a_fork_has_the_name_of_the_fork(db, queue, jobs):
+def test_worker_created_before_a_fork_uses_the_new_pid_in_its_name(db, queue, jobs):
     program = f"""
 import jobq, os
 worker = jobq.Worker(jobs=[jobq.job(queue="{queue}", name="*")(lambda n: os.getpid())], max_jobs=1)
@@ -131,7 +131,7 @@ worker.run()
     ],
 )
 def test_jobs_reuse_threads_but_not_contexts(db, queue, jobs, name, processes):
-    """The worker has a process of its own, because other tests have set up Django in this one."""
+    """Runs the worker in a subprocess, because other tests have set up Django in this process."""
     program = f"""
 import jobq
 from child_jobs import in_executor, in_thread
@@ -150,7 +150,7 @@ jobq.Worker(jobs=[{name}], queues={{"{queue}": 1}}, max_jobs=20, processes={proc
     assert inherited == ("",) * 20
 
 
-def test_handler_threads_exit_after_the_worker(db, queue):
+def test_handler_threads_exit_when_the_worker_stops(db, queue):
     together = threading.Barrier(3, timeout=60)
     job = jobq.job(queue=queue)(lambda payload: together.wait())
     job.enqueue_many(db, [1, 2, 3])
@@ -170,7 +170,7 @@ def transactions_of_four_connections():
 
 
 @pytest.mark.parametrize("tx", list(transactions_of_four_connections()))
-def test_queues_share_the_connections_of_their_pool(tx):
+def test_default_concurrency_splits_the_pool_between_queues(tx):
     def slots(**options):
         worker = jobq.Worker(jobs=jobs, **options)
         return [queue.limit for queue in worker._slots.queues.values()]
@@ -182,7 +182,7 @@ def test_queues_share_the_connections_of_their_pool(tx):
     assert slots(queues={"a*": None}) == [4]
 
 
-def test_a_worker_warns_of_more_slots_than_connections(db, queue, jobs, caplog):
+def test_worker_warns_if_concurrency_exceeds_the_pool_size(db, queue, jobs, caplog):
     together = threading.Barrier(2, timeout=60)
     with psycopg_pool.ConnectionPool(min_size=2) as pool:
         job = jobq.job(queue=queue, tx=pool.connection)(lambda payload: together.wait())
@@ -194,7 +194,7 @@ def test_a_worker_warns_of_more_slots_than_connections(db, queue, jobs, caplog):
     assert f"3 slots for {queue}, but the handlers' pool has only 2 connections" in caplog.text
 
 
-def test_a_closed_pool_stops_the_worker_and_costs_no_attempt(db, queue):
+def test_closed_pool_stops_the_worker_without_using_an_attempt(db, queue):
     with psycopg_pool.ConnectionPool(min_size=1) as pool:
         job = jobq.job(queue=queue, tx=pool.connection, max_attempts=1)(lambda payload: None)
     job_id = job.enqueue(db, 1)
@@ -203,7 +203,7 @@ def test_a_closed_pool_stops_the_worker_and_costs_no_attempt(db, queue):
     assert jobq.get_job(db, job_id).state in ("ready", "delayed")
 
 
-def test_a_job_that_waits_for_a_pool_loses_no_attempt_when_it_closes(db, queue):
+def test_closing_the_pool_does_not_fail_a_job_waiting_for_a_connection(db, queue):
     async def handle(payload): ...
 
     async def main():
@@ -220,9 +220,9 @@ def test_a_job_that_waits_for_a_pool_loses_no_attempt_when_it_closes(db, queue):
     asyncio.run(main())
 
 
-def test_a_proxy_of_a_connection_is_not_taken_for_an_asynchronous_one(db, queue):
+def test_connection_proxy_is_not_mistaken_for_an_async_connection(db, queue):
     class Proxy:
-        """As in Werkzeug and wrapt, its type has the special methods of all objects."""
+        """Defines special methods that its target lacks, as Werkzeug and wrapt proxies do."""
 
         def __getattr__(self, name):
             return getattr(db, name)
@@ -234,7 +234,7 @@ def test_a_proxy_of_a_connection_is_not_taken_for_an_asynchronous_one(db, queue)
             return db()
 
     class Late:
-        """Looks for a method only when it is called, and so seems to have them all."""
+        """Resolves methods only when they are called, so it appears to have every attribute."""
 
         def __getattr__(self, name):
             return lambda *args, **options: getattr(db, name)(*args, **options)

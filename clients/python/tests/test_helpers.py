@@ -1,4 +1,4 @@
-"""The helpers for an application's tests, tracing, and `python -m jobq`."""
+"""Tests for `jobq.testing`, tracing and `python -m jobq`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import jobq
 from jobq.testing import enqueued, run_all, run_all_async
 
 
-def test_perform(db, queue):
+def test_perform_supports_steps_signals_and_transactions(db, queue):
     @jobq.job(queue=queue)
     async def order(payload, job):
         job.progress(1)
@@ -34,7 +34,7 @@ def test_perform(db, queue):
         write.perform(1).execute("SELECT 1")
 
 
-def test_perform_with_children_and_any_of():
+def test_perform_supports_child_jobs_and_any_of():
     @jobq.job(queue="q")
     async def invert(number):
         return 1 / number
@@ -55,7 +55,7 @@ def test_perform_with_children_and_any_of():
     assert asyncio.run(parent.perform([2, 0])) == ([failed, 0.5, None], None)
 
 
-def test_the_queue_of_a_child_is_created(db, queue):
+def test_child_queue_is_created_on_demand(db, queue):
     @jobq.job(queue=f"{queue}.children")
     def double(number):
         return 2 * number
@@ -72,7 +72,7 @@ def test_the_queue_of_a_child_is_created(db, queue):
         assert jobq.get_job(db, job_id).result == [42, []]
 
 
-def test_an_async_test_runs_jobs_in_its_own_loop(db, queue):
+def test_run_all_async_uses_the_current_event_loop(db, queue):
     loops = []
 
     @jobq.job(queue=queue, max_attempts=1)
@@ -91,7 +91,7 @@ def test_an_async_test_runs_jobs_in_its_own_loop(db, queue):
     asyncio.run(test())
 
 
-def test_a_forgotten_await_names_jobq(db, queue):
+def test_never_awaited_warning_mentions_jobq(db, queue):
     async def test():
         async with await psycopg.AsyncConnection.connect() as connection:
             with pytest.warns(RuntimeWarning, match="'jobq call' was never awaited"):
@@ -100,7 +100,7 @@ def test_a_forgotten_await_names_jobq(db, queue):
     asyncio.run(test())
 
 
-def test_a_middleware_sees_a_timeout_as_such(db, queue):
+def test_middleware_sees_a_timeout_as_timeout_error(db, queue):
     errors = []
 
     def note(job):
@@ -120,7 +120,7 @@ def test_a_middleware_sees_a_timeout_as_such(db, queue):
     assert repr(errors) == "[TimeoutError('hang timed out')]"
 
 
-def test_run_all(db, queue):
+def test_run_all_advances_the_clock_through_delays_retries_and_schedules(db, queue):
     seen = []
 
     @jobq.job(queue=queue)
@@ -144,7 +144,7 @@ def test_run_all(db, queue):
     db.execute("SELECT jobq.unschedule(%s), jobq.test_clock('0')", (queue,))
 
 
-def test_run_all_with_a_rate_limit_and_with_errors(db, queue):
+def test_run_all_honors_rate_limits_and_raises_handler_errors(db, queue):
     seen = []
 
     @jobq.job(queue=queue)
@@ -167,7 +167,7 @@ def test_run_all_with_a_rate_limit_and_with_errors(db, queue):
     db.execute("SELECT jobq.drop_queue(%s, force => true), jobq.test_clock('0')", (queue,))
 
 
-def test_tracing(db, queue, jobs):
+def test_tracing_links_job_spans_to_the_enqueueing_span(db, queue, jobs):
     from opentelemetry import trace
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -202,7 +202,7 @@ def test_tracing(db, queue, jobs):
     assert linked == [request.get_span_context().span_id] * 2
 
 
-def test_command_line(db, queue, jobs, tmp_path):
+def test_command_runs_jobs_and_exits_cleanly_on_sigterm(db, queue, jobs, tmp_path):
     (tmp_path / "mails.py").write_text(
         f"import jobq\n\n@jobq.job(queue='{queue}')\ndef send(mail):\n    return mail\n"
     )
@@ -221,7 +221,7 @@ def test_command_line(db, queue, jobs, tmp_path):
     assert "started on queues" in log
 
 
-def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):
+def test_command_exits_at_its_job_or_memory_limit_or_when_empty(db, queue, jobs, tmp_path):
     (tmp_path / "all.py").write_text(
         f"import jobq\n\n@jobq.job(queue='{queue}', name='*')\ndef any_job(payload): ...\n"
     )
@@ -236,7 +236,7 @@ def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):
         assert jobs.column("state").count("completed") == done
 
 
-def test_the_command_of_a_stuck_worker_ends(db, queue):
+def test_command_exits_with_an_error_if_the_worker_is_stuck(db, queue):
     program = f"""
 import concurrent.futures, jobq.__main__, time
 
@@ -252,7 +252,7 @@ jobq.__main__.run_command(jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuc
     assert b"Stuck: all slots" in ended.stderr
 
 
-def test_the_helpers_provide_priority_and_enqueue_time(db, queue):
+def test_perform_and_run_all_set_priority_and_enqueued_at(db, queue):
     @jobq.job(queue=queue, priority=7)
     def describe(payload, job):
         return [job.priority, job.enqueued_at.timestamp()]

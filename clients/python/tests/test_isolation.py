@@ -1,4 +1,4 @@
-"""The library's own connections when the default isolation level is above READ COMMITTED."""
+"""Tests the library's connections with a default isolation level stricter than READ COMMITTED."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def test_statements_use_read_committed_even_after_errors(queue):
     connection.close()
 
 
-def test_run_all_with_a_url(db, queue, jobs):
+def test_run_all_works_when_the_default_isolation_is_serializable(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(payload): ...
 

@@ -39,7 +39,7 @@ jobq.Worker(jobs=[mail]).run()
 """
 
 
-def test_a_program_that_only_enqueues_loads_no_worker(queue):
+def test_enqueueing_does_not_import_the_worker(queue):
     said = subprocess.check_output([sys.executable, "-c", PROGRAM, queue], text=True, timeout=100)
     before, after = (line.split() for line in said.splitlines())
     assert not {"jobq._worker", "jobq.__main__", "jobq.testing"}.intersection(before)

@@ -18,7 +18,7 @@ def collect(items):
     return collect_async() if inspect.isasyncgen(items) else list(items)
 
 
-def test_help_can_describe_every_function():
+def test_public_functions_keep_their_docstrings_and_signatures():
     for name in filter(str.islower, jobq.__all__):
         function = getattr(jobq, name)
         assert inspect.isfunction(function) and function.__doc__, name
@@ -26,7 +26,7 @@ def test_help_can_describe_every_function():
 
 
 @pytest.mark.parametrize("driver", TRANSACTIONS)
-def test_management_with_each_driver(db, queue, driver, monkeypatch):
+def test_management_functions_work_with_each_driver(db, queue, driver, monkeypatch):
     @jobq.job(queue=queue)
     def send(payload): ...
 
@@ -43,7 +43,7 @@ def test_management_with_each_driver(db, queue, driver, monkeypatch):
     assert run(driver, lambda tx: jobq.get_queue(tx, queue)).pause_reason == "deploy"
     assert run(driver, lambda tx: jobq.purge_queue(tx, queue), rollback=True) == 3
     assert run(driver, lambda tx: jobq.delete_jobs(tx, [0, ids[0]])) == ["not_found", "ok"]
-    jobq.create_queue(db, "remaining")  # the fixture db needs a queue
+    jobq.create_queue(db, "remaining")  # the db fixture's teardown needs at least one queue
     assert run(driver, lambda tx: jobq.drop_queue(tx, queue, force=True)) is True
 
 
@@ -78,7 +78,7 @@ def test_none_and_empty_filters_never_select_all_jobs(db, queue, jobs):
 
 
 @pytest.mark.parametrize("driver", TRANSACTIONS)
-def test_admin_page_calls_with_each_driver(db, queue, driver, monkeypatch):
+def test_job_batch_and_worker_queries_work_with_each_driver(db, queue, driver, monkeypatch):
     @jobq.job(queue=queue)
     def send(payload): ...
 

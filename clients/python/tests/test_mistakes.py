@@ -16,7 +16,7 @@ from jobq._producer.run import InMemoryWriter, JobRun
 from jobq.testing import run_all
 
 
-def test_snooze_refuses_what_it_would_misread_or_ignore():
+def test_snooze_rejects_missing_unknown_or_conflicting_arguments():
     with pytest.raises(TypeError, match="not None"):
         jobq.Snooze(None, cool_down="queue")
     with pytest.raises(TypeError, match='Did you mean "cool_down"'):
@@ -26,7 +26,7 @@ def test_snooze_refuses_what_it_would_misread_or_ignore():
 
 
 @pytest.mark.parametrize("option", ["group_key", "unique_key", "cost"])
-def test_a_wrong_value_is_refused_with_the_name_of_its_option(db, queue, option):
+def test_type_error_names_the_invalid_option(db, queue, option):
     job = jobq.job(queue=queue, **{option: lambda payload: payload})(lambda payload: None)
     with pytest.raises(TypeError, match=f"{option} must be"):
         job.enqueue(db, 1.5)
@@ -38,7 +38,7 @@ def test_a_wrong_value_is_refused_with_the_name_of_its_option(db, queue, option)
         jobq.cancel(db, None)
 
 
-def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, jobs):
+def test_invalid_suspend_or_cool_down_fails_the_job(db, queue, jobs):
     @jobq.job(queue=queue, max_attempts=1)
     async def wrong(kind, job):
         if kind == "two":
@@ -55,7 +55,7 @@ def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, j
         assert some in error.partition("\n")[0]
 
 
-def test_a_worker_keeps_only_the_newest_lines():
+def test_log_buffer_drops_the_oldest_lines_on_overflow():
     run = JobRun(1, "1", "job", "queue", None)
     run.writer = InMemoryWriter({}, None, None)
     run.buffer_update(map(str, range(100_001)), None)
@@ -63,7 +63,7 @@ def test_a_worker_keeps_only_the_newest_lines():
     assert (lines[0], lines[-1]) == ("1", "100000")
 
 
-def test_create_queue_has_all_settings_and_changes_only_those_that_it_names(db, queue):
+def test_create_queue_supports_every_setting_and_preserves_omitted_ones(db, queue):
     sql = (
         "SELECT unnest(proargnames[2:]), unnest((proargtypes::regtype[])[1:])::text"
         " FROM pg_proc WHERE proname = 'create_queue'"
@@ -76,7 +76,7 @@ def test_create_queue_has_all_settings_and_changes_only_those_that_it_names(db, 
     assert db.execute(sql, (queue,)).fetchone() == ("fixed", True, ["dead"])
 
 
-def test_perform_gives_each_signal_once_and_refuses_what_a_later_run_would_get_wrong():
+def test_perform_consumes_signals_once_and_rejects_unreplayable_steps():
     @jobq.job(queue="unused")
     def broken(payload):
         raise KeyError(payload)
@@ -95,7 +95,7 @@ def test_perform_gives_each_signal_once_and_refuses_what_a_later_run_would_get_w
     assert parent.perform(None, signals=[("vote", "ann"), ("vote", "bob")]) == ["ann", "bob"]
 
 
-def test_run_all_in_a_transaction_waits_for_a_rate_and_keeps_the_lines_before_a_wait(db, queue):
+def test_run_all_advances_past_rate_limits_and_saves_logs_before_suspending(db, queue):
     @jobq.job(queue=queue)
     def wait(payload, job):
         job.log(KeyError("x"))

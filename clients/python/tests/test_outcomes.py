@@ -1,4 +1,4 @@
-"""Returned outcomes, in the places that the conformance scenarios do not reach."""
+"""Tests for outcomes that are returned instead of raised, beyond the conformance scenarios."""
 
 import asyncio
 
@@ -22,7 +22,7 @@ def returns_after(job):
 @pytest.mark.parametrize(
     "middleware", [returns_before, returns_after, lambda job: jobq.Discard("no tenant")]
 )
-def test_middleware_returns_an_outcome(db, queue, jobs, middleware):
+def test_middleware_can_return_an_outcome(db, queue, jobs, middleware):
     @jobq.job(queue=queue, around_job=[middleware])
     def send(payload): ...
 
@@ -33,7 +33,7 @@ def test_middleware_returns_an_outcome(db, queue, jobs, middleware):
 
 
 @pytest.mark.parametrize("outcome", [jobq.Discard("never"), jobq.Discard])
-def test_a_bulk_handler_returns_one_outcome_for_all_jobs(db, queue, jobs, outcome):
+def test_bulk_handler_can_return_one_outcome_for_all_jobs(db, queue, jobs, outcome):
     @jobq.job_many(queue=queue, size=2, wait=0.1)
     def send(payloads):
         return outcome

@@ -16,14 +16,14 @@ import jobq
 
 
 def has_ended(pid):
-    """Without a parent, a process can stay a zombie for long."""
+    """Whether the process has exited. Zombies count, since orphans may not be reaped promptly."""
     try:
         return ") Z " in pathlib.Path(f"/proc/{pid}/stat").read_text()
     except OSError:
         return True
 
 
-def test_a_handler_in_a_process_has_all_of_its_job(db, queue, jobs):
+def test_job_api_and_middleware_work_in_a_child_process(db, queue, jobs):
     waits = plain.enqueue(db, 40, queue=queue, headers={"h": 1})
     asynchronous.enqueue(db, 0, queue=queue)
     in_transaction.enqueue(db, 0, queue=queue)
@@ -36,7 +36,7 @@ def test_a_handler_in_a_process_has_all_of_its_job(db, queue, jobs):
     assert jobs.column("progress")[0] == 40
 
 
-def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_path):
+def test_crash_or_timeout_does_not_affect_other_jobs(db, queue, jobs, tmp_path):
     pids = tmp_path / "pids"
     once = {"queue": queue, "max_attempts": 1}
     work.enqueue(db, "crash", **once)
@@ -45,7 +45,7 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
     work.enqueue_many(db, ["quick"] * 50, queue=queue)
     with working(work, queues={queue: None}, processes=2) as worker:
         assert jobs.states() == ["dead"] * 3 + ["completed"] * 50
-        while not pids.exists():  # the limit has come before the handler has begun
+        while not pids.exists():  # the job timed out before its handler started, so try again
             work.enqueue(db, "deaf", timeout="10 s", headers={"pids": str(pids)}, **once)
             until(jobs.ended)
         until(lambda: worker.health()["running"] == 0)
@@ -54,14 +54,14 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
 
 
 @pytest.mark.parametrize("processes", [None, 1])
-def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs, processes):
+def test_sys_exit_in_a_subtask_fails_the_job(db, queue, jobs, processes):
     work.enqueue(db, "exit", queue=queue, max_attempts=1)
     with working(work, queues={queue: None}, processes=processes):
         assert jobs.states() == ["dead"]
     assert jobs.column("last_error")[0].startswith("SystemExit: 2")
 
 
-def test_all_queues_share_the_processes(db, queue, jobs):
+def test_all_queues_share_one_process_pool(db, queue, jobs):
     db.execute("SELECT jobq.create_queue(%s)", (queue + "b",))
     for name in (queue + "b", queue):
         work.enqueue_many(db, ["quick"] * 30, queue=name, max_attempts=1)
@@ -71,7 +71,7 @@ def test_all_queues_share_the_processes(db, queue, jobs):
     assert all(map(has_ended, jobs.column("result")))
 
 
-def test_what_a_child_cannot_import_is_refused():
+def test_unimportable_jobs_and_middleware_are_rejected():
     local = jobq.job(queue="q", name="local")(lambda payload: None)
     with pytest.raises(ValueError, match='cannot import job "local"'):
         jobq.Worker(jobs=[local], processes=1)
@@ -79,7 +79,7 @@ def test_what_a_child_cannot_import_is_refused():
         jobq.Worker(jobs=[work], around_job=[lambda job: outer(job)], processes=1)
 
 
-def test_a_program_with_a_pool_and_atexit_needs_only_a_guard(db, queue, jobs, tmp_path):
+def test_script_with_a_pool_and_atexit_works_with_a_main_guard(db, queue, jobs, tmp_path):
     def start(guard):
         (tmp_path / "program.py").write_text(f"""
 import atexit, jobq, os, psycopg_pool
@@ -105,7 +105,7 @@ if {guard}:
     assert f"the end of {jobs.column('result')[0]}" in ended.stdout
 
 
-def test_health_waits_for_a_child_which_never_starts_a_worker(db, queue, jobs, tmp_path):
+def test_health_requires_a_ready_child_and_children_cannot_start_workers(db, queue, jobs, tmp_path):
     (tmp_path / "program.py").write_text(f"""
 import jobq
 
@@ -124,7 +124,7 @@ if __name__ == "__main__":
     assert "cannot start a worker" in jobs.column("last_error")[0]
 
 
-def test_the_processes_end_if_their_worker_is_killed(db, queue, jobs, tmp_path):
+def test_children_exit_when_the_worker_is_killed(db, queue, jobs, tmp_path):
     (tmp_path / "hogs.py").write_text(
         f"import ctypes, jobq, os\n\n@jobq.job(queue='{queue}')\ndef hog(payload, job):\n"
         "    job.progress(os.getpid())\n    ctypes.PyDLL(None).sleep(600)\n"

@@ -7,7 +7,7 @@ from jobq._worker.report import WorkerReporter
 
 
 def test_a_worker_that_stops_during_a_report_does_not_wait_for_jobs(db, queue, monkeypatch):
-    """That wait would use up the time allowed for the final report."""
+    """Waiting for jobs would use up the time allowed for the final report."""
 
     @jobq.job(queue=queue)
     def send(payload): ...

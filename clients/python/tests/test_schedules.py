@@ -1,4 +1,4 @@
-"""A schedule without a name stays in its queue, whatever other sessions do."""
+"""Checks that a schedule with a default name never moves to another queue, even in a race."""
 
 import concurrent.futures
 
@@ -19,7 +19,7 @@ def digest(db, queue):
     jobq.unschedule(db, queue)
 
 
-def test_a_concurrent_call_for_another_queue_fails(db, queue, digest):
+def test_concurrently_scheduling_in_another_queue_fails(db, queue, digest):
     blocked = "SELECT pg_blocking_pids(%s)"
     with psycopg.connect() as other, concurrent.futures.ThreadPoolExecutor() as threads:
         with db.transaction():
@@ -30,7 +30,7 @@ def test_a_concurrent_call_for_another_queue_fails(db, queue, digest):
             second.result()
 
 
-def test_a_call_with_an_old_snapshot_fails(db, queue, digest):
+def test_stale_snapshot_cannot_move_a_schedule(db, queue, digest):
     with psycopg.connect() as other:
         other.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         other.execute("SELECT 1")
@@ -49,7 +49,7 @@ def test_a_role_cannot_move_a_schedule_that_it_cannot_see(db, queue, digest):
             digest.schedule(db, LEAP_DAY, 2, queue=f"{queue}-b")
 
 
-def test_disabled_schedules_and_explicit_policies(db, queue, digest):
+def test_disabled_schedule_is_not_moved_by_keep_or_replace(db, queue, digest):
     digest.schedule(db, LEAP_DAY, 1, enabled=False)
     digest.schedule(db, LEAP_DAY, "kept", enabled=False)
     digest.schedule(db, LEAP_DAY, 3, queue=f"{queue}-b", on_conflict="keep")

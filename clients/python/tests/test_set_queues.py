@@ -25,7 +25,7 @@ def test_an_idle_worker_notices_new_queues(db, queue, jobs, monkeypatch):
     assert worker.health()["problems"] == ["the worker has stopped: a shutdown was requested"]
 
 
-def test_running_jobs_count_when_their_queue_returns(db, queue, jobs):
+def test_running_jobs_count_against_the_limit_of_a_re_added_queue(db, queue, jobs):
     finish = threading.Semaphore(0)
 
     @jobq.job(queue=queue)
@@ -49,7 +49,7 @@ def test_running_jobs_count_when_their_queue_returns(db, queue, jobs):
         assert jobs.states() == ["completed"] * 3
 
 
-def test_jobs_that_have_not_started_are_released(db, queue, jobs):
+def test_removing_a_queue_releases_its_unstarted_jobs(db, queue, jobs):
     @jobq.job_many(queue=queue, size=10, wait=600)
     def index(payloads): ...
 

@@ -1,4 +1,4 @@
-"""Checks the statements, query plans and parsing that jobs need."""
+"""Checks per-job overhead: statement counts, plan reuse and payload parsing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from jobq._worker.operations import Operation, send_batch
 from jobq._worker.results import ResultWriter
 
 
-def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
+def test_batches_reuse_one_plan_across_lock_timeouts(db, queue):
     db.execute("SELECT jobq.enqueue(%s)", [queue])
     job, token = db.execute("SELECT job_id, token FROM jobq.dequeue(%s)", [queue]).fetchone()
     run = JobRun(job, str(token), None, queue, None)
@@ -28,7 +28,7 @@ def test_batches_reuse_one_plan_whatever_the_lock_timeout(db, queue):
     assert plans == [("5",)]  # PostgreSQL always tries five custom plans first
 
 
-def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue, jobs, monkeypatch):
+def test_tx_step_is_one_statement_and_bypasses_the_result_writer(db, queue, jobs, monkeypatch):
     statements, queued, add = [], [], ResultWriter._add
 
     class Cursor(psycopg.Cursor):
@@ -53,7 +53,7 @@ def test_a_transactional_step_takes_one_statement_and_no_shared_round(db, queue,
     assert queued == []
 
 
-def test_a_claim_leaves_large_payloads_for_their_jobs_to_parse(db, queue, jobs, monkeypatch):
+def test_large_payloads_are_parsed_lazily(db, queue, jobs, monkeypatch):
     payloads, claimed, read = [{"text": "],\n[,\t" * 5000}, None, [1.5]], [], dequeue.parse_claim
 
     def record(response, sent):

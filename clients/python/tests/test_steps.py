@@ -1,4 +1,4 @@
-"""Steps whose results cannot be serialized. The conformance scenarios cover server refusals."""
+"""Tests for unserializable step results. The conformance scenarios cover server-side errors."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_step_with_an_unserializable_result_is_not_retried(db, queue, jobs, ha
         assert_not_retried(jobs)
 
 
-def test_a_shutdown_does_not_release_the_job_of_such_a_step(db, queue, jobs):
+def test_shutdown_does_not_retry_a_step_with_an_unserializable_result(db, queue, jobs):
     @jobq.job(queue=queue)
     def pay(kind, job):
         catches(kind, job, None)
@@ -73,7 +73,7 @@ def test_a_shutdown_does_not_release_the_job_of_such_a_step(db, queue, jobs):
         assert_not_retried(jobs)
 
 
-def test_an_async_step_in_a_plain_handler_is_not_reported_as_run(queue):
+def test_async_step_in_a_sync_handler_raises_type_error(queue):
     async def charge(): ...
 
     @jobq.job(queue=queue)
@@ -84,7 +84,7 @@ def test_an_async_step_in_a_plain_handler_is_not_reported_as_run(queue):
         pay.perform(None)
 
 
-def test_the_test_helpers_report_such_a_step(db, queue, jobs):
+def test_perform_and_run_all_raise_for_an_unserializable_step_result(db, queue, jobs):
     pay = jobq.job(queue=queue)(plain)
     with pytest.raises(RuntimeError, match=f"{MESSAGE}.*not retried: .*object"):
         pay.perform("object")

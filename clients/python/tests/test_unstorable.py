@@ -1,4 +1,4 @@
-"""Strings that jsonb cannot store are refused before the connection is used."""
+"""Strings that jsonb cannot store are rejected before anything is sent to the server."""
 
 import dataclasses
 import re
@@ -38,7 +38,7 @@ CALLS = {
 
 
 @pytest.mark.parametrize("path", CALLS)
-def test_the_error_names_the_field(path):
+def test_error_includes_the_path_to_the_unstorable_string(path):
     for bad in ("a\0", "a\ud83d", "a\ude00"):
         with pytest.raises(ValueError, match=re.escape(path)):
             CALLS[path](bad)

@@ -1,4 +1,4 @@
-"""How a worker runs jobs, and what becomes of them."""
+"""Tests for how a worker runs jobs and records their outcomes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from jobq._db.connection import Connection, ConnectionLost
 from jobq.testing import run_all
 
 
-def test_both_kinds_of_handlers(db, queue, jobs):
+def test_sync_and_async_handlers_run_in_different_threads(db, queue, jobs):
     where = {}
 
     @jobq.job(queue=queue)
@@ -46,7 +46,7 @@ def test_both_kinds_of_handlers(db, queue, jobs):
     assert where["loop"] != where["thread"]
 
 
-def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
+def test_job_exposes_only_its_public_attributes(db, queue, jobs):
     @jobq.job(queue=queue)
     def look(payload, job):
         public = {name: getattr(job, name) for name in dir(job) if not name.startswith("_")}
@@ -91,7 +91,7 @@ class Mail(pydantic.BaseModel):
     to: str
 
 
-def test_typed_payloads(db, queue, jobs):
+def test_handlers_receive_dataclass_and_pydantic_payloads(db, queue, jobs):
     seen = []
 
     @jobq.job(queue=queue)
@@ -111,14 +111,14 @@ def test_typed_payloads(db, queue, jobs):
     assert seen == [order, Mail(to="ada")]
 
 
-def test_a_payload_that_does_not_fit_fails_only_its_job(db, queue, jobs):
+def test_invalid_payload_does_not_affect_other_jobs(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(mail: Mail): ...
 
     older = jobq.job(queue=queue, name="send")(lambda payload: None)
     older.enqueue_many(db, [{"to": "ada"}, {"at": "bob"}, {"to": "cy"}], max_attempts=1)
     sql = "SELECT jobq.enqueue(%s, %s::jsonb, name => 'send', max_attempts => 1)"
-    db.execute(sql, (queue, "9" * 5000))  # more digits than Python reads
+    db.execute(sql, (queue, "9" * 5000))  # exceeds Python's limit on integer digits
     db.execute(sql, (queue, "[" * 999 + "]" * 999))
     sql = "SELECT jobq.enqueue(%s, name => 'send', max_attempts => 1, headers => %s::jsonb)"
     db.execute(sql, (queue, '{"n": ' + "9" * 5000 + "}"))
@@ -130,7 +130,7 @@ def test_a_payload_that_does_not_fit_fails_only_its_job(db, queue, jobs):
 
 
 @pytest.mark.parametrize("result", ["\0", float("nan"), object(), "x" * 300_000])
-def test_a_result_that_cannot_be_stored_is_left_out(db, queue, jobs, result):
+def test_job_with_an_unstorable_result_completes_without_it(db, queue, jobs, result):
     @jobq.job(queue=queue)
     async def give(payload):
         return result if payload == 1 else payload
@@ -141,7 +141,7 @@ def test_a_result_that_cannot_be_stored_is_left_out(db, queue, jobs, result):
     assert jobs.column("result") == [0, None, 2]
 
 
-def test_how_a_handler_ends(db, queue, jobs):
+def test_handler_exception_determines_the_job_outcome(db, queue, jobs):
     @jobq.job(queue=queue)
     def end(payload, job):
         if payload == "error" and job.attempt == 1:
@@ -167,7 +167,7 @@ def test_how_a_handler_ends(db, queue, jobs):
     assert "in end" in failures[0].error
 
 
-def test_a_task_group_keeps_the_meaning_of_errors(db, queue, jobs):
+def test_snooze_and_discard_work_inside_a_task_group(db, queue, jobs):
     errors = {"snooze": jobq.Snooze(hours=1), "discard": jobq.Discard("gone"), "other": KeyError()}
 
     async def part(name):
@@ -185,14 +185,14 @@ def test_a_task_group_keeps_the_meaning_of_errors(db, queue, jobs):
     assert jobs.column("attempt") == [0, 1, 2]
 
 
-def test_options_that_are_no_numbers_are_refused():
+def test_invalid_numeric_worker_options_are_rejected():
     job = jobq.job(queue="mail", name="send")(lambda payload: None)
     for options in ({"stop_after": "25"}, {"stuck_after": float("nan")}, {"queues": {"mail": 1.5}}):
         with pytest.raises(ValueError, match=r"non-negative number|positive integer"):
             jobq.Worker(jobs=[job], **options)
 
 
-def test_a_delay_that_cannot_be_read(db, queue, jobs):
+def test_invalid_snooze_delay_fails_the_job(db, queue, jobs):
     @jobq.job(queue=queue)
     def snooze(payload):
         raise jobq.Snooze(payload)
@@ -205,7 +205,7 @@ def test_a_delay_that_cannot_be_read(db, queue, jobs):
     assert errors[1] == 'invalid input syntax for type interval: "soon"'
 
 
-def test_concurrency(db, queue, jobs):
+def test_async_handlers_respect_the_concurrency_limit(db, queue, jobs):
     running, most = 0, 0
 
     @jobq.job(queue=queue)
@@ -222,7 +222,7 @@ def test_concurrency(db, queue, jobs):
     assert most == 4
 
 
-def test_concurrency_in_threads(db, queue, jobs):
+def test_sync_handlers_respect_the_concurrency_limit(db, queue, jobs):
     lock, running, most = threading.Lock(), 0, 0
 
     @jobq.job(queue=queue)
@@ -241,7 +241,7 @@ def test_concurrency_in_threads(db, queue, jobs):
     assert most == 4
 
 
-def test_jobs_of_a_group_keep_their_order(db, queue, jobs):
+def test_jobs_in_a_group_run_in_order_despite_retries(db, queue, jobs):
     seen: dict[str, list[int]] = {"a": [], "b": []}
 
     @jobq.job(queue=queue)
@@ -259,7 +259,7 @@ def test_jobs_of_a_group_keep_their_order(db, queue, jobs):
 
 
 def timed(function):
-    """An ordinary decorator, which knows nothing of async."""
+    """A sync decorator that hides the fact that `function` is async."""
 
     @functools.wraps(function)
     def wrapper(*args):
@@ -269,7 +269,7 @@ def timed(function):
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-def test_a_job_completes_only_when_its_work_has_ended(db, queue, jobs):
+def test_job_completes_only_after_returned_awaitables_finish(db, queue, jobs):
     async def double(n):
         await asyncio.sleep(0)
         return 2 * n
@@ -316,7 +316,7 @@ def test_a_job_completes_only_when_its_work_has_ended(db, queue, jobs):
         jobq.job(queue=queue)(lambda n: (yield))
 
 
-def test_an_error_is_stored_with_its_members_and_its_place(db, queue, jobs):
+def test_stored_error_includes_sub_exceptions_and_tracebacks(db, queue, jobs):
     def far_down():
         raise ValueError("\ud800" + "x" * 20000)
 
@@ -333,7 +333,7 @@ def test_an_error_is_stored_with_its_members_and_its_place(db, queue, jobs):
     assert "in far_down" in error
 
 
-def test_a_forked_child_has_the_signals_of_the_program(db, queue, jobs):
+def test_process_forked_by_a_handler_can_be_terminated(db, queue, jobs):
     @jobq.job(queue=queue)
     def fork(payload):
         forks = multiprocessing.get_context("fork")
@@ -353,7 +353,7 @@ def test_a_forked_child_has_the_signals_of_the_program(db, queue, jobs):
     assert jobs.column("result") == [-signal.SIGTERM]
 
 
-def test_progress(db, queue, jobs):
+def test_progress_is_stored_while_running_and_on_completion(db, queue, jobs):
     resume = threading.Event()
 
     @jobq.job(queue=queue)
@@ -371,7 +371,7 @@ def test_progress(db, queue, jobs):
     assert jobs.column("progress") == [{"percent": 100}]
 
 
-def test_steps_and_signals(db, queue, jobs):
+def test_signal_resumes_a_job_without_repeating_its_steps(db, queue, jobs):
     ran = []
 
     @jobq.job(queue=queue)
@@ -402,13 +402,13 @@ def test_steps_and_signals(db, queue, jobs):
 
 
 def lock_lease(connection, job):
-    """Until the connection ends its transaction, all results and steps of the job have to wait."""
+    """Locks the job's lease, blocking its steps and outcome until this transaction ends."""
     sql = """SELECT jobq.step(%(id)s, token, 'lock', '1') FROM jobq_internal.lease
         WHERE %(id)s = ANY(job_ids)"""
     assert connection.execute(sql, {"id": job.id}).rowcount == 1
 
 
-def test_a_handler_that_is_cancelled_in_a_step_holds_up_no_result(db, queue, jobs):
+def test_cancelled_step_does_not_block_later_steps_or_completion(db, queue, jobs):
     @jobq.job(queue=queue)
     async def hasty(payload, job):
         with psycopg.connect() as other:
@@ -422,7 +422,7 @@ def test_a_handler_that_is_cancelled_in_a_step_holds_up_no_result(db, queue, job
         assert jobs.states() == ["completed"]
 
 
-def test_batch(db, queue, jobs):
+def test_batch_callback_runs_after_all_members(db, queue, jobs):
     order = []
 
     @jobq.job(queue=queue)
@@ -443,7 +443,7 @@ def test_batch(db, queue, jobs):
     assert order[3] == "report"
 
 
-def test_cancel(db, queue, jobs):
+def test_cancel_aborts_sync_and_async_handlers(db, queue, jobs):
     started, reasons = [], []
 
     @jobq.job(queue=queue)
@@ -474,7 +474,7 @@ def test_cancel(db, queue, jobs):
     assert reasons == ["cancelled"] * 2
 
 
-def test_timeout(db, queue, jobs):
+def test_timeout_fails_the_job(db, queue, jobs):
     @jobq.job(queue=queue)
     async def sleep(payload, job):
         await asyncio.sleep(30)
@@ -485,7 +485,7 @@ def test_timeout(db, queue, jobs):
     assert "timed out" in jobs.column("last_error")[0]
 
 
-def test_a_blocked_event_loop_loses_no_lease(db, queue, jobs):
+def test_leases_are_renewed_while_the_event_loop_is_blocked(db, queue, jobs):
     @jobq.job(queue=queue)
     async def block(payload):
         time.sleep(4)  # noqa: ASYNC251
@@ -497,7 +497,7 @@ def test_a_blocked_event_loop_loses_no_lease(db, queue, jobs):
     assert jobs.column("attempt") == [1]
 
 
-def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db, queue, jobs):
+def test_job_claimed_while_the_event_loop_is_blocked_keeps_its_lease(db, queue, jobs):
     blocked, resume = threading.Event(), threading.Event()
 
     @jobq.job(queue=queue)
@@ -515,9 +515,9 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
     db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     with working(block):
         try:
-            enqueue_for_waiting_worker(1)  # the event loop reads this one
+            enqueue_for_waiting_worker(1)  # the event loop reads this claim's response
             until(blocked.is_set)
-            enqueue_for_waiting_worker(2)  # and cannot read this one
+            enqueue_for_waiting_worker(2)  # the loop is blocked, so the claims thread must read it
             extended = "lease_expires_at > enqueued_at + interval '6 s'"
             until(lambda: jobs.column("attempt", extended) == [1, 1])
         finally:
@@ -526,7 +526,7 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
     assert jobs.column("attempt") == [1, 1]
 
 
-def test_stop(db, queue, jobs):
+def test_stop_releases_jobs_that_outlast_the_grace_period(db, queue, jobs):
     started, stopping = [], threading.Event()
 
     @jobq.job(queue=queue)
@@ -539,12 +539,13 @@ def test_stop(db, queue, jobs):
     with working(sleep, queues={queue: 2}, stop_after=2):
         until(lambda: len(started) == 2)
         stopping.set()
-    # The first had time to end. The second was released, and the others have not begun.
+    # The first job finished within the grace period, the second was released, and the rest never
+    # started.
     assert jobs.column("state") == ["completed", "ready", "ready", "ready"]
     assert jobs.column("attempt") == [1, 0, 0, 0]
 
 
-def test_a_stop_without_grace_does_not_wait_for_results(db, queue, jobs):
+def test_immediate_stop_does_not_wait_for_blocked_outcomes(db, queue, jobs):
     locked = threading.Event()
 
     @jobq.job(queue=queue)
@@ -559,7 +560,7 @@ def test_a_stop_without_grace_does_not_wait_for_results(db, queue, jobs):
     assert jobs.states() == ["completed"]
 
 
-def test_a_stop_without_grace_does_not_wait_for_a_silent_server(db, queue):
+def test_immediate_stop_does_not_wait_for_an_unresponsive_server(db, queue):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
@@ -568,17 +569,17 @@ def test_a_stop_without_grace_does_not_wait_for_a_silent_server(db, queue):
     with contextlib.ExitStack() as at_end:
         with working(nothing, url=f"application_name={queue}") as worker:
             (backend,) = until(lambda: db.execute(sql, (queue,)).fetchone())
-            # The server sends the signals, because it can be another machine or another user.
+            # Send signals via the server, since it may run on another host or as another user.
             at_end.callback(db.execute, f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -CONT {backend}'")
             db.execute(f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -STOP {backend}'")
             worker.stop(0)
-        assert worker.health()["connected"]  # so the answer is not yet overdue
+        assert worker.health()["connected"]  # the worker exited before the call timed out
 
 
-def test_a_signal_stops_the_worker_whichever_thread_gets_it(db, queue, jobs):
+def test_signal_delivered_to_a_handler_thread_stops_the_worker(db, queue, jobs):
     @jobq.job(queue=queue)
     def terminate(payload):
-        time.sleep(0.2)  # the event loop has nothing to do by then
+        time.sleep(0.2)  # let the event loop go idle
         signal.raise_signal(signal.SIGTERM)
 
     terminate.enqueue(db, 1)
@@ -591,7 +592,7 @@ def test_a_signal_stops_the_worker_whichever_thread_gets_it(db, queue, jobs):
     assert jobs.states() == ["completed"]
 
 
-def test_health(db, queue):
+def test_health_endpoint_reports_worker_status(db, queue):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
@@ -609,7 +610,7 @@ def test_health(db, queue):
         assert health()["running"] == 0
 
 
-def test_two_connections_whatever_the_concurrency(db):
+def test_worker_uses_two_connections_regardless_of_concurrency(db):
     names = [f"many{n}" for n in range(20)]
 
     @jobq.job(queue=names[0])
@@ -627,7 +628,7 @@ def test_two_connections_whatever_the_concurrency(db):
         assert db.execute(count).fetchone()[0] == 2
 
 
-def test_more_queues_than_one_call_takes(db):
+def test_worker_serves_more_queues_than_fit_in_one_claim(db):
     names = [f"wide{n}" for n in range(150)]
 
     @jobq.job(queue=names[0])
@@ -643,14 +644,14 @@ def test_more_queues_than_one_call_takes(db):
 
 
 @pytest.mark.parametrize("url", ["postgresql://app:secret%zz@db/shop", "postgis://app:secret@db/x"])
-def test_a_malformed_url_shows_no_password(url, caplog):
+def test_malformed_url_does_not_leak_the_password(url, caplog):
     job = jobq.job(queue="mail", name="send")(lambda payload: None)
     with working(job, url=url, stop_after=0) as worker:
         until(lambda: "database is unavailable" in caplog.text)
         assert "secret" not in f"{worker.health()} {caplog.text}"
 
 
-def test_a_database_without_jobq(db):
+def test_missing_extension_error_suggests_create_extension(db):
     bare = DATABASE + "_bare"
     db.execute(f"CREATE DATABASE {bare} TEMPLATE template0")
 
@@ -664,7 +665,7 @@ def test_a_database_without_jobq(db):
         db.execute(f"DROP DATABASE {bare} WITH (FORCE)")
 
 
-def test_a_role_that_may_not_claim_is_told_so_for_each_queue(db, queue, caplog):
+def test_permission_error_is_logged_for_each_queue(db, queue, caplog):
     role, queues = DATABASE + "_role", {queue: 1, queue + "-b": 1}
     job = jobq.job(queue=queue, name="send")(lambda payload: None)
     db.execute("SELECT jobq.create_queue(%s)", (queue + "-b",))
@@ -681,7 +682,7 @@ def test_a_role_that_may_not_claim_is_told_so_for_each_queue(db, queue, caplog):
         db.execute(f"DROP OWNED BY {role}; DROP ROLE {role}")
 
 
-def test_context_variables_belong_to_one_job(db, queue, jobs):
+def test_context_variables_do_not_leak_between_jobs(db, queue, jobs):
     user = contextvars.ContextVar("user", default="nobody")
 
     def look():
@@ -720,7 +721,7 @@ def test_context_variables_belong_to_one_job(db, queue, jobs):
     assert jobs.column("result") == ["nobody"] * 16
 
 
-def test_a_job_that_has_timed_out_while_it_waits_for_its_transaction_never_begins(db, queue, jobs):
+def test_job_that_times_out_waiting_for_a_connection_never_starts(db, queue, jobs):
     begun = []
 
     def connect_late():
@@ -736,8 +737,8 @@ def test_a_job_that_has_timed_out_while_it_waits_for_its_transaction_never_begin
     assert (jobs.states(), begun) == (["dead"], [])
 
 
-def test_a_job_that_comes_back_to_a_worker_that_still_runs_it(db, queue, jobs):
-    """The heartbeat names both runs. The end of the first one must not end the second one."""
+def test_lost_lease_does_not_abort_the_retry_on_the_same_worker(db, queue, jobs):
+    """One heartbeat covers both runs of the job, and only the first has lost its lease."""
     first, stop = [], threading.Event()
 
     @jobq.job(queue=queue)
@@ -779,7 +780,7 @@ def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):
     assert "(hold) lost its lease" in caplog.text
 
 
-def test_a_handler_that_continues_without_its_lease_is_counted_once(db, queue, jobs):
+def test_lost_lease_is_counted_once_if_the_handler_continues(db, queue, jobs):
     @jobq.job(queue=queue)
     def hold(payload, job):
         while job.attempt == 1 and job.reason is None:
@@ -795,7 +796,7 @@ def test_a_handler_that_continues_without_its_lease_is_counted_once(db, queue, j
         assert worker.health()["lost"] == 1
 
 
-def test_in_an_event_loop_of_the_application(db, queue, jobs):
+def test_serve_runs_in_the_application_event_loop_until_cancelled(db, queue, jobs):
     @jobq.job(queue=queue)
     async def nothing(payload): ...
 
@@ -811,7 +812,7 @@ def test_in_an_event_loop_of_the_application(db, queue, jobs):
     assert jobs.column("state") == ["completed"]
 
 
-def test_without_waiting_in_the_server(db, queue, jobs):
+def test_worker_runs_jobs_in_polling_mode(db, queue, jobs):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
@@ -821,7 +822,7 @@ def test_without_waiting_in_the_server(db, queue, jobs):
         assert set(jobs.states()) == {"completed"}
 
 
-def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break():
+def test_statements_are_prepared_after_reconnecting_but_not_behind_a_pooler():
     connection = Connection("", "claims")
     query = functools.partial(connection.query, timeout=60)
 
@@ -836,7 +837,7 @@ def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break
         assert query("SELECT generic_plans + custom_plans FROM pg_prepared_statements") == [("2",)]
         connection.close()
 
-    # As behind a pooler that passes on the process id of the server.
+    # Simulate a pooler that we can't detect because it reports the server's real PID.
     complete("{}")
     query("DEALLOCATE ALL")
     with pytest.raises(ConnectionLost):
@@ -846,7 +847,7 @@ def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break
     connection.close()
 
 
-def test_the_startup_line_names_ten_queues_and_test_helpers_log_none(queue, caplog):
+def test_startup_log_lists_at_most_ten_queues_and_run_all_omits_it(queue, caplog):
     @jobq.job(queue=queue)
     def send(payload): ...
 

@@ -1,4 +1,4 @@
-"""What a type checker says about code that uses jobq. run.sh has mypy read this file."""
+"""Static type assertions for the public API, which are checked with mypy."""
 
 from __future__ import annotations
 

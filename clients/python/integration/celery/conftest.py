@@ -1,4 +1,4 @@
-"""The database, its owner `shop` who is no superuser, and workers as processes of their own."""
+"""Sets up a database owned by the non-superuser `shop`, and starts Celery worker processes."""
 
 import contextlib
 import os
@@ -29,7 +29,7 @@ def as_superuser(statement, database="shop"):
 def until(condition):
     end = time.monotonic() + LIMIT
     while not (value := condition()):
-        assert time.monotonic() < end, "the condition has not become true"
+        assert time.monotonic() < end, "timed out waiting for the condition"
         time.sleep(0.03)
     return value
 
@@ -39,7 +39,7 @@ def pytest_configure(config):
 
 
 def pytest_sessionstart(session):
-    """Makes the module `shop` of the examples of the page, before the tests import it."""
+    """Creates the database, and builds the `shop` module from the examples in the manual."""
     as_superuser("CREATE ROLE shop LOGIN", "postgres")
     as_superuser("CREATE DATABASE shop OWNER shop", "postgres")
     sql("CREATE EXTENSION jobq; CREATE TABLE orders (address text)")
@@ -52,12 +52,12 @@ def pytest_sessionstart(session):
     sys.path.append(str(directory))
     os.environ["PYTHONPATH"] += f":{directory}:{HERE}"
     os.environ["PGUSER"] = "shop"
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # then the workers are killed, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that teardown kills the workers
 
 
 @pytest.fixture(scope="session")
 def start(tmp_path_factory):
-    """Starts a command of Celery. All are killed at the end, with their children."""
+    """Starts Celery commands, and kills them and their children when the session ends."""
     directory = tmp_path_factory.mktemp("processes")
     started = []
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Installs Celery unless the cache has it, and sets celery_python to a Python that has it and the
-# library of this checkout. Source this file after scripts/lib/server.sh.
+# Installs Celery unless it is cached, and sets celery_python to an interpreter that can import both
+# Celery and this checkout's library. Source this file after scripts/lib/server.sh.
 . "$JOBQ_SRC/scripts/lib/packages.sh"
 
 celery_requirements=$JOBQ_SRC/clients/python/integration/celery/requirements.txt
@@ -15,5 +15,5 @@ fill_celery()
 install_once "$CLIENTS_DIR/celery" "$("$PYTHON" -VV && cat "$celery_requirements")" fill_celery ||
 	exit 1
 export PYTHONPATH=$JOBQ_SRC/clients/python/src PYTHONDONTWRITEBYTECODE=1
-# Otherwise Python would take the extension's jobq.so in the working directory for the library.
+# Prevent Python from importing the extension's jobq.so from the working directory.
 export PYTHONSAFEPATH=1

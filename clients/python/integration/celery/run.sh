@@ -1,8 +1,8 @@
 #!/bin/bash
-# Runs Celery with jobq as its broker: real workers, and the examples of doc/frameworks/celery.md. The
-# arguments are those of pytest. The last line is "N passed, N failed".
+# Tests jobq as a Celery broker, using real workers and the examples in doc/frameworks/celery.md.
+# Arguments are passed to pytest. The last line of output is "N passed, N failed".
 #
-# With --oldest as the first argument, it uses the Celery of requirements-oldest.txt.
+# Pass --oldest as the first argument to use the Celery version in requirements-oldest.txt.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh

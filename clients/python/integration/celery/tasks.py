@@ -14,7 +14,8 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from shop import app
 
-app.conf.broker_transport_options["queue_settings"]["lease"] = "1 hour"  # a slow machine loses none
+# Use long leases so that they don't expire on a slow machine.
+app.conf.broker_transport_options["queue_settings"]["lease"] = "1 hour"
 app.conf.result_chord_retry_interval = 0.1
 app.conf.task_queues = [
     Queue("celery"),
@@ -52,13 +53,13 @@ def total(numbers):
 
 @app.task(bind=True)
 def hold(self, name):
-    """Runs until the test has written the mark "NAME go"."""
+    """Blocks until the test inserts "NAME go" into the marks table."""
     mark(f"{name} {'again' if self.request.delivery_info['redelivered'] else 'started'}")
     while True:
         try:
             if sql("SELECT FROM marks WHERE mark = %s", f"{name} go"):
                 return
-        except psycopg.OperationalError:  # the server restarts
+        except psycopg.OperationalError:  # the server is restarting
             pass
         time.sleep(0.05)
 
@@ -108,7 +109,7 @@ def fail_with_cause(grouped):
         try:
             try:
                 {}["cached report"]
-            except KeyError:  # which is not the cause
+            except KeyError:  # incidental, so it must not be reported as the cause
                 write_report()
         except OSError:
             raise RuntimeError("no report")  # noqa: B904
@@ -125,7 +126,7 @@ def fail():
 
 @app.task(bind=True)
 def unlucky(self, how):
-    """Ends its first delivery in a bad way."""
+    """Crashes or requeues on the first delivery, or requeues on every delivery with "always"."""
     if self.request.delivery_info["redelivered"] and how != "always":
         return "redelivered"
     if how == "killed":
@@ -135,7 +136,7 @@ def unlucky(self, how):
 
 @app.task(bind=True)
 def continued(self, how):
-    """Sends what continues it in a transaction, which its exception rolls back."""
+    """Calls retry() or replace() in a transaction, which the resulting exception rolls back."""
     if self.request.retries == 2:
         return 3
     with psycopg.connect("dbname=shop") as db, jobq.celery.using(db):

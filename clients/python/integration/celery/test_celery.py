@@ -32,7 +32,7 @@ MAIN = "main@test"
 
 @pytest.fixture(scope="session", autouse=True)
 def main_worker(start):
-    shop.confirm.AsyncResult("none").forget()  # creates the tables of the result backend
+    shop.confirm.AsyncResult("none").forget()  # creates the result backend's tables
     worker = start("worker", "-n", MAIN, "-c", "2", "-E", "--without-mingle")
     until(lambda: app.control.ping([MAIN], timeout=0.2))
     return worker
@@ -75,7 +75,7 @@ def queues():
 
 
 @pytest.mark.versions
-def test_a_task_is_a_job():
+def test_task_is_stored_and_completed_as_a_job():
     result = shop.confirm.delay("ada@example.org")
     assert value(result) == "confirmed to ada@example.org"
     becomes(result, "completed")
@@ -107,7 +107,7 @@ def test_arguments_are_stored_as_json_unless_jsonb_would_alter_them():
     assert value(tasks.add.apply_async([1, 2], compression="zlib")) == 3
 
 
-def test_a_task_receives_edited_arguments():
+def test_task_receives_arguments_edited_in_the_database():
     sql("SELECT jobq.pause_queue('celery')")
     result = tasks.echo.delay({"a": 1}, zebra=1, gone=2, ant=3)
     body = '[[[1], 2], {"ant": 4, "b": 5, "zebra": 1}, {}]'
@@ -117,13 +117,13 @@ def test_a_task_receives_edited_arguments():
 
 
 @pytest.mark.versions
-def test_canvas():
+def test_chain_with_chord_returns_its_result():
     flow = chain(tasks.add.s(1, 1), chord([tasks.add.s(n) for n in range(3)], tasks.total.s()))
     assert value(flow.delay()) == 9
 
 
 @pytest.mark.versions
-def test_a_failed_task_is_a_dead_letter_with_its_error():
+def test_failed_task_becomes_a_dead_job_with_its_traceback():
     result = tasks.fail.delay()
     becomes(result, "dead")
     [(error, attempt)] = jobs(result, "last_error, attempt")
@@ -134,7 +134,7 @@ def test_a_failed_task_is_a_dead_letter_with_its_error():
 @pytest.mark.parametrize(
     ("grouped", "outer"), [(False, "RuntimeError: no report"), (True, "ExceptionGroup: reports")]
 )
-def test_an_error_begins_with_its_root_cause(grouped, outer):
+def test_first_error_line_includes_the_root_cause(grouped, outer):
     result = tasks.fail_with_cause.delay(grouped)
     becomes(result, "dead")
     [(error,)] = jobs(result, "last_error")
@@ -153,7 +153,7 @@ def test_an_error_begins_with_its_root_cause(grouped, outer):
         ("ignore", {}, "completed", ""),
     ],
 )
-def test_the_job_state_follows_the_task(task, options, state, error):
+def test_job_state_reflects_the_task_outcome(task, options, state, error):
     result = getattr(tasks, task).apply_async(**options)
     becomes(result, state)
     assert error in str(jobs(result, "last_error"))
@@ -164,7 +164,7 @@ def test_a_crash_after_the_result_is_stored_completes_the_job():
     becomes(tasks.crash_after_success.delay(), "completed")
 
 
-def test_an_undecodable_task_is_a_dead_letter():
+def test_undecodable_task_becomes_a_dead_job():
     headers = {"task": "tasks.echo", "id": "undecodable"}
     with kombu.Connection(URL) as connection:
         connection.Producer().publish(
@@ -182,7 +182,7 @@ def test_a_terminated_task_is_cancelled():
 
 
 @pytest.mark.versions
-def test_time_limits_under_gevent_in_an_application_that_does_not_import_jobq(start):
+def test_gevent_time_limits_work_when_the_app_does_not_import_jobq(start):
     worker = worker_of(start, "unmodified", "-P", "gevent", app="unmodified")
     for task, attempts in ("hang", 1), ("hang_unacknowledged", 5):
         result = app.send_task(f"unmodified.{task}", queue="unmodified")
@@ -192,7 +192,7 @@ def test_time_limits_under_gevent_in_an_application_that_does_not_import_jobq(st
     kill(worker)
 
 
-def test_a_settings_module_switches_a_packaged_application(monkeypatch):
+def test_settings_module_switches_a_packaged_app_to_jobq(monkeypatch):
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "jobq_settings")
     program = (
         "import celery; app = celery.Celery();"
@@ -203,7 +203,7 @@ def test_a_settings_module_switches_a_packaged_application(monkeypatch):
     assert sql("SELECT name FROM jobq.jobs WHERE queue = 'packaged'") == [("export",)]
 
 
-def test_the_report_of_a_death_does_not_run_the_task():
+def test_dead_letter_job_does_not_rerun_the_task():
     sql("SELECT jobq.create_queue('doomed', dead_letter_queue => 'celery')")
     result = tasks.mark.apply_async(["doomed"], queue="doomed")
     sql("SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('doomed')")
@@ -219,19 +219,19 @@ def test_a_requeued_task_is_redelivered(how):
     assert value(tasks.unlucky.delay(how)) == "redelivered"
 
 
-def test_requeues_end():
+def test_requeueing_stops_at_max_attempts():
     result = tasks.unlucky.delay("always")
     becomes(result, "dead")
     assert jobs(result, "attempt") == [(5,)]
 
 
-def test_a_job_that_is_no_message_dies_alone():
+def test_invalid_message_fails_without_affecting_other_tasks():
     [(job,)] = sql("SELECT jobq.enqueue('celery', '[1]')")
     until(lambda: sql("SELECT FROM jobq.job(%s) WHERE last_error ~ 'not a valid Celery'", job))
     assert value(tasks.add.delay(1, 1)) == 2
 
 
-def test_a_group_runs_in_order_beside_other_tasks():
+def test_group_runs_in_order_without_blocking_other_tasks():
     headers = {"jobq_group": "ada"}
     tasks.hold.apply_async(["group"], headers=headers)
     tasks.fail.apply_async(headers=headers)
@@ -244,7 +244,7 @@ def test_a_group_runs_in_order_beside_other_tasks():
     assert marks("group") == ["started", "go", "last"]
 
 
-def test_a_group_without_late_acknowledgement_warns_once(start, tmp_path):
+def test_group_without_acks_late_warns_once(start, tmp_path):
     worker = worker_of(start, "early", "-P", "solo", "--logfile", tmp_path / "log")
     sent = [tasks.early.apply_async(queue="early", headers={"jobq_group": "a"}) for _ in range(2)]
     value(sent[-1])
@@ -252,14 +252,14 @@ def test_a_group_without_late_acknowledgement_warns_once(start, tmp_path):
     assert (tmp_path / "log").read_text().count("set task_acks_late") == 1
 
 
-def test_beat(start):
+def test_beat_sends_periodic_tasks(start):
     beat = start("beat")
     until(lambda: len(marks("tick")) >= 2)
     kill(beat)
 
 
 @pytest.mark.versions
-def test_a_worker_mingles(monkeypatch):
+def test_mingle_is_enabled_for_the_transport(monkeypatch):
     monkeypatch.setattr("jobq.celery._requests._node_names", {})
     signals.worker_init.send(mock.Mock(hostname="mingler@test"))
     assert Mingle(types.SimpleNamespace(app=app)).enabled
@@ -268,8 +268,8 @@ def test_a_worker_mingles(monkeypatch):
 # Settings
 
 
-def test_the_settings_of_other_brokers_are_refused():
-    def connect(**settings):  # not through the pools of kombu, which all applications share
+def test_settings_for_other_brokers_are_rejected():
+    def connect(**settings):  # bypasses kombu's pools, which are shared between apps
         Celery(broker=URL, set_as_current=False, changes=settings).connection_for_write().connect()
 
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
@@ -282,7 +282,7 @@ def test_the_settings_of_other_brokers_are_refused():
 
 
 @pytest.mark.versions
-def test_the_options_of_kombu_work():
+def test_generic_kombu_transport_options_are_supported():
     retries = []
     options = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "polling_interval": 1}
     options["errback"] = lambda error, pause: retries.append(pause)
@@ -290,14 +290,14 @@ def test_the_options_of_kombu_work():
         _ = kombu.Connection("jobq://shop@/missing", transport_options=options).default_channel
     assert retries == [0, 0]
     with kombu.Connection(URL) as connection:
-        policy = {"max_retries": 1, "retry_errors": (OSError,)}  # kombu adds it to the options
+        policy = {"max_retries": 1, "retry_errors": (OSError,)}  # kombu copies this to the options
         connection.Producer().publish("", routing_key="nowhere", retry=True, retry_policy=policy)
         with connection.clone() as clone:
             clone.connect()
 
 
 @pytest.mark.parametrize(("low_first", "first"), [(None, 9), (False, 9), (True, 0)])
-def test_a_priority_warns_unless_its_order_is_chosen(low_first, first, caplog):
+def test_priority_order_follows_low_priority_first_and_warns_if_unset(low_first, first, caplog):
     options = {} if low_first is None else {"low_priority_first": low_first}
     with kombu.Connection(URL, transport_options=options) as connection:
         queue = connection.SimpleQueue("ranked")
@@ -313,7 +313,7 @@ def test_a_priority_warns_unless_its_order_is_chosen(low_first, first, caplog):
 # Transactions
 
 
-def test_a_task_joins_the_transaction():
+def test_task_commits_or_rolls_back_with_the_transaction():
     with psycopg.connect("dbname=shop", autocommit=True) as db:
         with db.transaction(force_rollback=True):
             lost = shop.order(db, "lost")
@@ -324,7 +324,7 @@ def test_a_task_joins_the_transaction():
     assert (jobs(lost), sql("TABLE orders")) == ([], [("kept",)])
 
 
-def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
+def test_delayed_task_for_a_new_queue_joins_a_sqlalchemy_transaction():
     engine = sqlalchemy.create_engine("postgresql+psycopg:///shop", poolclass=sqlalchemy.NullPool)
     for end, expected in (("rollback", []), ("commit", [("delayed",)])):
         with sqlalchemy.orm.Session(engine) as session, jobq.celery.using(session):
@@ -335,7 +335,7 @@ def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
 
 @pytest.mark.parametrize("how", ["retry", "replace", "chord"])
 @pytest.mark.versions
-def test_what_continues_a_task_is_not_rolled_back(how):
+def test_retry_and_replace_survive_a_rollback(how):
     result = tasks.continued.delay(how)
     if how == "retry":
         # In Celery's database backend, a late RETRY state can overwrite the final result.
@@ -345,7 +345,7 @@ def test_what_continues_a_task_is_not_rolled_back(how):
     until(lambda: set(jobs(result)) == {("completed",)})
 
 
-def test_django_joins_its_transaction_in_the_database_of_the_broker():
+def test_task_joins_django_transaction_only_on_the_broker_database():
     program = """if True:
         import django.conf, django.db.transaction, jobq.celery, tasks
         engine = {"ENGINE": "django.db.backends.postgresql"}
@@ -366,25 +366,25 @@ def test_django_joins_its_transaction_in_the_database_of_the_broker():
     assert set(marks("django")) == sent - {"default-rollback"} | {f"{s}-at-once" for s in sent}
 
 
-# Times and revokes
+# ETAs and revokes
 
 
-def test_the_server_holds_a_task_until_it_is_due():
+def test_task_with_an_eta_is_stored_as_a_delayed_job():
     eta = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
     result = tasks.add.apply_async([1, 2], eta=eta)
-    tasks.add.apply_async([3, 4], eta=eta, task_id=result.id)  # the same id is no duplicate
+    tasks.add.apply_async([3, 4], eta=eta, task_id=result.id)  # task IDs are not deduplicated
     assert jobs(result, "state, run_at") == [("delayed", eta)] * 2
     assert value(tasks.add.apply_async([1, 2], countdown=0.2)) == 3
 
 
-def test_a_task_that_is_cancelled_in_jobq_does_not_start():
-    set_lease("celery", "9 s")  # the worker learns of a cancel when it extends its leases
+def test_prefetched_task_cancelled_in_jobq_does_not_start():
+    set_lease("celery", "9 s")  # cancellations are delivered by heartbeats
     held = [tasks.hold.delay("busy") for _ in range(2)]
     result = tasks.mark.delay("busy cancelled")
     becomes(result, "active")
     sql("SELECT jobq.cancel(%s)", jobs(result, "job_id")[0][0])
     until(lambda: result.id in app.control.inspect([MAIN], LIMIT).revoked()[MAIN])
-    # Remote control works although all processes are busy.
+    # Remote control still works while all pool processes are busy.
     assert len(app.control.inspect([MAIN], LIMIT).active()[MAIN]) == 2
     tasks.mark("busy go")
     becomes(result, "cancelled")
@@ -392,11 +392,11 @@ def test_a_task_that_is_cancelled_in_jobq_does_not_start():
     set_lease("celery", "1 hour")
 
 
-def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
+def test_new_worker_honors_priorities_and_earlier_revokes(start, main_worker):
     for priority in (3, 0, 9):
         tasks.mark.apply_async([f"rank {priority}"], queue="later", priority=priority)
     revoked = tasks.mark.apply_async(["rank revoked"], queue="later", countdown=3600)
-    main_worker.send_signal(signal.SIGSTOP)  # it would store the state
+    main_worker.send_signal(signal.SIGSTOP)  # keep it from storing the revoked state
     try:
         revoked.revoke()
         assert jobs(revoked) == [("cancelled",)]
@@ -412,7 +412,7 @@ def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
     assert "later@test.celery.pidbox" not in queues()
 
 
-def test_a_revoke_finds_each_message_with_its_id(main_worker):
+def test_revoke_cancels_all_messages_with_the_task_id(main_worker):
     first = tasks.mark.apply_async(["twin"], countdown=3600)
     for _ in range(24):
         tasks.mark.apply_async(["twin"], countdown=3600, task_id=first.id)
@@ -421,12 +421,12 @@ def test_a_revoke_finds_each_message_with_its_id(main_worker):
     assert jobs(first) == [("cancelled",)] * 25
 
 
-# Failures of workers and of the server
+# Worker and server failures
 
 
-def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
+def test_long_task_keeps_its_lease_and_is_redelivered_after_a_worker_crash(start):
     set_lease("long", "5 s")
-    first = worker_of(start, "long", "-P", "solo")  # the task blocks its main thread
+    first = worker_of(start, "long", "-P", "solo")  # the task blocks the worker's main thread
     result = tasks.hold.apply_async(["long"], queue="long")
     until(lambda: jobs(result, "started_at < now() - interval '6 s'") == [(True,)])
     assert jobs(result, "state, attempt") == [("active", 1)]
@@ -437,7 +437,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     tasks.mark("long go")
     becomes(result, "completed")
 
-    # Its queue for remote control is dropped when its bindings are due, but no other queue.
+    # Expired bindings drop the dead worker's remote control queue, but not a regular queue.
     with app.connection_for_write() as connection:
         run = connection.default_channel._run
         run(_bindings.store(_bindings.Binding("celery", life=3600)))
@@ -447,7 +447,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
             " AND payload->>'life' IS NOT NULL"
         )
 
-        # The main worker does the same every 20 seconds, and may have claimed these bindings.
+        # The main worker also sweeps every 20 seconds, and may have claimed these bindings.
         def is_swept():
             run(_bindings.renew([], {}))
             due = "queue = 'celery.bindings' AND state IN ('ready', 'active')"
@@ -458,7 +458,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
-def test_an_idle_worker_is_listed_for_the_queues_of_all_its_channels(start, pool):
+def test_idle_worker_reports_queues_from_all_channels(start, pool):
     queue = f"listed-{pool}"
     name = f"{queue}@test"
     control = f"{name}.celery.pidbox"
@@ -479,7 +479,7 @@ def test_an_idle_worker_is_listed_for_the_queues_of_all_its_channels(start, pool
 
 
 @pytest.mark.versions
-def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
+def test_cold_shutdown_requeues_tasks_and_warm_shutdown_waits_for_them(start):
     running = tasks.hold.apply_async(["stop"], queue="stop")
     prefetched = tasks.add.apply_async([1, 2], queue="stop")
     worker = worker_of(start, "stop")
@@ -498,7 +498,7 @@ def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
 
 
 @pytest.mark.versions
-def test_tasks_that_are_interrupted_under_gevent_are_not_completed(start):
+def test_interrupted_gevent_tasks_are_not_marked_completed(start):
     running = tasks.hold.apply_async(["killed greenlet"], queue="greenlets")
     worker = worker_of(start, "greenlets", "-P", "gevent", "-c", "2")
     until(lambda: marks("killed greenlet"))
@@ -513,12 +513,12 @@ def test_tasks_that_are_interrupted_under_gevent_are_not_completed(start):
     assert jobs(running) == [("ready",)]
 
 
-def test_a_task_with_its_own_strategy_is_completed():
+def test_task_with_a_custom_strategy_is_completed():
     becomes(tasks.self_acknowledging.delay(), "completed")
 
 
 def test_leases_are_extended_while_a_greenlet_blocks():
-    """One job is delivered before the program blocks, and one is claimed while it does."""
+    """One job is delivered before the program blocks, and another is claimed while it's blocked."""
     program = """if True:
         import sys
         from gevent import monkey
@@ -533,10 +533,10 @@ def test_leases_are_extended_while_a_greenlet_blocks():
         queue.put("first")
         first = queue.get()
         print(flush=True)
-        sys.stdin.read()  # gevent does not patch it
+        sys.stdin.read()  # not patched by gevent, so this blocks all greenlets
         first.ack()
         queue.get().ack()
-        if when != "patch-early":  # else the exit has to end the threads
+        if when != "patch-early":  # otherwise, rely on the atexit hook to stop the threads
             connection.close()
         """
     programs = {}
@@ -559,7 +559,7 @@ def test_leases_are_extended_while_a_greenlet_blocks():
     assert sql(f"SELECT state, attempt {ours}") == [("completed", 1)] * 4
 
 
-def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
+def test_delayed_claim_response_does_not_deliver_an_expired_lease(monkeypatch):
     claim, delayed = Receiver._claim, []
     ours = "FROM jobq.jobs WHERE queue = 'late'"
 
@@ -590,8 +590,8 @@ def test_a_late_answer_delivers_no_job_whose_lease_has_ended(monkeypatch):
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 @pytest.mark.versions
-def test_a_prefetched_task_does_not_start_after_its_lease(start, pool):
-    """When prefork has replaced a child, it lets more tasks wait in its buffer."""
+def test_prefetched_task_does_not_start_after_its_lease_expires(start, pool):
+    """Uses --max-tasks-per-child, since prefork buffers more tasks after replacing a child."""
     queue = f"frozen-{pool}"
     ours = f"FROM jobq.jobs WHERE queue = '{queue}'"
     set_lease(queue, "4 s")
@@ -614,8 +614,8 @@ def test_a_prefetched_task_does_not_start_after_its_lease(start, pool):
     assert marks(queue) == ["started", "go", "next"]
 
 
-def test_a_join_under_gevent_outlasts_a_thread_that_ends_slowly():
-    """Python can crash if it exits before such a thread has ended."""
+def test_join_under_gevent_waits_for_the_thread_to_exit_fully():
+    """Python can crash at exit if the thread is still running."""
     program = """if True:
         from threading import local
         from time import sleep
@@ -635,7 +635,7 @@ def test_a_join_under_gevent_outlasts_a_thread_that_ends_slowly():
     subprocess.run([sys.executable, "-c", program], check=True, timeout=LIMIT)
 
 
-def test_the_worker_of_the_library_refuses_greenlets():
+def test_native_worker_rejects_gevent_monkey_patching():
     program = """if True:
         import jobq
         from gevent import monkey
@@ -651,7 +651,7 @@ def test_the_worker_of_the_library_refuses_greenlets():
     assert b"RuntimeError: the worker needs real threads" in ended.stderr
 
 
-def test_a_restart_of_the_server(main_worker):
+def test_worker_and_running_task_survive_a_server_restart(main_worker):
     result = tasks.hold.apply_async(["restart"], ignore_result=True)
     until(lambda: marks("restart"))
     subprocess.run(["bash", "-c", "jobq_restart"], check=True)
@@ -665,7 +665,7 @@ def test_a_restart_of_the_server(main_worker):
 # Exchanges
 
 
-def test_inspect_leaves_no_queue_and_shows_no_password():
+def test_inspect_drops_its_reply_queue_and_hides_the_password():
     assert app.control.inspect([MAIN], LIMIT).ping() == {MAIN: {"ok": "pong"}}
     assert not [name for name in queues() if ".reply." in name]
     connection = kombu.Connection("jobq://shop:s%40cret@a:1,b:2/shop?sslmode=disable").clone()
@@ -688,7 +688,7 @@ def test_inspect_leaves_no_connection_open():
     assert {"jobq celery messages", "jobq celery claims", "jobq celery results"} <= names()
 
 
-def test_topics_and_broadcasts():
+def test_topic_and_broadcast_exchanges_route_tasks():
     tasks.mark.apply_async(["routed topic"], exchange="logs", routing_key="error.disk")
     tasks.mark.apply_async(["routed broadcast"], queue="everybody")
     until(lambda: sorted(marks("routed")) == ["broadcast", "topic"])
@@ -697,7 +697,7 @@ def test_topics_and_broadcasts():
 
 
 @pytest.mark.versions
-def test_events():
+def test_event_receiver_gets_task_events():
     seen = []
     with app.connection_for_read() as connection:
         receiver = app.events.Receiver(connection, {"task-succeeded": seen.append})
@@ -707,7 +707,7 @@ def test_events():
                 break
 
 
-def test_results_by_rpc(start):
+def test_rpc_result_backend_returns_results(start):
     worker = worker_of(start, "rpc", "-P", "solo", CELERY_RESULT_BACKEND="rpc://")
     client = Celery(broker=URL, backend="rpc://", set_as_current=False)
     polled = client.send_task("tasks.add", [3, 4], queue="rpc")
@@ -716,7 +716,7 @@ def test_results_by_rpc(start):
     kill(worker)
 
 
-def test_quick_tasks_that_were_claimed_ahead_return_if_the_consumer_stalls():
+def test_prefetched_tasks_are_released_if_the_consumer_stalls():
     with kombu.Connection(URL) as connection:
         queue = connection.SimpleQueue("quick")
         queue.consumer.qos(prefetch_count=1)
@@ -733,7 +733,7 @@ def test_quick_tasks_that_were_claimed_ahead_return_if_the_consumer_stalls():
     assert sql(counts) == [(2001, 0, 1000)]
 
 
-def test_an_idle_consumer_stops_asking_and_misses_nothing():
+def test_idle_consumer_stops_polling_but_still_gets_jobs_and_renews_leases():
     def is_idle():
         return sql(
             "SELECT 1 FROM pg_stat_activity WHERE application_name = 'idle'"
@@ -751,7 +751,7 @@ def test_an_idle_consumer_stops_asking_and_misses_nothing():
         first.get(timeout=LIMIT).ack()
         until(is_idle)
         other.put(3)
-        message = other.get_nowait()  # the thread that waits has to extend this lease
+        message = other.get_nowait()  # the idle receiver thread must wake up to renew this lease
         extended = (
             "SELECT lease_expires_at > started_at + '2 s' FROM jobq.jobs WHERE queue = 'other'"
         )
@@ -759,7 +759,7 @@ def test_an_idle_consumer_stops_asking_and_misses_nothing():
         message.ack()
 
 
-def test_a_child_process_leaves_the_connections_of_its_parent_alone():
+def test_forked_child_does_not_disturb_parent_connections():
     with kombu.Connection(URL, transport_options={"low_priority_first": True}) as connection:
         queue = connection.SimpleQueue("forked")
         for priority in (9, 1):
@@ -780,7 +780,7 @@ def test_a_child_process_leaves_the_connections_of_its_parent_alone():
 # Privileges
 
 
-def test_roles_with_the_least_privileges(start):
+def test_sender_and_worker_run_with_minimal_privileges(start):
     as_superuser("CREATE ROLE sender LOGIN; CREATE ROLE runner LOGIN")
     sql("SELECT jobq.create_queue('least')")
     sql("SELECT jobq.grant_queue('least', 'sender', '{enqueue}')")
@@ -795,11 +795,12 @@ def test_roles_with_the_least_privileges(start):
     worker = worker_of(start, "least", "-P", "threads", "--without-heartbeat", **environment)
     assert value(result) == 3
     becomes(result, "completed")
-    becomes(tasks.echo.apply_async(queue="least", expires=0.000001), "dead")  # it may not cancel
+    # The role isn't allowed to cancel jobs, so an expired task is marked dead instead.
+    becomes(tasks.echo.apply_async(queue="least", expires=0.000001), "dead")
     kill(worker)
 
 
-def test_a_role_that_may_create_queues_needs_nothing_else():
+def test_create_queue_privilege_is_sufficient_for_temporary_queues():
     as_superuser("CREATE DATABASE team", "postgres")
     as_superuser("CREATE ROLE team LOGIN", "team")
     with pytest.raises(ChannelError, match="CREATE EXTENSION jobq"):
@@ -813,7 +814,7 @@ def test_a_role_that_may_create_queues_needs_nothing_else():
     assert as_superuser("SELECT queue FROM jobq.queues", "team") == [("celery.bindings",)]
 
 
-def test_a_program_that_only_sends_loads_no_worker():
+def test_sending_a_task_does_not_import_the_worker():
     program = "import sys, tasks; tasks.add.delay(1, 2); print(*sys.modules)"
     loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
     assert "jobq.celery._channel" in loaded

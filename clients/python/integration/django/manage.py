@@ -1,4 +1,4 @@
-"""The command line of the project."""
+"""Runs management commands for the test project."""
 
 import os
 

@@ -1,9 +1,9 @@
 #!/bin/bash
-# Runs the tests of a small Django project as a developer would: with a role that has CREATEDB and is
-# no superuser, on a server as doc/guides/testing.md describes it. The last line is "N passed, N failed".
+# Runs a small Django project's tests as a developer would: as a non-superuser with CREATEDB, on a
+# server configured as in doc/guides/testing.md. The last line of output is "N passed, N failed".
 #
-# Python 3.11 gets Django 5.2 with the package django-tasks, and a later one gets Django 6. If this
-# machine has Python 3.11 and micromamba, the tests run once more, with Python 3.12 of conda-forge.
+# Python 3.11 uses Django 5.2 with the django-tasks package, and later versions use Django 6. With
+# Python 3.11, the tests are repeated on Python 3.12 from conda-forge if micromamba is available.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 . scripts/lib/server.sh
@@ -13,13 +13,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../../.." || exit 1
 project=clients/python/integration/django
 requirements=$project/requirements.txt
 
-# fill DIRECTORY COMMAND...: the command puts a Python into the directory, which then gets Django.
+# fill DIRECTORY COMMAND...: creates a Python environment with COMMAND, and installs Django in it.
 fill()
 {
 	"${@:2}" "$1" && "$1/bin/python" -m pip install --no-input -r $requirements
 }
 
-# install NAME COMMAND...: sets "python", and installs it unless the cache has it.
+# install NAME COMMAND...: creates the environment unless cached, and sets $python to use it.
 install()
 {
 	python=$CLIENTS_DIR/$1/env/bin/python
@@ -32,7 +32,7 @@ manage()
 	PGUSER=developer PYTHONPATH=$PWD/clients/python/src "$python" -B $project/manage.py "$@"
 }
 
-# Without -P, Python would take the extension's jobq.so in the working directory for the library.
+# -P prevents Python from importing the extension's jobq.so from the working directory.
 run_pytest()
 {
 	PGUSER=developer PYTHONPATH=$PWD/clients/python/src:$PWD/$project "$python" -BP -m pytest \
@@ -48,7 +48,7 @@ test_in_parallel()
 {
 	check "Django $(manage --version): manage.py test --parallel 4" \
 		manage test shop --noinput --parallel 4
-	check 'it leaves no database behind' nothing_is_left
+	check 'manage.py test --parallel drops its databases' nothing_is_left
 }
 
 jobq_start fsync=off jobq.test=on
@@ -56,9 +56,9 @@ jobq_sql 'CREATE ROLE developer LOGIN CREATEDB; CREATE ROLE support ROLE develop
 
 install django "$PYTHON" -m venv
 check 'manage.py test' manage test shop --noinput --exclude-tag slow
-check 'it leaves no database behind' nothing_is_left
+check 'manage.py test drops its database' nothing_is_left
 check 'pytest-django, without migrations' run_pytest --no-migrations $project/with_pytest.py
-check 'it leaves no database behind' nothing_is_left
+check 'pytest-django drops its database' nothing_is_left
 test_in_parallel
 
 if [[ $(manage --version) = 5.* ]] && command -v micromamba >/dev/null; then

@@ -15,7 +15,7 @@ def test_confirm():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_worker():
+def test_worker_command_runs_a_task():
     result = query.enqueue("SELECT 1")
     call_command("jobq_worker", "--until-empty")
     result.refresh()

@@ -1,4 +1,4 @@
-"""The middleware of doc/frameworks/django.md."""
+"""The example middleware from doc/frameworks/django.md."""
 
 from django.conf import settings
 from django.utils import translation

@@ -1,4 +1,4 @@
-"""Orders, each of which enqueues a job in its own transaction."""
+"""An order model. Placing an order enqueues a job in the same transaction."""
 
 from django.db import connection, models, transaction
 

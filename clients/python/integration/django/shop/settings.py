@@ -1,8 +1,8 @@
-"""The settings of the project. The PG variables name the server and the role."""
+"""Test project settings. The PG* environment variables select the server and role."""
 
 import os
 
-NAME = os.environ.get("SHOP_DATABASE", "shop")  # a test gives its database to a worker by this
+NAME = os.environ.get("SHOP_DATABASE", "shop")  # set by tests that start a worker process
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": NAME}}
 DATABASES["other"] = {**DATABASES["default"], "TEST": {"MIRROR": "default"}}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

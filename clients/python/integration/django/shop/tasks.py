@@ -1,4 +1,4 @@
-"""The tasks of the project. The first two are the examples of doc/frameworks/django.md."""
+"""The test project's tasks. The first two are the examples from doc/frameworks/django.md."""
 
 import asyncio
 import contextvars
@@ -72,7 +72,7 @@ TENANT = contextvars.ContextVar("tenant", default=None)
 
 @task
 def enter_tenant(name):
-    """Leaves the name wherever applications keep a tenant."""
+    """Stores the tenant name everywhere that applications commonly keep per-request state."""
     for place in PLACES:
         place.tenant = name
     TENANT.set(name)
@@ -115,7 +115,7 @@ async def wait_for_file(path):
 
 @task
 def note_finish(path):
-    """Its receiver writes into the file what a reload of the result says."""
+    """Does nothing itself. `write_status` writes its refreshed status to `path` when it finishes."""
 
 
 def write_status(task_result, **details):

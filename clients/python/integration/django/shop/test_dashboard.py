@@ -9,7 +9,7 @@ from django.urls import reverse
     AUTHENTICATION_BACKENDS=["django.contrib.auth.backends.AllowAllUsersModelBackend"]
 )
 class Dashboard(TestCase):
-    def test_only_active_superusers_are_admitted(self):
+    def test_only_active_superusers_have_access(self):
         url = reverse("jobq-dashboard")
         self.assertEqual(self.client.get(url).status_code, 403)
         for user, status in [
@@ -29,7 +29,7 @@ class Dashboard(TestCase):
             ]
         }
     )
-    def test_login_and_csrf_middleware(self):
+    def test_dashboard_works_with_login_and_csrf_middleware(self):
         client = Client(enforce_csrf_checks=True, headers={"Jobq-Token": "none"})
         self.assertEqual(client.get("/admin/jobs/").status_code, 302)
         client.force_login(User.objects.create_superuser("ada"))

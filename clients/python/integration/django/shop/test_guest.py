@@ -1,4 +1,4 @@
-"""What tasks and their worker leave behind: in threads, sessions, pools and signal handlers."""
+"""Checks that tasks and workers leak no thread state, connections or signal handlers."""
 
 import asyncio
 import concurrent.futures
@@ -42,7 +42,7 @@ def work(*options):
 
 
 def answers(*statements):
-    """Runs a task for each statement, one after the other. None stands for a failure."""
+    """Runs each statement in its own task, in order. Returns the results, with None for failures."""
     results = [query.enqueue(sql) for sql in statements]
     work("--queue=default=1")
     return [
@@ -60,7 +60,7 @@ def run_jobs(job, *payloads):
 
 
 def every_kind_of_job(function):
-    """Returns a synchronous and an asynchronous job that call the function, singly or in chunks."""
+    """Returns four definitions that call `function`: sync and async, regular and bulk."""
 
     def plain(payload):
         function(payload)
@@ -92,7 +92,7 @@ def database(**settings):
 
 class Context(TransactionTestCase):
     def setUp(self):
-        self.enterContext(with_options())  # the middleware would hide the language
+        self.enterContext(with_options())  # disable middleware, which would mask a leaked language
 
     def tenant_after(self, run):
         enter_tenant.enqueue("acme")
@@ -102,10 +102,10 @@ class Context(TransactionTestCase):
             run()
         return reloaded(result).return_value
 
-    def test_a_task_has_no_tenant_of_another_or_of_the_start(self):
+    def test_task_inherits_no_state_from_the_worker_or_earlier_tasks(self):
         self.assertEqual(self.tenant_after(lambda: work("--queue=default=1")), NO_TENANT)
 
-    def test_the_same_for_a_job_that_is_no_task(self):
+    def test_plain_job_inherits_no_state_from_earlier_jobs(self):
         def switch(name):
             found.append(find_tenant.call())
             enter_tenant.call(name)
@@ -117,15 +117,15 @@ class Context(TransactionTestCase):
                 self.assertEqual(found, [NO_TENANT] * 2)
 
     @tag("slow")
-    def test_the_same_in_a_child_process(self):
+    def test_task_in_a_child_process_inherits_no_state(self):
         found = self.tenant_after(lambda: run_command("--until-empty", "--processes=1"))
         self.assertEqual(found, NO_TENANT)
 
-    def test_the_same_in_tests_but_for_the_shared_connection(self):
+    def test_run_tasks_isolates_everything_except_the_connection(self):
         with mock.patch("shop.tasks.PLACES", PLACES[:-1]):
             self.assertEqual(self.tenant_after(run_tasks), NO_TENANT)
 
-    def test_the_locals_of_a_job_are_freed_even_if_they_have_a_traceback(self):
+    def test_thread_locals_are_freed_even_if_they_hold_a_traceback(self):
         @jobq.job(queue="plain")
         def catch(payload):
             wrappers.add(connections["default"])
@@ -143,7 +143,7 @@ class Context(TransactionTestCase):
         gc.collect()
         self.assertEqual(len(wrappers), 0)
 
-    def test_the_command_takes_signals_only_in_the_main_thread(self):
+    def test_command_installs_signal_handlers_only_in_the_main_thread(self):
         self.addCleanup(
             signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, signal.SIG_DFL)
         )
@@ -180,21 +180,21 @@ class Pool(TransactionTestCase):
         call_command("jobq_worker", "--until-empty", *options, stdout=(output := io.StringIO()))
         return [line for line in output.getvalue().splitlines() if "pool" in line]
 
-    def test_the_queues_share_the_pool_by_default(self):
+    def test_default_concurrency_fits_the_pool_without_a_warning(self):
         self.assertEqual(self.warnings_of(), [])
         self.assertEqual(self.warnings_of("--queue=default"), [])
 
-    def test_the_worker_recommends_a_pool_once(self):
+    def test_worker_warns_once_if_pooling_is_disabled(self):
         with mock.patch.object(type(connections["default"]), "pool", None):
             (warning,) = self.warnings_of()
         self.assertIn("enable Django's connection pool", warning)
         self.assertIn("CONN_HEALTH_CHECKS", warning)
 
-    def test_more_slots_cause_a_warning(self):
+    def test_worker_warns_if_concurrency_exceeds_the_pool_size(self):
         (warning,) = self.warnings_of("--queue=default=3", "--queue=billing=2")
         self.assertRegex(warning, "5 .* 4 .*max_size")
 
-    def test_the_worker_closes_a_pool_that_it_has_opened(self):
+    def test_worker_closes_the_pool_it_opened(self):
         result = query.enqueue("SELECT 1")
         connection.close()
         connection.close_pool()
@@ -204,7 +204,7 @@ class Pool(TransactionTestCase):
 
 
 class PoolOfOneConnection(TransactionTestCase):
-    """A job that does not return its connection makes the next one fail."""
+    """With only one pooled connection, a job that leaks it makes the next job fail."""
 
     def setUp(self):
         self.enterContext(database(OPTIONS={"pool": {"min_size": 1, "max_size": 1}}))
@@ -220,7 +220,7 @@ class PoolOfOneConnection(TransactionTestCase):
             run_jobs(job, True, False)
         self.assertEqual(pids, [query.call(PID)] * 8)
 
-    def test_an_async_task_returns_the_connections_of_its_executor(self):
+    def test_async_task_releases_connections_opened_in_executor_threads(self):
         results = [query_in_executor.enqueue(PID) for _ in range(2)]
         connection.close()
         work("--queue=default=1")
@@ -231,7 +231,7 @@ class PoolOfOneConnection(TransactionTestCase):
         self.assertIsNone(killed)
         self.assertNotIn(after, (before, None))
 
-    def test_an_aborted_job_returns_its_connection(self):
+    def test_aborted_job_releases_its_connection(self):
         @jobq.job(queue="plain")
         async def hang(payload):
             pids.append(await sync_to_async(query.call)(PID))
@@ -246,11 +246,11 @@ class PoolOfOneConnection(TransactionTestCase):
         self.assertEqual(pids, [query.call(PID)])
 
     @mock.patch.dict(os.environ, DJANGO_ALLOW_ASYNC_UNSAFE="1")
-    def test_an_async_task_returns_the_connection_of_its_loop(self):
+    def test_async_task_releases_connections_opened_in_the_event_loop(self):
         kind = type(query_in_loop)
         results = [query_in_loop.enqueue(PID) for _ in range(2)]
         connection.close()
         with mock.patch.object(kind, "call", autospec=True, side_effect=kind.call) as call:
             work("--queue=default=1")
         self.assertEqual([reloaded(one).status for one in results], ["SUCCESSFUL"] * 2)
-        self.assertEqual(call.call_count, 2, "a subclass of Task may have its own call()")
+        self.assertEqual(call.call_count, 2, "the worker must use the overridable Task.call()")

@@ -1,4 +1,4 @@
-"""`jobq_worker --reload` as a real process, with a task that runs when it is disturbed."""
+"""Tests how `jobq_worker --reload` handles code changes and signals while a task is running."""
 
 import itertools
 import os
@@ -54,7 +54,7 @@ class Reload(TransactionTestCase):
             time.sleep(0.05)
 
     def change_code(self):
-        """The reloader misses what happens before its first look at the file."""
+        """Touches the file repeatedly, since the reloader misses changes before its first scan."""
         times = itertools.count(int(time.time()))
         self.until(
             lambda: "changed" in self.log.read_text(),
@@ -66,7 +66,7 @@ class Reload(TransactionTestCase):
         self.assertRaises(ProcessLookupError, os.killpg, self.worker.pid, 0)
         self.assertEqual(reloaded(self.running).status, status)
 
-    def test_a_change_waits_for_the_task_and_starts_the_worker_again(self):
+    def test_code_change_restarts_the_worker_after_the_task_finishes(self):
         self.change_code()
         self.go.touch()
         self.until(lambda: self.log.read_text().count("started on queues") == 2)
@@ -76,16 +76,16 @@ class Reload(TransactionTestCase):
         self.assert_end("SUCCESSFUL")
         self.assertEqual(self.running.attempts, 1)
 
-    def test_a_syntax_error_puts_off_the_start_until_it_is_repaired(self):
+    def test_syntax_error_delays_the_restart_until_fixed(self):
         self.go.touch()
         self.code.write_text("def (:")
         self.change_code()
         self.until(lambda: "not reloading the worker" in self.log.read_text())
         self.code.write_text(PROGRAM)
-        os.utime(self.code, (0, time.time() + 10**6))  # later than the times of change_code
+        os.utime(self.code, (0, time.time() + 10**6))  # later than any mtime set by change_code()
         self.until(lambda: self.log.read_text().count("started on queues") == 2)
 
-    def test_sigterm_waits_for_the_task_and_outweighs_a_change(self):
+    def test_sigterm_waits_for_the_task_and_cancels_a_pending_reload(self):
         self.change_code()
         self.worker.terminate()
         os.killpg(self.worker.pid, signal.SIGTERM)

@@ -1,4 +1,4 @@
-"""The task results that a worker passes to signal receivers, and the statements that they cost."""
+"""Tests the task results passed to signal receivers, and the number of queries that they need."""
 
 import dataclasses
 from unittest import mock
@@ -26,18 +26,18 @@ class Signals(TransactionTestCase):
         self.addCleanup(signal.disconnect, receiver)
 
     def record(self, signal):
-        """Returns a list that collects each result, paired with the server's at that moment."""
+        """Returns a list that collects a (received result, stored result) pair for each signal."""
         pairs = []
         self.connect(signal, lambda result: pairs.append((result, stored(result))))
         return pairs
 
-    def test_receivers_get_what_the_server_has(self):
+    def test_results_passed_to_receivers_match_the_database(self):
         started, finished = self.record(signals.task_started), self.record(signals.task_finished)
         echo.using(priority=3, queue_name="billing").enqueue({"bb": 1, "a": 2})
         charge.enqueue("ada", 1)
         failing = misbehave.enqueue("exit")
         work()
-        jobq.retry(connection, int(failing.id))  # it is attempt 1 again, but has an error
+        jobq.retry(connection, int(failing.id))  # resets the attempt count but keeps the error
         work()
         self.assertEqual([result.attempts for result, _ in started], [1, 1, 1, 2])
         self.assertEqual(len(finished), 4)
@@ -76,7 +76,7 @@ class Signals(TransactionTestCase):
             work()
         self.assertEqual([expected.status for _, expected in finished], ["SUCCESSFUL"])
 
-    def test_tasks_share_their_statements(self):
+    def test_queries_are_batched_across_concurrent_tasks(self):
         count, sent = 20, []
         take, query = results.ResultWriter._take_pending, results.Connection.query
 

@@ -78,7 +78,7 @@ class ConfirmTest(TestCase):
 
 
 class ReportTest(TestCase):
-    def test_the_report_of_a_death_does_not_run_the_task(self):
+    def test_dead_letter_job_does_not_rerun_the_task(self):
         rows("SELECT jobq.alter_queue('default', dead_letter_queue => 'billing')")
         misbehave.enqueue("exit")
         run_tasks()
@@ -87,9 +87,9 @@ class ReportTest(TestCase):
 
 
 class RunTasks:
-    """What holds both inside the transaction of a test and without one."""
+    """Tests that run both with and without an enclosing test transaction."""
 
-    def test_values_come_back_unchanged(self):
+    def test_arguments_and_return_values_round_trip(self):
         values = [{"bb": 1, "a": 2}, {"text": "1"}, "a\0b", 1e22, float("inf"), 2**70, [None]]
         results = [echo.enqueue(value) for value in values]
         self.assertEqual(results, [echo.get_result(result.id) for result in results])
@@ -97,12 +97,12 @@ class RunTasks:
         self.assertEqual(repr([reloaded(result).return_value for result in results]), repr(values))
         self.assertEqual(jobq.get_job(connection, int(results[-1].id)).payload["args"], [[None]])
 
-    def test_an_async_task_under_an_ordinary_decorator_is_awaited(self):
+    def test_async_task_with_a_sync_decorator_is_awaited(self):
         result = decorated.enqueue("ada")
         run_tasks()
         self.assertEqual((reloaded(result).return_value, Order.objects.count()), ("ada", 1))
 
-    def test_each_attempt_is_in_the_result(self):
+    def test_result_records_every_attempt(self):
         result = second_try.enqueue()
         run_tasks()
         self.assertEqual((reloaded(result).status, result.attempts), ("READY", 1))
@@ -114,25 +114,25 @@ class RunTasks:
             result.errors[0].traceback, r"(?s)^Traceback.*second_try.*\[\.\.\.\].*x\n$"
         )
 
-    def test_a_middleware_sees_the_error_of_the_task(self):
+    def test_middleware_sees_the_task_exception(self):
         charge.enqueue("ada@example.org", -1)
         with with_options(around_job=[f"{__name__}.note_error"]):
             run_tasks()
         self.assertEqual(repr(ERRORS.pop()), "ValueError('no refunds')")
 
-    def test_middleware_passes_the_language_on(self):
+    def test_middleware_propagates_the_active_language(self):
         with translation.override("fr"):
             result = find_tenant.enqueue()
         run_tasks()
         self.assertEqual(reloaded(result).return_value[1], "fr")
 
-    def test_a_returned_outcome_counts_as_raised(self):
+    def test_returned_snooze_is_treated_as_raised(self):
         result = misbehave.enqueue("snooze")
         run_tasks()
         job = jobq.get_job(connection, int(result.id))
         self.assertEqual((job.state, job.attempt), ("delayed", 0))
 
-    def test_a_task_that_misbehaves_fails_alone(self):
+    def test_misbehaving_task_does_not_affect_other_tasks(self):
         results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
         ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")
         last = echo.enqueue(1)
@@ -143,7 +143,7 @@ class RunTasks:
         self.assertIn("os.getpid is not a task", jobq.get_job(connection, other).last_error)
         self.assertEqual(reloaded(last).status, "SUCCESSFUL")
 
-    def test_an_atomic_task_writes_once_and_its_group_goes_on(self):
+    def test_failed_atomic_task_rolls_back_and_its_group_continues(self):
         refund, payment = charge.enqueue("ada", -1), charge.enqueue("ada", euro=1)
         run_tasks()
         self.assertEqual(reloaded(payment).attempts, 0)
@@ -152,7 +152,7 @@ class RunTasks:
         self.assertEqual((reloaded(payment).status, Order.objects.count()), ("SUCCESSFUL", 1))
         self.assertEqual(rows("SELECT * FROM jobq.verify()"), [])
 
-    def test_priority_and_run_after(self):
+    def test_priority_and_run_after_control_when_tasks_start(self):
         tomorrow = timezone.now() + datetime.timedelta(days=1)
         later = echo.using(run_after=tomorrow, priority=100).enqueue(0)
         low, high = echo.using(priority=-1).enqueue(1), echo.using(priority=1).enqueue(2)
@@ -179,13 +179,13 @@ class InTransaction(RunTasks, TestCase):
         ):
             confirm.enqueue("ada")
 
-    def test_a_unique_key_and_a_cancel(self):
+    def test_unique_key_deduplicates_and_cancellation_is_a_job_error(self):
         first, second = misbehave.enqueue("x"), misbehave.enqueue("x")
         self.assertEqual(first, second)
         jobq.cancel(connection, int(first.id))
         self.assertIs(reloaded(first).errors[0].exception_class, JobError)
 
-    def test_queues_come_from_migrate_and_on_demand(self):
+    def test_queues_are_created_by_migrate_and_on_demand(self):
         backend = {"BACKEND": "jobq.django.Backend", "QUEUES": [], "OPTIONS": {"lease": "1 min"}}
         with override_settings(TASKS={"default": backend}):
             result = echo.using(queue_name="new").enqueue(1)
@@ -202,7 +202,7 @@ class InTransaction(RunTasks, TestCase):
             ],
         )
 
-    def test_the_models_have_their_migrations_and_no_rows_to_dump(self):
+    def test_migrations_are_up_to_date_and_dumpdata_is_empty(self):
         confirm.enqueue("ada")
         call_command("makemigrations", "jobq", check=True, dry_run=True, verbosity=0)
         call_command("dumpdata", "jobq", stdout=(dump := io.StringIO()))
@@ -210,7 +210,7 @@ class InTransaction(RunTasks, TestCase):
 
 
 class Committed(RunTasks, TransactionTestCase):
-    available_apps = ("shop", "jobq.django")  # then a flush sends no signal
+    available_apps = ("shop", "jobq.django")  # stops flush from sending post_migrate
 
     def tearDown(self):
         reset_tasks()
@@ -233,7 +233,7 @@ class TwoDatabases(TransactionTestCase):
 
 
 class Producer(TransactionTestCase):
-    def test_a_program_that_only_enqueues_loads_no_worker(self):
+    def test_enqueueing_does_not_import_the_worker(self):
         program = (
             "import sys, django; django.setup(); import shop.tasks, shop.urls;"
             " shop.tasks.confirm.enqueue('ada'); print(*sys.modules)"
@@ -256,14 +256,14 @@ class Flush(TransactionTestCase):
 
 
 class Worker(TransactionTestCase):
-    def test_the_options_choose_the_queues(self):
+    def test_queue_and_exclude_options_select_the_queues(self):
         mail, payment = confirm.enqueue("ada"), charge.enqueue("ada", 1)
         call_command("jobq_worker", "--until-empty", "--exclude=default", verbosity=0)
         self.assertEqual((reloaded(mail).status, reloaded(payment).status), ("READY", "SUCCESSFUL"))
         with self.assertRaisesMessage(CommandError, "'mial' is not in the QUEUES setting"):
             call_command("jobq_worker", "--queue=mial")
 
-    def test_a_new_task_is_left_to_newer_workers(self):
+    def test_unknown_task_is_released_for_other_workers(self):
         ((new,),) = rows("SELECT jobq.enqueue('default', name => 'shop.tasks.of_next_version')")
         known = echo.enqueue(1)
         call_command("jobq_worker", "--queue=default=1", "--max-jobs=2", verbosity=0)
@@ -271,11 +271,11 @@ class Worker(TransactionTestCase):
         self.assertEqual(reloaded(known).status, "SUCCESSFUL")
 
     @tag("slow")
-    def test_the_command_runs_tasks_and_sends_task_finished_last(self):
+    def test_command_sends_task_finished_after_recording_the_outcome(self):
         self.assertRegex(self.run_two_tasks("--queue=default=1"), r"state=FAILED\nTraceback")
 
     @tag("slow")
-    def test_the_same_in_child_processes(self):
+    def test_command_sends_task_finished_for_tasks_in_child_processes(self):
         self.run_two_tasks("--processes=1")
 
     def run_two_tasks(self, option):
@@ -289,12 +289,12 @@ class Worker(TransactionTestCase):
 
 
 class Admin(TestCase):
-    def test_the_pages_need_the_permission(self):
+    def test_admin_pages_require_the_view_permission(self):
         self.client.force_login(User.objects.create(username="staff", is_staff=True))
         for page in ("", f"{echo.enqueue(1).id}/"):
             self.assertEqual(self.client.get(f"/admin/jobq/job/{page}").status_code, 403)
 
-    def test_the_pages_show_jobs_and_change_nothing(self):
+    def test_admin_pages_show_jobs_and_are_read_only(self):
         self.client.force_login(User.objects.create_superuser("root"))
         dead = misbehave.enqueue("sql")
         run_tasks()
@@ -310,7 +310,7 @@ class Admin(TestCase):
         for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?start_after=x", "0/"):
             self.assertIn(self.client.get(f"/admin/jobq/job/{page}").status_code, (400, 404))
 
-    def test_the_database_role_needs_the_privilege_read(self):
+    def test_database_role_requires_the_read_privilege(self):
         self.client.force_login(User.objects.create_superuser("root"))
         job = f"/admin/jobq/job/{echo.enqueue('ada').id}/"
         grant = "RESET ROLE; SELECT jobq.grant_queue('default', 'support', '{%s}');"
@@ -326,20 +326,20 @@ class Admin(TestCase):
 
 
 class Setup(SimpleTestCase):
-    def test_a_wrong_option_is_an_error_of_the_checks(self):
+    def test_system_check_reports_an_unknown_option(self):
         with with_options(keep="1 day"):
             self.assertIn("jobq.E003", [message.id for message in checks.run_checks()])
 
-    def test_so_is_wrong_middleware(self):
+    def test_system_check_reports_invalid_middleware(self):
         for wrong in (["no.module"], ["os.no_name"], ["os.sep"], [note_error], "os.getpid"):
             with self.subTest(wrong), with_options(around_job=wrong, around_enqueue=wrong):
                 self.assertEqual([message.id for message in checks.run_checks()], ["jobq.E004"] * 2)
 
-    def test_the_worker_gets_options_that_are_paths(self):
+    def test_database_url_accepts_path_objects_in_options(self):
         with mock.patch.dict(connection.settings_dict["OPTIONS"], sslrootcert=pathlib.Path("/ca")):
             self.assertIn("sslrootcert=/ca", database_url("default"))
 
-    def test_the_examples_of_the_manual_are_in_this_project(self):
+    def test_manual_examples_match_this_project(self):
         manual = (HERE.parents[4] / "doc/frameworks/django.md").read_text()
         project = "".join(path.read_text() for path in HERE.parent.rglob("*.py"))
         for example in re.findall(r"^```python suite=django\n(.*?)^```", manual, re.S | re.M):

@@ -1,4 +1,4 @@
-"""Four classes of tests, so that each process of --parallel 4 gets one."""
+"""Basic tests, split into four classes so that each process gets one with --parallel 4."""
 
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
@@ -17,7 +17,7 @@ def waiting_mails():
 
 
 class Enqueue(TestCase):
-    def test_an_order_enqueues_a_mail(self):
+    def test_placing_an_order_enqueues_an_email(self):
         place_order("ada")
         self.assertEqual(waiting_mails(), [("ada",)])
 
@@ -39,7 +39,7 @@ class Work(TransactionTestCase):
 
 
 class Later(TransactionTestCase):
-    def test_a_delayed_job_runs_when_its_time_has_come(self):
+    def test_delayed_job_runs_after_advancing_the_clock(self):
         rows("SELECT jobq.enqueue('mail', delay => '1 hour')")
         rows("SELECT jobq.test_clock('1 hour')")
         done = rows(

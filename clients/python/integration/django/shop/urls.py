@@ -1,4 +1,4 @@
-"""The project has only the dashboard and the admin site."""
+"""URLs for the dashboard and the admin site."""
 
 from django.contrib import admin
 from django.urls import path
