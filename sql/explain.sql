@@ -231,6 +231,7 @@ SELECT jobq.enqueue('q') AS lost \gset
 BEGIN;
 DELETE FROM jobq_internal.ready WHERE seq = :lost;
 SELECT why(:lost);
+SELECT jobq._is_retryable(:lost);
 SELECT count(*) FROM jobq.job(:lost);
 ROLLBACK;
 

@@ -697,7 +697,9 @@ jobq_is_retryable(PG_FUNCTION_ARGS)
 	job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
 	if (job == NULL)
 		PG_RETURN_BOOL(false);
-	if (strcmp(job_info_get_string(job, JOB_STATE), "delayed") == 0)
+	if (job->location == JOB_IS_LOST)
+		retryable = false;
+	else if (strcmp(job_info_get_string(job, JOB_STATE), "delayed") == 0)
 		retryable = store_failure_has_retry_at(GetActiveSnapshot(), job->id,
 											   DatumGetTimestampTz(job->values[JOB_RUN_AT]));
 	else
