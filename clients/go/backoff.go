@@ -31,7 +31,8 @@ func (d Definition[T]) WithBackoff(backoff BackoffFunc) Definition[T] {
 // application code.
 func (r *jobRunner) planRetry(job *Job, err error) (delay string, noRetry bool) {
 	backoff := r.handlers.forJob(job).backoff
-	if backoff == nil || !job.isFailure(err) || job.stepError() != nil || errors.As(err, &outcomeError{}) {
+	if backoff == nil || !job.isFailure(err) || job.stepError() != nil ||
+		errors.As(err, &outcomeError{}) {
 		return "", false
 	}
 	if job.Reason() == AbortTimeout {

@@ -25,7 +25,8 @@ func (j *Job) SaveCheckpoint(ctx context.Context, value any) error {
 	// Serialize concurrent calls so that the cached value matches the one on the server.
 	j.checkpointMu.Lock()
 	defer j.checkpointMu.Unlock()
-	_, err = j.execute(ctx, j.db, &operation{action: actionCheckpoint, text: checkpointStep, value: text},
+	_, err = j.execute(ctx, j.db,
+		&operation{action: actionCheckpoint, text: checkpointStep, value: text},
 		"SELECT jobq.step($1, $2, $3, $4::text::jsonb, 'replace')::text, NULL",
 		checkpointStep, string(text))
 	if err == nil {

@@ -152,12 +152,15 @@ const awaitChildrenSQL = `LATERAL (
 
 // awaitChildren calls jobq.spawn and jobq.await. If the children's queue does not exist and the
 // role may create queues, it creates the queue and retries.
-func (j *Job) awaitChildren(ctx context.Context, step string, jobs []byte, queue string) (operationResponse, error) {
+func (j *Job) awaitChildren(
+	ctx context.Context, step string, jobs []byte, queue string,
+) (operationResponse, error) {
 	send := func() (operationResponse, error) {
 		return j.execute(ctx, j.db,
 			&operation{action: actionAwait, text: step, value: jobs, queue: queue},
 			`SELECT status, children
-			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+awaitChildrenSQL,
+			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+
+				awaitChildrenSQL,
 			step, string(jobs), queue)
 	}
 	resp, err := send()

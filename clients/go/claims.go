@@ -99,7 +99,9 @@ func (c *claimer) initSession(pg *pgconn.PgConn, pooled bool) error {
 // run is the claim loop. It returns when the worker exits.
 func (c *claimer) run() {
 	defer c.conn.close()
-	reporter := &workerReporter{workerConfig: c.workerConfig, slots: c.slots, conn: c.conn, startedAt: time.Now()}
+	reporter := &workerReporter{
+		workerConfig: c.workerConfig, slots: c.slots, conn: c.conn, startedAt: time.Now(),
+	}
 	for !waitFor(c.lifecycle.closed, 0, nil) {
 		if c.conn.pg == nil && c.conn.connect() != nil {
 			continue
@@ -200,7 +202,8 @@ func (c *claimer) planClaim(now time.Time) (r *claimRequest, wait time.Duration)
 func (c *claimer) fetch(r *claimRequest, wait time.Duration, mayExit bool) {
 	var jobs []*Job
 	var err error
-	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait && !c.isRouter && !c.conn.overridesIsolation
+	useIdleWait := c.idle && r.maxWait == noWaitLimit && !c.skipWait &&
+		!c.isRouter && !c.conn.overridesIsolation
 	if useIdleWait {
 		c.wokenByJob, err = c.waitForJob(r, wait)
 		c.idle = !c.wokenByJob && err == nil

@@ -50,9 +50,10 @@ const (
 
 var (
 	errStopped             = errors.New("the worker has stopped")
-	errLivenessUnsupported = errors.New("session liveness does not work behind a pooler or a router, " +
-		"because the server cannot tell when the worker disconnects: connect directly, or turn " +
-		"off SessionLiveness")
+	errLivenessUnsupported = errors.New(
+		"session liveness does not work behind a pooler or a router, " +
+			"because the server cannot tell when the worker disconnects: connect directly, or " +
+			"turn off SessionLiveness")
 )
 
 // reconnectSQLStates matches errors caused by the session or server rather than the statement, such
@@ -77,7 +78,9 @@ var sessionChangedSQLStates = regexp.MustCompile("^(26000|42P05)$")
 // query runs a statement and calls onRow for each result row, with values in PostgreSQL's binary
 // format. If the server rejects the statement, the error is a *pgconn.PgError. After any other
 // error, including a timeout, the connection is closed and the statement may or may not have run.
-func (c *connection) query(timeout time.Duration, sql string, args []queryParam, onRow func([][]byte)) error {
+func (c *connection) query(
+	timeout time.Duration, sql string, args []queryParam, onRow func([][]byte),
+) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
 			return err

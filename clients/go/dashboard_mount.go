@@ -89,15 +89,18 @@ func (c *dashboardCall) lookUpRoute(query dashboardQuery) (content []byte, err e
 	}
 	err = json.Unmarshal([]byte(route), &c.route)
 	if c.route.Protocol != dashboardProtocolVersion {
-		return nil, requestError(503, fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
-			c.route.Protocol, dashboardProtocolVersion),
+		return nil, requestError(503,
+			fmt.Sprintf("The extension uses dashboard protocol %d, not %d.",
+				c.route.Protocol, dashboardProtocolVersion),
 			"Install the jobq library that matches the extension's version.")
 	}
 	return content, err
 }
 
 // run executes the call's statement, and returns the response body.
-func (m *dashboardMount) run(c *dashboardCall, query dashboardQuery, statement string) ([]byte, error) {
+func (m *dashboardMount) run(
+	c *dashboardCall, query dashboardQuery, statement string,
+) ([]byte, error) {
 	payloads := "shown"
 	if m.options.HidePayloads {
 		payloads = "hidden"

@@ -124,7 +124,8 @@ func CloseBatch(ctx context.Context, db DB, batch int64) (closed bool, err error
 // without running middleware.
 func (d Definition[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
 	var payloadsJSON string
-	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
+	err = db.QueryRow(ctx,
+		`SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
 		WHERE queue = $1 AND coalesce(name, '') = $2
 		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
 		d.queue, d.name).Scan(&payloadsJSON)
@@ -207,7 +208,8 @@ func (d Definition[T]) buildCall(
 	} else if d.name != "" {
 		a.add("name", "text", d.name)
 	}
-	if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey && d.keyFuncs["unique_key"] != nil {
+	if _, hasKey := a.args["unique_key"]; bulkCount == 0 && !hasKey &&
+		d.keyFuncs["unique_key"] != nil {
 		// The key function returned "" for this job, so drop the options that require a unique key.
 		for _, name := range []string{"on_conflict", "unique_for", "max_delay"} {
 			delete(a.args, name)
@@ -227,7 +229,9 @@ func (d Definition[T]) sendJobs(
 	}
 	jobs := make([]NewJob, len(payloads))
 	for i, payload := range payloads {
-		jobs[i] = NewJob{Name: d.name, Queue: d.queue, Headers: a.headers, Scheduled: function == "schedule"}
+		jobs[i] = NewJob{
+			Name: d.name, Queue: d.queue, Headers: a.headers, Scheduled: function == "schedule",
+		}
 		if jobs[i].Payload, err = encodePayload(payload); err != nil {
 			return err
 		}
@@ -250,7 +254,8 @@ func (d Definition[T]) sendJobs(
 // server. If that returns NULL, the queue is missing, so enqueue creates it and retries.
 func (a *sqlCall) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
 	jobOptions := a.encodeJobOptions(job.Headers)
-	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), jobOptions["name"]}
+	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)",
+		[]any{queue, string(job.Payload), jobOptions["name"]}
 	if delete(jobOptions, "name"); len(jobOptions) > 0 {
 		text, err := marshalStorable("", jobOptions)
 		if err != nil {
@@ -281,7 +286,8 @@ func (a *sqlCall) send(
 		*dest.(*int64), err = a.enqueue(ctx, db, queue, jobs[0])
 		return err
 	}
-	payloads, headers, hasHeaders := make([][]byte, len(jobs)), make([]map[string]any, len(jobs)), false
+	payloads, headers, hasHeaders := make([][]byte, len(jobs)),
+		make([]map[string]any, len(jobs)), false
 	for i, job := range jobs {
 		if payloads[i] = job.Payload; len(job.Headers) > 0 {
 			headers[i], hasHeaders = job.Headers, true

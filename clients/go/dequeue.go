@@ -31,8 +31,10 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err e
 	err = c.conn.query(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, $5, $6, $7, $8)",
 		[]queryParam{
-			r.names, textParam(strconv.Itoa(r.maxJobs)), textParam(c.name), textParam(formatInterval(wait)), c.groups,
-			textParam(r.queueLimits), textParam(strconv.Itoa(maxClaimBytes)), textParam(r.groupBatchSize),
+			r.names, textParam(strconv.Itoa(r.maxJobs)), textParam(c.name),
+			textParam(formatInterval(wait)), c.groups,
+			textParam(r.queueLimits), textParam(strconv.Itoa(maxClaimBytes)),
+			textParam(r.groupBatchSize),
 		},
 		func(row [][]byte) {
 			if row[0] != nil {
@@ -48,7 +50,9 @@ func (c *claimer) claim(r *claimRequest, wait time.Duration) (jobs []*Job, err e
 // probe sends a claim for zero jobs, to find out whether the server rejects claims for this queue.
 func (c *claimer) probe(q *queueSlots) error {
 	name := textArrayParam(1, func(int) []byte { return []byte(q.name) })
-	_, err := c.claim(&claimRequest{names: name, maxJobs: 1, queueLimits: "{0}", groupBatchSize: "{1}"}, 0)
+	_, err := c.claim(&claimRequest{
+		names: name, maxJobs: 1, queueLimits: "{0}", groupBatchSize: "{1}",
+	}, 0)
 	return err
 }
 
@@ -88,7 +92,8 @@ func (c *claimer) parseClaim(r *claimRequest, response []byte) []*Job {
 			job.slots = r.findQueue(job.Queue)
 		}
 		job.ctx, job.cancel = context.WithCancel(c.runner.baseCtx)
-		job.claimedAt, job.confirmedAt, job.leaseExpiresAt = now, now, claimedAt.Add(job.leaseDuration)
+		job.claimedAt, job.confirmedAt, job.leaseExpiresAt =
+			now, now, claimedAt.Add(job.leaseDuration)
 		jobs[i], previous, slab = job, job, slab[1:]
 	}
 	return jobs

@@ -12,7 +12,9 @@ func EndsBySQL() WorkerOption { return func(s *workerConfig) { s.endsBySQL, s.pr
 // markFinishedBySQL replaces statusLost with statusFinishedBySQL for jobs that were completed or
 // suspended directly in SQL. jobAt returns the job for a key in responses. When in doubt, the lease
 // is still reported as lost.
-func (l *leaseTracker) markFinishedBySQL(c *connection, responses map[int]operationResponse, jobAt func(int) *Job) {
+func (l *leaseTracker) markFinishedBySQL(
+	c *connection, responses map[int]operationResponse, jobAt func(int) *Job,
+) {
 	for i, resp := range responses {
 		if l.endsBySQL && resp.status == statusLost && l.wasFinishedBySQL(c, jobAt(i)) {
 			responses[i] = operationResponse{status: statusFinishedBySQL}
@@ -45,7 +47,8 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 	// expired and we have not reconnected since the claim.
 	l.mu.Lock()
 	now := time.Now()
-	leaseWasValid := !job.isOverdue(now) && now.Before(job.leaseExpiresAt) && l.connectedAt.Before(job.claimedAt)
+	leaseWasValid := !job.isOverdue(now) && now.Before(job.leaseExpiresAt) &&
+		l.connectedAt.Before(job.claimedAt)
 	l.mu.Unlock()
 	switch state {
 	case "":
@@ -59,7 +62,8 @@ func (l *leaseTracker) wasFinishedBySQL(c *connection, job *Job) bool {
 }
 
 func (c *connection) hasQueue(name string) (found bool) {
-	err := c.query(5*time.Second, "SELECT FROM jobq.queues WHERE queue = $1", []queryParam{textParam(name)},
+	err := c.query(5*time.Second, "SELECT FROM jobq.queues WHERE queue = $1",
+		[]queryParam{textParam(name)},
 		func([][]byte) { found = true })
 	return err == nil && found
 }

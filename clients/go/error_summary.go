@@ -60,7 +60,8 @@ func truncate(text string) string {
 	if len(text) <= maxPartBytes {
 		return text
 	}
-	return partialWordPattern.ReplaceAllString(strings.ToValidUTF8(text[:maxPartBytes], ""), "") + "..."
+	return partialWordPattern.ReplaceAllString(
+		strings.ToValidUTF8(text[:maxPartBytes], ""), "") + "..."
 }
 
 // toSingleLine returns a message's first line. If that line is short or only introduces what

@@ -11,13 +11,15 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errRouterUnsupported = errors.New("transactional handlers do not work through a router, which cannot " +
-	"commit the job together with the handler's writes: connect directly to the job's shard")
+var errRouterUnsupported = errors.New(
+	"transactional handlers do not work through a router, which cannot " +
+		"commit the job together with the handler's writes: connect directly to the job's shard")
 
 var (
 	errCommitInHandler = Discard("a handler must not commit its transaction: return nil to commit")
-	errTxEnded         = Discard("a transactional handler must not commit or roll back its transaction. " +
-		"The job is not retried, because that could repeat its writes")
+	errTxEnded         = Discard(
+		"a transactional handler must not commit or roll back its transaction. " +
+			"The job is not retried, because that could repeat its writes")
 )
 
 // noCommitTx is a transaction that the handler cannot commit.
@@ -94,26 +96,28 @@ func HandleTx[T any](w *Worker, definition Definition[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
 	panicIfNil(definition.name, "pool", pool)
-	registerTxHandler(w, definition, pool, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(noCommitTx{tx}, tx) })
-	}, fn)
+	registerTxHandler(w, definition, pool,
+		func(ctx context.Context, run func(pgx.Tx, DB) error) error {
+			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(noCommitTx{tx}, tx) })
+		}, fn)
 }
 
 // HandleSQL is like [HandleTx], but for database/sql.
 func HandleSQL[T any](w *Worker, definition Definition[T], db *sql.DB,
 	fn func(ctx context.Context, payload T, job *Job, tx *sql.Tx) (any, error)) {
 	panicIfNil(definition.name, "database", db)
-	registerTxHandler(w, definition, db, func(ctx context.Context, run func(*sql.Tx, DB) error) error {
-		tx, err := db.BeginTx(ctx, nil)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = tx.Rollback() }()
-		if err := run(tx, SQL(tx)); err != nil {
-			return err
-		}
-		return tx.Commit()
-	}, fn)
+	registerTxHandler(w, definition, db,
+		func(ctx context.Context, run func(*sql.Tx, DB) error) error {
+			tx, err := db.BeginTx(ctx, nil)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = tx.Rollback() }()
+			if err := run(tx, SQL(tx)); err != nil {
+				return err
+			}
+			return tx.Commit()
+		}, fn)
 }
 
 // HandleIn is like [HandleTx], but for any database library, such as GORM. The begin function must

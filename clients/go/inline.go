@@ -30,7 +30,8 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	}
 	in.queryValue("RELEASE jobq_job")
 	in.queryValue("SELECT jobq.test_settle()::text")
-	stopAt := in.queryValue("SELECT (jobq.clock() + $1::text::interval)::text", formatInterval(ahead))
+	stopAt := in.queryValue("SELECT (jobq.clock() + $1::text::interval)::text",
+		formatInterval(ahead))
 	// The claims below will see every job that is due by this time.
 	checkedUntil := in.queryValue("SELECT jobq.clock()::text")
 	in.runReady(string(queues), stopAt)
@@ -88,7 +89,8 @@ func (in *inlineRunner) runReady(queues, stopAt string) (ran bool) {
 		}
 	}
 	for _, job := range unhandled {
-		in.queryValue("SELECT jobq.release($1, $2, greatest($3::text::timestamptz - jobq.clock(), '0'))::text",
+		in.queryValue(
+			"SELECT jobq.release($1, $2, greatest($3::text::timestamptz - jobq.clock(), '0'))::text",
 			job.ID, job.Token, stopAt)
 	}
 	return ran

@@ -324,8 +324,9 @@ func (j *Job) setFinishingInTx(finishing bool) {
 	}
 }
 
-var errConcurrentWaits = errors.New("jobq: a job can only wait for one thing at a time: use SuspendAny " +
-	"to wait for one of several signals, or RunMany to wait for several child jobs")
+var errConcurrentWaits = errors.New(
+	"jobq: a job can only wait for one thing at a time: use SuspendAny " +
+		"to wait for one of several signals, or RunMany to wait for several child jobs")
 
 // execute runs query in the handler's transaction db. If db is nil, it sends request through the
 // results loop instead, and waits for the response.
@@ -352,7 +353,8 @@ func (j *Job) execute(ctx context.Context, db DB, request *operation, query stri
 		defer j.waiting.Store(false)
 	}
 	// If this call may release the lease, it is our last chance to store the job's progress.
-	withProgress := request == nil || request.action != actionStep && request.action != actionCheckpoint
+	withProgress := request == nil ||
+		request.action != actionStep && request.action != actionCheckpoint
 	switch {
 	case db != nil:
 		if err = j.writeUpdates(ctx, db, withProgress); err != nil {

@@ -167,7 +167,8 @@ func (l *leaseTracker) deferBehindTimedOut(jobs []*Job, now time.Time) {
 				timedOut.blockedJobID = job.ID
 			}
 			if job.ID == timedOut.ID || job.ID == timedOut.blockedJobID {
-				job.outcomeOp.delay, job.outcomeOp.text = "1 s", "a timed-out handler is still running"
+				job.outcomeOp.delay, job.outcomeOp.text =
+					"1 s", "a timed-out handler is still running"
 				job.abort(AbortStop)
 			}
 		}

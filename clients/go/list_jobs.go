@@ -69,7 +69,8 @@ func ListJobsPage(
 		}
 		call, values := a.toSQL()
 		query := "(SELECT json_agg(j)::text FROM " + jobRowsSQL(call) + ")"
-		if _, err := queryIfQueueExists(ctx, db, queue, jsonScanner{&rows}, query, values...); err != nil {
+		if _, err := queryIfQueueExists(ctx, db, queue, jsonScanner{&rows},
+			query, values...); err != nil {
 			return nil, "", err
 		}
 		cursor = ""

@@ -63,7 +63,8 @@ func ListBatchMembers(ctx context.Context, db DB, id int64) iter.Seq2[*BatchMemb
 	const query = `SELECT json_agg(m ORDER BY m.job_id)::text
 		FROM jobq.job($1) j, jobq.members(j.job_id, $2::text::bigint, $3) m`
 	return paginate(func(after string) (page []*BatchMember, next string, err error) {
-		err = db.QueryRow(ctx, query, id, cmp.Or(after, "0"), memberPageSize).Scan(jsonScanner{&page})
+		err = db.QueryRow(ctx, query, id, cmp.Or(after, "0"), memberPageSize).
+			Scan(jsonScanner{&page})
 		if len(page) == memberPageSize {
 			next = fmt.Sprint(page[len(page)-1].ID)
 		}

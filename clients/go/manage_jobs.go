@@ -105,7 +105,8 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 // finished job that still reserves the key through [UniqueFor], which may already have been deleted
 // from the history. It returns the job ID, or [ErrNotFound] if there is no such job.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
-	_, err = queryIfQueueExists(ctx, db, queue, &id, "coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
+	_, err = queryIfQueueExists(ctx, db, queue, &id,
+		"coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey)
 	if err == nil && id == 0 {
 		err = ErrNotFound
 	}

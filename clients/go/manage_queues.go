@@ -190,7 +190,8 @@ func CreateQueue(
 // Running jobs continue, and you can still enqueue. A missing queue is created, if your role may
 // create queues. The reason is a note for operators, and may be empty.
 func PauseQueue(ctx context.Context, db DB, name, reason string) error {
-	return queryCreatingQueue(ctx, db, name, nil, "jobq.pause_queue($1, nullif($2, ''))", name, reason)
+	return queryCreatingQueue(ctx, db, name, nil,
+		"jobq.pause_queue($1, nullif($2, ''))", name, reason)
 }
 
 // ResumeQueue lets workers claim a paused queue's jobs again, and clears its cool-down.
@@ -226,7 +227,9 @@ func ErrorKind(kind string) RetryDeadOption { return setArg("error_kind", "text"
 
 // KeepSteps sets whether [RetryDeadJobs] keeps completed workflow steps. With false, every step
 // runs again. The default is true.
-func KeepSteps(keep bool) RetryDeadOption { return setArg("keep_steps", "boolean", fmt.Sprint(keep)) }
+func KeepSteps(keep bool) RetryDeadOption {
+	return setArg("keep_steps", "boolean", fmt.Sprint(keep))
+}
 
 // PurgeQueue permanently deletes a queue's jobs by state: by default, all ready and delayed jobs.
 //

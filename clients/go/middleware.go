@@ -82,8 +82,8 @@ func (d Definition[T]) runEnqueueMiddleware(ctx context.Context, jobs []*NewJob,
 
 // runMiddleware runs work inside the middleware chain. It returns the middleware's error if there
 // is one, and otherwise work's. Middleware only sees errors for which isFailure returns true.
-func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, Next) error, argument T,
-	work Next, isFailure func(error) bool) error {
+func runMiddleware[T any](ctx context.Context, chain []func(context.Context, T, Next) error,
+	argument T, work Next, isFailure func(error) bool) error {
 	outcome, called := errNextNotCalled, false
 	next := func(ctx context.Context) error {
 		if called {

@@ -38,7 +38,8 @@ const (
 
 // isOutcome reports whether the action records the outcome of an attempt.
 func (a action) isOutcome() bool {
-	return a == actionComplete || a == actionFail || a == actionRelease || a == actionReleaseUnhandled
+	return a == actionComplete || a == actionFail ||
+		a == actionRelease || a == actionReleaseUnhandled
 }
 
 // operation is a pending database write for one job.

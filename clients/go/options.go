@@ -8,7 +8,9 @@ import (
 
 // Delay sets how long to wait before the job can start. The default is no delay. It cannot be
 // combined with [RunAt].
-func Delay(d time.Duration) ChildOption { return setStartTime("delay", "interval", formatInterval(d)) }
+func Delay(d time.Duration) ChildOption {
+	return setStartTime("delay", "interval", formatInterval(d))
+}
 
 // RunAt sets the earliest time at which the job can start. A past time means now. It cannot be
 // combined with [Delay].
@@ -70,7 +72,9 @@ func Timeout(d time.Duration) JobOrQueueOption {
 
 // ExpiresIn sets the job's time to live (TTL): it expires if it is still waiting after this time.
 // It must be longer than any delay. By default, jobs do not expire.
-func ExpiresIn(d time.Duration) JobOption { return setArg("expires_in", "interval", formatInterval(d)) }
+func ExpiresIn(d time.Duration) JobOption {
+	return setArg("expires_in", "interval", formatInterval(d))
+}
 
 // After sets the IDs of the jobs that this job depends on, from any queue. It stays pending until
 // all of them have completed.
@@ -117,8 +121,12 @@ func Missed(policy MissedPolicy) ScheduleOption { return setArg("missed", "text"
 
 // Overlap sets what a schedule does while its previous job is unfinished. The default is
 // [OverlapAllow].
-func Overlap(policy OverlapPolicy) ScheduleOption { return setArg("overlap", "text", string(policy)) }
+func Overlap(policy OverlapPolicy) ScheduleOption {
+	return setArg("overlap", "text", string(policy))
+}
 
 // Jitter sets the maximum random delay added to each scheduled job, to spread the load. The default
 // is none.
-func Jitter(d time.Duration) ScheduleOption { return setArg("jitter", "interval", formatInterval(d)) }
+func Jitter(d time.Duration) ScheduleOption {
+	return setArg("jitter", "interval", formatInterval(d))
+}

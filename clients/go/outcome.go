@@ -46,7 +46,10 @@ func snooze(d time.Duration, scope coolDownScope, reason []string) error {
 	} else if message == "" {
 		message = "the " + string(scope) + " is cooling down for " + d.String()
 	}
-	return outcomeError{error: errors.New(message), action: actionRelease, delay: formatInterval(d), coolDown: scope}
+	return outcomeError{
+		error: errors.New(message), action: actionRelease, delay: formatInterval(d),
+		coolDown: scope,
+	}
 }
 
 // validateOutcome returns err unchanged, unless it requests an outcome that is invalid for this
@@ -111,7 +114,8 @@ func asOutcome(err error) (outcomeError, bool) {
 // the result, as in "return Snooze(d), nil", is moved to the error so that it doesn't complete the
 // job by accident.
 func outcomeResultToError[T any](result T, err error) (T, error) {
-	if returned, ok := any(result).(error); ok && err == nil && errors.As(returned, &outcomeError{}) {
+	if returned, ok := any(result).(error); ok && err == nil &&
+		errors.As(returned, &outcomeError{}) {
 		var zero T
 		return zero, returned
 	}

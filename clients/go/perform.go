@@ -102,7 +102,8 @@ func (j *Job) takeSignal(names []string, value any) (string, error) {
 				if known {
 					noSignalErr = nil
 				}
-			} else if _, read := j.usedNames().waits.LoadOrStore(fmt.Sprint(i, " ", name), true); !read {
+			} else if _, read := j.usedNames().waits.LoadOrStore(
+				fmt.Sprint(i, " ", name), true); !read {
 				text, err := json.Marshal(payload)
 				if err == nil && value != nil {
 					err = json.Unmarshal(text, value)

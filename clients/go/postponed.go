@@ -26,7 +26,9 @@ type postponedOperations struct {
 }
 
 func newPostponedOperations(work *sync.Cond, closed <-chan struct{}) *postponedOperations {
-	return &postponedOperations{mu: work.L, workReady: work, closed: closed, byLease: map[leaseKey]*postponedLease{}}
+	return &postponedOperations{
+		mu: work.L, workReady: work, closed: closed, byLease: map[leaseKey]*postponedLease{},
+	}
 }
 
 func (p *postponedOperations) isEmpty() bool { return len(p.byLease) == 0 }

@@ -30,7 +30,9 @@ func Concurrency(n int) QueueOption { return setArg("concurrency", "int", fmt.Sp
 
 // GroupConcurrency sets how many jobs per group may run at once across all workers. This turns the
 // queue's FIFO groups into parallel groups, which do not preserve order. Unset by default.
-func GroupConcurrency(n int) QueueOption { return setArg("group_concurrency", "int", fmt.Sprint(n)) }
+func GroupConcurrency(n int) QueueOption {
+	return setArg("group_concurrency", "int", fmt.Sprint(n))
+}
 
 // RateLimit sets how many jobs may start per [RateInterval] across all workers. Starts are evenly
 // spaced and weighted by job cost. The default is no limit.
@@ -53,7 +55,9 @@ func KeepCompleted(d time.Duration) QueueOption {
 
 // KeepDead sets how long the queue keeps dead jobs before deleting them. A job that blocks a FIFO
 // group is not deleted. The default is 30 days.
-func KeepDead(d time.Duration) QueueOption { return setArg("keep_dead", "interval", formatInterval(d)) }
+func KeepDead(d time.Duration) QueueOption {
+	return setArg("keep_dead", "interval", formatInterval(d))
+}
 
 // DeadLetterQueue sets the queue that receives a new job whenever a job dies. It must exist, and
 // needs its own handler. The default is none.
@@ -65,11 +69,15 @@ func MaxPayloadBytes(n int) QueueOption { return setArg("max_payload_bytes", "in
 
 // Events sets the events that the queue publishes for [Subscribe]. Pass [AllEvents] for every
 // event. The default is none.
-func Events(events ...EventName) QueueOption { return setArg("events", "text[]", textArray(events)) }
+func Events(events ...EventName) QueueOption {
+	return setArg("events", "text[]", textArray(events))
+}
 
 // OnRetry sets what a FIFO group does while a job waits for its retry. The default is
 // [OnRetryHold].
-func OnRetry(policy GroupRetryPolicy) QueueOption { return setArg("on_retry", "text", string(policy)) }
+func OnRetry(policy GroupRetryPolicy) QueueOption {
+	return setArg("on_retry", "text", string(policy))
+}
 
 // OnDead sets what a FIFO group does when a job dies. The default is [OnDeadBlock].
 func OnDead(policy GroupDeadPolicy) QueueOption { return setArg("on_dead", "text", string(policy)) }

@@ -44,13 +44,14 @@ func (r *workerReporter) sendStopped() { r.send(true, time.Second) }
 // problem.
 func (r *workerReporter) send(stopped bool, timeout time.Duration) {
 	names, slots := r.slots.list()
-	_ = r.conn.query(timeout, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)", []queryParam{
-		textParam(r.name),
-		textArrayParam(len(names), func(i int) []byte { return []byte(names[i]) }),
-		textParam(intArray(slots)),
-		textParam("Go " + libraryVersion),
-		textParam(r.version),
-		textParam(formatInterval(time.Since(r.startedAt))),
-		textParam(fmt.Sprint(stopped)),
-	}, nil)
+	_ = r.conn.query(timeout, "SELECT FROM jobq.report_worker($1, $2, $3, $4, $5, $6, $7)",
+		[]queryParam{
+			textParam(r.name),
+			textArrayParam(len(names), func(i int) []byte { return []byte(names[i]) }),
+			textParam(intArray(slots)),
+			textParam("Go " + libraryVersion),
+			textParam(r.version),
+			textParam(formatInterval(time.Since(r.startedAt))),
+			textParam(fmt.Sprint(stopped)),
+		}, nil)
 }

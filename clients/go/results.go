@@ -147,7 +147,9 @@ func (r *resultWriter) releaseRunning(jobs []*Job, lockTimeout string) {
 		[]queryParam{
 			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].ID }),
 			bigintArrayParam(len(jobs), func(i int) int64 { return jobs[i].Token }),
-			textArrayParam(len(jobs), func(i int) []byte { return []byte(formatInterval(jobs[i].leaseDuration)) }),
+			textArrayParam(len(jobs), func(i int) []byte {
+				return []byte(formatInterval(jobs[i].leaseDuration))
+			}),
 			{value: []byte(lockTimeout)},
 		}, nil)
 	if sqlState(err) != "" && len(jobs) > 1 {
@@ -301,7 +303,8 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 		}
 		return
 	case resp.err != nil:
-		o.job.log(r.log.Error, "finished, but its outcome was not recorded: "+describeError(resp.err))
+		o.job.log(r.log.Error,
+			"finished, but its outcome was not recorded: "+describeError(resp.err))
 	case resp.status == statusLost && o.action == actionFail && o.job.abortReason == AbortTimeout:
 		// The server has recorded the timeout itself.
 	case resp.status == statusLost || resp.status == statusOutOfOrder:

@@ -79,7 +79,8 @@ func (s *slotManager) concurrency() Queues {
 // hasQueue reports whether the worker claims jobs from this queue.
 func (s *slotManager) hasQueue(queue string) bool {
 	names, _ := s.list()
-	return slices.ContainsFunc(names, func(pattern string) bool { return matchesQueue(pattern, queue) })
+	return slices.ContainsFunc(names,
+		func(pattern string) bool { return matchesQueue(pattern, queue) })
 }
 
 // queueSlots tracks the slots for one queue or pattern, and the claimed jobs waiting for them.

@@ -12,7 +12,8 @@ import (
 // escapePattern matches a JSON escape sequence, or a valid surrogate pair. Its group matches what
 // jsonb cannot store unchanged: NUL, a lone surrogate, or encoding/json's stand-in for invalid
 // UTF-8.
-var escapePattern = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
+var escapePattern = regexp.MustCompile(
+	`(?i)\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..|\\ufffd)|\\.`)
 
 // nulOrSurrogateEscape is a cheap precheck that lets most values skip the escapePattern scan.
 var nulOrSurrogateEscape = regexp.MustCompile(`\\u(0000|[dDfF])`)

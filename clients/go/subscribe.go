@@ -157,7 +157,8 @@ func checkEventsEnabled(ctx context.Context, db DB, queue string, events []Event
 		case !slices.Contains(queueEvents, event):
 			return fmt.Errorf("jobq: unknown event %q. Valid values: %s, dead_alert",
 				event, joinStrings(queueEvents, ", "))
-		case !slices.Contains(configured, string(event)) && !slices.Contains(configured, string(AllEvents)):
+		case !slices.Contains(configured, string(event)) &&
+			!slices.Contains(configured, string(AllEvents)):
 			missing = append(missing, string(event))
 		}
 	}

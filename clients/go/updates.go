@@ -158,7 +158,9 @@ func (j *Job) takeUpdates(maxBytes int) *operation {
 		return nil
 	}
 	buf.seq, buf.size = buf.seq+count, buf.size-size
-	o := &operation{job: j, action: actionUpdate, lines: buf.lines[:count:count], seq: buf.seq, text: buf.cost}
+	o := &operation{
+		job: j, action: actionUpdate, lines: buf.lines[:count:count], seq: buf.seq, text: buf.cost,
+	}
 	buf.lines, buf.cost = buf.lines[count:], ""
 	if j.finished {
 		o.extraWeight = size / logBytesPerOperation
@@ -191,14 +193,16 @@ func (j *Job) sendUpdates(withProgress bool) {
 // has already locked the job, they are written in the transaction instead.
 func (j *Job) writeUpdates(ctx context.Context, db DB, withProgress bool) error {
 	j.runner.mu.Lock()
-	needsFlush := j.updates != nil && j.slots != nil && (!j.lockedByTx || withProgress && j.updates.progress != nil)
+	needsFlush := j.updates != nil && j.slots != nil &&
+		(!j.lockedByTx || withProgress && j.updates.progress != nil)
 	if needsFlush {
 		j.sendUpdates(withProgress)
 		j.lockedByTx = true
 	}
 	j.runner.mu.Unlock()
 	if needsFlush {
-		if _, err := j.execute(ctx, nil, &operation{action: actionFlush, final: true}, ""); err != nil {
+		if _, err := j.execute(ctx, nil,
+			&operation{action: actionFlush, final: true}, ""); err != nil {
 			return err
 		}
 	}
@@ -239,7 +243,8 @@ func (o *operation) linesJSON() string {
 func (r *resultWriter) recoverUpdate(o *operation, err error) {
 	switch {
 	case sqlState(err) == "JQ001": // lost lease, which the heartbeat or outcome will report
-	case classifyError(err) == classRejected && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
+	case classifyError(err) == classRejected &&
+		(len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
 		first := &operation{job: o.job, action: actionUpdate, lines: o.lines[:half],
 			seq: o.seq - len(o.lines) + half}

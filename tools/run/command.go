@@ -58,13 +58,16 @@ func (p *commandTarget) probe() error {
 	_, file, err := p.findExecutable()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && time.Now().Before(p.brokenUntil) && file.ModTime().Equal(p.brokenFile.ModTime()) {
+	if err == nil && time.Now().Before(p.brokenUntil) &&
+		file.ModTime().Equal(p.brokenFile.ModTime()) {
 		return p.brokenErr
 	}
 	return err
 }
 
-func (p *commandTarget) run(ctx context.Context, job *jobq.Job, metadata []metadataField) ([]byte, error) {
+func (p *commandTarget) run(
+	ctx context.Context, job *jobq.Job, metadata []metadataField,
+) ([]byte, error) {
 	path, file, err := p.findExecutable()
 	if err != nil {
 		return nil, err
@@ -173,7 +176,8 @@ func exitError(status syscall.WaitStatus, stdout, stderr []byte) error {
 func inheritedEnv() []string {
 	variables := []string{} // not nil, which os/exec treats as "inherit everything"
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); name != secretEnvVar && name != "NODE_CHANNEL_FD" {
+		if name, _, _ := strings.Cut(variable, "="); name != secretEnvVar &&
+			name != "NODE_CHANNEL_FD" {
 			variables = append(variables, variable)
 		}
 	}
@@ -183,7 +187,8 @@ func inheritedEnv() []string {
 // metadataEnv converts job metadata to environment variables, so Jobq-Job-Id becomes JOBQ_JOB_ID.
 func metadataEnv(metadata []metadataField) (variables []string) {
 	for _, f := range metadata {
-		variables = append(variables, strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)
+		variables = append(variables,
+			strings.ToUpper(strings.ReplaceAll(f.name, "-", "_"))+"="+f.value)
 	}
 	return variables
 }

@@ -66,7 +66,8 @@ func parseArgs(args []string) (s runConfig, err error) {
 	flags.SortFlags = false
 	address := flags.String("url", "", "POST each job to this `URL`")
 	headers := flags.StringArray("header", nil, "add a `'Name: value'` header to each request")
-	insecure := flags.Bool("insecure", false, "allow signed requests to another host over plain HTTP")
+	insecure := flags.Bool("insecure", false,
+		"allow signed requests to another host over plain HTTP")
 	copyOutput := flags.Bool("copy-output", false,
 		"also write the command's output to jobq-run's stdout and stderr")
 	jobs := flags.Int("jobs", 0,
@@ -123,7 +124,8 @@ func parseArgs(args []string) (s runConfig, err error) {
 		s.queues[name] = slots
 	}
 	s.options = []jobq.WorkerOption{
-		jobq.EndsBySQL(), jobq.Log(logger{}), jobq.StopAfter(time.Duration(*stopAfter * float64(time.Second))),
+		jobq.EndsBySQL(), jobq.Log(logger{}),
+		jobq.StopAfter(time.Duration(*stopAfter * float64(time.Second))),
 		jobq.HeartbeatInterval(time.Duration(*heartbeat * float64(time.Second))),
 	}
 	if *untilEmpty {
@@ -202,7 +204,10 @@ func (logger) print(level, message string) {
 	defer logMu.Unlock()
 	if lastLogWritten == nil || isClosed(lastLogWritten) {
 		lastLogWritten = make(chan struct{})
-		go func(done chan struct{}) { defer close(done); log.Println(level, line.String()) }(lastLogWritten)
+		go func(done chan struct{}) {
+			defer close(done)
+			log.Println(level, line.String())
+		}(lastLogWritten)
 		waitClosed(time.Second, lastLogWritten)
 	}
 }

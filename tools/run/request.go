@@ -28,13 +28,16 @@ const (
 )
 
 var (
-	headerLinePattern     = regexp.MustCompile("^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
-	reservedHeaderPattern = regexp.MustCompile(`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
-		`accept-encoding|content-length|transfer-encoding|connection)$`)
+	headerLinePattern = regexp.MustCompile(
+		"^([\\w!#$%&'*+.^`|~-]+):[ \t]*([^\\x00-\\x08\\x0a-\\x1f\\x7f]*)$")
+	reservedHeaderPattern = regexp.MustCompile(
+		`(?i)^(jobq-.*|webhook-.*|ce-(specversion|id|source|type)|` +
+			`accept-encoding|content-length|transfer-encoding|connection)$`)
 
 	// With TLS 1.3, a rejected client certificate is only reported after the handshake has
 	// returned.
-	clientCertRejectedPattern = regexp.MustCompile(`remote error: tls: (bad certificate|certificate required)$`)
+	clientCertRejectedPattern = regexp.MustCompile(
+		`remote error: tls: (bad certificate|certificate required)$`)
 )
 
 // httpTarget POSTs each job to a URL. Its errors mention only the host, because the rest of the URL
@@ -58,7 +61,8 @@ func newHTTPTarget(address string, headers []string, insecure bool) (*httpTarget
 	for _, line := range headers {
 		parts := headerLinePattern.FindStringSubmatch(line)
 		if parts == nil {
-			return nil, errors.New("--header must have the form 'Name: value', without control characters")
+			return nil, errors.New(
+				"--header must have the form 'Name: value', without control characters")
 		}
 		if reservedHeaderPattern.MatchString(parts[1]) {
 			return nil, fmt.Errorf("--header cannot set %s, which is reserved by jobq-run",
@@ -87,7 +91,9 @@ func newHTTPTarget(address string, headers []string, insecure bool) (*httpTarget
 		}
 		return e.connect(ctx, idleCheckHoldTime)
 	}
-	e.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	e.client.CheckRedirect = func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}
 	e.client.Transport = &http.Transport{ // deliberately ignores proxy environment variables
 		DialContext: connect, DialTLSContext: connect,
 		// If a reused connection breaks, we can't tell whether the target received the job. With a
@@ -149,8 +155,11 @@ func (e *httpTarget) probe() error {
 	return err
 }
 
-func (e *httpTarget) run(ctx context.Context, job *jobq.Job, metadata []metadataField) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(job.Payload()))
+func (e *httpTarget) run(
+	ctx context.Context, job *jobq.Job, metadata []metadataField,
+) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(),
+		bytes.NewReader(job.Payload()))
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}
@@ -177,7 +186,10 @@ func (e *httpTarget) run(ctx context.Context, job *jobq.Job, metadata []metadata
 }
 
 func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) http.Header {
-	h := http.Header{"Content-Type": {"application/json"}, "User-Agent": {"jobq-run/" + jobq.LibraryVersion()}}
+	h := http.Header{
+		"Content-Type": {"application/json"},
+		"User-Agent":   {"jobq-run/" + jobq.LibraryVersion()},
+	}
 	for name, values := range e.headers {
 		h[name] = values
 	}
@@ -188,8 +200,13 @@ func (e *httpTarget) requestHeaders(job *jobq.Job, metadata []metadataField) htt
 	if job.Header("traceparent", &parent); len(parent) > 512 {
 		parent = ""
 	}
-	for _, f := range append(metadata, metadataField{"Traceparent", parent}, metadataField{"Ce-Specversion", "1.0"},
-		metadataField{"Ce-Id", id}, metadataField{"Ce-Source", "/jobq/" + job.Queue}, metadataField{"Ce-Type", eventType}) {
+	for _, f := range append(metadata,
+		metadataField{"Traceparent", parent},
+		metadataField{"Ce-Specversion", "1.0"},
+		metadataField{"Ce-Id", id},
+		metadataField{"Ce-Source", "/jobq/" + job.Queue},
+		metadataField{"Ce-Type", eventType},
+	) {
 		if f.value != "" {
 			h.Set(f.name, percentEncode(f.value))
 		}

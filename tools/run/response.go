@@ -65,7 +65,8 @@ func readSuccess(status string, response *http.Response) ([]byte, error) {
 	}
 	mediaType, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
 	// Treat HTML as a failure: PHP fatal errors and login pages are both served with status 200.
-	if strings.EqualFold(strings.TrimSpace(mediaType), "text/html") && (htmlTagPattern.Match(body.head) || htmlTagPattern.Match(body.tail)) {
+	if strings.EqualFold(strings.TrimSpace(mediaType), "text/html") &&
+		(htmlTagPattern.Match(body.head) || htmlTagPattern.Match(body.tail)) {
 		return nil, errors.New(withExcerpt(status+", but the response is an HTML page",
 			firstBytes(body.head, maxExcerptBytes)))
 	}
@@ -84,5 +85,6 @@ func parseRetryAfter(value string) (time.Duration, bool) {
 	} else {
 		return 0, false
 	}
-	return time.Duration(math.Max(1, math.Min(seconds, maxCoolDown.Seconds())) * float64(time.Second)), true
+	return time.Duration(
+		math.Max(1, math.Min(seconds, maxCoolDown.Seconds())) * float64(time.Second)), true
 }

@@ -24,7 +24,8 @@ func readSecrets() (keys signingKeys, err error) {
 	malformed := errors.New(secretEnvVar + " must contain space-separated base64 secrets, each " +
 		"optionally prefixed with whsec_. To generate one, run: openssl rand -base64 32")
 	for _, secret := range strings.Fields(strings.ReplaceAll(value, ",", " ")) {
-		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))
+		key, err := base64.RawStdEncoding.DecodeString(
+			strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))
 		if err != nil || len(key) == 0 {
 			return nil, malformed
 		}
