@@ -1,21 +1,21 @@
 /*-------------------------------------------------------------------------
  *
  * claim_cursor.c
- *		The claim cursor: where a claim starts to scan a lane and priority of a queue.
+ *		Claim cursors, which track where to start scanning each lane and priority of a queue.
  *
- * A ticket that was taken leaves a dead index entry, which no vacuum can remove while an old
- * snapshot exists. A claim does not read these entries again: it starts after the tickets that
+ * Every claimed ticket leaves behind a dead index entry, which vacuum cannot remove while an old
+ * snapshot exists. To avoid rereading those entries, a claim starts its scan past the tickets that
  * earlier claims have seen.
  *
- * A ticket can also become visible before the cursor, when an enqueue commits late or a claim is
- * rolled back. The process that ends such a transaction announces the sequence numbers of its
- * tickets. They become an open interval, which the next claim scans first.
+ * However, a ticket can become visible behind the cursor, if an enqueue commits late or a claim
+ * rolls back. At transaction end, the backend therefore publishes the tickets' sequence numbers.
+ * Any that are behind the cursor form an "open interval", which the next claim scans first.
  *
- * Claims that run at the same time would all read the same tickets, and all but one in vain. So
- * after claims have overlapped, each reserves a range of numbers before it scans. The range is an
- * open interval that the others scan last. As it is only a hint, it cannot hide a ticket.
+ * Concurrent claims would all compete for the same tickets, so once we detect contention, each
+ * claim reserves a range of sequence numbers before scanning. A reserved range is just an open
+ * interval that other claims scan last. The reservation is only a hint and can never hide a ticket.
  *
- * README.md in this directory describes the protocol, and what each of its rules prevents.
+ * See README.md in this directory for the protocol and the races that it prevents.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,8 +28,8 @@
 #include "shmem/claim_cursor.h"
 
 /*
- * Returns the index of a lane's cursor for a priority, or -1 if there is none. The caller holds
- * cursor_lock.
+ * Return the index of the cursor for the given lane and priority, or -1 if there is none. The
+ * caller must hold cursor_lock.
  */
 static int32
 find_cursor(QueueSlot *slot, int lane, int priority)
@@ -44,8 +44,8 @@ find_cursor(QueueSlot *slot, int lane, int priority)
 }
 
 /*
- * Returns the cursor that was copied into scan, or NULL if its queue was dropped meanwhile. The
- * caller holds cursor_lock.
+ * Return the shared cursor that scan was copied from, or NULL if the queue has since been dropped.
+ * The caller must hold cursor_lock.
  */
 static ClaimCursor *
 find_copied_cursor(QueueSlot *slot, const CursorScan *scan)
@@ -61,12 +61,12 @@ find_copied_cursor(QueueSlot *slot, const CursorScan *scan)
 }
 
 /*
- * Makes a lane's cursor for a priority and returns its index. The caller holds cursor_lock
- * exclusively and has checked that the cursor does not exist.
+ * Create a cursor for the given lane and priority, and return its index. The caller must hold
+ * cursor_lock exclusively, and the cursor must not exist yet.
  *
- * The cursor starts before all tickets, since the lane may have tickets from before a restart. If
- * the queue can have no more cursors, the function returns -1, and claims search the index for the
- * priorities of this lane.
+ * A new cursor starts at the very beginning, since the lane may contain tickets from before a
+ * restart. Returns -1 if the queue has used up its share of cursors, in which case claims fall back
+ * to searching the index for the lane's priorities.
  */
 static int32
 make_cursor(QueueSlot *slot, int lane, int priority)
@@ -102,8 +102,8 @@ remove_open_interval(ClaimCursor *cursor, CursorInterval *interval)
 }
 
 /*
- * Frees an entry of the open intervals: merges the two neighbours with the smallest gap between
- * them. Claims then scan that gap too, which does no harm.
+ * Free up an entry in open_intervals by merging the two closest intervals. Claims will then also
+ * scan the gap between them, which is harmless.
  */
 static void
 merge_open_intervals(ClaimCursor *cursor)
@@ -116,14 +116,14 @@ merge_open_intervals(ClaimCursor *cursor)
 		 s++)
 		if (s[1].lo - s[0].hi < best[1].lo - best[0].hi)
 			best = s;
-	/* An interval that a claim has shortened can begin after its neighbour. */
+	/* The array may be out of order, because a partial scan raises an interval's lower bound. */
 	best[0] = (CursorInterval){.lo = Min(best[0].lo, best[1].lo),
 							   .hi = Max(best[0].hi, best[1].hi),
 							   .id = cursor->next_interval_id++};
 	remove_open_interval(cursor, &best[1]);
 }
 
-/* Adds an open interval and returns it. Returns NULL if it is empty. */
+/* Add lo..hi as an open interval and return it, or return NULL if the range is empty. */
 static CursorInterval *
 add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 {
@@ -143,8 +143,8 @@ add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 }
 
 /*
- * Announces to later claims that tickets with sequence numbers from lo to hi can be taken. Call it
- * after the commit or abort that makes them available is visible. It cannot fail.
+ * Let future claims know that tickets with sequence numbers lo..hi are available. The commit or
+ * abort that made them available must already be visible to other backends. Cannot fail.
  */
 void
 claim_cursor_publish(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi)
@@ -169,7 +169,7 @@ claim_cursor_publish(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi
 	LWLockRelease(&slot->cursor_lock);
 }
 
-/* Copies a cursor into scan, for one claim. The caller holds cursor_lock. */
+/* Initialize a claim's private copy of a cursor. The caller must hold cursor_lock. */
 static void
 copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 {
@@ -195,11 +195,10 @@ copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 }
 
 /*
- * Finds the lane's cursor with the lowest priority number above the given one that may have
- * tickets, and copies it into scan. Returns false if there is none. To search from the beginning,
- * pass PG_INT16_MIN - 1.
+ * Find the lane's next cursor after after_priority that may have tickets, and copy it into scan.
+ * Returns false if there is none. Pass PG_INT16_MIN - 1 to start from the beginning.
  *
- * The caller must take its snapshot after this call, and call claim_cursor_finish() after the scan.
+ * The caller must take its snapshot after this call, and call claim_cursor_finish() after scanning.
  */
 bool
 claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane, int after_priority,
@@ -210,13 +209,13 @@ claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane, int after_
 	Assert(lane >= 0 && lane < NUM_LANES);
 
 	/*
-	 * An unused lane costs no lock. If its first ticket is announced right now, this claim misses
-	 * it, as if the claim had come a moment earlier.
+	 * Skip unused lanes without locking. We could miss a first ticket that is being published
+	 * concurrently, but that is no different from having arrived a moment earlier.
 	 */
 	if (slot->lane_head[lane] < 0)
 		return false;
 	LWLockAcquire(&slot->cursor_lock, LW_SHARED);
-	/* the queue may have been dropped, and another one may have its slot */
+	/* The queue may have been dropped and its slot reassigned. */
 	for (index = slot->queue_id == queue_id ? slot->lane_head[lane] : -1; index >= 0;
 		 index = jobq_cursors[index].next)
 	{
@@ -234,8 +233,8 @@ claim_cursor_next_priority(QueueSlot *slot, int32 queue_id, int lane, int after_
 }
 
 /*
- * Copies the cursor of one priority into scan, and makes that cursor if it does not exist. If the
- * queue can have no more cursors, returns false, and scan then covers all tickets of that priority.
+ * Copy the cursor for the given priority into scan, creating the cursor if necessary. If no cursor
+ * can be allocated, set up scan to cover all tickets of that priority and return false.
  */
 bool
 claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, CursorScan *scan)
@@ -264,8 +263,8 @@ claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, Curso
 }
 
 /*
- * Removes the open intervals that a claim has scanned, and shortens the one that it has scanned in
- * part. It finds them by their ids: an interval with the same bounds may have been announced since.
+ * Remove the open intervals that a claim scanned completely, and trim the one it scanned partially.
+ * We match intervals by ID, because another with the same bounds may have been published since.
  */
 static void
 remove_scanned_intervals(ClaimCursor *cursor, const CursorScan *scan)
@@ -299,9 +298,11 @@ remove_scanned_intervals(ClaimCursor *cursor, const CursorScan *scan)
 }
 
 /*
- * Moves the start of the cursor up to x. Tickets below x that were announced since the claim copied
- * the cursor become open intervals, because the claim's snapshot may not show them. If the log no
- * longer has all of these announcements, the cursor stays where it is.
+ * Advance the cursor to new_start.
+ *
+ * Tickets published since the claim copied the cursor may be invisible to its snapshot, so any that
+ * we skip over become open intervals. If publish_log has wrapped around in the meantime, we can't
+ * tell which those are and must leave the cursor alone.
  */
 static void
 advance_cursor(ClaimCursor *cursor, const CursorScan *scan, int64 new_start)
@@ -321,8 +322,8 @@ advance_cursor(ClaimCursor *cursor, const CursorScan *scan, int64 new_start)
 }
 
 /*
- * Ends the scan of a claim: updates the cursor with what the claim has seen. Does nothing if the
- * queue was dropped meanwhile.
+ * Update the shared cursor with the results of a claim's scan. This is a no-op if the queue has
+ * been dropped in the meantime.
  */
 void
 claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
@@ -352,14 +353,14 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 		cursor->exhausted = true;
 		cursor->exhausted_gen = scan->generation;
 	}
-	/* In a lane that is nearly empty, claims cannot avoid each other. */
+	/* Detect overlapping scans, unless the lane is too empty for reserved ranges to help. */
 	cursor->contended =
 		!scan->tail_exhausted && (cursor->contended || cursor->nscans != scan->nscans);
 	cursor->nscans++;
 	LWLockRelease(&slot->cursor_lock);
 }
 
-/* Returns the last of the width numbers from lo on, or limit if that is smaller. */
+/* Return Min(lo + width - 1, limit), guarding against overflow. */
 static int64
 range_end(int64 lo, int64 width, int64 limit)
 {
@@ -369,8 +370,8 @@ range_end(int64 lo, int64 width, int64 limit)
 }
 
 /*
- * Reserves up to width numbers: the first of the open intervals that are not reserved, or else
- * those from the start on. Returns them as an open interval, or NULL if there are none.
+ * Reserve up to width sequence numbers from the lowest unreserved open interval or, failing that,
+ * from start_seq onward. Returns the range as a new open interval, or NULL if nothing is left.
  */
 static CursorInterval *
 reserve_range(ClaimCursor *cursor, int64 width)
@@ -407,12 +408,12 @@ reserve_range(ClaimCursor *cursor, int64 width)
 }
 
 /*
- * Reserves as many sequence numbers as probably have njobs jobs. The caller has set range->slot and
- * range->scan. It must take its snapshot after this call, and call claim_cursor_release() after its
- * scan, also after an error.
+ * Reserve a range of sequence numbers that is likely to contain njobs jobs. The caller must set
+ * range->slot and range->scan beforehand, take its snapshot after this call, and call
+ * claim_cursor_release() after scanning, even on error.
  *
- * Returns false if no number is left that another claim has not reserved. range->scan is then a new
- * copy of the cursor, for a scan of the whole lane.
+ * Returns false if there is nothing left to reserve. In that case, range->scan is refreshed from
+ * the cursor so that the caller can scan the whole lane.
  */
 bool
 claim_cursor_reserve(CursorRange *range, int64 njobs)
@@ -438,8 +439,8 @@ claim_cursor_reserve(CursorRange *range, int64 njobs)
 }
 
 /*
- * Ends a reservation. The numbers that the claim has not passed stay an open interval, which the
- * next claim scans first. It cannot fail.
+ * Release a reserved range. Any part that wasn't scanned remains an open interval, which the next
+ * claim will scan first. Cannot fail.
  */
 void
 claim_cursor_release(CursorRange *range)
@@ -448,7 +449,7 @@ claim_cursor_release(CursorRange *range)
 
 	LWLockAcquire(&range->slot->cursor_lock, LW_EXCLUSIVE);
 	cursor = find_copied_cursor(range->slot, range->scan);
-	/* The interval is gone if it was merged, or if another claim has scanned it, too. */
+	/* We won't find the interval if it was merged, or if another claim scanned and removed it. */
 	for (int i = 0; cursor != NULL && i < cursor->nopen; i++)
 	{
 		CursorInterval *s = &cursor->open_intervals[i];
@@ -468,22 +469,21 @@ claim_cursor_release(CursorRange *range)
 }
 
 /*
- * Returns true if every priority of the lane that has tickets has a cursor. Otherwise the caller
- * can make the missing cursors and then call claim_cursor_mark_lane_covered() with the value of *lost.
+ * Does the lane have a cursor for every priority that has tickets? If not, the caller can create
+ * the missing cursors and then pass *inval_count to claim_cursor_mark_lane_covered().
  */
 bool
 claim_cursor_covers_lane(QueueSlot *slot, int lane, uint32 *inval_count)
 {
 	*inval_count = slot->lane_inval_count[lane];
-	/* read lost first, so that claim_cursor_mark_lane_covered() notices every later change */
+	/* Read the counter first, so that claim_cursor_mark_lane_covered() detects any later change. */
 	pg_read_barrier();
 	return slot->lane_covered[lane];
 }
 
 /*
- * Notes that every priority of the lane has a cursor, after the caller has made one for each
- * priority in the index. Does nothing if an announcement has found no free cursor since the call of
- * claim_cursor_covers_lane() that returned lost.
+ * Mark a lane as covered, once the caller has created a cursor for each priority in the index. This
+ * is a no-op if a cursor allocation has failed since claim_cursor_covers_lane() set inval_count.
  */
 void
 claim_cursor_mark_lane_covered(QueueSlot *slot, int32 queue_id, int lane, uint32 inval_count)
@@ -495,8 +495,8 @@ claim_cursor_mark_lane_covered(QueueSlot *slot, int32 queue_id, int lane, uint32
 }
 
 /*
- * Tells the cursor that was copied into scan the highest sequence number that the index has for it.
- * No commit has announced the tickets from before a restart, and claims reserve no others.
+ * Record the highest sequence number found in the index for scan's cursor. Claims never reserve
+ * past max_seq, which would otherwise omit tickets that were committed before the last restart.
  */
 void
 claim_cursor_set_max_seq(QueueSlot *slot, const CursorScan *scan, int64 max_seq)
@@ -513,7 +513,7 @@ claim_cursor_set_max_seq(QueueSlot *slot, const CursorScan *scan, int64 max_seq)
 	LWLockRelease(&slot->cursor_lock);
 }
 
-/* Copies the cursor of a lane and priority into scan. Returns false if there is none. */
+/* Copy the cursor for the given lane and priority into scan. Returns false if there is none. */
 bool
 claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan)
 {
@@ -527,7 +527,7 @@ claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan)
 	return index >= 0;
 }
 
-/* Returns true if one open interval of a copied cursor contains the numbers from lo to hi. */
+/* Does lo..hi lie entirely within one of scan's open intervals? */
 bool
 claim_cursor_in_open_interval(const CursorScan *scan, int64 lo, int64 hi)
 {

@@ -1,13 +1,13 @@
-/* claim_cursor.h: where claims start to scan, to skip the index entries of taken tickets */
+/* claim_cursor.h: cursors that let claims skip the dead index entries of claimed tickets */
 #ifndef JOBQ_CLAIM_CURSOR_H
 #define JOBQ_CLAIM_CURSOR_H
 
 #include "shmem/shmem.h"
 
-/* A copy of one cursor for one claim, and what the claim has scanned. */
+/* A claim's private copy of a ClaimCursor, plus the progress of its scan. */
 typedef struct CursorScan
 {
-	ClaimCursor *cursor; /* NULL: there is no cursor, and start is before all tickets */
+	ClaimCursor *cursor; /* NULL if there is no cursor and we scan from the beginning */
 	int32 queue_id;
 	int lane;
 	int16 priority;
@@ -20,25 +20,25 @@ typedef struct CursorScan
 	int nopen;
 	CursorInterval open_intervals[CURSOR_MAX_OPEN_INTERVALS];
 
-	/* The claim fills in the rest. First the open intervals, which it scans in their order: */
-	int nscanned;           /* number of intervals that it has scanned completely */
-	int64 partial_last_seq; /* last ticket seen in the next interval; PG_INT64_MIN: none */
-	/* then the tickets from start on: */
-	int64 tail_last_seq; /* the last ticket that it has seen; PG_INT64_MIN: none */
-	int tail_nclaimed;   /* number of tickets that it has taken */
-	bool tail_exhausted; /* it has seen all of them */
+	/* The claim fills in the remaining fields. It first scans the open intervals, in order. */
+	int nscanned;           /* number of intervals scanned completely */
+	int64 partial_last_seq; /* last ticket seen in the next interval, or PG_INT64_MIN */
+	/* The claim then scans the tail of the lane, from start_seq onward. */
+	int64 tail_last_seq; /* last ticket seen, or PG_INT64_MIN if none */
+	int tail_nclaimed;   /* number of tickets claimed */
+	bool tail_exhausted; /* did the scan reach the end of the lane? */
 } CursorScan;
 
-/* Sequence numbers that a claim has reserved, and what it has done with them. */
+/* A range of sequence numbers reserved by a claim, plus the result of scanning it. */
 typedef struct CursorRange
 {
 	QueueSlot *slot;
-	CursorScan *scan; /* says which cursor it is */
+	CursorScan *scan; /* identifies the cursor */
 	CursorInterval interval;
 
-	/* The claim fills in the rest, after a scan without an error: */
-	int64 last_scanned_seq; /* the last number that needs no other scan; PG_INT64_MIN: none */
-	int nclaimed;           /* number of jobs that it has taken */
+	/* The claim sets these fields after a successful scan. */
+	int64 last_scanned_seq; /* how far the scan got, or PG_INT64_MIN */
+	int nclaimed;           /* number of jobs claimed */
 } CursorRange;
 
 extern void claim_cursor_publish(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi);

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * dead_alert.c
- *		Decides when a queue has too many dead letters.
+ *		Detects when a queue has too many dead letters.
  *
- * Each commit that changes the counters of a queue makes this check, and the scheduler raises the
- * alert. So jobq notices even a short peak, without counting dead letters again.
+ * The check runs in every commit that updates the queue's counters, so it catches even brief spikes
+ * without having to count rows. The alert itself is raised by the scheduler.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,12 +14,11 @@
 #include "shmem/dead_alert.h"
 
 /*
- * Moves the window of alert_deaths to the present, and clears the buckets that are too old. width
- * is the length of a bucket in microseconds.
+ * Slide the alert_buckets window forward to now, clearing expired buckets. width is the bucket
+ * width in microseconds.
  *
- * Commits can arrive here in another order than that of their times, so the window never moves
- * back. But if it is ahead by its whole length, the clock was set back, and the window begins
- * again.
+ * Commits can get here out of timestamp order, so we normally never move the window backward. If it
+ * is a full window length ahead of us, though, the clock must have been set back, so we start over.
  */
 static void
 advance_window(QueueSlot *slot, int64 width, TimestampTz now)
@@ -48,13 +47,13 @@ dead_jobs_in_window(const QueueSlot *slot)
 }
 
 /*
- * Returns true if the scheduler must raise an alert. Call it after each change of the counters,
- * with slot->mutex held.
+ * Check whether the scheduler should raise an alert. Call this after every counter update, while
+ * holding slot->mutex.
  *
- * If interval is 0, the threshold applies to the current number of dead letters. Otherwise it
- * applies to the jobs that have died within the latest interval microseconds; deaths is their
- * number in this change. While an alert is active, there is no second one: the number must first
- * fall below the threshold.
+ * If interval is 0, the threshold applies to the current number of dead letters. Otherwise, it
+ * applies to the number added in the last interval microseconds, including the ndead added by this
+ * update. Once an alert has fired, it won't fire again until the count has dropped below the
+ * threshold.
  */
 bool
 dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 ndead, TimestampTz now)
@@ -66,7 +65,7 @@ dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 ndead, Ti
 	if (interval == 0)
 	{
 		if (!slot->counts_exact)
-			return false; /* the recount calls this function again */
+			return false; /* we'll be called again after the recount */
 		count = slot->counts[COUNT_DEAD];
 	}
 	else
@@ -74,7 +73,7 @@ dead_alert_check(QueueSlot *slot, int threshold, int64 interval, int64 ndead, Ti
 		if (ndead == 0)
 			return false;
 		advance_window(slot, Max(interval / ALERT_BUCKETS, 1), now);
-		/* The number can have fallen since the last death. Then this one can raise a new alert. */
+		/* Rearm the alert if the count has dropped below the threshold since the last check. */
 		if (dead_jobs_in_window(slot) < threshold)
 			slot->alert_active = false;
 		slot->alert_buckets[slot->alert_newest_bucket % ALERT_BUCKETS] += ndead;

@@ -1,4 +1,4 @@
-/* dead_alert.h: decides when a queue has too many dead letters */
+/* dead_alert.h: detects when a queue has too many dead letters */
 #ifndef JOBQ_DEAD_ALERT_H
 #define JOBQ_DEAD_ALERT_H
 

@@ -3,19 +3,19 @@
  * executor_share.c
  *		Shares executors among databases and queues, so that none can monopolize them.
  *
- * Three rules apply, from the mildest to the hardest:
- * - A queue leaves the last free executor to queues that have none (see remaining_capacity()).
- * - If a database finds no free slot, a database that has more of them gives one up between two
- *   jobs (see must_yield_slot()).
- * - If a queue has no executor, and all that could make way are in long runs, one run is
- *   interrupted. This is called preemption. Its job is ready again, and no attempt is counted.
+ * There are three mechanisms, from least to most disruptive:
+ * - The last free executor is held back for queues that have none (see remaining_capacity()).
+ * - If a database can't get a slot, a database with more slots yields one between jobs (see
+ *   must_yield_slot()).
+ * - If a queue has no executor and all the candidates are busy with long jobs, one of them is
+ *   preempted. Its job is interrupted and requeued without using an attempt.
  *
  * Preemption wastes work, so it picks the heaviest user's most recent run, and never the only run.
  * The oldest runs therefore always finish. For a while afterward, the preempted queue neither takes
  * the last free executor nor preempts others. Otherwise, two queues with long jobs would keep
  * interrupting each other.
  *
- * JobqShared.executor_lock protects all that the rules look at.
+ * All the state involved is protected by JobqShared.executor_lock.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,7 +29,7 @@
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
-/* How long a queue counts as preempted. */
+/* How long a queue is considered recently preempted. */
 #define PREEMPTION_PENALTY_USECS (5 * USECS_PER_MINUTE)
 
 static bool
@@ -43,7 +43,7 @@ was_recently_preempted(const QueueSlot *queue)
 	return queue->preempted_at <= now && now - queue->preempted_at < PREEMPTION_PENALTY_USECS;
 }
 
-/* Returns true if another queue of the server has handlers, but no executor. */
+/* Does any other queue, in any database, have handlers but no executor? */
 static bool
 other_queue_lacks_executor(const QueueSlot *queue)
 {
@@ -61,13 +61,13 @@ other_queue_lacks_executor(const QueueSlot *queue)
 }
 
 /*
- * Returns how many more executors may work for a queue now. slot is the one that asks, or -1. The
- * caller holds executor_lock.
+ * Return how many more executors may be assigned to a queue. slot is the calling executor's slot,
+ * or -1 for other callers. The caller must hold executor_lock.
  *
- * The handlers of the queue set a limit. Besides, a queue leaves the last free executor to the
- * others, as long as one of them has handlers, but no executor. Otherwise the first job of that
- * queue would wait until a job of this one ends, which can take hours. But each queue can have one
- * executor, unless it was preempted.
+ * Besides applying the limit set by the queue's handlers, we hold back the last free executor while
+ * any other queue has handlers but no executor. Otherwise, that queue's first job could wait hours
+ * for one of this queue's jobs to finish. A queue is always allowed its first executor, however,
+ * unless it was recently preempted.
  */
 static int
 remaining_capacity(QueueSlot *queue, int slot)
@@ -92,7 +92,7 @@ remaining_capacity(QueueSlot *queue, int slot)
 	return capacity;
 }
 
-/* Returns how many more executors may work for a queue now. */
+/* Return how many more executors may be assigned to a queue. */
 int
 executor_share_capacity(QueueSlot *queue)
 {
@@ -105,8 +105,7 @@ executor_share_capacity(QueueSlot *queue)
 }
 
 /*
- * Assigns the process of the slot to a queue. Returns false if the queue has as many executors as
- * it may have.
+ * Assign this executor to a queue. Returns false if the queue already has its share of executors.
  */
 bool
 executor_share_assign_queue(int slot, QueueSlot *queue)
@@ -127,7 +126,7 @@ executor_share_assign_queue(int slot, QueueSlot *queue)
 	return assigned;
 }
 
-/* Returns how much a queue with ready jobs needs an executor. */
+/* Determine how urgently a queue with ready jobs needs an executor. */
 ExecutorUrgency
 executor_share_urgency(QueueSlot *queue)
 {
@@ -149,9 +148,11 @@ count_database_slots(Oid db_oid)
 }
 
 /*
- * Returns true if an executor must give up its slot for another database: if that one has at least
- * two less. first means that a queue there has no executor. Then one less is enough, and an idle
- * executor always makes way.
+ * Should executor e yield its slot to the other database?
+ *
+ * Normally it should if its own database has at least two more slots. If starved is true, meaning
+ * that a queue in the other database has no executor at all, a difference of one is enough, and an
+ * idle executor always yields.
  */
 static bool
 must_yield_slot(const ExecutorSlot *e, bool idle, Oid other, bool starved)
@@ -163,8 +164,8 @@ must_yield_slot(const ExecutorSlot *e, bool idle, Oid other, bool starved)
 }
 
 /*
- * Returns true if another database needs the slot of this process more. The process must then exit.
- * Call it between jobs. idle is true if the process has found none.
+ * Check whether this executor should yield its slot to another database. If we return true, the
+ * process must exit. Call this between jobs, with idle set if no job was found.
  */
 bool
 executor_share_maybe_yield(int slot, bool idle)
@@ -174,7 +175,7 @@ executor_share_maybe_yield(int slot, bool idle)
 	bool yields;
 
 	if (!OidIsValid(jobq_shared->executor_requester_db))
-		return false; /* the usual case needs no lock */
+		return false; /* fast path, without the lock */
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	requester = jobq_shared->executor_requester_db;
 	yields = OidIsValid(requester) &&
@@ -189,8 +190,8 @@ executor_share_maybe_yield(int slot, bool idle)
 }
 
 /*
- * Returns how much of the server the user of an executor has. What counts first is the number of
- * executors of its database, then that of its role, then that of its queue.
+ * Score an executor for preemption, so that the heaviest user scores highest. We rank by the number
+ * of executors in the same database, breaking ties by role and then by queue.
  */
 static int64
 usage_score(const ExecutorSlot *e)
@@ -210,7 +211,7 @@ usage_score(const ExecutorSlot *e)
 	return usage;
 }
 
-/* Returns true if an executor should have exited long ago, but its handler ignores interrupts. */
+/* Is the executor long overdue to exit? This happens if its handler ignores interrupts. */
 static bool
 is_stuck(const ExecutorSlot *e, TimestampTz now)
 {
@@ -218,8 +219,9 @@ is_stuck(const ExecutorSlot *e, TimestampTz now)
 }
 
 /*
- * Returns the executor to preempt for a queue of this database. Returns NULL if one that could make
- * way may soon do so by itself, or if there is only one.
+ * Choose an executor to preempt on behalf of a queue in database db_oid. Returns NULL if there are
+ * fewer than two candidates, or if any candidate is idle or started recently and so may free up
+ * soon.
  */
 static ExecutorSlot *
 find_victim(Oid db_oid, TimestampTz now)
@@ -254,7 +256,9 @@ find_victim(Oid db_oid, TimestampTz now)
 	return candidates > 1 ? victim : NULL;
 }
 
-/* Has an executor exit, and interrupt its run at the time until. */
+/*
+ * Ask an executor to exit, interrupting its job at interrupt_at, and mark its queue as preempted.
+ */
 static void
 preempt_executor(ExecutorSlot *victim, TimestampTz now, TimestampTz interrupt_at)
 {
@@ -267,7 +271,7 @@ preempt_executor(ExecutorSlot *victim, TimestampTz now, TimestampTz interrupt_at
 			jobq_queues[q].preempted_at = now;
 }
 
-/* Withdraws the request of executor_share_request_slot(). The launcher repeats it if it is still needed. */
+/* Cancel any pending slot request. The launcher will repeat the request if it is still needed. */
 void
 executor_share_cancel_request(void)
 {
@@ -279,8 +283,8 @@ executor_share_cancel_request(void)
 }
 
 /*
- * Asks the executors to free a slot for a database, unless one of them is about to exit anyway. An
- * earlier request of another database comes first.
+ * Ask the executors to free a slot for a database, unless one is about to exit anyway. A pending
+ * request from another database takes precedence.
  */
 void
 executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency)
@@ -307,7 +311,7 @@ executor_share_request_slot(Oid db_oid, ExecutorUrgency urgency)
 				continue;
 			jobq_shared->executor_requester_db = db_oid;
 			jobq_shared->requester_is_starved = urgency != URGENCY_SCALE_UP;
-			executor_slot_force_wake(e); /* it may be idle */
+			executor_slot_force_wake(e); /* in case it is sleeping */
 		}
 	}
 	if (!exit_pending && urgency == URGENCY_STARVED && jobq_preempt_after > 0)

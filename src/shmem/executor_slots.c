@@ -1,17 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * executor_slots.c
- *		The slots of the executors, which are the processes that run handlers.
+ *		Shared memory slots for executors, the processes that run in-database handlers.
  *
- * The launcher reserves a slot and asks the postmaster for a process. The process enters the slot,
- * and leaves it when it exits.
+ * The launcher reserves a slot and asks the postmaster to start a process, which attaches to the
+ * slot and detaches on exit.
  *
- * Only the slot records for which queue and which handler its process works. To apply a limit, the
- * functions here count slots. So a process that has ended never uses up a limit.
+ * The slot is the only record of which queue and handler an executor is serving. We enforce limits
+ * by counting slots, so a process that has exited can never count against a limit.
  *
- * All queues of all databases share the slots, by the rules in executor_share.c.
- *
- * JobqShared.executor_lock protects the slots.
+ * The slots are shared by all queues in all databases (see executor_share.c), and are protected by
+ * JobqShared.executor_lock.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,10 +24,10 @@
 #include "base/minmax.h"
 #include "shmem/executor_slots.h"
 
-/* The slot of this process; NULL if it is not an executor. */
+/* Our own slot, or NULL if this process is not an executor. */
 static ExecutorSlot *my_slot = NULL;
 
-/* The database whose executors this transaction keeps from starting; NULL: none. */
+/* The database in which this transaction is blocking executor startup, or NULL. */
 static DbSlot *start_blocked_db = NULL;
 
 static void
@@ -50,7 +49,7 @@ clear_slot(ExecutorSlot *e)
 	pg_atomic_write_u32(&e->idle, 0);
 }
 
-/* Reserves a free slot for a database. Only the launcher calls this. */
+/* Reserve a free slot for a database. Only the launcher calls this. */
 void
 executor_slot_reserve(int slot, Oid db_oid)
 {
@@ -60,8 +59,8 @@ executor_slot_reserve(int slot, Oid db_oid)
 }
 
 /*
- * Frees a slot if the process pid has entered it, or, with pid 0, if it is reserved and no process
- * has. Returns true if it was freed.
+ * Free a slot, provided that the process with this PID is attached to it. Pass 0 to free a slot
+ * that was reserved but never attached. Returns true if the slot was freed.
  */
 bool
 executor_slot_free(int slot, int pid)
@@ -77,10 +76,7 @@ executor_slot_free(int slot, int pid)
 	return freed;
 }
 
-/*
- * Notes that an executor has failed. The database gets no new one for a while, and for longer after
- * each further failure.
- */
+/* Record an executor failure, and delay the database's next executor with exponential backoff. */
 void
 executor_slot_record_failure(DbSlot *db)
 {
@@ -94,8 +90,9 @@ executor_slot_record_failure(DbSlot *db)
 }
 
 /*
- * Has this executor exit after it has released its jobs. Its database gets no new one for length
- * microseconds. Returns false if the database had another pause within the last minute.
+ * Arrange for this executor to exit once it has released its jobs, and keep the database from
+ * starting another for delay_usecs. Returns false if the database was already backing off within
+ * the last minute.
  */
 bool
 executor_slot_back_off(DbSlot *db, int64 delay_usecs)
@@ -133,9 +130,8 @@ executor_slot_count(Oid db_oid)
 }
 
 /*
- * Lets this process enter a slot that was reserved for its database. key identifies the leases of
- * the process. Returns false if the process came too late: the slot was freed, or another one has
- * it.
+ * Attach this process to a slot reserved for its database. key is the liveness key that identifies
+ * our leases. Returns false if we started too late and the slot has been freed or reassigned.
  */
 bool
 executor_slot_attach(int slot, int64 key)
@@ -157,9 +153,9 @@ executor_slot_attach(int slot, int64 key)
 }
 
 /*
- * If this process is an executor, lets other sessions see what the running handler has stored as
- * the progress of a job. They see a value that does not fit after the commit, and until then the
- * last committed one.
+ * Expose a running handler's uncommitted progress value to other sessions. This is a no-op outside
+ * an executor. If the value is too large for the slot, other sessions see the last committed value
+ * until the handler commits.
  */
 void
 executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *value)
@@ -177,8 +173,8 @@ executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *valu
 }
 
 /*
- * Returns a copy of the progress that a handler has stored for a job in the attempt with this
- * token, or NULL if there is none.
+ * Return a copy of the progress that a running handler has reported for this job and token, or NULL
+ * if there is none.
  */
 struct varlena *
 executor_slot_get_progress(int64 job_id, int64 token)
@@ -200,7 +196,7 @@ executor_slot_get_progress(int64 job_id, int64 token)
 	return found ? value : NULL;
 }
 
-/* Returns true if this process is an executor. */
+/* Is this process an executor? */
 bool
 executor_slot_am_executor(void)
 {
@@ -213,7 +209,7 @@ executor_slot_am_executor(void)
 	return found;
 }
 
-/* Returns the number of executors that work for a queue. */
+/* Count the executors assigned to a queue. */
 int
 executor_slot_count_for_queue(Oid db_oid, int32 queue_id)
 {
@@ -226,7 +222,7 @@ executor_slot_count_for_queue(Oid db_oid, int32 queue_id)
 	return n;
 }
 
-/* Wakes the executors of a database, except this process. */
+/* Wake all of a database's executors, other than this process. */
 void
 executor_slot_wake_all(Oid db_oid)
 {
@@ -253,9 +249,9 @@ executor_slot_release_queue(int slot)
 }
 
 /*
- * Notes that the process of the slot runs a handler of its queue. Returns false if other processes
- * already run that handler as often as concurrency allows. The latch of this process is set when
- * one of them has finished.
+ * Register this executor as running one of its queue's handlers. Returns false if the handler is
+ * already at its concurrency limit. Our latch will be set when another executor releases the
+ * handler.
  */
 bool
 executor_slot_acquire_handler(int slot, uint32 handler, int concurrency)
@@ -286,13 +282,13 @@ executor_slot_release_handler(int slot)
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	jobq_executors[slot].handler_id = 0;
 	LWLockRelease(&jobq_shared->executor_lock);
-	executor_slot_wake_all(MyDatabaseId); /* one of them may wait for this handler */
+	executor_slot_wake_all(MyDatabaseId); /* others may be waiting for this handler */
 }
 
 /*
- * Notes the job that the process of the slot runs next. From now on, executor_slot_cancel() reaches
- * this job, and no longer the one before. So call this before you check whether the job was
- * cancelled already.
+ * Advertise the job that this executor is about to run, making it the target of
+ * executor_slot_cancel(). To avoid missing a concurrent cancel(), call this before checking whether
+ * the job is already cancelled.
  */
 void
 executor_slot_begin_job(int slot, int64 job_id)
@@ -308,8 +304,8 @@ executor_slot_begin_job(int slot, int64 job_id)
 }
 
 /*
- * After the commit of a cancel(): has the executor that runs this job interrupt it. Does nothing if
- * no executor runs the job, or not any more. It cannot fail.
+ * Ask the executor running this job, if any, to interrupt it. Called after cancel() commits. Cannot
+ * fail.
  */
 void
 executor_slot_cancel(Oid db_oid, int64 job_id)
@@ -321,7 +317,7 @@ executor_slot_cancel(Oid db_oid, int64 job_id)
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
-/* Does the same for all jobs of a queue, except the one that this process runs. */
+/* Like executor_slot_cancel(), but for all of a queue's jobs except the one we are running. */
 void
 executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
 {
@@ -336,7 +332,7 @@ executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
-/* Returns true if the executor that marks its leases with this key still exists. */
+/* Is the executor with this liveness key still running? */
 bool
 executor_slot_key_is_live(int64 key)
 {
@@ -350,8 +346,8 @@ executor_slot_key_is_live(int64 key)
 }
 
 /*
- * Notes that a job is ready, but that no executor was free for it. Returns true if there was no
- * such note before.
+ * Flag that a job became ready while no executor was free. Returns true if the flag was not already
+ * set.
  */
 bool
 executor_slot_flag_demand(DbSlot *db)
@@ -365,7 +361,7 @@ executor_slot_flag_demand(DbSlot *db)
 	return !was_set;
 }
 
-/* Returns true if executor_slot_flag_demand() has left a note, and removes the note. */
+/* Clear the flag set by executor_slot_flag_demand(), returning its previous value. */
 bool
 executor_slot_clear_demand(DbSlot *db)
 {
@@ -378,7 +374,7 @@ executor_slot_clear_demand(DbSlot *db)
 	return was_set;
 }
 
-/* Wakes up to n idle executors, and returns the shortfall. The caller holds executor_lock. */
+/* Wake up to n idle executors and return the shortfall. The caller must hold executor_lock. */
 static int
 wake_idle_executors(Oid db_oid, int n)
 {
@@ -397,7 +393,7 @@ wake_idle_executors(Oid db_oid, int n)
 	return n;
 }
 
-/* If the executors' timer is vacant, wakes idle executors to take it over. Cannot fail. */
+/* If the executors' timer is vacant, wake idle executors to take it over. Cannot fail. */
 void
 executor_slot_wake_successors(DbSlot *db)
 {
@@ -407,8 +403,8 @@ executor_slot_wake_successors(DbSlot *db)
 }
 
 /*
- * Wakes idle executors for n tickets of a queue. If too few are idle, asks the launcher to start
- * more. It cannot fail.
+ * Wake idle executors to handle n new tickets in a queue. If too few are idle, ask the launcher to
+ * start more. Cannot fail.
  */
 void
 executor_slot_wake_or_launch(DbSlot *db, QueueSlot *queue, int n)
@@ -425,9 +421,9 @@ executor_slot_wake_or_launch(DbSlot *db, QueueSlot *queue, int n)
 }
 
 /*
- * Asks all executors of a database to exit after their current job, or all executors of the server
- * if db_oid is InvalidOid. At the time until they interrupt that job. Returns the number of
- * executors that were asked.
+ * Ask a database's executors to exit after their current job, interrupting the job if it is still
+ * running at interrupt_at. InvalidOid means all databases. Returns the number of executors
+ * affected.
  */
 int
 executor_slot_request_exit_all(Oid db_oid, TimestampTz interrupt_at)
@@ -450,7 +446,7 @@ executor_slot_request_exit_all(Oid db_oid, TimestampTz interrupt_at)
 	return n;
 }
 
-/* Keeps the launcher from starting executors until the end of this transaction. */
+/* Keep the launcher from starting executors in this database until our transaction ends. */
 void
 executor_slot_prevent_starts(DbSlot *db)
 {
@@ -462,7 +458,7 @@ executor_slot_prevent_starts(DbSlot *db)
 	start_blocked_db = db;
 }
 
-/* At the end of a transaction: undoes executor_slot_prevent_starts(). It cannot fail. */
+/* Undo executor_slot_prevent_starts() at transaction end. Cannot fail. */
 void
 executor_slot_allow_starts(void)
 {
@@ -476,7 +472,7 @@ executor_slot_allow_starts(void)
 	start_blocked_db = NULL;
 }
 
-/* Returns the id of the process in a slot, or 0 if no executor of this database has the slot. */
+/* Return the PID of the executor in a slot, or 0 if it has none for the current database. */
 int
 executor_slot_pid(int slot)
 {

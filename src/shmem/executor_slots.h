@@ -1,40 +1,40 @@
-/* executor_slots.h: the slots of the processes that run handlers */
+/* executor_slots.h: shared memory slots for the processes that run in-database handlers */
 #ifndef JOBQ_EXECUTOR_SLOTS_H
 #define JOBQ_EXECUTOR_SLOTS_H
 
 #include "shmem/shmem.h"
 
-/* The name of an executor as a worker, with its process id. */
+/* Format of an executor's worker name. The argument is its PID. */
 #define EXECUTOR_NAME_FORMAT "executor %d"
 
 typedef struct ExecutorSlotCount
 {
-	int nfree;           /* free slots of the server */
-	int num_in_database; /* slots of the given database */
-	int num_unassigned;  /* those of its processes that can take a queue now, or soon */
+	int nfree;           /* free slots, server-wide */
+	int num_in_database; /* slots used by the given database */
+	int num_unassigned;  /* its idle or starting executors, available for any queue */
 } ExecutorSlotCount;
 
-/* After failures, a database gets no new executor for at most this long. */
+/* Maximum delay before a database starts another executor after repeated failures. */
 #define EXECUTOR_MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 
-/* An executor whose run was interrupted has exited after this time. */
+/* How long we expect an executor to take, at most, to exit after being interrupted. */
 #define EXECUTOR_EXIT_TIMEOUT_USECS (10 * USECS_PER_SEC)
 
-/* for the launcher */
+/* Called by the launcher */
 extern void executor_slot_reserve(int slot, Oid db_oid);
 extern bool executor_slot_free(int slot, int pid);
 extern void executor_slot_record_failure(DbSlot *db);
 extern bool executor_slot_back_off(DbSlot *db, int64 delay_usecs);
 extern ExecutorSlotCount executor_slot_count(Oid db_oid);
 
-/* for an executor, about its own slot */
+/* Called by an executor on its own slot */
 extern bool executor_slot_attach(int slot, int64 key);
 extern void executor_slot_release_queue(int slot);
 extern bool executor_slot_acquire_handler(int slot, uint32 handler, int concurrency);
 extern void executor_slot_release_handler(int slot);
 extern void executor_slot_begin_job(int slot, int64 job_id);
 
-/* for all processes */
+/* Callable from any process */
 extern void executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *value);
 extern struct varlena *executor_slot_get_progress(int64 job_id, int64 token);
 extern bool executor_slot_am_executor(void);
@@ -52,7 +52,7 @@ extern int executor_slot_request_exit_all(Oid db_oid, TimestampTz interrupt_at);
 extern void executor_slot_prevent_starts(DbSlot *db);
 extern void executor_slot_allow_starts(void);
 
-/* Returns true if the executor runs jobs of the queue. */
+/* Is the executor assigned to this queue? */
 static inline bool
 executor_slot_serves_queue(const ExecutorSlot *e, const QueueSlot *queue)
 {
@@ -60,8 +60,8 @@ executor_slot_serves_queue(const ExecutorSlot *e, const QueueSlot *queue)
 }
 
 /*
- * Asks an executor to exit, and to interrupt its handler at interrupt_at. If it has been asked
- * before, the earlier time applies. The caller holds executor_lock exclusively.
+ * Ask an executor to exit, interrupting its handler at interrupt_at. If an exit was already
+ * requested, the earlier deadline wins. The caller must hold executor_lock exclusively.
  */
 static inline void
 executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
@@ -74,7 +74,7 @@ executor_slot_request_exit(ExecutorSlot *e, TimestampTz interrupt_at)
 	e->exit_requested = true;
 }
 
-/* Wakes an executor, also if it is sleeping for a limit. The caller holds executor_lock. */
+/* Wake an executor, even one that is waiting on a limit. The caller must hold executor_lock. */
 static inline void
 executor_slot_force_wake(ExecutorSlot *e)
 {
@@ -84,7 +84,7 @@ executor_slot_force_wake(ExecutorSlot *e)
 	SetLatch(e->latch);
 }
 
-/* Wakes executors after a commit has made n tickets of the queue ready. It cannot fail. */
+/* Wake executors after a commit has added n ready tickets to a queue. Cannot fail. */
 static inline void
 executor_slot_wake(DbSlot *db, QueueSlot *queue, int n)
 {

@@ -8,14 +8,14 @@
  * correctness, unlike a hint, but a server restart can safely discard it because no commit is in
  * progress afterward.
  *
- * A commit can have any number of groups, so they are in a Bloom filter (Bloom, 1970). A false
- * match only keeps the newest jobs of a group waiting for this commit. With 200 groups in the
- * filter, that happens to one of 3,000 others, and with 1,000 to one of 35. It hardly happens in
- * other queues.
+ * A commit can involve any number of groups, so we store them in a Bloom filter (Bloom, 1970). A
+ * false positive merely delays a group's newest jobs until this commit finishes. The false positive
+ * rate is about 1 in 3,000 with 200 groups in the filter, and 1 in 35 with 1,000. A second filter
+ * on the queue ID makes it negligible for other queues.
  *
- * Only its backend writes a slot, and readers take no lock. If a reader sees parts of two
- * announcements, the first commit is over, and the second has begun after the reader. It needs
- * to know of neither.
+ * Each slot is written only by its own backend, and is read without locking. A torn read that mixes
+ * two commits is harmless: the first has already finished and the second began after the reader
+ * did, so the reader needn't know about either.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,10 +32,10 @@
 
 #define BITS_PER_GROUP 3
 
-/* For so many microseconds, slow commits leave the lock of a group to those who need it. */
+/* How long synchronous commits avoid an optional group lock after another backend requests it. */
 #define LOCK_REQUEST_TTL_USECS (100 * 1000)
 
-static GroupJoinSlot *my_slot = NULL; /* NULL: this transaction has announced nothing */
+static GroupJoinSlot *my_slot = NULL; /* NULL if this transaction has published nothing */
 
 static inline uint64
 hash_group_id(int64 group_id)
@@ -43,14 +43,17 @@ hash_group_id(int64 group_id)
 	return hash_bytes_extended((const unsigned char *) &group_id, sizeof(group_id), MyDatabaseId);
 }
 
-/* Returns the mask of a bit within its word. */
+/* Return the mask for a bit within its 64-bit word. */
 static inline uint64
 bit_mask(uint64 bit)
 {
 	return UINT64CONST(1) << (bit % 64);
 }
 
-/* Announces that this commit adds jobs to a group. The release of a lock must follow. */
+/*
+ * Advertise that this commit is adding jobs to a group. There is no memory barrier here, so the
+ * caller must follow this with a lock release.
+ */
 void
 group_joins_publish(int32 queue_id, int64 group_id)
 {
@@ -74,7 +77,7 @@ group_joins_publish(int32 queue_id, int64 group_id)
 		my_slot->group_filter[hash % JOIN_GROUP_BITS / 64] |= bit_mask(hash);
 }
 
-/* Announces that no place of this commit will be smaller. Call this before they are allocated. */
+/* Publish a lower bound on this commit's backlog positions. Call this before allocating them. */
 void
 group_joins_publish_min_seq(int64 min_seq)
 {
@@ -82,7 +85,7 @@ group_joins_publish_min_seq(int64 min_seq)
 		pg_atomic_write_u64(&my_slot->min_seq, min_seq);
 }
 
-/* Ends the announcement, because all can see how the transaction has ended. Cannot fail. */
+/* Withdraw our entry once the commit or abort is visible to all backends. Cannot fail. */
 void
 group_joins_unpublish(void)
 {
@@ -102,7 +105,7 @@ may_contain_group(const GroupJoinSlot *slot, int32 queue_id, uint64 hash)
 		   (slot->queue_filter[(uint32) queue_id % JOIN_QUEUE_BITS / 64] & bit_mask(queue_id)) != 0;
 }
 
-/* Returns what other commits have announced for a group. */
+/* Summarize the other in-progress commits that may be adding jobs to a group. */
 ConcurrentGroupJoins
 group_joins_lookup(int32 queue_id, int64 group_id)
 {
@@ -131,8 +134,9 @@ group_joins_lookup(int32 queue_id, int64 group_id)
 }
 
 /*
- * Notes that this transaction needs the lock of a group, which another one has. Returns since when
- * that one is in the way. This is a hint: groups can push each other out of their slot.
+ * Record that we need a group lock held by transaction owner. Returns the time at which that
+ * transaction was first seen blocking the group. This is only a hint, because groups that hash to
+ * the same slot overwrite each other.
  */
 TimestampTz
 group_joins_request_lock(int64 group_id, TransactionId owner)
@@ -152,7 +156,7 @@ group_joins_request_lock(int64 group_id, TransactionId owner)
 	return since;
 }
 
-/* Returns true if a transaction has lately needed the lock of a group in vain. */
+/* Has a transaction that needs this group's lock recently failed to acquire it? */
 bool
 group_joins_lock_is_requested(int64 group_id)
 {

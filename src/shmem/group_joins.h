@@ -4,12 +4,13 @@
 
 #include "datatype/timestamp.h"
 
-/* The other commits that are adding jobs to a group. */
+/* Summary of the concurrent commits that are adding jobs to a group. */
 typedef struct ConcurrentGroupJoins
 {
-	TimestampTz
-		oldest_started_at; /* when the oldest has begun, by the server's clock; 0: there is none */
-	int64 min_seq;         /* none of their places is smaller; PG_INT64_MAX: they have none yet */
+	/* Start time of the oldest commit (server clock), or 0 if there are none */
+	TimestampTz oldest_started_at;
+	/* Lower bound on their backlog positions, or PG_INT64_MAX if none is allocated yet */
+	int64 min_seq;
 } ConcurrentGroupJoins;
 
 extern void group_joins_publish(int32 queue_id, int64 group_id);

@@ -21,7 +21,7 @@
 
 static RunningCommit *my_commit = NULL;
 
-/* Lists the current transaction, which is about to commit. Cannot fail. */
+/* Register the current transaction, which is about to commit. Cannot fail. */
 void
 hanging_commits_register(DbSlot *db, TimestampTz now)
 {
@@ -32,7 +32,10 @@ hanging_commits_register(DbSlot *db, TimestampTz now)
 	pg_atomic_write_u64(&my_commit->started_at, now);
 }
 
-/* Returns true if a commit hangs. It does not if only test_clock() has let the time pass. */
+/*
+ * Is this commit hung? We also check the real clock, so that advancing test_clock() doesn't make a
+ * commit look hung.
+ */
 static bool
 commit_is_hung(RunningCommit *commit, TimestampTz now)
 {
@@ -43,7 +46,7 @@ commit_is_hung(RunningCommit *commit, TimestampTz now)
 		   commit->statement_start < GetCurrentTimestamp() - USECS_PER_SEC;
 }
 
-/* Removes the current transaction from the list, if it is there. Cannot fail. */
+/* Unregister the current transaction, if it was registered. Cannot fail. */
 void
 hanging_commits_unregister(void)
 {
@@ -58,7 +61,10 @@ hanging_commits_unregister(void)
 	my_commit = NULL;
 }
 
-/* Returns when a listed commit of a database last hung: now if one does, 0 if none ever did. */
+/*
+ * Return the last time a registered commit was hung in this database. That is the current time if
+ * one is still hung, or 0 if it has never happened.
+ */
 TimestampTz
 hanging_commits_last_seen(DbSlot *db)
 {
@@ -68,7 +74,7 @@ hanging_commits_last_seen(DbSlot *db)
 	for (int i = 0; i < MaxBackends; i++)
 		if (commit_is_hung(&jobq_running_commits[i], now) && jobq_running_commits[i].db == db)
 			return now;
-	pg_read_barrier(); /* A commit sets last_hang before it leaves the list. */
+	pg_read_barrier(); /* commits set last_hung_commit_at before unregistering */
 	last = pg_atomic_read_u64(&db->last_hung_commit_at);
 	return last <= now ? last : 0; /* The clock may have been set back. */
 }

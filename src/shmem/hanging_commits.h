@@ -1,4 +1,4 @@
-/* hanging_commits.h: finds out whether a commit hangs */
+/* hanging_commits.h: detection of hung commits */
 #ifndef JOBQ_HANGING_COMMITS_H
 #define JOBQ_HANGING_COMMITS_H
 

@@ -1,10 +1,12 @@
 /*
- * histogram.h: histograms of how long jobs wait and run. A transaction collects its times, and its
- * commit adds them to the histogram of the queue.
+ * histogram.h: histograms of job wait times and run times
  *
- * The first eight buckets divide the first millisecond evenly. After that, each doubling of the
- * time has four buckets of equal width. So the buckets are fine enough for percentiles, and eight
- * of them make one bucket of the metrics, whose bounds grow by a factor of 4.
+ * A transaction accumulates its measurements locally, and merges them into the queue's histogram at
+ * commit.
+ *
+ * The first eight buckets divide the first millisecond evenly. Beyond that, each power of two is
+ * split into four equal buckets, which is fine enough for estimating percentiles. Every eight
+ * buckets map to one exported metrics bucket, whose bounds grow by a factor of 4.
  */
 #ifndef JOBQ_HISTOGRAM_H
 #define JOBQ_HISTOGRAM_H
@@ -13,16 +15,16 @@
 
 #include "shmem/shmem.h"
 
-#define HISTOGRAM_UNIT_USECS 125 /* the width of the first buckets, in microseconds */
+#define HISTOGRAM_UNIT_USECS 125 /* width of the smallest buckets */
 
-/* The times that a transaction has collected. */
+/* Durations accumulated by the current transaction. */
 typedef struct LocalHistogram
 {
 	int64 sum_usecs;
 	int nused;
-	uint64 used_bitmap[2];                 /* bit i is set if bucket i is in used */
-	uint8 used_buckets[HISTOGRAM_BUCKETS]; /* the numbers of the buckets that have a time */
-	int32 buckets[HISTOGRAM_BUCKETS];      /* the others are not initialized */
+	uint64 used_bitmap[2];                 /* bit i is set if bucket i is nonempty */
+	uint8 used_buckets[HISTOGRAM_BUCKETS]; /* indexes of the nonempty buckets */
+	int32 buckets[HISTOGRAM_BUCKETS];      /* counts; empty buckets are uninitialized */
 } LocalHistogram;
 
 static inline void
@@ -33,7 +35,9 @@ histogram_init(LocalHistogram *local)
 	local->used_bitmap[0] = local->used_bitmap[1] = 0;
 }
 
-/* Returns the first bucket whose upper bound is not below a time, or the last one. */
+/*
+ * Return the bucket for a duration. Upper bounds are inclusive, and the last bucket is unbounded.
+ */
 static inline int
 histogram_bucket(int64 usecs)
 {
@@ -43,9 +47,7 @@ histogram_bucket(int64 usecs)
 	return Min(4 * shift + (int) (units >> shift), HISTOGRAM_BUCKETS - 1);
 }
 
-/*
- * Returns the lower bound of a bucket in microseconds, which is the upper bound of the one before.
- */
+/* Return a bucket's lower bound (the previous bucket's upper bound), in microseconds. */
 static inline int64
 histogram_lower_bound(int bucket)
 {
@@ -54,7 +56,7 @@ histogram_lower_bound(int bucket)
 	return ((int64) (bucket - 4 * shift) << shift) * HISTOGRAM_UNIT_USECS;
 }
 
-/* Adds a time. A negative time counts as 0: the clock was set back while it was measured. */
+/* Add a duration. Negative values, which occur if the clock is set back, are treated as 0. */
 static inline void
 histogram_add(LocalHistogram *local, int64 usecs)
 {
@@ -71,7 +73,7 @@ histogram_add(LocalHistogram *local, int64 usecs)
 	local->sum_usecs += Max(usecs, 0);
 }
 
-/* Adds the times of a transaction to the histogram of a queue. The caller holds QueueSlot.mutex. */
+/* Merge a transaction's histogram into the queue's. The caller must hold QueueSlot.mutex. */
 static inline void
 histogram_merge(LatencyHistogram *h, const LocalHistogram *local)
 {
@@ -83,7 +85,7 @@ histogram_merge(LatencyHistogram *h, const LocalHistogram *local)
 	h->sum_usecs += local->sum_usecs;
 }
 
-/* Returns how many times a histogram has in a bucket of the metrics. */
+/* Return the number of measurements in one of the coarser buckets exported as metrics. */
 static inline int64
 histogram_metric_bucket(const LatencyHistogram *h, int bucket)
 {

@@ -3,20 +3,22 @@
  * lease_extension.c
  *		Holds the new expiry times of leases whose rows were locked when extend() was called.
  *
- * A worker can complete a job in a long transaction, and send heartbeats over another connection.
- * The transaction has then deleted or locked the row of the lease, so extend() cannot write the new
- * end into it. It must not wait either, since the transaction may last longer than the lease. So it
- * notes the new end here. A process that is about to end an expired lease looks here first, after
- * it has locked the row.
+ * A worker may complete a job in a long transaction while sending heartbeats over another
+ * connection. That transaction has locked or deleted the lease row, so extend() cannot update it.
+ * Nor can extend() wait, since the transaction might outlast the lease. Instead, it records the new
+ * expiry time here. Any process about to reclaim an expired lease checks here after locking the
+ * row.
  *
- * Only a lease that has not expired can be extended in this way. Both sides read the clock in a
- * fixed order, so that none of them can miss the other:
+ * Only an unexpired lease can be extended this way. To keep the two sides from racing, each follows
+ * a fixed order:
  *
- *	- extend() takes the lock, then compares the end of the lease with the clock, then writes.
- *	- A process that ends a lease compares its end with the clock, then takes the lock and reads.
+ * - extend() acquires lease_extension_lock, checks that the lease hasn't expired, and then writes
+ *   its entry.
+ * - The reclaimer checks that the lease has expired, and then acquires the lock and looks for an
+ *   entry.
  *
- * A restart of the server loses these notes. After it, workers have time to extend their leases
- * again, because no lease from before the start ends at once: see session_liveness.c.
+ * The entries are lost in a server restart, but existing leases then get a grace period in which
+ * their workers can extend them again. See session_liveness.c.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,13 +32,15 @@
 #include "shmem/shmem.h"
 #include "shmem/test_clock.h"
 
-/* A note can be in any of so many slots, beginning at the hash of its token. */
+/* Number of slots to probe for an entry, starting at the hash of its token. */
 #define MAX_PROBES 64
 
-/* For so long after the deadline, a note still tells the scheduler that the worker was alive. */
+/*
+ * How long to keep a late extension past the deadline, to show the scheduler the worker was alive.
+ */
 #define LATE_RETENTION_USECS USECS_PER_MINUTE
 
-/* Returns the first slot in which the note of a token can be. */
+/* Hash a token to find the first slot to probe. */
 static uint32
 hash_token(int64 token)
 {
@@ -44,13 +48,13 @@ hash_token(int64 token)
 }
 
 /*
- * Notes that a lease, which ends at `ends` according to its row, lasts until `until`. Never makes
- * it shorter. The effect does not wait for a commit, and a rollback does not undo it. late is
- * as Lease.extended_late.
+ * Extend a lease to new_expiry in shared memory. old_expiry is the expiry time in the lease row,
+ * and late corresponds to Lease.extended_late. This never shortens a lease. It takes effect
+ * immediately and is not undone by a rollback.
  *
- * All databases share the slots. So a queue leaves at least as many of them free as it has, among
- * those where the note can be. Otherwise a single worker could keep all others from extending their
- * leases.
+ * The slots are shared by all databases, so a queue gets another only while it owns fewer of the
+ * probed slots than are free. Otherwise, a single worker could keep all the others from extending
+ * their leases.
  */
 LeaseExtensionResult
 lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, TimestampTz new_expiry,
@@ -62,7 +66,7 @@ lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, Time
 	TimestampTz now;
 	TimestampTz server_now;
 	int nfree = 0;
-	int nowned = 0; /* slots of the queue */
+	int nowned = 0; /* probed slots that belong to this queue */
 
 	LWLockAcquire(&jobq_shared->lease_extension_lock, LW_EXCLUSIVE);
 	now = clock_now();
@@ -77,7 +81,7 @@ lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, Time
 			old_expiry = Max(old_expiry, e->expires_at);
 			new_expiry = Max(new_expiry, e->expires_at);
 			late |= e->extended_late;
-			nowned = -1; /* the lease has a slot already */
+			nowned = -1; /* reusing the lease's slot, so bypass the quota */
 			break;
 		}
 		if (e->reusable_at > server_now)
@@ -102,7 +106,7 @@ lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, Time
 	return result;
 }
 
-/* Copies the note of a lease. Returns false if there is none. */
+/* Copy a lease's entry into *extension. Returns false if there is none. */
 static bool
 find_extension(int64 token, LeaseExtension *extension)
 {
@@ -120,8 +124,8 @@ find_extension(int64 token, LeaseExtension *extension)
 }
 
 /*
- * Returns until when a lease lasts according to its note, or DT_NOBEGIN if there is none. Sets
- * *queue_id to its queue, unless queue_id is NULL.
+ * Return the expiry time recorded in shared memory for a lease, or DT_NOBEGIN if there is none. If
+ * an entry is found and queue_id isn't NULL, *queue_id is set to the lease's queue.
  */
 TimestampTz
 lease_extension_get_expiry(int64 token, int32 *queue_id)
@@ -135,7 +139,7 @@ lease_extension_get_expiry(int64 token, int32 *queue_id)
 	return extension.expires_at;
 }
 
-/* Returns true if a lease has a note that was made with late. */
+/* Does the lease have an entry in shared memory with extended_late set? */
 bool
 lease_extension_was_late(int64 token)
 {

@@ -7,8 +7,8 @@
 typedef enum LeaseExtensionResult
 {
 	LEASE_EXTENSION_RECORDED,
-	LEASE_EXTENSION_TOO_LATE, /* the lease has expired, so another process may be ending it */
-	LEASE_EXTENSION_FULL      /* the queue can have no more notes */
+	LEASE_EXTENSION_TOO_LATE, /* already expired; another process may be reclaiming it */
+	LEASE_EXTENSION_FULL      /* the queue has used up its share of slots */
 } LeaseExtensionResult;
 
 extern LeaseExtensionResult lease_extension_record(int64 token, int32 queue_id,

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * queue_flow.c
- *		What a queue has done in each of the last minutes and hours.
+ *		Recent queue activity, by minute and by hour.
  *
- * queue_flow.h explains the samples. They are lost when the server stops, like all counters in
- * shared memory.
+ * See queue_flow.h for how sampling works. Like all counters in shared memory, the samples are lost
+ * when the server stops.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,7 +14,7 @@
 #include "shmem/histogram.h"
 #include "shmem/queue_flow.h"
 
-/* Stores the present totals of a queue in a sample. */
+/* Copy a queue's current totals into a sample. */
 static void
 fill_sample(const QueueSlot *slot, int64 period, FlowSample *sample)
 {
@@ -34,8 +34,8 @@ fill_sample(const QueueSlot *slot, int64 period, FlowSample *sample)
 }
 
 /*
- * Returns a percentile of the times that a histogram has got since it had the given buckets, in
- * seconds. Returns -1 if it has got none. The times of a bucket count as evenly spread over it.
+ * Estimate a percentile, in seconds, of the durations added to a histogram since baseline was
+ * saved. We interpolate linearly within a bucket. Returns -1 if nothing has been added.
  */
 static float4
 percentile(const LatencyHistogram *h, const uint32 *baseline, double fraction)
@@ -59,7 +59,7 @@ percentile(const LatencyHistogram *h, const uint32 *baseline, double fraction)
 	return -1;
 }
 
-/* Sets the percentiles of the latest sample of a series, as far as its times are known. */
+/* Compute the latest sample's percentiles from the durations recorded so far. */
 static void
 update_percentiles(FlowSeries *series, const LatencyHistogram *times)
 {
@@ -72,7 +72,7 @@ update_percentiles(FlowSeries *series, const LatencyHistogram *times)
 	}
 }
 
-/* Stores the sample with this number, unless the series has it. */
+/* Close the previous period and take the sample for a new one, unless already done. */
 static void
 begin_period(QueueSlot *slot, FlowSeries *series, int64 period)
 {
@@ -86,7 +86,7 @@ begin_period(QueueSlot *slot, FlowSeries *series, int64 period)
 	series->latest_period = period;
 }
 
-/* Begins a new minute, and perhaps a new hour. The caller holds the mutex of the slot. */
+/* Start a new minute and, if necessary, a new hour. The caller must hold slot->mutex. */
 void
 queue_flow_sample(QueueSlot *slot, TimestampTz now)
 {
@@ -98,8 +98,8 @@ queue_flow_sample(QueueSlot *slot, TimestampTz now)
 }
 
 /*
- * Returns what happened in the last FLOW_MINUTES minutes or FLOW_HOURS hours, the oldest first. The
- * last one has not ended yet. Without a sample, nothing happened in a minute.
+ * Fill periods[] with the activity of the last FLOW_MINUTES minutes or FLOW_HOURS hours, oldest
+ * first. The last period is still in progress. A period with no sample had no activity.
  */
 void
 queue_flow_read(QueueSlot *slot, TimestampTz now, bool hourly, FlowPeriod *periods)

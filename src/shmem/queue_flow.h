@@ -1,12 +1,12 @@
 /*
- * queue_flow.h: what a queue has done in each of the last minutes and hours
+ * queue_flow.h: recent queue activity, by minute and by hour
  *
- * The first commit of a minute or hour stores a sample of the totals, before it adds its own
- * numbers. All other commits only compare two times. So what happened in a minute is the difference
- * between its sample and the next one.
+ * The first commit in each minute or hour samples the queue's totals before applying its own
+ * changes. Other commits pay only for a timestamp comparison. A period's activity is the difference
+ * between its sample and the next.
  *
- * A histogram for each minute would take too much memory. So only the latest sample has one, and
- * the others keep their percentiles.
+ * Keeping a histogram per minute would take too much memory, so we keep one for the latest sample
+ * only, and reduce older ones to percentiles.
  */
 #ifndef JOBQ_QUEUE_FLOW_H
 #define JOBQ_QUEUE_FLOW_H
@@ -15,17 +15,17 @@
 
 #include "shmem/shmem.h"
 
-/* What happened in one minute or hour. */
+/* A queue's activity during one minute or hour. */
 typedef struct FlowPeriod
 {
 	FlowPercentiles percentiles;
-	uint32 values[NUM_FLOW_METRICS]; /* that of FLOW_READY is the number at the end */
+	uint32 values[NUM_FLOW_METRICS]; /* FLOW_READY is the count at the end of the period */
 } FlowPeriod;
 
 extern void queue_flow_sample(QueueSlot *slot, TimestampTz now);
 extern void queue_flow_read(QueueSlot *slot, TimestampTz now, bool hourly, FlowPeriod *periods);
 
-/* Call this before the counters of a queue change. The caller holds QueueSlot.mutex. */
+/* Take a sample if one is due. Call this before updating counters, with QueueSlot.mutex held. */
 static inline void
 queue_flow_maybe_sample(QueueSlot *slot, TimestampTz now)
 {

@@ -13,10 +13,10 @@
 
 #include "shmem/queue_versions.h"
 
-/* Every running worker reports at least once in this time, even if it has to reconnect. */
+/* Every running worker reports at least this often, even if it has to reconnect. */
 #define REPORT_WINDOW_USECS (2 * USECS_PER_MINUTE)
 
-/* Returns the latest entry for a version, or NULL. */
+/* Return the latest entry for a version, or NULL. */
 static QueueVersion *
 find_version(QueueVersionHistory *versions, const char *name)
 {
@@ -27,7 +27,7 @@ find_version(QueueVersionHistory *versions, const char *name)
 }
 
 /*
- * Returns true if a newer version had replaced this one by the time a worker started, which makes
+ * Return true if a newer version had replaced this one by the time a worker started, which makes
  * that worker part of a rollback. During a rolling deploy, both versions keep reporting.
  */
 static bool
@@ -41,7 +41,7 @@ was_replaced(const QueueVersionHistory *versions, const QueueVersion *old, Times
 	return false;
 }
 
-/* Appends an entry for the caller to fill in. If necessary, evicts the least recently seen. */
+/* Append an entry for the caller to fill in, evicting the least recently seen if necessary. */
 static QueueVersion *
 append_version(QueueVersionHistory *versions)
 {
@@ -62,7 +62,7 @@ append_version(QueueVersionHistory *versions)
 }
 
 /*
- * Records a worker's version. uptime is in microseconds, or negative if unknown.
+ * Record a worker's version. uptime is in microseconds, or negative if unknown.
  *
  * A queue that predates the server's start may already have workers on several versions, so
  * nothing counts as a deploy until they have all had time to report.
@@ -92,7 +92,7 @@ queue_versions_record(QueueSlot *slot, const char *version, TimestampTz now, int
 	LWLockRelease(&jobq_shared->worker_lock);
 }
 
-/* Copies a queue's version history. */
+/* Copy a queue's version history. */
 void
 queue_versions_read(QueueSlot *slot, QueueVersionHistory *versions)
 {

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * rolled_back_claims.c
- *		Counts how many claims of a job were rolled back in a row.
+ *		Counts each job's consecutive rolled-back claims.
  *
- * A job whose payload makes each worker fail would otherwise be taken again and again, because no
- * attempt is counted. After ROLLBACK_LIMIT claims, the scheduler counts a crash
- * (maintenance/count_rolled_back_claims.c).
+ * A rolled-back claim doesn't use an attempt, so a job whose payload makes every worker abort would
+ * be retried forever. After ROLLBACK_LIMIT rollbacks, the scheduler records a crash for the job
+ * (see maintenance/count_rolled_back_claims.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -16,8 +16,9 @@
 #include "shmem/shmem.h"
 
 /*
- * Returns the slot of a job. The jobs of one claim usually have ids that are close together, and so
- * get different slots. Two that share a slot would reset each other's count again and again.
+ * Return the slot for a job. We don't hash the job ID, so that jobs claimed together, which usually
+ * have nearby IDs, get distinct slots. Two jobs sharing a slot would keep resetting each other's
+ * count.
  */
 static inline RollbackSlot *
 rollback_slot(Oid db_oid, int64 job_id)
@@ -26,9 +27,8 @@ rollback_slot(Oid db_oid, int64 job_id)
 }
 
 /*
- * Counts one more claim of a job that was rolled back. When there are ROLLBACK_LIMIT of them in a
- * row, wakes the scheduler, which counts a crash. It cannot fail, so it can be called in
- * an abort.
+ * Count a rolled-back claim. On reaching ROLLBACK_LIMIT, wake the scheduler to record a crash. This
+ * cannot fail, so it is safe to call during abort.
  */
 void
 shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
@@ -37,7 +37,7 @@ shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 	bool limit_reached;
 
 	SpinLockAcquire(&jobq_shared->rollback_mutex);
-	/* claims skip a job that has reached the limit, so the scheduler must find its count here */
+	/* Never evict a job at the limit. Claims skip it, so the scheduler has to find it here. */
 	if ((slot->job_id != job_id || slot->db_oid != db_oid) && slot->job_id != 0 &&
 		slot->count >= ROLLBACK_LIMIT)
 	{
@@ -59,7 +59,7 @@ shmem_rollback_increment(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 		shmem_request_task(db, TASK_COUNT_ROLLED_BACK_CLAIMS, DT_NOBEGIN);
 }
 
-/* Forgets the rolled back claims of a job, unless there are more than at_most. */
+/* Reset a job's rollback count, unless it exceeds max_count. */
 void
 shmem_rollback_clear(Oid db_oid, int64 job_id, int max_count)
 {
@@ -76,7 +76,7 @@ shmem_rollback_clear(Oid db_oid, int64 job_id, int max_count)
 	SpinLockRelease(&jobq_shared->rollback_mutex);
 }
 
-/* Returns how many claims of a job were rolled back in a row. */
+/* Return a job's number of consecutive rolled-back claims. */
 int
 shmem_rollback_count(Oid db_oid, int64 job_id)
 {
@@ -93,8 +93,8 @@ shmem_rollback_count(Oid db_oid, int64 job_id)
 }
 
 /*
- * Returns the next job of the database with at least at_least rolled back claims, or 0 if there are
- * no more. *position must be 0 before the first call; the function advances it.
+ * Iterate over a database's jobs that have at least min_count rolled-back claims. Returns the next
+ * job ID, or 0 when done. Initialize *position to 0 before the first call.
  */
 int64
 shmem_rollback_next(Oid db_oid, int min_count, int *position, int32 *queue_id)
@@ -105,7 +105,7 @@ shmem_rollback_next(Oid db_oid, int min_count, int *position, int32 *queue_id)
 	{
 		RollbackSlot *slot = &jobq_shared->rollbacks[(*position)++];
 
-		/* A count that reaches the limit after this look makes the scheduler search again. */
+		/* An unlocked check is OK, since a job that reaches the limit later triggers a new scan. */
 		if (slot->job_id == 0)
 			continue;
 		SpinLockAcquire(&jobq_shared->rollback_mutex);

@@ -21,7 +21,7 @@
 
 static bool commit_registered = false;
 
-/* Lists the current transaction, which is about to commit. Cannot fail. */
+/* Register the current transaction, which is about to commit. Cannot fail. */
 void
 settings_commit_begin(TransactionId xid)
 {
@@ -32,7 +32,7 @@ settings_commit_begin(TransactionId xid)
 	commit_registered = true;
 }
 
-/* Removes it from the list, if it is there. Cannot fail. */
+/* Unregister the current transaction, if it was registered. Cannot fail. */
 void
 settings_commit_end(void)
 {
@@ -43,7 +43,7 @@ settings_commit_end(void)
 	commit_registered = false;
 }
 
-/* Does the work of settings_commits_visible_since() if a commit has begun. */
+/* Slow path of settings_commits_visible_since(), used when a settings commit has started. */
 bool
 settings_commits_scan(uint64 nfinished, Snapshot snapshot)
 {
@@ -54,6 +54,6 @@ settings_commits_scan(uint64 nfinished, Snapshot snapshot)
 		if (TransactionIdIsValid(xid) && !XidInMVCCSnapshot(xid, snapshot))
 			return true;
 	}
-	pg_read_barrier(); /* A commit counts as ended before it leaves the list. */
+	pg_read_barrier(); /* commits increment nfinished before unregistering */
 	return settings_commits_num_finished() != nfinished;
 }

@@ -1,4 +1,4 @@
-/* settings_commits.h: the commits that are changing settings */
+/* settings_commits.h: tracks in-progress commits that change queue settings */
 #ifndef JOBQ_SETTINGS_COMMITS_H
 #define JOBQ_SETTINGS_COMMITS_H
 
@@ -17,7 +17,7 @@ settings_commits_for_my_db(void)
 	return &jobq_shared->settings_commits[MyDatabaseId % SETTINGS_COMMIT_SLOTS];
 }
 
-/* Returns how many of these commits have sent their invalidation, or have failed. */
+/* Return the number of settings commits that have sent their invalidations or aborted. */
 static inline uint64
 settings_commits_num_finished(void)
 {
@@ -25,8 +25,8 @@ settings_commits_num_finished(void)
 }
 
 /*
- * Returns true if a snapshot may show a commit that had not ended when settings_commits_num_finished()
- * returned known.
+ * Might the snapshot see a settings change that was not yet finished when
+ * settings_commits_num_finished() returned nfinished?
  */
 static inline bool
 settings_commits_visible_since(uint64 nfinished, Snapshot snapshot)

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * shmem.c
- *		Creates the shared memory of jobq and assigns its slots.
+ *		Shared memory initialization and slot allocation.
  *
- * A slot never moves, but when its queue or database is dropped, another one can get it. Code that
- * has a pointer to a slot compares the ids in the slot, under its lock, before it writes there.
+ * Slots never move, but they can be reassigned after a queue or database is dropped. Before writing
+ * through a saved slot pointer, lock the slot and recheck its IDs.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,7 +22,7 @@
 #include "base/lanes.h"
 #include "shmem/shmem.h"
 
-/* A database can have this many queue slots as long as any are free. */
+/* A database with fewer queue slots than this may use the reserve; see find_free_queue_slot(). */
 #define SMALL_DATABASE_QUEUES 8
 
 typedef struct QueueHashKey
@@ -55,7 +55,7 @@ static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
 static shmem_startup_hook_type prev_shmem_startup_hook = NULL;
 
-/* Adds an array to *size. Returns its address, or NULL if base is NULL. */
+/* Add space for an array to *size. Returns the array's address, or NULL if base is NULL. */
 static void *
 add_array(char *base, Size *size, int n, Size elem_size)
 {
@@ -65,7 +65,10 @@ add_array(char *base, Size *size, int n, Size elem_size)
 	return base ? base + offset : NULL;
 }
 
-/* Sets the pointers to the parts of the memory at base, which can be NULL. Returns its size. */
+/*
+ * Set the global pointers into the shared memory area at base, and return the area's total size.
+ * Pass NULL to compute only the size.
+ */
 static Size
 compute_layout(char *base)
 {
@@ -199,7 +202,7 @@ startup_shmem(void)
 	LWLockRelease(AddinShmemInitLock);
 }
 
-/* Installs the hooks. _PG_init() calls it once, while the server loads its preloaded libraries. */
+/* Install the shared memory hooks. Called once from _PG_init(), during library preloading. */
 void
 shmem_init(void)
 {
@@ -211,7 +214,7 @@ shmem_init(void)
 	shmem_startup_hook = startup_shmem;
 }
 
-/* Returns a cursor to the free list. The caller holds cursor_lock of its queue. */
+/* Put a cursor back on the free list. The caller must hold the queue's cursor_lock. */
 static void
 cursor_free(int32 index)
 {
@@ -224,11 +227,11 @@ cursor_free(int32 index)
 }
 
 /*
- * Returns the index of a free cursor, which starts before all tickets, or -1 if the queue can have
- * no more. It cannot fail. The caller holds cursor_lock of the queue.
+ * Allocate a cursor positioned before all tickets. Returns its index, or -1 if the queue has used
+ * up its share. The caller must hold the queue's cursor_lock exclusively. Cannot fail.
  *
- * A queue leaves at least as many cursors free as it has. Otherwise a producer that uses thousands
- * of priorities would slow down the queues of all databases.
+ * A queue gets another cursor only while it owns fewer than remain free. Otherwise, a producer
+ * using thousands of priorities could exhaust the pool and slow down queues in every database.
  */
 int32
 shmem_cursor_alloc(QueueSlot *slot)
@@ -259,11 +262,11 @@ shmem_cursor_alloc(QueueSlot *slot)
 }
 
 /*
- * Clears a slot and assigns it to another queue, or frees it if db_oid is InvalidOid. The caller
- * holds JobqShared.lock exclusively.
+ * Reset a slot and assign it to a queue, or free it if db_oid is InvalidOid. The caller must hold
+ * JobqShared.lock exclusively.
  *
- * Counts of waiting sessions and of transactions stay as they are, since these still subtract
- * themselves.
+ * We preserve the counts of waiting sessions and committing transactions, because those backends
+ * have yet to decrement them.
  */
 static void
 queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
@@ -328,10 +331,11 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 }
 
 /*
- * Returns the index of a free queue slot for a database, or -1. The caller holds JobqShared.lock.
+ * Return the index of a free queue slot that this database may use, or -1 if there is none. The
+ * caller must hold JobqShared.lock.
  *
- * The last eighth of the slots is only for databases with few queues. Otherwise a database that
- * creates thousands of queues would keep the handlers of all later queues from running.
+ * The last eighth of the slots is reserved for databases with few queues. Otherwise, a database
+ * with thousands of queues could keep handlers from running in any queue created later.
  */
 static int
 find_free_queue_slot(Oid db_oid)
@@ -353,7 +357,7 @@ find_free_queue_slot(Oid db_oid)
 	return nowned < SMALL_DATABASE_QUEUES || nfree > jobq_max_queues / 8 ? first : -1;
 }
 
-/* Returns the slot of a queue, or NULL if it has none. Cannot fail. */
+/* Look up a queue's slot. Returns NULL if it has none. Cannot fail. */
 QueueSlot *
 shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id)
 {
@@ -370,10 +374,10 @@ shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id)
 }
 
 /*
- * Returns the slot of a queue, and assigns one if the queue has none. Returns NULL if no slot is
- * free.
+ * Find or allocate a queue's slot. Returns NULL if none is available.
  *
- * If the extension was dropped and created again, the slot of a queue with the same id is cleared.
+ * If the extension was dropped and recreated, we may find a stale slot with the same queue ID,
+ * which we reset.
  */
 QueueSlot *
 shmem_get_queue_slot(Oid db_oid, Oid ext_oid, int32 queue_id)
@@ -409,7 +413,7 @@ shmem_get_queue_slot(Oid db_oid, Oid ext_oid, int32 queue_id)
 		db = shmem_db_find(db_oid);
 	}
 	LWLockRelease(&jobq_shared->lock);
-	/* the scheduler frees the slots of queues that no longer exist */
+	/* We're out of slots, so have the scheduler free any whose queues no longer exist. */
 	if (db && !db->queues_overflowed)
 	{
 		db->queues_overflowed = true;
@@ -419,7 +423,7 @@ shmem_get_queue_slot(Oid db_oid, Oid ext_oid, int32 queue_id)
 	return slot;
 }
 
-/* Frees the slot of a dropped queue. It cannot fail, so it can be called after the commit. */
+/* Free a dropped queue's slot. This cannot fail, so it is safe to call after commit. */
 void
 shmem_queue_free(Oid db_oid, int32 queue_id)
 {
@@ -437,12 +441,12 @@ shmem_queue_free(Oid db_oid, int32 queue_id)
 		pg_atomic_fetch_add_u32(&jobq_shared->num_slots_freed, 1);
 	}
 	LWLockRelease(&jobq_shared->lock);
-	/* waiting sessions then notice that the queue is gone */
+	/* Wake any waiting sessions so they notice that the queue is gone. */
 	if (slot)
 		queue_waiters_wake_all(&slot->waiters);
 }
 
-/* Writes the ids of the queues that have slots to an array, and returns their number. */
+/* Fill ids[] with the IDs of the database's queues that have slots, and return the count. */
 int
 shmem_queue_ids(Oid db_oid, int32 *ids)
 {
@@ -455,8 +459,8 @@ shmem_queue_ids(Oid db_oid, int32 *ids)
 }
 
 /*
- * Clears a slot and assigns it to another database, or frees it if db_oid is InvalidOid. The caller
- * holds JobqShared.lock exclusively.
+ * Reset a slot and assign it to a database, or free it if db_oid is InvalidOid. The caller must
+ * hold JobqShared.lock exclusively.
  */
 static void
 db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
@@ -501,7 +505,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	pg_atomic_write_u64(&db->disk_full_at, 0);
 	pg_atomic_write_u64(&db->clock_offset_usecs, 0);
 	SpinLockRelease(&db->mutex);
-	/* new events must have greater positions than those from before a restart */
+	/* Seed event positions from the clock, so that they keep increasing across restarts. */
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
 	db->first_event_pos = Max(db->next_event_pos + 1, (uint64) db->totals_since);
 	db->next_event_pos = db->unsent_event_pos = db->first_event_pos;
@@ -511,8 +515,8 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 }
 
 /*
- * Returns the slot of a database, or NULL if it has none. Unless the caller holds JobqShared.lock
- * or is the scheduler of that database, the result can be out of date at once.
+ * Look up a database's slot. Returns NULL if it has none. The result may be stale immediately,
+ * unless the caller holds JobqShared.lock or is that database's scheduler.
  */
 DbSlot *
 shmem_db_find(Oid db_oid)
@@ -523,10 +527,7 @@ shmem_db_find(Oid db_oid)
 	return NULL;
 }
 
-/*
- * Returns the slot of a database, and assigns one if the database has none. Raises error 53400 if
- * no slot is free.
- */
+/* Find or allocate a database's slot. Raises 53400 if none is free. */
 DbSlot *
 shmem_get_db_slot(Oid db_oid, Oid ext_oid)
 {
@@ -549,7 +550,7 @@ shmem_get_db_slot(Oid db_oid, Oid ext_oid)
 	LWLockRelease(&jobq_shared->lock);
 	if (db == NULL)
 	{
-		/* The launcher frees the slots of databases that were dropped or lost the extension. */
+		/* Have the launcher free the slots of databases that are gone or no longer have jobq. */
 		jobq_shared->dbs_overflowed = true;
 		shmem_wake_launcher();
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
@@ -560,8 +561,8 @@ shmem_get_db_slot(Oid db_oid, Oid ext_oid)
 }
 
 /*
- * Frees the slot of a database and the slots of its queues. Sessions that wait in them are woken,
- * because a database or a queue that still exists gets another slot.
+ * Free a database's slot and all its queue slots. We wake any sessions waiting on them, because a
+ * database or queue that still exists will be assigned a different slot.
  */
 void
 shmem_db_free(Oid db_oid)
@@ -595,8 +596,7 @@ shmem_db_free(Oid db_oid)
 }
 
 /*
- * Returns true if the snapshot of the last recount shows a transaction. The caller holds
- * db->count_lock.
+ * Is the transaction visible to the last recount's snapshot? The caller must hold db->count_lock.
  */
 bool
 shmem_xid_visible_to_recount(DbSlot *db, FullTransactionId fxid)
@@ -617,7 +617,7 @@ shmem_xid_visible_to_recount(DbSlot *db, FullTransactionId fxid)
 	return true;
 }
 
-/* Wakes the launcher, which then checks which databases need a scheduler. It cannot fail. */
+/* Wake the launcher to check which databases need a scheduler. Cannot fail. */
 void
 shmem_wake_launcher(void)
 {
@@ -630,7 +630,7 @@ shmem_wake_launcher(void)
 		SetLatch(latch);
 }
 
-/* Wakes the scheduler of a database, or asks the launcher to start one. It cannot fail. */
+/* Wake a database's scheduler, or ask the launcher to start one. Cannot fail. */
 void
 shmem_wake_scheduler(DbSlot *db)
 {
@@ -653,8 +653,9 @@ shmem_wake_scheduler(DbSlot *db)
 }
 
 /*
- * Announces to the scheduler at once that a task has something to do at a time. It cannot fail. For
- * work that the scheduler sees only after the commit of this transaction, use scheduler_request_task().
+ * Ask the scheduler to run a task at run_at. The request is posted immediately, so use
+ * scheduler_request_task() instead if the work won't be visible until this transaction commits.
+ * Cannot fail.
  */
 void
 shmem_request_task(DbSlot *db, TaskId task, TimestampTz run_at)
@@ -677,9 +678,8 @@ completion_slot_index(int64 job_id, int64 token)
 }
 
 /*
- * Remembers that a job was completed with this token. If the worker does not receive the answer and
- * completes the job again, jobq can then report that the job is completed. A later job with the
- * same hash replaces this one.
+ * Remember that a job was completed with this token, so that we can recognize a retry by a worker
+ * that never received the response. On a hash collision, the older entry is overwritten.
  */
 void
 shmem_completion_record(Oid db_oid, int32 queue_id, int64 job_id, int64 token)
@@ -696,8 +696,8 @@ shmem_completion_record(Oid db_oid, int32 queue_id, int64 job_id, int64 token)
 }
 
 /*
- * Returns true if shmem_completion_record() still has this job and token, and sets *queue_id to its
- * queue.
+ * Check whether a job was recently completed with this token. If so, set *queue_id to its queue and
+ * return true.
  */
 bool
 shmem_completion_lookup(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
@@ -716,8 +716,8 @@ shmem_completion_lookup(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
 }
 
 /*
- * Records when the scheduler checked the next times of all schedules. Pass 0 after a clock change,
- * so that the next scheduler process checks them again.
+ * Record when the scheduler last verified every schedule's next run time. Pass 0 after a clock
+ * change to make the next scheduler process verify them again.
  */
 void
 shmem_set_replan_time(DbSlot *db, TimestampTz at)

@@ -1,23 +1,23 @@
 /*-------------------------------------------------------------------------
  *
  * shmem.h
- *		The structures that jobq keeps in shared memory.
+ *		Shared memory data structures.
  *
- * Everything except GroupJoinSlot is a hint, which jobq can rebuild from the tables at any time. Losing
- * a hint costs time, but never loses a job. See README.md in this directory for the rules that
- * hints follow.
+ * Everything except GroupJoinSlot is a hint that can be rebuilt from the tables at any time. Losing
+ * a hint costs time, but never loses a job. See README.md in this directory for the rules.
  *
- * Take locks in this order, and hold as few of them as possible:
- *		JobqShared.lock				LWLock: slots of databases and queues, and their hash table
- *		JobqShared.limit_lock		LWLock: how much of their limits the queues use
- *		JobqShared.executor_lock	LWLock: executor slots
- *		JobqShared.extension_lock	LWLock: leases that were extended while their rows were locked
- *		JobqShared.worker_lock		LWLock: worker reports, and each queue's versions
- *		DbSlot.count_lock			LWLock: a recount against the commits that change counters
- *		QueueSlot.cursor_lock		LWLock: claim cursors of a queue
- *		JobqShared.event_lock		LWLock: the event buffer
- *		any spinlock				only for a few loads and stores, and never two at once
- * Code that holds one of the LWLocks does not allocate memory, does not sleep and cannot fail.
+ * Hold as few locks as possible, and acquire them in this order:
+ * - JobqShared.lock: database and queue slots, and the queue hash table
+ * - JobqShared.limit_lock: each queue's usage of its limits
+ * - JobqShared.executor_lock: executor slots
+ * - JobqShared.lease_extension_lock: leases extended while their rows were locked
+ * - JobqShared.worker_lock: worker reports and each queue's version history
+ * - DbSlot.count_lock: interlock between a recount and commits that update counters
+ * - QueueSlot.cursor_lock: a queue's claim cursors
+ * - JobqShared.event_lock: the event buffer
+ * - any spinlock: held only for a few loads and stores, and never two at once
+ *
+ * All but the last are LWLocks. Code that holds one must not allocate memory, sleep or fail.
  *
  *-------------------------------------------------------------------------
  */
@@ -52,58 +52,57 @@
 #define GROUP_LOCK_REQUEST_SLOTS 1024
 #define SETTINGS_COMMIT_SLOTS 64
 #define EXECUTOR_PROGRESS_BYTES 1024
-/* Bucket i of the metrics counts times of up to 4^i ms. The last one also counts longer times. */
+/* Metrics bucket i counts durations of up to 4^i ms. The last bucket has no upper bound. */
 #define METRIC_BUCKETS 15
 #define HISTOGRAM_BUCKETS (8 * METRIC_BUCKETS) /* see histogram.h */
 #define MAX_QUEUES_PER_REPORT 128
 
-/* An open interval: sequence numbers below the start of a cursor that a claim must scan again. */
+/* An open interval is a range of sequence numbers behind a cursor that needs to be rescanned. */
 typedef struct CursorInterval
 {
 	int64 lo;
 	int64 hi;
-	uint64 id;     /* tells apart two intervals with the same bounds */
-	bool reserved; /* a claim is scanning it, so the others try the rest of the lane first */
+	uint64 id;     /* distinguishes intervals with the same bounds */
+	bool reserved; /* being scanned by a claim, so other claims try it last */
 } CursorInterval;
 
 /*
- * The claim cursor of one lane and priority of a queue. QueueSlot.cursor_lock protects it.
- * claim_cursor.c explains the protocol.
+ * Claim cursor for one lane and priority of a queue, protected by QueueSlot.cursor_lock. See
+ * claim_cursor.c for the protocol.
  */
 typedef struct ClaimCursor
 {
-	int32 next; /* cursor of the next higher priority, or the next free one; -1: the last */
+	int32 next; /* next cursor in priority order or on the free list, or -1 */
 	int16 priority;
-	bool exhausted;     /* a scan that began at exhausted_gen left no ticket */
-	bool contended;     /* claims have overlapped, and the lane has not been empty since */
-	bool max_seq_known; /* highest also covers the tickets that are older than the cursor */
+	bool exhausted;     /* no tickets were left as of exhausted_gen */
+	bool contended;     /* claims have overlapped since the lane was last empty */
+	bool max_seq_known; /* max_seq includes tickets that predate this cursor */
 	uint64 exhausted_gen;
-	uint64 nscans;      /* number of scans that have ended */
-	int64 max_seq;      /* the highest sequence number that was announced */
-	uint64 generation;  /* number of announcements so far */
-	int64 start_seq;    /* claims scan from this sequence number on */
-	int64 seqs_per_job; /* sequence numbers per job taken, in the latest claim; 0: not known */
+	uint64 nscans;      /* number of finished scans */
+	int64 max_seq;      /* highest sequence number published */
+	uint64 generation;  /* incremented by each claim_cursor_publish() */
+	int64 start_seq;    /* sequence number at which claims start scanning */
+	int64 seqs_per_job; /* average spacing of jobs in the last claim, or 0 if unknown */
 	uint64 next_interval_id;
 	int nopen;
-	CursorInterval open_intervals[CURSOR_MAX_OPEN_INTERVALS]; /* added in the order of lo */
+	CursorInterval open_intervals[CURSOR_MAX_OPEN_INTERVALS]; /* inserted in order of lo */
 	struct
 	{
 		int64 lo;
 		int64 hi;
-	} publish_log
-		[CURSOR_LOG_SIZE]; /* the latest announcements; number gen is in log[gen % CURSOR_LOG_SIZE] */
+	} publish_log[CURSOR_LOG_SIZE]; /* recent ranges, indexed by generation % size */
 } ClaimCursor;
 
 typedef struct LatencyHistogram
 {
 	int64 buckets[HISTOGRAM_BUCKETS];
 	int64 count;
-	int64 sum_usecs; /* microseconds */
+	int64 sum_usecs;
 } LatencyHistogram;
 
 /*
- * What a queue has done in the last minutes and hours. Each sample has the totals of the queue just
- * before its first commit in a minute or hour; see queue_flow.h.
+ * Number of per-minute and per-hour activity samples to keep. Each sample holds the queue's totals
+ * just before the period's first commit. See queue_flow.h.
  */
 #define FLOW_MINUTES 60
 #define FLOW_HOURS 48
@@ -115,11 +114,11 @@ typedef enum FlowMetric
 	FLOW_FAILED,
 	FLOW_DEAD,
 	FLOW_EXPIRED_LEASES,
-	FLOW_READY, /* no total, but the number of ready jobs */
+	FLOW_READY, /* current number of ready jobs, not a running total */
 	NUM_FLOW_METRICS
 } FlowMetric;
 
-/* The median and the 95th percentile of each kind of time, in seconds. -1: there was no time. */
+/* Median and 95th percentile for each LatencyKind, in seconds, or -1 if there is no data. */
 typedef struct FlowPercentiles
 {
 	float4 p50[NUM_LATENCY_KINDS];
@@ -128,18 +127,18 @@ typedef struct FlowPercentiles
 
 typedef struct FlowSample
 {
-	int64 period;                    /* of the minute or hour, counted from time 0; 0: none */
-	uint32 values[NUM_FLOW_METRICS]; /* only their differences count, so they may overflow */
-	FlowPercentiles percentiles;     /* set when the next sample is stored */
+	int64 period;                    /* minutes or hours since the epoch, or 0 if unused */
+	uint32 values[NUM_FLOW_METRICS]; /* may wrap around; only differences matter */
+	FlowPercentiles percentiles;     /* filled in when the next sample is taken */
 } FlowSample;
 
-/* The samples of the minutes, or those of the hours. */
+/* A ring buffer of per-minute or per-hour samples. */
 typedef struct FlowSeries
 {
-	int64 latest_period; /* number of the latest sample; 0: none */
-	uint32 baseline_buckets[NUM_LATENCY_KINDS]
-						   [HISTOGRAM_BUCKETS]; /* the histograms when it was stored */
-	FlowSample samples[FLOW_MINUTES];           /* that of number n is at n % FLOW_MINUTES */
+	int64 latest_period; /* period of the latest sample, or 0 if none */
+	/* Histogram counts at the time of the latest sample */
+	uint32 baseline_buckets[NUM_LATENCY_KINDS][HISTOGRAM_BUCKETS];
+	FlowSample samples[FLOW_MINUTES]; /* indexed by period % FLOW_MINUTES */
 } FlowSeries;
 
 #define VERSION_SIZE (64 + 1)
@@ -160,63 +159,63 @@ typedef struct QueueVersionHistory
 	QueueVersion entries[MAX_QUEUE_VERSIONS]; /* ordered by first_seen */
 } QueueVersionHistory;
 
-/* Up to when starts have used a rate. */
+/* How far into the future a rate limit's allowance has been spent. */
 typedef struct RateWatermark
 {
 	TimestampTz used_until;
-	double reach; /* until is wrong if it is further ahead than this cost can move it */
+	double reach; /* largest plausible debt in cost units; beyond it, ignore used_until */
 } RateWatermark;
 
-/* How far starts have used a rate, and what jobq_internal.queue_rate says about that. */
+/* A rate limit's current usage, and how much of it is saved in jobq_internal.queue_rate. */
 typedef struct RateUsage
 {
-	RateWatermark current;   /* each start moves it by the cost of the job */
-	RateWatermark persisted; /* a committed row has at least this time; until 0: not known */
-	bool has_new_rows;       /* the scheduler must replace the rows by a single one */
-	bool debt_cleared;       /* the rows have a debt that resume_queue() has cleared */
+	RateWatermark current;   /* advanced by each job's cost when the job starts */
+	RateWatermark persisted; /* lower bound on the committed value; zero if unknown */
+	bool has_new_rows;       /* the scheduler needs to consolidate the saved rows */
+	bool debt_cleared;       /* resume_queue() has forgiven the debt in the saved rows */
 } RateUsage;
 
 typedef struct QueueSlot
 {
 	slock_t mutex;
-	Oid db_oid; /* InvalidOid: the slot is free */
+	Oid db_oid; /* InvalidOid if the slot is free */
 	Oid ext_oid;
 	int32 queue_id;
 
-	/* Claim cursors, under cursor_lock. */
+	/* Claim cursors, protected by cursor_lock. */
 	LWLock cursor_lock;
-	int ncursors;                       /* number of cursors of the queue */
-	int32 lane_head[NUM_LANES];         /* index of the cursor with the lowest priority; -1: none */
+	int ncursors;                       /* number of cursors allocated to this queue */
+	int32 lane_head[NUM_LANES];         /* first cursor in priority order, or -1 */
 	bool lane_covered[NUM_LANES];       /* every priority that has tickets has a cursor */
-	uint32 lane_inval_count[NUM_LANES]; /* how often lane_known became false */
-	pg_atomic_uint32 lane_rotation; /* number of the next claim, which decides the order of lanes */
+	uint32 lane_inval_count[NUM_LANES]; /* incremented when lane_covered is cleared */
+	pg_atomic_uint32 lane_rotation;     /* claim counter that determines which lane goes first */
 
-	pg_atomic_uint64 nclaims;            /* claims so far */
-	pg_atomic_uint64 claim_buffer_reads; /* pages that those claims read */
+	pg_atomic_uint64 nclaims;            /* total number of claims */
+	pg_atomic_uint64 claim_buffer_reads; /* total pages read by claims */
 
-	QueueWaiters waiters; /* the sessions that wait for a job of this queue */
+	QueueWaiters waiters; /* sessions waiting for a job in this queue */
 
 	/*
-	 * How many executors may run jobs of this queue at a time. 0 if the queue has no handler or is
-	 * paused, or if the handlers of the database are stopped.
+	 * Maximum number of executors that may serve this queue concurrently. This is 0 if the queue is
+	 * paused or has no handlers, or if the database's handlers are stopped.
 	 */
 	pg_atomic_uint32 max_executors;
 
-	/* When a handler was last interrupted for another queue, under executor_lock; 0: never. */
+	/* When one of this queue's handlers was last preempted, or 0. Protected by executor_lock. */
 	TimestampTz preempted_at;
 
 	/*
-	 * A commit that enqueued jobs must not overlap with a drop of the queue. The commit first
-	 * increments committing, then checks dropping. The drop first sets dropping, then waits until
-	 * committing is 0.
+	 * Interlock between dropping the queue and committing new jobs to it. A commit increments
+	 * num_enqueue_commits and then checks drop_in_progress. A drop sets drop_in_progress and then
+	 * waits for num_enqueue_commits to reach zero.
 	 */
 	pg_atomic_uint32 num_enqueue_commits;
 	pg_atomic_uint32 drop_in_progress;
 
 	/*
-	 * watched shows whether other jobs may depend on jobs of this queue. ending counts the commits
-	 * that end jobs of this queue and rely on no other transaction naming them.
-	 * jobs/workflows/dependency.c explains the protocol.
+	 * watch_state indicates whether this queue's jobs may have dependents. num_finish_commits
+	 * counts the commits that are finishing jobs in this queue on the assumption that no other
+	 * transaction references them. See jobs/workflows/dependency.c for the protocol.
 	 */
 	pg_atomic_uint32 watch_state;
 	pg_atomic_uint32 num_finish_commits;
@@ -224,64 +223,67 @@ typedef struct QueueSlot
 	/* Whether live jobs of the queue may have step rows (QueueStepUsage, jobs/workflows/step.c). */
 	pg_atomic_uint32 step_state;
 
-	/* Counters and times, under mutex. */
-	bool counts_exact; /* the gauges in counts agree with the tables */
+	/* Counters and timestamps, protected by mutex. */
+	bool counts_exact; /* do the gauges in counts[] match the tables? */
 	int64 counts[NUM_COUNTERS];
 	uint64 last_recount_id; /* DbSlot.recount_id of the recount that set the gauges */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
-	TimestampTz next_sample_at; /* the commits from this time on begin a new sample */
+	TimestampTz next_sample_at; /* when the next flow sample is due */
 	FlowSeries flow_by_minute;
 	FlowSeries flow_by_hour;
-	int64 recount_deltas[NUM_GAUGES]; /* changes that the running recount does not see */
-	TimestampTz next_due_at;    /* when the next delayed ticket is due; DT_NOBEGIN: not known */
-	TimestampTz delayed_cursor; /* no ticket is due before it, unless delayed_low is earlier */
-	TimestampTz earliest_new_due_at; /* earliest ticket added since the scheduler last looked */
-	TimestampTz last_claim_at;       /* when a worker last asked for jobs; 0: not since the start */
-	TimestampTz rate_limited_until;  /* until when the rates were last found without room */
-	TimestampTz
-		repeated_failure_at; /* see xact_record_repeated_failure(); 0: none since the start */
-	int64 retrying_job_id;   /* the job that has failed then */
-	bool notify_requested;   /* the scheduler must send a NOTIFY */
+	int64 recount_deltas[NUM_GAUGES]; /* changes invisible to the running recount */
+	TimestampTz next_due_at;          /* next delayed ticket's due time; DT_NOBEGIN if unknown */
+	/* No delayed ticket is due before Min(delayed_cursor, earliest_new_due_at). */
+	TimestampTz delayed_cursor;
+	TimestampTz earliest_new_due_at; /* earliest due time added since the scheduler's scan */
+	TimestampTz last_claim_at;       /* last dequeue attempt, or 0 if none since startup */
+	TimestampTz rate_limited_until;  /* when the most recent throttling was due to end */
+	TimestampTz repeated_failure_at; /* see xact_record_repeated_failure(); 0 if never */
+	int64 retrying_job_id;           /* job that failed at repeated_failure_at */
+	bool notify_requested;           /* the scheduler must send a NOTIFY */
 
-	/* Under mutex; see log_dead_jobs.c. */
+	/* Dead jobs not yet reported in the server log, protected by mutex. See log_dead_jobs.c. */
 	int64 num_dead_to_log;
-	int64 last_dead_job_id; /* the last of them */
+	int64 last_dead_job_id; /* most recent dead job */
 
-	/* The alert for too many dead letters, under mutex; see dead_alert.c. */
-	bool alert_active;         /* an alert is active: the queue has reached the threshold */
+	/* Dead-letter alert state, protected by mutex. See dead_alert.c. */
+	bool alert_active;         /* the queue has reached the alert threshold */
 	bool alert_requested;      /* the scheduler must raise the alert */
 	int64 alert_dead_count;    /* number of dead letters when the alert began */
-	int64 alert_bucket_usecs;  /* length of a bucket of alert_deaths, in microseconds */
-	int64 alert_newest_bucket; /* number of the newest bucket, counted from time 0 */
+	int64 alert_bucket_usecs;  /* width of each bucket in alert_buckets */
+	int64 alert_newest_bucket; /* newest bucket's number, counted from the epoch */
 	int64 alert_buckets[ALERT_BUCKETS];
 
-	/* Jobs that open transactions have taken, or may still take; under mutex. */
+	/* Number of jobs that open transactions have claimed or may yet claim. Protected by mutex. */
 	int64 num_reserved_jobs;
 
-	/* The use of the rates, under JobqShared.limit_lock. See jobs/claims/rate.c. */
+	/* Rate limit usage, protected by JobqShared.limit_lock. See jobs/claims/rate.c. */
 	RateUsage rates[NUM_RATES];
-	bool rates_loaded; /* they contain the starts before the last start of the server */
+	bool rates_loaded; /* does rates[] include usage from before the last restart? */
 
-	/* Whom the end of a job wakes. Copied from the settings by each session that reads them. */
-	bool concurrency_limited; /* the jobs of the queue may count for a limit of concurrency */
-	uint64 limit_name_hash;   /* hash of the limit's name, if queues share it; else 0 */
+	/*
+	 * These determine which waiters to wake when a job finishes. Every session that loads the
+	 * queue's settings updates them.
+	 */
+	bool concurrency_limited; /* the queue may be subject to a concurrency limit */
+	uint64 limit_name_hash;   /* hash of the shared limit's name, or 0 if not shared */
 
-	/* Position of the queue's newest event that the buffer has overwritten, under event_lock. */
+	/* Position of this queue's newest event evicted from the buffer. Protected by event_lock. */
 	uint64 last_evicted_event;
 
-	QueueVersionHistory versions; /* under JobqShared.worker_lock */
+	QueueVersionHistory versions; /* protected by JobqShared.worker_lock */
 } QueueSlot;
 
-/* Numbers that this server has reserved in the database and can now assign without a lookup. */
+/* A block of numbers preallocated from a sequence, to be handed out from shared memory. */
 typedef struct SequenceBlock
 {
 	int64 next;
-	int64 limit; /* the first number after the block */
+	int64 limit; /* exclusive upper bound */
 } SequenceBlock;
 
 /*
- * The tasks of the scheduler, in the order in which it runs them if several are due. Each has a
- * constant of the same name in maintenance/.
+ * Scheduler tasks, in the order they run when several are due. Each is defined by a constant of the
+ * same name in maintenance/.
  */
 typedef enum TaskId
 {
@@ -313,130 +315,133 @@ typedef enum TaskId
 	NUM_TASKS
 } TaskId;
 
-/* When a task has something to do. DT_NOBEGIN means "now", DT_NOEND "never". */
+/* When a task is next due. DT_NOBEGIN means immediately, and DT_NOEND means never. */
 typedef struct TaskSchedule
 {
 	TimestampTz next_run_at;      /* when the task runs next */
-	TimestampTz requested_run_at; /* earliest time announced to the scheduler since the last run */
+	TimestampTz requested_run_at; /* earliest time requested since the last run */
 } TaskSchedule;
 
 typedef struct DbSlot
 {
 	slock_t mutex;
-	Oid db_oid;  /* InvalidOid: the slot is free */
-	Oid ext_oid; /* oid of the extension, which changes when it is dropped and created again */
+	Oid db_oid;  /* InvalidOid if the slot is free */
+	Oid ext_oid; /* extension OID; changes if jobq is dropped and recreated */
 
-	/* The scheduler and what it has to do, under mutex. */
+	/* ID allocation and scheduler state, protected by mutex. */
 	SequenceBlock id_block;
 	SequenceBlock token_block;
-	int64 last_safe_block;  /* blocks of ids up to this one need no flush of the WAL */
-	int64 token_generation; /* of the tokens; 0: not known yet */
-	Latch *scheduler_latch; /* NULL: no scheduler runs, or it is about to exit */
+	int64 last_safe_block;  /* highest ID block usable without a WAL flush */
+	int64 token_generation; /* current token generation, or 0 if not yet known */
+	Latch *scheduler_latch; /* NULL if the scheduler isn't running or is exiting */
 	int scheduler_pid;
-	bool scheduler_requested;  /* the launcher must start a scheduler */
-	uint32 num_start_requests; /* counts how often a scheduler was asked for while none ran */
-	TimestampTz scheduler_restart_at; /* when the launcher must start an idle scheduler again */
-	bool yield_requested; /* the scheduler must exit soon, because its worker slot is needed */
+	bool scheduler_requested;         /* the launcher must start a scheduler */
+	uint32 num_start_requests;        /* wake-up requests made while no scheduler was running */
+	TimestampTz scheduler_restart_at; /* when to restart a scheduler that exited while idle */
+	bool yield_requested;             /* the scheduler should exit to free its worker slot */
 	TimestampTz scheduler_started_at;
-	int scheduler_failures;    /* number of schedulers that failed in a row */
-	bool start_failure_logged; /* the last scheduler could not run, and has logged why */
+	int scheduler_failures;    /* number of consecutive scheduler failures */
+	bool start_failure_logged; /* the last scheduler logged why it couldn't run */
 	TaskSchedule tasks[NUM_TASKS];
-	TimestampTz lease_cursor;   /* no lease ends before it, unless a commit has announced one */
-	TimestampTz expiry_cursor;  /* the same of jobs that expire */
-	uint64 activity_count;      /* grows with commits; while it does not, no rescan is needed */
-	uint64 activity_at_rescan;  /* value of activity when the last rescan began */
-	TimestampTz next_rescan_at; /* the earliest time for it */
+	/*
+	 * Where the scans for expired leases and expired jobs resume. Nothing expires before these
+	 * times, unless a commit has since requested an earlier run of the task.
+	 */
+	TimestampTz lease_cursor;
+	TimestampTz expiry_cursor;
+	uint64 activity_count;      /* bumped by commits; no rescan is needed if unchanged */
+	uint64 activity_at_rescan;  /* activity_count at the start of the last rescan */
+	TimestampTz next_rescan_at; /* earliest time for the next rescan */
 	TimestampTz totals_since;
-	TimestampTz adopted_at;   /* when the extension was created or adopted; 0: before the start */
-	TimestampTz replanned_at; /* see shmem_set_replan_time() */
-	TimestampTz last_corruption_at; /* when a call last failed because of damaged rows; 0: never */
+	TimestampTz adopted_at;         /* time of CREATE EXTENSION or adopt(); 0 if before startup */
+	TimestampTz replanned_at;       /* see shmem_set_replan_time() */
+	TimestampTz last_corruption_at; /* time of the last corruption error, or 0 */
 
-	pg_atomic_uint64 disk_full_at;   /* set by liveness_record_disk_full(); 0: never */
-	pg_atomic_uint64 num_multixacts; /* locks on leases and jobs that another transaction shared */
+	pg_atomic_uint64 disk_full_at;   /* set by liveness_record_disk_full(); 0 if never */
+	pg_atomic_uint64 num_multixacts; /* lease and job row locks that needed a multixact */
 
-	/* How far the clock of a test database is ahead, in microseconds; see test_clock.c. */
+	/* Offset of a test database's clock from the server clock. See test_clock.c. */
 	pg_atomic_uint64 clock_offset_usecs;
-	pg_atomic_uint32 clock_generation; /* grows with each call of test_clock() */
+	pg_atomic_uint32 clock_generation; /* incremented by test_clock() */
 
 	/*
-	 * Grows with each commit of drain_worker() and undrain_worker(). 0: none since the server
-	 * started, so all sessions are younger than any drain.
+	 * Incremented whenever drain_worker() or undrain_worker() commits. If this is still 0, any
+	 * drain predates the server start, and hence every session.
 	 */
 	pg_atomic_uint32 drain_generation;
 
-	/* For jobs/workflows/dependency.c. */
-	pg_atomic_uint32 watch_generation;    /* grows when others begin to name the jobs of a queue */
-	pg_atomic_uint32 num_prepared_checks; /* grows when the scheduler looks for COMMIT PREPARED */
+	/* State used by jobs/workflows/dependency.c. */
+	pg_atomic_uint32 watch_generation;    /* incremented when a queue becomes watched */
+	pg_atomic_uint32 num_prepared_checks; /* scheduler checks for COMMIT PREPARED so far */
 	bool watched_without_slot;            /* a queue was watched while it had no slot */
 
-	pg_atomic_uint64 last_hung_commit_at; /* when the last commit that hung was over; 0: never */
+	pg_atomic_uint64 last_hung_commit_at; /* when the last hung commit finished, or 0 */
 
-	QueueWaiters
-		new_queue_waiters;    /* the sessions that also wait for queues that do not exist yet */
-	WaitTimer executor_timer; /* shared by idle executors */
+	QueueWaiters new_queue_waiters; /* sessions waiting on queues that don't exist yet */
+	WaitTimer executor_timer;       /* shared by idle executors */
 
 	/*
-	 * Positions of events, under JobqShared.event_lock. After a restart, the first one is greater
-	 * than all positions from before.
+	 * Event positions, protected by JobqShared.event_lock. Positions keep increasing across server
+	 * restarts.
 	 */
 	uint64 first_event_pos;
 	uint64 next_event_pos;
-	uint64 unsent_event_pos;     /* events before this position were sent to listeners */
-	bool queues_overflowed;      /* a queue may have no slot, so the scheduler searches for those */
-	bool executors_needed;       /* a job became ready when no executor was free */
-	int executor_start_blockers; /* number of transactions that keep executors from starting */
+	uint64 unsent_event_pos;            /* first event not yet sent to listeners */
+	bool queues_overflowed;             /* the scheduler must check for queues without a slot */
+	bool executors_needed;              /* a job became ready when no executor was free */
+	int executor_start_blockers;        /* transactions currently blocking executor startup */
 	TimestampTz executor_backoff_until; /* no executor starts before this time */
-	int executor_failures;              /* number of executors that failed in a row */
-	TimestampTz last_daily_trim;     /* only for trim_history.c; 0: not since the server started */
-	TimestampTz last_executor_start; /* only for the launcher */
-	int last_served_queue;      /* index of the queue slot whose jobs an executor has taken last */
-	Oid owner_verified_ext_oid; /* only for cache/owner_check.c, under JobqShared.lock */
+	int executor_failures;              /* number of consecutive executor failures */
+	TimestampTz last_daily_trim;        /* private to trim_history.c; 0 after a restart */
+	TimestampTz last_executor_start;    /* private to the launcher */
+	int last_served_queue;              /* queue slot that an executor last claimed jobs from */
+	Oid owner_verified_ext_oid;         /* for cache/owner_check.c; protected by JobqShared.lock */
 
 	/*
-	 * The snapshot of the last recount, under count_lock. The counters already contain the changes
-	 * that it shows. It stays here after the recount, because a transaction that it shows may still
-	 * have to apply its changes.
+	 * The last recount's snapshot, protected by count_lock. Changes visible to it are already
+	 * included in the counters. We keep it after the recount, because a transaction that it sees as
+	 * committed may not have updated the counters yet, and must not be counted twice.
 	 */
 	LWLock count_lock;
 	bool recount_in_progress;
 	uint64 recount_id;
-	uint64 recount_next_xid; /* full transaction id; the snapshot shows only smaller ones */
+	uint64 recount_next_xid; /* full XID; this and later XIDs are invisible */
 	TransactionId recount_xmin;
 	TransactionId recount_xmax;
 	int recount_nxids;
 	TransactionId recount_xids[RECOUNT_MAX_XIDS];
 } DbSlot;
 
-/* How many claims of a job were rolled back in a row. */
+/* A job's count of consecutive rolled-back claims. */
 typedef struct RollbackSlot
 {
 	Oid db_oid;
 	int32 queue_id;
-	int64 job_id; /* 0: the slot is free */
+	int64 job_id; /* 0 if the slot is free */
 	int count;
 } RollbackSlot;
 
 /*
- * A process that runs handlers, or one that the postmaster is about to start.
- * JobqShared.executor_lock protects the slot.
+ * Shared state of an executor that is running or about to start. Protected by
+ * JobqShared.executor_lock.
  */
 typedef struct ExecutorSlot
 {
-	Oid db_oid; /* InvalidOid: the slot is free */
-	int pid;    /* 0: the process has not started yet */
-	Oid role;   /* the role whose code it has run; InvalidOid: none yet */
+	Oid db_oid; /* InvalidOid if the slot is free */
+	int pid;    /* 0 until the process has started */
+	Oid role;   /* role it has run handlers as, or InvalidOid if none yet */
 	Latch *latch;
-	int64 liveness_key;       /* identifies the leases of this process */
-	pg_atomic_uint32 idle;    /* 1: sleeps, and can be woken for a job */
-	bool exit_requested;      /* the process must exit after the job that it runs */
-	TimestampTz interrupt_at; /* if it must exit: when it interrupts that job */
-	int32 queue_id;           /* the queue whose jobs it runs; 0: none */
-	TimestampTz busy_since;   /* when it took these jobs */
-	uint32 handler_id;        /* the number of the handler that runs; 0: none */
-	int64 job_id;             /* the job that it runs, or runs next */
-	bool cancel_requested;    /* cancel() was called for that job */
+	int64 liveness_key;       /* identifies this process's leases */
+	pg_atomic_uint32 idle;    /* 1 while sleeping and available for work */
+	bool exit_requested;      /* exit after the current job? */
+	TimestampTz interrupt_at; /* when to interrupt the job, if exit_requested */
+	int32 queue_id;           /* queue being served, or 0 */
+	TimestampTz busy_since;   /* when the current jobs were claimed */
+	uint32 handler_id;        /* handler being run, or 0 */
+	int64 job_id;             /* job that is running or about to run */
+	bool cancel_requested;    /* cancel() was called for job_id */
 
-	/* The latest progress that a handler has stored here. Its own transaction is still open. */
+	/* The latest progress reported by the handler, whose transaction hasn't committed yet. */
 	int64 progress_job_id;
 	int64 progress_token;
 	char progress[EXECUTOR_PROGRESS_BYTES]; /* a jsonb value */
@@ -449,27 +454,28 @@ typedef enum EventState
 	EVENT_DISCARDED /* its transaction was rolled back, or took too long to commit */
 } EventState;
 
-/* An event in the buffer, which is a ring. Texts are cut to fit. */
+/* An entry in the event ring buffer. Strings are truncated to fit. */
 typedef struct EventRecord
 {
-	uint64 global_seq; /* how many events of the server came before it */
-	uint64 position;   /* its number among the events of its database */
+	uint64 global_seq; /* server-wide sequence number */
+	uint64 position;   /* per-database sequence number */
 	TimestampTz at;
-	int64 job_id;         /* 0: none */
-	int64 delay_usecs;    /* microseconds; -1: none */
-	int64 duration_usecs; /* of the attempt, in microseconds; -1: none */
-	int64 count;          /* -1: none */
-	Oid db_oid;           /* InvalidOid: the record was never used */
+	int64 job_id;         /* 0 if not applicable */
+	int64 delay_usecs;    /* -1 if not applicable */
+	int64 duration_usecs; /* duration of the attempt, or -1 */
+	int64 count;          /* -1 if not applicable */
+	Oid db_oid;           /* InvalidOid if this entry has never been used */
 	int32 queue_id;
-	int32 queue_slot_index; /* index of the queue's slot; -1: none */
-	int32 attempt;          /* -1: none */
+	int32 queue_slot_index; /* index into jobq_queues, or -1 */
+	int32 attempt;          /* -1 if not applicable */
 	int32 max_attempts;
 	uint8 kind;
 	uint8 state;
-	uint8 name_bytes; /* length of name; 0: no name. The same for the other texts */
+	/* Lengths of the strings below, or 0 if absent */
+	uint8 name_bytes;
 	uint8 group_key_bytes;
 	uint8 error_bytes;
-	uint16 result_bytes; /* size of the result, which is a Jsonb; 0: none, or too large */
+	uint16 result_bytes; /* size of the jsonb result, or 0 if absent or too large */
 	char name[120];
 	char group_key[127];
 	union /* no event has both */
@@ -479,58 +485,60 @@ typedef struct EventRecord
 	};
 } EventRecord;
 
-/* The end of a lease whose row was locked when it was extended; see lease_extension.c. */
+/* New expiry time of a lease that was extended while its row was locked; see lease_extension.c. */
 typedef struct LeaseExtension
 {
 	Oid db_oid;
 	int32 queue_id;
 	int64 token;
 	TimestampTz expires_at;
-	TimestampTz reusable_at; /* when the slot is free, by the server's clock */
-	bool extended_late;      /* as Lease.extended_late */
+	TimestampTz reusable_at; /* when this slot can be reused (server clock) */
+	bool extended_late;      /* see Lease.extended_late */
 } LeaseExtension;
 
-/* The groups to which the commit of a backend is adding jobs; see group_joins.c. */
+/* The groups that a committing backend is adding jobs to; see group_joins.c. */
 typedef struct GroupJoinSlot
 {
 	Oid db_oid;
-	TimestampTz started_at;   /* by the server's clock */
-	pg_atomic_uint64 min_seq; /* none of its places is smaller; PG_INT64_MAX: it has none yet */
+	TimestampTz started_at;   /* commit start time (server clock) */
+	pg_atomic_uint64 min_seq; /* lower bound on its backlog positions, or PG_INT64_MAX */
 	uint64 queue_filter[JOIN_QUEUE_BITS / 64];
 	uint64 group_filter[JOIN_GROUP_BITS / 64];
 } GroupJoinSlot;
 
-/* A group whose lock a transaction has needed in vain. The times are by the server's clock. */
+/* A recent failed attempt to acquire a group lock. Times use the server clock. */
 typedef struct GroupLockRequest
 {
 	uint64 group_hash;
-	TransactionId holder_xid; /* of the lock */
+	TransactionId holder_xid; /* transaction holding the lock */
 	TimestampTz blocked_since;
 	TimestampTz expires_at;
 } GroupLockRequest;
 
-/* Counts the commits that change settings; see settings_commits.c. Databases can share it. */
+/*
+ * Counts of commits that change settings, possibly shared by several databases. See
+ * settings_commits.c.
+ */
 typedef struct SettingsCommitCounters
 {
 	pg_atomic_uint64 nstarted;
 	pg_atomic_uint64 nfinished;
 } SettingsCommitCounters;
 
-/* What a worker has said in its latest call of report_worker(); see worker_reports.c. */
+/* The data from a worker's latest report_worker() call; see worker_reports.c. */
 typedef struct WorkerReport
 {
 	Oid db_oid;
 	Oid ext_oid;
 	Oid role;
-	TimestampTz reusable_at; /* by the server's clock: then the slot is free */
+	TimestampTz reusable_at; /* when this slot can be reused (server clock) */
 	TimestampTz last_heartbeat_at;
-	int64
-		heartbeat_timeout_usecs; /* the worker is silent if it has sent no heartbeat for so long */
-	TimestampTz started_at;      /* by the server's clock; DT_NOBEGIN: not known */
+	int64 heartbeat_timeout_usecs; /* the next report is overdue after this long */
+	TimestampTz started_at;        /* server clock, or DT_NOBEGIN if unknown */
 	char name[JOBQ_MAX_NAME + 1];
-	char library[64 + 1];       /* empty: not known */
-	char version[VERSION_SIZE]; /* the same */
-	int32 slots;                /* of all its queues; 0: not known */
+	char library[64 + 1];       /* empty if unknown */
+	char version[VERSION_SIZE]; /* empty if unknown */
+	int32 slots;                /* total across all queues, or 0 if unknown */
 	int nqueues;
 	struct
 	{
@@ -539,7 +547,7 @@ typedef struct WorkerReport
 	} queues[MAX_QUEUES_PER_REPORT];
 } WorkerReport;
 
-/* A job that was completed, with the token of its lease. */
+/* A recently completed job and its lease token. */
 typedef struct RecentCompletion
 {
 	Oid db_oid;
@@ -557,31 +565,30 @@ typedef struct JobqShared
 
 	slock_t launcher_mutex;
 	Latch *launcher_latch;
-	Oid probed_dbs
-		[MAX_CONCURRENT_PROBES]; /* databases in which a probe has looked for the extension */
+	Oid probed_dbs[MAX_CONCURRENT_PROBES]; /* databases that were just checked for jobq */
 
-	/* When the server was started or promoted, since no job can be taken before; 0: not known. */
+	/* Time of server start or promotion, before which no job could be claimed. 0 if unknown. */
 	TimestampTz running_since;
-	TimestampTz enabled_since; /* when the launcher has last begun to start schedulers */
+	TimestampTz enabled_since; /* when the launcher last enabled schedulers */
 
-	/* The database that needs an executor slot of another one, under executor_lock. */
+	/* Database waiting for another to yield an executor slot. Protected by executor_lock. */
 	Oid executor_requester_db;
-	bool requester_is_starved; /* it is for a queue that has no executor */
+	bool requester_is_starved; /* the request is for a queue with no executor */
 
-	bool worker_slots_full; /* a process of jobq waits for a background worker slot */
+	bool worker_slots_full; /* a jobq process is waiting for a background worker slot */
 
-	bool dbs_overflowed; /* a database found no free slot, so the launcher frees unused ones */
+	bool dbs_overflowed; /* out of database slots; the launcher should free unused ones */
 
 	slock_t cursor_mutex;
-	int32 cursor_freelist; /* first free cursor; -1: none */
+	int32 cursor_freelist; /* first free cursor, or -1 */
 	int nfree_cursors;
 
-	/* Number of queue slots freed so far. When it changes, a queue without a slot can get one. */
+	/* Incremented when a queue slot is freed, so that queues without a slot know to retry. */
 	pg_atomic_uint32 num_slots_freed;
-	bool queue_slots_exhausted; /* a queue has found no free slot since the server has started */
+	bool queue_slots_exhausted; /* have we run out of queue slots since startup? */
 
 	slock_t rollback_mutex;
-	pg_atomic_uint32 nrollbacks; /* number of slots in use; if 0, there is nothing to search */
+	pg_atomic_uint32 nrollbacks; /* slots in use; lets readers skip the lookup if 0 */
 	RollbackSlot rollbacks[ROLLBACK_SLOTS];
 
 	slock_t completion_mutex[COMPLETION_LOCKS];
@@ -590,12 +597,12 @@ typedef struct JobqShared
 	LWLock event_lock;
 	uint64 next_event_seq; /* number of events so far */
 
-	/* Sessions that wait for the end of a job. The hash of the job's id selects the list. */
+	/* Sessions waiting for a job to finish, partitioned by a hash of the job ID. */
 	WaitList job_wait_lists[JOB_WAIT_SLOTS];
 
-	WaitSetPool wait_sets; /* sessions that wait for a job of several queues */
+	WaitSetPool wait_sets; /* sessions waiting on multiple queues */
 
-	SettingsCommitCounters settings_commits[SETTINGS_COMMIT_SLOTS]; /* by the oid of the database */
+	SettingsCommitCounters settings_commits[SETTINGS_COMMIT_SLOTS]; /* keyed by database OID */
 
 	slock_t lock_request_mutex;
 	GroupLockRequest group_lock_requests[GROUP_LOCK_REQUEST_SLOTS];
@@ -606,19 +613,19 @@ typedef struct JobqShared
 	TimestampTz started_at; /* when the server last started or restarted after a crash */
 } JobqShared;
 
-/* The commit of a backend, if it ends or has named jobs (hanging_commits.c). */
+/* A backend's in-progress commit that finishes or references jobs; see hanging_commits.c. */
 typedef struct RunningCommit
 {
-	pg_atomic_uint64 started_at; /* 0: there is none */
-	TimestampTz statement_start; /* by the server's clock */
+	pg_atomic_uint64 started_at; /* 0 if no commit is in progress */
+	TimestampTz statement_start; /* server clock, unaffected by test_clock() */
 	DbSlot *db;
 } RunningCommit;
 
-/* The ids of the jobs that a backend is about to insert (ids_and_tokens.c). */
+/* Job IDs that a backend has allocated but not yet inserted; see ids_and_tokens.c. */
 typedef struct InflightJobIds
 {
 	pg_atomic_uint64 first_id;
-	pg_atomic_uint64 end_id; /* after the last one; 0: there are none */
+	pg_atomic_uint64 end_id; /* exclusive upper bound, or 0 if none are in flight */
 	DbSlot *db;
 } InflightJobIds;
 
@@ -626,16 +633,15 @@ extern JobqShared *jobq_shared; /* NULL if the library was not preloaded */
 extern DbSlot *jobq_dbs;
 extern QueueSlot *jobq_queues;
 extern ClaimCursor *jobq_cursors;
-extern EventRecord *jobq_event_ring;        /* has jobq.event_buffer records */
-extern pg_atomic_uint64 *jobq_session_keys; /* liveness key of each backend; 0: none */
+extern EventRecord *jobq_event_ring;        /* jobq.event_buffer entries */
+extern pg_atomic_uint64 *jobq_session_keys; /* each backend's liveness key, or 0 */
 extern ExecutorSlot *jobq_executors;
-extern GroupJoinSlot *jobq_join_slots; /* one for each backend */
-extern pg_atomic_uint64
-	*jobq_join_slot_bitmap;               /* has a bit for each GroupJoinSlot that is in use */
-extern WorkerReport *jobq_worker_reports; /* has jobq.max_workers slots, under worker_lock */
-extern pg_atomic_uint32 *jobq_settings_commits; /* a transaction id for each backend, or 0 */
-extern RunningCommit *jobq_running_commits;     /* one for each backend */
-extern InflightJobIds *jobq_inflight_ids;       /* one for each backend */
+extern GroupJoinSlot *jobq_join_slots;          /* one per backend */
+extern pg_atomic_uint64 *jobq_join_slot_bitmap; /* which jobq_join_slots are in use */
+extern WorkerReport *jobq_worker_reports;       /* jobq.max_workers entries; use worker_lock */
+extern pg_atomic_uint32 *jobq_settings_commits; /* one XID per backend, or 0 */
+extern RunningCommit *jobq_running_commits;     /* one per backend */
+extern InflightJobIds *jobq_inflight_ids;       /* one per backend */
 
 #define JOIN_BITMAP_WORDS ((MaxBackends + 63) / 64)
 
@@ -664,14 +670,14 @@ extern int shmem_rollback_count(Oid db_oid, int64 job_id);
 extern int64 shmem_rollback_next(Oid db_oid, int min_count, int *position, int32 *queue_id);
 
 /*
- * Notes that a task has something to do at a time. The caller holds db->mutex. If the result is
- * true, the caller must then call shmem_wake_scheduler().
+ * Like shmem_request_task(), but the caller already holds db->mutex. If we return true, the caller
+ * must call shmem_wake_scheduler() after releasing the mutex.
  */
 static inline bool
 shmem_request_task_locked(DbSlot *db, TaskId task, TimestampTz run_at)
 {
 	TaskSchedule *t = &db->tasks[task];
-	/* A scheduler that runs already knows of a task that is due now. */
+	/* If the task was already due immediately, a running scheduler needs no wake-up. */
 	bool wake = run_at < t->next_run_at ||
 				(TIMESTAMP_IS_NOBEGIN(t->next_run_at) && db->scheduler_latch == NULL);
 
@@ -680,7 +686,7 @@ shmem_request_task_locked(DbSlot *db, TaskId task, TimestampTz run_at)
 	return wake;
 }
 
-/* A job whose claim was rolled back this often in a row has crashed. */
+/* This many consecutive rolled-back claims of a job count as a crash. */
 #define ROLLBACK_LIMIT 3
 
 #endif /* JOBQ_SHMEM_H */

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * test_clock.c
- *		The clock of a test database, which jobq.test_clock() advances.
+ *		An adjustable clock for test databases, advanced by jobq.test_clock().
  *
- * DbSlot.clock_ahead says how far the clock is ahead of the server's. All sessions of the database
- * and its scheduler must use the same clock. A session that is ahead of the others would end their
- * leases. So only databases with jobq.test have such a clock, and all others read the server's.
+ * DbSlot.clock_offset_usecs holds the offset from the server clock. The scheduler and all sessions
+ * in a database must agree on the time, since a session running ahead would expire the others'
+ * leases. The test clock is therefore enabled per database, by jobq.test. All other databases use
+ * the server clock.
  *
  *-------------------------------------------------------------------------
  */
@@ -17,10 +18,10 @@
 #include "base/guc.h"
 #include "shmem/test_clock.h"
 
-static TimestampTz (*server_clock)(void) = NULL; /* NULL: this session uses the server's clock */
+static TimestampTz (*server_clock)(void) = NULL; /* NULL unless the test clock is installed */
 static DbSlot *my_db_slot;
-static uint32 seen_clock_generation; /* DbSlot.clock_changes when this session took the slot */
-static int64 local_offset_usecs = 0; /* added in the current transaction only */
+static uint32 seen_clock_generation; /* DbSlot.clock_generation when we attached */
+static int64 local_offset_usecs = 0; /* extra offset for the current transaction */
 
 static int64
 current_offset(void)
@@ -34,7 +35,7 @@ test_now(void)
 	return timestamp_add(server_clock(), current_offset());
 }
 
-/* Replaces the clock of this session if its database is marked as a test. */
+/* Switch this session to the test clock, if it is connected to a test database. */
 void
 test_clock_attach(DbSlot *db)
 {
@@ -48,8 +49,8 @@ test_clock_attach(DbSlot *db)
 }
 
 /*
- * Returns true if this process is older than the database's mark as a test, and does not know the
- * clock that another session has set. A background worker then makes way for a new one.
+ * Has another session set a test clock that we aren't using, because we started before jobq.test
+ * was enabled? If so, a background worker should exit and be replaced.
  */
 bool
 test_clock_is_stale(void)
@@ -59,8 +60,8 @@ test_clock_is_stale(void)
 }
 
 /*
- * Sets how many microseconds the clock is ahead of the server's: for the whole database, or with
- * local only for the current transaction. The caller has called test_clock_attach().
+ * Set the test clock's offset from the server clock. This affects the whole database, or only the
+ * current transaction if local is true. test_clock_attach() must have been called.
  */
 void
 test_clock_set(int64 offset_usecs, bool local)
@@ -74,21 +75,21 @@ test_clock_set(int64 offset_usecs, bool local)
 	pg_atomic_write_u64(&my_db_slot->clock_offset_usecs, (uint64) offset_usecs);
 	pg_atomic_fetch_add_u32(&my_db_slot->clock_generation, 1);
 	shmem_set_replan_time(my_db_slot, 0);
-	/* The scheduler and all waiting sessions must look at the clock again. */
+	/* Wake the scheduler and all waiting sessions, so that they notice the new time. */
 	for (int i = 0; i < jobq_max_queues; i++)
 		if (jobq_queues[i].db_oid == MyDatabaseId)
 			queue_waiters_wake_all(&jobq_queues[i].waiters);
 	shmem_wake_scheduler(my_db_slot);
 }
 
-/* Called at the end of a transaction. */
+/* Discard the transaction-local offset at transaction end. */
 void
 test_clock_reset_local(void)
 {
 	local_offset_usecs = 0;
 }
 
-/* Returns the time of the server's clock at which this session's clock shows t. */
+/* Convert a timestamp from this session's clock to the server clock. */
 TimestampTz
 test_clock_to_server(TimestampTz t)
 {

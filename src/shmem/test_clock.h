@@ -1,4 +1,4 @@
-/* test_clock.h: the clock of a database that is marked as a test, which can be set forward */
+/* test_clock.h: an adjustable clock for test databases */
 #ifndef JOBQ_TEST_CLOCK_H
 #define JOBQ_TEST_CLOCK_H
 

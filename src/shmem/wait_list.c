@@ -30,7 +30,7 @@ wait_list_init(WaitList *list)
 	wait_timer_init(&list->timer);
 }
 
-/* Sets up the wait sets of the server. */
+/* Initialize the server-wide pool of wait sets. */
 void
 wait_sets_init(WaitSetPool *sets, int tranche)
 {
@@ -39,7 +39,7 @@ wait_sets_init(WaitSetPool *sets, int tranche)
 		wait_list_init(&sets->sets[i].list);
 }
 
-/* Wakes up to n sessions of a list. It cannot fail. */
+/* Wake up to n sessions on a list. Cannot fail. */
 void
 wait_list_wake(WaitList *list, int n)
 {
@@ -54,7 +54,7 @@ wait_list_wake(WaitList *list, int n)
 			ConditionVariableSignal(&list->cv);
 }
 
-/* If the list's timer is vacant, wakes sessions to take it over. Cannot fail. */
+/* If the list's timer is vacant, wake sessions to take it over. Cannot fail. */
 void
 wait_list_wake_successors(WaitList *list)
 {
@@ -71,8 +71,8 @@ queue_waiters_init(QueueWaiters *waiters)
 }
 
 /*
- * Wakes sessions with this choice because the queue has n jobs that they take: up to n in the
- * queue's own list, and up to n in each wait set. It cannot fail.
+ * Wake sessions for n new jobs that match a group filter. We wake up to n sessions on the queue's
+ * own list, and up to n in each wait set that includes the queue. Cannot fail.
  */
 void
 queue_waiters_wake(QueueWaiters *waiters, GroupFilter filter, int n)
@@ -80,7 +80,7 @@ queue_waiters_wake(QueueWaiters *waiters, GroupFilter filter, int n)
 	if (n <= 0 || pg_atomic_read_u32(&waiters->lists[filter].nwaiters) == 0)
 		return;
 	wait_list_wake(&waiters->lists[filter], n);
-	pg_read_barrier(); /* a session enters its set before it adds itself to the waiters */
+	pg_read_barrier(); /* wait_set_join() sets wait_set_mask before incrementing nwaiters */
 	for (uint64 sets = pg_atomic_read_u64(&waiters->wait_set_mask); sets != 0; sets &= sets - 1)
 	{
 		WaitSet *set = &jobq_wait_sets->sets[pg_rightmost_one_pos64(sets)];
@@ -90,7 +90,7 @@ queue_waiters_wake(QueueWaiters *waiters, GroupFilter filter, int n)
 	}
 }
 
-/* Wakes all sessions that wait for a job of the queue. It cannot fail. */
+/* Wake all sessions waiting on the queue. Cannot fail. */
 void
 queue_waiters_wake_all(QueueWaiters *waiters)
 {
@@ -98,7 +98,7 @@ queue_waiters_wake_all(QueueWaiters *waiters)
 		queue_waiters_wake(waiters, filter, PG_INT32_MAX);
 }
 
-/* Calls visit() for each list in which sessions may be waiting for the queue. */
+/* Call visit() for each list in which sessions may be waiting for the queue. */
 static void
 for_each_wait_list(QueueWaiters *waiters, void (*visit)(WaitList *list))
 {
@@ -118,7 +118,7 @@ reset_timer(WaitList *list)
 	wait_list_wake(list, 1);
 }
 
-/* Wakes one session per list, because a job may start earlier than expected. Cannot fail. */
+/* Wake one session per list, because a job may start earlier than expected. Cannot fail. */
 void
 queue_waiters_reset_timers(QueueWaiters *waiters)
 {
@@ -126,8 +126,8 @@ queue_waiters_reset_timers(QueueWaiters *waiters)
 }
 
 /*
- * Asks the queue's next claim to wake the successors for a vacant timer. CALL wait() leaves its job
- * in the queue, so a successor that was woken right away would report the same job and resign, too.
+ * Ask the queue's next claim to wake the successors for a vacant timer. CALL wait() leaves its job
+ * in the queue, so a successor that was woken right away would report the same job and leave, too.
  */
 void
 queue_waiters_defer_handover(QueueWaiters *waiters)
@@ -135,7 +135,7 @@ queue_waiters_defer_handover(QueueWaiters *waiters)
 	(void) pg_atomic_exchange_u32(&waiters->handover_deferred, 1);
 }
 
-/* Performs the handover that queue_waiters_defer_handover() has requested, if any. Cannot fail. */
+/* Perform the handover that queue_waiters_defer_handover() has requested, if any. Cannot fail. */
 void
 queue_waiters_finish_handover(QueueWaiters *waiters)
 {
@@ -144,7 +144,7 @@ queue_waiters_finish_handover(QueueWaiters *waiters)
 		for_each_wait_list(waiters, wait_list_wake_successors);
 }
 
-/* Returns how many sessions wait for a job of the queue. */
+/* Return the number of sessions waiting on the queue. */
 uint32
 queue_waiters_count(QueueWaiters *waiters)
 {
@@ -156,8 +156,9 @@ queue_waiters_count(QueueWaiters *waiters)
 }
 
 /*
- * Makes an unused set one for these queues. Their bits are set before the first session joins. The
- * bits of its last queues are cleared only now, so that a session can leave without a lock.
+ * Assign an unused wait set to the given queues, setting its bit in their masks before the first
+ * session joins. We put off clearing the previous queues' bits until now, so that wait_set_leave()
+ * needs no lock.
  */
 static void
 assign_wait_set(WaitSet *set, QueueWaiters **queues, int n, GroupFilter filter)
@@ -177,9 +178,9 @@ assign_wait_set(WaitSet *set, QueueWaiters **queues, int n, GroupFilter filter)
 }
 
 /*
- * Adds this session to those that wait for a job of any of these queues, which are in ascending
- * order and differ. Returns the set in whose list it must sleep, or NULL if all sets are in use.
- * It must leave the set in any case, also after an error.
+ * Register this session as waiting on several queues, which must be sorted and distinct. Returns
+ * the wait set to sleep on, or NULL if all sets are in use. On success, the caller must eventually
+ * call wait_set_leave(), even after an error.
  */
 WaitSet *
 wait_set_join(QueueWaiters **queues, int n, GroupFilter filter)
@@ -210,7 +211,7 @@ wait_set_join(QueueWaiters **queues, int n, GroupFilter filter)
 	return found;
 }
 
-/* Removes this session from a set. The set stays as it is until another one needs its place. */
+/* Remove this session from a wait set. The set keeps its queues until it is reassigned. */
 void
 wait_set_leave(WaitSet *set)
 {
@@ -218,5 +219,6 @@ wait_set_leave(WaitSet *set)
 
 	for (int i = 0; i < set->nqueues; i++)
 		pg_atomic_fetch_sub_u32(&set->queues[i]->lists[set->group_filter].nwaiters, 1);
-	pg_atomic_fetch_sub_u32(&set->list.nwaiters, 1); /* last: until then, the set cannot change */
+	/* Do this last, because the set can be reassigned as soon as it has no waiters. */
+	pg_atomic_fetch_sub_u32(&set->list.nwaiters, 1);
 }

@@ -9,7 +9,7 @@
 #include "base/lanes.h"
 #include "shmem/wait_timer.h"
 
-/* Sessions that wait for the same thing. */
+/* Sessions waiting for the same condition. */
 typedef struct WaitList
 {
 	ConditionVariable cv;
@@ -18,10 +18,10 @@ typedef struct WaitList
 } WaitList;
 
 /*
- * The sessions that wait for a job of one queue, by the groups that they want. With a single list,
- * a session could use up the wake-up for a job that it does not want.
+ * Sessions waiting for a job in one queue. There is a list per group filter, so that a session
+ * can't consume the wake-up for a job it won't accept.
  *
- * The number of waiters includes sessions that wait for several queues. These sleep in a WaitSet.
+ * The waiter counts include sessions waiting on multiple queues, although those sleep on a WaitSet.
  */
 typedef struct QueueWaiters
 {
@@ -30,13 +30,13 @@ typedef struct QueueWaiters
 	pg_atomic_uint32 handover_deferred; /* see queue_waiters_defer_handover() */
 } QueueWaiters;
 
-#define NUM_WAIT_SETS 64 /* one bit each */
+#define NUM_WAIT_SETS 64 /* limited by the width of wait_set_mask */
 #define MAX_QUEUES_PER_WAIT_SET 1024
 
 /*
- * The sessions that wait for a job of any of the same queues, with the same choice of groups. A
- * process can sleep in one list only, so they need a list of their own. WaitSetPool.lock protects all
- * but the list.
+ * Sessions waiting on the same set of queues with the same group filter. A process can sleep on
+ * only one condition variable at a time, so each combination needs its own list. All fields except
+ * list are protected by WaitSetPool.lock.
  */
 typedef struct WaitSet
 {

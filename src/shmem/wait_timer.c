@@ -1,19 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * wait_timer.c
- *		One timer for all processes that wait for the same jobs.
+ *		A timer shared by all processes waiting for the same jobs.
  *
- * No commit announces that a job has become due, or that a rate limit has opened. If every waiter
- * set a timeout for that moment, each such job would wake all of them. Instead, the waiter with the
- * earliest deadline becomes the keeper, and the others sleep until they are woken. A waiter runs
- * this loop:
+ * When a job becomes due or a rate limit opens, there is no commit to wake anyone. If every waiter
+ * set its own timeout, each such job would wake all of them. Instead, the waiter with the earliest
+ * deadline owns the timer, and the others sleep until they are woken. Each waiter repeats these
+ * steps:
  *
- *		wait_timer_begin_check()
- *		check for jobs, and leave the loop if there is one
- *		sleep for wait_timer_arm() milliseconds
+ * - Call wait_timer_begin_check().
+ * - Check for jobs, and exit the loop if there are any.
+ * - Sleep for wait_timer_arm() milliseconds.
  *
- * However it leaves the loop, it calls wait_timer_release(). README.md explains the rules. None of
- * these functions can fail, or wakes a process itself.
+ * However it exits the loop, it must call wait_timer_release(). README.md explains the rules. These
+ * functions cannot fail, and never wake a process themselves.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,7 +35,7 @@ wait_timer_init(WaitTimer *timer)
 	SpinLockInit(&timer->mutex);
 }
 
-/* Returns how many milliseconds to sleep for a deadline, which may be past or infinite. */
+/* Return how many milliseconds to sleep for a deadline, which may be past or infinite. */
 long
 wait_timer_delay_ms(TimestampTz now, TimestampTz time)
 {
@@ -45,8 +45,8 @@ wait_timer_delay_ms(TimestampTz now, TimestampTz time)
 }
 
 /*
- * Call this before checking for jobs. Returns true if the caller was the keeper or has filled a
- * vacancy. It is then on duty: others rely on it until it arms the timer or resigns.
+ * Call this before checking for jobs. Returns true if the caller owned the timer or has just taken
+ * over a vacant one. Other waiters then rely on the caller until it arms or releases the timer.
  */
 bool
 wait_timer_begin_check(WaitTimer *timer)
@@ -63,8 +63,8 @@ wait_timer_begin_check(WaitTimer *timer)
 }
 
 /*
- * Ensures that some waiter checks for jobs within ms milliseconds. Returns how long the caller may
- * sleep: ms if it has become the keeper, or else WAIT_FOREVER.
+ * Ensure that some waiter checks for jobs within ms milliseconds. Returns how long the caller may
+ * sleep: ms if it now owns the timer, otherwise WAIT_FOREVER.
  */
 long
 wait_timer_arm(WaitTimer *timer, long ms)
@@ -89,11 +89,11 @@ wait_timer_arm(WaitTimer *timer, long ms)
 }
 
 /*
- * Call this when leaving the waiters. Returns true if others relied on the caller, which must then
- * wake wait_timer_num_successors() of them.
+ * Release the timer when done waiting. Returns true if other waiters were relying on the caller,
+ * which must then wake wait_timer_num_successors() of them.
  *
- * That number doubles until a waiter finds no job. A backlog that becomes available all at once,
- * as after a cool-down, therefore reaches a large fleet in a few rounds.
+ * That number doubles until a waiter finds no job. A backlog that becomes available all at once, as
+ * after a cool-down, therefore reaches a large fleet in a few rounds.
  */
 bool
 wait_timer_release(WaitTimer *timer, bool owns_timer)
@@ -113,7 +113,7 @@ wait_timer_release(WaitTimer *timer, bool owns_timer)
 	return owns_timer;
 }
 
-/* Records that the deadline may now be too late. The caller must wake a waiter. */
+/* Mark the timer vacant because an earlier deadline may exist. The caller must wake a waiter. */
 void
 wait_timer_vacate(WaitTimer *timer)
 {
@@ -122,7 +122,7 @@ wait_timer_vacate(WaitTimer *timer)
 	SpinLockRelease(&timer->mutex);
 }
 
-/* Returns how many waiters to wake for a vacancy, or 0 if there is no vacancy. */
+/* Return how many waiters to wake to take over the timer, or 0 if it isn't vacant. */
 int
 wait_timer_num_successors(WaitTimer *timer)
 {

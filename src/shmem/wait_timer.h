@@ -1,4 +1,4 @@
-/* wait_timer.h: one timer for all processes that wait for the same jobs */
+/* wait_timer.h: a timer shared by all processes waiting for the same jobs */
 #ifndef JOBQ_WAIT_TIMER_H
 #define JOBQ_WAIT_TIMER_H
 
@@ -7,16 +7,16 @@
 #include "datatype/timestamp.h"
 #include "storage/spin.h"
 
-/* A sleep time, in milliseconds, that stands for no timeout. */
+/* Sleep duration that means "no timeout". */
 #define WAIT_FOREVER LONG_MAX
 
 typedef struct WaitTimer
 {
 	slock_t mutex;
-	int owner_pid;   /* PID of the process that wakes at the deadline; 0: none */
+	int owner_pid;   /* process that will wake at the deadline, or 0 */
 	int64 deadline;  /* in microseconds, on the monotonic clock */
 	bool vacant;     /* the next process that checks for jobs becomes responsible for the timer */
-	int nsuccessors; /* processes to wake for a vacancy; 0: no handover since the last sleep */
+	int nsuccessors; /* waiters to wake on a handover; reset to 0 by wait_timer_arm() */
 } WaitTimer;
 
 extern void wait_timer_init(WaitTimer *timer);

@@ -1,13 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * worker_reports.c
- *		What workers have reported about themselves, for the view workers.
+ *		Worker status reports, which back the workers view.
  *
- * A worker without a job has no lease, so no table knows of it. pg_stat_activity does not help,
- * because poolers and privileges hide the workers. So each worker calls report_worker() a few times
- * a minute, and its latest report is kept here. The calls are rare, so they search all slots.
+ * An idle worker has no lease, so it doesn't appear in any table. pg_stat_activity is no help
+ * either, because poolers and privilege checks hide workers. Instead, each worker calls
+ * report_worker() a few times a minute, and we keep its latest report here. At that rate, a linear
+ * search is good enough.
  *
- * A report belongs to the role that has made it. No other role can change it or take its slot.
+ * A report belongs to the role that submitted it. Other roles cannot modify or evict it.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,18 +21,20 @@
 #include "shmem/worker_reports.h"
 
 /*
- * When a worker without a heartbeat is silent. It reports every 10 seconds, but can begin to wait
- * for 30 seconds just before a report is due. One that has let a lease expire is not just waiting.
+ * How long a worker can go without reporting before we consider it silent. Workers report every 10
+ * seconds, but may start a 30-second wait just before a report is due. The shorter timeout applies
+ * once a worker has let a lease expire, since it evidently isn't just waiting.
  */
 #define HEARTBEAT_TIMEOUT_USECS (45 * USECS_PER_SEC)
 #define CRASH_HEARTBEAT_TIMEOUT_USECS (15 * USECS_PER_SEC)
 
 /*
- * Returns the slot for a report, or NULL. The caller holds worker_lock exclusively.
+ * Choose a slot for a report, or return NULL. The caller must hold worker_lock exclusively.
  *
- * A role leaves at least as many slots free as it has in its database. Beyond that, it replaces its
- * own oldest report. So a role that invents names cannot hide the workers of other roles.
- * The worker of an old report may still have leases, so the oldest free slot is used first.
+ * A role gets another slot only while it owns fewer in its database than remain free. After that,
+ * it overwrites its own oldest report, so it can't crowd out other roles by making up worker names.
+ * We reuse the oldest free slot first, because the worker behind an expired report may still hold
+ * leases.
  */
 static WorkerReport *
 find_slot(const WorkerReport *report, TimestampTz real_now)
@@ -71,8 +74,8 @@ find_slot(const WorkerReport *report, TimestampTz real_now)
 }
 
 /*
- * Keeps a report in place of the last one of its worker. A report without queues only removes that
- * one. Returns true if the report is kept.
+ * Store a report, replacing the worker's previous one. A report with no queues just unregisters the
+ * worker. Returns true if the report was stored.
  */
 bool
 worker_report_store(const WorkerReport *report)
@@ -94,7 +97,7 @@ worker_report_store(const WorkerReport *report)
 	return slot && report->nqueues > 0;
 }
 
-/* Returns true if the worker takes jobs of the queue. */
+/* Does the worker serve this queue? */
 bool
 worker_report_has_queue(const WorkerReport *report, int32 queue_id)
 {
@@ -104,7 +107,7 @@ worker_report_has_queue(const WorkerReport *report, int32 queue_id)
 	return false;
 }
 
-/* Notes that a worker has let a lease of a queue expire. This counts until its next report. */
+/* Record that a worker let a lease expire, shortening its timeout until its next report. */
 void
 worker_report_record_crash(const char *name, int32 queue_id)
 {
@@ -123,12 +126,12 @@ belongs_to_database(const WorkerReport *slot, const DbSlot *db)
 	return slot->reusable_at != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid;
 }
 
-/* Returns copies of the reports of this database, also old ones, in the current memory context. */
+/* Return a palloc'd copy of this database's reports, including expired ones. */
 WorkerReport *
 worker_reports_read(DbSlot *db, int *n)
 {
 	WorkerReport *copies;
-	int capacity = 16; /* for workers that begin before the lock is taken */
+	int capacity = 16; /* slack for workers that register before we get the lock */
 
 	for (int i = 0; i < jobq_max_workers; i++)
 		capacity += belongs_to_database(&jobq_worker_reports[i], db);

@@ -1,12 +1,12 @@
-/* worker_reports.h: what workers have reported about themselves */
+/* worker_reports.h: worker status reports */
 #ifndef JOBQ_WORKER_REPORTS_H
 #define JOBQ_WORKER_REPORTS_H
 
 #include "shmem/shmem.h"
 
 /*
- * After so long, a report counts only for leases that began before, and its slot can be used again.
- * The view workers has the same time.
+ * Age at which a report expires and its slot can be reused. An expired report applies only to
+ * leases that started before it expired. The workers view uses the same cutoff.
  */
 #define REPORT_RETENTION_USECS USECS_PER_HOUR
 
@@ -15,7 +15,7 @@ extern bool worker_report_has_queue(const WorkerReport *report, int32 queue_id);
 extern void worker_report_record_crash(const char *name, int32 queue_id);
 extern WorkerReport *worker_reports_read(DbSlot *db, int *n);
 
-/* Returns true if the next report of a worker is overdue. It may still extend its leases. */
+/* Is the worker's next report overdue? Note that it may still be extending its leases. */
 static inline bool
 worker_report_is_overdue(const WorkerReport *report, TimestampTz now)
 {

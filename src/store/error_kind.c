@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * error_kind.c
- *		Reduces an error to its kind, so that similar errors can be grouped.
+ *		Normalizes an error message to its "kind", so that similar errors can be grouped.
  *
  * The result is stored in an index on jobq_internal.dead_letter, so changing the logic requires a
  * REINDEX.
@@ -15,13 +15,13 @@
 #include "base/utf8.h"
 #include "store/store.h"
 
-#define MAX_INPUT_BYTES 1000        /* bytes of the error that count */
-#define MAX_KIND_BYTES 200          /* bytes kept of the line, or of its cause */
-#define MAX_OUTER_MESSAGE_BYTES 160 /* bytes kept of the text before a cause */
+#define MAX_INPUT_BYTES 1000        /* how much of the message we examine */
+#define MAX_KIND_BYTES 200          /* limit for the line, or for its root cause */
+#define MAX_OUTER_MESSAGE_BYTES 160 /* limit for the text before the root cause */
 
 #define FIRST_EPHEMERAL_PORT 32768 /* Linux's default */
 
-/* Returns true if the character ends a word. Bytes of other alphabets belong to words. */
+/* Is c a word delimiter? Non-ASCII bytes are treated as word characters. */
 static bool
 is_word_delimiter(char c)
 {
@@ -30,7 +30,7 @@ is_word_delimiter(char c)
 	return (unsigned char) c <= ' ' || strchr("\"'`()[]{}<>=|", c) != NULL;
 }
 
-/* The numbers that say what has gone wrong, by the end of the word before them. */
+/* A number is an error code if the preceding word ends with label and it lies in min..max. */
 static const struct
 {
 	const char *label;
@@ -44,8 +44,8 @@ static const struct
 };
 
 /*
- * Returns true if a word of n bytes is the code of an error, as in "HTTP 503", "exit status 2" or
- * "429 Too Many Requests". Its line begins at line, and ends before end.
+ * Is this n-byte word an error code, as in "HTTP 503", "exit status 2" or "429 Too Many Requests"?
+ * line and end delimit the line containing the word.
  */
 static bool
 is_error_code(const char *line, const char *end, const char *word, int n)
@@ -77,7 +77,7 @@ is_error_code(const char *line, const char *end, const char *word, int n)
 }
 
 /*
- * Returns the length of the ":6379" in a word such as "10.0.0.7:6379", or 0 if it is not an IPv4
+ * Return the length of the ":6379" in a word such as "10.0.0.7:6379", or 0 if it is not an IPv4
  * address with a service's port. Higher ports are ephemeral, and differ for each connection.
  */
 static int
@@ -102,8 +102,9 @@ port_length(const char *word, int n)
 }
 
 /*
- * Copies a word of n bytes, and returns the end of the copy. Writes a question mark in place of a
- * word with a digit or an @, since it probably differs from job to job. A code or port stays.
+ * Copy an n-byte word to dst and return the new end of the output. A word containing a digit or "@"
+ * probably varies from job to job, so we replace it with "?". Error codes and service ports are
+ * preserved.
  */
 static char *
 copy_or_mask_word(char *dst, const char *line, const char *line_end, const char *word, int n)
@@ -127,14 +128,17 @@ copy_or_mask_word(char *dst, const char *line, const char *line_end, const char 
 	return dst + n;
 }
 
-/* Returns how many of n bytes remain if they are cut to `most`, between two characters. */
+/* Clip a length of n bytes to max_bytes, without splitting a character. */
 static int
 clip_length(const char *bytes, int n, int max_bytes)
 {
 	return utf8_clip(bytes, n, max_bytes);
 }
 
-/* Returns the first line of an error that is not blank, and sets *end. Reads MAX_INPUT_BYTES bytes. */
+/*
+ * Return the start of an error's first nonblank line, and set *end to its end. Only the first
+ * MAX_INPUT_BYTES are examined.
+ */
 static const char *
 first_line(const text *error, const char **end)
 {
@@ -150,7 +154,7 @@ first_line(const text *error, const char **end)
 	return pos;
 }
 
-/* Returns a copy of the part of an error that determines its kind. */
+/* Return a copy of the part of an error that determines its kind. */
 char *
 store_error_first_line(const text *error)
 {
@@ -160,7 +164,7 @@ store_error_first_line(const text *error)
 	return pnstrdup(pos, end - pos);
 }
 
-/* Returns the error of a dead letter, or its reason if it has none. */
+/* Return a dead letter's last error, falling back to its reason column. */
 text *
 store_dead_letter_error(TupleTableSlot *row)
 {
@@ -170,7 +174,7 @@ store_dead_letter_error(TupleTableSlot *row)
 }
 
 /*
- * Truncates a masked line. The libraries introduce a root cause, or the last line of a long
+ * Truncate a masked line. The libraries introduce a root cause, or the last line of a long
  * message, with one of the markers below. Each part has its own limit, so that a long outer message
  * cannot push the cause out of the kind.
  */
@@ -191,7 +195,7 @@ truncate_kind(char *kind)
 	return cstring_to_text_with_len(kind, outer_length + cause_length);
 }
 
-/* Returns the first line of an error, without what differs from job to job. */
+/* Return an error's kind: its first line, with job-specific values masked out. */
 text *
 store_error_kind(const text *error)
 {

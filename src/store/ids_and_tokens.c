@@ -3,27 +3,26 @@
  * ids_and_tokens.c
  *		Allocates job IDs, ticket numbers and fencing tokens. None is ever reused.
  *
- * Numbers come in blocks from sequences, which a rollback does not undo. The block is in shared
- * memory, and sessions take its numbers in order. If two sessions allocate a block at the same
- * time, the lower one is discarded, so numbers only ever grow.
+ * Numbers are allocated in blocks from sequences, which are unaffected by rollbacks. The current
+ * block lives in shared memory, and sessions draw from it in order. If two sessions race to
+ * allocate a block, the lower block is discarded so that numbers always increase.
  *
- * A token is (generation << 40) + block * 16384 + n. The block number never starts again. When it
- * outgrows its bits, it continues into those of the generation. The WAL of a block is flushed
- * before its first token is used, whatever synchronous_commit says, so that no token comes again
- * after a crash.
+ * A token is (generation << 40) + block * 16384 + n. The block number is never reset, and simply
+ * overflows into the generation bits. We flush WAL before using a block's first token, regardless
+ * of synchronous_commit, so that a crash can't cause a token to be reissued.
  *
- * The generation is token_base + timeline. So a promotion raises it, and the tokens of a promoted
- * standby are greater than all before, even if the standby lacked the latest blocks. token_base
- * grows when the system identifier changes, because the timeline starts again after pg_upgrade, and
- * when adopt() is called.
+ * The generation is token_base + timeline, so it increases on promotion. A promoted standby's
+ * tokens therefore exceed all earlier ones, even if it hadn't replayed the latest blocks.
+ * token_base is increased by adopt(), and also when the system identifier changes, because
+ * pg_upgrade resets the timeline.
  *
- * Ids have no such part. Instead, the sequence of their blocks skips GENERATION_GAP_BLOCKS blocks for each new
- * generation. So the ids of a promoted standby are greater than all before, too. They stay below
- * 2^45 for 8000 promotions. The bits above are the number of the shard (set_shard()).
+ * IDs have no generation field. To give them the same guarantee, the ID sequence skips
+ * GENERATION_GAP_BLOCKS blocks for each new generation. That allows about 8000 promotions before
+ * IDs reach 2^45. The higher bits hold the shard number (see set_shard()).
  *
- * ID blocks are too small to flush individually. The server flushes one in every MAX_UNFLUSHED_BLOCKS,
- * and skips that many at startup in case a crash lost them. An ID must not be reused even if its
- * transaction was lost, because the client may ask whether the job exists.
+ * ID blocks are too small to flush individually. We flush once every MAX_UNFLUSHED_BLOCKS, and skip
+ * that many at startup in case a crash lost them. An ID must not be reused even if its transaction
+ * was lost, because the client may ask whether the job exists.
  *
  *-------------------------------------------------------------------------
  */
@@ -47,21 +46,21 @@
 
 #define ID_BLOCK_SIZE 256
 #define MAX_UNFLUSHED_BLOCKS 256
-#define GENERATION_GAP_BLOCKS (INT64CONST(1) << 24) /* 2^32 ids: more than a standby can lack */
-#define SHARD_SHIFT 37 /* of the number of a block; above them is the shard's */
+#define GENERATION_GAP_BLOCKS (INT64CONST(1) << 24) /* 2^32 IDs, to cover any replication lag */
+#define SHARD_SHIFT 37 /* position of the shard number within a block number */
 #define TOKEN_BLOCK_SIZE 16384
 #define GENERATION_SHIFT 40
 
-/* The sub-object id of the lock in allocate_block(). */
+/* objsubid of the lock that serializes updates to a sequence. */
 #define BLOCK_LOCK_SUBID 1
 
-/* The entry of this backend, from id_allocate_for_jobs() to id_clear_inflight(). */
+/* Our in-flight entry, set by id_allocate_for_jobs() and cleared by id_clear_inflight(). */
 static InflightJobIds *my_inflight_ids = NULL;
 static SubTransactionId my_inflight_subid;
 
 /*
- * Returns the last value of a sequence, or 0 if it was never set. The current user must be allowed
- * to read it.
+ * Return a sequence's last value, or 0 if it has never been set. The current user must have
+ * permission to read it.
  */
 static int64
 sequence_value(JobqSequence sequence)
@@ -76,7 +75,7 @@ sequence_value(JobqSequence sequence)
 	return fcinfo->isnull ? 0 : DatumGetInt64(result);
 }
 
-/* Sets a sequence. A rollback does not undo this. */
+/* Set a sequence's value. This is not undone by a rollback. */
 static void
 sequence_set(JobqSequence sequence, int64 value)
 {
@@ -85,11 +84,11 @@ sequence_set(JobqSequence sequence, int64 value)
 }
 
 /*
- * Allocates a block number from a sequence. It follows the last one and at_least, after a gap of
- * skip numbers. Runs with the privileges of the owner, because callers have none on the sequence.
+ * Advance a sequence to Max(last value, at_least) + skip + 1, and return that block number. We
+ * switch to the table owner, because callers have no privileges on the sequence.
  *
- * This does not call nextval(), because that would change what lastval() returns to the user.
- * Instead, a short lock protects reading and setting.
+ * We avoid nextval() because it would change the user's lastval(). Instead, we read and set the
+ * sequence under a short-term lock.
  */
 static int64
 allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
@@ -109,14 +108,14 @@ allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
 	return block;
 }
 
-/* Flushes the WAL up to now, by a message record that is written at its end. */
+/* Flush all WAL written so far, by emitting a dummy logical message and flushing up to it. */
 static void
 flush_wal(void)
 {
 	XLogFlush(log_logical_message_compat("jobq", "", 1));
 }
 
-/* Writes n ids into an entry, unless it is NULL. */
+/* Advertise n IDs as in flight. This is a no-op if inflight is NULL. */
 static inline void
 publish_inflight_ids(InflightJobIds *inflight, int64 first, int n)
 {
@@ -128,9 +127,9 @@ publish_inflight_ids(InflightJobIds *inflight, int64 first, int n)
 }
 
 /*
- * Takes up to n numbers in a row from a block, and sets *first to the first of them. Returns how
- * many it has taken, 0 if the block is used up. Unless shown is NULL, they are written into this
- * entry before another session can see that they are taken.
+ * Allocate up to n consecutive numbers from a block, setting *first to the lowest. Returns how many
+ * were allocated, which is 0 if the block is exhausted. If inflight isn't NULL, the range is
+ * advertised there before any other session can see the allocation.
  */
 static int
 allocate_from_block(DbSlot *db, SequenceBlock *block, int n, int64 *first, InflightJobIds *inflight)
@@ -147,7 +146,7 @@ allocate_from_block(DbSlot *db, SequenceBlock *block, int n, int64 *first, Infli
 	return nallocated;
 }
 
-/* Installs a new block, unless another session has installed a higher one meanwhile. */
+/* Install a new block, unless another session has concurrently installed a higher one. */
 static void
 install_block(DbSlot *db, SequenceBlock *block, int64 start, int64 size)
 {
@@ -161,8 +160,9 @@ install_block(DbSlot *db, SequenceBlock *block, int64 start, int64 size)
 }
 
 /*
- * Saves a new generation, and skips ids for it. A lock makes sure that only one session skips them.
- * A crash in between skips them once more. Runs with the privileges of the owner.
+ * Save a new generation number and skip the ID sequence ahead accordingly. The lock ensures that
+ * only one session does the skip. If we crash between the two steps, we just skip again. The caller
+ * must have switched to the table owner.
  */
 static void
 begin_generation(int64 next)
@@ -180,10 +180,11 @@ begin_generation(int64 next)
 }
 
 /*
- * Returns the current generation, and saves what has changed. The order is base, generation,
- * system: after a crash in between, the next call may raise the base once more, but never sets it
- * back. Two sessions that do this at the same time save the same values. The current user must be
- * the owner of the sequences.
+ * Compute the current generation, and persist any changes. The current user must own the sequences.
+ *
+ * We save the base, the generation and the system identifier in that order. After a crash partway
+ * through, the next call may raise the base again, but will never lower it. Concurrent callers save
+ * identical values.
  */
 static int64
 current_generation_as_owner(void)
@@ -223,8 +224,8 @@ current_generation(void)
 }
 
 /*
- * Returns the generation of this server's tokens. Shared memory has it for all sessions, because
- * adopt() begins a new one.
+ * Return the current token generation. It is cached in shared memory rather than per session,
+ * because adopt() can change it.
  */
 static int64
 get_cached_generation(DbSlot *db)
@@ -235,13 +236,13 @@ get_cached_generation(DbSlot *db)
 		return result;
 	result = current_generation();
 	SpinLockAcquire(&db->mutex);
-	/* adopt() may have begun a new generation meanwhile. */
+	/* A concurrent adopt() may have advanced the generation. */
 	db->token_generation = result = Max(db->token_generation, result);
 	SpinLockRelease(&db->mutex);
 	return result;
 }
 
-/* Returns the last value of a sequence, or 0 if it was never set. Any user may call this. */
+/* Like sequence_value(), but works regardless of the current user's privileges. */
 static int64
 read_sequence_as_owner(JobqSequence sequence)
 {
@@ -257,12 +258,13 @@ read_sequence_as_owner(JobqSequence sequence)
 }
 
 /*
- * Writes to jobq_internal.origin how far ids and tokens have come, unless the gap that adopt()
- * leaves covers their progress since the last time. A logical subscriber gets no sequences, and the
- * other tables of an idle database can be empty.
+ * Save the ID and token high-water marks in jobq_internal.origin. A logical subscriber needs these
+ * because sequences aren't replicated, and an idle database's other tables may be empty. We skip
+ * the write while the gap that adopt() leaves still covers everything allocated since the last
+ * save.
  *
- * A generation that is due counts, but this does not begin it. That would allocate ids, and
- * set_shard() must come before the first one.
+ * If a new generation is due, we account for it without starting it. Starting it would allocate
+ * IDs, after which set_shard() could no longer be called.
  */
 void
 id_save_high_water_marks(void)
@@ -289,9 +291,10 @@ id_save_high_water_marks(void)
 }
 
 /*
- * Returns the block of the highest id in the tables of a copy that was not adopted. Returns -1 if
- * the sequence is already past this block, or if the database is no such copy. The sequence is
- * behind until a restore has set it, or if a tool has copied only the tables.
+ * In a copied database that hasn't been adopted, return the block containing the highest ID in the
+ * tables. The sequence can lag behind the tables if a restore hasn't set it yet, or if only the
+ * tables were copied. Returns -1 if the sequence is already past that block or this isn't such a
+ * copy.
  */
 static int64
 highest_copied_block(void)
@@ -309,7 +312,7 @@ highest_copied_block(void)
 	return highest < read_sequence_as_owner(SEQ_JOB_BLOCK) ? -1 : highest;
 }
 
-/* Makes sure that a crash undoes at most MAX_UNFLUSHED_BLOCKS blocks of ids up to this one. */
+/* Flush WAL if necessary, so that a crash can lose at most MAX_UNFLUSHED_BLOCKS ID blocks. */
 static void
 make_block_crash_safe(DbSlot *db, int64 block)
 {
@@ -327,22 +330,22 @@ make_block_crash_safe(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions
- * the rest. The last block has ended before the id end; 0: there was none. shown is as for
- * allocate_from_block().
+ * Allocate n IDs from fresh blocks and return the first. The remainder becomes the new shared
+ * block. end is the previous block's exclusive upper bound, or 0 if there was none. See
+ * allocate_from_block() for inflight.
  */
 static int64
 allocate_from_new_blocks(DbSlot *db, int64 end, int n, InflightJobIds *inflight)
 {
 	Oid oid = installation_sequence_oid(SEQ_JOB_BLOCK);
 	int64 copied_block = end == 0 ? highest_copied_block() : -1;
-	int extra_blocks = n / ID_BLOCK_SIZE; /* blocks before the last one */
+	int extra_blocks = n / ID_BLOCK_SIZE; /* full blocks needed before the final one */
 	int64 block;
 
-	(void) get_cached_generation(db); /* A new one skips ids. */
-	/* No higher block may be installed before these ids are shown. */
+	(void) get_cached_generation(db); /* make sure a new generation has skipped its IDs */
+	/* Keep others from installing a higher block until our IDs are advertised as in flight. */
 	LockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
-	/* The gap is for the ids of the rows that the copy has not got yet. */
+	/* In a copied database, leave a gap for the IDs of rows that haven't arrived yet. */
 	if (copied_block >= 0)
 		block = allocate_block(SEQ_JOB_BLOCK, copied_block, GENERATION_GAP_BLOCKS + extra_blocks);
 	else if (end == 0 && read_sequence_as_owner(SEQ_JOB_BLOCK) > 0)
@@ -369,8 +372,8 @@ allocate_range(DbSlot *db, int n, InflightJobIds *inflight)
 }
 
 /*
- * Allocates n numbers without a gap, and returns the first. They are greater than all that were
- * allocated before the call. With n = 0, no later call returns a smaller number.
+ * Allocate n consecutive numbers, all greater than any allocated before, and return the first. With
+ * n = 0, this returns a lower bound on future allocations.
  */
 int64
 id_allocate_range(DbSlot *db, int n)
@@ -378,7 +381,7 @@ id_allocate_range(DbSlot *db, int n)
 	return allocate_range(db, n, NULL);
 }
 
-/* Allocates n numbers in ascending order, for tickets or groups. */
+/* Allocate n numbers in ascending order, for tickets or groups. */
 void
 id_allocate_many(DbSlot *db, int64 *ids, int n)
 {
@@ -398,8 +401,9 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 }
 
 /*
- * Makes sure that no number up to the block of the sequence is taken any more, unless that is the
- * current block. A restore sets the sequence, and another session may be about to install a block.
+ * Replace the shared block if the sequence has moved past it, so that no lower numbers are handed
+ * out from now on. This happens when a restore sets the sequence, or when another session has
+ * allocated a block but not yet installed it.
  */
 static void
 catch_up_with_sequence(DbSlot *db, int64 block)
@@ -414,8 +418,9 @@ catch_up_with_sequence(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates the ids of n new jobs as id_allocate_range() does. Until their rows are inserted, only
- * id_is_inflight() tells them from jobs that are no longer kept. Then call id_clear_inflight().
+ * Like id_allocate_range(), but also mark the IDs as in flight. Until the job rows exist, that is
+ * the only way to distinguish them from jobs that have been purged. Call id_clear_inflight() after
+ * inserting the rows.
  */
 int64
 id_allocate_for_jobs(DbSlot *db, int n)
@@ -432,7 +437,7 @@ id_allocate_for_jobs(DbSlot *db, int n)
 	return first;
 }
 
-/* Says that the jobs of id_allocate_for_jobs() have been inserted, or never will be. Cannot fail. */
+/* Clear our in-flight IDs, once their jobs have been inserted or abandoned. Cannot fail. */
 void
 id_clear_inflight(void)
 {
@@ -441,7 +446,10 @@ id_clear_inflight(void)
 	my_inflight_ids = NULL;
 }
 
-/* Called when a subtransaction is rolled back. One within the call does not end it. Cannot fail. */
+/*
+ * Clear our in-flight IDs if the aborting subtransaction allocated them. Aborting a subtransaction
+ * nested inside the call leaves them in flight. Cannot fail.
+ */
 void
 id_at_subxact_abort(SubTransactionId subid)
 {
@@ -450,8 +458,8 @@ id_at_subxact_abort(SubTransactionId subid)
 }
 
 /*
- * Returns true if a call is about to insert a job with this id. Ask id_was_allocated() before,
- * because that makes the entry of such a call visible.
+ * Is some backend about to insert a job with this ID? Call id_was_allocated() first, which
+ * guarantees that we see that backend's in-flight entry.
  */
 bool
 id_is_inflight(DbSlot *db, int64 id)
@@ -469,20 +477,20 @@ id_is_inflight(DbSlot *db, int64 id)
 }
 
 /*
- * Returns true if the number was allocated before, also by the old primary if this server was
- * promoted. It need not be the id of a job, because tickets and groups take their numbers from the
- * same blocks. An id of another shard is smaller or greater than all that this one has allocated.
+ * Has this number ever been allocated, either here or by a former primary? It isn't necessarily a
+ * job ID, since tickets and groups draw from the same blocks. IDs from other shards fall outside
+ * our allocated range, and so return false.
  */
 bool
 id_was_allocated(DbSlot *db, int64 id)
 {
 	int64 last;
-	int64 shard_base_block; /* the block before the first one of this shard */
+	int64 shard_base_block; /* block just before this shard's first */
 
-	(void) get_cached_generation(db); /* A new one skips the ids of the old primary. */
+	(void) get_cached_generation(db); /* after promotion, skip past the old primary's IDs */
 	last = read_sequence_as_owner(SEQ_JOB_BLOCK);
 	shard_base_block = last >> SHARD_SHIFT << SHARD_SHIFT;
-	/* An unused sequence must stay so, because set_shard() comes before the first block. */
+	/* Don't touch an unused sequence, since set_shard() must precede the first allocation. */
 	if (id <= shard_base_block * ID_BLOCK_SIZE || last == shard_base_block)
 		return false;
 	catch_up_with_sequence(db, last);
@@ -490,8 +498,8 @@ id_was_allocated(DbSlot *db, int64 id)
 }
 
 /*
- * Allocates a token. The caller has already deleted the ticket of the job, so the next worker that
- * takes the job gets a greater token.
+ * Allocate a fencing token. The caller must already have deleted the job's ticket, which guarantees
+ * that the next worker to claim the job gets a higher token.
  */
 int64
 token_allocate(DbSlot *db)
@@ -506,7 +514,7 @@ token_allocate(DbSlot *db)
 		int64 last;
 
 		CHECK_FOR_INTERRUPTS();
-		/* The new block follows the one just used up, even if the sequence was set back. */
+		/* Never go back before the block we just exhausted, even if the sequence was reset. */
 		last = token > 0 ? (token - start) / TOKEN_BLOCK_SIZE - 1 : 0;
 		start += allocate_block(SEQ_TOKEN_BLOCK, last, 0) * TOKEN_BLOCK_SIZE;
 		flush_wal();
@@ -516,14 +524,15 @@ token_allocate(DbSlot *db)
 }
 
 /*
- * Starts a new generation of tokens, for adopt(). The change is durable at once, and the rest of
- * the current blocks is discarded.
+ * Start a new token generation for adopt(), discarding what is left of the current blocks. The
+ * change is durable immediately. We also skip ahead in the ID sequence, because the original
+ * database may have allocated more IDs since it was copied.
  *
- * Skips ids, too, because the original may have given out more of them since the copy was made.
+ * max_id and max_token are the highest values found in the tables. They can be ahead of our
+ * sequences, which logical replication doesn't copy. unseen_generations is the number of
+ * generations that the original may have started without leaving a trace in the tables.
  *
- * seen_id and seen_token are the highest numbers in the tables. Logical replication does not copy
- * sequences, so those of a copy can be lower. unseen: how many generations the original can have
- * begun of which the tables show nothing. Needs spi_begin(), for the privileges.
+ * The caller must have called spi_begin() to get the owner's privileges.
  */
 void
 token_advance_generation(int64 max_id, int64 max_token, int unseen_generations)

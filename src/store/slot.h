@@ -1,11 +1,11 @@
-/* slot.h: reads and sets the columns of a row in a slot */
+/* slot.h: column accessors for tuple slots */
 #ifndef JOBQ_SLOT_H
 #define JOBQ_SLOT_H
 
 #include "access/xact.h"
 #include "executor/tuptable.h"
 
-/* Sets *isnull and returns the value of a column. */
+/* Return a column's value, and set *isnull. */
 static inline Datum
 slot_datum(TupleTableSlot *slot, int attnum, bool *isnull)
 {
@@ -14,7 +14,7 @@ slot_datum(TupleTableSlot *slot, int attnum, bool *isnull)
 	return slot->tts_values[attnum - 1];
 }
 
-/* Returns the value of a text column, or NULL. */
+/* Return the value of a text column, or NULL. */
 static inline text *
 slot_text(TupleTableSlot *slot, int attnum)
 {
@@ -24,7 +24,7 @@ slot_text(TupleTableSlot *slot, int attnum)
 	return isnull ? NULL : DatumGetTextPP(value);
 }
 
-/* Returns the value of a column that is declared NOT NULL. */
+/* Return the value of a column that is declared NOT NULL. */
 static inline Datum
 slot_value(TupleTableSlot *slot, int attnum)
 {
@@ -32,7 +32,7 @@ slot_value(TupleTableSlot *slot, int attnum)
 	return slot->tts_values[attnum - 1];
 }
 
-/* Returns the value of an int column in which null means 0. */
+/* Return the value of an integer column, treating NULL as 0. */
 static inline int32
 slot_int32_or_zero(TupleTableSlot *slot, int attnum)
 {
@@ -42,7 +42,7 @@ slot_int32_or_zero(TupleTableSlot *slot, int attnum)
 	return isnull ? 0 : DatumGetInt32(value);
 }
 
-/* Returns the value of a boolean column in which null means false. */
+/* Return the value of a boolean column, treating NULL as false. */
 static inline bool
 slot_bool(TupleTableSlot *slot, int attnum)
 {
@@ -52,7 +52,7 @@ slot_bool(TupleTableSlot *slot, int attnum)
 	return !isnull && DatumGetBool(value);
 }
 
-/* Returns the cost of a job. null means 1. A restored row can have any value. */
+/* Return a job's cost, treating NULL as 1. We clamp it, since a restored row could be negative. */
 static inline int32
 slot_job_cost(TupleTableSlot *slot, int attnum)
 {
@@ -63,8 +63,9 @@ slot_job_cost(TupleTableSlot *slot, int attnum)
 }
 
 /*
- * Returns true if the current transaction has inserted the row, which was read from its table. The
- * system column xmin would not do: a frozen row keeps its id, which comes again after a wraparound.
+ * Was this tuple inserted by the current transaction? The slot must hold a tuple read from a table.
+ * We can't use the xmin system column, because a frozen tuple keeps its raw xmin, which could match
+ * our XID after wraparound.
  */
 static inline bool
 slot_inserted_by_my_xact(TupleTableSlot *slot)
@@ -74,7 +75,7 @@ slot_inserted_by_my_xact(TupleTableSlot *slot)
 	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row));
 }
 
-/* Returns true if this transaction has written the row in a later command than the given one. */
+/* Was this tuple written by the current transaction, after the given command? */
 static inline bool
 slot_inserted_after_command(TupleTableSlot *slot, CommandId command)
 {
@@ -91,7 +92,7 @@ slot_set(TupleTableSlot *slot, int attnum, Datum value)
 	slot->tts_isnull[attnum - 1] = false;
 }
 
-/* Copies a column of a row that was read as a whole. Both slots then share the value. */
+/* Copy a column from a fully deformed slot. Pass-by-reference values are shared, not copied. */
 static inline void
 slot_copy_attr(TupleTableSlot *to, int to_att, TupleTableSlot *from, int from_att)
 {

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * store.c
- *		Opens tables, and writes to them and their indexes through the server's interfaces.
+ *		Opens and modifies jobq's tables through the table and index access methods.
  *
- * store_insert() writes to jobq's own indexes directly. Their predicates are known here, so no call
- * has to compile an expression. If a table has more indexes (one that a user has created, or the
- * temporary one of REINDEX CONCURRENTLY), the executor writes to all of them instead.
+ * store_insert() maintains jobq's own indexes directly. Their predicates are hard-coded here to
+ * avoid compiling expressions on every call. If a table has any other index, such as one created by
+ * the user or by REINDEX CONCURRENTLY, we let PostgreSQL's executor maintain all of them.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,14 +30,14 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* What the executor needs to write to indexes that are not jobq's own. */
+/* Executor state for a table that has indexes besides jobq's own. */
 typedef struct StoreExecutorState
 {
 	EState *estate;
 	ResultRelInfo *rri;
 } StoreExecutorState;
 
-/* Returns how many columns this library expects the table to have at least. */
+/* Return the minimum number of columns that we expect a table to have. */
 static int
 expected_natts(JobqTable table_id)
 {
@@ -91,9 +91,9 @@ expected_natts(JobqTable table_id)
 }
 
 /*
- * Opens a table for reading and writing. The table stays locked in RowExclusiveLock until the
- * transaction ends. The result lives in the current memory context. Raises an error if the table
- * has fewer columns than this library expects.
+ * Open a table for reading and writing, acquiring RowExclusiveLock until transaction end (but see
+ * store_close()). The result is allocated in the current memory context. Raises an error if the
+ * table has too few columns.
  */
 StoreTable *
 store_open(JobqTable table_id)
@@ -118,7 +118,7 @@ store_open(JobqTable table_id)
 	{
 		t->exec_state = palloc(sizeof(StoreExecutorState));
 		t->exec_state->estate = CreateExecutorState();
-		/* Minor releases have made this struct longer than the header says. */
+		/* Allocate extra space, since ResultRelInfo has been known to grow in minor releases. */
 		t->exec_state->rri = palloc0(sizeof(ResultRelInfo) + 256);
 		t->exec_state->rri->type = T_ResultRelInfo;
 		InitResultRelInfo(t->exec_state->rri, t->rel, 1, NULL, 0);
@@ -128,7 +128,7 @@ store_open(JobqTable table_id)
 	return t;
 }
 
-/* Opens the table if *t is still NULL, and returns *t. */
+/* Return *t, opening the table first if *t is NULL. */
 StoreTable *
 store_ensure_open(StoreTable **t, JobqTable table_id)
 {
@@ -137,7 +137,7 @@ store_ensure_open(StoreTable **t, JobqTable table_id)
 	return *t;
 }
 
-/* Returns an index of the table, by its number, and opens it if necessary. */
+/* Return the table's nth index, opening it if necessary. */
 Relation
 store_get_index(StoreTable *t, int n)
 {
@@ -151,9 +151,11 @@ store_get_index(StoreTable *t, int n)
 }
 
 /*
- * Closes a table and drops its slots. t can be NULL. A table that was opened for writing stays
- * locked until the transaction ends, unless the transaction has written nothing at all. Otherwise a
- * dequeue that waits for a job would keep VACUUM FULL waiting, and all sessions behind it.
+ * Close a table and drop its slots. This is a no-op if t is NULL.
+ *
+ * A table opened for writing normally stays locked until transaction end, but we release the lock
+ * if the transaction hasn't written anything. Otherwise, a dequeue waiting for a job would block
+ * VACUUM FULL, and every session queued behind it.
  */
 void
 store_close(StoreTable *t)
@@ -181,8 +183,8 @@ store_close(StoreTable *t)
 }
 
 /*
- * Returns the n-th slot (0 .. STORE_BATCH_SIZE - 1) for a row to insert. All of its columns are null.
- * The caller sets values with slot_set() and passes the slot to store_insert().
+ * Return the table's nth insert slot (n < STORE_BATCH_SIZE), with all columns set to NULL. Fill it
+ * in with slot_set() and pass it to store_insert().
  */
 TupleTableSlot *
 store_insert_slot(StoreTable *t, int n)
@@ -201,9 +203,9 @@ store_insert_slot(StoreTable *t, int n)
 }
 
 /*
- * Creates the first n slots for store_insert_slot() in the current memory context, for a caller that
- * inserts many rows, and changes no slot after its insertion. The server builds the row in such a
- * slot at once. From a virtual slot, it would first copy the values.
+ * Create the first n insert slots as heap tuple slots, in the current memory context. This speeds
+ * up bulk inserts, because the tuple is formed directly instead of first copying the values as a
+ * virtual slot would. The caller must not modify a slot after inserting it.
  */
 void
 store_init_insert_slots(StoreTable *t, int n)
@@ -216,7 +218,7 @@ store_init_insert_slots(StoreTable *t, int n)
 				MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsHeapTuple);
 }
 
-/* Returns the slot for the first row to insert, with a copy of the first natts columns of a row. */
+/* Copy the first natts columns of row into the table's first insert slot, and return that slot. */
 TupleTableSlot *
 store_copy_to_insert_slot(StoreTable *t, TupleTableSlot *row, int natts)
 {
@@ -228,7 +230,7 @@ store_copy_to_insert_slot(StoreTable *t, TupleTableSlot *row, int natts)
 	return slot;
 }
 
-/* Returns the "schedule" header of a dead letter, or NULL. */
+/* Return the "schedule" header of a dead letter, or NULL. */
 static Jsonb *
 schedule_header(TupleTableSlot *dead)
 {
@@ -243,7 +245,7 @@ schedule_header(TupleTableSlot *dead)
 	return JsonbValueToJsonb(&value);
 }
 
-/* Returns false if the row does not match the predicate of a partial index. */
+/* Does the tuple belong in the table's nth index? Always true unless the index is partial. */
 static bool
 matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 {
@@ -281,7 +283,7 @@ matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 	return true;
 }
 
-/* Copies the columns that an index contains from a row. */
+/* Extract an index's column values from a tuple, like FormIndexDatum(). */
 static inline void
 form_index_values(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 {
@@ -293,7 +295,7 @@ form_index_values(Relation index, TupleTableSlot *slot, Datum *values, bool *isn
 
 		if (unlikely(attnum == 0))
 		{
-			/* Only dead_letter_schedule and dead_letter_error have an expression. */
+			/* The only expression indexes are dead_letter_schedule and dead_letter_error. */
 			if (index->rd_opcintype[i] == INT4OID)
 				values[i] = DirectFunctionCall1(jsonb_hash, JsonbPGetDatum(schedule_header(slot)));
 			else
@@ -307,8 +309,8 @@ form_index_values(Relation index, TupleTableSlot *slot, Datum *values, bool *isn
 }
 
 /*
- * Adds a row to one index. The slot contains the row's tid. With info->ii_Unique, raises 23505 if
- * the index has the key already.
+ * Insert an entry into one index. slot->tts_tid must be valid. If info->ii_Unique is set, a
+ * duplicate key raises 23505.
  */
 static void
 insert_index_entry(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
@@ -316,7 +318,7 @@ insert_index_entry(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 	Relation index = store_get_index(t, n);
 	Datum values[INDEX_MAX_KEYS];
 	bool isnull[INDEX_MAX_KEYS];
-	/* For a key that has not changed, a btree removes old versions before it splits a page. */
+	/* Hint that the key is unchanged, so that the B-tree removes old versions before splitting. */
 	bool unchanged = index->rd_index->indisunique && !info->ii_Unique;
 
 	Assert(ItemPointerIsValid(&slot->tts_tid));
@@ -326,7 +328,7 @@ insert_index_entry(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 				 info->ii_Unique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, unchanged, info);
 }
 
-/* Returns the parts of an IndexInfo that a btree reads. The caller frees it. */
+/* Build a minimal IndexInfo, with just the fields a B-tree needs. The caller must free it. */
 static IndexInfo *
 make_index_info(StoreTable *t, int n)
 {
@@ -338,11 +340,11 @@ make_index_info(StoreTable *t, int n)
 }
 
 /*
- * Has the executor add a row to all indexes of the table. With conflict, sets it to whether a
- * unique index has the key already; otherwise raises 23505 then.
+ * Use the executor to insert a tuple into all of the table's indexes. A unique violation is
+ * reported in *conflict, or raises 23505 if conflict is NULL.
  *
- * The indexes that are not jobq's own may call functions of the administrator. These need an active
- * snapshot, and before a commit there is none.
+ * User-created indexes may call arbitrary functions, which need an active snapshot. There is none
+ * during pre-commit, so we push one if necessary.
  */
 static void
 insert_entries_via_executor(StoreTable *t, TupleTableSlot *slot, bool *conflict)
@@ -355,7 +357,7 @@ insert_entries_via_executor(StoreTable *t, TupleTableSlot *slot, bool *conflict)
 	GetPerTupleExprContext(g->estate)->ecxt_scantuple = slot;
 	if (conflict)
 	{
-		*conflict = false; /* The executor sets it only if there is one. */
+		*conflict = false; /* the executor only ever sets this to true */
 		list_free(exec_insert_index_tuples_unique_compat(g->rri, slot, g->estate, conflict));
 	}
 	else
@@ -366,8 +368,8 @@ insert_entries_via_executor(StoreTable *t, TupleTableSlot *slot, bool *conflict)
 }
 
 /*
- * Adds rows to every index of the table, except to the deferred one. Without new_keys, the caller
- * knows that their unique keys are those of the rows that they replace.
+ * Insert tuples into all of the table's indexes except t->deferred_index. The caller may pass
+ * check_unique = false if the tuples have the same unique keys as the versions they replace.
  */
 static void
 insert_index_entries(StoreTable *t, TupleTableSlot **slots, int n, bool check_unique)
@@ -399,8 +401,8 @@ insert_index_entries(StoreTable *t, TupleTableSlot **slots, int n, bool check_un
 }
 
 /*
- * Inserts up to STORE_BATCH_SIZE rows. The slots come from store_insert_slot() and contain the tids of the rows
- * afterwards. Raises 23505 if a unique index has a key already.
+ * Insert up to STORE_BATCH_SIZE tuples, from slots obtained with store_insert_slot(). On return,
+ * each slot's tts_tid is set. Raises 23505 on a unique violation.
  */
 void
 store_insert(StoreTable *t, TupleTableSlot **slots, int n)
@@ -421,10 +423,7 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 	insert_index_entries(t, slots, n, true);
 }
 
-/*
- * Adds a speculative row to the unique index that decides whether it can stay. Returns false if the
- * index has the key already.
- */
+/* Insert a speculative tuple into the arbiter index. Returns false if the key conflicts. */
 static bool
 insert_arbiter_entry(StoreTable *t, int n, TupleTableSlot *slot)
 {
@@ -442,12 +441,12 @@ insert_arbiter_entry(StoreTable *t, int n, TupleTableSlot *slot)
 }
 
 /*
- * Inserts a row if its unique key is free. The slot comes from store_insert_slot(), and arbiter is the
- * index of the key. Returns false if another row has the key, if another transaction is just
- * inserting it, or if conflicts_unchanged() returns false; no row is left behind then. Never waits.
+ * Speculatively insert a tuple, without ever waiting. The slot must come from store_insert_slot(),
+ * and arbiter is the unique index to check. Returns false, leaving no row behind, if the key
+ * exists, is being inserted concurrently, or is rejected by validate().
  *
- * conflicts_unchanged() runs while the index contains the new row. No other transaction can take the key
- * meanwhile. It can be NULL.
+ * The optional validate() callback runs while our entry is in the index, so no other transaction
+ * can take the key in the meantime.
  */
 bool
 store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
@@ -481,9 +480,9 @@ store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
 }
 
 /*
- * Adds a row to the deferred index, which store_insert() has left out. Only the indexed columns of
- * the slot must be set. Can wait for another transaction that has inserted the same key. Raises
- * 23505 if the index has the key already.
+ * Insert the t->deferred_index entry that store_insert() skipped. Only the indexed columns need to
+ * be set in the slot. This may wait for a concurrent transaction that inserted the same key, and
+ * raises 23505 on a duplicate.
  */
 void
 store_insert_deferred_entry(StoreTable *t, TupleTableSlot *slot, ItemPointer tid)
@@ -493,7 +492,7 @@ store_insert_deferred_entry(StoreTable *t, TupleTableSlot *slot, ItemPointer tid
 	Assert(t->deferred_index >= 0);
 
 	if (t->exec_state)
-		return; /* the executor has written to all indexes */
+		return; /* the executor already updated every index */
 	info = make_index_info(t, t->deferred_index);
 	slot->tts_tid = *tid;
 	insert_index_entry(t, t->deferred_index, slot, info);
@@ -501,10 +500,9 @@ store_insert_deferred_entry(StoreTable *t, TupleTableSlot *slot, ItemPointer tid
 }
 
 /*
- * Deletes the row at an address. Returns TM_Ok if this call has deleted it. With wait = false,
- * returns TM_BeingModified if another transaction has locked or deleted the row, and also if the
- * current transaction has only locked it. Raises an error if the current command has inserted the
- * row.
+ * Delete the tuple at tid, returning TM_Ok on success. If wait is false, returns TM_BeingModified
+ * when another transaction has locked or deleted the tuple, and even when the only lock is our own.
+ * It is an error to delete a tuple inserted by the current command.
  */
 TM_Result
 store_delete(StoreTable *t, ItemPointer tid, bool wait)
@@ -517,9 +515,8 @@ store_delete(StoreTable *t, ItemPointer tid, bool wait)
 }
 
 /*
- * Locks the newest version of the row that the slot contains, and reads it into the slot. Waits for
- * transactions that have locked the row. Returns false if the row was deleted; the slot then
- * stays as it is.
+ * Lock the latest version of the row in slot, waiting if necessary, and load that version into the
+ * slot. Returns false, leaving the slot unchanged, if the row has been deleted.
  */
 bool
 store_lock_latest(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode)
@@ -538,9 +535,8 @@ store_lock_latest(StoreTable *t, TupleTableSlot *slot, LockTupleMode mode)
 }
 
 /*
- * Deletes the row that the slot contains. Waits for transactions that have locked it. If one of
- * them has updated the row, deletes the new version, and reads it into the slot. Returns false if
- * the row was deleted.
+ * Delete the row in slot, waiting for any lockers. If it was concurrently updated, delete the
+ * latest version and load that into the slot. Returns false if the row was already deleted.
  */
 bool
 store_delete_latest(StoreTable *t, TupleTableSlot *slot)
@@ -554,11 +550,12 @@ store_delete_latest(StoreTable *t, TupleTableSlot *slot)
 }
 
 /*
- * Locks a row. If the result is TM_Ok, the slot (of store_create_slot()) contains the locked version.
- * With wait = false, returns TM_WouldBlock if another transaction has a lock that conflicts.
- * A key-share lock also covers the version that an open transaction has written, for example to
- * extend a lease. Otherwise the next reader of that version would not see the lock. The server
- * waits for locks on that version even with wait = false.
+ * Lock a tuple. On TM_Ok, the locked version is in slot, which must come from store_create_slot().
+ * If wait is false, returns TM_WouldBlock when another transaction holds a conflicting lock.
+ *
+ * A key-share lock also follows the update chain to uncommitted versions, such as one written by a
+ * lease extension. Otherwise, readers of the new version wouldn't see our lock. Note that
+ * PostgreSQL waits for locks on those versions even if wait is false.
  */
 TM_Result
 store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
@@ -573,8 +570,8 @@ store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *sl
 }
 
 /*
- * Deletes a row without waiting, even if the current transaction has locked it before. Returns
- * false if another transaction has locked or deleted the row.
+ * Delete a tuple without waiting. Unlike store_delete(), this works if we have locked the tuple
+ * ourselves. Returns false if another transaction has locked or deleted it.
  */
 bool
 store_try_delete(StoreTable *t, ItemPointer tid, Snapshot snapshot)
@@ -587,13 +584,13 @@ store_try_delete(StoreTable *t, ItemPointer tid, Snapshot snapshot)
 	slot = store_create_slot(t);
 	locked = store_lock(t, tid, snapshot, slot, LockTupleExclusive, false) == TM_Ok;
 	ExecDropSingleTupleTableSlot(slot);
-	/* this transaction has the lock, so this does not wait either */
+	/* We hold the tuple lock now, so the delete won't actually wait. */
 	return locked && store_delete(t, tid, true) == TM_Ok;
 }
 
 /*
- * Replaces the row at tid, which the caller has locked, by the one in a slot of store_insert_slot(). The
- * slot contains the new address afterwards.
+ * Update the tuple at tid, which the caller must have locked. The new version is in slot, which
+ * must come from store_insert_slot(). On return, slot->tts_tid is its TID.
  */
 TM_Result
 store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
@@ -608,8 +605,8 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 	DEBUG_DISK_FULL(RelationGetRelid(t->rel));
 	result = table_tuple_update_compat(t->rel, tid, slot, GetCurrentCommandId(true), &new_entries);
 	/*
-	 * A lease keeps its token. To check that the token is unique, each extension would read all
-	 * earlier versions of the row that an old snapshot keeps.
+	 * Skip the uniqueness check for leases, whose token never changes. It would make every lease
+	 * extension visit all the dead versions that an old snapshot is keeping around.
 	 */
 	if (result == TM_Ok && new_entries)
 		insert_index_entries(t, &slot, 1, t->table_id != TABLE_LEASE);

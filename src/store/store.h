@@ -360,7 +360,7 @@ enum
 	Natts_history = Anum_history_dependent
 };
 
-/* Index numbers, counted per table, in the order of table_names in installation.c. */
+/* Per-table index numbers. The order must match table_names in installation.c. */
 enum
 {
 	INDEX_JOB_PKEY = 0,
@@ -416,12 +416,12 @@ enum
 };
 
 /*
- * How a job ended. The history and the dependencies store a letter for it, which only the files of
- * store/ know.
+ * How a job finished. The history and dependency tables store this as a one-letter code, which is
+ * private to store/.
  */
 typedef enum JobOutcome
 {
-	OUTCOME_NONE, /* the job has not ended, or nothing is known of it any more */
+	OUTCOME_NONE, /* not finished, or no longer on record */
 	OUTCOME_COMPLETED,
 	OUTCOME_CANCELLED,
 	OUTCOME_EXPIRED,
@@ -429,7 +429,7 @@ typedef enum JobOutcome
 	OUTCOME_DELETED
 } JobOutcome;
 
-/* What happens to a dependent if its dependency ends without completing: job.after_dead. */
+/* What to do with a dependent if a dependency finishes unsuccessfully (job.after_dead). */
 typedef enum AfterDeadPolicy
 {
 	AFTER_DEAD_NONE = 0, /* the job never had dependencies */
@@ -439,36 +439,35 @@ typedef enum AfterDeadPolicy
 } AfterDeadPolicy;
 
 /*
- * The most rows that store_insert() takes at a time. Bulk paths reuse so many slots, because a slot
- * for each row of a large call costs a third of its time in the resource owner.
+ * Maximum number of rows per store_insert() call. Bulk operations reuse this many slots, because
+ * with one slot per row, a large call spends a third of its time on resource owner bookkeeping.
  */
 #define STORE_BATCH_SIZE 64
 
-/* An open table, allocated in the memory context in which it was opened. */
+/* An open table. It lives in the memory context that was current when it was opened. */
 typedef struct StoreTable
 {
 	JobqTable table_id;
 	Relation rel;
-	BlockNumber nblocks;       /* size of the table when store_job_fetch() last asked for it */
-	LOCKMODE release_lockmode; /* the lock that store_close() releases; NoLock: keep all locks */
-	TimestampTz
-		recorded_expiry; /* of a history table: jobq_internal.history_expiry has this time for it */
+	BlockNumber nblocks;       /* table size, cached by store_job_fetch() */
+	LOCKMODE release_lockmode; /* lock for store_close() to release, or NoLock */
+	/* For a history table, an expiry time known to be in jobq_internal.history_expiry */
+	TimestampTz recorded_expiry;
 	int nindexes;
-	int deferred_index; /* the index that store_insert() leaves out; -1: none */
+	int deferred_index; /* index for store_insert() to skip, or -1 */
 	Relation indexes[MAX_INDEXES];
 	TupleTableSlot *insert_slots[STORE_BATCH_SIZE];
-	TupleTableSlot *read_slot; /* shared by the index scans of this table */
-	struct StoreExecutorState
-		*exec_state; /* not NULL if the table has indexes that are not jobq's own */
+	TupleTableSlot *read_slot;             /* shared by all index scans on this table */
+	struct StoreExecutorState *exec_state; /* NULL unless the table has extra indexes */
 } StoreTable;
 
-/* An index scan. Each step overwrites the slot. */
+/* An index scan. Each fetch overwrites the slot. */
 typedef struct StoreScan
 {
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
 	StoreTable *table;
-	Snapshot filter_snapshot; /* the snapshot, if the server does not apply it; see store_scan.c */
+	Snapshot filter_snapshot; /* set if we check visibility ourselves; see store_scan.c */
 } StoreScan;
 
 /* A scan of a whole table. */
@@ -536,13 +535,13 @@ extern void store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 
 extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
 extern int store_job_crash_count(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
 
-/* A walk over index entries, whether their rows are visible or not. */
+/* An index scan that stops at every entry, whether or not its tuple is visible. */
 typedef struct StoreEntryScan
 {
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
 	Snapshot filter_snapshot; /* as in StoreScan */
-	int nentries;             /* number of entries so far */
+	int nentries;             /* number of entries read so far */
 } StoreEntryScan;
 
 /* store_entry_scan.c */
@@ -559,49 +558,51 @@ extern Datum store_entry_get_key(StoreEntryScan *entry_scan, int column);
 extern void store_entry_scan_end(StoreEntryScan *entry_scan);
 
 /*
- * A ticket of ready or delayed. A claim also returns the jobs that it took from the backlog of a
- * group in this form; only those have the fields from group_seq on.
+ * A ticket from the ready or delayed table. Claims also use this struct for jobs taken from a
+ * group's backlog. The fields from group_seq onward apply only to those jobs.
  */
 typedef struct Ticket
 {
 	ItemPointerData tid;
 	int64 seq;              /* ready only */
 	TimestampTz visible_at; /* delayed only */
-	int64 job_id;           /* of a group's ticket: the id of the group */
+	int64 job_id;           /* job ID, or the group ID for a group's ticket */
 	int32 queue_id;
-	int32 attempt; /* number of attempts counted so far */
+	int32 attempt; /* attempts used so far */
 	int16 lane;
 	int16 priority;
-	ItemPointerData job_tid;  /* hint: where the job's row probably is */
-	bool inserted_by_my_xact; /* the current transaction has inserted the ticket */
-	bool joins_group;         /* delayed only: the job joins the backlog of its group when due */
-	bool suspended; /* delayed only: the job is in suspend(), or if never due in await() */
-	int16 bytes;    /* ready only: payload and headers of a new job have no more; 0: unknown */
-	int64 group_id; /* the group of this ticket or job; 0: none */
-	int64 from_group_seq; /* of a group's ticket: no waiting job has a smaller group_seq */
-	TimestampTz since;    /* the job is ready since then; 0: since its creation */
-	int64 leases;         /* of a parallel group: how many it has had, or have ended (receipt) */
-	int32 crashes;        /* set by a claim if the job counts as a suspect of the worker, else 0 */
+	ItemPointerData job_tid;  /* probable TID of the job's row */
+	bool inserted_by_my_xact; /* inserted by the current transaction? */
+	bool joins_group;         /* delayed only: join the group's backlog when due */
+	bool suspended;           /* delayed only: in suspend(), or in await() if never due */
+	/* ready only: upper bound on the size of a new job's payload and headers, or 0 if unknown */
+	int16 bytes;
+	int64 group_id;       /* 0 if not in a group */
+	int64 from_group_seq; /* group ticket: lower bound on its jobs' group_seq */
+	TimestampTz since;    /* when the job became ready, or 0 if at creation */
+	/* For a parallel group, the number of leases started (or released, in a recheck request) */
+	int64 leases;
+	int32 crashes; /* crash count if claimed as a suspect, otherwise 0 */
 
 	/* Set only in a queue-wide recheck request that is being repeated; see group_recheck.c. */
 	TransactionId recheck_xid; /* repeat until all older transactions have finished */
 	int32 recheck_ms;          /* current delay between rechecks */
 
 	int64 group_seq;
-	int64 group_lease_usecs;       /* microseconds, if the group or the job sets it, else 0 */
-	TimestampTz group_lease_start; /* the start that the group's rate counts; DT_NOBEGIN: none */
-	int64 return_seq;              /* see group_turn_return_seq(); 0: a new seq */
-	bool starts_lease;             /* the job is the first one of a lease */
+	int64 group_lease_usecs;       /* lease duration set by the group or job, or 0 */
+	TimestampTz group_lease_start; /* start time charged to the group rate, or DT_NOBEGIN */
+	int64 return_seq;              /* see group_turn_return_seq(); 0 means a new seq */
+	bool starts_lease;             /* is this the first job of a lease? */
 } Ticket;
 
-/* Returns true if a row of delayed is no ticket, but has the scheduler look at a group. */
+/* Is this delayed row a request for the scheduler to recheck a group, rather than a ticket? */
 static inline bool
 ticket_is_recheck_request(const Ticket *ticket)
 {
 	return ticket->group_id > 0 && ticket->job_id != ticket->group_id;
 }
 
-/* Returns the counter that counts the job of a ticket. */
+/* Return the queue counter that a ticket's job counts toward. */
 static inline JobqCounter
 ticket_counter(JobqTable table_id, const Ticket *ticket)
 {
@@ -612,7 +613,7 @@ ticket_counter(JobqTable table_id, const Ticket *ticket)
 	return TIMESTAMP_IS_NOEND(ticket->visible_at) ? COUNT_PENDING : COUNT_DELAYED;
 }
 
-/* Returns the state of a job whose ticket is in delayed. */
+/* Return the state name for a job whose ticket is in the delayed table. */
 static inline const char *
 ticket_delayed_state(const Ticket *ticket)
 {
@@ -623,7 +624,7 @@ ticket_delayed_state(const Ticket *ticket)
 	return counter == COUNT_PENDING ? "pending" : "delayed";
 }
 
-/* Returns the time since which the job of a ticket has been ready. */
+/* Return the time at which a ticket's job became ready. */
 static inline TimestampTz
 store_ready_since(const Ticket *ticket, TupleTableSlot *job)
 {
@@ -646,37 +647,37 @@ extern bool store_ticket_find_by_group(JobqTable table_id, StoreTable *t, Snapsh
 extern bool store_ticket_find(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 job_id,
 							  int32 queue_id, int16 priority, Ticket *ticket);
 
-/* A lease. Its jobs are in the order in which they were taken. */
+/* A row of jobq_internal.lease. Jobs are listed in the order they were claimed. */
 typedef struct Lease
 {
 	ItemPointerData tid;
 	int64 token;
 	TimestampTz started;
 	TimestampTz lease_until;
-	TimestampTz deadline; /* DT_NOEND: none */
-	uint64 cancel;        /* bit n: cancel() was called for the n-th job */
+	TimestampTz deadline; /* DT_NOEND if none */
+	uint64 cancel;        /* bit n is set if cancel() was called for job n */
 	int32 queue_id;
 	int njobs;
 	int64 job_ids[JOBQ_MAX_LEASE_JOBS];
-	ItemPointerData job_tids[JOBQ_MAX_LEASE_JOBS]; /* hints */
-	int32 attempts[JOBQ_MAX_LEASE_JOBS];           /* number of the running attempt */
+	ItemPointerData job_tids[JOBQ_MAX_LEASE_JOBS]; /* probable TIDs of the job rows */
+	int32 attempts[JOBQ_MAX_LEASE_JOBS];           /* each job's current attempt number */
 	text *worker;
-	int64 group_id; /* 0: not a group lease */
+	int64 group_id; /* 0 if this is not a group lease */
 	int64 group_seqs[JOBQ_MAX_LEASE_JOBS];
-	bool draining;      /* the worker is to give up the group after its current job */
-	int16 lane;         /* the lane of the ticket that was taken */
-	int64 session;      /* liveness key of the worker's session; 0: none */
-	int64 return_seq;   /* see group_turn_return_seq(); 0: a new seq */
-	int64 length;       /* microseconds, if the group or its first job sets it, else 0 */
-	bool drain_told;    /* extend() has reported to the worker that it is draining */
-	bool extended_late; /* it was extended up to its deadline, in the second half of its time */
-	int32 crashes;      /* of its only job, if that is a suspect, else 0 */
-	int64 holder;       /* if its job is a suspect, the worker's suspect_worker_hash(), else 0 */
-	uint64 locked_jobs_mask; /* not stored: bit n: the n-th job is locked, and cannot expire yet */
-	bool keep_row;           /* not stored: the row stays when its other jobs expire */
+	bool draining;           /* release the group after the current job? */
+	int16 lane;              /* lane that the ticket was claimed from */
+	int64 session;           /* liveness key of the worker's session, or 0 */
+	int64 return_seq;        /* see group_turn_return_seq(); 0 means a new seq */
+	int64 length;            /* duration in usecs set by the group or its first job, or 0 */
+	bool drain_told;         /* has extend() told the worker that it is draining? */
+	bool extended_late;      /* extended to its deadline after the halfway point? */
+	int32 crashes;           /* crash count if the lease's only job is a suspect, else 0 */
+	int64 holder;            /* suspect_worker_hash() if the job is a suspect, else 0 */
+	uint64 locked_jobs_mask; /* in memory only: jobs that are locked and can't expire yet */
+	bool keep_row;           /* in memory only: keep the row when its other jobs expire */
 } Lease;
 
-/* Returns true if a lease has jobs that end independently of each other. */
+/* Does the lease cover multiple jobs that finish independently? */
 static inline bool
 lease_is_shared(const Lease *lease)
 {
@@ -684,8 +685,9 @@ lease_is_shared(const Lease *lease)
 }
 
 /*
- * Returns true if a job has left the lease with this token, which may still list it. job is a slot
- * of store_create_slot(). Each heartbeat asks this, so it reads no column in the usual case.
+ * Has the job left the lease with this token? The lease row may still list it. job must be a slot
+ * from store_create_slot(). This runs on every heartbeat, so we avoid deforming the tuple in the
+ * common case.
  */
 static inline bool
 store_job_left_lease(TupleTableSlot *job, int64 token)
@@ -695,8 +697,8 @@ store_job_left_lease(TupleTableSlot *job, int64 token)
 }
 
 /*
- * Reads the job at a position of a lease into a slot of store_create_slot(). Returns false if it is
- * not active in this lease any more.
+ * Fetch the job at the given position in a lease, into a slot from store_create_slot(). Returns
+ * false if the job is no longer active under this lease.
  */
 static inline bool
 store_lease_fetch_job(StoreTable *job, Snapshot snapshot, const Lease *lease, int position,
@@ -710,12 +712,12 @@ store_lease_fetch_job(StoreTable *job, Snapshot snapshot, const Lease *lease, in
 		   !store_job_left_lease(slot, lease->token);
 }
 
-/* A lock on the row of a lease, or on that of one of its jobs. */
+/* Lock modes for a lease row, or for the row of a leased job. */
 typedef enum LeaseLockMode
 {
-	LEASE_KEY_SHARE,     /* keeps it from ending */
-	LEASE_NO_KEY_UPDATE, /* for a change that does not end it */
-	LEASE_EXCLUSIVE      /* to end it */
+	LEASE_KEY_SHARE,     /* keep others from releasing the lease or finishing the job */
+	LEASE_NO_KEY_UPDATE, /* update the row, but keep the lease or job active */
+	LEASE_EXCLUSIVE      /* release the lease or finish the job */
 } LeaseLockMode;
 
 /* store_lease_lock.c */
@@ -757,9 +759,9 @@ extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, T
 									  TimestampTz *trim_at);
 
 /*
- * In a parallel group, a group_seq has the priority of the job above the bits of an id. So the
- * index has the backlog in the order of the priorities, and the jobs of each in the order of their
- * commits. Such a number is greater than any id.
+ * In a parallel group, group_seq holds the job's priority in the high bits and an ID in the low
+ * bits. The index therefore sorts the backlog by priority and then by commit order. Such a value is
+ * greater than any ID.
  */
 #define GROUP_SEQ_ID_RANGE (INT64CONST(1) << 45)
 
@@ -770,8 +772,8 @@ group_seq_make(int16 priority, int64 id)
 }
 
 /*
- * Returns true if a job has got its place before the id bound was allocated, or if that is
- * PG_INT64_MAX. The high bits of an id are the number of the shard.
+ * Was group_seq assigned before the ID bound was allocated? Always true if bound is PG_INT64_MAX.
+ * We ignore the high bits, which hold the priority in group_seq and the shard number in bound.
  */
 static inline bool
 group_seq_is_before(int64 group_seq, int64 bound)
@@ -785,31 +787,31 @@ group_seq_priority(int64 group_seq)
 	return (int) (group_seq / GROUP_SEQ_ID_RANGE) + PG_INT16_MIN - 1;
 }
 
-/* Returns true if two jobs of a parallel group have the same priority. */
+/* Do two group_seq values in a parallel group have the same priority? */
 static inline bool
 group_seq_same_priority(int64 a, int64 b)
 {
 	return a / GROUP_SEQ_ID_RANGE == b / GROUP_SEQ_ID_RANGE;
 }
 
-/* A job in the backlog of its group. */
+/* A job waiting in its group's backlog. */
 typedef struct BacklogRow
 {
 	ItemPointerData tid;
 	int64 group_id;
 	int64 group_seq;
 	int64 job_id;
-	int32 attempt; /* number of attempts counted so far */
+	int32 attempt; /* attempts used so far */
 	int16 priority;
-	ItemPointerData job_tid; /* hint */
-	int32 crashes;           /* as in the job's row */
-	TimestampTz since;       /* only the group has held it back since then; 0: since its creation */
-	TimestampTz not_before;  /* the job is delayed or suspended, and due then; 0: it is ready */
+	ItemPointerData job_tid; /* probable TID of the job's row */
+	int32 crashes;           /* copied from the job's row */
+	TimestampTz since;       /* when it became ready within its group; 0 if at creation */
+	TimestampTz not_before;  /* due time if delayed or suspended, or 0 if ready */
 	bool suspended;
-	int64 timeout; /* as in the job's row, in microseconds; 0: that of the queue */
+	int64 timeout; /* job's timeout in microseconds, or 0 to use the queue's */
 } BacklogRow;
 
-/* Returns the counter that counts the job of a row in a backlog. */
+/* Return the queue counter that a backlog row's job counts toward. */
 static inline JobqCounter
 backlog_counter(const BacklogRow *row)
 {
@@ -818,26 +820,27 @@ backlog_counter(const BacklogRow *row)
 	return row->suspended ? COUNT_SUSPENDED : COUNT_DELAYED;
 }
 
-/* The ticket of a blocked group, which no worker can take. */
+/* The ticket of a blocked or paused group, which workers cannot claim. */
 typedef struct BlockedGroup
 {
 	ItemPointerData tid;
 	int64 group_id;
 	int32 queue_id;
 	int16 priority;
-	bool blocked_by_dead_job; /* by a dead job; false: the group is paused */
+	bool blocked_by_dead_job; /* if false, the group is paused */
 	TimestampTz since;
 	int64 from_group_seq;
-	int64 dead_job; /* this and dead_group_seq are set only if blocked */
+	/* These two are valid only if blocked_by_dead_job is set. */
+	int64 dead_job;
 	int64 dead_group_seq;
 } BlockedGroup;
 
-/* When the rate of a group allows its next job. */
+/* The earliest time at which a group's rate limit lets another job start. */
 typedef struct GroupRate
 {
 	ItemPointerData tid;
 	TimestampTz next_at;
-	int32 cost; /* of the job that has started last */
+	int32 cost; /* cost of the most recently started job */
 } GroupRate;
 
 /* store_group.c */
@@ -868,18 +871,18 @@ extern void store_group_rate_insert(StoreTable *t, int32 queue_id, const text *k
 extern TimestampTz store_group_cool_down_until(StoreTable *t, Snapshot snapshot, int32 queue_id,
 											   const text *key);
 
-/* The job that has a unique key. */
+/* The job that currently owns a unique key. */
 typedef struct UniqueKeyOwner
 {
 	int64 job_id;
-	int64 batch;         /* of which the job is a member; 0: none */
-	TimestampTz expires; /* DT_NOEND: never */
+	int64 batch;         /* batch that the job belongs to, or 0 */
+	TimestampTz expires; /* DT_NOEND if the job never expires */
 } UniqueKeyOwner;
 
-/* The reservation of a unique key. */
+/* A time-limited reservation of a unique key. */
 typedef struct UniqueWindow
 {
-	int64 job_id; /* 0: there is none */
+	int64 job_id; /* 0 if the key is not reserved */
 	TimestampTz until;
 } UniqueWindow;
 
@@ -887,10 +890,10 @@ typedef enum UniqueKeyState
 {
 	UNIQUE_KEY_FREE,
 	UNIQUE_KEY_TAKEN,
-	UNIQUE_KEY_BUSY /* another transaction that has not ended yet decides */
+	UNIQUE_KEY_BUSY /* depends on the outcome of an in-progress transaction */
 } UniqueKeyState;
 
-/* Index scans that look up one unique key after another. */
+/* Index scan state, reused across a series of unique key lookups. */
 typedef struct UniqueLookup
 {
 	StoreTable *job_table;
@@ -918,7 +921,7 @@ extern void store_windows_delete(StoreTable *window, int32 queue_id, const text 
 extern void store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 								TimestampTz since, TimestampTz until);
 
-/* What there is for a key of once(). */
+/* Result of looking up a once() key. */
 typedef enum OnceRecordState
 {
 	ONCE_NONE,
@@ -930,16 +933,16 @@ typedef enum OnceRecordState
 extern OnceRecordState store_once_find(const text *key, const char *role, TimestampTz now,
 									   Jsonb **result);
 
-/* A dependency of a job. */
+/* A row of jobq_internal.dependency. */
 typedef struct DependencyRow
 {
 	ItemPointerData tid;
 	int64 job_id;       /* the dependent */
 	int32 queue_id;     /* the dependent's queue */
-	int64 on_job;       /* the dependency; job_id itself: the batch is open */
-	JobOutcome outcome; /* of on_job, if it has ended without completing */
-	bool keeps_pending; /* also after such an end, because on_job may be redriven */
-	int64 since;        /* when the wait began, as a number from the ids of jobs */
+	int64 on_job;       /* the dependency, or job_id itself to mark an open batch */
+	JobOutcome outcome; /* on_job's outcome, if it finished unsuccessfully */
+	bool keeps_pending; /* still blocking? A failed on_job might be redriven */
+	int64 since;        /* when the wait began, as a position in the job ID sequence */
 } DependencyRow;
 
 /* store_dependency.c */
@@ -960,14 +963,14 @@ extern bool store_has_blocking_dependencies(StoreTable *dependency, int64 job_id
 											int n);
 
 /*
- * What is left of a lease that has expired: its token can still complete the job. The tables
- * failure and dead_letter have these three columns in this order.
+ * Details of an expired lease whose token can still complete the job. The failure and dead_letter
+ * tables both store these as three consecutive columns, in this order.
  */
 typedef struct LostLease
 {
 	int64 token;
 	TimestampTz started;
-	text *worker; /* NULL: the worker gave no name */
+	text *worker; /* NULL if the worker is unnamed */
 } LostLease;
 
 /* The last failed attempt of a live job. */
@@ -976,8 +979,8 @@ typedef struct LastFailure
 	ItemPointerData tid;
 	int32 attempt;
 	TimestampTz at;
-	LostLease lease; /* token 0: the attempt failed in another way */
-	bool is_free;    /* it was a crash that has used no attempt */
+	LostLease lease; /* token is 0 unless the lease expired */
+	bool is_free;    /* a crash that didn't use an attempt? */
 } LastFailure;
 
 /* A failed attempt to insert. */
@@ -988,7 +991,7 @@ typedef struct FailureRow
 	int32 attempt;
 	TimestampTz at;
 	const text *error;      /* validated and truncated, or NULL */
-	const LostLease *lease; /* NULL if the attempt had none */
+	const LostLease *lease; /* NULL if the attempt had no lease */
 	bool is_free;           /* a crash that does not use an attempt */
 	TimestampTz retry_at;   /* end of the backoff, or 0 if no retry follows */
 } FailureRow;
@@ -1012,15 +1015,15 @@ extern char *store_error_first_line(const text *error);
 extern text *store_dead_letter_error(TupleTableSlot *row);
 extern text *store_error_kind(const text *error);
 
-/* A search for jobs that have ended, and the job found last. */
+/* State for looking up finished jobs, including the most recent result. */
 typedef struct FinishedJobLookup
 {
 	JobOutcome outcome;
 	int32 queue_id;
-	text *enqueued_by; /* or NULL; valid until the next search */
+	text *enqueued_by; /* may be NULL; valid until the next lookup */
 	JobqTable found_in;
-	TupleTableSlot *row;                 /* valid until the next search */
-	StoreTable *open_tables[NUM_TABLES]; /* those that are open */
+	TupleTableSlot *row;                 /* valid until the next lookup */
+	StoreTable *open_tables[NUM_TABLES]; /* opened on demand */
 } FinishedJobLookup;
 
 /* store_finished.c */
@@ -1030,22 +1033,22 @@ extern const char *store_outcome_name(JobOutcome outcome);
 extern JobOutcome store_finished_find(FinishedJobLookup *lookup, Snapshot snapshot, int64 job_id);
 extern void store_finished_close(FinishedJobLookup *lookup);
 
-/* How a job has ended, as it is kept for the jobs that wait for it. The pointers can be NULL. */
+/* A finished job's outcome, retained for its dependents. Any of the pointers may be NULL. */
 typedef struct OutcomeRow
 {
 	int64 job_id;
 	TimestampTz ended;
-	TimestampTz check_at; /* the row exists at least until then */
+	TimestampTz check_at; /* the row is retained at least until this time */
 	int32 queue_id;
 	JobOutcome outcome;
 	const text *enqueued_by;
 	const text *name;
 	const Jsonb *result;
 	const text *error;
-	int64 revived; /* see outcome_record_revival(); or 0 */
+	int64 revived; /* set by outcome_record_revival(), otherwise 0 */
 } OutcomeRow;
 
-/* The flags of a row of jobq_internal.member. */
+/* The boolean columns of jobq_internal.member. */
 typedef struct MemberFlags
 {
 	bool in_after;

@@ -1,4 +1,4 @@
-/* store_array.h: columns that are short arrays of numbers or addresses */
+/* store_array.h: helpers for short array columns of integers or TIDs */
 #ifndef JOBQ_STORE_ARRAY_H
 #define JOBQ_STORE_ARRAY_H
 
@@ -6,7 +6,7 @@
 
 #include "store/store.h"
 
-/* Returns a one-dimensional array without nulls, with a copy of n elements of this size. */
+/* Build a one-dimensional array with no nulls from n elements of the given size. */
 static inline Datum
 store_array_make(const void *elements, int n, int size, Oid type)
 {
@@ -24,8 +24,8 @@ store_array_make(const void *elements, int n, int size, Oid type)
 }
 
 /*
- * Copies the elements of such an array and returns their number, 1 .. max. Raises the error of
- * store_report_corruption() for any other array.
+ * Copy out the elements of an array built by store_array_make(), and return their count. Reports
+ * corruption unless the array is one-dimensional, has no nulls, and has 1 to max elements.
  */
 static inline int
 store_array_read(Datum datum, void *elements, int size, int max, const char *table)

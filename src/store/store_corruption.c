@@ -3,8 +3,8 @@
  * store_corruption.c
  *		Reports rows that a user or tool has left inconsistent.
  *
- * A call that meets damage either fails or continues without the job. In both cases the damage is
- * in the log of the server, and problems() shows it.
+ * A call that detects corruption either fails or skips the affected job. Either way, the corruption
+ * is reported in the server log and by problems().
  *
  *-------------------------------------------------------------------------
  */
@@ -17,7 +17,7 @@
 
 #define VERIFY_HINT "Run SELECT * FROM jobq.verify() to check for further corruption."
 
-/* Raises XX001. The rollback would undo a row, so only shared memory remembers the time. */
+/* Raise XX001. We record the time in shared memory, since a table row would be rolled back. */
 void
 store_report_corruption(const char *message)
 {
@@ -37,8 +37,8 @@ store_report_corrupt_job(int64 id, const char *problem)
 }
 
 /*
- * Records a job that has no row, although this transaction has taken its ticket, and warns of it.
- * The ticket cannot stay, because it would be in the way of each claim.
+ * Record and warn about a job whose ticket we removed but whose row is missing. We can't put the
+ * ticket back, because every later claim would trip over it.
  */
 void
 store_record_lost_job(int32 queue_id, int64 job_id)

@@ -16,12 +16,12 @@
 
 #include "store/store.h"
 
-/* The number of entries to read next to the one just deleted, before the search goes elsewhere. */
+/* How many index entries to check next to the deleted dependency before widening the search. */
 #define MAX_NEARBY_ENTRIES 32
 
 /*
- * Fills an empty slot of store_insert_slot(dependency, ..). The letter of an outcome is in upper case if
- * the row keeps the dependent pending all the same.
+ * Fill an empty insert slot with a dependency row. The outcome code is stored in uppercase if the
+ * dependency has finished but still keeps the dependent pending.
  */
 void
 store_dependency_fill(TupleTableSlot *slot, int32 queue_id, int64 job_id, int64 on_job,
@@ -54,7 +54,7 @@ store_dependency_read(TupleTableSlot *slot, DependencyRow *row)
 					 : DatumGetInt64(slot_value(slot, Anum_dependency_since));
 }
 
-/* Starts a scan of the dependencies of a job. */
+/* Begin a scan of a job's dependencies. */
 void
 store_dependencies_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 job_id)
 {
@@ -69,7 +69,7 @@ init_dependent_scan_keys(ScanKey keys, int64 on_job, int64 from_job)
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_job));
 }
 
-/* Starts a scan of the dependents of a job, in the order of their ids. */
+/* Begin a scan of a job's dependents, in ID order. */
 void
 store_dependents_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 on_job)
 {
@@ -79,7 +79,7 @@ store_dependents_scan(StoreScan *scan, StoreTable *dependency, Snapshot snapshot
 	store_scan_begin(scan, dependency, INDEX_DEPENDENCY_ON, snapshot, keys, 2);
 }
 
-/* Continues with the dependents of another job, from an id on. This is cheaper than a new scan. */
+/* Restart the scan for on_job's dependents with IDs >= from_job. Cheaper than a new scan. */
 void
 store_dependents_rescan(StoreScan *scan, int64 on_job, int64 from_job)
 {
@@ -89,7 +89,10 @@ store_dependents_rescan(StoreScan *scan, int64 on_job, int64 from_job)
 	index_rescan(scan->desc, keys, 2, NULL, 0);
 }
 
-/* Finds the row of a batch on itself. Returns false if there is none, so the batch is not open. */
+/*
+ * Is the batch open? An open batch has a dependency on itself, which we return in *row unless row
+ * is NULL.
+ */
 bool
 store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, DependencyRow *row)
 {
@@ -108,8 +111,8 @@ store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Depe
 }
 
 /*
- * Inserts a row into jobq_internal.unresolved. from_job is 0 if the row is about the job itself.
- * since is 0 unless the row belongs to a cancellation.
+ * Insert a row into jobq_internal.unresolved. from_job is 0 if the work applies to the job itself.
+ * since is 0 except for cancellations.
  */
 void
 store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
@@ -126,7 +129,7 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 	store_insert(unresolved, &slot, 1);
 }
 
-/* Begins a scan of the rows of jobq_internal.unresolved that cancel, the oldest first. */
+/* Begin a scan of the deferred cancellations in jobq_internal.unresolved, oldest first. */
 void
 store_cancellations_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
 {
@@ -136,19 +139,19 @@ store_cancellations_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snaps
 	store_scan_begin(scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, &key, 1);
 }
 
-/* A search for the dependencies that keep a job pending. */
+/* State for counting the dependencies that keep a job pending. */
 typedef struct BlockingDependencyScan
 {
 	StoreTable *table;
 	SnapshotData dirty_snapshot;
 	int64 job_id;
 	int nwanted;
-	int nfound; /* rows that keep the job pending and that no transaction is deleting */
+	int nfound; /* blocking rows found, excluding any being deleted */
 } BlockingDependencyScan;
 
 /*
- * Counts the rows whose on_job matches a scan key, upwards or downwards, until there are enough.
- * Reads at most limit index entries; 0 means no limit.
+ * Count the blocking dependencies that match the on_job scan key, stopping once we have
+ * state->nwanted. Reads at most limit index entries, unless limit is 0.
  */
 static void
 count_blocking_dependencies(BlockingDependencyScan *state, ScanKey on_job, bool forward, int limit)
@@ -178,11 +181,11 @@ count_blocking_dependencies(BlockingDependencyScan *state, ScanKey on_job, bool 
 }
 
 /*
- * Returns true if at least n dependencies keep a job pending. Only rows count that are committed,
- * or that this transaction has inserted, and that no transaction is deleting.
+ * Do at least n dependencies keep the job pending? We count only rows that are committed or were
+ * inserted by us, and that no transaction is deleting.
  *
- * The search begins at the dependency near, which has just ended. In whatever order the
- * dependencies end, there are few dead entries between this one and the next live one.
+ * The search starts at start_job, the dependency that just finished. Whatever order dependencies
+ * finish in, there are usually few dead index entries between it and the nearest live one.
  */
 bool
 store_has_blocking_dependencies(StoreTable *dependency, int64 job_id, int64 start_job, int n)
@@ -198,14 +201,14 @@ store_has_blocking_dependencies(StoreTable *dependency, int64 job_id, int64 star
 	InitDirtySnapshot(state.dirty_snapshot);
 	count_blocking_dependencies(&state, &from_key, true, MAX_NEARBY_ENTRIES);
 	/*
-	 * The row of an open batch on itself keeps the job pending. Read it directly, because any
-	 * number of dead entries of former members can precede it.
+	 * An open batch is kept pending by its dependency on itself. Look that row up directly, since a
+	 * scan could have to cross any number of dead entries for former members to reach it.
 	 */
 	if (state.nfound < n && start_job > job_id)
 		count_blocking_dependencies(&state, &self_key, true, 0);
 	if (state.nfound < n)
 	{
-		/* Start again, because these scans also find the rows that were counted before. */
+		/* Reset the count, because these scans will revisit the rows counted above. */
 		state.nfound = 0;
 		count_blocking_dependencies(&state, &before_key, false, 0);
 		if (state.nfound < n)

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * store_entry_scan.c
- *		Opens tables for reading only, and walks over index entries whose rows are dead.
+ *		Read-only table access, and index scans that also stop at dead entries.
  *
- * While an old snapshot exists, an index can contain millions of dead entries between two live
- * ones. A scan that returns only visible rows has no limit then. A walk stops at every entry and
- * knows its key. So its caller can stop anywhere and continue from there in another transaction.
+ * While an old snapshot exists, there can be millions of dead index entries between two live ones,
+ * so fetching the next visible tuple can take arbitrarily long. An entry scan instead returns every
+ * entry along with its key. The caller can then stop at any point and resume in a later
+ * transaction.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,8 +29,8 @@
 #include "store/store.h"
 
 /*
- * Opens a table for scans, also during recovery. AccessShareLock is held until store_close(). The
- * result lives in the current memory context.
+ * Open a table read-only, holding AccessShareLock until store_close(). This also works during
+ * recovery. The result is allocated in the current memory context.
  */
 StoreTable *
 store_open_read(JobqTable table_id)
@@ -46,8 +47,8 @@ store_open_read(JobqTable table_id)
 }
 
 /*
- * Copies the row in a slot into the slot's own memory, with the values that are in the TOAST table.
- * A row needs this to outlive store_close(), because the table can then be emptied or rewritten.
+ * Materialize a slot's tuple and inline any out-of-line TOAST values. This is required to use the
+ * tuple after store_close(), when the table could be truncated or rewritten.
  */
 void
 store_slot_flatten(TupleTableSlot *slot)
@@ -62,9 +63,10 @@ store_slot_flatten(TupleTableSlot *slot)
 }
 
 /*
- * Returns the header of the row in a slot, and locks its page until unlock_header(). The ids and
- * the flags in a header fit together only under this lock. An id without its flags is worthless:
- * the server may have forgotten that transaction long ago, or have given its id to another one.
+ * Share-lock the slot's buffer and return the tuple header. Call unlock_header() when done.
+ *
+ * We need the lock to read the XIDs and infomask bits consistently. An XID is meaningless without
+ * its infomask, since its commit status may have been truncated away or the XID reused.
  */
 static HeapTupleHeader
 lock_header(TupleTableSlot *slot)
@@ -80,8 +82,8 @@ unlock_header(TupleTableSlot *slot)
 }
 
 /*
- * Returns true if another transaction that has not ended yet has deleted or locked this row. The
- * slot comes from a scan, and was not materialized.
+ * Has another in-progress transaction locked or deleted this tuple? The slot must come straight
+ * from a scan, without having been materialized.
  */
 bool
 store_slot_is_locked(TupleTableSlot *slot)
@@ -100,7 +102,7 @@ store_slot_is_locked(TupleTableSlot *slot)
 	return locked;
 }
 
-/* The same for a row by its address. */
+/* Like store_slot_is_locked(), but fetch the tuple by TID. */
 bool
 store_tuple_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
 {
@@ -112,8 +114,8 @@ store_tuple_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
 }
 
 /*
- * Starts a walk over the index entries that match the scan keys. The attribute numbers in the keys
- * are those of the index. store_entry_scan_end() ends the walk.
+ * Begin a scan of all index entries that match keys, whose attribute numbers refer to index
+ * columns. Finish with store_entry_scan_end().
  */
 void
 store_entry_scan_begin(StoreEntryScan *entry_scan, StoreTable *t, int index, Snapshot snapshot,
@@ -126,14 +128,14 @@ store_entry_scan_begin(StoreEntryScan *entry_scan, StoreTable *t, int index, Sna
 	entry_scan->filter_snapshot = scan.filter_snapshot;
 	entry_scan->slot = store_create_slot(t);
 	entry_scan->nentries = 0;
-	/* The walk needs the keys. The scan returns them only if this is set before it starts. */
+	/* We need the index tuples. xs_want_itup takes effect only at scan start, so rescan. */
 	entry_scan->desc->xs_want_itup = true;
 	index_rescan(entry_scan->desc, keys, nkeys, NULL, 0);
 }
 
 /*
- * Goes to the next entry. Returns false at the end. Sets *visible if the snapshot shows the row of
- * this entry, which is then in walk->slot.
+ * Advance to the next index entry, returning false at the end of the scan. If its tuple is visible
+ * to the snapshot, *visible is set to true and the tuple is stored in entry_scan->slot.
  */
 bool
 store_entry_scan_next(StoreEntryScan *entry_scan, bool *visible)
@@ -145,7 +147,7 @@ store_entry_scan_next(StoreEntryScan *entry_scan, bool *visible)
 	return true;
 }
 
-/* Does the same as store_entry_scan_next() backwards. A walk can go in one direction only. */
+/* Like store_entry_scan_next(), but move backward. A scan cannot change direction. */
 bool
 store_entry_scan_prev(StoreEntryScan *entry_scan, bool *visible)
 {
@@ -157,8 +159,8 @@ store_entry_scan_prev(StoreEntryScan *entry_scan, bool *visible)
 }
 
 /*
- * Returns true if the insertion of the current entry's row was committed. The caller knows that the
- * row is not visible, so it was deleted then. Only for rows that are never updated.
+ * Did the transaction that inserted the current entry's tuple commit? Callers use this on an
+ * invisible tuple to conclude that it was deleted. Valid only for rows that are never updated.
  */
 bool
 store_entry_xmin_committed(StoreEntryScan *entry_scan)
@@ -179,7 +181,7 @@ store_entry_xmin_committed(StoreEntryScan *entry_scan)
 	return committed;
 }
 
-/* Returns a column, counted from 1, of the current entry's key. It must not be null. */
+/* Return a key column (numbered from 1) of the current index entry. It must not be null. */
 Datum
 store_entry_get_key(StoreEntryScan *entry_scan, int column)
 {

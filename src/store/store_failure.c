@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * store_failure.c
- *		Failed attempts of live jobs: the rows of jobq_internal.failure.
+ *		Access to jobq_internal.failure, which holds the failed attempts of live jobs.
  *
- * When the job ends, its failures move into the history or the dead letter, as a jsonb array.
- * Attempts count from 1 again when a dead letter is redriven. Failures from before then have
- * attempt numbers of 0 and less.
+ * When a job finishes, its failures are moved to a jsonb array in its history or dead-letter row.
+ * Redriving a dead letter restarts attempt numbering at 1, so earlier failures have attempt numbers
+ * of 0 or less.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +20,7 @@
 #include "base/jsonb_push.h"
 #include "store/store.h"
 
-/* Sets the three columns of the lease of an attempt. token_att is the number of the first one. */
+/* Store a LostLease in the three consecutive columns starting at token_att. */
 void
 store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *lease)
 {
@@ -31,7 +31,10 @@ store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *leas
 		slot_set(slot, token_att + 2, PointerGetDatum(lease->worker));
 }
 
-/* Reads them. worker is a copy in the current memory context. Without a token, all are 0. */
+/*
+ * Read a LostLease from the three columns starting at token_att. Null columns are read as zero. The
+ * worker name is copied into the current memory context.
+ */
 void
 store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease)
 {
@@ -46,7 +49,7 @@ store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease)
 }
 
 /*
- * Adds a failed attempt. The lease's token must be 0, unless the lease has expired and its worker
+ * Add a failed attempt. The lease's token must be 0, unless the lease has expired and its worker
  * can still complete the job.
  */
 void
@@ -70,7 +73,7 @@ store_failure_insert(const FailureRow *row)
 	store_close(failure);
 }
 
-/* Returns true if one of a live job's failures scheduled a retry for exactly this time. */
+/* Return true if one of a live job's failures scheduled a retry for exactly this time. */
 bool
 store_failure_has_retry_at(Snapshot snapshot, int64 job_id, TimestampTz time)
 {
@@ -91,7 +94,7 @@ store_failure_has_retry_at(Snapshot snapshot, int64 job_id, TimestampTz time)
 	return found;
 }
 
-/* Finds the last failed attempt of a live job. Returns false if the snapshot shows none. */
+/* Find a live job's most recent failed attempt. Returns false if none is visible. */
 bool
 store_failure_find_last(Snapshot snapshot, int64 job_id, LastFailure *last)
 {
@@ -114,7 +117,7 @@ store_failure_find_last(Snapshot snapshot, int64 job_id, LastFailure *last)
 	return found;
 }
 
-/* Deletes a failed attempt that store_failure_find_last() has found. */
+/* Delete a failed attempt returned by store_failure_find_last(). */
 void
 store_failure_delete(const LastFailure *failure)
 {
@@ -125,7 +128,7 @@ store_failure_delete(const LastFailure *failure)
 	store_close(table);
 }
 
-/* Adds a time from a row, which can be null, to the object that is being built. */
+/* Add a nullable timestamp column to the jsonb object being built. */
 void
 store_push_timestamp(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
 {
@@ -136,7 +139,7 @@ store_push_timestamp(JsonbInState *state, const char *key, TupleTableSlot *slot,
 					  isnull ? NULL : JsonEncodeDateTime(NULL, time, TIMESTAMPTZOID, NULL));
 }
 
-/* Does the same for a text. */
+/* Add a nullable text column to the jsonb object being built. */
 static void
 push_text(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
 {
@@ -146,7 +149,7 @@ push_text(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum
 	jsonb_push_string(state, key, isnull ? NULL : TextDatumGetCString(value));
 }
 
-/* Adds a row of jobq_internal.failure to the array that is being built. */
+/* Append a jobq_internal.failure row to the jsonb array being built. */
 static void
 push_failure(JsonbInState *state, TupleTableSlot *slot)
 {
@@ -160,8 +163,8 @@ push_failure(JsonbInState *state, TupleTableSlot *slot)
 }
 
 /*
- * Deletes the failures of a job and returns them as a jsonb array in the order of the attempts.
- * Sets *isnull if there are none.
+ * Delete a job's failures and return them as a jsonb array, in attempt order. Sets *isnull if there
+ * are none.
  */
 Datum
 store_failures_extract(int64 job_id, bool *isnull)
@@ -192,9 +195,9 @@ store_failures_extract(int64 job_id, bool *isnull)
 }
 
 /*
- * Returns the failures that the snapshot shows, like store_failures_extract(), but does not delete
- * them. If there are any, sets *last_error to a copy of the last error text, or to NULL if it has
- * none, and *last_attempt to its attempt number.
+ * Like store_failures_extract(), but use the given snapshot and don't delete anything. If there are
+ * any failures, *last_attempt and *last_error are set to the latest one's attempt number and a copy
+ * of its error (which may be NULL).
  */
 Datum
 store_failures_read(Snapshot snapshot, int64 job_id, bool *isnull, text **last_error,

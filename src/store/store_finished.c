@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_finished.c
- *		Searches for jobs that have ended: among the dead letters and in the
- *		history.
+ *		Looks up finished jobs in the dead-letter and history tables.
  *
  *-------------------------------------------------------------------------
  */
@@ -12,9 +11,7 @@
 
 #include "store/store.h"
 
-/*
- * For each outcome, the letter in history.state and dependency.ended, and the state in the views.
- */
+/* Each outcome's code in history.state and dependency.ended, and its name in the views. */
 static const struct
 {
 	char letter;
@@ -25,14 +22,14 @@ static const struct
 	[OUTCOME_DELETED] = {'r', "deleted"},
 };
 
-/* Returns the letter that is stored for an outcome. */
+/* Convert an outcome to its stored one-letter code. */
 Datum
 store_outcome_encode(JobOutcome outcome)
 {
 	return CharGetDatum(outcomes[outcome].letter);
 }
 
-/* Returns the outcome of a stored letter in lower or upper case; OUTCOME_NONE if it has none. */
+/* Convert a stored code to an outcome, ignoring case. Returns OUTCOME_NONE if unrecognized. */
 JobOutcome
 store_outcome_decode(Datum letter)
 {
@@ -50,7 +47,7 @@ store_outcome_name(JobOutcome outcome)
 	return outcomes[outcome].name;
 }
 
-/* Looks for a job in one table. If it is there, sets the fields of *search and returns true. */
+/* Look for a job in one table. If found, fill in *lookup and return true. */
 static bool
 find_in_table(FinishedJobLookup *lookup, JobqTable table_id, Snapshot snapshot, int64 job_id)
 {
@@ -62,7 +59,7 @@ find_in_table(FinishedJobLookup *lookup, JobqTable table_id, Snapshot snapshot, 
 		t = lookup->open_tables[table_id] = store_open_read(table_id);
 		store_ensure_read_slot(t);
 	}
-	/* Most tables of the ring are empty. */
+	/* Most history tables are empty, so check the size before probing the index. */
 	if (RelationGetNumberOfBlocks(t->rel) == 0 ||
 		!store_fetch_by_id(t, dead ? INDEX_DEAD_LETTER_PKEY : INDEX_HISTORY_ID, snapshot, job_id,
 						   t->read_slot))
@@ -75,17 +72,17 @@ find_in_table(FinishedJobLookup *lookup, JobqTable table_id, Snapshot snapshot, 
 		slot_text(lookup->row, dead ? Anum_dead_letter_enqueued_by : Anum_history_enqueued_by);
 	lookup->outcome =
 		dead ? OUTCOME_DEAD : store_outcome_decode(slot_value(lookup->row, Anum_history_state));
-	/* Callers tell by the outcome which columns the row has. */
+	/* Callers infer the row's layout from the outcome, so we can't let a bad value through. */
 	if (!dead && (lookup->outcome == OUTCOME_NONE || lookup->outcome > OUTCOME_EXPIRED))
 		store_report_corrupt_job(job_id, "has an unrecognized state in the history table");
 	return true;
 }
 
 /*
- * Searches for a job that has ended. Returns its outcome and sets the fields of *search, or returns
- * OUTCOME_NONE if the snapshot shows no such job: then it is live, or not known any more.
+ * Look up a finished job, fill in *lookup and return the outcome. Returns OUTCOME_NONE if no such
+ * job is visible, meaning that it is either still live or no longer on record.
  *
- * *search starts with zeroes and serves any number of searches. It keeps the tables open until
+ * *lookup must be zeroed before its first use, and can then be reused. It keeps tables open until
  * store_finished_close().
  */
 JobOutcome

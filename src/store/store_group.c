@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * store_group.c
- *		Groups: their rows, backlogs, blocked tickets, settings and rates.
+ *		Access to groups and their backlogs, blocked tickets, settings and rate limits.
  *
- * Some of these rows are replaced again and again, for example when a job returns to the backlog or
- * a group becomes idle and busy. While an old snapshot exists, vacuum cannot remove the dead
- * versions. So the indexes have the newest entry at one end, and a search ends at the first entry
- * that decides.
+ * Some of these rows are replaced frequently, for example when a job returns to the backlog or a
+ * group alternates between idle and busy. Vacuum cannot remove the dead tuples while an old
+ * snapshot exists. The indexes are therefore ordered so that lookups can start at the newest entry
+ * and stop as soon as the answer is known.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,8 +24,8 @@
 #include "store/store.h"
 
 /*
- * Fills an empty slot of store_insert_slot(). The slot points into *row, which must live until the insert.
- * version is a new number from id_allocate().
+ * Fill an empty insert slot with a backlog row. The slot points into *row, which must remain valid
+ * until the insert. version must be a fresh number from id_allocate().
  */
 void
 store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)
@@ -49,7 +49,7 @@ store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)
 		slot_set(slot, Anum_group_backlog_timeout, Int64GetDatum(row->timeout));
 }
 
-/* Returns the row that a ready job has in a backlog, but without its place. */
+/* Build a backlog row for a ready job, leaving group_id and group_seq unset. */
 BacklogRow
 store_backlog_make_row(TupleTableSlot *job, int32 attempt, TimestampTz since)
 {
@@ -68,7 +68,7 @@ store_backlog_make_row(TupleTableSlot *job, int32 attempt, TimestampTz since)
 	return row;
 }
 
-/* Returns a bigint or a time of a row whose columns have all been read, or 0 if it is null. */
+/* Return a bigint or timestamp column of a fully deformed slot, treating NULL as 0. */
 static inline int64
 int64_or_zero(TupleTableSlot *slot, int attnum)
 {
@@ -94,8 +94,8 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 }
 
 /*
- * Starts a scan of a group's backlog in its order, from from_group_seq on. If this number has a
- * priority, the scan ends with that priority, and so does not read dead entries of the next one.
+ * Begin an ordered scan of a group's backlog, starting at from_group_seq. If from_group_seq encodes
+ * a priority, the scan is confined to it, to avoid reading the next priority's dead index entries.
  */
 void
 store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot, int64 group_id,
@@ -112,7 +112,7 @@ store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot, int6
 	store_scan_begin(scan, backlog, INDEX_GROUP_BACKLOG_ORDER, snapshot, keys, n);
 }
 
-/* Finds the first job in a group's backlog. Returns false if the backlog is empty. */
+/* Find the first job in a group's backlog. Returns false if the backlog is empty. */
 bool
 store_backlog_head(StoreTable *backlog, Snapshot snapshot, int64 group_id, int64 from_group_seq,
 				   BacklogRow *row)
@@ -128,7 +128,7 @@ store_backlog_head(StoreTable *backlog, Snapshot snapshot, int64 group_id, int64
 	return found;
 }
 
-/* Finds the row of a job in the backlog of its group. Returns false if there is none. */
+/* Find a job's backlog row. Returns false if there is none. */
 bool
 store_backlog_find_job(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row)
 {
@@ -163,7 +163,7 @@ store_blocked_group_insert(StoreTable *blocked_group, const BlockedGroup *row)
 	store_insert(blocked_group, &slot, 1);
 }
 
-/* Finds the ticket of a blocked group. Returns false if the group is not blocked. */
+/* Find the ticket of a blocked group. Returns false if the group is not blocked. */
 bool
 store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 group_id,
 						 BlockedGroup *row)
@@ -196,10 +196,10 @@ store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 gro
 }
 
 /*
- * Finds the row of a group. Returns false if the group has none.
+ * Look up a group by key. Returns false if it has no row.
  *
- * A group gets a new row only after the old one is gone. So the newest entry whose insertion was
- * committed decides: if its row is deleted, the older rows are too.
+ * A group gets a new row only after its old one is deleted. We can therefore stop at the newest
+ * entry whose insertion committed: if that tuple has been deleted, so have all the older ones.
  */
 bool
 store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id, const text *key,
@@ -226,7 +226,7 @@ store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id, const
 }
 
 /*
- * Returns a copy of the group's key in the current memory context, or NULL if there is no such
+ * Return a copy of the group's key in the current memory context, or NULL if there is no such
  * group.
  */
 text *
@@ -242,7 +242,7 @@ store_group_get_key(StoreTable *job_group, Snapshot snapshot, int64 id)
 	return result;
 }
 
-/* Returns the queue of a group, or 0 if there is no such group. */
+/* Return a group's queue ID, or 0 if there is no such group. */
 int32
 store_group_get_queue_id(StoreTable *job_group, Snapshot snapshot, int64 id)
 {
@@ -256,7 +256,7 @@ store_group_get_queue_id(StoreTable *job_group, Snapshot snapshot, int64 id)
 	return result;
 }
 
-/* Inserts the row of a group, and returns its address. */
+/* Insert a group's row and return its TID. */
 ItemPointerData
 store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *key)
 {
@@ -270,8 +270,8 @@ store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *
 }
 
 /*
- * Finds the settings of a group. Returns false if it has none. Otherwise *slot is a new slot, which
- * the caller drops.
+ * Look up a group's custom settings, returning false if it has none. On success, *slot is a new
+ * slot that the caller must drop.
  */
 bool
 store_group_setting_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
@@ -294,8 +294,8 @@ store_group_setting_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const
 }
 
 /*
- * Finds the time from which on the rate of a group allows its next job. Returns false if no time
- * is noted.
+ * Look up when a group's rate limit next allows a job to start. Returns false if no time is
+ * recorded.
  */
 bool
 store_group_rate_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
@@ -318,9 +318,9 @@ store_group_rate_find(StoreTable *t, Snapshot snapshot, int32 queue_id, const te
 		else if (DatumGetTimestampTz(store_entry_get_key(&scan, 3)) <= clock_now() &&
 				 store_entry_xmin_committed(&scan))
 			/*
-			 * The older entries are in the past too, so none of them limits the group. An entry in
-			 * the future does not end the search: alter_group() may have replaced it by an earlier
-			 * time.
+			 * All remaining entries are in the past too, so none can limit the group. We can't stop
+			 * at a deleted entry in the future, because alter_group() may have replaced it with an
+			 * earlier time.
 			 */
 			break;
 	}
@@ -342,7 +342,7 @@ store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key, Timestam
 	store_insert(t, &slot, 1);
 }
 
-/* Returns the latest end of the cool-downs of a group, or 0 if it has none that is not over. */
+/* Return when the group's last cool-down expires, or 0 if none is in effect. */
 TimestampTz
 store_group_cool_down_until(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key)
 {

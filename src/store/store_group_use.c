@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_group_use.c
- *		The row of a parallel group, with its counters and its first jobs.
+ *		Access to jobq_internal.group_use: each parallel group's lease counters and backlog heads.
  *
  *-------------------------------------------------------------------------
  */
@@ -12,7 +12,7 @@
 #include "store/store_array.h"
 #include "store/store_group_use.h"
 
-/* Makes a list empty, and returns it. */
+/* Initialize *heads as empty, and return it. */
 GroupHeads *
 group_heads_init(GroupHeads *heads)
 {
@@ -21,7 +21,7 @@ group_heads_init(GroupHeads *heads)
 	return heads;
 }
 
-/* Forgets all priorities but the first one. */
+/* Discard all but the first priority's head, and mark the list as partial. */
 static void
 truncate_to_first_head(GroupHeads *heads)
 {
@@ -29,7 +29,7 @@ truncate_to_first_head(GroupHeads *heads)
 	heads->partial = true;
 }
 
-/* Notes that the backlog has a job with this group_seq. */
+/* Update heads to account for a backlog job with the given group_seq. */
 void
 group_heads_add(GroupHeads *heads, int64 group_seq)
 {
@@ -53,7 +53,7 @@ group_heads_add(GroupHeads *heads, int64 group_seq)
 	}
 }
 
-/* Notes that the backlog also has the jobs of another list. */
+/* Merge the entries of other into heads. */
 void
 group_heads_merge(GroupHeads *heads, const GroupHeads *other)
 {
@@ -63,7 +63,7 @@ group_heads_merge(GroupHeads *heads, const GroupHeads *other)
 		truncate_to_first_head(heads);
 }
 
-/* Returns true if the searches of a list also find new jobs with the priorities of another one. */
+/* Would scans starting from heads also find new jobs at all the priorities in other? */
 bool
 group_heads_cover(const GroupHeads *heads, const GroupHeads *other)
 {
@@ -78,8 +78,8 @@ group_heads_cover(const GroupHeads *heads, const GroupHeads *other)
 }
 
 /*
- * Finds the first job of a backlog among those whose priority number is below the given one, and
- * whose place is before the bound. Returns false if there is none.
+ * Find the first backlog job whose priority number is less than priority_bound and whose position
+ * was assigned before seq_bound. Returns false if there is none.
  */
 bool
 group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot, int64 group_id,
@@ -111,8 +111,8 @@ group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot
 }
 
 /*
- * Finds the row of a group. Returns false if there is none; *use is then that of a group without
- * jobs and leases.
+ * Read a group's group_use row. If there is none, return false with *use zeroed, which represents a
+ * group with no jobs or leases.
  */
 bool
 store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUseRow *use)
@@ -141,7 +141,7 @@ store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUseR
 	return found;
 }
 
-/* Inserts a row. version is a new number from id_allocate(). */
+/* Insert a group_use row. version must be a fresh number from id_allocate(). */
 void
 store_group_use_insert(StoreTable *t, int64 group_id, int32 queue_id, int64 version,
 					   const GroupUseRow *use)

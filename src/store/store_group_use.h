@@ -1,4 +1,4 @@
-/* store_group_use.h: the row of a parallel group, with its counters and its first jobs */
+/* store_group_use.h: lease counters and backlog heads of parallel groups */
 #ifndef JOBQ_STORE_GROUP_USE_H
 #define JOBQ_STORE_GROUP_USE_H
 
@@ -7,20 +7,21 @@
 #define MAX_GROUP_HEADS 64
 
 /*
- * Where the searches in a backlog begin: for each priority that may have jobs, a group_seq that
- * none of them is before. So no search reads the dead index entries of the jobs that have left.
+ * Starting points for backlog scans. For each priority that may have jobs, we keep a lower bound on
+ * their group_seq, so that scans can skip the dead index entries of jobs that have left the
+ * backlog.
  */
 typedef struct GroupHeads
 {
 	int nheads;
-	bool partial; /* there were too many priorities, so seqs has only the first one */
-	int64 seqs[MAX_GROUP_HEADS]; /* ascending */
+	bool partial;                /* too many priorities, so seqs holds only the first */
+	int64 seqs[MAX_GROUP_HEADS]; /* in ascending order */
 } GroupHeads;
 
 /* A row of jobq_internal.group_use. The comment on the table explains the fields. */
 typedef struct GroupUseRow
 {
-	ItemPointerData tid; /* invalid: the group has no row yet */
+	ItemPointerData tid; /* invalid if the group has no row yet */
 	int64 started;
 	int64 ended;
 	bool parked;

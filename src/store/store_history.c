@@ -7,9 +7,9 @@
  * truncated. A job goes to a ring whose period is no longer than its retention, or else to the
  * hourly ring. It is therefore kept for at most twice its retention, or one extra hour.
  *
- * Before a transaction writes to a table, it makes sure that jobq_internal.history_expiry has the
- * end of the period for it. So the scheduler knows when a table has expired without reading it,
- * also if the table was not emptied in time and has jobs of several periods.
+ * Before writing to a table, a transaction makes sure that the period's end time is recorded in
+ * jobq_internal.history_expiry. This tells the scheduler when a table can be truncated without
+ * reading it, even if a missed truncation has left it with jobs from several periods.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,8 +23,9 @@
 #include "store/store.h"
 
 /*
- * The rings, which have NUM_HISTORY_RING_TABLES tables in all. A ring takes jobs that are kept for up to
- * tables - 2 periods. That leaves a whole period to empty each table before it is used again.
+ * Ring definitions. The table counts must add up to NUM_HISTORY_RING_TABLES. A ring accepts
+ * retention times of up to (tables - 2) periods, which leaves a full period in which to truncate
+ * each table before it is reused.
  */
 static const struct
 {
@@ -38,8 +39,9 @@ static const struct
 };
 
 /*
- * The committed rows of jobq_internal.history_expiry that this session has seen. The scheduler
- * deletes them only together with a TRUNCATE, which gives the history table a new file.
+ * Session-local cache of committed jobq_internal.history_expiry rows. The scheduler deletes those
+ * rows only when it truncates the history table, so an entry is valid as long as the table's
+ * relfilenode is unchanged.
  */
 static struct
 {
@@ -48,11 +50,11 @@ static struct
 } expiry_cache[NUM_HISTORY_RING_TABLES];
 
 /*
- * Makes sure that jobq_internal.history_expiry has the end of a period for a table, which the
- * caller has opened for writing. Sets *trim_at to it if the row is new.
+ * Ensure that jobq_internal.history_expiry lists period_end for a history table, which must be open
+ * for writing. If we insert a row, *trim_at is set to period_end.
  *
- * Returns false if the table has jobs of a later period, as after the clock was set back. It may
- * not be emptied for long, and must get no further jobs.
+ * Returns false if the table already holds jobs from a later period, which can happen if the clock
+ * was set back. It might not be truncated for a long time, so the caller must not add jobs to it.
  */
 static bool
 record_period_expiry(StoreTable *history, TimestampTz period_end, TimestampTz *trim_at)
@@ -93,9 +95,9 @@ record_period_expiry(StoreTable *history, TimestampTz period_end, TimestampTz *t
 }
 
 /*
- * Returns the open table for a finished job that is kept from now until expiry. tables has an
- * element for each history table, in which the caller keeps those that are open. Sets *trim_at if
- * the scheduler must learn of a new time at which a table expires.
+ * Open and return the history table for a job that must be retained until expiry. tables[] is the
+ * caller's cache of open history tables, with one element per table. Sets *trim_at if the scheduler
+ * needs to be told about a new truncation time.
  */
 StoreTable *
 store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now, TimestampTz *trim_at)

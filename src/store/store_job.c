@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * store_job.c
- *		Changes the row of a live job.
+ *		Updates the rows of live jobs.
  *
- * The caller owns the job. It passes a slot of store_create_slot() with the job's row, and the slot
- * contains the new version and its address afterwards.
+ * The caller must own the job, and passes its row in a slot from store_create_slot(). On return,
+ * the slot holds the updated tuple and its TID.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,7 +20,7 @@ typedef struct ColumnUpdate
 	Datum value;
 } ColumnUpdate;
 
-/* Gives n columns new values. Ends the command, so that the row can be changed again. */
+/* Update n columns, then advance the command counter so that the row can be updated again. */
 static void
 update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, int n)
 {
@@ -34,15 +34,15 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 		slot_set(row, values[i].column, values[i].value);
 	if (store_update_guarded(t, id, &job->tts_tid, row) != TM_Ok)
 		elog(ERROR, "job " INT64_FORMAT " was concurrently modified while locked", id);
-	ExecMaterializeSlot(row); /* its values point into the old version */
+	ExecMaterializeSlot(row); /* its datums still point into the old tuple */
 	ExecCopySlot(job, row);
 	job->tts_tid = row->tts_tid;
 	CommandCounterIncrement();
 }
 
 /*
- * Notes that a job leaves the lease with this token. A transaction that has read the old version of
- * the row can then not lock it any more.
+ * Mark a job as having left the lease with this token. The update also makes lock attempts fail for
+ * any transaction that read the old version of the row.
  */
 void
 store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token)
@@ -51,8 +51,8 @@ store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token)
 }
 
 /*
- * Does what store_delete_latest() does for a job of the lease with this token. Returns false, and
- * keeps no lock, if another transaction has meanwhile let the job leave that lease.
+ * Like store_delete_latest(), but only while the job still belongs to the lease with this token.
+ * Returns false, without holding a lock, if it was concurrently removed from the lease.
  */
 bool
 store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token)
@@ -73,7 +73,7 @@ store_job_delete_leased(StoreTable *t, TupleTableSlot *job, int64 token)
 	return result == TM_Ok;
 }
 
-/* Sets a boolean column, unless it is true already. */
+/* Set a boolean column to true, skipping the update if it already is. */
 void
 store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column)
 {
@@ -81,14 +81,14 @@ store_job_set_flag(StoreTable *t, TupleTableSlot *job, int column)
 		update_columns(t, job, &(ColumnUpdate){column, BoolGetDatum(true)}, 1);
 }
 
-/* Sets the earliest start of a pending job. */
+/* Set a pending job's earliest start time. */
 void
 store_job_set_run_at(StoreTable *t, TupleTableSlot *job, TimestampTz run_at)
 {
 	update_columns(t, job, &(ColumnUpdate){Anum_job_run_at, TimestampTzGetDatum(run_at)}, 1);
 }
 
-/* Stores which worker has returned the job and why, and the time that its ticket will have. */
+/* Record which worker returned the job and why, along with its new ticket's timestamp. */
 void
 store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, bool no_handler,
 					   TimestampTz since)
@@ -100,7 +100,7 @@ store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 	update_columns(t, job, values, lengthof(values));
 }
 
-/* Makes a job a dependent that runs when its dependencies have ended in any way, without delay. */
+/* Set a job to run as soon as all its dependencies have finished, whatever their outcomes. */
 void
 store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now)
 {
@@ -119,8 +119,8 @@ store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now)
 }
 
 /*
- * Sets the number of crashes in a row, and adds more_free to the free attempts. Writes nothing if
- * nothing changes.
+ * Set a job's consecutive crash count and add to its free attempts. The update is skipped if
+ * nothing would change.
  */
 void
 store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int extra_free_attempts)
@@ -134,7 +134,7 @@ store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int extra
 		update_columns(t, job, values, lengthof(values));
 }
 
-/* Returns how often a job has crashed in a row, or 0 if the snapshot shows no such job. */
+/* Return a job's consecutive crash count, or 0 if the job isn't visible. */
 int
 store_job_crash_count(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint)
 {

@@ -21,14 +21,13 @@
 #include "store/store.h"
 #include "store/store_array.h"
 
-/* Raises an error for a row that cannot come from jobq. */
 static void
 report_malformed_lease(void)
 {
 	store_report_corruption("malformed row in jobq_internal.lease");
 }
 
-/* Copies the elements of an array of a lease, and returns their number. */
+/* Copy out the elements of a lease's array column, and return their count. */
 static int
 read_lease_array(Datum datum, void *elements, int size)
 {
@@ -89,7 +88,7 @@ store_lease_insert(StoreTable *lease, const Lease *row)
 	store_insert(lease, &slot, 1);
 }
 
-/* Reads a row of jobq_internal.lease. worker is a copy in the current memory context. */
+/* Read a lease row from a slot. The worker name is copied into the current memory context. */
 void
 store_lease_read(TupleTableSlot *slot, Lease *row)
 {
@@ -136,10 +135,10 @@ store_lease_read(TupleTableSlot *slot, Lease *row)
 }
 
 /*
- * Finds the lease with a token. Returns false if the snapshot shows none.
+ * Look up a lease by token. Returns false if none is visible.
  *
- * Each extension adds an index entry, and while an old snapshot exists, they all stay. The latest
- * is usually the last in the table, and so in the index. Therefore the scan goes backwards.
+ * Each lease extension adds an index entry, and an old snapshot keeps them all from being removed.
+ * We scan backward because the newest version usually has the highest TID, and so sorts last.
  */
 bool
 store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
@@ -155,7 +154,7 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 	return found;
 }
 
-/* Finds the lease of a job, and the position of the job in it. Reads all leases. */
+/* Find a job's lease and its position within the lease. This scans all leases. */
 bool
 store_lease_find_by_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *job, Lease *row,
 						int *position)
@@ -184,7 +183,7 @@ store_lease_find_by_job(StoreTable *lease, Snapshot snapshot, TupleTableSlot *jo
 	return found;
 }
 
-/* Finds the lease of a group. Reads all leases. */
+/* Find a group's lease. This scans all leases. */
 bool
 store_lease_find_by_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row)
 {
@@ -207,8 +206,8 @@ store_lease_find_by_group(StoreTable *lease, Snapshot snapshot, int64 group_id, 
 }
 
 /*
- * Starts a scan of the leases that end from lo to hi, both included. DT_NOBEGIN and DT_NOEND mean
- * no limit.
+ * Begin a scan of the leases that expire between lo and hi, inclusive. Pass DT_NOBEGIN or DT_NOEND
+ * for no bound.
  */
 void
 store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, TimestampTz lo,
@@ -226,7 +225,7 @@ store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, Timestam
 	store_scan_begin(scan, lease, INDEX_LEASE_UNTIL, snapshot, keys, n);
 }
 
-/* Starts a scan of the leases on the suspects of a worker that end at lo or later. */
+/* Begin a scan of a worker's leases on suspect jobs, skipping leases that expire before lo. */
 void
 store_lease_scan_by_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot, int64 holder,
 						   TimestampTz lo)

@@ -1,23 +1,24 @@
 /*-------------------------------------------------------------------------
  *
  * store_lease_lock.c
- *		Locks, updates and deletes the row of a lease, and locks those of its jobs.
+ *		Locks, updates and deletes lease rows, and locks the rows of leased jobs.
  *
- * A key-share lock must keep every other transaction from ending the lease, or the job. The
- * server's row locks alone do not quite ensure this:
+ * We rely on a key-share lock to keep other transactions from releasing a lease or finishing a job.
+ * PostgreSQL's tuple locks don't quite guarantee that:
  *
- * - heap_lock_tuple() unlocks the page before it grants a key-share lock. It overlooks an exclusive
- *   lock that another transaction takes in that moment.
- * - heap_update() unlocks the page while it looks for free space on another one. It overwrites a
- *   key-share lock that another transaction takes in that moment.
- * - A key-share lock is also granted on an old version of the row, which is out of date.
+ * - heap_lock_tuple() releases the buffer lock before granting a key-share lock, and can miss an
+ *   exclusive lock acquired in that window.
+ * - heap_update() releases the buffer lock while looking for free space on another page, and can
+ *   overwrite a key-share lock acquired in that window.
+ * - A key-share lock can be granted on an outdated version of the row.
  *
- * So these operations take turns, by the guard of the row. The guard is a heavyweight lock that a
- * session holds only for one of them. No session waits for a row lock while it holds it, because
- * the owner of the row lock may need the guard again. The exception is a wait for a transaction
- * that has just deleted the row: a deletion is atomic and needs no guard.
+ * We close these races by serializing such operations with a per-row "guard", a heavyweight lock
+ * held for just one operation. A session must not wait for a tuple lock while holding the guard,
+ * because the tuple lock's holder may need the guard again. It is OK to wait for a transaction that
+ * has just deleted the row, since deletion is atomic and doesn't need the guard.
  *
- * The guard has only one mode, so that its owner gets it again even while others wait for it.
+ * The guard is always acquired in the same mode, so that its holder can reacquire it even while
+ * others are waiting.
  *
  *-------------------------------------------------------------------------
  */
@@ -38,19 +39,19 @@
 #include "base/compat.h"
 #include "store/store.h"
 
-/* How long to wait for a transaction that is just releasing its locks, in microseconds. */
+/* How long to sleep before retrying when a transaction is in the middle of releasing its locks. */
 #define LOCK_RELEASE_WAIT_USECS 200
 
-/* What other transactions have done to one version of a row. */
+/* Summary of the transactions that have locked or modified a tuple. */
 typedef struct TupleLockers
 {
-	TransactionId blocker_xid; /* the first that is open, and has a lock that conflicts */
-	TransactionId updater_xid; /* is open, and has written a newer version */
-	bool updated_or_deleted;   /* one has updated or deleted this version, and committed */
-	bool held_by_my_xact;      /* the current transaction has such a lock, too */
+	TransactionId blocker_xid; /* first in-progress holder of a conflicting lock */
+	TransactionId updater_xid; /* in-progress, nonconflicting updater */
+	bool updated_or_deleted;   /* updated or deleted by a committed transaction? */
+	bool held_by_my_xact;      /* do we hold a conflicting lock, or did we update it? */
 } TupleLockers;
 
-/* id is the token of a lease, or the id of a job. */
+/* Build the lock tag for a row's guard. id is the lease token or job ID. */
 static LOCKTAG
 guard_locktag(const StoreTable *t, int64 id)
 {
@@ -63,8 +64,9 @@ guard_locktag(const StoreTable *t, int64 id)
 }
 
 /*
- * Notes one transaction. Sessions that always waited for the newest blocker could wait for one
- * short transaction after another, and the server would never see that they block each other.
+ * Add one transaction to *lockers. We keep the first blocker rather than the newest. Otherwise, two
+ * deadlocked sessions could keep waiting on a series of short transactions instead of on each
+ * other, and the deadlock would never be detected.
  */
 static void
 record_locker(TupleLockers *lockers, TransactionId xid, bool conflicts, bool is_update)
@@ -81,14 +83,14 @@ record_locker(TupleLockers *lockers, TransactionId xid, bool conflicts, bool is_
 		lockers->blocker_xid = xid;
 }
 
-/* Returns true if a lock conflicts with one that is exclusive, key-share, or neither. */
+/* Does lock conflict with an existing lock, which is exclusive, key-share or in between? */
 static inline bool
 locks_conflict(LeaseLockMode lock, bool exclusive, bool key_share)
 {
 	return exclusive || lock == LEASE_EXCLUSIVE || (lock == LEASE_NO_KEY_UPDATE && !key_share);
 }
 
-/* Examines a version for a lock. The caller has locked its page. */
+/* Inspect a tuple's xmax for conflicts with lock. The caller must hold the buffer lock. */
 static TupleLockers
 get_tuple_lockers(HeapTupleHeader tuple, LeaseLockMode lock)
 {
@@ -125,9 +127,9 @@ get_tuple_lockers(HeapTupleHeader tuple, LeaseLockMode lock)
 }
 
 /*
- * Checks whether the row at tid can be locked now, together with the newer versions that an open
- * transaction has written. The results are those of store_lease_lock(). *others is about the last
- * version that was examined.
+ * Check whether the tuple at tid, and any uncommitted newer versions, can be locked without
+ * waiting. The return values are as for store_lease_lock(). *lockers describes the last version
+ * examined.
  */
 static TM_Result
 check_update_chain(StoreTable *t, ItemPointerData tid, LeaseLockMode lock, TupleLockers *lockers)
@@ -140,7 +142,7 @@ check_update_chain(StoreTable *t, ItemPointerData tid, LeaseLockMode lock, Tuple
 		Buffer buffer;
 
 		*lockers = (TupleLockers){0};
-		/* If its writer has just rolled back, a newer version can be gone or replaced. */
+		/* If the updater just aborted, its tuple may have been pruned and the TID reused. */
 		if (!heap_fetch(t->rel, SnapshotAny, &tuple, &buffer, false))
 			return TM_Updated;
 		LockBuffer(buffer, BUFFER_LOCK_SHARE);
@@ -159,9 +161,9 @@ check_update_chain(StoreTable *t, ItemPointerData tid, LeaseLockMode lock, Tuple
 }
 
 /*
- * Waits after a lock was refused. If no transaction blocks it, another session may be queued for
- * the row. As in the server, a transaction that has locked the row does not join the wait queue,
- * because that session waits for it.
+ * Wait before retrying a failed lock attempt. If there is no blocking transaction, another session
+ * may be queued for the tuple, so we queue behind it. As in heapam, we skip the queue if we already
+ * hold a lock on the tuple, since that session is waiting for us.
  */
 static void
 wait_for_lockers(StoreTable *t, ItemPointer tid, LeaseLockMode lock, const TupleLockers *lockers)
@@ -182,9 +184,9 @@ wait_for_lockers(StoreTable *t, ItemPointer tid, LeaseLockMode lock, const Tuple
 }
 
 /*
- * Returns another open transaction for which this lock on the row at tid would wait, or else
- * InvalidTransactionId. Locks nothing. An exclusive lock waits for all others, and a key-share lock
- * only for a transaction that ends the job or the lease.
+ * Return an in-progress transaction that would block the given lock on the tuple at tid, or
+ * InvalidTransactionId if there is none. No lock is acquired. An exclusive lock is blocked by any
+ * other locker, but a key-share lock only by one that is finishing the job or releasing the lease.
  */
 TransactionId
 store_get_blocking_xid(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
@@ -195,7 +197,7 @@ store_get_blocking_xid(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 	return lockers.blocker_xid;
 }
 
-/* Returns true if the row at tid is the present version, and this lock on it would not wait. */
+/* Is the tuple at tid the current version, and could we lock it without waiting? */
 bool
 store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 {
@@ -205,8 +207,8 @@ store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 }
 
 /*
- * Returns true if this transaction has written the row in a slot of store_create_slot(), or has a
- * lock on it that conflicts with the given one.
+ * Has this transaction written the row, or locked it in a mode that conflicts with lock? The slot
+ * must come from store_create_slot().
  */
 bool
 store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
@@ -219,7 +221,7 @@ store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
 		   TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(tuple));
 }
 
-/* Waits for the end of a transaction. Returns false if xid is InvalidTransactionId. */
+/* Wait for a transaction to commit or abort. Returns false if xid is invalid. */
 bool
 store_wait_for_xact(TransactionId xid)
 {
@@ -232,7 +234,7 @@ store_wait_for_xact(TransactionId xid)
 	return true;
 }
 
-/* Takes the guard of a row. The caller must wait for no row before store_guard_release(). */
+/* Acquire a row's guard. The caller must not wait for a row lock until store_guard_release(). */
 void
 store_guard_acquire(StoreTable *t, int64 id)
 {
@@ -261,8 +263,9 @@ expiry_locktag(const StoreTable *lease, int64 token)
 }
 
 /*
- * Tries the expiry lock of a shared lease. extend() has it in ShareLock mode during the call. A
- * transaction that lets jobs expire without a lock on the row keeps it in ExclusiveLock mode.
+ * Try to acquire a shared lease's expiry lock, without waiting. extend() holds it in ShareLock mode
+ * for the duration of the call. A transaction that expires jobs without locking the lease row holds
+ * it in ExclusiveLock mode.
  */
 bool
 store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
@@ -284,7 +287,7 @@ store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
 	(void) LockRelease(&tag, mode, false);
 }
 
-/* Adds to *row the extensions in newer versions of the lease, even if they are not committed. */
+/* Update *row with any extensions in newer versions of the lease, including uncommitted ones. */
 void
 store_lease_merge_uncommitted(StoreTable *lease, Lease *row)
 {
@@ -303,7 +306,7 @@ store_lease_merge_uncommitted(StoreTable *lease, Lease *row)
 	store_scan_end(&scan);
 }
 
-/* Counts the lock on the row in the slot if another transaction shares it. */
+/* Update the statistics if the tuple lock we just acquired required a multixact. */
 static inline void
 count_multixact(TupleTableSlot *slot)
 {
@@ -311,7 +314,7 @@ count_multixact(TupleTableSlot *slot)
 		pg_atomic_fetch_add_u64(&installation_db_slot()->num_multixacts, 1);
 }
 
-/* Locks a version of a row, under the guard if necessary, and reads it into the slot. */
+/* Lock a tuple and fetch it into slot, holding the guard if the lock mode requires it. */
 static TM_Result
 lock_tuple_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot,
 				   TupleTableSlot *slot, LeaseLockMode lock, bool wait)
@@ -349,19 +352,18 @@ lock_tuple_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapsh
 }
 
 /*
- * Locks a lease that the caller has found. Returns
- * - TM_Ok: *row is the locked version
- * - TM_Updated: the lease was updated meanwhile, mostly to extend it; the caller looks the token up
- *   again
- * - TM_Deleted: the lease has ended
- * - TM_WouldBlock, only with wait = false: another transaction has a lock that conflicts, or is
- *   about to lock the lease
+ * Lock a lease that the caller has already looked up. The possible results are:
+ * - TM_Ok: *row now holds the locked version.
+ * - TM_Updated: the lease was concurrently updated, usually by extend(). Look up the token again.
+ * - TM_Deleted: the lease no longer exists.
+ * - TM_WouldBlock (only if wait is false): another transaction holds a conflicting lock, or is
+ *   about to lock the lease.
  */
 TM_Result
 store_lease_lock(StoreTable *lease, Lease *row, LeaseLockMode lock, bool wait)
 {
 	TupleTableSlot *slot = store_create_slot(lease);
-	Snapshot snapshot = store_get_snapshot(); /* keeps the row from being pruned during a wait */
+	Snapshot snapshot = store_get_snapshot(); /* prevents pruning while we wait */
 	TM_Result result = lock_tuple_guarded(lease, row->token, row->tid, snapshot, slot, lock, wait);
 
 	store_release_snapshot(snapshot);
@@ -372,8 +374,8 @@ store_lease_lock(StoreTable *lease, Lease *row, LeaseLockMode lock, bool wait)
 }
 
 /*
- * Locks the job at a position of a lease, and reads it into a slot of store_create_slot(). Returns
- * TM_Ok, TM_WouldBlock, or TM_Deleted if the job is not active in this lease any more.
+ * Lock the job at the given position in a lease, and fetch it into a slot from store_create_slot().
+ * Returns TM_Ok, TM_WouldBlock, or TM_Deleted if the job is no longer active under this lease.
  */
 TM_Result
 store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTableSlot *slot,
@@ -396,8 +398,8 @@ store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTab
 }
 
 /*
- * Reads the present version of a lease again. Returns false, and leaves *row as it is, if the lease
- * has ended.
+ * Refresh *row with the lease's current version. Returns false, leaving *row unchanged, if the
+ * lease no longer exists.
  */
 bool
 store_lease_reread(StoreTable *lease, Lease *row)
@@ -409,7 +411,7 @@ store_lease_reread(StoreTable *lease, Lease *row)
 	return found;
 }
 
-/* Does what store_lease_lock() does for the present version of a lease, without waiting. */
+/* Try to lock the current version of a lease without waiting. Returns true on success. */
 bool
 store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock)
 {
@@ -424,8 +426,8 @@ store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock)
 }
 
 /*
- * Does what store_update() does for the lease or the job with this token or id, and keeps the
- * key-share locks of other transactions. The caller has locked the row.
+ * Like store_update(), but hold the row's guard so that concurrent key-share locks aren't lost. id
+ * is the lease token or job ID. The caller must have locked the row.
  */
 TM_Result
 store_update_guarded(StoreTable *t, int64 id, ItemPointer tid, TupleTableSlot *slot)
@@ -438,7 +440,7 @@ store_update_guarded(StoreTable *t, int64 id, ItemPointer tid, TupleTableSlot *s
 	return result;
 }
 
-/* Writes back a lease that the caller has locked with LEASE_NO_KEY_UPDATE. */
+/* Write back a lease that the caller has locked with LEASE_NO_KEY_UPDATE. */
 TM_Result
 store_lease_update(StoreTable *lease, Lease *row)
 {
@@ -452,12 +454,13 @@ store_lease_update(StoreTable *lease, Lease *row)
 }
 
 /*
- * Deletes a lease that the caller has found but not locked. The results are those of
+ * Delete a lease that the caller has looked up but not locked. The return values are as for
  * store_lease_lock().
  *
- * A session that waits for a savepoint that is released then waits for the whole transaction, even
- * if an outer savepoint is rolled back. It must not hold the guard for so long. So inside of two
- * savepoints, this locks the row first.
+ * Another session may end up waiting for our deletion while it holds the guard. If our savepoint is
+ * released, that wait lasts until the top-level transaction ends, even if an outer savepoint is
+ * rolled back. That is too long to hold the guard, so when nested two or more savepoints deep, we
+ * lock the row first.
  */
 TM_Result
 store_lease_delete(StoreTable *lease, Lease *row, bool wait)

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * store_log.c
- *		The logs of jobs.
+ *		Storage for job logs.
  *
- * Each call of log() makes an entry, which is a JSON object with the fields of LogEntry. While the
- * job lives, an entry is a row of jobq_internal.step. Its name is the number of its last line with
- * leading zeros, so the index has the entries in their order. When the job ends, its entries move
- * into one JSON array in the history or in the dead letter.
+ * Each log() call creates one entry, a JSON object with the fields of LogEntry. While the job is
+ * live, each entry is a row in jobq_internal.step. The row's name is its last line number,
+ * zero-padded so that the index keeps entries in order. When the job finishes, its entries are
+ * moved to a single JSON array in its history or dead-letter row.
  *
- * The newest entry says how large the log is, and where it begins. So a call reads only this entry
- * and those that it deletes, however long the log is.
+ * The newest entry records the log's total size and first retained line. However long the log is,
+ * an append therefore reads only that entry and any that it evicts.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,10 +27,10 @@
 #include "base/json_size.h"
 #include "store/store_log.h"
 
-/* What an entry counts besides its lines. This limits the number of rows. */
+/* Fixed overhead charged per entry, so that the size limit also bounds the number of rows. */
 #define ENTRY_OVERHEAD_BYTES 100
 
-/* Numbers of lines and of bytes are below this, so that their sums do not overflow. */
+/* Upper limit on line numbers and byte counts, low enough that adding them can't overflow. */
 #define MAX_COUNTER_VALUE (PG_INT64_MAX / 4)
 
 static Datum
@@ -39,7 +39,7 @@ make_row_name(int64 last_line)
 	return CStringGetTextDatum(psprintf("%019lld", (long long) last_line));
 }
 
-/* Returns a number in an entry, or 0 if it has none that is valid. */
+/* Return an integer field of an entry, or 0 if it is missing or invalid. */
 static int64
 get_int64_field(JsonbContainer *object, const char *key)
 {
@@ -52,7 +52,7 @@ get_int64_field(JsonbContainer *object, const char *key)
 	return number < LOG_NO_SEQ || number > MAX_COUNTER_VALUE ? 0 : number;
 }
 
-/* Reads an entry, which then points into object. Returns false if this has another form. */
+/* Parse a log entry, returning false if it is malformed. entry->lines points into object. */
 static bool
 parse_entry(JsonbContainer *object, LogEntry *entry)
 {
@@ -74,7 +74,7 @@ parse_entry(JsonbContainer *object, LogEntry *entry)
 	return true;
 }
 
-/* Does the same for a row of the table step. The entry is valid while the slot has this row. */
+/* Parse the log entry in a step row. The result is valid only while the slot holds that row. */
 static bool
 parse_row(TupleTableSlot *row, LogEntry *entry)
 {
@@ -98,7 +98,7 @@ insert_row(StoreTable *step, int64 job_id, int64 token, const LogEntry *entry, J
 	store_insert(step, &slot, 1);
 }
 
-/* Begins a scan of the entries of a job whose last line has at least this number. */
+/* Begin a scan of a job's log entries with last_line >= from. */
 static void
 begin_entry_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id, int64 from)
 {
@@ -111,7 +111,11 @@ begin_entry_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job
 	store_scan_begin(scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
 }
 
-/* Reads the numbers of the newest entry of a job, or zeros. Another token begins another run. */
+/*
+ * Return the counters from a job's newest log entry, or zeros if the log is empty. Unless that
+ * entry was written with the same token, start a new run by incrementing run_number and resetting
+ * seq.
+ */
 static LogEntry
 read_newest_entry(StoreTable *step, Snapshot snapshot, int64 job_id, int64 token)
 {
@@ -130,7 +134,7 @@ read_newest_entry(StoreTable *step, Snapshot snapshot, int64 job_id, int64 token
 	return entry;
 }
 
-/* Deletes the oldest entries, until the log has at most max_bytes with the new entry. */
+/* Delete the oldest entries until the log, including the new entry, fits in max_bytes. */
 static void
 evict_oldest_entries(StoreTable *step, Snapshot snapshot, int64 job_id, LogEntry *new,
 					 int64 max_bytes)
@@ -171,9 +175,11 @@ entry_to_jsonb(const LogEntry *entry, Jsonb *lines)
 }
 
 /*
- * Adds lines to the log of a job, and deletes old ones beyond max_bytes. lines is an array that is
- * not empty. Does nothing if seq is given, and is not above the last one of this token. The caller
- * has locked the row of the job, so the numbers of lines are in the order of the commits.
+ * Append a nonempty array of lines to a job's log, evicting old entries to stay within max_bytes.
+ * If seq is given and isn't greater than the last seq for this token, the call is ignored as a
+ * duplicate.
+ *
+ * The caller must have locked the job's row, so that line numbers follow commit order.
  */
 void
 store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lines, int64 max_bytes)
@@ -200,7 +206,7 @@ store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lin
 	store_close(step);
 }
 
-/* Reads the entries of a live job that have lines with a number above after, which is 0 or more. */
+/* Pass each of a live job's log entries with lines beyond after_line (>= 0) to callback. */
 void
 store_log_read_live(Snapshot snapshot, int64 job_id, int64 after_line, LogEntryCallback callback,
 					void *arg)
@@ -218,7 +224,7 @@ store_log_read_live(Snapshot snapshot, int64 job_id, int64 after_line, LogEntryC
 	store_close(step);
 }
 
-/* Reads the next entry of the log of a job that has ended. Sets *object to its JSON value. */
+/* Fetch the next entry from a finished job's log array, setting *object to its JSON value. */
 static bool
 next_archived_entry(JsonbIterator **it, JsonbValue *object, LogEntry *entry)
 {
@@ -234,7 +240,7 @@ next_archived_entry(JsonbIterator **it, JsonbValue *object, LogEntry *entry)
 	return false;
 }
 
-/* Does what store_log_read_live() does, for the column log of the history or of a dead letter. */
+/* Like store_log_read_live(), but read the log column of a history or dead-letter row. */
 void
 store_log_read_finished(Jsonb *log, int64 after_line, LogEntryCallback callback, void *arg)
 {
@@ -248,7 +254,7 @@ store_log_read_finished(Jsonb *log, int64 after_line, LogEntryCallback callback,
 			more = callback(&entry, arg);
 }
 
-/* Adds the entry in a row to the array that the job keeps when it ends. Begins the array. */
+/* Append a step row's log entry to a finishing job's log array, starting the array if needed. */
 void
 store_log_push(JsonbInState *state, TupleTableSlot *row)
 {
@@ -262,7 +268,7 @@ store_log_push(JsonbInState *state, TupleTableSlot *row)
 	jsonb_push_json_element(state, DatumGetJsonbPCopy(value));
 }
 
-/* Inserts the entries of a dead letter's log, for a job that lives again. */
+/* Restore a dead letter's log to the step table when the job is revived. */
 void
 store_log_restore(int64 job_id, Jsonb *log)
 {

@@ -1,4 +1,4 @@
-/* store_log.h: the logs of jobs */
+/* store_log.h: storage for job logs */
 #ifndef JOBQ_STORE_LOG_H
 #define JOBQ_STORE_LOG_H
 
@@ -8,28 +8,28 @@
 #include "base/jsonb_push.h"
 #include "store/store.h"
 
-/* The kind of the rows in jobq_internal.step. */
+/* Value of jobq_internal.step.kind for log entries. */
 #define STEP_KIND_LOG 'l'
 
-/* The lines of one call of log(). */
+/* The lines written by one log() call. */
 typedef struct LogEntry
 {
-	int64 last_line; /* number of the last line; the first line of a job has 1 */
+	int64 last_line; /* number of this entry's last line; a log starts at 1 */
 	int32 attempt;
-	int32 run_number; /* counts the leases that have written lines */
+	int32 run_number; /* number of leases that have written to the log */
 	TimestampTz logged_at;
-	int64 seq;             /* highest seq of the token so far; LOG_NO_SEQ: none */
-	int64 bytes;           /* what it counts against the limit */
-	JsonbContainer *lines; /* an array that is not empty */
+	int64 seq;             /* highest seq seen for this token, or LOG_NO_SEQ */
+	int64 bytes;           /* size charged against the log's limit */
+	JsonbContainer *lines; /* nonempty array */
 
-	/* The entries that the job has kept when this one was its newest. */
-	int64 retained_from_line; /* last_line of the oldest one, or less */
+	/* Extent of the whole log at the time this entry was written. */
+	int64 retained_from_line; /* lower bound on the oldest entry's last_line */
 	int64 retained_bytes;
 } LogEntry;
 
 #define LOG_NO_SEQ INT64CONST(-1)
 
-/* Gets the entries of a log, oldest first, until it returns false. */
+/* Called for each log entry, oldest first. Return false to stop. */
 typedef bool (*LogEntryCallback)(const LogEntry *entry, void *arg);
 
 extern void store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lines,

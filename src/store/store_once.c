@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_once.c
- *		Reads the records of once().
+ *		Looks up once() records.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,8 +16,8 @@
 #include "store/store.h"
 
 /*
- * Looks for the record of a key and role. If it is live and result is not NULL, sets *result to a
- * copy of the record's result, or to NULL if it has none.
+ * Look up the once() record for a key and role. If it hasn't expired and result isn't NULL, *result
+ * is set to a copy of the saved result, or to NULL if there is none.
  */
 OnceRecordState
 store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **result)

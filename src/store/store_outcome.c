@@ -16,7 +16,10 @@
 
 #include "store/store.h"
 
-/* Returns false if certainly no job waits for others or keeps their ends. Reads no page. */
+/*
+ * Might any job be waiting for other jobs or retaining their outcomes? This checks only the size of
+ * the member table, so it can return false positives.
+ */
 bool
 store_members_exist(void)
 {
@@ -27,7 +30,7 @@ store_members_exist(void)
 	return exist;
 }
 
-/* Fills an empty slot of store_insert_slot(member, ..). */
+/* Fill an empty insert slot with a member row. */
 void
 store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_id, bool in_after,
 				  TimestampTz check_at)
@@ -39,7 +42,7 @@ store_member_fill(TupleTableSlot *slot, int32 queue_id, int64 batch, int64 job_i
 	slot_set(slot, Anum_member_in_after, BoolGetDatum(in_after));
 }
 
-/* Begins a scan of the members of a batch, in the order of the jobs from an id on. */
+/* Begin a scan of a batch's members in job ID order, starting at from_job. */
 void
 store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 				   int64 from_job)
@@ -51,7 +54,7 @@ store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64
 	store_scan_begin(scan, member, INDEX_MEMBER_PKEY, snapshot, keys, 2);
 }
 
-/* Returns the smallest id from from_job on that has a row for the batch, or 0 if there is none. */
+/* Return the lowest job ID >= from_job among a batch's member rows, or 0 if there is none. */
 int64
 store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 {
@@ -67,7 +70,7 @@ store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 	return id;
 }
 
-/* Reads the row that a job has for a batch. Returns false, and clears *row, if there is none. */
+/* Read the member row for a batch and job. If there is none, zero *row and return false. */
 bool
 store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row)
 {
@@ -88,7 +91,7 @@ store_member_find(Snapshot snapshot, int64 batch, int64 job_id, MemberFlags *row
 	return found;
 }
 
-/* Returns true if the job is a member of the batch, and not only a dependency of its callback. */
+/* Is the job a true member of the batch, rather than just a dependency of its callback? */
 bool
 store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 {
@@ -97,7 +100,7 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
 
-/* Clears the flag child of a row. If it is set, waits for transactions that update the row. */
+/* Clear a member row's child flag. If it is set, this may wait for concurrent updaters. */
 void
 store_member_unset_child(int64 batch, int64 job_id)
 {
@@ -126,7 +129,7 @@ store_member_unset_child(int64 batch, int64 job_id)
 	store_close(member);
 }
 
-/* Returns true if spawn() of the parent has enqueued the job with its present content. */
+/* Was the job enqueued by the parent's spawn(), and not replaced with other content since? */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {
@@ -135,7 +138,7 @@ store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 	return store_member_find(snapshot, parent, job_id, &row) && row.child;
 }
 
-/* Returns true if a job has a row for any batch. */
+/* Does the job have a member row in any batch? */
 bool
 store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id)
 {
@@ -148,7 +151,7 @@ store_is_referenced(StoreTable *member, Snapshot snapshot, int64 job_id)
 	return found;
 }
 
-/* Returns true if a live job was enqueued after this one, or is the callback of its batch. */
+/* Does any live job depend on this one, either through "after" or as its batch's callback? */
 static bool
 has_live_dependent(Snapshot snapshot, int64 job_id)
 {
@@ -198,14 +201,14 @@ store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 	store_insert(outcome, &slot, 1);
 }
 
-/* Returns a value of variable length without detoasting it, or NULL. */
+/* Return a varlena column without detoasting it, or NULL if it is null. */
 static void *
 get_raw_varlena(TupleTableSlot *slot, int attnum)
 {
 	return slot_attisnull(slot, attnum) ? NULL : DatumGetPointer(slot_value(slot, attnum));
 }
 
-/* Returns a copy of a value of variable length, or NULL. */
+/* Return a detoasted copy of a varlena column, or NULL if it is null. */
 static void *
 copy_varlena(TupleTableSlot *slot, int attnum)
 {
@@ -216,8 +219,9 @@ copy_varlena(TupleTableSlot *slot, int attnum)
 }
 
 /*
- * Returns true if a counts rather than b: a completion, else the later end, else the longer kept.
- * Among copies of the same outcome, one that has not been erased comes first.
+ * Should outcome row a be used instead of b? We prefer a successful completion, then the later
+ * finish time, then the longer retention. Among copies of the same outcome, we prefer one whose
+ * result or error has not been erased.
  */
 static bool
 takes_precedence(const OutcomeRow *a, const OutcomeRow *b)
@@ -233,8 +237,9 @@ takes_precedence(const OutcomeRow *a, const OutcomeRow *b)
 }
 
 /*
- * Finds the row of a job that counts, and copies it to the current memory context. Returns false if
- * the job has none. The rows with negative ids are those of the runs of schedules, and of no job.
+ * Find a job's authoritative outcome row, and copy it into the current memory context. Returns
+ * false if there is none. Negative IDs never match, because those rows represent schedule runs
+ * rather than jobs.
  */
 static bool
 find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row)
@@ -268,7 +273,7 @@ find_outcome(Snapshot snapshot, int64 job_id, bool with_content, OutcomeRow *row
 		}
 		found = true;
 	}
-	/* Until now, takes_precedence() needed to know whether these are null. */
+	/* We kept these pointers only so that takes_precedence() could test them for NULL. */
 	if (!with_content)
 	{
 		row->result = NULL;
@@ -286,14 +291,14 @@ store_outcome_find_summary(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 	return find_outcome(snapshot, job_id, false, row);
 }
 
-/* Copies a job's outcome to the current memory context. Returns false if it has none. */
+/* Copy a job's outcome to the current memory context. Returns false if it has none. */
 bool
 store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 {
 	return find_outcome(snapshot, job_id, true, row);
 }
 
-/* Does the same, but only if the job has completed, and a job that has waited for it is live. */
+/* Like store_outcome_find(), but only if the job completed and still has a live dependent. */
 bool
 store_outcome_find_awaited(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 {
@@ -328,14 +333,14 @@ find_last_revival(Snapshot snapshot, int64 job_id, bool include_my_xact)
 	return last;
 }
 
-/* Returns the greatest value of revived in the rows of a job, or 0. */
+/* Return the highest "revived" value among a job's outcome rows, or 0 if there is none. */
 int64
 store_last_revival(Snapshot snapshot, int64 job_id)
 {
 	return find_last_revival(snapshot, job_id, true);
 }
 
-/* Does the same, but ignores the rows of this transaction. */
+/* Like store_last_revival(), but ignore rows inserted by the current transaction. */
 int64
 store_last_revival_by_others(Snapshot snapshot, int64 job_id)
 {

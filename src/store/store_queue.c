@@ -18,7 +18,7 @@
 
 #include "store/store_queue.h"
 
-/* Returns the number of a table's index by queue. */
+/* Return the number of the table's index that starts with queue_id. */
 static int
 get_queue_id_index(JobqTable table_id)
 {
@@ -41,7 +41,7 @@ get_queue_id_index(JobqTable table_id)
 	}
 }
 
-/* Starts a scan of a queue's rows. store_queue_scan_end() ends it. */
+/* Begin a scan of a queue's rows. Finish with store_queue_scan_end(). */
 void
 store_queue_scan_begin(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 queue_id)
 {
@@ -60,7 +60,7 @@ store_queue_scan_begin(QueueScan *scan, StoreTable *t, Snapshot snapshot, int32 
 	store_scan_begin(&scan->index_scan, t, get_queue_id_index(t->table_id), snapshot, &key, 1);
 }
 
-/* Reads the next visible row into scan->slot, or returns false. Checks for interrupts. */
+/* Fetch the next visible row into scan->slot, or return false. Checks for interrupts. */
 bool
 store_queue_scan_next(QueueScan *scan)
 {
@@ -82,7 +82,7 @@ store_queue_scan_end(QueueScan *scan)
 		store_scan_end(&scan->index_scan);
 }
 
-/* Returns an empty list of job IDs in the current memory context. */
+/* Return an empty list of job IDs in the current memory context. */
 ArrayBuildState *
 store_id_list_create(void)
 {
@@ -95,7 +95,7 @@ store_id_list_append(ArrayBuildState *ids, Datum id)
 	(void) accumArrayResult(ids, id, false, INT8OID, ids->mcontext);
 }
 
-/* Adds the jobs that a lease lists. Unlike store_lease_read(), this accepts a damaged lease. */
+/* Append a lease's job IDs. Unlike store_lease_read(), this tolerates a corrupt lease. */
 static void
 add_leased_jobs(TupleTableSlot *lease, ArrayBuildState *ids)
 {
@@ -124,10 +124,10 @@ add_backlog_jobs(StoreTable *backlog, Snapshot snapshot, TupleTableSlot *group,
 }
 
 /*
- * Appends the IDs of a queue's unfinished jobs to a list.
+ * Append the IDs of a queue's unfinished jobs to a list.
  *
- * The list can also get duplicates and finished jobs, because a lease still lists the jobs that
- * have left it. It does not get jobs that will join their group when this transaction commits.
+ * The result may include duplicates and finished jobs, because a lease row still lists jobs that
+ * have left it. It omits jobs that won't join their group until this transaction commits.
  */
 void
 store_queue_collect_job_ids(Snapshot snapshot, int32 queue_id, ArrayBuildState *ids)

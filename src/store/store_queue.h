@@ -6,13 +6,13 @@
 
 #include "store/store.h"
 
-/* A scan of one queue's rows in a table. Each step overwrites the slot. */
+/* A scan of one queue's rows in a table. Each fetch overwrites the slot. */
 typedef struct QueueScan
 {
 	TupleTableSlot *slot;
 	StoreScan index_scan;
-	StoreFullScan *full_scan; /* used instead of index if the table has no index by queue */
-	int queue_column;         /* for the full scan */
+	StoreFullScan *full_scan; /* used instead if the table has no index on queue_id */
+	int queue_column;         /* column that the full scan filters on */
 	int32 queue_id;
 } QueueScan;
 

@@ -1,18 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * store_recent.c
- *		Reads the jobs that have finished since some time, or a sample of them.
+ *		Reads or samples recently finished jobs.
  *
- * The history has no index on the time, because each completion would pay for it. But a table of
- * the rings only grows at its end, so its pages are nearly in the order of time, and a binary
- * search finds the first page of interest. If too many pages follow, the sample takes pages at even
- * distances. So it covers the whole time, and its cost does not depend on the number of jobs.
+ * The history has no index on finish time, because every completion would pay for it. However, the
+ * ring tables are append-only, so their pages are roughly in time order and we can find the first
+ * relevant page by binary search. If too many pages remain, we sample them at even intervals. That
+ * covers the whole period at a cost independent of the number of jobs.
  *
- * A sample could miss a quiet queue altogether. So when one queue is requested, tables in which it
- * has few jobs are read through the index by queue instead.
+ * Sampling could miss a quiet queue entirely. When a single queue is requested, we therefore use
+ * the queue index for any table in which it has few jobs.
  *
- * Vacuum lets new rows fill the gaps in old pages. The search can miss these few rows, so it is
- * only used if there are too many pages to read them all. history_far has no order at all.
+ * After a vacuum, a few new rows may land in old pages, where the binary search can miss them. We
+ * use it only if there are too many pages to read in full, and never for history_far, which is
+ * unordered.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,10 +28,10 @@
 #include "store/store_queue.h"
 #include "store/store_recent.h"
 
-/* The most jobs of one queue that are read from a table through its index. */
+/* Use the queue index only if a table has at most this many of the queue's jobs. */
 #define MAX_INDEX_SCAN_JOBS 2000
 
-/* A table of the history, and the pages of it that can have recent rows. */
+/* A history table, and the range of its blocks that may contain recent rows. */
 typedef struct HistoryPartition
 {
 	StoreTable *table;
@@ -38,7 +39,7 @@ typedef struct HistoryPartition
 	BlockNumber end_block;
 } HistoryPartition;
 
-/* Reads the next visible row of a page into the table's read slot. *last begins at 0. */
+/* Fetch a page's next visible tuple into the table's read slot. *offnum must start at 0. */
 static bool
 next_visible_tuple(HistoryPartition *part, Snapshot snapshot, BlockNumber block,
 				   OffsetNumber *offnum, OffsetNumber maxoff)
@@ -54,7 +55,7 @@ next_visible_tuple(HistoryPartition *part, Snapshot snapshot, BlockNumber block,
 	return false;
 }
 
-/* Returns the highest number that a row of a page has. */
+/* Return the highest offset number on a page. */
 static OffsetNumber
 get_max_offset(HistoryPartition *part, BlockNumber block)
 {
@@ -73,7 +74,10 @@ get_finish_time(const HistoryPartition *part)
 	return DatumGetTimestampTz(slot_value(part->table->read_slot, Anum_history_finished));
 }
 
-/* Moves part->first to the last page that begins before since. An empty page counts as new. */
+/*
+ * Advance part->start_block to the last page whose first job finished before since, using binary
+ * search. Empty pages are treated as recent.
+ */
 static void
 skip_old_pages(HistoryPartition *part, Snapshot snapshot, TimestampTz since)
 {
@@ -93,8 +97,8 @@ skip_old_pages(HistoryPartition *part, Snapshot snapshot, TimestampTz since)
 }
 
 /*
- * Returns how many pages each table may contribute, so that all together have at most max_pages. So
- * a small table is read completely, even beside a large one.
+ * Return the largest per-table page limit that keeps the total within max_pages. Using the same
+ * limit for every table means that large tables can't crowd small ones out of the sample.
  */
 static BlockNumber
 page_quota_per_table(const HistoryPartition *parts, int max_pages)
@@ -113,7 +117,7 @@ page_quota_per_table(const HistoryPartition *parts, int max_pages)
 	return quota;
 }
 
-/* Returns true if a table has at most MAX_INDEX_SCAN_JOBS jobs of a queue. Reads only the index. */
+/* Does the table hold at most MAX_INDEX_SCAN_JOBS of the queue's jobs? Reads only the index. */
 static bool
 has_few_jobs(const HistoryPartition *part, Snapshot snapshot, int32 queue_id)
 {
@@ -129,9 +133,11 @@ has_few_jobs(const HistoryPartition *part, Snapshot snapshot, int32 queue_id)
 }
 
 /*
- * Calls visit() for the jobs that have finished at or after since. Reads about max_pages pages. If
- * there are more, visit() gets a sample, and a weight above 1. Unless queue_id is 0, the jobs of
- * other queues may be left out. Returns false if it was a sample.
+ * Call visit() for the jobs that finished at or after since. If queue_id is nonzero, jobs from
+ * other queues may be skipped.
+ *
+ * We read about max_pages pages at most. If that isn't enough, visit() receives a sample with
+ * weights greater than 1, and we return false.
  */
 bool
 store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since, int max_pages,

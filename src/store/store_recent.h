@@ -1,10 +1,10 @@
-/* store_recent.h: reads the jobs that have finished lately, or a sample of them */
+/* store_recent.h: reads or samples recently finished jobs */
 #ifndef JOBQ_STORE_RECENT_H
 #define JOBQ_STORE_RECENT_H
 
 #include "store/store.h"
 
-/* Gets a row of the history, which stands for weight rows. */
+/* Called for each sampled history row. weight is the number of rows that it represents. */
 typedef void (*RecentJobCallback)(TupleTableSlot *row, double weight, void *arg);
 
 extern bool store_recent_foreach(Snapshot snapshot, int32 queue_id, TimestampTz since,

@@ -3,14 +3,14 @@
  * store_sample.c
  *		Finds the groups with the longest backlogs, without reading the backlogs.
  *
- * The first column of the index of jobq_internal.group_backlog is the group. So the entries of a
- * group are next to each other, and a long backlog fills whole leaf pages. The level above the
- * leaves has one entry for each leaf page, with the first group of that page. These entries are a
- * sample of every 200th job or so: they name each group that fills a leaf page, and some of the
- * shorter ones. A few pages are enough for a million jobs.
+ * The index on jobq_internal.group_backlog starts with the group ID, so a long backlog fills
+ * consecutive leaf pages. The level above the leaves has one pivot tuple per leaf page, identifying
+ * that page's first group. These tuples amount to a sample of about one job in 200, which includes
+ * every group that fills a leaf page and some smaller ones. A few pages are enough to cover a
+ * million jobs.
  *
- * No index scan returns these entries, so this file reads the pages of the index itself. It only
- * needs what the server's own amcheck and pageinspect rely on, too.
+ * Index scans don't return pivot tuples, so we read the B-tree pages directly. We rely only on
+ * details that amcheck and pageinspect also depend on.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,10 +24,10 @@
 
 #include "store/store_sample.h"
 
-/* Of the groups that have only one page in the sample, about so many are returned. */
+/* Approximate limit on the number of single-page groups returned. */
 #define MAX_SINGLE_PAGE_GROUPS 500
 
-/* Copies a page of the index into page. Returns its data about the tree. */
+/* Copy an index page into local memory, and return the copy's B-tree opaque data. */
 static BTPageOpaque
 copy_page(Relation index, BlockNumber block, char *page)
 {
@@ -40,9 +40,9 @@ copy_page(Relation index, BlockNumber block, char *page)
 }
 
 /*
- * Returns the first page of the level above the leaves, or P_NONE if there is at most one leaf. The
- * way there may lead to a page that was split or deleted meanwhile. The wanted page is then to the
- * right of it, or the sample begins a little later.
+ * Return the leftmost page on the level above the leaves, or P_NONE if there is at most one leaf.
+ * Concurrent page splits and deletions are harmless: either we recover by moving right, or the
+ * sample starts slightly later.
  */
 static BlockNumber
 find_leftmost_leaf_parent(Relation index, char *page)
@@ -72,8 +72,8 @@ find_leftmost_leaf_parent(Relation index, char *page)
 }
 
 /*
- * Removes most groups with only one page from a large sample. Most of them have a short backlog,
- * and the caller is to look only at a limited number of groups. Returns how many are left.
+ * Thin out the single-page groups in a large sample, to limit how many groups the caller has to
+ * examine. Most of them have short backlogs anyway. Returns the new sample size.
  */
 static int
 downsample_small_groups(GroupSample *sample, int n)
@@ -93,9 +93,9 @@ downsample_small_groups(GroupSample *sample, int n)
 }
 
 /*
- * Returns the groups of the sample in *sample, a new array in the current memory context, in the
- * order of their ids. The result is their number. The caller has a snapshot, so that no page which
- * this function is about to read can be used for something else.
+ * Sample the backlog index. Sets *sample to a palloc'd array of groups in ID order, and returns its
+ * length. The caller must hold a snapshot, which keeps the pages we are about to visit from being
+ * recycled.
  */
 int
 store_backlog_sample(StoreTable *backlog, GroupSample **sample)
@@ -117,7 +117,7 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 		block = opaque->btpo_next;
 		if (P_IGNORE(opaque))
 			continue;
-		/* The first entry has no key, but the high key of the page before it is the same. */
+		/* Include the high key, which stands in for the next page's keyless first downlink. */
 		for (OffsetNumber i = P_HIKEY; i <= PageGetMaxOffsetNumber(page.data); i++)
 		{
 			IndexTuple entry = (IndexTuple) PageGetItem(page.data, PageGetItemId(page.data, i));

@@ -7,7 +7,7 @@
 typedef struct GroupSample
 {
 	int64 group_id;
-	int64 npages; /* how many pages of the index begin with this group */
+	int64 npages; /* number of leaf pages that start with this group */
 } GroupSample;
 
 extern int store_backlog_sample(StoreTable *backlog, GroupSample **sample);

@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * store_scan.c
- *		Reads rows: by an index, by their address, or the whole table.
+ *		Reads rows by index scan, by TID or by full table scan.
  *
- * In a SERIALIZABLE transaction, the server takes a predicate lock on each row and index page read
- * with an MVCC snapshot. Two transactions finishing unrelated jobs would then appear to conflict,
- * and one would fail. jobq does not need this protection, because its own locks keep its tables
- * consistent. Under SERIALIZABLE, a scan therefore reads all row versions, which takes no predicate
- * locks, and checks visibility itself.
+ * In a SERIALIZABLE transaction, PostgreSQL takes a predicate lock on each tuple and index page
+ * read with an MVCC snapshot. Two transactions finishing unrelated jobs would then appear to
+ * conflict, and one would fail. jobq does not need this protection, because its own locks keep its
+ * tables consistent. Under SERIALIZABLE, we therefore scan with SnapshotAny, which takes no
+ * predicate locks, and check visibility ourselves.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,9 +26,11 @@
 #include "store/store.h"
 
 /*
- * Returns the snapshot that a scan must apply itself, and sets *snapshot to the one for the server.
- * Returns NULL if the server applies it. A scan with the snapshot of the user's statement is a
- * query of the user, which the server must note like any other.
+ * Decide whether to check visibility ourselves to avoid predicate locks. If so, replace *snapshot
+ * with SnapshotAny and return the original snapshot. Otherwise, return NULL.
+ *
+ * A scan using the statement's active snapshot is part of the user's query, so it must take
+ * predicate locks as usual.
  */
 static inline Snapshot
 choose_filter_snapshot(Snapshot *snapshot)
@@ -42,14 +44,14 @@ choose_filter_snapshot(Snapshot *snapshot)
 	return filter;
 }
 
-/* Returns true if a result of choose_filter_snapshot() shows the row that the server has read. */
+/* Is the tuple visible to the snapshot returned by choose_filter_snapshot(), if any? */
 static inline bool
 passes_filter(Relation rel, TupleTableSlot *slot, Snapshot filter)
 {
 	return likely(filter == NULL) || table_tuple_satisfies_snapshot(rel, slot, filter);
 }
 
-/* Reads the next visible row of an index scan. Returns false at the end. */
+/* Fetch the next visible tuple from an index scan. Returns false when there are no more. */
 static inline bool
 next_visible(IndexScanDesc desc, Snapshot filter, ScanDirection direction, TupleTableSlot *slot)
 {
@@ -60,8 +62,8 @@ next_visible(IndexScanDesc desc, Snapshot filter, ScanDirection direction, Tuple
 }
 
 /*
- * Returns a registered snapshot that shows every commit until now, under any isolation level. The
- * caller passes it to store_release_snapshot().
+ * Take and register a snapshot that sees everything committed so far, regardless of the isolation
+ * level. Release it with store_release_snapshot().
  */
 Snapshot
 store_get_snapshot(void)
@@ -76,8 +78,9 @@ store_release_snapshot(Snapshot snapshot)
 }
 
 /*
- * Creates the slot that the index scans of this table share. The slot lives in the memory context
- * of the first caller, so a caller that resets its context between scans calls this before.
+ * Create the slot shared by this table's index scans, if it doesn't exist yet. It is allocated in
+ * the current memory context, so call this up front if you scan in a context that is reset between
+ * scans.
  */
 void
 store_ensure_read_slot(StoreTable *t)
@@ -86,7 +89,7 @@ store_ensure_read_slot(StoreTable *t)
 		t->read_slot = table_slot_create(t->rel, NULL);
 }
 
-/* Fills two scan keys for an index that begins with a queue's id and a text. */
+/* Initialize two scan keys for an index whose leading columns are a queue ID and a text key. */
 void
 store_init_queue_scan_keys(ScanKey keys, int32 queue_id, const text *key)
 {
@@ -96,8 +99,8 @@ store_init_queue_scan_keys(ScanKey keys, int32 queue_id, const text *key)
 }
 
 /*
- * Starts an index scan. The attribute numbers in the scan keys are those of the index, not of the
- * table. store_scan_end() ends the scan.
+ * Begin an index scan. The scan keys' attribute numbers refer to index columns, not table columns.
+ * Finish with store_scan_end().
  */
 void
 store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, ScanKey keys,
@@ -113,7 +116,7 @@ store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, S
 	index_rescan(scan->desc, keys, nkeys, NULL, 0);
 }
 
-/* Starts a scan of the rows with this id. The index has it in its first column. */
+/* Begin a scan for rows whose first index column equals id. */
 void
 store_scan_by_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id)
 {
@@ -123,21 +126,21 @@ store_scan_by_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, i
 	store_scan_begin(scan, t, index, snapshot, &key, 1);
 }
 
-/* Reads the next visible row into scan->slot. Returns false at the end. */
+/* Fetch the next visible tuple into scan->slot. Returns false when there are no more. */
 bool
 store_scan_next(StoreScan *scan)
 {
 	return next_visible(scan->desc, scan->filter_snapshot, ForwardScanDirection, scan->slot);
 }
 
-/* Does the same backwards. A scan can go in one direction only. */
+/* Like store_scan_next(), but move backward. A scan cannot change direction. */
 bool
 store_scan_prev(StoreScan *scan)
 {
 	return next_visible(scan->desc, scan->filter_snapshot, BackwardScanDirection, scan->slot);
 }
 
-/* Reads the visible version of the row at the current index entry. Returns false if it has none. */
+/* Fetch the visible tuple in the current index entry's HOT chain. Returns false if not found. */
 bool
 store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot)
 {
@@ -159,8 +162,8 @@ store_scan_end(StoreScan *scan)
 }
 
 /*
- * Reads the row with the given id into a slot of store_create_slot(), by an index on the id. Returns
- * false if the snapshot shows no such row.
+ * Look up a row by ID in the given index, and fetch it into a slot from store_create_slot().
+ * Returns false if no such row is visible.
  */
 bool
 store_fetch_by_id(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTableSlot *slot)
@@ -180,8 +183,8 @@ store_fetch_by_id(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTa
 }
 
 /*
- * Returns the highest id in a table whose first column is the id, by an index on it. Returns 0 if
- * the table is empty.
+ * Return the highest ID in a table, or 0 if it is empty. The ID must be the first column of both
+ * the table and the index.
  */
 int64
 store_highest_id(JobqTable table_id, int index)
@@ -199,7 +202,7 @@ store_highest_id(JobqTable table_id, int index)
 	return id;
 }
 
-/* Reads the row at an address within the table. Returns false if the snapshot shows none there. */
+/* Fetch the tuple at tid, whose block must exist. Returns false if it isn't visible. */
 bool
 store_fetch_by_tid(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTableSlot *slot)
 {
@@ -210,12 +213,10 @@ store_fetch_by_tid(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTable
 }
 
 /*
- * Reads the row of a job into a slot of store_create_slot(). Returns false if the snapshot shows no
- * such job.
+ * Fetch a job's row into a slot from store_create_slot(). Returns false if the job isn't visible.
  *
- * hint is the address where the row probably is, or NULL. It can be wrong, so the block is compared
- * with the size of the table and the id with that of the row. The primary key finds the row
- * otherwise.
+ * hint is the row's probable TID, or NULL. Since it may be stale, we verify that the block exists
+ * and that the tuple has the right ID, and otherwise fall back to the primary key.
  */
 bool
 store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
@@ -237,7 +238,7 @@ store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 }
 
 /*
- * Returns a new slot for reading rows of the table. The caller drops it with
+ * Create a slot for reading the table's rows. The caller must free it with
  * ExecDropSingleTupleTableSlot().
  */
 TupleTableSlot *
@@ -248,16 +249,16 @@ store_create_slot(StoreTable *t)
 
 struct StoreFullScan
 {
-	TableScanDesc heap_scan; /* one of these two is NULL */
+	TableScanDesc heap_scan; /* exactly one of these two is set */
 	IndexScanDesc index_scan;
 	Snapshot filter_snapshot;
 };
 
 /*
- * Starts a scan of all rows in a table, which store_full_scan_end() ends.
+ * Begin a scan of all rows in a table. Finish with store_full_scan_end().
  *
  * Leases are read through their primary key. On a busy server, a few live leases are spread over
- * thousands of pages of dead rows and free space, which an index scan skips.
+ * thousands of pages of dead tuples and free space, which an index scan skips.
  */
 StoreFullScan *
 store_full_scan_begin(StoreTable *t, Snapshot snapshot)

@@ -1,19 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * store_step.c
- *		What workers have stored for live jobs: the rows of jobq_internal.step.
+ *		Access to jobq_internal.step, which holds the data that workers save for live jobs.
  *
- * A finished step is a row with its name and result. It stays until the job ends.
+ * Each finished step has a row with its name and result, which is kept until the job finishes.
  *
- * The progress of a job is one row, which each call of progress() updates. It belongs to the
- * attempt with its number, which a suspended or released job keeps when it resumes. The row of an
- * earlier attempt stays until the job ends or the next attempt overwrites it, and is never read. So
- * a job that returns to its queue costs nothing here. The row of set_cost() works the same way, but
- * is matched by token, because every start is charged. store_log.c has the rows of the log.
+ * A job's progress is a single row, updated by each progress() call. It is tagged with the attempt
+ * number, which doesn't change when a suspended or released job resumes. A row from an earlier
+ * attempt is simply ignored until it is overwritten or the job finishes, so requeuing a job needs
+ * no cleanup here. The set_cost() row works the same way, but is matched by token because every
+ * start is charged. For log rows, see store_log.c.
  *
- * While an old snapshot exists, vacuum cannot remove the old versions of a row that is updated
- * again and again. New versions usually have higher addresses, and an index has equal keys in the
- * order of their addresses. So a search for the newest version reads the index backwards.
+ * While an old snapshot exists, a frequently updated row accumulates dead versions that vacuum
+ * cannot remove. Newer versions usually have higher TIDs, and a B-tree sorts equal keys by TID, so
+ * we scan backward to find the newest version quickly.
  *
  *-------------------------------------------------------------------------
  */
@@ -47,13 +47,14 @@
 #define STEP_KIND_COST 'c'
 #define STEP_KIND_STEP 's'
 #define PROGRESS_NAME ""
-#define MAX_SCAN_BLOCKS 64 /* store_steps_may_exist() searches a table of at most this size */
+#define MAX_SCAN_BLOCKS 64 /* largest table that store_steps_may_exist() will scan */
 
 /*
- * Returns false if certainly no live job of a queue has a row. The job `ended` counts as live: this
- * transaction has deleted its row in jobq_internal.job. Other transactions, also prepared ones, may
- * have written rows and not committed yet, so this looks at all versions. It does not search a big
- * table, and returns true.
+ * Might any live job in the queue have step rows? finished_job_id is treated as live, even though
+ * this transaction has deleted its job row.
+ *
+ * We scan with SnapshotAny to include uncommitted rows from other transactions, prepared ones
+ * included. If the table is large, we just return true.
  */
 bool
 store_steps_may_exist(int32 queue_id, int64 finished_job_id)
@@ -90,8 +91,8 @@ store_steps_may_exist(int32 queue_id, int64 finished_job_id)
 }
 
 /*
- * Reads the row of a job with this kind and name into step->read_slot. Returns false if there is
- * none.
+ * Fetch a job's step row with the given kind and name into step->read_slot. Returns false if there
+ * is none.
  */
 bool
 store_step_fetch(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, Datum name)
@@ -112,7 +113,7 @@ store_step_fetch(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, D
 	return found;
 }
 
-/* Fills step's slot with a row. value is NULL or the result. Returns the slot. */
+/* Fill and return the table's insert slot for a new step row. value may be NULL. */
 TupleTableSlot *
 store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 token,
 				const Jsonb *value)
@@ -132,9 +133,9 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
 }
 
 /*
- * Stores the only row of its kind for a job. The caller has locked the row of the job, so that the
- * job does not end. Returns false if another transaction has just written the row, or without wait
- * has locked it.
+ * Insert or update a job's progress or cost row. The caller must have locked the job's row to keep
+ * it from finishing. Returns false if another transaction wrote the step row concurrently or, when
+ * wait is false, has it locked.
  */
 static bool
 write_attempt_value(char kind, int64 job_id, int64 token, int32 attempt, const Jsonb *value,
@@ -163,7 +164,7 @@ write_attempt_value(char kind, int64 job_id, int64 token, int32 attempt, const J
 	return written;
 }
 
-/* Returns true if a progress row has this attempt number, or a cost row has this token. */
+/* Is the row from this attempt? Progress rows match by attempt number, and cost rows by token. */
 static bool
 belongs_to_attempt(TupleTableSlot *row, char kind, int64 token, int32 attempt)
 {
@@ -173,8 +174,8 @@ belongs_to_attempt(TupleTableSlot *row, char kind, int64 token, int32 attempt)
 }
 
 /*
- * Returns a copy of the value that write_attempt_value() has stored. Sets *isnull if the snapshot
- * shows no row that belongs_to_attempt() accepts.
+ * Return a copy of the value saved by write_attempt_value(). Sets *isnull if there is no visible
+ * row for this attempt.
  */
 static Datum
 read_attempt_value(char kind, Snapshot snapshot, int64 job_id, int64 token, int32 attempt,
@@ -193,7 +194,7 @@ read_attempt_value(char kind, Snapshot snapshot, int64 job_id, int64 token, int3
 	return value;
 }
 
-/* Stores the progress of an attempt, and returns as write_attempt_value() does. */
+/* Save an attempt's progress. Returns false on a conflict; see write_attempt_value(). */
 bool
 store_progress_write(const Lease *lease, int position, const Jsonb *value, bool wait)
 {
@@ -201,7 +202,7 @@ store_progress_write(const Lease *lease, int position, const Jsonb *value, bool 
 							   lease->attempts[position], value, wait);
 }
 
-/* Deletes a waiting job's progress, if it has any. The caller has taken the job's ticket. */
+/* Delete a waiting job's progress, if any. The caller must have removed the job's ticket. */
 void
 store_progress_delete(int64 job_id)
 {
@@ -215,7 +216,7 @@ store_progress_delete(int64 job_id)
 	store_close(step);
 }
 
-/* Waits for an open transaction that has stored progress of a job. Locks nothing. */
+/* Wait for any in-progress transaction that has written the job's progress. Locks no rows. */
 void
 store_progress_wait_for_writer(int64 job_id)
 {
@@ -233,7 +234,7 @@ store_progress_wait_for_writer(int64 job_id)
 		XactLockTableWait(writer, NULL, NULL, XLTW_None);
 }
 
-/* Returns a copy of the progress of an attempt. Sets *isnull if the snapshot shows none. */
+/* Return a copy of an attempt's progress. Sets *isnull if none is visible. */
 Datum
 store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull)
 {
@@ -241,8 +242,8 @@ store_progress_read(Snapshot snapshot, int64 job_id, int32 attempt, bool *isnull
 }
 
 /*
- * Stores the cost of an attempt, and returns the one that was stored for it before, or otherwise.
- * The caller has locked the row of the job.
+ * Save an attempt's cost and return its previous cost, or default_cost if none was saved. The
+ * caller must have locked the job's row.
  */
 int32
 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 default_cost)
@@ -254,11 +255,11 @@ store_cost_replace(int64 job_id, int64 token, int32 cost, int32 default_cost)
 
 	store_release_snapshot(snapshot);
 	while (!write_attempt_value(STEP_KIND_COST, job_id, token, 0, JsonbValueToJsonb(&number), true))
-		CHECK_FOR_INTERRUPTS(); /* A user has changed the row by hand. */
+		CHECK_FOR_INTERRUPTS(); /* only a manual change to the row can make us retry */
 	return isnull ? default_cost : DatumGetInt32(DirectFunctionCall1(jsonb_int4, old_cost));
 }
 
-/* Begins a scan of a job's rows of one kind, in the order of their names. */
+/* Begin a scan of a job's step rows of one kind, in name order. */
 void
 store_step_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id, char kind)
 {
@@ -269,7 +270,7 @@ store_step_scan(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_
 	store_scan_begin(scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
 }
 
-/* Finds a finished step, and sets *value to a copy of its result, or to NULL if it has none. */
+/* Look up a finished step, setting *value to a copy of its result, or to NULL if it has none. */
 bool
 store_step_find(int64 job_id, text *name, Jsonb **value)
 {
@@ -285,14 +286,14 @@ store_step_find(int64 job_id, text *name, Jsonb **value)
 	return found;
 }
 
-/* Returns true for the kinds of rows that belong to signals. */
+/* Is this one of the row kinds used to implement signals? */
 static bool
 is_signal_kind(char kind)
 {
 	return kind == STEP_KIND_SIGNAL || kind == STEP_KIND_WAIT || kind == STEP_KIND_INBOX;
 }
 
-/* Returns the size of the result of a step, without reading the result. */
+/* Return the size of a step's result, without detoasting it. */
 static int64
 step_result_size(TupleTableSlot *row)
 {
@@ -302,7 +303,7 @@ step_result_size(TupleTableSlot *row)
 	return isnull ? 0 : DatumGetInt32(bytes);
 }
 
-/* Returns true if a step has this result, which can be NULL. */
+/* Does the step's stored result equal value? Two NULLs are considered equal. */
 static bool
 step_result_equals(TupleTableSlot *row, const Jsonb *value)
 {
@@ -315,7 +316,8 @@ step_result_equals(TupleTableSlot *row, const Jsonb *value)
 }
 
 /*
- * Checks whether the steps of a job may grow by so many bytes, and with adds also by one more step.
+ * Check whether a job's step results can grow by size bytes and, if is_new_step is set, whether the
+ * job can have another step.
  */
 static StepWriteResult
 check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool is_new_step, int64 size,
@@ -338,9 +340,9 @@ check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool is_new
 }
 
 /*
- * Stores a finished step. If the job has one of this name, leaves it as it is, or with replace
- * gives it the new result. All results of the job may have max_bytes together. The caller has
- * locked the row of the job, as for store_cost_replace().
+ * Save a finished step. An existing step with the same name is overwritten only if replace is true.
+ * max_bytes limits the total size of the job's step results. The caller must have locked the job's
+ * row.
  */
 StepWriteResult
 store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *value, bool replace,
@@ -370,12 +372,13 @@ store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *valu
 			result = STEP_EXISTS;
 		else if (found && step_result_equals(step->read_slot, value))
 			result = STEP_UNCHANGED;
-		else if (size > old_size) /* Otherwise the new row fits, because the old one did. */
+		else if (size > old_size) /* no need to check the limits unless it grows */
 			result = check_step_limits(step, snapshot, job_id, !found,
 									   found ? size - old_size : size, max_bytes);
 		store_release_snapshot(snapshot);
 		if (result == STEP_CHANGED)
-			retry = store_update(step, &tid, slot) != TM_Ok; /* A user has changed it by hand. */
+			/* The update can fail only if someone has modified the row manually. */
+			retry = store_update(step, &tid, slot) != TM_Ok;
 		else if (result == STEP_ADDED)
 			store_insert(step, &slot, 1);
 	} while (retry);
@@ -384,8 +387,8 @@ store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *valu
 }
 
 /*
- * Returns the results of all finished steps of a job as an object with their names as keys. Sets
- * *isnull if there are none.
+ * Return the results of a job's finished steps as a jsonb object keyed by step name. Sets *isnull
+ * if there are none.
  */
 Datum
 store_steps_read(int64 job_id, bool *isnull)
@@ -416,7 +419,7 @@ store_steps_read(int64 job_id, bool *isnull)
 	return result;
 }
 
-/* Adds the times of a step, a wait or an unread signal to the array for the history. */
+/* Append the timestamps of a step, wait or unread signal to the history row's steps array. */
 static void
 push_step_timing(JsonbInState *state, TupleTableSlot *row)
 {
@@ -436,7 +439,7 @@ push_step_timing(JsonbInState *state, TupleTableSlot *row)
 	jsonb_push(state, WJB_END_OBJECT);
 }
 
-/* Adds a finished step to the object for a dead letter. */
+/* Add a finished step to the dead letter's steps object. */
 static void
 push_step(JsonbInState *state, TupleTableSlot *row)
 {
@@ -456,7 +459,7 @@ push_step(JsonbInState *state, TupleTableSlot *row)
 	jsonb_push(state, WJB_END_OBJECT);
 }
 
-/* Keeps the progress or the cost that the last attempt of a job has stored in this row. */
+/* Copy the last attempt's progress or cost from a step row into *retained. */
 static void
 retain_attempt_value(RetainedStepData *retained, char kind, TupleTableSlot *row)
 {
@@ -476,9 +479,11 @@ retain_attempt_value(RetainedStepData *retained, char kind, TupleTableSlot *row)
 }
 
 /*
- * Deletes the rows of a job that ends, but a dead letter keeps its signals. This transaction has
- * deleted the row of the job. Sets *remains to the progress of this attempt, to the cost stored
- * under this token, and to what is kept of the steps and the log.
+ * Delete a finishing job's step rows, except that a dead letter keeps its signals. This transaction
+ * must already have deleted the job's row.
+ *
+ * *retained receives this attempt's progress, the cost saved under this token, and the step and
+ * log data selected by retention.
  */
 void
 store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention retention,
@@ -502,7 +507,7 @@ store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention rete
 			if (retention == STEPS_KEEP_TIMES && kind != STEP_KIND_INBOX &&
 				slot_attisnull(scan.slot, Anum_step_wait))
 				push_step_timing(&state, scan.slot);
-			/* see signal.c */
+			/* Don't wait for locked signal rows; see signal.c. */
 			if (retention != STEPS_KEEP_ALL)
 				(void) store_try_delete(step, &scan.slot->tts_tid, snapshot);
 			continue;
@@ -530,7 +535,7 @@ store_steps_extract(int64 job_id, int64 token, int32 attempt, StepRetention rete
 		jsonb_push_finish(&state, retention == STEPS_KEEP_ALL ? WJB_END_OBJECT : WJB_END_ARRAY));
 }
 
-/* Sets a column to the time that an object has under a key, if it has one. */
+/* Set a timestamp column from the given key of a jsonb object, if the key is present. */
 static void
 restore_time(TupleTableSlot *slot, int attnum, JsonbContainer *object, const char *key)
 {
@@ -544,7 +549,7 @@ restore_time(TupleTableSlot *slot, int attnum, JsonbContainer *object, const cha
 					 ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
 }
 
-/* Inserts one of the steps that store_steps_extract() has returned. Ignores one of another form. */
+/* Reinsert one step saved by store_steps_extract(). Malformed entries are ignored. */
 static void
 restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, JsonbValue *value)
 {
@@ -570,7 +575,7 @@ restore_step(StoreTable *step, int32 queue_id, int64 job_id, JsonbValue *name, J
 	store_insert(step, &slot, 1);
 }
 
-/* Inserts the steps that store_steps_extract() has returned with STEPS_KEEP_ALL. */
+/* Reinsert the steps that store_steps_extract() saved with STEPS_KEEP_ALL. */
 void
 store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps)
 {
@@ -586,7 +591,7 @@ store_steps_restore(int32 queue_id, int64 job_id, Jsonb *steps)
 	store_close(step);
 }
 
-/* Returns the number of waits that suspend() has begun for a job. */
+/* Count the wait rows that suspend() has created for a job. */
 int
 store_waits_count(int64 job_id)
 {

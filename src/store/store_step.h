@@ -12,19 +12,19 @@
 #define STEP_KIND_SIGNAL 'm'
 #define STEP_KIND_WAIT 'w'
 
-/* What has become of a step that a worker wanted to store. */
+/* Result of trying to save a step. */
 typedef enum StepWriteResult
 {
 	STEP_ADDED,
-	STEP_CHANGED,   /* it has another result now */
-	STEP_UNCHANGED, /* it was to get the result that it has */
-	STEP_EXISTS,    /* it was to keep its result */
+	STEP_CHANGED,   /* the existing step's result was replaced */
+	STEP_UNCHANGED, /* the existing step already had this result */
+	STEP_EXISTS,    /* the step exists, and replace was false */
 	STEP_TOO_MANY,
 	STEP_TOO_LARGE,
-	STEP_NO_JOB /* the job has ended */
+	STEP_NO_JOB /* the job has already finished */
 } StepWriteResult;
 
-/* What is kept of the steps of a job that ends. */
+/* How much step data to retain when a job finishes. */
 typedef enum StepRetention
 {
 	STEPS_DISCARD,
@@ -32,14 +32,14 @@ typedef enum StepRetention
 	STEPS_KEEP_ALL    /* {name: {started, at, token, result}}, for a dead letter */
 } StepRetention;
 
-/* What a job that ended leaves behind from jobq_internal.step. */
+/* Data from jobq_internal.step that is retained after a job finishes. */
 typedef struct RetainedStepData
 {
 	bool progress_isnull;
 	bool steps_isnull;
 	bool has_cost;
-	int32 cost;     /* what set_cost() has stored for the last attempt */
-	Jsonb *log;     /* see store_log.c; NULL: none */
+	int32 cost;     /* the last attempt's set_cost() value */
+	Jsonb *log;     /* NULL if empty; see store_log.c */
 	Datum progress; /* jsonb */
 	Datum steps;    /* jsonb */
 } RetainedStepData;

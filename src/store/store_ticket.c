@@ -18,8 +18,8 @@
 #include "store/store.h"
 
 /*
- * Fills an empty slot of store_insert_slot(). The slot points into *ticket, which must live until the
- * insert.
+ * Fill an empty insert slot with a ready ticket. The slot points into *ticket, which must remain
+ * valid until the insert.
  */
 void
 store_ready_fill(TupleTableSlot *slot, const Ticket *ticket)
@@ -45,7 +45,7 @@ store_ready_fill(TupleTableSlot *slot, const Ticket *ticket)
 		slot_set(slot, Anum_ready_since, TimestampTzGetDatum(ticket->since));
 }
 
-/* Does the same for a ticket of delayed. */
+/* Like store_ready_fill(), but for a delayed ticket. */
 void
 store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 {
@@ -75,7 +75,7 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 	slot_set(slot, Anum_delayed_job_tid, PointerGetDatum(&ticket->job_tid));
 }
 
-/* Reads a row of ready or delayed, as a scan returns it. */
+/* Fill in *ticket from a tuple returned by a scan of the ready or delayed table. */
 void
 store_ticket_read(JobqTable table_id, TupleTableSlot *slot, Ticket *ticket)
 {
@@ -144,8 +144,8 @@ store_ticket_read(JobqTable table_id, TupleTableSlot *slot, Ticket *ticket)
 }
 
 /*
- * Starts a scan of one lane and priority, from seq lo to seq hi, both included. PG_INT64_MIN and
- * PG_INT64_MAX mean no limit.
+ * Begin a scan of one lane and priority, for sequence numbers between lo and hi, inclusive. Pass
+ * PG_INT64_MIN or PG_INT64_MAX for no bound.
  */
 void
 store_ready_scan(StoreScan *scan, StoreTable *ready, Snapshot snapshot, int32 queue_id, int lane,
@@ -165,8 +165,8 @@ store_ready_scan(StoreScan *scan, StoreTable *ready, Snapshot snapshot, int32 qu
 }
 
 /*
- * Finds the smallest priority in a lane that is greater than above and has a visible ticket.
- * Returns false if there is none. PG_INT16_MIN - 1 finds the smallest of all.
+ * Find the lane's next priority after after_priority that has a visible ticket. Returns false if
+ * there is none. Pass PG_INT16_MIN - 1 to start from the beginning.
  */
 bool
 store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int lane,
@@ -191,8 +191,8 @@ store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, 
 }
 
 /*
- * Starts a scan of a queue's tickets that are due from lo to hi, both included. DT_NOBEGIN and
- * DT_NOEND mean no limit.
+ * Begin a scan of a queue's delayed tickets that are due between lo and hi, inclusive. Pass
+ * DT_NOBEGIN or DT_NOEND for no bound.
  */
 void
 store_delayed_scan(StoreScan *scan, StoreTable *delayed, Snapshot snapshot, int32 queue_id,
@@ -228,9 +228,7 @@ fetch_first_ticket(JobqTable table_id, StoreTable *t, int index, Snapshot snapsh
 	return found;
 }
 
-/*
- * Finds the ticket of a group in ready or delayed. Returns false if the snapshot shows none there.
- */
+/* Find a group's ticket in the ready or delayed table. Returns false if none is visible. */
 bool
 store_ticket_find_by_group(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 group_id,
 						   Ticket *ticket)
@@ -244,8 +242,8 @@ store_ticket_find_by_group(JobqTable table_id, StoreTable *t, Snapshot snapshot,
 }
 
 /*
- * Finds the ticket of a job in ready or delayed. queue_id and priority are those of the job.
- * Returns false if the snapshot shows none there.
+ * Find a job's ticket in the ready or delayed table, given the job's queue and priority. Returns
+ * false if none is visible.
  */
 bool
 store_ticket_find(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 job_id,
@@ -253,7 +251,7 @@ store_ticket_find(JobqTable table_id, StoreTable *t, Snapshot snapshot, int64 jo
 {
 	ScanKeyData keys[4];
 
-	/* The ticket of a new job is not in the index by job. But its seq is the id of the job. */
+	/* New jobs are left out of the job_id index, but we can find them by seq, which is their ID. */
 	if (table_id == TABLE_READY)
 	{
 		ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));

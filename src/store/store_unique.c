@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * store_unique.c
- *		Unique keys: finds the job that has a key. Also the rows of jobq_internal.unique_window.
+ *		Unique key lookups, and access to jobq_internal.unique_window.
  *
- * Like a unique index, a lookup also sees the jobs that other transactions have inserted or deleted
- * but not committed, and can wait for these transactions. It locks nothing. So a transaction that
- * only finds a key taken does not hold up any other.
+ * Like a unique index check, a lookup sees other transactions' uncommitted inserts and deletes, and
+ * can wait for their outcome. It takes no locks, so a transaction that merely finds a duplicate
+ * never blocks anyone else.
  *
  *-------------------------------------------------------------------------
  */
@@ -40,9 +40,9 @@ read_key_owner(TupleTableSlot *slot, UniqueKeyOwner *owner)
 }
 
 /*
- * Returns the id of the job that an index of jobq_internal.job or jobq_internal.dead_letter has for
- * a key, or 0 if the snapshot shows none. Reads its row, unless row is NULL. Waits for nothing, and
- * works on a standby.
+ * Look up a unique key in an index on jobq_internal.job or jobq_internal.dead_letter. Returns the
+ * job ID, or 0 if no match is visible. The tuple is copied into row, unless that is NULL. This
+ * never waits, and works on a standby.
  */
 int64
 store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id, const text *key,
@@ -66,8 +66,8 @@ store_unique_find_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_i
 }
 
 /*
- * Returns false if an index of keys certainly has no entry for a queue. With queue_id 0, only looks
- * whether it has ever had any entry, which is much cheaper than a lookup.
+ * Might this unique-key index contain entries for the queue? If queue_id is 0, we check only
+ * whether the index has ever had any entries, which is much cheaper than a lookup.
  */
 bool
 store_keys_may_exist(StoreTable *t, int index, int32 queue_id)
@@ -88,7 +88,7 @@ store_keys_may_exist(StoreTable *t, int index, int32 queue_id)
 	return found;
 }
 
-/* Prepares lookups. store_unique_end() must follow. */
+/* Prepare for a series of lookups. Finish with store_unique_end(). */
 void
 store_unique_begin(UniqueLookup *lookup, StoreTable *job)
 {
@@ -108,8 +108,8 @@ store_unique_end(UniqueLookup *lookup)
 }
 
 /*
- * Returns a copy of the first key from .. to, both included, that a job has or that another
- * transaction is just inserting or deleting. Returns NULL if there is none.
+ * Return a copy of the lowest key in use between from and to, inclusive, or NULL if there is none.
+ * Keys that are being inserted or deleted concurrently count as in use.
  */
 text *
 store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from, const text *to)
@@ -138,9 +138,10 @@ store_unique_next_key(UniqueLookup *lookup, int32 queue_id, const text *from, co
 }
 
 /*
- * Reads the first index entry of a key. Returns false if there is none. If another transaction
- * decides which job has the key, sets *other to it, else to InvalidTransactionId. *token is not 0
- * if this transaction is still inserting the row, which takes only a moment.
+ * Read the first index entry for a key, returning false if there is none. *wait_xid is set to the
+ * in-progress transaction that is inserting or deleting the tuple, or to InvalidTransactionId.
+ * *spec_token is nonzero if that transaction is in the middle of a speculative insertion, which
+ * will finish shortly.
  */
 static bool
 read_entry(UniqueLookup *lookup, ScanKey keys, UniqueKeyOwner *owner, TransactionId *wait_xid,
@@ -164,16 +165,16 @@ read_entry(UniqueLookup *lookup, ScanKey keys, UniqueKeyOwner *owner, Transactio
 						  : 0;
 		*tid = lookup->key_scan.slot->tts_tid;
 		read_key_owner(lookup->key_scan.slot, owner);
-		/* The caller may wait for another transaction now, so it must not keep a page pinned. */
+		/* Drop the buffer pin, since the caller may be about to wait for another transaction. */
 		ExecClearTuple(lookup->key_scan.slot);
 	}
 	return found;
 }
 
 /*
- * Finds the job that has a unique key. If a transaction that has not ended yet decides, waits for
- * it, or with wait = false returns UNIQUE_KEY_BUSY. Even then, it waits for the moment that an
- * insertion takes.
+ * Find the job that owns a unique key. If the answer depends on an in-progress transaction, wait
+ * for it, or return UNIQUE_KEY_BUSY if wait is false. We always wait for speculative insertions,
+ * since they are brief.
  */
 UniqueKeyState
 store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key, bool wait,
@@ -203,7 +204,7 @@ store_unique_find(UniqueLookup *lookup, int32 queue_id, const text *key, bool wa
 	}
 }
 
-/* Returns the reservation of a unique key that runs now. */
+/* Return the key's reservation that is currently in effect. Its job_id is 0 if there is none. */
 UniqueWindow
 store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const text *key,
 				  TimestampTz now)
@@ -227,7 +228,7 @@ store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const t
 	return row;
 }
 
-/* Deletes the reservation that a job has of a key, or with of_others all but that one. */
+/* Delete job_id's reservation of a key or, if all_other_jobs is set, every other job's. */
 void
 store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 					 bool all_other_jobs)

@@ -1,16 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * async_commit.c
- *		Decides whether a commit waits for the disk.
+ *		Decides whether a commit waits for the WAL flush.
  *
- * A crash can undo some calls without harm: if a dequeue of a first attempt is lost, or an extend,
- * another worker gets the job. If a transaction has done nothing else, its commit does not wait for
- * the disk. If the position in the WAL has moved since the last call, the user's own statements
- * have written something.
+ * Some calls are safe to lose in a crash. If an extend or a first attempt's dequeue is lost, the
+ * job simply goes to another worker. A transaction that did nothing else can therefore commit
+ * asynchronously. We detect writes by the user's own statements by checking whether our WAL
+ * position moved outside of jobq calls.
  *
  * A library loaded before jobq runs its commit callback after this decision, and may still write.
  * Citus, for example, records the commit of its distributed transaction there, which must survive a
- * crash. In that case, the flush is awaited after the commit.
+ * crash. In that case, we flush right after committing.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,13 +24,13 @@
 #include "base/guc.h"
 #include "transaction/async_commit.h"
 
-static XLogRecPtr last_call_lsn = InvalidXLogRecPtr; /* position in the WAL after the last call */
-static bool only_jobq_wrote_wal = false;             /* only calls have written WAL so far */
-static bool must_flush = false;                      /* a crash must not undo one of the calls */
-static int saved_synchronous_commit = -1;            /* the setting of the user; -1: not changed */
-static int64 precommit_wal_records; /* WAL records of this process when the setting was changed */
+static XLogRecPtr last_call_lsn = InvalidXLogRecPtr; /* WAL position after the last jobq call */
+static bool only_jobq_wrote_wal = false;             /* no WAL written outside jobq calls? */
+static bool must_flush = false;                      /* does any call need to be durable? */
+static int saved_synchronous_commit = -1;            /* user's setting, or -1 if not overridden */
+static int64 precommit_wal_records; /* our WAL record count when we overrode the setting */
 
-/* Begins a call. first is true for the first call of a transaction. */
+/* At the start of a jobq call, check whether the transaction has written any other WAL. */
 void
 async_commit_call_begin(bool is_first_call)
 {
@@ -43,7 +43,7 @@ async_commit_call_begin(bool is_first_call)
 		only_jobq_wrote_wal = false;
 }
 
-/* Ends a call. may_be_lost is true if a crash can undo it without harm. */
+/* Record the end of a jobq call. async_ok means that the call is safe to lose in a crash. */
 void
 async_commit_call_end(bool async_ok)
 {
@@ -51,7 +51,7 @@ async_commit_call_end(bool async_ok)
 	last_call_lsn = XactLastRecEnd;
 }
 
-/* Returns true if a commit would now wait for the disk. Call this outside of calls. */
+/* Would committing now wait for the WAL flush? Must not be used in the middle of a jobq call. */
 bool
 async_commit_would_wait(void)
 {
@@ -60,7 +60,9 @@ async_commit_would_wait(void)
 			 XactLastRecEnd == last_call_lsn);
 }
 
-/* Before a commit: turns synchronous_commit off if a crash can undo all without harm. */
+/*
+ * At pre-commit, turn off synchronous_commit if the whole transaction is safe to lose in a crash.
+ */
 void
 async_commit_precommit(void)
 {
@@ -75,8 +77,9 @@ async_commit_precommit(void)
 }
 
 /*
- * After a commit or an abort: restores the setting. If more than the commit record was written
- * since the choice, waits as a synchronous commit does. That raises no error.
+ * Restore synchronous_commit after commit or abort. If anything besides the commit record was
+ * written after we turned it off, wait for the flush and for standbys as a synchronous commit
+ * would. Does not raise errors.
  */
 void
 async_commit_at_xact_end(bool committed)

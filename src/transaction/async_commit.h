@@ -1,4 +1,4 @@
-/* async_commit.h: decides whether a commit waits for the disk */
+/* async_commit.h: decides whether a commit waits for the WAL flush */
 #ifndef JOBQ_ASYNC_COMMIT_H
 #define JOBQ_ASYNC_COMMIT_H
 

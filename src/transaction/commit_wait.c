@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * commit_wait.c
- *		Waits for locks just before a commit.
+ *		Time-limited lock waits during pre-commit.
  *
- * statement_timeout does not apply to a COMMIT. So these functions raise 55P03 if they have to wait
- * longer than lock_timeout or jobq.commit_timeout.
+ * statement_timeout does not apply to COMMIT, so these functions raise 55P03 if a wait exceeds
+ * lock_timeout or jobq.commit_timeout.
  *
  *-------------------------------------------------------------------------
  */
@@ -17,12 +17,12 @@
 #include "transaction/commit_wait.h"
 #include "transaction/xact.h"
 
-static int commit_lock_timeout_ms; /* replaces lock_timeout during this commit, unless it is 0 */
-static int saved_lock_timeout_ms = -1; /* the value that it has replaced, or -1 */
+static int commit_lock_timeout_ms;     /* if nonzero, overrides lock_timeout at commit */
+static int saved_lock_timeout_ms = -1; /* original lock_timeout, or -1 */
 
 /*
- * Gives the commit of this transaction a lock_timeout of its own, in milliseconds. The transaction
- * must have called xact_call_begin(). This costs far less than SET LOCAL.
+ * Override lock_timeout for this transaction's commit. This is much cheaper than SET LOCAL. The
+ * transaction must have called xact_call_begin().
  */
 void
 commit_wait_set_timeout(int timeout_ms)
@@ -32,7 +32,7 @@ commit_wait_set_timeout(int timeout_ms)
 	commit_lock_timeout_ms = timeout_ms;
 }
 
-/* Called before the commit takes its first lock. */
+/* Apply the lock_timeout override, if any. Called before the commit acquires its first lock. */
 void
 commit_wait_begin(void)
 {
@@ -44,7 +44,7 @@ commit_wait_begin(void)
 	LockTimeout = commit_lock_timeout_ms;
 }
 
-/* Called when the transaction has ended, in whatever way. */
+/* Restore lock_timeout at transaction end, whatever the outcome. */
 void
 commit_wait_end(void)
 {
@@ -54,7 +54,7 @@ commit_wait_end(void)
 	commit_lock_timeout_ms = 0;
 }
 
-/* Takes a lock, or waits for the end of a transaction if tag is NULL. */
+/* Acquire a lock, or wait for xid if tag is NULL, subject to jobq.commit_timeout. */
 static void
 wait_with_timeout(const LOCKTAG *tag, LOCKMODE mode, TransactionId xid)
 {
@@ -76,14 +76,14 @@ wait_with_timeout(const LOCKTAG *tag, LOCKMODE mode, TransactionId xid)
 	PG_END_TRY();
 }
 
-/* Takes a lock, at most until the transaction ends. */
+/* Acquire a transaction-level lock, subject to jobq.commit_timeout. */
 void
 commit_acquire_lock(const LOCKTAG *tag, LOCKMODE mode)
 {
 	wait_with_timeout(tag, mode, InvalidTransactionId);
 }
 
-/* Waits for the end of another transaction. */
+/* Wait for another transaction to commit or abort, subject to jobq.commit_timeout. */
 void
 commit_wait_for_xact(TransactionId xid)
 {

@@ -1,4 +1,4 @@
-/* commit_wait.h: waits for locks just before a commit */
+/* commit_wait.h: time-limited lock waits during pre-commit */
 #ifndef JOBQ_COMMIT_WAIT_H
 #define JOBQ_COMMIT_WAIT_H
 

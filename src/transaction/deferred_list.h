@@ -1,8 +1,8 @@
 /*
- * deferred_list.h: growing lists of what a transaction notes for its end
+ * deferred_list.h: growable arrays of work deferred until transaction end
  *
- * A list lives in TopMemoryContext. It is emptied, but usually not freed, when the transaction
- * ends.
+ * Lists are allocated in TopMemoryContext. They are emptied at transaction end, but usually keep
+ * their memory for reuse.
  */
 #ifndef JOBQ_DEFERRED_LIST_H
 #define JOBQ_DEFERRED_LIST_H
@@ -17,7 +17,7 @@ typedef struct DeferredList
 	int capacity;
 } DeferredList;
 
-/* Allocates memory for one more item. */
+/* Ensure that there is space for one more item. */
 static inline void
 deferred_list_reserve(DeferredList *list)
 {
@@ -32,7 +32,7 @@ deferred_list_reserve(DeferredList *list)
 	list->capacity = capacity;
 }
 
-/* Adds an item at the end, filled with zeros, and returns it. */
+/* Append a zeroed item and return it. */
 static inline void *
 deferred_list_append(DeferredList *list)
 {
@@ -46,9 +46,10 @@ deferred_list_append(DeferredList *list)
 }
 
 /*
- * Ends a subtransaction for a list whose items begin with their SubTransactionId. Its items are at
- * the end of the list. After a commit they belong to the parent, after a rollback they are removed.
- * Items with a higher number are from subtransactions that it has begun and committed.
+ * Reassign a subtransaction's items to its parent on commit, or discard them on abort.
+ *
+ * Each item must start with its SubTransactionId. The affected items are always at the tail of the
+ * list, and include any with a higher ID, which come from committed child subtransactions.
  */
 static inline void
 deferred_list_at_subxact_end(DeferredList *list, SubTransactionId subid, SubTransactionId parent,
@@ -64,7 +65,7 @@ deferred_list_at_subxact_end(DeferredList *list, SubTransactionId subid, SubTran
 		list->nitems = n;
 }
 
-/* Returns a list with all items and their memory, and leaves this one empty. */
+/* Move the items and their memory to a new list, leaving the original empty. */
 static inline DeferredList
 deferred_list_detach(DeferredList *list)
 {
@@ -74,7 +75,7 @@ deferred_list_detach(DeferredList *list)
 	return detached;
 }
 
-/* Frees the items of a list, and gives it those of deferred_list_detach(). Cannot fail. */
+/* Replace a list's contents with the result of deferred_list_detach(). Cannot fail. */
 static inline void
 deferred_list_replace(DeferredList *list, const DeferredList *detached)
 {
@@ -83,7 +84,7 @@ deferred_list_replace(DeferredList *list, const DeferredList *detached)
 	*list = *detached;
 }
 
-/* Removes all items. Frees the memory if the list has grown large. */
+/* Empty the list, freeing its memory if it has grown large. */
 static inline void
 deferred_list_reset(DeferredList *list)
 {

@@ -3,15 +3,15 @@
  * job_lock.c
  *		Job locks, which coordinate the commits that resolve dependencies.
  *
- * A commit holds these locks while it waits for the disk, so commits of unrelated jobs should not
- * meet. But the server's lock table has no room for all jobs of a large commit. So there are two
- * levels, as with tables and rows. A hash of its id assigns each job to a stripe. A large commit
- * locks whole stripes. A small one locks its jobs, and their stripes only in modes that never
- * conflict with another small commit.
+ * These locks are held across the WAL flush, so commits involving unrelated jobs should not
+ * conflict. But PostgreSQL's lock table is too small for a large commit to lock every job. We
+ * therefore use two levels, much like table and row locks. Each job ID hashes to a stripe. A large
+ * commit locks whole stripes, while a small one locks individual jobs and takes only intention
+ * locks on their stripes, which never conflict with other small commits.
  *
- * A commit locks stripes before jobs, both in ascending order, and each in a single mode. So no two
- * commits wait for each other. test/spin/job_locks.pml checks the two levels, and
- * jobs/workflows/dependencies.md says which commit needs which mode.
+ * To avoid deadlocks, a commit locks stripes before jobs, both in ascending order, and acquires
+ * each lock in only one mode. test/spin/job_locks.pml models the two levels, and
+ * jobs/workflows/dependencies.md explains which commits need which modes.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,10 +25,10 @@
 #include "transaction/commit_wait.h"
 #include "transaction/job_lock.h"
 
-/* The class of the advisory locks. The key is the id of a job, or below 0 for a stripe. */
+/* Advisory lock class. The key is a job ID, or a negative number for a stripe. */
 #define JOB_LOCK_CLASS 0x4a52
 
-/* These modes of the server have the conflicts that JobLockMode describes. */
+/* Map each JobLockMode to a heavyweight lock mode with the same conflicts. */
 static const LOCKMODE lock_mode_map[] = {[JOB_LOCK_CHECK] = RowShareLock,
 										 [JOB_LOCK_FINISH] = ShareLock,
 										 [JOB_LOCK_REFERENCE] = RowExclusiveLock,
@@ -41,8 +41,9 @@ job_stripe(int64 id)
 }
 
 /*
- * Returns the mode in which a set locks a stripe, or 0. A small and a large commit conflict on it
- * if one of them names or resolves a job, and so do two large ones.
+ * Return the mode in which to lock a stripe, or 0 if the set has no jobs in it. The modes are
+ * chosen so that a stripes_only commit conflicts with any other commit if either one references or
+ * resolves a job in the stripe.
  */
 static int
 stripe_mode(const JobLockSet *locks, int stripe)
@@ -99,7 +100,6 @@ make_lock_tag(int64 key)
 	return tag;
 }
 
-/* Takes or releases one lock. */
 static void
 acquire_or_release(int64 key, int mode, bool acquire)
 {
@@ -114,7 +114,7 @@ acquire_or_release(int64 key, int mode, bool acquire)
 		(void) LockRelease(&tag, lock_mode_map[mode], false);
 }
 
-/* Takes or releases all locks of a set, in the order of their keys. */
+/* Acquire or release all locks in a set, in key order. */
 static void
 acquire_or_release_all(const JobLockSet *locks, bool acquire)
 {

@@ -10,19 +10,19 @@
 
 #define NUM_JOB_STRIPES 256
 
-/* With their stripes, so many jobs take the default of max_locks_per_transaction. */
+/* This many job locks plus their stripe locks fit in the default max_locks_per_transaction. */
 #define MAX_JOB_LOCKS 32
 
 /*
- * What a commit does with a job. The modes are sets of bits. A commit that needs two modes takes
- * their union, and two commits conflict if the union of their modes is JOB_LOCK_EXCLUSIVE.
+ * Job lock modes, named for what the commit does to the job. They are bitmasks, so a commit that
+ * needs two modes ORs them together. Two commits conflict if their modes OR to JOB_LOCK_EXCLUSIVE.
  */
 typedef enum JobLockMode
 {
-	JOB_LOCK_CHECK = 1,                      /* changes or reads what the job waits for */
-	JOB_LOCK_FINISH = JOB_LOCK_CHECK | 2,    /* ends the job */
-	JOB_LOCK_REFERENCE = JOB_LOCK_CHECK | 4, /* makes another job wait for it */
-	JOB_LOCK_EXCLUSIVE = JOB_LOCK_FINISH | JOB_LOCK_REFERENCE /* does both, or resolves it */
+	JOB_LOCK_CHECK = 1,                      /* read or change the job's dependencies */
+	JOB_LOCK_FINISH = JOB_LOCK_CHECK | 2,    /* finish the job */
+	JOB_LOCK_REFERENCE = JOB_LOCK_CHECK | 4, /* make another job depend on it */
+	JOB_LOCK_EXCLUSIVE = JOB_LOCK_FINISH | JOB_LOCK_REFERENCE /* both, or resolve the job */
 } JobLockMode;
 
 typedef struct JobLock
@@ -31,31 +31,31 @@ typedef struct JobLock
 	JobLockMode mode;
 } JobLock;
 
-/* The locks of a commit. A set that is filled with zeros is empty. */
+/* The job locks needed by one commit. A zeroed struct is an empty set. */
 typedef struct JobLockSet
 {
-	uint8 stripe_modes[NUM_JOB_STRIPES]; /* the union of the modes of each stripe's jobs */
-	bool stripes_only;                   /* there are too many jobs to lock each one; n is 0 then */
+	uint8 stripe_modes[NUM_JOB_STRIPES]; /* OR of the job modes in each stripe */
+	bool stripes_only;                   /* too many jobs to lock individually; njobs is 0 */
 	int njobs;
-	JobLock jobs[MAX_JOB_LOCKS]; /* in the order of their ids */
+	JobLock jobs[MAX_JOB_LOCKS]; /* sorted by job ID */
 } JobLockSet;
 
-/* Adds a job to a set that is not locked. */
+/* Add a job to a set whose locks have not been acquired yet. */
 extern void job_locks_add(JobLockSet *locks, int64 id, JobLockMode mode);
 
-/* Returns true if a set covers a job in at least this mode. */
+/* Does the set cover a job in this mode or a stronger one? */
 extern bool job_locks_cover(const JobLockSet *locks, int64 id, JobLockMode mode);
 
 /*
- * Locks a set until the transaction ends. The transaction must hold no other set. Raises 55P03 if
- * it has to wait for one lock longer than lock_timeout or jobq.commit_timeout.
+ * Acquire a set's locks until transaction end. The transaction must not hold any other set. Raises
+ * 55P03 if any wait exceeds lock_timeout or jobq.commit_timeout.
  */
 extern void job_locks_acquire(const JobLockSet *locks);
 
-/* Locks what it can of a set without waiting, and removes the other jobs from the set. */
+/* Acquire the locks that are available without waiting, and drop the other jobs from the set. */
 extern void job_locks_try_acquire(JobLockSet *locks);
 
-/* Unlocks a set before the transaction ends, and empties it. */
+/* Release a set's locks early, and empty the set. */
 extern void job_locks_release(JobLockSet *locks);
 
 #endif

@@ -1,4 +1,4 @@
-/* queue_changes.h: what a transaction notes about a queue, for the files of this directory */
+/* queue_changes.h: a transaction's deferred per-queue changes (private to this directory) */
 #ifndef JOBQ_QUEUE_CHANGES_H
 #define JOBQ_QUEUE_CHANGES_H
 
@@ -11,34 +11,33 @@
 #include "transaction/deferred_list.h"
 #include "transaction/wake.h"
 
-/* What a subtransaction has changed in one queue. */
+/* One subtransaction's changes to one queue. */
 typedef struct QueueChanges
 {
 	SubTransactionId subid;
-	QueueSlot *slot; /* NULL: the queue has none */
+	QueueSlot *slot; /* NULL if the queue has no slot */
 	int32 queue_id;
-	bool enqueued;    /* the transaction has added jobs */
-	bool committing;  /* this transaction is counted in slot->committing */
-	bool dropping;    /* the same for slot->dropping */
-	bool created;     /* the row of the queue is new */
-	bool dropped;     /* the row of the queue is deleted */
+	bool enqueued;    /* did we add jobs? */
+	bool committing;  /* did we increment slot->num_enqueue_commits? */
+	bool dropping;    /* did we set slot->drop_in_progress? */
+	bool created;     /* did we create the queue? */
+	bool dropped;     /* did we drop the queue? */
 	bool notify;      /* the queue sends a NOTIFY for new jobs */
-	int32 alert_dead; /* 0: no alert */
+	int32 alert_dead; /* dead-letter alert threshold, or 0 if disabled */
 	int64 alert_interval;
 	TicketCounts ready_tickets; /* tickets that became ready */
-	int nreserved;              /* share of this transaction in slot->reserved */
-	TimestampTz next_due_at;    /* when the earliest new ticket in delayed is due */
-	int64 retrying_job_id; /* the last one that has used its third or a later attempt; 0: none */
-	int64 dead_job_id;     /* the last one that has died; 0: none */
+	int nreserved;              /* our share of slot->num_reserved_jobs */
+	TimestampTz next_due_at;    /* due time of the earliest new delayed ticket */
+	int64 retrying_job_id;      /* last job to fail its third or a later attempt, or 0 */
+	int64 dead_job_id;          /* last job marked dead, or 0 */
 	int64 counts[NUM_COUNTERS];
-	LocalHistogram
-		*histograms[NUM_LATENCY_KINDS]; /* in the memory of the transaction; NULL: none */
+	LocalHistogram *histograms[NUM_LATENCY_KINDS]; /* in TopTransactionContext, or NULL */
 } QueueChanges;
 
-/* One for each queue and subtransaction, in the order in which they were made. */
+/* QueueChanges entries for each queue and subtransaction, in creation order. */
 extern DeferredList xact_queue_changes;
 
-/* Returns the note of this subtransaction for a queue. Makes one if there is none. */
+/* Find or create the current subtransaction's entry for a queue. */
 extern QueueChanges *xact_get_queue_changes(QueueInfo *queue);
 
 #define QUEUE_CHANGES(i) (&((QueueChanges *) xact_queue_changes.items)[i])

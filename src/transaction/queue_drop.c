@@ -21,7 +21,7 @@
 #include "transaction/queue_drop.h"
 #include "transaction/wake.h"
 
-/* Returns whether another session waits, directly or not, for a lock that this transaction has. */
+/* Is any other session waiting, directly or indirectly, for a lock that we hold? */
 static bool
 is_blocking_others(void)
 {
@@ -46,8 +46,8 @@ is_blocking_others(void)
 }
 
 /*
- * The server's deadlock detector does not see this wait, for nothing wakes the waiting transaction.
- * So it looks itself whether the others wait for it, as often as the detector would.
+ * We poll a counter here, so PostgreSQL's deadlock detector can't see that we are waiting. To
+ * compensate, check every deadlock_timeout whether another session is blocked on us.
  */
 void
 wait_for_commits(pg_atomic_uint32 *ncommitting)
@@ -77,7 +77,7 @@ wait_for_commits(pg_atomic_uint32 *ncommitting)
 						 errhint("Retry the transaction.")));
 			last_check_time = GetCurrentTimestamp();
 		}
-		pg_usleep(1000); /* A commit takes about as long. */
+		pg_usleep(1000); /* roughly the duration of a commit */
 	}
 }
 
@@ -91,8 +91,8 @@ queue_dropped_in_xact(int32 queue_id)
 }
 
 /*
- * Counts this transaction among those that commit jobs into the queue. Returns false if the queue
- * is being dropped or has been dropped.
+ * Hold off drops by registering as a transaction that is committing jobs to the queue. Returns
+ * false if the queue has no slot, is being dropped or is already gone.
  */
 static bool
 try_prevent_drop(QueueChanges *changes)
@@ -104,8 +104,8 @@ try_prevent_drop(QueueChanges *changes)
 	if (slot == NULL)
 		return false;
 	/*
-	 * A full barrier: the slot is read after it, as queue_drop_begin() reads committing after its
-	 * own.
+	 * The increment is a full memory barrier, pairing with the one in queue_drop_begin(). Either we
+	 * see the drop's flag, or the drop sees our increment.
 	 */
 	pg_atomic_fetch_add_u32(&slot->num_enqueue_commits, 1);
 	changes->committing = true;
@@ -113,14 +113,15 @@ try_prevent_drop(QueueChanges *changes)
 		return false;
 
 	/*
-	 * A committed drop resets the slot's queue, then clears dropping, and only then invalidates our
-	 * cache. Reading dropping first ensures that we see either the flag or the reset queue.
+	 * A committed drop resets the slot's queue ID, then clears drop_in_progress, and only then
+	 * invalidates our cache. Reading the flag first ensures that we see either the flag or the
+	 * reset ID.
 	 */
 	pg_read_barrier();
 	return slot->queue_id == changes->queue_id && slot->db_oid == MyDatabaseId;
 }
 
-/* Undoes try_prevent_drop() for the notes from this position on. */
+/* Undo try_prevent_drop() for the xact_queue_changes entries starting at index first. */
 static void
 release_committing_counts(int first)
 {
@@ -158,8 +159,8 @@ queue_drop_begin(QueueInfo *queue)
 }
 
 /*
- * Locks all queues that this transaction has enqueued to, in the order of their ids. Waits for
- * transactions that drop one of them, and holds off later drops.
+ * Lock every queue that this transaction enqueued to, in ID order. This waits out any drops in
+ * progress and blocks new ones.
  */
 static void
 lock_enqueued_queues(void)
@@ -178,15 +179,15 @@ lock_enqueued_queues(void)
 }
 
 /*
- * Usually one atomic increment per queue holds a drop off until this transaction has ended. If a
- * drop is under way, the transaction waits for the locks of its queues instead. It gives up its
- * counts first, because the drop waits for them.
+ * In the fast path, one atomic increment per queue holds off drops until this transaction ends. If
+ * a drop is already in progress, we fall back to heavyweight locks. We must undo our increments
+ * first, or we would deadlock with the drop, which is waiting for those counters to reach zero.
  */
 void
 queue_drop_precommit(bool prepare)
 {
-	bool drop_prevented =
-		!prepare; /* A prepared transaction keeps its locks, but not its counts. */
+	/* PREPARE can't use the fast path, because a prepared transaction keeps only its locks. */
+	bool drop_prevented = !prepare;
 
 	for (int i = 0; i < xact_queue_changes.nitems && drop_prevented; i++)
 		drop_prevented = !QUEUE_CHANGES(i)->enqueued || try_prevent_drop(QUEUE_CHANGES(i));
@@ -221,7 +222,8 @@ queue_drop_cleanup(DbSlot *db, int first)
 		{
 			/* A full barrier, so a new waiter either sees the cleared flag or is woken. */
 			(void) pg_atomic_exchange_u32(&changes->slot->drop_in_progress, 0);
-			wake_limit_waiters(db, changes->slot, MaxBackends); /* The queue is still there. */
+			/* The queue wasn't dropped after all, so claims can resume. */
+			wake_limit_waiters(db, changes->slot, MaxBackends);
 		}
 		changes->dropping = false;
 	}

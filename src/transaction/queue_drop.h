@@ -7,17 +7,17 @@
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 
-/* Values of QueueSlot.dropping other than 0. */
-#define QUEUE_DROP_IN_PROGRESS 1 /* commits into the queue wait */
-#define QUEUE_DROP_WAITING 2     /* no job of the queue starts */
+/* Nonzero values of QueueSlot.drop_in_progress. */
+#define QUEUE_DROP_IN_PROGRESS 1 /* commits that add jobs must wait */
+#define QUEUE_DROP_WAITING 2     /* no jobs may be claimed */
 
 /*
- * Lets no job of a queue start while this transaction waits to drop it. Otherwise busy workers
- * could always have some job locked.
+ * Stop new claims on a queue while we wait to drop it. Otherwise, busy workers could starve the
+ * drop by always holding a lock on some job.
  */
 extern void queue_drop_stop_claims(QueueInfo *queue);
 
-/* Returns true after queue_drop_stop_claims(), until the drop begins or is rolled back. */
+/* Are claims stopped? True from queue_drop_stop_claims() until the drop begins or rolls back. */
 static inline bool
 queue_drop_is_waiting(const QueueInfo *queue)
 {
@@ -25,37 +25,40 @@ queue_drop_is_waiting(const QueueInfo *queue)
 }
 
 /*
- * Begins to drop a queue. Waits for transactions that are committing jobs into it. Later ones wait
- * until this transaction has ended, and then find that the queue is gone.
+ * Start dropping a queue, waiting for any transactions that are committing jobs to it. Later
+ * commits block until our transaction ends, and then find that the queue is gone.
  */
 extern void queue_drop_begin(QueueInfo *queue);
 
-/* Returns whether this transaction has dropped the queue; with queue_id 0, any queue. */
+/* Has this transaction dropped the given queue, or any queue if queue_id is 0? */
 extern bool queue_dropped_in_xact(int32 queue_id);
 
 /*
- * Before a commit: makes sure that no queue is dropped while this transaction commits jobs into it.
- * Error 42704 if one was dropped already.
+ * At pre-commit, protect the queues that we added jobs to from being dropped. Raises 42704 if one
+ * is already gone.
  */
 extern void queue_drop_precommit(bool prepare);
 
-/* Undoes what the notes of queues from this position on have raised in the slots. Cannot fail. */
+/*
+ * Release the drop interlocks held by xact_queue_changes entries, starting at index first. Cannot
+ * fail.
+ */
 extern void queue_drop_cleanup(DbSlot *db, int first);
 
 /*
- * Waits until no transaction is counted in *commits any more. Transactions count themselves in just
- * before they commit, so this takes as long as a commit. Errors: 40P01 if one of them seems to wait
- * for a lock that this transaction has; 55P03 after lock_timeout or jobq.commit_timeout.
+ * Wait for *ncommitting to reach zero. Transactions increment it just before committing, so the
+ * wait is normally short. Raises 40P01 if one of them appears to be blocked on a lock we hold, or
+ * 55P03 after lock_timeout or jobq.commit_timeout.
  */
 extern void wait_for_commits(pg_atomic_uint32 *ncommitting);
 
-/* Sub-object number of the lock below. Other files use other numbers. */
+/* objsubid used by queue_drop_lock(). Must differ from those of other queue locks. */
 #define QUEUE_DROP_LOCK_SUBID 3
 
 /*
- * Locks a queue until the transaction ends. A transaction that has enqueued to the queue takes
- * ShareLock before it commits, if a drop is under way. A drop takes ExclusiveLock before it reads
- * the jobs of the queue. So it sees the jobs of every commit that it did not hold off.
+ * Lock a queue until transaction end. If a drop is in progress, an enqueuing transaction acquires
+ * ShareLock before committing. The drop acquires ExclusiveLock before reading the queue's jobs, so
+ * it sees the jobs of every commit that it didn't block.
  */
 static inline void
 queue_drop_lock(int32 queue_id, LOCKMODE mode)

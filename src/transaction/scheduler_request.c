@@ -1,12 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * scheduler_request.c
- *		Notes when the tasks of the scheduler have something to do, and announces this after the
- *		commit.
+ *		Collects requests to run scheduler tasks, and posts them after commit.
  *
- * Before the commit, the scheduler could not see the rows. If a subtransaction is rolled back, its
- * times stay noted, because it does no harm if a task runs too early. After COMMIT PREPARED, the
- * scheduler finds out by itself (maintenance/recount_jobs.c).
+ * The requests are deferred because the scheduler can't see our rows until we commit. They survive
+ * a subtransaction abort, since running a task too early is harmless. The scheduler discovers the
+ * effects of COMMIT PREPARED on its own (see maintenance/recount_jobs.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -17,12 +16,12 @@
 
 #include "transaction/scheduler_request.h"
 
-static uint32 requested_tasks = 0; /* a bit for each task that has a time here */
+static uint32 requested_tasks = 0; /* bitmask of valid entries in requested_times */
 static TimestampTz requested_times[NUM_TASKS];
 
 /*
- * Notes that a task has something to do at a time; DT_NOBEGIN means "at once". Call this between
- * xact_call_begin() and xact_call_end(), or before the commit.
+ * Request that a task run at the given time, or right after commit if when is DT_NOBEGIN. Call this
+ * between xact_call_begin() and xact_call_end(), or during pre-commit.
  */
 void
 scheduler_request_task(TaskId task, TimestampTz when)
@@ -32,7 +31,7 @@ scheduler_request_task(TaskId task, TimestampTz when)
 	requested_tasks |= 1u << task;
 }
 
-/* Returns true if the transaction has something to announce for a task. */
+/* Has this transaction requested the task? */
 bool
 scheduler_request_exists(TaskId task)
 {
@@ -40,8 +39,8 @@ scheduler_request_exists(TaskId task)
 }
 
 /*
- * Writes the times to shared memory after the commit. The caller holds db->mutex. If the result is
- * true, the caller must then call shmem_wake_scheduler().
+ * Post our requests to shared memory after commit. The caller must hold db->mutex and, if we return
+ * true, call shmem_wake_scheduler() after releasing it.
  */
 bool
 scheduler_request_at_commit(DbSlot *db)
@@ -57,7 +56,7 @@ scheduler_request_at_commit(DbSlot *db)
 	return wake;
 }
 
-/* Forgets the times after an abort or PREPARE TRANSACTION. */
+/* Discard our requests after abort or PREPARE TRANSACTION. */
 void
 scheduler_request_reset(void)
 {

@@ -1,4 +1,4 @@
-/* scheduler_request.h: what a transaction announces to the scheduler when it commits */
+/* scheduler_request.h: scheduler task requests that are deferred until commit */
 #ifndef JOBQ_SCHEDULER_REQUEST_H
 #define JOBQ_SCHEDULER_REQUEST_H
 

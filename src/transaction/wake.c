@@ -3,8 +3,7 @@
  * wake.c
  *		Wakes sessions that are waiting for a job to become available or to finish.
  *
- * These functions are called after a commit or a rollback. So they do not allocate memory and
- * cannot fail.
+ * These functions run after commit or abort, so they must not allocate memory or fail.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,8 +24,9 @@ static DbSlot *drain_db = NULL;
 StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_ended_jobs has a bit for each slot");
 
 /*
- * Wakes executors and waiting sessions for the tickets of a queue. A ticket can wake a session that
- * takes all jobs and one that takes only some, because the first may already have another job.
+ * Wake executors and waiting sessions for a queue's new tickets. One ticket may wake both an
+ * unfiltered session and one with a group filter, because the former may already have found another
+ * job.
  */
 void
 wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts)
@@ -37,15 +37,15 @@ wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts)
 }
 
 /*
- * Does the same when n jobs of a queue have ended and its limit allows more jobs again. Other
- * queues can share the limit. Their sessions are woken, too.
+ * Wake waiters because capacity for n jobs has freed up under a queue's concurrency limit. If the
+ * limit is shared, this covers every queue that shares it.
  */
 void
 wake_limit_waiters(DbSlot *db, QueueSlot *slot, int64 n)
 {
 	uint64 limit_group = slot->limit_name_hash;
 	Oid db_oid = slot->db_oid;
-	TicketCounts counts; /* the free capacity is for jobs of any kind */
+	TicketCounts counts; /* the freed capacity applies to every group filter */
 
 	for (int choice = 0; choice < NUM_GROUP_FILTERS; choice++)
 		counts[choice] = (int) Min(n, PG_INT32_MAX);
@@ -59,7 +59,7 @@ wake_limit_waiters(DbSlot *db, QueueSlot *slot, int64 n)
 			wake_waiters(db, &jobq_queues[i], counts);
 }
 
-/* Notes that this transaction drains a worker, or ends this. */
+/* Record that this transaction has drained or undrained a worker. */
 void
 wake_record_drain(DbSlot *db)
 {
@@ -73,8 +73,8 @@ wake_drain_is_recorded(void)
 }
 
 /*
- * After a commit that has drained a worker: lets all sessions look again whether their worker is
- * drained, and wakes those that wait for a job.
+ * If the transaction that just committed drained or undrained a worker, make all sessions recheck
+ * their drain status, waking any that are waiting for a job.
  */
 void
 wake_drained_workers(void)
@@ -88,14 +88,14 @@ wake_drained_workers(void)
 	drain_db = NULL;
 }
 
-/* Returns true if a session waits for the end of this job, or of another one with the same slot. */
+/* Is any session waiting for this job to finish? Hash collisions can cause false positives. */
 bool
 wake_job_has_waiters(int64 job_id)
 {
 	return pg_atomic_read_u32(&jobq_shared->job_wait_lists[wake_job_slot(job_id)].nwaiters) > 0;
 }
 
-/* After a commit: wakes the sessions that wait for jobs which the transaction has ended. */
+/* After commit, wake the sessions waiting for jobs that this transaction finished. */
 void
 wake_job_waiters(void)
 {
@@ -108,7 +108,7 @@ wake_job_waiters(void)
 	}
 }
 
-/* After a rollback or PREPARE TRANSACTION: forgets what was noted. */
+/* Discard deferred wake-ups after abort or PREPARE TRANSACTION. */
 void
 wake_reset(void)
 {

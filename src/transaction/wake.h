@@ -7,12 +7,12 @@
 #include "base/lanes.h"
 #include "shmem/shmem.h"
 
-/* Numbers of tickets: for each choice, how many of them a worker with this choice takes. */
+/* Number of tickets that match each GroupFilter. */
 typedef int TicketCounts[NUM_GROUP_FILTERS];
 
 /*
- * Counts n more tickets of a lane. A suspect wakes all sessions, because a worker that has no room
- * for it would use up a single wake-up.
+ * Add n tickets in the given lane to counts. For suspects we wake every session, since a single
+ * wake-up could be wasted on a worker whose suspect quota is full.
  */
 static inline void
 ticket_counts_add(TicketCounts counts, int lane, int n)
@@ -28,19 +28,19 @@ extern void wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts)
 extern void wake_limit_waiters(DbSlot *db, QueueSlot *slot, int64 n);
 
 /*
- * The slots of the jobs that this transaction has ended, one bit each. A rolled back subtransaction
- * does not clear its bits, because an unnecessary wake-up is harmless.
+ * Bitmask of the job_wait_lists to wake for jobs that this transaction finished. We don't clear
+ * bits on subtransaction abort, because spurious wake-ups are harmless.
  */
 extern uint64 wake_job_slot_mask;
 
-/* Returns the slot in which sessions wait for the end of this job. */
+/* Return a job's index into job_wait_lists. */
 static inline int
 wake_job_slot(int64 job_id)
 {
 	return murmurhash32((uint32) job_id ^ (uint32) (job_id >> 32)) % JOB_WAIT_SLOTS;
 }
 
-/* Notes that the job ends with this transaction, in whatever way. */
+/* Record that this transaction finished a job, whatever its outcome. */
 static inline void
 wake_record_finished_job(int64 job_id)
 {

@@ -3,12 +3,12 @@
  * xact.c
  *		Records a transaction's shared memory changes, and applies them after commit or rollback.
  *
- * Before the commit, no other session can see the new rows. So a call only notes how the counters
- * change, which tickets it has made or taken, and whom to wake. src/hooks/commit.c has the notes
- * applied after the commit or the rollback. Nothing may allocate memory or fail then.
+ * Other sessions can't see our rows until we commit, so jobq calls merely record their counter
+ * changes, the tickets they added or removed, and the wake-ups needed. src/hooks/commit.c calls us
+ * to apply these after commit or abort, at which point we must not allocate memory or fail.
  *
- * Each note is tagged with its subtransaction. The latest subtransaction's notes are at the tail of
- * the list, so only the tail needs processing when it commits or aborts.
+ * Each entry is tagged with its subtransaction. The latest subtransaction's entries are at the tail
+ * of the list, so only the tail needs processing when it commits or aborts.
  *
  *-------------------------------------------------------------------------
  */
@@ -38,13 +38,13 @@
 #include "transaction/xact.h"
 
 /*
- * Tickets of one lane and priority, by their sequence numbers. Tickets that the transaction has
- * made are announced at its commit, those that it has taken at its abort.
+ * A range of ticket sequence numbers in one lane and priority. Inserted tickets are published to
+ * the claim cursor on commit, and removed tickets on abort.
  */
 typedef struct DeferredTicketRange
 {
 	SubTransactionId subid;
-	QueueSlot *slot; /* NULL: the queue had none, but may have got one since */
+	QueueSlot *slot; /* NULL if the queue had no slot at the time */
 	int32 queue_id;
 	int16 lane;
 	int16 priority;
@@ -54,7 +54,7 @@ typedef struct DeferredTicketRange
 	int64 max_seq;
 } DeferredTicketRange;
 
-/* What the transaction has done with a job. */
+/* What the transaction did to a job. */
 typedef enum JobChangeKind
 {
 	JOB_CLAIMED,
@@ -66,9 +66,9 @@ typedef enum JobChangeKind
 typedef struct DeferredJobChange
 {
 	SubTransactionId subid;
-	int32 queue_id; /* 0 if the action does not need it */
+	int32 queue_id; /* 0 if not needed for this kind of change */
 	int64 job_id;
-	int64 token; /* of the lease that has ended; 0 for the other actions */
+	int64 token; /* lease token for JOB_COMPLETED and JOB_RELEASED, otherwise 0 */
 	JobChangeKind kind;
 } DeferredJobChange;
 
@@ -76,16 +76,16 @@ DeferredList xact_queue_changes = {NULL, sizeof(QueueChanges), 0, 0};
 static DeferredList ticket_ranges = {NULL, sizeof(DeferredTicketRange), 0, 0};
 static DeferredList job_changes = {NULL, sizeof(DeferredJobChange), 0, 0};
 
-/* The claims among the first ndelivered entries of jobs have been returned by a dequeue. */
+/* Jobs claimed in the first ndelivered entries of job_changes have been returned by dequeue. */
 static int ndelivered = 0;
-static bool autocommitting = false; /* the commit has begun, outside a transaction block */
+static bool autocommitting = false; /* are we committing outside a transaction block? */
 
 #define TICKET_RANGE(i) (&((DeferredTicketRange *) ticket_ranges.items)[i])
 #define JOB_CHANGE(i) (&((DeferredJobChange *) job_changes.items)[i])
 
 /*
- * If one of the last MERGE_LOOKBACK notes is about the same queue, it is changed instead of adding a
- * new one. Two ranges become one if the gap between them is at most MAX_MERGE_GAP.
+ * Before adding a list entry, we try to merge it with one of the last MERGE_LOOKBACK entries for
+ * the same queue. Ticket ranges are merged if they are at most MAX_MERGE_GAP apart.
  */
 #define MERGE_LOOKBACK 8
 #define MAX_MERGE_GAP 1024
@@ -95,18 +95,18 @@ bool xact_commit_started = false;
 bool xact_is_test = false;
 static DbSlot *xact_db_slot = NULL;
 
-static bool has_claimed_jobs = false;     /* the transaction has taken a job */
+static bool has_claimed_jobs = false;     /* has this transaction claimed a job? */
 static bool changed_limits = false;       /* see xact_record_limit_change() */
 static Oid register_ext_oid = InvalidOid; /* set by xact_register_database() */
 
 /*
- * The extension whose functions this transaction has called, and the subtransaction that has begun
- * to do so. If it is rolled back, nothing is left of these calls.
+ * OID of the jobq extension that this transaction is using, and the subtransaction that first used
+ * it. If that subtransaction aborts, all our calls are undone and we can forget the OID.
  */
 static Oid used_ext_oid = InvalidOid;
 static SubTransactionId first_use_subid = InvalidSubTransactionId;
 
-/* Returns the note of this subtransaction for a queue. Makes one if there is none. */
+/* Find or create the current subtransaction's entry for a queue. */
 QueueChanges *
 xact_get_queue_changes(QueueInfo *queue)
 {
@@ -134,7 +134,7 @@ xact_get_queue_changes(QueueInfo *queue)
 	return changes;
 }
 
-/* Notes n tickets with sequence numbers from lo to hi, which were made or taken. */
+/* Record that we inserted or removed n tickets with sequence numbers in lo..hi. */
 static void
 record_ticket_range(QueueInfo *queue, int lane, int priority, bool removed, int64 lo, int64 hi,
 					int n)
@@ -183,9 +183,9 @@ xact_check_not_committing(void)
 }
 
 /*
- * Notes which extension the transaction uses. Raises 55000 if it has used another one, which it has
- * dropped since. What it has noted then would be carried out for the new one, where ids of queues
- * and jobs come again.
+ * Remember which installation of jobq this transaction is using. Raises 55000 if it already used
+ * one that it has since dropped. The earlier deferred changes would otherwise be applied to the new
+ * installation, which reuses the same queue and job IDs.
  */
 static void
 record_extension_use(Oid ext_oid)
@@ -200,8 +200,8 @@ record_extension_use(Oid ext_oid)
 }
 
 /*
- * Begins a call. async_commit.c then knows that the WAL since the last call is from the user's own
- * statements. Raises the error of record_extension_use().
+ * Mark the start of a jobq call. This lets async_commit.c attribute any WAL written since the
+ * previous call to the user's own statements. May raise an error; see record_extension_use().
  */
 void
 xact_call_begin(DbSlot *call_db)
@@ -215,7 +215,7 @@ xact_call_begin(DbSlot *call_db)
 	xact_db_slot = call_db;
 }
 
-/* Returns the slot of the database that the calls of this transaction have used. Cannot fail. */
+/* Return the database slot used by this transaction's jobq calls. Cannot fail. */
 DbSlot *
 xact_get_db_slot(void)
 {
@@ -223,8 +223,8 @@ xact_get_db_slot(void)
 }
 
 /*
- * Returns true if this transaction has dropped the extension after it has used it. Then no rows can
- * follow from its notes.
+ * Did this transaction drop the extension after using it? If so, its deferred actions have no
+ * tables left to write to.
  */
 bool
 xact_has_dropped_extension(void)
@@ -233,9 +233,9 @@ xact_has_dropped_extension(void)
 }
 
 /*
- * Ends a call, with a CommandCounterIncrement. may_be_lost is true if a crash can undo the call
- * without harm, such as an extend or the dequeue of a first attempt. If a transaction does nothing
- * else, its commit does not wait for the disk.
+ * Mark the end of a jobq call, and advance the command counter. Pass async_ok if the call is safe
+ * to lose in a crash, like an extend or a first attempt's dequeue. A transaction that makes only
+ * such calls commits asynchronously.
  */
 void
 xact_call_end(bool async_ok)
@@ -246,7 +246,7 @@ xact_call_end(bool async_ok)
 	CommandCounterIncrement();
 }
 
-/* Notes a change of a counter. */
+/* Add delta to one of the queue's counters at commit. */
 void
 xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 {
@@ -257,14 +257,14 @@ xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 		changes->enqueued = true;
 }
 
-/* Notes that a job has used its third or a later attempt, for problems(). */
+/* Record that a job failed its third or a later attempt, so that problems() can report it. */
 void
 xact_record_repeated_failure(QueueInfo *queue, int64 job_id)
 {
 	xact_get_queue_changes(queue)->retrying_job_id = job_id;
 }
 
-/* Counts the death of a job, and notes it for the log of the server. */
+/* Count a new dead job, and remember its ID for the server log. */
 void
 xact_record_dead_job(QueueInfo *queue, int64 job_id)
 {
@@ -272,7 +272,7 @@ xact_record_dead_job(QueueInfo *queue, int64 job_id)
 	xact_get_queue_changes(queue)->dead_job_id = job_id;
 }
 
-/* Adds n to slot->reserved, until the transaction ends. The queue must have a slot. */
+/* Reserve capacity for n jobs until transaction end. The queue must have a slot. */
 void
 xact_reserve_jobs(QueueInfo *queue, int n)
 {
@@ -283,8 +283,8 @@ xact_reserve_jobs(QueueInfo *queue, int n)
 }
 
 /*
- * Returns how many jobs of a queue this transaction has made active, minus those that it has ended.
- * Sets *reserved to its share of slot->reserved.
+ * Return this transaction's net change to a queue's number of active jobs. Also sets *reserved to
+ * our share of slot->num_reserved_jobs.
  */
 int64
 xact_get_active_delta(QueueInfo *queue, int64 *reserved)
@@ -302,7 +302,7 @@ xact_get_active_delta(QueueInfo *queue, int64 *reserved)
 	return active;
 }
 
-/* Notes how long something took, for the queue's histogram. */
+/* Record a wait time or run time, to be added to the queue's histogram at commit. */
 void
 xact_record_duration(QueueInfo *queue, LatencyKind kind, int64 usecs)
 {
@@ -316,7 +316,7 @@ xact_record_duration(QueueInfo *queue, LatencyKind kind, int64 usecs)
 	histogram_add(*times, usecs);
 }
 
-/* Notes n new tickets in ready. Their sequence numbers are from lo to hi. */
+/* Record n new ready tickets, with sequence numbers in lo..hi. */
 void
 xact_record_ready_tickets(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n)
 {
@@ -328,7 +328,7 @@ xact_record_ready_tickets(QueueInfo *queue, int lane, int priority, int64 lo, in
 	record_ticket_range(queue, lane, priority, false, lo, hi, n);
 }
 
-/* Has the commit wake all sessions that wait for jobs of the queue. */
+/* Arrange to wake all sessions waiting on the queue at commit. */
 void
 xact_request_wake_all(QueueInfo *queue)
 {
@@ -338,7 +338,7 @@ xact_request_wake_all(QueueInfo *queue)
 		changes->ready_tickets[choice] = PG_INT32_MAX;
 }
 
-/* Allocates memory for the next note, so that noting a deleted ticket cannot fail. */
+/* Preallocate list space, so that we can't run out of memory after deleting a ticket. */
 void
 xact_preallocate(void)
 {
@@ -347,7 +347,6 @@ xact_preallocate(void)
 	deferred_list_reserve(&job_changes);
 }
 
-/* Adds a note about a job. */
 static inline void
 record_job_change(int32 queue_id, JobChangeKind kind, int64 job_id, int64 token)
 {
@@ -360,7 +359,7 @@ record_job_change(int32 queue_id, JobChangeKind kind, int64 job_id, int64 token)
 	change->kind = kind;
 }
 
-/* Notes a ticket that the transaction has deleted from ready. A rollback announces it again. */
+/* Record that we deleted a ready ticket, so that it is republished if we roll back. */
 void
 xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq)
 {
@@ -372,7 +371,7 @@ xact_record_removed_ticket(QueueInfo *queue, int lane, int priority, int64 seq)
 }
 
 /*
- * Records that this transaction has claimed a job. A commit resets the job's rollback count. A
+ * Record that this transaction has claimed a job. A commit resets the job's rollback count. A
  * rollback increments it, but only after xact_record_delivery(), and never in a test transaction.
  */
 void
@@ -384,7 +383,7 @@ xact_record_claim(QueueInfo *queue, int64 job_id)
 }
 
 /*
- * Records that a dequeue is returning the jobs that it claimed. Until then no worker has seen them,
+ * Record that a dequeue is returning the jobs that it claimed. Until then no worker has seen them,
  * so they cannot be the cause of a rollback. An executor never calls this, because it commits its
  * claim before running a handler.
  */
@@ -395,7 +394,7 @@ xact_record_delivery(void)
 	ndelivered = job_changes.nitems;
 }
 
-/* Notes a new ticket in delayed, so that the scheduler looks for it when it is due. */
+/* Record a new delayed ticket, so that the scheduler wakes up when it is due. */
 void
 xact_record_delayed_ticket(QueueInfo *queue, TimestampTz visible_at)
 {
@@ -405,8 +404,8 @@ xact_record_delayed_ticket(QueueInfo *queue, TimestampTz visible_at)
 }
 
 /*
- * Notes that the job was completed with this token. A worker that has lost the answer and completes
- * the job again then learns that it was done.
+ * Record that a job was completed with this token, so that a worker that lost the response and
+ * retries can be told that it succeeded.
  */
 void
 xact_record_completion(QueueInfo *queue, int64 job_id, int64 token)
@@ -414,21 +413,21 @@ xact_record_completion(QueueInfo *queue, int64 job_id, int64 token)
 	record_job_change(queue->id, JOB_COMPLETED, job_id, token);
 }
 
-/* Notes that the lease of a job has ended because the job failed, was released or cancelled. */
+/* Record that a job gave up its lease because it failed, or was released or cancelled. */
 void
 xact_record_release(int64 job_id, int64 token)
 {
 	record_job_change(0, JOB_RELEASED, job_id, token);
 }
 
-/* Notes that cancel() was called for an active job. The commit interrupts its handler. */
+/* Record a cancel() of an active job, so that its handler is interrupted when we commit. */
 void
 xact_record_cancel_request(int64 job_id)
 {
 	record_job_change(0, JOB_CANCEL_REQUESTED, job_id, 0);
 }
 
-/* Returns true if this transaction has noted this action. */
+/* Has this transaction recorded the given change? */
 static bool
 has_job_change(JobChangeKind kind, int64 job_id, int64 token)
 {
@@ -439,14 +438,14 @@ has_job_change(JobChangeKind kind, int64 job_id, int64 token)
 	return false;
 }
 
-/* Returns true if this transaction has completed the job with this token. */
+/* Has this transaction completed the job with this token? */
 bool
 xact_has_completed_job(int64 job_id, int64 token)
 {
 	return has_job_change(JOB_COMPLETED, job_id, token);
 }
 
-/* Returns true if this transaction has ended the lease of the job, in whatever way. */
+/* Has this transaction released the job from its lease, by completing it or otherwise? */
 bool
 xact_has_released_lease(int64 job_id, int64 token)
 {
@@ -454,28 +453,28 @@ xact_has_released_lease(int64 job_id, int64 token)
 		   has_job_change(JOB_RELEASED, job_id, token);
 }
 
-/* Returns true if this transaction has called cancel() for the active job. */
+/* Has this transaction requested cancellation of the given active job? */
 bool
 xact_has_cancel_request(int64 job_id)
 {
 	return has_job_change(JOB_CANCEL_REQUESTED, job_id, 0);
 }
 
-/* Notes that the transaction has created a queue. A rollback frees its slot. */
+/* Record that we created a queue, so that its slot is freed if we roll back. */
 void
 xact_record_queue_create(QueueInfo *queue)
 {
 	xact_get_queue_changes(queue)->created = true;
 }
 
-/* Notes that the transaction has dropped a queue. The commit frees its slot. */
+/* Record that we dropped a queue, so that its slot is freed when we commit. */
 void
 xact_record_queue_drop(QueueInfo *queue)
 {
 	xact_get_queue_changes(queue)->dropped = true;
 }
 
-/* Has the commit ask the launcher for a scheduler of this database. */
+/* Arrange for the launcher to start this database's scheduler when we commit. */
 void
 xact_register_database(Oid ext_oid)
 {
@@ -485,8 +484,8 @@ xact_register_database(Oid ext_oid)
 }
 
 /*
- * Applies a note to the slot of its queue. seen is true if the snapshot of the last recount shows
- * this transaction. Returns true if the scheduler has something to do.
+ * Apply one QueueChanges entry to the queue's slot. visible_to_recount indicates whether the last
+ * recount's snapshot saw this transaction. Returns true if the scheduler needs to be woken.
  */
 static bool
 apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
@@ -499,7 +498,7 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 
 	if (slot == NULL)
 	{
-		/* The due time cannot be announced to the scheduler, so it must search the queue for it. */
+		/* There is no slot to store the due time in, so have the scheduler search for it. */
 		if (TIMESTAMP_IS_NOEND(changes->next_due_at) || xact_db_slot->queues_overflowed)
 			return false;
 		xact_db_slot->queues_overflowed = true;
@@ -508,7 +507,7 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 	SpinLockAcquire(&slot->mutex);
 	if (slot->queue_id == changes->queue_id && slot->db_oid == MyDatabaseId)
 	{
-		/* The recount has set the gauges, and they already contain the changes that it has seen. */
+		/* If the recount that set the gauges saw our changes, don't count them twice. */
 		bool already_counted =
 			visible_to_recount && slot->last_recount_id == xact_db_slot->recount_id;
 		TimestampTz now = jobq_test ? clock_now() : GetCurrentTransactionStopTimestamp();
@@ -545,7 +544,7 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 		}
 		else if (TIMESTAMP_IS_NOBEGIN(slot->next_due_at) &&
 				 !TIMESTAMP_IS_NOEND(changes->next_due_at))
-			wake_scheduler = true; /* The scheduler has not looked yet. */
+			wake_scheduler = true; /* the scheduler hasn't scanned this queue yet */
 		if (changes->notify && changes->ready_tickets[GROUPS_ALL] > 0 && !slot->notify_requested)
 		{
 			slot->notify_requested = true;
@@ -557,7 +556,10 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 			scheduler_request_task(TASK_RAISE_DEAD_ALERTS, DT_NOBEGIN);
 	}
 	SpinLockRelease(&slot->mutex);
-	/* Only a scheduler advances next_due. Without one, any new ticket may be the next. */
+	/*
+	 * Only the scheduler advances next_due_at. If it isn't running, the value may be stale, so
+	 * assume that any new delayed ticket could be the next one due.
+	 */
 	if (due_earlier ||
 		(!TIMESTAMP_IS_NOEND(changes->next_due_at) && xact_db_slot->scheduler_latch == NULL))
 		queue_waiters_reset_timers(&slot->waiters);
@@ -565,8 +567,8 @@ apply_queue_changes(QueueChanges *changes, bool visible_to_recount)
 }
 
 /*
- * Announces tickets to the claim cursor. If they were taken and have come back, also wakes
- * sessions. For new tickets, apply_deferred_changes() does this later.
+ * Publish a ticket range to its claim cursor. For tickets restored by a rollback, also wake waiting
+ * sessions. Wake-ups for new tickets happen later, in apply_deferred_changes().
  */
 static void
 publish_ticket_range(DeferredTicketRange *range)
@@ -586,14 +588,14 @@ publish_ticket_range(DeferredTicketRange *range)
 	}
 }
 
-/* Applies the counters and due times. Returns true if the scheduler has something to do. */
+/* Apply all counter and due time changes. Returns true if the scheduler needs to be woken. */
 static bool
 apply_all_queue_changes(FullTransactionId xid)
 {
 	bool wake = false;
 	bool visible_to_recount;
 
-	/* A shared lock is enough, as commits disturb only the beginning and the end of a recount. */
+	/* A shared lock is enough, since we only need to keep a recount from starting or finishing. */
 	LWLockAcquire(&xact_db_slot->count_lock, LW_SHARED);
 	visible_to_recount = shmem_xid_visible_to_recount(xact_db_slot, xid);
 	for (int i = 0; i < xact_queue_changes.nitems; i++)
@@ -601,7 +603,7 @@ apply_all_queue_changes(FullTransactionId xid)
 	LWLockRelease(&xact_db_slot->count_lock);
 
 	SpinLockAcquire(&xact_db_slot->mutex);
-	/* A claim that finds nothing leaves a note, too, but it writes no row. */
+	/* An empty claim also adds an entry, so check for an XID to see if we wrote any rows. */
 	if (FullTransactionIdIsValid(xid) &&
 		(xact_queue_changes.nitems > 0 || ticket_ranges.nitems > 0))
 		xact_db_slot->activity_count++;
@@ -610,7 +612,7 @@ apply_all_queue_changes(FullTransactionId xid)
 	return wake;
 }
 
-/* Frees what a dropped queue has in shared memory, and its places in a limit that it shares. */
+/* Free a dropped queue's shared memory, and wake waiters on queues that shared its limit. */
 static void
 free_dropped_queue(const QueueChanges *changes)
 {
@@ -620,7 +622,7 @@ free_dropped_queue(const QueueChanges *changes)
 	executor_slot_cancel_queue(MyDatabaseId, changes->queue_id);
 }
 
-/* Applies the notes, in this order: counters, completed jobs, tickets, wake-ups. */
+/* Apply the deferred changes, in this order: counters, job changes, tickets, wake-ups. */
 static void
 apply_deferred_changes(void)
 {
@@ -630,7 +632,10 @@ apply_deferred_changes(void)
 	{
 		QueueChanges *entry = QUEUE_CHANGES(i);
 
-		/* A slot that the queue has got since the note may have counted its jobs already. */
+		/*
+		 * The queue may have been given a slot since we made this entry. Its jobs may already have
+		 * been counted, so that slot needs our changes too.
+		 */
 		if (unlikely(entry->slot == NULL))
 			entry->slot = shmem_queue_find(MyDatabaseId, used_ext_oid, entry->queue_id);
 		if (entry->dropped)
@@ -638,8 +643,8 @@ apply_deferred_changes(void)
 	}
 	wake = apply_all_queue_changes(GetTopFullTransactionIdIfAny());
 	/*
-	 * This comes before the tickets are announced. A claim skips jobs with too many rolled back
-	 * claims, and looks at them again only after an announcement.
+	 * Clear rollback counts before publishing tickets. Claims skip jobs with too many rollbacks,
+	 * and don't revisit them until their tickets are published again.
 	 */
 	for (int i = 0; i < job_changes.nitems; i++)
 	{
@@ -665,7 +670,7 @@ apply_deferred_changes(void)
 			wake_waiters(xact_db_slot, QUEUE_CHANGES(i)->slot, QUEUE_CHANGES(i)->ready_tickets);
 	if (OidIsValid(register_ext_oid))
 	{
-		/* The extension is new, or the database was adopted. Earlier failures do not count. */
+		/* The extension was just created or adopted, so forget earlier scheduler failures. */
 		TimestampTz now = clock_now();
 
 		SpinLockAcquire(&xact_db_slot->mutex);
@@ -678,8 +683,8 @@ apply_deferred_changes(void)
 }
 
 /*
- * After a rollback, for the notes from these positions on: announces the tickets that were taken,
- * and counts the rollback against the jobs that were delivered.
+ * After a rollback, republish the tickets we removed and count the rollback against each job that
+ * dequeue returned. Only entries from first_range and first_job onward are processed.
  */
 static void
 undo_claims(int first_range, int first_job)
@@ -689,7 +694,10 @@ undo_claims(int first_range, int first_job)
 	for (int i = first_range; i < ticket_ranges.nitems; i++)
 		if (TICKET_RANGE(i)->removed)
 			publish_ticket_range(TICKET_RANGE(i));
-	/* When the scheduler finds the first job of a group's lease, it must find the others, too. */
+	/*
+	 * Go in reverse, so that by the time the scheduler sees the count for the first job in a group
+	 * lease, the lease's other jobs have been counted too.
+	 */
 	for (int i = ndelivered - 1; i >= first_job; i--)
 		if (JOB_CHANGE(i)->kind == JOB_CLAIMED)
 			shmem_rollback_increment(MyDatabaseId, JOB_CHANGE(i)->queue_id, JOB_CHANGE(i)->job_id,
@@ -697,7 +705,7 @@ undo_claims(int first_range, int first_job)
 	ndelivered = Min(ndelivered, first_job);
 }
 
-/* Subtracts what this transaction still has reserved of a limit, and wakes sessions for it. */
+/* Release the concurrency capacity that we still have reserved, and wake waiters to use it. */
 static void
 release_reservation(QueueChanges *changes)
 {
@@ -712,7 +720,7 @@ release_reservation(QueueChanges *changes)
 	changes->nreserved = 0;
 }
 
-/* For the notes from this position on: subtracts what the transaction has added to the slots. */
+/* Release the drop interlocks and reservations of the queue entries starting at index first. */
 static void
 release_queue_slots(int first)
 {
@@ -722,7 +730,7 @@ release_queue_slots(int first)
 			release_reservation(QUEUE_CHANGES(i));
 }
 
-/* After a rollback, for the notes from this position on: frees the slots of new queues. */
+/* After a rollback, free the slots of queues created by the entries starting at index first. */
 static void
 free_created_queues(int first)
 {
@@ -731,7 +739,7 @@ free_created_queues(int first)
 			shmem_queue_free(MyDatabaseId, QUEUE_CHANGES(i)->queue_id);
 }
 
-/* Forgets all notes, because the transaction is over. */
+/* Reset all per-transaction state. */
 static void
 reset_xact_state(void)
 {
@@ -748,12 +756,12 @@ reset_xact_state(void)
 }
 
 /*
- * Raises 0A000 if the transaction cannot be prepared:
- * - after a dequeue, because its leases could expire before COMMIT PREPARED
- * - after drop_queue(), because commits into the queue wait only until PREPARE TRANSACTION
- * - after a change of a schedule, because no process would wake the scheduler
- * - after drain_worker() or undrain_worker(), because no process would inform the other sessions
- * - after xact_record_limit_change(), because running claims would not learn of the change
+ * Raise 0A000 if the transaction cannot be prepared. That is the case after:
+ * - a dequeue, because its leases could expire before COMMIT PREPARED
+ * - drop_queue(), because the drop only holds off enqueuing commits until PREPARE TRANSACTION
+ * - a schedule change, because nothing would wake the scheduler
+ * - drain_worker() or undrain_worker(), because nothing would notify the other sessions
+ * - xact_record_limit_change(), because running claims would not notice the change
  */
 void
 xact_check_prepare(void)
@@ -778,7 +786,7 @@ xact_check_prepare(void)
 								"cool-downs.")));
 }
 
-/* Notes that the transaction has changed what the claims of an existing queue may take. */
+/* Record that we changed a setting that restricts claims on an existing queue. */
 void
 xact_record_limit_change(void)
 {
@@ -786,9 +794,9 @@ xact_record_limit_change(void)
 }
 
 /*
- * After PREPARE TRANSACTION: forgets the notes. The server calls no extension at COMMIT PREPARED.
- * Instead, the scheduler searches for work until no prepared transaction is left, and then counts
- * the jobs.
+ * Discard the deferred changes after PREPARE TRANSACTION. Extensions get no callback at COMMIT
+ * PREPARED, so instead the scheduler polls for work until no prepared transactions remain, and then
+ * recounts the jobs.
  */
 void
 xact_at_prepare(void)
@@ -809,7 +817,7 @@ xact_precommit(void)
 	autocommitting = !IsTransactionBlock();
 }
 
-/* After a commit: applies the notes to shared memory, and forgets them. Cannot fail. */
+/* After commit, apply the deferred changes to shared memory and reset our state. Cannot fail. */
 void
 xact_at_commit(void)
 {
@@ -819,7 +827,7 @@ xact_at_commit(void)
 	reset_xact_state();
 }
 
-/* After a rollback: makes available again what the transaction had taken. Cannot fail. */
+/* After abort, give back the tickets and capacity that this transaction claimed. Cannot fail. */
 void
 xact_at_abort(void)
 {
@@ -835,15 +843,18 @@ xact_at_abort(void)
 		undo_claims(0, 0);
 	release_queue_slots(0);
 	free_created_queues(0);
-	/* A dropped extension may be back now, and the new one has cleared the times in its slot. */
+	/*
+	 * If we dropped and recreated the extension, the abort has restored the old one, but its due
+	 * times were cleared from the database slot. Wake the scheduler to recompute them.
+	 */
 	if (OidIsValid(register_ext_oid) && xact_db_slot)
 		shmem_wake_scheduler(xact_db_slot);
 	reset_xact_state();
 }
 
 /*
- * Ends a subtransaction. After a commit, its notes belong to the parent. After a rollback, does the
- * same as xact_at_abort() for them. Cannot fail.
+ * On subtransaction commit, reassign its deferred changes to the parent. On abort, undo them as
+ * xact_at_abort() does. Cannot fail.
  */
 void
 xact_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed)

@@ -14,18 +14,19 @@
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 
-/*
- * True if this transaction has called xact_call_begin(). If not, there is nothing to do at its end.
- */
+/* Has this transaction called xact_call_begin()? If not, no end-of-transaction work is needed. */
 extern bool xact_uses_jobq;
 
-/* True if the commit has begun. What a call notes from now on would be lost. */
+/* True once commit processing has begun. Any action deferred after that point would be lost. */
 extern bool xact_commit_started;
 
-/* The transaction takes its own jobs, and cannot commit; see jobs/test_transaction.c. */
+/*
+ * True in a test transaction, which claims its own jobs and cannot commit. See
+ * jobs/test_transaction.c.
+ */
 extern bool xact_is_test;
 
-/* Raises 55000 if the commit has begun. */
+/* Raise 55000 if the commit has begun. */
 extern void xact_check_not_committing(void);
 
 /* Called by src/hooks/commit.c at the end of a transaction or subtransaction. */
@@ -38,7 +39,7 @@ extern void xact_at_commit(void);
 extern void xact_at_abort(void);
 extern void xact_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed);
 
-/* An SQL function calls these before its first change and after its last one. */
+/* SQL-callable functions bracket their changes with xact_call_begin() and xact_call_end(). */
 extern void xact_call_begin(DbSlot *db);
 extern DbSlot *xact_get_db_slot(void);
 extern void xact_call_end(bool async_ok);
