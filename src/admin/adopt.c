@@ -40,12 +40,12 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* Each adopt() and each promotion begins a generation. */
+/* Extra token generations to skip. Every adopt() or standby promotion starts a new generation. */
 #define GENERATION_SAFETY_MARGIN 16
 
 /*
- * Returns the unfinished jobs of a lease to their queue, or cancels those that are leaving.
- * This transaction has deleted the lease.
+ * Requeue a lease's unfinished jobs without counting the attempt. Jobs that were superseded or have
+ * a cancellation request are cancelled instead. The caller must already have deleted the lease.
  */
 static void
 requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
@@ -78,7 +78,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 		group_lease_finish_release(&release);
 }
 
-/* Ends all leases in the database. */
+/* Delete every lease in the database and requeue its jobs. */
 static void
 revoke_all_leases(void)
 {
@@ -108,7 +108,10 @@ revoke_all_leases(void)
 	store_close(table);
 }
 
-/* Forgets the tokens of expired leases, with which workers of the original could complete jobs. */
+/*
+ * Clear the saved tokens of expired leases, so that the original database's workers cannot use them
+ * for a late completion in the copy.
+ */
 static void
 clear_expired_lease_tokens(void)
 {
@@ -127,11 +130,11 @@ clear_expired_lease_tokens(void)
 }
 
 /*
- * Makes sure that new ids and tokens are greater than all that the tables contain. The sequences
- * can be behind, because logical replication does not copy them.
+ * Advance the sequences past every ID and token stored in the tables. They may be behind, because
+ * logical replication does not replicate sequences.
  *
- * A subscriber that still has its origin from before the subscription has not learned how far its
- * publisher has come. That happens with copy_data = false, so it leaves more room.
+ * A subscriber created with copy_data = false may still have its own origin row instead of the
+ * publisher's. In that case we don't know the publisher's high-water marks, so add a safety margin.
  */
 static void
 advance_ids_and_tokens(void)
@@ -187,8 +190,11 @@ advance_ids_and_tokens(void)
 }
 
 /*
- * Gives this database a new identity. The old rows may have come with the copy. db_oid: InvalidOid
- * marks a subscriber, whose identity is its present origin, for advance_ids_and_tokens().
+ * Give this database a new identity, replacing any rows that were copied from the original.
+ *
+ * Pass InvalidOid as db_oid to mark the database as a subscriber. A subscriber uses its current
+ * origin ID as its identity, so that advance_ids_and_tokens() can tell whether replication has
+ * since replaced the origin row.
  */
 static void
 write_identity(Oid db_oid)
@@ -205,7 +211,10 @@ write_identity(Oid db_oid)
 	Datum db = ObjectIdGetDatum(db_oid);
 
 	(void) spi_run_standalone(&delete_identity, NULL, NULL);
-	/* The trigger of the table takes such a session for a worker of logical replication. */
+	/*
+	 * If the session has a replication origin, the table's trigger mistakes it for a logical
+	 * replication worker and suppresses the insert.
+	 */
 	if (spi_run_standalone(&insert_identity, &db, NULL) == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot adopt or initialize jobq in a session that has a "
@@ -214,7 +223,7 @@ write_identity(Oid db_oid)
 	installation_invalidate_settings();
 }
 
-/* Makes this database the origin of its jobs. */
+/* Record this database as the origin of its jobs. */
 static void
 write_origin(void)
 {
@@ -232,8 +241,9 @@ write_origin(void)
 }
 
 /*
- * Returns true if a subscription writes to this installation. If none does, this raises no error,
- * so a jobq that does not work cannot stop the commands for other subscriptions.
+ * Return true if a subscription replicates into jobq's tables. If there is no such subscription,
+ * this never raises an error, so a broken jobq installation cannot block DDL on unrelated
+ * subscriptions.
  */
 static bool
 is_subscribed(void)
@@ -241,14 +251,14 @@ is_subscribed(void)
 	return installation_has_subscription() && installation_is_complete();
 }
 
-/* Called when a subscription was created or changed. Marks this database if it is a subscriber. */
+/* After CREATE or ALTER SUBSCRIPTION, mark this database as a subscriber if it has become one. */
 void
 adopt_after_subscription_change(void)
 {
 	CommandCounterIncrement();
 	if (!is_subscribed())
 		return;
-	/* An adopt() that has not committed yet cannot have seen the subscription. */
+	/* Wait for any concurrent adopt(), which cannot have seen our uncommitted subscription. */
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
 	if (installation_is_subscriber())
 		return;
@@ -260,8 +270,9 @@ adopt_after_subscription_change(void)
 }
 
 /*
- * Called before a subscription is changed or dropped. If TRUNCATE has removed the mark of a
- * subscriber, only the subscription shows that it is one. So this function writes the mark again.
+ * Before ALTER or DROP SUBSCRIPTION, rewrite the subscriber marker if a TRUNCATE removed it.
+ * Without the marker, the subscription itself is the only evidence that this database is a
+ * subscriber.
  */
 void
 adopt_restore_subscriber_marker(void)
@@ -271,8 +282,8 @@ adopt_restore_subscriber_marker(void)
 }
 
 /*
- * Raises 55000 unless each queue of the original has arrived, once, in a database without queues.
- * Otherwise its queues or jobs can have met others with the same ids.
+ * Check that each of the original's queues was restored exactly once, into a database that had no
+ * queues of its own. If not, queue or job IDs may have collided, so raise 55000.
  */
 static void
 check_restored_queues(void)
@@ -294,7 +305,10 @@ check_restored_queues(void)
 						 "application create queues there.")));
 }
 
-/* Raises a warning for each function that waits for a confirmation. Needs spi_begin(). */
+/*
+ * Warn about each handler function that must be confirmed before it can run. The caller must have
+ * called spi_begin().
+ */
 static void
 report_unconfirmed_handlers(void)
 {
@@ -311,9 +325,12 @@ report_unconfirmed_handlers(void)
 }
 
 /*
- * Called when COPY has added rows to a table. If this is a restore into a database that has had
- * queues, gives jobq_internal.origin a second row at once, as the restore will later. Otherwise the
- * roles of these queues could read and take the jobs of the dump.
+ * Detect a restore after COPY has loaded rows into a table.
+ *
+ * If a dump is being restored into a database that has already had queues, mark the database as a
+ * copy right away by adding a second row to jobq_internal.origin. The restore would add one
+ * eventually, but until then, roles with privileges on the existing queues could read and claim the
+ * restored jobs.
  */
 void
 adopt_detect_restore(Oid relid)
@@ -330,7 +347,10 @@ adopt_detect_restore(Oid relid)
 						  errhint("Call jobq.adopt() when the restore is complete.")));
 }
 
-/* The trigger of the table announced_queue. create_queue() inserts its row within spi_begin(). */
+/*
+ * Trigger on announced_queue that detects a restore. Rows inserted by create_queue() are ignored:
+ * it runs under spi_begin(), which switches the user ID.
+ */
 PG_FUNCTION_INFO_V1(jobq_queue_announced);
 Datum
 jobq_queue_announced(PG_FUNCTION_ARGS)
@@ -341,11 +361,12 @@ jobq_queue_announced(PG_FUNCTION_ARGS)
 }
 
 /*
- * adopt(): lets a copy of a database run its jobs, from the commit on, and has the scheduler count
- * them. Only does the latter if the database is not a copy, or was adopted before.
+ * adopt(): allow a copied database to run its jobs once this transaction commits, and ask the
+ * scheduler to recount them. If the database is not a copy or has already been adopted, only the
+ * recount happens.
  *
- * Errors: 42501 if the current user is neither a superuser nor the owner of the database; 55000 if
- * the queues are not those of the original, or if a subscription still writes to them.
+ * Errors: 42501 if the current user is neither a superuser nor the database owner; 55000 if the
+ * queues don't match the original's, or if a subscription is still replicating into them.
  */
 PG_FUNCTION_INFO_V1(jobq_adopt);
 Datum
@@ -372,7 +393,9 @@ jobq_adopt(PG_FUNCTION_ARGS)
 				(errmsg("this database has no queues"),
 				 errhint("If you restored a dump that contains queues, check the restore's "
 						 "output for errors.")));
-	/* Replication has changed the tables without shared memory, so that begins as after a start. */
+	/*
+	 * Replication bypasses our shared memory state, so discard it and rebuild as after a restart.
+	 */
 	if (installation_is_subscriber())
 		shmem_db_free(MyDatabaseId);
 	xact_call_begin(installation_db_slot());
@@ -382,12 +405,12 @@ jobq_adopt(PG_FUNCTION_ARGS)
 		steps_invalidate_usage();
 		revoke_all_leases();
 		clear_expired_lease_tokens();
-		/* With --no-owner, a restore gives all functions to its user. */
+		/* After pg_restore --no-owner, all functions belong to the user who ran the restore. */
 		mark_handlers_unconfirmed("changes_role");
 		write_identity(MyDatabaseId);
 		write_origin();
 		spi_begin(&scope);
-		schema_usage_grant(NULL); /* pg_restore --no-privileges has left it out */
+		schema_usage_grant(NULL); /* in case of pg_restore --no-privileges */
 		report_unconfirmed_handlers();
 		spi_end(&scope);
 		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);

@@ -1,17 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * drop_queue.c
- *		drop_queue.
+ *		jobq.drop_queue(): drops a queue and, optionally, its jobs.
  *
  * Unlike purge_queue, drop_queue waits for transactions that have locked one of the queue's jobs.
  *
- * A drop must also see the jobs that other transactions are just committing. Otherwise these jobs
- * would be left without a queue. So each transaction that has enqueued to a queue holds off drops
- * of it, from just before its commit until it has ended. If a drop is already under way, the
- * transaction waits for it, and raises an error if the queue is gone.
+ * A drop must not miss jobs that are being committed concurrently, or they would be orphaned. A
+ * transaction that has enqueued jobs therefore blocks drops of that queue from pre-commit until the
+ * end of the transaction. If a drop is already in progress, the transaction waits for it, and
+ * raises an error if the queue is gone.
  *
- * Such a transaction may also have locked a job, so the drop waits for row locks before it starts.
- * If it runs into another lock later, it releases everything and starts over.
+ * The waiting transaction may also hold a job lock. To avoid a deadlock, the drop waits for
+ * existing row locks before it starts. If it runs into another lock later, it releases everything
+ * and starts over.
  *
  *-------------------------------------------------------------------------
  */
@@ -44,8 +45,8 @@
 #include "transaction/xact.h"
 
 /*
- * Raises 2BP01 if another queue sends its dead letters to this one. Needs spi_begin() and
- * grants_lock().
+ * Raise 2BP01 if this queue is another queue's dead-letter queue. The caller must have called
+ * spi_begin() and grants_lock().
  */
 static void
 check_not_dead_letter_queue(const text *name, int32 queue_id)
@@ -72,7 +73,7 @@ check_not_dead_letter_queue(const text *name, int32 queue_id)
 					 quote_literal_cstr(other))));
 }
 
-/* Raises 55006 if the queue has jobs or dead letters. Needs spi_begin(). */
+/* Raise 55006 if the queue has any live or dead jobs. Requires spi_begin(). */
 static void
 check_queue_is_empty(const text *name, int32 queue_id)
 {
@@ -120,7 +121,7 @@ check_queue_is_empty(const text *name, int32 queue_id)
 								"pass force => true.")));
 }
 
-/* Deletes the rows of a queue from a table. Needs spi_begin(). */
+/* Delete the queue's rows from the given table. Requires spi_begin(). */
 static void
 delete_queue_rows(const char *table, int32 queue_id)
 {
@@ -131,7 +132,7 @@ delete_queue_rows(const char *table, int32 queue_id)
 							SPI_OK_DELETE, 1, &type, &value, NULL);
 }
 
-/* Raises 2BP01 if a schedule enqueues to the queue. Needs spi_begin(). */
+/* Raise 2BP01 if any schedule targets the queue. Requires spi_begin(). */
 static void
 check_no_schedules(const text *name, int32 queue_id)
 {
@@ -157,11 +158,11 @@ check_no_schedules(const text *name, int32 queue_id)
 }
 
 /*
- * Deletes the schedules that enqueue to the queue. Needs spi_begin().
+ * Delete the schedules that target the queue. Requires spi_begin().
  *
- * This must happen before the drop begins. The scheduler locks a schedule, enqueues the job, and
- * then waits for a drop that has begun. If the drop then waited for the schedule, the two would
- * deadlock.
+ * This must be done before queue_drop_begin(). The scheduler locks a schedule, enqueues its job,
+ * and then waits at commit for any drop in progress, so waiting for the schedule during the drop
+ * would deadlock.
  */
 static void
 delete_schedules(int32 queue_id)
@@ -173,7 +174,7 @@ delete_schedules(int32 queue_id)
 		.force_index_scan = true,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	/* A separate statement also sees the runs of a scheduler that the first one has waited for. */
+	/* Use a separate statement, to see runs that the scheduler committed while we waited for it. */
 	static SpiStatement runs = {
 		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = ANY ($1)",
 		.expected = SPI_OK_DELETE,
@@ -189,11 +190,11 @@ delete_schedules(int32 queue_id)
 }
 
 /*
- * Deletes the grants on the queue. Its roles lose USAGE on the schema, unless they need it for
- * other queues. Needs spi_begin().
+ * Delete the queue's grants, and revoke schema USAGE from roles that don't need it for another
+ * queue. Requires spi_begin().
  *
- * This must happen before the drop begins, for the same reason: another transaction may have
- * granted something, and wait for the drop when it commits its jobs.
+ * This must be done before queue_drop_begin(). Otherwise we could deadlock with a transaction that
+ * has made a grant and is waiting for the drop in order to commit its jobs.
  */
 static void
 delete_grants(int32 queue_id)
@@ -218,8 +219,8 @@ delete_grants(int32 queue_id)
 }
 
 /*
- * Locks the jobs of the lease in the slot, because its worker can end them without the lease. Also
- * accepts a lease that is damaged. Needs spi_begin().
+ * Lock the job rows that belong to a lease. Deleting the lease is not enough, because a worker can
+ * finish a job without locking its lease. Works on corrupt leases too. Requires spi_begin().
  */
 static void
 lock_leased_jobs(TupleTableSlot *lease)
@@ -236,8 +237,8 @@ lock_leased_jobs(TupleTableSlot *lease)
 }
 
 /*
- * Deletes a queue's tickets or leases that the snapshot shows in a table, waiting for row locks.
- * Returns the number of rows found, including those that another transaction deleted first.
+ * Delete the queue's tickets or leases that are visible to the snapshot, waiting for row locks.
+ * Returns the number of rows found, including any that were concurrently deleted.
  */
 static int64
 delete_visible_rows(JobqTable table_id, int32 queue_id, Snapshot snapshot)
@@ -259,7 +260,7 @@ delete_visible_rows(JobqTable table_id, int32 queue_id, Snapshot snapshot)
 	return n;
 }
 
-/* If another transaction has locked a row, adds it to a list. */
+/* If another transaction has locked the row, add its XID to lockers. */
 static List *
 add_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
 {
@@ -268,7 +269,7 @@ add_locker(List *lockers, StoreTable *table, TupleTableSlot *row)
 	return TransactionIdIsValid(xid) ? list_append_unique_oid(lockers, xid) : lockers;
 }
 
-/* Does the same for all of a queue's rows in a table. */
+/* Call add_locker() for each of the queue's rows in the given table. */
 static List *
 add_lockers(List *lockers, JobqTable table_id, int32 queue_id)
 {
@@ -285,7 +286,7 @@ add_lockers(List *lockers, JobqTable table_id, int32 queue_id)
 	return lockers;
 }
 
-/* Does the same for jobq_internal.job, which cannot be scanned by queue. */
+/* Like add_lockers(), but for jobq_internal.job, which cannot be scanned by queue. */
 static List *
 add_job_lockers(List *lockers, int32 queue_id)
 {
@@ -308,8 +309,9 @@ add_job_lockers(List *lockers, int32 queue_id)
 }
 
 /*
- * Waits for the transactions that have locked a job of a queue now, and interrupts handlers that
- * have. Locks nothing. queue_drop_begin() must follow.
+ * Wait for all transactions that currently hold a lock on one of the queue's jobs, interrupting any
+ * in-database handlers among them. We lock no rows ourselves. The caller must call
+ * queue_drop_begin() next.
  */
 void
 drop_queue_wait_for_lockers(QueueInfo *queue)
@@ -332,7 +334,7 @@ drop_queue_wait_for_lockers(QueueInfo *queue)
 	list_free(lockers);
 }
 
-/* Does what delete_visible_rows() does for the backlogs of a queue. */
+/* Like delete_visible_rows(), but for the queue's group backlogs. */
 static int64
 delete_backlogs(int32 queue_id, Snapshot snapshot)
 {
@@ -362,9 +364,10 @@ delete_backlogs(int32 queue_id, Snapshot snapshot)
 }
 
 /*
- * Deletes the tickets, leases and backlogs of a queue. A transaction for which this one waits may
- * move a job from one table to another. So this repeats until a single snapshot shows no row in any
- * of them. Adds the jobs' IDs to the list.
+ * Delete the queue's tickets, leases and backlogs, collecting the job IDs in "jobs".
+ *
+ * A transaction that we wait for may move a job from one table to another, so loop until a single
+ * snapshot finds no rows in any of the tables.
  */
 static void
 delete_tickets(int32 queue_id, ArrayBuildState *jobs)
@@ -388,8 +391,8 @@ delete_tickets(int32 queue_id, ArrayBuildState *jobs)
 }
 
 /*
- * Deletes a queue's unfinished jobs, given the IDs from delete_tickets(), and its dead jobs.
- * Needs spi_begin(). erase_flush_jobs() must follow.
+ * Delete the queue's live jobs, whose IDs come from delete_tickets(), and its dead jobs. Requires
+ * spi_begin(). The caller must call erase_flush_jobs() afterward.
  */
 static void
 delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
@@ -420,9 +423,9 @@ delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 	bool isnull;
 
 	/*
-	 * Jobs of other queues may wait for these jobs, and these jobs for others. Until the commit,
-	 * other transactions can still add such dependencies. So note all jobs, and let the commit find
-	 * them.
+	 * These jobs may have dependents or dependencies in other queues, and concurrent transactions
+	 * can add more until we commit. Record every deleted job, and look up the dependencies at
+	 * commit.
 	 */
 	for (uint64 i = spi_run(&query, values, NULL); i > 0; i--)
 	{
@@ -440,7 +443,7 @@ delete_job_rows(QueueInfo *queue, ArrayBuildState *ids)
 		erase_add_job(spi_int64(i - 1, 1));
 }
 
-/* Deletes a queue's groups. Needs spi_begin(). */
+/* Delete the queue's groups and their usage rows. Requires spi_begin(). */
 static void
 delete_groups(int32 queue_id)
 {
@@ -461,14 +464,14 @@ delete_groups(int32 queue_id)
 
 	(void) spi_run(&groups, &value, NULL);
 	value = spi_value(0, 1, &isnull);
-	/* A separate statement, to see the rows of commits that the first one has waited for. */
+	/* Use a separate statement, to see rows committed while the first DELETE was waiting. */
 	(void) spi_run(&delete_usage, &value, NULL);
 }
 
 /*
- * Deletes all jobs of a queue: live, dead and finished. Waits for transactions that have locked a
- * ticket or a lease. Needs spi_begin(). The drop must have begun, so that no transaction can commit
- * new jobs into the queue.
+ * Delete all of a queue's jobs, whether live, dead or finished, waiting for locks on tickets and
+ * leases. Requires spi_begin(). The caller must also have called queue_drop_begin(), so that no new
+ * jobs can be committed to the queue.
  */
 void
 drop_queue_delete_jobs(QueueInfo *queue)
@@ -479,7 +482,8 @@ drop_queue_delete_jobs(QueueInfo *queue)
 	spi_force_index_scans();
 	delete_tickets(queue_id, jobs);
 	delete_groups(queue_id);
-	delete_tickets(queue_id, jobs); /* A commit that had locked a group may have left a receipt. */
+	/* A transaction that held a group lock may have committed a recheck request meanwhile. */
+	delete_tickets(queue_id, jobs);
 	delete_job_rows(queue, jobs);
 	delete_queue_rows("group_rate", queue_id);
 	delete_queue_rows("cool_down", queue_id);
@@ -492,17 +496,20 @@ drop_queue_delete_jobs(QueueInfo *queue)
 	wake_job_slot_mask = PG_UINT64_MAX;
 }
 
-/* A call of drop_queue(). */
+/* Working state for drop_queue(). */
 typedef struct DropQueueState
 {
 	text *name;
 	int32 id;
 	bool force;
-	int lock_timeout_ms;   /* how long this try waits for a lock, in milliseconds */
-	bool retry_on_timeout; /* LockTimeout is the patience, and not the user's setting */
+	int lock_timeout_ms;   /* lock timeout for the current attempt */
+	bool retry_on_timeout; /* is our timeout in effect, rather than the user's? */
 } DropQueueState;
 
-/* Begins the drop and deletes the jobs, in a subtransaction. The caller restores LockTimeout. */
+/*
+ * Start the drop and delete the jobs. Runs in a subtransaction. The caller must restore
+ * LockTimeout.
+ */
 static bool
 try_empty_queue(void *arg)
 {
@@ -524,8 +531,11 @@ try_empty_queue(void *arg)
 }
 
 /*
- * Does the same until it succeeds. A try ends before the server would report a deadlock. But its
- * patience grows, because drop_queue_wait_for_lockers() does not see all locks.
+ * Call try_empty_queue(), retrying after lock timeouts.
+ *
+ * The timeout starts well below deadlock_timeout, so that we back off before a deadlock is
+ * reported. It doubles on each retry, because drop_queue_wait_for_lockers() cannot see every lock
+ * that we may have to wait for.
  */
 static void
 empty_queue(DropQueueState *drop)
@@ -548,13 +558,14 @@ empty_queue(DropQueueState *drop)
 }
 
 /*
- * drop_queue(queue, force): drops a queue and its history. Raises an error if the queue has jobs or
- * dead letters, or if a schedule enqueues to it. With force, deletes these as well. Workers that
- * still run a job of the queue then get JQ001, and handlers are interrupted. Also removes the
- * grants on the queue.
+ * drop_queue(queue, force): drop a queue, along with its history and grants.
  *
- * Errors: 42501, 42704 queue; 22004; 55006 it has jobs; 2BP01 a schedule enqueues to it, or, even
- * with force, another queue sends its dead letters there.
+ * The queue must have no jobs, dead letters or schedules, unless force is true, in which case they
+ * are deleted too. Workers still running one of its jobs then get JQ001, and in-database handlers
+ * are interrupted.
+ *
+ * Errors: 42501 or 42704 for the queue; 22004 for a null argument; 55006 if the queue has jobs;
+ * 2BP01 if a schedule targets it or, even with force, if it is another queue's dead-letter queue.
  */
 PG_FUNCTION_INFO_V1(jobq_drop_queue);
 Datum
@@ -580,8 +591,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
 	xact_call_begin(db);
 	queue_lock_name_and_grants(name);
-	(void) privileges_require_queue(
-		name, PRIVILEGE_OWNER); /* the name may belong to another queue by now */
+	(void) privileges_require_queue(name, PRIVILEGE_OWNER); /* recheck under the lock */
 	spi_begin(&scope);
 	queue_id = queue_id_by_name(name);
 	if (queue_id == 0)
@@ -595,7 +605,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 		check_no_schedules(name, queue_id);
 	delete_grants(queue_id);
 	if (PG_GETARG_BOOL(1))
-		check_not_dead_letter_queue(name, queue_id); /* before any handler is interrupted */
+		check_not_dead_letter_queue(name, queue_id); /* fail before interrupting any handlers */
 	spi_end(&scope);
 	empty_queue(&(DropQueueState){.name = name, .id = queue_id, .force = PG_GETARG_BOOL(1)});
 	spi_begin(&scope);
@@ -604,7 +614,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	value = Int32GetDatum(queue_id);
 	spi_run(&drop, &value, NULL);
 	delete_queue_rows("pause", queue_id);
-	/* Not earlier, because the scheduler locks the queue's row while it saves the rate. */
+	/* Do this after deleting the queue row, which the scheduler locks while it saves the rate. */
 	delete_queue_rows("queue_rate", queue_id);
 	spi_end(&scope);
 	xact_record_queue_drop(queue);

@@ -1,4 +1,4 @@
-/* drop_queue.h: deletes all jobs of a queue */
+/* drop_queue.h: deleting all jobs in a queue */
 #ifndef JOBQ_DROP_QUEUE_H
 #define JOBQ_DROP_QUEUE_H
 

@@ -20,11 +20,11 @@
 #include "jobs/claims/expired_lease.h"
 #include "transaction/xact.h"
 
-#define MAX_LEASES_PER_CALL 1000 /* in one call */
+#define MAX_LEASES_PER_CALL 1000
 
 /*
- * Returns true if the call must end the lease in the slot. Leaves out those of handlers in the
- * database, which end with their processes.
+ * Return true if the lease matches the given worker and queue. Leases held by in-database handlers
+ * never match, because they are reclaimed when their process exits.
  */
 static bool
 lease_matches(TupleTableSlot *slot, const text *worker, const QueueInfo *queue)
@@ -39,11 +39,14 @@ lease_matches(TupleTableSlot *slot, const text *worker, const QueueInfo *queue)
 }
 
 /*
- * end_leases(worker, queue): ends up to MAX_LEASES_PER_CALL leases of a worker, and returns how many jobs
- * they had. worker '': workers that gave no name. queue '*': all queues that the current user
- * manages. Skips leases that another transaction has locked, since their jobs are about to end.
+ * end_leases(worker, queue): reclaim up to MAX_LEASES_PER_CALL of a worker's leases, and return the
+ * number of jobs in them.
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ * An empty worker name selects unnamed workers, and queue '*' selects all queues that the current
+ * user manages. Leases locked by another transaction are skipped, since their jobs are about to
+ * finish.
+ *
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_end_leases);
 Datum

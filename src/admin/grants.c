@@ -3,8 +3,8 @@
  * grants.c
  *		grant_queue and revoke_queue, and row visibility in the views.
  *
- * A grant is a row of jobq_internal.queue_acl with the role (role_ref.h). The role also gets USAGE
- * on the schema (schema_usage.c).
+ * Grants are stored in jobq_internal.queue_acl, one row per queue and role (see role_ref.h for how
+ * roles are stored). The grantee also gets USAGE on the schema (see schema_usage.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -33,16 +33,14 @@ PG_FUNCTION_INFO_V1(jobq_may_see);
 typedef struct GrantArgs
 {
 	QueueInfo *queue;
-	char *role_name; /* a name, or "public" */
-	Oid role_oid;    /* InvalidOid: "public", or there is no such role */
+	char *role_name; /* role name, or "public" */
+	Oid role_oid;    /* InvalidOid for "public" or a nonexistent role */
 	bool role_exists;
-	Datum privilege_names; /* the privileges, as the array that the caller passed */
-	uint32 privileges;     /* the same as bits */
+	Datum privilege_names; /* text array, as passed by the caller */
+	uint32 privileges;     /* bitmask of PRIVILEGE_* flags */
 } GrantArgs;
 
-/*
- * Finds the role that the argument names: by its name, or as public, current_user or session_user.
- */
+/* Resolve the role argument, which is a role name, public, current_user or session_user. */
 static void
 resolve_role(const text *name, GrantArgs *args)
 {
@@ -60,8 +58,8 @@ resolve_role(const text *name, GrantArgs *args)
 }
 
 /*
- * Reads the argument privileges. Raises 22004 for a null in the array, and 22023 if the array is
- * empty or has an unknown privilege.
+ * Parse the privileges argument. Raises 22004 for a null element, and 22023 for an empty array or
+ * an unrecognized privilege.
  */
 static void
 parse_privileges(ArrayType *array, GrantArgs *args)
@@ -106,8 +104,8 @@ report_missing_role(const char *role)
 }
 
 /*
- * Reads the arguments, and checks that the current user owns the queue. Locks all grants and the
- * name of the queue, so that no other transaction can change them until this one ends.
+ * Parse the arguments and check that the current user owns the queue. Also acquires the grants lock
+ * and the queue name lock, which block concurrent changes until the end of the transaction.
  */
 static void
 begin_grant_or_revoke(FunctionCallInfo fcinfo, const char *function_name, GrantArgs *args)
@@ -125,10 +123,11 @@ begin_grant_or_revoke(FunctionCallInfo fcinfo, const char *function_name, GrantA
 }
 
 /*
- * grant_queue(queue, role, privileges): gives a role privileges on a queue. role is a name, public,
- * current_user or session_user. Only the owner of the queue can call it.
+ * grant_queue(queue, role, privileges): grant a role privileges on a queue. role is a role name,
+ * public, current_user or session_user. The caller must own the queue.
  *
- * Errors: 42501, 42704 queue; 42704 role; 22023 unknown privilege; 22004.
+ * Errors: 42501 or 42704 for the queue; 42704 for an unknown role; 22023 for an unknown privilege;
+ * 22004 for a null argument.
  */
 Datum
 jobq_grant_queue(PG_FUNCTION_ARGS)
@@ -165,8 +164,8 @@ jobq_grant_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Raises a notice if handlers of the queue run as the role. They continue to run after a revoke.
- * Needs spi_begin().
+ * Emit a notice if any of the queue's handlers run as this role, since revoking its privileges does
+ * not stop them. Requires spi_begin().
  */
 static void
 report_remaining_handlers(const GrantArgs *args, Datum *values)
@@ -189,8 +188,8 @@ report_remaining_handlers(const GrantArgs *args, Datum *values)
 }
 
 /*
- * Raises a notice if the role has schedules that can no longer enqueue to the queue. A schedule
- * needs the privileges of the role that created it, at each of its times. Needs spi_begin().
+ * Emit a notice if the role owns schedules that can no longer enqueue to the queue. (The owner's
+ * privileges are checked every time a schedule fires.) Requires spi_begin().
  */
 static void
 report_affected_schedules(const GrantArgs *args, Datum *values)
@@ -220,11 +219,11 @@ report_affected_schedules(const GrantArgs *args, Datum *values)
 }
 
 /*
- * revoke_queue(queue, role, privileges): takes privileges on a queue away from a role. Revoking a
- * privilege that was never granted is not an error. If the role was dropped, its grants can still
- * be revoked under the name that the view grants shows.
+ * revoke_queue(queue, role, privileges): revoke a role's privileges on a queue. Revoking a
+ * privilege that was never granted is not an error. A dropped role's grants can be revoked using
+ * the name shown in the jobq.grants view.
  *
- * Errors: those of grant_queue().
+ * Errors: same as grant_queue().
  */
 Datum
 jobq_revoke_queue(PG_FUNCTION_ARGS)
@@ -270,7 +269,7 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* The last answer of may_read() or may_see(), for the next rows of the same statement. */
+/* Caches the last result of may_read() or may_see() across rows within a statement. */
 typedef struct PrivilegeCheckMemo
 {
 	int32 queue_id;
@@ -278,8 +277,8 @@ typedef struct PrivilegeCheckMemo
 } PrivilegeCheckMemo;
 
 /*
- * Returns true if the current user has one of the privileges on a queue. The argument is the id of
- * the queue, or null if the queue was dropped.
+ * Return true if the current user has any of the given privileges on a queue. The first SQL
+ * argument is the queue ID, or NULL for a dropped queue.
  */
 static bool
 has_queue_privilege_cached(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
@@ -300,8 +299,8 @@ has_queue_privilege_cached(FunctionCallInfo fcinfo, const char *function_name, u
 }
 
 /*
- * may_read(queue_id, enqueued_by): returns true if the current user can read the jobs of a queue.
- * With enqueued_by, a role, the answer is for jobs that this role has enqueued. For the views.
+ * may_read(queue_id, enqueued_by): return true if the current user can read the queue's jobs. If
+ * enqueued_by is given, the check applies to jobs enqueued by that role. Used by the views.
  */
 Datum
 jobq_may_read(PG_FUNCTION_ARGS)
@@ -313,9 +312,7 @@ jobq_may_read(PG_FUNCTION_ARGS)
 		privileges_held_on_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
 }
 
-/*
- * may_see(queue_id): returns true if the current user may know that a queue exists. For the views.
- */
+/* may_see(queue_id): return true if the queue is visible to the current user. Used by the views. */
 Datum
 jobq_may_see(PG_FUNCTION_ARGS)
 {
@@ -323,8 +320,8 @@ jobq_may_see(PG_FUNCTION_ARGS)
 }
 
 /*
- * queue_privileges(queue_id): returns what the current user may do on a queue: some of enqueue,
- * consume, manage, read and own. For the view queues.
+ * queue_privileges(queue_id): return the current user's privileges on a queue, as an array
+ * containing any of enqueue, consume, manage, read and own. Used by the jobq.queues view.
  */
 PG_FUNCTION_INFO_V1(jobq_queue_privileges);
 Datum

@@ -3,9 +3,9 @@
  * groups.c
  *		alter_group, pause_group, resume_group and unblock_group.
  *
- * The settings of a group are in a row of their own, so the group need not have jobs. After a
- * change, the commit moves the ticket of the group to where it now belongs. If another transaction
- * has locked the ticket, that transaction reads the new settings itself.
+ * Group settings are stored in a separate table, so a group can be configured even when it has no
+ * jobs. After a change, the group's ticket is moved at commit to reflect the new settings. If
+ * another transaction has the ticket locked, that transaction picks up the new settings instead.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,7 +30,7 @@
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 
-/* The group that the arguments queue and group_key name. */
+/* A group, as identified by the queue and group_key arguments. */
 typedef struct GroupRef
 {
 	QueueInfo *queue;
@@ -38,10 +38,10 @@ typedef struct GroupRef
 } GroupRef;
 
 /*
- * Reads the arguments queue and group_key, and calls xact_call_begin(). The queue cannot be dropped
- * until the transaction ends.
+ * Parse the queue and group_key arguments, call xact_call_begin(), and lock the queue against being
+ * dropped for the rest of the transaction.
  *
- * Errors: 42501, 42704 queue; 22004; 22023 bad key.
+ * Errors: 42501 or 42704 for the queue; 22004 for a null argument; 22023 for an invalid key.
  */
 static GroupRef
 begin_group_command(FunctionCallInfo fcinfo, DbSlot *db)
@@ -53,12 +53,12 @@ begin_group_command(FunctionCallInfo fcinfo, DbSlot *db)
 	group.key = arg_text(fcinfo, 1, "group_key", JOBQ_MAX_NAME);
 	xact_call_begin(db);
 	queue_drop_lock(group.queue->id, ShareLock);
-	/* look it up again, because it may have been dropped before this function got the lock */
+	/* Repeat the lookup, in case the queue was dropped while we waited for the lock. */
 	group.queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	return group;
 }
 
-/* The settings that alter_group changes, in the order of its arguments. */
+/* Group settings, in the order of alter_group's arguments. */
 enum
 {
 	GROUP_SETTING_WEIGHT,
@@ -72,9 +72,10 @@ static const char *const setting_names[NUM_GROUP_SETTINGS] = {"weight", "lease",
 															  "rate_interval", "concurrency"};
 
 /*
- * Reads the argument reset. Sets reset[s] to true if the group is to use the queue's setting again.
- * nulls[s] is ' ' if the same call sets this setting. Raises 22023 if a name is unknown or is also
- * set, and 22004 if a name is null.
+ * Parse the reset argument, setting reset[s] to true for each setting that should revert to the
+ * queue's value. nulls[s] is ' ' if the call also supplies a value for setting s.
+ *
+ * Raises 22023 if a setting is unknown or is both set and reset, and 22004 for a null element.
  */
 static void
 parse_reset_arg(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
@@ -107,8 +108,8 @@ parse_reset_arg(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *re
 }
 
 /*
- * Deletes the row of a group's settings if it contains none. group has the id of the queue and the
- * key. Needs spi_begin().
+ * Delete a group's settings row if it no longer overrides anything. "group" holds the queue ID and
+ * group key. Requires spi_begin().
  */
 static void
 drop_empty_settings(Datum *group)
@@ -126,10 +127,10 @@ drop_empty_settings(Datum *group)
 
 /*
  * alter_group(queue, group_key, weight, lease, rate_limit, rate_interval, concurrency, reset):
- * changes settings of a group. null leaves a setting as it is. reset names the settings for which
- * the group uses those of the queue again.
+ * change a group's settings. A null argument leaves its setting unchanged. Settings listed in reset
+ * revert to the queue's values.
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_alter_group);
 Datum
@@ -189,7 +190,7 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* Does the work of pause_group and resume_group. */
+/* Common code for pause_group and resume_group. */
 static void
 set_group_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 {
@@ -230,9 +231,10 @@ set_group_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 }
 
 /*
- * pause_group(queue, group_key): stops workers from taking jobs of a group. This applies to each
- * dequeue that begins after the commit. An active job continues. The group need not have jobs, and
- * pausing it twice is not an error. Errors: 42501, 42704 queue; 22004; 22023.
+ * pause_group(queue, group_key): stop workers from claiming a group's jobs. This affects dequeues
+ * that start after we commit; active jobs keep running. The group may be empty or already paused.
+ *
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_pause_group);
 Datum
@@ -242,7 +244,7 @@ jobq_pause_group(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* resume_group(queue, group_key): ends the pause and the cool-down of a group. */
+/* resume_group(queue, group_key): resume a paused group and clear any cool-down. */
 PG_FUNCTION_INFO_V1(jobq_resume_group);
 Datum
 jobq_resume_group(PG_FUNCTION_ARGS)
@@ -252,12 +254,12 @@ jobq_resume_group(PG_FUNCTION_ARGS)
 }
 
 /*
- * unblock_group(queue, group_key, head): lets a group continue that is blocked by a dead job. With
- * head = 'retry', this job returns to its place and has all its attempts again. With 'skip', the
- * group continues without it.
+ * unblock_group(queue, group_key, head): unblock a group that is blocked by a dead job. With head =
+ * 'retry', the job returns to its original position with its attempts reset. With 'skip', the group
+ * continues without it.
  *
- * Errors: 42501, 42704 queue; 22004; 22023; 55000 if the group is not blocked, or if the job cannot
- * return because its dead letter is locked or gone.
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument; 55000 if the group
+ * is not blocked, or if the job cannot be retried because its dead letter is locked or deleted.
  */
 PG_FUNCTION_INFO_V1(jobq_unblock_group);
 Datum
@@ -273,7 +275,7 @@ jobq_unblock_group(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("invalid value for head: \"%s\"", head),
 						errhint("Valid values are \"retry\" and \"skip\".")));
-	/* Take the ticket first. If another transaction is unblocking the group, this waits for it. */
+	/* Remove the blocked ticket first, which makes us wait for any concurrent unblock_group(). */
 	if (!group_lease_unblock(group.queue, group.key, 0, &blocked))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("group \"%s\" of queue \"%s\" is not blocked",

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * handlers.c
- *		set_handler() and drop_handler(), stop_handlers() and start_handlers().
+ *		set_handler(), drop_handler(), stop_handlers() and start_handlers().
  *
- * These functions change the tables that say which handlers run. A trigger on the tables makes the
- * scheduler read them after the commit, and the launcher starts the executors
- * (maintenance/read_handlers.c).
+ * These functions update the handler configuration tables. A trigger on those tables tells the
+ * scheduler to reload them after commit, and the launcher then starts the executors (see
+ * maintenance/read_handlers.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -40,12 +40,12 @@ PG_FUNCTION_INFO_V1(jobq_stop_handlers);
 PG_FUNCTION_INFO_V1(jobq_start_handlers);
 
 #define MAX_HANDLER_CONCURRENCY 1024
-/* After its timeout, stop_handlers() waits this long for interrupted handlers to end. */
+/* How long past its timeout stop_handlers() waits for interrupted handlers to exit. */
 #define STOP_GRACE_USECS (2 * USECS_PER_SEC)
 
 /*
- * Returns the function that a user names, with or without its arguments. Raises error 42883 if
- * there is none, 42725 if there are several, and 42602 if the text is not a name.
+ * Look up a handler function by name, with or without an argument list. Raises 42883 if it does not
+ * exist, 42725 if the name is ambiguous, and 42602 if the name is malformed.
  */
 static Oid
 lookup_handler_function(const char *name)
@@ -76,7 +76,7 @@ lookup_handler_function(const char *name)
 	return found;
 }
 
-/* Returns the name of the jobs that a handler is for. '*' stands for all other names. */
+/* Get the job name that a handler applies to. '*' denotes the queue's default handler. */
 static text *
 get_job_name_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -86,12 +86,13 @@ get_job_name_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * set_handler(queue, handler, name, concurrency, timeout): makes a function the handler of the jobs
- * with this name, in place of an earlier one. If name is '*', the function handles all jobs
- * whose name has no handler. It runs as the role that calls set_handler(), and with the search_path
- * of this call.
+ * set_handler(queue, handler, name, concurrency, timeout): register a function as the handler for
+ * jobs with the given name, replacing any existing handler. If name is '*', it handles all jobs
+ * that have no handler of their own. The function will run as the calling role, with the caller's
+ * current search_path.
  *
- * Errors: 22004; 22023; 42704 queue; 42883, 42725, 42809, 42P13 function; 42501.
+ * Errors: 22004 or 22023 for an invalid argument; 42704 for an unknown queue; 42883, 42725, 42809
+ * or 42P13 for an unusable function; 42501 for insufficient privileges.
  */
 Datum
 jobq_set_handler(PG_FUNCTION_ARGS)
@@ -146,8 +147,10 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 }
 
 /*
- * drop_handler(queue, name): drops a handler. Returns false if there was none. Jobs that are
- * running at that time finish normally. Errors: 22004; 22023; 42501, 42704 queue.
+ * drop_handler(queue, name): remove a handler, returning false if there was none. Jobs that are
+ * already running finish normally.
+ *
+ * Errors: 22004 or 22023 for an invalid argument; 42501 or 42704 for the queue.
  */
 Datum
 jobq_drop_handler(PG_FUNCTION_ARGS)
@@ -170,16 +173,13 @@ jobq_drop_handler(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(dropped > 0);
 }
 
-/*
- * Trigger function of the tables that say which handlers run. The scheduler reads them after the
- * commit.
- */
+/* Trigger on the handler configuration tables. Tells the scheduler to reload them after commit. */
 Datum
 jobq_handlers_changed(PG_FUNCTION_ARGS)
 {
 	if (jobq_shared && installation_extension_oid(true) != InvalidOid)
 	{
-		/* Call xact_call_begin() here, because a user can also change the tables by hand. */
+		/* We need our own xact_call_begin(), since a user may be modifying the table directly. */
 		xact_call_begin(installation_db_slot());
 		scheduler_request_task(TASK_READ_HANDLERS, DT_NOBEGIN);
 		xact_call_end(false);
@@ -188,12 +188,14 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 }
 
 /*
- * stop_handlers(timeout): stops the handlers of this database until start_handlers() is called.
- * This takes effect at once, before the commit; a rollback lets handlers start again. Handlers that
- * run can finish within the timeout. Then their executors interrupt them, and the jobs return to
- * the queue. Returns the number of executors that have not exited yet.
+ * stop_handlers(timeout): stop this database's handlers until start_handlers() is called.
  *
- * Errors: 0A000 in a handler, which would wait for itself; 22023; 25006.
+ * This takes effect immediately rather than at commit, though a rollback undoes it. Running
+ * handlers have until the timeout to finish, after which they are interrupted and their jobs are
+ * requeued. Returns the number of executors that have not exited yet.
+ *
+ * Errors: 0A000 if called from a handler, which would wait for itself; 22023 for an invalid
+ * timeout; 25006 in a read-only transaction.
  */
 Datum
 jobq_stop_handlers(PG_FUNCTION_ARGS)
@@ -228,7 +230,8 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 }
 
 /*
- * start_handlers(): lets handlers run again. Returns false if they were not stopped. Error: 25006.
+ * start_handlers(): allow handlers to run again. Returns false if they were not stopped. Raises
+ * 25006 in a read-only transaction.
  */
 Datum
 jobq_start_handlers(PG_FUNCTION_ARGS)

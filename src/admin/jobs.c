@@ -3,11 +3,11 @@
  * jobs.c
  *		cancel, alter_job, run_now and delete_jobs: managing jobs by ID.
  *
- * The transaction that deletes the ticket of a waiting job owns the job. If another transaction has
- * locked the ticket, run_now skips the job. The others wait for that transaction, and then search
- * again. So a job that was reported as cancelled never starts.
+ * A transaction gains exclusive control of a waiting job by deleting its ticket. If another
+ * transaction has the ticket locked, run_now skips the job, while the other functions wait and then
+ * repeat the lookup. This guarantees that a job reported as cancelled never starts.
  *
- * delete_jobs takes jobs in the order of sort_jobs_in_lock_order(), so that calls do not deadlock.
+ * To avoid deadlocks, delete_jobs processes jobs in the order given by sort_jobs_in_lock_order().
  *
  *-------------------------------------------------------------------------
  */
@@ -45,7 +45,7 @@
 #include "store/store.h"
 #include "transaction/xact.h"
 
-/* What a call works with. Tables are opened when they are first needed, until job_admin_end(). */
+/* Per-call working state. Tables are opened on first use and closed by job_admin_end(). */
 typedef struct JobAdminState
 {
 	JobTables tables;
@@ -53,18 +53,18 @@ typedef struct JobAdminState
 	FinishedJobLookup finished;
 	TupleTableSlot *job_slot; /* the job's row */
 	QueueInfo *queue;
-	WaitingJobLocation location; /* where the job waited, if this transaction has taken it */
-	Lease lease_row;             /* the lease of the job, if it is active */
-	int lease_index;             /* of the job in it */
-	bool allow_own_jobs;         /* the current user may change the jobs that it has enqueued */
+	WaitingJobLocation location; /* job's location before we removed it from the queue */
+	Lease lease_row;             /* the job's lease, if it is active */
+	int lease_index;             /* the job's index within lease_row */
+	bool allow_own_jobs;         /* may producers modify jobs that they enqueued? */
 } JobAdminState;
 
-/* What find_job() has found. */
+/* Result of acquire_live_job(). */
 typedef enum LiveJobStatus
 {
-	LIVE_JOB_WAITING,  /* this transaction owns the job now: see waited */
-	LIVE_JOB_ACTIVE,   /* see lease_row and position */
-	LIVE_JOB_NOT_FOUND /* no live job */
+	LIVE_JOB_WAITING,  /* we removed the job from its queue; see location */
+	LIVE_JOB_ACTIVE,   /* see lease_row and lease_index */
+	LIVE_JOB_NOT_FOUND /* no such live job, or not visible to this user */
 } LiveJobStatus;
 
 static void
@@ -79,13 +79,13 @@ job_admin_begin(JobAdminState *admin, bool allow_own_jobs)
 static void
 job_admin_end(JobAdminState *admin)
 {
-	transition_end(&admin->tables); /* may still read the job's row */
+	transition_end(&admin->tables); /* must come first, as it may read job_slot */
 	ExecDropSingleTupleTableSlot(admin->job_slot);
 	store_close(admin->lease_table);
 	store_finished_close(&admin->finished);
 }
 
-/* Reads the row of a live job. Returns false if there is no such job. */
+/* Fetch a live job's row and look up its queue. Returns false if there is no such job. */
 static bool
 read_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 {
@@ -95,7 +95,7 @@ read_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 	return admin->queue != NULL;
 }
 
-/* Does what privileges_may_change_job() does, for the job that was read. */
+/* Apply privileges_may_change_job() to the job fetched by read_job(). */
 static bool
 can_modify_job(const JobAdminState *admin)
 {
@@ -105,8 +105,8 @@ can_modify_job(const JobAdminState *admin)
 }
 
 /*
- * Looks for a live job that the current user may change, and takes it if it waits. Waits for other
- * transactions that have locked it.
+ * Look up a live job that the current user may modify. If the job is waiting, remove it from its
+ * queue, first waiting for any transaction that has it locked.
  */
 static LiveJobStatus
 acquire_live_job(JobAdminState *admin, int64 id)
@@ -138,12 +138,12 @@ typedef enum FinishedLookupResult
 {
 	FINISHED_JOB_FOUND,
 	FINISHED_JOB_NOT_FOUND,
-	FINISHED_JOB_RECHECK /* the job is live, so search again */
+	FINISHED_JOB_RECHECK /* job is live or was concurrently changed; retry */
 } FinishedLookupResult;
 
 /*
- * Deletes the row of a job that has ended. If it is a dead letter that blocks its group, the group
- * continues. Returns false if another transaction has deleted or redriven the job.
+ * Delete a finished job's row. If it is a dead letter that was blocking its group, unblock the
+ * group. Returns false if the job was concurrently deleted or redriven.
  */
 static bool
 delete_finished_job(JobAdminState *admin, int64 id)
@@ -175,7 +175,7 @@ delete_finished_job(JobAdminState *admin, int64 id)
 	return true;
 }
 
-/* Outdates a job that has ended if it is dead. Returns false if it has changed meanwhile. */
+/* If the finished job is dead, mark it outdated. Returns false if it was concurrently modified. */
 static bool
 cancel_if_dead(JobAdminState *admin, int64 id)
 {
@@ -189,8 +189,9 @@ cancel_if_dead(JobAdminState *admin, int64 id)
 }
 
 /*
- * Looks for a job that has ended, and calls change() for it, unless that is NULL. Jobs that the
- * current user may not read are not found. Raises 42501 for those that it may only read.
+ * Look up a finished job and invoke the callback on it, if one is given. Jobs that the current user
+ * cannot read are reported as not found. Raises 42501 if the user can read the job but not modify
+ * it.
  */
 static FinishedLookupResult
 find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState *w, int64 id))
@@ -198,7 +199,7 @@ find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState
 	Snapshot snapshot = store_get_snapshot();
 	FinishedLookupResult result = FINISHED_JOB_NOT_FOUND;
 
-	/* a single snapshot for all tables, because a redrive moves the job from one to another */
+	/* Use one snapshot for all tables, since a concurrent redrive moves the job between them. */
 	if (read_job(admin, snapshot, id))
 	{
 		if (can_modify_job(admin))
@@ -213,13 +214,13 @@ find_finished_job(JobAdminState *admin, int64 id, bool (*callback)(JobAdminState
 }
 
 /*
- * cancel(job_id): cancels a waiting job, or asks the worker of an active job to stop. Waits for
- * other transactions that have locked the job. The commit then cancels its members or children,
- * even if the job itself has ended. A dead job becomes outdated.
+ * cancel(job_id): cancel a waiting job, or ask the worker running an active job to stop. A dead job
+ * is marked outdated. We wait for any transaction that has the job locked. The job's batch members
+ * or children are cancelled at commit, even if the job itself has already finished.
  *
- * Returns 'cancelled' if the job was waiting, so that it never starts; 'active' if it is active;
- * 'finished' if it has ended or is dead; or 'not_found'. There is no job with the id null, which
- * find_job() returns if it has found none.
+ * Returns 'cancelled' if the job was waiting and will now never start, 'active' if it is running,
+ * 'finished' if it has finished or is dead, and otherwise 'not_found'. A null ID also yields
+ * 'not_found', since jobq.find_job() returns null when there is no match.
  */
 PG_FUNCTION_INFO_V1(jobq_cancel);
 Datum
@@ -269,9 +270,11 @@ jobq_cancel(PG_FUNCTION_ARGS)
 }
 
 /*
- * Raises the error for a job that cannot be changed, because it does not wait: 55000, 42501 or
- * 42704. The last one is also for a job of which the current user must not know. Returns if the job
- * has become live since the caller searched for it. The caller then searches again.
+ * Report why a job that isn't waiting cannot be altered, by raising 55000, 42501 or 42704. Jobs
+ * that are hidden from the current user get 42704, as if they didn't exist.
+ *
+ * If the job has become live again since the caller's lookup, return normally so that the caller
+ * can retry.
  */
 static void
 report_cannot_alter_job(JobAdminState *admin, int64 id, LiveJobStatus state)
@@ -297,14 +300,14 @@ report_cannot_alter_job(JobAdminState *admin, int64 id, LiveJobStatus state)
 					 "keep_completed period.")));
 }
 
-/* Returns true if the job that was taken was pending. */
+/* Was the job pending when we removed it from its queue? */
 static bool
 is_pending(const JobAdminState *admin)
 {
 	return TIMESTAMP_IS_NOEND(admin->location.visible_at);
 }
 
-/* The new values of a job. NULL leaves a value as it is. */
+/* Changes requested by alter_job(). NULL fields are left unchanged. */
 typedef struct JobChanges
 {
 	const int32 *priority;
@@ -314,9 +317,9 @@ typedef struct JobChanges
 } JobChanges;
 
 /*
- * Replaces the row of the job that was taken by a changed one, if the change concerns it. Only a
- * pending job has its start time there. Returns a slot with the row, which is valid until the next
- * call.
+ * Apply the changes to the row of a job that we have removed from its queue. Only pending jobs
+ * store run_at in the job row, so there may be nothing to do. Returns a slot containing the current
+ * row, valid until the next call.
  */
 static TupleTableSlot *
 update_job_row(JobAdminState *admin, const JobChanges *change)
@@ -343,9 +346,9 @@ update_job_row(JobAdminState *admin, const JobChanges *change)
 }
 
 /*
- * Changes the row of a dead letter. Waits for a transaction that has locked it. Returns false if
- * there is no such dead letter, or if the current user does not manage its queue. Raises 55000 if
- * the change has a start time.
+ * Apply the changes to a dead letter, waiting for its row lock if necessary. Returns false if there
+ * is no such dead letter, or if the current user does not manage its queue. Raises 55000 if the
+ * changes include run_at.
  */
 static bool
 alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
@@ -375,7 +378,9 @@ alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
 									   id),
 								errhint("Omit run_at, or first call jobq.redrive() in the same "
 										"transaction.")));
-			/* With its token, a late worker could complete the job as it was. */
+			/*
+			 * Clear the token, so that a worker still running the old version cannot complete it.
+			 */
 			slot->tts_isnull[Anum_dead_letter_token - 1] = true;
 			if (change->payload && queue)
 				queue_check_json(queue, change->payload, "payload");
@@ -394,8 +399,8 @@ alter_dead_job(JobAdminState *admin, int64 id, const JobChanges *change)
 }
 
 /*
- * Returns the argument job_id. Raises 42704 if it is null, as find_job() returns it if there is no
- * such job.
+ * Get the job_id argument. A null ID raises 42704 (no such job), because jobq.find_job() returns
+ * null when there is no match.
  */
 static int64
 get_job_id_arg(FunctionCallInfo fcinfo)
@@ -407,7 +412,7 @@ get_job_id_arg(FunctionCallInfo fcinfo)
 	return PG_GETARG_INT64(0);
 }
 
-/* Raises 22023 if a job expires before the time run_at. */
+/* Raise 22023 if the job's TTL would expire before it starts at run_at. */
 static void
 check_starts_before_expiry(TupleTableSlot *job, TimestampTz run_at)
 {
@@ -420,7 +425,7 @@ check_starts_before_expiry(TupleTableSlot *job, TimestampTz run_at)
 						errhint("Choose an earlier time, or enqueue a new job.")));
 }
 
-/* Changes the job that was taken, and lets it wait again. */
+/* Apply the changes to a job removed by acquire_live_job(), and put it back in its queue. */
 static void
 alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 {
@@ -434,7 +439,7 @@ alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 		check_starts_before_expiry(admin->job_slot, *change->run_at);
 	if (change->run_at && location->suspended)
 	{
-		/* A new time wakes the job, also from await(). */
+		/* Setting run_at wakes a suspended job, even one that is waiting in await(). */
 		ereport(NOTICE,
 				(errmsg("changing run_at does not cancel a suspended job's wait"),
 				 errdetail("The job will run at the new time and then resume waiting."),
@@ -461,17 +466,19 @@ alter_waiting_job(JobAdminState *admin, const JobChanges *change)
 }
 
 /*
- * alter_job(job_id, payload, priority, run_at, max_attempts): changes a job that waits, or a dead
- * letter. null leaves a value as it is. The job keeps its dependencies and its count of attempts,
- * and without run_at its place. A dead letter stays one, and continues to block its group. Waits
- * for other transactions that have locked the job.
+ * alter_job(job_id, payload, priority, run_at, max_attempts): modify a waiting or dead job. Null
+ * arguments leave their values unchanged. We wait for any transaction that has the job locked.
  *
- * With run_at, the job gets a new place when it is due. A time in the past means now. A pending
- * job stays pending, and does not start before run_at. A job of a group keeps its place, unless it
- * is to start later. Then it joins the backlog again when it is due.
+ * The job keeps its dependencies and attempt count and, unless run_at is given, its position in the
+ * queue. A dead job stays dead, and continues to block its group.
  *
- * Errors: 42704 unknown or null; 42501; 55000 active or finished, or dead with run_at; 22023 bad
- * argument; JQ004 payload too large.
+ * With run_at, the job gets a new position when it becomes due. A time in the past means now. A
+ * pending job stays pending, and won't start before run_at. A grouped job keeps its position unless
+ * run_at is in the future, in which case it rejoins the backlog at that time.
+ *
+ * Errors: 42704 for an unknown or null ID; 42501 for insufficient privileges; 55000 if the job is
+ * active or finished, or if run_at is given for a dead job; 22023 for an invalid argument; JQ004 if
+ * the payload is too large.
  */
 PG_FUNCTION_INFO_V1(jobq_alter_job);
 Datum
@@ -507,8 +514,8 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * Wakes the delayed, suspended or pending job that was taken with this snapshot. Returns its status
- * for run_now().
+ * Wake a delayed, suspended or pending job that the caller has removed from its queue using the
+ * given snapshot. Returns the status for run_now() to report.
  */
 static const char *
 wake_job(JobAdminState *admin, Snapshot snapshot, int64 id)
@@ -520,7 +527,7 @@ wake_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 
 	if (blocked_by_key)
 	{
-		/* The commit would keep the dependencies of a job that is still pending. */
+		/* Delete the dependencies now. The job stays pending, so the commit would keep them. */
 		dependency_delete_rows(id);
 		store_job_set_run_at(admin->tables.job, admin->job_slot, admin->tables.now);
 		transition_requeue(&admin->tables, admin->queue, admin->job_slot, admin->location.attempt,
@@ -537,8 +544,8 @@ wake_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 }
 
 /*
- * Wakes a live job, and returns its status for run_now(). Returns NULL if there is no live job that
- * the current user may change.
+ * Wake a live job, and return the status for run_now() to report. Returns NULL if the job is not
+ * live or is hidden from the current user.
  */
 static const char *
 run_live_job_now(JobAdminState *admin, int64 id)
@@ -570,7 +577,10 @@ run_live_job_now(JobAdminState *admin, int64 id)
 	return status;
 }
 
-/* Does the same for a job in any state. Returns NULL for a dead letter, which it leaves alone. */
+/*
+ * Like run_live_job_now(), but for a job in any state. Returns NULL for a dead job, leaving the
+ * caller to redrive it.
+ */
 static const char *
 run_job_now(JobAdminState *admin, int64 id)
 {
@@ -588,7 +598,7 @@ run_job_now(JobAdminState *admin, int64 id)
 	return status;
 }
 
-/* Deletes a waiting or finished job, or a dead letter. Returns its status for delete_jobs(). */
+/* Delete a waiting, finished or dead job. Returns the status for delete_jobs() to report. */
 static const char *
 delete_job(JobAdminState *admin, int64 id)
 {
@@ -613,7 +623,7 @@ delete_job(JobAdminState *admin, int64 id)
 	}
 }
 
-/* Sorts the ids of jobs in any state for a call that waits for their locks. */
+/* Sort job IDs into lock order, to avoid deadlocks. The jobs may be in any state. */
 static void
 sort_in_lock_order(JobAdminState *admin, int64 *ids, int n)
 {
@@ -648,7 +658,7 @@ sort_in_lock_order(JobAdminState *admin, int64 *ids, int n)
 	pfree(jobs);
 }
 
-/* What a call has done with a job. */
+/* The status to report for one job. */
 typedef struct JobStatusEntry
 {
 	int64 id;
@@ -665,8 +675,8 @@ compare_status_entries(const void *a, const void *b)
 }
 
 /*
- * Returns a row (job_id, status) for each element of the argument job_ids from an SQL function. The
- * n jobs in ids, which can have any order, have these statuses. There is no job with the id null.
+ * Emit a (job_id, status) result row for each element of the job_ids argument. ids and statuses are
+ * parallel arrays of length n, in any order. Null elements are reported as not_found.
  */
 static Datum
 emit_status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, int n)
@@ -696,9 +706,11 @@ emit_status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuse
 }
 
 /*
- * run_now(job_ids): makes delayed, suspended and pending jobs ready, and redrives dead letters.
- * Returns a row for each id. Its status is ok; replayed or pending if the job has more to wait for;
- * or it says why the job was skipped: ready, active, finished, locked, key_taken or not_found.
+ * run_now(job_ids): make delayed, suspended and pending jobs ready, and redrive dead ones.
+ *
+ * Returns one row per ID. The status is ok on success, or replayed or pending if the job still has
+ * something to wait for. Otherwise it gives the reason the job was skipped: ready, active,
+ * finished, locked, key_taken or not_found.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum
@@ -724,9 +736,8 @@ jobq_run_now(PG_FUNCTION_ARGS)
 }
 
 /*
- * delete_jobs(job_ids): deletes waiting and finished jobs and dead letters. Waits for other
- * transactions that have locked one of them. Returns a row for each id, whose status is ok, active
- * or not_found.
+ * delete_jobs(job_ids): delete waiting, finished and dead jobs, waiting for any locks on them.
+ * Returns one row per ID, with status ok, active or not_found.
  */
 PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum

@@ -19,7 +19,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 
-/* Returns true if the queue exists and is orphaned, and the current user may take it over. */
+/* Return true if the queue exists, is orphaned, and may be taken over by the current user. */
 bool
 orphan_can_take_over(const text *name)
 {
@@ -29,9 +29,9 @@ orphan_can_take_over(const text *name)
 }
 
 /*
- * Gives an orphaned queue and its orphaned schedules to the current user. Its orphaned handlers
- * become unconfirmed, because only set_handler() may choose the role that runs a function. The
- * caller has locked the queue's name, and then called orphan_can_take_over().
+ * Transfer an orphaned queue and its orphaned schedules to the current user. Orphaned handlers are
+ * marked unconfirmed instead, because only set_handler() may choose the role that a function runs
+ * as. The caller must have checked orphan_can_take_over() while holding the queue name lock.
  */
 void
 orphan_take_over(const text *name)

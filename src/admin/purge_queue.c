@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * purge_queue.c
- *		purge_queue.
+ *		jobq.purge_queue(): deletes a queue's jobs by state.
  *
  * A purge runs while the queue is in use, so it skips jobs that another transaction has locked.
  *
@@ -24,7 +24,7 @@
 #include "store/store_queue.h"
 #include "transaction/xact.h"
 
-/* The states whose jobs purge_queue deletes. */
+/* Which job states to purge. */
 typedef struct PurgeStates
 {
 	bool ready;
@@ -37,7 +37,8 @@ typedef struct PurgeStates
 } PurgeStates;
 
 /*
- * Reads the argument states. Raises 22023 for an unknown state or 'active', and 22004 for a null.
+ * Parse the states argument. Raises 22023 for 'active' or an unknown state, and 22004 for a null
+ * element.
  */
 static void
 parse_states_arg(FunctionCallInfo fcinfo, PurgeStates *states)
@@ -82,14 +83,14 @@ parse_states_arg(FunctionCallInfo fcinfo, PurgeStates *states)
 }
 
 /*
- * Deletes the jobs of n tickets, which this transaction has deleted. Returns how many jobs it has
+ * Delete the job rows for n tickets that we have already deleted. Returns the number of jobs
  * deleted.
  */
 static int64
 delete_jobs_for_tickets(JobTables *tables, QueueInfo *queue, TupleTableSlot *slot, Ticket *tickets,
 						int n)
 {
-	Snapshot snapshot = store_get_snapshot(); /* newer than the deletion of the tickets */
+	Snapshot snapshot = store_get_snapshot(); /* must be taken after deleting the tickets */
 	int64 ndeleted = 0;
 
 	for (int i = 0; i < n; i++)
@@ -102,9 +103,8 @@ delete_jobs_for_tickets(JobTables *tables, QueueInfo *queue, TupleTableSlot *slo
 }
 
 /*
- * Deletes the jobs of a queue that have a ticket, and are in the state of this counter. Skips
- * tickets that another transaction has locked. Returns how many jobs it has deleted, which is max
- * at most.
+ * Delete up to max_jobs jobs in the given state, considering only jobs that have their own ticket.
+ * Locked tickets are skipped. Returns the number of jobs deleted.
  */
 static int64
 purge_waiting_jobs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
@@ -130,7 +130,7 @@ purge_waiting_jobs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 		if (ticket_counter(table_id, ticket) != state)
 			continue;
 		if (ticket->group_id > 0 || !store_try_delete(table, &ticket->tid, snapshot))
-			continue; /* The commit deletes the ticket of a group that has no jobs left. */
+			continue; /* group tickets are deleted at commit, if the group is empty */
 		xact_add_count(queue, state, -1);
 		if (table_id == TABLE_READY)
 			xact_record_removed_ticket(queue, ticket->lane, ticket->priority, ticket->seq);
@@ -150,8 +150,8 @@ purge_waiting_jobs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 }
 
 /*
- * Deletes the jobs in the backlog of a group that are in this state. Skips those that another
- * transaction has locked. Returns how many jobs it has deleted, which is max at most.
+ * Delete up to max_jobs jobs in the given state from a group's backlog, skipping locked rows.
+ * Returns the number of jobs deleted.
  */
 static int64
 purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot snapshot,
@@ -170,7 +170,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
 		if (state != COUNT_READY && row.not_before == 0)
-			break; /* All jobs behind a ready one are ready. */
+			break; /* all later jobs are ready too */
 		if (backlog_counter(&row) != state || !store_try_delete(backlog, &row.tid, snapshot))
 			continue;
 		xact_add_count(queue, state, -1);
@@ -186,7 +186,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 	return ndeleted;
 }
 
-/* Does the same for all groups of a queue. */
+/* Call purge_backlog() for each of the queue's groups. */
 static int64
 purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 {
@@ -212,7 +212,10 @@ purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 	return ndeleted;
 }
 
-/* Does the same for the jobs that would join their groups when this transaction commits. */
+/*
+ * Purge up to max_jobs of the jobs that this transaction would add to their groups at commit.
+ * Returns the number of jobs deleted.
+ */
 static int64
 purge_deferred_group_jobs(QueueInfo *queue, int64 max_jobs)
 {
@@ -238,10 +241,7 @@ purge_deferred_group_jobs(QueueInfo *queue, int64 max_jobs)
 	return ndeleted;
 }
 
-/*
- * Deletes the dead letters of a queue. Skips those that another transaction has locked. Returns how
- * many it has deleted, which is max at most.
- */
+/* Delete up to max_jobs dead letters, skipping locked rows. Returns the number deleted. */
 static int64
 purge_dead_jobs(QueueInfo *queue, int64 max_jobs)
 {
@@ -264,7 +264,7 @@ purge_dead_jobs(QueueInfo *queue, int64 max_jobs)
 		outcome_record_dismissal(scan.slot);
 		erase_add_job(DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)));
 		key_datum = slot_datum(scan.slot, Anum_dead_letter_group_key, &isnull);
-		/* If the dead letter blocks its group, the group continues. */
+		/* If this dead job was blocking its group, unblock the group. */
 		if (!isnull)
 			(void) group_lease_unblock(queue, DatumGetTextPP(key_datum),
 									   DatumGetInt64(slot_value(scan.slot, Anum_dead_letter_id)),
@@ -278,8 +278,9 @@ purge_dead_jobs(QueueInfo *queue, int64 max_jobs)
 }
 
 /*
- * Deletes up to max of a queue's jobs from a history table or from jobq_internal.lost_job, and
- * returns their number. Skips locked rows unless wait is true. erase_flush_jobs() must follow.
+ * Delete up to max_jobs of the queue's rows from a history table or jobq_internal.lost_job, and
+ * return the number deleted. Locked rows are skipped unless wait is true. The caller must call
+ * erase_flush_jobs() afterward.
  */
 int64
 purge_table(QueueInfo *queue, JobqTable table_id, bool wait, int64 max_jobs)
@@ -314,12 +315,12 @@ purge_table(QueueInfo *queue, JobqTable table_id, bool wait, int64 max_jobs)
 }
 
 /*
- * purge_queue(queue, states, max_jobs): deletes the jobs of a queue that are in one of the states,
- * at most max_jobs, and returns their number. The states are ready, delayed, suspended, pending,
- * dead, lost, and completed, which means the whole history. Skips jobs that another transaction has
- * locked.
+ * purge_queue(queue, states, max_jobs): delete up to max_jobs jobs in the given states, and return
+ * the number deleted. Valid states are ready, delayed, suspended, pending, dead, lost and
+ * completed, which covers the whole history. Jobs locked by another transaction are skipped.
  *
- * Errors: 42501, 42704 queue; 22023 unknown state, 'active', or max_jobs; 22004.
+ * Errors: 42501 or 42704 for the queue; 22023 for an invalid state (including 'active') or
+ * max_jobs; 22004 for a null argument.
  */
 PG_FUNCTION_INFO_V1(jobq_purge_queue);
 Datum
@@ -329,7 +330,7 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 	QueueInfo *queue = privileges_require_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	PurgeStates states;
 	int64 max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
-	int64 remaining = max_jobs; /* how many more jobs the call may delete */
+	int64 remaining = max_jobs;
 
 	parse_states_arg(fcinfo, &states);
 	arg_require_filter(fcinfo, 2, "max_jobs",

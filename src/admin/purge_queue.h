@@ -1,4 +1,4 @@
-/* purge_queue.h: deletes a queue's finished or lost jobs */
+/* purge_queue.h: deleting a queue's finished or lost jobs */
 #ifndef JOBQ_PURGE_QUEUE_H
 #define JOBQ_PURGE_QUEUE_H
 

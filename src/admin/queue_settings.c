@@ -3,7 +3,7 @@
  * queue_settings.c
  *		Queue settings, with their defaults and validation.
  *
- * create_queue() and alter_queue() take their arguments from this list, and use the same checks.
+ * create_queue() and alter_queue() share this code to parse and validate their arguments.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,8 +24,8 @@
 #include "cache/queue_cache.h"
 
 /*
- * The settings. create_queue() and alter_queue() have an argument for each of them. The defaults
- * are the same as those of jobq_internal.queue, and a regression test compares the two.
+ * Each setting corresponds to an argument of create_queue() and alter_queue(). The defaults must
+ * match the column defaults of jobq_internal.queue; a regression test checks this.
  */
 const QueueSettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_MAX_ATTEMPTS] = {"max_attempts", INT4OID, "25", 1, JOBQ_MAX_ATTEMPTS},
@@ -62,8 +62,9 @@ const QueueSettingInfo setting_info[NUM_SETTINGS] = {
 };
 
 /*
- * Returns the name of a queue as a C string. what is the name of the argument for error messages.
- * Raises 22004 if the name is null, and 22023 if it is empty, too long or has control characters.
+ * Validate a queue name and return it as a C string. argname is used in error messages. Raises
+ * 22004 if the name is null, and 22023 if it is empty, is too long, contains control characters or
+ * ends with an asterisk.
  */
 char *
 queue_settings_check_name(text *name, const char *argname)
@@ -89,7 +90,7 @@ queue_settings_check_name(text *name, const char *argname)
 	return result;
 }
 
-/* Returns the default of a setting, in the current memory context. */
+/* Return a setting's default value, allocated in the current memory context. */
 static Datum
 get_default_value(QueueSettingId s, bool *isnull)
 {
@@ -105,10 +106,12 @@ get_default_value(QueueSettingId s, bool *isnull)
 }
 
 /*
- * Reads the arguments after the name of the queue. A setting that is not given is null. The
- * argument dead_letter_queue is a name, but the setting is an id. So this function returns the name
- * in *dead_letter_queue (NULL: not given) and sets the setting to 0, which the caller replaces by
- * the id. Does not check the values.
+ * Collect the setting arguments that follow the queue name, without validating them. Unspecified
+ * settings are marked null.
+ *
+ * dead_letter_queue is passed as a name but stored as an ID. We return the name in
+ * *dead_letter_queue (NULL if unspecified) and store 0 as a placeholder, which the caller must
+ * replace with the ID.
  */
 void
 queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text **dead_letter_queue)
@@ -132,7 +135,7 @@ queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *settings, text 
 	}
 }
 
-/* Sets all settings to their defaults. */
+/* Initialize all settings to their defaults. */
 void
 queue_settings_set_defaults(QueueSettings *settings)
 {
@@ -140,7 +143,7 @@ queue_settings_set_defaults(QueueSettings *settings)
 		settings->value[s] = get_default_value(s, &settings->isnull[s]);
 }
 
-/* Sets the settings that a call has given, and leaves the others. */
+/* Copy the non-null values from "specified" into "settings". */
 void
 queue_settings_apply(QueueSettings *settings, const QueueSettings *specified)
 {
@@ -154,8 +157,8 @@ queue_settings_apply(QueueSettings *settings, const QueueSettings *specified)
 }
 
 /*
- * Sets the named settings to their defaults. given has the settings that the same call sets. Raises
- * 22023 if a name is unknown or is also given, and 22004 if a name is null.
+ * Reset the named settings to their defaults. "specified" holds the values passed in the same SQL
+ * call. Raises 22023 if a setting is unknown or is both set and reset, and 22004 for a null name.
  */
 void
 queue_settings_reset(QueueSettings *settings, const QueueSettings *specified, ArrayType *names)
@@ -179,7 +182,7 @@ queue_settings_reset(QueueSettings *settings, const QueueSettings *specified, Ar
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("cannot both set and reset \"%s\"", name)));
 		settings->value[s] = get_default_value(s, &settings->isnull[s]);
-		/* A setting that cannot exist without this one goes with it. */
+		/* Also reset any setting that depends on this one. */
 		if (s == SETTING_RATE_LIMIT && specified->isnull[SETTING_RATE_BURST])
 			settings->isnull[SETTING_RATE_BURST] = true;
 		if (s == SETTING_ALERT_DEAD && specified->isnull[SETTING_ALERT_DEAD_INTERVAL])
@@ -187,7 +190,7 @@ queue_settings_reset(QueueSettings *settings, const QueueSettings *specified, Ar
 	}
 }
 
-/* Raises an error if the value of a setting is out of range. */
+/* Raise an error if a setting's value is out of range. */
 static void
 check_range(const QueueSettings *settings, QueueSettingId s)
 {
@@ -229,7 +232,7 @@ check_events(const QueueSettings *settings)
 								"alert.")));
 }
 
-/* Returns true if two lists have the same value for a setting. */
+/* Return true if setting s has the same value in a and b. */
 bool
 queue_setting_equal(const QueueSettings *a, const QueueSettings *b, QueueSettingId s)
 {
@@ -242,7 +245,6 @@ queue_setting_equal(const QueueSettings *a, const QueueSettings *b, QueueSetting
 	return datum_image_eq(a->value[s], b->value[s], byval, length);
 }
 
-/* Returns true if a setting has its default. */
 static bool
 is_default(const QueueSettings *settings, QueueSettingId s)
 {
@@ -252,7 +254,7 @@ is_default(const QueueSettings *settings, QueueSettingId s)
 	return queue_setting_equal(settings, &defaults, s);
 }
 
-/* Raises 22023 if the groups are parallel, because setting s would have no effect on them. */
+/* Reject setting s with 22023 if the queue uses parallel groups, where it has no effect. */
 static void
 require_ordered_groups(const QueueSettings *settings, QueueSettingId s)
 {
@@ -265,9 +267,9 @@ require_ordered_groups(const QueueSettings *settings, QueueSettingId s)
 }
 
 /*
- * Raises 22023 if a call gives a setting that would have no effect, such as the interval of a rate
- * without a number of jobs. given has the settings of the call, and settings those that the queue
- * has afterwards.
+ * Raise 22023 if the user specified a setting that would have no effect, such as rate_interval
+ * without rate_limit. "specified" holds the user's arguments, and "settings" holds the queue's
+ * resulting settings.
  */
 void
 queue_settings_check_applicable(const QueueSettings *specified, const QueueSettings *settings)
@@ -305,8 +307,8 @@ check_limits(const QueueSettings *settings)
 }
 
 /*
- * Checks all settings of a queue. Raises 22023 if a value is out of range or does not fit the
- * others. Does not check whether dead_letter_queue exists.
+ * Validate a complete set of queue settings. Raises 22023 if a value is out of range or conflicts
+ * with another setting. We don't check here that dead_letter_queue exists.
  */
 void
 queue_settings_validate(const QueueSettings *settings)

@@ -5,9 +5,7 @@
 #include "fmgr.h"
 #include "utils/array.h"
 
-/*
- * All settings, in the order of the arguments of create_queue() and alter_queue() after the name.
- */
+/* Queue settings. The order must match the arguments of create_queue() and alter_queue(). */
 typedef enum QueueSettingId
 {
 	SETTING_MAX_ATTEMPTS,
@@ -44,16 +42,16 @@ typedef enum QueueSettingId
 
 typedef struct QueueSettingInfo
 {
-	const char *name;          /* of the argument and of the column of jobq_internal.queue */
-	Oid type;                  /* of the column */
-	const char *default_value; /* default, as text; NULL: null */
-	int64 min;                 /* of an int, or of an interval in microseconds */
+	const char *name;          /* argument name, and column name in jobq_internal.queue */
+	Oid type;                  /* column type */
+	const char *default_value; /* default in text form, or NULL for SQL null */
+	int64 min;                 /* allowed range (in microseconds for intervals) */
 	int64 max;
 } QueueSettingInfo;
 
 /*
- * The values of all settings, as in the columns of jobq_internal.queue. That of dead_letter_queue
- * is an id.
+ * Values for all settings, as stored in jobq_internal.queue. In particular, dead_letter_queue is a
+ * queue ID rather than a name.
  */
 typedef struct QueueSettings
 {

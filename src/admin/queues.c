@@ -45,12 +45,12 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* The objsubid of locks on the names of queues. Other files use other numbers. */
+/* objsubid for queue name locks. Must differ from the values used in other files. */
 #define QUEUE_NAME_LOCK_SUBID 1
 
-#define MAX_PAUSE_REASON_BYTES 1000 /* bytes */
+#define MAX_PAUSE_REASON_BYTES 1000
 
-/* If two names have the same hash, their transactions only wait for each other. */
+/* Hash a queue name for use in a lock tag. A collision merely causes unnecessary waiting. */
 static uint32
 name_hash(const text *name)
 {
@@ -58,8 +58,8 @@ name_hash(const text *name)
 }
 
 /*
- * Locks the name of a queue until the transaction ends. A function that changes the queue takes
- * ExclusiveLock. One that only needs the queue to stay as it is takes ShareLock.
+ * Lock a queue name until the end of the transaction. Use ExclusiveLock to modify the queue, or
+ * ShareLock to keep others from modifying it.
  */
 void
 queue_lock_name(const text *name, LOCKMODE mode)
@@ -69,8 +69,9 @@ queue_lock_name(const text *name, LOCKMODE mode)
 }
 
 /*
- * Takes grants_lock(), and the name of a queue with ExclusiveLock. Does not hold the former while
- * it waits for the name, because the transaction that has changed the queue may need it next.
+ * Acquire both grants_lock() and an ExclusiveLock on a queue name. We release the grants lock while
+ * waiting for the name, because the name's holder may need the grants lock next, which would
+ * deadlock.
  */
 void
 queue_lock_name_and_grants(const text *name)
@@ -91,9 +92,9 @@ queue_lock_name_and_grants(const text *name)
 }
 
 /*
- * Takes the locks for giving a queue these settings. All settings that connect it with other queues
- * have one lock. With a lock for each limit_name, migrations that name them in different orders
- * would deadlock.
+ * Acquire the locks needed to apply the specified settings. A single lock covers all settings that
+ * link queues together. If each limit_name had its own lock, migrations that used the names in
+ * different orders would deadlock.
  */
 static void
 lock_for_settings(const text *name, const QueueSettings *specified)
@@ -104,7 +105,7 @@ lock_for_settings(const text *name, const QueueSettings *specified)
 		queue_lock_name(name, ExclusiveLock);
 }
 
-/* Returns the id of a queue, or 0 if there is none. Needs spi_begin(). */
+/* Return the named queue's ID, or 0 if there is no such queue. Requires spi_begin(). */
 int32
 queue_id_by_name(const text *name)
 {
@@ -118,14 +119,13 @@ queue_id_by_name(const text *name)
 	return spi_run(&query, &value, NULL) ? DatumGetInt32(spi_value(0, 1, &isnull)) : 0;
 }
 
-/* Returns a text argument, or NULL. */
 static text *
 optional_text_arg(FunctionCallInfo fcinfo, int argno)
 {
 	return PG_ARGISNULL(argno) ? NULL : PG_GETARG_TEXT_PP(argno);
 }
 
-/* Returns the name of a queue that must exist. Raises 22004 if it is null. */
+/* Get a text argument, raising 22004 if it is null. */
 static text *
 required_text_arg(FunctionCallInfo fcinfo, int argno, const char *argname)
 {
@@ -134,12 +134,12 @@ required_text_arg(FunctionCallInfo fcinfo, int argno, const char *argname)
 }
 
 /*
- * Sets dead_letter_queue to the id of the queue target. name and id are those of the queue whose
- * settings these are; id is 0 if it does not exist yet. Locks the routes of dead letters. Needs
- * spi_begin().
+ * Look up the queue named "target" and store its ID in the dead_letter_queue setting. name and id
+ * identify the queue being configured; id is 0 if it is being created. Acquires grants_lock(),
+ * which also protects dead-letter routing. Requires spi_begin().
  *
- * Errors: 42704 if there is no queue target; 22023 if dead letters would return to their own queue,
- * directly or through other queues.
+ * Errors: 42704 if the target does not exist; 22023 if dead letters would be routed back to their
+ * own queue, directly or indirectly.
  */
 static void
 set_dead_letter_queue(QueueSettings *settings, const text *target, const text *name, int32 id)
@@ -180,10 +180,11 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 }
 
 /*
- * Makes this database the origin of its jobs when it gets its first queue. So a copy of it can see
- * that the jobs belong to the original. If this database is itself a copy, made before there was a
- * queue, or if a test tool has emptied all tables, it first gets an identity of its own. Needs
- * spi_begin().
+ * When the first queue is created, record this database as the origin of its jobs. This lets a
+ * later copy detect that the jobs belong to the original.
+ *
+ * The database may first need a new identity, either because it was itself copied before it had any
+ * queues, or because a test framework has truncated all tables. Requires spi_begin().
  */
 static void
 ensure_origin_row(void)
@@ -215,8 +216,8 @@ ensure_origin_row(void)
 }
 
 /*
- * Raises 42501 if the current user may not enqueue to the dead letter queue, because dead letters
- * become new jobs there. Raises 42704 if there is no such queue.
+ * Check that the current user may enqueue to the dead-letter queue, since dead jobs are enqueued
+ * there as new jobs. Raises 42501 if not, or 42704 if the queue does not exist.
  */
 static void
 check_dead_letter_privilege(const text *dead_letter_queue)
@@ -226,11 +227,11 @@ check_dead_letter_privilege(const text *dead_letter_queue)
 }
 
 /*
- * Raises 42501 if the settings name a limit that other queues share, and the role does not manage
- * all of them. Needs spi_begin().
+ * If the settings include a limit_name, raise 42501 unless the role manages every queue that shares
+ * that limit. Requires spi_begin().
  *
- * Shared memory knows a limit only by the hash of its name, and a role can construct another name
- * with the same hash. So this compares the hashes.
+ * We compare hashes rather than names, because shared memory identifies a limit only by its hash,
+ * and an attacker could construct a colliding name.
  */
 static void
 check_shared_limit_privilege(const QueueSettings *specified, Oid role)
@@ -259,9 +260,9 @@ check_shared_limit_privilege(const QueueSettings *specified, Oid role)
 }
 
 /*
- * Writes all settings of a queue. The format of the statement has two %s, for the columns and their
- * parameters. $1 is the name of the queue, and $2 its owner. Returns the number of rows that the
- * statement has changed. Needs spi_begin().
+ * Run an INSERT or UPDATE that writes all of a queue's settings, and return the number of rows
+ * affected. "format" is the SQL text, with one %s for the column list and another for the parameter
+ * list. $1 is the queue name and $2 is its owner. Requires spi_begin().
  */
 static uint64
 write_queue(const char *format, int result, const text *name, const char *owner,
@@ -288,9 +289,9 @@ write_queue(const char *format, int result, const text *name, const char *owner,
 }
 
 /*
- * Raises 55000 if the settings make the groups of a queue parallel, or ordered, while it has some.
- * Their rows would not fit. Until the transaction ends, commits that add the first job of a group
- * wait. Needs spi_begin().
+ * Raise 55000 if the new settings switch between ordered and parallel groups while the queue has
+ * any groups, since the two modes store groups differently. If the switch is allowed, we hold a
+ * lock that blocks the creation of groups until the end of the transaction. Requires spi_begin().
  */
 static void
 check_group_mode_change(const QueueSettings *settings, int32 id)
@@ -307,7 +308,9 @@ check_group_mode_change(const QueueSettings *settings, int32 id)
 
 	if (queue == NULL || queue_is_parallel(queue) != settings->isnull[SETTING_GROUP_CONCURRENCY])
 		return;
-	/* A call that must fail anyway does not make producers queue behind it. */
+	/*
+	 * Check before locking too, so that we don't block producers when we're going to fail anyway.
+	 */
 	has_groups = spi_run(&query, &value, NULL) > 0;
 	if (!has_groups)
 		(void) group_lock_queue(id, ExclusiveLock, true);
@@ -322,8 +325,8 @@ check_group_mode_change(const QueueSettings *settings, int32 id)
 }
 
 /*
- * Makes the commit apply the new settings of a queue to what waits already. Call this after
- * write_queue() and spi_end().
+ * Arrange for a queue's new settings to be applied to waiting jobs and workers at commit. Call this
+ * after write_queue() and spi_end().
  */
 static void
 propagate_settings_change(const text *name)
@@ -338,8 +341,9 @@ propagate_settings_change(const text *name)
 	CommandCounterIncrement();
 	queue = queue_by_name(name);
 	cool_down_inherit(queue);
-	xact_add_count(queue, COUNT_DEAD, 0); /* it may already have more than its new alert_dead */
-	xact_request_wake_all(queue);         /* a limit may have room now, also in other queues */
+	xact_add_count(queue, COUNT_DEAD, 0); /* recheck against the new alert_dead */
+	/* A limit may have been raised, which can also affect other queues that share it. */
+	xact_request_wake_all(queue);
 	spi_begin(&scope);
 	for (uint64 i = spi_run(&shared_limit_query, NULL, NULL); i > 0; i--)
 	{
@@ -362,8 +366,8 @@ report_duplicate_queue(const text *name)
 }
 
 /*
- * Raises 55000 if a restore has brought rows, but not yet its queues. A new queue would get the id
- * of one of them, and so its jobs. Needs spi_begin().
+ * Raise 55000 if a restore has loaded some of jobq's tables but not yet the queues. A new queue
+ * could be assigned a restored queue's ID, and would inherit its jobs. Requires spi_begin().
  */
 static void
 check_no_restore_in_progress(void)
@@ -382,14 +386,14 @@ check_no_restore_in_progress(void)
 						errhint("Wait for the restore to finish, then call jobq.adopt().")));
 }
 
-/* Inserts the row of a new queue. Returns false if there is one of this name. Needs spi_begin(). */
+/* Insert a new queue's row. Returns false if the name is taken. Requires spi_begin(). */
 static bool
 insert_queue(const text *name, const char *owner, const QueueSettings *settings, Oid role)
 {
 	check_shared_limit_privilege(settings, role);
 	check_no_restore_in_progress();
 	ensure_origin_row();
-	/* An INSERT by hand may have added a queue of this name in the meantime. */
+	/* A manual INSERT bypasses the name lock, so we can still get a conflict. */
 	return write_queue("WITH q AS (INSERT INTO jobq_internal.queue (name, owner%s)"
 					   " VALUES ($1, $2%s) ON CONFLICT (name) DO NOTHING RETURNING id, created)"
 					   " INSERT INTO jobq_internal.announced_queue SELECT id, created,"
@@ -399,10 +403,10 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 }
 
 /*
- * _can_create_queue(queue): returns true if there is no such queue, and the user may create queues.
- * Every role may call it, because it tells a role only what it could find out by trying.
+ * _can_create_queue(queue): return true if the queue does not exist and the user may create queues.
+ * Any role can call this, since it reveals nothing that the role couldn't learn by trying.
  *
- * The libraries call it with each enqueue, so the usual case only looks into the cache.
+ * The client libraries call this on every enqueue, so the common case is just a cache lookup.
  */
 PG_FUNCTION_INFO_V1(jobq_can_create_queue);
 Datum
@@ -414,8 +418,8 @@ jobq_can_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Reads the settings of a queue and, with lock, locks its row. Returns the id. Raises 42704 if
- * there is no such queue. Needs spi_begin().
+ * Load a queue's settings, optionally locking its row, and return its ID. Raises 42704 if there is
+ * no such queue. Requires spi_begin().
  */
 static int32
 load_queue_row(const text *name, bool lock, QueueSettings *settings)
@@ -449,9 +453,11 @@ load_queue_row(const text *name, bool lock, QueueSettings *settings)
 }
 
 /*
- * Returns true if a queue has this name. Unless any_owner is set, raises 42501 if it belongs to a
- * role that the current user need not trust. That role may have taken the name in order to read the
- * user's jobs. Privileges on the queue prove nothing, because its owner can grant them to any role.
+ * Return true if a queue with this name exists.
+ *
+ * Unless any_owner is true, raise 42501 if the queue belongs to an untrusted role, which could be
+ * squatting on the name in order to read the current user's jobs. Having privileges on the queue
+ * does not imply trust, because the owner can grant them to anyone.
  */
 static bool
 name_is_taken(const text *name, bool any_owner)
@@ -478,7 +484,7 @@ name_is_taken(const text *name, bool any_owner)
 	return true;
 }
 
-/* Returns true if two lists differ in a setting that queues with the same limit_name share. */
+/* Return true if a and b differ in limit_name or in any of the limits that it shares. */
 static bool
 shared_limits_changed(const QueueSettings *a, const QueueSettings *b)
 {
@@ -488,7 +494,7 @@ shared_limits_changed(const QueueSettings *a, const QueueSettings *b)
 	return !queue_setting_equal(a, b, SETTING_LIMIT_NAME);
 }
 
-/* Returns true if the groups can have a limit by the settings a, which b changes. */
+/* Return true if going from settings a to b changes a group limit that may be in effect. */
 static bool
 group_limits_changed(const QueueSettings *a, const QueueSettings *b)
 {
@@ -510,8 +516,8 @@ any_setting_specified(const QueueSettings *specified)
 }
 
 /*
- * Gives a queue the settings of a call, and the defaults of those in reset, which can be NULL. The
- * caller has called check_dead_letter_privilege() and lock_for_settings().
+ * Apply the specified settings to a queue, and reset those listed in "reset" (which may be NULL).
+ * The caller must have called check_dead_letter_privilege() and lock_for_settings().
  */
 static void
 alter_queue_internal(const text *name, const QueueSettings *specified,
@@ -540,8 +546,7 @@ alter_queue_internal(const text *name, const QueueSettings *specified,
 	(void) write_queue("UPDATE jobq_internal.queue SET (name%s) = ROW($1%s)"
 					   " WHERE name = $1",
 					   SPI_OK_UPDATE, name, "", &settings);
-	recheck_groups =
-		group_limits_changed(&old_settings, &settings); /* spi_end() frees their values */
+	recheck_groups = group_limits_changed(&old_settings, &settings); /* must precede spi_end() */
 	spi_end(&scope);
 	propagate_settings_change(name);
 	xact_record_limit_change();
@@ -550,8 +555,10 @@ alter_queue_internal(const text *name, const QueueSettings *specified,
 }
 
 /*
- * Returns true if an existing queue lacks some of the given settings. Takes no lock. A user who
- * cannot see the queue must not learn its settings by trying, so it then lacks all of them.
+ * Return true if applying these settings would change the existing queue. Acquires no locks.
+ *
+ * If the user cannot see the queue, treat every specified setting as a change, so that the result
+ * cannot be used to probe the stored values.
  */
 static bool
 queue_needs_update(const text *name, const QueueSettings *specified, const text *dead_letter_queue,
@@ -584,8 +591,9 @@ queue_needs_update(const text *name, const QueueSettings *specified, const text 
 }
 
 /*
- * Creates a queue with the given settings, and the defaults for all others. Returns false if it
- * exists after all. The caller has called check_dead_letter_privilege() and lock_for_settings().
+ * Create a queue, using defaults for any unspecified settings. Returns false if the queue turns out
+ * to exist already. The caller must have called check_dead_letter_privilege() and
+ * lock_for_settings().
  */
 static bool
 create_queue_internal(const text *name, const QueueSettings *specified,
@@ -599,7 +607,7 @@ create_queue_internal(const text *name, const QueueSettings *specified,
 	queue_settings_set_defaults(&settings);
 	queue_settings_apply(&settings, specified);
 	if (reset)
-		queue_settings_reset(&settings, specified, reset); /* only checks the names */
+		queue_settings_reset(&settings, specified, reset); /* just to validate the names */
 	queue_settings_validate(&settings);
 	queue_settings_check_applicable(specified, &settings);
 	spi_begin(&scope);
@@ -612,7 +620,7 @@ create_queue_internal(const text *name, const QueueSettings *specified,
 	return created;
 }
 
-/* Reads the names of the settings to reset. Returns NULL if there are none. */
+/* Get the array of setting names to reset, or NULL if it is null or empty. */
 static ArrayType *
 get_reset_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -621,7 +629,7 @@ get_reset_arg(FunctionCallInfo fcinfo, int argno)
 	return names && ARR_NDIM(names) > 0 ? names : NULL;
 }
 
-/* Reads on_conflict of create_queue(). null replaces the settings that the call names. */
+/* Parse create_queue()'s on_conflict argument. Null means update the specified settings. */
 static OnConflict
 get_on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -641,13 +649,15 @@ get_on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * create_queue(queue, settings, on_conflict, reset): creates a queue. Returns false if the queue
- * exists already. Unless on_conflict is 'keep', it is then changed as by alter_queue(), and taken
- * over if it is orphaned.
+ * create_queue(queue, settings, on_conflict, reset): create a queue.
  *
- * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42501 dead_letter_queue,
- * limit_name or the queue to change; 42501 the queue of another role, except with on_conflict =>
- * 'keep'; 42710 the queue exists, with on_conflict => 'error'.
+ * Returns false if the queue already exists. In that case, unless on_conflict is 'keep', we update
+ * it as alter_queue() would, and take it over if it is orphaned.
+ *
+ * Errors: 22004 or 22023 for an invalid argument; 42704 for an unknown dead_letter_queue; 42501 for
+ * insufficient privileges on dead_letter_queue, limit_name or the existing queue; 42501 if another
+ * role owns the queue and on_conflict is not 'keep'; 42710 if the queue exists and on_conflict is
+ * 'error'.
  */
 PG_FUNCTION_INFO_V1(jobq_create_queue);
 Datum
@@ -666,7 +676,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	queue_settings_from_args(fcinfo, &specified, &dead_letter_queue);
 	check_dead_letter_privilege(dead_letter_queue);
 
-	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
+	/* Avoid locking if nothing would change, since applications call this in their transactions. */
 	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keep_existing))
 	{
 		if (keep_existing || (!orphan_can_take_over(name) &&
@@ -692,11 +702,11 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * alter_queue(queue, settings, reset): changes settings of a queue. null leaves a setting as it is.
- * reset names the settings to put back to their defaults.
+ * alter_queue(queue, settings, reset): change a queue's settings. A null argument leaves its
+ * setting unchanged. Settings listed in reset revert to their defaults.
  *
- * Errors: those of create_queue(); 42501, 42704 queue; 22023 if reset has an unknown setting, or
- * one that is also given.
+ * Errors: same as create_queue(), plus 42501 or 42704 for the queue, and 22023 if reset lists a
+ * setting that is unknown or is also being set.
  */
 PG_FUNCTION_INFO_V1(jobq_alter_queue);
 Datum
@@ -724,10 +734,11 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * rename_queue(queue, new_name): renames a queue. Nothing else about it changes. The queue takes a
- * new name, so the user must be allowed to create queues.
+ * rename_queue(queue, new_name): rename a queue. Since this takes up a new name, the user must also
+ * be allowed to create queues.
  *
- * Errors: 42501, 42704 queue; 42710 new_name exists; 22004, 22023 bad name.
+ * Errors: 42501 or 42704 for the queue; 42710 if new_name is taken; 22004 or 22023 for an invalid
+ * name.
  */
 PG_FUNCTION_INFO_V1(jobq_rename_queue);
 Datum
@@ -759,7 +770,8 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 						errhint("Renaming a queue also requires the EXECUTE privilege on "
 								"jobq.create_queue().")));
 	xact_call_begin(db);
-	ascending = name_hash(name) < name_hash(new_name); /* so that two renames cannot deadlock */
+	/* Lock the names in hash order, so that concurrent renames cannot deadlock. */
+	ascending = name_hash(name) < name_hash(new_name);
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);
 	queue_lock_name(ascending ? new_name : name, ExclusiveLock);
 	(void) privileges_require_queue(name, PRIVILEGE_OWNER);
@@ -780,8 +792,8 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Notes which role has paused a queue, or one of its groups if group_key is not NULL, when and why.
- * If it was noted before, only a new reason counts. Needs spi_begin().
+ * Record who paused a queue (or a group, if group_key is not NULL), when and why. An existing
+ * record is replaced only if a reason is given. Requires spi_begin().
  */
 void
 record_pause(int32 queue_id, const text *group_key, const char *role, const text *reason)
@@ -803,7 +815,7 @@ record_pause(int32 queue_id, const text *group_key, const char *role, const text
 	(void) spi_run(&insert_stmt, values, nulls);
 }
 
-/* Forgets what record_pause() has noted. Needs spi_begin(). */
+/* Delete the row written by record_pause(). Requires spi_begin(). */
 void
 delete_pause_record(int32 queue_id, const text *group_key)
 {
@@ -818,7 +830,7 @@ delete_pause_record(int32 queue_id, const text *group_key)
 	(void) spi_run(&delete_stmt, values, group_key ? NULL : " n");
 }
 
-/* Does the work of pause_queue and resume_queue. */
+/* Common code for pause_queue and resume_queue. */
 static void
 set_queue_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 {
@@ -859,9 +871,10 @@ set_queue_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 }
 
 /*
- * pause_queue(queue, reason): stops workers from taking jobs of a queue. This applies to each
- * dequeue that begins after the commit. Active jobs continue. Pausing a queue twice is not an
- * error. Errors: 42501, 42704 queue; 22004; 22023 reason.
+ * pause_queue(queue, reason): stop workers from claiming a queue's jobs. This affects dequeues that
+ * start after we commit; active jobs keep running. Pausing a paused queue is not an error.
+ *
+ * Errors: 42501 or 42704 for the queue; 22004 for a null queue name; 22023 for an invalid reason.
  */
 PG_FUNCTION_INFO_V1(jobq_pause_queue);
 Datum
@@ -874,7 +887,7 @@ jobq_pause_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* resume_queue(queue): ends the pause and the cool-down of a queue, and clears its debts. */
+/* resume_queue(queue): resume a paused queue, and clear any cool-down and rate limit debt. */
 PG_FUNCTION_INFO_V1(jobq_resume_queue);
 Datum
 jobq_resume_queue(PG_FUNCTION_ARGS)

@@ -1,6 +1,4 @@
-/*
- * queues.h: finds queues by name, locks them against changes, and notes which role has paused them
- */
+/* queues.h: queue lookup, queue name locks and pause records */
 #ifndef JOBQ_QUEUES_H
 #define JOBQ_QUEUES_H
 

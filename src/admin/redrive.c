@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * redrive.c
- *		jobq.redrive(): turns dead letters back into jobs, also for run_now() and unblock_group().
+ *		jobq.redrive(): turns dead letters back into live jobs.
  *
- * The transaction that deletes the row of a dead letter creates the job. So two sessions can
- * redrive the same dead letters at the same time, and each of them gets a part. A call skips dead
- * letters that another transaction has locked.
+ * run_now() and unblock_group() use this code too.
+ *
+ * Whichever transaction deletes a dead letter's row gets to recreate the job, and locked rows are
+ * skipped. Concurrent redrives of the same dead letters therefore split the work between them.
  *
  *-------------------------------------------------------------------------
  */
@@ -45,7 +46,7 @@
 #include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 
-/* A call that redrives dead jobs. */
+/* Working state for a redrive. */
 typedef struct RedriveState
 {
 	QueueInfo *queue;
@@ -54,23 +55,23 @@ typedef struct RedriveState
 	MemoryContext row_context; /* reset after each dead letter */
 	int64 nredriven;
 	int64 limit;
-	const text *error_kind; /* NULL: all kinds */
+	const text *error_kind; /* filter by error kind, or NULL for all */
 	bool discard_steps;
-	int nkey_conflicts;    /* number of dead letters that were skipped for their unique keys */
-	bool last_job_pending; /* the job that was inserted last must wait for a leaving one */
+	int nkey_conflicts;                /* number of jobs skipped because of unique key conflicts */
+	bool last_job_pending;             /* must the job just inserted wait for an outgoing job? */
 	TupleTableSlot *scratch_slot;      /* for store_lock() and store_fetch_by_id() */
-	Snapshot snapshot;                 /* the one in which the dead letters were found */
-	const BlockedGroup *blocked_group; /* for unblock_group(): the ticket of the group; else NULL */
+	Snapshot snapshot;                 /* snapshot used to find the dead letters */
+	const BlockedGroup *blocked_group; /* group's ticket in unblock_group(), else NULL */
 } RedriveState;
 
-/* Returns a member of a JSON object, or NULL. */
+/* Return a JSON object's field, or NULL if it is missing. */
 static JsonbValue *
 get_json_field(JsonbContainer *object, const char *key)
 {
 	return getKeyJsonValueFromContainer(object, key, strlen(key), NULL);
 }
 
-/* Returns a member that is a string, or NULL. */
+/* Return a JSON object's field as text, or NULL if it is missing or not a string. */
 static text *
 get_json_text_field(JsonbContainer *object, const char *key)
 {
@@ -90,9 +91,9 @@ parse_time(const text *time)
 }
 
 /*
- * Inserts a failed attempt of a dead letter into jobq_internal.failure. Ignores an element of
- * another form. The job has all its attempts again, so the earlier ones get numbers below 1: the
- * last one gets 0.
+ * Copy one element of a dead letter's failures array back into jobq_internal.failure, ignoring
+ * malformed elements. A redriven job starts again at attempt 1, so the old attempts are renumbered
+ * to end at 0.
  */
 static void
 restore_failure(int32 queue_id, const DeadJobOrigin *origin, JsonbValue *failure)
@@ -126,7 +127,7 @@ restore_failure(int32 queue_id, const DeadJobOrigin *origin, JsonbValue *failure
 	});
 }
 
-/* Inserts all failed attempts of a dead letter into jobq_internal.failure. */
+/* Copy a dead letter's failed attempts back into jobq_internal.failure. */
 static void
 restore_failures(int32 queue_id, const DeadJobOrigin *origin, TupleTableSlot *dead)
 {
@@ -144,9 +145,8 @@ restore_failures(int32 queue_id, const DeadJobOrigin *origin, TupleTableSlot *de
 }
 
 /*
- * Makes the row of the job from that of the dead letter, and fills in *origin. The job has neither
- * its crashes nor the attempts that it got for them. Returns the slot with the new row, which is
- * valid until the next call.
+ * Build a job row from a dead letter, and fill in *origin. The crash count, and any extra attempts
+ * granted for crashes, are not carried over. The returned slot is valid until the next call.
  */
 static TupleTableSlot *
 build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOrigin *origin)
@@ -180,7 +180,7 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 	origin->job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
 	origin->attempts = DatumGetInt32(slot_value(dead, Anum_dead_letter_attempt));
 	origin->reason = TextDatumGetCString(slot_value(dead, Anum_dead_letter_reason));
-	origin->error = NULL; /* it is among the failures */
+	origin->error = NULL; /* already recorded in the job's failures */
 	origin->died_at = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
 	headers = slot_datum(dead, Anum_dead_letter_headers, &isnull);
 	slot_set(job, Anum_job_headers, transition_add_origin_header(headers, isnull, origin));
@@ -188,9 +188,8 @@ build_job_from_dead_letter(RedriveState *state, TupleTableSlot *dead, DeadJobOri
 }
 
 /*
- * If the job blocked its group as a dead letter, lets the group continue, and returns the job to
- * its place in the backlog. Returns false if the job needs a new ticket instead, because it did not
- * block a group.
+ * If the dead job was blocking its group, unblock the group and restore the job to its original
+ * position in the backlog. Otherwise return false, and the caller must give the job a new ticket.
  */
 static bool
 return_to_backlog(RedriveState *state, TupleTableSlot *job)
@@ -214,11 +213,11 @@ return_to_backlog(RedriveState *state, TupleTableSlot *job)
 }
 
 /*
- * Inserts the row of a job, which is in a slot of store_insert_slot(). Returns false if another job has
- * its unique key, or if the key depends on a transaction that has not ended yet.
+ * Insert a job row, using a slot obtained from store_insert_slot(). Returns false if another job
+ * holds its unique key, or if an in-progress transaction has yet to determine who does.
  *
- * The keys come in any order, so two calls that wait for each other's keys would deadlock. So only
- * unblock_group(), which has a single job, waits for such a transaction.
+ * We process keys in no particular order, so waiting for that transaction could deadlock. Only
+ * unblock_group() waits, since it redrives just one job.
  */
 static bool
 insert_job(RedriveState *state, TupleTableSlot *job)
@@ -254,8 +253,8 @@ insert_job(RedriveState *state, TupleTableSlot *job)
 }
 
 /*
- * Turns a dead letter into a job. Returns the slot with the row of the job. Returns NULL if another
- * transaction has locked the dead letter, or if another job has its unique key.
+ * Convert a dead letter to a live job, and return a slot containing the new job row. Returns NULL
+ * if another transaction has the dead letter locked, or if its unique key is taken.
  */
 static TupleTableSlot *
 restore_dead_job(RedriveState *state, TupleTableSlot *dead)
@@ -268,7 +267,9 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 
 	if (unkeyed && !store_try_delete(state->dead_table, &dead->tts_tid, state->snapshot))
 		return NULL;
-	/* If it has a unique key, it may have to stay a dead letter. So only lock it at first. */
+	/*
+	 * A keyed job stays dead if its key is taken, so just lock the row until the insert succeeds.
+	 */
 	if (!unkeyed && store_lock(state->dead_table, &dead->tts_tid, state->snapshot,
 							   state->scratch_slot, LockTupleExclusive, false) != TM_Ok)
 		return NULL;
@@ -288,7 +289,7 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 	return job;
 }
 
-/* Redrives a dead letter, if this is possible. */
+/* Try to redrive one dead letter, incrementing state->nredriven on success. */
 static void
 redrive_row(RedriveState *state, TupleTableSlot *dead)
 {
@@ -310,8 +311,8 @@ redrive_row(RedriveState *state, TupleTableSlot *dead)
 }
 
 /*
- * Redrives the oldest dead letters of the queue, or those with a certain kind of error that died
- * first. Leaves out those that are outdated.
+ * Redrive the queue's dead letters, oldest first, skipping outdated ones. The scan is in job ID
+ * order or, when filtering by error kind, in order of failure time.
  */
 static void
 redrive_oldest(RedriveState *state)
@@ -335,8 +336,9 @@ redrive_oldest(RedriveState *state)
 }
 
 /*
- * Returns true if a dead letter is outdated, and another transaction has changed it after the
- * snapshot of the caller's statement. The statement may have chosen it because it was not outdated.
+ * Return true if the dead letter is outdated and was modified by another transaction after the
+ * calling statement took its snapshot. The statement may have selected the job precisely because it
+ * did not appear outdated.
  */
 static bool
 concurrently_outdated(RedriveState *state, TupleTableSlot *dead)
@@ -359,13 +361,13 @@ has_error_kind(TupleTableSlot *dead, const text *error_kind)
 		PointerGetDatum(error_kind)));
 }
 
-/* Redrives the dead letter with this id, if it belongs to the queue and has the kind of error. */
+/* Redrive the given dead letter, if it matches the queue and the error kind filter. */
 static void
 redrive_by_id(RedriveState *state, int64 id)
 {
 	StoreScan scan;
 
-	/* An earlier job of the call may have taken the key of this one, and so changed its row. */
+	/* Take a new snapshot: redriving an earlier job with the same key may have updated this row. */
 	store_release_snapshot(state->snapshot);
 	state->snapshot = store_get_snapshot();
 	store_scan_by_id(&scan, state->dead_table, INDEX_DEAD_LETTER_PKEY, state->snapshot, id);
@@ -377,7 +379,7 @@ redrive_by_id(RedriveState *state, int64 id)
 	store_scan_end(&scan);
 }
 
-/* Prepares a Redrive, with its snapshot. redrive_end() must follow. */
+/* Initialize a RedriveState and take a snapshot. Clean up with redrive_end(). */
 static void
 redrive_begin(RedriveState *state, QueueInfo *queue, int64 limit, const BlockedGroup *blocked)
 {
@@ -388,7 +390,7 @@ redrive_begin(RedriveState *state, QueueInfo *queue, int64 limit, const BlockedG
 	state->dead_table = store_open(TABLE_DEAD_LETTER);
 	state->scratch_slot = store_create_slot(state->dead_table);
 	transition_begin(&state->tables);
-	/* These tables and their slots must outlive the memory context of a row. */
+	/* Set up the tables and slots now, so that they aren't allocated in the per-row context. */
 	(void) store_insert_slot(state->tables.job, 0);
 	(void) store_insert_slot(store_ensure_open(&state->tables.ready, TABLE_READY), 0);
 	(void) store_insert_slot(store_ensure_open(&state->tables.delayed, TABLE_DELAYED), 0);
@@ -411,9 +413,9 @@ redrive_end(RedriveState *state)
 }
 
 /*
- * Redrives the dead letter that blocks a group. blocked is the ticket of the group, which the
- * caller has taken from jobq_internal.blocked_group. Returns false if another transaction has
- * locked the dead letter.
+ * Redrive the dead job that is blocking a group. "blocked" is the group's ticket, which the caller
+ * has removed from jobq_internal.blocked_group. Returns false if the job could not be redriven, for
+ * example because another transaction has it locked.
  */
 bool
 redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked)
@@ -426,7 +428,7 @@ redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked)
 	return state.nredriven > 0;
 }
 
-/* Keeps a queue from being dropped before the jobs are committed. Returns false if it is gone. */
+/* Keep the queue from being dropped until we commit. Returns false if it is already gone. */
 static bool
 lock_queue_against_drop(const QueueInfo *queue)
 {
@@ -435,9 +437,11 @@ lock_queue_against_drop(const QueueInfo *queue)
 }
 
 /*
- * Redrives those of n jobs whose status is NULL, whatever their queues are. The caller has found
- * them dead, and has checked its privileges. Sets their status to "ok", to "key_taken", or to
- * "locked" if another transaction has locked or just changed the dead letter.
+ * Redrive each job whose entry in statuses is NULL. The jobs may belong to different queues. The
+ * caller must have checked that they are dead and that the user has the required privileges.
+ *
+ * Sets each status to "ok", "key_taken", or "locked" if the dead letter was concurrently locked or
+ * modified.
  */
 void
 redrive_jobs(const int64 *ids, const char **statuses, int n)
@@ -469,17 +473,21 @@ redrive_jobs(const int64 *ids, const char **statuses, int n)
 #define DEFAULT_MAX_JOBS 1000
 
 /*
- * redrive(queue, job_ids, error_kind, max_jobs, keep_steps): turns up to max_jobs dead letters back
- * into jobs, and returns their number. By default, it takes the oldest. The jobs keep their ids
- * and failures, and with keep_steps their finished steps. They are ready, have all their attempts
- * again, and do not expire any more. Their headers say where they died. Skips dead letters that
- * another transaction has locked, and those whose unique key another job has or is about to get.
+ * redrive(queue, job_ids, error_kind, max_jobs, keep_steps): requeue up to max_jobs dead jobs, by
+ * default the oldest, and return the number requeued.
  *
- * A search that finds nothing gives null, '{}' or '{NULL}', and none of them must mean "all". So
- * the default of job_ids is '[0:0]={0}', an array that no aggregate or driver makes. That of
- * error_kind is '@any', because no kind of error has a word with an @.
+ * The jobs become ready, with their attempts reset, no TTL, and a header describing the original
+ * failure. They keep their IDs, their failure history and, with keep_steps, their completed steps.
+ * We skip jobs that another transaction has locked, or whose unique key another job holds or is
+ * about to acquire.
  *
- * Errors: 42501, 42704 queue; 22004; 22023 max_jobs out of range.
+ * A subquery that finds nothing yields null, '{}' or '{NULL}', so none of those can safely mean
+ * "all jobs". job_ids therefore defaults to the sentinel '[0:0]={0}', which no aggregate or driver
+ * produces. Likewise, error_kind defaults to '@any', since real error kinds never contain a word
+ * with an @.
+ *
+ * Errors: 42501 or 42704 for the queue; 22004 for a null queue name; 22023 if max_jobs is out of
+ * range.
  */
 PG_FUNCTION_INFO_V1(jobq_redrive);
 Datum

@@ -26,14 +26,14 @@
 #include "cache/installation.h"
 #include "cache/spi.h"
 
-/* A function that is new, or has got another owner. */
+/* A function that was just created or changed owner. */
 typedef struct FunctionOwnerChange
 {
 	Oid function;
-	Oid old_owner; /* InvalidOid: the function is new */
+	Oid old_owner; /* InvalidOid for a new function */
 } FunctionOwnerChange;
 
-/* The changes since the last role_commands_post_utility(), in TopMemoryContext. */
+/* Changes not yet processed by role_commands_post_utility(), allocated in TopMemoryContext. */
 static List *owner_changes = NIL;
 
 static void
@@ -50,7 +50,7 @@ role_name_datum(const RoleSpec *role)
 	return CStringGetTextDatum(GetUserNameFromId(get_rolespec_oid(role, false), false));
 }
 
-/* Gives the queues, handlers and schedules of some roles to another one. */
+/* Apply REASSIGN OWNED to queues, handlers and schedules. */
 static void
 reassign_owned_objects(const ReassignOwnedStmt *statement)
 {
@@ -82,8 +82,9 @@ reassign_owned_objects(const ReassignOwnedStmt *statement)
 }
 
 /*
- * Called when the server has created or changed a function, before this is visible in its caches.
- * Notes a new owner for role_commands_post_utility(). A new function of a superuser suits every role.
+ * If a function has a new owner, remember it for role_commands_post_utility(). This is called after
+ * a function is created or altered, while the syscache still shows the old state. New functions
+ * created by a superuser are ignored, since they are safe for any role to run.
  */
 void
 role_commands_record_owner_change(Oid function)
@@ -104,7 +105,7 @@ role_commands_record_owner_change(Oid function)
 	MemoryContextSwitchTo(oldcontext);
 }
 
-/* Lets the rows of jobq_internal.used_function that meet a condition wait for a confirmation. */
+/* Mark handlers as unconfirmed if they match an SQL condition on jobq_internal.used_function. */
 void
 mark_handlers_unconfirmed(const char *condition)
 {
@@ -115,7 +116,7 @@ mark_handlers_unconfirmed(const char *condition)
 	bool found;
 
 	spi_begin(&scope);
-	/* An UPDATE makes all sessions read their settings again, even if it changes no row. */
+	/* Check first, since even a no-op UPDATE invalidates every session's cached settings. */
 	found = spi_run_uncached(find, SPI_OK_SELECT, 0, NULL, NULL, NULL) > 0;
 	if (found)
 		(void) spi_run_uncached(psprintf("UPDATE jobq_internal.handler SET confirmed = false"
@@ -127,7 +128,7 @@ mark_handlers_unconfirmed(const char *condition)
 		report_unconfirmed_handlers();
 }
 
-/* Returns true if a function exists, and has the arguments of a handler. */
+/* Return true if the function exists and its argument types are valid for a handler. */
 bool
 function_has_handler_signature(Oid function)
 {
@@ -142,16 +143,16 @@ function_has_handler_signature(Oid function)
 }
 
 /*
- * Stops the use of a function that would run as another role because of its new owner, or whose old
- * or new owner lacks the privileges of its role. In the last case it does not run anyway, but a
- * restore with --no-owner would let it.
+ * Mark a function's handlers as unconfirmed if the ownership change would make them run as a
+ * different role, or if the old or new owner lacks the privileges of the handler's role. If the new
+ * owner lacks them, the handler can't run anyway, but a restore with --no-owner would re-enable it.
  */
 static void
 process_owner_change(const FunctionOwnerChange *change)
 {
 	Oid schema;
 
-	/* The statement that has made the change may have failed. */
+	/* Recheck the owner, in case the statement that changed it was rolled back. */
 	if (!function_has_handler_signature(change->function) ||
 		get_object_owner(ProcedureRelationId, change->function, &schema) == change->old_owner ||
 		!installation_is_complete())
@@ -165,8 +166,8 @@ process_owner_change(const FunctionOwnerChange *change)
 }
 
 /*
- * Called before the server executes DROP OWNED. Raises 2BP01 if one of the roles owns the extension
- * and there are queues, because the statement would drop them with all their jobs.
+ * Called before DROP OWNED. Raises 2BP01 if one of the roles owns the extension and any queues
+ * exist, since the statement would destroy all queues and jobs.
  */
 void
 role_commands_pre_drop_owned(const DropOwnedStmt *statement)
@@ -191,7 +192,7 @@ role_commands_pre_drop_owned(const DropOwnedStmt *statement)
 	role_dependencies_drop(statement);
 }
 
-/* Revokes the privileges of some roles on all queues. Their own queues stay, with their jobs. */
+/* For DROP OWNED, revoke the roles' queue privileges. Queues they own are left intact. */
 static void
 revoke_all_queue_privileges(const DropOwnedStmt *statement)
 {
@@ -208,7 +209,7 @@ revoke_all_queue_privileges(const DropOwnedStmt *statement)
 
 		grants_lock();
 		spi_begin(&scope);
-		/* For a user who is no superuser, the server has left the USAGE that jobq had granted. */
+		/* DROP OWNED run by a non-superuser does not revoke the USAGE that jobq granted. */
 		if (spi_run(&revoke, &name, NULL) > 0)
 			schema_usage_revoke(TextDatumGetCString(name), 0);
 		spi_end(&scope);
@@ -222,8 +223,8 @@ revoke_all_queue_privileges(const DropOwnedStmt *statement)
 }
 
 /*
- * Called after the server has executed REASSIGN OWNED, DROP OWNED, ALTER .. OWNER or CREATE
- * FUNCTION, and so has checked the privileges.
+ * Called after REASSIGN OWNED, DROP OWNED, ALTER ... OWNER or CREATE FUNCTION has succeeded, so
+ * PostgreSQL has already done the permission checks.
  */
 void
 role_commands_post_utility(Node *statement)

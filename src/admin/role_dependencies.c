@@ -47,15 +47,15 @@
 #include "transaction/xact.h"
 
 /*
- * Maximum number of sync_role() calls per transaction. Each grant uses an entry in the lock table,
- * and each search for a role's rows has to skip those that the transaction has deleted.
+ * Maximum number of sync_role() calls per transaction. Each grant uses a lock table entry, and each
+ * scan for a role's rows has to skip over the tuples that the transaction has already deleted.
  */
 #define MAX_SYNCS_PER_XACT 50
 
 /* The objsubid of the lock on a row type's ACL. PostgreSQL's own locks on types use 0. */
 #define ACL_LOCK_SUBID 1
 
-/* A table whose rows belong to roles. */
+/* A table in which each row is owned by a role. */
 typedef struct OwnedTable
 {
 	const char *name;
@@ -73,14 +73,14 @@ get_row_type(const OwnedTable *table)
 		get_relname_relid(table->name, get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)));
 }
 
-/* Returns false for InvalidOid, and for the roles that initdb creates. */
+/* Return false for InvalidOid and for the built-in roles created by initdb. */
 static bool
 role_is_droppable(Oid role)
 {
 	return role >= FirstNormalObjectId;
 }
 
-/* Returns the roles that have a dependency for a table. */
+/* Return the droppable roles that appear in the ACL of the table's row type. */
 static List *
 get_roles_with_dependency(const OwnedTable *table)
 {
@@ -111,9 +111,9 @@ role_has_dependency(const OwnedTable *table, Oid role)
 }
 
 /*
- * Adds or removes a role's dependency, and locks the ACL until the transaction ends. Without wait,
- * returns false if another transaction holds that lock. Fires no event triggers, which would run as
- * a superuser.
+ * Add or remove a role's dependency, holding the ACL lock until the end of the transaction. Returns
+ * false if the lock is unavailable and wait is false. We bypass event triggers, which would
+ * otherwise run as a superuser.
  */
 static bool
 set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
@@ -132,9 +132,9 @@ set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
 		return false;
 	AcceptInvalidationMessages();
 	if (get_row_type(table) != type)
-		return true; /* the extension was dropped meanwhile */
+		return true; /* the extension was concurrently dropped */
 
-	/* After an error, the end of the transaction or subtransaction restores the user. */
+	/* On error, (sub)transaction abort will restore the user ID. */
 	GetUserIdAndSecContext(&save_userid, &save_sec_context);
 	SetUserIdAndSecContext(get_object_owner(TypeRelationId, type, &schema),
 						   save_sec_context | SECURITY_LOCAL_USERID_CHANGE);
@@ -144,7 +144,7 @@ set_role_dependency(const OwnedTable *table, Oid role, bool is_grant, bool wait)
 	return true;
 }
 
-/* Returns true if a role owns rows in a table, whether they store its OID or its name. */
+/* Return true if the role owns any rows in the table. Owners may be stored by OID or by name. */
 static bool
 role_owns_rows(const OwnedTable *table, Oid role)
 {
@@ -164,7 +164,7 @@ role_owns_rows(const OwnedTable *table, Oid role)
 	return found;
 }
 
-/* Returns true if a role owns a queue, schedule or handler. */
+/* Return true if the role owns any queue, schedule or handler. */
 bool
 role_owns_anything(Oid role)
 {
@@ -174,7 +174,7 @@ role_owns_anything(Oid role)
 	return false;
 }
 
-/* Gives a role a dependency if it owns rows in a table, and otherwise removes it. Never waits. */
+/* Make sure that a role has a dependency if and only if it owns rows in the table. Never blocks. */
 static RoleSyncResult
 sync_role(const OwnedTable *table, Oid role)
 {
@@ -196,7 +196,7 @@ sync_role(const OwnedTable *table, Oid role)
 	return ROLE_SYNC_DONE;
 }
 
-/* Returns the roles whose dependency for a table is missing or obsolete. */
+/* Return the roles whose dependency on this table is missing or no longer needed. */
 static List *
 roles_out_of_sync(const OwnedTable *table)
 {
@@ -223,7 +223,7 @@ roles_out_of_sync(const OwnedTable *table)
 					   list_difference_oid(recorded, owners));
 }
 
-/* Brings the dependencies of all roles up to date, as far as one transaction can. Never waits. */
+/* Update the dependencies of all roles, up to the per-transaction limit. Never blocks. */
 RoleSyncResult
 role_dependencies_sync(void)
 {
@@ -244,9 +244,10 @@ role_dependencies_sync(void)
 }
 
 /*
- * Removes the dependencies of the roles in a DROP OWNED, before the server executes it. The server
- * would do this without our lock, and only for a superuser. If it rejects the statement, this is
- * rolled back too. The caller has checked that the extension exists.
+ * Remove the roles' dependencies before DROP OWNED executes. We can't leave this to PostgreSQL,
+ * which would not take our ACL lock, and would remove them only for a superuser. If the statement
+ * then fails, our changes roll back with it. The caller must have checked that the extension
+ * exists.
  */
 void
 role_dependencies_drop(const DropOwnedStmt *statement)
@@ -265,7 +266,7 @@ role_dependencies_drop(const DropOwnedStmt *statement)
 	}
 }
 
-/* Calls sync_role() for the trigger, or leaves that to the scheduler. */
+/* Sync a role's dependency now if possible, and otherwise defer it to the scheduler. */
 static void
 sync_or_defer(const OwnedTable *table, Oid role)
 {
@@ -276,7 +277,7 @@ sync_or_defer(const OwnedTable *table, Oid role)
 	xact_call_end(false);
 }
 
-/* Returns the owner of a trigger's row, or InvalidOid if that role does not exist. */
+/* Return the row's owner, or InvalidOid if that role does not exist. */
 static Oid
 get_row_owner(const OwnedTable *table, const TriggerData *trigger, HeapTuple row)
 {
@@ -307,7 +308,7 @@ sync_changed_row(const OwnedTable *table, const TriggerData *trigger)
 		sync_or_defer(table, old_owner);
 }
 
-/* The tables' row trigger. Does nothing if a user attaches it to another table. */
+/* Row trigger that keeps role dependencies in sync. A no-op on tables not in owned_tables. */
 PG_FUNCTION_INFO_V1(jobq_owner_changed);
 Datum
 jobq_owner_changed(PG_FUNCTION_ARGS)

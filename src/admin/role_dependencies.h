@@ -8,7 +8,7 @@ typedef enum RoleSyncResult
 {
 	ROLE_SYNC_DONE,
 	ROLE_SYNC_INCOMPLETE, /* call again in a new transaction */
-	ROLE_SYNC_LOCKED      /* another transaction is changing the dependencies: call again later */
+	ROLE_SYNC_LOCKED      /* blocked by a concurrent ACL change; retry later */
 } RoleSyncResult;
 
 extern bool role_owns_anything(Oid role);

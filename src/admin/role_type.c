@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * role_type.c
- *		The I/O functions of the type jobq_internal.role (base/role_ref.c).
+ *		I/O functions for the jobq_internal.role type (see base/role_ref.c).
  *
- * Both the text and the binary format are the role's name. On another server, its OID could belong
- * to a different role.
+ * Both the text and binary formats use the role's name, because the same OID could identify a
+ * different role on another server.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,7 +16,7 @@
 
 #include "base/role_ref.h"
 
-/* Returns the value for a role name. Raises 42622 if the name is too long. */
+/* Convert a role name to a RoleRef. Raises 42622 if the name is too long. */
 static RoleRef *
 role_ref_from_name(const char *name)
 {
@@ -28,7 +28,7 @@ role_ref_from_name(const char *name)
 	return OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name);
 }
 
-/* The input function. */
+/* Text input function for jobq_internal.role. */
 PG_FUNCTION_INFO_V1(jobq_role_in);
 Datum
 jobq_role_in(PG_FUNCTION_ARGS)
@@ -36,7 +36,7 @@ jobq_role_in(PG_FUNCTION_ARGS)
 	PG_RETURN_POINTER(role_ref_from_name(PG_GETARG_CSTRING(0)));
 }
 
-/* The output function. */
+/* Text output function for jobq_internal.role. */
 PG_FUNCTION_INFO_V1(jobq_role_out);
 Datum
 jobq_role_out(PG_FUNCTION_ARGS)
@@ -44,7 +44,7 @@ jobq_role_out(PG_FUNCTION_ARGS)
 	PG_RETURN_CSTRING(role_ref_name(PG_GETARG_VARLENA_PP(0)));
 }
 
-/* The binary input function. The encoding check rejects zero bytes, and thus a forged OID. */
+/* Binary input function. The encoding check rejects zero bytes, so a client can't forge an OID. */
 PG_FUNCTION_INFO_V1(jobq_role_recv);
 Datum
 jobq_role_recv(PG_FUNCTION_ARGS)
@@ -56,7 +56,7 @@ jobq_role_recv(PG_FUNCTION_ARGS)
 		role_ref_from_name(pq_getmsgtext(message, message->len - message->cursor, &length)));
 }
 
-/* The binary output function. */
+/* Binary output function for jobq_internal.role. */
 PG_FUNCTION_INFO_V1(jobq_role_send);
 Datum
 jobq_role_send(PG_FUNCTION_ARGS)

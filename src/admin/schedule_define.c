@@ -29,8 +29,8 @@
 #include "transaction/xact.h"
 
 /*
- * The arguments of schedule(), which are also the parameters of the statements here, followed by
- * the values that the call computes.
+ * Parameter numbers for the SQL statements in this file: first the arguments of schedule(), then
+ * the values that we compute.
  */
 enum
 {
@@ -44,7 +44,7 @@ enum
 	ARG_JITTER,
 	ARG_ENABLED,
 	ARG_ON_CONFLICT,
-	PARAM_OWNER = ARG_ON_CONFLICT, /* the statements do not need that argument */
+	PARAM_OWNER = ARG_ON_CONFLICT, /* reuses a position that the SQL doesn't need */
 	ARG_JOB_NAME,
 	ARG_PRIORITY,
 	ARG_EXPIRES_IN,
@@ -61,7 +61,7 @@ enum
 	NUM_PARAMS
 };
 
-/* The columns that the arguments set, and their parameters. */
+/* Columns that are set from the arguments, and the matching parameter expressions. */
 #define SCHEDULE_COLUMNS_SQL                                                                     \
 	"name, cron, queue_id, payload, timezone, missed, overlap, jitter, declared_enabled, owner," \
 	" options"
@@ -71,7 +71,7 @@ enum
 	" 'timeout', $15, 'cost', $16, 'headers', $17, 'group_key', $18)"
 #define UNIQUE_KEY_SQL SCHEDULE_KEY_SQL("$1")
 
-/* A call of schedule(). */
+/* The parsed arguments of schedule(). */
 typedef struct ScheduleDefinition
 {
 	Datum values[NUM_PARAMS];
@@ -81,18 +81,18 @@ typedef struct ScheduleDefinition
 	OnConflict on_conflict;
 } ScheduleDefinition;
 
-/* The schedule that has the name already. */
+/* Information about an existing schedule with the same name. */
 typedef struct ExistingSchedule
 {
-	bool unchanged;        /* it has the settings of the call, and is not broken */
-	bool enabled;          /* after the call */
-	bool timing_unchanged; /* it is enabled and not broken, and its times stay the same */
-	TimestampTz next_run;  /* DT_NOEND: none */
-	TimestampTz last_run;  /* DT_NOBEGIN: none */
+	bool unchanged;        /* same settings as requested, and not broken */
+	bool enabled;          /* will it be enabled after this call? */
+	bool timing_unchanged; /* enabled, not broken, and same cron and time zone */
+	TimestampTz next_run;  /* DT_NOEND if none */
+	TimestampTz last_run;  /* DT_NOBEGIN if none */
 	int64 version;
 } ExistingSchedule;
 
-/* A statement whose parameters are the values of the call. */
+/* Initializer for a statement that takes a ScheduleDefinition's values as parameters. */
 #define SCHEDULE_STATEMENT(text, code)                                                    \
 	{                                                                                     \
 		.sql = (text), .expected = (code), .force_index_scan = true, .nargs = NUM_PARAMS, \
@@ -105,11 +105,11 @@ typedef struct ExistingSchedule
 		TEXTOID, INT4OID, INTERVALOID, INT4OID, INTERVALOID, INT4OID, JSONBOID, TEXTOID, BOOLOID,  \
 		TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID
 
-/* Runs such a statement. Needs spi_begin(). */
+/* Execute a SCHEDULE_STATEMENT. Requires spi_begin(). */
 static uint64
 execute_statement(ScheduleDefinition *def, SpiStatement *statement)
 {
-	/* Other sessions read the options, and all of them read this style in the same way. */
+	/* Store intervals in a format that other sessions parse correctly under any IntervalStyle. */
 	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
 	return spi_run(statement, def->values, def->nulls);
@@ -123,8 +123,8 @@ set_param(ScheduleDefinition *def, int position, Datum value)
 }
 
 /*
- * Returns an argument that must be one of some words. null means the first one. Raises 22023 for
- * any other word.
+ * Get a text argument that must match one of the choices, defaulting to the first if it is null.
+ * Raises 22023 for any other value.
  */
 static const char *
 get_enum_arg(FunctionCallInfo fcinfo, int argno, const char *argname, const char *const *choices,
@@ -142,7 +142,7 @@ get_enum_arg(FunctionCallInfo fcinfo, int argno, const char *argname, const char
 					errmsg("invalid value for %s: \"%s\"", argname, value), errhint("%s", hint)));
 }
 
-/* Checks the arguments that describe the job. Raises 22004, 22023 or JQ004. */
+/* Validate the job's payload and options. Raises 22004, 22023 or JQ004. */
 static void
 check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
 {
@@ -159,7 +159,7 @@ check_job_args(FunctionCallInfo fcinfo, QueueInfo *queue)
 	queue_check_json(queue, arg_json_object(fcinfo, ARG_HEADERS, "headers"), "headers");
 }
 
-/* Checks all arguments, and fills in *d. */
+/* Validate all arguments and fill in *def. */
 static void
 read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 {
@@ -175,7 +175,10 @@ read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	arg_not_null(fcinfo, ARG_NAME, "name");
 	(void) arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_NAME);
 	schedule_parse_cron_args(fcinfo, ARG_CRON, ARG_TIMEZONE, &def->expr, &def->tz);
-	/* The server's name for an offset has both signs, so such a zone stays as it was given. */
+	/*
+	 * Store the canonical zone name, except for numeric offsets, whose canonical form confusingly
+	 * shows both signs (such as "<+02>-02").
+	 */
 	if (pg_get_timezone_name(def->tz)[0] != '<')
 		set_param(def, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(def->tz)));
 	set_param(
@@ -201,7 +204,7 @@ read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	check_job_args(fcinfo, queue);
 }
 
-/* The argument enabled counts only when it changes, and never ends a pause. */
+/* The enabled argument takes effect only when its value changes, and never overrides a pause. */
 #define FIND_EXISTING_SQL                                                              \
 	"SELECT (" SCHEDULE_COLUMNS_SQL ") IS NOT DISTINCT FROM (" SCHEDULE_PARAMS_SQL ")" \
 	" AND (next_run IS NOT NULL OR finished OR NOT enabled),"                          \
@@ -211,10 +214,11 @@ read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	" FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
 
 /*
- * Reads the schedule that has the name already, and returns false if there is none. With lock,
- * locks the name and the row.
+ * Look up the existing schedule with this name, returning false if there is none. If lock is true,
+ * lock both the name and the row.
  *
- * Raises 42501 if the current user does not manage it, and 42710 if on_conflict is 'error'.
+ * Raises 42501 if the current user does not manage the existing schedule, and 42710 if it exists
+ * and on_conflict is 'error'.
  */
 static bool
 find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old)
@@ -257,9 +261,9 @@ find_existing_schedule(ScheduleDefinition *def, bool lock, ExistingSchedule *old
 }
 
 /*
- * Returns the time when the schedule is due next. That is DT_NOEND if it is disabled, or if it
- * keeps its times and the only one has passed. An old time that is due still gets its job. Raises
- * 22023 if a new time has already passed.
+ * Return the schedule's next run time, or DT_NOEND if it is disabled or is an unchanged one-time
+ * schedule that has already run. A run that was already due under the old definition is kept.
+ * Raises 22023 if the new definition has no future runs.
  */
 static TimestampTz
 choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
@@ -269,8 +273,8 @@ choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
 	if (!old->enabled)
 		return DT_NOEND;
 	/*
-	 * A schedule whose times stay the same keeps its next time. So no due time is lost, and the
-	 * only time of "at" does not come twice.
+	 * If the timing is unchanged, keep the existing next_run, so that we neither lose a due run nor
+	 * repeat a one-time "at" schedule.
 	 */
 	if (old->timing_unchanged)
 		return old->next_run;
@@ -286,15 +290,15 @@ choose_next_run(const ScheduleDefinition *def, const ExistingSchedule *old)
 }
 
 /*
- * Inserts or updates the row of the schedule.
+ * Insert or update the schedule's row.
  *
- * A unique key keeps the jobs of a schedule from overlapping. Jobs from before a change of overlap
- * or of the queue lack it, so the row lists them. Dead letters get it, and are outdated, so that
- * the key has one holder. Those that block a group stay as they are: the group keeps the jobs
- * apart.
+ * Overlapping runs are prevented with a unique key. Jobs enqueued before a change to overlap or to
+ * the queue aren't covered by that key, so we list them in earlier_jobs. Existing dead letters are
+ * given the key and marked outdated, so that the key still has at most one owner. Dead letters that
+ * block a group are left alone, since the group already prevents overlap.
  *
- * The jobs are found through the schedule's runs and its key. All jobs are searched only if one has
- * outlived its run.
+ * We find the earlier jobs through schedule_run and the unique key, and resort to scanning all jobs
+ * only if one has outlived its schedule_run row.
  */
 static void
 write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz next)
@@ -317,7 +321,7 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 		" AND j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
 		" ELSE s.earlier_jobs END",
 		SPI_OK_INSERT);
-	/* "+ 0" rules out the indexes that would read all of the queue's dead letters. */
+	/* "+ 0" keeps the planner from using an index that would scan all the queue's dead letters. */
 	static SpiStatement mark_outdated = SCHEDULE_STATEMENT(
 		"UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL,"
 		" unique_key = " UNIQUE_KEY_SQL " WHERE $7 = 'skip' AND queue_id + 0 = $3"
@@ -341,14 +345,16 @@ write_schedule(ScheduleDefinition *def, const ExistingSchedule *old, TimestampTz
 }
 
 /*
- * schedule(name, cron, queue, ...): creates a schedule. An existing one gets the new settings, or
- * with on_conflict => 'keep' stays as it is. Returns the time when the schedule is due next. This
- * is null if an existing schedule was kept, if the schedule is disabled, or if it existed before
- * with the same only time, and that time has passed.
+ * schedule(name, cron, queue, ...): create a schedule, or update an existing one unless on_conflict
+ * is 'keep'.
  *
- * Errors: 22004, 22023 bad argument, or a new schedule in the past; 42501, 42704 queue; 42501 if
- * the name belongs to a schedule that the current user does not manage; 42710 the name is taken,
- * with on_conflict => 'error'; JQ004 payload or headers too large.
+ * Returns the next run time. The result is null if an existing schedule was kept, if the schedule
+ * is disabled, or if it is an unchanged one-time schedule whose time has passed.
+ *
+ * Errors: 22004 or 22023 for an invalid argument, including a new schedule in the past; 42501 or
+ * 42704 for the queue; 42501 if the name belongs to a schedule that the current user does not
+ * manage; 42710 if the name is taken and on_conflict is 'error'; JQ004 if the payload or headers
+ * are too large.
  */
 PG_FUNCTION_INFO_V1(jobq_schedule);
 Datum
@@ -366,8 +372,8 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	if (!old.unchanged)
 	{
 		xact_call_begin(db);
-		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that it is not dropped */
-		read_definition(fcinfo, &def); /* the name may belong to another queue by now */
+		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* prevent a concurrent drop */
+		read_definition(fcinfo, &def); /* recheck: the name may now refer to another queue */
 		next = DT_NOEND;
 		if (!find_existing_schedule(&def, true, &old) || def.on_conflict == CONFLICT_REPLACE)
 		{

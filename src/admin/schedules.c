@@ -3,9 +3,9 @@
  * schedules.c
  *		unschedule, run_schedule, pause_schedule, resume_schedule and schedule_next.
  *
- * The row of a schedule has the time when it is due next. The scheduler enqueues the job and sets
- * the following time in one transaction, in which it has locked the row (fire_schedules.c). A
- * commit that changes a schedule announces to the scheduler when it is due.
+ * Each schedule's row stores its next run time. The scheduler locks the row, enqueues the job and
+ * advances that time, all in one transaction (see fire_schedules.c). A transaction that changes a
+ * schedule notifies the scheduler of the new run time at commit.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,10 +36,11 @@
 #define MAX_PREVIEW_RUNS 100000
 
 /*
- * Sets *next to the time when a schedule is due next. It is later than now, and later than
- * last_run, the last due time that the scheduler has processed. If last_run is more than
- * SCHEDULE_MAX_SKEW_USECS in the future, the clock was wrong then, and last_run is ignored. Returns
- * false if the schedule is never due again.
+ * Set *next to the schedule's first run time after both now and last_run, which is the latest run
+ * that the scheduler has processed. Returns false if there are no more runs.
+ *
+ * If last_run is more than SCHEDULE_MAX_SKEW_USECS in the future, we assume that it came from a bad
+ * clock and ignore it.
  */
 bool
 schedule_compute_next_run(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last_run,
@@ -51,13 +52,12 @@ schedule_compute_next_run(const CronExpr *expr, pg_tz *tz, TimestampTz now, Time
 }
 
 /*
- * Locks the name of a schedule until the transaction ends, so that no other call of schedule() or
- * unschedule() changes it meanwhile. The scheduler does not take this lock, only that of the row.
- * Needs spi_begin().
+ * Lock a schedule name against concurrent schedule() and unschedule() calls until the end of the
+ * transaction. The scheduler doesn't take this lock; it only locks the row. Requires spi_begin().
  *
- * A unique index makes other inserts of the name wait for this transaction, even after the row is
- * deleted. Unlike a heavyweight lock, this uses no shared memory, so a transaction can lock any
- * number of names.
+ * We lock the name by inserting it into a table with a unique index. Concurrent inserts then wait
+ * for our transaction, even though we delete the row right away. Unlike a heavyweight lock, this
+ * uses no shared memory, so a transaction can lock any number of names.
  */
 void
 schedule_lock(Datum name)
@@ -81,8 +81,8 @@ schedule_lock(Datum name)
 }
 
 /*
- * Reads a cron expression and a time zone from two arguments. Raises 22004 if the expression is
- * null, and 22023 if one of them is not valid.
+ * Parse the cron expression and time zone arguments. Raises 22004 if the expression is null, and
+ * 22023 if either is invalid.
  */
 void
 schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, CronExpr *expr,
@@ -97,8 +97,8 @@ schedule_parse_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg
 }
 
 /*
- * Returns the privileges of a role on the queue of a schedule, or `missing` if no schedule has the
- * name. Needs spi_begin().
+ * Return a role's privileges on the named schedule's queue, or if_missing if there is no such
+ * schedule. Requires spi_begin().
  */
 uint32
 schedule_privileges(Datum name, Oid role, uint32 if_missing)
@@ -116,7 +116,7 @@ schedule_privileges(Datum name, Oid role, uint32 if_missing)
 	return privileges_for_role(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
 }
 
-/* Raises 42501 for a schedule. */
+/* Raise a permission error (42501) for the named schedule. */
 void
 schedule_permission_error(Datum name, const char *hint)
 {
@@ -126,8 +126,9 @@ schedule_permission_error(Datum name, const char *hint)
 }
 
 /*
- * Returns true if a role manages a schedule, and false if there is none that it may read. Otherwise
- * raises 42501. Needs spi_begin().
+ * Return true if the role manages the schedule, or false if the schedule does not exist or is
+ * hidden from the role. Raises 42501 if the role can read it but not manage it. Requires
+ * spi_begin().
  */
 static bool
 can_manage_schedule(Datum name, Oid role)
@@ -141,21 +142,22 @@ can_manage_schedule(Datum name, Oid role)
 	return (privileges & PRIVILEGE_MANAGE) != 0;
 }
 
-/* Does the same, and locks the name of the schedule if the role manages it. */
+/* Like can_manage_schedule(), but also lock the schedule name on success. */
 static bool
 lock_schedule_if_permitted(Datum name, Oid role)
 {
 	if (!can_manage_schedule(name, role))
 		return false;
 	schedule_lock(name);
-	return can_manage_schedule(name, role); /* the name may belong to another schedule by now */
+	return can_manage_schedule(name, role); /* recheck, now that we hold the lock */
 }
 
 /*
- * unschedule(name): removes a schedule and its history. Jobs that it has enqueued stay. Returns
- * false if there is no schedule of this name, or none that the current user may read.
+ * unschedule(name): delete a schedule and its run history. Jobs that it has already enqueued are
+ * unaffected. Returns false if the schedule does not exist or is hidden from the current user.
  *
- * Errors: 22004; 42501 if the current user may read the schedule, but does not manage its queue.
+ * Errors: 22004 for a null name; 42501 if the user can read the schedule but does not manage its
+ * queue.
  */
 PG_FUNCTION_INFO_V1(jobq_unschedule);
 Datum
@@ -191,25 +193,27 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(found);
 }
 
-/* A schedule that the current call has locked. */
+/* A schedule row locked by begin_schedule_change(). */
 typedef struct LockedSchedule
 {
 	Datum name;
 	bool enabled;
 	bool paused;
 	bool has_next_run;
-	bool broken; /* it is enabled, but its next time could not be computed */
+	bool broken; /* enabled, but next_run could not be computed */
 	TimestampTz next_run;
-	TimestampTz last_run; /* DT_NOBEGIN: none */
+	TimestampTz last_run; /* DT_NOBEGIN if none */
 	char *cron;
 	char *timezone;
-	int64 version; /* of its row */
+	int64 version; /* value of the version column */
 } LockedSchedule;
 
 /*
- * Begins a call that changes the schedule in its first argument, and locks it. Raises 42501 if the
- * current user may read it, but does not manage its queue, and 42704 if there is none that it may
- * read. spi_end() and xact_call_end() must follow.
+ * Look up and lock the schedule named by the first SQL argument. The caller must finish with
+ * spi_end() and xact_call_end().
+ *
+ * Raises 42704 if the schedule does not exist or is hidden from the current user, and 42501 if the
+ * user can read it but does not manage its queue.
  */
 static void
 begin_schedule_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
@@ -250,9 +254,9 @@ begin_schedule_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope,
 }
 
 /*
- * Deletes the runs of a schedule beyond the latest 100, after the caller has added some. It stops
- * after that many, because a search for more would read all dead rows. The caller has locked the
- * schedule, whose row has this version, and has called spi_begin().
+ * Trim a schedule's history to the latest 100 runs, after the caller has added nadded runs. We stop
+ * after deleting nadded rows, because looking for more would scan all the dead tuples. The caller
+ * must have called spi_begin() and locked the given version of the schedule row.
  */
 void
 schedule_trim_runs(Datum name, int64 version, int nadded)
@@ -275,8 +279,9 @@ schedule_trim_runs(Datum name, int64 version, int nadded)
 }
 
 /*
- * Records in schedule_run what the current user has done with a schedule, after the caller has
- * written the next version of its row. job_id is 0 if there is no job. Needs spi_begin().
+ * Record a manual run, pause or resume in schedule_run, along with the user who requested it.
+ * job_id is 0 if no job was enqueued. The caller must have called spi_begin() and incremented the
+ * schedule's version.
  */
 static void
 record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, TimestampTz now,
@@ -298,13 +303,13 @@ record_manual_action(const LockedSchedule *schedule, const SpiScope *scope, Time
 	schedule_trim_runs(schedule->name, schedule->version + 1, 1);
 }
 
-/* The unique key of the jobs of the schedule s, if they must not overlap. */
+/* SQL expression for the unique key of schedule s's jobs, or NULL if they may overlap. */
 #define UNIQUE_KEY_SQL "CASE s.overlap WHEN 'skip' THEN " SCHEDULE_KEY_SQL("s.name") " END"
 
 /*
- * Returns true if a new job would overlap with a live one, and the schedule does not allow this.
- * Sets *job_id to that job, or to 0 if an open transaction decides. Never waits for one. The caller
- * has locked this version of the row, and has called spi_begin().
+ * Return true if the schedule forbids overlap and a previous job is still live. Sets *job_id to
+ * that job, or to 0 if the answer depends on an in-progress transaction, which we never wait for.
+ * The caller must have called spi_begin() and locked the given version of the schedule row.
  */
 bool
 schedule_overlaps(Datum name, int64 version, int64 *job_id)
@@ -342,9 +347,10 @@ schedule_overlaps(Datum name, int64 version, int64 *job_id)
 }
 
 /*
- * Enqueues the job of a schedule for a time, and returns its id. With jitter, delays the job as the
- * schedule says. The caller has called schedule_overlaps(). Errors: 42704 queue; those of
- * enqueue().
+ * Enqueue the job for the run at scheduled_at, and return its ID. If jitter is true, apply the
+ * schedule's random delay. The caller must have checked schedule_overlaps().
+ *
+ * Errors: same as enqueue(), plus 42704 if the queue no longer exists.
  */
 int64
 schedule_enqueue(Datum name, int64 version, TimestampTz scheduled_at, bool jitter)
@@ -374,9 +380,12 @@ schedule_enqueue(Datum name, int64 version, TimestampTz scheduled_at, bool jitte
 }
 
 /*
- * run_schedule(name): enqueues the job of a schedule now, also if the schedule is paused, and
- * returns its id. The times of the schedule stay as they are, so a broken one keeps the error that
- * explains why it has none. Errors: 22004; 42501, 42704 schedule; 55006 the job would overlap.
+ * run_schedule(name): enqueue a schedule's job immediately, even if the schedule is paused, and
+ * return the job ID. This does not affect next_run, so a broken schedule keeps the error that
+ * explains why it has no next run.
+ *
+ * Errors: 22004 for a null name; 42501 or 42704 for the schedule; 55006 if the job would overlap
+ * the previous one.
  */
 PG_FUNCTION_INFO_V1(jobq_run_schedule);
 Datum
@@ -421,8 +430,8 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 }
 
 /*
- * Changes whether a schedule is enabled, and its next time. next_run DT_NOEND: it has none. Records
- * which role has done so. Needs spi_begin().
+ * Pause or resume a schedule, set its next run time (DT_NOEND for none), and record who made the
+ * change. Requires spi_begin().
  */
 static void
 set_schedule_enabled(const LockedSchedule *schedule, const SpiScope *scope, bool enabled,
@@ -447,8 +456,10 @@ set_schedule_enabled(const LockedSchedule *schedule, const SpiScope *scope, bool
 }
 
 /*
- * pause_schedule(name): a schedule enqueues no jobs until resume_schedule() is called. It keeps its
- * owner, with whose privileges it enqueues. Errors: those of run_schedule().
+ * pause_schedule(name): stop a schedule from enqueueing jobs until resume_schedule() is called.
+ * This does not change the schedule's owner, whose privileges are used to enqueue.
+ *
+ * Errors: 22004 for a null name; 42501 or 42704 for the schedule.
  */
 PG_FUNCTION_INFO_V1(jobq_pause_schedule);
 Datum
@@ -467,9 +478,11 @@ jobq_pause_schedule(PG_FUNCTION_ARGS)
 }
 
 /*
- * resume_schedule(name): resumes a paused schedule, or a broken one whose time zone is known again.
- * Returns its next time, or null if it has none. The times of the pause count as if they had never
- * been. Errors: those of run_schedule(); 22023 the time zone is still not known.
+ * resume_schedule(name): resume a paused schedule, or a broken one whose time zone is valid again.
+ * Returns the next run time, or null if there is none. Runs that fell within the pause are not made
+ * up or counted as missed.
+ *
+ * Errors: same as pause_schedule(), plus 22023 if the time zone is still unrecognized.
  */
 PG_FUNCTION_INFO_V1(jobq_resume_schedule);
 Datum
@@ -485,7 +498,7 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 		CronExpr expr;
 
 		cron_parse(schedule.cron, &expr);
-		/* The only time of "at" gets its job, however late. */
+		/* A one-time "at" schedule still runs, even if its time passed during the pause. */
 		schedule.has_next_run = schedule_compute_next_run(
 			&expr, cron_lookup_timezone(schedule.timezone),
 			expr.kind == CRON_AT ? Max(schedule.last_run, 0) : clock_now(), schedule.last_run,
@@ -503,8 +516,8 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 }
 
 /*
- * schedule_next(cron, timezone, start_after, n): returns the first n times of a cron expression
- * that are later than start_after, or fewer if there are not so many. Errors: 22004; 22023.
+ * schedule_next(cron, timezone, start_after, n): return up to n upcoming run times for a cron
+ * expression, starting after start_after. Raises 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_schedule_next);
 Datum

@@ -1,4 +1,4 @@
-/* schedules.h: when schedules are due */
+/* schedules.h: schedule timing, locking and job creation */
 #ifndef JOBQ_SCHEDULES_H
 #define JOBQ_SCHEDULES_H
 
@@ -10,22 +10,23 @@
 #include "base/names.h"
 
 /*
- * How many times of a schedule the view schedule_runs shows, and for how many late or missed
- * ones the scheduler enqueues a job.
+ * Per-schedule limits: the number of runs shown in the schedule_runs view, and the number of late
+ * or missed runs that the scheduler will catch up on.
  */
 #define SCHEDULE_RUNS_RETAINED 100
 #define SCHEDULE_MAX_MISSED 100
 
 /*
- * A missed time still gets its job if it is the latest one, and not longer ago than SCHEDULE_GRACE_USECS.
- * If the last time of a schedule is further in the future than SCHEDULE_MAX_SKEW_USECS, the clock was
- * wrong then, and the schedule ignores that time. A schedule that is overdue by more than that has
+ * The most recent missed run is still enqueued if it is at most SCHEDULE_GRACE_USECS late.
+ *
+ * A last_run more than SCHEDULE_MAX_SKEW_USECS in the future is assumed to come from a bad clock,
+ * and is ignored. A schedule that is overdue by more than the same amount is considered to have
  * missed its runs.
  */
 #define SCHEDULE_GRACE_USECS (60 * USECS_PER_SEC)
 #define SCHEDULE_MAX_SKEW_USECS (3 * USECS_PER_HOUR)
 
-/* The SQL expression for the unique key of the jobs of a schedule, given that for its name. */
+/* SQL expression for the unique key of a schedule's jobs. "name" is itself an SQL expression. */
 #define SCHEDULE_KEY_SQL(name)                                                            \
 	"'" JOBQ_SCHEDULE_KEY_PREFIX "' || CASE WHEN octet_length(" name ") < 200 THEN " name \
 	" ELSE encode(sha256(convert_to(" name ", 'UTF8')), 'hex') END"

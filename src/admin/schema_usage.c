@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * schema_usage.c
- *		USAGE on the schema, for the roles that have privileges on queues.
+ *		Manages schema USAGE for roles that have queue privileges.
  *
- * This is the only SQL privilege that such a role needs, because PUBLIC has the functions and views
- * that check the privileges on a queue (src/sql/end.sql). A role without queues loses USAGE again,
- * so that it can be dropped.
+ * USAGE is the only SQL privilege that these roles need, because the functions and views that check
+ * queue privileges are granted to PUBLIC (see src/sql/end.sql). We revoke it when a role no longer
+ * has access to any queue, so that the role can be dropped.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,10 +23,12 @@
 #include "cache/spi.h"
 
 /*
- * Locks the SQL privileges on jobq's objects until the transaction ends, because two GRANTs on one
- * object at the same time fail. The queue privileges of all roles also stay as they are, and so do
- * the routes of dead letters. With a lock for each, two migrations that change both would deadlock.
- * For the same reason, take this lock before those on the names of queues.
+ * Serialize changes to the SQL privileges on jobq's objects, since concurrent GRANTs on the same
+ * object fail. The lock is held until the end of the transaction.
+ *
+ * The same lock protects all queue privileges and dead-letter routes. With separate locks, two
+ * migrations that change both could deadlock. To avoid deadlocks, acquire this lock before any
+ * queue name lock.
  */
 void
 grants_lock(void)
@@ -34,7 +36,7 @@ grants_lock(void)
 	LockDatabaseObject(installation_table_oid(TABLE_QUEUE_ACL), 0, 0, ExclusiveLock);
 }
 
-/* Undoes the last grants_lock(), after which the caller has changed nothing. */
+/* Release grants_lock() early. The caller must not have changed anything since acquiring it. */
 void
 grants_unlock(void)
 {
@@ -42,9 +44,8 @@ grants_unlock(void)
 }
 
 /*
- * Executes a GRANT or REVOKE without event triggers. A trigger would run with the privileges of the
- * extension's owner, and if its function names a table without the schema, it could get a temporary
- * view of the user instead.
+ * Execute a GRANT or REVOKE without firing event triggers. A trigger would run as the extension
+ * owner, and the user could hijack any unqualified table name in it by creating a temporary view.
  */
 static void
 execute_grant(const char *sql)
@@ -55,8 +56,8 @@ execute_grant(const char *sql)
 }
 
 /*
- * Grants USAGE to a role, or to "public", if it owns a queue or has privileges on one. With NULL,
- * does this for all roles. Needs spi_begin().
+ * Grant schema USAGE to the named role (or "public") if it owns a queue or has privileges on one.
+ * If name is NULL, do this for all roles. Requires spi_begin().
  */
 void
 schema_usage_grant(const char *name)
@@ -84,9 +85,9 @@ schema_usage_grant(const char *name)
 }
 
 /*
- * Revokes USAGE from a role that has no queue left, and no privilege on an object in the schema.
- * Does nothing if there is no such role. dropped is a queue that is about to be dropped, or 0.
- * Needs grants_lock() and spi_begin().
+ * Revoke schema USAGE from a role, unless it still has access to a queue or to some object in the
+ * schema. A no-op if the role does not exist. dropped_queue_id is a queue to ignore because it is
+ * being dropped, or 0. The caller must have called grants_lock() and spi_begin().
  */
 void
 schema_usage_revoke(const char *name, int32 dropped_queue_id)

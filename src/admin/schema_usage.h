@@ -1,4 +1,4 @@
-/* schema_usage.h: USAGE on the schema, for the roles that have privileges on queues */
+/* schema_usage.h: schema USAGE for roles that have queue privileges */
 #ifndef JOBQ_SCHEMA_USAGE_H
 #define JOBQ_SCHEMA_USAGE_H
 

@@ -24,11 +24,11 @@
 #include "transaction/xact.h"
 
 /*
- * Resets the clock and moves the schedules back with it, so that runs which were due only on the
- * test clock happen again. Needs spi_begin().
+ * Reset the test clock and rewind the schedules to match, so that runs triggered by advancing the
+ * clock can fire again. Requires spi_begin().
  *
- * The scheduler would also recalculate the next runs, but by then the next test may have advanced
- * the clock past them.
+ * We can't leave it to the scheduler to recompute the run times, because the next test might
+ * advance the clock past them first.
  */
 static void
 reset_clock(DbSlot *db)
@@ -52,7 +52,7 @@ reset_clock(DbSlot *db)
 		.argtypes = {TIMESTAMPTZOID}};
 	Datum now;
 
-	/* Wait for a scheduler that is still firing schedules by the old clock. */
+	/* Wait for the scheduler, in case it is still firing schedules using the old clock. */
 	if (spi_run(&lock, NULL, NULL) > 0)
 		scheduler_request_task(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
 	test_clock_attach(db);
@@ -64,8 +64,8 @@ reset_clock(DbSlot *db)
 }
 
 /*
- * Deletes the jobs of a queue. Commits into the queue wait until the transaction ends. Needs
- * spi_begin().
+ * Delete all of a queue's jobs. Other transactions cannot commit jobs to the queue until ours ends.
+ * Requires spi_begin().
  */
 static void
 reset_queue(QueueInfo *queue)
@@ -76,7 +76,7 @@ reset_queue(QueueInfo *queue)
 	queue_drop_begin(queue);
 	drop_queue_delete_jobs(queue);
 	rate_reset_usage(queue);
-	/* The scheduler counts all jobs again, but a limit must not have to wait for that. */
+	/* Zero the active count ourselves, so that concurrency limits needn't wait for the recount. */
 	if (queue->slot)
 		xact_add_count(
 			queue, COUNT_ACTIVE,
@@ -84,10 +84,11 @@ reset_queue(QueueInfo *queue)
 }
 
 /*
- * test_reset(): deletes all jobs and what belongs to them, and sets the clock back. Queues,
- * handlers and schedules stay. A rollback does not undo the change of the clock and of rates.
+ * test_reset(): delete all jobs and their associated data, and reset the test clock. Queues,
+ * handlers and schedules are kept. Resetting the clock and rate limits is not transactional.
  *
- * Errors: 55000 if the database is not marked as a test; 42501 for other roles than its owner.
+ * Errors: 55000 if this is not a test database; 42501 if the current user is neither a superuser
+ * nor the database owner.
  */
 PG_FUNCTION_INFO_V1(jobq_test_reset);
 Datum
@@ -113,7 +114,7 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	n = queue_list_ids(CurrentMemoryContext, &ids);
 	spi_begin(&scope);
-	/* This comes first, because the scheduler enqueues while it has locked a schedule. */
+	/* Do this first to avoid a deadlock: the scheduler enqueues while holding a schedule lock. */
 	reset_clock(db);
 	for (int i = 0; i < n; i++)
 	{
@@ -124,7 +125,7 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 	}
 	(void) spi_run(&clear_tables, NULL, NULL);
 	spi_end(&scope);
-	test_transaction_stash_actions(); /* they are about jobs that are gone */
+	test_transaction_stash_actions(); /* these actions refer to deleted jobs */
 	scheduler_request_task(TASK_RECOUNT_JOBS, DT_NOBEGIN);
 	xact_call_end(false);
 	PG_RETURN_VOID();

@@ -1,15 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * workers.c
- *		drain_worker() and undrain_worker(): a worker gives up its groups step by step, and gets no
- *		more jobs.
+ *		drain_worker() and undrain_worker(): gradually moving groups off a worker.
  *
- * drain_worker() writes a row into jobq_internal.draining_worker. From its commit on, no dequeue
- * gives the worker a job (jobs/claims/drained_worker.c). So the number of its leases can only fall.
+ * drain_worker() inserts a row into jobq_internal.draining_worker. Once that commits, the worker
+ * receives no new jobs (see jobs/claims/drained_worker.c), so its lease count can only decrease.
  *
- * At most "step" of the worker's group leases are marked at a time. The worker sees the mark at its
- * next extend(), finishes its current job and releases the group. The scheduler then marks the next
- * leases (drain_workers.c), until the worker has none left.
+ * At most "step" of the worker's group leases are marked as draining at a time. The worker sees the
+ * flag on its next extend(), finishes its current job and releases the group. The scheduler then
+ * marks more leases (see drain_workers.c), until none are left.
  *
  *-------------------------------------------------------------------------
  */
@@ -36,7 +35,7 @@
 
 #define MAX_DRAIN_STEP 10000
 
-/* Sets or removes the mark of a group lease. Returns false if another transaction has locked it. */
+/* Set or clear a group lease's draining flag. Returns false if the lease is locked. */
 static bool
 set_draining(StoreTable *lease_table, Lease *row, bool draining)
 {
@@ -53,7 +52,7 @@ set_draining(StoreTable *lease_table, Lease *row, bool draining)
 	return true;
 }
 
-/* Returns true if a lease keeps other workers from its group. */
+/* Return true if this is a lease on an ordered group, which excludes other workers. */
 static bool
 is_ordered_group_lease(const Lease *row)
 {
@@ -62,7 +61,7 @@ is_ordered_group_lease(const Lease *row)
 	return queue && !queue_is_parallel(queue);
 }
 
-/* Reads the next lease of a worker on an ordered group that began no later than until. */
+/* Fetch the worker's next ordered-group lease that started at or before cutoff. */
 static bool
 next_worker_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz cutoff,
 				  Lease *row)
@@ -80,9 +79,8 @@ next_worker_lease(StoreFullScan *scan, TupleTableSlot *slot, const text *worker,
 }
 
 /*
- * Marks group leases of a worker as draining, until step of them are marked. Leaves out leases that
- * began after until. Skips leases that another transaction has locked. Returns how many group
- * leases the worker has in all.
+ * Mark the worker's group leases as draining until "step" of them are marked, skipping locked ones.
+ * Leases that started after cutoff are ignored. Returns the worker's total number of group leases.
  */
 static int64
 mark_leases_draining(const text *worker, int step, TimestampTz cutoff)
@@ -93,10 +91,7 @@ mark_leases_draining(const text *worker, int step, TimestampTz cutoff)
 	int64 nleases = 0;
 	int nmarked = 0;
 
-	/*
-	 * The first pass counts all leases and those that are marked already. The second one marks
-	 * others.
-	 */
+	/* The first pass counts total and already-marked leases, and the second marks more. */
 	for (int pass = 0; pass < 2; pass++)
 	{
 		Snapshot snapshot = store_get_snapshot();
@@ -121,12 +116,12 @@ mark_leases_draining(const text *worker, int step, TimestampTz cutoff)
 }
 
 /*
- * Marks the next leases of a worker, until step of them are marked. If it has none left, notes in
- * jobq_internal.draining_worker that it has given up all. Returns how many group leases it has.
- * Call this between spi_begin() and spi_end().
+ * Perform one step of a drain, marking leases until "step" of them are draining. Returns the number
+ * of group leases that the worker still holds. If none remain, record in
+ * jobq_internal.draining_worker that the drain is complete. Requires spi_begin().
  *
- * requested is the column of jobq_internal.draining_worker. Leases that began later belong to a new
- * process that uses the old name, so they do not count.
+ * requested_at is that table's "requested" value. Leases that started later are ignored, since they
+ * belong to a new process that is reusing the worker name.
  */
 int64
 worker_drain_step(text *worker, int step, TimestampTz requested_at)
@@ -137,7 +132,7 @@ worker_drain_step(text *worker, int step, TimestampTz requested_at)
 									 .nargs = 2,
 									 .argtypes = {TEXTOID, TIMESTAMPTZOID}};
 	Datum values[2] = {PointerGetDatum(worker), TimestampTzGetDatum(requested_at)};
-	/* Sessions start by the server's clock, leases by that of jobq, which a test can set ahead. */
+	/* requested_at is in real time, but leases use jobq's clock, which tests can advance. */
 	int64 clock_offset = clock_now() - GetCurrentTimestamp();
 	int64 nleases = mark_leases_draining(worker, step, timestamp_add(requested_at, clock_offset));
 
@@ -147,9 +142,8 @@ worker_drain_step(text *worker, int step, TimestampTz requested_at)
 }
 
 /*
- * Removes the marks from the leases of a worker, unless extend() has already asked it to give them
- * up. If another transaction has locked a lease, the mark stays, and the worker gives up this one
- * group.
+ * Clear the draining flag on a worker's leases, except where extend() has already told the worker
+ * to release the group. Locked leases keep the flag, so the worker will still release those groups.
  */
 static void
 clear_draining_flags(const text *worker)
@@ -170,9 +164,9 @@ clear_draining_flags(const text *worker)
 }
 
 /*
- * Forgets the marks of workers that hold for no session any more, because all sessions of the
- * database have begun later. If the owner of jobq's tables may not see when a session began, the
- * marks stay.
+ * Delete completed drain requests that no longer apply to anyone, because every session in the
+ * database started after the request. If the owner of jobq's tables cannot see some session's start
+ * time, keep the requests to be safe.
  */
 static void
 delete_stale_drain_requests(void)
@@ -188,15 +182,15 @@ delete_stale_drain_requests(void)
 }
 
 /*
- * drain_worker(worker, step, pause): asks a worker to give up its groups, and returns how many
- * group leases it has. At most step of them are marked at a time. After each pause, the scheduler
- * marks others. Leases of jobs without a group are not affected.
+ * drain_worker(worker, step, pause): ask a worker to release its groups, and return the number of
+ * group leases it holds. At most "step" leases are marked at a time, and the scheduler marks more
+ * at intervals of "pause". Leases on ungrouped jobs are not affected.
  *
- * From the commit on, the worker gets no more jobs, until undrain_worker() is called or a session
- * that began later uses its name. Until the worker has given up its groups, another call continues
- * the same drain. So it does not affect a new process that has taken over the name meanwhile.
+ * Once we commit, the worker receives no more jobs until undrain_worker() is called or a newer
+ * session uses its name. Calling this again during a drain continues the original drain, so it
+ * won't affect a new process that has since taken over the name.
  *
- * Errors: 22004, 22023 bad argument.
+ * Errors: 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_drain_worker);
 Datum
@@ -243,10 +237,10 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 }
 
 /*
- * undrain_worker(worker): lets a worker get jobs again after drain_worker(). It keeps the groups
- * that extend() has not yet asked it to give up. Returns false if the worker was not drained.
+ * undrain_worker(worker): allow a drained worker to receive jobs again. It keeps any groups that
+ * extend() has not yet told it to release. Returns false if the worker was not drained.
  *
- * Errors: 22004, 22023 bad argument.
+ * Errors: 22004 or 22023 for an invalid argument.
  */
 PG_FUNCTION_INFO_V1(jobq_undrain_worker);
 Datum

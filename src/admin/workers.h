@@ -1,4 +1,4 @@
-/* workers.h: marks leases of groups that a worker must give up */
+/* workers.h: draining a worker's group leases */
 #ifndef JOBQ_WORKERS_H
 #define JOBQ_WORKERS_H
 

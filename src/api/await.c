@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * await.c
- *		jobq.await(): a running job waits for other jobs, usually for its children.
+ *		jobq.await(): suspends a running job until other jobs, usually its children, finish.
  *
- * The job becomes a dependent, as if it had been enqueued with "after" and the policy "run". It
- * gets a pending ticket that is flagged as suspended. The commit that finishes the last awaited job
- * makes it ready (jobs/workflows/dependencies.md), and its handler then calls await() again.
+ * The job becomes a dependent, as if it had been enqueued with "after" and after_dead => 'run'. It
+ * gets a pending ticket that is flagged as suspended. The transaction that finishes the last
+ * awaited job makes it ready at commit (see jobs/workflows/dependencies.md), and its handler then
+ * calls await() again.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,7 +34,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_await);
 
-/* The columns of the result. */
+/* Result columns of await(). */
 enum
 {
 	AWAIT_STATUS,
@@ -45,10 +46,11 @@ enum
 };
 
 /*
- * Checks the lease. Raises 0A000 if the group of the job would wait with it. It does so also if the
- * jobs have ended already, because the error must not depend on how fast they are.
+ * Validate the lease and lock the job, to serialize concurrent calls with the same token. Returns
+ * the job's queue.
  *
- * Locks the job, so that a second call with the same token waits for this one. Returns its queue.
+ * Raises 0A000 if waiting would block the job's group. We do so even if the awaited jobs have
+ * already finished, so that the error does not depend on timing.
  */
 static QueueInfo *
 lock_awaiting_job(int64 job_id, int64 token)
@@ -75,7 +77,10 @@ lock_awaiting_job(int64 job_id, int64 token)
 	return queue;
 }
 
-/* Notes that a job has begun a workflow, so that it gets no new content. Its row is locked. */
+/*
+ * Flag a keyed job as having started a workflow, so that on_conflict => 'replace' won't overwrite
+ * its payload. The caller must hold the job's row lock.
+ */
 static void
 set_awaited_flag(int64 job_id)
 {
@@ -101,8 +106,8 @@ emit_status_row(ReturnSetInfo *rsinfo, const char *status)
 }
 
 /*
- * Returns true if the current user may read how a job has ended. A worker may read that of its
- * job's children, even if they have ended in another queue, or their queue was dropped.
+ * Return true if the current user may read a job's outcome. A worker can always read the outcomes
+ * of its job's children, even if they ran in another queue or their queue has been dropped.
  */
 static bool
 can_read_outcome(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter_id,
@@ -113,8 +118,8 @@ can_read_outcome(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64
 }
 
 /*
- * Returns the row of a job that has ended. Raises 42501 if it has a result or an error that the
- * current user may not read, because the caller would take a null for the result.
+ * Emit the result row for a finished job. If it has a result or error that the current user may not
+ * read, raise 42501 rather than return a null that could be mistaken for the real result.
  */
 static void
 emit_outcome_row(ReturnSetInfo *rsinfo, OutcomeLookup *search, Snapshot snapshot, int64 waiter_id,
@@ -127,7 +132,7 @@ emit_outcome_row(ReturnSetInfo *rsinfo, OutcomeLookup *search, Snapshot snapshot
 	MemberFlags member;
 	bool has_member_row = store_member_find(snapshot, waiter_id, id, &member);
 
-	/* An unknown job stays so, even if another transaction has committed something about it. */
+	/* A job once recorded as unknown stays unknown, even if an outcome has been committed since. */
 	if (!member.unknown && outcome_find(search, snapshot, id))
 	{
 		state = store_outcome_name(search->outcome);
@@ -149,7 +154,7 @@ emit_outcome_row(ReturnSetInfo *rsinfo, OutcomeLookup *search, Snapshot snapshot
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
-/* Returns a row for each job. Results can be large, so only some are in memory at a time. */
+/* Emit a row for each job. Results can be large, so work in batches to limit memory use. */
 static void
 emit_outcome_rows(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter_id, const int64 *ids,
 				  int n)
@@ -173,13 +178,15 @@ emit_outcome_rows(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter_id, con
 }
 
 /*
- * await(job_id, token, job_ids): ends the lease of a job until the other jobs have ended in any
- * way. Then the job runs again, with its steps. The attempt is not counted.
+ * await(job_id, token, job_ids): release a job's lease and suspend it until the given jobs have
+ * finished, whatever their outcome. The job then runs again with its saved steps. The attempt is
+ * not counted.
  *
- * Returns one row 'suspended' or 'cancelled', as suspend() does. If all jobs have ended, the worker
- * keeps the lease, and gets a row 'ended' for each element of job_ids.
+ * Like suspend(), this returns a single row with status 'suspended' or 'cancelled'. If all the jobs
+ * have already finished, the worker instead keeps its lease and gets one 'ended' row per element of
+ * job_ids.
  *
- * Errors: 22004; 22023; 42501; 42704; 0A000; JQ001; JQ002; 25006.
+ * Errors: 22004, 22023, 42501, 42704, 0A000, JQ001, JQ002, 25006.
  */
 Datum
 jobq_await(PG_FUNCTION_ARGS)
@@ -212,7 +219,7 @@ jobq_await(PG_FUNCTION_ARGS)
 			break;
 		store_release_snapshot(snapshot);
 	}
-	/* The children of a cancelled job may have ended only because of that. */
+	/* If this job was cancelled, report that instead: it may be why its children finished. */
 	if (deps.ndeps == 0 && extend_peek_status(job_id, token) != ITEM_CANCEL_REQUESTED)
 	{
 		ids = arg_int64_array(fcinfo, 2, "job_ids", 0, &n);

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * claim_jobs.c
- *		Takes jobs of one queue within its limits, for a worker or an executor.
+ *		Claims jobs from one queue for a worker or executor, subject to the queue's limits.
  *
- * jobs/claims/claim.c takes the tickets, and lease_tickets.c leases their jobs. This file decides
- * how many jobs a claim may take, and when it has to be repeated.
+ * jobs/claims/claim.c claims the tickets, and lease_tickets.c creates the leases. This file decides
+ * how many jobs may be claimed, and when to retry.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,8 +23,8 @@
 #include "transaction/xact.h"
 
 /*
- * Takes the next jobs of a group whose lease this transaction has ended. Called when a claim
- * has found no other job, so that no other group has to wait.
+ * Claim the next jobs from a group whose lease this transaction has released. For fairness to other
+ * groups, this is normally tried only after a regular claim finds nothing.
  */
 static int
 claim_from_same_group(const ClaimRequest *request, DeliveryWriter *out)
@@ -53,7 +53,7 @@ claim_from_same_group(const ClaimRequest *request, DeliveryWriter *out)
 	return nclaimed;
 }
 
-/* Returns true if the call can take more jobs. An executor takes one lease at a time. */
+/* Return true if the request has room for more jobs. An executor gets only one lease at a time. */
 static bool
 can_claim_more(const ClaimRequest *request, int nclaimed)
 {
@@ -62,8 +62,8 @@ can_claim_more(const ClaimRequest *request, int nclaimed)
 }
 
 /*
- * Takes jobs without regard to limits, and returns their number. If some of them had expired, tries
- * again to get as many as the caller wants.
+ * Claim and lease jobs without checking the queue's limits, and return the number claimed. If some
+ * jobs turn out to have expired, try again to make up the shortfall.
  */
 static int
 claim_and_lease(const ClaimRequest *request, DeliveryWriter *out)
@@ -83,7 +83,7 @@ claim_and_lease(const ClaimRequest *request, DeliveryWriter *out)
 		int prev_nexpired = nexpired_at_start = nexpired;
 
 		nclaimed += lease_tickets(&remaining, tickets, claim_tickets(&remaining, tickets), out);
-		/* If all jobs that were taken from a group had expired, take its next ones at once. */
+		/* If every job claimed from a group had expired, move straight on to its next jobs. */
 		while (nexpired > prev_nexpired && can_claim_more(request, nclaimed))
 		{
 			prev_nexpired = nexpired;
@@ -101,10 +101,11 @@ claim_and_lease(const ClaimRequest *request, DeliveryWriter *out)
 }
 
 /*
- * Takes jobs like claim_and_lease(). But if this transaction has just ended the lease of a group
- * that has turns left because of its weight, this group comes before the others of its priority.
- * Its ticket returns only at the commit, so a claim does not see it. Other groups whose leases it
- * has ended come last.
+ * Like claim_and_lease(), but also consider groups whose leases this transaction has released.
+ * Their tickets aren't reinserted until commit, so a regular claim cannot see them.
+ *
+ * If such a group's weight entitles it to more turns, it goes ahead of other groups with the same
+ * priority. Otherwise it goes last.
  */
 static int
 claim_with_group_weights(const ClaimRequest *request, DeliveryWriter *out)
@@ -135,8 +136,8 @@ claim_with_group_weights(const ClaimRequest *request, DeliveryWriter *out)
 }
 
 /*
- * Takes as many jobs as the pause, the rates and the concurrency of the queue allow. Returns their
- * number.
+ * Claim as many jobs as the queue's rate and concurrency limits allow, or none if it is paused or
+ * in a cool-down. Returns the number claimed.
  */
 static int
 claim_within_limits(const ClaimRequest *request, DeliveryWriter *out)
@@ -144,7 +145,7 @@ claim_within_limits(const ClaimRequest *request, DeliveryWriter *out)
 	QueueInfo *queue = request->queue;
 	ClaimRequest allowed = *request;
 	ClaimBudget unlimited_budget = {.bytes_remaining = CLAIM_NO_BYTE_LIMIT};
-	ClaimBudget *rate_budget = NULL; /* set if the queue has a rate */
+	ClaimBudget *rate_budget = NULL; /* set only if the queue is rate limited */
 	LimitReservation reservation;
 	int nclaimed = 0;
 
@@ -180,7 +181,7 @@ claim_within_limits(const ClaimRequest *request, DeliveryWriter *out)
 
 	if (rate_budget)
 	{
-		rate_budget->max_cost = 0; /* the call may continue with other queues */
+		rate_budget->max_cost = 0; /* the budget may be reused for other queues */
 		if (rate_end_claim(queue, rate_budget->total_cost))
 			out->needs_sync_commit = true;
 	}
@@ -188,8 +189,8 @@ claim_within_limits(const ClaimRequest *request, DeliveryWriter *out)
 }
 
 /*
- * Tries once to take jobs, without waiting for one. Adds them to out, and returns their number. An
- * executor gets the jobs of one lease, in the order in which they must run. Call this between
+ * Claim available jobs without waiting, add them to "out", and return the number claimed. An
+ * executor gets the jobs of a single lease, in execution order. Must be called between
  * xact_call_begin() and xact_call_end().
  */
 int

@@ -1,4 +1,4 @@
-/* claim_jobs.h: takes jobs of one queue, without waiting */
+/* claim_jobs.h: claiming jobs from one queue without waiting */
 #ifndef JOBQ_CLAIM_JOBS_H
 #define JOBQ_CLAIM_JOBS_H
 

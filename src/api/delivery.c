@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * delivery.c
- *		Builds a claim's result: one row per job, or a single JSON string for the client libraries.
+ *		Builds a claim's result: one row per job, or a JSON string for the client libraries.
  *
- * The text is an array with a time and then one array for each job, as the comment of
- * jobq._dequeue_any() says. A line feed comes before each job, and a tab after the comma between
- * two elements of a job. These characters occur nowhere else. So a library can cut the text into
- * its values without parsing it, and a payload that it cannot parse fails only its own job.
+ * The JSON is an array containing the elapsed time followed by one array per job; see the SQL
+ * comment on jobq._dequeue_any(). Each job is preceded by a newline, and its fields are separated
+ * by a comma and a tab. Newlines and tabs appear nowhere else, so a library can split the string
+ * into values without parsing it. That way, an unparsable payload fails only its own job.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,7 +27,7 @@
 
 #define UNIX_EPOCH ((UNIX_EPOCH_JDATE - POSTGRES_EPOCH_JDATE) * USECS_PER_DAY)
 
-/* Lets the jobs become the rows that the SQL function returns. */
+/* Prepare to return jobs as the SQL function's result set. */
 void
 delivery_begin_rows(DeliveryWriter *out, FunctionCallInfo fcinfo)
 {
@@ -39,14 +39,14 @@ delivery_begin_rows(DeliveryWriter *out, FunctionCallInfo fcinfo)
 	out->needs_sync_commit = false;
 }
 
-/* Lets the jobs become a text in the current memory context. */
+/* Prepare to return jobs as a JSON string, allocated in the current memory context. */
 void
 delivery_begin_json(DeliveryWriter *out)
 {
 	out->tupstore = NULL;
 	out->needs_sync_commit = false;
 	initStringInfo(&out->json);
-	appendStringInfoSpaces(&out->json, VARHDRSZ); /* room for the header of the text */
+	appendStringInfoSpaces(&out->json, VARHDRSZ); /* reserve space for the varlena header */
 }
 
 static inline void
@@ -62,7 +62,7 @@ append_integer(StringInfo json, int64 value)
 	json->len += pg_lltoa(value, json->data + json->len);
 }
 
-/* Appends a column of a job as the next element of its array. */
+/* Append one column value to a job's JSON array. */
 static void
 append_column(StringInfo json, int column, Datum value, TimestampTz now)
 {
@@ -73,7 +73,7 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 	{
 		case DELIVERY_JOB_ID:
 		case DELIVERY_TOKEN:
-			/* A number of JavaScript cannot hold each bigint. */
+			/* Send these as strings, since JavaScript numbers can't represent every bigint. */
 			appendStringInfoCharMacro(json, '"');
 			append_integer(json, DatumGetInt64(value));
 			appendStringInfoCharMacro(json, '"');
@@ -85,7 +85,7 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 			break;
 		case DELIVERY_LEASE_UNTIL:
 		case DELIVERY_DEADLINE:
-			/* The clock of the worker may differ, so it gets the milliseconds that are left. */
+			/* Send the remaining time in milliseconds, since the worker's clock may be skewed. */
 			append_integer(json, (DatumGetTimestampTz(value) - now + 500) / 1000);
 			break;
 		case DELIVERY_ENQUEUED_AT:
@@ -108,9 +108,12 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 }
 
 /*
- * Begins the text with the milliseconds that the statement has taken until its first job. An answer
- * can lie in the network or wait for a frozen worker, so its arrival says nothing. But with this, a
- * worker can count from when it has sent the claim, and is never later than the server.
+ * Start the JSON array with the milliseconds that elapsed between statement start and the first
+ * job.
+ *
+ * The worker can't time a lease from the arrival of the response, which may be delayed by the
+ * network or by a stall in the worker. Instead it adds this value to the time at which it sent the
+ * claim, so its lease timer expires no later than the server's.
  */
 static void
 append_elapsed_ms(StringInfo json)
@@ -148,8 +151,8 @@ append_job(StringInfo json, const Datum *values, const bool *nulls)
 }
 
 /*
- * Adds a job of this queue. The arrays have NUM_DELIVERY_COLUMNS elements, of which this function sets
- * the last. Raises 54000 if the text would exceed 1 GB.
+ * Add a job to the result. values and nulls have NUM_DELIVERY_COLUMNS elements; the caller fills in
+ * all but DELIVERY_QUEUE. Raises 54000 if the JSON would exceed 1 GB.
  */
 void
 delivery_add_job(DeliveryWriter *out, const char *queue, Datum *values, bool *nulls)
@@ -165,7 +168,7 @@ delivery_add_job(DeliveryWriter *out, const char *queue, Datum *values, bool *nu
 	tuplestore_putvalues(out->tupstore, out->tupdesc, values, nulls);
 }
 
-/* Returns the text, or NULL if it has no job. */
+/* Return the finished JSON string, or NULL if no jobs were added. */
 text *
 delivery_finish_json(DeliveryWriter *out)
 {

@@ -1,4 +1,4 @@
-/* delivery.h: the jobs that a claim returns, as rows or as one JSON text */
+/* delivery.h: returning claimed jobs as rows or as a JSON string */
 #ifndef JOBQ_DELIVERY_H
 #define JOBQ_DELIVERY_H
 
@@ -7,7 +7,7 @@
 #include "lib/stringinfo.h"
 #include "utils/tuplestore.h"
 
-/* The columns of the type jobq.delivery. */
+/* Columns of the jobq.delivery type. */
 enum
 {
 	DELIVERY_JOB_ID,
@@ -27,13 +27,13 @@ enum
 	NUM_DELIVERY_COLUMNS
 };
 
-/* Where a claim puts its jobs. */
+/* Output destination for claimed jobs. */
 typedef struct DeliveryWriter
 {
-	Tuplestorestate *tupstore; /* NULL: the jobs go to json */
-	TupleDesc tupdesc;         /* of the rows */
+	Tuplestorestate *tupstore; /* NULL when writing JSON */
+	TupleDesc tupdesc;         /* row type for tupstore */
 	StringInfoData json;
-	bool needs_sync_commit; /* a crash must not undo the call; see xact_call_end() */
+	bool needs_sync_commit; /* must the commit be durable? See xact_call_end() */
 } DeliveryWriter;
 
 extern void delivery_begin_rows(DeliveryWriter *out, FunctionCallInfo fcinfo);

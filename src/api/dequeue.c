@@ -32,21 +32,21 @@ PG_FUNCTION_INFO_V1(jobq_complete_and_dequeue);
 PG_FUNCTION_INFO_V1(jobq_dequeue_any);
 PG_FUNCTION_INFO_V1(jobq_dequeue_any_json);
 
-/* A call of one of these functions. It is not zeroed as a whole, because its arrays are large. */
+/* Working state for a dequeue call. The arrays are large, so we avoid zeroing the whole struct. */
 typedef struct DequeueState
 {
 	const char *function_name;
-	ClaimRequest request; /* max_jobs is for all queues together */
-	int64 wait_usecs;     /* longest wait in microseconds */
-	int nexpired;         /* request.expired points here */
-	bool held_back;       /* request.held_back points here */
+	ClaimRequest request; /* request.max_jobs is the total across all queues */
+	int64 wait_usecs;     /* maximum time to wait for a job */
+	int nexpired;         /* request.nexpired points here */
+	bool held_back;       /* request.group_deferred points here */
 	DeliveryWriter out;
 	QueueSet queue_set;
-	int group_batch[JOBQ_MAX_DEQUEUE_QUEUES]; /* for each name of the set */
-	int32 max_bytes;                          /* only set if the request has a budget */
+	int group_batch[JOBQ_MAX_DEQUEUE_QUEUES]; /* one entry per name in queue_set */
+	int32 max_bytes;                          /* valid only if request.budget is set */
 } DequeueState;
 
-/* Checks that the function can run here and now. The caller sets the names of d->set next. */
+/* Check that claiming is allowed, and initialize *state. The caller then fills in queue_set. */
 static void
 dequeue_init(DequeueState *state, const char *function_name)
 {
@@ -59,8 +59,8 @@ dequeue_init(DequeueState *state, const char *function_name)
 }
 
 /*
- * Finds the queues, checks the privileges, and reads the arguments that all functions have. They
- * begin with max_jobs, which has the number first_arg. claim_or_wait() must follow.
+ * Resolve the queues, check privileges, and parse the arguments common to all dequeue functions,
+ * starting with max_jobs at position first_arg. The caller must finish with claim_or_wait().
  */
 static void
 dequeue_begin(DequeueState *state, FunctionCallInfo fcinfo, int first_arg)
@@ -85,8 +85,8 @@ dequeue_begin(DequeueState *state, FunctionCallInfo fcinfo, int first_arg)
 }
 
 /*
- * Takes jobs of one queue after the other, until the call has as many as it wants. Returns true if
- * it has taken any, or has changed something else that the caller should commit soon.
+ * Claim from each queue in turn until we have enough jobs. Returns true if we claimed any, or made
+ * other changes that should be committed promptly.
  */
 static bool
 claim_from_queues(DequeueState *state)
@@ -121,7 +121,7 @@ claim_from_queues(DequeueState *state)
 	return nclaimed > 0 || state->nexpired > 0 || state->held_back;
 }
 
-/* Checks the call again after a sleep. Returns true if the worker may get jobs. */
+/* Repeat the initial checks after sleeping. Returns false if the worker is drained. */
 static bool
 worker_may_claim(void *arg)
 {
@@ -131,20 +131,20 @@ worker_may_claim(void *arg)
 	return !worker_is_drained(state->request.db, state->request.worker);
 }
 
-/* Tries again to take jobs after a sleep. Returns true if the wait is over. */
+/* Wait callback that retries the claim. Returns true to stop waiting. */
 static bool
 retry_claim(void *arg)
 {
 	DequeueState *state = arg;
 
-	/* The commit that drains the worker wakes all sessions, so this one uses up no wake-up. */
+	/* Draining a worker wakes all sessions, so giving up here doesn't swallow a wake-up. */
 	if (!worker_may_claim(state))
 		return true;
 	queue_set_resolve(&state->queue_set);
 	return claim_from_queues(state);
 }
 
-/* Returns false if max_each allows no job at all, so that there is nothing to wait for. */
+/* Return false if every max_each limit is zero, in which case there is no point in waiting. */
 static bool
 any_jobs_requested(const QueueSet *set)
 {
@@ -154,7 +154,7 @@ any_jobs_requested(const QueueSet *set)
 	return false;
 }
 
-/* Takes jobs, waits for one if there is none, and ends the call. */
+/* Claim jobs, waiting if requested and none are available, and then call xact_call_end(). */
 static void
 claim_or_wait(DequeueState *state)
 {
@@ -163,11 +163,12 @@ claim_or_wait(DequeueState *state)
 	bool try_once_more;
 
 	/*
-	 * With with_groups, a claim can lock tickets of groups until the commit. They must not stay
-	 * locked while the session waits. So a session that has waited in vain tries a last time.
+	 * With maintain_groups, a claim may lock group tickets until commit, and we must not sleep
+	 * while holding those locks. A blocking call therefore enables it only for one final attempt
+	 * after the wait times out.
 	 */
 	request->maintain_groups = !blocking;
-	/* A drained worker waits all the same, because it would call again and again otherwise. */
+	/* Make a drained worker wait too, or it would call us in a tight loop. */
 	if (worker_is_drained(request->db, request->worker))
 		try_once_more = blocking && wait_by_polling(state->wait_usecs, worker_may_claim, state);
 	else if (claim_from_queues(state) || !blocking || !any_jobs_requested(&state->queue_set))
@@ -191,11 +192,12 @@ claim_or_wait(DequeueState *state)
 }
 
 /*
- * jobq.dequeue(): takes up to max_jobs jobs with a lease, and returns them. If there is none, waits
- * for one, but not longer than the argument wait says.
+ * jobq.dequeue(): lease and return up to max_jobs jobs. If none are available, block for up to the
+ * "wait" interval.
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument; 0A000 isolation level; 25006 read-only;
- * 55000 disabled or not adopted.
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument; 0A000 for an
+ * unsupported isolation level; 25006 in a read-only transaction; 55000 if jobq is disabled or the
+ * database has not been adopted.
  */
 Datum
 jobq_dequeue(PG_FUNCTION_ARGS)
@@ -213,11 +215,11 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 }
 
 /*
- * jobq.complete_and_dequeue(): completes a job and takes the next ones in the same transaction. If
- * job_id and token are null, it only takes jobs. After a completion it does not wait for a job,
- * because the completion would not be committed meanwhile.
+ * jobq.complete_and_dequeue(): complete a job and claim more in the same transaction. If job_id and
+ * token are null, just claim. We never wait after completing a job, since that would delay
+ * committing the completion.
  *
- * Errors: those of complete() and dequeue().
+ * Errors: same as complete() and dequeue().
  */
 Datum
 jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
@@ -243,10 +245,10 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 }
 
 /*
- * jobq.dequeue_any(): takes up to max_jobs jobs of the queues, in the order of the array, and
- * returns them. If there is none, waits for one.
+ * jobq.dequeue_any(): like dequeue(), but claim up to max_jobs jobs from several queues, trying
+ * them in array order.
  *
- * Errors: those of dequeue() and of queue_set_resolve().
+ * Errors: same as dequeue() and queue_set_resolve().
  */
 Datum
 jobq_dequeue_any(PG_FUNCTION_ARGS)
@@ -263,8 +265,8 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 }
 
 /*
- * Reads an argument that has a number from min to max for each name of the set. Where it has no
- * number, values stays as it is.
+ * Parse an array argument that has one integer between min and max for each name in the queue set.
+ * A null array or element leaves the corresponding entries of "values" unchanged.
  */
 static void
 read_per_queue_arg(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *set,
@@ -295,8 +297,8 @@ read_per_queue_arg(FunctionCallInfo fcinfo, int argno, const char *name, const Q
 }
 
 /*
- * jobq._dequeue_any(): works like dequeue_any(), but also has the arguments max_each, max_bytes and
- * group_batch_each. Returns the jobs as one JSON text, or null.
+ * jobq._dequeue_any(): like dequeue_any(), with additional max_each, max_bytes and group_batch_each
+ * arguments. Returns the jobs as a JSON string, or null if there are none.
  */
 Datum
 jobq_dequeue_any_json(PG_FUNCTION_ARGS)

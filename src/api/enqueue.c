@@ -3,13 +3,11 @@
  * enqueue.c
  *		jobq.enqueue() and jobq.open_batch().
  *
- * An enqueue writes the row of the job and its ticket. It waits for other transactions only if the
- * job has a unique key, and another transaction has enqueued a job with the same key or is ending
- * the job that has it. A job of a group gets no ticket. It joins the backlog of its group just
- * before the commit (group_backlog.c).
+ * Enqueueing inserts a job row and a ticket. It blocks only if the job has a unique key and a
+ * concurrent transaction is enqueueing or finishing a job with the same key. A grouped job has no
+ * ticket of its own; it is added to its group's backlog just before commit (see group_backlog.c).
  *
- * If a payload is not allowed, for example because it is too large, enqueue() raises an error.
- * enqueue_many() leaves out this job, and reports it in its result.
+ * An invalid payload, such as one that is too large, raises an error.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,7 +28,7 @@
 PG_FUNCTION_INFO_V1(jobq_enqueue);
 PG_FUNCTION_INFO_V1(jobq_open_batch);
 
-/* Adds a job without a unique key, and sets input->id. */
+/* Insert a job that has no unique key, and set input->id. */
 static void
 insert_unkeyed_job(const JobTemplate *tmpl, JobInput *input)
 {
@@ -44,7 +42,7 @@ insert_unkeyed_job(const JobTemplate *tmpl, JobInput *input)
 	store_close(job);
 }
 
-/* Prepares a call of enqueue_one() from C. All NUM_ENQUEUE_ARGS arguments are null. */
+/* Set up a call to enqueue_one() from C, with all NUM_ENQUEUE_ARGS arguments initially null. */
 void
 enqueue_init_fcinfo(FunctionCallInfo call)
 {
@@ -54,8 +52,8 @@ enqueue_init_fcinfo(FunctionCallInfo call)
 }
 
 /*
- * Does the work of enqueue() and, with opens, of open_batch(). child_of is NULL, or describes the
- * new job's parent.
+ * Common code for enqueue() and open_batch(). "parent" describes the parent of a spawned job, and
+ * is otherwise NULL.
  */
 Datum
 enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
@@ -91,11 +89,12 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch
 }
 
 /*
- * jobq.enqueue(): enqueues a job and returns its id. If another job has the unique key, returns the
- * id of that job, or null with on_conflict 'skip'.
+ * jobq.enqueue(): enqueue a job and return its ID. If another job holds the unique key, return that
+ * job's ID instead, or null if on_conflict is 'skip'.
  *
- * Errors: 22004, 22023 bad argument; 42501, 42704 queue; JQ004 payload or headers too large; 42710
- * if the key is taken and on_conflict is 'error'; those of enqueue_after_parse_args().
+ * Errors: 22004 or 22023 for an invalid argument; 42501 or 42704 for the queue; JQ004 if the
+ * payload or headers are too large; 42710 if the key is taken and on_conflict is 'error'. See also
+ * enqueue_after_parse_args().
  */
 Datum
 jobq_enqueue(PG_FUNCTION_ARGS)
@@ -104,9 +103,9 @@ jobq_enqueue(PG_FUNCTION_ARGS)
 }
 
 /*
- * jobq.open_batch(): opens a batch. Enqueues its callback, which is pending until the batch is
- * closed and its members have completed. The id of this job is also the id of the batch. Otherwise
- * the same as enqueue().
+ * jobq.open_batch(): open a batch by enqueueing its callback job, which stays pending until the
+ * batch is closed and its members have completed. The callback's job ID doubles as the batch ID. In
+ * other respects this behaves like enqueue().
  */
 Datum
 jobq_open_batch(PG_FUNCTION_ARGS)

@@ -1,4 +1,4 @@
-/* enqueue.h: enqueues one job */
+/* enqueue.h: enqueueing a single job */
 #ifndef JOBQ_ENQUEUE_H
 #define JOBQ_ENQUEUE_H
 

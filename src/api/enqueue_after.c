@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_after.c
- *		The arguments after, after_dead and batch of enqueue(), and jobq.close_batch().
+ *		Handles enqueue()'s after, after_dead and batch arguments, and jobq.close_batch().
  *
- * A dependency that another transaction has enqueued can end before this transaction commits. So
- * this file notes each such dependency, and the commit checks it again (dependency_resolve.c).
+ * A dependency enqueued by another transaction can finish before we commit. We therefore record
+ * each such dependency and recheck it at commit (see dependency_resolve.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -34,14 +34,14 @@
 
 PG_FUNCTION_INFO_V1(jobq_close_batch);
 
-/* The class of the advisory locks of batches that are being closed. See also job_lock.c. */
+/* Advisory lock class used when closing a batch. See also job_lock.c. */
 #define BATCH_CLOSE_LOCK_CLASS 0x4a53
-/* A transaction that closes more batches does not lock the others, to spare the lock table. */
+/* Beyond this many batches per transaction, skip locking to avoid filling the lock table. */
 #define MAX_BATCH_CLOSE_LOCKS 1000
 
 /*
- * What a search for jobs needs. One snapshot is used for all tables, because a job can move from
- * one to another.
+ * State for looking up jobs by ID. We use a single snapshot for all tables, because a job can move
+ * between them concurrently.
  */
 typedef struct JobLookup
 {
@@ -49,7 +49,7 @@ typedef struct JobLookup
 	StoreTable *job_table;
 	StoreTable *delayed_table;
 	StoreTable *dependency_table;
-	TupleTableSlot *job_slot; /* for rows of job */
+	TupleTableSlot *job_slot; /* slot for job_table */
 	FinishedJobLookup finished_lookup;
 	OutcomeLookup outcome_lookup;
 } JobLookup;
@@ -77,7 +77,7 @@ job_lookup_end(JobLookup *lookup)
 	store_release_snapshot(lookup->snapshot);
 }
 
-/* Returns the policy that after_dead names. */
+/* Parse the after_dead argument, which defaults to 'wait'. */
 static AfterDeadPolicy
 parse_after_dead_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -99,8 +99,8 @@ parse_after_dead_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * Raises 42501 if the current user has no privilege at all on the queue of a job. Returns the
- * queue, or NULL if it was dropped.
+ * Raise 42501 unless the current user has some privilege on the job's queue. Returns the queue, or
+ * NULL if it has been dropped.
  */
 static QueueInfo *
 check_dependency_privilege(int64 id, int32 queue_id)
@@ -113,7 +113,7 @@ check_dependency_privilege(int64 id, int32 queue_id)
 	return queue_by_id(queue_id);
 }
 
-/* Returns true if a job is live now, or will be when an open transaction commits. */
+/* Return true if the job is live, counting jobs inserted by in-progress transactions. */
 static bool
 job_exists_dirty(int64 id)
 {
@@ -129,7 +129,7 @@ job_exists_dirty(int64 id)
 	return found;
 }
 
-/* Returns true if a new snapshot shows a job, or how it has ended. */
+/* Return true if the job or its outcome is visible to a fresh snapshot. */
 static bool
 job_visible_to_new_snapshot(int64 id)
 {
@@ -143,14 +143,16 @@ job_visible_to_new_snapshot(int64 id)
 }
 
 /*
- * Handles a dependency of which the caller's snapshot shows nothing. Sets a->schedule_recheck if its
- * enqueue has committed since. Otherwise raises 22023 if there was never such a job, and else
- * 42704. But with the policy to run, it does not matter how the job has ended.
+ * Handle a dependency that is not visible to the caller's snapshot.
+ *
+ * If the job has been committed since, set spec->snapshot_stale so that the caller retries.
+ * Otherwise raise 22023 if the ID was never allocated, or 42704 if the job is uncommitted or its
+ * outcome is unknown. An unknown outcome is acceptable under AFTER_DEAD_RUN, however.
  */
 static void
 handle_missing_dependency(DependencySpec *spec, int64 id, AfterDeadPolicy policy)
 {
-	/* The checks follow a job through its life, so that it cannot slip between two of them. */
+	/* Check in lifecycle order, so that we can't miss a job that changes state concurrently. */
 	bool allocated = id_was_allocated(installation_db_slot(), id);
 	bool live = id_is_inflight(installation_db_slot(), id) || job_exists_dirty(id);
 
@@ -180,8 +182,8 @@ handle_missing_dependency(DependencySpec *spec, int64 id, AfterDeadPolicy policy
 }
 
 /*
- * Makes sure that the end of a job that was found is not missed or forgotten. A dead job can still
- * end, too. queue is NULL if it is gone.
+ * Make sure that we will notice when a dependency finishes, and that its outcome is retained. Dead
+ * jobs are watched too, since they may yet complete. queue is NULL if it has been dropped.
  */
 static void
 watch_dependency(DependencySpec *spec, int64 id, QueueInfo *queue, const OutcomeLookup *found)
@@ -195,11 +197,13 @@ watch_dependency(DependencySpec *spec, int64 id, QueueInfo *queue, const Outcome
 }
 
 /*
- * Sets *end to how a dependency has ended, or to OUTCOME_NONE if it is live, and *own as in After.
- * Returns false if the job is no longer kept. From now on, commits that end jobs of its queue look
- * for dependents (dependency.c).
+ * Look up a dependency, setting *outcome (OUTCOME_NONE if it is live) and *in_own_xact (true if
+ * this transaction enqueued it). Returns false if the job is no longer retained.
  *
- * Errors: 42501; those of handle_missing_dependency().
+ * As a side effect, transactions that finish jobs in the dependency's queue will start checking for
+ * dependents at commit (see dependency.c).
+ *
+ * Errors: 42501 for insufficient privileges. See also handle_missing_dependency().
  */
 static bool
 lookup_dependency_outcome(JobLookup *lookup, DependencySpec *spec, int64 id, JobOutcome *outcome,
@@ -211,7 +215,7 @@ lookup_dependency_outcome(JobLookup *lookup, DependencySpec *spec, int64 id, Job
 	*in_own_xact = false;
 	if (outcome_find(found, lookup->snapshot, id))
 	{
-		/* Another transaction may have dropped the queue since the snapshot. */
+		/* Note that the queue may have been dropped since we took the snapshot. */
 		watch_dependency(spec, id, check_dependency_privilege(id, found->queue_id), found);
 		*in_own_xact = found->is_own_job;
 		*outcome = found->outcome;
@@ -229,7 +233,7 @@ lookup_dependency_outcome(JobLookup *lookup, DependencySpec *spec, int64 id, Job
 	return true;
 }
 
-/* Empties the lists of dependencies, and gives them room for n jobs. */
+/* Allocate empty dependency arrays with space for n jobs. */
 static void
 init_dependency_arrays(DependencySpec *spec, int n)
 {
@@ -242,7 +246,7 @@ init_dependency_arrays(DependencySpec *spec, int n)
 	spec->snapshot_stale = false;
 }
 
-/* Adds a job to those that get a row in jobq_internal.member. */
+/* Add a referenced job, which will get a row in jobq_internal.member. */
 static void
 add_referenced_job(DependencySpec *spec, int64 id, bool known)
 {
@@ -250,7 +254,7 @@ add_referenced_job(DependencySpec *spec, int64 id, bool known)
 	spec->is_unknown[spec->nreferenced++] = !known;
 }
 
-/* Finds out which of the n jobs in after are known, and which of them have not completed. */
+/* Look up the n jobs in "after", recording which are known and which have not completed. */
 static void
 collect_unmet_dependencies(JobLookup *lookup, const int64 *ids, int n, DependencySpec *spec)
 {
@@ -272,8 +276,9 @@ collect_unmet_dependencies(JobLookup *lookup, const int64 *ids, int n, Dependenc
 }
 
 /*
- * Returns true if a job waits for other jobs. Its rows in jobq_internal.dependency do not prove
- * that, because they stay until the commit of the call that has ended its wait.
+ * Return true if the job is waiting for other jobs. We check its ticket rather than
+ * jobq_internal.dependency, because a transaction that ends the wait doesn't delete the dependency
+ * rows until it commits.
  */
 static bool
 has_pending_ticket(StoreTable *delayed, Snapshot snapshot, int64 id)
@@ -284,7 +289,7 @@ has_pending_ticket(StoreTable *delayed, Snapshot snapshot, int64 id)
 		   TIMESTAMP_IS_NOEND(ticket.visible_at);
 }
 
-/* Returns true if a job is a pending callback, and its time to live is not over. */
+/* Return true if the job is a pending batch callback whose TTL has not expired. */
 static bool
 batch_callback_is_pending(JobLookup *lookup, int64 id, int32 queue_id)
 {
@@ -300,9 +305,9 @@ batch_callback_is_pending(JobLookup *lookup, int64 id, int32 queue_id)
 }
 
 /*
- * Returns the id of the queue to which the callback of a batch belongs. Raises 42704 if there is no
- * such batch, or if the current user may not enqueue to this queue. A live job that never waited
- * for others cannot be a batch.
+ * Return the queue ID of a batch's callback job. Raises 42704 if there is no such batch, or if the
+ * current user may not enqueue to that queue. A live job that never had dependencies cannot be a
+ * batch.
  */
 static int32
 get_batch_queue_id(JobLookup *lookup, int64 id)
@@ -324,7 +329,7 @@ get_batch_queue_id(JobLookup *lookup, int64 id)
 	return queue_id;
 }
 
-/* Reads the argument batch. Raises 55000 if the callback of the batch is not pending any more. */
+/* Parse the batch argument. Raises 55000 if the batch's callback is no longer pending. */
 static void
 parse_batch_arg(FunctionCallInfo fcinfo, int argno, JobLookup *lookup, DependencySpec *spec)
 {
@@ -342,9 +347,10 @@ parse_batch_arg(FunctionCallInfo fcinfo, int argno, JobLookup *lookup, Dependenc
 }
 
 /*
- * Returns true if one of n jobs is target, or waits for it, directly or through other jobs. Does
- * not see a cycle that two transactions create together at the same time. Its jobs stay pending,
- * and problems() shows the cycle.
+ * Return true if any of the n jobs is "target", or depends on it directly or indirectly.
+ *
+ * We cannot detect a cycle formed by two concurrent transactions. The jobs in such a cycle stay
+ * pending, and problems() reports them.
  */
 static bool
 dependency_path_exists(Snapshot snapshot, int64 *ids, int n, int64 target)
@@ -390,13 +396,13 @@ dependency_path_exists(Snapshot snapshot, int64 *ids, int n, int64 target)
 }
 
 /*
- * Reads the arguments after, after_dead and batch, which begin at argno. With opens, each new job
- * is the callback of a new batch.
+ * Parse the after, after_dead and batch arguments, starting at position argno. If opens_batch is
+ * true, each new job is the callback for a new batch.
  *
- * Errors: 22023 for an unknown word, for an id that was never allocated, or if a member would wait
- * for its own batch; 42501 if the current user has no privilege on the queue of a dependency; 42704
- * if a dependency is not known any more, or if there is no such batch; 55000 if the batch accepts
- * no members any more.
+ * Errors: 22023 for an invalid after_dead value, an ID that was never allocated, or a member that
+ * would wait for its own batch; 42501 if the current user has no privileges on a dependency's
+ * queue; 42704 if a dependency is no longer retained or the batch does not exist; 55000 if the
+ * batch is no longer accepting members.
  */
 void
 enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch, DependencySpec *spec)
@@ -440,11 +446,12 @@ enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch, D
 }
 
 /*
- * Looks up jobs for await(), as enqueue_after_parse_args() does for after, but a dead job has ended.
- * a->named gets only the jobs for which waiter has no row in jobq_internal.member yet.
+ * Look up the jobs passed to await(). This is like enqueue_after_parse_args(), except that dead
+ * jobs count as finished, and spec->referenced_ids omits jobs for which the waiter already has a
+ * row in jobq_internal.member.
  *
- * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501;
- * 42704 for a job whose enqueue has not committed.
+ * Errors: 22023 if an ID was never allocated or an awaited job depends on the waiter; 42501 for
+ * insufficient privileges; 42704 for a job that has not been committed yet.
  */
 void
 enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int n,
@@ -460,7 +467,7 @@ enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int
 		MemberFlags member;
 
 		CHECK_FOR_INTERRUPTS();
-		/* If the waiter knows a job already, the queue of that job may have been dropped since. */
+		/* Check privileges only on the first reference, since the queue may be dropped later. */
 		if (!store_member_find(snapshot, waiter_id, ids[i], &member))
 		{
 			if (known)
@@ -468,7 +475,7 @@ enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int
 			add_referenced_job(spec, ids[i], known);
 		}
 		else if (member.unknown)
-			continue; /* No privilege was checked, so the waiter must not learn more. */
+			continue; /* privileges were never checked, so reveal nothing */
 		if (!known)
 		{
 			const DependencyAction *finished = dependency_find_finish_action(ids[i]);
@@ -505,7 +512,7 @@ enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int
 				 errdetail("The awaited jobs include this job or a job that depends on it.")));
 }
 
-/* Rows of one table that are inserted together. */
+/* Buffers rows for a multi-row insert into one table. */
 typedef struct InsertBuffer
 {
 	StoreTable *table;
@@ -520,7 +527,7 @@ insert_buffer_flush(InsertBuffer *buffer)
 	buffer->nrows = 0;
 }
 
-/* Returns the slot for the next row. */
+/* Return a slot for the next row, flushing the buffer if it is full. */
 static TupleTableSlot *
 insert_buffer_next_slot(InsertBuffer *buffer)
 {
@@ -529,7 +536,7 @@ insert_buffer_next_slot(InsertBuffer *buffer)
 	return store_insert_slot(buffer->table, buffer->nrows++);
 }
 
-/* Writes the rows that keep the new jobs, and their batch, pending. */
+/* Insert the dependency rows that keep the new jobs and their batch pending. */
 static void
 write_dependencies(const DependencySpec *spec, int32 queue_id, const int64 *ids, int n)
 {
@@ -558,7 +565,7 @@ write_dependencies(const DependencySpec *spec, int32 queue_id, const int64 *ids,
 	store_close(buffer.table);
 }
 
-/* Writes the rows that keep the outcomes for the new jobs, and for their batch. */
+/* Insert the member rows that retain outcomes on behalf of the new jobs and their batch. */
 static void
 write_members(const DependencySpec *spec, int32 queue_id, const int64 *ids, int n)
 {
@@ -590,15 +597,15 @@ write_members(const DependencySpec *spec, int32 queue_id, const int64 *ids, int 
 }
 
 /*
- * Writes what the new jobs wait for, and that their batch waits for them. The caller has inserted
- * the rows of the jobs. queue is theirs. Raises 22023 if there would be too many dependencies.
+ * Record the dependencies and batch membership of n jobs that the caller has inserted into "queue".
+ * Raises 22023 if there would be too many dependencies.
  */
 void
 enqueue_after_insert_rows(const DependencySpec *spec, QueueInfo *queue, const int64 *ids, int n)
 {
 	int64 min_job_id = PG_INT64_MAX;
 	int rows_per_job =
-		Max(spec->nreferenced, spec->ndeps); /* the rows of a job in the larger of the two tables */
+		Max(spec->nreferenced, spec->ndeps); /* member or dependency rows, whichever is more */
 	int nunfinished = 0;
 
 	if (n == 0 || !spec->specified)
@@ -626,14 +633,14 @@ enqueue_after_insert_rows(const DependencySpec *spec, QueueInfo *queue, const in
 		dependency_record_action(DEP_ACTION_CHECK_READY, ids[i], 0);
 	if (spec->batch_id != 0)
 		dependency_watch_queue(queue, false);
-	/* No other transaction can end a batch whose row this one has written. */
+	/* If we wrote the batch's row, no one else can finish it, so skip the commit-time check. */
 	if (spec->batch_id != 0 && !spec->batch_in_own_xact)
 		dependency_record_action(DEP_ACTION_ADD_MEMBER, spec->batch_id, ids[0]);
 }
 
 /*
- * Waits for another transaction that is closing the batch, and keeps others from doing so until
- * this one has ended. So a batch is closed by one transaction, and only this one returns true.
+ * Serialize attempts to close a batch, so that close_batch() returns true in only one transaction.
+ * The lock is held until the end of the transaction.
  */
 static void
 lock_batch_for_close(int64 batch)
@@ -645,7 +652,10 @@ lock_batch_for_close(int64 batch)
 	(void) LockAcquire(&tag, ExclusiveLock, false, false);
 }
 
-/* Returns true if this transaction has closed the batch. Sets *closed to the number it closed. */
+/*
+ * Return true if this transaction has already closed the batch. Otherwise, set *nclosed to the
+ * number of other batches it has closed.
+ */
 static bool
 batch_closed_in_xact(int64 batch, int *nclosed)
 {
@@ -662,11 +672,11 @@ batch_closed_in_xact(int64 batch, int *nclosed)
 }
 
 /*
- * close_batch(batch): closes a batch. After that, only its members can add jobs to it. Returns
- * false if the batch was closed before, or if its callback does not wait any more.
+ * close_batch(batch): close a batch, after which only its own members can add jobs to it. Returns
+ * false if the batch was already closed or its callback is no longer pending.
  *
- * Errors: 22004; 42704 if there is no such batch, or if the user may not enqueue to its queue;
- * 25006.
+ * Errors: 22004 for a null ID; 42704 if the batch does not exist or the user may not enqueue to its
+ * queue; 25006 in a read-only transaction.
  */
 Datum
 jobq_close_batch(PG_FUNCTION_ARGS)

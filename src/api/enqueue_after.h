@@ -1,4 +1,4 @@
-/* enqueue_after.h: the arguments after, after_dead and batch of enqueue() */
+/* enqueue_after.h: enqueue()'s after, after_dead and batch arguments */
 #ifndef JOBQ_ENQUEUE_AFTER_H
 #define JOBQ_ENQUEUE_AFTER_H
 
@@ -7,28 +7,27 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* What the jobs of a call wait for, and the batch to which they belong. */
+/* Dependencies and batch membership for the jobs being enqueued. */
 typedef struct DependencySpec
 {
-	bool is_pending;   /* the jobs are pending: they have dependencies, or their batches are open */
-	bool opens_batch;  /* each job is the callback of a new batch */
-	bool specified;    /* after, batch or opens was given */
-	bool is_dependent; /* the producer has named dependencies, even completed ones, or opens */
+	bool is_pending;   /* jobs have unmet dependencies or an open batch */
+	bool opens_batch;  /* each job is the callback for a new batch */
+	bool specified;    /* after, batch or opens_batch was specified */
+	bool is_dependent; /* jobs have dependencies (even met ones), or open a batch */
 	AfterDeadPolicy after_dead;
-	int nreferenced;          /* number of jobs in after */
-	int64 *referenced_ids;    /* their ids, in ascending order */
-	bool *is_unknown;         /* it is no longer kept */
-	int ndeps;                /* number of jobs in after that are kept, and have not completed */
-	int64 *dep_ids;           /* their ids */
-	JobOutcome *dep_outcomes; /* how it has ended, if the policy does not wait for it any more */
-	bool *dep_in_own_xact; /* this transaction has enqueued it, so no other one can have ended it */
-	int64 batch_id;        /* the jobs become members of this batch; 0: none */
+	int nreferenced;          /* number of jobs listed in "after" */
+	int64 *referenced_ids;    /* their IDs, in ascending order */
+	bool *is_unknown;         /* true for each job that is no longer retained */
+	int ndeps;                /* number of referenced jobs that are known but not completed */
+	int64 *dep_ids;           /* their IDs */
+	JobOutcome *dep_outcomes; /* outcome of each, or OUTCOME_NONE if we must wait for it */
+	bool *dep_in_own_xact;    /* true if we enqueued it, so it can't finish concurrently */
+	int64 batch_id;           /* batch to add the jobs to, or 0 */
 	int32 batch_queue_id;
-	bool
-		batch_is_parent; /* batch is their parent, which does not wait for them before its await() */
-	bool batch_in_own_xact; /* this transaction has written the row of its callback */
-	int64 wait_seq;         /* for await(), as in Dependency; 0 for new jobs, whose ids say this */
-	bool snapshot_stale;    /* the snapshot is too old to say what has become of a job */
+	bool batch_is_parent;   /* batch_id is a spawn() parent, which waits only in await() */
+	bool batch_in_own_xact; /* this transaction wrote the batch callback's row */
+	int64 wait_seq;         /* dependency.since for await(); 0 for new jobs, which use their IDs */
+	bool snapshot_stale;    /* lookup must be retried with a newer snapshot */
 } DependencySpec;
 
 extern void enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch,

@@ -1,12 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_json.c
- *		Reads a JSON object whose keys are arguments of enqueue(). Also has jobq._enqueue() and
- *		jobq._enqueue_json(), which take such an object.
+ *		Converts JSON options to enqueue() arguments; jobq._enqueue() and jobq._enqueue_json().
  *
- * The libraries, spawn(), schedules, the relay and the outbox all describe a job in this way. The
- * names and types come from the catalog, so a new argument of enqueue() works for all of them. Each
- * lists only the arguments that it refuses.
+ * The client libraries, spawn(), schedules, the relay and the outbox all describe a job as a JSON
+ * object whose keys are enqueue() argument names. We get the names and types from the catalog, so a
+ * new argument automatically works everywhere. Each caller lists only the arguments that it
+ * disallows.
  *
  * Strings are parsed like SQL literals, using the session's settings. Code that stores an object or
  * sends it to another server must therefore write intervals with IntervalStyle postgres, as pg_dump
@@ -35,14 +35,14 @@
 PG_FUNCTION_INFO_V1(jobq_enqueue_text);
 PG_FUNCTION_INFO_V1(jobq_enqueue_json);
 
-/* The arguments of enqueue(). They are read once, because this library fits only one signature. */
+/* enqueue()'s argument names and types. Loaded once, since this build supports one signature. */
 static struct
 {
 	NameData name;
 	Oid type;
 } enqueue_args[NUM_ENQUEUE_ARGS];
 
-/* Fills in arguments[]. */
+/* Load enqueue_args[] from the catalog. */
 static void
 load_enqueue_signature(void)
 {
@@ -71,7 +71,7 @@ load_enqueue_signature(void)
 	}
 }
 
-/* Returns the position of an argument. Raises 22023 if there is none, or if it is refused. */
+/* Return the named argument's position. Raises 22023 if it is unknown or disallowed. */
 static int
 lookup_arg_position(const JsonbValue *key, const char *object_name, uint64 disallowed_args)
 {
@@ -91,7 +91,7 @@ lookup_arg_position(const JsonbValue *key, const char *object_name, uint64 disal
 	return argno;
 }
 
-/* Converts a JSON value to a type. Raises 22023, or the error of the type, if it does not fit. */
+/* Convert a JSON value to the given type. Raises 22023 or the input function's error on failure. */
 static Datum
 jsonb_value_to_datum(JsonbValue *value, Oid type, const char *name)
 {
@@ -119,7 +119,7 @@ jsonb_value_to_datum(JsonbValue *value, Oid type, const char *name)
 	}
 	if (value->type == jbvBool && type == BOOLOID)
 		return BoolGetDatum(value->val.boolean);
-	/* A number as a key keeps its form, because a router chooses the shard by that. */
+	/* Don't normalize a number used as a text key: the router picks a shard by its exact text. */
 	if (value->type == jbvString)
 		string = pnstrdup(value->val.string.val, value->val.string.len);
 	else if (value->type == jbvNumeric && type == TEXTOID)
@@ -135,12 +135,12 @@ jsonb_value_to_datum(JsonbValue *value, Oid type, const char *name)
 }
 
 /*
- * Sets the arguments that a JSON object names, in a call that enqueue_init_fcinfo() has prepared. A
- * JSON null is a null, except as the payload. what names the object in messages. The caller has
- * called check_call_allowed().
+ * Set arguments from the keys of a JSON object. JSON null becomes SQL null, except for the payload.
+ * object_name is used in error messages. The caller must have called check_call_allowed() and
+ * enqueue_init_fcinfo().
  *
- * Errors: 22023 for a key that is no argument, is in the set refused, or names an argument that the
- * call has already; class 22 for a value that does not fit its argument.
+ * Errors: 22023 if a key is unknown, is in disallowed_args, or names an argument that is already
+ * set; a class 22 error if a value is invalid for its argument's type.
  */
 void
 enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char *object_name,
@@ -169,8 +169,10 @@ enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object, const char 
 }
 
 /*
- * Enqueues a job whose queue and payload are in the call, and whose other arguments are in options,
- * which can be NULL. Errors: 22023 if it is no object; those of enqueue_json_set_args() and enqueue().
+ * Enqueue a job, taking the queue and payload from "call" and the remaining arguments from
+ * "options", which may be NULL.
+ *
+ * Errors: 22023 if options is not an object. See also enqueue_json_set_args() and enqueue().
  */
 Datum
 enqueue_with_options(FunctionCallInfo call, Jsonb *options, uint64 disallowed_args)
@@ -191,10 +193,12 @@ parse_jsonb(const text *json)
 }
 
 /*
- * jobq._enqueue(queue, payload, name, options): enqueue() for the libraries. All arguments and the
- * id are texts. The id is 0 if on_conflict 'skip' has left the job out. Returns null if the queue
- * is missing and the user may create it, because an error would abort the transaction of the
- * application.
+ * jobq._enqueue(queue, payload, name, options): a variant of enqueue() for the client libraries,
+ * with text arguments and a text result.
+ *
+ * Returns the job ID, or 0 if the job was skipped by on_conflict => 'skip'. If the queue does not
+ * exist but the user may create it, we return null, since an error would abort the application's
+ * transaction.
  */
 Datum
 jobq_enqueue_text(PG_FUNCTION_ARGS)
@@ -218,7 +222,7 @@ jobq_enqueue_text(PG_FUNCTION_ARGS)
 	PG_RETURN_TEXT_P(cstring_to_text(digits));
 }
 
-/* jobq._enqueue_json(queue, payload, options): enqueue() with its other arguments in an object. */
+/* jobq._enqueue_json(queue, payload, options): like enqueue(), with options in a JSON object. */
 Datum
 jobq_enqueue_json(PG_FUNCTION_ARGS)
 {

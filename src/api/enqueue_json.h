@@ -1,4 +1,4 @@
-/* enqueue_json.h: a JSON object as the arguments of enqueue() */
+/* enqueue_json.h: converting a JSON object to enqueue() arguments */
 #ifndef JOBQ_ENQUEUE_JSON_H
 #define JOBQ_ENQUEUE_JSON_H
 
@@ -6,7 +6,7 @@
 
 #include "api/enqueue_template.h"
 
-/* An argument of enqueue() as a member of a set. */
+/* Bit for an enqueue() argument in a disallowed_args mask. */
 #define ARG_BIT(argno) (UINT64CONST(1) << (argno))
 
 extern void enqueue_json_set_args(FunctionCallInfo call, JsonbContainer *object,

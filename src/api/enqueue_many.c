@@ -1,19 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_many.c
- *		jobq.enqueue_many().
+ *		jobq.enqueue_many(): bulk enqueue.
  *
- * If jobs have unique keys, the call first looks up all keys, in their sort order, so that two
- * calls that wait for each other's keys do not deadlock. Then it inserts the rows together in a
- * subtransaction. The rows enter the index of unique keys last, again in the order of the keys. If
- * another transaction has taken one of the keys since the lookup, the call rolls back the
- * subtransaction and starts again.
+ * If any jobs have unique keys, we first look up all the keys, in sorted order so that concurrent
+ * calls cannot deadlock. We then bulk-insert the rows in a subtransaction, adding the unique index
+ * entries last, again in key order. If another transaction has taken one of the keys since the
+ * lookup, we roll back the subtransaction and start over.
  *
  * If a key's existing job must be locked, that key and all earlier keys are enqueued individually
- * during the lookup. The call therefore never waits for one key while holding a later one.
+ * during the lookup. This ensures that we never wait for one key while holding a later one.
  *
- * enqueue() uses speculative insertion instead, which leaves no trace if it fails. Doing that for
- * every row here would take twice as long.
+ * enqueue() uses speculative insertion instead, which can back out of a conflict cleanly. Doing
+ * that for every row here would take twice as long.
  *
  *-------------------------------------------------------------------------
  */
@@ -47,7 +46,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_enqueue_many);
 
-/* Goes through the elements of a JSON array. n is their number. */
+/* Iterator over the elements of a JSON array. */
 typedef struct JsonArrayIterator
 {
 	JsonbIterator *it;
@@ -55,8 +54,8 @@ typedef struct JsonArrayIterator
 } JsonArrayIterator;
 
 /*
- * Starts before the first element. Raises 22023 if this is not an array, or if it has too many
- * elements. what is the name of the argument.
+ * Start iterating over a JSON array. Raises 22023 if the value is not an array or has too many
+ * elements. argname is used in error messages.
  */
 static void
 json_iter_begin(JsonArrayIterator *iter, Jsonb *array, const char *argname)
@@ -76,7 +75,7 @@ json_iter_begin(JsonArrayIterator *iter, Jsonb *array, const char *argname)
 	(void) JsonbIteratorNext(&iter->it, &v, true);
 }
 
-/* Returns the next element. With null_is_none, returns NULL for a JSON null. */
+/* Return the next element. A JSON null is returned as NULL if json_null_as_null is true. */
 static Jsonb *
 json_iter_next(JsonArrayIterator *iter, bool json_null_as_null)
 {
@@ -90,8 +89,8 @@ json_iter_next(JsonArrayIterator *iter, bool json_null_as_null)
 }
 
 /*
- * Returns the elements of an array that has one for each job, and sets *nulls. Raises 22023 if it
- * does not have njobs elements. The argument is not null.
+ * Deconstruct a non-null array argument that has one element per job. Returns the elements and sets
+ * *nulls. Raises 22023 if the length is not njobs.
  */
 static Datum *
 get_per_job_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, int njobs,
@@ -113,8 +112,9 @@ get_per_job_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, i
 }
 
 /*
- * Returns an array with the key of each job, NULL for a job without a key. If the argument is null,
- * returns NULL. Raises 22023 if it does not have njobs elements, or if a key is empty or too long.
+ * Parse an array argument containing each job's key, or NULL for jobs without one. Returns NULL if
+ * the whole argument is null. Raises 22023 if the length is not njobs, or if a key is empty or too
+ * long.
  */
 static text **
 get_key_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, int njobs)
@@ -133,7 +133,7 @@ get_key_array_arg(FunctionCallInfo fcinfo, int argno, const char *argname, int n
 	return keys;
 }
 
-/* Raises the errors of enqueue() for the payload and the headers of the job at a position. */
+/* Validate a job's payload and headers like enqueue(), but report its position in any error. */
 static void
 check_job_input(const QueueInfo *queue, JobInput *input, int job_index)
 {
@@ -150,34 +150,34 @@ check_job_input(const QueueInfo *queue, JobInput *input, int job_index)
 		queue_check_json(queue, input->headers, psprintf("headers of element %d", job_index + 1));
 }
 
-/* A unique key, and the position in the call of a job that asks for it. */
+/* A unique key and the index of the job that specified it. */
 typedef struct KeySortItem
 {
 	const text *key;
 	int job_index;
-	int tiebreaker; /* of the jobs with the same key, that with the lowest rank counts */
+	int tiebreaker; /* among jobs with equal keys, the lowest value wins */
 } KeySortItem;
 
-/* A call of enqueue_many(). Jobs are numbered by their position in the call, from 0. */
+/* Working state for enqueue_many(). Per-job arrays are indexed by zero-based input position. */
 typedef struct EnqueueManyState
 {
 	JobTemplate tmpl;
 	int njobs;
 	Datum payloads;
-	Datum headers; /* only if with_headers is true */
+	Datum headers; /* valid only if has_headers */
 	bool has_headers;
-	Datum *costs; /* NULL: no job has one */
+	Datum *costs; /* NULL if no costs were given */
 	bool *cost_nulls;
 	text **group_keys;
-	text **unique_keys; /* NULL: none. Then the fields from order to deadlocks are not used */
-	int64 first_id;     /* of the n that the call has allocated */
+	text **unique_keys; /* if NULL, sorted_keys through ndeadlocks are unused */
+	int64 first_id;     /* first of njobs consecutive IDs */
 	int64 *ids;
-	const char **status;      /* NULL: the job was or will be inserted */
-	KeySortItem *sorted_keys; /* the unique keys, sorted */
+	const char **status; /* NULL for jobs that are part of the bulk insert */
+	KeySortItem *sorted_keys;
 	int nkeys;
-	int nkeys_done;             /* so many of them are done, and are not looked up again */
-	ItemPointerData *tids;      /* addresses of the inserted rows */
-	bool enqueued_out_of_order; /* a job was enqueued before its turn */
+	int nkeys_done;             /* leading sorted_keys that need no further lookup */
+	ItemPointerData *tids;      /* TIDs of the inserted job rows */
+	bool enqueued_out_of_order; /* was any job enqueued individually, in key order? */
 	int ndeadlocks;
 	StoreTable *job_table;
 	StoreTable *ticket_table;
@@ -187,9 +187,9 @@ typedef struct EnqueueManyState
 
 static const char status_duplicate[] = "duplicate";
 static const char status_replaced[] = "replaced";
-static const char status_inserted[] = "inserted"; /* by enqueue_unique() */
+static const char status_inserted[] = "inserted"; /* inserted individually by enqueue_unique() */
 
-/* Goes through the payloads and headers of the jobs. */
+/* Iterates over the payloads and headers arrays in parallel. */
 typedef struct JobInputIterator
 {
 	JsonArrayIterator payloads;
@@ -198,8 +198,8 @@ typedef struct JobInputIterator
 } JobInputIterator;
 
 /*
- * Starts before the first job. Returns the number of jobs. Raises 22023 if payloads and headers
- * differ in length.
+ * Start iterating over the input, and return the number of jobs. Raises 22023 if payloads and
+ * headers differ in length.
  */
 static int
 input_iter_begin(const EnqueueManyState *state, JobInputIterator *iter)
@@ -216,7 +216,7 @@ input_iter_begin(const EnqueueManyState *state, JobInputIterator *iter)
 	return iter->payloads.nelems;
 }
 
-/* Reads the argument costs. Raises 22023 if it has a wrong length or a negative element. */
+/* Parse the costs argument. Raises 22023 if it has the wrong length or a negative element. */
 static void
 read_costs(FunctionCallInfo fcinfo, EnqueueManyState *state)
 {
@@ -239,7 +239,7 @@ get_job_cost(const EnqueueManyState *state, int job_index)
 						   .isnull = state->cost_nulls[job_index]};
 }
 
-/* Reads the next job. job is its position. */
+/* Fill in *input for the next job, whose position is job_index. */
 static void
 input_iter_next(const EnqueueManyState *state, JobInputIterator *iter, int job_index,
 				JobInput *input)
@@ -263,7 +263,7 @@ compare_key_items(const void *a, const void *b)
 	return result != 0 ? result : x->tiebreaker - y->tiebreaker;
 }
 
-/* Sorts the unique keys of the jobs. */
+/* Build state->sorted_keys from the jobs that have a unique key. */
 static void
 sort_unique_keys(EnqueueManyState *state)
 {
@@ -282,27 +282,27 @@ sort_unique_keys(EnqueueManyState *state)
 }
 
 /*
- * The next key of this call that is in the index. Keys before it are free, so they need no lookup
- * of their own.
+ * Lookahead state for skipping key lookups. next_key is the next key present in the index, so any
+ * of our keys that sort before it are known to be free.
  *
- * One search finds this key, but reads a page of index entries. This is worth it only if it saves
- * some lookups. If many keys are in the index, the call looks up the next ones singly for a while,
- * and then searches again.
+ * Finding next_key takes a range scan that reads a page of index entries, which pays off only if it
+ * saves several lookups. When it doesn't, we fall back to individual lookups for a while before
+ * trying again.
  */
 typedef struct KeyLookahead
 {
 	text *next_key;
-	bool exhausted;   /* no other key of the call is in the index */
-	int nskipped;     /* number of lookups that the last search was used for */
-	int backoff_keys; /* number of keys to look up without a search */
+	bool exhausted;   /* none of our remaining keys are in the index */
+	int nskipped;     /* number of keys answered by the last range scan */
+	int backoff_keys; /* keys to look up individually before scanning again */
 } KeyLookahead;
 
 #define LOOKAHEAD_MIN_SKIPPED 8
 #define LOOKAHEAD_BACKOFF_KEYS 64
 
 /*
- * Returns false if a key is not in the index, so that no lookup is necessary. Keys must come in
- * their sort order. last is the last key of the call.
+ * Return false if the key is known to be absent from the index, so that its lookup can be skipped.
+ * Keys must be passed in sorted order, and "last" is the greatest of them.
  */
 static bool
 key_may_exist(UniqueKeyContext *unique, KeyLookahead *lookahead, const text *key, const text *last)
@@ -329,7 +329,7 @@ key_may_exist(UniqueKeyContext *unique, KeyLookahead *lookahead, const text *key
 	return !lookahead->exhausted && keys_equal(lookahead->next_key, key);
 }
 
-/* Enqueues a job by itself. */
+/* Enqueue one keyed job through enqueue_unique(), instead of as part of the bulk insert. */
 static void
 enqueue_individually(EnqueueManyState *state, int job_index)
 {
@@ -360,7 +360,7 @@ enqueue_individually(EnqueueManyState *state, int job_index)
 	MemoryContextDelete(context);
 }
 
-/* Enqueues the jobs up to this position in m->order, one by one. Their keys were looked up. */
+/* Individually enqueue the jobs through sorted_keys[last], which have already been looked up. */
 static void
 enqueue_keys_up_to(EnqueueManyState *state, int last)
 {
@@ -376,9 +376,9 @@ enqueue_keys_up_to(EnqueueManyState *state, int last)
 }
 
 /*
- * Looks up all unique keys. If a key is taken, sets the status of its job, and its id to that of
- * the job that has the key. If two jobs of the call have the same key, the first one gets it, or
- * with on_conflict 'replace' the last one. Raises the error of enqueue_check_duplicate().
+ * Look up all the unique keys. If a job's key is taken, set its status and replace its ID with the
+ * key owner's. When the input repeats a key, the first job wins, or the last if on_conflict is
+ * 'replace'. A conflict may also raise an error; see enqueue_check_duplicate().
  */
 static void
 check_key_conflicts(EnqueueManyState *state)
@@ -422,7 +422,7 @@ check_key_conflicts(EnqueueManyState *state)
 	unique_key_end(&unique);
 }
 
-/* Inserts the next n jobs, from position first on, with their tickets. */
+/* Insert n jobs and their tickets, starting at input position "first". */
 static void
 insert_batch(EnqueueManyState *state, JobInputIterator *iter, int first, int n)
 {
@@ -450,7 +450,7 @@ insert_batch(EnqueueManyState *state, JobInputIterator *iter, int first, int n)
 						  ninserts);
 }
 
-/* Inserts all jobs, in batches. */
+/* Insert the jobs in batches of STORE_BATCH_SIZE. */
 static void
 insert_all_jobs(EnqueueManyState *state)
 {
@@ -460,7 +460,7 @@ insert_all_jobs(EnqueueManyState *state)
 	JobInputIterator iter;
 
 	(void) input_iter_begin(state, &iter);
-	/* The slots must outlive the memory context of a batch. */
+	/* Create the slots now, so that they aren't allocated in the per-batch context. */
 	store_init_insert_slots(state->job_table, Min(state->njobs, STORE_BATCH_SIZE));
 	store_init_insert_slots(state->ticket_table, Min(state->njobs, STORE_BATCH_SIZE));
 	for (int i = 0; i < state->njobs; i += STORE_BATCH_SIZE)
@@ -491,9 +491,9 @@ close_tables(EnqueueManyState *state)
 }
 
 /*
- * Adds the rows to the index of unique keys, and reserves the keys if the call asks for it. Raises
- * 23505 if another job has taken a key since the lookup. Returns false if a key has got traces
- * since then (unique_key.c).
+ * Insert the deferred unique index entries, and reserve the keys if unique_for was specified.
+ * Raises 23505 if another live job has taken a key since the lookup. Returns false if some other
+ * kind of conflict has appeared (see unique_key.c).
  */
 static bool
 insert_key_index_entries(EnqueueManyState *state)
@@ -531,7 +531,7 @@ insert_key_index_entries(EnqueueManyState *state)
 	return !conflict;
 }
 
-/* Returns false if another transaction has inserted one of the keys. */
+/* Subtransaction callback for the bulk insert. Returns false on a concurrent key conflict. */
 static bool
 try_insert_keyed_jobs(void *arg)
 {
@@ -547,8 +547,8 @@ try_insert_keyed_jobs(void *arg)
 }
 
 /*
- * Inserts the jobs after the lookup of their keys. Returns false if another transaction has taken
- * one of the keys since then. The subtransaction is rolled back then, and nothing is inserted.
+ * Bulk-insert the jobs once their keys have been looked up. If another transaction has taken one of
+ * the keys in the meantime, roll back the insert and return false.
  */
 static bool
 insert_keyed_jobs_in_subxact(EnqueueManyState *state)
@@ -559,13 +559,13 @@ insert_keyed_jobs_in_subxact(EnqueueManyState *state)
 
 	if (error)
 	{
-		/* REINDEX CONCURRENTLY adds a suffix to the name of the index. */
+		/* Match by prefix, because REINDEX CONCURRENTLY adds a suffix to the index name. */
 		bool retry = error->sqlerrcode == ERRCODE_UNIQUE_VIOLATION && error->constraint_name &&
 					 strncmp(error->constraint_name, index, strlen(index)) == 0;
 
 		/*
-		 * If the table has indexes that are not jobq's own, the rows enter all indexes at once, in
-		 * the order of the jobs. So two calls can deadlock, and this one tries again.
+		 * If the user has added indexes to the table, all index entries are inserted in input order
+		 * rather than key order. Concurrent calls can then deadlock, so retry.
 		 */
 		if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED && state->job_table &&
 			state->job_table->exec_state)
@@ -577,7 +577,7 @@ insert_keyed_jobs_in_subxact(EnqueueManyState *state)
 	return written;
 }
 
-/* Gives each job that has no status its own id, so that the ids have the order of the array. */
+/* Assign IDs, in input order, to the jobs that have no status yet. */
 static void
 assign_ids(EnqueueManyState *state)
 {
@@ -586,7 +586,7 @@ assign_ids(EnqueueManyState *state)
 			state->ids[i] = state->first_id + i;
 }
 
-/* Inserts jobs of which some have unique keys. */
+/* Insert the jobs when some have unique keys, retrying after concurrent conflicts. */
 static void
 enqueue_with_keys(EnqueueManyState *state)
 {
@@ -600,14 +600,14 @@ enqueue_with_keys(EnqueueManyState *state)
 		DEBUG_POINT("keys-looked-at");
 		if (insert_keyed_jobs_in_subxact(state))
 			break;
-		/* The results of the lookups may be out of date, so forget them. */
+		/* Discard the lookup results, which may now be stale. */
 		for (int i = state->nkeys_done; i < state->nkeys; i++)
 			state->status[state->sorted_keys[i].job_index] = NULL;
 		assign_ids(state);
 	}
 }
 
-/* Lets the jobs join their groups in the order of the array, and not in that of their keys. */
+/* Make the jobs join their groups in input order, even if some were enqueued in key order. */
 static void
 restore_group_order(EnqueueManyState *state)
 {
@@ -624,7 +624,7 @@ restore_group_order(EnqueueManyState *state)
 	}
 }
 
-/* Writes what the inserted jobs wait for, and that their batch waits for them. */
+/* Record the dependencies and batch membership of the bulk-inserted jobs. */
 static void
 insert_dependency_rows(EnqueueManyState *state)
 {
@@ -638,7 +638,7 @@ insert_dependency_rows(EnqueueManyState *state)
 	pfree(ids);
 }
 
-/* Returns a row (ord, job_id, status) for each job. */
+/* Emit an (ord, job_id, status) row for each job. */
 static void
 emit_result_rows(EnqueueManyState *state, ReturnSetInfo *rsinfo)
 {
@@ -660,11 +660,12 @@ emit_result_rows(EnqueueManyState *state, ReturnSetInfo *rsinfo)
 }
 
 /*
- * jobq.enqueue_many(): enqueues one job for each element of a JSON array, in the order of the
- * array. Returns a row (ord, job_id, status) for each. The status is 'inserted', or else
- * 'duplicate' or 'replaced', with the id of the job that has the unique key.
+ * jobq.enqueue_many(): enqueue one job per element of a JSON array, preserving their order.
  *
- * Errors: those of enqueue(); 22023 if the arrays differ in length.
+ * Returns an (ord, job_id, status) row for each element. The status is 'inserted', 'duplicate' or
+ * 'replaced'. In the last two cases, job_id is the job that holds the unique key.
+ *
+ * Errors: same as enqueue(), plus 22023 if the arrays differ in length.
  */
 Datum
 jobq_enqueue_many(PG_FUNCTION_ARGS)

@@ -27,14 +27,14 @@ PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
 
 #define RELAY_KEY_TTL_USECS (3 * USECS_PER_DAY)
 
-/* These would name jobs of the other database. */
+/* Disallow arguments that would refer to job IDs in the source database. */
 #define RELAY_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_BATCH))
 
 /*
- * _enqueue_relayed(key, queue, payload, options): returns the id of the job. If the current user
- * has passed this key in the last three days, enqueues nothing and returns the same id again.
+ * _enqueue_relayed(key, queue, payload, options): enqueue a job and return its ID. If the current
+ * user has used the same key within the last three days, just return the original job's ID.
  *
- * Errors: those of enqueue_with_options() and of once().
+ * Errors: same as enqueue_with_options() and once().
  */
 Datum
 jobq_enqueue_relayed(PG_FUNCTION_ARGS)

@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue_template.c
- *		Parses the arguments shared by all enqueue functions, and builds job rows and tickets from
- *		them.
+ *		Argument parsing and row construction shared by all enqueue functions.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,8 +29,8 @@
 #include "transaction/xact.h"
 
 /*
- * Returns the start time that delay or run_at asks for, or else now. Raises 22023 if both are
- * given, or if the time is infinite or too far away.
+ * Return the start time given by delay or run_at, defaulting to now. Raises 22023 if both are
+ * specified, or if the time is infinite or out of range.
  */
 static TimestampTz
 parse_start_time(FunctionCallInfo fcinfo, TimestampTz now)
@@ -48,8 +47,8 @@ parse_start_time(FunctionCallInfo fcinfo, TimestampTz now)
 }
 
 /*
- * Reads on_conflict and max_delay. A batch whose key is taken is an error by default, because the
- * caller would go on to add its members to the other batch.
+ * Parse on_conflict and max_delay. For open_batch(), on_conflict defaults to 'error', since the
+ * caller would otherwise go on to add members to someone else's batch.
  */
 static void
 parse_conflict_args(FunctionCallInfo fcinfo, bool opens_batch, JobTemplate *tmpl)
@@ -66,7 +65,7 @@ parse_conflict_args(FunctionCallInfo fcinfo, bool opens_batch, JobTemplate *tmpl
 	tmpl->visible_at = Min(tmpl->visible_at, timestamp_add(tmpl->now, tmpl->max_delay));
 }
 
-/* Raises 22023 if the call says how to treat a unique key, but has none. */
+/* Raise 22023 if deduplication options were given without a unique key. */
 static void
 check_unique_key_given(FunctionCallInfo fcinfo, const JobTemplate *tmpl)
 {
@@ -80,8 +79,8 @@ check_unique_key_given(FunctionCallInfo fcinfo, const JobTemplate *tmpl)
 }
 
 /*
- * Reads what the jobs wait for. If they are pending, moves their start time from visible_at to
- * run_at.
+ * Parse the dependency arguments. The requested start time is saved in run_at, because pending jobs
+ * have visible_at set to infinity.
  */
 static void
 parse_dependency_args(FunctionCallInfo fcinfo, bool opens_batch, JobTemplate *tmpl)
@@ -97,7 +96,7 @@ parse_dependency_args(FunctionCallInfo fcinfo, bool opens_batch, JobTemplate *tm
 		tmpl->visible_at = DT_NOEND;
 }
 
-/* Raises 22023 if the jobs would expire before they can start. */
+/* Raise 22023 if the jobs would expire before their start time. */
 static void
 check_starts_before_expiry(const JobTemplate *tmpl)
 {
@@ -109,10 +108,12 @@ check_starts_before_expiry(const JobTemplate *tmpl)
 }
 
 /*
- * Checks the arguments that all three functions have, and fills in *t. With opens, each job is the
- * callback of a new batch. Calls xact_call_begin(), so the caller must call xact_call_end().
+ * Validate the arguments common to enqueue(), open_batch() and enqueue_many(), and fill in *tmpl.
+ * If opens_batch is true, each job is the callback for a new batch. This calls xact_call_begin(),
+ * so the caller must call xact_call_end().
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument; those of enqueue_after_parse_args().
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument. See also
+ * enqueue_after_parse_args().
  */
 void
 enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
@@ -122,7 +123,7 @@ enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool open
 
 	tmpl->db = check_call_allowed(function_name, CALL_WRITES);
 	tmpl->queue = privileges_require_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_ENQUEUE);
-	/* A role that manages the queue can see and cancel all of its jobs in any case. */
+	/* No need to record a role that manages the queue, since it can access every job anyway. */
 	tmpl->enqueued_by =
 		privileges_held(tmpl->queue, PRIVILEGE_MANAGE) ? NULL : role_ref_make(GetUserId());
 	tmpl->now = clock_now();
@@ -153,7 +154,8 @@ enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool open
 }
 
 /*
- * Sets the columns of a job's row. The slot comes from store_insert_slot(), so the other columns are null.
+ * Fill in a job row. The slot must come from store_insert_slot(), which initializes all columns to
+ * null.
  */
 void
 enqueue_fill_job_slot(TupleTableSlot *slot, const JobTemplate *tmpl, const JobInput *input)
@@ -203,10 +205,10 @@ enqueue_fill_job_slot(TupleTableSlot *slot, const JobTemplate *tmpl, const JobIn
 }
 
 /*
- * Writes the tickets of up to STORE_BATCH_SIZE jobs, whose rows the caller has just inserted from the
- * slots jobs[]. The table is jobq_internal.delayed if the jobs start later or are pending, else
- * jobq_internal.ready. A job of a group gets no ticket in jobq_internal.ready. Instead, this
- * function notes that the job joins the backlog of its group.
+ * Insert tickets for up to STORE_BATCH_SIZE jobs, whose rows the caller has just inserted from
+ * jobs[]. "table" is jobq_internal.delayed for delayed or pending jobs, and otherwise
+ * jobq_internal.ready. A ready job in a group gets no ticket; instead, we arrange for it to join
+ * the group's backlog at commit.
  */
 void
 enqueue_write_tickets(const JobTemplate *tmpl, StoreTable *table, const JobInput *inputs,
@@ -271,7 +273,10 @@ enqueue_write_tickets(const JobTemplate *tmpl, StoreTable *table, const JobInput
 		xact_record_ready_tickets(tmpl->queue, LANE_FRESH, tmpl->priority, lo, hi, ntickets);
 }
 
-/* Ends a job whose time to live is over. An active one keeps running, and gives JOB_REMOVE_NOT_WAITING. */
+/*
+ * Expire a waiting job whose TTL has passed. If the job is active, leave it running and return
+ * JOB_REMOVE_NOT_WAITING.
+ */
 static JobRemoveResult
 expire_job(QueueInfo *queue, int64 id, TimestampTz now, bool wait)
 {
@@ -299,8 +304,8 @@ expire_job(QueueInfo *queue, int64 id, TimestampTz now, bool wait)
 }
 
 /*
- * Does what unique_key_is_free() does. If the job that has the key has expired, and the scheduler has
- * not ended it yet, ends it first: a job that will never run must not make others duplicates.
+ * Like unique_key_is_free(), but if the key owner's TTL has passed, expire it now rather than wait
+ * for the scheduler. A job that will never run must not cause new jobs to be dropped as duplicates.
  */
 bool
 enqueue_key_is_free(const JobTemplate *tmpl, UniqueKeyContext *unique, const text *key,
@@ -324,7 +329,7 @@ enqueue_key_is_free(const JobTemplate *tmpl, UniqueKeyContext *unique, const tex
 	return true;
 }
 
-/* Returns true if the job that u has just found for a key is a member of the batch. */
+/* Return true if the key owner found by the latest lookup is a member of the given batch. */
 static bool
 key_owner_is_batch_member(const UniqueKeyContext *unique, int64 batch, int64 owner_id)
 {
@@ -337,9 +342,11 @@ key_owner_is_batch_member(const UniqueKeyContext *unique, int64 batch, int64 own
 }
 
 /*
- * Raises 42710 if a job must not be left out because the job holder has its unique key: with
- * on_conflict 'error', or if its batch or its parent would not get the work. u has looked up the
- * key. It is NULL if the same call has asked for the key before.
+ * Raise 42710 if a job that duplicates owner_id cannot be silently dropped: either on_conflict is
+ * 'error', or the job belongs to a batch or parent that would not wait for the existing job.
+ *
+ * "unique" is the context that looked up the key, or NULL if the duplicate is within the same
+ * enqueue_many() call.
  */
 void
 enqueue_check_duplicate(const JobTemplate *tmpl, const UniqueKeyContext *unique, const text *key,
@@ -369,7 +376,7 @@ enqueue_check_duplicate(const JobTemplate *tmpl, const UniqueKeyContext *unique,
 			 errhint("%s", hint)));
 }
 
-/* Writes the ticket and the dependencies of one job, whose row the caller has just inserted. */
+/* Insert the ticket and dependencies for a job row that the caller has just inserted. */
 void
 enqueue_write_ticket_and_deps(const JobTemplate *tmpl, const JobInput *input, TupleTableSlot *row)
 {

@@ -1,4 +1,4 @@
-/* enqueue_template.h: what enqueue(), open_batch() and enqueue_many() have in common */
+/* enqueue_template.h: code shared by enqueue(), open_batch() and enqueue_many() */
 #ifndef JOBQ_ENQUEUE_TEMPLATE_H
 #define JOBQ_ENQUEUE_TEMPLATE_H
 
@@ -14,7 +14,7 @@
 #include "jobs/unique_key.h"
 #include "store/store.h"
 
-/* The positions of the arguments. They are the same in all three functions. */
+/* Argument positions, which are the same in enqueue(), open_batch() and enqueue_many(). */
 enum
 {
 	ARG_QUEUE,
@@ -34,50 +34,50 @@ enum
 	ARG_UNIQUE_FOR,
 	ARG_ON_CONFLICT,
 	ARG_MAX_DELAY,
-	ARG_AFTER, /* enqueue_after_parse_args() expects the next two behind it */
+	ARG_AFTER, /* enqueue_after_parse_args() needs these three to be consecutive */
 	ARG_AFTER_DEAD,
 	ARG_BATCH,
 	NUM_ENQUEUE_ARGS
 };
 
-/* What all jobs of a call have in common. */
+/* Options shared by all the jobs in one enqueue call. */
 typedef struct JobTemplate
 {
 	DbSlot *db;
 	QueueInfo *queue;
 	TimestampTz now;
-	TimestampTz visible_at; /* if not after now, the jobs are ready; DT_NOEND: they are pending */
+	TimestampTz visible_at; /* when the jobs become ready; DT_NOEND if pending */
 	int16 priority;
-	int32 max_attempts;     /* 0: that of the queue */
-	TimestampTz expires_at; /* DT_NOEND: never */
+	int32 max_attempts;     /* 0 to use the queue's setting */
+	TimestampTz expires_at; /* DT_NOEND if there is no TTL */
 	text *name;
 	Interval *timeout;
 	Interval *group_lease;
 	OnConflict on_conflict;
-	int64 max_delay;  /* how long after the first call a job that is replaced must start */
-	int64 unique_for; /* 0: not given */
+	int64 max_delay;  /* latest start of a replaced job, in usecs after its first enqueue */
+	int64 unique_for; /* in usecs, or 0 if not specified */
 	DependencySpec deps;
-	TimestampTz run_at;   /* start time that the caller asked for, also for pending jobs */
-	RoleRef *enqueued_by; /* the current user, or NULL if it manages the queue */
+	TimestampTz run_at;   /* requested start time, even for pending jobs */
+	RoleRef *enqueued_by; /* current user, or NULL if that user manages the queue */
 } JobTemplate;
 
-/* What is different for each job. */
+/* Per-job input values. */
 typedef struct JobInput
 {
 	Jsonb *payload;
-	Jsonb *headers;   /* NULL: none */
-	text *group_key;  /* NULL: no group */
-	text *unique_key; /* NULL: none */
+	Jsonb *headers;   /* NULL if none */
+	text *group_key;  /* NULL if ungrouped */
+	text *unique_key; /* NULL if none */
 	NullableDatum cost;
 	int64 id;
-	int64 size_bound; /* payload and headers together have no more; 0: unknown */
+	int64 size_bound; /* upper bound on payload plus headers size, or 0 if unknown */
 } JobInput;
 
 extern void enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool opens_batch,
 							   JobTemplate *tmpl);
 /*
- * Sets input->bytes. Returns true if that shows the payload and the headers to be within the limits
- * of the queue, so that they need no other check.
+ * Fast path for the size check. Sets input->size_bound, and returns true if that proves the payload
+ * and headers are within the queue's limit, so that the full check can be skipped.
  */
 static inline bool
 enqueue_precheck_size(const QueueInfo *queue, JobInput *input)

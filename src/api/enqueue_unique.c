@@ -3,11 +3,11 @@
  * enqueue_unique.c
  *		Enqueues a job that has a unique key.
  *
- * With on_conflict => 'replace', a waiting job that holds the key is updated in place. Its failed
- * attempts are discarded, because they applied to the old content. In every other case the key
- * moves to a new job: an active holder is marked as leaving, and a dead one as outdated. A waiting
- * holder that has started a workflow is canceled, because its steps and waits belong to the old
- * content.
+ * With on_conflict => 'replace', a waiting job that owns the key is updated in place. Its failed
+ * attempts are discarded, because they applied to the old content. In all other cases the key
+ * passes to a new job: an active owner is marked as superseded, and a dead one as outdated. A
+ * waiting owner that has started a workflow is canceled, because its steps and waits belong to the
+ * old content.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,19 +33,20 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* A call of enqueue_unique(). */
+/* Working state for enqueue_unique(). */
 typedef struct UniqueEnqueueState
 {
 	const JobTemplate *tmpl;
 	JobInput *input;
 	JobTables tables;
 	UniqueKeyContext unique;
-	TupleTableSlot *old_job; /* the row of the holder that is replaced */
+	TupleTableSlot *old_job; /* row of the job being replaced */
 } UniqueEnqueueState;
 
 /*
- * Returns the template of the call with the start that follows from the traces of the key. created
- * is when the job was first enqueued.
+ * Return a copy of the job template, with its start time adjusted for max_delay, for any
+ * reservation on the key, and for an outgoing job that must finish first. "created" is when the job
+ * was first enqueued.
  */
 static JobTemplate
 adjust_start_time(const UniqueEnqueueState *state, TimestampTz created, bool pending)
@@ -69,7 +70,7 @@ adjust_start_time(const UniqueEnqueueState *state, TimestampTz created, bool pen
 	return tmpl;
 }
 
-/* Adds a new job, after a lookup has found no live holder. */
+/* Insert a new job, after a lookup has found that the key has no live owner. */
 static EnqueueResult
 insert_keyed_job(UniqueEnqueueState *state)
 {
@@ -79,7 +80,7 @@ insert_keyed_job(UniqueEnqueueState *state)
 	DEBUG_POINT("key-looked-at");
 	if (!unique_key_lock_conflicts(&state->unique))
 		return ENQUEUE_RETRY;
-	/* Allocate the id only now, so that duplicates do not use up ids. */
+	/* Allocate the ID as late as possible, so that duplicates don't consume IDs. */
 	if (state->input->id == 0)
 		state->input->id = id_allocate_for_jobs(state->tmpl->db, 1);
 	tmpl = adjust_start_time(state, state->tmpl->now, state->tmpl->deps.is_pending);
@@ -91,10 +92,11 @@ insert_keyed_job(UniqueEnqueueState *state)
 }
 
 /*
- * Returns true if a holder that is ready with its new content stays where it has waited. In an
- * ordered group, the content must not overtake jobs that were enqueued before it, unless max_delay
- * is over. A job in its backoff always moves, because new content has all its attempts again, and
- * could hold up the group for ever.
+ * Return true if a replaced job that is ready to run can keep its position in the queue.
+ *
+ * In an ordered group, the new content must not overtake jobs enqueued before it, unless max_delay
+ * has elapsed. A job in retry backoff always moves to the back: replacing it resets its attempts,
+ * so it could otherwise hold up the group forever.
  */
 static bool
 can_keep_position(const UniqueEnqueueState *state, const WaitingJobLocation *location,
@@ -112,8 +114,8 @@ can_keep_position(const UniqueEnqueueState *state, const WaitingJobLocation *loc
 }
 
 /*
- * The worker of a parent may read the results of its children, whatever its privileges. That must
- * end when a child gets new content, which can be that of another role.
+ * A parent job's worker can read its children's results regardless of privileges. Revoke that
+ * access when a child is replaced, since the new content may belong to another role.
  */
 static void
 revoke_parent_access(TupleTableSlot *job, int64 id)
@@ -122,7 +124,7 @@ revoke_parent_access(TupleTableSlot *job, int64 id)
 		store_member_unset_child(DatumGetInt64(slot_value(job, Anum_job_batch)), id);
 }
 
-/* Gives the holder the new content. This transaction has taken it from where it waited. */
+/* Overwrite the key owner's content and requeue it. The caller has removed it from its queue. */
 static void
 replace_content(UniqueEnqueueState *state, WaitingJobLocation *location)
 {
@@ -160,7 +162,10 @@ replace_content(UniqueEnqueueState *state, WaitingJobLocation *location)
 					   NULL);
 }
 
-/* Gives a live holder the new content, or takes the key from it. Waits if it is locked. */
+/*
+ * Update a live key owner in place if possible. Otherwise make it give up the key, and return
+ * ENQUEUE_RETRY. Waits if the job is locked.
+ */
 static EnqueueResult
 replace_key_owner(UniqueEnqueueState *state, Snapshot snapshot, int64 owner_id)
 {
@@ -227,12 +232,12 @@ try_insert(UniqueEnqueueState *state)
 }
 
 /*
- * Enqueues a job that has a unique key. input->id is the id for a new job, or 0. It is set to the
- * job that has got the content, or of which the content is a duplicate. Waits for other
- * transactions that have locked the key or one of its jobs, unless the job is a child.
+ * Enqueue a job that has a unique key. On entry, input->id is the ID to use for a new job, or 0 to
+ * allocate one. On return, it identifies the inserted, replaced or existing job. We wait for
+ * transactions that have locked the key or one of its jobs, except when spawning a child.
  *
- * Errors: 22023 if the job would expire while it waits for the reservation of another one; 55P03 if
- * a child would have to wait; those of enqueue_check_duplicate().
+ * Errors: 22023 if the job would expire before another job's reservation runs out; 55P03 if a child
+ * would have to wait. See also enqueue_check_duplicate().
  */
 EnqueueResult
 enqueue_unique(const JobTemplate *tmpl, JobInput *input)
@@ -242,8 +247,9 @@ enqueue_unique(const JobTemplate *tmpl, JobInput *input)
 
 	transition_begin(&state.tables);
 	/*
-	 * spawn() has locked the parent, and takes keys in the order of the children, so a wait could
-	 * deadlock. It would seldom help, because no child can have a key that another job gets.
+	 * Don't wait for locks in spawn(). It holds the parent's lock and processes keys in input
+	 * order, so it could deadlock. Waiting would rarely help anyway, since spawn() fails if the
+	 * other transaction ends up with the key.
 	 */
 	unique_key_begin(&state.unique, tmpl->queue, state.tables.job, !tmpl->deps.batch_is_parent);
 	while (result == ENQUEUE_RETRY)

@@ -1,4 +1,4 @@
-/* enqueue_unique.h: enqueues a job that has a unique key */
+/* enqueue_unique.h: enqueueing a job that has a unique key */
 #ifndef JOBQ_ENQUEUE_UNIQUE_H
 #define JOBQ_ENQUEUE_UNIQUE_H
 
@@ -6,7 +6,7 @@
 
 typedef enum EnqueueResult
 {
-	ENQUEUE_RETRY, /* the holder of the key has changed, so the key is looked up again */
+	ENQUEUE_RETRY, /* the key owner changed; repeat the lookup */
 	ENQUEUE_INSERTED,
 	ENQUEUE_REPLACED,
 	ENQUEUE_DUPLICATE

@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * extend.c
- *		Functions that a worker calls while it keeps its lease, such as extend, progress, log and
- *		step.
+ *		Functions that a worker calls while running a job: extend, progress, log, step, etc.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,10 +34,7 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/*
- * How often one call waits for leases that are locked and have expired, and for how long, in
- * microseconds.
- */
+/* Retry limit (per call) and delay for leases that are both expired and locked. */
 #define MAX_EXTEND_RETRIES 50
 #define EXTEND_RETRY_DELAY_USECS 2000
 
@@ -51,8 +47,8 @@ PG_FUNCTION_INFO_V1(jobq_step);
 PG_FUNCTION_INFO_V1(jobq_assert_lease);
 
 /*
- * Sets the status of all pairs of a lease. A pair is lost if the lease does not contain the job, or
- * if the job has ended. Returns the number of pairs that are not lost.
+ * Set the status of each item that refers to this lease. An item is ITEM_LOST if its job is not in
+ * the lease or has finished. Returns the number of items that are not lost.
  */
 static int
 set_item_statuses(LeaseEntry *entry, StoreTable *job_table)
@@ -82,10 +78,12 @@ set_item_statuses(LeaseEntry *entry, StoreTable *job_table)
 }
 
 /*
- * If drain_worker() has marked the lease, reports this to the worker: sets the status of its pairs
- * to ITEM_DRAIN_REQUESTED, and notes this in t->lease. From then on, complete() returns the rest of the
- * lease. It must not do so before, because the worker would continue with the next job. Returns
- * true if the caller must write the lease, which it has locked.
+ * If drain_worker() has marked the lease, notify the worker by setting its items to
+ * ITEM_DRAIN_REQUESTED, and set drain_told. Returns true if the lease row needs to be written. The
+ * caller must hold the row lock.
+ *
+ * Once drain_told is set, complete() requeues the lease's remaining jobs. Doing so any earlier
+ * would be unsafe, because the worker would go on to run the next job.
  */
 static bool
 deliver_drain_request(LeaseEntry *entry)
@@ -103,8 +101,8 @@ deliver_drain_request(LeaseEntry *entry)
 }
 
 /*
- * Returns the new end of a lease, which is never later than its deadline. lease is the time from
- * now in microseconds. 0 means the usual length, or 30 seconds if the queue was dropped.
+ * Return the expiry time lease_usecs from now, capped at the lease's deadline. If lease_usecs is 0,
+ * use the default duration, or 30 seconds if the queue has been dropped.
  */
 static TimestampTz
 compute_lease_expiry(const Lease *row, int64 lease_usecs)
@@ -118,7 +116,7 @@ compute_lease_expiry(const Lease *row, int64 lease_usecs)
 	return min_int64(timestamp_add(clock_now(), lease_usecs), row->deadline);
 }
 
-/* Finds a lease. Returns false if there is none, or if the user has no privilege on its queue. */
+/* Fetch the entry's lease. Returns false if it is gone or the user lacks queue privileges. */
 static bool
 find_lease(LeaseList *list, LeaseEntry *entry)
 {
@@ -128,7 +126,7 @@ find_lease(LeaseList *list, LeaseEntry *entry)
 		   lease_item_allowed(entry->items[0], entry->lease.queue_id);
 }
 
-/* Notes in shared memory that a lease lasts until `until`. */
+/* Extend a lease in shared memory only, without updating its row. */
 static LeaseExtensionResult
 record_extension_in_shmem(const Lease *row, TimestampTz until)
 {
@@ -137,7 +135,7 @@ record_extension_in_shmem(const Lease *row, TimestampTz until)
 								  row->extended_late);
 }
 
-/* Returns true if another transaction is changing the job of one of the pairs. */
+/* Return true if another transaction is modifying any of the entry's jobs. */
 static bool
 has_locked_job(LeaseEntry *entry, StoreTable *job_table)
 {
@@ -160,10 +158,11 @@ has_locked_job(LeaseEntry *entry, StoreTable *job_table)
 }
 
 /*
- * Locks a lease for an update, without waiting. Returns as store_lease_lock() does.
+ * Try to lock a lease for update without waiting. The result is as for store_lease_lock().
  *
- * A transaction that has locked a job of a group needs the lease to end it, and this one may wait
- * for the job next. So the lease counts as locked then, if a note in shared memory can do the work.
+ * A transaction that has locked a grouped job needs the lease in order to finish it. If we locked
+ * the lease and later waited for that job, we would deadlock. In that case we return TM_WouldBlock,
+ * provided that the extension can be recorded in shared memory instead.
  */
 static TM_Result
 try_lock_lease(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs)
@@ -177,7 +176,10 @@ try_lock_lease(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int
 	store_guard_acquire(leases, row->token);
 	in_use = TransactionIdIsValid(store_get_blocking_xid(leases, &row->tid, LEASE_EXCLUSIVE)) ||
 			 has_locked_job(entry, job_table);
-	/* Under the guard, nobody begins to end the lease. So even an expired one can get a note. */
+	/*
+	 * No one can start reclaiming the lease while we hold the guard, so it is safe to extend it in
+	 * shared memory even if it has expired.
+	 */
 	if (!in_use || !store_can_lock(leases, &row->tid, LEASE_NO_KEY_UPDATE) ||
 		(set_item_statuses(entry, job_table) > 0 &&
 		 lease_extension_record(row->token, row->queue_id, DT_NOEND,
@@ -189,9 +191,9 @@ try_lock_lease(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int
 }
 
 /*
- * Extends a lease until `until`, although another transaction has locked its row. Returns false if
- * the lease has expired, so that the other transaction may be ending it. expiring says that another
- * transaction has the expiry lock.
+ * Use shared memory to extend a lease whose row is locked by another transaction. Returns false if
+ * the lease has already expired, since the lock holder may be reclaiming it. "expiring" is true if
+ * another transaction holds the expiry lock.
  */
 static bool
 extend_locked_lease(StoreTable *leases, const Lease *row, TimestampTz until, bool expiring)
@@ -202,7 +204,10 @@ extend_locked_lease(StoreTable *leases, const Lease *row, TimestampTz until, boo
 	{
 		Lease newest = *row;
 
-		/* The other one may have extended it. If it rolls back now, the guard keeps the lease. */
+		/*
+		 * The lock holder may have extended the lease without committing yet. If it rolls back now,
+		 * the guard keeps the lease from being reclaimed.
+		 */
 		store_guard_acquire(leases, row->token);
 		store_lease_merge_uncommitted(leases, &newest);
 		result = record_extension_in_shmem(&newest, until);
@@ -219,8 +224,9 @@ extend_locked_lease(StoreTable *leases, const Lease *row, TimestampTz until, boo
 }
 
 /*
- * Returns true if the row of a lease must note that its worker still extends it, although the lease
- * does not end later by that. This is so once in a fifth of its length, for problems().
+ * Return true if we should update the lease row even though its expiry time is unchanged, so that
+ * problems() can tell the worker is alive. We do so each time a fifth of the lease duration has
+ * elapsed.
  */
 static bool
 must_record_heartbeat(const Lease *row, TimestampTz now)
@@ -232,9 +238,9 @@ must_record_heartbeat(const Lease *row, TimestampTz now)
 }
 
 /*
- * Notes in a lease that is extended up to its deadline, in the second half of its time, that the
- * worker was still alive then. So its end will be a timeout and not a crash. Returns true if this
- * is new, so that the caller must write the lease.
+ * Set extended_late if a heartbeat extends the lease to its deadline during the second half of the
+ * job's timeout. This shows that the worker was still alive, so expiry will count as a timeout
+ * rather than a crash. Returns true if the flag changed and the lease must be written.
  */
 static bool
 record_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
@@ -247,7 +253,7 @@ record_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 	return true;
 }
 
-/* Writes an extended lease. If the disk is full, starts a grace period and rethrows the error. */
+/* Update the lease row. If the disk is full, start a grace period and rethrow the error. */
 static void
 write_extension(StoreTable *leases, Lease *row)
 {
@@ -265,9 +271,9 @@ write_extension(StoreTable *leases, Lease *row)
 }
 
 /*
- * Tries once to extend a lease that was found. Returns TM_Ok if its items have their status,
- * TM_Updated if the row has changed, TM_Deleted if the lease is lost, and TM_WouldBlock if it is
- * locked and has expired. expiring is as for extend_locked_lease().
+ * Make one attempt to extend a lease fetched by find_lease(). Returns TM_Ok if the item statuses
+ * have been set, TM_Updated if the row was concurrently updated, TM_Deleted if the lease is lost,
+ * or TM_WouldBlock if it is both locked and expired. See extend_locked_lease() for "expiring".
  */
 static TM_Result
 try_extend(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs,
@@ -306,15 +312,15 @@ try_extend(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int64 l
 }
 
 /*
- * Extends one lease, and sets the status of its items. They are lost if the lease has ended, or has
- * reached its deadline. The new end is never earlier than the old one. Afterwards,
- * t->lease.lease_until is the end of the lease.
+ * Extend one lease and set the status of its items, which is ITEM_LOST if the lease is gone or has
+ * reached its deadline. A lease is never shortened. On return, entry->lease.lease_until is its
+ * expiry time.
  *
- * Does not wait for a transaction that has locked the lease, unless the lease has expired. Then the
- * scheduler may be ending it, which takes a moment. *pauses is how often the call can still wait
- * for such leases; after that, they are lost.
+ * We don't wait for a locked lease unless it has expired. In that case the scheduler may be
+ * reclaiming it, which is quick, so we sleep and retry. *retries_left limits the retries across all
+ * leases; once it reaches zero, such leases are reported as lost.
  *
- * While another transaction has locked the lease, the worker does not learn that it is drained.
+ * A drain request cannot be delivered while another transaction has the lease locked.
  */
 static void
 extend_lease(LeaseList *list, LeaseEntry *entry, StoreTable *job_table, int64 lease_usecs,
@@ -343,8 +349,8 @@ extend_lease(LeaseList *list, LeaseEntry *entry, StoreTable *job_table, int64 le
 }
 
 /*
- * Extends the leases that the items name, and sets the status of each item. Returns true if a crash
- * may undo this. It must not if the call has asked a worker to give up a group.
+ * Extend the items' leases and set each item's status. Returns true if an asynchronous commit is
+ * safe. It isn't if we told a worker to release a group, since that must survive a crash.
  */
 static bool
 extend_leases(LeaseItem *items, int n, int64 lease_usecs)
@@ -365,11 +371,13 @@ extend_leases(LeaseItem *items, int n, int64 lease_usecs)
 }
 
 /*
- * extend(job_id, token, lease): extends the lease of a job. lease is the time from now until its
- * new end; null means the usual length. All jobs with the same token are in one lease.
+ * extend(job_id, token, lease): extend a job's lease to the given interval from now, or by the
+ * default duration if lease is null. This applies to all jobs that share the token.
  *
- * Returns 'ok'; 'cancel' if cancel() was called for the job, so the worker should stop; or 'drain'
- * if the worker must give up the group. Errors: 22004; 22023; JQ001; 25006.
+ * Returns 'ok', 'cancel' if the job has been cancelled and the worker should stop, or 'drain' if
+ * the worker must release the group.
+ *
+ * Errors: 22004, 22023, JQ001, 25006.
  */
 Datum
 jobq_extend(PG_FUNCTION_ARGS)
@@ -388,8 +396,8 @@ jobq_extend(PG_FUNCTION_ARGS)
 }
 
 /*
- * extend_many(job_ids, tokens, lease): does the same as extend() for each pair of a job id and a
- * token. The status of a pair is the result of extend(), or 'lost' where extend() raises JQ001.
+ * extend_many(job_ids, tokens, lease): bulk form of extend(). Returns a status for each job,
+ * reporting 'lost' instead of raising JQ001.
  */
 Datum
 jobq_extend_many(PG_FUNCTION_ARGS)
@@ -409,9 +417,9 @@ jobq_extend_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * Extends the lease of one job for an executor, regardless of the current user. Returns the end of
- * the lease, or DT_NOBEGIN if it is lost. lease is in microseconds. Call this between
- * xact_call_begin() and xact_call_end().
+ * Extend a job's lease on behalf of an executor, without checking privileges. Returns the new
+ * expiry time, or DT_NOBEGIN if the lease is lost. Must be called between xact_call_begin() and
+ * xact_call_end().
  */
 TimestampTz
 extend_job_lease(int64 job_id, int64 token, int64 lease_usecs)
@@ -423,9 +431,9 @@ extend_job_lease(int64 job_id, int64 token, int64 lease_usecs)
 }
 
 /*
- * Returns what extend() would now return for a job: ITEM_OK, ITEM_CANCEL_REQUESTED, ITEM_DRAIN_REQUESTED or ITEM_LOST.
- * Locks nothing, because executors call it before most runs. Does not check the privileges of the
- * user.
+ * Return the status that extend() would report for a job: ITEM_OK, ITEM_CANCEL_REQUESTED,
+ * ITEM_DRAIN_REQUESTED or ITEM_LOST. Executors call this before most runs, so it takes no row
+ * locks. It doesn't check privileges either.
  */
 LeaseItemStatus
 extend_peek_status(int64 job_id, int64 token)
@@ -446,8 +454,8 @@ extend_peek_status(int64 job_id, int64 token)
 }
 
 /*
- * Finds the lease of a job. Raises JQ001 if the lease is lost, or if the job has ended. The caller
- * must lock the job, which checks this again, and call lease_list_close().
+ * Look up a job's lease, raising JQ001 if the lease is lost or the job has finished. The caller
+ * must then lock the job, which rechecks both conditions, and eventually call lease_list_close().
  */
 void
 require_lease(LeaseList *list, LeaseItem *item)
@@ -460,7 +468,10 @@ require_lease(LeaseList *list, LeaseItem *item)
 	store_close(job_table);
 }
 
-/* Keeps a job in its lease until the transaction ends. Raises JQ001 if it is not there. */
+/*
+ * Lock a job so that it stays leased until our transaction ends. Raises JQ001 if the lease is
+ * already lost.
+ */
 void
 require_lease_and_lock_job(int64 job_id, int64 token)
 {
@@ -473,7 +484,7 @@ require_lease_and_lock_job(int64 job_id, int64 token)
 	lease_list_close(&list);
 }
 
-/* Does what require_lease() does, and returns the queue of the job. */
+/* Like require_lease(), but also return the job's queue. */
 static QueueInfo *
 require_lease_queue(LeaseList *list, LeaseItem *item)
 {
@@ -487,12 +498,14 @@ require_lease_queue(LeaseList *list, LeaseItem *item)
 }
 
 /*
- * progress(job_id, token, value): stores a value that job() and the view jobs show for a running
- * job. It stays in the history of the job. Locks the job and not its lease, so extend()
- * still works meanwhile. Waits if another transaction has stored progress of the same job. If a
- * handler calls it, other sessions see the value before the handler's transaction commits.
+ * progress(job_id, token, value): store a running job's progress, which is shown by job() and the
+ * jobs view, and kept in the history.
  *
- * Errors: 22004; JQ001; JQ004 value too large; 25006.
+ * We lock the job rather than its lease, so extend() is not blocked. We do wait for a concurrent
+ * transaction that has stored progress for the same job. Progress reported by an in-database
+ * handler is visible to other sessions before the handler commits.
+ *
+ * Errors: 22004, JQ001, JQ004 (value too large), 25006.
  */
 Datum
 jobq_progress(PG_FUNCTION_ARGS)
@@ -515,10 +528,10 @@ jobq_progress(PG_FUNCTION_ARGS)
 }
 
 /*
- * set_cost(job_id, token, cost): stores what the attempt has really cost. The commit corrects the
- * rates of the queue. Locks like step().
+ * set_cost(job_id, token, cost): record the actual cost of the current attempt. The queue's rate
+ * limit usage is adjusted at commit. Takes the same locks as step().
  *
- * Errors: 22004; 22023; JQ001; 25006.
+ * Errors: 22004, 22023, JQ001, 25006.
  */
 Datum
 jobq_set_cost(PG_FUNCTION_ARGS)
@@ -540,11 +553,14 @@ jobq_set_cost(PG_FUNCTION_ARGS)
 }
 
 /*
- * log(job_id, token, lines, seq): adds the elements of a JSON array to the log of a running job.
- * Does nothing if seq is not above the last one of this token. Locks like step(). The commit
- * waits for the disk, because after a crash other lines would get numbers that a reader has seen.
+ * log(job_id, token, lines, seq): append the elements of a JSON array to a running job's log. A
+ * no-op if seq is not greater than the last seq used with this token. Takes the same locks as
+ * step().
  *
- * Errors: 22004; 22023; JQ001; JQ004 lines too large; 25006.
+ * We don't use asynchronous commit, because a crash could then cause line numbers that a reader has
+ * already seen to be reused.
+ *
+ * Errors: 22004, 22023, JQ001, JQ004 (lines too large), 25006.
  */
 Datum
 jobq_log(PG_FUNCTION_ARGS)
@@ -573,7 +589,7 @@ jobq_log(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* Raises an error if a step was not stored, unless the job has one of this name. */
+/* Raise the appropriate error if step_write() failed. STEP_EXISTS is left to the caller. */
 void
 check_step_write_result(StepWriteResult result, int64 job_id, const QueueInfo *queue)
 {
@@ -597,15 +613,15 @@ check_step_write_result(StepWriteResult result, int64 job_id, const QueueInfo *q
 }
 
 /*
- * step(job_id, token, name, result, on_conflict): stores that a step of a running job is done, with
- * its result. Later attempts get the results of all steps with the job. Returns true if this call
- * has stored the result. If the job has a step of this name, 'keep' leaves it as it is, 'replace'
- * gives it the new result, and 'error' raises 42710.
+ * step(job_id, token, name, result, on_conflict): save the result of a completed workflow step.
+ * Later attempts receive all saved results along with the job. Returns true if the result was
+ * stored. If the step already exists, 'keep' leaves it unchanged, 'replace' overwrites it, and
+ * 'error' raises 42710.
  *
- * Locks the job until the commit, so what the transaction writes besides is done once,
- * together with the step. The commit waits for the disk.
+ * The job stays locked until commit, so the transaction's other writes happen exactly once,
+ * atomically with the step. We don't use asynchronous commit.
  *
- * Errors: 22004; 22023; 42710; JQ001; JQ003; JQ004; 25006.
+ * Errors: 22004, 22023, 42710, JQ001, JQ003, JQ004, 25006.
  */
 Datum
 jobq_step(PG_FUNCTION_ARGS)
@@ -640,10 +656,10 @@ jobq_step(PG_FUNCTION_ARGS)
 }
 
 /*
- * assert_lease(job_id, token): checks the lease, and locks the job until the transaction ends.
- * So no other worker can take the job before the caller has committed what it writes for the job.
+ * assert_lease(job_id, token): verify the lease and lock the job until the end of the transaction,
+ * so that no other worker can claim it before the caller commits its writes.
  *
- * Errors: 22004; JQ001; 25006.
+ * Errors: 22004, JQ001, 25006.
  */
 Datum
 jobq_assert_lease(PG_FUNCTION_ARGS)

@@ -1,4 +1,4 @@
-/* extend.h: extends and checks leases for executors */
+/* extend.h: extending and validating leases */
 #ifndef JOBQ_EXTEND_H
 #define JOBQ_EXTEND_H
 

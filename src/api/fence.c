@@ -3,8 +3,8 @@
  * fence.c
  *		jobq.fence(): rejects a fencing token if the resource has already seen a higher one.
  *
- * Two callers with the same resource run one after the other, because the first one locks the row
- * until it commits. A call with the highest token so far writes nothing.
+ * Calls for the same resource are serialized by a row lock that is held until commit. Passing the
+ * current token again does not create a new row version.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,9 +21,10 @@
 #include "cache/spi.h"
 
 /*
- * fence(resource, token): stores the token, unless the resource has seen a higher one.
+ * fence(resource, token): record the token, unless the resource has already seen a higher one.
  *
- * Errors: JQ001 for a lower token; 22004; 22023 resource; 42501 without consume on any queue.
+ * Errors: JQ001 if the token is stale; 22004 or 22023 for an invalid argument; 42501 unless the
+ * user has the consume privilege on some queue.
  */
 PG_FUNCTION_INFO_V1(jobq_fence);
 Datum

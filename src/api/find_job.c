@@ -25,7 +25,7 @@ find_job_by_key(JobqTable table_id, int index, Snapshot snapshot, const QueueInf
 	return id;
 }
 
-/* Returns the job that currently reserves the key through unique_for, or 0. */
+/* Return the ID of the job that has the key reserved through unique_for, or 0 if none. */
 static int64
 find_reservation(Snapshot snapshot, const QueueInfo *queue, const text *key)
 {
@@ -37,14 +37,14 @@ find_reservation(Snapshot snapshot, const QueueInfo *queue, const text *key)
 }
 
 /*
- * find_job(queue, unique_key): returns the id of the holder of the key, or else that of its
- * leaving job, or else that of the job that reserves the key, or null. An enqueue with the same key
- * returns such an id, too, so any privilege on the queue is enough.
+ * find_job(queue, unique_key): return the ID of the key's owner, falling back to its outgoing job
+ * and then to the job that has it reserved. Returns null if there is none. Any privilege on the
+ * queue suffices, since enqueueing the same key would reveal the ID anyway.
  *
- * It reads the newest state, like the calls to which its result is passed. It is declared STABLE
- * all the same, because only then can an index scan use it as a key.
+ * We use a fresh snapshot, to match the functions that the ID will be passed to. The function is
+ * nevertheless declared STABLE so that it can be used in an index condition.
  *
- * Errors: 42501, 42704 queue; 22004 queue is null; 22023 bad key.
+ * Errors: 42501 or 42704 for the queue; 22004 for a null queue name; 22023 for an invalid key.
  */
 PG_FUNCTION_INFO_V1(jobq_find_job);
 Datum

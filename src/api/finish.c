@@ -3,8 +3,8 @@
  * finish.c
  *		Functions that finish an attempt: complete, fail, nack, release, and their _many forms.
  *
- * The functions for one job pass a list of one to finish_leased_jobs(), and raise an error where the
- * others return a status.
+ * All of them call finish_leased_jobs(). The single-job forms pass a one-element list, and raise an
+ * error where the _many forms return a status.
  *
  *-------------------------------------------------------------------------
  */
@@ -38,7 +38,7 @@ PG_FUNCTION_INFO_V1(jobq_complete_many_json);
 PG_FUNCTION_INFO_V1(jobq_fail_many);
 PG_FUNCTION_INFO_V1(jobq_release_many);
 
-/* Returns how an attempt has failed of which the worker says this. The error can be NULL. */
+/* Build a JobFailure for a failure reported by a worker. error may be NULL. */
 static JobFailure
 make_worker_failure(const text *error, int64 retry_in, bool retry)
 {
@@ -51,9 +51,9 @@ make_worker_failure(const text *error, int64 retry_in, bool retry)
 }
 
 /*
- * Ends the work on a single job, as finish_leased_jobs() does, and returns its status.
+ * Call finish_leased_jobs() for a single job, and return its status.
  *
- * Errors: JQ001 if the lease is lost; JQ002 if an earlier job of the group is not finished; JQ004
+ * Errors: JQ001 if the lease is lost; JQ002 if an earlier job in the group has not finished; JQ004
  * if the result is too large.
  */
 static LeaseItemStatus
@@ -76,8 +76,8 @@ finish_one(const FinishRequest *request, LeaseItem *item)
 }
 
 /*
- * Completes a job. Returns false if it was already completed with this token. Errors: JQ001, JQ002,
- * JQ004.
+ * Complete a job. Returns false if it was already completed with this token. See finish_one() for
+ * errors.
  */
 bool
 finish_complete_one(int64 job_id, int64 token, Jsonb *result)
@@ -89,11 +89,10 @@ finish_complete_one(int64 job_id, int64 token, Jsonb *result)
 }
 
 /*
- * Ends a job whose handler has returned, in the transaction of the handler. If the handler itself
- * has cancelled the job, the job ends as cancelled. Otherwise it is completed. began is the time
- * when the handler began.
+ * Finish a job after its in-database handler returns, within the handler's transaction. The job is
+ * completed, unless the handler cancelled it. started_at is the handler's start time.
  *
- * Errors: JQ001, JQ002, JQ004; 57014 if another transaction has cancelled the job.
+ * Errors: same as finish_one(), plus 57014 if another transaction has cancelled the job.
  */
 void
 finish_handler_run(int64 job_id, int64 token, Jsonb *result, TimestampTz started_at)
@@ -107,10 +106,7 @@ finish_handler_run(int64 job_id, int64 token, Jsonb *result, TimestampTz started
 	(void) finish_one(&request, &item);
 }
 
-/*
- * Ends the attempt of a job as failed, for an executor. The next attempt follows after the backoff
- * of the queue.
- */
+/* Fail a job's current attempt on behalf of an executor. Any retry uses the queue's backoff. */
 void
 finish_fail_one(int64 job_id, int64 token, const text *error)
 {
@@ -122,7 +118,7 @@ finish_fail_one(int64 job_id, int64 token, const text *error)
 	(void) finish_one(&request, &item);
 }
 
-/* Returns a job to its queue without counting the attempt, for an executor. */
+/* Requeue a job on behalf of an executor, without counting the attempt. */
 void
 finish_release_one(int64 job_id, int64 token)
 {
@@ -133,8 +129,8 @@ finish_release_one(int64 job_id, int64 token)
 }
 
 /*
- * Returns a job to its queue until a time, for suspend(), or with DT_NOEND for await(). Returns
- * false if cancel() was called for the job, which has ended now. Errors: JQ001, JQ002.
+ * Suspend a job until the given time, which is DT_NOEND for await(). If cancellation had been
+ * requested, cancel the job instead and return false. May raise JQ001 or JQ002.
  */
 bool
 finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
@@ -145,7 +141,7 @@ finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
 	return finish_one(&request, &item) != ITEM_CANCELLED;
 }
 
-/* Does the same, but only delays the job, by so many microseconds. */
+/* Like finish_suspend_one(), but requeue the job with a delay instead of suspending it. */
 bool
 finish_delay_one(int64 job_id, int64 token, int64 delay_usecs)
 {
@@ -156,10 +152,10 @@ finish_delay_one(int64 job_id, int64 token, int64 delay_usecs)
 }
 
 /*
- * complete(job_id, token, result): ends a job as completed. Returns false if it was already
+ * complete(job_id, token, result): mark a job as completed. Returns false if it was already
  * completed with this token.
  *
- * Errors: 22004; JQ001; JQ002; JQ004 result too large; 25006.
+ * Errors: 22004, JQ001, JQ002, JQ004 (result too large), 25006.
  */
 Datum
 jobq_complete(PG_FUNCTION_ARGS)
@@ -177,8 +173,9 @@ jobq_complete(PG_FUNCTION_ARGS)
 }
 
 /*
- * _result_fits(queue, result): returns whether complete() would accept this result for a job of the
- * queue. Returns NULL if the queue is missing, or the user may not take its jobs. Errors: 22004.
+ * _result_fits(queue, result): return true if the result is small enough for complete() to accept
+ * in this queue. Returns null if the queue does not exist or the user lacks the consume privilege.
+ * Raises 22004 for a null argument.
  */
 Datum
 jobq_result_fits(PG_FUNCTION_ARGS)
@@ -195,7 +192,7 @@ jobq_result_fits(PG_FUNCTION_ARGS)
 				   JSON_WITHIN_LIMITS);
 }
 
-/* Does the work of fail() and nack(). */
+/* Common code for fail() and nack(). */
 static Datum
 fail_common(FunctionCallInfo fcinfo, const char *function_name, const JobFailure *failure)
 {
@@ -213,11 +210,13 @@ fail_common(FunctionCallInfo fcinfo, const char *function_name, const JobFailure
 }
 
 /*
- * fail(job_id, token, error, retry_in, retry): ends the attempt of a job as failed. retry_in null
- * means the backoff of the queue. With retry = false, the job is dead.
+ * fail(job_id, token, error, retry_in, retry): mark the current attempt as failed. If retry_in is
+ * null, the queue's backoff applies. If retry is false, the job fails permanently.
  *
- * Returns 'retry'; 'dead'; 'blocked' if the dead job blocks its group; or 'cancelled' if cancel()
- * was called for the job. Errors: 22004; 22023; JQ001; JQ002; 25006.
+ * Returns 'retry', 'dead', 'blocked' if the job is dead and now blocks its group, or 'cancelled' if
+ * cancellation had been requested.
+ *
+ * Errors: 22004, 22023, JQ001, JQ002, 25006.
  */
 Datum
 jobq_fail(PG_FUNCTION_ARGS)
@@ -230,7 +229,7 @@ jobq_fail(PG_FUNCTION_ARGS)
 	return fail_common(fcinfo, "fail", &failure);
 }
 
-/* nack(job_id, token): the same as fail(), but workers can take the job again at once. */
+/* nack(job_id, token): like fail(), but retry immediately, with no backoff. */
 Datum
 jobq_nack(PG_FUNCTION_ARGS)
 {
@@ -239,7 +238,7 @@ jobq_nack(PG_FUNCTION_ARGS)
 	return fail_common(fcinfo, "nack", &failure);
 }
 
-/* Reads the arguments that release() and release_many() have after the jobs and their tokens. */
+/* Parse the delay, reason and no_handler arguments of release() and release_many(). */
 static void
 read_release_args(FunctionCallInfo fcinfo, FinishRequest *request)
 {
@@ -249,11 +248,12 @@ read_release_args(FunctionCallInfo fcinfo, FinishRequest *request)
 }
 
 /*
- * release(job_id, token, delay, reason, no_handler): returns a job to its queue without counting
- * the attempt. explain_job() shows the reason while the job waits.
+ * release(job_id, token, delay, reason, no_handler): requeue a job without counting the attempt.
+ * explain_job() shows the reason while the job is waiting.
  *
- * Returns 'ok', or 'cancelled' if the job has ended instead. Errors: 22004; 22023; JQ001; JQ002;
- * 25006.
+ * Returns 'ok', or 'cancelled' if the job was cancelled instead of requeued.
+ *
+ * Errors: 22004, 22023, JQ001, JQ002, 25006.
  */
 Datum
 jobq_release(PG_FUNCTION_ARGS)
@@ -270,8 +270,8 @@ jobq_release(PG_FUNCTION_ARGS)
 }
 
 /*
- * Sets the result of each item to an element of a JSON array. Raises 22023 if it does not have n
- * elements.
+ * Set each item's result from the corresponding element of a JSON array. Raises 22023 unless the
+ * array has n elements.
  */
 static void
 read_results(Jsonb *results, LeaseItem *items, int n)
@@ -292,8 +292,8 @@ read_results(Jsonb *results, LeaseItem *items, int n)
 }
 
 /*
- * Reads how each job has failed, from the arguments of fail_many(). Raises 22023 if an array does
- * not have n elements.
+ * Set each item's failure from the arguments of fail_many(). Raises 22023 unless each array has n
+ * elements.
  */
 static void
 read_failures(FunctionCallInfo fcinfo, LeaseItem *items, int n)
@@ -320,7 +320,7 @@ read_failures(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 	}
 }
 
-/* Ends the work on the jobs of a list, as a call of its own, and sets the status of each item. */
+/* Call finish_leased_jobs() between xact_call_begin() and xact_call_end(). */
 static void
 finish_many(DbSlot *db, const FinishRequest *request, LeaseItem *items, int n)
 {
@@ -329,7 +329,7 @@ finish_many(DbSlot *db, const FinishRequest *request, LeaseItem *items, int n)
 	xact_call_end(false);
 }
 
-/* Returns a row for each item from an SQL function. */
+/* Emit a (job_id, status) result row for each item. */
 static Datum
 emit_status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
@@ -338,7 +338,7 @@ emit_status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 	return (Datum) 0;
 }
 
-/* Does the work of complete_many() and _complete_many(). Returns the items, and sets *n. */
+/* Common code for complete_many() and _complete_many(). Returns an array of *n items. */
 static LeaseItem *
 complete_many_common(FunctionCallInfo fcinfo, int *n)
 {
@@ -353,11 +353,12 @@ complete_many_common(FunctionCallInfo fcinfo, int *n)
 }
 
 /*
- * complete_many(job_ids, tokens, results): completes many jobs. Returns a row (job_id, status) for
- * each pair, in the order given. The status is ok, already, lost, out_of_order or result_too_large.
- * In the last two cases the job stays active.
+ * complete_many(job_ids, tokens, results): bulk form of complete(). Returns a (job_id, status) row
+ * for each job, in input order. The status is ok, already, lost, out_of_order or result_too_large.
+ * In the last two cases, the job stays active.
  *
- * Errors: 22023 if the arrays differ in length; 22004 for a null job id; 25006.
+ * Errors: 22023 if the arrays differ in length; 22004 for a null job ID; 25006 in a read-only
+ * transaction.
  */
 Datum
 jobq_complete_many(PG_FUNCTION_ARGS)
@@ -369,10 +370,10 @@ jobq_complete_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * _complete_many(job_ids, tokens, results, lock_timeout): does the same, but returns only the
- * statuses other than ok, as a JSON array of [position, status]. Returns null if there is none.
+ * _complete_many(job_ids, tokens, results, lock_timeout): like complete_many(), but report only
+ * statuses other than ok, as a JSON array of [position, status] pairs. Returns null if all are ok.
  *
- * lock_timeout, in milliseconds, replaces the setting of that name for the call and for the commit.
+ * lock_timeout, in milliseconds, overrides the GUC of the same name during this call and at commit.
  */
 Datum
 jobq_complete_many_json(PG_FUNCTION_ARGS)
@@ -407,12 +408,11 @@ jobq_complete_many_json(PG_FUNCTION_ARGS)
 }
 
 /*
- * fail_many(job_ids, tokens, error, retry_in, errors, retry_ins, retries): does the same as fail()
- * for many jobs. The arrays have the arguments of fail() for each job. Where they are null, error
- * and retry_in apply, and retry is true.
+ * fail_many(job_ids, tokens, error, retry_in, errors, retry_ins, retries): bulk form of fail(). The
+ * last three arrays supply per-job values; nulls default to error, retry_in and true, respectively.
  *
- * The status is that of fail(), lost or out_of_order. It is ok if a job has only returned to the
- * backlog, because an earlier one of its group lease failed.
+ * Besides the results of fail(), the status can be lost, out_of_order or ok. A status of ok means
+ * that the job was just returned to the backlog, because an earlier job in its group lease failed.
  */
 Datum
 jobq_fail_many(PG_FUNCTION_ARGS)
@@ -428,8 +428,8 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * release_many(job_ids, tokens, delay, reason, no_handler): does the same as release() for many
- * jobs. The status is ok, cancelled, lost or out_of_order.
+ * release_many(job_ids, tokens, delay, reason, no_handler): bulk form of release(). Each status is
+ * ok, cancelled, lost or out_of_order.
  */
 Datum
 jobq_release_many(PG_FUNCTION_ARGS)

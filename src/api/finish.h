@@ -1,4 +1,4 @@
-/* finish.h: ends single jobs, for other SQL functions and for executors */
+/* finish.h: finishing a single job from an executor or another SQL function */
 #ifndef JOBQ_FINISH_H
 #define JOBQ_FINISH_H
 

@@ -3,19 +3,18 @@
  * finish_list.c
  *		Completes, fails or releases leased jobs.
  *
- * Each function gets a list of pairs of job id and token. The functions for one job pass a list of
- * one. All do these steps:
+ * finish_leased_jobs() takes a list of (job ID, token) items, and proceeds as follows:
  *
- *	1. Find the leases that the tokens name, in the order of the tokens (lease.c). If the list has
- *	   all jobs of a lease, the call deletes the lease. Otherwise it does not lock it, so that other
- *	   transactions can end other jobs of the lease at the same time.
- *	2. Take a new snapshot, because the first step may have waited.
- *	3. End the jobs, in the order of their ids. A job belongs to the call that deletes or locks
- *	   its row. Before the first job with a unique key, lock the rest in the order of their keys.
- *	4. Delete the leases that have no job left.
+ * - Look up the leases in token order (see lease.c). If the list covers all of a lease's jobs,
+ *   delete the lease. Otherwise leave it unlocked, so that other transactions can finish its other
+ *   jobs concurrently.
+ * - Take a new snapshot, since the lookup may have blocked.
+ * - Finish the jobs in ID order. Whoever deletes or locks a job's row gets to finish it. On
+ *   reaching the first job with a unique key, lock all remaining jobs in key order.
+ * - Delete any leases that are now empty.
  *
- * Every function locks the lease of a group exclusively, and its jobs must end in their order. The
- * commit decides what the group does next (group_backlog.c).
+ * A group lease is always locked exclusively, and its jobs must finish in order. The group's next
+ * state is determined at commit (see group_backlog.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -44,8 +43,8 @@
 #include "transaction/xact.h"
 
 /*
- * Forgets the crashes of a job that is suspended, or released with a delay. A job that is released
- * without one keeps them, because workers also release jobs that they have never started.
+ * Reset the crash count of a job that is being suspended, or released with a delay. An immediate
+ * release doesn't reset it, because workers also release jobs that they never started.
  */
 static void
 maybe_reset_crash_count(const FinishRequest *request, JobTables *tables, TupleTableSlot *job)
@@ -55,9 +54,11 @@ maybe_reset_crash_count(const FinishRequest *request, JobTables *tables, TupleTa
 }
 
 /*
- * Returns how much longer a job waits if its worker has no handler for it. It comes back soon,
- * because a newer worker may be waiting for it. The time grows with its age, so that a job with a
- * misspelt name comes to rest. Chance keeps it from always meeting the same worker.
+ * Return the extra delay for a job whose worker has no handler for it.
+ *
+ * The delay starts short, since an upgraded worker may be available. It grows with the job's age,
+ * so that a job with a misspelled name doesn't keep bouncing rapidly. Jitter keeps the job from
+ * landing on the same worker every time.
  */
 static int64
 no_handler_delay(TupleTableSlot *job, TimestampTz now)
@@ -68,7 +69,7 @@ no_handler_delay(TupleTableSlot *job, TimestampTz now)
 	return (int64) pg_prng_uint64_range(&pg_global_prng_state, min_delay, 2 * min_delay);
 }
 
-/* Returns the reason for a release with no_handler, if the worker gives none. */
+/* Return the default reason for a no_handler release. */
 static text *
 no_handler_reason(TupleTableSlot *job)
 {
@@ -79,10 +80,7 @@ no_handler_reason(TupleTableSlot *job)
 							   : "no handler for jobs without a name");
 }
 
-/*
- * Returns a released job to its queue, without counting the attempt. e is the end of its group's
- * lease, or NULL.
- */
+/* Requeue a released job without counting the attempt. "release" is NULL for an ungrouped job. */
 static void
 release_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 			const JobAttempt *attempt, GroupReleaseState *release, int position)
@@ -104,9 +102,11 @@ release_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, T
 }
 
 /*
- * Suspends a job, without counting the attempt. e is the end of its group's lease, or NULL. The
- * next jobs of the group wait for the job, unless on_retry is pass. With DT_NOEND as its time, the
- * job waits for other jobs, which await() does not allow if the group would wait.
+ * Suspend a job without counting the attempt. "release" is NULL for an ungrouped job.
+ *
+ * A suspended job holds up the rest of its group, unless on_retry is 'pass'. If suspend_until is
+ * DT_NOEND, the job is awaiting other jobs, and await() has already checked that it won't hold up a
+ * group.
  */
 static void
 suspend_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -136,7 +136,10 @@ compare_items_by_job_id(const void *a, const void *b)
 	return x->job_id < y->job_id ? -1 : x->job_id > y->job_id;
 }
 
-/* Keeps the order of locks (jobs/locks.md). Reads no column, so jobs without keys do not pay. */
+/*
+ * On reaching the first keyed job, lock all remaining jobs in lock order (see jobs/locks.md). We
+ * test only the null bitmap, so that unkeyed jobs don't pay for deforming the tuple.
+ */
 static inline void
 lock_jobs_if_keyed(const FinishRequest *request, LeaseList *list, JobTables *tables,
 				   TupleTableSlot *job)
@@ -147,9 +150,9 @@ lock_jobs_if_keyed(const FinishRequest *request, LeaseList *list, JobTables *tab
 }
 
 /*
- * Completes a job. Raises 57014 if a handler has run the job, and cancel() was called for it.
- * Returns ITEM_LOST if the row of the job is gone. finish_leased_jobs() then finds out whether the job was
- * completed before.
+ * Complete a job. Raises 57014 if it was run by an in-database handler and has been cancelled.
+ * Returns ITEM_LOST if the job row is gone, in which case finish_leased_jobs() checks whether it
+ * was already completed.
  */
 static LeaseItemStatus
 complete_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -161,7 +164,7 @@ complete_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, 
 	attempt->handler_started_at = request->handler_started_at;
 	if (!transition_finish(tables, queue, job, OUTCOME_COMPLETED, attempt))
 		return ITEM_LOST;
-	/* Only now is it certain that the slot has the last version of the row. */
+	/* Check this after transition_finish(), which leaves the latest row version in the slot. */
 	cancelled = job_cancel_requested(&item->entry->lease, item->position, job);
 	if (cancelled && request->handler_started_at != 0)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
@@ -173,7 +176,7 @@ complete_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, 
 	return ITEM_OK;
 }
 
-/* Cancels a leaving job that the call fails, releases or suspends. */
+/* Cancel a superseded or cancel-requested job, instead of failing, releasing or suspending it. */
 static LeaseItemStatus
 cancel_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const LeaseItem *item,
 		   const JobAttempt *attempt)
@@ -184,7 +187,7 @@ cancel_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const Lease
 																		  : ITEM_LOST;
 }
 
-/* Ends a job without a group, as the call requests. */
+/* Apply the requested action to an ungrouped job. */
 static LeaseItemStatus
 finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, TupleTableSlot *job,
 		   LeaseItem *item)
@@ -197,7 +200,10 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 	if (queue == NULL || store_job_left_lease(job, lease->token))
 		return ITEM_LOST;
 	lock_jobs_if_keyed(request, list, tables, job);
-	/* If the lease of a single job was locked, cancel() may have been setting its bit. */
+	/*
+	 * Completion normally needs no separate job lock. But if we couldn't delete a single-job lease
+	 * because it was locked, a concurrent cancel() may have been setting its cancel bit.
+	 */
 	if ((request->action != FINISH_COMPLETE || (lease->njobs == 1 && !item->entry->deleted)) &&
 		!lease_lock_item_job(list, tables->job, item, job))
 		return ITEM_LOST;
@@ -225,7 +231,7 @@ finish_job(const FinishRequest *request, LeaseList *list, JobTables *tables, Tup
 	return status;
 }
 
-/* Ends the first unfinished job of a group lease, as the call requests. */
+/* Apply the requested action to the first unfinished job in a group lease. */
 static LeaseItemStatus
 finish_group_job(const FinishRequest *request, GroupReleaseState *release, TupleTableSlot *job,
 				 LeaseItem *item)
@@ -261,12 +267,12 @@ finish_group_job(const FinishRequest *request, GroupReleaseState *release, Tuple
 }
 
 /*
- * Ends the jobs of a group lease in their order, as far as the list names them.
+ * Finish the requested jobs in a group lease, in group order.
  *
- * If a job fails or is released, the lease ends, and the jobs after it return to their places in
- * the backlog. If extend() has asked the worker to give up the group, the same happens after the
- * last job that it has completed. A worker that was not asked continues with its next job, so it
- * keeps the lease.
+ * If a job fails or is released, we release the whole lease and return the later jobs to their
+ * positions in the backlog. We also do that after the last completed job if extend() has told the
+ * worker to drain the group. Otherwise the worker keeps the lease, since it will go on to the next
+ * job.
  */
 static void
 finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tables,
@@ -281,14 +287,14 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 	int nremaining = 0;
 
 	if (lease_count_matched_items(entry) == 0)
-		return; /* this transaction has not locked the lease */
+		return; /* no items matched, so we haven't locked the lease */
 	for (int i = 0; i < entry->nitems; i++)
 	{
 		if (entry->items[i]->status != ITEM_MATCHED)
 			continue;
 		if (queue)
 			items[entry->items[i]->position] = entry->items[i];
-		entry->items[i]->status = ITEM_LOST; /* until its job is found */
+		entry->items[i]->status = ITEM_LOST; /* overwritten below if the job is found */
 	}
 	if (queue == NULL)
 		return;
@@ -300,7 +306,7 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 		LeaseItem *item = items[p];
 
 		if (job == NULL)
-			continue; /* completed before, or deleted by hand */
+			continue; /* already completed, or manually deleted */
 		lock_jobs_if_keyed(request, list, tables, job);
 		group_lease_remember_key(&release, job);
 		if (must_release || (lease->drain_told && nfinished > 0 && item == NULL))
@@ -338,8 +344,8 @@ finish_group_lease(const FinishRequest *request, LeaseList *list, JobTables *tab
 }
 
 /*
- * Finds the lost pairs whose job was completed with the same token before, as far as the history
- * still has it. They become ITEM_ALREADY_COMPLETED.
+ * Change lost items to ITEM_ALREADY_COMPLETED if the history shows that their jobs were completed
+ * with the same token.
  */
 static void
 mark_already_completed(LeaseItem *items, int n)
@@ -363,9 +369,11 @@ mark_already_completed(LeaseItem *items, int n)
 }
 
 /*
- * Finds the lost pairs whose job was completed with the same token before: by this transaction, by
- * what this server remembers, or by the history. They become ITEM_ALREADY_COMPLETED. Completes the others if
- * their lease has expired and the job still waits for its next attempt.
+ * Handle completions whose lease was lost.
+ *
+ * If the job was already completed with the same token, according to this transaction's state,
+ * shared memory or the history, report ITEM_ALREADY_COMPLETED. Otherwise, accept the completion if
+ * the lease merely expired and the next attempt hasn't started.
  */
 static void
 handle_late_completions(JobTables *tables, LeaseItem *items, int n)
@@ -399,7 +407,7 @@ handle_late_completions(JobTables *tables, LeaseItem *items, int n)
 	}
 }
 
-/* Fails the jobs of lost pairs if their lease has expired and they wait for their next attempt. */
+/* Accept failures reported on an expired lease, if the job's next attempt hasn't started. */
 static void
 handle_late_failures(JobTables *tables, LeaseItem *items, int n)
 {
@@ -411,7 +419,7 @@ handle_late_failures(JobTables *tables, LeaseItem *items, int n)
 	}
 }
 
-/* Notes the jobs whose lease has ended although they are not completed. */
+/* Remember the jobs that this transaction failed or released. */
 static void
 record_returned_jobs(LeaseItem *items, int n)
 {
@@ -420,7 +428,7 @@ record_returned_jobs(LeaseItem *items, int n)
 			xact_record_release(items[i].job_id, items[i].token);
 }
 
-/* Does all four steps for a list, and sets the status of each item. */
+/* Complete, fail or release a list of jobs, setting each item's status. See the file header. */
 void
 finish_leased_jobs(const FinishRequest *request, LeaseItem *items, int n)
 {

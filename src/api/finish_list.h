@@ -13,15 +13,15 @@ typedef enum FinishAction
 	FINISH_RELEASE
 } FinishAction;
 
-/* What a call does with all jobs of its list. How each of them has failed is in its LeaseItem. */
+/* The action to apply to every job in a list. Per-job failure details are in LeaseItem. */
 typedef struct FinishRequest
 {
 	FinishAction action;
-	int64 delay_usecs;  /* for release, in microseconds */
-	const text *reason; /* for release: why the worker returns the jobs; NULL: it does not say */
-	bool no_handler;    /* for release: the worker has no handler for the jobs */
-	TimestampTz suspend_until; /* for suspend, which releases the job until then; otherwise 0 */
-	/* For complete, if a handler has run the job: when it began. The lease began earlier. */
+	int64 delay_usecs;         /* release: delay before the jobs can run again */
+	const text *reason;        /* release: the worker's explanation, or NULL */
+	bool no_handler;           /* release: the worker has no handler for the jobs */
+	TimestampTz suspend_until; /* release: if nonzero, suspend the job until this time */
+	/* complete: when the in-database handler started (later than the lease), or 0 */
 	TimestampTz handler_started_at;
 } FinishRequest;
 

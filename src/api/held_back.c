@@ -22,10 +22,8 @@
 PG_FUNCTION_INFO_V1(jobq_held_back);
 
 /*
- * _held_back(queues): returns the queues in which a claim can have found nothing only because of a
- * rate limit. They have ready jobs and a rate, and are not paused.
- *
- * Errors: 22004.
+ * _held_back(queues): return the queues where a rate limit could explain an empty claim, that is,
+ * those that are rate limited, have ready jobs and are not paused. Raises 22004 for nulls.
  */
 Datum
 jobq_held_back(PG_FUNCTION_ARGS)

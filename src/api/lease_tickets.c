@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * lease_tickets.c
- *		Leases the jobs whose tickets a claim has taken.
+ *		Creates leases for claimed tickets.
  *
- * A lease is one row with one token, for up to JOBQ_MAX_LEASE_JOBS jobs that have the same run
- * timeout. A suspect has a lease of its own, which shows that the worker holds it
- * (jobs/claims/suspect.c).
+ * A lease is a single row with a single token, covering up to JOBQ_MAX_LEASE_JOBS jobs that have
+ * the same timeout. A suspect always gets its own lease, which records the worker that is running
+ * it (see jobs/claims/suspect.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -34,20 +34,20 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* The leases that one dequeue writes. */
+/* Working state for lease_tickets(). */
 typedef struct LeaseBuilder
 {
 	const ClaimRequest *request;
 	DeliveryWriter *out;
 	StoreTable *lease_table;
-	Lease current;       /* the current lease, which flush_lease() inserts */
-	int64 timeout_usecs; /* time from started to deadline, in microseconds; 0: none */
-	TimestampTz now;     /* for job_ttl_expired(), which sets it when it first needs it */
-	int nexpired;        /* number of jobs that had expired and were ended */
-	JobTables tables;    /* open if expired is not 0 */
+	Lease current;       /* lease being built; inserted by flush_lease() */
+	int64 timeout_usecs; /* current lease's job timeout, or 0 if none */
+	TimestampTz now;     /* set lazily by job_ttl_expired() */
+	int nexpired;        /* number of jobs found to be past their TTL */
+	JobTables tables;    /* open only if nexpired > 0 */
 } LeaseBuilder;
 
-/* Inserts the current lease, if it has jobs. */
+/* Insert the lease being built, unless it is empty. */
 static void
 flush_lease(LeaseBuilder *builder)
 {
@@ -61,8 +61,8 @@ flush_lease(LeaseBuilder *builder)
 }
 
 /*
- * Inserts the current lease and begins a new one, for jobs with this timeout. first is the ticket
- * of its first job.
+ * Flush the current lease, and start a new one for jobs with the given timeout. "first" is the
+ * ticket of its first job.
  */
 static void
 start_new_lease(LeaseBuilder *builder, int64 timeout, const Ticket *first)
@@ -76,10 +76,10 @@ start_new_lease(LeaseBuilder *builder, int64 timeout, const Ticket *first)
 	memset(&builder->current, 0, offsetof(Lease, job_ids));
 	if (!TIMESTAMP_IS_NOBEGIN(first->group_lease_start))
 	{
-		now = first->group_lease_start; /* the group's rate limit counts from this time */
+		now = first->group_lease_start; /* must match the time used by the group's rate limit */
 		builder->out->needs_sync_commit = true;
 	}
-	/* An executor enforces the timeouts itself. */
+	/* Executors enforce timeouts themselves, so their leases have no deadline. */
 	builder->timeout_usecs = builder->request->executor_key ? 0 : timeout;
 	timeout = builder->timeout_usecs;
 	builder->current.token = token_allocate(builder->request->db);
@@ -107,8 +107,8 @@ start_new_lease(LeaseBuilder *builder, int64 timeout, const Ticket *first)
 }
 
 /*
- * Returns the run timeout of a job in microseconds, or 0 if it has none. For an executor, this is
- * only the job's own timeout, because that of a handler comes before that of the queue.
+ * Return a job's timeout in microseconds, or 0 if it has none. For an executor, we don't fall back
+ * to the queue's timeout, because the handler's timeout takes precedence over it.
  */
 static int64
 job_timeout_usecs(const LeaseBuilder *builder, TupleTableSlot *job)
@@ -121,7 +121,7 @@ job_timeout_usecs(const LeaseBuilder *builder, TupleTableSlot *job)
 			   : interval_to_usecs(DatumGetIntervalP(datum), "timeout", PG_INT64_MIN, PG_INT64_MAX);
 }
 
-/* Returns how long the job wants a lease on its group to last, in microseconds, or 0. */
+/* Return the job's group_lease option in microseconds, or 0 if it is not set. */
 static int64
 job_group_lease_usecs(TupleTableSlot *job)
 {
@@ -133,7 +133,7 @@ job_group_lease_usecs(TupleTableSlot *job)
 									  PG_INT64_MAX);
 }
 
-/* Copies a column of the job's row into the result. */
+/* Copy a column from the job row to the result row. */
 static inline void
 copy_job_column(Datum *values, bool *nulls, int column, TupleTableSlot *job, int attnum)
 {
@@ -141,7 +141,7 @@ copy_job_column(Datum *values, bool *nulls, int column, TupleTableSlot *job, int
 	nulls[column] = job->tts_isnull[attnum - 1];
 }
 
-/* Ends the job and returns true if its time to live is over. Otherwise returns false. */
+/* If the job's TTL has passed, finish it as expired and return true. */
 static bool
 finish_if_expired(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *job)
 {
@@ -156,7 +156,7 @@ finish_if_expired(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *j
 	return true;
 }
 
-/* Adds a job to the current lease, and to the result. */
+/* Add a job to the current lease and to the result. */
 static void
 add_job_to_lease(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *job)
 {
@@ -191,7 +191,7 @@ add_job_to_lease(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *jo
 	copy_job_column(values, nulls, DELIVERY_HEADERS, job, Anum_job_headers);
 	values[DELIVERY_PRIORITY] = Int32GetDatum(ticket->priority);
 	values[DELIVERY_ATTEMPT] = Int32GetDatum(ticket->attempt + 1);
-	/* A job has no free attempts before its first one, so that column need not be read. */
+	/* A job can't have earned free attempts before its first run, so skip reading that column. */
 	values[DELIVERY_MAX_ATTEMPTS] =
 		Int32GetDatum(ticket->attempt == 0 ? attempts_allowed(builder->request->queue, job)
 										   : attempts_effective_max(builder->request->queue, job,
@@ -203,7 +203,7 @@ add_job_to_lease(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *jo
 		deadline = timestamp_add(builder->current.started, timeout);
 	values[DELIVERY_DEADLINE] = TimestampTzGetDatum(deadline);
 	nulls[DELIVERY_DEADLINE] = TIMESTAMP_IS_NOEND(deadline);
-	/* A new job cannot have any. */
+	/* A fresh job can't have any saved steps, so skip the lookup. */
 	nulls[DELIVERY_STEPS] = true;
 	if (ticket->lane != LANE_FRESH)
 		values[DELIVERY_STEPS] =
@@ -211,7 +211,7 @@ add_job_to_lease(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *jo
 	delivery_add_job(builder->out, builder->request->queue->name, values, nulls);
 }
 
-/* What is needed to read jobs. */
+/* State for fetching job rows. */
 typedef struct JobReader
 {
 	StoreTable *table;
@@ -219,10 +219,7 @@ typedef struct JobReader
 	TupleTableSlot *slot;
 } JobReader;
 
-/*
- * Reads the job of a ticket. Returns false if the job was deleted by hand, and only the ticket was
- * left.
- */
+/* Fetch a ticket's job row. Returns false if the row is missing due to a manual DELETE. */
 static bool
 read_job(JobReader *reader, Ticket *ticket)
 {
@@ -230,7 +227,10 @@ read_job(JobReader *reader, Ticket *ticket)
 						   reader->slot);
 }
 
-/* Reads the job of a ticket, and returns true if it can start. Otherwise the job is dealt with. */
+/*
+ * Fetch a ticket's job, and return true if it can run. If not, finish it as expired or record it as
+ * lost.
+ */
 static bool
 read_runnable_job(LeaseBuilder *builder, JobReader *reader, Ticket *ticket)
 {
@@ -240,10 +240,7 @@ read_runnable_job(LeaseBuilder *builder, JobReader *reader, Ticket *ticket)
 	return false;
 }
 
-/*
- * Leases a job without a group. Returns the number of jobs leased, which is 0 if the job had
- * expired.
- */
+/* Lease an ungrouped job. Returns 1, or 0 if the job is expired or missing. */
 static int
 lease_ungrouped_job(LeaseBuilder *builder, JobReader *reader, Ticket *ticket)
 {
@@ -261,8 +258,8 @@ lease_ungrouped_job(LeaseBuilder *builder, JobReader *reader, Ticket *ticket)
 }
 
 /*
- * Leases the jobs that were taken from a group, in a lease of their own. They have the same
- * timeout. Returns the number of jobs leased. If it is 0, the lease ends at once.
+ * Put the jobs claimed from one group, which all have the same timeout, in a lease of their own.
+ * Returns the number of jobs leased. If there are none, the group is released immediately.
  */
 static int
 lease_group_jobs(LeaseBuilder *builder, JobReader *reader, Ticket *tickets, int n)
@@ -286,7 +283,7 @@ lease_group_jobs(LeaseBuilder *builder, JobReader *reader, Ticket *tickets, int 
 	return nleased;
 }
 
-/* Leases the jobs whose tickets were taken, and adds them to out. Returns their number. */
+/* Lease the jobs for n claimed tickets, and add them to "out". Returns the number leased. */
 int
 lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, DeliveryWriter *out)
 {

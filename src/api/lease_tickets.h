@@ -1,4 +1,4 @@
-/* lease_tickets.h: leases the jobs whose tickets a claim has taken */
+/* lease_tickets.h: creating leases for claimed tickets */
 #ifndef JOBQ_LEASE_TICKETS_H
 #define JOBQ_LEASE_TICKETS_H
 

@@ -7,11 +7,11 @@
  * expired one. Other transactions with the same key wait for the winner. If it commits they see its
  * record, and if it rolls back one of them takes over.
  *
- * All callers of once() share their keys. A relay has keys that belong to its role
- * (enqueue_relayed.c).
+ * Keys passed to once() are shared across all roles, whereas a relay's keys are private to its role
+ * (see enqueue_relayed.c).
  *
- * The scheduler deletes expired records (delete_expired_keys.c). The commit announces when a new
- * record expires.
+ * The scheduler deletes expired records (see delete_expired_rows.c). We notify it of each new
+ * record's expiry time at commit.
  *
  *-------------------------------------------------------------------------
  */
@@ -42,15 +42,16 @@
 PG_FUNCTION_INFO_V1(jobq_once);
 PG_FUNCTION_INFO_V1(jobq_once_done);
 
-/* The role of the keys of once(). No real role has this name. */
+/* Role name under which once() stores its shared keys. No real role can have this name. */
 #define ALL_ROLES ""
 
-/* A record belongs to no queue, so its result has a limit of its own. */
+/* Records don't belong to a queue, so we use a fixed limit instead of max_payload_bytes. */
 #define MAX_RESULT_BYTES (1024 * 1024)
 
 /*
- * Begins a statement that writes the record of key $1 and role $2, at time $3 and until $4. An
- * UPDATE would search for the row, and so take predicate locks (store/store_scan.c).
+ * Common prefix of the statements that write a record. We use INSERT ... ON CONFLICT even for
+ * updates, because an UPDATE would scan for the row and take predicate locks (see
+ * store/store_scan.c).
  */
 #define INSERT_RECORD_SQL                                                      \
 	"INSERT INTO jobq_internal.once_record AS r (key, role, created, expires)" \
@@ -64,9 +65,9 @@ get_key_arg(FunctionCallInfo fcinfo)
 }
 
 /*
- * Creates the record, or renews an expired one. values has the key, the role, the current time and
- * the time when the record expires. If another transaction is doing the same, waits for it, and
- * returns false if it commits.
+ * Insert the record, or renew an expired one. "values" holds the key, role, current time and expiry
+ * time. If a concurrent transaction is writing the same key, wait for it, and return false if it
+ * commits.
  */
 static bool
 insert_or_renew_record(OnceRecordState found, Datum *values)
@@ -86,8 +87,8 @@ insert_or_renew_record(OnceRecordState found, Datum *values)
 }
 
 /*
- * Returns true if this transaction is the first with this key of this role, and keeps the key for
- * ttl microseconds. Otherwise sets *result to what once_store_result() has stored, or to NULL.
+ * Try to acquire the role's key for ttl microseconds. If it is already taken, return false and set
+ * *result to the value saved by once_store_result(), or NULL if there is none.
  */
 bool
 once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
@@ -112,7 +113,7 @@ once_acquire_key(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb
 	return found != ONCE_LIVE;
 }
 
-/* Stores a result, which can be NULL. Raises 42704 if there is no live record of the key. */
+/* Save a key's result, which may be NULL. Raises 42704 if the key is missing or expired. */
 void
 once_store_result(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 {
@@ -137,11 +138,12 @@ once_store_result(DbSlot *db, const text *key, const char *role, const Jsonb *re
 }
 
 /*
- * once(key, ttl): returns first = true to one committed transaction, until ttl has passed. To all
- * others it returns first = false, with the result that once_done() has stored, or null.
+ * once(key, ttl): acquire an idempotency key. Only one committed transaction gets first = true
+ * until the TTL expires. The others get first = false, along with any result saved by once_done().
  *
- * Errors: 22004; 22023 if the key is not valid, or if ttl is not positive and finite; 25006. Above
- * READ COMMITTED also 40001, if another transaction has written the record since the snapshot.
+ * Errors: 22004 or 22023 for an invalid key, or a TTL that is not positive and finite; 25006 in a
+ * read-only transaction; 40001 under REPEATABLE READ or SERIALIZABLE if the record was concurrently
+ * written.
  */
 Datum
 jobq_once(PG_FUNCTION_ARGS)
@@ -164,10 +166,10 @@ jobq_once(PG_FUNCTION_ARGS)
 }
 
 /*
- * once_done(key, result): stores the result that later calls of once() return.
+ * once_done(key, result): save a result for later once() calls to return.
  *
- * Errors: 22004; 22023 if the key is not valid; 42704 if there is no live record of the key; JQ004;
- * 25006. Above READ COMMITTED also 40001, as with once().
+ * Errors: 22004 or 22023 for an invalid key; 42704 if the key is missing or expired; JQ004 if the
+ * result is too large; 25006 and 40001 as in once().
  */
 Datum
 jobq_once_done(PG_FUNCTION_ARGS)

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_set.c
- *		Finds the queues for the names and patterns of dequeue_any() and wait().
+ *		Resolves the queue names and patterns passed to dequeue_any() and wait().
  *
  * A pattern is a prefix followed by an asterisk, and matches only queues that the user may dequeue
  * from. It skips dead-letter queues and queues with in-database handlers, whose jobs are not meant
@@ -22,7 +22,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 
-/* The ids of the queues that patterns can match, and installation_generation when they were read. */
+/* Cached IDs of the queues that patterns can match, valid until installation_generation changes. */
 static int32 *candidate_ids = NULL;
 static int ncandidates = 0;
 static uint32 candidates_generation = 0;
@@ -39,7 +39,7 @@ queue_set_init(QueueSet *set, int nnames, bool exact_names)
 		set->max_jobs[i] = PG_INT32_MAX;
 }
 
-/* Makes a set of one queue, in the current memory context. */
+/* Initialize a set from a single queue name, allocating in the current memory context. */
 void
 queue_set_from_name(QueueSet *set, text *name)
 {
@@ -47,7 +47,7 @@ queue_set_from_name(QueueSet *set, text *name)
 	queue_set_init(set, 1, true);
 }
 
-/* Does the same for an array of names and patterns. Raises the errors of arg_queue_names(). */
+/* Initialize a set from an array of names and patterns. See arg_queue_names() for errors. */
 void
 queue_set_from_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
 {
@@ -77,7 +77,7 @@ refresh_candidates(void)
 			   " FROM jobq_internal.queue"
 			   " EXCEPT SELECT queue_id FROM jobq_internal.handler ORDER BY 1",
 		.expected = SPI_OK_SELECT};
-	uint32 generation = installation_generation; /* from before the table is read */
+	uint32 generation = installation_generation; /* must be read before the query */
 	int32 *old = candidate_ids;
 	SpiScope scope;
 	bool isnull;
@@ -96,7 +96,7 @@ refresh_candidates(void)
 	candidates_generation = generation;
 }
 
-/* Returns the position of the most specific element that matches a queue, or -1 if none does. */
+/* Return the index of the most specific name or pattern that matches a queue, or -1 if none. */
 static int
 find_best_match(const QueueSet *set, const char *queue)
 {
@@ -121,7 +121,7 @@ find_best_match(const QueueSet *set, const char *queue)
 	return best;
 }
 
-/* Adds the queues of the pattern at this position, in a random order so that none has to wait. */
+/* Add the queues that match the pattern at name_index, shuffled to avoid starvation. */
 static void
 add_matching_queues(QueueSet *set, int name_index)
 {
@@ -147,10 +147,11 @@ add_matching_queues(QueueSet *set, int name_index)
 }
 
 /*
- * Finds the queues that belong to the set now. The caller has called check_call_allowed().
+ * Resolve the set's names and patterns to the queues that currently exist. The caller must have
+ * called check_call_allowed().
  *
- * Raises 42501 if the user may not take jobs from a queue that the set names. A name without a
- * queue counts as an empty queue if the user may create it. Otherwise, and in a literal set, this
+ * Raises 42501 if the user lacks the consume privilege on an explicitly named queue. A nonexistent
+ * queue is treated as empty if the user could create it and exact_names is false. Otherwise it
  * raises 42501 or 42704.
  */
 void
@@ -177,8 +178,8 @@ queue_set_resolve(QueueSet *set)
 }
 
 /*
- * Returns the QueueInfo of each queue from which the user may take jobs, and that an element of an
- * array argument names or matches. The array can have any length. Raises 22004 for nulls.
+ * Resolve an array argument of names and patterns to a list of QueueInfo, omitting queues that the
+ * user cannot consume from. There is no limit on the array's length. Raises 22004 for nulls.
  */
 List *
 get_consumable_queues(FunctionCallInfo fcinfo, int argno)

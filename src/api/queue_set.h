@@ -1,4 +1,4 @@
-/* queue_set.h: the queues that a list of names and patterns stands for */
+/* queue_set.h: resolving a list of queue names and patterns */
 #ifndef JOBQ_QUEUE_SET_H
 #define JOBQ_QUEUE_SET_H
 
@@ -12,17 +12,17 @@ typedef struct QueueSet
 {
 	int nnames;
 	text *names[JOBQ_MAX_DEQUEUE_QUEUES];
-	int max_jobs
-		[JOBQ_MAX_DEQUEUE_QUEUES]; /* for all queues of the name together; 0: leave them out */
-	bool exact_names;              /* each name must be that of a queue */
+	/* Maximum jobs per name, across all queues that it matches. Zero excludes those queues. */
+	int max_jobs[JOBQ_MAX_DEQUEUE_QUEUES];
+	bool exact_names; /* disallow patterns and nonexistent queues */
 
 	/* Set by queue_set_resolve(). */
-	bool can_grow;     /* a queue that is created later can belong to the set */
-	uint32 generation; /* installation_generation at that time */
+	bool can_grow;     /* could a newly created queue join the set? */
+	uint32 generation; /* installation_generation when the set was resolved */
 	int nqueues;
 	int capacity;
-	QueueInfo **queues; /* in the order of their names */
-	int *name_indexes;  /* for each queue, the position of its name */
+	QueueInfo **queues; /* in the same order as names[] */
+	int *name_indexes;  /* each queue's index in names[] */
 } QueueSet;
 
 extern void queue_set_from_name(QueueSet *set, text *name);

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * report_worker.c
- *		jobq.report_worker(): a worker says that it is alive, and which queues it serves.
+ *		jobq.report_worker(): records that a worker is alive, and which queues it serves.
  *
- * The report is only for monitoring. It is kept in shared memory, so the call writes no row,
- * and a rollback does not undo it.
+ * Reports are used only for monitoring. They are kept in shared memory, so they cause no table
+ * writes and are not undone by a rollback.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,9 +28,9 @@
 PG_FUNCTION_INFO_V1(jobq_report_worker);
 
 #define MAX_QUEUE_NAMES 10000
-#define MAX_SLOTS_PER_NAME 100000 /* of one name; so their sum is an int */
+#define MAX_SLOTS_PER_NAME 100000 /* keeps the total from overflowing an int */
 
-/* The arguments of report_worker(). */
+/* Argument positions for report_worker(). */
 enum
 {
 	REPORT_ARG_WORKER,
@@ -42,7 +42,7 @@ enum
 	REPORT_ARG_STOPPED
 };
 
-/* Copies a text argument, and cuts it to fit. Null becomes empty. */
+/* Copy a text argument into a buffer, truncating if needed. Null becomes an empty string. */
 static void
 copy_label(FunctionCallInfo fcinfo, int argno, char *label, int size)
 {
@@ -51,7 +51,7 @@ copy_label(FunctionCallInfo fcinfo, int argno, char *label, int size)
 	strlcpy(label, value, utf8_clip(value, strlen(value), size - 1) + 1);
 }
 
-/* Adds a queue to the report, unless it has that queue already or is full. */
+/* Add a queue to the report, unless it is already listed or the report is full. */
 static void
 add_queue(WorkerReport *report, const QueueInfo *queue, int32 slots)
 {
@@ -64,7 +64,7 @@ add_queue(WorkerReport *report, const QueueInfo *queue, int32 slots)
 	report->queues[report->nqueues++].slots = slots;
 }
 
-/* Adds the queues that a name or pattern stands for, as far as the user may take their jobs. */
+/* Add the queues that match a name or pattern, omitting any that the user cannot consume from. */
 static void
 add_matching_queues(WorkerReport *report, text *name, int32 slots)
 {
@@ -83,7 +83,7 @@ add_matching_queues(WorkerReport *report, text *name, int32 slots)
 		add_queue(report, queue, slots);
 }
 
-/* Reads the arguments queues and slots. Raises 22004 or 22023 if they are not valid. */
+/* Parse the queues and slots arguments. Raises 22004 or 22023 if they are invalid. */
 static void
 read_queue_args(FunctionCallInfo fcinfo, WorkerReport *report)
 {
@@ -119,11 +119,11 @@ read_queue_args(FunctionCallInfo fcinfo, WorkerReport *report)
 }
 
 /*
- * report_worker(worker, queues, slots, library, version, uptime, stopped): notes that a worker is
- * alive, or with stopped that it has ended. Leaves out the queues that do not exist, or whose jobs
- * the user may not take. Returns true if the view workers shows the worker now.
+ * report_worker(worker, queues, slots, library, version, uptime, stopped): record a worker's
+ * heartbeat, or its shutdown if stopped is true. Queues that don't exist or that the user cannot
+ * consume from are ignored. Returns true if the worker is now listed in the workers view.
  *
- * Errors: 22004, 22023 bad argument; 25006.
+ * Errors: 22004 or 22023 for an invalid argument; 25006 in a read-only transaction.
  */
 Datum
 jobq_report_worker(PG_FUNCTION_ARGS)

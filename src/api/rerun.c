@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * rerun.c
- *		jobq.rerun(): enqueues a copy of a job that has finished.
+ *		jobq.rerun(): enqueues a copy of a finished job.
  *
- * The finished job stays in the history as it is, because other jobs may have read its result. The
+ * The original's history row is left unchanged, because other jobs may have read its result. The
  * copy goes through enqueue(), with all of its checks.
  *
  *-------------------------------------------------------------------------
@@ -23,7 +23,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_rerun);
 
-/* The arguments of enqueue() that are columns of the history. */
+/* Maps enqueue() arguments to the history columns that supply their values. */
 static const struct
 {
 	int argument;
@@ -40,7 +40,7 @@ static const struct
 	{ARG_COST, Anum_history_given_cost},
 };
 
-/* Returns true if there is a live job with this id that the current user may read. */
+/* Return true if the job is live and the current user may read it. */
 static bool
 is_readable_live_job(Snapshot snapshot, int64 job_id)
 {
@@ -57,8 +57,8 @@ is_readable_live_job(Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Finds a job in the history, and returns its queue. Raises 55000 if the job is live or dead, and
- * 42704 if there is no such job that the current user may read.
+ * Look up a job in the history, and return its queue. Raises 55000 if the job is live or dead, and
+ * 42704 if it does not exist or is hidden from the current user.
  */
 static QueueInfo *
 find_finished_job(FinishedJobLookup *lookup, int64 job_id)
@@ -85,7 +85,7 @@ find_finished_job(FinishedJobLookup *lookup, int64 job_id)
 	return queue;
 }
 
-/* Raises 55000 if a finished job had dependencies, or a batch of its own. */
+/* Raise 55000 if the finished job had dependencies or was a batch callback. */
 static void
 check_no_dependencies(TupleTableSlot *row)
 {
@@ -103,7 +103,7 @@ check_no_dependencies(TupleTableSlot *row)
 						 "batch.")));
 }
 
-/* Returns true if the headers say that this job itself has died before. */
+/* Return true if the jobq_origin header refers to this job itself, meaning it was redriven. */
 static bool
 origin_header_matches_job(Datum headers, int64 job_id)
 {
@@ -114,11 +114,11 @@ origin_header_matches_job(Datum headers, int64 job_id)
 }
 
 /*
- * rerun(job_id, payload): enqueues a new job like one that was completed, cancelled or has expired,
- * and returns its id. payload null: that of the finished job.
+ * rerun(job_id, payload): enqueue a copy of a completed, cancelled or expired job, and return the
+ * new ID. If payload is null, reuse the original payload.
  *
- * Errors: those of find_finished_job(), check_no_dependencies() and enqueue(); 55000 also if the payload
- * was not kept.
+ * Errors: 55000 if the original payload is needed but was not retained. See also
+ * find_finished_job(), check_no_dependencies() and enqueue().
  */
 Datum
 jobq_rerun(PG_FUNCTION_ARGS)
@@ -143,7 +143,10 @@ jobq_rerun(PG_FUNCTION_ARGS)
 	call->args[ARG_ON_CONFLICT] = (NullableDatum){.value = CStringGetTextDatum("error")};
 	call->args[ARG_PRIORITY] = (NullableDatum){
 		.value = Int32GetDatum(DatumGetInt16(slot_value(lookup.row, Anum_history_priority)))};
-	/* The copy has never died. But the copy of a report of a death is such a report, too. */
+	/*
+	 * Drop a jobq_origin header added by a redrive, since the copy has never failed. Keep it if it
+	 * describes another job, as it does for jobs in a dead-letter queue.
+	 */
 	if (!headers->isnull && origin_header_matches_job(headers->value, PG_GETARG_INT64(0)))
 		headers->value =
 			DirectFunctionCall2(jsonb_delete, headers->value, CStringGetTextDatum("jobq_origin"));

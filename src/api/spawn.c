@@ -1,13 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * spawn.c
- *		jobq.spawn(): a running job enqueues its children, once.
+ *		jobq.spawn(): lets a running job enqueue child jobs exactly once.
  *
- * Children are members of a batch that has the parent's ID. The same call stores the children's IDs
- * as a step of the parent, so a later run finds either both the children and the step, or neither.
+ * Children are members of a batch that has the parent's ID. Their IDs are saved as one of the
+ * parent's steps in the same transaction, so a later run finds either both the children and the
+ * step, or neither.
  *
- * The row of the parent stays locked until the transaction ends. A second call with the same token
- * waits for the first one, and a transaction that cancels the parent sees all of its children.
+ * The parent's row stays locked until the end of the transaction. This serializes calls with the
+ * same token, and ensures that a transaction canceling the parent sees all of its children.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,20 +31,20 @@
 
 PG_FUNCTION_INFO_V1(jobq_spawn);
 
-/* The arguments of enqueue() that a child cannot have: its batch is that of the parent. */
+/* enqueue() arguments that a child cannot use, since it always joins its parent's batch. */
 #define CHILD_DISALLOWED_ARGS (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
 
-/* What the call works with. */
+/* Working state for spawn(). */
 typedef struct SpawnState
 {
 	DependencySpec parent;
-	Datum queue_name;   /* the name of the parent's queue */
-	int element_number; /* the number of the element that is being read, from 1 */
+	Datum queue_name;   /* parent's queue, the default for children */
+	int element_number; /* 1-based index of the current element, for error context */
 } SpawnState;
 
 /*
- * Enqueues the child that an element of the argument jobs describes, and returns its id. If another
- * child of the parent has its unique key, returns the id of that one.
+ * Enqueue the child described by one element of the jobs array, and return its ID. If a sibling
+ * already has the same unique key, return the sibling's ID instead.
  */
 static int64
 enqueue_child(const SpawnState *spawn, JsonbValue *element)
@@ -57,7 +58,7 @@ enqueue_child(const SpawnState *spawn, JsonbValue *element)
 						errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
 	enqueue_init_fcinfo(call);
 	enqueue_json_set_args(call, element->val.binary.data, "child job", CHILD_DISALLOWED_ARGS);
-	/* Each element needs an id, and no job may get new content without becoming a child. */
+	/* 'skip' would leave us without an ID, and 'replace' could overwrite an unrelated job. */
 	on_conflict = arg_on_conflict(call, ARG_ON_CONFLICT, CONFLICT_KEEP, true);
 	if (on_conflict == CONFLICT_SKIP || on_conflict == CONFLICT_REPLACE)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -78,7 +79,7 @@ spawn_error_callback(void *arg)
 	errcontext("element %d of the \"jobs\" array", ((SpawnState *) arg)->element_number);
 }
 
-/* Enqueues the children, and returns their ids as a JSON array. */
+/* Enqueue the children, and return their IDs as a JSON array. */
 static Jsonb *
 enqueue_children(SpawnState *spawn, Jsonb *jobs)
 {
@@ -112,7 +113,7 @@ is_jsonb_array(const Jsonb *value)
 	return value && JB_ROOT_IS_ARRAY(value) && !JB_ROOT_IS_SCALAR(value);
 }
 
-/* Converts the result of the step to a bigint[]. Raises 42710 if it is no array of numbers. */
+/* Convert the saved step result to bigint[]. Raises 42710 if it is not an array of numbers. */
 static ArrayType *
 step_result_to_id_array(Jsonb *ids, int64 job_id, const text *step)
 {
@@ -138,12 +139,13 @@ step_result_to_id_array(Jsonb *ids, int64 job_id, const text *step)
 }
 
 /*
- * spawn(job_id, token, step, jobs): enqueues a child for each element of a JSON array, and stores
- * their ids as a step. If the job has this step, enqueues nothing. Returns the ids. Locks the job
- * like step().
+ * spawn(job_id, token, step, jobs): enqueue a child for each element of a JSON array, save their
+ * IDs as a step, and return the IDs. If the step already exists, just return the saved IDs. Takes
+ * the same locks as step().
  *
- * Errors: those of step() and of enqueue(); 22023 for a bad element; 42710 for another kind of
- * step, or for a unique key that a job has which is no child; 55P03 for one that is locked.
+ * Errors: same as step() and enqueue(), plus 22023 for an invalid element; 42710 if the step was
+ * not created by spawn(), or if a unique key is held by an unrelated job; 55P03 if a unique key is
+ * locked.
  */
 Datum
 jobq_spawn(PG_FUNCTION_ARGS)
@@ -178,7 +180,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 		spawn.parent.batch_queue_id = queue->id;
 		spawn.queue_name = CStringGetTextDatum(queue->name);
 		ids = enqueue_children(&spawn, jobs);
-		xact_call_begin(db); /* Each child was a call of its own. */
+		xact_call_begin(db); /* needed again, since enqueue_one() called xact_call_end() */
 		check_step_write_result(step_write(queue, lease, item.position, step, ids, false),
 								item.job_id, queue);
 	}

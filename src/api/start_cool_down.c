@@ -17,10 +17,11 @@
 PG_FUNCTION_INFO_V1(jobq_cool_down);
 
 /*
- * cool_down(queue, delay, group_key): lets no job start for some time, of the group or else of all
- * queues that share their limits with this one. Never shortens an earlier cool-down.
+ * cool_down(queue, delay, group_key): prevent jobs from starting for the given interval. This
+ * applies to one group if group_key is given, and otherwise to the queue and all queues that share
+ * its limits. An existing cool-down is never shortened.
  *
- * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ * Errors: 42501 or 42704 for the queue; 22004 or 22023 for an invalid argument.
  */
 Datum
 jobq_cool_down(PG_FUNCTION_ARGS)

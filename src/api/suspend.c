@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * suspend.c
- *		suspend() and signal(): a job waits for a message, and another session sends it.
+ *		suspend() and signal(): suspending a job until another session sends it a message.
  *
  * A suspended job holds no lease and costs nothing while it waits. It has a flagged ticket in
- * jobq_internal.delayed, which is due when the wait times out. If the job's group is waiting for
- * it, the job is in the backlog instead, and its backlog row holds the deadline.
+ * jobq_internal.delayed, which becomes due when the wait times out. If the job is holding up its
+ * group, it is kept in the backlog instead, and the backlog row stores the deadline.
  *
- * signal() locks the inbox of the job (jobs/workflows/signal.c), and then takes the ticket.
- * suspend() never waits for the inbox while it has the job, or the reverse: see jobs/locks.md.
+ * signal() locks the job's inbox (see jobs/workflows/signal.c) and then removes its ticket. To
+ * avoid deadlocks, suspend() never waits for the inbox lock while holding the job lock, or vice
+ * versa. See jobs/locks.md.
  *
  *-------------------------------------------------------------------------
  */
@@ -37,13 +38,13 @@
 #include "jobs/workflows/step.h"
 #include "transaction/xact.h"
 
-/* After so many microseconds, a job asks again that could not wait for the sender of a signal. */
+/* How long to delay a job when its inbox is locked and we can't safely wait for the lock. */
 #define SUSPEND_RETRY_DELAY_USECS (100 * 1000)
 
 PG_FUNCTION_INFO_V1(jobq_suspend);
 PG_FUNCTION_INFO_V1(jobq_signal);
 
-/* Returns the name of a signal, which must not be null. */
+/* Get the signal name argument, which must not be null. */
 static text *
 get_signal_name_arg(FunctionCallInfo fcinfo, int argno)
 {
@@ -51,7 +52,7 @@ get_signal_name_arg(FunctionCallInfo fcinfo, int argno)
 	return arg_text(fcinfo, argno, "name", JOBQ_MAX_NAME);
 }
 
-/* Returns when a wait ends without a signal, from the arguments timeout and run_at. */
+/* Compute the wait's deadline from the timeout and run_at arguments. */
 static TimestampTz
 get_deadline_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 {
@@ -61,7 +62,7 @@ get_deadline_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 		return JOBQ_NO_TIMEOUT;
 	if (PG_ARGISNULL(run_at_argno))
 	{
-		/* A timeout that is computed from a deadline is negative in a run after that deadline. */
+		/* Allow negative values, which a handler may compute from a deadline that has passed. */
 		int64 timeout = arg_interval(fcinfo, timeout_argno, "timeout", 0, -JOBQ_MAX_DELAY_USECS,
 									 JOBQ_MAX_DELAY_USECS);
 
@@ -80,8 +81,8 @@ compare_names(const void *a, const void *b)
 }
 
 /*
- * Reads the argument any_of into names, sorted and without duplicates, and returns their number.
- * Raises 22023 if it has no name or too many, and 22004 if one is null.
+ * Parse the any_of argument into names[], sorted and deduplicated, and return the count. Raises
+ * 22023 if the array is empty or too long, and 22004 for a null element.
  */
 static int
 get_any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
@@ -105,9 +106,8 @@ get_any_of_arg(FunctionCallInfo fcinfo, int argno, Datum *names)
 }
 
 /*
- * Returns the queue of a live job. Raises JQ001 if there is no such job, or if the current user may
- * not finish jobs of its queue. The user could otherwise lock the signals of other jobs for a
- * moment.
+ * Return a live job's queue. Raises JQ001 if there is no such job, or if the current user lacks the
+ * consume privilege. Without that check, a user could briefly lock the inbox of any job.
  */
 static QueueInfo *
 get_job_queue(int64 job_id)
@@ -127,20 +127,20 @@ get_job_queue(int64 job_id)
 	return queue;
 }
 
-/* A call of suspend() for a wait that has no answer yet. */
+/* Working state for a suspend() call whose wait is still unresolved. */
 typedef struct SuspendState
 {
 	SignalWait *wait;
 	int32 queue_id;
 	int64 token;
 	SignalOutcome expected_outcome;
-	bool may_block; /* for the inbox: the transaction had locked no row before the call */
+	bool may_block; /* no row locks held on entry, so we can wait for the inbox */
 	bool cancelled;
 } SuspendState;
 
 /*
- * Locks a job as step() does, or with to_end takes all locks that the end of its run needs. Raises
- * JQ001 if the lease is lost.
+ * Lock a job as step() does or, if for_release is true, acquire all the locks needed to release it.
+ * Raises JQ001 if the lease is lost.
  */
 static void
 lock_active_job(int64 job_id, int64 token, bool for_release)
@@ -160,7 +160,10 @@ lock_active_job(int64 job_id, int64 token, bool for_release)
 	store_close(table);
 }
 
-/* Answers the wait, or ends the run. Returns false if the call must first wait for the inbox. */
+/*
+ * Resolve the wait, or else suspend the job. Returns false if the caller must wait for the inbox
+ * lock and retry.
+ */
 static bool
 try_suspend(void *arg)
 {
@@ -183,7 +186,7 @@ try_suspend(void *arg)
 	return true;
 }
 
-/* Waits until the inbox is free. Returns false, so that its subtransaction keeps no lock. */
+/* Wait for the inbox lock. Returns false so that the subtransaction aborts and releases it. */
 static bool
 wait_for_inbox_lock(void *arg)
 {
@@ -194,7 +197,7 @@ wait_for_inbox_lock(void *arg)
 	return false;
 }
 
-/* Does the work of suspend(). Returns false if the job was cancelled instead. */
+/* Workhorse for suspend(). Returns false if the job was cancelled instead of suspended. */
 static bool
 resolve_wait_or_suspend(SignalWait *wait, int64 token)
 {
@@ -210,13 +213,16 @@ resolve_wait_or_suspend(SignalWait *wait, int64 token)
 	{
 		CHECK_FOR_INTERRUPTS();
 		state.expected_outcome = signal_peek_outcome(wait);
-		/* An answer never changes, so a run that repeats the wait only checks its lease. */
+		/* A saved outcome is final, so a replayed wait only needs to validate the lease. */
 		if (wait->outcome != SIGNAL_WAITING)
 		{
 			require_lease_and_lock_job(wait->job_id, token);
 			return true;
 		}
-		/* Only a sender that has the inbox already can have come by a deadline that has passed. */
+		/*
+		 * Before reporting a timeout, wait for any sender that holds the inbox lock, since its
+		 * signal may have beaten the deadline. Later senders cannot.
+		 */
 		if (state.may_block && state.expected_outcome == SIGNAL_TIMED_OUT)
 			(void) subtransaction_run(wait_for_inbox_lock, &state, &error);
 		if (error == NULL && (state.may_block ? subtransaction_run(try_suspend, &state, &error)
@@ -230,17 +236,24 @@ resolve_wait_or_suspend(SignalWait *wait, int64 token)
 }
 
 /*
- * suspend(job_id, token, name, timeout, run_at, any_of): ends the lease of a job until signal() is
- * called for it with this name, or until the time is over. Then the job runs again, with its steps.
- * The attempt is not counted. The first call for a name sets the time; both times null: no limit.
- * With any_of, the job waits for the first of these signals, and name is only that of the wait.
+ * suspend(job_id, token, name, timeout, run_at, any_of): release a job's lease and suspend it until
+ * the named signal arrives or the wait times out. The job then runs again with its saved steps. The
+ * attempt is not counted.
  *
- * Returns the status 'suspended' if the worker must stop; 'cancelled' if cancel() was called for
- * the job, which has ended now; 'signal' with the payload of the oldest unread signal; or
- * 'timeout' if the time is over. In the last two cases the worker keeps the lease, and each later
- * run gets the same answer.
+ * The first call for a given name fixes the deadline; there is none if both timeout and run_at are
+ * null. With any_of, the job waits for the first of those signals, and name just identifies the
+ * wait.
  *
- * Errors: 22004; 22023; JQ001; JQ002; JQ003; 25006. Above READ COMMITTED also 40001.
+ * The returned status is one of:
+ * - 'suspended': the worker must stop running the job.
+ * - 'cancelled': cancellation had been requested, and the job is now finished.
+ * - 'signal': the payload of the oldest unread signal is also returned.
+ * - 'timeout': the deadline has passed.
+ *
+ * In the last two cases the worker keeps its lease, and later runs get the same result.
+ *
+ * Errors: 22004, 22023, JQ001, JQ002, JQ003, 25006, and 40001 under REPEATABLE READ or
+ * SERIALIZABLE.
  */
 Datum
 jobq_suspend(PG_FUNCTION_ARGS)
@@ -276,7 +289,7 @@ jobq_suspend(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-/* What signal() works with. Tables are opened when they are first needed. */
+/* The job being signaled. Tables are opened on first use. */
 typedef struct SignalTarget
 {
 	int64 job_id;
@@ -286,10 +299,7 @@ typedef struct SignalTarget
 	QueueInfo *queue;
 } SignalTarget;
 
-/*
- * Returns true if the job that was read waits, and can only expire, because its time to live is
- * over.
- */
+/* Return true if the target job is past its TTL and not active, so it will never run again. */
 static bool
 target_has_expired(SignalTarget *target, Snapshot snapshot)
 {
@@ -308,8 +318,8 @@ target_has_expired(SignalTarget *target, Snapshot snapshot)
 }
 
 /*
- * Looks for a live job or a dead letter to which the current user may send signals. Sets its queue.
- * Raises 42501 if the user may only read the job.
+ * Look up the live or dead job to be signaled, and set target->queue. Returns false if it does not
+ * exist or is hidden from the current user. Raises 42501 if the user can read it but not signal it.
  */
 static bool
 find_target(SignalTarget *target)
@@ -337,8 +347,8 @@ find_target(SignalTarget *target)
 }
 
 /*
- * Makes the job ready if it waits for a signal. Returns JOB_REMOVE_BUSY if another transaction has
- * moved it, so that the caller must look again.
+ * Make the job ready if it is waiting for a signal. Returns JOB_REMOVE_BUSY if the job was
+ * concurrently moved, in which case the caller must retry.
  */
 static JobRemoveResult
 try_wake_target(SignalTarget *target, Snapshot snapshot)
@@ -371,8 +381,8 @@ try_wake_target(SignalTarget *target, Snapshot snapshot)
 }
 
 /*
- * Does the same, and waits for other transactions that have locked the ticket. Returns true if it
- * has woken the job.
+ * Call try_wake_target(), retrying after concurrent changes. May wait for a lock on the ticket.
+ * Returns true if the job was woken.
  */
 static bool
 wake_target(SignalTarget *target)
@@ -393,7 +403,7 @@ wake_target(SignalTarget *target)
 	return result == JOB_REMOVE_OK;
 }
 
-/* Does the work of signal(), and returns its answer. */
+/* Workhorse for signal(). Returns the status string. */
 static const char *
 send_signal(SignalTarget *target, text *name, const Jsonb *payload, text *unique_key)
 {
@@ -406,7 +416,7 @@ send_signal(SignalTarget *target, text *name, const Jsonb *payload, text *unique
 		return "not_found";
 	queue_check_json(target->queue, payload, "payload");
 	signals_lock(target->queue, target->job_id);
-	/* The job may have ended before this transaction had the lock. */
+	/* Recheck, in case the job finished while we waited for the lock. */
 	if (!find_target(target))
 		return "not_found";
 	now = clock_now();
@@ -420,14 +430,14 @@ send_signal(SignalTarget *target, text *name, const Jsonb *payload, text *unique
 }
 
 /*
- * signal(job_id, name, payload, unique_key): appends a message to the signals of a job.
+ * signal(job_id, name, payload, unique_key): append a signal to a job's inbox.
  *
- * Returns 'woken' if the job was suspended until a signal of this name, and else 'kept'. Returns
- * 'duplicate' if the job has a signal with this name and key, and 'not_found' if there is no live
- * or dead job with this id that the current user may change. There is no job with the id null,
- * which find_job() returns if it has found none.
+ * Returns 'woken' if the job was suspended waiting for this signal, 'kept' if the signal was stored
+ * for later, 'duplicate' if the job already has a signal with this name and key, or 'not_found' if
+ * no such live or dead job is visible to the current user. A null ID also yields 'not_found', since
+ * jobq.find_job() returns null when there is no match.
  *
- * Errors: 22004; 22023; JQ003; JQ004; 25006. Above READ COMMITTED also 40001.
+ * Errors: 22004, 22023, JQ003, JQ004, 25006, and 40001 under REPEATABLE READ or SERIALIZABLE.
  */
 Datum
 jobq_signal(PG_FUNCTION_ARGS)

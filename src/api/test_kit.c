@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * test_kit.c
- *		test_clock(), test_settle() and CALL wait_idle(), for the tests of applications.
+ *		Support for application tests: test_clock(), test_settle() and CALL wait_idle().
  *
  *-------------------------------------------------------------------------
  */
@@ -37,19 +37,22 @@ PG_FUNCTION_INFO_V1(jobq_next_start);
 PG_FUNCTION_INFO_V1(jobq_wait_idle);
 PG_FUNCTION_INFO_V1(jobq_clock_time);
 
-/* Time between two looks of wait_idle(), in milliseconds. */
+/* Polling interval for wait_idle(). */
 #define IDLE_POLL_INTERVAL_MS 5
 
-/* If it does not move the clock, wait_idle() waits so long for a rate limit. */
+/* How long wait_idle() will wait for a rate limit when it is not advancing the clock. */
 #define MAX_RATE_LIMIT_WAIT_USECS USECS_PER_SEC
 
 /*
- * The rows of the table delayed that are worth waiting for. The receipt of group_recheck.c repeats
- * as long as an older transaction is open.
+ * Selects the rows in jobq_internal.delayed that represent real work. This excludes recheck
+ * requests (see group_recheck.c), which keep recurring while an older transaction is open.
  */
 #define DELAYED_WORK_QUAL "recheck_xid IS NULL"
 
-/* Does the same as check_call_allowed() for a call that changes the state of a test. Also raises 42501. */
+/*
+ * Like check_call_allowed(), for functions that change test state. Also raises 42501 unless the
+ * user can modify some queue.
+ */
 static DbSlot *
 test_call_check(const char *function_name)
 {
@@ -69,11 +72,11 @@ set_clock_offset(DbSlot *db, int64 offset_usecs, bool local)
 }
 
 /*
- * test_clock(ahead, local): sets how far the clock of jobq is ahead of the server's clock, and
- * returns its time. Takes effect at once, also if the transaction is rolled back. With local, only
- * this transaction is ahead, until it ends.
+ * test_clock(ahead, local): set jobq's clock ahead of the system clock by the given interval, and
+ * return the new time. The change is immediate and survives a rollback. If local is true, it
+ * applies only to the current transaction.
  *
- * Errors: 55000 if the database is not marked as a test; 22004; 22023.
+ * Errors: 55000 if this is not a test database; 22004 or 22023 for an invalid argument.
  */
 Datum
 jobq_test_clock(PG_FUNCTION_ARGS)
@@ -88,10 +91,10 @@ jobq_test_clock(PG_FUNCTION_ARGS)
 }
 
 /*
- * test_settle(): does what COMMIT would do for groups and dependencies. From then on, dequeue takes
- * the jobs of this transaction, which can only be rolled back.
+ * test_settle(): run commit-time processing for groups and dependencies without committing.
+ * Afterward, the transaction can dequeue its own jobs, but it can no longer commit.
  *
- * Errors: 55000 if the database is not marked as a test; those of a commit.
+ * Errors: 55000 if this is not a test database, and any error that commit processing can raise.
  */
 Datum
 jobq_test_settle(PG_FUNCTION_ARGS)
@@ -102,7 +105,7 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* Returns when the first ticket of a queue is due that is due after a time, or DT_NOEND. */
+/* Return the queue's earliest due time that is later than "after", or DT_NOEND if there is none. */
 static TimestampTz
 get_next_due_time(const QueueInfo *queue, TimestampTz after)
 {
@@ -126,11 +129,10 @@ get_next_due_time(const QueueInfo *queue, TimestampTz after)
 }
 
 /*
- * _next_start(queues, start_after, stop_at): returns the first time after start_after at which a
- * job or group of the queues is due, or their rate limits and cool-downs allow a start again.
- * Returns NULL if there is none up to stop_at. Sees what the transaction has not committed.
- *
- * Errors: 22004.
+ * _next_start(queues, start_after, stop_at): return the earliest time after start_after at which a
+ * job or group in these queues becomes due, or a rate limit or cool-down lifts. Returns null if
+ * that is later than stop_at. Our own uncommitted changes are taken into account. Raises 22004 for
+ * a null argument.
  */
 Datum
 jobq_next_start(PG_FUNCTION_ARGS)
@@ -160,12 +162,13 @@ jobq_next_start(PG_FUNCTION_ARGS)
 }
 
 /*
- * Returns when the queues have something to do next. This is not later than now if a job is active,
- * ready or due, if a schedule is due, or if the scheduler has dependents to resolve. Ready jobs
- * count from the time at which the rate limit lets them start, and not at all in a paused queue.
- * Unless the clock is to move, they count at once if this time is near.
+ * Return the time at which the queues will next have work. The result is now or earlier if a job is
+ * active, ready or due, if a schedule is due, or if the scheduler has dependents to resolve.
  *
- * A single snapshot decides, because a job can enqueue another one in the transaction that ends it.
+ * Ready jobs count from the time that the rate limit lets them start, and are ignored in a paused
+ * queue. When we are not advancing the clock, a job that can start shortly counts as work now.
+ *
+ * We must use a single snapshot, because the transaction that finishes one job can enqueue another.
  */
 static TimestampTz
 get_next_work_time(char **names, int n, bool advance_clock)
@@ -215,10 +218,11 @@ get_next_work_time(char **names, int n, bool advance_clock)
 }
 
 /*
- * Looks whether the queues, of which the user must see each, have nothing to do up to the time
- * until, or now if this is DT_NOBEGIN. If they have nothing to do now, moves the clock to their
- * next work, but not beyond until. Then ends the transaction, so that the session sleeps without a
- * snapshot or a lock.
+ * Return true if the queues have no work up to "until", or right now if until is DT_NOBEGIN. If
+ * they are currently idle, advance the clock to their next work, but not past until. Every queue
+ * must be visible to the user.
+ *
+ * We commit before returning, so that the caller can sleep without holding a snapshot or locks.
  */
 static bool
 poll_queues_idle(char **names, int n, TimestampTz until)
@@ -239,12 +243,12 @@ poll_queues_idle(char **names, int n, TimestampTz until)
 }
 
 /*
- * CALL jobq.wait_idle(queues, timeout, stop_at, idle): waits until the queues have nothing to do.
- * With stop_at, moves the clock from one job to the next, up to this time. The result is false if
- * the timeout has passed before that.
+ * CALL jobq.wait_idle(queues, timeout, stop_at, idle): wait until the queues are idle. If stop_at
+ * is given, advance the test clock from one job to the next until that time. Returns false on
+ * timeout.
  *
- * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023; with stop_at, 55000 if
- * the database is not marked as a test.
+ * Errors: 25001 in a transaction block; 42501 or 42704 for a queue; 22004 or 22023 for an invalid
+ * argument; 55000 if stop_at is used outside a test database.
  */
 Datum
 jobq_wait_idle(PG_FUNCTION_ARGS)
@@ -291,11 +295,11 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(desc, &value, &isnull)));
 }
 
-/* clock(): returns the time of jobq's clock, for the views. */
+/* clock(): return the current time on jobq's clock. Used by the views. */
 Datum
 jobq_clock_time(PG_FUNCTION_ARGS)
 {
 	if (jobq_test)
-		(void) check_call_allowed("clock", CALL_READS); /* finds out how far the clock is ahead */
+		(void) check_call_allowed("clock", CALL_READS); /* loads the test clock offset */
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }

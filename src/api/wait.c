@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * wait.c
- *		CALL jobq.wait(), and how sessions wait.
+ *		CALL jobq.wait(), and the wait loop shared with dequeue and wait_job().
  *
  * A session registers as a waiter before it checks for jobs, so it cannot miss the wake-up for a
  * job that arrives just after the check. COMMIT PREPARED wakes nobody, so waiters also poll
- * periodically. The sessions in a wait list share one timer (shmem/wait_timer.c).
+ * periodically. The sessions in a wait list share one timer (see shmem/wait_timer.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -39,41 +39,41 @@
 
 PG_FUNCTION_INFO_V1(jobq_wait);
 
-/* The longest sleeps, in milliseconds: */
-#define JOB_FINISH_POLL_MS 5000 /* for the end of a job */
-#define NO_SLOT_POLL_MS 100     /* for a queue without a slot, which wakes no session */
-#define FALLBACK_POLL_MS 1000   /* for a queue that is paused, or whose next due time is unknown */
-#define DUE_TICKET_POLL_MS 50   /* for a due ticket that another session makes ready */
-#define SUSPECT_POLL_MS 100     /* for room for a suspect, which no other session announces */
-#define DRAINED_WORKER_POLL_MS 1000 /* for a drained worker, which no other session wakes */
+/* Polling intervals for cases where we can't rely on being woken. */
+#define JOB_FINISH_POLL_MS 5000     /* waiting for a job to finish */
+#define NO_SLOT_POLL_MS 100         /* queue has no shared memory slot */
+#define FALLBACK_POLL_MS 1000       /* queue is paused, or its next due time is unknown */
+#define DUE_TICKET_POLL_MS 50       /* another session is promoting a due ticket */
+#define SUSPECT_POLL_MS 100         /* waiting for suspect quota to free up */
+#define DRAINED_WORKER_POLL_MS 1000 /* worker is drained */
 
 bool worker_was_drained = false;
 
-/* How many microseconds the client has for its dequeue before another session is woken. */
+/* How long a woken client has to call dequeue before we wake another session. */
 #define CLAIM_GRACE_USECS (100 * 1000)
 
-/* What a session waits for, and where it is woken. */
+/* State of a session that is registered on a wait list. */
 typedef struct WaiterState
 {
 	WaitList *list;
-	WaitSet *set;       /* to which the list belongs; NULL: to none */
-	QueueInfo **queues; /* NULL: it waits for the end of a job */
+	WaitSet *set;       /* wait set that owns the list, or NULL */
+	QueueInfo **queues; /* NULL if not waiting on queues */
 	int nqueues;
-	long max_sleep_ms;        /* in milliseconds */
-	bool has_slept;           /* it may have used up a wake-up, which an error must pass on */
+	long max_sleep_ms;        /* upper limit for each sleep */
+	bool has_slept;           /* may have consumed a wake-up; pass it on after an error */
 	bool owns_timer;          /* see wait_timer_begin_check() */
-	QueueSlot *handover_slot; /* the queue whose next claim hands over the timer; NULL: none */
+	QueueSlot *handover_slot; /* if set, defer timer handover to this queue's next claim */
 } WaiterState;
 
-/* Removes the session from the waiters. Passes on the timer, and any unused wake-up. */
+/* Leave the wait list, passing the timer and any unused wake-up to another waiter. */
 static void
 unregister_waiter(int code, Datum arg)
 {
 	WaiterState *waiter = (WaiterState *) DatumGetPointer(arg);
 
-	/* With next_claim, schedule_fallback_wakeup() makes up for a missed wake-up. */
+	/* If handover_slot is set, schedule_fallback_wakeup() compensates for a lost wake-up. */
 	condition_variable_cancel_compat(&waiter->list->cv, waiter->handover_slot != NULL);
-	/* The server takes a wake-up for used as soon as the sleep has returned. */
+	/* A condition variable signal is consumed once the sleep returns, so forward it ourselves. */
 	if (waiter->has_slept)
 		ConditionVariableSignal(&waiter->list->cv);
 	if (wait_timer_release(&waiter->list->timer, waiter->owns_timer))
@@ -89,7 +89,7 @@ unregister_waiter(int code, Datum arg)
 		pg_atomic_fetch_sub_u32(&waiter->list->nwaiters, 1);
 }
 
-/* Returns how many milliseconds of a wait are left. Changes of the system's clock do not matter. */
+/* Return the milliseconds left in a wait. Unaffected by changes to the system clock. */
 static long
 remaining_wait_ms(instr_time start_time, int64 usecs)
 {
@@ -101,7 +101,7 @@ remaining_wait_ms(instr_time start_time, int64 usecs)
 	return usecs > 0 ? (long) ((usecs + 999) / 1000) : 0;
 }
 
-/* Returns after how many milliseconds a queue must be checked again, even without a wake-up. */
+/* Return how long we can sleep before rechecking a queue, if nothing wakes us sooner. */
 static long
 queue_recheck_delay_ms(QueueInfo *queue)
 {
@@ -114,10 +114,13 @@ queue_recheck_delay_ms(QueueInfo *queue)
 	SpinLockAcquire(&queue->slot->mutex);
 	due = queue->slot->next_due_at;
 	SpinLockRelease(&queue->slot->mutex);
-	/* The scheduler wakes sessions for due tickets. Without one, retry_at has the exact time. */
+	/*
+	 * Give the scheduler time to promote due tickets and wake us. If it isn't running, retry_at
+	 * holds the exact due time.
+	 */
 	if (!TIMESTAMP_NOT_FINITE(due))
 		due += SCHEDULER_GRACE_USECS;
-	/* resume_queue() wakes this session shortly before it can see the change, so look again soon */
+	/* Poll paused queues, since resume_queue() can wake us just before its change is visible. */
 	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused || limit_in_cool_down(queue))
 		ms = FALLBACK_POLL_MS;
 	else if (due <= now)
@@ -125,8 +128,8 @@ queue_recheck_delay_ms(QueueInfo *queue)
 	else
 		ms = wait_timer_delay_ms(now, due);
 	/*
-	 * A claim that has reserved more than it takes returns the rest without a wake-up, and a queue
-	 * without a slot wakes no session of its limit.
+	 * Concurrency can free up without a wake-up in two cases: when a claim returns the unused part
+	 * of its reservation, and when a queue sharing the limit has no slot.
 	 */
 	if (queue->concurrency > 0 && (queue->limit_has_reservations || queue->lacks_slot))
 		ms = Min(ms, FALLBACK_POLL_MS);
@@ -136,11 +139,11 @@ queue_recheck_delay_ms(QueueInfo *queue)
 }
 
 /*
- * After an unsuccessful check, arms the list's timer and returns how long this session may sleep.
+ * After an unsuccessful check, arm the list's timer and return how long this session may sleep.
  *
- * Sharing a timer requires that the sessions can take the same jobs. That does not hold for a
- * suspect, or for a queue without a slot, which the others may not be waiting for. In those cases
- * the session uses its own timeout, and wakes any sessions that were relying on it.
+ * Sessions can share a timer only if they can claim the same jobs. That isn't true of suspects, or
+ * of a queue without a slot, which the others may not be waiting for. In those cases we use our own
+ * timeout, and wake any sessions that were relying on us.
  */
 static long
 prepare_to_sleep(WaiterState *waiter)
@@ -164,9 +167,8 @@ prepare_to_sleep(WaiterState *waiter)
 }
 
 /*
- * Ends the session if its client is gone. The server itself detects this only when it next
- * communicates with the client, and until then the session would take a job that no worker works
- * on.
+ * Terminate the session if the client has disconnected. PostgreSQL wouldn't notice until it next
+ * talks to the client, by which time we could have claimed a job that no one will run.
  */
 static void
 check_client_connection(void)
@@ -179,16 +181,16 @@ check_client_connection(void)
 }
 
 /*
- * Sleeps until a wake-up, at most so many milliseconds. If the client is gone afterwards, ends the
- * session, and the wake-up goes to the next waiter.
+ * Sleep until woken, or for at most ms milliseconds. If the client has disconnected meanwhile,
+ * terminate the session, which passes the wake-up to the next waiter.
  */
 static void
 waiter_sleep(WaiterState *waiter, long ms)
 {
 	waiter->has_slept = true;
 	/*
-	 * Whatever ran since the last sleep may have reset the latch, and with it a wake-up that has
-	 * taken this session off the list of sleepers. A set latch makes the server look at the list.
+	 * Code that ran since the last sleep may have reset our latch after we were signaled. Set the
+	 * latch, so that ConditionVariableTimedSleep() checks whether we are still on the wait list.
 	 */
 	SetLatch(MyLatch);
 	(void) ConditionVariableTimedSleep(&waiter->list->cv, ms, wait_event_compat());
@@ -196,11 +198,11 @@ waiter_sleep(WaiterState *waiter, long ms)
 }
 
 /*
- * Calls check() now and after each wake-up, until it returns true or the time has passed. Returns
- * the last result of check(), which runs in a memory context that is reset after each call.
+ * Call check() immediately and after each wake-up, until it returns true or we time out. Returns
+ * the last result. check() runs in a memory context that is reset between calls.
  *
- * The caller has added the session to the waiters, which is also a memory barrier, and calls
- * nothing in between that can fail.
+ * The caller must have just registered as a waiter, which also acts as a memory barrier. Nothing
+ * that can throw an error may run between that and this call.
  */
 static bool
 wait_loop(WaiterState *waiter, int64 usecs, WaitCheckCallback check, void *arg)
@@ -226,7 +228,9 @@ wait_loop(WaiterState *waiter, int64 usecs, WaitCheckCallback check, void *arg)
 			if (done)
 				break;
 			DEBUG_POINT("wait-checked");
-			/* Even if the wait is over, a successor may need the deadline from this check. */
+			/*
+			 * Do this even if we have timed out, since the next timer owner may need the deadline.
+			 */
 			ms = prepare_to_sleep(waiter);
 			remaining = remaining_wait_ms(start_time, usecs);
 			if (remaining == 0)
@@ -254,8 +258,8 @@ compare_pointers(const void *a, const void *b)
 }
 
 /*
- * Joins the wait set of the queues that have a slot. With open, a change of any queue of the
- * database wakes the session, too. Returns NULL if there is no such set.
+ * Join the wait set for those queues that have a slot. If can_grow is true, we are also woken when
+ * any queue in the database is created or changed. Returns NULL if no wait set is available.
  */
 static WaitSet *
 join_wait_set(QueueInfo **queues, int n, bool can_grow, GroupFilter groups)
@@ -277,11 +281,11 @@ join_wait_set(QueueInfo **queues, int n, bool can_grow, GroupFilter groups)
 	return wait_set_join(waits, nwaits, groups);
 }
 
-/* A wait for the queues that belonged to a set when the wait began. */
+/* Working state for wait_for_queue_set(). */
 typedef struct QueueSetWaitState
 {
 	QueueSet *set;
-	uint32 generation; /* set->changes at that time */
+	uint32 generation; /* set->generation when we began waiting */
 	WaiterState *waiter;
 	WaitCheckCallback check;
 	void *arg;
@@ -302,7 +306,7 @@ wait_done_or_set_changed(void *arg)
 	return state->done;
 }
 
-/* Waits for the set's current queues, until check() returns true or the set may have changed. */
+/* Wait on the set's current queues, until check() returns true or the set may have changed. */
 static void
 wait_for_queues(QueueSetWaitState *state, GroupFilter groups, int64 usecs)
 {
@@ -332,12 +336,13 @@ wait_for_queues(QueueSetWaitState *state, GroupFilter groups, int64 usecs)
 }
 
 /*
- * Waits until check() returns true. The session is woken when a queue in the set has a new job for
- * this choice of groups. The set must be resolved, and check() must resolve it again, so that the
- * wait follows changes to its queues.
+ * Wait until check() returns true or we time out. We are woken whenever a queue in the set gets a
+ * job that matches the group filter. The set must already be resolved, and check() must resolve it
+ * again so that we track changes to its queues.
  *
- * Pass NULL for next_claim if check() claims jobs. If it only reports a job, it can set *next_claim
- * to that queue's slot to defer the timer's handover. The caller must then call schedule_fallback_wakeup().
+ * Pass NULL for handover_slot if check() claims jobs. If it only reports that a job is available,
+ * it can set *handover_slot to that queue's slot to defer the timer handover. The caller must then
+ * call schedule_fallback_wakeup().
  */
 bool
 wait_for_queue_set(QueueSet *set, GroupFilter groups, int64 usecs, WaitCheckCallback check,
@@ -358,8 +363,8 @@ wait_for_queue_set(QueueSet *set, GroupFilter groups, int64 usecs, WaitCheckCall
 }
 
 /*
- * Waits until check() returns true, without taking wake-ups from others. So the session itself
- * looks again every second.
+ * Poll check() once a second until it returns true or we time out. This uses a private wait list,
+ * so it doesn't consume wake-ups meant for other sessions.
  */
 bool
 wait_by_polling(int64 usecs, WaitCheckCallback check, void *arg)
@@ -372,7 +377,7 @@ wait_by_polling(int64 usecs, WaitCheckCallback check, void *arg)
 	return wait_loop(&waiter, usecs, check, arg);
 }
 
-/* Waits until check() returns true. The end of the job wakes the session. */
+/* Wait until check() returns true or we time out. We are woken when the given job finishes. */
 bool
 wait_for_job(int64 job_id, int64 usecs, WaitCheckCallback check, void *arg)
 {
@@ -383,7 +388,7 @@ wait_for_job(int64 job_id, int64 usecs, WaitCheckCallback check, void *arg)
 	return wait_loop(&waiter, usecs, check, arg);
 }
 
-/* Raises 25001 if a procedure that ends transactions was called inside a transaction block. */
+/* Raise 25001 if the procedure can't commit, such as when called inside a transaction block. */
 void
 wait_require_nonatomic(FunctionCallInfo fcinfo, const char *procedure, const char *hint)
 {
@@ -395,9 +400,9 @@ wait_require_nonatomic(FunctionCallInfo fcinfo, const char *procedure, const cha
 }
 
 /*
- * Ends the transaction that CALL has started, so that the session waits without a snapshot, a
- * transaction id or a lock. What must be kept is copied to PortalContext before. Returns a
- * description of the result row.
+ * Commit the transaction started by CALL, so that we can wait without holding a snapshot, XID or
+ * locks. The caller must first copy anything it still needs into PortalContext. Returns the result
+ * row's tuple descriptor.
  */
 TupleDesc
 wait_procedure_begin(FunctionCallInfo fcinfo)
@@ -415,7 +420,7 @@ wait_procedure_begin(FunctionCallInfo fcinfo)
 	return desc;
 }
 
-/* Ends what wait_procedure_begin() has begun. Memory that was allocated since then is freed. */
+/* Clean up after wait_procedure_begin(), freeing any memory allocated since then. */
 void
 wait_procedure_end(void)
 {
@@ -423,18 +428,18 @@ wait_procedure_end(void)
 	EnsurePortalSnapshotExists();
 }
 
-/* What CALL jobq.wait() waits for. */
+/* Working state for CALL jobq.wait(). */
 typedef struct WaitRequest
 {
 	QueueSet set;
 	GroupFilter groups;
-	bool include_suspects;  /* suspects count as jobs that the worker can take */
-	QueueInfo *ready_queue; /* the first queue that probably has a job */
-	QueueSlot
-		*handover_slot; /* its slot, if a scheduler can step in for a client that never claims */
+	bool include_suspects;  /* count suspects as available jobs? */
+	QueueInfo *ready_queue; /* first queue that appears to have a job */
+	/* ready_queue's slot, or NULL if there is no scheduler to send a fallback wake-up */
+	QueueSlot *handover_slot;
 } WaitRequest;
 
-/* Returns true if the scheduler is running, or has only exited because it was idle. */
+/* Return true if the scheduler is running, or has merely exited because it was idle. */
 static bool
 scheduler_available(DbSlot *db)
 {
@@ -442,11 +447,11 @@ scheduler_available(DbSlot *db)
 }
 
 /*
- * Looks whether a dequeue of one of the queues would probably find a job. Has a snapshot of its
- * own, and ends the transaction after the look.
+ * Return true if a dequeue from one of the queues would probably find a job. Takes its own
+ * snapshot, and commits before returning.
  *
- * The call does not know whether its worker has room for a suspect. So suspects count only from the
- * second look on. Otherwise a worker without room would call wait and dequeue without a rest.
+ * We don't know whether the worker is allowed another suspect, so the first check ignores suspects.
+ * Otherwise a worker at its quota would busy-loop between wait and dequeue.
  */
 static bool
 job_may_be_available(void *arg)
@@ -475,8 +480,8 @@ job_may_be_available(void *arg)
 }
 
 /*
- * Has another session woken if the client does not take the job soon. The client may have other
- * things to do, or die.
+ * Ask the scheduler to wake another waiter shortly, in case our client is busy or crashes before
+ * claiming the job.
  */
 static void
 schedule_fallback_wakeup(QueueInfo *queue)
@@ -493,15 +498,15 @@ always_false(void *arg)
 }
 
 /*
- * CALL jobq.wait(queues, timeout, groups, queue): waits until a dequeue of one of the queues would
- * probably find a job. The result is the name of the first such queue, or NULL if the time has
- * passed without that.
+ * CALL jobq.wait(queues, timeout, groups, queue): wait until a dequeue from one of the queues would
+ * probably find a job. Returns the name of the first such queue, or null on timeout.
  *
- * The call does not know for which worker it waits. If the last dequeue of the session got nothing
- * because its worker is drained, it sleeps for a second first. Otherwise a worker that calls wait
- * and dequeue in turn would never rest while the queue has jobs.
+ * We aren't told the worker's name, so we can't check whether it is drained. Instead, if the
+ * session's last dequeue was for a drained worker, we first sleep for a second. Otherwise that
+ * worker would busy-loop between wait and dequeue for as long as the queue has jobs.
  *
- * Errors: 25001 in a transaction block; 22004; 22023; those of queue_set_resolve().
+ * Errors: 25001 in a transaction block; 22004 or 22023 for an invalid argument. See also
+ * queue_set_resolve().
  */
 Datum
 jobq_wait(PG_FUNCTION_ARGS)

@@ -11,10 +11,10 @@
 
 #define WAIT_MAX_USECS (INT64CONST(24) * USECS_PER_HOUR)
 
-/* True if the last dequeue of this session got nothing because its worker is drained. */
+/* True if this session's last dequeue was made by a drained worker. */
 extern bool worker_was_drained;
 
-/* Returns true if the session need not wait any longer. */
+/* Callback that returns true to stop waiting. */
 typedef bool (*WaitCheckCallback)(void *arg);
 
 extern bool wait_for_queue_set(QueueSet *set, GroupFilter groups, int64 usecs,

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * wait_job.c
- *		CALL jobq.wait_job(): waits until a job has ended.
+ *		CALL jobq.wait_job(): waits for a job to finish.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,20 +28,20 @@
 PG_FUNCTION_INFO_V1(jobq_wait_job);
 
 /*
- * What is known about a job. state is NULL if there is no such job or the user may not read it, and
- * for a live job until look() has found out its state.
+ * Working state for wait_job(). "state" is NULL if the job does not exist or the user cannot read
+ * it. For a live job, it stays NULL until poll_job() is called with need_state.
  */
 typedef struct WaitJobState
 {
 	int64 job_id;
 	const char *state;
-	bool was_live;         /* at an earlier look */
-	bool finished;         /* true also if the user can see no such job */
-	Jsonb *result;         /* of an ended job, allocated in context; or NULL */
-	MemoryContext context; /* outlives the transactions of look() */
+	bool was_live;         /* did an earlier poll find the job live? */
+	bool finished;         /* also true if the job is missing or hidden */
+	Jsonb *result;         /* job's result (allocated in context), or NULL */
+	MemoryContext context; /* survives the commits in poll_job() */
 } WaitJobState;
 
-/* Sets the end of a job, if the user may read it. Otherwise its state stays NULL. */
+/* Mark the job finished, and copy its state and result if the user may read them. */
 static void
 set_job_outcome(WaitJobState *job, const OutcomeRow *row)
 {
@@ -57,7 +57,7 @@ set_job_outcome(WaitJobState *job, const OutcomeRow *row)
 	MemoryContextSwitchTo(oldcontext);
 }
 
-/* Looks for the job among those that have ended. */
+/* Look up the outcome of a job that is not live. */
 static void
 check_finished_job(WaitJobState *job, Snapshot snapshot)
 {
@@ -68,7 +68,7 @@ check_finished_job(WaitJobState *job, Snapshot snapshot)
 	row.enqueued_by = lookup.enqueued_by;
 	if (row.outcome == OUTCOME_NONE && job->was_live)
 	{
-		/* Only a final state is certainly the last one. */
+		/* Trust only final outcomes. Any other, such as dead, may have been superseded. */
 		if (store_outcome_find(snapshot, job->job_id, &row) && row.outcome > OUTCOME_EXPIRED)
 			row.outcome = OUTCOME_NONE;
 	}
@@ -80,7 +80,7 @@ check_finished_job(WaitJobState *job, Snapshot snapshot)
 	store_finished_close(&lookup);
 }
 
-/* Returns the state of a live job. */
+/* Return the name of a live job's current state. */
 static const char *
 get_live_job_state(TupleTableSlot *job, Snapshot snapshot)
 {
@@ -108,7 +108,7 @@ get_live_job_state(TupleTableSlot *job, Snapshot snapshot)
 	return state;
 }
 
-/* Does the work of look() for a live job. */
+/* Handle the case where poll_job() finds that the job is still live. */
 static void
 check_live_job(WaitJobState *job, Snapshot snapshot, TupleTableSlot *row, bool need_state)
 {
@@ -117,14 +117,14 @@ check_live_job(WaitJobState *job, Snapshot snapshot, TupleTableSlot *row, bool n
 
 	job->was_live = true;
 	if (!privileges_held_on_job(queue_by_id(queue_id), PRIVILEGES_TO_READ, enqueued_by))
-		job->finished = true; /* as if there were no such job */
+		job->finished = true; /* act as if the job didn't exist */
 	else if (need_state)
 		job->state = get_live_job_state(row, snapshot);
 }
 
 /*
- * Looks at the job and ends the transaction, so that the session then sleeps without a snapshot or
- * a lock. With live = true, also finds out the state of a live job. Call it after
+ * Check whether the job has finished, then commit so that the caller can sleep without holding a
+ * snapshot or locks. If need_state is true, also determine a live job's state. Must be called after
  * wait_procedure_begin().
  */
 static void
@@ -137,7 +137,8 @@ poll_job(WaitJobState *job, bool need_state)
 	(void) check_call_allowed("wait_job", CALL_WAITS);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	table = store_open_read(TABLE_JOB);
-	snapshot = store_get_snapshot(); /* a single one, because a redrive moves the job */
+	/* Use one snapshot for all tables, since a concurrent redrive moves the job between them. */
+	snapshot = store_get_snapshot();
 	slot = store_create_slot(table);
 	if (!store_job_fetch(table, snapshot, job->job_id, NULL, slot))
 		check_finished_job(job, snapshot);
@@ -160,14 +161,15 @@ job_has_finished(void *arg)
 }
 
 /*
- * CALL jobq.wait_job(job_id, timeout): waits until a job has ended.
+ * CALL jobq.wait_job(job_id, timeout): wait for a job to finish.
  *
- * Returns its state: completed, cancelled, expired or dead. If the time has passed before that, it
- * is ready, delayed, suspended, pending or active. If there is no such job, if the user may not
- * read it, or if job_id is null, it is null.
+ * Returns the job's state, which is completed, cancelled, expired or dead. On timeout, it is
+ * instead ready, delayed, suspended, pending or active. The state is null if job_id is null, the
+ * job does not exist, or the user cannot read it.
  *
- * Errors: 25001 in a transaction block; 22023; 0A000 isolation level; 25006 on a standby;
- * 55000 disabled or not adopted.
+ * Errors: 25001 in a transaction block; 22023 for an invalid timeout; 0A000 for an unsupported
+ * isolation level; 25006 on a standby; 55000 if jobq is disabled or the database has not been
+ * adopted.
  */
 Datum
 jobq_wait_job(PG_FUNCTION_ARGS)
@@ -182,7 +184,7 @@ jobq_wait_job(PG_FUNCTION_ARGS)
 	wait_require_nonatomic(fcinfo, "wait_job",
 						   "Call the procedure in autocommit mode, or use jobq.job() to check the "
 						   "job's state without waiting.");
-	/* No job has the id 0. */
+	/* Treat a null ID as 0, which matches no job. */
 	job.job_id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT64(0);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	desc = wait_procedure_begin(fcinfo);
