@@ -16,7 +16,7 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Returns the setting max_attempts of a job: its own, or else that of its queue. */
+/* Return the job's max_attempts setting, falling back to the queue's. */
 static inline int32
 attempts_allowed(const QueueInfo *queue, TupleTableSlot *job)
 {
@@ -26,7 +26,7 @@ attempts_allowed(const QueueInfo *queue, TupleTableSlot *job)
 	return isnull ? queue->max_attempts : DatumGetInt32(job_max);
 }
 
-/* Returns how many of a job's attempts, up to the one with this number, are not free. */
+/* Return how many attempts, up to and including "attempt", count toward the job's limit. */
 static inline int32
 attempts_used(TupleTableSlot *job, int32 attempt)
 {
@@ -34,8 +34,8 @@ attempts_used(TupleTableSlot *job, int32 attempt)
 }
 
 /*
- * Returns max_attempts as users see it during the attempt with this number. If the setting was
- * lowered below the attempts that the job has used, this attempt is the last one.
+ * Return the user-visible max_attempts for the given attempt. If the setting has been lowered below
+ * the number of attempts already used, the current attempt is the last.
  */
 static inline int32
 attempts_effective_max(const QueueInfo *queue, TupleTableSlot *job, int32 attempt)
@@ -45,7 +45,7 @@ attempts_effective_max(const QueueInfo *queue, TupleTableSlot *job, int32 attemp
 	return Max(last, attempt);
 }
 
-/* Returns true if a crash uses an attempt of a job. */
+/* Do crashes count toward this job's attempt limit? */
 static inline bool
 attempts_include_crashes(const QueueInfo *queue, TupleTableSlot *job)
 {

@@ -1,17 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * backoff.c
- *		How long a failed job waits before its next attempt.
+ *		Retry delays for failed jobs.
  *
- * With base b, and n as the number of attempts that the job has used:
- *	fixed				b
- *	linear				b * n
- *	exponential			b * 2^(n-1)
- *	exponential_jitter	a random time between half of that and all of it
+ * Given a base delay b and n attempts used, the strategies are:
+ * - fixed: b
+ * - linear: b * n
+ * - exponential: b * 2^(n-1)
+ * - exponential_jitter: a random 50% to 100% of the exponential delay
  *
- * No result is longer than backoff_cap. Without one, the delay stops growing at DEFAULT_BACKOFF_CAP_USECS, or at
- * b if that is longer. Strategies that grow give at least 1 ms, so that a job with a base of 0 does
- * not fail again and again without a pause.
+ * The delay is limited to backoff_cap or, if that is not set, to the larger of b and
+ * DEFAULT_BACKOFF_CAP_USECS. All strategies except "fixed" start from at least 1 ms, so that a base
+ * of 0 doesn't cause a tight retry loop.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,7 +28,7 @@
 #define MIN_RETRY_BACKOFF_USECS INT64CONST(1000)
 #define DEFAULT_BACKOFF_CAP_USECS (10 * USECS_PER_MINUTE)
 
-/* Returns how many microseconds the job waits after this failed attempt, counted from 1. */
+/* Return the retry delay in microseconds after the given failed attempt (1-based). */
 int64
 backoff_delay(const QueueInfo *queue, int attempt)
 {

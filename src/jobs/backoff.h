@@ -1,4 +1,4 @@
-/* backoff.h: how long a failed job waits */
+/* backoff.h: retry delays for failed jobs */
 #ifndef JOBQ_BACKOFF_H
 #define JOBQ_BACKOFF_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * cancel.c
- *		Cancels active and dead jobs, and the members and children of cancelled jobs.
+ *		Cancellation of active and dead jobs, and of a cancelled job's members and children.
  *
  * The commit that cancels a job also cancels its members (dependency_resolve.c). However, there can
  * be any number of members, and the commit never waits for one. It writes a
@@ -10,9 +10,10 @@
  * a crash loses nothing.
  *
  * Cancellation does not affect dead members, so it must also spare a member that was redriven after
- * the cancellation began. That starting point, "since", is a number drawn from the job IDs, and the
- * rows and notes pass it down to every level. outcome_record_revival() draws a comparable number for the
- * redrive.
+ * the cancellation began. To tell which came first, both allocate a number from the job ID
+ * sequence: cancel_seq for the cancellation, and revive_seq for the redrive (see
+ * outcome_record_revival()). The unresolved rows and dependency actions propagate cancel_seq to all
+ * descendants.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,8 +34,9 @@
 #include "transaction/xact.h"
 
 /*
- * Notes in a lease that the job at a position was cancelled. Returns as store_lease_lock() does.
- * Does not wait, because the owner of the lease may wait for a job that this transaction has.
+ * Set the lease's cancel bit for the job at "position". The result is as for store_lease_lock(). We
+ * never wait, because the transaction that has locked the lease might be waiting for a job that we
+ * hold.
  */
 static TM_Result
 request_cancel_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
@@ -42,18 +44,21 @@ request_cancel_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int
 {
 	TM_Result result;
 
-	/* If another transaction is ending the job, the lock on the lease would be of no use. */
+	/* There's no point in locking the lease if another transaction is finishing the job. */
 	if (TransactionIdIsValid(store_get_blocking_xid(tables->job, &job->tts_tid, LEASE_KEY_SHARE)))
 		return TM_WouldBlock;
 	result = store_lease_lock(leases, lease, LEASE_NO_KEY_UPDATE, false);
-	/* The job may have ended before that, and without a group it still could. */
+	/*
+	 * Lock the job too. It might have finished before we locked the lease, and the lease lock
+	 * doesn't prevent an ungrouped job from finishing.
+	 */
 	if (result == TM_Ok)
 		result = store_lease_lock_job(tables->job, lease, position, job, LEASE_KEY_SHARE, false);
 	lease->cancel |= UINT64CONST(1) << position;
 	return result == TM_Ok ? store_lease_update(leases, lease) : result;
 }
 
-/* Notes the same in the row of the job. Returns as store_lock() does. */
+/* Record a cancel request in the job's row. The result is as for store_lock(). */
 static TM_Result
 request_cancel_in_job_row(JobTables *tables, TupleTableSlot *job, bool wait)
 {
@@ -65,9 +70,11 @@ request_cancel_in_job_row(JobTables *tables, TupleTableSlot *job, bool wait)
 }
 
 /*
- * Waits for a transaction that has the lease but not the job, and returns true if it has ended. A
- * heartbeat is over long before the handler. But it may be waiting for this transaction, so this
- * gives up after deadlock_timeout or lock_timeout.
+ * Wait for a transaction that has locked the lease but not the job, typically a heartbeat. Returns
+ * true if the lock is gone and the caller should retry.
+ *
+ * A heartbeat finishes much sooner than the handler, so it's worth waiting for. It might be blocked
+ * on us, though, so give up after deadlock_timeout or lock_timeout, whichever is shorter.
  */
 static bool
 wait_for_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lease *lease)
@@ -88,12 +95,12 @@ wait_for_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Le
 }
 
 /*
- * Cancels the job at a position of a lease. The worker learns of it at its next extend(). If a
- * handler runs the job, the commit interrupts it. One snapshot has shown the lease and the job's
- * row.
+ * Request cancellation of the job at "position" in the lease. The worker finds out at its next
+ * extend(); an in-database handler is interrupted when we commit. The caller must have read the
+ * lease and the job with the same snapshot.
  *
- * Returns false if the lease or the job has changed in the meantime, or without wait if another
- * transaction has locked it. The caller then searches again.
+ * Returns false if either was concurrently modified, or is locked and "wait" is false. The caller
+ * should then look the job up again.
  */
 bool
 cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int position,
@@ -103,7 +110,7 @@ cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int posit
 	bool has_key = !slot_attisnull(job, Anum_job_unique_key);
 	TM_Result result = TM_WouldBlock;
 
-	/* outgoing_job.c says where the mark belongs. */
+	/* See outgoing_job.c for when we mark the lease and when we mark the job row. */
 	if (!has_key && lease->njobs == 1)
 		result = request_cancel_in_lease(tables, leases, lease, position, job);
 	if (result == TM_WouldBlock)
@@ -112,7 +119,7 @@ cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int posit
 		result = request_cancel_in_lease(tables, leases, lease, position, job);
 	if (result == TM_WouldBlock && wait)
 	{
-		/* The handler itself may have the lock, for example because of extend(). */
+		/* Interrupt the handler now, since it may hold the lock itself (after extend(), say). */
 		executor_slot_cancel(MyDatabaseId, id);
 		if (!has_key && wait_for_heartbeat(tables->job, job, leases, lease))
 			return false;
@@ -121,14 +128,14 @@ cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int posit
 	if (result != TM_Ok)
 		return false;
 	xact_record_cancel_request(id);
-	dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, id,
-							 0); /* It can still spawn children before the commit. */
+	/* Cancel its children at commit, since the job can spawn more until then. */
+	dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, id, 0);
 	return true;
 }
 
 /*
- * Outdates a dead letter, and lets its group continue if it blocks that. Waits for transactions
- * that have locked it. Returns false if its row has changed since the caller read it.
+ * Mark a dead job as outdated, and unblock its group if the job was blocking it. Waits for
+ * conflicting row locks. Returns false if the row has changed since the caller read it.
  */
 bool
 cancel_dead_job(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
@@ -138,7 +145,7 @@ cancel_dead_job(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 	BlockedGroup blocked;
 
 	slot_set(row, Anum_dead_letter_outdated, BoolGetDatum(true));
-	row->tts_isnull[Anum_dead_letter_token - 1] = true; /* No late worker can complete it. */
+	row->tts_isnull[Anum_dead_letter_token - 1] = true; /* prevent late completion */
 	if (store_update(table, &dead->tts_tid, row) != TM_Ok)
 		return false;
 	if (group && queue)
@@ -148,14 +155,14 @@ cancel_dead_job(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 	return true;
 }
 
-/* Cancels a job that the snapshot has shown without a ticket. Returns false if it is locked. */
+/* Cancel a job that has no ticket visible to the snapshot. Returns false if it is locked. */
 static bool
 cancel_leased_job(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 {
 	StoreTable *leases = store_open(TABLE_LEASE);
 	Lease lease;
 	int position;
-	/* A job that has no lease either is damaged, and verify() reports it. */
+	/* A job with neither a ticket nor a lease is corrupt. Skip it; verify() will report it. */
 	bool done = !store_lease_find_by_job(leases, snapshot, job, &lease, &position) ||
 				cancel_active_job(tables, leases, &lease, position, job, false);
 
@@ -163,7 +170,7 @@ cancel_leased_job(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 	return done;
 }
 
-/* Cancels the live job that the snapshot has shown. Returns false if it is locked. */
+/* Cancel a waiting or active job read with "snapshot". Returns false if it is locked. */
 static bool
 cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot)
 {
@@ -173,7 +180,7 @@ cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapsh
 
 	if (result != JOB_REMOVE_OK)
 		return result == JOB_REMOVE_NOT_WAITING && cancel_leased_job(tables, job, snapshot);
-	/* Another transaction can have the row without the ticket, for example for a foreign key. */
+	/* The job row can be locked even though the ticket wasn't, e.g. by a foreign key check. */
 	store_ensure_read_slot(tables->job);
 	if (store_lock(tables->job, &tid, snapshot, tables->job->read_slot, LockTupleExclusive,
 				   false) == TM_WouldBlock)
@@ -187,8 +194,9 @@ cancel_live_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapsh
 }
 
 /*
- * If a job was redriven after a cancellation began, returns the id from which on its children are
- * those of the new run. Otherwise returns PG_INT64_MAX.
+ * Return the lowest child ID that a cancellation must spare. If the job was redriven after the
+ * cancellation began, children from that ID onward belong to the new run. Otherwise there is no
+ * cutoff, and we return PG_INT64_MAX.
  */
 int64
 cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
@@ -199,8 +207,8 @@ cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
 }
 
 /*
- * Cancels a member, and notes that the commit must cancel its own members, even if it has ended.
- * Returns false if it is locked. slot is for the row of the job.
+ * Cancel a batch member. Its own members are cancelled at commit, even if it has already finished.
+ * Returns false if the member is locked. "slot" is workspace for the job row.
  */
 bool
 cancel_member_nowait(JobTables *tables, TupleTableSlot *slot, int64 id, int64 cancel_seq)
@@ -219,20 +227,20 @@ cancel_member_nowait(JobTables *tables, TupleTableSlot *slot, int64 id, int64 ca
 	for (int i = first_action; i < dependency_actions.nitems; i++)
 		DEPENDENCY_ACTION(i)->cancel_seq = cancel_seq;
 	store_release_snapshot(snapshot);
-	CommandCounterIncrement(); /* The next job can be in the same lease. */
+	CommandCounterIncrement(); /* the next job may share this job's lease */
 	return done;
 }
 
-/* What cancel_deferred_members() works with. */
+/* Working state for cancel_deferred_members() */
 typedef struct CancelMembersState
 {
 	CancelProgress *progress;
 	JobTables tables;
 	TupleTableSlot *job;
-	int64 cancel_seq; /* of the present row */
+	int64 cancel_seq; /* from the unresolved row being processed */
 } CancelMembersState;
 
-/* Cancels a member, or leaves it for later. Returns true in the first case. */
+/* Try to cancel a member. If it is locked, defer the cancellation and return false. */
 static bool
 cancel_or_defer_member(CancelMembersState *state, int64 id)
 {
@@ -245,7 +253,7 @@ cancel_or_defer_member(CancelMembersState *state, int64 id)
 	return false;
 }
 
-/* Cancels the members of a batch from an id on, as far as the capacity allows. */
+/* Cancel a batch's members starting at ID from_job, deferring any beyond the work limit. */
 static void
 cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, int64 from_job)
 {
@@ -262,7 +270,7 @@ cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, 
 		CHECK_FOR_INTERRUPTS();
 		if (id >= cutoff_id)
 			break;
-		/* The caller has counted the first one. */
+		/* The caller has already charged the first member to jobs_remaining. */
 		if (nscanned++ > 0 && state->progress->jobs_remaining-- <= 0)
 		{
 			dependency_defer_cancel(batch, id, state->cancel_seq);
@@ -275,7 +283,7 @@ cancel_batch_members(CancelMembersState *state, Snapshot snapshot, int64 batch, 
 	store_close(member);
 }
 
-/* Does what a row of jobq_internal.unresolved asks for, which this transaction has deleted. */
+/* Carry out the cancellation in a jobq_internal.unresolved row that we have just deleted. */
 static void
 process_deferred_cancel(CancelMembersState *state, Snapshot snapshot, TupleTableSlot *row)
 {
@@ -292,8 +300,8 @@ process_deferred_cancel(CancelMembersState *state, Snapshot snapshot, TupleTable
 }
 
 /*
- * Cancels members that earlier transactions have left, the oldest rows first. Never waits
- * for a locked job. Call it again as long as work->advanced or work->locked is set afterwards.
+ * Process cancellations deferred by earlier transactions, oldest first. Never waits for a locked
+ * job. Call again as long as progress->made_progress or progress->skipped_locked is set on return.
  */
 void
 cancel_deferred_members(CancelProgress *progress)

@@ -5,14 +5,14 @@
 #include "jobs/transition.h"
 #include "store/store.h"
 
-/* What one call of cancel_deferred_members() is to do, and what it has done. */
+/* Arguments and results of cancel_deferred_members() */
 typedef struct CancelProgress
 {
-	int jobs_remaining; /* how many more jobs it may look at */
-	/* NULL, or called before each job. If the result is false, the job counts as locked. */
+	int jobs_remaining; /* number of jobs we may still examine */
+	/* Optional callback run before each job. Return false to treat the job as locked. */
 	bool (*before_job_callback)(int64 id);
-	bool made_progress;  /* it has done something else than to find jobs locked */
-	bool skipped_locked; /* it has found a job locked */
+	bool made_progress;  /* did we do anything besides skip locked jobs? */
+	bool skipped_locked; /* did we skip a locked job? */
 } CancelProgress;
 
 extern bool cancel_active_job(JobTables *tables, StoreTable *leases, Lease *lease, int position,

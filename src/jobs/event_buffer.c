@@ -1,19 +1,19 @@
 /*-------------------------------------------------------------------------
  *
  * event_buffer.c
- *		The buffer of events: a ring in shared memory. Nothing in it is written to disk.
+ *		Shared memory ring buffer for events, which are never written to disk.
  *
- * A transaction notes its events in its own memory. Just before its commit, it reserves places for
- * them in the ring. After the commit, it publishes them. Readers stop at a reserved place. So if a
- * session sees a commit and then adds an event, this event comes after those of the commit. If the
- * places were taken after the commit, it could come before them.
+ * A transaction collects its events in local memory, reserves ring entries for them at pre-commit,
+ * and publishes them after commit. Readers stop at a reserved entry. This preserves causal order:
+ * if a session sees our commit and then emits an event, its event follows ours. Allocating the
+ * entries after commit would not guarantee that.
  *
- * A commit can take long, for example if it waits for a standby. After a second, readers skip its
- * places, and the transaction writes its events again at the end of the ring.
+ * A commit can be slow, for example when waiting for a synchronous standby. After one second,
+ * readers skip its entries, and the transaction has to append its events again.
  *
- * All memory is bounded. A full ring overwrites its oldest events, and a transaction with too many
- * events keeps the first ones. Readers learn how many events they have missed. The events of a
- * prepared transaction are lost, because the server calls no extension at COMMIT PREPARED.
+ * Memory use is bounded. A full ring overwrites its oldest events, and a transaction that exceeds
+ * its limit drops further events. Readers are told how many they missed. A prepared transaction's
+ * events are lost, because extensions get no callback at COMMIT PREPARED.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,14 +32,14 @@
 #include "transaction/wake.h"
 
 /*
- * The most events that a transaction keeps. It only counts further ones, in up to 16 more notes:
- * one for each queue, and the last one for all remaining queues.
+ * Maximum number of events stored per transaction. Further events are only counted, in one overflow
+ * record per queue. If those run out too, the last record counts for all remaining queues.
  */
 #define MAX_XACT_EVENTS 4096
 #define MAX_OVERFLOW_RECORDS 16
-/* The longest time that readers wait for a commit, in microseconds. */
+/* How long readers wait for a reserved entry to be published */
 #define STALL_TIMEOUT_USECS USECS_PER_SEC
-/* The most events of its database that a reader passes while it holds event_lock. */
+/* Maximum number of our database's events to scan before releasing event_lock */
 #define MAX_EVENTS_PER_SCAN 1024
 
 typedef struct DeferredEvent
@@ -49,14 +49,14 @@ typedef struct DeferredEvent
 } DeferredEvent;
 
 static DeferredList deferred_events = {NULL, sizeof(DeferredEvent), 0, 0};
-static int nreserved = 0;             /* number of events that have places in the ring */
-static uint64 first_reserved_seq = 0; /* the first of these places */
+static int nreserved = 0;             /* number of ring entries we have reserved */
+static uint64 first_reserved_seq = 0; /* global_seq of the first reserved entry */
 static DbSlot *events_db = NULL;
 
 #define DEFERRED_EVENT(i) (&((DeferredEvent *) deferred_events.items)[i])
 #define RING_ENTRY(place) (&jobq_event_ring[(place) % jobq_event_buffer])
 
-/* Returns the most events that a transaction keeps. They never fill more than half of the ring. */
+/* Return the per-transaction event limit, which is at most half the ring. */
 static int
 max_xact_events(void)
 {
@@ -64,8 +64,8 @@ max_xact_events(void)
 }
 
 /*
- * Copies a text, and cuts it after a whole character if it is too long. Returns the number of
- * bytes.
+ * Copy a text value into a buffer, truncating at a character boundary if necessary. Returns the
+ * number of bytes copied.
  */
 static int
 copy_truncated_text(char *dest, int capacity, const text *src)
@@ -92,7 +92,7 @@ init_record(EventRecord *record, QueueInfo *queue, EventKind kind)
 	record->count = -1;
 }
 
-/* Counts an event that the transaction does not keep. */
+/* Count an event that was dropped because the transaction reached its limit. */
 static void
 count_lost_event(QueueInfo *queue)
 {
@@ -115,7 +115,7 @@ count_lost_event(QueueInfo *queue)
 	record->count++;
 }
 
-/* Adds an event to the notes of this transaction. Returns NULL if it has too many already. */
+/* Append an event to the transaction's list. Returns NULL if the list is full. */
 static EventRecord *
 add_deferred_event(QueueInfo *queue, EventKind kind)
 {
@@ -142,7 +142,7 @@ get_text_column(TupleTableSlot *job, int attnum)
 	return isnull ? NULL : DatumGetTextPP(datum);
 }
 
-/* Notes an event of a job. event_emit_job() and event_emit_attempt_end() describe the arguments. */
+/* Record a job event. See event_emit_job() and event_emit_attempt_end() for the arguments. */
 void
 event_record_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt, int64 delay,
 				 int64 duration, const text *error, const Jsonb *result)
@@ -168,7 +168,7 @@ event_record_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 at
 	}
 }
 
-/* Notes an event of a group. event_emit_group() describes the arguments. */
+/* Record a group event. See event_emit_group() for the arguments. */
 void
 event_record_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead_job)
 {
@@ -181,7 +181,7 @@ event_record_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead
 		copy_truncated_text(record->group_key, sizeof(record->group_key), key);
 }
 
-/* Writes a record to the next place of the ring. The caller holds event_lock exclusively. */
+/* Append a record to the ring. The caller must hold event_lock exclusively. */
 static void
 ring_append(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
 {
@@ -200,7 +200,7 @@ ring_append(DbSlot *db, EventRecord *record, EventState state, TimestampTz now)
 	*old = *record;
 }
 
-/* Publishes at once an event that belongs to no transaction. */
+/* Publish a nontransactional event immediately. */
 void
 event_publish_now(DbSlot *db, QueueInfo *queue, EventKind kind, int64 count)
 {
@@ -215,7 +215,7 @@ event_publish_now(DbSlot *db, QueueInfo *queue, EventKind kind, int64 count)
 	shmem_request_task(db, TASK_SEND_EVENTS, DT_NOBEGIN);
 }
 
-/* Before a commit: reserves places in the ring for the events of this transaction. */
+/* Reserve ring entries for this transaction's events at pre-commit. */
 void
 event_precommit(void)
 {
@@ -233,8 +233,8 @@ event_precommit(void)
 }
 
 /*
- * Publishes the events of this transaction, or makes its reserved places void. If another
- * transaction has got a place meanwhile, its event gets a new one.
+ * Publish our reserved entries on commit, or discard them on abort. If a reservation has timed out
+ * or been overwritten, a committed event is appended again.
  */
 static void
 publish_or_discard_events(bool committed)
@@ -261,7 +261,7 @@ reset_deferred_events(void)
 {
 	deferred_events.nitems = 0;
 	nreserved = 0;
-	/* Few transactions have so many events, and an event is large. */
+	/* Events are large and few transactions have this many, so don't keep the array around. */
 	if (deferred_events.capacity > 128)
 	{
 		pfree(deferred_events.items);
@@ -270,7 +270,7 @@ reset_deferred_events(void)
 	}
 }
 
-/* After a commit or an abort: publishes the events, or makes their places void. Cannot fail. */
+/* Publish this transaction's events on commit, or discard them on abort. Cannot fail. */
 void
 event_at_xact_end(bool committed)
 {
@@ -286,15 +286,15 @@ event_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool commi
 }
 
 /*
- * Returns a place in the ring that is not after the reader's next event, where the search for it
- * can begin. The caller holds event_lock.
+ * Return a global_seq at or before the event at "position", from which to scan forward. The caller
+ * must hold event_lock.
  */
 static uint64
 find_scan_start(const EventReader *reader, uint64 position)
 {
 	uint64 next = jobq_shared->next_event_seq;
 	uint64 oldest = next > jobq_event_buffer ? next - jobq_event_buffer : 0;
-	/* The distance from the end, if there were no events of other databases between. */
+	/* For the initial guess, assume that no other database's events are interleaved. */
 	uint64 behind = reader->db->next_event_pos - position;
 	uint64 global_seq = next - oldest > behind ? next - behind : oldest;
 
@@ -306,13 +306,13 @@ find_scan_start(const EventReader *reader, uint64 position)
 	return global_seq;
 }
 
-/* Records in the reader that the events from first up to, but without, position are missing. */
+/* Tell the reader that it has missed the events in [first, position). */
 static void
 record_gap(EventReader *reader, uint64 first, uint64 position)
 {
 	if (position == first)
 		return;
-	/* The reader misses nothing if none of these events was of its queue. */
+	/* Nothing was missed if none of the overwritten events were for the reader's queue. */
 	if (reader->slot && reader->slot->queue_id == reader->queue_id &&
 		reader->slot->last_evicted_event < first)
 		return;
@@ -320,7 +320,7 @@ record_gap(EventReader *reader, uint64 first, uint64 position)
 	reader->lost_count = position - first;
 }
 
-/* Makes a reserved place void, because its commit takes too long. */
+/* Discard a reserved entry whose transaction is taking too long to commit. */
 static void
 cancel_reservation(uint64 global_seq)
 {
@@ -332,8 +332,7 @@ cancel_reservation(uint64 global_seq)
 }
 
 /*
- * Returns true if readers have waited too long for the commit of this event, or if the clock was
- * changed meanwhile.
+ * Has this entry been reserved for too long? A large backward clock jump also counts as a timeout.
  */
 static bool
 reservation_timed_out(const EventRecord *record)
@@ -344,16 +343,15 @@ reservation_timed_out(const EventRecord *record)
 }
 
 /*
- * Copies up to max of the next events into records, and returns their number. Moves the reader
- * behind them, and behind the events of other queues. If reader->more is set afterwards, call it
- * again.
+ * Read up to "max" events into "records", and return the number read. The reader advances past
+ * these events and any that its queue filter skipped. Call again if reader->has_more is set on
+ * return.
  */
 int
 event_read(EventReader *reader, EventRecord *records, int max)
 {
 	DbSlot *db = reader->db;
-	bool gap_checked =
-		reader->last_position == 0; /* the reader can miss nothing before its first event */
+	bool gap_checked = reader->last_position == 0; /* a new reader can't have missed events */
 	bool timed_out = false;
 	uint64 position;
 	uint64 global_seq;
@@ -366,7 +364,7 @@ event_read(EventReader *reader, EventRecord *records, int max)
 	if (!gap_checked && (reader->last_position + 1 < db->first_event_pos ||
 						 reader->last_position >= db->next_event_pos))
 	{
-		/* The position is from before the last start of the server. */
+		/* The reader's position predates the last server start. */
 		reader->events_lost = gap_checked = true;
 		reader->lost_count = -1;
 		reader->last_position = 0;

@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * event_buffer.h
- *		Events: messages about what happened to jobs and groups.
+ *		Job and group lifecycle events.
  *
- * A call notes the events of its transaction. They are in the buffer, for other sessions to read,
- * after the commit. If a queue records no events, a call only makes one comparison.
+ * Events are collected during a transaction, and become visible to other sessions when it commits.
+ * For a queue with events disabled, emitting one costs only a single test.
  *
  *-------------------------------------------------------------------------
  */
@@ -17,7 +17,7 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Returns true if the queue records events of this kind. */
+/* Does the queue record events of this kind? */
 static inline bool
 event_is_enabled(const QueueInfo *queue, EventKind kind)
 {
@@ -33,8 +33,8 @@ extern void event_publish_now(DbSlot *db, QueueInfo *queue, EventKind kind, int6
 #define EVENT_NO_DURATION INT64CONST(-1)
 
 /*
- * Notes an event of a job, if the queue records it. job is the row of the job. delay says in how
- * many microseconds a worker can take it, or is EVENT_NO_DELAY.
+ * Emit a job event, if enabled for the queue. "delay" is the number of microseconds until the job
+ * can be claimed, or EVENT_NO_DELAY.
  */
 static inline void
 event_emit_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt, int64 delay,
@@ -45,9 +45,8 @@ event_emit_job(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 atte
 }
 
 /*
- * Notes the event of an attempt that has ended, if the queue records it. duration is how many
- * microseconds the attempt took, or EVENT_NO_DURATION. The event has the result only if it is
- * small.
+ * Emit an event for a finished attempt, if enabled for the queue. "duration" is the run time in
+ * microseconds, or EVENT_NO_DURATION. The result is omitted if it doesn't fit in the event record.
  */
 static inline void
 event_emit_attempt_end(QueueInfo *queue, EventKind kind, TupleTableSlot *job, int32 attempt,
@@ -57,7 +56,7 @@ event_emit_attempt_end(QueueInfo *queue, EventKind kind, TupleTableSlot *job, in
 		event_record_job(queue, kind, job, attempt, EVENT_NO_DELAY, duration, error, result);
 }
 
-/* Notes an event of a group, if the queue records it. dead_job is the job that blocks it, or 0. */
+/* Emit a group event, if enabled for the queue. dead_job is the job blocking the group, or 0. */
 static inline void
 event_emit_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead_job)
 {
@@ -65,17 +64,17 @@ event_emit_group(QueueInfo *queue, EventKind kind, const text *key, int64 dead_j
 		event_record_group(queue, kind, key, dead_job);
 }
 
-/* A position in the events of this database, from which event_read() continues. */
+/* Cursor for reading this database's events with event_read() */
 typedef struct EventReader
 {
 	DbSlot *db;
-	uint64 last_position; /* position of the last event seen; 0: begin with the oldest one */
-	int32 queue_id;       /* read only events of this queue; 0: of all queues */
-	QueueSlot *slot;      /* the slot of that queue, or NULL */
-	/* The rest is set by each event_read(). */
-	bool events_lost;       /* events before the first one returned are missing */
-	int64 lost_count;       /* at most so many are missing; -1: not known */
-	uint64 first_available; /* position of the first event that is not missing */
+	uint64 last_position; /* last event seen, or 0 to start at the oldest */
+	int32 queue_id;       /* queue to filter on, or 0 for all queues */
+	QueueSlot *slot;      /* that queue's shared memory slot, or NULL */
+	/* Output fields, set by each call to event_read() */
+	bool events_lost;       /* were events missed before the first one returned? */
+	int64 lost_count;       /* upper bound on the number missed, or -1 if unknown */
+	uint64 first_available; /* position of the first event after the gap */
 	bool stalled;           /* the next event belongs to a transaction that is still committing */
 	bool has_more;          /* there are more events, so call event_read() again */
 } EventReader;

@@ -1,16 +1,18 @@
 /*-------------------------------------------------------------------------
  *
  * outgoing_job.c
- *		Leaving jobs, which are active but must not start again, and the jobs waiting for them to
- *		finish.
+ *		Outgoing jobs, and the successors that are waiting for them to finish.
  *
- * A leaving job with a unique key has the "outdated" flag set, which moves it from the index of key
- * holders to the index of leaving jobs. A job without a key becomes leaving only through
+ * An outgoing job is still active but must not start again, because it was superseded or its
+ * cancellation was requested.
+ *
+ * An outgoing job with a unique key has the "outdated" flag set, which moves it from the
+ * job_unique_key index to job_leaving. A job without a key becomes outgoing only through
  * cancellation. cancel() records that in the lease or in the job row, whichever it can lock without
  * waiting. It tries the lease first, to avoid blocking the job's steps, unless other jobs share the
  * lease.
  *
- * keys.md in this directory has the rules, with the reason for each one.
+ * See keys.md in this directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,8 +25,9 @@
 #include "jobs/workflows/dependency.h"
 
 /*
- * Locks a job, and outdates it if it has a key. A snapshot has shown this version of its row, and
- * that the job is active. Returns TM_Ok if that is still so, and otherwise as store_lock() does.
+ * Lock an active job, and mark it outdated if it has a unique key. The caller must have seen this
+ * tuple and the job's lease in the same snapshot. The result is as for store_lock(); TM_Ok means
+ * that the job is still active.
  */
 TM_Result
 outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
@@ -40,14 +43,16 @@ outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
 }
 
 /*
- * Returns true if the job at a position of a lease is leaving. The owner of the job must ask this
- * before it lets the job wait again or die. Waits for a transaction that is marking the job, and
- * notes in its row that the run is over, so that later attempts to mark or to end it fail.
+ * Return true if the job at "position" in the lease was superseded or its cancellation was
+ * requested. The job's owner must call this before requeuing it or marking it dead.
+ *
+ * We wait for any transaction that is marking the job, and then record in the row that the job has
+ * left its lease, so that later attempts to mark or finish this run will fail.
  */
 bool
 outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
 {
-	/* The lock on the lease of a group does not exclude all who keep one of its jobs active. */
+	/* Calls that keep a job active don't all lock the group lease, so lock the job too. */
 	if (lease->group_id > 0 &&
 		store_lease_lock_job(table, lease, position, job, LEASE_EXCLUSIVE, true) != TM_Ok)
 		store_report_corrupt_job(lease->job_ids[position],
@@ -58,9 +63,9 @@ outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTab
 }
 
 /*
- * Locks the leaving job that the snapshot shows with the key of another job, if there is one. Its
- * worker may end it and then enqueue the key, so it comes before the holder in the order of locks.
- * Returns false if it has changed, so that the caller must look again.
+ * Lock the outgoing job that has the same unique key as "job", if there is one. It must be locked
+ * before the key's owner, since its worker might finish it and then enqueue the same key. Returns
+ * false if it was concurrently modified, in which case the caller must retry.
  */
 bool
 outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
@@ -82,8 +87,9 @@ outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueI
 }
 
 /*
- * Returns true if a leaving job keeps the holder of its key pending. group_key is that of the
- * holder, or NULL. In the same ordered group, the order keeps the two apart.
+ * Must the key's new owner stay pending until the outgoing job finishes? group_key is the new
+ * owner's group key, or NULL. There's no need if both jobs are in the same ordered group, which
+ * already prevents them from overlapping.
  */
 bool
 outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
@@ -95,7 +101,7 @@ outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
 		   !keys_equal(group_key, outgoing_group);
 }
 
-/* Returns the id of the leaving job that keeps a waiting job pending, or 0. Locks nothing. */
+/* Return the ID of the outgoing job that "job" must wait for, or 0 if none. Takes no locks. */
 int64
 outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
 						  TupleTableSlot *job)
@@ -115,7 +121,7 @@ outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo 
 	return id;
 }
 
-/* Has the commit check the holder of a key. The caller has deleted the row of its leaving job. */
+/* After deleting an outgoing job, arrange to check at commit whether its successor can start. */
 void
 outgoing_job_recheck_successor(StoreTable *table, TupleTableSlot *job)
 {

@@ -8,8 +8,9 @@
 #include "store/store.h"
 
 /*
- * Returns true if cancel() was called for the job at a position of a lease. job is a slot of
- * store_create_slot(). Each heartbeat asks this, so it reads no column in the usual case.
+ * Has cancel() been called for the job at "position" in the lease? "job" must be a slot made by
+ * store_create_slot(). This runs on every heartbeat, so we avoid deforming the tuple in the common
+ * case.
  */
 static inline bool
 job_cancel_requested(const Lease *lease, int position, TupleTableSlot *job)

@@ -7,8 +7,8 @@
  * transaction does that work early. The group and dependency protocols assume that it happens once
  * per transaction, so a settled transaction is not allowed to commit.
  *
- * A settlement sets aside the notes that it has carried out. If a savepoint undoes its rows, the
- * notes come back, because those from before the savepoint must be carried out again.
+ * After applying the deferred actions, we stash them rather than discard them. If a rollback to a
+ * savepoint undoes their effects, those recorded before the savepoint must be applied again.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,11 +26,11 @@
 #include "jobs/workflows/dependency_resolve.h"
 #include "transaction/xact.h"
 
-/* Notes that were set aside. */
+/* Deferred actions saved in case a subtransaction aborts */
 typedef struct StashedActions
 {
-	SubTransactionId subid; /* that has set them aside */
-	bool was_test;          /* xact_is_test before that */
+	SubTransactionId subid; /* subtransaction that stashed the actions */
+	bool was_test;          /* previous value of xact_is_test */
 	DeferredList groups;
 	DeferredList dependencies;
 } StashedActions;
@@ -39,7 +39,7 @@ static DeferredList stashed_actions = {NULL, sizeof(StashedActions), 0, 0};
 
 #define STASHED_ACTIONS(i) (&((StashedActions *) stashed_actions.items)[i])
 
-/* Sets aside all notes about groups and dependencies, so that no commit carries them out. */
+/* Stash all deferred group and dependency actions, so that they aren't applied at commit. */
 void
 test_transaction_stash_actions(void)
 {
@@ -53,7 +53,7 @@ test_transaction_stash_actions(void)
 	dependency_reset();
 }
 
-/* Puts the latest notes that were set aside in the place of the present ones. Cannot fail. */
+/* Replace the current deferred actions with the most recently stashed set. Cannot fail. */
 static void
 restore_stashed_actions(void)
 {
@@ -66,8 +66,8 @@ restore_stashed_actions(void)
 }
 
 /*
- * Does what a commit would do for groups and dependencies. Their locks last until the
- * transaction ends. Call this between xact_call_begin() and xact_call_end().
+ * Do the pre-commit work for groups and dependencies now. The locks this acquires are held until
+ * end of transaction. Must be called between xact_call_begin() and xact_call_end().
  */
 void
 test_transaction_settle(void)
@@ -81,8 +81,9 @@ test_transaction_settle(void)
 }
 
 /*
- * Called before each claim of a settled transaction. Settles it again, and does for the queue what
- * the scheduler would do if it could see the rows of this transaction.
+ * Prepare for a claim in a test transaction. The scheduler can't see our uncommitted rows, so in
+ * addition to applying deferred actions, we reclaim the queue's expired leases and promote its due
+ * tickets ourselves.
  */
 void
 test_transaction_catch_up(DbSlot *db, QueueInfo *queue)
@@ -95,7 +96,7 @@ test_transaction_catch_up(DbSlot *db, QueueInfo *queue)
 	test_transaction_settle();
 }
 
-/* Raises 2D000 if the transaction was settled. Called before a commit. */
+/* At pre-commit, raise 2D000 if the transaction has called test_settle(). */
 void
 test_transaction_check_commit(void)
 {
@@ -106,7 +107,10 @@ test_transaction_check_commit(void)
 								"in tests that never commit.")));
 }
 
-/* Ends a subtransaction. Call this before the lists of notes learn of the end. Cannot fail. */
+/*
+ * Restore stashed actions on subtransaction abort. This must run before the action lists' own
+ * subtransaction cleanup. Cannot fail.
+ */
 void
 test_transaction_at_subxact_end(SubTransactionId subid, SubTransactionId parent, bool committed)
 {
@@ -116,7 +120,7 @@ test_transaction_at_subxact_end(SubTransactionId subid, SubTransactionId parent,
 	deferred_list_at_subxact_end(&stashed_actions, subid, parent, committed);
 }
 
-/* Called when the transaction is over, before the lists of notes are emptied. Cannot fail. */
+/* End-of-transaction cleanup, which must run before the action lists are reset. Cannot fail. */
 void
 test_transaction_reset(void)
 {

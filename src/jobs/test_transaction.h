@@ -1,4 +1,4 @@
-/* test_transaction.h: lets a test run the jobs of its own transaction */
+/* test_transaction.h: lets a test run jobs enqueued in its own transaction */
 #ifndef JOBQ_TEST_TRANSACTION_H
 #define JOBQ_TEST_TRANSACTION_H
 

@@ -41,12 +41,12 @@
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-/* The key in the headers of a job that has died before, or that reports a dead job. */
+/* Header added to redriven jobs and to jobs sent to a dead-letter queue; see DeadJobOrigin */
 #define ORIGIN_HEADER "jobq_origin"
 
 static void flush_history(JobTables *tables);
 
-/* Prepares transitions. transition_end() must follow. */
+/* Initialize *tables for a series of transitions. Call transition_end() when done. */
 void
 transition_begin(JobTables *tables)
 {
@@ -55,7 +55,7 @@ transition_begin(JobTables *tables)
 	tables->now = clock_now();
 }
 
-/* Writes the remaining history rows and closes all tables. */
+/* Flush any buffered history rows and close all tables. */
 void
 transition_end(JobTables *tables)
 {
@@ -73,7 +73,7 @@ transition_end(JobTables *tables)
 		store_close(tables->history[i]);
 }
 
-/* Returns the attempt of the job at this position of a lease. */
+/* Build a JobAttempt for the job at "position" in the lease. */
 JobAttempt
 attempt_from_lease(const Lease *lease, int position)
 {
@@ -87,7 +87,7 @@ attempt_from_lease(const Lease *lease, int position)
 	return attempt;
 }
 
-/* Writes the history rows that add_history() has prepared. */
+/* Insert the history rows buffered by begin_history_row(). */
 static void
 flush_history(JobTables *tables)
 {
@@ -101,8 +101,9 @@ flush_history(JobTables *tables)
 }
 
 /*
- * Reads a job's row into a slot of r. The slot is overwritten after STORE_BATCH_SIZE further reads.
- * Returns NULL if the snapshot does not show the job. hint is its probable address, or NULL.
+ * Fetch a job's row, or return NULL if it isn't visible to the snapshot. "hint" is its likely TID,
+ * or NULL. The returned slot belongs to "tables", and is reused after STORE_BATCH_SIZE more
+ * fetches.
  */
 TupleTableSlot *
 transition_read_job(JobTables *tables, Snapshot snapshot, int64 job_id, ItemPointer hint)
@@ -111,7 +112,7 @@ transition_read_job(JobTables *tables, Snapshot snapshot, int64 job_id, ItemPoin
 
 	if (tables->next_read_slot == STORE_BATCH_SIZE)
 	{
-		/* Prepared history rows point into the slots that are used again now. */
+		/* Flush first, because buffered history rows point into the slots we're about to reuse. */
 		flush_history(tables);
 		tables->next_read_slot = 0;
 	}
@@ -125,11 +126,10 @@ transition_read_job(JobTables *tables, Snapshot snapshot, int64 job_id, ItemPoin
 }
 
 /*
- * Deletes a job's row. Returns false if the row was gone already. If another transaction has
- * updated the row, the slot contains the new version afterwards.
+ * Delete a job's row. If it was concurrently updated, the slot receives the latest version. "token"
+ * is the job's lease token, or 0 if it isn't leased.
  *
- * token is that of the lease of the job, or 0. The result is also false if another transaction has
- * let the job leave that lease.
+ * Returns false if the row was already deleted, or if the job no longer belongs to that lease.
  */
 static bool
 delete_job_row(JobTables *tables, TupleTableSlot *job, int64 token)
@@ -137,32 +137,26 @@ delete_job_row(JobTables *tables, TupleTableSlot *job, int64 token)
 	if (token != 0 ? !store_job_delete_leased(tables->job, job, token)
 				   : !store_delete_latest(tables->job, job))
 		return false;
-	slot_getallattrs(job); /* cheaper at once than column by column */
+	slot_getallattrs(job); /* deforming all columns at once is cheaper */
 	if (unlikely(slot_bool(job, Anum_job_outdated)))
 		outgoing_job_recheck_successor(tables->job, job);
 	dependency_stop_waiting(job);
 	return true;
 }
 
-/*
- * Returns true if jobq_internal.failure can have failed attempts of a job that ends, since its last
- * redrive.
- */
+/* Could a finishing job have jobq_internal.failure rows from attempts since its last redrive? */
 static bool
 may_have_failure_rows(JobOutcome outcome, const JobAttempt *attempt)
 {
 	/*
-	 * The attempt that completes a job has not failed, unless its lease had expired before, but
-	 * those before it have. If the job was waiting when it was cancelled, this is the number of its
-	 * last attempt, which has failed.
+	 * For a completed job, only earlier attempts can have failed, unless this is a late completion.
+	 * For a job that was cancelled while waiting, attempt->number is its last attempt, which failed
+	 * too.
 	 */
 	return attempt->lease_expired || attempt->number > (outcome == OUTCOME_COMPLETED ? 1 : 0);
 }
 
-/*
- * Deletes the failed attempts of a job from jobq_internal.failure, and sets a column to them.
- * Searches only if any is true.
- */
+/* Move a job's jobq_internal.failure rows into a column of "dest". No-op unless may_exist. */
 static void
 move_failures(TupleTableSlot *dest, int attnum, int64 job_id, bool may_exist)
 {
@@ -173,7 +167,7 @@ move_failures(TupleTableSlot *dest, int attnum, int64 job_id, bool may_exist)
 		slot_set(dest, attnum, failures);
 }
 
-/* Returns the number of the attempt that the job was running, or would have run next. */
+/* Return the number of the attempt that the job was running, or would have run next. */
 static int32
 current_attempt_number(const JobAttempt *attempt)
 {
@@ -181,8 +175,9 @@ current_attempt_number(const JobAttempt *attempt)
 }
 
 /*
- * Prepares a row of the history, without the failed attempts. finish_history_row() must follow. The slot
- * of the job must not change until the row is written.
+ * Build a job's history row, except for the failures column. The caller must then call
+ * finish_history_row(). The row points into the job's slot, which must stay valid until the row is
+ * inserted.
  */
 static TupleTableSlot *
 begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobOutcome outcome,
@@ -251,7 +246,7 @@ begin_history_row(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 	return slot;
 }
 
-/* Writes the prepared row. With r->batched, it is written later, together with others. */
+/* Insert the row built by begin_history_row(), or leave it buffered if batch_history is set. */
 static void
 finish_history_row(JobTables *tables)
 {
@@ -259,7 +254,7 @@ finish_history_row(JobTables *tables)
 		flush_history(tables);
 }
 
-/* Returns how long the attempt that ends now took, in microseconds. */
+/* Return the attempt's run time in microseconds, or EVENT_NO_DURATION if the job wasn't leased. */
 static int64
 attempt_duration(const JobTables *tables, const JobAttempt *attempt)
 {
@@ -269,7 +264,7 @@ attempt_duration(const JobTables *tables, const JobAttempt *attempt)
 	return attempt->token == 0 ? EVENT_NO_DURATION : Max(tables->now - began, 0);
 }
 
-/* The counter and the event of each outcome that transition_finish() accepts. */
+/* Counter and event kind for each outcome that transition_finish() accepts */
 static const JobqCounter outcome_counters[] = {
 	[OUTCOME_COMPLETED] = TOTAL_COMPLETED,
 	[OUTCOME_CANCELLED] = TOTAL_CANCELLED,
@@ -281,7 +276,7 @@ static const EventKind outcome_events[] = {
 	[OUTCOME_EXPIRED] = EVENT_EXPIRED,
 };
 
-/* Counts a job that has ended, and notes what follows from that for others. */
+/* Update statistics for a finished job, and notify event readers, dependents and waiters. */
 static void
 record_finished_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobOutcome outcome,
 					const JobAttempt *attempt)
@@ -298,8 +293,8 @@ record_finished_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Jo
 }
 
 /*
- * Ends a job that is completed, cancelled or expired: deletes its row, and adds a row to the
- * history if the queue keeps one. Returns false if the job's row was gone.
+ * Finish a job as completed, cancelled or expired: delete its row, and add it to the history if the
+ * queue keeps one. Returns false if the row was already deleted.
  */
 bool
 transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobOutcome outcome,
@@ -310,7 +305,7 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 
 	if (!delete_job_row(tables, job, attempt->lease_expired ? 0 : attempt->token))
 		return false;
-	/* A job with an origin may have died before, and was redriven. */
+	/* A redriven job has an origin header, and may have failures from before the redrive. */
 	failed = job_has_header(job, Anum_job_headers, ORIGIN_HEADER) ||
 			 may_have_failure_rows(outcome, attempt);
 	if (queue->keep_completed != 0)
@@ -333,8 +328,9 @@ transition_finish(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, JobO
 }
 
 /*
- * Ends the attempt of a leaving job that has not completed, and cancels the job. Keeps the error,
- * unless that is NULL. Returns false if the job's row was gone.
+ * Cancel a superseded or cancel-requested job whose attempt has ended without completing. If
+ * "error" is not NULL, it is recorded as a failure. Returns false if the job's row was already
+ * deleted.
  */
 bool
 transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -355,10 +351,7 @@ transition_cancel_outgoing(JobTables *tables, QueueInfo *queue, TupleTableSlot *
 	return transition_finish(tables, queue, job, OUTCOME_CANCELLED, attempt);
 }
 
-/*
- * Completes the job of a dead letter, which the caller has deleted. dead is the row of the dead
- * letter.
- */
+/* Complete a dead job. "dead" is its dead letter row, which the caller must have deleted. */
 void
 transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *dead,
 						 const JobAttempt *attempt)
@@ -394,7 +387,7 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 
 		slot_copy_attr(history, Anum_history_failures, dead, Anum_dead_letter_failures);
 		slot_copy_attr(history, Anum_history_log, dead, Anum_dead_letter_log);
-		flush_history(tables); /* the slots are used again */
+		flush_history(tables); /* the source slots are about to be reused */
 	}
 	/* Delete the dead letter's signals. steps_remove() only knows about those of live jobs. */
 	CommandCounterIncrement();
@@ -404,8 +397,9 @@ transition_complete_dead(JobTables *tables, QueueInfo *queue, TupleTableSlot *de
 }
 
 /*
- * Deletes a job with its failed attempts, and keeps no history. Its unique key is free at once.
- * Returns false if the job's row was gone. erase_flush_jobs() must follow.
+ * Delete a job and its failures without adding it to the history, and free its unique key
+ * immediately. Returns false if the row was already deleted. The caller must call
+ * erase_flush_jobs() afterward.
  */
 bool
 transition_delete(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
@@ -427,21 +421,23 @@ transition_delete(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)
 }
 
 /*
- * Records a job whose ticket this transaction has taken, but which has no row. For the jobs that
- * wait for it, it was removed, and has not completed.
+ * Handle a ticket whose job row turns out to be missing. Dependents and waiters will see the job as
+ * deleted rather than completed.
  */
 void
 transition_record_lost_job(QueueInfo *queue, int64 job_id)
 {
 	store_record_lost_job(queue->id, job_id);
-	outcome_record_deletion(queue, job_id, true); /* it may have been dead */
+	outcome_record_deletion(queue, job_id, true); /* assume it may have been a dead job */
 	wake_record_finished_job(job_id);
 }
 
 /*
- * Lets a job wait again, with the given number of counted attempts. Until visible_at the job is
- * delayed, or suspended, and with DT_NOEND it is pending. If visible_at has passed, the job gets a
- * new ticket in ready, or joins the end of its group's backlog at commit.
+ * Return a job to a waiting state. "attempt" is the number of attempts counted so far.
+ *
+ * If visible_at is in the future, the job is delayed or suspended until then; DT_NOEND makes it
+ * pending. Otherwise it gets a new ready ticket or, if it has a group, is appended to the group's
+ * backlog at commit.
  */
 void
 transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
@@ -471,7 +467,7 @@ transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, 
 		store_insert(tables->delayed, &slot, 1);
 		xact_add_count(queue, ticket_counter(TABLE_DELAYED, &ticket), 1);
 		xact_record_delayed_ticket(queue, visible_at);
-		/* Its last dependency may have ended while this transaction had the ticket. */
+		/* A pending job's last dependency may have finished while we held its ticket. */
 		if (TIMESTAMP_IS_NOEND(visible_at))
 			dependency_record_action(DEP_ACTION_CHECK_READY, ticket.job_id, 0);
 	}
@@ -494,8 +490,8 @@ transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, 
 }
 
 /*
- * Returns the error text as jobq stores it: cut after a whole character if it is too long, and
- * escaped if it has no form in UTF-8.
+ * Prepare an error text for storage: truncate it at a character boundary if it is too long, and
+ * escape it if it can't be converted to UTF-8.
  */
 const text *
 transition_truncate_error(const text *error)
@@ -516,9 +512,9 @@ transition_truncate_error(const text *error)
 }
 
 /*
- * Stores in the job's row which worker returns the job, and why. since is the time that the job's
- * ticket, or its row in the backlog, will have. So explain_job() can see whether the reason is out
- * of date. The slot contains the new version of the row afterwards.
+ * Record in the job's row which worker is releasing it, and why. "since" must match the timestamp
+ * of the job's new ticket or backlog row, which lets explain_job() detect a stale reason. On
+ * return, the slot holds the updated tuple.
  */
 void
 transition_set_release_reason(JobTables *tables, TupleTableSlot *job, const JobAttempt *attempt,
@@ -533,8 +529,8 @@ transition_set_release_reason(JobTables *tables, TupleTableSlot *job, const JobA
 }
 
 /*
- * Returns the headers of a job with from added as ORIGIN_HEADER, unless they have an origin already.
- * With isnull, the job has no headers.
+ * Return a job's headers with "source" added under ORIGIN_HEADER, unless that header is already
+ * present. Pass isnull = true if the job has no headers.
  */
 Datum
 transition_add_origin_header(Datum headers, bool isnull, const DeadJobOrigin *source)
@@ -559,11 +555,11 @@ transition_add_origin_header(Datum headers, bool isnull, const DeadJobOrigin *so
 
 	if (isnull || !JB_ROOT_IS_OBJECT(DatumGetJsonbP(headers)))
 		return JsonbPGetDatum(origin_json);
-	/* The second argument wins. */
+	/* jsonb_concat() prefers its second argument, so an existing origin is preserved. */
 	return DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(origin_json), headers);
 }
 
-/* Enqueues the job that reports a dead one to the workers of a dead letter queue. */
+/* Enqueue a new job in the dead-letter queue "target", with a dead job's name and payload. */
 static void
 enqueue_to_dead_letter_queue(JobTables *tables, QueueInfo *target, TupleTableSlot *job,
 							 const DeadJobOrigin *origin)
@@ -585,7 +581,7 @@ enqueue_to_dead_letter_queue(JobTables *tables, QueueInfo *target, TupleTableSlo
 	transition_requeue(tables, target, slot, 0, tables->now);
 }
 
-/* Makes a job a dead letter. lease is that of its last attempt, or NULL. */
+/* Insert a job's dead letter row. "lease" describes its last attempt's lease, or is NULL. */
 static void
 add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int attempts,
 				const char *reason, const text *error, const RetainedStepData *steps,
@@ -635,9 +631,9 @@ add_dead_letter(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int at
 }
 
 /*
- * Returns true if the token of a failed attempt can still complete the job: the lease has expired,
- * and if the job belongs to an ordered group, the group waits for it. Otherwise a late completion
- * could come after the start of the next job.
+ * Should a failed attempt's token remain valid for late completion? Only if its lease expired. In
+ * an ordered group, the job must also keep its position; otherwise it could complete after the next
+ * job had started.
  */
 static bool
 may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
@@ -651,7 +647,7 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attem
 	return no_group || queue_is_parallel(queue) || keeps_position;
 }
 
-/* Returns the number by which the backoff grows. Crashes and other failures count separately. */
+/* Return the count that drives the backoff. Free crashes and failures are counted separately. */
 static int
 backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobFailure *failure)
 {
@@ -660,7 +656,7 @@ backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobF
 	return max_int64(attempts_used(job, attempt->number), 1);
 }
 
-/* Returns after how many microseconds a failed job is to run again. */
+/* Return the delay before a failed job is retried, in microseconds. */
 static int64
 retry_delay(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
 			const JobFailure *failure)
@@ -671,13 +667,15 @@ retry_delay(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
 }
 
 /*
- * Ends a failed attempt, and keeps its error. Returns FAIL_RETRY if the job will run again, and
- * FAIL_DEAD or FAIL_EXPIRED if it is dead. A job that would expire before its next attempt dies at
- * once, so that its error is seen.
+ * Record a failed attempt, and either schedule a retry or mark the job dead.
  *
- * The job runs again if failure->retry is true and attempts are left. If retry_at is not NULL, it
- * then gets no ticket, and *retry_at is set to the time of its next attempt; the caller returns the
- * job to its group. Otherwise the job becomes a dead letter.
+ * If failure->retryable is set and attempts remain, we requeue the job and return FAIL_RETRY. If
+ * retry_at is not NULL, however, we only set *retry_at to the time of the next attempt, and the
+ * caller must return the job to its group.
+ *
+ * Otherwise the job becomes a dead letter, and we return FAIL_DEAD. A job whose TTL would expire
+ * before the retry also becomes a dead letter, so that its error gets noticed; the result is then
+ * FAIL_EXPIRED.
  */
 FailResult
 transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
@@ -730,10 +728,10 @@ transition_fail(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const 
 		return FAIL_RETRY;
 	}
 
-	/* First of all, because this reads what a user may have changed in the row by hand. */
+	/* Delete the row first, since that refreshes the slot if a user has updated it manually. */
 	(void) delete_job_row(tables, job, 0);
 	outcome_record(queue, job, tables->now, OUTCOME_DEAD, NULL, error);
-	/* Makes the failure visible that was written above, so that it moves with the others. */
+	/* Make the failure inserted above visible, so that it is moved into the dead letter. */
 	CommandCounterIncrement();
 	steps = steps_remove(queue, job_id, 0, 0, STEPS_KEEP_ALL);
 	add_dead_letter(tables, queue, job, attempt->number, reason, error, &steps, lease, ttl_expired);

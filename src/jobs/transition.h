@@ -3,10 +3,12 @@
  * transition.h
  *		State transitions: a job finishes, becomes a dead letter, or goes back to waiting.
  *
- * The caller of these functions must own the job: its transaction has deleted the job's ticket, or
- * has locked the job in its lease. A completion needs no lock, because it deletes the row. The
- * caller has read the job's row with a snapshot that it took after that. The functions write the
- * rows and note the counters of the job's new state. The caller notes the counter of the old state.
+ * The caller must own the job, by having either deleted its ticket or locked it in its lease, and
+ * must have read the job's row with a snapshot taken afterward. Completing a job requires no prior
+ * lock, since deleting the row serves that purpose.
+ *
+ * These functions increment the counter for the job's new state. The caller is responsible for
+ * decrementing the counter for the old state.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,10 +23,7 @@
 #include "store/store.h"
 #include "transaction/scheduler_request.h"
 
-/*
- * The tables that a transition can write. They are opened when they are first needed, and
- * transition_end() closes them.
- */
+/* Tables that transitions write to. They are opened on demand and closed by transition_end(). */
 typedef struct JobTables
 {
 	StoreTable *job; /* opened by transition_begin() */
@@ -34,49 +33,49 @@ typedef struct JobTables
 	StoreTable *backlog;
 	StoreTable *unique_window;
 	StoreTable *history[NUM_TABLES - TABLE_HISTORY];
-	int nhistory_buffered; /* history rows that are not written yet, all for history_table */
+	int nhistory_buffered; /* number of rows waiting to be inserted into history_table */
 	JobqTable history_table;
 	TimestampTz now;
-	TupleTableSlot *read_slots[STORE_BATCH_SIZE]; /* used by transition_read_job() in turn */
+	TupleTableSlot *read_slots[STORE_BATCH_SIZE]; /* ring of slots for transition_read_job() */
 	int next_read_slot;
-	/* The caller reads jobs only with transition_read_job(). So history rows can be batched. */
+	/* Batch history inserts? Safe only if all jobs are read with transition_read_job(). */
 	bool batch_history;
 } JobTables;
 
-/* The attempt that ends, or none if token is 0. */
+/* The attempt being finished. token is 0 if the job isn't running. */
 typedef struct JobAttempt
 {
 	int64 token;
-	int32 number;          /* its number; without a token, the number of attempts counted so far */
-	TimestampTz leased_at; /* when the lease began */
-	TimestampTz handler_started_at; /* when the handler began; 0: no handler has run the job */
+	int32 number;                   /* attempt number; if token is 0, attempts counted so far */
+	TimestampTz leased_at;          /* lease start time */
+	TimestampTz handler_started_at; /* in-database handler's start time, or 0 if none ran */
 	text *worker;
 	Jsonb *result;
-	bool lease_expired; /* it has crashed, but its token can still complete the job */
-	bool uncounted;     /* it has a token but does not count, so attempt is the previous number */
+	bool lease_expired; /* counted as a crash, but late completion is allowed */
+	bool uncounted;     /* leased but not counted, so "number" is the previous attempt's */
 } JobAttempt;
 
 #define RETRY_IN_DEFAULT INT64CONST(-1)
 
-/* Why an attempt has failed, and what happens to the job then. */
+/* Why an attempt failed, and how to handle the failure */
 typedef struct JobFailure
 {
-	const text *error;    /* NULL: none */
-	const char *reason;   /* for the column jobq.dead_letters.reason, if the job dies */
-	int64 retry_in_usecs; /* microseconds, or RETRY_IN_DEFAULT for the backoff of the queue */
-	bool retryable;       /* false: the job dies, even if attempts are left */
+	const text *error;    /* error text, or NULL */
+	const char *reason;   /* value for jobq.dead_letters.reason, if the job isn't retried */
+	int64 retry_in_usecs; /* retry delay, or RETRY_IN_DEFAULT for the queue's backoff */
+	bool retryable;       /* if false, mark the job dead even if attempts remain */
 	bool crashed;         /* crash_record() has counted the attempt as a crash */
-	bool is_free_attempt; /* and this crash uses no attempt */
+	bool is_free_attempt; /* the crash doesn't count toward max_attempts */
 } JobFailure;
 
-/* How a job has died. This is in its headers after a redrive, and in those of its report. */
+/* Details of a dead job, stored as a header when it is redriven or sent to a dead-letter queue */
 typedef struct DeadJobOrigin
 {
 	const char *queue_name;
 	int64 job_id;
 	int32 attempts;
 	const char *reason;
-	const text *error; /* NULL: none */
+	const text *error; /* error text, or NULL */
 	TimestampTz died_at;
 } DeadJobOrigin;
 
@@ -109,7 +108,7 @@ extern void transition_set_release_reason(JobTables *tables, TupleTableSlot *job
 extern void transition_to_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 								  int32 attempt, TimestampTz visible_at, bool suspended);
 
-/* Does the same for a job that is not suspended. */
+/* Shorthand for transition_to_waiting() with suspended = false. */
 static inline void
 transition_requeue(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
 				   TimestampTz visible_at)
@@ -117,7 +116,7 @@ transition_requeue(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, int
 	transition_to_waiting(tables, queue, job, attempt, visible_at, false);
 }
 
-/* For a job that waits again: announces to the scheduler when its time to live ends. */
+/* If a requeued job has a TTL, ask the scheduler to check it at its expiry time. */
 static inline void
 transition_schedule_expiry(TupleTableSlot *job)
 {
@@ -129,9 +128,8 @@ transition_schedule_expiry(TupleTableSlot *job)
 }
 
 /*
- * Returns true if the job's time to live is over. *now is the time to compare with. If it is 0, the
- * function reads the clock and stores the time there, so that a loop reads the clock once, and only
- * if one of its jobs has a time to live.
+ * Has the job's TTL expired as of *now? If *now is 0, it is set to the current time when first
+ * needed. A loop thus reads the clock at most once, and not at all if no job has a TTL.
  */
 static inline bool
 job_ttl_expired(TupleTableSlot *job, TimestampTz *now)

@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * unique_key.c
- *		Finds the holder of a unique key, and passes the key on to another job.
+ *		Finding a unique key's owner, and transferring the key to another job.
  *
- * Live key holders are in a unique index. A key can also have "traces": a dead holder, a leaving
- * job or a reservation. Only a transaction that has inserted or deleted the key's index entry can
- * create a trace. To take a key, a transaction therefore reads the traces, inserts its index entry,
- * and checks that the traces have not changed.
+ * A unique index tracks the live job that owns each key. A key can also have conflicts outside that
+ * index: a dead owner, an outgoing job or a reservation. Only a transaction that has inserted or
+ * deleted the key's index entry can create such a conflict. To acquire a key, we therefore look up
+ * its conflicts, insert the index entry, and then verify that the conflicts haven't changed.
  *
- * An enqueue that finds its key taken writes and locks nothing. keys.md in this directory has the
- * rules, with the reason for each one.
+ * An enqueue that finds its key taken writes nothing and takes no locks. See keys.md in this
+ * directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +26,7 @@
 #include "jobs/unique_key.h"
 #include "transaction/scheduler_request.h"
 
-/* For fewer keys, a search whether the queue has any traces costs more than it can save. */
+/* With fewer keys than this, it's not worth checking whether the queue has any conflicts at all. */
 #define MIN_KEYS_FOR_PRECHECK 16
 
 static int
@@ -43,8 +43,8 @@ compare_lock_order(const void *a, const void *b)
 }
 
 /*
- * Sorts jobs into the order in which every call locks them: first those without a key by their ids,
- * then the others by queue and key.
+ * Sort jobs into the standard lock order: jobs without a unique key come first, by ID, followed by
+ * the rest, by queue and key.
  */
 void
 sort_jobs_in_lock_order(JobToLock *jobs, int n)
@@ -53,8 +53,8 @@ sort_jobs_in_lock_order(JobToLock *jobs, int n)
 }
 
 /*
- * Prepares lookups of keys in a queue. unique_key_end() must follow. With wait = false, nothing waits
- * for transactions that decide whether a key is free.
+ * Set up for unique key lookups in a queue; call unique_key_end() when done. If "wait" is false, we
+ * never wait for concurrent transactions that are acquiring or releasing a key.
  */
 void
 unique_key_begin(UniqueKeyContext *ctx, QueueInfo *queue, StoreTable *job, bool wait)
@@ -79,8 +79,8 @@ unique_key_end(UniqueKeyContext *ctx)
 }
 
 /*
- * Finds out which kinds of traces exist by now, so that the lookups of so many keys can leave out
- * the others.
+ * Determine which kinds of conflicts currently exist, so that lookups can skip the indexes for the
+ * other kinds. nkeys is the expected number of lookups.
  */
 void
 unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
@@ -95,8 +95,8 @@ unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
 }
 
 /*
- * Sets u->traces, and returns true if the key has any. The answer is certain if this transaction
- * had the key in the index at the last unique_key_prepare_lookups().
+ * Fill in ctx->conflicts for a key, and return true if there are any. The result is definitive only
+ * if we already held the key's index entry at the last unique_key_prepare_lookups().
  */
 bool
 unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
@@ -126,8 +126,8 @@ unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 }
 
 /*
- * Returns a copy of the first key from .. to, both included, that has a live holder, or that
- * another transaction is just inserting or deleting. Returns NULL if there is none.
+ * Return a copy of the first key in [from, to] that has a live owner or is being inserted or
+ * deleted by another transaction. Returns NULL if there is none.
  */
 text *
 unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to)
@@ -136,9 +136,9 @@ unique_key_next_in_range(UniqueKeyContext *ctx, const text *from, const text *to
 }
 
 /*
- * Returns true if a key is neither busy nor reserved. Otherwise sets *holder to the job that is the
- * cause, or to 0 if an open transaction decides, which can happen only with wait = false. Sets
- * u->found, and u->traces if the key has no live holder.
+ * Return true if a key is neither in use nor reserved. Otherwise, set *owner_id to the job
+ * responsible, or to 0 if the answer depends on an in-progress transaction (possible only if
+ * ctx->wait is false). Also sets ctx->owner and, if there is no live owner, ctx->conflicts.
  */
 bool
 unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
@@ -161,7 +161,7 @@ unique_key_is_free(UniqueKeyContext *ctx, const text *key, int64 *owner_id)
 	return *owner_id == 0;
 }
 
-/* Locks the version of a row that the slot contains. Returns false if that is not possible. */
+/* Lock the exact tuple version in the slot. Returns false on failure. */
 static bool
 lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 {
@@ -174,8 +174,8 @@ lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 }
 
 /*
- * Locks the dead holder and the leaving job that the last lookup has found. Returns false if one of
- * them has changed since, or with wait = false is locked.
+ * Lock the dead owner and the outgoing job found by the last lookup, if any. Returns false if
+ * either was concurrently modified, or is locked and ctx->wait is false.
  */
 bool
 unique_key_lock_conflicts(UniqueKeyContext *ctx)
@@ -186,7 +186,7 @@ unique_key_lock_conflicts(UniqueKeyContext *ctx)
 			lock_row(ctx->lookup.job_table, ctx->outgoing_row, ctx->wait));
 }
 
-/* Returns true if a holder with this group key, or NULL, is pending by the last lookup. */
+/* Must the key's new owner wait for the outgoing job we last found? group_key may be NULL. */
 bool
 unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_key)
 {
@@ -194,7 +194,7 @@ unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_key)
 		   outgoing_job_blocks_successor(ctx->queue, ctx->outgoing_row, group_key);
 }
 
-/* Called by store_insert_unique() while the row is in the index, but can still be removed. */
+/* store_insert_unique() callback: recheck for conflicts while the insert can still be undone. */
 static bool
 conflicts_unchanged(void *arg, TupleTableSlot *row)
 {
@@ -210,9 +210,10 @@ conflicts_unchanged(void *arg, TupleTableSlot *row)
 }
 
 /*
- * Inserts the row of a new holder, which is in a slot of store_insert_slot(), and outdates a dead one.
- * Call unique_key_lock_conflicts() first. Returns false if the key has got a holder or other traces since
- * the lookup; no row is left behind then.
+ * Insert a job as the key's new owner, and mark any dead owner as outdated. "row" must come from
+ * store_insert_slot(), and the caller must have called unique_key_lock_conflicts(). Returns false,
+ * without inserting the job, if the key has gained an owner or its conflicts have changed since the
+ * lookup.
  */
 bool
 unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row)
@@ -223,7 +224,7 @@ unique_key_insert_owner(UniqueKeyContext *ctx, TupleTableSlot *row)
 							   conflicts_unchanged, ctx);
 }
 
-/* Returns until when another job has reserved the key by the last lookup, or else DT_NOBEGIN. */
+/* If the last lookup found another job's reservation, return its end time, else DT_NOBEGIN. */
 TimestampTz
 unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
 {
@@ -234,8 +235,9 @@ unique_key_reserved_until(const UniqueKeyContext *ctx, int64 job_id)
 }
 
 /*
- * Reserves a key for its holder, from now on, or from the end of the running reservation of another
- * job. This transaction has the key in the index, and has read its traces since.
+ * Reserve a key for its owner. The reservation starts now, or when another job's current
+ * reservation ends. The caller must hold the key's index entry, and must have looked up the
+ * conflicts after acquiring it.
  */
 void
 unique_key_reserve(UniqueKeyContext *ctx, const text *key, int64 job_id, TimestampTz now,

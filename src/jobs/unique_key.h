@@ -1,4 +1,4 @@
-/* unique_key.h: finds the holder of a unique key, and passes the key on to another job */
+/* unique_key.h: finding a unique key's owner, and transferring the key to another job */
 #ifndef JOBQ_UNIQUE_KEY_H
 #define JOBQ_UNIQUE_KEY_H
 
@@ -7,41 +7,42 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* What a key can have apart from a live holder. An id of 0 means none. */
+/* Uses of a unique key other than by a live owner. Job IDs are 0 if there is no such job. */
 typedef struct UniqueKeyConflicts
 {
-	int64 dead_job_id; /* its holder, if that is dead */
+	int64 dead_job_id; /* dead job that still owns the key */
 	int64 outgoing_job_id;
-	UniqueWindow reservation; /* the reservation that runs now */
+	UniqueWindow reservation; /* reservation currently in effect */
 } UniqueKeyConflicts;
 
-/* Looks up one key after another. */
+/* State for a series of unique key lookups in one queue */
 typedef struct UniqueKeyContext
 {
 	QueueInfo *queue;
-	bool wait;             /* wait for other transactions if they decide whether a key is free */
-	int64 redriven_job_id; /* the dead job that is to get the key, or 0 */
+	bool wait;             /* wait for concurrent transactions that affect the key? */
+	int64 redriven_job_id; /* dead job being redriven, or 0 */
 	UniqueLookup lookup;
 	StoreTable *dead_letter;
 	StoreTable *unique_window;
-	bool has_dead_jobs; /* these three are false if no key has such a trace */
+	/* Each of these flags is false if no key has that kind of conflict. */
+	bool has_dead_jobs;
 	bool has_outgoing_jobs;
 	bool has_reservations;
 
-	/* What the last lookup has found. */
-	UniqueKeyOwner owner; /* job_id is 0 if the key has no live holder */
+	/* Results of the last lookup */
+	UniqueKeyOwner owner; /* job_id is 0 if the key has no live owner */
 	UniqueKeyConflicts conflicts;
 	TupleTableSlot *dead_row;
 	TupleTableSlot *outgoing_row;
 } UniqueKeyContext;
 
-/* A job that a call is going to lock. */
+/* A job to be locked; see sort_jobs_in_lock_order() */
 typedef struct JobToLock
 {
 	int64 id;
 	int32 queue_id;
-	const text *key;    /* or NULL */
-	const Lease *lease; /* if the job is active */
+	const text *key;    /* unique key, or NULL */
+	const Lease *lease; /* the job's lease, if it is active */
 } JobToLock;
 
 static inline int

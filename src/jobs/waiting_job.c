@@ -3,10 +3,10 @@
  * waiting_job.c
  *		Removes a waiting job from the ready table, the delayed table or its group's backlog.
  *
- * The caller passes the job's row and the snapshot that has shown it. The same snapshot shows a
- * live job in exactly one place. Each later step of the job deletes the row there. So if this
- * transaction can delete that row, the job has not changed since the snapshot, and the caller need
- * not read it again.
+ * The caller passes the job's row and the snapshot it was read with. That snapshot sees a live job
+ * in exactly one location, and any later state change deletes the row in that location. If we
+ * succeed in deleting that row ourselves, the job can't have changed since the snapshot, so there's
+ * no need to refetch it.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,10 +20,7 @@
 #include "jobs/waiting_job.h"
 #include "transaction/xact.h"
 
-/*
- * Deletes a row. If another transaction has locked it, this waits for that transaction, or returns
- * JOB_REMOVE_BUSY if wait is false.
- */
+/* Delete a row. Returns JOB_REMOVE_BUSY if it has changed, or is locked and "wait" is false. */
 static JobRemoveResult
 remove_row(StoreTable *table, ItemPointer tid, Snapshot snapshot, bool wait)
 {
@@ -33,7 +30,7 @@ remove_row(StoreTable *table, ItemPointer tid, Snapshot snapshot, bool wait)
 	return removed ? JOB_REMOVE_OK : JOB_REMOVE_BUSY;
 }
 
-/* Takes a job as waiting_job_remove() does, but only if it has a ticket in the given table. */
+/* Like waiting_job_remove(), but looks only for a ticket in the given table. */
 JobRemoveResult
 waiting_job_remove_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 						  JobqTable table_id, Snapshot snapshot, bool wait,
@@ -65,8 +62,8 @@ waiting_job_remove_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *j
 }
 
 /*
- * Takes a job from the backlog of its group, but a ready one only if also_ready is true. At commit,
- * the group's ticket follows.
+ * Remove a job from its group's backlog. Ready jobs are ignored unless include_ready is true. The
+ * group's ticket is adjusted at commit.
  */
 static JobRemoveResult
 remove_from_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, bool include_ready,
@@ -101,9 +98,11 @@ remove_from_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, bo
 }
 
 /*
- * Takes a job from where it waits, and stores in *w where that was. If another transaction has
- * locked the job there, this waits for it, or returns JOB_REMOVE_BUSY if wait is false. After
- * JOB_REMOVE_BUSY, the caller reads the job with a new snapshot and tries again.
+ * Take ownership of a waiting job by deleting its ticket or backlog row, and save its former
+ * location in *location.
+ *
+ * Returns JOB_REMOVE_BUSY if the job was concurrently modified, or is locked and "wait" is false.
+ * To retry, the caller must refetch the job with a new snapshot.
  */
 JobRemoveResult
 waiting_job_remove(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot,
@@ -123,7 +122,7 @@ waiting_job_remove(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Sna
 	return result;
 }
 
-/* Does the same, but only for a job that is delayed, suspended or pending. */
+/* Like waiting_job_remove(), but only for a delayed, suspended or pending job. */
 JobRemoveResult
 waiting_job_remove_delayed(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 						   Snapshot snapshot, bool wait, WaitingJobLocation *location)
@@ -136,7 +135,7 @@ waiting_job_remove_delayed(JobTables *tables, QueueInfo *queue, TupleTableSlot *
 	return result;
 }
 
-/* Returns a job to its place in its group, or to its turn among those that join it at commit. */
+/* Restore a job's position in its group's backlog, or among the jobs joining it at commit. */
 static void
 restore_to_group(QueueInfo *queue, TupleTableSlot *job, const WaitingJobLocation *location)
 {
@@ -157,7 +156,7 @@ restore_to_group(QueueInfo *queue, TupleTableSlot *job, const WaitingJobLocation
 	transition_schedule_expiry(job);
 }
 
-/* Writes the ticket again that a job had in ready. So the job keeps its place there. */
+/* Reinsert a job's ready ticket with its original seq, preserving its position in the queue. */
 static void
 restore_ready_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Ticket *ticket)
 {
@@ -174,9 +173,9 @@ restore_ready_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, T
 }
 
 /*
- * Returns a job to where it waited, and to the same place there. job is the job's row, which may be
- * a new one. If its priority has changed, the job gets the place among the jobs of the new priority
- * that it would have if it had always had it.
+ * Undo waiting_job_remove(), putting the job back in its former position. "job" may be an updated
+ * version of the row. If its priority has changed, the job is positioned as if it had always had
+ * the new priority, except in a parallel group (see backlog_restore_job()).
  */
 void
 waiting_job_restore(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
@@ -191,7 +190,7 @@ waiting_job_restore(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 							  location->suspended);
 }
 
-/* Does the same, but ends the wait of the job, so that it is ready. */
+/* Like waiting_job_restore(), but makes the job ready immediately. */
 void
 waiting_job_make_ready(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 					   WaitingJobLocation *location)

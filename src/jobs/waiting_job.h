@@ -6,22 +6,22 @@
 #include "jobs/transition.h"
 #include "store/store.h"
 
-/* Where a job waited that was taken. */
+/* Where a job was waiting before we removed it from the queue */
 typedef struct WaitingJobLocation
 {
 	int32 attempt;          /* number of attempts counted so far */
-	TimestampTz visible_at; /* when a delayed job is due; DT_NOEND: pending; DT_NOBEGIN: neither */
-	bool suspended;         /* it waited for a signal, or in await() */
-	bool in_backlog;        /* row has the place of the job in the backlog of its group */
-	bool joins_at_commit;   /* it was to join its group at the commit, and row has its turn */
+	TimestampTz visible_at; /* due time; DT_NOEND if pending, DT_NOBEGIN if ready */
+	bool suspended;         /* was waiting for a signal or in await() */
+	bool in_backlog;        /* was in its group's backlog, as backlog_row */
+	bool joins_at_commit;   /* was going to join its group at commit, as backlog_row */
 	BacklogRow backlog_row;
-	Ticket ticket; /* its ticket, if the job was in ready or delayed; seq 0: not in ready */
+	Ticket ticket; /* ready or delayed ticket, if any; seq is 0 unless ready */
 } WaitingJobLocation;
 
 typedef enum JobRemoveResult
 {
-	JOB_REMOVE_OK,   /* this transaction owns the job; the counter of its old state is noted */
-	JOB_REMOVE_BUSY, /* another transaction has taken or locked the job since the snapshot */
+	JOB_REMOVE_OK,         /* we own the job, and have decremented its old state's counter */
+	JOB_REMOVE_BUSY,       /* the job was concurrently removed or locked */
 	JOB_REMOVE_NOT_WAITING /* the job is active */
 } JobRemoveResult;
 

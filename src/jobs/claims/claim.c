@@ -1,17 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * claim.c
- *		Takes tickets of a queue for a dequeue.
+ *		Claiming a queue's ready tickets for dequeue.
  *
- * A claim scans the index of ready tickets from the claim cursor on. It deletes the tickets that it
- * finds, and skips those that another transaction has locked. The transaction that deletes a ticket
- * owns the job. As neither the planner nor statistics are involved, the cost of a claim does not
- * change with them.
+ * A claim scans the index of ready tickets, starting at the claim cursor. It deletes each ticket it
+ * finds, skipping any that another transaction has locked. Deleting the ticket makes the
+ * transaction the job's owner. We scan the index directly, so the cost doesn't depend on the
+ * planner or on statistics.
  *
- * Tickets with the lowest priority number come first. Those of the same priority are in lanes.
- * The two lanes of suspects come first, as far as the worker has room for them. The other four take
- * turns, so that none of them waits forever. Within a lane, the order is that of the sequence
- * numbers. For the ticket of a group, the claim takes the next jobs from the backlog of that group.
+ * The lowest priority number is served first. Each priority is divided into lanes. The two suspect
+ * lanes go first, subject to the worker's suspect quota, and the other four rotate so that none
+ * starves. Within a lane, tickets are claimed in sequence number order. Claiming a group's ticket
+ * yields the next jobs in that group's backlog.
  *
  *-------------------------------------------------------------------------
  */
@@ -64,21 +64,21 @@ static const JobqLane lane_orders[][NUM_LANES] = {
 	{LANE_SUSPECT, LANE_SUSPECT_GROUP, LANE_BULK, LANE_RETURNED, LANE_GROUP, LANE_FRESH},
 };
 
-/* The first scan of a small claim covers this many more tickets, as some may be taken already. */
+/* Extra tickets covered by the initial scan, in case some have already been claimed */
 #define INITIAL_SCAN_SLACK 16
 
-/* If the scheduler does not make due tickets ready, a claim does it for at least this many. */
+/* Minimum batch size when a claim has to promote due tickets itself */
 #define PROMOTE_BATCH_SIZE 64
 
-/* If no scheduler runs, a claim ends up to this many expired leases. */
+/* Maximum number of expired leases that a claim reclaims when no scheduler is running */
 #define RECLAIM_BATCH_SIZE 16
 
-/* In a queue with aging, one of this many claims begins with the oldest ticket of any priority. */
+/* With aging, every Nth claim starts with the oldest ticket, regardless of priority. */
 #define AGING_CLAIM_INTERVAL 8
 
 #define BEFORE_FIRST_PRIORITY (PG_INT16_MIN - 1)
 
-/* A running claim. A probe only checks whether there is a ticket, and takes nothing. */
+/* Working state for a claim, or for a probe, which only checks whether a ticket is available */
 typedef struct ClaimState
 {
 	DbSlot *db;
@@ -86,19 +86,20 @@ typedef struct ClaimState
 	StoreTable *ready;
 	bool probe_only;
 	bool has_scheduler; /* a scheduler is running */
-	int64 min_own_seq;  /* of its own tickets, the transaction may take those from this number on */
+	/* Tickets inserted by our own transaction are claimable only if seq >= min_own_seq. */
+	int64 min_own_seq;
 	int max_jobs;
 	int nclaimed;
 	Ticket *tickets;
 	ClaimBudget *budget;
 	GroupFilter group_filter;
 	const int16 *priority_bound;
-	bool single_lease; /* take the jobs of one group, or only jobs without a group */
+	bool single_lease; /* claim from one group only, or only ungrouped jobs */
 	GroupClaimState group;
 	ParallelClaimState parallel;
-	bool group_deferred;         /* a group got no job, and its ticket is locked */
-	SuspectQuota *suspect_quota; /* NULL: suspects are taken like other jobs */
-	bool skipped_suspect;        /* the claim has met a suspect that it may not take */
+	bool group_deferred;         /* we hold a group's ticket but got none of its jobs */
+	SuspectQuota *suspect_quota; /* NULL to treat suspects like any other job */
+	bool skipped_suspect;        /* we found a suspect that exceeds the quota */
 } ClaimState;
 
 static bool
@@ -108,8 +109,8 @@ scheduler_running(DbSlot *db)
 }
 
 /*
- * Returns true if claims of this job were rolled back so often that the scheduler must first count
- * a crash. If no scheduler runs, the claim takes the job anyway.
+ * Have so many claims of this job rolled back that we must skip it until the scheduler has recorded
+ * a crash? Always false if no scheduler is running.
  */
 static bool
 rollback_limit_reached(ClaimState *claim, const Ticket *ticket)
@@ -122,8 +123,9 @@ rollback_limit_reached(ClaimState *claim, const Ticket *ticket)
 }
 
 /*
- * Returns true if the worker has room for the job of a ticket in a lane of suspects. Sets
- * ticket->crashes if the job is a suspect. It can be none if it is the new first job of a group.
+ * Check whether the worker's suspect quota allows claiming a ticket from a suspect lane. Sets
+ * ticket->crashes if the job really is a suspect; it might not be if a group's first job has
+ * changed since the ticket was written.
  */
 static bool
 fits_suspect_quota(ClaimState *claim, Snapshot snapshot, Ticket *ticket)
@@ -140,7 +142,7 @@ fits_suspect_quota(ClaimState *claim, Snapshot snapshot, Ticket *ticket)
 	return suspect_quota_allows(claim->suspect_quota, crashes);
 }
 
-/* Counts n jobs that were taken from groups. Returns true if the claim has all that it needs. */
+/* Account for n jobs claimed from groups. Returns true if the claim is now full. */
 static bool
 add_group_jobs(ClaimState *claim, int n)
 {
@@ -153,8 +155,8 @@ add_group_jobs(ClaimState *claim, int n)
 }
 
 /*
- * Takes the jobs of one turn of a group. They overwrite its ticket, which the claim has deleted.
- * Returns true if the claim has all that it needs.
+ * Claim one turn's worth of jobs from a group whose ticket we have just deleted. The jobs' tickets
+ * are stored starting at *ticket, overwriting the group's. Returns true if the claim is now full.
  */
 static bool
 claim_group_jobs(ClaimState *claim, Ticket *ticket)
@@ -173,10 +175,12 @@ claim_group_jobs(ClaimState *claim, Ticket *ticket)
 }
 
 /*
- * Takes the ticket in the slot, unless another transaction has locked or deleted it. For a group's
- * ticket, takes jobs from the backlog. Sets *passed to the last sequence number that the cursor may
- * pass. Returns true if the scan of the lane must end: the claim has all the tickets that it needs,
- * the ticket is that of a suspect for which the worker has no room, or settings have changed.
+ * Claim the ticket in "slot", unless another transaction has locked or deleted it. For a group's
+ * ticket, claim jobs from the group's backlog. Sets *last_seq to the highest sequence number that
+ * the cursor may advance past.
+ *
+ * Returns true if the lane scan must stop because the claim is full, the job exceeds the worker's
+ * suspect quota, or the queue's settings have changed.
  */
 static bool
 try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *last_seq)
@@ -232,11 +236,11 @@ try_claim_ticket(ClaimState *claim, Snapshot snapshot, TupleTableSlot *slot, int
 }
 
 /*
- * Returns the sequence number where the first scan from the cursor on ends.
+ * Choose the upper bound on sequence numbers for the initial scan from the cursor.
  *
- * A btree scan reads all matching entries of a leaf page before it returns the first one, which is
- * most of the cost of a small claim. So the range should contain about as many tickets as the claim
- * needs. The estimate uses how many sequence numbers the last claim passed for each job.
+ * A btree scan reads all matching entries on a leaf page before returning the first, and that
+ * dominates the cost of a small claim. We therefore aim for a range that holds about as many
+ * tickets as we need, based on how many sequence numbers per job the previous claim covered.
  */
 static int64
 initial_scan_end(const ClaimState *claim, const CursorScan *scan)
@@ -251,8 +255,9 @@ initial_scan_end(const ClaimState *claim, const CursorScan *scan)
 }
 
 /*
- * Takes the tickets of a lane and priority with sequence numbers from lo to hi. Returns true if
- * take() has ended the scan. Sets *passed as take() does, unless there is no ticket.
+ * Claim tickets of the given lane and priority with sequence numbers in [lo, hi]. Returns true if
+ * try_claim_ticket() stopped the scan. That function also sets *last_seq, which is left unchanged
+ * if the range is empty.
  */
 static bool
 scan_range(ClaimState *claim, int lane, int priority, Snapshot snapshot, int64 lo, int64 hi,
@@ -270,7 +275,7 @@ scan_range(ClaimState *claim, int lane, int priority, Snapshot snapshot, int64 l
 	return stop;
 }
 
-/* Scans the tickets after the cursor, from lo to hi. Returns true if take() has ended it. */
+/* Like scan_range(), but for tickets beyond the cursor. Records our progress in *scan. */
 static bool
 scan_tail(ClaimState *claim, int lane, CursorScan *scan, Snapshot snapshot, int64 lo, int64 hi)
 {
@@ -281,7 +286,7 @@ scan_tail(ClaimState *claim, int lane, CursorScan *scan, Snapshot snapshot, int6
 	return stop;
 }
 
-/* Scans the open intervals, then the tickets after the cursor. Records in scan how far it came. */
+/* Scan the cursor's open intervals, then the tickets beyond it, recording progress in *scan. */
 static void
 scan_lane(ClaimState *claim, int lane, CursorScan *scan)
 {
@@ -318,7 +323,7 @@ release_range(int code, Datum arg)
 	claim_cursor_release((CursorRange *) DatumGetPointer(arg));
 }
 
-/* Scans a reserved range, and releases it. Returns true if take() has ended the scan. */
+/* Scan a reserved range and release it. Returns true if try_claim_ticket() stopped the scan. */
 static bool
 scan_reserved_range(ClaimState *claim, int lane, CursorRange *range)
 {
@@ -344,8 +349,8 @@ scan_reserved_range(ClaimState *claim, int lane, CursorRange *range)
 }
 
 /*
- * Takes tickets from ranges that no other claim scans. Returns true if take() has ended a scan, and
- * false if there is no such range left.
+ * Reserve and scan ranges that no concurrent claim is scanning. Returns true if try_claim_ticket()
+ * stopped the scan, or false if there are no more ranges to reserve.
  */
 static bool
 scan_reserved_ranges(ClaimState *claim, int lane, CursorScan *scan)
@@ -360,15 +365,15 @@ scan_reserved_ranges(ClaimState *claim, int lane, CursorScan *scan)
 		if (scan_reserved_range(claim, lane, &range))
 			return true;
 		CHECK_FOR_INTERRUPTS();
-		/* The numbers of a lane can have long gaps, which growing ranges cross in a few steps. */
+		/* A lane's sequence numbers can have large gaps. Grow the range to cross them quickly. */
 		factor = range.nclaimed > 0 ? 1 : saturating_mul(factor, 4);
 	}
 	return false;
 }
 
 /*
- * Finds the lane's next priority above the given one, and copies its cursor into scan. Returns
- * false if there is none. Searches the index if the lane may have priorities without a cursor.
+ * Find the lane's next priority after prev_priority, and copy its cursor into *scan. Returns false
+ * if there is none. We fall back to the index if some priorities might lack a cursor.
  */
 static bool
 next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
@@ -380,7 +385,7 @@ next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
 
 	uint32 lost;
 
-	/* Only the index has tickets that this transaction has just made and not announced yet. */
+	/* The cursors don't know about our own unpublished tickets, so those require the index. */
 	if (slot && claim->min_own_seq == PG_INT64_MAX && claim_cursor_covers_lane(slot, lane, &lost))
 		return claim_cursor_next_priority(slot, claim->queue->id, lane, prev_priority, scan);
 	snapshot = store_get_snapshot();
@@ -404,7 +409,7 @@ next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
 	return true;
 }
 
-/* Tells a new cursor how far its tickets reach, so that claims can reserve ranges of them. */
+/* Initialize a new cursor's highest sequence number, which claims need to reserve ranges. */
 static void
 init_cursor_max_seq(ClaimState *claim, const CursorScan *scan, Snapshot snapshot)
 {
@@ -420,8 +425,8 @@ init_cursor_max_seq(ClaimState *claim, const CursorScan *scan, Snapshot snapshot
 }
 
 /*
- * Makes a cursor for each priority that the lane has in the index. After a restart, the cursors of
- * older tickets are missing.
+ * Create a cursor for each of the lane's priorities found in the index. This is needed after a
+ * restart, when existing tickets have no cursors.
  */
 static void
 init_lane_cursors(ClaimState *claim, int lane)
@@ -453,10 +458,11 @@ init_lane_cursors(ClaimState *claim, int lane)
 }
 
 /*
- * Returns true if the claim must look for due tickets itself, because no scheduler runs or the
- * scheduler is late. Wakes a late scheduler. Sets *from to the time where the search begins. Also
- * notes the time of the claim, as it holds the mutex anyway. Without a scheduler to wake them,
- * waiting sessions need the next due time, so this also sets queue->retry_at.
+ * Check whether the claim must look for due tickets itself, because the scheduler is not running or
+ * is late. A late scheduler is woken up. Sets *from to the due time at which to start scanning.
+ *
+ * Since we hold the mutex anyway, also update last_claim_at. If there is no scheduler to wake
+ * waiting sessions, set queue->retry_at to the next due time.
  */
 static bool
 must_promote_due_tickets(ClaimState *claim, TimestampTz *from)
@@ -484,7 +490,7 @@ must_promote_due_tickets(ClaimState *claim, TimestampTz *from)
 	return true;
 }
 
-/* For a probe: returns true if the queue has a due ticket that no other transaction has locked. */
+/* Does the queue have an unlocked due ticket? Used by probes. */
 static bool
 has_due_ticket(ClaimState *claim, TimestampTz from)
 {
@@ -492,7 +498,7 @@ has_due_ticket(ClaimState *claim, TimestampTz from)
 	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	bool found = false;
-	int nskipped = 0; /* to the scheduler, as by due_ticket_promote_for_claim() */
+	int nskipped = 0; /* left to the scheduler; see due_ticket_promote_for_claim() */
 
 	store_delayed_scan(&scan, delayed, snapshot, claim->queue->id, from, clock_now());
 	while (!found && nskipped < PROMOTE_BATCH_SIZE && store_scan_next(&scan))
@@ -512,16 +518,16 @@ has_due_ticket(ClaimState *claim, TimestampTz from)
 	return found;
 }
 
-/* Returns true if what the claim has met so far keeps it from taking tickets of a lane. */
+/* Is this lane ruled out by what we have claimed or skipped so far? */
 static bool
 should_skip_lane(const ClaimState *claim, int lane)
 {
-	/* An executor takes jobs of one group, or only jobs without a group. */
+	/* An executor claims either one group's jobs or ungrouped jobs, never a mix. */
 	return (claim->single_lease && claim->nclaimed > 0 && lane_has_groups(lane)) ||
 		   (claim->skipped_suspect && lane_has_suspects(lane));
 }
 
-/* Finds the first priority of each lane. */
+/* Position each lane's scan at its most urgent priority. */
 static void
 open_lanes(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 {
@@ -532,7 +538,7 @@ open_lanes(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 							next_priority(claim, lane, BEFORE_FIRST_PRIORITY, &scans[lane]);
 }
 
-/* Scans one priority of a lane. Moves its cursor, unless the claim is a probe or part of a test. */
+/* Scan one priority of a lane and advance its cursor, except in a probe or test transaction. */
 static void
 scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 {
@@ -546,8 +552,8 @@ scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 }
 
 /*
- * For a queue with aging: returns the lane with the oldest ticket of any priority, as far as the
- * cursors show it, and sets its scan to that priority. Returns -1 if there is no ticket.
+ * For aging, find the lane with the oldest ticket of any priority, judging by cursor positions, and
+ * point its scan at that priority. Returns -1 if there are no tickets.
  */
 static int
 find_oldest_lane(ClaimState *claim, const JobqLane *order, CursorScan *scans, bool *has_tickets)
@@ -568,8 +574,8 @@ find_oldest_lane(ClaimState *claim, const JobqLane *order, CursorScan *scans, bo
 
 			CHECK_FOR_INTERRUPTS();
 			/*
-			 * Two cursors that no claim has used yet are equal. Then the one that usually comes
-			 * later wins.
+			 * Cursors that have never been used compare equal. Break ties in favor of the cursor
+			 * that would normally be scanned later.
 			 */
 			if (best < 0 || start <= (best_scan.nopen > 0 ? best_scan.open_intervals[0].lo
 														  : best_scan.start_seq))
@@ -585,7 +591,7 @@ find_oldest_lane(ClaimState *claim, const JobqLane *order, CursorScan *scans, bo
 	return best;
 }
 
-/* Scans the lanes in the order of their priorities, until the claim is full. */
+/* Scan the lanes in priority order until the claim is full. */
 static void
 claim_ready_tickets(ClaimState *claim)
 {
@@ -622,7 +628,7 @@ claim_ready_tickets(ClaimState *claim)
 				(best < 0 || scans[lane].priority < scans[best].priority))
 				best = lane;
 		}
-		/* No ticket of their priority is left, so the parallel groups can have more turns. */
+		/* Give the parallel groups we hold more turns once their priority has no other tickets. */
 		if (claim->parallel.held_groups != NIL &&
 			add_group_jobs(claim,
 						   parallel_claim_more_turns(&claim->parallel, &claim->group,
@@ -641,7 +647,7 @@ claim_ready_tickets(ClaimState *claim)
 	claim->queue->skipped_suspects = claim->skipped_suspect;
 }
 
-/* Returns how many pages this process has read so far, from the cache or from disk. */
+/* Return this backend's total number of shared buffer hits and reads. */
 static inline int64
 buffer_access_count(void)
 {
@@ -649,9 +655,9 @@ buffer_access_count(void)
 }
 
 /*
- * Takes up to request->max_jobs tickets and returns their number. The array tickets must be able to
- * hold that many. Never waits for a locked ticket. Does not check the limits of the queue, nor
- * whether it is paused.
+ * Claim up to request->max_jobs tickets into "tickets", which must be large enough, and return the
+ * number claimed. Never waits for a locked ticket. The caller is responsible for checking the
+ * queue's limits and whether it is paused.
  */
 int
 claim_tickets(const ClaimRequest *request, Ticket *tickets)
@@ -703,15 +709,15 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 }
 
 /*
- * Notes that a worker has asked for jobs, although a pause or a limit allows it none. Otherwise
- * problems() would report a queue without workers when the pause or the limit ends.
+ * Record that a worker asked for jobs while the queue was paused or at a limit. Otherwise,
+ * problems() would report that the queue has no workers as soon as jobs can start again.
  */
 void
 claim_record_throttled(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 
-	queue->skipped_suspects = false; /* the session now waits for the same thing as all others */
+	queue->skipped_suspects = false; /* we're now waiting for the queue, not for suspect quota */
 	if (queue->slot == NULL)
 		return;
 	SpinLockAcquire(&queue->slot->mutex);
@@ -720,9 +726,9 @@ claim_record_throttled(QueueInfo *queue)
 }
 
 /*
- * Returns true if a dequeue with this choice would probably find a job now. Takes nothing, and does
- * not wait for locks. Does not check the limits of the queue, nor whether it is paused. suspects
- * says whether the worker is assumed to have room for suspects.
+ * Would a dequeue with this group filter be likely to find a job now? This claims nothing, never
+ * waits for locks, and ignores the queue's limits and paused state. If include_suspects is true,
+ * assume that the worker can accept suspects.
  */
 bool
 claim_would_find_job(DbSlot *db, QueueInfo *queue, GroupFilter group_filter, bool include_suspects)

@@ -1,4 +1,4 @@
-/* claim.h: takes tickets for a dequeue */
+/* claim.h: claiming ready tickets for dequeue */
 #ifndef JOBQ_CLAIM_H
 #define JOBQ_CLAIM_H
 
@@ -10,33 +10,32 @@
 /* How long a claim waits for the scheduler to promote a due ticket before doing it itself. */
 #define SCHEDULER_GRACE_USECS (100 * INT64CONST(1000))
 
-/* What a dequeue asks for. */
+/* Parameters for a claim */
 typedef struct ClaimRequest
 {
 	DbSlot *db;
 	QueueInfo *queue;
 	int max_jobs;
-	ClaimBudget *budget; /* NULL: no limit */
-	int group_batch;     /* most jobs in a lease of a group of weight 1 */
+	ClaimBudget *budget; /* NULL if unlimited */
+	int group_batch;     /* max jobs per lease for a group of weight 1 */
 	GroupFilter group_filter;
-	const int16 *priority_bound; /* take only jobs with a smaller priority number; NULL: all jobs */
+	const int16 *priority_bound; /* if not NULL, claim only priority numbers below this */
 	/*
-	 * Without a scheduler, a claim itself makes due tickets ready and ends expired leases. This
-	 * says whether it does so for groups, too. Their tickets then stay locked until the transaction
-	 * ends.
+	 * When there is no scheduler, a claim promotes due tickets and reclaims expired leases itself.
+	 * If true, it includes groups, whose tickets then stay locked until end of transaction.
 	 */
 	bool maintain_groups;
-	int64 lease_usecs; /* microseconds; 0: the usual length for the queue or group */
+	int64 lease_usecs; /* lease duration, or 0 for the queue's or group's default */
 	text *worker;
-	int *nexpired; /* counts jobs that had expired and were ended; or NULL */
+	int *nexpired; /* if not NULL, incremented for each job whose TTL had expired */
 	/*
-	 * Unless NULL, this is set if the claim has taken the ticket of a group, but none of its jobs.
-	 * The group cannot continue before the commit, so the session must not wait.
+	 * If not NULL, set to true when we claim a group's ticket but none of its jobs. The group is
+	 * then stalled until we commit, so the session must not go on to wait for jobs.
 	 */
 	bool *group_deferred;
 	/*
-	 * If an executor asks, the key that marks its leases, else 0. An executor gets the jobs of one
-	 * lease, and runs them in their order.
+	 * Key identifying the executor's leases, or 0 if the caller is not an executor. An executor
+	 * claims a single lease and runs its jobs in order.
 	 */
 	int64 executor_key;
 } ClaimRequest;

@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * claim_budget.c
- *		Limits the size and the cost of what one call delivers.
+ *		Limits on the total size and cost of the jobs returned by one call.
  *
- * A worker that asks for a thousand jobs cannot know that the next ones are large or expensive.
- * The claim measures each job when it takes its ticket, because a ticket cannot be put back in its
- * place.
+ * A worker that asks for a thousand jobs can't know whether they will be large or expensive. We
+ * measure each job as we claim it, rather than trimming the result afterward, because a deleted
+ * ticket can't be restored to its position in the queue.
  *
  *-------------------------------------------------------------------------
  */
@@ -19,7 +19,7 @@
 #include "jobs/transition.h"
 #include "jobs/workflows/step.h"
 
-/* Returns the size of a jsonb value, as max_payload_bytes counts it. */
+/* Return the size of a jsonb value, measured the same way as for max_payload_bytes. */
 static int64
 jsonb_datum_size(Datum datum, bool isnull)
 {
@@ -36,8 +36,8 @@ jsonb_datum_size(Datum datum, bool isnull)
 }
 
 /*
- * Counts the cost, the payload, the headers and the steps of a job whose ticket the claim has
- * taken. A job that has expired will not start, so it costs nothing.
+ * Charge a newly claimed job to the budget: its cost, and the size of its payload, headers and
+ * steps. An expired job won't start, so its cost is not charged.
  */
 void
 claim_budget_charge(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
@@ -46,7 +46,7 @@ claim_budget_charge(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ti
 	Datum datum;
 	bool isnull;
 
-	/* To read the row would make a claim of many small jobs a tenth slower. */
+	/* Fast path: fetching each row would slow down a claim of many small jobs by about 10%. */
 	if (ticket->bytes > 0 && ticket->bytes <= budget->bytes_per_job && budget->max_cost == 0)
 	{
 		budget->bytes_remaining -= ticket->bytes;
@@ -72,7 +72,7 @@ claim_budget_charge(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ti
 	}
 }
 
-/* Closes what claim_budget_charge() has opened. The count stays. budget can be NULL. */
+/* Release resources acquired by claim_budget_charge(), keeping the totals. budget may be NULL. */
 void
 claim_budget_end(ClaimBudget *budget)
 {

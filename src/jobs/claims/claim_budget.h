@@ -1,4 +1,4 @@
-/* claim_budget.h: limits the size and the cost of what one call delivers */
+/* claim_budget.h: limits on the total size and cost of the jobs returned by one call */
 #ifndef JOBQ_CLAIM_BUDGET_H
 #define JOBQ_CLAIM_BUDGET_H
 
@@ -7,18 +7,18 @@
 
 #define CLAIM_NO_BYTE_LIMIT PG_INT64_MAX
 
-/* How much more a call may deliver. Set the limits, and end with claim_budget_end(). */
+/* Size and cost budget for one call. Fill in the limits, and call claim_budget_end() when done. */
 typedef struct ClaimBudget
 {
-	int64 bytes_remaining; /* that are left; CLAIM_NO_BYTE_LIMIT: no limit */
-	int64 bytes_per_job;   /* this limit is not reached if all jobs have so many bytes */
-	int64 max_cost;        /* for which the rates of the queue have room; 0: no limit */
-	int64 total_cost;      /* of the jobs so far, if there is a limit */
-	StoreTable *job_table; /* opened when it is first needed */
+	int64 bytes_remaining; /* CLAIM_NO_BYTE_LIMIT if unlimited */
+	int64 bytes_per_job;   /* byte limit divided by the number of jobs requested */
+	int64 max_cost;        /* cost allowed by the queue's rate limits; 0 if unlimited */
+	int64 total_cost;      /* cost claimed so far; tracked only if max_cost > 0 */
+	StoreTable *job_table; /* opened on first use */
 	TupleTableSlot *slot;
 } ClaimBudget;
 
-/* Returns true if the call must take no more jobs. NULL: it has no limit. */
+/* Has the budget been used up? A NULL budget is unlimited. */
 static inline bool
 claim_budget_exhausted(const ClaimBudget *budget)
 {

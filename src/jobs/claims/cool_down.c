@@ -28,8 +28,9 @@
 #include "transaction/xact.h"
 
 /*
- * Returns the ids of the queues to which a cool-down applies: for a group only its queue, otherwise
- * all with the same limit_name. Needs spi_begin().
+ * Return the IDs of the queues that a cool-down affects. A group cool-down affects only the group's
+ * queue; a queue cool-down affects all queues with the same limit_name. The caller must have called
+ * spi_begin().
  */
 static List *
 get_affected_queues(const QueueInfo *queue, const text *key)
@@ -52,8 +53,8 @@ get_affected_queues(const QueueInfo *queue, const text *key)
 }
 
 /*
- * Lets no job start before until, from the commit on. key names the group, or is NULL for the whole
- * queue. Call this between xact_call_begin() and xact_call_end().
+ * Start a cool-down that takes effect at commit and ends at "until". key is the group key, or NULL
+ * for the whole queue. Must be called between xact_call_begin() and xact_call_end().
  */
 void
 cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
@@ -91,7 +92,7 @@ cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 	scheduler_request_task(TASK_TRIM_HISTORY, timestamp_add(until, USECS_PER_MINUTE));
 }
 
-/* Lets a queue that has just got a limit_name cool down with the others of that name. */
+/* After a queue is given a limit_name, copy any active cool-down from queues sharing the name. */
 void
 cool_down_inherit(QueueInfo *queue)
 {
@@ -114,7 +115,7 @@ cool_down_inherit(QueueInfo *queue)
 		cool_down_begin(queue, NULL, until);
 }
 
-/* Ends what cool_down_begin() has begun with the same arguments, if anything. */
+/* Cancel the group's cool-down, or the queue's if key is NULL. No-op if there is none. */
 void
 cool_down_end(QueueInfo *queue, const text *key)
 {
@@ -142,7 +143,7 @@ cool_down_end(QueueInfo *queue, const text *key)
 	spi_end(&scope);
 }
 
-/* Returns true if the queue cools down now, or the group with this key, which can be NULL. */
+/* Is the queue or the given group in a cool-down? Pass a NULL key to check only the queue. */
 bool
 cool_down_is_active(QueueInfo *queue, const text *key)
 {

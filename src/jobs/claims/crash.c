@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * crash.c
- *		Counts the crashes of jobs.
+ *		Per-job crash counting.
  *
  * A crash is an attempt that reports no result. One poison job can crash every job on its worker,
  * and the server cannot tell which job was to blame. A crashed attempt therefore gets a number and
@@ -9,8 +9,8 @@
  * counts its consecutive crashes. suspect.c separates jobs that crash repeatedly, until the culprit
  * crashes alone.
  *
- * The caller of each function owns the job, as for transition.c. The slot of the job contains the
- * new version of its row afterwards.
+ * As in transition.c, the caller must own the job. On return, the job's slot holds the updated
+ * tuple.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,8 +31,8 @@ quote_worker_name(const text *worker)
 }
 
 /*
- * Returns the error of a job that dies of its crashes. The first line is the same for all such
- * jobs, so that they have the same kind of error.
+ * Build the error text for a job that has reached the crash limit. The first line is constant, so
+ * that all such jobs are grouped under the same error kind.
  */
 static text *
 build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cause)
@@ -51,11 +51,11 @@ build_crash_limit_error(int64 job_id, const JobAttempt *attempt, const text *cau
 }
 
 /*
- * Counts the crash of a job, and changes *failure accordingly. The caller then passes it to
+ * Record a crash against a job and adjust *failure, which the caller should then pass to
  * transition_fail() or group_lease_fail_job().
  *
- * Depending on the queue's on_crash, the crash also uses an attempt. The job then dies only when it
- * has none left.
+ * If the queue's on_crash setting makes crashes count as attempts, the crash limit doesn't apply,
+ * and the job is retried until it runs out of attempts.
  */
 void
 crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attempt,
@@ -76,10 +76,10 @@ crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const Job
 }
 
 /*
- * Counts a crash for a job that was behind the first unfinished one in the lease of its group. The
- * worker may have run it without having reported the jobs before it, so it can be the cause. It
- * returns without a failure and without an attempt. A suspect is never behind another job in a
- * lease, so it never dies of this.
+ * Record a crash against a job that follows the first unfinished job in a group lease. It could be
+ * the culprit, because the worker may have started it before reporting the earlier jobs. It is
+ * requeued without recording a failure or using an attempt. A suspect is always first in its lease,
+ * so this can never push a job to the crash limit.
  */
 void
 crash_record_later_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)

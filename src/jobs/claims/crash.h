@@ -1,4 +1,4 @@
-/* crash.h: counts the crashes of jobs */
+/* crash.h: per-job crash counting */
 #ifndef JOBQ_CRASH_H
 #define JOBQ_CRASH_H
 

@@ -19,7 +19,7 @@
 #include "cache/spi.h"
 #include "jobs/claims/drained_worker.h"
 
-/* Looks the worker up in jobq_internal.draining_worker. */
+/* Has drain_worker() been called for this worker since our session started? */
 static bool
 has_drain_request(const text *worker)
 {
@@ -34,10 +34,11 @@ has_drain_request(const text *worker)
 }
 
 /*
- * Returns true if this session must not get jobs for the worker. worker can be NULL.
+ * Return true if the worker is drained, so this session must not claim jobs for it. worker may be
+ * NULL.
  *
- * Remembers the last answer. The counter grows after the commit that changes a mark, so an answer
- * that is older than the commit does not last.
+ * We cache the last result. drain_generation is incremented after a change commits, which
+ * invalidates any result computed before the commit.
  */
 bool
 worker_is_drained(DbSlot *db, const text *worker)
@@ -53,7 +54,7 @@ worker_is_drained(DbSlot *db, const text *worker)
 	if (cached_generation != generation || cached_len != VARSIZE_ANY_EXHDR(worker) ||
 		memcmp(cached_name, VARDATA_ANY(worker), cached_len) != 0)
 	{
-		cached_len = -1; /* the search may fail */
+		cached_len = -1; /* invalidate the cache in case the lookup throws an error */
 		drained = has_drain_request(worker);
 		cached_generation = generation;
 		cached_len = VARSIZE_ANY_EXHDR(worker);

@@ -1,4 +1,4 @@
-/* drained_worker.h: workers that get no more jobs */
+/* drained_worker.h: checking whether a worker has been drained */
 #ifndef JOBQ_DRAINED_WORKER_H
 #define JOBQ_DRAINED_WORKER_H
 

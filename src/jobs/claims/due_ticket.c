@@ -1,10 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * due_ticket.c
- *		Makes delayed tickets ready when they are due.
+ *		Promotion of due tickets from delayed to ready.
  *
- * The scheduler does this for all queues (promote_due_jobs.c). A dequeue does it for its own
- * queue if no scheduler runs, or if the scheduler is late.
+ * Normally the scheduler promotes tickets for all queues (promote_due_jobs.c). If it is late or not
+ * running, dequeue promotes the tickets of its own queue.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +26,7 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* Notes the new tickets, so that claims look for them: one interval for each lane and priority. */
+/* Record new ready tickets for publishing to the claim cursors, one range per lane and priority. */
 static void
 record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 {
@@ -66,9 +66,10 @@ record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 }
 
 /*
- * Removes the tickets and receipts of groups, and the tickets of jobs that join a group, from a
- * list of due tickets. The commit returns the tickets of groups and adds the jobs to the backlogs.
- * Notes the counter of the old state for all jobs. Returns how many tickets are left.
+ * Filter group-related entries out of an array of due tickets, and defer them until commit. These
+ * are group tickets, recheck requests, and jobs that are due to join a group's backlog. Also
+ * decrement the counter for each job's previous state, grouped or not. Returns the number of
+ * tickets left in the array.
  */
 static int
 defer_group_tickets(QueueInfo *queue, Ticket *tickets, int n)
@@ -135,8 +136,8 @@ defer_group_tickets(QueueInfo *queue, Ticket *tickets, int n)
 }
 
 /*
- * Sets the lanes of the tickets of jobs without a group. Each crash of such a job has the number of
- * an attempt, so most jobs cannot be suspects, and their rows are not read.
+ * Assign a lane to each ungrouped job's ticket. Every crash of an ungrouped job increments its
+ * attempt number, so we can rule out most jobs as suspects without fetching their rows.
  */
 static void
 assign_lanes(Ticket *tickets, int n)
@@ -158,10 +159,12 @@ assign_lanes(Ticket *tickets, int n)
 }
 
 /*
- * Makes due tickets ready. The caller has deleted them from delayed and passes them in the order in
- * which they were due. The tickets of jobs are inserted into ready. What belongs to groups follows
- * at commit: a job joins the backlog, and the ticket of a group is returned. Returns how many
- * tickets are in ready now. These are the first ones of the list.
+ * Promote due tickets, which the caller must have deleted from jobq_internal.delayed and must pass
+ * in order of due time.
+ *
+ * Tickets of ungrouped jobs are inserted into jobq_internal.ready and moved to the front of the
+ * array, and we return their number. Adding jobs to group backlogs and returning group tickets is
+ * deferred until commit.
  */
 int
 due_ticket_promote(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets, int n)
@@ -194,8 +197,8 @@ due_ticket_promote(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tick
 }
 
 /*
- * Returns a copy of the key of the group that the job of a ticket will join, or NULL. *job is the
- * table, or NULL if it is not open yet.
+ * Return a copy of the group key if the ticket's job will join a group, else NULL. The job table is
+ * opened on demand if *job is NULL.
  */
 text *
 due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
@@ -210,7 +213,7 @@ due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
 	return key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL;
 }
 
-/* Returns the queue's first due time that is later than the given time, or DT_NOEND. */
+/* Return the queue's earliest due time later than "after", or DT_NOEND if there is none. */
 TimestampTz
 due_ticket_next_time(const QueueInfo *queue, TimestampTz after)
 {
@@ -240,12 +243,12 @@ list_contains_key(const List *keys, const text *key)
 }
 
 /*
- * Makes up to max due tickets of a queue ready, in the transaction of a dequeue. A dequeue calls
- * this when no scheduler runs or the scheduler is late, so that due jobs take their turn by
- * priority. The scan starts at the time from. If groups is false, it leaves out the tickets of
- * groups, and of jobs that join a group. It also leaves the latter to a scheduler that runs.
- * *first_seq is lowered to the first sequence number of the new tickets, which this transaction may
- * take.
+ * Promote up to "max" of a queue's due tickets, scanning from due time "from". dequeue calls this
+ * when the scheduler is late or not running, so that due jobs still compete by priority.
+ *
+ * Unless include_groups is true, we skip group tickets and jobs that would join a group. Such jobs
+ * are also skipped whenever a scheduler is running. *first_seq is lowered to the first new ticket's
+ * sequence number, which allows our transaction to claim the new tickets.
  */
 void
 due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz from,
@@ -257,7 +260,7 @@ due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz 
 	StoreScan scan;
 	bool defer_joins = db->scheduler_latch != NULL && !xact_is_test;
 	StoreTable *job = NULL;
-	List *busy_keys = NIL; /* the keys of groups of which another dequeue may have an earlier job */
+	List *busy_keys = NIL; /* groups for which another dequeue may hold an earlier job */
 	int nskipped = 0;
 	int n = 0;
 
@@ -270,13 +273,16 @@ due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz 
 		store_ticket_read(TABLE_DELAYED, scan.slot, &tickets[n]);
 		if (!include_groups && (tickets[n].group_id > 0 || tickets[n].joins_group))
 			continue;
-		/* Its commit could wait for their groups, or pass the jobs that the scheduler has taken. */
+		/*
+		 * Leave grouped jobs to the scheduler. Our commit could block on their groups, or add them
+		 * ahead of earlier jobs that the scheduler is promoting.
+		 */
 		if (defer_joins && tickets[n].joins_group)
 		{
 			nskipped++;
 			continue;
 		}
-		/* The transaction does not take jobs that it has itself enqueued, unless it is a test. */
+		/* Only a test transaction may claim jobs that it enqueued itself. */
 		if (tickets[n].inserted_by_my_xact && !xact_is_test)
 			continue;
 		key = due_ticket_group_key(&job, snapshot, &tickets[n]);

@@ -1,4 +1,4 @@
-/* due_ticket.h: makes delayed tickets ready when they are due */
+/* due_ticket.h: promotion of due tickets from delayed to ready */
 #ifndef JOBQ_DUE_TICKET_H
 #define JOBQ_DUE_TICKET_H
 

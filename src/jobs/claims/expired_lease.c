@@ -1,15 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * expired_lease.c
- *		Cleans up leases that have expired or whose session has exited.
+ *		Reclaiming leases that have expired or whose session has exited.
  *
- * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a later
- * snapshot shows for certain which jobs of the lease have not ended. A lease is skipped if another
- * transaction has locked it, or one of its jobs. But the jobs of a shared lease do not wait for
- * each other: those that are not locked leave it, and its row stays.
+ * We lock the lease row and then its job rows, never waiting. Only a snapshot taken after that
+ * shows reliably which jobs are still unfinished. If another transaction has locked the lease or
+ * any of its jobs, we skip the lease. Shared leases are the exception, because their jobs must not
+ * hold each other up: we reclaim the unlocked jobs and keep the lease row for the rest.
  *
- * The scheduler does this for all queues (reclaim_leases.c). While no scheduler runs, a dequeue
- * does it for its own queue.
+ * Normally the scheduler reclaims leases for all queues (reclaim_leases.c). When it is not running,
+ * dequeue reclaims the leases of its own queue.
  *
  *-------------------------------------------------------------------------
  */
@@ -39,17 +39,17 @@
 #include "transaction/xact.h"
 
 /*
- * While no scheduler runs, a session searches for expired leases at most once in SCAN_INTERVAL_USECS
- * microseconds, and then looks at no more than MAX_LEASES_PER_SCAN leases.
+ * When no scheduler is running, each session scans for expired leases at most once per
+ * SCAN_INTERVAL_USECS, examining at most MAX_LEASES_PER_SCAN leases.
  */
 #define SCAN_INTERVAL_USECS (200 * 1000)
 #define MAX_LEASES_PER_SCAN 20000
-/* The pause after an error in this search. */
+/* How long to wait before scanning again after an error */
 #define ERROR_BACKOFF_USECS (10 * USECS_PER_SEC)
 
 /*
- * Returns true if some jobs of a lease can expire without the others. In the lease of a group or of
- * an executor, it matters which job is the first.
+ * Can this lease's jobs be reclaimed independently of each other? Not for group and executor
+ * leases, where the first unfinished job is treated specially.
  */
 static bool
 can_reclaim_partially(const Lease *row)
@@ -58,8 +58,9 @@ can_reclaim_partially(const Lease *row)
 }
 
 /*
- * Sets row->busy to the jobs of a lease that another transaction has locked. With lock, locks the
- * others. Returns false if some are busy, and no job can end without them.
+ * Set row->locked_jobs_mask to the lease's jobs that other transactions have locked. If "lock" is
+ * true, also lock the remaining jobs. Returns false if conflicting locks prevent us from reclaiming
+ * any job.
  */
 static bool
 check_job_locks(Lease *row, bool lock)
@@ -88,17 +89,21 @@ check_job_locks(Lease *row, bool lock)
 		   (any_unlocked && can_reclaim_partially(row));
 }
 
-/* Returns true if no extension keeps a lease. The caller has its row or its expiry lock. */
+/*
+ * Recheck that the lease has expired, allowing for concurrent extensions and grace periods. The
+ * caller must hold the lease's row lock or its expiry lock.
+ */
 static bool
 has_expired(StoreTable *lease_table, const Lease *row)
 {
-	TimestampTz now = clock_now(); /* before liveness_grace_deadline(), see lease_extension.c */
+	/* Read the clock before calling liveness_grace_deadline(); see lease_extension.c. */
+	TimestampTz now = clock_now();
 	Lease newest = *row;
 
 	if (row->keep_row)
 	{
 		store_lease_merge_uncommitted(lease_table, &newest);
-		/* That scan can miss a row that cancel() is updating. */
+		/* Reread the lease, since the scan above can miss a row that cancel() is updating. */
 		if (newest.lease_until > now || !store_lease_reread(lease_table, &newest))
 			return false;
 	}
@@ -106,15 +111,19 @@ has_expired(StoreTable *lease_table, const Lease *row)
 }
 
 /*
- * Locks an expired lease and its jobs, as far as this is possible, and sets row->busy and
- * row->stays. Returns TM_Ok if jobs can end, and TM_Deleted if the lease has ended.
+ * Lock an expired lease and as many of its jobs as possible, setting row->locked_jobs_mask and
+ * row->keep_row. Returns TM_Ok if the caller can go on to reclaim jobs, or TM_Deleted if the lease
+ * no longer exists.
  */
 static TM_Result
 lock_lease(StoreTable *lease_table, Lease *row, bool session_exited)
 {
 	TM_Result result;
 
-	/* A lock that is of no use would keep the worker from extending or ending the lease. */
+	/*
+	 * Check the jobs first. Locking a lease that we can't reclaim would only keep the worker from
+	 * extending or releasing it.
+	 */
 	if (!check_job_locks(row, false))
 		return TM_WouldBlock;
 	result = store_lease_lock(lease_table, row, LEASE_EXCLUSIVE, false);
@@ -131,14 +140,14 @@ lock_lease(StoreTable *lease_table, Lease *row, bool session_exited)
 		return TM_WouldBlock;
 	}
 	if (row->keep_row)
-		(void) store_lease_reread(lease_table, row); /* Until now, cancel() could set bits. */
+		(void) store_lease_reread(lease_table, row); /* pick up any new cancel bits */
 	row->keep_row |= row->locked_jobs_mask != 0;
 	return TM_Ok;
 }
 
 /*
- * Locks leases as expired_lease_lock() does. With session_ended, also locks those that have not
- * expired.
+ * Workhorse for expired_lease_lock() and expired_lease_lock_orphans(). If session_exited is true,
+ * the leases need not have expired.
  */
 static int
 lock_leases(StoreTable *lease_table, Lease *rows, int n, bool session_exited,
@@ -166,10 +175,11 @@ lock_leases(StoreTable *lease_table, Lease *rows, int n, bool session_exited,
 }
 
 /*
- * Locks leases that have expired. Removes those from the list that have ended, that another
- * transaction has locked, or that were extended meanwhile. For the last two kinds, calls busy,
- * unless it is NULL, with the end of the lease, so that the caller can look again. Returns how many
- * leases are left in the list.
+ * Lock expired leases in preparation for reclaiming them. Leases that were concurrently deleted,
+ * locked or extended are removed from the array; returns the number remaining.
+ *
+ * If on_busy is not NULL, it is called with the expiry time of each locked or extended lease, so
+ * that the caller can schedule a retry.
  */
 int
 expired_lease_lock(StoreTable *lease_table, Lease *rows, int n, void (*on_busy)(TimestampTz ends))
@@ -177,7 +187,7 @@ expired_lease_lock(StoreTable *lease_table, Lease *rows, int n, void (*on_busy)(
 	return lock_leases(lease_table, rows, n, false, on_busy);
 }
 
-/* Does the same for leases whose session has ended, even if they have not expired. */
+/* Like expired_lease_lock(), but for leases whose session has exited, whether expired or not. */
 int
 expired_lease_lock_orphans(StoreTable *lease_table, Lease *rows, int n,
 						   void (*on_busy)(TimestampTz ends))
@@ -185,7 +195,7 @@ expired_lease_lock_orphans(StoreTable *lease_table, Lease *rows, int n,
 	return lock_leases(lease_table, rows, n, true, on_busy);
 }
 
-/* Returns true if the lease has lasted until its deadline, so that it could not be extended. */
+/* Did the lease run all the way to its deadline, beyond which it can't be extended? */
 static bool
 reached_deadline(const Lease *row)
 {
@@ -193,9 +203,12 @@ reached_deadline(const Lease *row)
 }
 
 /*
- * Returns true if the end of a lease is a crash of its jobs. It is not for an executor, where it is
- * known which job ran. Nor is it at the deadline, if the worker was still alive shortly before,
- * unless earlier jobs of a group have used a part of the time: had_all_time is false then.
+ * Should losing this lease count as a crash for its jobs?
+ *
+ * It doesn't for an executor lease, because we know which job was running. Nor does it if the lease
+ * reached its deadline and the worker had sent a recent heartbeat, which is a plain timeout. The
+ * latter applies only if had_full_timeout is true, meaning that no earlier job of the group used up
+ * part of the time.
  */
 static bool
 counts_as_crash(const Lease *row, bool had_full_timeout)
@@ -204,8 +217,8 @@ counts_as_crash(const Lease *row, bool had_full_timeout)
 }
 
 /*
- * Returns the error text of an attempt whose lease has expired. If the process of an executor has
- * ended, the handler may have caused this, so the error says so.
+ * Build the error text for an attempt whose lease is being reclaimed. For an executor, we report
+ * the process exit, since the handler may have caused it.
  */
 static text *
 build_expiry_error(const Lease *row, TupleTableSlot *job)
@@ -222,8 +235,8 @@ build_expiry_error(const Lease *row, TupleTableSlot *job)
 }
 
 /*
- * Returns how the attempt of a job has failed whose lease has expired, and counts it if it is a
- * crash. After a crash that uses no attempt, the job runs again at once.
+ * Build the JobFailure for a job whose lease has expired, and record a crash if "crashed" is true.
+ * A crash that doesn't use up an attempt is retried immediately.
  */
 static JobFailure
 build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
@@ -244,11 +257,11 @@ build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, Tupl
 }
 
 /*
- * Ends the jobs of a lease without a group. A leaving job is cancelled, and for the others an
- * attempt has failed. Returns how many jobs there were.
+ * Reclaim the unfinished jobs of an ungrouped lease, and return their number. Superseded and
+ * cancel-requested jobs are cancelled; the rest get a failed attempt.
  *
- * An executor runs the jobs of a lease one after the other. So only the first one that is left can
- * have begun, and the others are returned without counting an attempt.
+ * An executor runs its jobs sequentially, so only the first unfinished job can have started. The
+ * later jobs are requeued without using an attempt.
  */
 static int
 reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
@@ -285,11 +298,11 @@ reclaim_ungrouped_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot
 }
 
 /*
- * Ends a group lease. The first job that is left is cancelled, or its attempt has failed. The jobs
- * after it return to the backlog. Returns how many jobs there were.
+ * Reclaim the unfinished jobs of a group lease, and return their number. The first is cancelled or
+ * gets a failed attempt, and the rest go back to the backlog.
  *
- * Only if no jobs return, the worker can still complete the first one. It would continue with the
- * next job otherwise, while another worker may already have it.
+ * Late completion is allowed only if there is just one unfinished job. Otherwise the worker would
+ * go on to its next job, which another worker might have claimed by then.
  */
 static int
 reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot,
@@ -303,7 +316,10 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 	while (last > 0 && !store_lease_fetch_job(tables->job, snapshot, row, last, job))
 		last--;
 	group_lease_begin_release(&release, tables, queue, row);
-	/* A dequeue that ends a lease may take only tickets with new numbers of this transaction. */
+	/*
+	 * Force a new sequence number. A dequeue that reclaims a lease can claim only those of its own
+	 * tickets that have newly allocated numbers.
+	 */
 	release.ticket_return.return_seq = 0;
 	for (int i = 0; i < row->njobs; i++)
 	{
@@ -335,7 +351,10 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 	return unfinished;
 }
 
-/* Ends a locked lease, but keeps it for its busy jobs. Returns how many jobs have left it. */
+/*
+ * Reclaim the jobs of a lease we have locked, and return their number. The lease row is deleted
+ * unless row->keep_row is set.
+ */
 static int
 reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot snapshot,
 			  TupleTableSlot *job)
@@ -343,7 +362,7 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 	QueueInfo *queue = queue_by_id(row->queue_id);
 	int unfinished = 0;
 
-	/* Each extension counts for the question whether this is a timeout or a crash. */
+	/* To tell a timeout from a crash, include uncommitted and shared memory extensions. */
 	if (row->keep_row)
 		store_lease_merge_uncommitted(lease_table, row);
 	row->lease_until = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
@@ -363,16 +382,16 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 		if (row->worker && counts_as_crash(row, true))
 			worker_report_record_crash(text_to_cstring(row->worker), queue->id);
 	}
-	/* Without waiting, this would take our own lock for that of another transaction. */
+	/* Pass wait = true, or store_delete() would mistake our own lock for a conflict. */
 	if (store_delete(lease_table, &row->tid, true) != TM_Ok)
 		elog(ERROR, "lease " INT64_FORMAT " was concurrently modified while locked", row->token);
 	return unfinished;
 }
 
 /*
- * Ends leases that expired_lease_lock() has locked. Calls working_on, unless it is NULL, with the
- * token of each lease before it ends the lease, and with 0 after that. Returns how many jobs the
- * leases had.
+ * Reclaim leases locked by expired_lease_lock(), and return the number of jobs reclaimed. If
+ * report_token is not NULL, it is called with each lease's token before processing the lease, and
+ * with 0 afterward.
  */
 int64
 expired_lease_reclaim(StoreTable *lease_table, Lease *rows, int n,
@@ -409,10 +428,10 @@ typedef struct LeaseReclaimArgs
 	int max_leases;
 	TimestampTz scan_from;
 	bool include_groups;
-	int nreclaimed; /* the result */
+	int nreclaimed; /* output: number of leases reclaimed */
 } LeaseReclaimArgs;
 
-/* Finds and ends expired leases of a queue. */
+/* subtransaction_run() callback to find and reclaim a queue's expired leases */
 static bool
 reclaim_queue_leases(void *arg)
 {
@@ -446,11 +465,11 @@ reclaim_queue_leases(void *arg)
 }
 
 /*
- * Ends up to max expired leases of a queue, in the transaction of a dequeue while no scheduler
- * runs. Leaves out leases of groups if groups is false. Returns how many leases it has ended.
+ * Reclaim up to "max" of a queue's expired leases, and return the number reclaimed. dequeue calls
+ * this when no scheduler is running. Group leases are skipped unless include_groups is true.
  *
- * *first_seq is lowered to a number below those of the new tickets, which this transaction may
- * take. An error is written to the server log, and does not stop the dequeue.
+ * *first_seq is lowered to below the new tickets' sequence numbers, which allows our transaction to
+ * claim them. Errors other than query cancellation are logged and don't abort the dequeue.
  */
 int
 expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max, bool include_groups,
@@ -467,7 +486,7 @@ expired_lease_reclaim_for_queue(DbSlot *db, QueueInfo *queue, int max, bool incl
 	args.scan_from = Min(db->lease_cursor, db->tasks[TASK_RECLAIM_EXPIRED_LEASES].requested_run_at);
 	SpinLockRelease(&db->mutex);
 	if (xact_is_test)
-		args.scan_from = DT_NOBEGIN; /* the scheduler knows nothing of this transaction's leases */
+		args.scan_from = DT_NOBEGIN; /* the lease cursor doesn't cover our uncommitted leases */
 	else if (next > now || (now < not_before && not_before - now <= ERROR_BACKOFF_USECS))
 		return 0;
 	not_before = now + SCAN_INTERVAL_USECS;

@@ -1,4 +1,4 @@
-/* expired_lease.h: ends leases that have expired */
+/* expired_lease.h: reclaiming expired and orphaned leases */
 #ifndef JOBQ_EXPIRED_LEASE_H
 #define JOBQ_EXPIRED_LEASE_H
 

@@ -1,15 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * late_completion.c
- *		Completes or fails a job for a worker whose lease has expired.
+ *		Completing or failing a job after its lease has expired.
  *
- * When a lease expires, its attempt has ended, and the job waits again or is dead. But the worker
- * may only be late. As long as no other worker has taken the job and the job is unchanged, the work
- * need not be done again. So the failure or the dead letter keeps the token, and complete() and
- * fail() call this file when they find no lease. This holds after a crash, not after a timeout.
+ * When a lease is reclaimed, its job is requeued or marked dead. The worker might merely be slow,
+ * however, and there's no need to repeat its work if the job has been neither claimed nor modified
+ * since. We therefore save the token in the failure or dead letter row, and complete() and fail()
+ * fall back to this module when they can't find the lease. This applies only if the expiry counted
+ * as a crash, rather than a timeout.
  *
- * These functions never wait for a worker that is taking the job. If another transaction has locked
- * the ticket or the dead letter, the lease is lost.
+ * We never wait for a concurrent claim. If another transaction has locked the ticket or the dead
+ * letter, we report the lease as lost.
  *
  *-------------------------------------------------------------------------
  */
@@ -28,8 +29,8 @@
 #include "transaction/xact.h"
 
 /*
- * Returns ITEM_MATCHED if the user may end the job. Otherwise returns ITEM_LOST, or
- * ITEM_RESULT_TOO_LARGE if the queue does not allow a result of this size.
+ * Check privileges and result size. Returns ITEM_LOST if the user may not finish the job,
+ * ITEM_RESULT_TOO_LARGE if the result exceeds the queue's limit, and otherwise ITEM_MATCHED.
  */
 static LeaseItemStatus
 check_item(LeaseItem *item, QueueInfo *queue)
@@ -54,8 +55,9 @@ make_late_attempt(const LeaseItem *item, const LostLease *lease, int32 number)
 }
 
 /*
- * Returns ITEM_MATCHED if the token can still end a job that waits for its next attempt. Then *queue
- * is its queue, and *last the failure of the attempt. Otherwise returns what check_item() does.
+ * Check whether the item's token can still finish a job that is waiting to be retried. If so,
+ * return ITEM_MATCHED and set *queue and *last to the job's queue and latest failure. Otherwise
+ * return ITEM_LOST or ITEM_RESULT_TOO_LARGE.
  */
 static LeaseItemStatus
 check_waiting_job(Snapshot snapshot, TupleTableSlot *job, LeaseItem *item, QueueInfo **queue,
@@ -68,7 +70,7 @@ check_waiting_job(Snapshot snapshot, TupleTableSlot *job, LeaseItem *item, Queue
 	return check_item(item, *queue);
 }
 
-/* Completes a job that waits for its next attempt. */
+/* Complete a job that is waiting to be retried. */
 static LeaseItemStatus
 complete_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
 {
@@ -90,10 +92,10 @@ complete_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, 
 }
 
 /*
- * Fails a job that waits for its next attempt. Its attempt is already counted. So the new failure
- * replaces the one of the expired lease.
+ * Fail a job that is waiting to be retried. The attempt has already been counted, so the worker's
+ * failure replaces the one recorded when the lease expired.
  *
- * If the job belongs to an ordered group, this takes the ticket of the group, as a worker does.
+ * For a job in an ordered group, we must claim the group's ticket, just as a worker would.
  */
 static LeaseItemStatus
 fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, LeaseItem *item)
@@ -133,9 +135,8 @@ fail_waiting_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *job, Leas
 }
 
 /*
- * Deletes a dead letter. If its job belongs to an ordered group, the group must still be blocked by
- * it, and continues. Returns false if the group has continued before, or if another transaction has
- * locked the dead letter.
+ * Delete a dead letter and, if the job is in an ordered group, unblock the group. Returns false if
+ * the group is no longer blocked by this job, or if another transaction has locked the dead letter.
  */
 static bool
 remove_dead_letter(JobTables *tables, Snapshot snapshot, QueueInfo *queue, TupleTableSlot *dead)
@@ -156,7 +157,7 @@ remove_dead_letter(JobTables *tables, Snapshot snapshot, QueueInfo *queue, Tuple
 		   store_delete(tables->dead_letter, &tid, true) == TM_Ok;
 }
 
-/* Does the same as check_waiting_job() for a job that is a dead letter. */
+/* Like check_waiting_job(), but for a dead job. */
 static LeaseItemStatus
 check_dead_job(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLease *lease)
 {
@@ -167,7 +168,7 @@ check_dead_job(TupleTableSlot *dead, LeaseItem *item, QueueInfo **queue, LostLea
 	return check_item(item, *queue);
 }
 
-/* Completes a job that is a dead letter. */
+/* Complete a dead job, removing its dead letter. */
 static LeaseItemStatus
 complete_dead_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *dead, LeaseItem *item)
 {
@@ -187,7 +188,7 @@ complete_dead_job(JobTables *tables, Snapshot snapshot, TupleTableSlot *dead, Le
 	return ITEM_OK;
 }
 
-/* Fails a job that is a dead letter. It stays one, but with the reason and error of the worker. */
+/* Fail a dead job. It stays dead, but gets the reason and error that the worker reported. */
 static LeaseItemStatus
 fail_dead_job(TupleTableSlot *dead, LeaseItem *item)
 {
@@ -221,8 +222,8 @@ fail_dead_job(TupleTableSlot *dead, LeaseItem *item)
 }
 
 /*
- * Forgets the token of an expired lease, because the job starts or is changed. The caller has taken
- * the job.
+ * Clear the saved token of an expired lease, so that it can no longer finish the job. Called when
+ * the job is restarted or modified. The caller must own the job.
  */
 void
 late_completion_revoke_token(TupleTableSlot *job)
@@ -239,9 +240,12 @@ late_completion_revoke_token(TupleTableSlot *job)
 }
 
 /*
- * Ends the job of a pair whose lease was not found: fails it if item->failure says how, or else
- * completes it. Returns the status that the call would have had in time; ITEM_LOST if the token is
- * not that of the last lease, or if the job was taken or changed since; or ITEM_RESULT_TOO_LARGE.
+ * Finish the job of an item whose lease was not found. The job is failed if item->failure is set,
+ * and completed otherwise.
+ *
+ * On success, returns the same status as if the lease had still been valid. Returns ITEM_LOST if
+ * the token isn't from the job's latest lease or the job has since been claimed or modified, and
+ * ITEM_RESULT_TOO_LARGE for an oversized result.
  */
 LeaseItemStatus
 late_completion_apply(JobTables *tables, LeaseItem *item)

@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * lease.c
- *		Finds and locks leases by token, and deletes a lease along with its last job.
+ *		Looking up and locking leases by token, and deleting them once they are empty.
  *
- * If one of these rules is broken, a job can be lost or run twice:
- * - A call that changes a job checks under the lock on the job's row that it is still in the lease.
- * - Whoever deletes a lease also ends each of its jobs, or notes in the job's row that it has left.
- * - TM_Updated means that an extend has written a new version of the row. The call searches again.
+ * Breaking any of these rules can lose a job or run it twice:
+ * - Before modifying a job, lock its row and verify that it still belongs to the lease.
+ * - When deleting a lease, either finish each of its jobs or set the job's left_token.
+ * - On TM_Updated, look the lease up again: a concurrent extend() has updated the tuple.
  *
- * README.md in this directory has the reasons, and ../locks.md the order of the locks.
+ * See README.md in this directory for the rationale, and ../locks.md for the lock order.
  *
  *-------------------------------------------------------------------------
  */
@@ -31,15 +31,16 @@
 #include "jobs/unique_key.h"
 
 /*
- * The most pairs in one call. Each can name another lease, and a call keeps all of them in memory.
+ * Maximum number of (job ID, token) pairs per call. This bounds memory use, since each pair can
+ * refer to a different lease, and we keep all the leases in memory.
  */
 #define MAX_LEASE_ITEMS 100000
 
 /*
- * Returns how long a lease lasts, in microseconds: as long as the worker asks for, else as long as
- * the group or its first job sets, else as long as the queue sets. For groups, a queue can set
- * another length than for other jobs. asked or of_group 0: not given. group_id 0: the jobs belong
- * to no group.
+ * Choose a lease duration, in microseconds. In order of precedence, we use the worker's request,
+ * the setting of the group or its first job (group_usecs), the queue's default for groups, and the
+ * queue's general default. Pass 0 for an unspecified duration, and a group_id of 0 for ungrouped
+ * jobs.
  */
 int64
 lease_choose_duration(const QueueInfo *queue, int64 requested_usecs, int64 group_id,
@@ -52,7 +53,7 @@ lease_choose_duration(const QueueInfo *queue, int64 requested_usecs, int64 group
 	return group_id > 0 && queue->group_lease > 0 ? queue->group_lease : queue->lease;
 }
 
-/* Returns the position of a job in a lease, or -1 if the lease does not contain it. */
+/* Return the job's index in the lease, or -1 if it isn't listed. */
 int
 lease_job_position(const Lease *lease, int64 job_id)
 {
@@ -62,7 +63,7 @@ lease_job_position(const Lease *lease, int64 job_id)
 	return -1;
 }
 
-/* Returns the status that SQL functions return. */
+/* Return the SQL-visible name of an item status. */
 const char *
 lease_item_status_name(LeaseItemStatus status)
 {
@@ -84,7 +85,7 @@ lease_item_status_name(LeaseItemStatus status)
 	return names[status];
 }
 
-/* Raises error JQ001. Does not return. */
+/* Raise the "lease lost" error (SQLSTATE JQ001). */
 void
 report_lease_lost(int64 job_id)
 {
@@ -99,8 +100,8 @@ report_lease_lost(int64 job_id)
 }
 
 /*
- * Reads the arguments job_ids and tokens of a function for many jobs. Sets *n to the number of
- * pairs. Raises 22023 if the arrays have different lengths, and 22004 if a job id is null.
+ * Build an array of items from a bulk function's job_ids and tokens arguments, and set *n to its
+ * length. Raises 22023 if the arrays differ in length, or 22004 if a job ID is null.
  */
 LeaseItem *
 lease_items_from_args(FunctionCallInfo fcinfo, int *n)
@@ -127,7 +128,7 @@ lease_items_from_args(FunctionCallInfo fcinfo, int *n)
 	return items;
 }
 
-/* Adds a row (job_id, status) to the result for each pair, in the order of the arguments. */
+/* Emit a (job_id, status) result row for each item, in argument order. */
 void
 lease_items_emit_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 {
@@ -157,8 +158,8 @@ compare_items_by_token(const void *a, const void *b)
 }
 
 /*
- * Opens the lease table and groups the pairs by their tokens, in ascending order. Locks nothing.
- * lease_list_close() must follow.
+ * Open the lease table and group the items by token, in ascending order. No rows are locked. The
+ * caller must call lease_list_close() when done.
  */
 void
 lease_list_open(LeaseList *list, LeaseItem *items, int n)
@@ -192,7 +193,7 @@ lease_list_open(LeaseList *list, LeaseItem *items, int n)
 	}
 }
 
-/* Returns true if the queue of the lease does not allow a result of this size or depth. */
+/* Does the item's result exceed the size or nesting limit of the lease's queue? */
 bool
 lease_result_too_large(const Lease *lease, const LeaseItem *item)
 {
@@ -202,8 +203,8 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 }
 
 /*
- * Returns true if the current user may finish jobs of the queue. If not, the call gives the same
- * answer as for a token that never existed.
+ * May the current user finish this queue's jobs? If not, callers must respond exactly as they would
+ * for a nonexistent token.
  */
 bool
 lease_item_allowed(const LeaseItem *item, int32 queue_id)
@@ -212,9 +213,9 @@ lease_item_allowed(const LeaseItem *item, int32 queue_id)
 }
 
 /*
- * Finds each pair's job in the lease. A pair is lost if the lease does not contain the job, if an
- * earlier pair names the same job, or if the user has no privileges on the queue. With found =
- * false, all are lost.
+ * Match each item to a job in the lease. An item is marked ITEM_LOST if the lease was not found or
+ * doesn't list the job, if it duplicates an earlier item, or if the user lacks privileges on the
+ * queue.
  */
 static void
 match_items(LeaseEntry *entry, bool found)
@@ -237,7 +238,7 @@ match_items(LeaseEntry *entry, bool found)
 	}
 }
 
-/* Returns how many of the pairs have the status ITEM_MATCHED. */
+/* Count the entry's items with status ITEM_MATCHED. */
 int
 lease_count_matched_items(const LeaseEntry *entry)
 {
@@ -248,7 +249,7 @@ lease_count_matched_items(const LeaseEntry *entry)
 	return n;
 }
 
-/* Returns a bit for each job of a lease that the call may end, or return to its group. */
+/* Return a bitmask of the lease's jobs that this call might finish or return to the backlog. */
 static uint64
 affected_jobs_mask(const LeaseEntry *entry, bool is_completion)
 {
@@ -258,7 +259,10 @@ affected_jobs_mask(const LeaseEntry *entry, bool is_completion)
 	return entry->matched_mask;
 }
 
-/* Returns another transaction that has locked one of these jobs, or InvalidTransactionId. */
+/*
+ * Return the XID of another transaction that has locked a job in affected_jobs_mask(), or
+ * InvalidTransactionId if there is none.
+ */
 static TransactionId
 find_job_lock_holder(const LeaseEntry *entry, bool is_completion)
 {
@@ -279,8 +283,9 @@ find_job_lock_holder(const LeaseEntry *entry, bool is_completion)
 }
 
 /*
- * Finds one lease, and deletes or locks it if the use requires this. Waits for the lease of a
- * group. For any other lease it waits only with may_wait, because its jobs can end without it.
+ * Look up one lease, and lock or delete it as "intent" requires. We always wait for a group lease.
+ * Ungrouped jobs can finish without the lease lock, so we wait for their lease only if may_wait is
+ * true.
  */
 static void
 acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool may_wait)
@@ -297,7 +302,10 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 		if (!found || lease_count_matched_items(entry) == 0)
 			return;
 		DEBUG_POINT("lease-found");
-		/* A transaction that has one job of a group may need the lease for the next one. */
+		/*
+		 * Wait for job locks before locking the lease. A transaction that holds one of the group's
+		 * jobs may need the lease for the next job, and would deadlock with us.
+		 */
 		if (entry->lease.group_id > 0 && entry->lease.njobs > 1 && intent != LEASE_INTENT_READ &&
 			store_wait_for_xact(find_job_lock_holder(entry, intent == LEASE_INTENT_COMPLETE)))
 			continue;
@@ -310,8 +318,8 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 		else if (intent != LEASE_INTENT_READ && entry->lease.group_id > 0)
 		{
 			/*
-			 * What happens to one job of a group decides about the next ones. So only one call at a
-			 * time can finish jobs of a group lease.
+			 * Each job's outcome determines what happens to the group's later jobs, so calls that
+			 * finish jobs in a group lease must be serialized.
 			 */
 			result = store_lease_lock(list->lease_table, &entry->lease, LEASE_EXCLUSIVE, true);
 		}
@@ -327,14 +335,14 @@ acquire_lease_entry(LeaseList *list, LeaseEntry *entry, LeaseIntent intent, bool
 }
 
 /*
- * Finds, locks or deletes every lease that the pairs name. Afterwards, the status of each pair is
- * ITEM_MATCHED, ITEM_RESULT_TOO_LARGE or ITEM_LOST. The caller must take a new snapshot before it reads the
- * jobs, since this function may have waited for a lock.
+ * Look up all the items' leases, and lock or delete them as "intent" requires. Sets each item's
+ * status to ITEM_MATCHED, ITEM_RESULT_TOO_LARGE or ITEM_LOST. This may wait for locks, so the
+ * caller must take a new snapshot before reading the jobs.
  */
 void
 lease_list_acquire(LeaseList *list, LeaseItem *items, int n, LeaseIntent intent)
 {
-	/* A transaction without an id has locked no job, so the owner of a lease cannot wait for it. */
+	/* If we have no XID yet, we hold no job locks, so waiting for a lease can't deadlock. */
 	bool may_wait = !TransactionIdIsValid(GetTopTransactionIdIfAny());
 
 	lease_list_open(list, items, n);
@@ -345,7 +353,7 @@ lease_list_acquire(LeaseList *list, LeaseItem *items, int n, LeaseIntent intent)
 	}
 }
 
-/* Finds those of these jobs that are still active. Returns how many. */
+/* Store the entry's affected jobs that are still active in "jobs", and return their number. */
 static int
 find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot *slot,
 				  bool is_completion, JobToLock *jobs)
@@ -370,8 +378,9 @@ find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot
 }
 
 /*
- * Locks the jobs that a call has still to end, in the order of sort_jobs_in_lock_order(), if there
- * are several. The call must do this before it changes the first job that has a key.
+ * Lock all the jobs that this call has yet to finish, in sort_jobs_in_lock_order() order. To avoid
+ * deadlocks, this must be done before modifying any job that has a unique key. It's a no-op for a
+ * single job.
  */
 void
 lease_lock_jobs(LeaseList *list, StoreTable *job_table, bool is_completion)
@@ -386,7 +395,7 @@ lease_lock_jobs(LeaseList *list, StoreTable *job_table, bool is_completion)
 		max_jobs += pg_popcount64(affected_jobs_mask(&list->entries[i], is_completion));
 	if (max_jobs < 2)
 		return;
-	CommandCounterIncrement(); /* hides the jobs that the call has ended */
+	CommandCounterIncrement(); /* hide the jobs we have already finished */
 	slot = store_create_slot(job_table);
 	jobs = palloc(max_jobs * sizeof(JobToLock));
 	for (int i = 0; i < list->nentries; i++)
@@ -401,9 +410,9 @@ lease_lock_jobs(LeaseList *list, StoreTable *job_table, bool is_completion)
 }
 
 /*
- * Makes this transaction the owner of a job without a group, so that it can let the job wait again
- * or die. The slot has the job's row, and afterwards its last version. Returns false if another
- * transaction has ended the run. Waits only for transactions that have locked this job.
+ * Lock an ungrouped job, making us its owner so that we can requeue it or mark it dead. "slot"
+ * holds the job's tuple, and is updated to the latest version. Returns false if another transaction
+ * has already finished the run. We wait only for locks on this job.
  */
 bool
 lease_lock_item_job(LeaseList *list, StoreTable *job_table, const LeaseItem *item,
@@ -414,16 +423,16 @@ lease_lock_item_job(LeaseList *list, StoreTable *job_table, const LeaseItem *ite
 	if (store_lease_lock_job(job_table, lease, item->position, slot, LEASE_EXCLUSIVE, true) !=
 		TM_Ok)
 		return false;
-	/* Until now, cancel() could set the bit of the job. */
+	/* cancel() may have set the job's cancel bit before we got the lock. */
 	if (!item->entry->deleted)
 		(void) store_lease_reread(list->lease_table, lease);
 	return true;
 }
 
 /*
- * Returns true if a job is still active in a lease. Ignores those whose bits are set in gone: the
- * call has just ended them, and the snapshot can still show them. Jobs usually end in their order,
- * so the search begins with the last one.
+ * Does the lease still have an active job? Jobs in finished_mask are ignored: we have just finished
+ * them, but they may still be visible to the snapshot. We search backward, since jobs usually
+ * finish in order.
  */
 static bool
 has_active_jobs(StoreTable *job_table, const Lease *lease, uint64 finished_mask)
@@ -442,20 +451,20 @@ has_active_jobs(StoreTable *job_table, const Lease *lease, uint64 finished_mask)
 	return found;
 }
 
-/* Deletes a lease if its last job has ended or left. */
+/* Delete the lease if it has no active jobs left. */
 static void
 delete_lease_if_empty(LeaseList *list, LeaseEntry *entry, StoreTable *job_table,
 					  uint64 finished_mask)
 {
-	/* If another transaction has locked the row, it stays until the lease expires. */
+	/* If another transaction has locked the lease, just let it expire. */
 	if (!has_active_jobs(job_table, &entry->lease, finished_mask) &&
 		store_lease_try_lock(list->lease_table, &entry->lease, LEASE_EXCLUSIVE))
 		(void) store_delete(list->lease_table, &entry->lease.tid, true);
 }
 
 /*
- * Deletes the leases whose last jobs the call has ended. The other leases do not change, because
- * the row of a job shows whether it is still active.
+ * Delete the leases that this call has emptied. Other leases need no update, because each job's own
+ * row shows whether it is still active.
  */
 void
 lease_delete_empty(LeaseList *list, StoreTable *job_table)

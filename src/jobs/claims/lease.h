@@ -10,71 +10,73 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* What a call did with one pair of job id and token. */
+/* Result of processing one (job ID, token) pair */
 typedef enum LeaseItemStatus
 {
-	ITEM_MATCHED, /* nothing yet: the call has found the lease, which contains the job */
+	ITEM_MATCHED, /* job found in its lease, but not yet processed */
 	ITEM_OK,
-	ITEM_ALREADY_COMPLETED, /* completed before, with this token */
+	ITEM_ALREADY_COMPLETED, /* previously completed with the same token */
 	ITEM_LOST,
-	ITEM_CANCEL_REQUESTED, /* extended, but the job was cancelled and the worker should stop */
+	ITEM_CANCEL_REQUESTED, /* extended, but the worker should stop the cancelled job */
 	ITEM_CANCELLED,
-	ITEM_RESULT_TOO_LARGE, /* nothing: the result is larger than the queue allows */
-	ITEM_DRAIN_REQUESTED,  /* extended, but the worker must give up the group */
-	ITEM_OUT_OF_ORDER,     /* nothing: an earlier job of the group has not ended */
+	ITEM_RESULT_TOO_LARGE, /* rejected: result exceeds the queue's limit */
+	ITEM_DRAIN_REQUESTED,  /* extended, but the worker must hand over the group */
+	ITEM_OUT_OF_ORDER,     /* rejected: an earlier job in the group is unfinished */
 	ITEM_RETRY,
 	ITEM_DEAD,
-	ITEM_BLOCKED, /* dead, and blocks its group */
+	ITEM_BLOCKED, /* dead, and now blocking its group */
 	NUM_ITEM_STATUS
 } LeaseItemStatus;
 
 typedef struct LeaseEntry LeaseEntry;
 
 /*
- * A pair of job id and token that the caller of an SQL function has passed. There can be 100,000 of
- * them, so this is kept small.
+ * A (job ID, token) pair passed to an SQL function. Keep this small, since one call can have
+ * 100,000 of them.
  */
 typedef struct LeaseItem
 {
 	int64 job_id;
 	int64 token;
-	Jsonb *result;                    /* for complete only */
-	const struct JobFailure *failure; /* for fail only (transition.h) */
+	Jsonb *result;                    /* used only by complete() */
+	const struct JobFailure *failure; /* used only by fail(); see transition.h */
 	LeaseEntry *entry;
 	LeaseItemStatus status;
-	int16 position; /* of the job in the arrays of the lease */
-	bool
-		skip_privilege_check; /* jobq itself makes the call, so do not check the user's privileges */
+	int16 position;            /* job's index in the lease's arrays */
+	bool skip_privilege_check; /* true for internal calls */
 } LeaseItem;
 
-/* All pairs with the same token. */
+/* A lease, and all the items that carry its token */
 struct LeaseEntry
 {
 	Lease lease;
-	bool deleted;      /* by this call, because the pairs name all of its jobs */
-	bool needs_delete; /* a group lease that must be deleted */
-	uint64
-		matched_mask; /* a bit for each position whose pair lease_list_acquire() has left ITEM_MATCHED */
+	bool deleted;        /* we deleted the lease, as the items cover all its jobs */
+	bool needs_delete;   /* group lease to be deleted by lease_delete_empty() */
+	uint64 matched_mask; /* job positions matched by lease_list_acquire() */
 	LeaseItem **items;
 	int nitems;
 };
 
-/* What a call needs the leases for. */
+/* What the caller intends to do with the jobs, which determines how their leases are locked */
 typedef enum LeaseIntent
 {
-	LEASE_INTENT_READ, /* keeps its job active: locks nothing */
-	LEASE_INTENT_LOCK, /* may end jobs later: locks the lease of a group exclusively */
-	LEASE_INTENT_FINISH, /* ends jobs: the same, but deletes a lease if the pairs name all of its jobs */
-	LEASE_INTENT_COMPLETE /* the same, but the next jobs of a group stay in the lease */
+	/* Jobs stay active. No locks are taken. */
+	LEASE_INTENT_READ,
+	/* Jobs may be finished later. Group leases are locked exclusively. */
+	LEASE_INTENT_LOCK,
+	/* Like LEASE_INTENT_LOCK, but a lease is deleted if the items cover all its jobs. */
+	LEASE_INTENT_FINISH,
+	/* Like LEASE_INTENT_FINISH, but a group's later jobs stay in the lease. */
+	LEASE_INTENT_COMPLETE
 } LeaseIntent;
 
-/* The pairs of a call, and the leases that they name. */
+/* The items of one call, grouped by lease */
 typedef struct LeaseList
 {
 	StoreTable *lease_table;
 	LeaseEntry *entries;
 	int nentries;
-	bool jobs_locked; /* by lease_lock_jobs() */
+	bool jobs_locked; /* has lease_lock_jobs() been called? */
 } LeaseList;
 
 extern int64 lease_choose_duration(const QueueInfo *queue, int64 requested_usecs, int64 group_id,
@@ -96,8 +98,8 @@ extern void lease_items_emit_rows(FunctionCallInfo fcinfo, LeaseItem *items, int
 JOBQ_NORETURN extern void report_lease_lost(int64 job_id);
 
 /*
- * Returns the token. null becomes 0, which no lease has. So the call answers as for any wrong
- * token.
+ * Fetch a token argument. NULL is mapped to 0, which matches no lease, so it is treated like any
+ * other invalid token.
  */
 static inline int64
 get_token_arg(FunctionCallInfo fcinfo, int argno)

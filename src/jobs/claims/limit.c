@@ -1,31 +1,32 @@
 /*-------------------------------------------------------------------------
  *
  * limit.c
- *		Limits how many jobs of a queue run at the same time, and says when the next may start.
+ *		Queue concurrency limits, and the earliest time at which the next job may start.
  *
  * Only leased jobs count, and their number is the sum of two counters in the queue's slot. The
- * first counts active jobs, and is updated once a commit is visible. The second, "reserved", counts
- * the jobs that open transactions have claimed or may still claim: a transaction reserves capacity
- * before it looks for jobs. At transaction end, both counters change under one mutex, so their sum
- * never undercounts.
+ * first counts active jobs, and is updated once a commit is visible. The second, num_reserved_jobs,
+ * counts the jobs that open transactions have claimed or may still claim: a transaction reserves
+ * capacity before it looks for jobs. At transaction end, both counters change under one mutex, so
+ * their sum never undercounts.
  *
- * A claim also reserves in a queue without a limit, because the queue can get one before the claim
- * commits. It reserves before it takes its snapshot. So either the claims under the new limit see
- * the reservation, or the snapshot shows the change, and the claim begins again (queue_is_stale()).
+ * Claims reserve capacity even in an unlimited queue, because a limit could be set before they
+ * commit. The reservation is made before taking the snapshot. Thus either claims that use the new
+ * limit see our reservation, or our snapshot sees the new limit and we start over (see
+ * queue_is_stale()).
  *
- * After a server start, the number of active jobs is not exact until the scheduler has counted the
- * tables. Until then, a claim counts the jobs in the leases, with a snapshot that it takes after it
- * has reserved. So each other claim is in the snapshot, or still reserved, or both.
+ * After a server start, the active count is inexact until the scheduler has recounted from the
+ * tables. In the meantime, each claim counts leased jobs itself, using a snapshot taken after its
+ * reservation. Every concurrent claim is then either visible or still reserved, or both.
  *
- * A queue beyond jobq.max_queues has no slot. Its claims take a shared lock instead, and a claim
- * under a limit gets no job while another transaction has this lock. Such a queue can get a slot or
- * join a limit at any time. So once the slots have run out, all claims under a limit look for these
- * locks, and count in the tables.
+ * Queues in excess of jobq.max_queues have no slot. Their claims hold a shared lock in place of a
+ * reservation, and a claim that is subject to a limit gets no jobs while another transaction holds
+ * that lock. Such a queue can obtain a slot or join a shared limit at any time, so once slots have
+ * run out, every limited claim checks for these locks and counts from the tables.
  *
- * Queues with the same limit_name share the limit. Jobs that run in any of them count for all, and
- * each queue compares the sum with its own concurrency.
+ * Queues with the same limit_name share a limit: each compares the total number of jobs running in
+ * all of them against its own concurrency setting.
  *
- * A job can also have to wait for a rate (rate.c) or for the end of a cool-down (cool_down.c).
+ * Jobs can also be held back by a rate limit (rate.c) or a cool-down (cool_down.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -42,19 +43,19 @@
 #include "jobs/claims/limit.h"
 #include "transaction/xact.h"
 
-/* The objsubid of the lock on a queue without a slot. queues.c and queue_drop.h use others. */
+/* objsubid for locking a queue with no slot; must differ from those in queues.c and queue_drop.h */
 #define CLAIM_LOCK_SUBID 5
 
-/* What shared memory shows of all queues that share a limit. */
+/* Shared memory counters, summed over all queues that share a limit */
 typedef struct LimitUsage
 {
 	bool is_exact;
 	int64 nactive;
 	int64 nreserved;
-	bool other_queues_waiting; /* a worker waits for a ready job of another one of these queues */
+	bool other_queues_waiting; /* another of the queues has ready jobs and waiting workers */
 } LimitUsage;
 
-/* Adds up the slots of all queues that share the limit. The caller holds limit_lock. */
+/* Sum the counters of all queues that share the limit. The caller must hold limit_lock. */
 static LimitUsage
 get_usage_locked(QueueInfo *queue)
 {
@@ -78,7 +79,7 @@ get_usage_locked(QueueInfo *queue)
 	return usage;
 }
 
-/* Does the same, and takes limit_lock itself. */
+/* Like get_usage_locked(), but acquires limit_lock itself. */
 static LimitUsage
 get_usage(QueueInfo *queue)
 {
@@ -90,7 +91,7 @@ get_usage(QueueInfo *queue)
 	return usage;
 }
 
-/* Counts the active jobs of all queues that share the limit, in the tables. */
+/* Query the tables for the number of active jobs in all queues that share the limit. */
 static int64
 count_jobs_under_limit(QueueInfo *queue)
 {
@@ -125,7 +126,7 @@ claim_lock_tag(int32 queue_id)
 	return tag;
 }
 
-/* Returns true if another transaction has claimed jobs of a queue while that had no slot. */
+/* Has another open transaction claimed from this queue while the queue had no slot? */
 static bool
 claim_lock_held_by_others(int32 queue_id)
 {
@@ -138,8 +139,8 @@ claim_lock_held_by_others(int32 queue_id)
 }
 
 /*
- * Returns true if other transactions may have taken jobs of a limit that neither the tables nor the
- * slots of its members show.
+ * Could other transactions have claimed jobs under this queue's limit that show up neither in the
+ * tables nor in shared memory?
  */
 static bool
 has_uncounted_claims(const QueueInfo *queue)
@@ -151,7 +152,7 @@ has_uncounted_claims(const QueueInfo *queue)
 	return found || queue_should_retry_slot_alloc(queue);
 }
 
-/* Reserves so many jobs, in the slot of the queue, or else with its lock. */
+/* Reserve capacity for njobs jobs. If the queue has no slot, acquire its claim lock instead. */
 static LimitReservation
 make_reservation(QueueInfo *queue, int njobs)
 {
@@ -168,7 +169,7 @@ make_reservation(QueueInfo *queue, int njobs)
 	return reservation;
 }
 
-/* Reduces a reservation to so many jobs. A claim calls this with the number that it has taken. */
+/* Shrink a reservation to njobs, typically the number of jobs actually claimed. */
 void
 limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int njobs)
 {
@@ -185,7 +186,7 @@ limit_shrink_reservation(QueueInfo *queue, LimitReservation *reservation, int nj
 	reservation->njobs = njobs;
 }
 
-/* Does what limit_reserve() says, for a queue with a concurrency. */
+/* Guts of limit_reserve() for a queue that has a concurrency limit. */
 static LimitReservation
 reserve_within_concurrency(QueueInfo *queue, int nrequested)
 {
@@ -202,9 +203,9 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	usage = get_usage_locked(queue);
 	/*
-	 * For its own share, this transaction does not count what it has reserved, but the jobs that it
-	 * has taken minus those that it has ended. But it leaves the places of ended jobs to other
-	 * queues that wait for them, or else it could keep them for its whole backlog.
+	 * For our own transaction, count jobs claimed minus jobs finished, rather than the reservation.
+	 * However, don't reuse the capacity we have freed if other queues are waiting for it, or we
+	 * could monopolize the shared limit until our queue is empty.
 	 */
 	capacity -= usage.nreserved - my_reserved;
 	if (usage.other_queues_waiting && my_active < 0)
@@ -229,9 +230,11 @@ reserve_within_concurrency(QueueInfo *queue, int nrequested)
 }
 
 /*
- * Reserves as many jobs as the concurrency of the queue allows a claim to take now, at most the
- * number wanted. They stay reserved until the transaction ends, or until limit_shrink_reservation(). Does not
- * wait for other transactions. Raises 53400 if the queue has a rate, but no slot to count it in.
+ * Reserve capacity for up to nrequested jobs, as the queue's concurrency limit allows. The
+ * reservation lasts until end of transaction, unless reduced by limit_shrink_reservation(). Does
+ * not wait for other transactions.
+ *
+ * Raises 53400 if the queue has a rate limit but no shared memory slot to track it in.
  */
 LimitReservation
 limit_reserve(QueueInfo *queue, int nrequested)
@@ -251,8 +254,8 @@ limit_reserve(QueueInfo *queue, int nrequested)
 }
 
 /*
- * Returns true if the limits would probably allow a job now. Reserves nothing. Needs a transaction.
- * Sets queue->retry_at if a rate limit or a cool-down is in the way.
+ * Check whether the limits are likely to let a job start now, without reserving anything. If a rate
+ * limit or cool-down prevents it, set queue->retry_at. Must be called in a transaction.
  */
 bool
 limit_has_capacity(QueueInfo *queue)
@@ -276,7 +279,7 @@ limit_has_capacity(QueueInfo *queue)
 	return !usage.is_exact || usage.nactive + usage.nreserved < queue->concurrency;
 }
 
-/* Returns true if the tables have as many active jobs as the concurrency of the queue allows. */
+/* Is the queue at its concurrency limit? Counts from the tables rather than shared memory. */
 bool
 limit_concurrency_reached(QueueInfo *queue)
 {
@@ -284,8 +287,9 @@ limit_concurrency_reached(QueueInfo *queue)
 }
 
 /*
- * Returns when the rates and the cool-down allow the next start, or DT_NOBEGIN if they allow one
- * now. Needs no transaction, but a claim or limit_has_capacity() must have looked at the queue.
+ * Return the earliest time at which the rate limits and cool-down let a job start, or DT_NOBEGIN if
+ * one can start now. This works outside a transaction, provided that a claim or
+ * limit_has_capacity() has already loaded the queue's rate state.
  */
 TimestampTz
 limit_next_start_time(QueueInfo *queue)
@@ -296,9 +300,9 @@ limit_next_start_time(QueueInfo *queue)
 }
 
 /*
- * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is under way. So if the result is a
- * time, a new snapshot shows the leases of all jobs that have used up the rate. Needs a
- * transaction.
+ * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is in progress. Any other
+ * result therefore guarantees that a new snapshot sees the leases of all jobs charged to the rate
+ * limit. Must be called in a transaction.
  */
 TimestampTz
 limit_stable_next_start_time(QueueInfo *queue)

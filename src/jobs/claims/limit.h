@@ -1,4 +1,4 @@
-/* limit.h: limits how many jobs of a queue run at the same time, and when the next may start */
+/* limit.h: queue concurrency limits, and the earliest time at which the next job may start */
 #ifndef JOBQ_LIMIT_H
 #define JOBQ_LIMIT_H
 
@@ -8,18 +8,18 @@
 #include "cache/queue_cache.h"
 #include "jobs/claims/rate.h"
 
-/* Returns true if cool_down() lets no job of the queue start now. */
+/* Is a queue-wide cool-down in effect? */
 static inline bool
 limit_in_cool_down(const QueueInfo *queue)
 {
 	return queue->cool_down_until != 0 && queue->cool_down_until > clock_now();
 }
 
-/* The jobs that a claim may take. */
+/* Capacity reserved for a claim */
 typedef struct LimitReservation
 {
 	int njobs;
-	bool in_shmem; /* false: the queue had no slot, and the transaction has a lock instead */
+	bool in_shmem; /* false if the queue had no slot, so we hold its claim lock instead */
 } LimitReservation;
 
 extern LimitReservation limit_reserve(QueueInfo *queue, int nrequested);

@@ -1,24 +1,25 @@
 /*-------------------------------------------------------------------------
  *
  * rate.c
- *		Rate limits: caps the total cost of the jobs that a queue starts per interval.
+ *		Rate limits, which cap the total cost of the jobs that a queue starts per interval.
  *
- * This is the generic cell rate algorithm. Starting a job advances the timestamp RateUsage.at by the
- * job's cost times the rate's gap. A job may start while that timestamp is less than one burst
- * ahead of the clock. It is charged in full even if that creates a debt, so cheap jobs cannot
- * starve an expensive one. rate_clamp_cost() caps the debt, and resume_queue() clears it.
+ * This is the generic cell rate algorithm. Starting a job advances a timestamp, the watermark
+ * (RateUsage.current), by the job's cost times usecs_per_unit. The watermark's lead over the clock,
+ * in cost units, is called the debt. A job may start while the debt is less than the burst size. It
+ * is charged in full even if that overdraws the limit, so cheap jobs cannot starve an expensive
+ * one. rate_clamp_cost() caps the overdraft, and resume_queue() clears it.
  *
- * A claim learns the cost of a job only when it has taken it. So the claims of a rate take turns:
- * each holds a lock while it looks for jobs, but not until its commit. Otherwise each of them could
- * overdraw the rate by a job.
+ * We don't know a job's cost until we have claimed it, so concurrent claims could each overdraw the
+ * limit by one job. To prevent that, they are serialized by a lock, which is held during the scan
+ * but not until commit.
  *
  * Queues with the same limit_name also share a rate limit. A job must fit within both its queue's
- * limit and the shared one, and counts against both. Each slot has a copy of the shared timestamp.
+ * limit and the shared one, and counts against both. Each slot has a copy of the shared watermark.
  *
- * Shared memory is lost when the server stops, so jobq_internal.queue_rate has a time that is never
- * earlier than the true one. A claim that passes this time inserts a later one, and its commit
- * waits for the disk. The new time has a margin, so that most claims write nothing. The scheduler
- * deletes the older rows, and removes the margin when the server stops (maintenance/save_rates.c).
+ * To survive restarts, jobq_internal.queue_rate stores an upper bound on the watermark. A claim
+ * that exceeds the bound inserts a new row and commits synchronously. The new bound includes a
+ * margin, so most claims write nothing. The scheduler deletes obsolete rows, and removes the margin
+ * at shutdown (maintenance/save_rates.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -43,31 +44,30 @@
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-/* The objsubids of the locks on rates. limit.c, queues.c and queue_drop.h use others. */
+/* objsubids for rate limit locks; must differ from those in limit.c, queues.c and queue_drop.h */
 #define OWN_RATE_LOCK_SUBID 16
 #define SHARED_RATE_LOCK_SUBID 17
 
-/* The margin of a saved time: this many microseconds, or this part of the burst if that is more. */
+/* A saved watermark's margin is the larger of a fixed time and a fraction of the burst size. */
 #define SAVE_MARGIN_USECS USECS_PER_SEC
 #define SAVE_MARGIN_BURST_FRACTION (1.0 / 16)
 
-/* What a commit changes in the rates of a queue. */
+/* A change to a queue's rate limit usage, deferred until commit */
 typedef struct DeferredRateChange
 {
 	SubTransactionId subid;
 	DbSlot *db;
 	QueueInfo *queue;
-	int64 old_cost;       /* what jobs had paid before */
-	int64 new_cost;       /* what they pay instead */
-	bool already_charged; /* the transaction of a test has paid the difference already */
+	int64 old_cost;       /* cost originally charged */
+	int64 new_cost;       /* cost to charge instead */
+	bool already_charged; /* a test transaction applied the charge immediately */
 	bool clears_debt;
-	RateWatermark
-		saved_times[NUM_RATES]; /* the rows that the transaction has inserted; until 0: none */
+	RateWatermark saved_times[NUM_RATES]; /* watermarks we saved; used_until is 0 if none */
 } DeferredRateChange;
 
 DeferredList rate_changes = {NULL, sizeof(DeferredRateChange), 0, 0};
 
-/* Like queue_next_limit_member(), for the slots that have a copy of one rate of a queue. */
+/* Like queue_next_limit_member(), but iterates over the slots that track the given rate limit. */
 static QueueSlot *
 next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 {
@@ -78,7 +78,10 @@ next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 	return queue_next_limit_member(queue, position);
 }
 
-/* Returns the time up to which a debt uses a rate. Its reach has room for small changes. */
+/*
+ * Convert a debt to a watermark. "reach", the largest debt that time_to_debt() will believe, is
+ * doubled to tolerate small changes to the clock or the rate.
+ */
 static RateWatermark
 debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 {
@@ -87,8 +90,8 @@ debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 }
 
 /*
- * Returns the cost that the rate has not yet made up for. Ignores a time beyond its reach, as after
- * the clock was set back or the rate was raised.
+ * Convert a watermark to the debt still outstanding at "now". A debt beyond the watermark's reach
+ * means that the clock was set back or the rate was raised, and is treated as zero.
  */
 static double
 time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
@@ -99,8 +102,9 @@ time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
 }
 
 /*
- * Returns the debt of one rate of a queue. The rate does not fill during a cool-down, because a
- * burst at its end would ask for the next one. The caller holds limit_lock.
+ * Return the debt for one of a queue's rate limits. If with_cool_down is true, capacity does not
+ * refill during a cool-down, since a burst of jobs afterward would likely trigger another
+ * cool-down. The caller must hold limit_lock.
  */
 static double
 read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool_down)
@@ -118,7 +122,7 @@ read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool
 	return debt;
 }
 
-/* Sets the debt of one rate of a queue. The caller holds limit_lock exclusively. */
+/* Set the debt for one of a queue's rate limits. The caller must hold limit_lock exclusively. */
 static void
 write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 {
@@ -130,7 +134,7 @@ write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 		slot->rates[kind].current = debt_to_time(&queue->rates[kind], debt, now);
 }
 
-/* Returns the highest debt in the rows (used_until, reach) that the last statement has returned. */
+/* Return the largest debt among the (used_until, reach) rows of the last SPI result. */
 static double
 max_saved_debt(const RateLimit *rate, uint64 nrows, TimestampTz now)
 {
@@ -147,7 +151,7 @@ max_saved_debt(const RateLimit *rate, uint64 nrows, TimestampTz now)
 	return debt;
 }
 
-/* Returns the cost by which a saved time can be ahead of the true one. */
+/* Return the margin to add to a saved watermark, in cost units. */
 static double
 get_save_margin(const RateLimit *rate)
 {
@@ -170,8 +174,8 @@ insert_rate_row(const QueueInfo *queue, RateKind kind, const RateWatermark *time
 }
 
 /*
- * Returns true if a slot has the true time of a rate. Its rows may have a margin then. The caller
- * holds limit_lock.
+ * Is this rate limit's watermark already in some queue's slot? If so, it takes precedence over the
+ * saved rows, which may include a margin. The caller must hold limit_lock.
  */
 static bool
 is_loaded(const QueueInfo *queue, RateKind kind)
@@ -186,7 +190,7 @@ is_loaded(const QueueInfo *queue, RateKind kind)
 	return false;
 }
 
-/* Reads the starts before the last start of the server, if no session has done this. */
+/* Load the queue's saved watermarks into shared memory, if not done since server start. */
 void
 rate_load_state(QueueInfo *queue)
 {
@@ -221,14 +225,14 @@ rate_load_state(QueueInfo *queue)
 	for (RateKind r = 0; r < NUM_RATES; r++)
 		if (!is_loaded(queue, r))
 			slot->rates[r].current = saved[r];
-	/* On a standby, jobs start only after its promotion. Until then, the rows can change. */
+	/* On a standby, the saved rows can keep changing until promotion, so reload every time. */
 	slot->rates_loaded = !RecoveryInProgress();
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
 /*
- * Returns the cost for which the rates have room now. If they have none, sets *free to the time
- * when they will.
+ * Return the cost that the queue's rate limits allow right now. If that is 0, set *next_start to
+ * the time when capacity becomes available.
  */
 static int64
 available_capacity(const QueueInfo *queue, TimestampTz *next_start)
@@ -238,7 +242,7 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 
 	*next_start = DT_NOBEGIN;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	now = clock_now(); /* not before the start that has last moved the rates */
+	now = clock_now(); /* read under the lock, so that it can't precede the last charge */
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
 		const RateLimit *rate = &queue->rates[r];
@@ -261,8 +265,8 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 }
 
 /*
- * Returns true if the rates have held jobs back until a moment ago. They are still the reason why
- * jobs wait then, because a worker needs that moment to ask again.
+ * Was the queue rate-limited until just now? Workers take a moment to retry, so for a short time we
+ * still attribute waiting jobs to the rate limit.
  */
 bool
 rate_was_recently_throttled(QueueInfo *queue)
@@ -279,8 +283,9 @@ rate_was_recently_throttled(QueueInfo *queue)
 }
 
 /*
- * Returns when the rates allow the next start, or DT_NOBEGIN if they allow one now. Needs no
- * transaction, but rate_load_state() must have been called for the queue.
+ * Return the earliest time at which the rate limits let a job start, or DT_NOBEGIN if one can start
+ * now. This works outside a transaction, provided that rate_load_state() has been called for the
+ * queue.
  */
 TimestampTz
 rate_next_start_time(QueueInfo *queue)
@@ -302,13 +307,15 @@ set_rate_lock_tag(LOCKTAG *tag, const QueueInfo *queue)
 					   shared ? SHARED_RATE_LOCK_SUBID : OWN_RATE_LOCK_SUBID);
 }
 
-/* The lock of the running claim. The settings of its queue can change while it runs. */
+/* Lock held by the current claim. We save the tag because queue settings can change mid-claim. */
 static LOCKTAG held_rate_lock;
 
 /*
- * Begins a claim in a queue with a rate, and returns the cost for which the rates have room. The
- * job that reaches this cost is the last one. Waits for other claims of the same rates. Unless the
- * result is 0, rate_end_claim() must follow in the same subtransaction, or its rollback.
+ * Begin a claim in a rate-limited queue, waiting for concurrent claims under the same limits.
+ * Returns the available cost; the caller must stop after the job that reaches it.
+ *
+ * If the result is nonzero, the caller must either call rate_end_claim() in the same subtransaction
+ * or roll that subtransaction back.
  */
 int64
 rate_begin_claim(QueueInfo *queue)
@@ -343,9 +350,9 @@ add_rate_change(QueueInfo *queue)
 }
 
 /*
- * Makes sure that jobq_internal.queue_rate covers the debts of a queue and so much more cost.
- * Returns true if this has inserted a row. Other transactions rely on the row only after its
- * commit.
+ * Ensure that the watermarks saved in jobq_internal.queue_rate cover the queue's debt plus
+ * extra_cost. Returns true if we inserted a row. Other transactions won't rely on the new row until
+ * we commit.
  */
 static bool
 persist_debt(QueueInfo *queue, int64 extra_cost)
@@ -372,7 +379,7 @@ persist_debt(QueueInfo *queue, int64 extra_cost)
 		if (covered)
 			continue;
 		time = debt_to_time(rate, debt + get_save_margin(rate), now);
-		/* Starts count even if this transaction is rolled back. Then the scheduler saves them. */
+		/* The charge stands even if we roll back, so ask the scheduler to save it too. */
 		shmem_request_task(installation_db_slot(), TASK_SAVE_RATES, now + SAVE_MARGIN_USECS);
 		insert_rate_row(queue, r, &time);
 		add_rate_change(queue)->saved_times[r] = time;
@@ -382,8 +389,9 @@ persist_debt(QueueInfo *queue, int64 extra_cost)
 }
 
 /*
- * Adds a cost to the debts of a queue, and refunds what was paid in its place, but not beyond the
- * burst. The part of a cost above the bound was never paid, so it is not refunded. Cannot fail.
+ * Charge "cost" to the queue's rate limits and refund old_cost. The debt never goes negative, so a
+ * refund can't raise capacity above the burst size. old_cost is clamped as it was when charged, so
+ * we refund only what was paid. Cannot fail.
  */
 static void
 charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
@@ -394,7 +402,7 @@ charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
 	now = clock_now();
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
-		/* If resume_queue() ends a cool-down, nothing of it may be left in the debt. */
+		/* Keep an active cool-down out of the stored debt, as resume_queue() may cancel it. */
 		double debt = read_debt(queue, r, now, queue->cool_down_until <= now);
 
 		debt +=
@@ -404,7 +412,7 @@ charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
-/* Notes a call of pay() for the commit to make, or in a test for the rollback to undo. */
+/* Record a charge to apply at commit or, in a test transaction, to undo at abort. */
 static void
 record_charge(QueueInfo *queue, int64 old_cost, int64 cost)
 {
@@ -416,8 +424,8 @@ record_charge(QueueInfo *queue, int64 old_cost, int64 cost)
 }
 
 /*
- * Ends a claim, and pays the cost of the jobs that it has taken. A rollback does not undo this,
- * except that of a test. Returns true if the commit must wait for the disk.
+ * End a claim, and charge the cost of the claimed jobs. The charge survives a rollback, except in a
+ * test transaction. Returns true if the transaction must commit synchronously.
  */
 bool
 rate_end_claim(QueueInfo *queue, int64 cost)
@@ -433,8 +441,8 @@ rate_end_claim(QueueInfo *queue, int64 cost)
 }
 
 /*
- * Has the commit pay or refund the difference between what a job has paid and its true cost. The
- * commit must wait for the disk.
+ * Arrange to charge or refund, at commit, the difference between a job's original and actual cost.
+ * The transaction must commit synchronously.
  */
 void
 rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost)
@@ -450,14 +458,14 @@ rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost)
 }
 
 /*
- * Returns true if costs have taken a rate beyond its burst. Jobs of cost 1 never do that. The
- * caller holds limit_lock.
+ * Does the debt exceed the burst size? That can happen only with job costs above 1. The caller must
+ * hold limit_lock.
  */
 static bool
 is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
 	const RateLimit *rate = &queue->rates[kind];
-	/* Until a start is saved, the time is that of the rows. Their margin is no debt. */
+	/* Until we first save a watermark, the debt includes the loaded rows' margin. Discount it. */
 	double margin = rate->usecs_per_unit > 0 ? get_save_margin(rate) : 0;
 	QueueSlot *slot;
 
@@ -469,7 +477,10 @@ is_overdrawn(const QueueInfo *queue, RateKind kind)
 	return read_debt(queue, kind, clock_now(), false) > rate->burst + margin;
 }
 
-/* Gives each overdrawn rate of a queue room for one job, and has it saved. Cannot fail. */
+/*
+ * Reduce each overdrawn rate limit's debt just enough to let one job start, and ask the scheduler
+ * to save the change. Cannot fail.
+ */
 static void
 clear_debt(DbSlot *db, const QueueInfo *queue)
 {
@@ -490,8 +501,8 @@ clear_debt(DbSlot *db, const QueueInfo *queue)
 }
 
 /*
- * Has the commit clear the debts of a queue, also the one that it shares. A rate that is only used
- * up stays so, or each pause would let more jobs start than the limit allows.
+ * Arrange to clear any overdraft of the queue's own and shared rate limits at commit. A limit that
+ * is merely exhausted is left alone; otherwise, pausing and resuming would let a queue exceed it.
  */
 void
 rate_clear_debt(QueueInfo *queue)
@@ -506,11 +517,11 @@ rate_clear_debt(QueueInfo *queue)
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (overdrawn && xact_is_test)
 		clear_debt(installation_db_slot(), queue);
-	else if (overdrawn || rate_changes.nitems > 0) /* a note can add a debt */
+	else if (overdrawn || rate_changes.nitems > 0) /* a deferred charge may overdraw the limit */
 		add_rate_change(queue)->clears_debt = true;
 }
 
-/* Raises 0A000 if the commit would change a rate, because COMMIT PREPARED calls no extension. */
+/* Reject PREPARE (0A000) if we have deferred changes, since COMMIT PREPARED runs no callbacks. */
 void
 rate_check_prepare(void)
 {
@@ -521,7 +532,7 @@ rate_check_prepare(void)
 								"transaction.")));
 }
 
-/* Returns true if the queue of a note still has a rate, and the same slot. */
+/* Is the change's queue still rate-limited, and does it still own its slot? */
 static bool
 rate_change_is_valid(const DeferredRateChange *change)
 {
@@ -532,8 +543,8 @@ rate_change_is_valid(const DeferredRateChange *change)
 }
 
 /*
- * Refunds what a test has paid in a subtransaction that is rolled back, or with
- * InvalidSubTransactionId in all. So the next test finds the rates as they were. Cannot fail.
+ * Refund a test transaction's charges on abort, so that they don't affect the next test. subid is
+ * the aborted subtransaction, or InvalidSubTransactionId for the whole transaction. Cannot fail.
  */
 void
 rate_at_abort(SubTransactionId subid)
@@ -547,7 +558,7 @@ rate_at_abort(SubTransactionId subid)
 	}
 }
 
-/* After a refund, tells the waiters of all queues that share the limit that it opens earlier. */
+/* A refund frees capacity earlier, so reset the wait timers of all queues that share the limit. */
 static void
 reset_waiter_timers(DbSlot *db, const QueueInfo *queue)
 {
@@ -590,7 +601,7 @@ apply_rate_change(const DeferredRateChange *change)
 		reset_waiter_timers(change->db, queue);
 }
 
-/* After a commit: applies the notes to shared memory. Cannot fail. */
+/* Apply the deferred changes to shared memory after commit. Cannot fail. */
 void
 rate_at_commit(void)
 {
@@ -599,13 +610,13 @@ rate_at_commit(void)
 }
 
 /*
- * Replaces the rows of a rate by a single one. With exact, and after its debt was cleared, this has
- * the true time without a margin.
+ * Merge a rate limit's saved rows into one. If "exact" is true or the debt has been cleared, save
+ * the current watermark with no margin.
  */
 void
 rate_compact_rows(QueueInfo *queue, RateKind kind, bool exact)
 {
-	/* A claim can have inserted a row while its queue was dropped. */
+	/* Also clean up orphaned rows, which a claim can insert while its queue is being dropped. */
 	static SpiStatement delete = {
 		.sql = "WITH dropped AS (DELETE FROM jobq_internal.queue_rate r"
 			   " WHERE NOT EXISTS (SELECT FROM jobq_internal.queue q WHERE q.id = r.queue_id))"
@@ -637,7 +648,7 @@ rate_compact_rows(QueueInfo *queue, RateKind kind, bool exact)
 		insert_rate_row(queue, kind, &time);
 }
 
-/* Forgets all starts of a queue, so that its rate limit allows a whole burst. For tests. */
+/* Reset the queue's rate limit usage, making a full burst available. For testing. */
 void
 rate_reset_usage(QueueInfo *queue)
 {

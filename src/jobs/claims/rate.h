@@ -8,10 +8,10 @@
 #include "cache/queue_cache.h"
 #include "transaction/deferred_list.h"
 
-/* See rate_was_recently_throttled(). In microseconds. */
+/* How long rate_was_recently_throttled() stays true after capacity becomes available */
 #define RATE_RECENT_THROTTLE_USECS (100 * 1000)
 
-/* What this transaction changes in the rates when it commits. */
+/* Changes to rate limit usage that this transaction will apply at commit */
 extern DeferredList rate_changes;
 
 static inline bool

@@ -1,14 +1,14 @@
 /*-------------------------------------------------------------------------
  *
  * session_liveness.c
- *		Detects whether the session that holds a lease may still be alive.
+ *		Detecting whether the session that holds a lease may still be alive.
  *
- * With the setting jobq.session_liveness, a session allocates a key, stores it in its slot in
- * shared memory, and writes it into its leases of groups. When the process ends, it clears the
- * slot. The scheduler then ends the leases whose key is in no slot, so that other workers can take
- * the groups at once. A process that dies without clearing its slot makes the server restart, which
- * clears all of them. An advisory lock would be less reliable, because a session can release it by
- * mistake.
+ * When jobq.session_liveness is on, a session allocates a key and stores it both in its shared
+ * memory slot and in its group leases. The slot is cleared at process exit. The scheduler then
+ * reclaims leases whose key is no longer in any slot, so that other workers can take over the
+ * groups immediately. If a backend dies without clearing its slot, the ensuing crash restart clears
+ * them all. An advisory lock would be less reliable, because the session could release it by
+ * accident.
  *
  * Session keys mean nothing for a lease taken before the last server start or promotion. Such a
  * lease lasts until it expires, plus a grace period in which its worker can reconnect and extend
@@ -35,18 +35,17 @@
 #include "store/ids_and_tokens.h"
 
 /*
- * A lease from before the start is not ended earlier than this time after the start, in
- * microseconds. If the lease is shorter than this, its own length counts.
+ * How long to wait after a server start before reclaiming leases that predate it. The grace period
+ * is capped at the lease's own duration.
  */
 #define RESTART_GRACE_USECS (30 * USECS_PER_SEC)
 
 static int64 my_session_key = 0;
 
 /*
- * Has the server look every second, also during a statement, whether the client of this session is
- * still connected. By default it finds out only at the end of the statement, and until then a dead
- * worker would keep its groups, and the jobs that its transaction has locked. If the user or the
- * administrator has chosen a value for client_connection_check_interval, it stays as it is.
+ * Default client_connection_check_interval to 1s for this session, without overriding an explicit
+ * setting. Otherwise a disconnect would go unnoticed until the current statement finished, and
+ * meanwhile a dead worker would keep its groups and job locks.
  */
 void
 liveness_watch_client(void)
@@ -61,7 +60,7 @@ liveness_watch_client(void)
 								 PGC_S_DYNAMIC_DEFAULT, GUC_ACTION_SET, true, 0, false);
 }
 
-/* Runs when the process exits. Clears its slot, and has the scheduler end its leases. */
+/* At process exit, clear our session key and ask the scheduler to reclaim our leases. */
 static void
 session_exit_callback(int code, Datum arg)
 {
@@ -72,8 +71,8 @@ session_exit_callback(int code, Datum arg)
 }
 
 /*
- * Returns for how many microseconds the server has been running as a primary. The WAL writer is as
- * old as that, because it starts when the recovery has ended, and the server restarts if it dies.
+ * Return how long the server has been running as a primary, in microseconds. We use the age of the
+ * WAL writer, which starts at the end of recovery and can't crash without causing a restart.
  */
 static int64
 primary_uptime_usecs(void)
@@ -93,9 +92,9 @@ primary_uptime_usecs(void)
 }
 
 /*
- * Returns when the server was started or promoted, or 0 in recovery. Usually the launcher has noted
- * this time. But the launcher does not run if the server has no free slot for background workers.
- * Then the first session that asks finds it out.
+ * Return the time of server start or promotion, or 0 during recovery. The launcher normally records
+ * this, but it won't be running if no background worker slot was free. In that case, the first
+ * caller computes it.
  */
 static TimestampTz
 get_primary_start_time(void)
@@ -106,19 +105,19 @@ get_primary_start_time(void)
 }
 
 /*
- * Returns the key that marks the leases of groups of this session, or 0 if the session does not use
- * jobq.session_liveness. The first call allocates the key.
+ * Return the key to store in this session's group leases, allocating it on first use. Returns 0 if
+ * jobq.session_liveness is off.
  */
 int64
 liveness_get_session_key(DbSlot *db)
 {
-	(void)
-		get_primary_start_time(); /* liveness_grace_deadline() needs this time, whatever the setting is */
+	/* liveness_grace_deadline() needs the start time even if the setting is off. */
+	(void) get_primary_start_time();
 	if (!jobq_session_liveness)
 		return 0;
 	if (my_session_key == 0)
 	{
-		/* Ids are unique only in their database, but the slots belong to the whole server. */
+		/* IDs are unique only per database, but keys are cluster-wide, so include the OID. */
 		my_session_key = ((int64) (MyDatabaseId & 0x3fffff) << 41) |
 						 (id_allocate(db) & ((INT64CONST(1) << 41) - 1));
 		on_shmem_exit(session_exit_callback, PointerGetDatum(db));
@@ -127,7 +126,7 @@ liveness_get_session_key(DbSlot *db)
 	return my_session_key;
 }
 
-/* Returns true if the lease is from before the server was started or promoted. */
+/* Was the lease acquired before the server was started or promoted? */
 static bool
 predates_server_start(const Lease *lease)
 {
@@ -136,11 +135,11 @@ predates_server_start(const Lease *lease)
 	return since == 0 || lease->started < since;
 }
 
-/* Returns true if the session or executor that took the lease has certainly ended. */
+/* Is the session or executor that acquired the lease known to have exited? */
 bool
 liveness_owner_exited(const Lease *lease)
 {
-	/* An executor never survives the server, so it does not matter when the lease was made. */
+	/* Executors don't survive a restart, so this check is valid for older leases too. */
 	if (lease->session < 0)
 		return !executor_slot_key_is_live(lease->session);
 	if (lease->session == 0 || predates_server_start(lease))
@@ -152,9 +151,9 @@ liveness_owner_exited(const Lease *lease)
 }
 
 /*
- * Records that a full disk has kept a live worker from writing to its lease. Missing heartbeats
- * prove nothing then, so all of the database's leases get the same grace period as after a restart.
- * Touches only shared memory, so it is safe during error recovery.
+ * Record that a full disk has kept a live worker from writing to its lease. Missed heartbeats prove
+ * nothing in that situation, so all of the database's leases get the same grace period as after a
+ * restart. This touches only shared memory, so it is safe during error recovery.
  */
 void
 liveness_record_disk_full(DbSlot *db)
@@ -163,9 +162,9 @@ liveness_record_disk_full(DbSlot *db)
 }
 
 /*
- * Returns the time before which an expired lease must not be reclaimed, or DT_NOBEGIN. A lease gets
- * extra time if it was extended while its row was locked, or if it predates a full disk or a server
- * start. Executors exit with the server, so a start gives their leases no extra time.
+ * Return the time before which an expired lease must not be reclaimed, or DT_NOBEGIN. A lease gets
+ * extra time if it was extended while its row was locked, or if it predates a disk-full error or a
+ * restart. Executors exit with the server, so their leases get no extra time after a restart.
  */
 TimestampTz
 liveness_grace_deadline(const Lease *lease)

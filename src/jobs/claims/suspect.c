@@ -1,15 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * suspect.c
- *		Limits how many suspects a worker holds.
+ *		Per-worker quota for suspected poison jobs.
  *
- * A suspect is a job that has crashed JOBQ_CRASHES_TO_SUSPECT times in a row. A worker has room for
- * JOBQ_MAX_SUSPECTS of them, over all queues. From JOBQ_CRASHES_TO_ISOLATE on, one suspect needs all of
- * this room. Each suspect has a lease of its own, so the leases show what a worker holds.
+ * A suspect is a job that has crashed JOBQ_CRASHES_TO_SUSPECT times in a row. A worker may hold up
+ * to JOBQ_MAX_SUSPECTS of them across all queues. After JOBQ_CRASHES_TO_ISOLATE crashes, a single
+ * suspect uses the entire quota. Each suspect gets its own lease, so we can compute a worker's
+ * usage from its leases.
  *
- * A claim locks the worker before it counts the leases, and keeps the lock until its transaction
- * ends if it takes a suspect. Otherwise two connections of a worker could both use the same room.
- * It never waits for this lock.
+ * A claim acquires an advisory lock on the worker before counting, and holds it until end of
+ * transaction if it claims a suspect. Otherwise, two connections from one worker could race and
+ * exceed the quota. We never wait for this lock.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,12 +26,12 @@
 #include "jobs/claims/suspect.h"
 #include "store/store.h"
 
-/* The class of the advisory locks on workers. See also job_lock.c and group_lock.c. */
+/* Advisory lock class for workers; must differ from those in job_lock.c and group_lock.c */
 #define WORKER_LOCK_CLASS 0x4a53
 
 /*
- * Returns the number that stands for a worker of the current user, which is never 0. The role is
- * part of it, so that no other role can use up the room of a worker by giving the same name.
+ * Return a nonzero hash of the worker name and current role. Including the role prevents another
+ * role from exhausting a worker's quota by using the same name.
  */
 int64
 suspect_worker_hash(const text *worker)
@@ -48,14 +49,14 @@ set_lock_tag(LOCKTAG *tag, int64 worker_hash)
 						 (uint32) worker_hash, WORKER_LOCK_CLASS);
 }
 
-/* Returns how much of its worker's room a suspect needs. */
+/* Return how much of the quota a suspect with this crash count uses. */
 static int
 quota_needed(int crashes)
 {
 	return crashes >= JOBQ_CRASHES_TO_ISOLATE ? JOBQ_MAX_SUSPECTS : 1;
 }
 
-/* Returns how much room the leases of a worker leave, those of this transaction included. */
+/* Compute a worker's unused quota from its leases, including our own uncommitted ones. */
 static int
 quota_remaining(DbSlot *db, int64 worker_hash)
 {
@@ -65,7 +66,7 @@ quota_remaining(DbSlot *db, int64 worker_hash)
 	Snapshot snapshot;
 	StoreScan scan;
 
-	/* No lease ends before this time, so the scan skips the index entries of old ones. */
+	/* Start at a lower bound on lease expiry times, to skip the dead index entries before it. */
 	SpinLockAcquire(&db->mutex);
 	from = Min(db->lease_cursor, db->tasks[TASK_RECLAIM_EXPIRED_LEASES].requested_run_at);
 	SpinLockRelease(&db->mutex);
@@ -81,8 +82,8 @@ quota_remaining(DbSlot *db, int64 worker_hash)
 }
 
 /*
- * Returns true if the worker has room for a suspect with so many crashes. It has none while another
- * transaction has locked the worker.
+ * Can the worker accept a suspect with this crash count? Always false if another transaction holds
+ * the worker's lock.
  */
 bool
 suspect_quota_allows(SuspectQuota *quota, int crashes)
@@ -102,7 +103,7 @@ suspect_quota_allows(SuspectQuota *quota, int crashes)
 	return quota_needed(crashes) <= quota->remaining;
 }
 
-/* Notes that the claim has taken a suspect, for which suspect_quota_allows() has returned true. */
+/* Charge a claimed suspect to the quota. suspect_quota_allows() must have returned true. */
 void
 suspect_quota_consume(SuspectQuota *quota, int crashes)
 {
@@ -110,7 +111,7 @@ suspect_quota_consume(SuspectQuota *quota, int crashes)
 	quota->claimed_any = true;
 }
 
-/* Unlocks the worker if the claim has taken no suspect, because the session may now wait. */
+/* Release the worker's lock unless we claimed a suspect, since the session may be about to wait. */
 void
 suspect_quota_end(SuspectQuota *quota)
 {

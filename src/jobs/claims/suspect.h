@@ -4,14 +4,16 @@
 
 #include "shmem/shmem.h"
 
-/* How many more suspects a claim may take. Set db and worker, and end with suspect_quota_end(). */
+/*
+ * A worker's suspect quota during a claim. Set db and worker; call suspect_quota_end() when done.
+ */
 typedef struct SuspectQuota
 {
 	DbSlot *db;
-	const text *worker; /* NULL: it gave no name */
-	bool initialized;   /* the claim has tried to lock the worker, and free is set */
+	const text *worker; /* worker name, or NULL if unnamed */
+	bool initialized;   /* are worker_locked and remaining valid? */
 	bool worker_locked;
-	bool claimed_any; /* the claim has taken a suspect */
+	bool claimed_any; /* have we claimed a suspect? */
 	int remaining;
 } SuspectQuota;
 

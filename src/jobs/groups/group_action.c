@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_action.c
- *		Stores a transaction's notes about pending group changes, for group_backlog.c.
+ *		Per-transaction list of deferred group actions, used by group_backlog.c.
  *
  *-------------------------------------------------------------------------
  */
@@ -20,22 +20,21 @@ DeferredList group_actions = {NULL, sizeof(GroupAction), 0, 0};
 static MemoryContext group_action_context = NULL;
 
 /*
- * The notes that are searched later form chains: one for each job and one for each group. A chain
- * begins with its last note. The first search puts all notes into chains, so that a transaction
- * that searches nothing need not pay for them.
+ * For fast lookup, actions are linked into one chain per job and one per group, newest first. The
+ * chains are built lazily, so a transaction that does no lookups doesn't pay for them.
  */
 typedef struct GroupActionChain
 {
 	int64 chain_key; /* hash key: see action_chain_key() */
-	int last_index;  /* index of its last note */
+	int last_index;  /* index of the newest action in the chain */
 } GroupActionChain;
 
 static HTAB *action_chains = NULL; /* in group_action_context */
-static int nchained = 0;           /* so many notes are in chains, or belong to none */
+static int nchained = 0;           /* number of actions processed by link_actions() */
 
 /*
- * Adds a note in the current subtransaction. queue and key are NULL if the note is not about a
- * group. Raises error 55000 if group_precommit() was called already.
+ * Add an action in the current subtransaction. queue and key are NULL if the action doesn't refer
+ * to a group. Raises 55000 if group_precommit() has already run.
  */
 GroupAction *
 group_action_add(GroupActionKind kind, QueueInfo *queue, const text *key)
@@ -71,7 +70,7 @@ group_action_add(GroupActionKind kind, QueueInfo *queue, const text *key)
 	return action;
 }
 
-/* Returns the subject of notes about the ticket of a group. Few groups have the same one. */
+/* Hash a group to a negative chain key. Collisions are rare but possible. */
 static int64
 group_chain_key(int32 queue_id, const text *key)
 {
@@ -81,7 +80,7 @@ group_chain_key(int32 queue_id, const text *key)
 	return -(int64) (hash >> 1) - 1;
 }
 
-/* Returns whose chain a note belongs to: a job id, a negative number for a group, or 0 for none. */
+/* Return an action's chain key: a job ID, a negative group hash, or 0 if it isn't chained. */
 static int64
 action_chain_key(const GroupAction *action)
 {
@@ -102,7 +101,7 @@ action_chain_key(const GroupAction *action)
 	return 0;
 }
 
-/* Puts all notes into their chains. */
+/* Link any new actions into their chains. */
 static void
 link_actions(void)
 {
@@ -129,7 +128,7 @@ link_actions(void)
 	}
 }
 
-/* Takes the notes from this position on out of their chains. Cannot fail. */
+/* Unlink all actions from index "first" onward. Cannot fail. */
 static void
 unlink_actions(int first)
 {
@@ -148,7 +147,7 @@ unlink_actions(int first)
 	}
 }
 
-/* Returns the index of the last note in a chain, or -1 if there is none. */
+/* Return the index of a chain's newest action, or -1 if there is none. */
 static int
 find_last_action(int64 chain_key)
 {
@@ -161,7 +160,7 @@ find_last_action(int64 chain_key)
 	return chain ? chain->last_index : -1;
 }
 
-/* Returns the index of the note that the ticket of a group returns, or -1 if there is none. */
+/* Return the index of the group's GROUP_ACTION_RETURN_TICKET, or -1 if there is none. */
 int
 group_action_find_ticket_return(int32 queue_id, const text *key)
 {
@@ -173,7 +172,7 @@ group_action_find_ticket_return(int32 queue_id, const text *key)
 	return i >= 0 && GROUP_ACTION(i)->kind == GROUP_ACTION_RETURN_TICKET ? i : -1;
 }
 
-/* Returns the index of the note that a job joins a backlog, or -1 if none still holds. */
+/* Return the index of the job's GROUP_ACTION_JOIN, or -1 if there is none or it was cancelled. */
 int
 group_action_find_join(int64 job_id)
 {
@@ -183,8 +182,8 @@ group_action_find_join(int64 job_id)
 }
 
 /*
- * Makes a GROUP_ACTION_RETURN_TICKET void, because the transaction takes the ticket again. The note holds
- * again if the current subtransaction is rolled back.
+ * Void a GROUP_ACTION_RETURN_TICKET, because we are taking the ticket back. The action is
+ * reinstated if the current subtransaction aborts.
  */
 void
 group_action_reacquire_ticket(int index)
@@ -197,8 +196,8 @@ group_action_reacquire_ticket(int index)
 }
 
 /*
- * Returns a new array that shows for each note whether the transaction has later noted to forget
- * it, or NULL if it has forgotten none.
+ * Return a palloc'd array with a flag for each action, set if a later GROUP_ACTION_CANCEL_JOIN
+ * cancelled it. Returns NULL if nothing was cancelled.
  */
 bool *
 group_action_cancelled_flags(void)
@@ -223,7 +222,7 @@ group_action_cancelled_flags(void)
 	return cancelled;
 }
 
-/* Empties the chains, because the list of notes is replaced. Cannot fail. */
+/* Empty the chains in preparation for replacing the action list. Cannot fail. */
 void
 group_action_reset_chains(void)
 {
@@ -242,7 +241,7 @@ group_action_at_subxact_end(SubTransactionId subid, SubTransactionId parent, boo
 	unlink_actions(group_actions.nitems);
 }
 
-/* Forgets all notes, because the transaction is over. */
+/* Discard all actions at end of transaction. */
 void
 group_action_reset(void)
 {

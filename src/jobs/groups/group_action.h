@@ -1,4 +1,4 @@
-/* group_action.h: what a transaction has noted about groups */
+/* group_action.h: group changes that a transaction defers until commit */
 #ifndef JOBQ_GROUP_ACTION_H
 #define JOBQ_GROUP_ACTION_H
 
@@ -9,42 +9,41 @@
 
 typedef enum GroupActionKind
 {
-	GROUP_ACTION_JOIN, /* the job of row joins the backlog at the end */
-	GROUP_ACTION_CANCEL_JOIN, /* the last GROUP_ACTION_JOIN of a job does not hold; only row.job_id is set */
-	GROUP_ACTION_RETURN_TICKET, /* the ticket of the group returns; how says where to */
-	GROUP_ACTION_VOIDED, /* was a GROUP_ACTION_RETURN_TICKET, but the transaction has taken the ticket again */
-	GROUP_ACTION_REACQUIRE_TICKET, /* a subtransaction has made an older note void */
-	GROUP_ACTION_RELEASE_LEASES, /* leases of a parallel group have ended; 0: check its ticket again */
-	GROUP_ACTION_BACKLOG_CHANGED, /* a job of the backlog has left it, or has changed */
-	GROUP_ACTION_RECHECK          /* the settings of the group have changed */
+	GROUP_ACTION_JOIN,             /* append a job to the backlog */
+	GROUP_ACTION_CANCEL_JOIN,      /* undo a job's last JOIN; only row.job_id is set */
+	GROUP_ACTION_RETURN_TICKET,    /* put the group's ticket back */
+	GROUP_ACTION_VOIDED,           /* a RETURN_TICKET whose ticket we took back */
+	GROUP_ACTION_REACQUIRE_TICKET, /* undo record for voiding an action in a subtransaction */
+	GROUP_ACTION_RELEASE_LEASES,   /* release a parallel group's leases; if 0, just recheck */
+	GROUP_ACTION_BACKLOG_CHANGED,  /* a backlog job was removed or modified */
+	GROUP_ACTION_RECHECK           /* the group's settings have changed */
 } GroupActionKind;
 
-/* A note about a group. */
+/* A change to a group, to be applied at pre-commit */
 typedef struct GroupAction
 {
 	SubTransactionId subid;
 	int8 kind;
-	bool may_defer; /* the commit leaves this to the scheduler rather than wait for the group */
+	bool may_defer; /* if the group is locked, defer to the scheduler instead of waiting */
 	int32 queue_id;
-	int32 prev_in_chain; /* the note before it in its chain, or -1; set when notes are searched */
+	int32 prev_in_chain; /* index of the previous action, or -1; set by link_actions() */
 	text *key;           /* in group_action_context */
-	int64 group_id;      /* GROUP_ACTION_RETURN_TICKET, GROUP_ACTION_RELEASE_LEASES */
+	int64 group_id;      /* for RETURN_TICKET and RELEASE_LEASES */
 	union
 	{
-		BacklogRow row; /* GROUP_ACTION_JOIN; the jobs join in the order of row.group_seq */
-		GroupTicketReturn ticket_return; /* GROUP_ACTION_RETURN_TICKET */
-		int64 nleases;                   /* GROUP_ACTION_RELEASE_LEASES */
-		bool
-			check_empty_only; /* GROUP_ACTION_BACKLOG_CHANGED: the ticket is right unless the group has no job */
-		int voided_index; /* GROUP_ACTION_REACQUIRE_TICKET: the index of that note */
+		BacklogRow row;                  /* JOIN: jobs are appended in row.group_seq order */
+		GroupTicketReturn ticket_return; /* RETURN_TICKET */
+		int64 nleases;                   /* RELEASE_LEASES */
+		bool check_empty_only;           /* BACKLOG_CHANGED: matters only if now empty */
+		int voided_index;                /* REACQUIRE_TICKET: index of the voided action */
 	} u;
 } GroupAction;
 
 #define GROUP_ACTION(i) (&((GroupAction *) group_actions.items)[i])
 
-extern DeferredList group_actions; /* of Note */
+extern DeferredList group_actions; /* list of GroupAction */
 
-/* forgotten is a result of group_action_cancelled_flags(). */
+/* Was the action cancelled? "cancelled" is the result of group_action_cancelled_flags(). */
 static inline bool
 group_action_is_cancelled(const GroupAction *action, const bool *cancelled)
 {

@@ -1,12 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * group_backlog.c
- *		Notes what must happen to the backlogs and tickets of groups at the commit.
+ *		Recording changes to group backlogs and tickets, to be applied at commit.
  *
- * A group has one ticket as long as it has jobs. But a call cannot know which jobs other open
- * transactions add to the same group, or take from it. So a call only changes rows that its
- * transaction owns: it deletes a ticket or a lease, and it deletes or writes the row of a job that
- * has a place in the backlog. It notes the rest, for group_commit.c.
+ * A group must have exactly one ticket as long as it has jobs, but we can't see which jobs
+ * concurrent transactions are adding or removing. SQL functions therefore modify only rows that
+ * their transaction owns: they delete a ticket or lease, or delete or rewrite the row of a job that
+ * already has a backlog position. Everything else is recorded as a deferred action for
+ * group_commit.c.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,8 +26,9 @@
 #include "transaction/xact.h"
 
 /*
- * Notes that a job joins its group at the end of the backlog. row has no place. But if its
- * group_seq comes from backlog_cancel_join(), the job keeps its turn among those of this transaction.
+ * Arrange for a job to be appended to its group's backlog at commit. row->group_seq is normally 0.
+ * If the row came from backlog_cancel_join(), the job keeps its original order among the jobs added
+ * by this transaction.
  */
 void
 backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row)
@@ -39,11 +41,13 @@ backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row)
 }
 
 /*
- * Writes a job to the place that it has had, given by group_id and group_seq, and ends the command.
- * In a parallel group, a job whose priority has changed joins the end of its new priority instead.
+ * Put a job back at its former backlog position, given by row->group_id and row->group_seq, and
+ * increment the command counter. In a parallel group, a job whose priority has changed goes to the
+ * back of its new priority instead.
  *
- * This needs no lock. The transaction has either deleted the old row, which no other one passes,
- * or it has the ticket of the group, and returns it with a from_group_seq that includes the job.
+ * The group lock is not needed. Either we deleted the old row, and other transactions won't scan
+ * past it, or we hold the group's ticket and will return it with a from_group_seq that covers the
+ * job.
  */
 void
 backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row)
@@ -68,7 +72,7 @@ backlog_restore_job(QueueInfo *queue, const text *key, const BacklogRow *row)
 	CommandCounterIncrement();
 }
 
-/* Notes that the ticket of a group returns, which this transaction has deleted. */
+/* Arrange for a group ticket that we have deleted to be put back at commit. */
 void
 backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id,
 					  const GroupTicketReturn *ticket_return)
@@ -80,8 +84,8 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id,
 }
 
 /*
- * Does the same for a ticket that was due, or that a claim has used in a parallel group. The commit
- * does not wait for the group because of this.
+ * Like backlog_return_ticket(), but the commit won't wait for the group lock. Used for due tickets,
+ * and for a parallel group's ticket after a claim.
  */
 void
 backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ticket)
@@ -95,8 +99,9 @@ backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ti
 }
 
 /*
- * Notes that leases of a parallel group end, or that this transaction has deleted a receipt for
- * them. The commit does not wait for the group because of this.
+ * Arrange to release nleases of a parallel group's leases at commit, without waiting for the group
+ * lock. The caller has either ended the leases or deleted a recheck request that accounted for
+ * them.
  */
 void
 backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id, int64 nleases)
@@ -109,8 +114,8 @@ backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id, int64 
 }
 
 /*
- * Notes that this transaction has deleted a row of the backlog. The group may have no job left, or
- * may not have to wait for its first job any more.
+ * Record that we deleted a backlog row. The commit must check whether the group is now empty, or no
+ * longer has to wait for its first job.
  */
 void
 backlog_record_change(QueueInfo *queue, const text *key, bool was_ready)
@@ -121,14 +126,14 @@ backlog_record_change(QueueInfo *queue, const text *key, bool was_ready)
 	action->u.check_empty_only = was_ready && !queue_is_parallel(queue);
 }
 
-/* Notes that the settings of a group have changed, so that its ticket may belong elsewhere. */
+/* Record that a group's settings have changed, so the commit may have to move its ticket. */
 void
 backlog_request_recheck(QueueInfo *queue, const text *key)
 {
 	(void) group_action_add(GROUP_ACTION_RECHECK, queue, key);
 }
 
-/* Returns true if this transaction has noted that a job joins the backlog of its group. */
+/* Will this transaction add the job to its group's backlog at commit? */
 bool
 backlog_job_is_joining(int64 job_id)
 {
@@ -136,8 +141,8 @@ backlog_job_is_joining(int64 job_id)
 }
 
 /*
- * Forgets the note that a job joins the backlog of its group, because the transaction does
- * something else with the job. Sets *row to what was noted. Returns false if there is no such note.
+ * Undo backlog_record_join() for a job, and return the recorded backlog row in *row. Returns false
+ * if this transaction isn't adding the job to a backlog.
  */
 bool
 backlog_cancel_join(int64 job_id, BacklogRow *row)
@@ -152,9 +157,9 @@ backlog_cancel_join(int64 job_id, BacklogRow *row)
 }
 
 /*
- * Returns true if a note has the ticket of a group that this transaction may continue: the worker
- * takes groups of this size, and the group has another job. Sets *ticket as if it were in
- * jobq_internal.ready.
+ * Check whether "action" returns a ticket that we can claim again, which requires that the group
+ * match the worker's filter and have another job. If so, fill in *ticket as if it had been read
+ * from jobq_internal.ready.
  */
 static bool
 can_reacquire_ticket(const GroupAction *action, QueueInfo *queue, GroupFilter group_filter,
@@ -190,14 +195,14 @@ can_reacquire_ticket(const GroupAction *action, QueueInfo *queue, GroupFilter gr
 }
 
 /*
- * Takes the ticket of a group again that this transaction has returned, if possible the last one.
- * So a worker can end the lease on a group and take the next jobs in one transaction. Returns false
- * if there is no such group.
+ * Take back a group ticket that this transaction has returned, preferring the most recent. This
+ * lets a worker finish a group lease and claim the group's next jobs in a single transaction.
+ * Returns false if there is no eligible ticket.
  */
 bool
 backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *ticket)
 {
-	/* A search resumes here, so that it does not begin with the same empty groups each time. */
+	/* Resume where the last search stopped, to avoid rechecking the same empty groups. */
 	static int resume_index = 0;
 	int i = group_actions.nitems - 1;
 	bool found = i >= 0 && can_reacquire_ticket(GROUP_ACTION(i), queue, group_filter, ticket);
@@ -214,8 +219,8 @@ backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *tic
 }
 
 /*
- * Returns true if this transaction has just returned the ticket of a group that has turns left
- * because of its weight. Sets *priority to that of the group's next job.
+ * Did our latest action return the ticket of a weighted group that still has turns left? If so, set
+ * *priority to the priority of the group's next job.
  */
 bool
 backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority)
@@ -232,10 +237,10 @@ backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priori
 }
 
 /*
- * Unblocks a group that this transaction itself has blocked. Its ticket is in no table before the
- * commit. dead_job is the job that must block the group; 0 means any job. Sets *row as if the
- * ticket had been in jobq_internal.blocked_group. Returns false if the transaction has not blocked
- * the group like this.
+ * Unblock a group that was blocked earlier in this transaction, and whose ticket therefore exists
+ * only as a deferred action. If dead_job is nonzero, it must match the blocking job. Fills in *row
+ * as if it had been read from jobq_internal.blocked_group. Returns false if there is no matching
+ * action.
  */
 bool
 backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)
@@ -261,8 +266,8 @@ backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup 
 }
 
 /*
- * Returns the number of jobs that will join their group's backlog when this transaction commits.
- * *job_ids is a new array of their ids.
+ * Set *job_ids to a palloc'd array of the jobs that will join a backlog when this transaction
+ * commits, and return its length.
  */
 int
 backlog_get_joining_jobs(int64 **job_ids)

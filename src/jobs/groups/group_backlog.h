@@ -1,4 +1,4 @@
-/* group_backlog.h: notes what must happen to groups at the commit */
+/* group_backlog.h: recording changes to group backlogs and tickets, to be applied at commit */
 #ifndef JOBQ_GROUP_BACKLOG_H
 #define JOBQ_GROUP_BACKLOG_H
 

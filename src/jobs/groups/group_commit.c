@@ -1,16 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * group_commit.c
- *		Writes the backlogs and tickets of groups before a commit.
+ *		Applying deferred group actions at pre-commit.
  *
- * First, the commit goes through its groups, and waits for whatever it must (group_lock.c). Then it
- * allocates one range of places for all jobs that join. It adds these to the backlogs, and settles
- * each group that it has locked: it writes the ticket to where it belongs.
+ * We first acquire the locks needed for each group (group_lock.c), which is the only step that can
+ * block. Next, we allocate one range of sequence numbers for all joining jobs and append the jobs
+ * to their backlogs. Finally, we reconcile each group we have locked, moving its ticket to the
+ * table that matches the group's new state.
  *
- * group_commits.md in this directory has the rules of this protocol, with the reason for each one.
+ * See group_commits.md in this directory for the protocol and its rationale.
  *
- * The deferred triggers have already run. So this code must not fire new ones: it writes all rows
- * with the functions of store/, and not with SPI.
+ * Deferred triggers have already run at this point, so we must not queue any more. All rows are
+ * therefore written through store/ rather than SPI.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,7 +36,7 @@
 #include "transaction/async_commit.h"
 #include "transaction/xact.h"
 
-/* Returns the number by which the notes about a group are sorted. */
+/* Return the key that orders the actions within one group. */
 static int64
 action_sort_key(int index)
 {
@@ -43,7 +44,7 @@ action_sort_key(int index)
 														  : index + 1;
 }
 
-/* Sorts notes by queue and key. The notes about a group keep their order. */
+/* qsort comparator for action indexes: by queue and group key, then in recorded order */
 static int
 compare_actions_by_group(const void *a, const void *b)
 {
@@ -69,7 +70,7 @@ compare_actions_by_group(const void *a, const void *b)
 	return action_sort_key(i) < action_sort_key(j) ? -1 : action_sort_key(i) > action_sort_key(j);
 }
 
-/* Returns how many notes, from the first one on, are about the same group. n is at least 1. */
+/* Count the leading entries of "order" that refer to the same group. n must be at least 1. */
 static int
 count_group_actions(const int *order, int n)
 {
@@ -92,7 +93,7 @@ count_groups(const int *order, int n)
 	return groups;
 }
 
-/* Returns whether the commit must lock the group because of a note. */
+/* Return the level of group lock that an action requires. */
 static GroupLockLevel
 required_lock_level(const GroupCommitState *state, const GroupCommitEntry *group,
 					const GroupAction *action)
@@ -101,14 +102,17 @@ required_lock_level(const GroupCommitState *state, const GroupCommitEntry *group
 		return GROUP_LOCK_REQUIRED;
 	if (action->kind == GROUP_ACTION_JOIN)
 		return GROUP_LOCK_NONE;
-	/* This is what replace does. The jobs of the scheduler may not join after all. */
+	/*
+	 * Removing a ready job and adding another, as "replace" does, can't empty the group. The
+	 * scheduler can't rely on that, because it may have to postpone adding its jobs.
+	 */
 	if (action->kind == GROUP_ACTION_BACKLOG_CHANGED && action->u.check_empty_only &&
 		group->njoins > 0 && !state->is_scheduler)
 		return GROUP_LOCK_NONE;
 	return action->may_defer || state->is_scheduler ? GROUP_LOCK_CONDITIONAL : GROUP_LOCK_REQUIRED;
 }
 
-/* Sums up the n notes about a group whose indexes are in order. */
+/* Initialize *group from its n actions, whose indexes are given in "order". */
 static void
 summarize_actions(GroupCommitState *state, GroupCommitEntry *group, const int *order, int n)
 {
@@ -129,14 +133,14 @@ summarize_actions(GroupCommitState *state, GroupCommitEntry *group, const int *o
 	}
 }
 
-/* Returns since when a job that joins is due. */
+/* Return the time at which a joining job became due. */
 static TimestampTz
 job_due_time(const BacklogRow *row)
 {
 	return row->since != 0 ? row->since : clock_now();
 }
 
-/* Calls group_lock_acquire(), for a parallel group with the priorities of the jobs that join it. */
+/* Call group_lock_acquire(), first collecting the new jobs' priorities if the group is parallel. */
 static void
 lock_group(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -160,7 +164,7 @@ lock_group(GroupCommitState *state, GroupCommitEntry *group)
 	group->added_heads = NULL;
 }
 
-/* Takes the locks for n groups, and allocates the places of the jobs that join them. */
+/* Lock n groups as needed, and allocate sequence numbers for the jobs joining them. */
 static void
 lock_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 {
@@ -177,7 +181,7 @@ lock_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 		else
 			group_hold_add(groups[i].queue_id, groups[i].key, InvalidTransactionId);
 	}
-	AcceptInvalidationMessages(); /* alter_queue() may have had that lock. */
+	AcceptInvalidationMessages(); /* we may have waited for alter_queue() */
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -192,7 +196,7 @@ lock_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 	state->next_group_seq = id_allocate_range(installation_db_slot(), njoins);
 }
 
-/* Leaves a job in jobq_internal.delayed, because its group has a hold. */
+/* Put a job back in jobq_internal.delayed, because its group is on hold (see group_hold.c). */
 static void
 postpone_join(GroupCommitEntry *group, const BacklogRow *row)
 {
@@ -206,7 +210,7 @@ postpone_join(GroupCommitEntry *group, const BacklogRow *row)
 	xact_add_count(group->queue, COUNT_DELAYED, 1);
 }
 
-/* Adds a job at the end of the backlog. */
+/* Assign the job a group_seq and append it to the backlog. */
 static void
 append_to_backlog(GroupCommitState *state, GroupCommitEntry *group, BacklogRow row)
 {
@@ -219,7 +223,7 @@ append_to_backlog(GroupCommitState *state, GroupCommitEntry *group, BacklogRow r
 	group_ticket_add_job(state, group, &row);
 }
 
-/* Writes the ticket that this transaction has deleted to where it belongs now. */
+/* Put back a group ticket that we deleted earlier, or close the group if it is now empty. */
 static void
 return_ticket(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -237,8 +241,8 @@ return_ticket(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * After a change of the settings, the group waits no longer than the new rate limit demands. A
- * worker that starts a job at this moment may still count by the old limit.
+ * After a settings change, cap the group's remaining delay according to the new rate limit. A
+ * concurrent claim may still apply the old limit.
  */
 static void
 shorten_rate_delay(GroupCommitState *state, GroupCommitEntry *group)
@@ -250,7 +254,7 @@ shorten_rate_delay(GroupCommitState *state, GroupCommitEntry *group)
 	group_rate_shorten_delay(&state->settings_tables, group->queue, group->key, &settings.rate);
 }
 
-/* Writes the ticket of a group that this transaction has just deleted to where it belongs now. */
+/* Reinsert a group ticket that we have just deleted, or close the group if it is empty. */
 static void
 place_ticket_or_close_group(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
 {
@@ -260,7 +264,7 @@ place_ticket_or_close_group(GroupCommitState *state, GroupCommitEntry *group, in
 		(void) group_ticket_close_group(state, group, from_group_seq);
 }
 
-/* Does the work of move_ticket() for a group that has no ticket in ready or delayed. */
+/* Subroutine for move_ticket(), used when the ticket is neither ready nor delayed. */
 static void
 move_blocked_ticket(GroupCommitState *state, GroupCommitEntry *group, bool paused)
 {
@@ -279,9 +283,9 @@ move_blocked_ticket(GroupCommitState *state, GroupCommitEntry *group, bool pause
 }
 
 /*
- * Moves the ticket of a group after rows of its backlog, or its settings, have changed. This
- * transaction does not own the ticket. Does nothing if the ticket is locked, if the group is
- * leased, or if a dead job blocks it.
+ * Relocate a group's ticket, if necessary, after a change to its backlog or settings. This is for
+ * tickets that we don't already own. It's a no-op if the ticket is locked, or if the group is
+ * leased or blocked by a dead job.
  */
 static void
 move_ticket(GroupCommitState *state, GroupCommitEntry *group)
@@ -309,7 +313,7 @@ move_ticket(GroupCommitState *state, GroupCommitEntry *group)
 		place_ticket_or_close_group(state, group, ticket.from_group_seq);
 }
 
-/* Settles an ordered group that has a row from before, which this transaction has locked. */
+/* Bring an existing ordered group's ticket up to date. The caller must hold the group lock. */
 static void
 reconcile_ordered_group(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -324,8 +328,8 @@ reconcile_ordered_group(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Returns true if the ticket of an ordered group has another priority than its first job. This
- * commit has replaced a job of the group without its lock.
+ * Does an ordered group's ready ticket have a different priority than its first job? We must check
+ * this after replacing a job without holding the group lock.
  */
 static bool
 ticket_priority_is_stale(GroupCommitState *state, GroupCommitEntry *group)
@@ -340,7 +344,7 @@ ticket_priority_is_stale(GroupCommitState *state, GroupCommitEntry *group)
 	return ticket.priority != group->head.priority;
 }
 
-/* Leaves the settlement of a group to the scheduler, by rows of jobq_internal.delayed. */
+/* Ask the scheduler, via jobq_internal.delayed, to reconcile a group that we haven't locked. */
 static void
 defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -350,7 +354,7 @@ defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 
 	Assert(!group->locked);
 
-	group->have_head = false; /* Other jobs may be before those of this commit. */
+	group->have_head = false; /* other jobs may precede the ones we added */
 	if (ticket_return && ticket_return->clears_alarm)
 		group_ticket_clear_alarm(state, ticket_return->from_group_seq);
 	if (ticket_return && ticket_return->dead_job_id != 0)
@@ -368,7 +372,7 @@ defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 		group_ticket_schedule_recheck(group->queue, group->id, group->leases_released, due);
 }
 
-/* Does the work for one group, but does not write the first ticket of a new one. */
+/* Apply one group's actions. For a new group, the caller inserts the first ticket. */
 static void
 write_group(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -379,6 +383,7 @@ write_group(GroupCommitState *state, GroupCommitEntry *group)
 	for (int i = 0; i < group->nactions; i++)
 	{
 		const GroupAction *action = GROUP_ACTION(group->action_indexes[i]);
+		/* A recheck request can outlive its group, so check that the group ID still matches. */
 		bool current = group->existed && action->group_id == group->id;
 
 		if (action->kind == GROUP_ACTION_JOIN && group->njoins == 0)
@@ -391,8 +396,7 @@ write_group(GroupCommitState *state, GroupCommitEntry *group)
 			store_report_corruption(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row in "
 											 "jobq_internal.job_group",
 											 action->group_id, group->queue->name));
-		else if (action->kind == GROUP_ACTION_RELEASE_LEASES &&
-				 current) /* A receipt can outlive its group. */
+		else if (action->kind == GROUP_ACTION_RELEASE_LEASES && current)
 		{
 			group->leases_released += action->u.nleases;
 			group->backlog_changed |= action->u.nleases == 0;
@@ -401,7 +405,7 @@ write_group(GroupCommitState *state, GroupCommitEntry *group)
 	if (group->settings_changed)
 		shorten_rate_delay(state, group);
 	if (group->created && group->njoins == 0)
-		(void) group_ticket_close_group(state, group, 0); /* The row has only served as a lock. */
+		(void) group_ticket_close_group(state, group, 0); /* we created the row only to lock it */
 	else if (group->locked && queue_is_parallel(group->queue))
 		parallel_reconcile_group(state, group);
 	else if (group->locked && group->existed)
@@ -420,8 +424,8 @@ compare_by_first_action(const void *a, const void *b)
 }
 
 /*
- * Does the work for n groups. The new ones get their tickets in the order in which the transaction
- * has enqueued to them, so that workers take them in this order.
+ * Apply the actions for n groups. New groups get their tickets in the order of their first enqueue,
+ * so that workers claim them in that order.
  */
 static void
 write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
@@ -436,7 +440,7 @@ write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 		groups[i].queue = queue_by_id(groups[i].queue_id);
 		if (groups[i].queue == NULL)
 		{
-			/* It was dropped, and the drop could not see a new row. */
+			/* The queue was dropped. The drop couldn't see our new row, so delete it ourselves. */
 			if (groups[i].created)
 				(void) store_delete(state->job_group, &groups[i].tid, true);
 			continue;
@@ -450,7 +454,7 @@ write_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 		group_ticket_insert(state, created[i], NULL);
 }
 
-/* Carries out n notes. order has their indexes, sorted by compare_actions_by_group(). */
+/* Apply n actions. "order" holds their indexes, sorted with compare_actions_by_group(). */
 static void
 apply_group_actions(const int *order, int n, bool is_test)
 {
@@ -469,11 +473,11 @@ apply_group_actions(const int *order, int n, bool is_test)
 	CommandCounterIncrement();
 	state->job_group = store_open(TABLE_JOB_GROUP);
 	state->backlog = store_open(TABLE_GROUP_BACKLOG);
-	state->snapshot =
-		store_get_snapshot(); /* It keeps the rows that are found from being pruned. */
+	/* Hold a snapshot so that the tuples we find while locking aren't pruned. */
+	state->snapshot = store_get_snapshot();
 	lock_groups(state, groups, ngroups);
 	DEBUG_POINT("backlog-locked");
-	AcceptInvalidationMessages(); /* Whoever had a group before may have changed its settings. */
+	AcceptInvalidationMessages(); /* a previous lock holder may have changed group settings */
 	CommandCounterIncrement();
 	store_release_snapshot(state->snapshot);
 	state->snapshot = store_get_snapshot();
@@ -484,8 +488,8 @@ apply_group_actions(const int *order, int n, bool is_test)
 }
 
 /*
- * Returns false for a note that changes nothing. For example, the transaction has cancelled a job
- * that it had itself enqueued.
+ * Does this action need to be applied? Some cancel out, as when a transaction enqueues a job and
+ * then cancels it.
  */
 static bool
 action_has_effect(const GroupAction *action, const bool *cancelled)
@@ -504,11 +508,11 @@ action_has_effect(const GroupAction *action, const bool *cancelled)
 }
 
 /*
- * Does the work that the transaction has noted. Called just before the commit. With is_test, no
- * commit follows, so this locks all its groups, and leaves nothing to the scheduler.
+ * Apply the transaction's deferred group actions at pre-commit. If is_test is true, the transaction
+ * will never commit, so we lock every group and defer nothing to the scheduler.
  *
- * Errors: 55P03 if the wait for a group takes too long; 0A000 if there is work to do and the
- * transaction is to be prepared.
+ * Raises 55P03 if we time out waiting for a group, or 0A000 if "prepare" is true and there are
+ * actions to apply.
  */
 void
 group_precommit(bool prepare, bool is_test)

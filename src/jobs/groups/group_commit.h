@@ -1,4 +1,4 @@
-/* group_commit.h: writes the backlogs and tickets of groups before a commit */
+/* group_commit.h: applying deferred group actions at pre-commit */
 #ifndef JOBQ_GROUP_COMMIT_H
 #define JOBQ_GROUP_COMMIT_H
 

@@ -3,12 +3,14 @@
  * group_hold.c
  *		Tracks the groups that the scheduler temporarily cannot add jobs to.
  *
- * A producer waits for a commit that creates or closes its group. The scheduler must not, because
- * that commit can hang. It leaves the jobs in jobq_internal.delayed, with the times at which they
- * were due. Later jobs must not pass them, so it puts a hold on the group. A hold is lifted only by
- * a pass over the delayed tickets of the queue, which meets the jobs in their order.
+ * If another transaction is creating or closing a group, a producer waits for it to commit. The
+ * scheduler can't afford to, because that commit might hang. Instead, it leaves the jobs in
+ * jobq_internal.delayed with their original due times, and puts the group on hold so that later
+ * jobs can't overtake them. A hold is lifted only by a full pass over the queue's delayed tickets,
+ * which visits the jobs in order.
  *
- * The holds are in the memory of the scheduler. Its successor begins with a new pass.
+ * Holds are kept in the scheduler's local memory. Losing them is harmless, since a restarted
+ * scheduler begins with a full pass.
  *
  *-------------------------------------------------------------------------
  */
@@ -23,17 +25,17 @@
 #include "base/compat.h"
 #include "jobs/groups/group_hold.h"
 
-/* So many milliseconds a hold lasts at least if it is not known who is in the way. */
+/* Minimum duration of a hold when the blocking transaction is unknown */
 #define UNKNOWN_BLOCKER_HOLD_MS 100
 
 typedef struct GroupHold
 {
-	uint64 hash; /* hash key: of the queue and the key */
+	uint64 hash; /* hash key, computed from queue ID and group key */
 	int32 queue_id;
-	TransactionId blocker_xid; /* the commit in the way; InvalidTransactionId: not known */
-	TimestampTz held_since;    /* by the server's clock */
-	TimestampTz due_cutoff;    /* jobs that were due by then can join */
-	bool has_skipped_jobs;     /* another pass is needed */
+	TransactionId blocker_xid; /* blocking transaction, or InvalidTransactionId if unknown */
+	TimestampTz held_since;    /* start of the hold, per GetCurrentTimestamp() */
+	TimestampTz due_cutoff;    /* jobs due at or before this time may join */
+	bool has_skipped_jobs;     /* if true, another pass is needed */
 } GroupHold;
 
 static HTAB *group_holds = NULL;
@@ -47,7 +49,7 @@ find_hold(int32 queue_id, const text *key, HASHACTION action)
 	return hash_search(group_holds, &hash, action, NULL);
 }
 
-/* Puts a hold on a group, at least until the end of another transaction. */
+/* Put a group on hold, at least until blocker_xid commits or aborts. */
 void
 group_hold_add(int32 queue_id, const text *key, TransactionId blocker_xid)
 {
@@ -71,8 +73,9 @@ group_holds_exist(void)
 }
 
 /*
- * Returns 0 if a job that was due at this time can join its group. Otherwise returns since when the
- * group has its hold, and the caller must leave the job in jobq_internal.delayed.
+ * Check whether a job with the given due time may join its group, and return 0 if so. Otherwise,
+ * return the time at which the hold began; the caller must then leave the job in
+ * jobq_internal.delayed.
  */
 TimestampTz
 group_hold_check(int32 queue_id, const text *key, TimestampTz due)
@@ -85,7 +88,7 @@ group_hold_check(int32 queue_id, const text *key, TimestampTz due)
 	return hold->held_since;
 }
 
-/* Lets the pass take the jobs that are due by now, in the groups whose commits are over. */
+/* Start a pass over a queue. Groups whose blocker has finished may accept all jobs due by now. */
 void
 group_holds_begin_pass(int32 queue_id)
 {
@@ -108,7 +111,7 @@ group_holds_begin_pass(int32 queue_id)
 	}
 }
 
-/* Lifts the holds of the groups for which no job was left during the pass. */
+/* Finish a pass over a queue, lifting the holds on groups that had no jobs skipped. */
 void
 group_holds_end_pass(int32 queue_id)
 {

@@ -1,18 +1,20 @@
 /*-------------------------------------------------------------------------
  *
  * group_lease.c
- *		Leases a group's next jobs, and puts unfinished jobs back.
+ *		Leasing a group's next jobs, and returning unfinished jobs to its backlog.
  *
- * A worker takes the jobs of a group in three steps:
+ * Claiming from a group takes three steps:
  *
- *	1. It deletes the ticket of the group. From now on, no other worker can take jobs of the group.
- *	2. It reads the bound of the group, and takes a new snapshot. An older one could miss a job that
- *	   has returned to its place since then, and the worker would start a later job first.
- *	3. It deletes the first rows of the backlog. cancel() deletes the same rows, and the transaction
- *	   that deletes a row owns the job. The worker does not wait for a locked row. If the first one
- *	   is locked, the ticket goes to jobq_internal.delayed for a moment.
+ * 1. Delete the group's ticket, which locks out other workers.
  *
- * groups.md in this directory shows the states of a group, and the rules with their reasons.
+ * 2. Read the group's sequence bound, then take a new snapshot. An older snapshot could miss a job
+ *    that was just returned to the backlog, and we would start jobs out of order.
+ *
+ * 3. Delete the first backlog rows. This can race with cancel(); whoever deletes a row owns the
+ *    job. We never wait for a locked row. If the first row is locked, we move the ticket to
+ *    jobq_internal.delayed to be retried shortly.
+ *
+ * See groups.md in this directory for the group states and the rules that govern them.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,7 +37,7 @@
 #include "jobs/outgoing_job.h"
 #include "transaction/xact.h"
 
-/* A group waits this long if the worker cannot take its first job. */
+/* How long to delay a group's ticket when its first job can't be claimed */
 #define LOCK_RETRY_DELAY_USECS (20 * 1000)
 
 void
@@ -49,9 +51,8 @@ group_lease_close_tables(GroupLeaseTables *tables)
 }
 
 /*
- * Returns true if claims of the group's first job were rolled back too often. Then no worker takes
- * the group until the scheduler has counted a crash for the job
- * (count_rolled_back_claims.c).
+ * Have too many claims of the group's first job rolled back? If so, workers skip the group until
+ * the scheduler has recorded a crash for that job (count_rolled_back_claims.c).
  */
 bool
 group_rollback_limit_reached(GroupLeaseTables *tables, const Ticket *ticket)
@@ -69,7 +70,7 @@ group_rollback_limit_reached(GroupLeaseTables *tables, const Ticket *ticket)
 	return found && shmem_rollback_count(MyDatabaseId, head.job_id) >= ROLLBACK_LIMIT;
 }
 
-/* Returns how often the group's first job has crashed in a row. */
+/* Return the number of consecutive crashes of the group's first job. */
 int
 group_head_crash_count(GroupLeaseTables *tables, Snapshot snapshot, const Ticket *ticket)
 {
@@ -81,8 +82,8 @@ group_head_crash_count(GroupLeaseTables *tables, Snapshot snapshot, const Ticket
 }
 
 /*
- * Returns a job's group key, copied to the current memory context, or NULL if the job has no row.
- * Sets *cost to its cost, or to 0 if it will not start, because its time to live is over.
+ * Return a palloc'd copy of a job's group key, or NULL if the job doesn't exist. Also set *cost to
+ * the job's cost, or to 0 if its TTL has expired, since it won't start.
  */
 static text *
 fetch_group_key_and_cost(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now,
@@ -105,7 +106,7 @@ fetch_group_key_and_cost(StoreTable *job, Snapshot snapshot, BacklogRow *row, Ti
 }
 
 /*
- * Reads the settings of a group. Returns true if it may start a job now. Otherwise sets
+ * Load the group's settings into *turn, and check whether it may start a job now. If not, set
  * turn->not_before.
  */
 static bool
@@ -118,14 +119,14 @@ group_can_start_job(GroupLeaseTables *tables, QueueInfo *queue, GroupTurn *turn,
 	next_start = group_next_start_time(&tables->settings, queue, turn->key, settings);
 	if (!settings->paused && next_start <= now)
 		return true;
-	/* A pause or a cool-down may be ending at this moment, so the scheduler looks again. */
+	/* A concurrent transaction may be ending the pause or cool-down, so recheck immediately. */
 	turn->not_before = settings->paused || settings->cool_down_until != 0 ? now : next_start;
 	return false;
 }
 
 /*
- * Returns how many jobs a group gets in a turn. An ordered group gets them in one lease. A parallel
- * one gets a lease for each turn, as far as it has room.
+ * Return the maximum number of jobs to claim for a group's turns. An ordered group gets them all in
+ * one lease. A parallel group gets one lease per turn, up to its concurrency limit.
  */
 static int
 max_jobs_for_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
@@ -146,7 +147,7 @@ max_jobs_for_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
 	return 0;
 }
 
-/* Returns true if the scan of a backlog finds another job before the bound. */
+/* Advance a backlog scan. Returns false if there are no more jobs before "bound". */
 static bool
 scan_next_job(StoreScan *scan, int64 bound)
 {
@@ -155,7 +156,7 @@ scan_next_job(StoreScan *scan, int64 bound)
 							   bound);
 }
 
-/* Returns true if it does, and this job is no suspect. */
+/* Like scan_next_job(), but also returns false if the next job is a suspect. */
 static bool
 next_job_is_non_suspect(StoreScan *scan, int64 bound)
 {
@@ -164,14 +165,13 @@ next_job_is_non_suspect(StoreScan *scan, int64 bound)
 }
 
 /*
- * Takes the next jobs of a group whose ticket the transaction has deleted. Deletes the jobs from
- * the backlog, writes them to jobs[] and returns their number, which is at most capacity. Does not
- * write the ticket. Unless claim->budget is NULL, the jobs count against it, and the one that
- * reaches it is the last.
+ * Claim up to "capacity" jobs from a group whose ticket we have deleted. The jobs are removed from
+ * the backlog and stored in jobs[]; returns their number. The caller is responsible for the ticket.
+ * If claim->budget is set, we stop after the job that exhausts it.
  *
- * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
- * does not decide this, because the first job can have changed. A lease has one deadline, so the
- * turn also ends before a job with another timeout.
+ * A suspect is always leased alone, and only if the worker's quota allows. We check the job itself
+ * rather than the ticket's lane, because the first job may have changed. We also stop at a job with
+ * a different timeout, since a lease has only one deadline.
  */
 int
 group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ticket *jobs)
@@ -185,7 +185,7 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 	Snapshot snapshot;
 	StoreScan scan;
 	TimestampTz now = clock_now();
-	int32 cost = 0; /* of the first job */
+	int32 cost = 0; /* cost of the first job */
 	int64 lease_timeout = 0;
 	int64 bound;
 	bool timeout_differs = false;
@@ -259,7 +259,7 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 			claim_budget_charge(claim->budget, queue, snapshot, &jobs[n]);
 		n++;
 	}
-	/* Only in these cases has the loop ended before it has read the next row. */
+	/* Peek at the next row only if the loop stopped before reading it. */
 	turn->has_next_job = parallel && n > 0 && (n == max || claim_budget_exhausted(claim->budget)) &&
 						 next_job_is_non_suspect(&scan, bound);
 	turn->has_next_job |= parallel && timeout_differs;
@@ -271,14 +271,13 @@ group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ti
 }
 
 /*
- * Takes the next jobs of an ordered group, as group_lease_claim_turn() does. Returns 0 if the group
- * cannot start a job now. Its ticket is in jobq_internal.delayed then.
+ * Claim an ordered group's next jobs using group_lease_claim_turn(). If the group can't start a job
+ * now, move its ticket to jobq_internal.delayed and return 0.
  *
- * The ticket of a paused group goes to jobq_internal.delayed too, not to
- * jobq_internal.blocked_group, because the caller has not locked the group. A resume_group() at the
- * same time still sees the ticket in jobq_internal.ready and does nothing. So the ticket would stay
- * in jobq_internal.blocked_group forever. The scheduler moves it there from jobq_internal.delayed,
- * while it has that lock.
+ * That goes for paused groups too. We don't hold the group lock, so moving the ticket straight to
+ * jobq_internal.blocked_group would race with resume_group(), which would still see it in
+ * jobq_internal.ready and do nothing. The group would then stay blocked forever. The scheduler
+ * makes that move later, while holding the lock.
  */
 int
 group_lease_claim_ordered(GroupClaimState *claim, const Ticket *ticket, int capacity, Ticket *jobs)
@@ -302,7 +301,7 @@ group_lease_claim_ordered(GroupClaimState *claim, const Ticket *ticket, int capa
 	return n;
 }
 
-/* Returns a group's key, copied to the current memory context. NULL: the group has no row. */
+/* Return a palloc'd copy of a group's key, or NULL if the group doesn't exist. */
 text *
 group_lookup_key(int64 group_id)
 {
@@ -315,7 +314,7 @@ group_lookup_key(int64 group_id)
 	return key;
 }
 
-/* Finds the ticket of a group in jobq_internal.blocked_group. Returns false if it is not there. */
+/* Look up a group's ticket in jobq_internal.blocked_group. Returns false if not found. */
 static bool
 find_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup *row)
 {
@@ -331,7 +330,7 @@ find_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, Blocke
 	return found;
 }
 
-/* Returns true if this dead job blocks its group, or will when this transaction commits. */
+/* Is the group blocked by this dead job, or will it be once we commit? */
 bool
 group_lease_is_blocked_by(QueueInfo *queue, const text *key, int64 dead_job)
 {
@@ -350,13 +349,13 @@ group_lease_is_blocked_by(QueueInfo *queue, const text *key, int64 dead_job)
 }
 
 /*
- * Deletes a ticket from jobq_internal.blocked_group, and notes that it returns at commit. Waits for
- * a transaction that has locked the ticket, and returns false if that transaction has deleted it.
+ * Delete a ticket from jobq_internal.blocked_group, and arrange to put it back at commit. If the
+ * ticket is locked, we wait, and return false if the lock holder deleted it.
  */
 static bool
 remove_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup *row)
 {
-	/* The dead job may return to its place. */
+	/* Start from the dead job's position, in case it is redriven. */
 	GroupTicketReturn ticket_return = {
 		.from_group_seq = row->blocked_by_dead_job ? row->dead_group_seq : row->from_group_seq,
 		.lane = LANE_GROUP,
@@ -370,10 +369,11 @@ remove_blocked_ticket(StoreTable *table, QueueInfo *queue, const text *key, Bloc
 }
 
 /*
- * Unblocks a group that a dead job blocks: deletes its ticket from jobq_internal.blocked_group and
- * returns it at commit. dead_job is the job that must block the group; 0 means any job. Sets *row
- * to the ticket's row. Returns false if the group is not blocked like this. Waits for a transaction
- * that has locked the ticket.
+ * Unblock a group that is blocked by a dead job. The ticket is deleted from
+ * jobq_internal.blocked_group, copied to *row, and put back at commit. Waits if the ticket is
+ * locked.
+ *
+ * Returns false if the group isn't blocked by dead_job. Pass 0 to match any dead job.
  */
 bool
 group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)
@@ -393,7 +393,10 @@ group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGr
 	return removed;
 }
 
-/* Does the same for a paused group. The commit decides by the settings where the ticket belongs. */
+/*
+ * Like group_lease_unblock(), but for a paused group. The commit checks the group's settings to
+ * decide where the ticket goes.
+ */
 bool
 group_lease_unpause(QueueInfo *queue, const text *key)
 {
@@ -407,8 +410,8 @@ group_lease_unpause(QueueInfo *queue, const text *key)
 }
 
 /*
- * Ends a lease that is not written, because all jobs that were taken for it had expired or were
- * deleted by hand. last is the last of these jobs.
+ * Release a group without writing a lease, because every job we claimed had expired or been deleted
+ * manually. "last" is the last job claimed.
  */
 void
 group_lease_release_unused(QueueInfo *queue, const Ticket *last)
@@ -442,8 +445,8 @@ group_lease_begin_release(GroupReleaseState *release, JobTables *tables, QueueIn
 }
 
 /*
- * Takes the ticket of an ordered group from wherever it is, without waiting. Returns JOB_REMOVE_NOT_WAITING if
- * the group is leased or a dead job blocks it.
+ * Take ownership of an ordered group's ticket, wherever it is, without waiting. Returns
+ * JOB_REMOVE_NOT_WAITING if the group is leased or is blocked by a dead job.
  */
 static JobRemoveResult
 remove_group_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapshot snapshot,
@@ -481,7 +484,7 @@ remove_group_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapsh
 	return result;
 }
 
-/* Returns true if a job is the first one of its ordered group, and no commit adds one before it. */
+/* Is this its ordered group's first job, with no concurrent commit able to add an earlier one? */
 static bool
 is_group_head(StoreTable *backlog, QueueInfo *queue, const BacklogRow *row)
 {
@@ -495,12 +498,12 @@ is_group_head(StoreTable *backlog, QueueInfo *queue, const BacklogRow *row)
 }
 
 /*
- * Takes an ordered group whose first job is this one, as if a worker had taken the job alone, but
- * regardless of pauses and limits, and without writing a lease. snapshot has shown the row of the
- * job. After JOB_REMOVE_OK, the caller ends the job, and then calls group_lease_finish_release().
+ * Claim just the first job of an ordered group, as a worker would, but ignoring pauses and limits
+ * and without writing a lease. "job" must have been read with "snapshot". On JOB_REMOVE_OK, the
+ * caller must finish the job and then call group_lease_finish_release().
  *
- * Returns JOB_REMOVE_NOT_WAITING if the job is not the first one of an ordered group, and JOB_REMOVE_BUSY if
- * another transaction has locked the ticket of the group or the job.
+ * Returns JOB_REMOVE_NOT_WAITING if the job isn't first in an ordered group, or JOB_REMOVE_BUSY if
+ * another transaction has locked the job or the group's ticket.
  */
 JobRemoveResult
 group_lease_claim_head(GroupReleaseState *release, JobTables *tables, QueueInfo *queue,
@@ -539,7 +542,7 @@ group_lease_claim_head(GroupReleaseState *release, JobTables *tables, QueueInfo 
 	return JOB_REMOVE_OK;
 }
 
-/* Remembers the group key, which is in the row of each job. Call this before you end the job. */
+/* Save the group key from a job's row. Must be called before finishing the job. */
 void
 group_lease_remember_key(GroupReleaseState *release, TupleTableSlot *job)
 {
@@ -549,14 +552,14 @@ group_lease_remember_key(GroupReleaseState *release, TupleTableSlot *job)
 	if (release->key)
 		return;
 	datum = slot_datum(job, Anum_job_group_key, &isnull);
-	/* The row has a key, unless it comes from a damaged dump. */
+	/* The key can be null only if the row was restored from a corrupt dump. */
 	release->key = isnull ? group_lookup_key(release->lease->group_id) : DatumGetTextPCopy(datum);
 	if (release->key == NULL)
 		store_report_corrupt_job(DatumGetInt64(slot_value(job, Anum_job_id)),
 								 "is part of a group lease but has no group key");
 }
 
-/* Notes that the job at a position of the lease keeps its place, so that the ticket finds it. */
+/* Make the returned ticket cover the job at "position", which keeps its spot in the backlog. */
 static void
 preserve_job_position(GroupReleaseState *release, int position)
 {
@@ -566,8 +569,9 @@ preserve_job_position(GroupReleaseState *release, int position)
 }
 
 /*
- * Lets a job wait again, like transition_to_waiting(), but at its place in an ordered group. The group
- * waits with it. In a parallel group, only the job waits, and then joins the end of its priority.
+ * Like transition_to_waiting(), but for a job in a group lease. In an ordered group, the job keeps
+ * its position, and the whole group waits until it is due. In a parallel group, the job waits on
+ * its own and then goes to the back of its priority.
  */
 void
 group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot *job,
@@ -592,10 +596,11 @@ group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot
 }
 
 /*
- * Records a failed attempt of the job that was running, like transition_fail(). If the job will run
- * again, the group waits for it, unless it has used an attempt and the queue's on_retry is pass. If
- * the job is dead, the group is blocked and the result is FAIL_BLOCKED, unless the queue's on_dead
- * is skip.
+ * Like transition_fail(), but for the running job of a group lease.
+ *
+ * If the job will be retried, it keeps its position and the group waits for it, unless on_retry is
+ * "pass" and the failure used up an attempt. If the job is now dead, we block the group and return
+ * FAIL_BLOCKED, unless on_dead is "skip".
  */
 FailResult
 group_lease_fail_job(GroupReleaseState *release, int position, TupleTableSlot *job,
@@ -621,8 +626,8 @@ group_lease_fail_job(GroupReleaseState *release, int position, TupleTableSlot *j
 }
 
 /*
- * Returns a job that has not run to the backlog, without counting the attempt. If cancel() was
- * called for the job, cancels it instead, and returns false.
+ * Return an unstarted job to the backlog without using an attempt. If the job was superseded or its
+ * cancellation was requested, cancel it instead and return false.
  */
 bool
 group_lease_return_unstarted(GroupReleaseState *release, int position, TupleTableSlot *job,
@@ -644,16 +649,19 @@ group_lease_return_unstarted(GroupReleaseState *release, int position, TupleTabl
 	return true;
 }
 
-/* Ends the lease. At commit, an ordered group gets its ticket back, and a parallel one room. */
+/*
+ * Finish releasing a group lease. At commit, an ordered group gets its ticket back, and a parallel
+ * group regains the lease's capacity.
+ */
 void
 group_lease_finish_release(GroupReleaseState *release)
 {
-	/* The lease of group_lease_claim_head() was never written and has no token. */
+	/* group_lease_claim_head() makes an in-memory lease, which has no token. */
 	bool written = release->lease->token != 0;
 
+	/* We won't have seen the key if all the jobs were deleted manually. */
 	if (release->key == NULL)
-		release->key =
-			group_lookup_key(release->lease->group_id); /* all jobs were deleted by hand */
+		release->key = group_lookup_key(release->lease->group_id);
 	if (written && queue_is_parallel(release->queue))
 	{
 		if (release->key)

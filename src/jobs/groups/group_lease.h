@@ -11,7 +11,7 @@
 #include "jobs/waiting_job.h"
 #include "store/store.h"
 
-/* Tables that claims of groups open when needed. Start with zeros, end with group_lease_close_tables(). */
+/* Tables opened on demand. Zero-initialize, and call group_lease_close_tables() when done. */
 typedef struct GroupLeaseTables
 {
 	GroupSettingsTables settings;
@@ -20,29 +20,29 @@ typedef struct GroupLeaseTables
 	StoreTable *group_use;
 } GroupLeaseTables;
 
-/* What a claim takes the jobs of groups with. */
+/* Working state for claiming jobs from groups */
 typedef struct GroupClaimState
 {
 	GroupLeaseTables tables;
 	QueueInfo *queue;
-	int group_batch; /* most jobs for each turn of a group */
-	SuspectQuota
-		*suspect_quota;  /* NULL for an executor: suspects and timeouts do not end a lease */
-	ClaimBudget *budget; /* NULL: no limit */
+	int group_batch; /* max jobs per group turn */
+	/* NULL for executors, whose leases aren't split at suspects or differing timeouts */
+	SuspectQuota *suspect_quota;
+	ClaimBudget *budget; /* NULL if unlimited */
 } GroupClaimState;
 
-/* A group whose ticket a claim has deleted. The caller sets the first three fields. */
+/* A group whose ticket we have claimed. The caller fills in the first three fields. */
 typedef struct GroupTurn
 {
 	Ticket ticket;
-	int nturns; /* how many it gets now; 0: those that are left of its round, and is set to them */
-	int64 nreleased; /* leases of a parallel group that are known to have ended */
+	int nturns;      /* turns to take now; 0 is replaced by the number left in the round */
+	int64 nreleased; /* parallel groups: number of leases known to be released */
 
-	text *key; /* NULL: not read */
+	text *key; /* group key, or NULL if not fetched */
 	GroupSettings settings;
-	TimestampTz
-		not_before;    /* if it got no job: when to try again; DT_NOBEGIN: no job, or no room */
-	bool has_next_job; /* a parallel group has another job that a claim could take at once */
+	/* If no job was claimed, when to retry; DT_NOBEGIN if the group is empty or at its limit */
+	TimestampTz not_before;
+	bool has_next_job; /* parallel groups: is another job claimable right away? */
 } GroupTurn;
 
 extern bool group_rollback_limit_reached(GroupLeaseTables *tables, const Ticket *ticket);
@@ -57,13 +57,13 @@ extern void group_lease_close_tables(GroupLeaseTables *tables);
 extern void group_lease_release_unused(QueueInfo *queue, const Ticket *last);
 
 /*
- * The end of a group lease. The caller has locked the lease exclusively or deleted it, and reads
- * its jobs with a snapshot that it took after that.
+ * Working state for releasing a group lease. The caller must have deleted or exclusively locked the
+ * lease, and must read its jobs with a snapshot taken afterward.
  *
- * The caller begins with group_lease_begin_release(). Then it goes through the jobs in the order of the
- * lease, and ends each one with a function of transition.c, or calls group_lease_fail_job(),
- * group_lease_requeue_job() or group_lease_return_unstarted(). position is the position of the job in the lease.
- * At the end it calls group_lease_finish_release(), and deletes the lease if it has not done so before.
+ * Call group_lease_begin_release() first. Then, in lease order, either finish each job through
+ * transition.c or pass it to group_lease_fail_job(), group_lease_requeue_job() or
+ * group_lease_return_unstarted(), where "position" is the job's index in the lease. Finally, call
+ * group_lease_finish_release() and delete the lease if it still exists.
  */
 typedef struct GroupReleaseState
 {

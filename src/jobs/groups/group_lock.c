@@ -1,16 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * group_lock.c
- *		The locks that a commit takes for a group.
+ *		Locking of groups at pre-commit.
  *
  * A group is locked through its row in jobq_internal.job_group, so groups never share a lock and
  * the server's lock table does not limit their number. A commit that only adds jobs skips this
  * lock.
  *
- * The guard of a group is an advisory lock on the hash of its key. A transaction has one guard at a
- * time, for a moment, and waits for no other transaction meanwhile.
+ * Each group also has a "guard", an advisory lock on the hash of its key. A transaction holds at
+ * most one guard at a time, only briefly, and never waits for another transaction while holding it.
  *
- * group_commits.md in this directory has the rules, with the reason for each one.
+ * See group_commits.md in this directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -30,15 +30,15 @@
 #include "transaction/commit_wait.h"
 #include "transaction/xact.h"
 
-/* The class of these advisory locks. The server's SQL functions use only 1 and 2. */
+/* Advisory lock class for groups. PostgreSQL's pg_advisory_lock() family uses only 1 and 2. */
 #define GROUP_LOCK_CLASS 0x4a51
 
-/* The modes of a guard. The second conflicts with itself, and the third with all. */
+/* Guard lock modes. CREATE conflicts with itself, and CLOSE conflicts with all three. */
 #define GUARD_MODE_JOIN RowExclusiveLock
 #define GUARD_MODE_CREATE ShareUpdateExclusiveLock
 #define GUARD_MODE_CLOSE ExclusiveLock
 
-/* The number of a guard is odd. 0 stands for the queue. */
+/* Build the lock tag for a group's guard. The hash is made odd, as 0 is used for the queue lock. */
 static LOCKTAG
 guard_lock_tag(const GroupCommitEntry *group)
 {
@@ -51,9 +51,9 @@ guard_lock_tag(const GroupCommitEntry *group)
 }
 
 /*
- * Takes the lock that keeps new groups apart from a change between ordered and parallel ones, until
- * the transaction ends. The mode is RowExclusiveLock for the first, and ExclusiveLock for the
- * second. Without wait, returns false if the lock is not free.
+ * Acquire the per-queue lock that interlocks group creation (RowExclusiveLock) with switching
+ * between ordered and parallel groups (ExclusiveLock). It is held until end of transaction. Returns
+ * false if "wait" is false and the lock is unavailable.
  */
 bool
 group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
@@ -68,8 +68,8 @@ group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
 }
 
 /*
- * Looks for the row of a group, and sets g->known. Returns the transaction that is inserting it, or
- * InvalidTransactionId.
+ * Look up a group's row with a dirty snapshot, and set group->existed. If another transaction is
+ * still inserting the row, return its XID, else InvalidTransactionId.
  */
 static TransactionId
 find_group_row(GroupCommitState *state, GroupCommitEntry *group)
@@ -85,8 +85,8 @@ find_group_row(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Finds the row of a group and announces the jobs that join it, or else creates the row. Returns
- * false if the caller must try again, after the transaction *other if that is valid.
+ * Find the group's row and publish that we are adding jobs to it, or create the row if there is
+ * none. Returns false if the caller must retry, after waiting for *blocker_xid if that is valid.
  */
 static bool
 find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
@@ -95,7 +95,9 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 	LOCKMODE mode = GUARD_MODE_CREATE;
 	bool idle;
 
-	/* The producers of a busy group do not take turns. */
+	/*
+	 * Under contention, use the shared mode for an existing group to avoid serializing producers.
+	 */
 	if (LockAcquire(&guard, mode, false, true) == LOCKACQUIRE_NOT_AVAIL)
 	{
 		mode = TransactionIdIsValid(find_group_row(state, group)) || group->existed
@@ -120,12 +122,12 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 		return group->created;
 	if (store_can_lock(state->job_group, &group->tid, LEASE_KEY_SHARE))
 		return true;
-	*blocker_xid = store_get_blocking_xid(state->job_group, &group->tid,
-										  LEASE_KEY_SHARE); /* It is closing the group. */
+	/* Another transaction is closing the group. */
+	*blocker_xid = store_get_blocking_xid(state->job_group, &group->tid, LEASE_KEY_SHARE);
 	return false;
 }
 
-/* Returns true if the searches of a parallel group would miss one of the jobs that join it. */
+/* Are we adding a job to a parallel group with a priority that its heads don't cover yet? */
 static bool
 adds_new_priority(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -148,7 +150,7 @@ try_lock_group_row(GroupCommitState *state, GroupCommitEntry *group, LockTupleMo
 					  mode, false) == TM_Ok;
 }
 
-/* Tries once what group_lock_acquire() does. Returns as enter() does. */
+/* Make one attempt at group_lock_acquire(). The result is as for find_or_create_group(). */
 static bool
 try_lock_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *blocker_xid)
 {
@@ -175,13 +177,14 @@ try_lock_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *
 }
 
 /*
- * Finds or creates the row of a group, and locks it as g->need says, or if the jobs in g->added
- * need that. Sets id, tid, known, created and locked. Afterwards, the jobs of this commit can join
- * the group. The caller passes its groups in the order of their queues and keys.
+ * Find or create a group's row, and lock it if group->lock_level or a new priority in
+ * group->added_heads requires. Sets the id, tid, existed, created and locked fields. On return, it
+ * is safe to add our jobs to the group. To avoid deadlocks, groups must be processed in queue and
+ * key order.
  *
- * The scheduler does not wait for its jobs, but puts a hold on the group and sets njoins to 0.
+ * Rather than wait to add jobs, the scheduler puts the group on hold and sets njoins to 0.
  *
- * Errors: 55P03 if a wait takes too long.
+ * Raises 55P03 on lock timeout.
  */
 void
 group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group)
@@ -204,8 +207,8 @@ group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Returns the bound of a group: a snapshot that is taken after the call shows all jobs that will
- * ever get a place before it. See group_seq_is_before().
+ * Return a group's sequence bound. A snapshot taken after this call is guaranteed to see every job
+ * that will ever be added before the bound. Compare with group_seq_is_before().
  */
 int64
 group_get_seq_bound(int32 queue_id, int64 group_id)
@@ -217,8 +220,8 @@ group_get_seq_bound(int32 queue_id, int64 group_id)
 }
 
 /*
- * Prepares the search for the first job of a group whose row this transaction has locked. Sets
- * may_close and bound, and takes a new snapshot. Does not wait.
+ * Prepare to search for the first job of a group we have locked: set may_close and seq_bound, and
+ * take a new snapshot. Never waits.
  */
 void
 group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
@@ -227,7 +230,7 @@ group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 
 	Assert(group->locked);
 
-	/* The first look keeps the guard free for the producers of a busy group. */
+	/* Check for concurrent producers first, so we don't needlessly take a busy group's guard. */
 	group->blocked_since = group_joins_lookup(group->queue_id, group->id).oldest_started_at;
 	group->may_close = group->blocked_since == 0 &&
 					   LockAcquire(&guard, GUARD_MODE_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
@@ -243,8 +246,8 @@ group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Makes commits that add jobs to the group wait for this one, as the deletion of its row does.
- * Returns false if one may be under way.
+ * Upgrade our row lock so that producers must wait for our commit, as if we had deleted the row.
+ * Returns false if a producer might already be adding jobs.
  */
 bool
 group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group)
@@ -252,7 +255,7 @@ group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group)
 	return group->may_close && try_lock_group_row(state, group, LockTupleExclusive);
 }
 
-/* Releases the guard, if group_lock_begin_reconcile() has taken it. */
+/* Release the guard, if group_lock_begin_reconcile() acquired it. */
 void
 group_lock_end_reconcile(GroupCommitEntry *group)
 {

@@ -1,4 +1,4 @@
-/* group_lock.h: the locks that a commit takes for a group */
+/* group_lock.h: locking of groups at pre-commit */
 #ifndef JOBQ_GROUP_LOCK_H
 #define JOBQ_GROUP_LOCK_H
 

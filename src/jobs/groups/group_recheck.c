@@ -3,10 +3,11 @@
  * group_recheck.c
  *		Applies a queue's new settings to groups that are still waiting under the old settings.
  *
- * The commit of alter_queue() settles the groups that the call has found. But workers use the old
- * limits until that commit is visible. So it also leaves a receipt, and the scheduler searches
- * again. A commit that has read the old limits can end even later. So the scheduler repeats the
- * search, with growing pauses, until all transactions from before its first search are over.
+ * alter_queue() reconciles the affected groups that it can see, but workers keep applying the old
+ * limits until its commit becomes visible. It therefore also leaves a recheck request, which makes
+ * the scheduler scan again. A transaction that read the old limits could commit later still, so the
+ * scheduler repeats the scan, with exponential backoff, until every transaction that predates the
+ * first scan has finished.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,11 +26,14 @@
 #include "jobs/groups/group_settings.h"
 #include "jobs/groups/group_ticket.h"
 
-/* The pauses between two searches, in milliseconds. */
+/* Bounds on the delay between scans */
 #define MIN_RECHECK_DELAY_MS 20
 #define MAX_RECHECK_DELAY_MS (60 * 1000)
 
-/* Calls a function for each group that waits for its rate, or that may be full or big. */
+/*
+ * Invoke the callback for each group that is rate-limited, might be at its concurrency limit, or is
+ * in the bulk lane.
+ */
 static void
 for_each_affected_group(QueueInfo *queue, void (*callback)(QueueInfo *, const text *))
 {
@@ -59,21 +63,21 @@ for_each_affected_group(QueueInfo *queue, void (*callback)(QueueInfo *, const te
 	spi_end(&scope);
 }
 
-/* Has the commit settle these groups. This transaction has changed the settings. */
+/* After changing a queue's settings, arrange to reconcile the affected groups at commit. */
 void
 group_recheck_all(QueueInfo *queue)
 {
 	for_each_affected_group(queue, backlog_request_recheck);
 }
 
-/* Has the scheduler do the same after the commit. */
+/* Ask the scheduler to recheck the queue's groups once we have committed. */
 void
 group_recheck_after_commit(QueueInfo *queue)
 {
 	group_ticket_schedule_recheck(queue, ALL_GROUPS, 0, clock_now());
 }
 
-/* Does what backlog_request_recheck() does, but the commit does not wait for the group. */
+/* Like backlog_request_recheck(), but the commit won't wait for the group lock. */
 static void
 recheck_without_waiting(QueueInfo *queue, const text *key)
 {
@@ -86,7 +90,7 @@ recheck_without_waiting(QueueInfo *queue, const text *key)
 	backlog_record_change(queue, key, false);
 }
 
-/* Does what a receipt for ALL_GROUPS asks for, which this transaction has deleted. */
+/* Process an ALL_GROUPS recheck request, whose row the caller has deleted. */
 void
 group_recheck_process_request(QueueInfo *queue, const Ticket *request)
 {
@@ -94,7 +98,7 @@ group_recheck_process_request(QueueInfo *queue, const Ticket *request)
 	TransactionId next = ReadNextTransactionId();
 	Ticket next_request = *request;
 
-	/* After a restore, the id can be one of another server. */
+	/* Ignore an XID in the future, which can happen after restoring another server's dump. */
 	if (!TransactionIdIsValid(next_request.recheck_xid) ||
 		TransactionIdFollows(next_request.recheck_xid, next))
 		next_request.recheck_xid = next;

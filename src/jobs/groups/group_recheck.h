@@ -5,7 +5,7 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* The group_id of a receipt that is about all groups of its queue. */
+/* Special group_id for a recheck request that covers all of a queue's groups */
 #define ALL_GROUPS PG_INT64_MAX
 
 extern void group_recheck_all(QueueInfo *queue);

@@ -18,8 +18,8 @@
 #include "jobs/groups/group_settings.h"
 
 /*
- * Returns true if groups of the queue can have settings, a rate limit or a cool-down. If not, a
- * claim need not look for them.
+ * Could any of the queue's groups have settings, a rate limit or a cool-down? If not, callers can
+ * skip the lookups.
  */
 bool
 group_settings_may_exist(QueueInfo *queue)
@@ -27,7 +27,7 @@ group_settings_may_exist(QueueInfo *queue)
 	return queue->has_group_settings || queue->group_rate_limit > 0 || queue->has_group_cool_downs;
 }
 
-/* Returns the value of a column of the table group_setting, or otherwise if the column is null. */
+/* Return an integer column of a group_setting row, or default_value if it is null. */
 static int64
 get_int_setting(TupleTableSlot *slot, int attnum, int64 default_value)
 {
@@ -49,8 +49,8 @@ get_interval_setting(TupleTableSlot *slot, int attnum, int64 default_value)
 }
 
 /*
- * Reads the settings of a group, including changes by this transaction. What the group does not set
- * comes from its queue.
+ * Read a group's effective settings, including our own uncommitted changes. Unset values are
+ * inherited from the queue.
  */
 void
 group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
@@ -94,7 +94,7 @@ group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *k
 	}
 }
 
-/* Finds the time from which on the rate limit allows the group to start its next job. */
+/* Fetch the group's rate limit row, which holds its next start time. Returns false if none. */
 static bool
 find_rate_row(GroupSettingsTables *tables, QueueInfo *queue, const text *key, GroupRate *row)
 {
@@ -107,8 +107,8 @@ find_rate_row(GroupSettingsTables *tables, QueueInfo *queue, const text *key, Gr
 }
 
 /*
- * Returns the time from which on the rate limit allows the group to start its next job. DT_NOBEGIN
- * means at any time.
+ * Return the earliest time at which the group's rate limit lets a job start, or DT_NOBEGIN if there
+ * is no restriction.
  */
 TimestampTz
 group_rate_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text *key)
@@ -118,7 +118,7 @@ group_rate_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const 
 	return find_rate_row(tables, queue, key, &row) ? row.next_at : DT_NOBEGIN;
 }
 
-/* Does the same for a group with these settings, but also considers its cool-down. */
+/* Like group_rate_next_start_time(), but also takes the group's cool-down into account. */
 TimestampTz
 group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
 					  const GroupSettings *settings)
@@ -131,11 +131,10 @@ group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text 
 }
 
 /*
- * Lowers the time that group_rate_next_start_time() returns, if a new rate would demand less for the group's
- * last job, counted from now. A settlement of the group must follow.
+ * After a rate limit change, cap the group's next start time at what the new rate would impose if
+ * the last job had started just now. The caller must then reconcile the group.
  *
- * If a worker starts a job of the group at this moment, its start still counts: it notes a later
- * time in a row of its own, and the latest row decides.
+ * A concurrent claim's charge is not lost, because it inserts its own row and the latest row wins.
  */
 void
 group_rate_shorten_delay(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
@@ -155,8 +154,8 @@ group_rate_shorten_delay(GroupSettingsTables *tables, QueueInfo *queue, const te
 }
 
 /*
- * Notes that the group starts a job of this cost now, and the time from which on it may start the
- * next one. The caller owns the ticket of the group.
+ * Charge a starting job's cost to the group's rate limit, by recording when the next job may start.
+ * The caller must own the group's ticket.
  */
 void
 group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key,
@@ -165,8 +164,8 @@ group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key
 	GroupRate old;
 
 	/*
-	 * If another transaction has locked the old row, both rows stay, and the later time counts. It
-	 * can be the scheduler, which deletes old rows, or alter_group().
+	 * The old row may be locked by alter_group() or by the scheduler's cleanup. It's OK to leave it
+	 * in that case, since the row with the later time wins.
 	 */
 	if (find_rate_row(tables, queue, key, &old))
 		(void) store_delete(tables->rate, &old.tid, false);
@@ -175,8 +174,8 @@ group_rate_charge(GroupSettingsTables *tables, QueueInfo *queue, const text *key
 }
 
 /*
- * Lets the last job of a group count as free if it has cost more than 1. Returns true if so. Then
- * backlog_request_recheck() must follow, which shortens the wait at the commit.
+ * If the group's last job had a cost above 1, reset that cost to 0 and return true. The caller must
+ * then call backlog_request_recheck(), which shortens the group's delay at commit.
  */
 bool
 group_rate_clear_debt(QueueInfo *queue, const text *key)

@@ -1,4 +1,4 @@
-/* group_settings.h: the settings and the rate limit of a group */
+/* group_settings.h: per-group settings and rate limits */
 #ifndef JOBQ_GROUP_SETTINGS_H
 #define JOBQ_GROUP_SETTINGS_H
 
@@ -7,7 +7,7 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* Tables that the functions below open on first use. Start with zeros, end with group_settings_close_tables(). */
+/* Tables opened on demand. Zero-initialize, and call group_settings_close_tables() when done. */
 typedef struct GroupSettingsTables
 {
 	StoreTable *setting;
@@ -18,11 +18,11 @@ typedef struct GroupSettingsTables
 typedef struct GroupSettings
 {
 	bool paused;
-	int concurrency;   /* leases that a parallel group can have */
-	int weight;        /* a lease can have this many times the jobs that the worker asks for */
-	int64 lease_usecs; /* length in microseconds, if the group sets it, else 0 */
-	RateLimit rate;    /* gap 0: no limit */
-	TimestampTz cool_down_until; /* end of a cool-down that is not over; 0: none */
+	int concurrency;             /* max concurrent leases for a parallel group */
+	int weight;                  /* turns per round; multiplies the worker's group_batch */
+	int64 lease_usecs;           /* lease duration, or 0 if the group doesn't set one */
+	RateLimit rate;              /* usecs_per_unit is 0 if unlimited */
+	TimestampTz cool_down_until; /* end of the active cool-down, or 0 if none */
 } GroupSettings;
 
 extern void group_settings_read(GroupSettingsTables *tables, QueueInfo *queue, const text *key,

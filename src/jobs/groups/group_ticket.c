@@ -3,12 +3,11 @@
  * group_ticket.c
  *		Writes a group's jobs and ticket to the appropriate tables.
  *
- * group_precommit() calls these functions just before a commit. The transaction has locked
- * the group. It also owns the ticket of the group, or it has created the group. So no other
- * transaction writes a ticket for the same group. Rows of several groups are collected and inserted
- * together.
+ * These are subroutines for group_precommit(). The caller must hold the group lock, and must either
+ * own the group's ticket or have created the group, so that no other transaction can write a ticket
+ * for it. Inserts are batched across groups.
  *
- * Only adding jobs, delaying a ticket and writing a receipt need no lock.
+ * As an exception, adding jobs, delaying a ticket and scheduling a recheck don't require the lock.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,17 +28,17 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* If a row of a group is locked, the scheduler checks the group again after this time. */
+/* How long the scheduler waits before rechecking a group that had a locked row */
 #define LOCK_RETRY_DELAY_USECS (50 * 1000)
 
-/* The limits of this time if a commit is in the way. */
+/* Bounds on the retry delay when a group is blocked by a concurrent commit */
 #define MIN_COMMIT_BACKOFF_USECS 1000
 #define MAX_COMMIT_BACKOFF_USECS USECS_PER_SEC
 
-/* The backlog of a group is counted for isolate_above when it gets every eighth ticket. */
+/* On average, compare a group's backlog against isolate_above once per this many tickets. */
 #define BACKLOG_RECOUNT_INTERVAL 8
 
-/* Inserts the collected rows of backlogs. */
+/* Insert the buffered backlog rows. */
 static void
 flush_backlog_rows(GroupCommitState *state)
 {
@@ -58,7 +57,7 @@ flush_backlog_rows(GroupCommitState *state)
 	state->nrows = 0;
 }
 
-/* Makes a job the head of its group, unless an earlier one is known. */
+/* Make "row" the group's head, unless we already know of an earlier job. */
 void
 group_ticket_update_head(GroupCommitEntry *group, const BacklogRow *row)
 {
@@ -67,7 +66,7 @@ group_ticket_update_head(GroupCommitEntry *group, const BacklogRow *row)
 	group->have_head = true;
 }
 
-/* Adds a job to the backlog. row has the group_id and the group_seq. */
+/* Buffer a backlog row for insertion. Its group_id and group_seq must already be set. */
 void
 group_ticket_add_job(GroupCommitState *state, GroupCommitEntry *group, const BacklogRow *row)
 {
@@ -81,8 +80,8 @@ group_ticket_add_job(GroupCommitState *state, GroupCommitEntry *group, const Bac
 }
 
 /*
- * Finds the first job in the backlog that the snapshot shows before the bound. It becomes the head,
- * unless a job that this commit adds is before it.
+ * Find the first visible backlog job before the group's sequence bound, and make it the head unless
+ * we are adding an earlier job ourselves.
  */
 void
 group_ticket_find_head(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
@@ -94,7 +93,7 @@ group_ticket_find_head(GroupCommitState *state, GroupCommitEntry *group, int64 f
 		group_ticket_update_head(group, &row);
 }
 
-/* Returns true if the backlog is longer than the queue's isolate_above. */
+/* Is the group's backlog longer than the queue's isolate_above setting? */
 static bool
 has_long_backlog(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -118,7 +117,7 @@ choose_lane(GroupCommitState *state, GroupCommitEntry *group, int64 seq,
 		return LANE_SUSPECT_GROUP;
 	if (group->queue->isolate_above == 0)
 		return LANE_GROUP;
-	/* Counting a backlog can cost more than the claim of the ticket. */
+	/* Usually keep the old lane, since counting the backlog can cost more than the claim did. */
 	if (ticket_return && (ticket_return->lane == LANE_GROUP || ticket_return->lane == LANE_BULK) &&
 		seq % BACKLOG_RECOUNT_INTERVAL != 0)
 		return ticket_return->lane;
@@ -137,7 +136,7 @@ insert_delayed_ticket(StoreTable *delayed, QueueInfo *queue, Ticket ticket, Time
 	xact_record_delayed_ticket(queue, visible_at);
 }
 
-/* Returns a ticket of the group, without what only a ready or a delayed one has. */
+/* Build a group ticket, filling in only the fields common to ready and delayed tickets. */
 static Ticket
 make_group_ticket(const GroupCommitEntry *group, int16 priority, int64 from_group_seq)
 {
@@ -150,8 +149,8 @@ make_group_ticket(const GroupCommitEntry *group, int16 priority, int64 from_grou
 }
 
 /*
- * Makes the first job of a group ready if it is due. Returns 0 if it is ready afterwards, and
- * otherwise when the scheduler must look again.
+ * Mark the group's first job ready if it is due. Returns 0 if the job is now ready, else the time
+ * at which the scheduler should check again.
  */
 static TimestampTz
 promote_head_if_due(GroupCommitState *state, GroupCommitEntry *group)
@@ -171,9 +170,9 @@ promote_head_if_due(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Sees to it that the first job of a paused group becomes ready when it is due. The ticket is in
- * jobq_internal.blocked_group, so a receipt calls the scheduler instead. This alarm has the
- * group_seq of the job as its id.
+ * Ensure that a paused group's first job becomes ready when it is due. The scheduler doesn't scan
+ * jobq_internal.blocked_group, where the ticket is, so we insert an "alarm": a recheck request
+ * whose ID is the job's group_seq.
  */
 void
 group_ticket_set_alarm(GroupCommitState *state, GroupCommitEntry *group)
@@ -186,7 +185,7 @@ group_ticket_set_alarm(GroupCommitState *state, GroupCommitEntry *group)
 							  due);
 }
 
-/* Deletes the alarm for the job at this place, if there is one that the scheduler has not taken. */
+/* Delete the alarm for the job at group_seq, if any, unless the scheduler is processing it. */
 void
 group_ticket_clear_alarm(GroupCommitState *state, int64 group_seq)
 {
@@ -199,8 +198,8 @@ group_ticket_clear_alarm(GroupCommitState *state, int64 group_seq)
 }
 
 /*
- * Writes the ticket of a group to jobq_internal.blocked_group. blocked names the dead job that
- * blocks the group; NULL: the group is paused.
+ * Insert a group's ticket into jobq_internal.blocked_group. "blocked" identifies the dead job that
+ * is blocking the group, or is NULL if the group is paused.
  */
 void
 group_ticket_block(GroupCommitState *state, GroupCommitEntry *group,
@@ -226,7 +225,7 @@ group_ticket_block(GroupCommitState *state, GroupCommitEntry *group,
 	xact_add_count(group->queue, COUNT_GROUPS_BLOCKED, 1);
 }
 
-/* Inserts the collected tickets into jobq_internal.ready. */
+/* Insert the buffered tickets into jobq_internal.ready. */
 static void
 flush_tickets(GroupCommitState *state)
 {
@@ -245,9 +244,9 @@ flush_tickets(GroupCommitState *state)
 }
 
 /*
- * Writes the ticket of a group that has jobs: to jobq_internal.blocked_group if the group is
- * paused, to jobq_internal.delayed if it waits for its first job or for a limit, otherwise to
- * jobq_internal.ready. how can say from which lane the ticket comes. It can be NULL.
+ * Insert the ticket for a nonempty group. It goes to jobq_internal.blocked_group if the group is
+ * paused, to jobq_internal.delayed if the first job isn't due or a limit applies, and otherwise to
+ * jobq_internal.ready. ticket_return, if not NULL, supplies the previous lane and return_seq.
  */
 void
 group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
@@ -273,7 +272,7 @@ group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
 		not_before =
 			group_next_start_time(&state->settings_tables, group->queue, group->key, &settings);
 	}
-	/* The job becomes ready in time, even if a limit holds the group back for longer. */
+	/* Mark the job ready when it is due, even if a limit delays the group beyond that. */
 	head_due = promote_head_if_due(state, group);
 	if (head_due != 0 || not_before > clock_now())
 	{
@@ -293,9 +292,9 @@ group_ticket_insert(GroupCommitState *state, GroupCommitEntry *group,
 }
 
 /*
- * Returns when the scheduler should look again at a group that another commit holds up. That can
- * hang, for example on a synchronous standby. So the pause grows with its age. since is
- * as GroupCommitEntry.held_up_since.
+ * Return when the scheduler should retry a group that is blocked by a concurrent commit. That
+ * commit could hang, e.g. waiting for a synchronous standby, so we back off in proportion to its
+ * age. "since" is the group's blocked_since.
  */
 TimestampTz
 group_ticket_retry_time(TimestampTz since)
@@ -305,7 +304,7 @@ group_ticket_retry_time(TimestampTz since)
 	return clock_now() + Min(Max(age / 4, MIN_COMMIT_BACKOFF_USECS), MAX_COMMIT_BACKOFF_USECS);
 }
 
-/* Writes the ticket of a group to jobq_internal.delayed until that time. */
+/* Insert the group's ticket into jobq_internal.delayed, due at group_ticket_retry_time(). */
 void
 group_ticket_retry_later(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
 {
@@ -315,9 +314,9 @@ group_ticket_retry_later(GroupCommitState *state, GroupCommitEntry *group, int64
 }
 
 /*
- * Makes a group idle that has no job before the bound, by deleting its row. The caller has deleted
- * the ticket of the group. Returns false if a job may be joining, or if a session has locked the
- * row by hand. Then the group has a ticket again.
+ * Make a group idle by deleting its row. The caller must have deleted the ticket and found no job
+ * before the sequence bound. If a concurrent commit might be adding a job, or a user has locked the
+ * row manually, we insert a delayed ticket instead and return false.
  */
 bool
 group_ticket_close_group(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
@@ -327,7 +326,7 @@ group_ticket_close_group(GroupCommitState *state, GroupCommitEntry *group, int64
 	if ((group->may_close || group->created) &&
 		store_can_lock(state->job_group, &group->tid, LEASE_EXCLUSIVE))
 	{
-		/* Without waiting, this would take our own lock for that of another transaction. */
+		/* Pass wait = true, or store_delete() would mistake our own lock for a conflict. */
 		(void) store_delete(state->job_group, &group->tid, true);
 		xact_add_count(group->queue, COUNT_GROUPS, -1);
 		return true;
@@ -340,8 +339,8 @@ group_ticket_close_group(GroupCommitState *state, GroupCommitEntry *group, int64
 }
 
 /*
- * Finds the ticket of a group, and sets *which to its table. Returns false if it is neither in
- * jobq_internal.ready nor in jobq_internal.delayed.
+ * Look for a group's ticket in jobq_internal.ready and jobq_internal.delayed, and set *table_id to
+ * the table it is in. Returns false if it is in neither.
  */
 bool
 group_ticket_find(GroupCommitState *state, GroupCommitEntry *group, JobqTable *table_id,
@@ -357,10 +356,10 @@ group_ticket_find(GroupCommitState *state, GroupCommitEntry *group, JobqTable *t
 }
 
 /*
- * Deletes a ticket that group_ticket_find() has found. Returns false if another transaction has
- * locked it. The transaction that takes or writes the ticket later reads the backlog and the
- * settings again. But it may be rolled back, so the scheduler looks again at a ticket that is not
- * due soon.
+ * Delete a ticket found by group_ticket_find(). Returns false if another transaction has locked it.
+ * That's normally fine, because whoever next claims or writes the ticket rereads the backlog and
+ * settings. The lock holder might abort, though, so we schedule a recheck unless the ticket is due
+ * soon anyway.
  */
 bool
 group_ticket_remove(GroupCommitState *state, GroupCommitEntry *group, JobqTable table_id,
@@ -383,8 +382,8 @@ group_ticket_remove(GroupCommitState *state, GroupCommitEntry *group, JobqTable 
 }
 
 /*
- * Does the same for the ticket of a group that was paused, unless the group is still paused and has
- * a job.
+ * Like group_ticket_remove(), but for a paused group's ticket. If the group is still paused and has
+ * jobs, leave the ticket alone and return false.
  */
 bool
 group_ticket_remove_paused(GroupCommitState *state, GroupCommitEntry *group, BlockedGroup *row,
@@ -403,8 +402,8 @@ group_ticket_remove_paused(GroupCommitState *state, GroupCommitEntry *group, Blo
 }
 
 /*
- * Moves the ticket of a group, which the caller has deleted from jobq_internal.ready, to
- * jobq_internal.delayed. At the given time the scheduler decides where it belongs.
+ * Insert a ticket into jobq_internal.delayed, for the scheduler to process at time "until". The
+ * caller must have deleted the ticket's previous row, if any.
  */
 void
 group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until)
@@ -416,9 +415,10 @@ group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until)
 }
 
 /*
- * Writes a receipt for leases of a parallel group that have ended. When it is due, the scheduler
- * counts them and settles the group. A receipt has an id of its own, so that no search for the
- * ticket finds it. With no leases, the scheduler only checks the ticket, also of an ordered group.
+ * Insert a recheck request, asking the scheduler to reconcile the group at time "due". nreleased is
+ * the number of released leases to credit to a parallel group. If it is 0, the scheduler just
+ * rechecks the ticket, which also works for ordered groups. The request gets its own ID so that
+ * lookups don't mistake it for the group's ticket.
  */
 void
 group_ticket_schedule_recheck(QueueInfo *queue, int64 group_id, int64 nreleased, TimestampTz due)
@@ -429,7 +429,7 @@ group_ticket_schedule_recheck(QueueInfo *queue, int64 group_id, int64 nreleased,
 	group_ticket_delay(queue, &request, due);
 }
 
-/* Inserts all collected rows, and closes the tables. */
+/* Flush all buffered rows and close the tables. */
 void
 group_ticket_finish_writes(GroupCommitState *state)
 {

@@ -7,27 +7,27 @@
 #include "store/store.h"
 #include "store/store_group_use.h"
 
-/* How a transaction returns the ticket of a group that it owns. */
+/* Information needed to put back a group ticket that this transaction owns */
 typedef struct GroupTicketReturn
 {
 	int64 from_group_seq; /* the search for the first job starts here */
-	int16 lane;           /* the lane from which the ticket was taken */
-	bool can_reacquire;   /* the transaction itself may take the next jobs of the group */
-	bool clears_alarm;    /* the job at from_group_seq may have one: see group_ticket_set_alarm() */
-	int64 dead_job_id;    /* this dead job blocks the group; 0: none */
-	int64 dead_group_seq; /* the group_seq of dead_job */
-	int64 return_seq;     /* see group_turn_return_seq(); 0: a new seq */
-	int64 leases_started; /* that a parallel group has had; 0: as its row of group_use says */
+	int16 lane;           /* lane that the ticket was claimed from */
+	bool can_reacquire;   /* may this transaction claim from the group again? */
+	bool clears_alarm;    /* call group_ticket_clear_alarm() for from_group_seq? */
+	int64 dead_job_id;    /* dead job that blocks the group, or 0 */
+	int64 dead_group_seq; /* the dead job's group_seq */
+	int64 return_seq;     /* from group_turn_return_seq(), or 0 for a new seq */
+	int64 leases_started; /* parallel groups: total leases, or 0 to keep group_use's count */
 } GroupTicketReturn;
 
-/* What group_precommit() works with. */
+/* Working state for group_precommit() */
 typedef struct GroupCommitState
 {
 	bool is_test; /* the transaction will not commit: see test_transaction.c */
 	bool is_scheduler;
-	bool is_sync_commit;  /* its commit will wait for the disk */
-	int64 next_group_seq; /* for the next job that joins a group */
-	Snapshot snapshot;    /* taken after the locks, and after each bound; decides for all tables */
+	bool is_sync_commit;  /* will our commit wait for a WAL flush? */
+	int64 next_group_seq; /* sequence number for the next joining job */
+	Snapshot snapshot;    /* used for all tables; retaken after locking or reading a bound */
 	GroupSettingsTables settings_tables;
 	StoreTable *job_group;
 	StoreTable *backlog;
@@ -35,56 +35,55 @@ typedef struct GroupCommitState
 	StoreTable *delayed;
 	StoreTable *blocked_group;
 	StoreTable *group_use;
-	int nrows; /* of the backlog, not inserted yet */
+	int nrows; /* number of buffered backlog rows */
 	BacklogRow rows[STORE_BATCH_SIZE];
-	int ntickets; /* of ready, not inserted yet */
+	int ntickets; /* number of buffered ready tickets */
 	Ticket tickets[STORE_BATCH_SIZE];
 } GroupCommitState;
 
-/* Whether a commit must lock a group and settle it. */
+/* Whether a commit needs to lock and reconcile a group */
 typedef enum GroupLockLevel
 {
-	GROUP_LOCK_NONE,        /* it only adds jobs */
-	GROUP_LOCK_CONDITIONAL, /* it can leave this to the scheduler */
+	GROUP_LOCK_NONE,        /* no, we are only adding jobs */
+	GROUP_LOCK_CONDITIONAL, /* try, and defer to the scheduler on conflict */
 	GROUP_LOCK_REQUIRED
 } GroupLockLevel;
 
-/* The work of one commit for one group. */
+/* Pre-commit state for one group */
 typedef struct GroupCommitEntry
 {
 	QueueInfo *queue;
 	int32 queue_id;
 	const text *key;
-	const int *action_indexes; /* the indexes of the notes about the group, in their order */
+	const int *action_indexes; /* this group's indexes into group_actions, in order */
 	int nactions;
 	GroupLockLevel lock_level;
 
-	/* What group_lock.c has found: */
+	/* Set by group_lock.c: */
 	int64 id;
-	bool existed; /* the group has a row in jobq_internal.job_group, and so it has a ticket */
-	bool created; /* this commit inserts that row */
-	ItemPointerData tid;       /* of the row */
-	bool locked;               /* this transaction has locked or inserted the row */
-	bool may_close;            /* no other commit adds jobs to the group, and none can begin to */
-	int64 seq_bound;           /* only jobs before it count: see group_get_seq_bound() */
-	TimestampTz blocked_since; /* by another commit, and by the server's clock; 0: only now */
+	bool existed;              /* the group already had a job_group row, and hence a ticket */
+	bool created;              /* we inserted the job_group row */
+	ItemPointerData tid;       /* TID of the job_group row */
+	bool locked;               /* we have locked or inserted the row */
+	bool may_close;            /* concurrent commits are locked out from adding jobs */
+	int64 seq_bound;           /* ignore jobs from here on; see group_get_seq_bound() */
+	TimestampTz blocked_since; /* real time when another commit began blocking us; 0 if just now */
 
-	/* How this transaction returns the ticket of the group. NULL: it does not own the ticket. */
+	/* How to put the ticket back, or NULL if we don't own it */
 	const GroupTicketReturn *ticket_return;
-	int njoins; /* number of jobs that join the backlog; 0 if the group has a hold */
-	bool
-		backlog_changed; /* a job has left the backlog or has changed, or a receipt for no lease was due */
-	bool settings_changed; /* the settings have changed */
-	bool have_head;        /* the backlog has a job; head is the first one */
+	int njoins;           /* number of jobs to add; 0 if the group is on hold */
+	bool backlog_changed; /* a job was removed or modified, or a plain recheck is due */
+	bool settings_changed;
+	bool have_head; /* does "head" hold the backlog's first job? */
 	BacklogRow head;
 
-	/* Only for a parallel group: */
-	GroupHeads *added_heads; /* the first jobs that this commit adds to the backlog */
-	int64 leases_started;    /* for its ticket: how many leases it has had */
-	int64 leases_released;   /* leases whose end this commit counts */
+	/* Used only for parallel groups: */
+	GroupHeads *added_heads; /* first job we are adding at each priority */
+	int64 leases_started;    /* total leases ever started, to store in the ticket */
+	int64 leases_released;   /* released leases to credit in this commit */
 } GroupCommitEntry;
 
-/* Returns true if the commit has work for a group even if that is idle. */
+/* Do we need to create the group's row if the group is currently idle? */
 static inline bool
 group_needs_row(const GroupCommitEntry *group)
 {

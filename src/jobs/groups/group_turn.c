@@ -4,18 +4,18 @@
  *		Weighted round robin: a group with a higher weight gets more turns.
  *
  * A group of weight w gets w turns before its ticket moves to the back of the lane. Its round
- * starts with the first turn, and lasts until every ticket that was in the lane when its own ticket
- * returned has had a turn.
+ * starts with the first turn, and lasts until every ticket that was in the lane after that turn has
+ * been served.
  *
- * The seq of the ticket says how many turns are left, so that no other row has to. When the ticket
- * returns for the first time in a round, it allocates the seq for the end of the lane, as always.
- * But as long as the group has turns left, the ticket gets a negative seq instead, which is made
- * from that number. So it comes before all others. After the last turn, the ticket gets the number
- * itself. If other workers have served other groups meanwhile, this place is no longer at the end
- * of the lane. So the group gets its share however long its jobs take.
+ * To avoid updating another row, we encode the remaining turns in the ticket's seq. When the ticket
+ * is first put back in a round, we allocate a seq at the back of the lane as usual. While turns
+ * remain, however, the ticket gets a negative seq derived from that number, so it sorts ahead of
+ * ordinary tickets. After the last turn, it gets the allocated number itself. Other workers may
+ * have served other groups in the meantime, bringing that position closer to the front, so the
+ * group gets its share no matter how long its jobs take.
  *
- * No two tickets have the same seq. Otherwise dead index entries of one seq would pile up while an
- * old snapshot keeps vacuum from removing them.
+ * A seq is never reused. Otherwise, dead index entries would pile up under a single key whenever an
+ * old snapshot holds back vacuum.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,13 +26,13 @@
 #include "jobs/groups/group_turn.h"
 #include "store/ids_and_tokens.h"
 
-/* More than the turns that can be left. */
+/* Must be greater than any possible number of remaining turns */
 #define TURN_MODULUS JOBQ_MAX_WEIGHT
 
-/* Added to the number of a round and its turns. Ids are below 2^53, so the sum is negative. */
+/* Offset that makes an encoded seq negative, given that IDs are less than 2^53 */
 #define WEIGHTED_SEQ_BASE (-(INT64CONST(1) << 60))
 
-/* Returns how many turns a group has left in its round. seq is that of the ticket just taken. */
+/* Return the number of turns left in a group's round, given the seq of the ticket just claimed. */
 int
 group_turns_left(int64 seq, int weight)
 {
@@ -40,9 +40,8 @@ group_turns_left(int64 seq, int weight)
 }
 
 /*
- * Returns the seq with which the ticket of a group is to return after a turn, for group_turn_assign_seq().
- * seq is the one that it had. left is the number of turns that are left now, less than
- * JOBQ_MAX_WEIGHT.
+ * Compute the value to pass to group_turn_assign_seq() when a ticket is put back after a turn. seq
+ * is the ticket's previous seq. turns_left must be less than JOBQ_MAX_WEIGHT.
  */
 int64
 group_turn_return_seq(int64 seq, int turns_left)
@@ -53,9 +52,7 @@ group_turn_return_seq(int64 seq, int turns_left)
 						  : round_end_seq;
 }
 
-/*
- * Returns the seq of a ticket that returns now. next is what group_turn_return_seq() has returned, or 0.
- */
+/* Assign the seq for a ticket being put back. return_seq is from group_turn_return_seq(), or 0. */
 int64
 group_turn_assign_seq(int64 return_seq)
 {

@@ -1,4 +1,4 @@
-/* group_turn.h: how many turns a group with a weight has left */
+/* group_turn.h: weighted round robin between groups */
 #ifndef JOBQ_GROUP_TURN_H
 #define JOBQ_GROUP_TURN_H
 

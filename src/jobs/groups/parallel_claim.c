@@ -3,12 +3,13 @@
  * parallel_claim.c
  *		Claims jobs from parallel groups in round-robin order.
  *
- * The ticket of a parallel group does not go into a lease. If the group has another job and room
- * for it, the claim holds the ticket. When the claim finds no other ticket of that priority, the
- * groups that it holds get more turns. In the end, it writes their tickets to the end of the lane.
- * For all other groups, the commit decides where the ticket belongs (parallel_reconcile.c).
+ * Unlike an ordered group's ticket, a parallel group's ticket never moves into a lease. If the
+ * group still has jobs and spare capacity after its turn, the claim holds on to the ticket. Held
+ * groups get more turns once there are no other tickets at their priority, and their tickets go to
+ * the back of the lane when the claim ends. Tickets that we don't hold are dealt with at pre-commit
+ * (parallel_reconcile.c).
  *
- * parallel_groups.md in this directory has the rules, with the reason for each one.
+ * See parallel_groups.md in this directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,7 +26,7 @@
 typedef struct HeldGroup
 {
 	GroupTurn turn;
-	int next_priority; /* of the group's other jobs; PG_INT32_MAX: it has none */
+	int next_priority; /* the group's next priority, or PG_INT32_MAX if none */
 	int64 return_seq;  /* see group_turn_return_seq() */
 } HeldGroup;
 
@@ -35,7 +36,7 @@ get_held_group(const ParallelClaimState *state, int i)
 	return list_nth(state->held_groups, i);
 }
 
-/* Leaves the ticket of a group to the commit. */
+/* Arrange for the group's ticket to be put back at commit. */
 static void
 return_ticket(QueueInfo *queue, GroupTurn *turn)
 {
@@ -52,7 +53,7 @@ group_has_capacity(const GroupTurn *turn)
 		   turn->ticket.leases - turn->nreleased < turn->settings.concurrency;
 }
 
-/* Returns true if the next claim can take a job of the group with the same ticket. */
+/* Can another job be claimed with this ticket, without reconciling the group first? */
 static bool
 can_continue(const GroupTurn *turn)
 {
@@ -60,8 +61,8 @@ can_continue(const GroupTurn *turn)
 }
 
 /*
- * Gives a group its turns, and returns the number of jobs. Then the group is the last one of those
- * that the claim holds, or its ticket is left to the commit.
+ * Claim jobs for a group's turns, and return their number. If the group can supply more, append it
+ * to held_groups; otherwise give up its ticket.
  */
 static int
 claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *group, int capacity,
@@ -76,7 +77,7 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 		turn->ticket.from_group_seq = jobs[n - 1].group_seq + 1;
 	if (!can_continue(turn))
 	{
-		/* Its next priority gets a ticket only at the commit. Less urgent jobs must not pass it. */
+		/* The group's next priority has no ticket until commit. Don't claim less urgent jobs. */
 		if (n > 0 && group_has_capacity(turn))
 			state->priority_limit = Min(state->priority_limit, group->next_priority);
 		if (n == 0 && turn->not_before > clock_now())
@@ -92,7 +93,7 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 	return n;
 }
 
-/* Returns true if a job has joined a group that is more urgent than its ticket, and can start. */
+/* Does the group have a claimable job that is more urgent than its ticket? */
 static bool
 has_higher_priority_job(GroupClaimState *claim, const Ticket *ticket, const GroupHeads *heads)
 {
@@ -112,8 +113,8 @@ has_higher_priority_job(GroupClaimState *claim, const Ticket *ticket, const Grou
 }
 
 /*
- * Takes the next jobs of a group, like group_lease_claim_turn(), for the turns that are left of its
- * round. The transaction has deleted the ticket from jobq_internal.ready. jobs may overwrite it.
+ * Claim jobs for the remaining turns in a parallel group's round; see group_lease_claim_turn(). The
+ * caller must have deleted the ticket from jobq_internal.ready. "jobs" may overlap "ticket".
  */
 int
 parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim, const Ticket *ticket,
@@ -140,7 +141,7 @@ parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim, con
 	return claim_group_turns(state, claim, group, capacity, jobs);
 }
 
-/* Returns the sum of the weights of the held groups with a priority number below the given one. */
+/* Sum the weights of the held groups whose priority number is less than priority_bound. */
 static int
 total_weight(const ParallelClaimState *state, int priority_bound)
 {
@@ -153,8 +154,8 @@ total_weight(const ParallelClaimState *state, int priority_bound)
 }
 
 /*
- * Lets the held groups with a priority number below the given one take turns, until they have
- * capacity jobs or can have no more. Returns the number of jobs.
+ * Claim up to "capacity" more jobs, round-robin, from the held groups whose priority number is less
+ * than priority_bound. Returns the number claimed.
  */
 int
 parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int priority_bound,
@@ -166,7 +167,7 @@ parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int
 	while (n < capacity && !claim_budget_exhausted(claim->budget) &&
 		   (weight = total_weight(state, priority_bound)) > 0)
 	{
-		/* A group takes the turns of all whole rounds at once, with one search in the index. */
+		/* Do as many full rounds as fit at once, so that each group needs only one index scan. */
 		int rounds = Max((capacity - n) / (weight * claim->group_batch), 1);
 
 		for (int remaining = list_length(state->held_groups);
@@ -185,7 +186,7 @@ parallel_claim_more_turns(ParallelClaimState *state, GroupClaimState *claim, int
 	return n;
 }
 
-/* Writes the tickets of the held groups to the table ready, in the order of their next turns. */
+/* Put the held groups' tickets back into jobq_internal.ready, preserving round-robin order. */
 void
 parallel_claim_end(ParallelClaimState *state, QueueInfo *queue, StoreTable *ready)
 {

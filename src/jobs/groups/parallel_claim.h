@@ -6,11 +6,11 @@
 
 #include "jobs/groups/group_lease.h"
 
-/* The groups whose tickets a claim holds because they could start more jobs. */
+/* Parallel groups whose tickets a claim is holding because they can supply more jobs */
 typedef struct ParallelClaimState
 {
-	List *held_groups;  /* in the order of their next turns */
-	int priority_limit; /* the claim takes no less urgent jobs; begins with PG_INT32_MAX */
+	List *held_groups;  /* list of HeldGroup, in round-robin order */
+	int priority_limit; /* highest priority number we may claim; initially PG_INT32_MAX */
 } ParallelClaimState;
 
 extern int parallel_claim_first_turn(ParallelClaimState *state, GroupClaimState *claim,

@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * parallel_reconcile.c
- *		Decides before a commit what a parallel group does next.
+ *		Reconciling parallel groups at pre-commit.
  *
- * To settle a group is to count its leases that have ended, and to write its ticket to where it
- * belongs. The transaction has locked the group, so no other one changes its row in
- * jobq_internal.group_use. But other commits add jobs, and a claim may have the ticket.
+ * To reconcile a group, we account for its released leases and move its ticket to match its new
+ * state. We hold the group lock, so no one else can modify its jobq_internal.group_use row.
+ * However, concurrent commits can still add jobs, and a concurrent claim may be holding the ticket.
  *
- * parallel_groups.md in this directory has the rules, with the reason for each one.
+ * See parallel_groups.md in this directory for the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,10 +22,10 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* While a ticket may have the wrong priority, the scheduler looks at it in such intervals. */
+/* How often the scheduler rechecks a ticket whose priority might be stale */
 #define RECHECK_INTERVAL_USECS (20 * 1000)
 
-/* Moves the search of a priority to where the claims of a ticket have come. */
+/* Advance the head for from_group_seq's priority past the jobs that have already been claimed. */
 static void
 skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
 {
@@ -35,9 +35,9 @@ skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
 }
 
 /*
- * Finds the first job of the backlog. Removes the priorities before it from heads, unless another
- * commit may rely on them. The snapshot does not show the jobs that this commit adds, so heads must
- * not have them yet.
+ * Find the backlog's first job. More urgent priorities are empty, so remove them from "heads",
+ * unless a concurrent producer might be relying on them. The jobs we are adding aren't visible to
+ * the snapshot, so they must not have been merged into "heads" yet.
  */
 static void
 find_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
@@ -63,7 +63,7 @@ find_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
 	group_ticket_update_head(group, &row);
 }
 
-/* Returns true if the commit adds a job that is more urgent than all that may be waiting. */
+/* Are we adding a job that is more urgent than any that might already be waiting? */
 static bool
 adds_higher_priority_job(const GroupCommitEntry *group, const GroupHeads *heads)
 {
@@ -71,7 +71,7 @@ adds_higher_priority_job(const GroupCommitEntry *group, const GroupHeads *heads)
 		   (heads->nheads == 0 || group->added_heads->seqs[0] < heads->seqs[0]);
 }
 
-/* Has the scheduler look at the ticket. All receipts of an interval are due together. */
+/* Ask the scheduler to recheck the ticket. The time is rounded up so that requests are batched. */
 static void
 schedule_recheck(GroupCommitEntry *group)
 {
@@ -81,8 +81,8 @@ schedule_recheck(GroupCommitEntry *group)
 }
 
 /*
- * Finds the first job, and takes the ticket from its table unless it is right where it is. Returns
- * true if the transaction has the ticket now.
+ * Find the group's first job, and delete the ticket if it needs to be moved or rewritten. Returns
+ * true if we now own the ticket.
  */
 static bool
 remove_misplaced_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow *usage,
@@ -111,15 +111,15 @@ remove_misplaced_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupU
 		usage->started = Max(usage->started, ticket.leases);
 		return true;
 	}
-	/* The claim that has the ticket may write it as ready again, with the old priority. */
+	/* A concurrent claim holds the ticket, and might put it back with the old priority. */
 	if (table_id == TABLE_READY && group->have_head && group->head.priority < ticket.priority)
 		schedule_recheck(group);
 	return false;
 }
 
 /*
- * Writes the ticket that the transaction has to where it belongs, or parks it. Returns false if the
- * group is idle now.
+ * Reinsert or park a ticket that we own, or close the group if it has no jobs or leases. Returns
+ * false if the group was closed.
  */
 static bool
 place_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow *usage,
@@ -149,14 +149,14 @@ group_usage_equal(const GroupUseRow *a, const GroupUseRow *b)
 		   memcmp(a->heads.seqs, b->heads.seqs, a->heads.nheads * sizeof(int64)) == 0;
 }
 
-/* Replaces the row of a group. use NULL: the group is idle, and gets no new one. */
+/* Replace the group's group_use row. If "usage" is NULL, the group is idle, so just delete it. */
 static void
 write_group_usage(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow *old,
 				  const GroupUseRow *usage)
 {
 	if (usage && group_usage_equal(old, usage))
 		return;
-	/* If the old row was locked by hand, it stays, and the higher version counts. */
+	/* If a user has locked the old row, leave it. Readers use the row with the highest version. */
 	if (ItemPointerIsValid(&old->tid))
 		(void) store_delete(state->group_use, &old->tid, false);
 	if (usage)
@@ -168,8 +168,8 @@ write_group_usage(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow 
 }
 
 /*
- * Settles a parallel group, after the jobs of this commit were added to its backlog. Does not write
- * the first ticket of a new group.
+ * Reconcile a parallel group, after adding our jobs to its backlog. For a new group, the caller
+ * inserts the first ticket.
  */
 void
 parallel_reconcile_group(GroupCommitState *state, GroupCommitEntry *group)
@@ -210,7 +210,7 @@ parallel_reconcile_group(GroupCommitState *state, GroupCommitEntry *group)
 	write_group_usage(state, group, &old,
 					  !has_ticket || place_ticket(state, group, &usage, &settings) ? &usage : NULL);
 	group_lock_end_reconcile(group);
-	/* A commit without the lock may be adding a job that is more urgent than the ticket. */
+	/* A concurrent producer, which needs no lock, may be adding a more urgent job. */
 	if ((has_ticket || check_ticket) && !usage.parked && !settings.paused &&
 		usage.heads.nheads > 0 &&
 		(group->have_head ? group_seq_priority(usage.heads.seqs[0]) < group->head.priority

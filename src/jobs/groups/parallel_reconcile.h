@@ -1,4 +1,4 @@
-/* parallel_reconcile.h: decides before a commit what a parallel group does next */
+/* parallel_reconcile.h: reconciling parallel groups at pre-commit */
 #ifndef JOBQ_PARALLEL_RECONCILE_H
 #define JOBQ_PARALLEL_RECONCILE_H
 

@@ -1,23 +1,24 @@
 /*-------------------------------------------------------------------------
  *
  * dependency.c
- *		Keeps notes about dependencies, and knows which queues have dependents.
+ *		Deferred dependency actions, and tracking of which queues have dependents.
  *
- * SQL functions note which jobs they have ended, and which jobs wait for others or no longer do.
- * Before the commit, dependency_resolve() makes the dependents ready or cancels them. So a call
- * need not search for dependents.
+ * SQL functions don't search for dependents. They merely record that a job has finished, or has
+ * started or stopped waiting for other jobs. At pre-commit, dependency_resolve() makes the affected
+ * dependents ready or cancels them.
  *
- * In most queues no job has dependents, and even the commit should not search for them. So the slot
- * of each queue in shared memory says whether its jobs are watched, that is, whether other jobs may
- * wait for them. This needs no lock:
+ * Most queues have no dependents, and we want to skip the search for them entirely. Each queue's
+ * shared memory slot therefore tracks whether the queue is "watched", meaning that its jobs may
+ * have dependents. The protocol is lock-free:
  *
- *	- A commit that ends jobs first adds itself to slot->ending, and then reads slot->watched. If
- *	  no other transaction may have named its jobs, it stays in slot->ending until it is over.
- *	- A transaction that names a job of another one first sets slot->watched, and then waits until
- *	  slot->ending is 0. Then it looks at the job again, as do all who have looked meanwhile.
+ * - A commit that finishes jobs increments num_finish_commits, then reads watch_state. If no other
+ *   transaction can have referenced its jobs, it stays counted until end of transaction.
+ * - A transaction that references another transaction's job sets watch_state, then waits for
+ *   num_finish_commits to reach zero. It then rechecks the job, as does anyone else who read a job
+ *   in the meantime.
  *
- * So either the commit knows that it must keep the outcome, or the call sees that the job has
- * ended. test/spin/watch.pml checks this.
+ * Thus either the commit knows that it must save the outcome, or the referencing transaction sees
+ * that the job has finished. test/spin/watch.pml verifies this.
  *
  *-------------------------------------------------------------------------
  */
@@ -34,23 +35,23 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* Values of QueueSlot.watched, in the order in which it can take them. */
+/* Values of QueueSlot.watch_state, which only ever increases */
 #define WATCH_UNKNOWN 0
 #define WATCH_NONE 1
-#define WATCH_OWN_JOBS 2  /* but no open transaction has named a job of another one */
-#define WATCH_REQUESTED 3 /* one has, but commits in progress may not know */
+#define WATCH_OWN_JOBS 2  /* open transactions reference only their own jobs */
+#define WATCH_REQUESTED 3 /* watched, but in-progress commits may not know yet */
 #define WATCH_ACTIVE 4
 
-/* The notes of this transaction. */
+/* This transaction's list of DependencyAction */
 DeferredList dependency_actions = {NULL, sizeof(DependencyAction), 0, 0};
 
-/* True if this transaction has ended a job and then deleted it from the history. */
+/* Has this transaction finished a job and then deleted its history row? */
 bool dependency_history_deleted = false;
 
-/* DbSlot.prepared_checks when this transaction first named a job of another one, or -1. */
+/* DbSlot.num_prepared_checks as of our first reference to another transaction's job, or -1 */
 static int64 prepared_checks_seen = -1;
 
-/* The slots whose counter "ending" includes this transaction. */
+/* Slots whose num_finish_commits we have incremented */
 static DeferredList registered_slots = {NULL, sizeof(QueueSlot *), 0, 0};
 
 #define REGISTERED_SLOT(i) (((QueueSlot **) registered_slots.items)[i])
@@ -71,7 +72,7 @@ add_dependency_action(DependencyActionKind kind, int64 job_id)
 	return action;
 }
 
-/* Adds a note that has no outcome and no queue. See DependencyActionKind for job and other. */
+/* Record an action other than DEP_ACTION_JOB_FINISHED. See DependencyActionKind for the IDs. */
 void
 dependency_record_action(DependencyActionKind kind, int64 job_id, int64 other_job_id)
 {
@@ -80,7 +81,7 @@ dependency_record_action(DependencyActionKind kind, int64 job_id, int64 other_jo
 		prepared_checks_seen = pg_atomic_read_u32(&xact_get_db_slot()->num_prepared_checks);
 }
 
-/* Notes that a job has ended. The note is valid until the next one is added. */
+/* Record that a job has finished. The returned pointer is valid until the next action is added. */
 DependencyAction *
 dependency_record_finished(QueueInfo *queue, int64 job_id, JobOutcome outcome)
 {
@@ -94,7 +95,7 @@ dependency_record_finished(QueueInfo *queue, int64 job_id, JobOutcome outcome)
 	return action;
 }
 
-/* Returns the last note that this transaction has ended a job, or NULL. */
+/* Return our latest DEP_ACTION_JOB_FINISHED action for a job, or NULL if there is none. */
 const DependencyAction *
 dependency_find_finish_action(int64 job_id)
 {
@@ -106,8 +107,8 @@ dependency_find_finish_action(int64 job_id)
 }
 
 /*
- * Deletes the rows of a job in jobq_internal.dependency at once. Waits for commits that are
- * changing one of them.
+ * Delete a job's jobq_internal.dependency rows now, rather than at commit. Waits for concurrent
+ * commits that are modifying them.
  */
 void
 dependency_delete_rows(int64 job_id)
@@ -134,7 +135,7 @@ dependency_delete_rows(int64 job_id)
 	store_close(dependency);
 }
 
-/* Leaves the members of a job from an id on to be cancelled, or with 0 the job itself. */
+/* Defer cancelling a job's members with IDs >= from_job, or the job itself if from_job is 0. */
 void
 dependency_defer_cancel(int64 job_id, int64 from_job, int64 cancel_seq)
 {
@@ -146,21 +147,21 @@ dependency_defer_cancel(int64 job_id, int64 from_job, int64 cancel_seq)
 }
 
 /*
- * Has the commit cancel the members or children of a job that has ended (cancel.c). Other
- * transactions can add members to a batch until then.
+ * Arrange to cancel a finished job's members or children at commit (see cancel.c). If the job may
+ * be a batch, do so even if it has no members yet, since other transactions could still add some.
  */
 void
 dependency_cancel_members(int64 job_id, bool may_be_batch)
 {
 	Snapshot snapshot = store_get_snapshot();
 
-	/* A member is younger than its batch. */
+	/* Members always have higher IDs than their batch. */
 	if (may_be_batch || store_member_next(snapshot, job_id, job_id + 1) != 0)
 		dependency_record_action(DEP_ACTION_CANCEL_MEMBERS, job_id, may_be_batch);
 	store_release_snapshot(snapshot);
 }
 
-/* Sets slot->watched, unless it has a later value. Returns the value that it had. */
+/* Raise slot->watch_state to at least "value", and return its previous value. */
 static uint32
 advance_watch_state(QueueSlot *slot, uint32 value)
 {
@@ -172,8 +173,9 @@ advance_watch_state(QueueSlot *slot, uint32 value)
 }
 
 /*
- * The scheduler has this lock exclusively while it frees the slots of queues that it cannot see.
- * Such a queue may commit meanwhile, and must not lose the announcement that it is watched.
+ * Acquire the lock that protects watch states against slot cleanup. The scheduler holds it
+ * exclusively while freeing the slots of queues that aren't visible to it. Such a queue's creation
+ * could commit in the meantime, and a watch request for it must not be lost.
  */
 void
 dependency_lock_slots(LOCKMODE mode)
@@ -187,7 +189,7 @@ dependency_unlock_slots(LOCKMODE mode)
 	UnlockDatabaseObject(RelationRelationId, installation_table_oid(TABLE_DEPENDENCY), 0, mode);
 }
 
-/* Returns the slot that a queue has now, in order to watch it. Returns NULL if there is none. */
+/* Return the queue's current slot, after waiting out any slot cleanup. Returns NULL if none. */
 static QueueSlot *
 get_slot_to_watch(int32 queue_id)
 {
@@ -198,22 +200,24 @@ get_slot_to_watch(int32 queue_id)
 	queue = queue_by_id(queue_id);
 	if (queue && queue->slot == NULL)
 	{
-		/* The queue can get a slot at any time, which must not begin as if it were not watched. */
+		/* The queue could get a slot at any time. Make sure that it doesn't start out unwatched. */
 		installation_db_slot()->watched_without_slot = true;
 		pg_memory_barrier();
 		queue = queue_by_id(queue_id);
 	}
+
+	/* If the queue was dropped along with its jobs, make the caller take a new snapshot. */
 	if (queue == NULL)
-		pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation,
-								1); /* Its jobs are gone, too. */
+		pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation, 1);
 	return queue ? queue->slot : NULL;
 }
 
 /*
- * Announces that the jobs of a queue are watched. Call this before you insert a row into
- * jobq_internal.dependency about a dependency in this queue. Waits until no commit is left that may
- * have read the old value. The wait is not necessary if this transaction itself has enqueued the
- * dependency, because no other one can end it: wait is false then.
+ * Mark a queue as watched. This must be done before inserting a jobq_internal.dependency row that
+ * references one of its jobs.
+ *
+ * If "wait" is true, also wait for any commits that may have seen the old state. Pass false if this
+ * transaction enqueued the referenced job, since no one else can finish it.
  */
 void
 dependency_watch_queue(QueueInfo *queue, bool wait)
@@ -227,18 +231,19 @@ dependency_watch_queue(QueueInfo *queue, bool wait)
 	slot = get_slot_to_watch(queue->id);
 	if (slot == NULL || advance_watch_state(slot, new_state) == WATCH_ACTIVE || !wait)
 		return;
-	xact_check_not_committing(); /* While this transaction commits, it would wait for itself. */
-	/* Wait even if another transaction has set the flag, because it may not have waited yet. */
+	xact_check_not_committing(); /* at pre-commit, we would end up waiting for ourselves */
+	/* Wait even if another transaction made the request first, as it may still be waiting. */
 	pg_memory_barrier();
 	wait_for_commits(&slot->num_finish_commits);
 	pg_atomic_fetch_add_u32(&installation_db_slot()->watch_generation, 1);
-	/* This changes nothing if another queue has got the slot meanwhile. */
+	/* This is a no-op if the slot has since been reassigned to another queue. */
 	(void) pg_atomic_compare_exchange_u32(&slot->watch_state, &expected, WATCH_ACTIVE);
 }
 
 /*
- * Returns a number to read before taking a snapshot, and again after dependency_watch_queue(). If it has
- * changed, a job that the snapshot shows as live may have ended without a trace: take a new one.
+ * Return the current watch generation. Read it before taking a snapshot, and again after
+ * dependency_watch_queue(). If it has changed, take a new snapshot, because a job that appears live
+ * may have finished without saving its outcome.
  */
 uint32
 dependency_watch_generation(void)
@@ -251,7 +256,7 @@ dependency_watch_generation(void)
 	return generation;
 }
 
-/* Returns slot->watched. Sets it first if it is unknown, as after a server start. */
+/* Return slot->watch_state, first initializing it if it is unknown, e.g. after a restart. */
 static uint32
 get_watch_state(QueueSlot *slot)
 {
@@ -265,8 +270,9 @@ get_watch_state(QueueSlot *slot)
 }
 
 /*
- * Returns true if the jobs of the note's queue may be watched. Called just before the commit.
- * Unless others may have named them, transactions that start to do so wait until this one is over.
+ * At pre-commit, check whether jobs in the action's queue may have dependents. If no other
+ * transaction can have referenced them yet, we stay counted in num_finish_commits, so that any
+ * transaction about to do so waits for us to finish.
  */
 bool
 dependency_queue_is_watched(const DependencyAction *action)
@@ -280,7 +286,7 @@ dependency_queue_is_watched(const DependencyAction *action)
 		if (REGISTERED_SLOT(i) == slot)
 			return get_watch_state(slot) != WATCH_NONE;
 	deferred_list_reserve(&registered_slots);
-	/* This is a full memory barrier, so the flag is read after it. */
+	/* The increment is a full memory barrier, so it is ordered before the read of watch_state. */
 	pg_atomic_fetch_add_u32(&slot->num_finish_commits, 1);
 	REGISTERED_SLOT(registered_slots.nitems++) = slot;
 	/* The slot may belong to another queue by now. */
@@ -295,8 +301,8 @@ dependency_queue_is_watched(const DependencyAction *action)
 }
 
 /*
- * Returns true if a transaction that has not committed yet may have named a job of a queue in
- * after. slot is NULL if the queue has none.
+ * Could an uncommitted transaction have added a dependency on one of this queue's jobs? "slot" is
+ * NULL if the queue has no slot.
  */
 bool
 dependency_may_be_referenced(QueueSlot *slot)
@@ -305,10 +311,7 @@ dependency_may_be_referenced(QueueSlot *slot)
 		   pg_atomic_read_u32(&slot->watch_state) >= WATCH_REQUESTED;
 }
 
-/*
- * Returns true if the notes are only about jobs that have ended and that are not watched. Called
- * just before the commit.
- */
+/* Pre-commit fast path: return true if all we have done is finish jobs in unwatched queues. */
 bool
 dependency_can_skip_resolve(void)
 {
@@ -328,10 +331,12 @@ dependency_can_skip_resolve(void)
 }
 
 /*
- * Returns true if the transaction can be prepared, because it has only ended jobs without
- * dependents, or changed jobs that only wait for a leaving job. Takes no locks, because a
- * prepared transaction would keep them. The scheduler checks all pending jobs after a COMMIT
- * PREPARED. So it also finds a job that another transaction makes wait for one of these jobs now.
+ * Can this transaction be prepared? It can if it has only finished jobs that have no dependents, or
+ * modified jobs that are waiting only for an outgoing job.
+ *
+ * We take no job locks, since a prepared transaction would keep holding them. A dependent could
+ * therefore be added concurrently, but the scheduler will find it when it rechecks all pending jobs
+ * after COMMIT PREPARED.
  */
 bool
 dependency_can_prepare(void)
@@ -364,9 +369,9 @@ dependency_can_prepare(void)
 }
 
 /*
- * Called after a commit. A prepared transaction may have ended a job that this one has named, after
- * its last look. If the scheduler has searched for such dependents meanwhile, it could not see the
- * new ones, and must search again.
+ * After commit, close a race with prepared transactions. One of them may have finished a job that
+ * we referenced, after our last check. If the scheduler has already done its recheck for that
+ * transaction, it couldn't see our new dependents, so request another.
  */
 void
 dependency_at_commit(void)
@@ -378,7 +383,7 @@ dependency_at_commit(void)
 		scheduler_request_task(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 }
 
-/* Forgets all notes, because the transaction is over. */
+/* Clean up at end of transaction. */
 void
 dependency_reset(void)
 {

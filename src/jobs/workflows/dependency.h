@@ -1,4 +1,4 @@
-/* dependency.h: what a transaction notes about dependencies */
+/* dependency.h: dependency changes that a transaction defers until commit */
 #ifndef JOBQ_DEPENDENCY_H
 #define JOBQ_DEPENDENCY_H
 
@@ -6,41 +6,42 @@
 #include "store/store.h"
 #include "transaction/deferred_list.h"
 
-/* What a note says about its jobs, job and other. */
+/* Kinds of DependencyAction. Below, "job" means job_id and "other" means other_job_id. */
 typedef enum DependencyActionKind
 {
-	DEP_ACTION_JOB_FINISHED,   /* job has ended: see outcome */
-	DEP_ACTION_STOP_WAITING,   /* job does not wait any more, so its rows must be deleted */
-	DEP_ACTION_CHECK_READY,    /* job may have no dependency left */
-	DEP_ACTION_VERIFY_OUTCOME, /* other may have ended, unknown to its dependents from job on */
-	DEP_ACTION_ADD_DEPENDENT, /* the same, but this transaction has added these dependents itself */
-	DEP_ACTION_ADD_MEMBER, /* other was added to the batch job, which must still be pending at commit */
-	DEP_ACTION_CANCEL_MEMBERS, /* the members of job must be cancelled; other is 1 if it may be a batch */
-	DEP_ACTION_CLOSE_BATCH, /* the batch job was closed */
-	DEP_ACTION_JOB_REVIVED /* this transaction has written the dead letter of job, and revived it */
+	DEP_ACTION_JOB_FINISHED,   /* job has finished with the given outcome */
+	DEP_ACTION_STOP_WAITING,   /* job is no longer pending; delete its dependency rows */
+	DEP_ACTION_CHECK_READY,    /* job may have no dependencies left */
+	DEP_ACTION_VERIFY_OUTCOME, /* other may have finished; update dependents with IDs >= job */
+	DEP_ACTION_ADD_DEPENDENT,  /* like VERIFY_OUTCOME, for dependents that we added */
+	DEP_ACTION_ADD_MEMBER,     /* other joined batch "job", which must be pending at commit */
+	DEP_ACTION_CANCEL_MEMBERS, /* cancel job's members; other is 1 if job may be a batch */
+	DEP_ACTION_CLOSE_BATCH,    /* batch "job" was closed */
+	DEP_ACTION_JOB_REVIVED     /* we marked job dead, then redrove or completed it */
 } DependencyActionKind;
 
-/* The value of "since" for a cancellation that begins with this commit: see cancel.c. */
+/* cancel_seq for a cancellation that starts in the current transaction; see cancel.c */
 #define CANCEL_SEQ_CURRENT PG_INT64_MAX
 
 typedef struct DependencyAction
 {
 	SubTransactionId subid;
 	int16 kind;
-	int16 outcome;             /* ENDED */
-	int32 queue_id;            /* ENDED: of job */
-	CommandId dead_command_id; /* ENDED: the command in which the job has died, if it has */
-	bool outcome_saved;        /* ENDED: jobq_internal.outcome has this end already */
-	bool no_history;           /* ENDED: the job is final, and its queue does not keep it */
-	bool short_retention;      /* ENDED: its row may be gone within OUTCOME_RETENTION_USECS */
-	QueueSlot *slot;           /* ENDED: of queue_id. NULL: the queue has none */
-	TimestampTz finished_at;   /* ENDED: the time of the call */
-	int64 cancel_seq;          /* CANCEL: when the cancellation has begun */
+	/* The fields from here through finished_at are used only by DEP_ACTION_JOB_FINISHED. */
+	int16 outcome;
+	int32 queue_id;            /* the job's queue */
+	CommandId dead_command_id; /* command that marked the job dead, if any */
+	bool outcome_saved;        /* already written to jobq_internal.outcome? */
+	bool no_history;           /* outcome is final, and the queue keeps no history */
+	bool short_retention;      /* the job's row may be deleted within OUTCOME_RETENTION_USECS */
+	QueueSlot *slot;           /* the queue's slot, or NULL */
+	TimestampTz finished_at;   /* time of the call that finished the job */
+	int64 cancel_seq;          /* CANCEL_MEMBERS: start of the cancellation; see cancel.c */
 	int64 job_id;
 	union
 	{
 		int64 other_job_id;
-		const OutcomeRow *outcome_row; /* ENDED: what to keep; NULL: only what the note says */
+		const OutcomeRow *outcome_row; /* JOB_FINISHED: details to save, or NULL if none */
 	};
 } DependencyAction;
 
@@ -54,7 +55,7 @@ extern DependencyAction *dependency_record_finished(QueueInfo *queue, int64 job_
 													JobOutcome outcome);
 extern const DependencyAction *dependency_find_finish_action(int64 job_id);
 
-/* Notes that a job does not wait for others any more. Does nothing if it never did. */
+/* Record that a job is no longer waiting for dependencies. No-op if it never had any. */
 static inline void
 dependency_stop_waiting(TupleTableSlot *job)
 {

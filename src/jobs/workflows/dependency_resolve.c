@@ -1,29 +1,26 @@
 /*-------------------------------------------------------------------------
  *
  * dependency_resolve.c
- *		Makes pending jobs ready, or cancels them, when the jobs that they wait for have ended.
+ *		Making pending jobs ready, or cancelling them, once their dependencies have finished.
  *
- * dependency_resolve() does this just before the commit of the transaction that has ended the jobs.
- * It also cancels the members of cancelled jobs, since each of the two can cause the other.
+ * dependency_resolve() runs at pre-commit in the transaction that finished the dependencies. It
+ * also cancels the members of cancelled jobs, since either operation can trigger the other.
  *
- * If several transactions end the dependencies of one job at the same time, none of them sees yet
- * what the others do. But exactly one of them must resolve the job: the one that deletes its last
- * row in jobq_internal.dependency. To find out which one this is, they lock jobs (job_lock.c).
+ * When concurrent transactions finish dependencies of the same job, they can't see each other's
+ * changes, yet exactly one must resolve the job: the one that deletes its last
+ * jobq_internal.dependency row. They coordinate using job locks (job_lock.c).
  *
- * A transaction does not know at first which locks it needs, because it has to read the
- * dependents from the table. And it can take them only in ascending order. So it works in
- * rounds. Each round takes a new snapshot, and does as much as its locks allow. If it
- * finds that more locks are needed, the transaction unlocks all of them and locks the larger set.
- * The next round repeats every search, because other transactions may have had the locks in
- * between. When nothing new comes up, release_ready_dependents() makes the jobs ready that have no dependency
- * left.
+ * Those locks must be acquired in ascending order, but we don't know which we need until we have
+ * read the dependents. We therefore work in rounds. Each round takes a new snapshot and does
+ * whatever its locks permit. If more locks are needed, we release them all and acquire the larger
+ * set. Other transactions may get in between, so the next round repeats every scan. Once a round
+ * finds nothing new, release_ready_dependents() releases the jobs that have no dependencies left.
  *
- * Other commits wait for the locks, so the work of one commit is limited. What exceeds a limit
- * goes into jobq_internal.unresolved, and commits of the scheduler do it (resolve_dependents.c).
- * The scheduler does not wait for locks, and writes such rows for the jobs that it cannot lock.
+ * Since our locks block other commits, we limit the work per commit. Any excess is recorded in
+ * jobq_internal.unresolved for the scheduler (resolve_dependents.c). The scheduler doesn't wait for
+ * job locks, and defers any job it can't lock in the same way.
  *
- * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
- * the reason for each one.
+ * See dependencies.md in this directory for the details of the protocol and its rationale.
  *
  *-------------------------------------------------------------------------
  */
@@ -50,32 +47,31 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* The limits of one commit. Each allows some tens of milliseconds of work. */
-#define MAX_FINISHED_JOBS 10000   /* jobs whose dependents it searches */
-#define MAX_UNVERIFIED_JOBS 1000  /* dependencies that it looks up */
-#define MAX_DEPENDENTS 1000       /* jobs that it may resolve */
-#define MAX_MEMBERS 1000          /* members of cancelled jobs that it looks at */
-#define MAX_PARENTS 2000          /* cancelled jobs whose members it searches */
-#define MAX_ROWS_PER_COMMIT 10000 /* rows of jobq_internal.dependency that it changes */
-#define MAX_JOB_VISITS \
-	10000 /* looks at a job in all rounds; after that, a cascade does not continue */
-/* The jobs stay locked while groups are written. With more notes on them, all limits are 0. */
+/* Per-commit work limits, each worth a few tens of milliseconds */
+#define MAX_FINISHED_JOBS 10000   /* finished jobs whose dependents we scan */
+#define MAX_UNVERIFIED_JOBS 1000  /* dependencies whose outcome we look up */
+#define MAX_DEPENDENTS 1000       /* dependents we may resolve */
+#define MAX_MEMBERS 1000          /* members of cancelled jobs we visit */
+#define MAX_PARENTS 2000          /* cancelled jobs whose members we scan */
+#define MAX_ROWS_PER_COMMIT 10000 /* jobq_internal.dependency rows we modify */
+#define MAX_JOB_VISITS 10000      /* job visits in all rounds; bounds cascades */
+/* Job locks stay held while we apply group actions, so with more than this, defer all we can. */
 #define MAX_GROUP_ACTIONS 2000
 
-/* The id from which on all dependents of a job are meant. */
+/* Lowest possible job ID, used as a lower bound that matches all dependents */
 #define FIRST_JOB_ID 1
 
-/* A job that has ended. Other jobs may wait for it. */
+/* A finished job that may have dependents */
 typedef struct FinishedDependency
 {
 	int64 id;
-	int64 min_dependent_id; /* dependents with smaller ids know of the end already */
-	int64 resume_id;        /* the first dependent that the last round has left; 0: none */
-	int action_index;       /* the note whose outcome is to be kept if the job was named; or -1 */
-	JobOutcome outcome;     /* OUTCOME_NONE: the job is live again after a redrive */
+	int64 min_dependent_id;    /* dependents with lower IDs are already up to date */
+	int64 resume_id;           /* first dependent that the last round skipped, or 0 */
+	int action_index;          /* action whose outcome to save if the job is referenced, or -1 */
+	JobOutcome outcome;        /* OUTCOME_NONE if the job has been redriven */
 	CommandId dead_command_id; /* as in DependencyAction */
-	int64 revive_seq;          /* see outcome_record_revival(); 0: never; -1: not looked up yet */
-	JobLockMode lock_mode;     /* the lock that the search for its dependents needs */
+	int64 revive_seq;          /* see outcome_record_revival(); 0 if never, -1 if unknown */
+	JobLockMode lock_mode;     /* lock required to scan the job's dependents */
 	bool lock_failed;          /* see defer_busy_jobs() */
 } FinishedDependency;
 
@@ -83,42 +79,42 @@ typedef struct FinishedDependency
 typedef struct CancelledParent
 {
 	int64 id;
-	int64 resume_id;   /* the last round has reached a limit at this member; 0: it has not */
+	int64 resume_id;   /* member at which the last round hit a limit, or 0 */
 	int64 cancel_seq;  /* as in DependencyAction */
-	bool may_be_batch; /* it can get members while it is not locked exclusively */
+	bool may_be_batch; /* if so, members can be added unless we lock it exclusively */
 } CancelledParent;
 
-/* A member that was cancelled, spared or found locked. */
+/* A member that we have already cancelled, spared, or deferred because it was locked */
 typedef struct VisitedMember
 {
 	int64 id;         /* hash key */
-	int64 cancel_seq; /* of the latest cancellation that has reached it */
+	int64 cancel_seq; /* latest cancellation applied to this member */
 } VisitedMember;
 
 /*
- * A dependency that another transaction has enqueued. It had not completed at the call, but may
- * have ended since.
+ * A dependency on another transaction's job. It had not completed when it was referenced, but may
+ * have finished since.
  */
 typedef struct UnverifiedDependency
 {
 	int64 id;               /* hash key */
-	int64 min_dependent_id; /* as in Ended */
-	bool has_finished;      /* at the last look; it is in the list "ended" then */
+	int64 min_dependent_id; /* as in FinishedDependency */
+	bool has_finished;      /* added to finished_jobs, at finished_index? */
 	int finished_index;
 	JobLockMode lock_mode;
 } UnverifiedDependency;
 
-/* A job that waits for others, or has done so. */
+/* A job that is, or was, waiting for dependencies */
 typedef struct DependentJob
 {
 	int64 id;               /* hash key */
-	int64 scan_start_id;    /* a dependency; the search for others begins there */
-	int nunprocessed;       /* rows that this round must leave, because the job is not locked */
+	int64 scan_start_id;    /* dependency ID at which to start scanning the job's rows */
+	int nunprocessed;       /* rows skipped in this round because we lack the lock */
 	AfterDeadPolicy policy; /* see get_after_dead_policy() */
-	bool policy_valid;      /* policy is valid in this round */
+	bool policy_valid;      /* has policy been fetched in this round? */
 	bool needs_exclusive;   /* the job must be locked exclusively */
-	bool stopped_waiting;   /* the job does not wait any more, so all its rows must be deleted */
-	bool row_replaced;      /* this transaction has replaced one of its rows */
+	bool stopped_waiting;   /* no longer pending, so delete all its dependency rows */
+	bool row_replaced;      /* we have replaced one of its dependency rows */
 	bool batch_closed;      /* the job is a batch that was closed */
 	bool member_added;      /* the job is a batch with a new member, so it must still be pending */
 	bool lock_failed;       /* see defer_busy_jobs() */
@@ -126,38 +122,38 @@ typedef struct DependentJob
 
 SchedulerResolveState scheduler_resolve_state;
 
-/* The jobs that have ended. The list is static, so that it keeps its memory. */
+/* List of FinishedDependency. It is static so that its memory is reused across transactions. */
 static DeferredList finished_jobs = {NULL, sizeof(FinishedDependency), 0, 0};
 
 #define FINISHED_JOB(i) (&((FinishedDependency *) finished_jobs.items)[i])
 
-/* What dependency_resolve() works with. */
+/* Working state for dependency_resolve() */
 typedef struct ResolveState
 {
 	HTAB *dependents;
 	HTAB *unverified;
 	List *parents;
-	HTAB *members;       /* NULL without parents */
-	int next_action;     /* number of notes read so far */
+	HTAB *members;       /* VisitedMember entries; NULL if parents is empty */
+	int next_action;     /* index of the next dependency action to collect */
 	int nchanged;        /* number of rows changed so far */
-	int nunprocessed;    /* number of rows that this round has left for the next one */
+	int nunprocessed;    /* number of rows postponed to the next round */
 	int ndeferred;       /* number of rows written for resolve_dependents.c */
 	int64 nvisits;       /* see MAX_JOB_VISITS */
-	JobLockSet locks;    /* of this round */
-	bool unlimited;      /* nothing may be left to the scheduler */
+	JobLockSet locks;    /* locks for the current round */
+	bool unlimited;      /* ignore the work limits */
 	bool defer_all;      /* see MAX_GROUP_ACTIONS */
 	bool skipped_locked; /* see defer_busy_jobs() */
-	bool converged;      /* no other round is needed */
+	bool converged;      /* true if no further round is needed */
 	JobTables tables;
 	StoreTable *dependency;
 	StoreTable *member;
-	Snapshot snapshot;        /* of this round */
-	TupleTableSlot *job_slot; /* for the row of a job */
+	Snapshot snapshot;        /* snapshot for the current round */
+	TupleTableSlot *job_slot; /* workspace for job rows */
 	StoreTable *unresolved;
 	OutcomeLookup lookup;
 } ResolveState;
 
-/* Creates a hash table whose keys are ids of jobs. */
+/* Create a hash table keyed by job ID. */
 static HTAB *
 create_job_hash(const char *name, Size entrysize)
 {
@@ -166,14 +162,14 @@ create_job_hash(const char *name, Size entrysize)
 	return hash_create(name, 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
-/* Returns true if a dependent is locked: exclusively, or in any mode. */
+/* Do we hold the job's lock? Any mode will do, unless "exclusively" is true. */
 static bool
 has_lock(const ResolveState *state, int64 id, bool exclusively)
 {
 	return job_locks_cover(&state->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
-/* Returns the entry of a dependent. A new entry makes another round necessary. */
+/* Find or create a dependent's entry. Creating an entry forces another round. */
 static DependentJob *
 get_dependent(ResolveState *state, int64 id)
 {
@@ -189,14 +185,14 @@ get_dependent(ResolveState *state, int64 id)
 	return dependent;
 }
 
-/* Returns true if an amount of work is below its limit. */
+/* May we do more work, given the amount done so far and its limit? */
 static bool
 within_limit(const ResolveState *state, int64 amount, int64 limit)
 {
 	return state->unlimited || (amount < limit && !state->defer_all);
 }
 
-/* Returns true if the commit has an entry for a dependent, or may add one. */
+/* Is this dependent already tracked, or can we add it without exceeding MAX_DEPENDENTS? */
 static bool
 can_track_dependent(ResolveState *state, int64 id)
 {
@@ -204,7 +200,7 @@ can_track_dependent(ResolveState *state, int64 id)
 		   hash_search(state->dependents, &id, HASH_FIND, NULL) != NULL;
 }
 
-/* Writes a row for resolve_dependents.c. For since, see defer_remaining_work(). */
+/* Queue work for resolve_dependents.c. cancel_seq is nonzero only in defer_remaining_work(). */
 static void
 insert_unresolved_row(ResolveState *state, int64 id, int64 from_job, int64 cancel_seq)
 {
@@ -217,8 +213,9 @@ insert_unresolved_row(ResolveState *state, int64 id, int64 from_job, int64 cance
 }
 
 /*
- * Leaves a job to the scheduler: its dependents from the id from_job on, or with 0 the job as a
- * dependent. This needs no lock, because the scheduler takes it when this commit is visible.
+ * Ask the scheduler to process a job's dependents with IDs >= from_job or, if from_job is 0, to
+ * check the job's own dependencies. We don't need the job lock, since the scheduler acquires it
+ * after our commit becomes visible.
  */
 static void
 defer_resolution(ResolveState *state, int64 id, int64 from_job)
@@ -226,21 +223,22 @@ defer_resolution(ResolveState *state, int64 id, int64 from_job)
 	insert_unresolved_row(state, id, from_job, 0);
 }
 
-/* Does the same for a job that may have ended. */
+/* Like defer_resolution(), but for a dependency that may or may not have finished. */
 static void
 defer_unverified(ResolveState *state, int64 id, int64 from_job)
 {
 	Snapshot snapshot = store_get_snapshot();
 
-	/* This keeps the outcome, which the history may lose before the scheduler looks. */
+	/* outcome_find() saves the outcome, in case the history expires before the scheduler runs. */
 	(void) outcome_find(&state->lookup, snapshot, id);
 	store_release_snapshot(snapshot);
 	defer_resolution(state, id, from_job);
 }
 
 /*
- * Deletes a row, unless it is locked: by another transaction that has ended the same job, or by
- * hand. Then the scheduler checks the job after this commit, and the result is false.
+ * Try to delete a dependency row, and return true on success. The row might be locked by another
+ * transaction that finished the same job, or by a user. In that case, we ask the scheduler to
+ * recheck after we commit.
  */
 static bool
 delete_dependency_row(ResolveState *state, const DependencyRow *row)
@@ -248,7 +246,7 @@ delete_dependency_row(ResolveState *state, const DependencyRow *row)
 	ItemPointerData tid = row->tid;
 	TM_Result result = store_delete(state->dependency, &tid, false);
 
-	/* A dead job can end again in the same transaction. The next round sees its new row. */
+	/* A job can be marked dead and finish again in one transaction. Retry with the new row. */
 	if (result == TM_SelfModified)
 		state->converged = false;
 	else if (result != TM_Ok)
@@ -263,7 +261,7 @@ add_finished_job(ResolveState *state, FinishedDependency job)
 	state->converged = false;
 }
 
-/* Reads the note that a job has ended, whose queue is watched. */
+/* Collect a DEP_ACTION_JOB_FINISHED action for a job in a watched queue. */
 static void
 collect_finished_job(ResolveState *state, DependencyAction *action)
 {
@@ -272,7 +270,8 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
 					   within_limit(state, state->nvisits, MAX_JOB_VISITS);
 	bool may_lose_outcome = queue == NULL || action->short_retention || dependency_history_deleted;
 	/*
-	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
+	 * Save the outcome if another transaction may need to look it up. Deletions needn't be saved,
+	 * because a job that can't be found is assumed to have been deleted.
 	 */
 	bool save_outcome =
 		action->outcome != OUTCOME_DELETED &&
@@ -296,10 +295,12 @@ collect_finished_job(ResolveState *state, DependencyAction *action)
 }
 
 /*
- * Reads the note that a job may have ended. If it has, process_finished_job() finds its dependents.
+ * Collect an action for a dependency that may have finished. If it turns out to have finished,
+ * process_finished_job() will update its dependents.
  *
- * A commit that names the job answers only for its own dependents, so others can name it at the
- * same time. The scheduler stands in for a commit that has ended or named it without a lock.
+ * A transaction that adds dependents is responsible only for those, so its lock lets others
+ * reference the job concurrently. The scheduler needs an exclusive lock, because it acts on behalf
+ * of a commit that finished or referenced the job without locking it.
  */
 static void
 collect_unverified(ResolveState *state, const DependencyAction *action)
@@ -312,7 +313,7 @@ collect_unverified(ResolveState *state, const DependencyAction *action)
 	UnverifiedDependency *unverified = hash_search(state->unverified, &action->other_job_id,
 												   has_capacity ? HASH_ENTER : HASH_FIND, &found);
 
-	/* This covers all dependents from note->job on. */
+	/* One call covers all dependents with IDs >= action->job_id, so skip redundant calls. */
 	if (action->kind == DEP_ACTION_ADD_DEPENDENT &&
 		(unverified == NULL || !found || action->job_id < unverified->min_dependent_id))
 		outcome_ignore_earlier_failures(action->other_job_id, action->job_id);
@@ -328,7 +329,7 @@ collect_unverified(ResolveState *state, const DependencyAction *action)
 			.id = action->other_job_id, .min_dependent_id = action->job_id, .lock_mode = mode};
 }
 
-/* Deletes the row that keeps a batch open. */
+/* Delete the self-dependency row that keeps a batch open. */
 static void
 close_batch(ResolveState *state, int64 id)
 {
@@ -341,8 +342,8 @@ close_batch(ResolveState *state, int64 id)
 }
 
 /*
- * Reads a note about a dependent. The scheduler cannot check whether a batch has accepted a member,
- * so that is never left to it.
+ * Collect an action that affects a dependent. DEP_ACTION_ADD_MEMBER is never deferred to the
+ * scheduler, because we must verify before committing that the batch still accepts members.
  */
 static void
 collect_dependent(ResolveState *state, const DependencyAction *action)
@@ -365,7 +366,7 @@ collect_dependent(ResolveState *state, const DependencyAction *action)
 	dependent->needs_exclusive |= dependent->stopped_waiting || dependent->batch_closed;
 }
 
-/* Has the scheduler cancel the members of a job from an id on, or with 0 the job itself. */
+/* Call dependency_defer_cancel(), and ask the scheduler to carry out the cancellation. */
 static void
 defer_cancellation(int64 id, int64 from_job, int64 cancel_seq)
 {
@@ -373,7 +374,7 @@ defer_cancellation(int64 id, int64 from_job, int64 cancel_seq)
 	scheduler_request_task(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
 }
 
-/* Reads the note that the members of a job must be cancelled. They are younger than the job. */
+/* Collect a DEP_ACTION_CANCEL_MEMBERS action. Members always have higher IDs than their parent. */
 static void
 collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 {
@@ -393,7 +394,7 @@ collect_cancelled_parent(ResolveState *state, const DependencyAction *action)
 	state->parents = lappend(state->parents, parent);
 }
 
-/* Reads the notes that were added since the last round. */
+/* Collect the dependency actions recorded since the last call. */
 static void
 collect_actions(ResolveState *state)
 {
@@ -423,8 +424,8 @@ collect_actions(ResolveState *state)
 }
 
 /*
- * Cancels the members of a job that no earlier round has seen, as far as the limits allow. *rows
- * counts the rows of jobq_internal.member that this round has read.
+ * Cancel those of a parent's members that we haven't visited yet, subject to the work limits. *rows
+ * counts the jobq_internal.member rows read in this round.
  */
 static void
 cancel_parent_members(ResolveState *state, CancelledParent *parent, int *rows)
@@ -463,8 +464,8 @@ cancel_parent_members(ResolveState *state, CancelledParent *parent, int *rows)
 }
 
 /*
- * Reads the new notes, and cancels members at all levels. Each round searches again, because a
- * batch can get members between two rounds.
+ * Collect new actions and cancel members recursively. We rescan every parent in each round, because
+ * a batch can gain members between rounds.
  */
 static void
 collect_actions_and_cancel(ResolveState *state)
@@ -479,7 +480,7 @@ collect_actions_and_cancel(ResolveState *state)
 	}
 }
 
-/* Leaves to the scheduler what the last round has not reached, or may not have seen. */
+/* Hand the scheduler any work that the final round didn't get to or might have missed. */
 static void
 defer_remaining_work(ResolveState *state)
 {
@@ -490,7 +491,7 @@ defer_remaining_work(ResolveState *state)
 	{
 		const CancelledParent *parent = list_nth(state->parents, i);
 
-		/* A member may be joining. The scheduler searches again when it has the lock. */
+		/* Without the lock, we could miss a new member. Have the scheduler lock and rescan. */
 		if (parent->may_be_batch && !has_lock(state, parent->id, true))
 			insert_unresolved_row(state, parent->id, 0, parent->cancel_seq);
 		if (parent->resume_id != 0)
@@ -498,7 +499,7 @@ defer_remaining_work(ResolveState *state)
 	}
 }
 
-/* Finds the locks that are needed for everything known by now. */
+/* Compute the locks needed for all the work collected so far. */
 static void
 build_lock_set(ResolveState *state)
 {
@@ -520,8 +521,9 @@ build_lock_set(ResolveState *state)
 }
 
 /*
- * Leaves the jobs whose locks the scheduler did not get to a later commit. That repeats all
- * searches for them, so it does not matter what earlier rounds have done. Later rounds skip them.
+ * In the scheduler, defer the jobs that we failed to lock to a later transaction, and exclude them
+ * from further rounds. That transaction redoes all their scans, so partial work from earlier rounds
+ * is harmless.
  */
 static void
 defer_busy_jobs(ResolveState *state)
@@ -555,8 +557,8 @@ defer_busy_jobs(ResolveState *state)
 	hash_seq_init(&seq, state->dependents);
 	while ((dependent = hash_seq_search(&seq)) != NULL)
 	{
-		Assert(!dependent->member_added &&
-			   !dependent->batch_closed); /* The scheduler changes no batch. */
+		/* The scheduler never adds to or closes a batch. */
+		Assert(!dependent->member_added && !dependent->batch_closed);
 		if (dependent->lock_failed || has_lock(state, dependent->id, dependent->needs_exclusive))
 			continue;
 		dependent->lock_failed = true;
@@ -565,7 +567,7 @@ defer_busy_jobs(ResolveState *state)
 	state->skipped_locked |= state->ndeferred > old_ndeferred;
 }
 
-/* Takes the locks for the next round. A commit that hangs must not stop the scheduler. */
+/* Acquire the next round's locks. The scheduler only try-locks, lest a hung commit block it. */
 static void
 lock_jobs(ResolveState *state)
 {
@@ -581,8 +583,8 @@ lock_jobs(ResolveState *state)
 }
 
 /*
- * Finds the ticket of a pending job, and reads its row into res->job. Returns false if the job is
- * not pending any more.
+ * Fetch a pending job's ticket, and read its row into state->job_slot. Returns false if the job is
+ * no longer pending.
  */
 static bool
 find_pending_job(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticket)
@@ -599,8 +601,8 @@ find_pending_job(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticke
 }
 
 /*
- * Clears d->left if the job is pending. It can wait again because of await(). Its rows are new
- * then, and must not be deleted.
+ * Clear dependent->stopped_waiting if the job is pending again, which await() can cause. Its
+ * dependency rows then belong to the new wait, and must not be deleted.
  */
 static void
 recheck_stopped_waiting(ResolveState *state, DependentJob *dependent)
@@ -613,8 +615,8 @@ recheck_stopped_waiting(ResolveState *state, DependentJob *dependent)
 }
 
 /*
- * Returns the policy of a pending job. AFTER_DEAD_NONE means that the job is not pending any more,
- * so its rows are left over and must be deleted.
+ * Return a dependent's after_dead policy. AFTER_DEAD_NONE means that the job is no longer pending,
+ * so its remaining dependency rows are obsolete and should be deleted.
  */
 static AfterDeadPolicy
 get_after_dead_policy(ResolveState *state, DependentJob *dependent)
@@ -638,7 +640,7 @@ get_after_dead_policy(ResolveState *state, DependentJob *dependent)
 	return dependent->policy;
 }
 
-/* Replaces a row. For the new values, see Dependency. */
+/* Rewrite a dependency row with the given outcome and keeps_pending; see DependencyRow. */
 static void
 replace_dependency_row(ResolveState *state, const DependencyRow *row, JobOutcome outcome,
 					   bool keeps_pending)
@@ -652,7 +654,7 @@ replace_dependency_row(ResolveState *state, const DependencyRow *row, JobOutcome
 	store_insert(state->dependency, &slot, 1);
 }
 
-/* Returns true if the job has died and was revived while a row waited, unknown to that row. */
+/* Was the dependency marked dead and then revived before this row could be updated? */
 static bool
 missed_dead_outcome(ResolveState *state, FinishedDependency *finished, const DependencyRow *row)
 {
@@ -664,8 +666,8 @@ missed_dead_outcome(ResolveState *state, FinishedDependency *finished, const Dep
 }
 
 /*
- * Changes a row after its dependency has ended, by the policy of the dependent. The
- * dependent is locked.
+ * Update or delete a row whose dependency has finished, according to the dependent's policy. The
+ * caller must hold the dependent's lock.
  */
 static void
 apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const DependencyRow *row,
@@ -676,7 +678,7 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 
 	Assert(has_lock(state, dependent->id, false));
 
-	/* Unless the policy is to wait, the first end counts. */
+	/* If the job was dead before, that first outcome wins, unless the policy is to wait. */
 	if (missed_dead_outcome(state, finished, row) &&
 		(outcome == OUTCOME_NONE || get_after_dead_policy(state, dependent) != AFTER_DEAD_WAIT))
 		outcome = OUTCOME_DEAD;
@@ -692,9 +694,10 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 }
 
 /*
- * Returns true if a row has yet to learn of an end. Only a death can be followed by another end.
- * And a death does not concern the rows that this transaction has written after it, because the job
- * may have been redriven before. slot has the row.
+ * Does this dependency row, read from "slot", need to be updated with the job's outcome?
+ *
+ * Only a dead job can go on to have another outcome. A dead outcome doesn't apply to rows that we
+ * inserted after marking the job dead, because it may have been redriven in between.
  */
 static bool
 row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
@@ -710,11 +713,10 @@ row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
 }
 
 /*
- * Goes through the dependents of a job that has ended, as far as the limits allow. scan is used for
- * all ended jobs in turn.
+ * Update a finished job's dependents, subject to the work limits. "scan" is reused across calls.
  *
- * The outcome is kept if any job has named this one. Even if that job does not wait any more, it
- * can still ask for it. Without such a job, there are no dependents to search for.
+ * If any job has referenced this one, we save the outcome, since even a job that has stopped
+ * waiting can ask for it. If none has, there can be no dependents, and we skip the scan.
  */
 static void
 process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *finished)
@@ -736,7 +738,7 @@ process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *f
 
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan->slot, &row);
-		/* The row of an open batch on itself does not wait for an end. */
+		/* Skip the self-dependency that marks an open batch. */
 		if (row.job_id == row.on_job)
 			continue;
 		if (finished->outcome == OUTCOME_NONE ? !missed_dead_outcome(state, finished, &row)
@@ -770,8 +772,8 @@ process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *f
 }
 
 /*
- * Looks whether a dependency has ended since the call. Each round repeats this, because a dead job
- * can be redriven and complete between two rounds.
+ * Check whether a dependency has finished since it was referenced. We recheck in every round,
+ * because a dead job can be redriven and completed between rounds.
  */
 static void
 verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
@@ -784,7 +786,7 @@ verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
 		state->converged = false;
 		return;
 	}
-	/* A job of which nothing is known never counts as completed. */
+	/* If there is no trace of the job, treat it as deleted rather than completed. */
 	outcome = outcome_find(&state->lookup, state->snapshot, unverified->id) ? state->lookup.outcome
 																			: OUTCOME_DELETED;
 	revive_seq = store_last_revival(state->snapshot, unverified->id);
@@ -807,7 +809,7 @@ verify_dependency(ResolveState *state, UnverifiedDependency *unverified)
 	}
 }
 
-/* Deletes the rows of a job that does not wait any more, as far as the limit allows. */
+/* Delete the dependency rows of a job that has stopped waiting, deferring any beyond the limit. */
 static void
 delete_job_dependencies(ResolveState *state, int64 id)
 {
@@ -831,9 +833,9 @@ delete_job_dependencies(ResolveState *state, int64 id)
 }
 
 /*
- * Deletes the ticket of a pending job, and reads its row into res->job. Returns false if the job is
- * not pending any more, or if another transaction has locked the ticket. In this case the scheduler
- * checks the job after this commit.
+ * Delete a pending job's ticket, and read its row into state->job_slot. Returns false if the job is
+ * no longer pending or the ticket is locked. In the latter case, the scheduler rechecks the job
+ * after we commit.
  */
 static bool
 remove_pending_ticket(ResolveState *state, int64 id, QueueInfo **queue, Ticket *ticket)
@@ -857,11 +859,12 @@ typedef enum DependentVerdict
 } DependentVerdict;
 
 /*
- * Decides by its rows what becomes of a pending job. The caller has locked the job
- * exclusively, and taken the snapshot after that. With closes, its batch counts as closed.
+ * Decide from its dependency rows whether a pending job should run, be cancelled or keep waiting.
+ * The caller must have locked the job exclusively before taking the snapshot. If batch_closed is
+ * true, ignore the row that keeps the batch open.
  *
- * A row also keeps the job waiting if another transaction is just deleting it. That transaction has
- * unlocked the job to lock more of them. It will look at the job again, and resolve it.
+ * A row that another transaction is deleting still counts as blocking. That transaction must be
+ * between rounds, and will recheck and resolve the job once it has reacquired its locks.
  */
 static DependentVerdict
 evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapshot,
@@ -888,8 +891,8 @@ evaluate_dependent(ResolveState *state, DependentJob *dependent, Snapshot snapsh
 }
 
 /*
- * Cancels a pending job if its policy says so. The job is locked exclusively. This is part of a
- * round, because the end of the job can need more locks.
+ * Cancel a pending job if its after_dead policy requires it. The caller must hold the job's lock
+ * exclusively. This has to happen within a round, because finishing the job may require more locks.
  */
 static void
 cancel_by_policy(ResolveState *state, DependentJob *dependent)
@@ -912,15 +915,15 @@ cancel_by_policy(ResolveState *state, DependentJob *dependent)
 		return;
 	attempt.number = ticket.attempt;
 	(void) transition_finish(&state->tables, queue, state->job_slot, OUTCOME_CANCELLED, &attempt);
-	state->converged = false; /* the end of this job is a new note */
+	state->converged = false; /* the cancellation added a new action */
 }
 
 /*
- * Looks at one dependent, and cancels it if necessary. If it may have lost its last dependency,
- * marks it as exclusive. The job is then locked exclusively, and release_ready_dependents() decides.
+ * Check one dependent, and cancel it if its policy requires. If it may have no dependencies left,
+ * set needs_exclusive, so that release_ready_dependents() can make the final decision under an
+ * exclusive lock.
  *
- * Error 55000 if it is a batch to which this transaction has added a member, but that is not
- * pending any more.
+ * Raises 55000 if we have added a member to a batch that is no longer pending.
  */
 static void
 check_dependent(ResolveState *state, DependentJob *dependent)
@@ -931,8 +934,8 @@ check_dependent(ResolveState *state, DependentJob *dependent)
 	if (!has_lock(state, dependent->id, dependent->needs_exclusive))
 	{
 		/*
-		 * If the next round deletes the last row, it needs the lock exclusively. Ask for it now,
-		 * to save a round.
+		 * If the next round is going to delete the last blocking row, we'll need an exclusive lock.
+		 * Request it now to save a round.
 		 */
 		if (!dependent->needs_exclusive &&
 			!store_has_blocking_dependencies(state->dependency, dependent->id,
@@ -960,8 +963,8 @@ check_dependent(ResolveState *state, DependentJob *dependent)
 }
 
 /*
- * Does one round: looks at everything with a new snapshot, and does what its locks allow.
- * Then res->stable says whether this was all.
+ * Run one round: recheck everything with a new snapshot, and do whatever our locks permit. Sets
+ * state->converged if no further round is needed.
  */
 static void
 run_resolve_round(ResolveState *state)
@@ -1004,8 +1007,8 @@ run_resolve_round(ResolveState *state)
 }
 
 /*
- * Makes a job ready that has no dependency left, unless a leaving job with its key keeps it
- * pending. If its start time has not come yet, the job is delayed.
+ * Make a job with no remaining dependencies ready, or delayed if its run_at is in the future. It
+ * stays pending if it must still wait for an outgoing job with the same unique key.
  */
 static void
 make_dependent_ready(ResolveState *state, int64 id)
@@ -1038,12 +1041,12 @@ compare_job_ids(const void *a, const void *b)
 }
 
 /*
- * Makes all jobs ready that have no dependency left, in the order of their ids. Before that,
- * deletes the rows of jobs that do not wait any more, and the rows that keep closed batches open.
+ * Release all jobs that have no dependencies left, in ID order. First, delete the dependency rows
+ * of jobs that have stopped waiting, and the self-dependencies of closed batches.
  *
- * These rows are deleted only now, when the transaction has all its locks and unlocks none of
- * them. Otherwise another transaction could find such a row deleted and leave the job to this one.
- * If this one were then rolled back, no transaction would resolve the job.
+ * Those deletions must wait until we hold our final set of locks. Otherwise, another transaction
+ * could see the deletion in progress and leave the job for us to resolve, and if we then aborted,
+ * nobody would.
  */
 static void
 release_ready_dependents(ResolveState *state)
@@ -1061,7 +1064,10 @@ release_ready_dependents(ResolveState *state)
 	{
 		if (dependent->lock_failed)
 			continue;
-		/* Whoever has ended the wait between two rounds could not see the rows of this one. */
+		/*
+		 * If another transaction ended the job's wait between our rounds, it couldn't see the rows
+		 * that we replaced, so we have to delete them.
+		 */
 		dependent->stopped_waiting |= dependent->row_replaced;
 		recheck_stopped_waiting(state, dependent);
 		if (dependent->stopped_waiting)
@@ -1082,10 +1088,7 @@ release_ready_dependents(ResolveState *state)
 	store_release_snapshot(state->snapshot);
 }
 
-/*
- * Does rounds until all necessary locks are held and nothing new comes up, then resolves the
- * jobs.
- */
+/* Run rounds until we hold all necessary locks and find no new work, then release dependents. */
 static void
 resolve_until_converged(ResolveState *state)
 {
@@ -1107,9 +1110,9 @@ resolve_until_converged(ResolveState *state)
 }
 
 /*
- * Returns true if this transaction may have revived a job that has died in it. Only its notes tell
- * of that death to dependents that others have added since, so its commit leaves nothing to the
- * scheduler.
+ * Might this transaction have marked a job dead and then revived it? If so, our in-memory actions
+ * are the only way for concurrently added dependents to learn of the dead outcome, so we can't
+ * defer any work to the scheduler.
  */
 static bool
 has_revived_own_dead_job(void)
@@ -1121,13 +1124,12 @@ has_revived_own_dead_job(void)
 }
 
 /*
- * Resolves the dependents of jobs that the transaction has ended. Called just before the commit.
- * Locks jobs until the transaction is over. With unlimited, leaves nothing to the
- * scheduler, which does not see the rows of a test that is rolled back.
+ * At pre-commit, resolve the dependents of the jobs that this transaction has finished. Job locks
+ * are held until end of transaction. Test transactions pass unlimited = true to disable the work
+ * limits, since the scheduler will never see their rows.
  *
- * Errors: 55P03 if the wait for a lock takes too long; 55000 if a batch to which the transaction
- * has added a member is not pending any more; 0A000 if there is work to do and the transaction is
- * to be prepared.
+ * Raises 55P03 on lock timeout, 55000 if we have added a member to a batch that is no longer
+ * pending, or 0A000 if "prepare" is true and there is work to do.
  */
 void
 dependency_resolve(bool prepare, bool unlimited)
@@ -1140,7 +1142,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	if (dependency_actions.nitems == 0 || dependency_can_skip_resolve())
 		return;
 	state.unlimited = unlimited || has_revived_own_dead_job();
-	/* Dependents can be added until the COMMIT PREPARED, and would not learn of the death. */
+	/* Dependents added before COMMIT PREPARED would never learn that the job had been dead. */
 	if (prepare && has_revived_own_dead_job())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has revived a dead job"),
@@ -1149,7 +1151,7 @@ dependency_resolve(bool prepare, bool unlimited)
 						errhint("Use a regular COMMIT instead of two-phase commit.")));
 	if (prepare && dependency_can_prepare())
 	{
-		/* The ends of members would need locks. */
+		/* Cancelling members would require job locks, so leave that to the scheduler. */
 		for (int i = 0; i < dependency_actions.nitems; i++)
 			if (DEPENDENCY_ACTION(i)->kind == DEP_ACTION_CANCEL_MEMBERS)
 				defer_cancellation(DEPENDENCY_ACTION(i)->job_id, DEPENDENCY_ACTION(i)->job_id + 1,
@@ -1171,7 +1173,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	state.dependency = store_open(TABLE_DEPENDENCY);
 	state.member = store_open_read(TABLE_MEMBER);
 	state.job_slot = store_create_slot(state.tables.job);
-	/* The server writes to a table with a TOAST table only while there is a snapshot. */
+	/* PostgreSQL requires a snapshot when modifying a table that has a TOAST table. */
 	toast_snapshot = store_get_snapshot();
 	resolve_until_converged(&state);
 	scheduler_resolve_state = (SchedulerResolveState){.skipped_locked = state.skipped_locked,

@@ -1,14 +1,14 @@
-/* dependency_resolve.h: what a commit does for jobs that wait for others */
+/* dependency_resolve.h: resolving job dependencies at pre-commit */
 #ifndef JOBQ_DEPENDENCY_RESOLVE_H
 #define JOBQ_DEPENDENCY_RESOLVE_H
 
-/* How the commit of the scheduler resolves dependents, and what it has done. */
+/* Options and results for dependency_resolve() when it runs in the scheduler */
 typedef struct SchedulerResolveState
 {
-	bool wait_for_locks; /* it waits for the locks of jobs, as other commits do */
-	bool skipped_locked; /* it has left a job because another commit had locked it */
-	int nchanged;        /* rows of jobq_internal.dependency */
-	int ndeferred;       /* rows that it has written for resolve_dependents.c */
+	bool wait_for_locks; /* in: wait for job locks, as regular backends do */
+	bool skipped_locked; /* out: a job was deferred because it was locked */
+	int nchanged;        /* out: jobq_internal.dependency rows modified */
+	int ndeferred;       /* out: rows queued for resolve_dependents.c */
 } SchedulerResolveState;
 
 extern SchedulerResolveState scheduler_resolve_state;

@@ -1,18 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * erase.c
- *		Removes what other tables keep of a deleted job (rule 20).
+ *		Erasing a deleted job's data from other tables (rule 20 of the specification).
  *
  * Two kinds of content outlive a job's row: its signals in jobq_internal.step, and copies of its
- * result or error in jobq_internal.outcome. Code that deletes jobs calls erase_add_job() for each one,
- * and erase_flush_jobs() before it returns. Working in batches saves opening the tables for every
- * job, and skips the empty ones.
+ * result or error in jobq_internal.outcome. Code that deletes jobs calls erase_add_job() for each
+ * one, and erase_flush_jobs() before it returns. Batching avoids reopening the tables for every
+ * job, and lets us skip empty tables.
  *
  * Outcome rows lose only their content, because dependents and schedules still need the state.
  *
- * Nothing here waits for a row lock. The scheduler later erases whatever was locked or still
- * needed, and the copies of jobs that expire from the history (delete_expired_rows.c and
- * trim_history.c).
+ * We never wait for a row lock. The scheduler later erases whatever was locked or still needed, as
+ * well as the data of jobs that expire from the history (delete_expired_rows.c and trim_history.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -29,7 +28,7 @@
 
 #define ERASE_BATCH_SIZE 1000
 
-/* The search for a job's live dependents stops after this many, and leaves it to the scheduler. */
+/* Check at most this many of a job's dependents. If it has more, leave it to the scheduler. */
 #define MAX_DEPENDENTS 1000
 
 typedef struct JobToErase
@@ -38,7 +37,7 @@ typedef struct JobToErase
 	int64 job_id;
 } JobToErase;
 
-/* The state of erase_outcomes(). */
+/* Working state for erase_outcomes() */
 typedef struct EraseState
 {
 	Snapshot snapshot;
@@ -53,7 +52,7 @@ DeferredList jobs_to_erase = {NULL, sizeof(JobToErase), 0, 0};
 
 #define ERASE_JOB_ID(i) (((JobToErase *) jobs_to_erase.items)[i].job_id)
 
-/* Deletes the signals and waits of the noted jobs. */
+/* Delete the signals and waits of all jobs in jobs_to_erase. */
 static void
 erase_signals(StoreTable *step, Snapshot snapshot)
 {
@@ -69,7 +68,7 @@ erase_signals(StoreTable *step, Snapshot snapshot)
 	}
 }
 
-/* Returns true if a job is live, or is dead and so can be redriven. */
+/* Is the job live, or dead and therefore eligible for redrive? */
 static bool
 job_can_still_run(EraseState *state, Snapshot snapshot, int64 job_id)
 {
@@ -78,11 +77,11 @@ job_can_still_run(EraseState *state, Snapshot snapshot, int64 job_id)
 							 state->dead_letter->read_slot);
 }
 
-/* Returns true if a dependent may still read the result or error of a job in this queue. */
+/* Might a dependent still need this job's result or error? */
 static bool
 outcome_is_needed(EraseState *state, int64 job_id, int32 queue_id)
 {
-	/* Ask before taking the snapshot, or a dependent that commits in between would be missed. */
+	/* Check this before taking the snapshot, or we'd miss a dependent that commits in between. */
 	bool needed = outcome_has_uncommitted_dependents(queue_id);
 	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
@@ -98,8 +97,8 @@ outcome_is_needed(EraseState *state, int64 job_id, int32 queue_id)
 }
 
 /*
- * Clears the result and error in the outcome rows with this ID, unless a dependent needs them. With
- * may_exist, also keeps them if the job has not been deleted.
+ * Clear the result and error in a job's outcome rows, unless a dependent needs them. If may_exist
+ * is true, first verify that the job has really been deleted.
  */
 static void
 erase_outcome(EraseState *state, int64 id, bool may_exist)
@@ -134,7 +133,7 @@ erase_outcome(EraseState *state, int64 id, bool may_exist)
 	store_scan_end(&scan);
 }
 
-/* Returns the IDs of the noted jobs' dependencies, members and children, as a set. */
+/* Return the set of IDs of all dependencies, members and children of the jobs being erased. */
 static HTAB *
 find_dependencies(EraseState *state)
 {
@@ -159,7 +158,7 @@ find_dependencies(EraseState *state)
 	return ids;
 }
 
-/* Erases the outcomes of the noted jobs, and of deleted jobs that were kept only for them. */
+/* Erase the outcomes of jobs_to_erase, and of deleted dependencies that only they needed. */
 static void
 erase_outcomes(StoreTable *outcome, Snapshot snapshot)
 {
@@ -186,7 +185,7 @@ erase_outcomes(StoreTable *outcome, Snapshot snapshot)
 	store_close(state.member);
 }
 
-/* Calls erase() for a table, unless the table is empty. */
+/* Run the "erase" callback on a table, unless the table is empty. */
 static void
 erase_from_table(JobqTable table_id, void (*erase)(StoreTable *table, Snapshot snapshot))
 {
@@ -199,7 +198,7 @@ erase_from_table(JobqTable table_id, void (*erase)(StoreTable *table, Snapshot s
 	store_close(table);
 }
 
-/* Erases what is left of the noted jobs, and forgets the notes. */
+/* Erase the remaining data of all jobs passed to erase_add_job(), and reset the list. */
 void
 erase_flush_jobs(void)
 {
@@ -219,7 +218,7 @@ erase_flush_jobs(void)
 	deferred_list_reset(&jobs_to_erase);
 }
 
-/* Notes that this transaction has deleted a job in any state. erase_flush_jobs() must follow. */
+/* Queue a deleted job for erasure. The caller must eventually call erase_flush_jobs(). */
 void
 erase_add_job(int64 job_id)
 {

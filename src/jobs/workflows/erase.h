@@ -1,4 +1,4 @@
-/* erase.h: removes what other tables keep of a deleted job */
+/* erase.h: erasing a deleted job's data from other tables */
 #ifndef JOBQ_ERASE_H
 #define JOBQ_ERASE_H
 

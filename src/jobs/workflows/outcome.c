@@ -3,21 +3,22 @@
  * outcome.c
  *		Records job outcomes for dependent jobs and schedules.
  *
- * History and dead letters expire regardless of whether a job still has dependents, so a
- * dependency's outcome is also written to jobq_internal.outcome:
+ * History and dead letters expire regardless of whether a job still has dependents, so we also save
+ * an outcome in jobq_internal.outcome when:
  *
- *	- for a member of a batch, or a job that has been dead before, by the call that ends it
- *	- for another job, by the commit that ends it, if it is named or may have uncommitted dependents
- *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
- *	- for a job that has ended before, by the transaction that names it in after or await()
- *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
- *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
- *	- for any job, by the transaction that ends it, if that is prepared or commits much later
+ * - a batch member or a previously dead job finishes
+ * - any other job finishes and, at commit, is referenced or may have uncommitted dependents
+ * - a job that may have uncommitted dependents is deleted from the history
+ * - an already finished job is referenced in "after" or await()
+ * - a dead job is revived, and a dependent or a cancellation might miss that it was dead
+ * - a job finishes without leaving history and, at commit, wait_job() may be waiting for it
+ * - the transaction that finished a job is prepared, or commits much later
  *
- * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
- * jobq_internal.member does not name the job any more (delete_expired_rows.c). It cannot see the
- * rows of an open transaction, so a long one looks at its jobs again before it commits. And it
- * deletes neither these rows nor the history while a commit hangs, and for an hour after that.
+ * All of these only insert rows, so they never block each other. The scheduler deletes the rows
+ * once jobq_internal.member no longer references the job (delete_expired_rows.c). It can't see
+ * uncommitted references, so a long transaction rechecks its referenced jobs before committing.
+ * While a commit is hung, and for an hour afterward, the scheduler deletes neither outcomes nor
+ * history.
  *
  * Finishing a scheduled job also writes a row, which avoids locking the schedule. The row is kept
  * for as long as schedule_run references the job. Scheduled jobs are recognized by their
@@ -44,7 +45,7 @@
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-/* A job of another transaction that this one has named in after or await(). */
+/* Another transaction's job that we have referenced in "after" or await() */
 typedef struct ReferencedJob
 {
 	SubTransactionId subid;
@@ -54,7 +55,7 @@ typedef struct ReferencedJob
 
 DeferredList referenced_jobs = {NULL, sizeof(ReferencedJob), 0, 0};
 
-/* Returns check_at for a new row, and announces it to the task that deletes the row. */
+/* Compute check_at for a new row, and schedule the given cleanup task for that time. */
 TimestampTz
 outcome_schedule_cleanup(TaskId task)
 {
@@ -67,8 +68,8 @@ outcome_schedule_cleanup(TaskId task)
 }
 
 /*
- * Returns the time before which no end may be forgotten, because a commit has hung. Others may have
- * named its jobs until it was over, or it may have named theirs.
+ * Return the time until which all outcomes must be retained because of a hung commit. While it was
+ * hung, other transactions may have referenced its jobs, and its own references were invisible.
  */
 TimestampTz
 outcome_retain_until(DbSlot *db)
@@ -76,7 +77,7 @@ outcome_retain_until(DbSlot *db)
 	return hanging_commits_last_seen(db) + OUTCOME_RETENTION_USECS;
 }
 
-/* Inserts a copy of a row. *kept is the table, or NULL if it is not open yet. */
+/* Insert an outcome row with a fresh check_at. The table is opened on demand if *table is NULL. */
 static void
 insert_outcome_row(StoreTable **table, OutcomeRow row)
 {
@@ -84,7 +85,7 @@ insert_outcome_row(StoreTable **table, OutcomeRow row)
 	store_outcome_insert(store_ensure_open(table, TABLE_OUTCOME), &row);
 }
 
-/* Does the same for a single row. */
+/* Like insert_outcome_row(), but opens and closes the table itself. */
 static void
 save_outcome_row(OutcomeRow row)
 {
@@ -94,7 +95,7 @@ save_outcome_row(OutcomeRow row)
 	store_close(table);
 }
 
-/* Returns a row with what the note says. */
+/* Build a minimal outcome row from a DEP_ACTION_JOB_FINISHED action. */
 static OutcomeRow
 outcome_from_action(const DependencyAction *action)
 {
@@ -104,7 +105,7 @@ outcome_from_action(const DependencyAction *action)
 						.outcome = action->outcome};
 }
 
-/* Returns the outcome of a dead letter. */
+/* Build an outcome row from a dead letter. */
 static OutcomeRow
 outcome_from_dead_letter(TupleTableSlot *dead)
 {
@@ -117,7 +118,7 @@ outcome_from_dead_letter(TupleTableSlot *dead)
 						.error = slot_text(dead, Anum_dead_letter_last_error)};
 }
 
-/* Keeps the outcome of a job at once, whether it has dependents or not. */
+/* Save a job's outcome immediately, whether or not it has dependents. */
 static void
 save_outcome_now(DependencyAction *action, TupleTableSlot *job, const Jsonb *result,
 				 const text *error)
@@ -132,7 +133,7 @@ save_outcome_now(DependencyAction *action, TupleTableSlot *job, const Jsonb *res
 	action->outcome_saved = true;
 }
 
-/* Copies the outcome of a job into its note, since only the commit learns whether it is needed. */
+/* Copy a job's result and error into its action, in case we need to save them at commit. */
 static void
 copy_result_to_action(DependencyAction *action, TupleTableSlot *job, const Jsonb *result,
 					  const text *error)
@@ -152,7 +153,7 @@ copy_result_to_action(DependencyAction *action, TupleTableSlot *job, const Jsonb
 	MemoryContextSwitchTo(oldcontext);
 }
 
-/* Keeps an outcome for the run of a schedule, if the headers of the job are those of one. */
+/* If the job's headers show that a schedule enqueued it, save its outcome for that schedule run. */
 static void
 save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow row)
 {
@@ -163,7 +164,7 @@ save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow ro
 	save_outcome_row(row);
 }
 
-/* Notes for the run of a schedule that a user has cancelled or deleted its dead letter. */
+/* Record, for a schedule run, that a user has cancelled or deleted its dead job. */
 void
 outcome_record_dismissal(TupleTableSlot *dead)
 {
@@ -176,7 +177,7 @@ outcome_record_dismissal(TupleTableSlot *dead)
 					 .revived = 1});
 }
 
-/* Notes for its dependents that a job has ended now. result and error can be NULL. */
+/* Record a finished job's outcome for its dependents. result and error may be NULL. */
 void
 outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcome outcome,
 			   const Jsonb *result, const text *error)
@@ -187,7 +188,7 @@ outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcom
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
 	action->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
-	/* A dead letter can be deleted at any time, and leaves nothing behind. */
+	/* A dead letter can be deleted at any time, without leaving a history row. */
 	action->short_retention =
 		queue->keep_completed < OUTCOME_RETENTION_USECS || outcome == OUTCOME_DEAD;
 	action->finished_at = now;
@@ -195,14 +196,14 @@ outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcom
 		job, Anum_job_headers,
 		(OutcomeRow){
 			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
-	/* An earlier death may be kept, and must not count as the end. */
+	/* Always save for batch members, and for revived jobs to supersede any saved dead outcome. */
 	if (!no_batch || slot_bool(job, Anum_job_was_dead))
 		save_outcome_now(action, job, result, error);
 	else if (result || outcome == OUTCOME_DEAD || action->no_history)
 		copy_result_to_action(action, job, result, error);
 }
 
-/* Does the same for a deleted job whose row the caller does not have. */
+/* Like outcome_record(), but for a deleted job whose row isn't available. */
 void
 outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead)
 {
@@ -216,18 +217,18 @@ outcome_record_deletion(QueueInfo *queue, int64 job_id, bool was_dead)
 	}
 }
 
-/* Keeps a death anew, because a late worker has given it another error. */
+/* Save a dead job's outcome again, with the error that its worker reported late. */
 void
 outcome_update_error(TupleTableSlot *dead, const text *error)
 {
 	OutcomeRow row = outcome_from_dead_letter(dead);
 
 	row.error = error;
-	row.ended = clock_now(); /* the latest end counts */
+	row.ended = clock_now(); /* the row with the latest time wins */
 	save_outcome_row(row);
 }
 
-/* Keeps the outcome of a note. *kept is the table, or NULL if it is not open yet. */
+/* Save an action's outcome unless already saved. The table is opened if *table is NULL. */
 void
 outcome_save(StoreTable **table, const DependencyAction *action)
 {
@@ -237,8 +238,9 @@ outcome_save(StoreTable **table, const DependencyAction *action)
 }
 
 /*
- * Returns true if others may see an end only long after its call, from which the history and the
- * rows of this file count their time. A deletion needs no row, unless it overrules a death.
+ * Might this outcome become visible long after the job finished? That matters because history and
+ * outcome retention are measured from the finish time. Deletions are exempt, since they need no
+ * outcome row unless they supersede a dead outcome.
  */
 static bool
 becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz now)
@@ -249,8 +251,9 @@ becomes_visible_late(const DependencyAction *action, bool prepare, TimestampTz n
 }
 
 /*
- * Keeps the outcome of such an end. The row is due at once, so its hour begins when the scheduler
- * sees it, however late the commit comes (delete_expired_rows.c).
+ * Save an outcome for which becomes_visible_late() is true. We make the row due for checking
+ * immediately, so that its retention period starts when the scheduler first sees it, however late
+ * we commit (see delete_expired_rows.c).
  */
 static void
 save_late_outcome(StoreTable **table, Snapshot snapshot, const DependencyAction *action)
@@ -265,10 +268,12 @@ save_late_outcome(StoreTable **table, Snapshot snapshot, const DependencyAction 
 }
 
 /*
- * Before a commit or a PREPARE: keeps the outcomes that others see late, since an open transaction
- * may name the job until then. Also keeps those of the jobs without a history for which wait_job()
- * may wait. A wait that begins later counts as one after the end. If the commit takes long from
- * here on, outcome_retain_until() learns of it.
+ * Before commit or PREPARE, save the outcomes that will become visible late, since other
+ * transactions can reference those jobs until then. Also save the outcomes of jobs that leave no
+ * history, if wait_job() may be waiting for them. A wait that starts after this point is treated as
+ * starting after the job finished.
+ *
+ * We also register the commit, so that outcome_retain_until() will notice if it hangs.
  */
 void
 outcome_precommit(bool prepare)
@@ -287,7 +292,7 @@ outcome_precommit(bool prepare)
 
 		if (late || (action->no_history && wake_job_has_waiters(action->job_id)))
 		{
-			Snapshot snapshot = store_get_snapshot(); /* for a result that is stored out of line */
+			Snapshot snapshot = store_get_snapshot(); /* needed for TOAST access */
 
 			if (late)
 				save_late_outcome(&table, snapshot, action);
@@ -301,7 +306,7 @@ outcome_precommit(bool prepare)
 		store_close(table);
 }
 
-/* Returns true if a dependent of a job knows of no end of it. */
+/* Does the job have a dependent whose dependency row has no outcome yet? */
 static bool
 has_unresolved_dependent(int64 job_id)
 {
@@ -322,7 +327,7 @@ has_unresolved_dependent(int64 job_id)
 	return found;
 }
 
-/* Returns true if the scheduler may have yet to finish a cancellation. Each row can be of one. */
+/* Might the scheduler have a cancellation to finish? Any unresolved row could lead to one. */
 static bool
 cancellation_in_progress(void)
 {
@@ -340,9 +345,10 @@ cancellation_in_progress(void)
 }
 
 /*
- * Keeps the death of a job that is redriven or completed late, for dependents and cancellations
- * that the scheduler has not reached yet. Ids only grow, so a new one tells them from later ones.
- * Such dependents can also belong to an open transaction, which may commit before this one.
+ * Record that a dead job is being redriven or completed late. We save the dead outcome for any
+ * dependents and cancellations that the scheduler hasn't processed yet, including dependents in
+ * open transactions, which might commit before we do. IDs only increase, so storing a newly
+ * allocated ID lets us tell those apart from ones created after the revival.
  */
 void
 outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
@@ -361,9 +367,12 @@ outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
 }
 
 /*
- * Called before the commit of a transaction that has given a job dependents, with ids from from_job
- * on. If another transaction has revived the job meanwhile, makes their rows younger than that.
- * To others, they exist only from this commit on, so that death does not count for them (rule 2).
+ * Exempt our new dependents of a job, those with IDs >= from_job, from a dead outcome that another
+ * transaction has since undone by reviving the job. Called at pre-commit.
+ *
+ * To other transactions, the dependents don't exist until we commit, so that outcome must not
+ * affect them (rule 2 of the specification). We advance "since" in their dependency rows so that
+ * they no longer predate the revival.
  */
 void
 outcome_ignore_earlier_failures(int64 job_id, int64 from_job)
@@ -401,7 +410,7 @@ outcome_ignore_earlier_failures(int64 job_id, int64 from_job)
 	store_release_snapshot(snapshot);
 }
 
-/* Returns the outcome of a job of the history, for its dependents. */
+/* Build an outcome row from a history row. */
 static OutcomeRow
 outcome_from_history(TupleTableSlot *history)
 {
@@ -420,9 +429,12 @@ outcome_from_history(TupleTableSlot *history)
 }
 
 /*
- * Keeps the outcome of a job whose row the caller deletes from the history, if an open transaction
- * may have named the job in after while it was live. The commit that ended it has relied on the
- * row. If that commit is still to come, others can name the job until then, so it decides again.
+ * Before a history row is deleted, save its outcome if an open transaction may have referenced the
+ * job while it was live. The commit that finished the job relied on the history to provide the
+ * outcome.
+ *
+ * If we finished the job ourselves, others can still reference it until we commit, so make
+ * pre-commit reconsider as well.
  */
 void
 outcome_save_before_delete(TupleTableSlot *history)
@@ -439,13 +451,16 @@ outcome_save_before_delete(TupleTableSlot *history)
 	save_outcome_row(outcome_from_history(history));
 }
 
-/* Does the work of outcome_find() for a job that is not live. */
+/* Subroutine for outcome_find() that handles jobs that are no longer live. */
 static bool
 find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
 	bool is_saved = store_outcome_find(snapshot, job_id, &row);
-	/* It must last for half an hour until the commit, and for a commit that does not quite hang. */
+	/*
+	 * An existing row is good enough only if it will last through the 30 minutes that we may take
+	 * to commit, plus a commit that is slow but not yet considered hung.
+	 */
 	bool copy = !is_saved || lookup->force_copy ||
 				row.check_at < clock_now() + OUTCOME_RETENTION_USECS * 3 / 4;
 
@@ -456,13 +471,13 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 							  : outcome_from_history(lookup->finished_lookup.row);
 
 		copy |= last.outcome != row.outcome;
-		/* A transaction that is deleting the job may have erased the kept row. */
+		/* A concurrent transaction that is deleting the job may have erased the saved result. */
 		if (is_saved &&
 			!store_can_lock(lookup->finished_lookup.open_tables[lookup->finished_lookup.found_in],
 							&lookup->finished_lookup.row->tts_tid, LEASE_KEY_SHARE))
 		{
 			copy = true;
-			last.ended = Max(last.ended, row.ended); /* the latest end counts */
+			last.ended = Max(last.ended, row.ended); /* the row with the latest time wins */
 		}
 		row = last;
 	}
@@ -477,9 +492,9 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Finds out what a job is for a dependent, and sets the first fields of *search. If the job has
- * ended, keeps its outcome long enough for the caller to commit a row of jobq_internal.member.
- * Returns false if nothing is known of the job.
+ * Look up a dependency's state, and fill in the result fields of *lookup. If the job has finished,
+ * ensure that its outcome is retained long enough for the caller to commit a jobq_internal.member
+ * row. Returns false if there is no trace of the job.
  */
 bool
 outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
@@ -499,8 +514,8 @@ outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Returns the lock that marks a transaction as having named a job in this queue. It is only ever
- * taken in share mode, so nobody waits for it.
+ * Return the tag of the lock that advertises that a transaction has referenced a job in this queue.
+ * It is only ever acquired in share mode, so it never blocks.
  */
 static LOCKTAG
 reference_lock_tag(int32 queue_id)
@@ -511,7 +526,7 @@ reference_lock_tag(int32 queue_id)
 	return tag;
 }
 
-/* Returns true if another open or prepared transaction has named a job in this queue. */
+/* Has another open or prepared transaction referenced a job in this queue? */
 bool
 outcome_has_uncommitted_dependents(int32 queue_id)
 {
@@ -522,7 +537,7 @@ outcome_has_uncommitted_dependents(int32 queue_id)
 	return holders > 0;
 }
 
-/* Notes that this transaction has named a job, and needs its outcome to be known at the commit. */
+/* Record that we have referenced a job, whose outcome must still be available when we commit. */
 void
 outcome_record_reference(int64 job_id, int32 queue_id)
 {
@@ -537,9 +552,11 @@ outcome_record_reference(int64 job_id, int32 queue_id)
 }
 
 /*
- * Returns true if it is certain what has become of a job, and keeps its outcome anew if necessary.
- * A death that is only kept may be this transaction's own copy. After a long time, the job may
- * have been redriven since, and its end forgotten.
+ * Check that a referenced job's state can still be determined, and save its outcome again if
+ * necessary.
+ *
+ * For a stale reference, we don't trust a saved dead outcome that has no dead letter. It could be
+ * our own copy, and the job may since have been redriven, finished and expired from the history.
  */
 static bool
 outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
@@ -556,12 +573,12 @@ outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
 }
 
 /*
- * Before a commit: keeps the outcomes anew of the jobs that were named so long ago that the
- * scheduler may delete them. A prepared transaction can last for any time, so it keeps them all.
+ * At pre-commit, renew the outcomes of jobs that we referenced so long ago that the scheduler might
+ * delete them. A prepared transaction can stay open indefinitely, so it renews them all.
  *
- * Raises 42704 if it is too late for one. The job may have completed, and its dependents would wait
- * for ever, or miss its result. Raises 0A000 before a PREPARE if one is dead, because it can end
- * again and be forgotten before the COMMIT PREPARED.
+ * Raises 42704 if an outcome is already gone: the job may have completed, and its dependents would
+ * wait forever or miss its result. Raises 0A000 on PREPARE if a referenced job is dead, because it
+ * could be redriven, finish and expire before COMMIT PREPARED.
  */
 void
 outcome_renew_referenced(bool prepare)

@@ -9,20 +9,20 @@
 #include "store/store.h"
 
 /*
- * A new row is kept for this long in any case, because the scheduler cannot see dependents that are
- * not committed yet. A transaction relies on a row that has half of this time left.
+ * Minimum lifetime of an outcome row, needed because the scheduler can't see uncommitted
+ * dependents. A transaction relies on a row for up to half of this time before rechecking it.
  */
 #define OUTCOME_RETENTION_USECS USECS_PER_HOUR
 
-/* Searches for dependencies, and the one found last. Start with zeros, end with outcome_lookup_close(). */
+/* State and results of outcome_find(). Zero-initialize; call outcome_lookup_close() when done. */
 typedef struct OutcomeLookup
 {
-	JobOutcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
+	JobOutcome outcome; /* OUTCOME_NONE if the job is live */
 	int32 queue_id;
-	bool is_own_job; /* it is live, and the current transaction has written its row */
-	OutcomeRow row;  /* for outcome_details(); valid until the next search */
-	bool read_only;  /* set by a caller that has had the outcomes kept before */
-	bool force_copy; /* set by a caller that cannot rely on the rows of others */
+	bool is_own_job; /* the job is live, and our transaction wrote its row */
+	OutcomeRow row;  /* the finished job's details; valid until the next lookup */
+	bool read_only;  /* option: don't save outcomes, as the caller already has */
+	bool force_copy; /* option: save our own copy even if a row exists */
 	StoreTable *job_table;
 	StoreTable *outcome_table;
 	FinishedJobLookup finished_lookup;
@@ -30,7 +30,7 @@ typedef struct OutcomeLookup
 
 extern DeferredList referenced_jobs;
 
-/* Returns true if a job or dead letter has a header of this name. */
+/* Does the job or dead letter have a header with this name? */
 static inline bool
 job_has_header(TupleTableSlot *job, int headers_column, const char *name)
 {

@@ -3,21 +3,20 @@
  * signal.c
  *		Stores the signals sent to a job, and matches them to the job's waits.
  *
- * All of them are rows of jobq_internal.step. signal() only appends to the list. suspend() answers
- * a wait: it marks a signal as read, and stores the answer under the name of the wait for later
- * runs.
+ * Both signals and waits are rows in jobq_internal.step. signal() only appends signals. suspend()
+ * resolves a wait by marking a signal as consumed and saving the result under the wait's name, for
+ * later runs to reuse.
  *
- * One more row, the inbox, names the wait in which the job was last suspended. Both functions lock
- * it before they decide anything, and keep the lock until their transaction ends. So a signal
- * always sees the wait, or the wait sees the signal. The row of the job would not do as the lock,
- * because a signal must not wait for a handler that has stored a step. test/spin/wait.pml and
- * signals.pml show that no rule here can be left out. locks.md says when suspend() does without
- * the inbox.
+ * An additional row, the inbox, identifies the wait on which the job was last suspended. Both
+ * functions lock it first and hold the lock until end of transaction, so either the signal sees the
+ * wait or the wait sees the signal. We can't use the job row for this, because signal() must not
+ * block on a handler that has saved a step. test/spin/wait.pml and signals.pml show that each of
+ * these rules is necessary. See ../locks.md for when suspend() skips the inbox lock.
  *
- * A transaction that ends a job deletes its rows without waiting, because a completion must not
- * wait for the transaction of a webhook. So the rows of a signal that is on its way remain, but are
- * never read. trim_history.c deletes them later. The rows of a dead letter stay, since redrive()
- * can make it a job again.
+ * Finishing a job deletes its rows without waiting, because a completion must not block on a
+ * sender's transaction, such as a webhook's. An in-flight signal can therefore leave orphaned rows,
+ * which are never read and are eventually deleted by trim_history.c. A dead job keeps its rows,
+ * since it can be redriven.
  *
  *-------------------------------------------------------------------------
  */
@@ -39,21 +38,18 @@
 #include "jobs/workflows/step.h"
 #include "store/store_step.h"
 
-/* Reads the inbox of a job into step->read_slot. Returns false if it has none. */
+/* Fetch a job's inbox row into step->read_slot. Returns false if there is none. */
 static bool
 find_inbox(StoreTable *step, Snapshot snapshot, int64 job_id)
 {
 	return store_step_fetch(step, snapshot, job_id, STEP_KIND_INBOX, CStringGetTextDatum(""));
 }
 
-/*
- * Locks the signals and waits of a job until the transaction ends. Waits for another transaction
- * that has done so.
- */
+/* Lock a job's inbox, and thereby its signals and waits, until end of transaction. May block. */
 void
 signals_lock(QueueInfo *queue, int64 job_id)
 {
-	/* This locks a row that exists, and unlike a SELECT takes no predicate lock. */
+	/* ON CONFLICT locks an existing row, and unlike SELECT, it takes no predicate lock. */
 	static SpiStatement lock = {
 		.sql = "INSERT INTO jobq_internal.step (job_id, kind, name, token, at)"
 			   " VALUES ($1, 'i', '', 0, $2)"
@@ -68,7 +64,7 @@ signals_lock(QueueInfo *queue, int64 job_id)
 	CommandCounterIncrement();
 }
 
-/* Does the same, but returns false instead of waiting. */
+/* Like signals_lock(), but returns false instead of waiting. */
 bool
 signals_try_lock(int64 job_id)
 {
@@ -96,7 +92,7 @@ signals_try_lock(int64 job_id)
 	return locked;
 }
 
-/* Returns true if a column has this value. Neither NULL nor null is equal to anything. */
+/* Does a text column equal "value"? Returns false if either is null. */
 static bool
 text_column_equals(TupleTableSlot *row, int attnum, const text *value)
 {
@@ -106,8 +102,8 @@ text_column_equals(TupleTableSlot *row, int attnum, const text *value)
 }
 
 /*
- * Appends a signal to the list of a job, after signals_lock(). payload and unique_key can be NULL.
- * Returns false if it is a duplicate. Raises JQ003 if the list is full.
+ * Append a signal for a job. The caller must have called signals_lock(). payload and unique_key may
+ * be NULL. Returns false for a duplicate, and raises JQ003 if the job has too many signals.
  */
 bool
 signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, text *unique_key,
@@ -152,7 +148,7 @@ signal_append(int32 queue_id, int64 job_id, text *name, const Jsonb *payload, te
 	return is_new;
 }
 
-/* Returns true if a signal with this name, which came at this time, can answer a wait. */
+/* Does a signal with this name and arrival time satisfy the wait? */
 bool
 signal_matches_wait(const SignalWait *wait, const text *name, TimestampTz received_at)
 {
@@ -163,8 +159,8 @@ signal_matches_wait(const SignalWait *wait, const text *name, TimestampTz receiv
 }
 
 /*
- * Moves a scan of a job's signals to the oldest unread one that can answer a wait. Returns false if
- * there is none.
+ * Advance a scan of a job's signals to the oldest unconsumed signal that satisfies the wait.
+ * Returns false if there is none.
  */
 static bool
 find_unread_signal(StoreScan *scan, const SignalWait *wait)
@@ -182,8 +178,8 @@ find_unread_signal(StoreScan *scan, const SignalWait *wait)
 }
 
 /*
- * Reads the times and the answer of the wait with this job and name. Its row is then in
- * step->read_slot. Returns false if there is none.
+ * Look up a stored wait by wait->job_id and wait->name, and fill in its timestamps, outcome and
+ * result. The row is left in step->read_slot. Returns false if not found.
  */
 static bool
 read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
@@ -204,8 +200,8 @@ read_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 }
 
 /*
- * Reads the wait in which a job was last suspended. Returns false if there is none, if it has its
- * answer, or if a signal has come for it.
+ * Fetch the wait on which a job was last suspended. Returns false if there is none, if it is
+ * already resolved, or if a matching signal has arrived.
  */
 bool
 signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
@@ -232,7 +228,7 @@ signal_get_current_wait(Snapshot snapshot, int64 job_id, SignalWait *wait)
 	return open;
 }
 
-/* Replaces a row. Raises JQ001 if it is gone, because the job has ended. */
+/* Update a step row. If it is gone, the job must have finished, so raise JQ001. */
 static void
 update_step_row(StoreTable *step, ItemPointerData tid, TupleTableSlot *row, int64 job_id)
 {
@@ -240,7 +236,7 @@ update_step_row(StoreTable *step, ItemPointerData tid, TupleTableSlot *row, int6
 		report_lease_lost(job_id);
 }
 
-/* Writes the name of a wait into the row of a signal, or of the inbox. */
+/* Store the wait's name in a signal or inbox row. */
 static void
 link_row_to_wait(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
 {
@@ -250,7 +246,7 @@ link_row_to_wait(StoreTable *step, TupleTableSlot *old, const SignalWait *wait)
 	update_step_row(step, old->tts_tid, row, wait->job_id);
 }
 
-/* Makes the signal in this row the answer of a wait. */
+/* Resolve a wait with the signal in "row", and mark the signal as consumed. */
 static void
 consume_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
 {
@@ -270,8 +266,8 @@ consume_signal(StoreTable *step, TupleTableSlot *row, SignalWait *wait)
 }
 
 /*
- * Answers an open wait if this is possible. Returns when its signal came, but no time before its
- * start.
+ * Resolve an open wait if a matching signal has arrived or the deadline has passed. Returns the
+ * signal's arrival time, or the wait's start time if that is later or there was no signal.
  */
 static TimestampTz
 try_resolve_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
@@ -291,7 +287,7 @@ try_resolve_wait(StoreTable *step, Snapshot snapshot, SignalWait *wait)
 	return Max(received_at, wait->started_at);
 }
 
-/* Returns a slot with the row of a wait. */
+/* Build the jobq_internal.step row for a wait. */
 static TupleTableSlot *
 build_wait_row(StoreTable *step, const SignalWait *wait, int64 token, TimestampTz at)
 {
@@ -310,9 +306,13 @@ build_wait_row(StoreTable *step, const SignalWait *wait, int64 token, TimestampT
 }
 
 /*
- * Begins or repeats a wait for the run with this token, and sets its outcome and answer. The times
- * that the caller has set count only if the wait is new. The caller has locked the job. If the wait
- * stays open, signals wake the job for it only with has_inbox. Errors: JQ001, JQ003.
+ * Start or replay a wait for the run identified by "token", and set its outcome and result. If the
+ * wait already exists, its stored timestamps override the caller's. The caller must have locked the
+ * job.
+ *
+ * If the wait remains open, a later signal will wake the job only if has_inbox is true, meaning
+ * that the caller holds the inbox lock. Raises JQ001 if the job has finished, or JQ003 if it has
+ * too many waits.
  */
 void
 signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inbox)
@@ -347,8 +347,8 @@ signal_register_wait(int32 queue_id, int64 token, SignalWait *wait, bool has_inb
 }
 
 /*
- * Reads a wait if it is stored, and returns the outcome that signal_register_wait() would give it now. Locks
- * nothing.
+ * Return the outcome that signal_register_wait() would produce now, without taking any locks. If
+ * the wait already exists, it is loaded into *wait.
  */
 SignalOutcome
 signal_peek_outcome(SignalWait *wait)
@@ -375,8 +375,8 @@ signal_peek_outcome(SignalWait *wait)
 }
 
 /*
- * Notes that a dead letter is a job again. With forget_waits, deletes its waits and the signals
- * that they have taken.
+ * Reactivate a redriven job's signals and waits. If reset_waits is true, delete its waits and the
+ * signals that they consumed.
  */
 void
 signals_redrive(QueueInfo *queue, int64 job_id, bool reset_waits)

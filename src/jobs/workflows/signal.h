@@ -8,7 +8,7 @@
 
 #include "cache/queue_cache.h"
 
-/* How a wait has ended. The table stores these letters; an open wait has null. */
+/* Outcome of a wait. The letters are stored in the table; SIGNAL_WAITING is stored as null. */
 typedef enum SignalOutcome
 {
 	SIGNAL_WAITING = 0,
@@ -16,18 +16,18 @@ typedef enum SignalOutcome
 	SIGNAL_TIMED_OUT = 't'
 } SignalOutcome;
 
-/* A wait of a job for a signal. */
+/* A job's request to wait for a signal */
 typedef struct SignalWait
 {
 	int64 job_id;
 	text *name;
-	Datum *signal_names; /* of the signals that can answer it, as texts */
+	Datum *signal_names; /* text Datums naming the signals that satisfy the wait */
 	int nsignal_names;
-	bool any_of; /* the answer also has the name of the signal */
+	bool any_of; /* include the signal's name in the result? */
 	TimestampTz started_at;
-	TimestampTz deadline; /* its deadline */
+	TimestampTz deadline; /* when the wait times out */
 	SignalOutcome outcome;
-	Jsonb *result; /* NULL: none */
+	Jsonb *result; /* NULL if there is none */
 } SignalWait;
 
 extern void signals_lock(QueueInfo *queue, int64 job_id);

@@ -1,17 +1,16 @@
 /*-------------------------------------------------------------------------
  *
  * step.c
- *		Writes the rows of jobq_internal.step, and knows which queues may have some.
+ *		Saving steps, progress, costs and logs in jobq_internal.step.
  *
- * In most queues no worker stores anything, and a transaction that ends a job there should not
- * search for its rows. So the slot of each queue in shared memory says whether there may be any:
+ * Most queues don't use these features, and shouldn't pay for a scan whenever a job finishes. Each
+ * queue's shared memory slot therefore tracks whether the queue might have step rows:
  *
- *	- A transaction that stores a row first sets the slot to STEPS_IN_USE, and then locks the row of
- *	  the job until it ends.
- *	- A transaction that ends a job first deletes the row of the job, and then reads the slot.
+ * - A writer sets step_state to STEPS_IN_USE, then locks the job row until end of transaction.
+ * - A transaction that finishes a job deletes the job row, then reads step_state.
  *
- * So either the second one sees STEPS_IN_USE, or the first one sees that the job has ended. The slot
- * stays at STEPS_IN_USE until the server stops.
+ * Thus either the finishing transaction sees STEPS_IN_USE, or the writer sees that the job has
+ * finished. Once set, STEPS_IN_USE persists until the server stops.
  *
  *-------------------------------------------------------------------------
  */
@@ -29,15 +28,15 @@
 #include "jobs/workflows/step.h"
 #include "store/store_log.h"
 
-/* Values of QueueSlot.steps, in the order in which it can take them. */
+/* Values of QueueSlot.step_state, in order of progression */
 typedef enum QueueStepUsage
 {
-	STEPS_UNKNOWN, /* no session has searched since the server was started */
+	STEPS_UNKNOWN, /* not checked since server start */
 	STEPS_NONE,
 	STEPS_IN_USE
 } QueueStepUsage;
 
-/* Progress that the commit stores, because another transaction had locked the job. */
+/* A progress update deferred until commit because another transaction had locked the job */
 typedef struct DeferredProgress
 {
 	Lease lease;
@@ -49,8 +48,9 @@ typedef struct DeferredProgress
 static List *deferred_progress = NIL; /* in TopTransactionContext */
 
 /*
- * Returns false if no live job of the queue has a row. This transaction has deleted the row of the
- * job `ended`. The state is never determined on a standby, because no jobs end there.
+ * Might any of the queue's live jobs have step rows? finished_job_id, if nonzero, is a job whose
+ * row we have just deleted, and which counts as live. The state is never initialized on a standby,
+ * since jobs don't finish there.
  */
 static bool
 may_have_steps(const QueueInfo *queue, int64 finished_job_id)
@@ -69,7 +69,7 @@ may_have_steps(const QueueInfo *queue, int64 finished_job_id)
 	return state == STEPS_IN_USE;
 }
 
-/* Notes that this transaction is about to write a row for a job of the queue. */
+/* Flag the queue as having step rows. This must be called before writing one. */
 void
 steps_mark_in_use(QueueInfo *queue)
 {
@@ -78,9 +78,9 @@ steps_mark_in_use(QueueInfo *queue)
 }
 
 /*
- * Locks the row of the job at this position of a lease, so that no other transaction ends the job
- * before this transaction is over. Returns as store_lease_lock_job() does. Unless cost is NULL,
- * sets it to the cost with which the job was enqueued.
+ * Lock the job at "position" in the lease, so that no one else can finish it until our transaction
+ * ends. The result is as for store_lease_lock_job(). If "cost" is not NULL, it receives the cost
+ * that the job was enqueued with.
  */
 static TM_Result
 lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 *cost)
@@ -98,22 +98,22 @@ lock_job(const Lease *lease, int position, LeaseLockMode lock, bool wait, int32 
 		StoreTable *leases = store_open(TABLE_LEASE);
 		Lease row = *lease;
 
-		/* Another session must not get the lease, and then wait for the job: see locks.md. */
+		/* Keep others from locking the lease and then deadlocking on the job; see ../locks.md. */
 		(void) store_lease_try_lock(leases, &row, LEASE_KEY_SHARE);
 		store_close(leases);
 	}
 	return result;
 }
 
-/* Who has locked a job, and the lease of its group. */
+/* Current lockers of a job and its group lease */
 typedef struct JobLockHolders
 {
-	TransactionId job_xid;   /* another transaction with more than a key-share lock */
-	TransactionId lease_xid; /* the same */
-	bool lease_exclusive;    /* that one has locked it exclusively */
-	bool we_hold_job;        /* this transaction has any lock */
+	TransactionId job_xid;   /* other transaction with more than a key-share lock on the job */
+	TransactionId lease_xid; /* likewise for the lease */
+	bool lease_exclusive;    /* another transaction has locked the lease exclusively */
+	bool we_hold_job;        /* we hold a lock on the job, in any mode */
 	bool we_hold_lease;
-	bool is_sole_writer; /* it has more than a key-share lock on the lease, and no other has any */
+	bool is_sole_writer; /* we are the lease's only locker, with more than key-share */
 } JobLockHolders;
 
 static bool
@@ -122,7 +122,7 @@ has_other_lock_holder(const JobLockHolders *holders)
 	return TransactionIdIsValid(holders->job_xid) || TransactionIdIsValid(holders->lease_xid);
 }
 
-/* Looks at the rows of a job and of its lease. leases is NULL for a job without a group. */
+/* Find out who has locked a job and its group lease. "leases" is NULL for an ungrouped job. */
 static JobLockHolders
 find_lock_holders(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
 {
@@ -160,8 +160,8 @@ find_lock_holders(StoreTable *job, StoreTable *leases, const Lease *lease, int p
 }
 
 /*
- * Does what lock_job() does without waiting, but only if no other transaction is changing the job
- * or the lease of its group. Sets *owners.
+ * Like lock_job(), but never waits, and fails if another transaction is modifying the job or its
+ * group lease. Reports the current lockers in *holders.
  */
 static TM_Result
 try_lock_job(const Lease *lease, int position, LeaseLockMode lock, int32 *cost,
@@ -183,7 +183,7 @@ try_lock_job(const Lease *lease, int position, LeaseLockMode lock, int32 *cost,
 	return result;
 }
 
-/* Returns the transaction whose turn comes before that of this one, or InvalidTransactionId. */
+/* Return the transaction we must wait for before locking the job, or InvalidTransactionId. */
 static TransactionId
 xact_to_wait_for(const JobLockHolders *holders)
 {
@@ -195,15 +195,16 @@ xact_to_wait_for(const JobLockHolders *holders)
 }
 
 /*
- * Does what lock_job() does, and waits. Returns false if the job has ended.
+ * Like lock_job(), but waits in a way that avoids deadlocks. Returns false if the job has finished.
  *
- * A transaction takes its first lock only when no other one is changing the job, or the lease of
- * its group. Otherwise each could need the other's lock later. None waits for assert_lease(),
- * because a handler that has called it can use a second connection.
+ * We don't take our first lock while another transaction is modifying the job or its group lease,
+ * since each of us might later need the other's lock. We don't wait for assert_lease()'s key-share
+ * lock, though, because the handler that holds it may be calling us on a second connection.
  *
- * So a transaction that has extended the lease of a group is the only one that writes for its job.
- * It must not wait for one that has replaced or cancelled the job, which may need the lease next.
- * With may_pass, it is then content with a key-share lock, and must not change the job's row.
+ * It follows that a transaction that has extended a group lease is the only writer for its job. It
+ * must not wait for a transaction that has replaced or cancelled the job, which might need the
+ * lease next. If allow_key_share is true, we settle for a key-share lock in that case, so the
+ * caller must not modify the job row.
  */
 static bool
 wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool allow_key_share,
@@ -219,7 +220,7 @@ wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool all
 	{
 		CHECK_FOR_INTERRUPTS();
 		result = try_lock_job(lease, position, lock, cost, &holders);
-		/* A producer takes no guard, so it can have locked the job just after the look. */
+		/* Producers don't take the guard, so one may have locked the job just after our check. */
 		lost_race = result == TM_WouldBlock && lock == LEASE_NO_KEY_UPDATE &&
 					!has_other_lock_holder(&holders);
 	} while (lost_race || store_wait_for_xact(xact_to_wait_for(&holders)));
@@ -230,7 +231,7 @@ wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool all
 	return result == TM_Ok;
 }
 
-/* Does the same for a caller that may change the row of the job. */
+/* Lock a job whose row the caller may go on to modify. See wait_and_lock_job(). */
 bool
 step_lock_job(const Lease *lease, int position, LeaseLockMode lock)
 {
@@ -243,7 +244,7 @@ reset_deferred_progress(void *arg)
 	deferred_progress = NIL;
 }
 
-/* Replaces the progress that the commit stores for a job. value NULL: it stores none. */
+/* Set the progress value to write for a job at commit. A NULL value cancels the deferred write. */
 static void
 set_deferred_progress(const Lease *lease, int position, const Jsonb *value)
 {
@@ -272,8 +273,8 @@ set_deferred_progress(const Lease *lease, int position, const Jsonb *value)
 }
 
 /*
- * Stores the noted progress of the jobs that are still active. Call this before the commit, and
- * before a job ends.
+ * Write deferred progress updates for the jobs that are still active. Must be called at pre-commit,
+ * and before finishing a job.
  */
 void
 step_flush_deferred_progress(void)
@@ -283,9 +284,9 @@ step_flush_deferred_progress(void)
 	foreach (cell, deferred_progress)
 	{
 		DeferredProgress *progress = lfirst(cell);
-		Snapshot snapshot = store_get_snapshot(); /* for values that are stored out of line */
+		Snapshot snapshot = store_get_snapshot(); /* needed for TOAST access */
 
-		/* A call that has begun to write since the note counts as the later one. */
+		/* If a concurrent call has started writing progress since, let its newer value win. */
 		if (lock_job(&progress->lease, progress->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
 			(void) store_progress_write(&progress->lease, progress->position, progress->value,
 										false);
@@ -295,7 +296,7 @@ step_flush_deferred_progress(void)
 	deferred_progress = NIL;
 }
 
-/* Waits for a transaction that is ending a job, without a lock. Returns false if it has ended. */
+/* Is the job still active? Takes no lock, but waits for any transaction that is finishing it. */
 static bool
 job_is_still_active(const Lease *lease, int position)
 {
@@ -316,12 +317,12 @@ job_is_still_active(const Lease *lease, int position)
 }
 
 /*
- * Stores the progress of the job at this position of a lease. Returns false if the job has ended.
+ * Save the progress of the job at "position" in the lease. Returns false if the job has finished.
  *
- * A worker reports progress on a second connection while the transaction of its handler has locked
- * the job. So a statement that commits at once is content with a key-share lock. It must not wait
- * while it has that, because the other transaction could then not end the job. The statement can
- * make more calls, so only its commit takes the lock and stores the value.
+ * A worker may report progress on a second connection while its handler's transaction has the job
+ * locked. Outside a transaction block, we therefore settle for a key-share lock. We must not block
+ * while holding that lock, because it keeps the handler from finishing the job. Later calls in the
+ * same statement could block, so both the lock and the write are deferred until commit.
  */
 bool
 step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Jsonb *value)
@@ -334,7 +335,7 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 		result = wait_and_lock_job(lease, position, LEASE_NO_KEY_UPDATE, true, NULL) ? TM_Ok
 																					 : TM_Deleted;
 	else if (deferred_progress != NIL)
-		result = TM_WouldBlock; /* The jobs must be locked in the order of the calls. */
+		result = TM_WouldBlock; /* defer this too, so that jobs are locked in call order */
 	else if (lease->group_id > 0)
 		result = try_lock_job(lease, position, LEASE_NO_KEY_UPDATE, NULL, &(JobLockHolders){0});
 	else
@@ -353,8 +354,9 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 }
 
 /*
- * Does the same for the true cost of the attempt. The commit pays the difference to what the
- * attempt has paid so far, so a call that is repeated pays nothing.
+ * Save the actual cost of a job's current attempt. Returns false if the job has finished. At
+ * commit, the rate limit is charged only the difference from the previous cost, so this is
+ * idempotent.
  */
 bool
 step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
@@ -369,7 +371,7 @@ step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 	return true;
 }
 
-/* Does the same for lines of the log. See store_log_append(). */
+/* Append lines to a job's log; see store_log_append(). Returns false if the job has finished. */
 bool
 step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
 {
@@ -382,8 +384,8 @@ step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
 }
 
 /*
- * Forgets the crashes of a job that has made progress. After a new step, all of its earlier
- * attempts are free, too. This transaction has locked the row of the job.
+ * Reset the crash count of a job that has saved a step. If the step is new, its earlier attempts
+ * also stop counting toward max_attempts. The caller must have locked the job row.
  */
 static void
 reset_failure_counts(const Lease *lease, int position, bool new_step)
@@ -400,7 +402,7 @@ reset_failure_counts(const Lease *lease, int position, bool new_step)
 	store_close(table);
 }
 
-/* Stores a finished step of the job at this position of a lease. See store_step_write(). */
+/* Save a completed step for the job at "position" in the lease. See store_step_write(). */
 StepWriteResult
 step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const Jsonb *result,
 		   bool replace)
@@ -417,7 +419,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	return written;
 }
 
-/* Clears the progress of a waiting job whose attempt numbers are about to start over. */
+/* Clear the progress of a waiting job whose attempt numbers are about to start over. */
 void
 step_clear_progress(QueueInfo *queue, int64 job_id)
 {
@@ -425,7 +427,7 @@ step_clear_progress(QueueInfo *queue, int64 job_id)
 		store_progress_delete(job_id);
 }
 
-/* Returns true if a live job has finished a step, or has called suspend(). */
+/* Has this live job completed a step or called suspend()? */
 bool
 steps_or_waits_exist(QueueInfo *queue, int64 job_id)
 {
@@ -437,10 +439,7 @@ steps_or_waits_exist(QueueInfo *queue, int64 job_id)
 	return !no_steps || store_waits_count(job_id) > 0;
 }
 
-/*
- * Returns the results of the finished steps of a live job as an object with their names as keys.
- * Sets *isnull if it has none.
- */
+/* Return a live job's step results as a jsonb object keyed by step name. Sets *isnull if none. */
 Datum
 steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 {
@@ -449,8 +448,8 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 }
 
 /*
- * Deletes what workers have stored for a job. This transaction has deleted the row of the job.
- * Returns what is to be kept, as described for store_steps_extract().
+ * Delete a job's step rows, and return the data that "retention" asks to keep (see
+ * store_steps_extract()). The caller must already have deleted the job row.
  */
 RetainedStepData
 steps_remove(QueueInfo *queue, int64 job_id, int64 token, int32 attempt, StepRetention retention)
@@ -462,7 +461,7 @@ steps_remove(QueueInfo *queue, int64 job_id, int64 token, int32 attempt, StepRet
 	return retained;
 }
 
-/* Gives a job that this transaction has inserted the steps of a dead letter. */
+/* Restore a dead letter's saved steps to the job that we have just reinserted. */
 void
 steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 {
@@ -470,7 +469,7 @@ steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 	store_steps_restore(queue->id, job_id, DatumGetJsonbP(steps));
 }
 
-/* Does the same for its log. */
+/* Restore a dead letter's saved log to the job that we have just reinserted. */
 void
 steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
 {
@@ -479,8 +478,8 @@ steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
 }
 
 /*
- * Called if rows may have come into jobq_internal.step without step_write_progress(), as into a
- * copy of a database. Makes the next session that ends a job of a queue search for them.
+ * Invalidate the cached STEPS_NONE state of this database's queues, forcing a new check. Called
+ * when step rows may have appeared without steps_mark_in_use(), as in a copied database.
  */
 void
 steps_invalidate_usage(void)

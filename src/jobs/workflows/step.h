@@ -1,4 +1,4 @@
-/* step.h: what workers have stored for live jobs, and which queues have such jobs */
+/* step.h: steps, progress, costs and logs of live jobs */
 #ifndef JOBQ_STEP_H
 #define JOBQ_STEP_H
 
@@ -8,17 +8,17 @@
 #include "store/store.h"
 #include "store/store_step.h"
 
-/* The results of all steps of a job may be as large together as this many payloads. */
+/* Limit on the total size of a job's step results, as a multiple of max_payload_bytes */
 #define STEPS_PAYLOAD_MULTIPLIER 16
 
-/* A job is delivered with all of its results in one jsonb value, which has less than 256 MB. */
+/* Hard cap, since all results are delivered in one jsonb value, which must be under 256 MB */
 #define STEPS_MAX_BYTES (128 * 1024 * 1024)
 
-/* A job keeps as much of its log as this many payloads. All of it moves into one jsonb value. */
+/* Job log size limit: a multiple of max_payload_bytes, capped so that it fits in one jsonb value */
 #define LOG_PAYLOAD_MULTIPLIER 4
 #define LOG_MAX_BYTES (32 * 1024 * 1024)
 
-/* Returns how many bytes the results of all steps of a job may have together. */
+/* Return the limit on the total size of a job's step results. */
 static inline int64
 steps_max_bytes(const QueueInfo *queue)
 {
