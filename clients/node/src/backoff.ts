@@ -15,7 +15,7 @@ interface RetryPlan {
 const NO_RETRY: RetryPlan = { retry: false, retryIn: null };
 const QUEUE_BACKOFF: RetryPlan = { retry: true, retryIn: null };
 
-// Throws a TypeError unless the backoff option of the named job is absent or a plain function.
+// Throws a TypeError if the backoff option is set to anything but a synchronous function.
 export function checkBackoff(backoff: unknown, name: string): void {
 	if (backoff == null) return;
 	if (typeof backoff !== 'function' || types.isAsyncFunction(backoff)) {
@@ -40,7 +40,8 @@ export function planRetry(
 		const delay = backoff?.(run.attempt, error);
 		if (delay == null) return QUEUE_BACKOFF;
 		throwIfOutcome(delay);
-		// A promise is refused below, but its unhandled rejection would crash the worker.
+		// intervalParam() throws for a promise, but an unhandled rejection would still crash the
+		// worker.
 		if (types.isPromise(delay)) delay.catch(() => {});
 		return {
 			retry: true,
@@ -59,7 +60,7 @@ export function planRetry(
 	}
 }
 
-// Logs that the server refused a retry delay with this error.
+// Logs that the server rejected the job's retry delay.
 export function logInvalidRetryDelay(run: JobRun, err: unknown, log: WorkerLog): void {
 	log.job('error', run, "falls back to the queue's backoff because its retry delay is invalid", {
 		err,

@@ -7,7 +7,7 @@ import { toDate, integerParam } from './values';
 
 /** A batch's member counts, as returned by {@link getBatch}. */
 export interface BatchInfo {
-	/** Whether `closeBatch` has not been called yet. */
+	/** Whether the batch is still open. It stays open until you call `closeBatch`. */
 	open: boolean;
 	/** The number of members. */
 	total: number;

@@ -33,13 +33,14 @@ type RemoteCall = <Name extends keyof RemoteJob>(
 	...args: Parameters<RemoteJob[Name]>
 ) => Promise<Awaited<ReturnType<RemoteJob[Name]>>>;
 
-// The first argument of such a process.
+// Command-line argument that identifies a handler process.
 export const CHILD_PROCESS_ARG = 'jobq-handler';
 
 export const isChildProcess = () =>
 	process.argv[2] === CHILD_PROCESS_ARG && process.send !== undefined;
 
-// The value as the worker would store it. If it has no JSON form, the worker says so.
+// Round-trips a value through JSON, to match what the worker would store. A value that can't be
+// serialized is returned unchanged, so that the worker reports the problem.
 function toJsonValue(value: unknown): unknown {
 	try {
 		const text = json.stringify(value);
@@ -97,9 +98,9 @@ function createJobProxy(fields: JobFields, signal: AbortSignal, call: RemoteCall
 class HandlerServer {
 	#id = randomUUID();
 	#handler: HandlerFunction;
-	#pendingCalls = new Map<number, Resolvers<unknown>>(); // that wait for their answer, by number
+	#pendingCalls = new Map<number, Resolvers<unknown>>(); // in-flight calls, by call ID
 	#lastCallId = 0;
-	#controller: AbortController | null = null; // of the job that runs
+	#controller: AbortController | null = null; // aborts the current job
 	#watchdog = new ParentWatchdog();
 
 	constructor(handler: HandlerFunction) {
@@ -114,15 +115,17 @@ class HandlerServer {
 		this.#send({ ready: true });
 	}
 
-	// The worker has exited, or retired this process. A job is killed with all that it has started.
-	// An idle process exits normally, and tells what its jobs have left in its group.
+	// Called when the worker has exited or has retired this process. If a job is running, kill the
+	// whole process group. Otherwise exit normally, after sending SIGTERM to any subprocesses that
+	// earlier jobs left behind.
 	#exit() {
 		const signal = this.#watchdog.isBusy ? 'SIGKILL' : 'SIGTERM';
 		if (process.platform !== 'win32') process.kill(0, signal);
 		process.exit();
 	}
 
-	// It fails if the worker has ended, which can happen before this process listens for that.
+	// A failed send means that the worker is gone. Exit in that case, because the worker may have
+	// died before our 'disconnect' listener was installed.
 	#send(message: ChildMessage): void {
 		process.send!(
 			{ jobq: this.#id, ...message },
@@ -172,7 +175,7 @@ class HandlerServer {
 		try {
 			finish({ result: toJsonValue(result) });
 		} catch {
-			finish({ result: undefined }); // the work is done all the same
+			finish({ result: undefined }); // can't send the result, but the job still succeeded
 		}
 	}
 }
@@ -193,7 +196,8 @@ export function serveHandler<Payload = Unchecked, Result = unknown>(
 	if (typeof handler !== 'function')
 		throw new TypeError('serveHandler() requires a handler function');
 	if (!isChildProcess()) return false;
-	// A service manager may send these to all processes. The worker decides when a handler ends.
+	// A service manager may signal every process in the service. Ignore those signals, and let the
+	// worker decide when to stop the handler.
 	process.on('SIGTERM', () => {}).on('SIGINT', () => {});
 	new HandlerServer(handler as HandlerFunction).start();
 	return true;

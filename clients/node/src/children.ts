@@ -14,10 +14,10 @@ import { withExclusiveWait } from './waits';
 
 // These symbols are global, because a job and a definition can come from two copies of the library.
 //
-// The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
-// middleware.
+// Definition method that runs the enqueue middleware, serializes the child jobs for jobq.spawn(),
+// and passes them to send().
 export const SERIALIZE_CHILDREN = Symbol.for('jobq.asChildren');
-// The methods of a job that say whether it has a step, and that spawn children and wait for them.
+// Job methods: check whether a step has been saved, and spawn child jobs and wait for them.
 export const HAS_STEP = Symbol.for('jobq.hasStep');
 export const AWAIT_CHILDREN = Symbol.for('jobq.await');
 
@@ -34,7 +34,7 @@ export interface ChildDefinition extends Definition<unknown> {
 	): Promise<T>;
 }
 
-// Returns the results of children that have ended, or throws ChildFailed.
+// Returns the results of finished child jobs. Throws ChildFailed unless all of them completed.
 export function childResults<Result>(
 	definition: Definition<unknown, Result>,
 	children: Child[],
@@ -81,7 +81,8 @@ async function runChildren(
 	const send = (jobs: string) => job[AWAIT_CHILDREN](step, jobs, definition.queue);
 	if (await job[HAS_STEP](step)) return send('[]');
 	if (payloads.length === 0) return [];
-	// To be suspended is no failure of the statement that the middleware is around.
+	// Suspending the parent throws LeaseEnded. Hide that from the enqueue middleware, which would
+	// mistake it for a failed enqueue.
 	const response = await definition[SERIALIZE_CHILDREN](payloads, options, async (jobs) => {
 		const sent = send(jobs);
 		await sent.catch((error: unknown) => {

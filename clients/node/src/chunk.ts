@@ -22,11 +22,12 @@ interface JoinedJob {
 	resolve: (result: Promise<unknown>) => void;
 }
 
-// A bad payload fails its whole chunk, and must not delay the others for long, or kill them.
+// One bad payload can fail its whole chunk. Run a retried job by itself on its third and final
+// attempts, so that a poison job can't keep delaying the others or exhaust their attempts.
 const mustRunAlone = (run: JobRun) =>
 	run.attempt === 3 || (run.attempt > 1 && run.attempt >= run.maxAttempts);
 
-// Returns the result of one job, or throws its error.
+// Picks one job's outcome from a bulk handler's return value, and throws it if it is an error.
 function outcomeAt(outcomes: unknown, position: number, count: number): unknown {
 	if (outcomes === undefined) return undefined;
 	if (!Array.isArray(outcomes) || outcomes.length !== count) {
@@ -39,24 +40,24 @@ function outcomeAt(outcomes: unknown, position: number, count: number): unknown 
 	return outcome;
 }
 
-// The handler of one job that is a chunk by itself, as in the helpers for tests.
+// Wraps a bulk handler so that it can be called with a single job, as the test helpers do.
 export function toSingleHandler(bulkHandler: BulkFunction): HandlerFunction {
 	return async (payload, job) =>
 		outcomeAt(await resolveResult(bulkHandler([payload], [job])), 0, 1);
 }
 
-// The jobs that share one slot.
+// The jobs for one call to a bulk handler. Together, they occupy a single slot.
 export class JobChunk {
-	leases: JobRun[][] = []; // arrays of jobs: those of one group lease, or a single one
-	outcomes = new Map<JobRun, [failed: boolean, value: unknown]>(); // how the jobs have ended
-	timer?: NodeJS.Timeout; // ends the gathering
+	leases: JobRun[][] = []; // jobs by lease; only a group lease has more than one
+	outcomes = new Map<JobRun, [failed: boolean, value: unknown]>(); // outcomes collected so far
+	timer?: NodeJS.Timeout; // stops waiting for more jobs
 	size = 0;
 	capacity: number;
 	readonly handler: BulkHandler;
 	#definition: Registration;
-	#pendingRuns = new Set<JobRun>(); // neither joined nor ended
+	#pendingRuns = new Set<JobRun>(); // jobs that have not yet joined or failed
 	#joined = new Map<JobRun, JoinedJob>();
-	#context = new AsyncResource('jobq'); // that of the worker
+	#context = new AsyncResource('jobq'); // the worker's async context
 
 	constructor(definition: Registration, first: JobRun, findDefinition: FindDefinition) {
 		this.#definition = definition;
@@ -73,7 +74,7 @@ export class JobChunk {
 		return this.capacity > 0 && !mustRunAlone(run) && findDefinition(run) === this.#definition;
 	}
 
-	// Adds a job, and those that follow it in the lease of its group.
+	// Adds a job, plus as many of the following jobs in its group lease as the chunk accepts.
 	add(first: JobRun, findDefinition: FindDefinition): void {
 		const lease = [first];
 		this.capacity--;
@@ -88,8 +89,8 @@ export class JobChunk {
 		this.leases.push(lease);
 	}
 
-	// Ends the gathering. Each lease ends before its first job that must not start. Returns the
-	// first jobs of the leases of which nothing is left.
+	// Finalizes the chunk, truncating each lease at the first job that mayStart() rejects. Returns
+	// the first job of every lease that was dropped entirely.
 	close(mayStart: (run: JobRun) => boolean): JobRun[] {
 		const truncate = (lease: JobRun[], n: number) => (n < 0 ? lease : lease.slice(0, n));
 		const heads = this.leases.map(([first]) => first);
@@ -109,12 +110,13 @@ export class JobChunk {
 		});
 	}
 
-	// Notes that a job has joined, or has ended before that. The last one makes the call.
+	// Records that a job has reached join() or has failed on the way. Calls the bulk handler once
+	// all jobs are accounted for.
 	markArrived(run: JobRun): void {
 		if (!this.#pendingRuns.delete(run) || this.#pendingRuns.size > 0) return;
 		const joined: JoinedJob[] = [];
 		for (const lease of this.leases) {
-			let predecessorsJoined = true; // a job does not run before an earlier one of its group
+			let predecessorsJoined = true; // a job must not overtake earlier jobs in its group
 			for (const entry of lease.map((member) => this.#joined.get(member))) {
 				predecessorsJoined &&= entry !== undefined;
 				if (predecessorsJoined && entry) joined.push(entry);

@@ -16,14 +16,14 @@ import type { WorkerReporter } from './report';
 import { JobRun } from './run';
 import type { QueueSlots } from './slots';
 
-const MAX_CLAIM_QUEUES = 64; // of one call
+const MAX_CLAIM_QUEUES = 64; // per claim
 const MAX_CLAIM_JOBS = 1000;
 const CLAIM_WAIT_MS = 1000;
 const IDLE_WAIT_MS = 30000;
 const RESPONSE_TIMEOUT_MS = 5000;
-const SMALL_CLAIM_JOBS = 32; // jobs; a larger one costs little for each of them
-const SMALL_CLAIM_DELAY_MS = 1; // the pause after a small claim
-const QUEUE_RETRY_DELAY_MS = 1000; // a queue that the server has refused is left alone for so long
+const SMALL_CLAIM_JOBS = 32; // above this, the per-job overhead of a claim is low
+const SMALL_CLAIM_DELAY_MS = 1; // delay after a small claim
+const QUEUE_RETRY_DELAY_MS = 1000; // how long to skip a queue after a failed claim
 
 // A claim is smaller than the prefetch buffer, so that the server can build the next response while
 // the worker is still parsing large payloads.
@@ -36,7 +36,7 @@ const EXTEND_LEASES_SQL = `SELECT e.ord::text, e.status
 		WITH ORDINALITY AS e (job_id, status, ord)
 	WHERE e.status <> 'ok'`;
 
-// Ready jobs that a claim does not get yet because of a rate limit.
+// Checks for ready jobs that a rate limit is holding back.
 const HELD_BACK_SQL = 'SELECT 1 FROM jobq._held_back($1::text::text[])';
 
 interface ClaimerOptions {
@@ -52,15 +52,15 @@ interface ClaimerOptions {
 	onClaimed: (runs: JobRun[], meanSize: number, now: number) => void;
 	onLeaseLost: (run: JobRun) => void;
 	hasHandler: (run: JobRun) => boolean;
-	// Stops the worker, which then throws the error if there is one.
+	// Stops the worker. If an error is given, Worker.run() throws it.
 	stopWorker: (error: Error | null) => void;
 }
 
 export class Claimer {
-	claimed = new Set<JobRun>(); // all claimed jobs whose end the server does not know yet
+	claimed = new Set<JobRun>(); // claimed jobs whose outcome has not been recorded yet
 	claiming = true;
 	lastClaimAt: number | null = null;
-	isRouter = false; // there, only a claim can wait for jobs
+	isRouter = false; // connected to a router, which does not support jobq.wait()
 	#connection;
 	#name;
 	#reporter;
@@ -78,10 +78,10 @@ export class Claimer {
 	#queueOffset = 0;
 	#nextHeartbeatAt = Infinity;
 	#hitByteLimit = false; // the last claim reached MAX_CLAIM_BYTES
-	#isIdle = false; // the last claim has found nothing, although it has waited for long
+	#isIdle = false; // the last claim waited the full CLAIM_WAIT_MS and found no jobs
 	#idleWaitQueues: QueueSlots[] | null = null; // #queues at the start of the current long wait
 	#endSleep: (() => void) | null = null;
-	#wakeRequested = false; // since the loop has last looked
+	#wakeRequested = false; // wake() was called during this loop iteration
 
 	constructor(connection: Connection, options: ClaimerOptions) {
 		const { name, reporter, queues, maxClaimWait, groups, log, limits } = options;
@@ -103,7 +103,7 @@ export class Claimer {
 		this.#stopWorker = stopWorker;
 	}
 
-	// Runs until there is nothing more to claim and no claimed job is left.
+	// Main loop. Returns once claiming has been turned off and no claimed jobs remain.
 	async run() {
 		while (this.claiming || this.claimed.size > 0) {
 			const now = performance.now();
@@ -117,7 +117,8 @@ export class Claimer {
 				}
 			} catch (caught) {
 				const error = caught as QueryError;
-				// A router says so if one shard does not answer. The others still have jobs.
+				// Through a router, a heartbeat fails if any shard is unreachable. Delay the next
+				// heartbeat, so that we keep claiming from the other shards.
 				if (this.isRouter && error.severity && now >= this.#nextHeartbeatAt) {
 					this.#nextHeartbeatAt = performance.now() + CLAIM_WAIT_MS;
 				}
@@ -128,7 +129,8 @@ export class Claimer {
 		}
 	}
 
-	// Waits until a slot is free, a lease is to be renewed or a queue is to be tried again.
+	// Sleeps until wake() is called or a heartbeat is due. The sleep is capped at CLAIM_WAIT_MS, so
+	// that failing queues get retried.
 	async #sleepUntilWoken(now: number): Promise<void> {
 		if (!this.#wakeRequested) {
 			await new Promise<void>((resolve) => {
@@ -144,7 +146,7 @@ export class Claimer {
 		this.#endSleep = null;
 	}
 
-	// To be called when a slot is free, or when the worker stops.
+	// Wakes the main loop. Call this when a slot becomes free or the worker is stopping.
 	wake() {
 		this.#wakeRequested = true;
 		this.#endSleep?.();
@@ -157,8 +159,9 @@ export class Claimer {
 		this.wake();
 	}
 
-	// Interrupts a long wait if the worker is stopping or has other queues now. That wait takes no
-	// jobs, so nothing is lost with its connection. Has no effect while the wait is connecting.
+	// Interrupts jobq.wait() if the worker is stopping or its queues have changed. That call claims
+	// no jobs, so it is safe to close its connection. This is a no-op while we are still
+	// connecting.
 	interruptStaleWait() {
 		if (this.#idleWaitQueues === null) return;
 		if (!this.claiming || this.#idleWaitQueues !== this.#queues) this.#connection.interrupt();
@@ -181,13 +184,13 @@ export class Claimer {
 			...available.slice(0, this.#queueOffset),
 		].slice(0, MAX_CLAIM_QUEUES);
 		let wait = available.length > MAX_CLAIM_QUEUES ? CLAIM_WAIT_MS / 10 : CLAIM_WAIT_MS;
-		// The wait leaves out the queues whose slots are busy, so it ends when one of them may be
-		// free.
+		// This claim excludes queues that are full or backing off, so stop waiting when one of them
+		// is likely to be available again.
 		for (const slots of this.#queues) {
 			if (slots.capacity === 0) wait = Math.min(wait, slots.timeUntilFreeSlot(now));
 			else if (slots.retryAt > now) wait = Math.min(wait, slots.retryAt - now);
 		}
-		// After trouble, the answer shall soon show whether it is over.
+		// After an error, return quickly, so that we notice a recovery right away.
 		if (this.#connection.lastError || queues.some((slots) => slots.lastError)) wait = 1;
 		if (this.#limits.untilEmpty) wait = Math.min(wait, CLAIM_WAIT_MS / 20);
 		wait = Math.min(wait, this.#maxClaimWait);
@@ -196,12 +199,12 @@ export class Claimer {
 			return true;
 		const requested = queues.reduce((sum, slots) => sum + slots.capacity, 0);
 		const claimedCount = await this.#sendClaim(queues, wait);
-		// jobq.wait() works neither at a router nor in a transaction block.
+		// jobq.wait() can't be used through a router or inside a transaction block.
 		const canWaitLong = !this.isRouter && !this.#connection.overridesIsolation;
 		this.#isIdle = claimedCount === 0 && wait === CLAIM_WAIT_MS && canWaitLong;
 		if (claimedCount === 0 && wait === 0) await this.#sleepUntilWoken(performance.now());
-		// If several jobs have come since the last claim, and none is left, each call would bring
-		// only a few. A short pause saves the worker and the server most of these calls.
+		// A small claim that drained the queues means that jobs are trickling in. Sleep briefly to
+		// let them accumulate, which saves most of the round trips.
 		else if (
 			claimedCount > 1 &&
 			claimedCount < Math.min(requested, SMALL_CLAIM_JOBS) &&
@@ -212,7 +215,8 @@ export class Claimer {
 		return true;
 	}
 
-	// No job of this worker can enqueue another one now, so empty queues are its end.
+	// In untilEmpty mode, claims more jobs, or stops the worker if all queues are empty. Only
+	// called when we hold no jobs, since a running handler could still enqueue more.
 	async #claimOrExit() {
 		const queues = this.#queues;
 		const available = queues.filter((slots) => slots.capacity > 0);
@@ -233,9 +237,10 @@ export class Claimer {
 		return true;
 	}
 
-	// Waits without a snapshot, and so can wait for long. Returns whether a claim is worth trying.
+	// Blocks in jobq.wait(), which holds no snapshot and can therefore wait much longer than a
+	// claim. Returns whether a claim is worth trying.
 	async #waitForJob(queues: QueueSlots[]): Promise<boolean> {
-		// Other clients of a pooler may be waiting for the session.
+		// Keep the wait short behind a pooler, where other clients may need the server connection.
 		const wait = this.#connection.behindPooler ? CLAIM_WAIT_MS : IDLE_WAIT_MS;
 		this.#idleWaitQueues = this.#queues;
 		try {
@@ -247,7 +252,7 @@ export class Claimer {
 			return queue !== null && this.claiming && this.#idleWaitQueues === this.#queues;
 		} catch (caught) {
 			const error = caught as QueryError;
-			this.#isIdle = false; // the next claim finds out what is wrong, and with which queue
+			this.#isIdle = false; // let the next claim identify the failing queue
 			if (error.disconnected || error.code === '57014') throw error;
 			return false;
 		} finally {
@@ -286,7 +291,7 @@ export class Claimer {
 		}
 	}
 
-	// Starts the jobs of a claim, and returns their number.
+	// Starts the claimed jobs, and returns how many there were.
 	#handleClaimResponse(text: string | null, queues: QueueSlots[]): number {
 		const now = performance.now();
 		this.lastClaimAt = now;
@@ -294,14 +299,16 @@ export class Claimer {
 		if (text === null) return 0;
 		this.#hitByteLimit = text.length >= MAX_CLAIM_BYTES;
 		const { elapsed, rows } = parseClaim(text);
-		// The answer can have waited in the network, or for a frozen process. So leases and
-		// timeouts count from when the claim was sent, plus its time in the server before the jobs.
+		// The response may have been delayed in transit, or this process may have been paused. To
+		// be safe, measure leases and timeouts from when we sent the claim, plus the time that the
+		// server took to find the first job.
 		const claimedAt = Math.min(this.#connection.sentAt + elapsed, now);
 		this.#onClaimed(this.#createRuns(rows, queues, claimedAt), text.length / rows.length, now);
 		return rows.length;
 	}
 
-	// One refused queue, for example a dropped one, must not keep the others from being served.
+	// Retries a failed claim one queue at a time, and backs off from the queues that still fail.
+	// This keeps one bad queue, such as a dropped one, from starving the others.
 	async #findFailingQueues(queues: QueueSlots[], error: QueryError): Promise<void> {
 		if (queues.length > 1) {
 			for (const slots of queues) {
@@ -317,14 +324,16 @@ export class Claimer {
 		slots.retryAt = performance.now() + QUEUE_RETRY_DELAY_MS;
 	}
 
-	// A job goes back before its handler has begun, and with it the later jobs of its group lease.
+	// Called when a job is released before its handler starts. Neither it nor the rest of its group
+	// lease should count toward maxJobs.
 	discountJobs(run: JobRun): void {
 		for (let current: JobRun | null = run; current; current = current.nextInGroup) {
 			if (this.#hasHandler(current)) this.#limits.discountJob();
 		}
 	}
 
-	// Makes the runs of a claim. Of a group lease, it returns only the first one.
+	// Creates a JobRun for each claimed row. Jobs in a group lease are linked through nextInGroup,
+	// and only the first of them is returned.
 	#createRuns(rows: ClaimRow[], queues: QueueSlots[], claimedAt: number): JobRun[] {
 		const runs = [];
 		let last: JobRun | null = null;
@@ -361,7 +370,7 @@ export class Claimer {
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],
 			RESPONSE_TIMEOUT_MS,
 		);
-		// Counting from the response leaves time for claims, however short the interval is.
+		// Measure from the response, so that even a very short interval leaves time for claims.
 		let next = performance.now() + this.#heartbeatInterval;
 		for (const run of runs) {
 			run.leaseExpiresAt = now + run.leaseDuration;
@@ -376,7 +385,7 @@ export class Claimer {
 		}
 	}
 
-	// Ends run(), whatever jobs are still claimed.
+	// Makes run() return, abandoning any jobs that are still claimed.
 	close() {
 		this.claiming = false;
 		this.claimed.clear();

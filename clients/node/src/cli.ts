@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// The command that starts a worker.
+// The jobq command, which loads handler modules and runs a worker.
 
 import { resolve } from 'path';
 import { pathToFileURL } from 'url';
@@ -98,8 +98,8 @@ function readArguments() {
 	}
 }
 
-// Returns the middleware of the modules, and their calls as [method, definition, ...arguments]. The
-// worker is made later, when its queues are known.
+// Imports the modules, collects their middleware, and records their handle() and handleMany()
+// calls. The calls are replayed later, because we can't create the worker until we know its queues.
 async function loadModules(
 	modules: string[],
 ): Promise<{ aroundJob: JobMiddleware[]; calls: HandleCall[] }> {
@@ -115,7 +115,8 @@ async function loadModules(
 	for (const name of modules) {
 		const exported = (await import(pathToFileURL(resolve(name)).href)) as HandlerModule;
 		const loaded = exported.default;
-		const register = loaded?.default ?? loaded; // TypeScript's output for CommonJS
+		// TypeScript's CommonJS output nests the default export one level deeper.
+		const register = loaded?.default ?? loaded;
 		if (typeof register !== 'function') {
 			usageError(
 				`${name} must export a function such as (worker) => worker.handle(job, run)`,
@@ -128,12 +129,13 @@ async function loadModules(
 		usageError(
 			'no handlers are registered: call worker.handle(job, handler) in the exported function',
 		);
-	// Several modules can export the same middleware, which must not decrypt a payload twice.
+	// Several modules may export the same middleware. Deduplicate it, or a payload could be
+	// decrypted twice, for example.
 	return { aroundJob: [...new Set(aroundJob.flat())], calls };
 }
 
-// Takes pairs of a queue and its slots, and fills in the slots that are undefined. Queues whose
-// handlers have the same pool share its connections.
+// Picks a default concurrency for each queue that has none. If the handlers of several queues share
+// a pool, its connections are divided evenly among those queues.
 function withDefaultSlots(queues: QueueArgument[], calls: HandleCall[]): Record<string, number> {
 	const slots = new Map(queues);
 	const uses = calls.flatMap(([, job, { tx } = {}]) =>
@@ -150,8 +152,9 @@ function withDefaultSlots(queues: QueueArgument[], calls: HandleCall[]): Record<
 	return Object.fromEntries([...slots].map(([name, jobs]) => [name, jobs ?? share(name)]));
 }
 
-// npx and npm start the command in a shell, which SIGTERM ends without passing it on. The worker
-// would then run for ever, with the code of an old deployment.
+// npm and npx run the command through a shell, which exits on SIGTERM without forwarding the
+// signal. Stop when that happens, or the orphaned worker would keep running old code after a
+// deployment.
 function stopWhenParentExits(worker: Worker): void {
 	if (!/^['"]?jobq\b[^&]*$/.test(process.env.npm_lifecycle_script ?? '')) return;
 	const timer = setInterval(() => {
@@ -193,7 +196,7 @@ async function main() {
 	return worker.runUntilSignal();
 }
 
-// The pools and timers of the application would keep the process alive.
+// Exit explicitly, because the application's pools and timers would keep the process alive.
 main().then(
 	() => process.exit(0),
 	(error) => {

@@ -14,30 +14,30 @@ import { executeStatement, type Parameter, type Row, type StatementConfig } from
 
 type SocketClient = Client & { destroySocket(): void; processID?: number };
 
-// After the deadline of a call, for an answer that has come while the process stood still.
+// Extra time after a query times out, to read a response that arrived while the process was paused.
 const TIMEOUT_GRACE_MS = 100;
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 500;
-const CONNECT_TIMEOUT_MS = 5000; // for each host
-const CLOSE_TIMEOUT_MS = 1000; // what the server has to answer the end of the connection
+const CONNECT_TIMEOUT_MS = 5000; // per host
+const CLOSE_TIMEOUT_MS = 1000; // how long to wait for a clean disconnect
 
-// These errors are about the session or its server, not about the statement: it is read-only, or
-// has no working jobq. A new connection may reach a better one.
+// Errors that point to a problem with the session or server rather than the statement, such as a
+// read-only server or a missing extension. Reconnecting may get us a usable server.
 const RECONNECT_SQLSTATES = /^(08|25006|3F000|42883|55000|57P)/;
 
 // These calls raise 0A000 if the session has the wrong isolation level. From any other call, that
 // code means that the request is unsupported.
 const NEEDS_READ_COMMITTED = /jobq\.(_dequeue_any|wait)\(/;
 
-// A prepared statement is missing, or exists already. So there is a pooler after all.
+// A missing or duplicate prepared statement means that we are behind an undetected pooler.
 const SESSION_CHANGED_SQLSTATES = /^(26000|42P05)$/;
 
 const SESSION_INFO_SQL = `SELECT current_setting('transaction_read_only'), pg_backend_pid(),
 	current_setting('default_transaction_isolation') IN ('repeatable read', 'serializable')`;
 const ENABLE_LIVENESS_SQL = 'SET jobq.session_liveness = on';
 
-// Claims, waits and batches of operations. They are prepared, because the server would often take
-// longer to parse and plan them than to run them.
+// Prepare claims, waits and operation batches, which often take longer to parse and plan than to
+// execute.
 const STATEMENTS_TO_PREPARE = /^(SELECT jobq\._|CALL |SELECT \* FROM \()/;
 
 export const sleep = (ms: number) =>
@@ -45,39 +45,38 @@ export const sleep = (ms: number) =>
 		setTimeout(resolve, ms);
 	});
 
-// True for errors after which the connection is useless.
+// Returns whether the error leaves the connection unusable.
 function requiresReconnect({ code = '', severity }: QueryError, text: string): boolean {
 	if (code === '0A000') return NEEDS_READ_COMMITTED.test(text);
 	return !severity || /^(FATAL|PANIC)$/.test(severity) || RECONNECT_SQLSTATES.test(code);
 }
 
-// A client of pg that has its socket. end() would wait for a server that may never answer.
+// Creates a pg client whose socket we can destroy, since end() can hang on an unresponsive server.
 function newClient({ stream = () => new Socket(), ...config }: ClientConfig): SocketClient {
 	let socket: Duplex | undefined;
 	const client = new Client({
-		// After a failover that moves the address, the next keepalive tells that the connection is
-		// dead.
+		// Keepalives detect a dead connection after a failover moves the server's IP address.
 		keepAlive: true,
 		keepAliveInitialDelayMillis: 1000,
 		...config,
-		pipeline: false, // in that mode, pg refuses a Statement
+		pipeline: false, // pg rejects custom query objects in pipeline mode
 		stream: (...args) => (socket = typeof stream === 'function' ? stream(...args) : stream),
 	});
 	return Object.assign(client, { destroySocket: () => socket?.destroy() });
 }
 
 export class Connection {
-	lastError: string | null = null; // why calls fail, until one succeeds
-	failedAt = -Infinity; // when a call last failed for such a reason
-	sentAt = 0; // when the last statement went out
-	behindPooler = false; // each transaction may get another session
+	lastError: string | null = null; // latest connection problem; cleared by a successful query
+	failedAt = -Infinity; // when lastError was last set
+	sentAt = 0; // when the last statement was sent
+	behindPooler = false; // each transaction may run in a different server session
 	// The default isolation level is above READ COMMITTED, so each statement sets the level for its
 	// own transaction. A session-wide SET would leak to a pooler's other clients.
 	overridesIsolation = false;
-	sessionLiveness = false; // the groups of each new session are free as soon as it ends
+	sessionLiveness = false; // have the server release our groups as soon as we disconnect
 	applicationName = 'jobq'; // unless the URL, the configuration or PGAPPNAME sets one
-	#poolerDetected = false; // an error has revealed a pooler that looks like a server
-	#preparedStatements = new Map<string, StatementConfig>(); // by their text
+	#poolerDetected = false; // a prepared statement error revealed a pooler
+	#preparedStatements = new Map<string, StatementConfig>(); // keyed by SQL text
 	#database;
 	#purpose;
 	#log;
@@ -85,11 +84,11 @@ export class Connection {
 	#backoff = 0;
 	#lastQuery: Promise<unknown> = Promise.resolve();
 	#closed = false;
-	#interruptedClient: SocketClient | null = null; // the client that cut() has closed
-	#abortConnect: (() => void) | null = null; // ends the attempt to connect that is under way
+	#interruptedClient: SocketClient | null = null; // the client that interrupt() closed
+	#abortConnect: (() => void) | null = null; // cancels the current connection attempt
 
-	// The database is a URL, the configuration of a pg client, or a function that returns one. The
-	// role says in the log what the connection is for.
+	// database is a URL, a pg client configuration, or a function that returns either. purpose
+	// identifies the connection in log messages.
 	constructor(database: Database, purpose: string, log: WorkerLog) {
 		this.#database = database;
 		this.#purpose = purpose;
@@ -100,9 +99,11 @@ export class Connection {
 		return this.#client !== null;
 	}
 
-	// Runs a statement and returns its rows as arrays of texts. Without an answer after the
-	// deadline the connection is closed. If there is a function read, it gets the rows as soon as
-	// they have come, and its result is returned. A promise would pass them on later.
+	// Runs a statement and returns its rows as arrays of strings. Closes the connection if there is
+	// no response within timeout milliseconds.
+	//
+	// If read is given, its result is returned instead. It is called synchronously when the rows
+	// arrive, which is sooner than a promise could deliver them.
 	query<T = Row[]>(
 		text: string,
 		values: Parameter[],
@@ -161,7 +162,8 @@ export class Connection {
 	#statement(text: string): StatementConfig {
 		if (this.behindPooler || !STATEMENTS_TO_PREPARE.test(text)) return { text };
 		if (!this.#preparedStatements.has(text)) {
-			// The name depends on the text, so that it means the same in each session.
+			// Derive the name from the SQL text, so that it refers to the same statement in every
+			// session.
 			const hash = createHash('sha256').update(text).digest('hex');
 			this.#preparedStatements.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
 		}
@@ -175,7 +177,8 @@ export class Connection {
 		this.#backoff = 0;
 	}
 
-	// Notes why a call has failed, and logs a new reason. Returns the pause before the next call.
+	// Records a failure, and logs it unless it repeats the previous one. Returns the backoff in
+	// milliseconds.
 	recordFailure(error: unknown): number {
 		const reason = describeError(error);
 		const problem = `database is unavailable (${this.#purpose} connection), retrying: ${reason}`;
@@ -186,7 +189,7 @@ export class Connection {
 		return this.#backoff;
 	}
 
-	// Tries each host once. After a failure the next call waits, each time twice as long.
+	// Tries each host once, with exponential backoff between calls that fail.
 	async #connect() {
 		try {
 			if (this.#backoff > 0)
@@ -216,7 +219,8 @@ export class Connection {
 		return database;
 	}
 
-	// Returns what the promise returns, or undefined after this time or at close().
+	// Waits for the promise. Resolves to undefined if the timeout expires or close() is called
+	// first.
 	#withTimeout<T>(ms: number, promise = new Promise<T>(() => {})): Promise<T | void> {
 		let timer: NodeJS.Timeout;
 		const expired = new Promise<void>((resolve) => {
@@ -241,12 +245,12 @@ export class Connection {
 				(rows) => rows[0],
 			);
 			const [readOnly, pid, strict] = row;
-			// Most poolers tell their clients a process id of their own making. pg has it only
-			// under this undocumented name. The test "a direct connection prepares the frequent
-			// statements" notices a change.
+			// Most poolers report a made-up backend PID to their clients. pg only exposes that PID
+			// through the undocumented processID property. The test "a direct connection prepares
+			// frequent statements" fails if this changes.
 			const pooled = this.#poolerDetected || Number(pid) !== client.processID;
 			if (this.sessionLiveness) {
-				// The session of a pooler would keep the setting for its other clients.
+				// Behind a pooler, the setting would leak to other clients.
 				if (pooled)
 					this.#log.write(
 						'warn',
@@ -280,8 +284,8 @@ export class Connection {
 		client.destroySocket();
 	}
 
-	// Ends the running statement by closing the connection. A cancel request would be kinder, but
-	// it can crash the PgBouncer of Debian 12.
+	// Interrupts the running statement by closing the connection. A cancel request would be
+	// cleaner, but can crash the PgBouncer version in Debian 12.
 	interrupt() {
 		if (this.#client === null) return;
 		this.#interruptedClient = this.#client;

@@ -12,7 +12,8 @@ export function inBaseContext<T>(work: () => T): T {
 	return baseContext.runInAsyncScope(inNewContext<T>, null, work);
 }
 
-// Calls the function. What it puts into an AsyncLocalStorage with enterWith() stays with it.
+// Calls the function in a new async context, so that AsyncLocalStorage.enterWith() can't affect the
+// caller.
 export function inNewContext<T>(work: () => T): T {
 	return new AsyncResource('jobq').runInAsyncScope(work);
 }

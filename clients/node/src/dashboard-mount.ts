@@ -16,7 +16,7 @@ const MAX_IDEMPOTENCY_KEYS = 1000;
 const ROUTE_LOOKUP_SQL =
 	"SELECT route, pg_catalog.encode(content, 'base64') FROM jobq._dashboard() WHERE path = $1";
 
-// For errors and redirects, which cannot depend on the database.
+// Headers for errors and redirects, which must work even when the database is unavailable.
 const SECURITY_HEADERS = {
 	'Content-Security-Policy': "default-src 'none'; frame-ancestors 'none'",
 	'X-Content-Type-Options': 'nosniff',
@@ -56,13 +56,13 @@ interface Route {
 	needs?: Record<string, unknown>;
 }
 
-// An authorized request, and how far it has progressed.
+// The state of an authorized request.
 interface DashboardCall {
 	request: HttpRequest;
 	user: DashboardUser;
 	body: string;
 	route?: Route;
-	auditArguments?: string; // set just before a change runs
+	auditArguments?: string; // set just before a write is executed
 }
 
 export class HttpError extends Error {
@@ -135,7 +135,7 @@ export class DashboardMount<Req> {
 	#pool: DashboardPool;
 	#options: DashboardOptions<Req>;
 	#log: WorkerLog;
-	#idempotencyKeys = new Set<string>(); // idempotency keys of the latest changes
+	#idempotencyKeys = new Set<string>(); // keys of the most recent writes
 
 	constructor(pool: unknown, options: DashboardOptions<Req>) {
 		this.#pool = new DashboardPool(pool);
@@ -267,7 +267,7 @@ export class DashboardMount<Req> {
 		if (error instanceof HttpError) return error;
 		const { severity, code = '', message, hint, detail } = error;
 		if (!severity || /^(08|28|57P)/.test(code)) {
-			// Connection errors can name hosts and roles, so only the log gets them.
+			// Connection errors can reveal host and role names, so keep them out of the response.
 			this.#log.write('warn', 'dashboard cannot reach the database', { err: error });
 			if (call.auditArguments) return outcomeUnknownError();
 			return new HttpError(503, '08006', 'The database is busy or unreachable.');
@@ -275,7 +275,7 @@ export class DashboardMount<Req> {
 		if (!call.route) return new HttpError(503, code, message, SETUP_HINTS[code] ?? hint);
 		const statuses = Object.entries(call.route.statuses ?? {});
 		const status = statuses.find(([prefix]) => code.startsWith(prefix))?.[1] ?? 500;
-		// The detail can quote a row.
+		// The error detail can include row data, so hide it along with payloads.
 		return new HttpError(
 			status,
 			code,

@@ -3,7 +3,7 @@
 import type { Pool, PoolClient } from 'pg';
 
 const MAX_CONNECTIONS = 2;
-// Applies to waiting for a connection, and again to using it.
+// Applies separately to acquiring a connection and to running the transaction.
 const TIMEOUT_MS = 10_000;
 
 // Bypasses the application's type parsers.
@@ -34,7 +34,7 @@ export class DashboardPool {
 		}
 	}
 
-	// Commits unless the callback throws.
+	// Runs the callback in a transaction, and commits unless it throws.
 	async transaction<T>(work: (query: Query) => Promise<T>): Promise<T> {
 		const client = await this.#connect();
 		const query: Query = async (text, ...values) =>
@@ -62,7 +62,8 @@ export class DashboardPool {
 				throw error;
 			}
 		};
-		// Without a listener, a lost connection would crash the process. The query fails too.
+		// Without a listener, a lost connection would crash the process. We can ignore the event,
+		// because the query fails too.
 		const ignore = () => {};
 		client.on('error', ignore);
 		try {

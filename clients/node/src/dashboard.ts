@@ -112,7 +112,7 @@ export function dashboardFetch<Req = FetchType<'Request'>>(
 	const mount = new DashboardMount(pool, options);
 	return async (original) => {
 		const request = original as Request;
-		// The URL includes an unknown prefix, so only its end identifies the statement or file.
+		// We don't know the mount prefix, so identify the statement or file by the end of the path.
 		const { pathname } = new URL(request.url);
 		const pathPattern = request.method === 'POST' ? /\/(api\/[^/]+)\/?$/ : /\/([^/]+\.[^/.]+)$/;
 		const path = pathPattern.exec(pathname)?.[1] ?? '';
@@ -120,7 +120,7 @@ export function dashboardFetch<Req = FetchType<'Request'>>(
 		const { status, headers, body } = await mount.serve(original, {
 			method: request.method,
 			path,
-			// Next.js would redirect a trailing slash away again.
+			// Redirect to index.html, because Next.js would strip a trailing slash.
 			redirect: !path && lastSegment ? `./${lastSegment}/index.html` : undefined,
 			header: (name) =>
 				request.headers.get(name) ??

@@ -1,4 +1,4 @@
-// Runs a statement with whatever connection, pool or transaction the user has.
+// Runs statements on the application's connection, pool or transaction, whichever driver it uses.
 
 import { addHints } from './hints';
 import type { MaybeObject } from './types';
@@ -29,7 +29,7 @@ export type Database = string | object | undefined | (() => string | object | Pr
 
 export type SqlValue = string | null;
 
-// The members of all supported drivers.
+// The union of the methods and properties that we use from the supported drivers.
 interface Driver {
 	$queryRawUnsafe?(text: string, ...values: SqlValue[]): unknown;
 	unsafe?(text: string, values: SqlValue[]): unknown;
@@ -41,7 +41,7 @@ interface Driver {
 	session?: { client?: Driver };
 }
 
-// The places where drivers and ORMs keep a SQLSTATE.
+// The error properties in which drivers and ORMs store the SQLSTATE.
 interface DriverError {
 	code?: string;
 	originalCode?: string;
@@ -50,7 +50,7 @@ interface DriverError {
 	meta?: DriverError & { driverAdapterError?: DriverError };
 }
 
-// Knex writes parameters as question marks, in the order in which they occur.
+// Converts $n placeholders to the positional ? placeholders that Knex expects.
 function toPositionalPlaceholders(text: string, values: SqlValue[]): [string, SqlValue[]] {
 	const ordered: SqlValue[] = [];
 	const sql = text.replace(/\$(\d+)/g, (_, n: string) => {
@@ -60,8 +60,8 @@ function toPositionalPlaceholders(text: string, values: SqlValue[]): [string, Sq
 	return [sql, ordered];
 }
 
-// Drizzle takes every object that can turn itself into a statement. It does not document that, but
-// its template sql would have to be imported. test/drivers.test.js notices a change.
+// Drizzle accepts any object with getSQL() and toQuery(). This is undocumented, but saves us from
+// importing its sql template tag. test/drivers.test.js fails if the behavior changes.
 function drizzleStatement(text: string, values: SqlValue[]): object {
 	const statement = { getSQL: () => statement, toQuery: () => ({ sql: text, params: values }) };
 	return statement;
@@ -72,12 +72,12 @@ function kyselyStatement(text: string, values: SqlValue[]): object {
 	return { sql: text, parameters: values, query, queryId: { queryId: 'jobq' } };
 }
 
-// The kinds of connections are told apart by their methods, so that no driver has to be installed.
+// Identifies the driver by duck typing, so that we don't have to depend on any of them.
 function executeWithDriver(db: Driver | undefined, text: string, values: SqlValue[]): unknown {
 	if (db && typeof db.$queryRawUnsafe === 'function') return db.$queryRawUnsafe(text, ...values);
 	if (db && typeof db.unsafe === 'function') return db.unsafe(text, values);
 	if (db && typeof db.executeQuery === 'function') {
-		// A plugin such as ParseJSONResultsPlugin would change the columns.
+		// Bypass plugins such as ParseJSONResultsPlugin, which would transform the results.
 		return (db.withoutPlugins?.() ?? db).executeQuery!(kyselyStatement(text, values));
 	}
 	if (db && typeof db.raw === 'function')
@@ -97,25 +97,27 @@ function invalidConnectionError(db: unknown): TypeError {
 	return new TypeError(`the first argument must be a connection, pool or transaction. ${hint}`);
 }
 
-// Public functions call this first. If db was left out, any other check would name the wrong cause.
+// Public functions call this first. If the caller forgot the db argument, validating the other
+// arguments would produce a misleading error.
 export function checkConnection(db: unknown): void {
 	if (!isConnection(db)) throw invalidConnectionError(db);
 }
 
-// True for everything that send() takes.
+// Returns whether executeWithDriver() supports this object.
 export function isConnection(db: unknown): db is Connection {
 	const methods = ['$queryRawUnsafe', 'unsafe', 'executeQuery', 'raw', 'execute', 'query'];
 	return methods.some((method) => typeof (db as MaybeObject)?.[method] === 'function');
 }
 
-// True for postgres.js, also beneath Drizzle. A transaction of Drizzle has no public name for its
-// driver. "A handler that outlives its connection" in test/transaction.test.js notices a change.
+// Detects postgres.js, even when wrapped by Drizzle. Drizzle transactions only expose their driver
+// through an undocumented property. The test "a handler that outlives its connection" in
+// test/transaction.test.js fails if this changes.
 export function isPostgresJs(db: Driver): boolean {
 	return typeof (db.session?.client ?? db).unsafe === 'function';
 }
 
-// All parameters are sent as text, and all columns must be text too, so that no driver converts
-// anything.
+// Runs a query and returns its rows. Parameters are sent as text, and the query must return only
+// text columns, to avoid driver-specific type conversions.
 export async function queryRows<Row = { value: string }>(
 	db: Connection,
 	text: string,
@@ -130,7 +132,7 @@ export async function queryRows<Row = { value: string }>(
 	}
 }
 
-// Returns the column "value" of the first row, or null.
+// Returns the first row's "value" column, or null if there are no rows.
 export async function queryValue(
 	db: Connection,
 	text: string,
@@ -139,7 +141,7 @@ export async function queryValue(
 	return (await queryRows(db, text, values))[0]?.value ?? null;
 }
 
-// An array as PostgreSQL reads it.
+// Formats the values as a PostgreSQL array literal.
 export function arrayLiteral(values: readonly unknown[]): string {
 	const quoted = (value: unknown) => `"${String(value).replace(/[\\"]/g, '\\$&')}"`;
 	return `{${values.map((value) => (value == null ? 'NULL' : quoted(value))).join()}}`;

@@ -27,12 +27,13 @@ import { signalName } from './waits';
 // A call's options, which are validated when they are converted to SQL.
 type CallOptions<Headers = tracing.JobHeaders> = Record<string, unknown> & { headers?: Headers };
 
-// The ID is null only with onConflict: 'skip'. The overloads of Definition tell callers so.
+// id can be null with onConflict: 'skip'. Definition's overloads expose that in the public types.
 interface EnqueuedRow {
 	id: string;
 }
 
-// The options that a definition gives to each job. The first are functions of the payload there.
+// Enqueue options that a definition can set defaults for. The payload-derived ones are specified as
+// functions of the payload.
 const PAYLOAD_DERIVED_OPTIONS = ['groupKey', 'uniqueKey', 'cost'];
 const SCHEDULABLE_OPTIONS = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
 const UNIQUE_KEY_OPTIONS = ['onConflict', 'uniqueFor', 'maxDelay'];
@@ -56,8 +57,8 @@ function checkPayloadsStorable(texts: string[]): string[] {
 	return texts.map((text, i) => json.ensureStorable(text, `payloads[${i}]`));
 }
 
-// Adds one job by the call that costs the server least. That returns NULL where queryCreatingQueue() finds no
-// row, and 0 for a job that is left out.
+// Fast path for enqueueing a single job. jobq._enqueue() returns NULL if the queue has to be
+// created first, and 0 if the job was skipped as a duplicate.
 async function enqueueOne(
 	db: Connection,
 	values: string[],
@@ -123,7 +124,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		this.#aroundEnqueue = validateMiddleware(aroundEnqueue, 'aroundEnqueue');
 	}
 
-	// Calls the function of an option. Undefined is what a misspelt member of the payload gives.
+	// Computes an option from the payload. Rejects undefined, which usually means a misspelled
+	// property name.
 	#deriveOption(option: string, payload: unknown): unknown {
 		const value = (this.#defaults[option] as (payload: unknown) => unknown)(payload);
 		if (value !== undefined) return value;
@@ -133,7 +135,7 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		);
 	}
 
-	// Adds the options of the definition to those of a call, which take precedence even if null.
+	// Merges the definition's defaults into a call's options. The call's options win, even if null.
 	#withDefaults<Headers = tracing.JobHeaders>(
 		options: { headers?: Headers },
 		payloads: unknown[],
@@ -167,14 +169,15 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 				);
 			else merged[option] ??= this.#deriveOption(option, payloads[0]);
 		}
-		// The call or the definition's function may say that this job is not unique.
+		// If this job ended up without a unique key, drop the options that require one.
 		if (this.#defaults.uniqueKey && (merged.uniqueKey ?? merged.uniqueKeys) == null) {
 			for (const option of UNIQUE_KEY_OPTIONS) delete merged[option];
 		}
 		return merged;
 	}
 
-	// Calls send(texts, headers) with an element for each payload, inside the middleware.
+	// Serializes the payloads and calls send() inside the enqueue middleware. Both of send()'s
+	// arguments have one element per payload.
 	#sendThroughMiddleware<T, List extends tracing.JobHeaders[] | undefined>(
 		payloads: unknown[],
 		headers: List,
@@ -192,7 +195,8 @@ class JobDefinition implements InternalDefinition, ChildDefinition {
 		}));
 		const exposedJobs = [...jobs];
 		return runMiddleware(this.#aroundEnqueue, exposedJobs, () => {
-			// To ignore a replaced job would store in the clear what was to be encrypted.
+			// Silently ignoring a replaced job could store a payload in plaintext that the
+			// middleware meant to encrypt.
 			if (
 				exposedJobs.length !== jobs.length ||
 				exposedJobs.some((job, i) => job !== jobs[i])
@@ -370,7 +374,7 @@ export function defineJob<Payload = Unchecked, Result = unknown>(
 	return definition as Definition<Payload, Result>;
 }
 
-/** What {@link signal} did. */
+/** The result of {@link signal}. */
 export type SignalStatus = 'woken' | 'kept' | 'duplicate' | 'not_found';
 
 /**

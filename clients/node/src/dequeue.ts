@@ -22,8 +22,8 @@ export type ClaimRow = [
 
 export type ClaimResponse = [elapsed: number, ...rows: ClaimRow[]];
 
-const PAYLOAD_INDEX = 3; // position among a job's fields
-const LARGE_JOB_CHARS = 2000; // characters
+const PAYLOAD_INDEX = 3; // index into ClaimRow
+const LARGE_JOB_CHARS = 2000; // payloads are parsed lazily for jobs of at least this size
 
 // A payload that is parsed only when its job starts. By then, the worker has sent its next claim,
 // so parsing overlaps with the server's work.

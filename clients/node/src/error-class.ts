@@ -7,12 +7,12 @@ export interface QueryError extends Error {
 	disconnected?: boolean; // the connection was lost or had to be closed
 }
 
-// The server can take no writes for now. Retry the same batch after a backoff.
+// The server can't accept writes right now. Retry the same batch after a backoff.
 export const UNAVAILABLE = 'unavailable';
 // Another transaction has locked one of the jobs. Postpone that job.
 export const LOCKED = 'locked';
-// A deadlock, a statement timeout or a resource limit, for which one job or the size of the batch
-// may be responsible. A later try can succeed, but must not hold up the other jobs.
+// A deadlock, statement timeout or resource limit, possibly caused by one job or by the batch size.
+// A retry may succeed, but must not hold up the other jobs.
 export const TRANSIENT = 'transient';
 // The server will always reject one of the operations. This is the default, so that an unforeseen
 // error cannot block the worker.

@@ -1,5 +1,5 @@
-// Carries a thrown value from one process to another. A structured clone would lose its class, its
-// name and its code.
+// Serializes thrown values for sending between processes. A structured clone would lose an error's
+// class, name and code.
 
 import { inspect } from 'util';
 import { DETAIL_PROPERTIES } from './error-text';
@@ -19,7 +19,7 @@ const COPIED_PROPERTIES = [
 	'coolDown',
 	...DETAIL_PROPERTIES,
 ];
-const MAX_CAUSE_DEPTH = 10; // causes can form a circle
+const MAX_CAUSE_DEPTH = 10; // guards against circular causes
 
 export function serializeError(thrown: unknown, depth = 0): SerializedError {
 	if (typeof thrown === 'string') return thrown;
@@ -38,7 +38,7 @@ export function serializeError(thrown: unknown, depth = 0): SerializedError {
 
 export function deserializeError(serialized: SerializedError): unknown {
 	if (typeof serialized === 'string') return serialized;
-	// Some classes need a delay. The members replace it.
+	// Snooze and RetryIn require a delay, so pass a dummy. The copied properties overwrite it.
 	const error = Object.assign(
 		new (ERROR_CLASSES[serialized.classIndex] ?? Error)('0'),
 		serialized.properties,

@@ -1,24 +1,25 @@
-// The first line of a stored error, from which the server derives the error kind. All libraries
-// follow the same rule, which doc/reference/workers.md describes.
+// Builds the first line of a stored error, from which the server derives the error kind. All client
+// libraries follow the same rule, described in doc/reference/workers.md.
 //
-// Text is measured in words, or without its IDs, so that an ID's length cannot change the kind.
+// Lengths are measured in words, or with IDs masked, so that an ID's length cannot change the kind.
 
 const MIN_SUMMARY_WORDS = 8; // a first line with fewer words may be just a heading
 const WORDS_AFTER_SHORT_LINE = 5; // words to add; more would tend to include the job's data
-const WORDS_AFTER_LEAD_IN = 20; // words to add to a line that ends in a colon or an opening bracket
-const ERROR_KIND_BYTES = 180; // how much of a line is sure to be part of its kind
+const WORDS_AFTER_LEAD_IN = 20; // words to add after a trailing colon or opening bracket
+const ERROR_KIND_BYTES = 180; // length of the prefix that always counts toward the error kind
 const MAX_PART_BYTES = 300; // the server reads only the start of an error
 
 const hasWord = (text: string) => /[\p{L}\p{N}]/u.test(text);
 
-// Truncates between words, because the dashboard cannot recognize half of a secret.
+// Truncates at a word boundary, because the dashboard can't redact a secret that is cut in half.
 function truncate(text: string): string {
 	if (Buffer.byteLength(text) <= MAX_PART_BYTES) return text;
 	const start = Buffer.from(text).toString('utf8', 0, MAX_PART_BYTES);
 	return `${start.replace(/\uFFFD$/, '').replace(/[!#-~]*$/, '')}...`;
 }
 
-// Returns a message's first line, continued from the following lines if it says too little.
+// Returns a message's first line. If that is short or just a lead-in, appends words from the
+// following lines.
 function toSingleLine(message: string): string {
 	const [first, ...rest] = message
 		.trim()
@@ -42,7 +43,7 @@ function toSingleLine(message: string): string {
 	return line;
 }
 
-// Returns whether the line has the cause's message early enough for it to be part of the kind.
+// Returns whether the cause's message appears early enough in the line to affect the error kind.
 function includesCause(line: string, cause: string): boolean {
 	const message = cause.replace(/^[\w.]+: /, '');
 	const index = line.indexOf(message);
@@ -61,7 +62,8 @@ function summaryLine(message: string, rootCauses: string[]): string {
 	return line ? `${truncate(line)}; caused by ${cause}` : cause;
 }
 
-// Returns the parts with which a stored error begins: its summary, and any more of its message.
+// Returns the opening parts of a stored error: the summary line, then the full message unless that
+// would be redundant.
 export function prependSummary(message: string, rootCauses: string[]): string[] {
 	const line = summaryLine(message, rootCauses);
 	if (line.startsWith(message)) return [line];

@@ -1,4 +1,4 @@
-// The text that is stored with a failed attempt: the error, its causes, and their stacks.
+// Formats the error text for a failed attempt, including causes and stack traces.
 
 import { inspect } from 'util';
 import { prependSummary } from './error-summary';
@@ -6,14 +6,15 @@ import { withHints } from './hints';
 import { Discard, RetryIn } from './outcomes';
 import type { MaybeObject } from './types';
 
-const MAX_ERROR_BYTES = 8000; // the server cuts an error after 8,192 bytes
-const MAX_CHAINED_ERRORS = 10; // of a chain or an AggregateError
-const MAX_VISITED_CAUSES = 1000; // a getter can make up causes without end
+const MAX_ERROR_BYTES = 8000; // the server truncates errors at 8,192 bytes
+const MAX_CHAINED_ERRORS = 10; // most errors to show from a cause chain or AggregateError
+const MAX_VISITED_CAUSES = 1000; // a getter could generate an infinite chain of causes
 const TRUNCATION_MARKER = Buffer.from(' [...] ');
-// Other members can have secrets, such as the headers of a request.
+// Only these properties are included. Others, such as request headers, may contain secrets.
 export const DETAIL_PROPERTIES = ['code', 'status', 'statusCode', 'detail', 'hint'];
 
-// Joins the parts as lines. The longest lose their middle, so that none pushes out another.
+// Joins the parts with newlines. If they exceed MAX_ERROR_BYTES, the longest parts are truncated in
+// the middle, so that one long part can't crowd out the rest.
 export function joinTruncated(parts: string[]): string {
 	const texts = parts.filter(Boolean).map((part) => Buffer.from(part.replaceAll('\0', '\\x00')));
 	const order = [...texts.keys()].sort((a, b) => texts[a].length - texts[b].length);
@@ -45,13 +46,14 @@ function rootCauses(error: unknown, seen = new Set([error])): string[] {
 		if (seen.has(cause) || seen.size > MAX_VISITED_CAUSES) return [];
 		const nestedRoots = rootCauses(cause, seen.add(cause));
 		if (nestedRoots.length > 0) return nestedRoots;
-		// A plain object's other properties tend to differ from job to job.
+		// Use only a plain object's message, as its other properties tend to vary from job to job.
 		const { message, stack } = cause as Partial<Error>;
 		return typeof message === 'string' && !stack ? message : errorParts(cause)[0];
 	});
 }
 
-// The error, the members of an AggregateError, and the causes. Of a long chain, the root is kept.
+// Flattens an error, its causes and any aggregated errors into a list. A long list is truncated,
+// but keeps the root cause.
 function errorChain(error: unknown): unknown[] {
 	const found = new Set([error]);
 	for (const current of found) {
@@ -64,7 +66,7 @@ function errorChain(error: unknown): unknown[] {
 		: [...all.slice(0, MAX_CHAINED_ERRORS - 1), all.at(-1)];
 }
 
-// What a thrown value says, and where it was thrown.
+// Splits a thrown value into its message and, if available, its details and stack frames.
 function errorParts(thrown: unknown): string[] {
 	if (typeof thrown === 'string') return [thrown];
 	const error = thrown as MaybeObject;
@@ -78,7 +80,7 @@ function errorParts(thrown: unknown): string[] {
 	];
 }
 
-// A text that the server accepts and does not cut. Its first line says what has happened.
+// Formats an error so that the server can store it without truncation. The first line is a summary.
 export function errorText(error: unknown): string {
 	try {
 		const [first, ...causes] = errorChain(error);
@@ -99,7 +101,7 @@ function errorMessage(thrown: unknown): string {
 	return error?.message || error?.errors?.map(errorMessage).join('; ') || String(thrown);
 }
 
-// For the log: the message of an error of the server or the network, with its detail and hint.
+// Formats a database or network error for the log, including its detail and hint.
 export function describeError(thrown: unknown): string {
 	return withHints(errorMessage(thrown), thrown);
 }

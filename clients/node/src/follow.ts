@@ -1,4 +1,4 @@
-// Follows the logs of jobs.
+// Streams job logs.
 
 import { checkConnection, type Connection, type SqlValue } from './database';
 import { parse } from './json';
@@ -30,10 +30,10 @@ interface LogRow {
 	line: unknown;
 }
 
-const PAGE_SIZE = 1000; // lines of a job in one answer
+const PAGE_SIZE = 1000; // log lines per job per query
 const FINISHED_STATES = [null, 'completed', 'dead', 'cancelled', 'expired'];
 
-// The state is read before the log. If the job had ended then, the log has its last lines.
+// Read the state before the log, so that we can't miss the last lines of a finished job.
 const READ_LOG_SQL = `SELECT j.state,
 	CASE WHEN j.state IS NOT NULL THEN (
 		SELECT json_agg(l ORDER BY l.line_no)::text

@@ -54,7 +54,7 @@ export function checkTransactionSource(tx: unknown): void {
 	);
 }
 
-// A redriven job has an origin, too, but that is the job itself.
+// A redriven job also has a jobq_origin header, but there it refers to the job itself.
 function isDeadLetter(run: JobRun): boolean {
 	const origin = run.headers?.jobq_origin as MaybeObject;
 	if (!origin) return false;
@@ -63,7 +63,7 @@ function isDeadLetter(run: JobRun): boolean {
 
 export class HandlerRegistry<Entry extends { name: string; queue: string } = Registration> {
 	#byQueue = new Map<string, Map<string, Entry>>();
-	#firstQueue = new Map<string, string>(); // for which each name was declared
+	#firstQueue = new Map<string, string>(); // job name -> first queue it was registered for
 
 	add(definition: Entry): void {
 		const { queue, name } = definition;
@@ -76,12 +76,13 @@ export class HandlerRegistry<Entry extends { name: string; queue: string } = Reg
 		return [...this.#byQueue.values()].flatMap((byName) => [...byName.values()]);
 	}
 
-	// Without a queue, returns the first definition of this name.
+	// If queue is omitted, returns the first definition that was registered with this name.
 	get(name: string, queue = this.#firstQueue.get(name)): Entry | undefined {
 		return queue === undefined ? undefined : this.#byQueue.get(queue)?.get(name);
 	}
 
-	// A job that reports a death has the name of the dead job, but must not do its work.
+	// Finds the handler for a job. A dead-letter job has the same name as the job that failed, so
+	// it must not fall back to another queue's handler, which would repeat the original work.
 	forJob(run: JobRun): Entry | undefined {
 		const queueHandlers = this.#byQueue.get(run.queueName);
 		const exactMatch = queueHandlers?.get(run.name);

@@ -29,7 +29,7 @@ export interface Health {
 	unknown: string[];
 }
 
-// Returns the function that ends the endpoint.
+// Starts the health check server if a port is given. Returns a function that stops it.
 export async function serveHealth(
 	port: number | undefined,
 	health: () => Health,

@@ -6,8 +6,8 @@ import { URLSearchParams } from 'url';
 const URL_PATTERN = /^(\w+:\/\/(?:[^/?]*@)?)([^/?]*)([^?]*)\??(.*)$/s;
 const HOST_AND_PORT = /^\[?(.*?)\]?(?::(\d+))?$/;
 
-// Takes a URL or the configuration of a pg client. Returns a configuration for each of its hosts,
-// and whether a server that is read-only will do.
+// Expands a URL or pg client configuration into one configuration per host. Also returns whether a
+// read-only server is acceptable.
 export function expandHosts(database: string | ClientConfig | undefined): {
 	configs: ClientConfig[];
 	mayBeReadOnly: boolean;

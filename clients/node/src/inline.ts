@@ -39,7 +39,7 @@ const SET_CLOCK_SQL = `SELECT jobq.test_clock(
 	greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'),
 	local => true)::text AS value`;
 
-// Takes the place of the worker, and of its Results for the Job of a handler.
+// Stands in for both the worker and its ResultWriter, using the test's connection.
 class InlineRunner implements JobWriter {
 	errors: unknown[] = [];
 	#db;
@@ -73,9 +73,10 @@ class InlineRunner implements JobWriter {
 		return (await queryRows(this.#db, text, values))?.[0]?.value;
 	}
 
-	// Returns whether a handler has run. Jobs without one are put off until the time end.
+	// Runs all ready jobs, and returns whether any handler ran. Jobs without a handler are delayed
+	// until stopAt.
 	async runReady(queues: string[], stopAt: SqlValue): Promise<boolean> {
-		const unhandled = []; // they stay claimed meanwhile, so that they do not come again
+		const unhandled = []; // held until the end, so that we don't claim them again
 		let ran = false;
 		for (let text; (text = await this.queryValue(CLAIM_SQL, arrayLiteral(queues)));) {
 			const run = new JobRun(json.parse<ClaimResponse>(text)[1], Infinity);
@@ -88,7 +89,8 @@ class InlineRunner implements JobWriter {
 		return ran;
 	}
 
-	// A savepoint stands for the transaction of a handler with tx, and outlasts a failed query.
+	// Runs the handler inside a savepoint. This emulates a transactional handler's transaction, and
+	// keeps a failed query from aborting the test's transaction.
 	async #run(run: JobRun, definition: InternalDefinition): Promise<void> {
 		const { parse = (payload: unknown) => payload, aroundJob } = definition;
 		const handler = requireHandler(definition);
@@ -125,13 +127,14 @@ class InlineRunner implements JobWriter {
 		}
 	}
 
-	// Like a worker, falls back to the queue's backoff if the server refuses the delay.
+	// Fails the job. Like a worker, falls back to the queue's backoff if the server rejects the
+	// delay.
 	async #fail(run: JobRun, error: unknown): Promise<void> {
 		const definition = this.#definitions.forJob(run)!;
 		const { retry, retryIn: delay } = planRetry(definition, run, error, this.#log);
 		const send = (retryIn: SqlValue) =>
 			this.#finish(run, FAIL_SQL, [errorText(error), retryIn, `${retry}`]);
-		await this.#writeUpdates(run); // so that the rollback keeps them
+		await this.#writeUpdates(run); // before the savepoint, so that they survive a rollback
 		await this.queryValue('SAVEPOINT jobq_fail');
 		try {
 			await send(delay);
@@ -145,7 +148,7 @@ class InlineRunner implements JobWriter {
 	}
 }
 
-// Returns the errors of the handlers.
+// Runs the jobs in the caller's transaction, and returns the errors that their handlers threw.
 export async function runInline(
 	db: Connection,
 	definitions: InternalDefinition[],
@@ -162,11 +165,13 @@ export async function runInline(
 	await inline.queryValue('RELEASE jobq_job');
 	await inline.queryValue('SELECT jobq.test_settle()::text');
 	const stopAt = await inline.queryValue(CLOCK_PLUS_INTERVAL_SQL, intervalParam(ahead, 'ahead'));
-	let checkedUntil = await inline.queryValue(CLOCK_PLUS_INTERVAL_SQL, '0'); // the claims see all that was due by then
+	// Every job that is due by this time is visible to the claims that follow.
+	let checkedUntil = await inline.queryValue(CLOCK_PLUS_INTERVAL_SQL, '0');
 	await inline.runReady(queues, stopAt);
 	let due;
 	do {
-		// A rate that has allowed a start since the last claim has no time to tell.
+		// If a rate limit has freed up since the last claim, it reports no next start time. Claim
+		// again after each lookup, so that we don't miss those jobs.
 		do due = await inline.queryValue(NEXT_DUE_SQL, arrayLiteral(queues), checkedUntil, stopAt);
 		while (await inline.runReady(queues, stopAt));
 		checkedUntil = await inline.queryValue(SET_CLOCK_SQL, due ?? stopAt);

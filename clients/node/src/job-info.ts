@@ -21,7 +21,7 @@ export interface Failure {
 	attempt: number;
 	/** The error message, if any. */
 	error: string;
-	/** The name of the worker that took the job. */
+	/** The name of the worker that claimed the job. */
 	worker: string;
 	/** When the attempt started, if known. */
 	startedAt: Date | null;
@@ -55,7 +55,7 @@ export interface JobInfo {
 	attempt: number;
 	/** The maximum number of attempts, including the first. */
 	maxAttempts: number | null;
-	/** The name of the worker that took the job. */
+	/** The name of the worker that claimed the job. */
 	worker: string | null;
 	/** The latest progress value that the handler reported. */
 	progress: Unchecked;
@@ -103,7 +103,7 @@ export interface JobRow {
 	run_at: string | null;
 	started_at: string | null;
 	finished_at: string | null;
-	next?: string | null; // the cursor of jobq.list_jobs()
+	next?: string | null; // page cursor from jobq.list_jobs()
 }
 
 interface FailureRow extends Pick<Failure, 'attempt' | 'error' | 'worker'> {
@@ -152,10 +152,10 @@ export function toJobInfo(row: JobRow): JobInfo {
 	};
 }
 
-// The column that a JobRow has in addition to those of jobq.job().
+// Computes JobRow's error_kind, which jobq.job() does not return.
 export const ERROR_KIND_COLUMN =
 	"CASE state WHEN 'dead' THEN jobq._error_kind(last_error) END AS error_kind";
 
-// Returns a query with one JSON text for each job that the call returns.
+// Builds a query that returns each job from a SQL function call as JSON text.
 export const selectJobs = (call: string) =>
 	`SELECT to_json(j)::text AS value FROM (SELECT *, ${ERROR_KIND_COLUMN} FROM ${call}) j`;

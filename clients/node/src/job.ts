@@ -55,7 +55,7 @@ export interface Job {
 	readonly token: string;
 	/**
 	 * Aborted when the handler should stop. Pass it to `fetch()` and other long-running calls. Its
-	 * `reason` is a {@link AbortReason}.
+	 * `reason` is an {@link AbortReason}.
 	 */
 	readonly signal: JobAbortSignal;
 	/**

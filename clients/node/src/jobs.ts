@@ -179,7 +179,7 @@ export async function findJob(
 	return queryValue(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
 }
 
-/** What {@link cancel} did. */
+/** The result of {@link cancel}. */
 export type CancelStatus = 'cancelled' | 'active' | 'finished' | 'not_found';
 
 /**
@@ -308,14 +308,14 @@ export async function retryDeadJobs(
 	checkConnection(db);
 	rejectNullOptions(options);
 	const values = [asText(queue, 'queue')];
-	// Make a single call. A loop might never finish, because retried jobs can die again.
+	// Make a single call. A loop might never finish, because retried jobs can fail again.
 	const { maxJobs = MAX_REDRIVE_JOBS } = options;
 	const args = appendNamedArguments('$1::text', values, { ...options, maxJobs }, REDRIVE_OPTIONS);
 	const sql = `SELECT jobq.redrive(${args})::text AS value ${IF_QUEUE_EXISTS}`;
 	return Number((await queryValue(db, sql, values)) ?? 0);
 }
 
-/** What {@link deleteJobs} did with one job. */
+/** The result of {@link deleteJobs} for one job. */
 export type DeleteStatus = 'ok' | 'active' | 'not_found';
 
 /**

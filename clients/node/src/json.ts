@@ -5,16 +5,16 @@
 
 import { randomUUID } from 'crypto';
 
-// Where and why a value would not survive JSON.
+// The path and description of a value that would not survive a JSON round trip.
 type LossyValue = [path: string, what: string];
 
-// Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
+// Repeating \d lets the regex engine skip most characters. With \d{16}, it examines every one.
 const SIXTEEN_DIGITS = new RegExp('\\d'.repeat(16));
 // At least 9e15, just below Number.MAX_SAFE_INTEGER. Timestamps in microseconds also have 16
 // digits, and must not send every claim through the slower path.
 const LONG_INTEGER = /(?:^|[\s,:[])-?(?:9\d{15}|\d{17})/;
 const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
-const BIGINT_MARKER = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
+const BIGINT_MARKER = `bigint ${randomUUID()} `; // prefix for bigints encoded as strings
 const QUOTED_BIGINT = new RegExp(`"${BIGINT_MARKER}(-?\\d+)"`, 'g');
 // How JSON.stringify() writes a NUL or a lone surrogate. A literal backslash can match, too.
 const NUL_OR_SURROGATE_ESCAPE = /\\u(?:0000|d[89a-f])/;
@@ -23,8 +23,8 @@ const hasLongInteger = (text: string) => SIXTEEN_DIGITS.test(text) && LONG_INTEG
 const exceedsSafeInteger = (token: string | bigint) =>
 	Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
 
-// Writes replace(number) in the place of each number that is too large to be exact. A pattern for
-// whole strings would overflow the stack for one with millions of escapes.
+// Replaces each number outside the safe integer range with replace(number). We track quotes by
+// hand, because a regex that matched whole strings would overflow the stack on millions of escapes.
 function replaceUnsafeNumbers(text: string, replace: (number: string) => string): string {
 	let inString = false;
 	return text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
@@ -33,7 +33,7 @@ function replaceUnsafeNumbers(text: string, replace: (number: string) => string)
 	});
 }
 
-// The caller states the type that it expects. It is not checked.
+// Like JSON.parse(), but decodes large integers as bigint. The result is not validated against T.
 export function parse<T = unknown>(text: string): T {
 	if (!hasLongInteger(text)) return JSON.parse(text) as T;
 	const marked = replaceUnsafeNumbers(text, (n) =>
@@ -51,7 +51,7 @@ function markLargeFloats(text: string | undefined): string | undefined {
 	return replaceUnsafeNumbers(text, (n) => `${BigInt(Number(n))}.0`);
 }
 
-// Writes replace(part) in the place of each part of the value.
+// Like stringify(), but passes each nested value through replace().
 export function stringifyWith(
 	value: unknown,
 	replace: (part: unknown) => unknown,
@@ -72,8 +72,8 @@ export function stringify(value: unknown): string | undefined {
 	}
 }
 
-// Says what JSON would change in the value, as [path, what], or returns null. A parse function can
-// restore what has a JSON form, such as a date or an instance of a class.
+// Finds the first value that would not survive a JSON round trip, or returns null. With hasParser,
+// dates and class instances are allowed, because the parse function can restore them.
 export function findLossyValue(value: unknown, hasParser: boolean): LossyValue | null {
 	switch (typeof value) {
 		case 'string':
@@ -97,7 +97,7 @@ function findLossyProperty(value: Record<string, unknown>, hasParser: boolean): 
 	const hasToJson = typeof value.toJSON === 'function';
 	if (hasToJson && hasParser) return null;
 	const isArray = Array.isArray(value);
-	// The test does not compare with Object.prototype, because a test runner can have its own.
+	// Don't compare with Object.prototype, because test runners can run code in another realm.
 	const prototype: unknown = Object.getPrototypeOf(value);
 	const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null;
 	const isRecord = Object.prototype.toString.call(value) === '[object Object]';
@@ -105,16 +105,16 @@ function findLossyProperty(value: Record<string, unknown>, hasParser: boolean): 
 		return ['', `an instance of ${value.constructor?.name}`];
 	}
 	for (const key of isArray ? value.keys() : Object.keys(value)) {
-		if (value[key] === undefined && !isArray) continue; // a missing member reads the same
+		if (value[key] === undefined && !isArray) continue; // still undefined after a round trip
 		const lossy = findLossyValue(value[key], hasParser);
 		if (lossy !== null) return [`${isArray ? `[${key}]` : `.${key}`}${lossy[0]}`, lossy[1]];
 	}
 	return null;
 }
 
-// Returns the JSON text of a payload of this definition. Throws a TypeError if it would change.
+// Serializes a payload. Throws a TypeError if it would not survive a JSON round trip.
 export function serializePayload(definition: { parse?: unknown }, payload: unknown = {}): string {
-	const text = stringify(payload); // this also refuses a circular value
+	const text = stringify(payload); // also throws on circular references
 	const lossy = findLossyValue(payload, definition.parse !== undefined);
 	if (lossy === null) return text!;
 	throw new TypeError(

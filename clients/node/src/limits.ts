@@ -8,8 +8,8 @@ import type { WorkerOptions } from './worker-options';
 export const MAX_MEMORY = Symbol.for('jobq.maxMemory');
 
 export class WorkerLimits {
-	claimedJobs = 0; // jobs that were claimed, and have a handler
-	stopReason: string | null = null; // why the worker takes no more jobs
+	claimedJobs = 0; // total jobs claimed, excluding those without a handler
+	stopReason: string | null = null; // why the worker has stopped claiming jobs
 	readonly untilEmpty: boolean;
 	#maxJobs;
 	#maxMemory;
@@ -35,7 +35,8 @@ export class WorkerLimits {
 	}
 
 	canClaim() {
-		// A worker that is too large from its start still runs a job, so that the queue moves.
+		// Run at least one job even if we start out over the memory limit, so that the queue makes
+		// progress.
 		const checksMemory = this.#maxMemory < Infinity && this.claimedJobs > 0;
 		if (this.jobsLeft <= 0) this.markReached(`reached the limit of ${this.claimedJobs} jobs`);
 		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
@@ -44,7 +45,8 @@ export class WorkerLimits {
 		return this.stopReason === null;
 	}
 
-	// A job that was taken has not run. If it counted, a worker could always end before its first.
+	// Stops counting a job that was claimed but never ran. Otherwise, a worker could keep reaching
+	// its limit without running a single job.
 	discountJob() {
 		this.claimedJobs--;
 		this.stopReason = null;

@@ -38,7 +38,7 @@ function adaptWinston(winston: WinstonLogger): Logger {
 export class WorkerLog {
 	#logger;
 
-	// The methods of the logger get the fields first, as those of pino do.
+	// The logger's methods take (fields, message), as in pino.
 	constructor(
 		logger: Logger = { info: printToStderr, warn: printToStderr, error: printToStderr },
 	) {
@@ -51,7 +51,7 @@ export class WorkerLog {
 	}
 
 	write(level: LogLevel, message: string, fields: LogFields = {}): void {
-		// No job may depend on the log, and the rejection of an async logger would end the program.
+		// A broken logger must not affect jobs, or crash the process with an unhandled rejection.
 		const onLoggerError = (err: unknown) =>
 			printToStderr({ err }, `${message} (written to stderr because the logger failed)`);
 		try {
@@ -61,7 +61,7 @@ export class WorkerLog {
 		}
 	}
 
-	// Logs a sentence about a job, which begins with that job.
+	// Logs a message about a job, prefixed with "job <id> (<name>)".
 	job(level: LogLevel, run: JobRun, message: string, extra?: LogFields): void {
 		const fields = { job_id: run.id, job_name: run.name, queue: run.queueName };
 		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...extra });

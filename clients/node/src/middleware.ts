@@ -1,5 +1,5 @@
-// Middleware: the application's code around a job or an enqueue. The first of a list is the
-// outermost.
+// Runs application middleware around handlers and enqueue calls. The first middleware in a list is
+// the outermost.
 
 import type { Job } from './job';
 import { Snooze, LeaseEnded, throwIfOutcome } from './outcomes';
@@ -46,16 +46,16 @@ export type EnqueueMiddleware = (jobs: NewJob[], next: () => Promise<void>) => u
 
 type Middleware<Argument> = (argument: Argument, next: () => Promise<void>) => unknown;
 
-// Returns a copy of the list that an option has.
+// Validates a middleware option, and returns a copy of the array.
 export function validateMiddleware<T>(chain: readonly T[] = [], option: string): T[] {
 	const isValid: boolean =
 		Array.isArray(chain) && chain.every((item) => typeof item === 'function');
 	return isValid ? [...chain] : throwInvalid(chain, option, 'an array of functions');
 }
 
-// Runs the work inside the middleware, and ends as the work did unless a middleware throws. So none
-// can turn a failure into a success, also not by leaving out an await. next() throws only the
-// errors for which fails() is true.
+// Runs work() inside the middleware chain. Unless a middleware throws, the caller gets work()'s own
+// result or error, so middleware can't turn a failure into a success, even by forgetting an await.
+// next() rethrows an error from work() only if isFailure() returns true for it.
 export async function runMiddleware<Argument, Result>(
 	chain: Middleware<Argument>[],
 	argument: Argument,
@@ -65,7 +65,7 @@ export async function runMiddleware<Argument, Result>(
 	const levels: Promise<void>[] = [];
 	let outcome: Promise<Result> | undefined;
 	let finished = false;
-	let thrown: unknown; // by the innermost failed level, even if an outer one caught it
+	let thrown: unknown; // the innermost error, even if an outer middleware caught it
 	const enter = async (depth: number) => {
 		if (depth < chain.length) {
 			throwIfOutcome(await chain[depth](argument, () => next(depth + 1)));
@@ -78,7 +78,8 @@ export async function runMiddleware<Argument, Result>(
 	};
 	function next(depth: number): Promise<void> {
 		if (depth in levels) throw new Error('middleware called next() twice');
-		// The caller has got an error and may try again, so the work must not happen after all.
+		// Ignore a late next() call. The caller has already received an error and may retry, so the
+		// work could end up running twice.
 		if (finished) return Promise.resolve();
 		const level = enter(depth);
 		levels[depth] = level.catch((error) => {
@@ -96,7 +97,8 @@ export async function runMiddleware<Argument, Result>(
 	throw thrown ?? new Error('middleware returned without calling next()');
 }
 
-// To snooze, to suspend, to be cancelled and to be stopped are no failures.
+// Runs a handler inside its middleware. Snoozing, suspension, cancellation and shutdown are not
+// reported to the middleware as failures.
 /** @internal */
 export function runJobMiddleware(
 	chain: JobMiddleware[],
@@ -109,7 +111,7 @@ export function runJobMiddleware(
 	const isFailure = (error: unknown) =>
 		run.abortReason === 'timeout' ||
 		!(run.abortReason !== null || error instanceof Snooze || error instanceof LeaseEnded);
-	// After a timeout, the attempt has failed however the handler ends.
+	// After a timeout, the attempt has failed whether the handler returns or throws.
 	const throwIfTimedOut = (options?: ErrorOptions) => {
 		if (run.abortReason === 'timeout') throw new Error(`${job.name} timed out`, options);
 	};
@@ -121,7 +123,7 @@ export function runJobMiddleware(
 			throwIfTimedOut({ cause });
 			throw cause;
 		}
-		if (!hasTx) throwIfTimedOut(); // a transaction that has committed has completed the job
+		if (!hasTx) throwIfTimedOut(); // a committed transaction has already completed the job
 		return value;
 	};
 	return runMiddleware(chain, job, runWithTimeoutCheck, isFailure);

@@ -68,11 +68,10 @@ function defineAction<Column extends string>(
 	return { columns: Object.keys(columns) as Column[], text: sql(batch) };
 }
 
-// Each round sends the actions in this order. Whatever needs the lease comes before anything that
-// gives it up. Completions come first among the latter, because the others release the rest of a
-// group lease.
+// Each round sends the actions in this order. Actions that need the lease come before those that
+// release it. Completions precede the other outcomes, which release the rest of a group lease.
 export const ACTION_STATEMENTS = {
-	// Log lines and the cost.
+	// Buffered log lines and cost updates.
 	update: defineAction(
 		{ value: 'jsonb', seq: 'int', cost: 'int' },
 		(batch) => `SELECT n::text,
@@ -123,7 +122,7 @@ export const ACTION_STATEMENTS = {
 			WITH ORDINALITY r (job_id, status, n)
 			WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`,
 	},
-	// Precedes the release, so that no other worker starts the released jobs.
+	// Sent before the release, so that no other worker can start the released jobs.
 	coolDown: defineAction(
 		{ queue: 'text', delay: 'interval', groupKey: 'text' },
 		(batch) => `SELECT n::text,
@@ -145,14 +144,14 @@ export const ACTION_STATEMENTS = {
 			($3::interval[])[cardinality($3::interval[])], no_handler => true)
 			WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'`,
 	},
-	// These two send nothing. See Results.flush() and Results.handOver().
+	// These two send nothing. See ResultWriter.flush() and ResultWriter.handOver().
 	flush: null,
 	handOver: null,
 } satisfies { [Name in Action]: BatchStatement<keyof ActionData[Name]> | null };
 
 export const OUTCOME_ACTIONS = new Set<Action>(['complete', 'fail', 'release', 'releaseUnhandled']);
 
-// Of the operations that a handler waits for, these never suspend its job.
+// Actions that a handler waits for, but that never suspend its job.
 export const STEP_ACTIONS = new Set<Action>(['step', 'checkpoint']);
 
 const jobColumns = (operations: Operation[]) => [
@@ -160,7 +159,8 @@ const jobColumns = (operations: Operation[]) => [
 	`{${operations.map(({ run }) => run.token).join()}}`,
 ];
 
-// Returns [text, values] for operations that have the same action, other than complete.
+// Builds the statement for a batch of operations with the same action, which must not be
+// 'complete'.
 export function buildStatement(operations: Operation[]): [text: string, values: string[]] {
 	const { text, columns } = ACTION_STATEMENTS[operations[0].action]!;
 	const column = (name: string) =>
@@ -168,9 +168,9 @@ export function buildStatement(operations: Operation[]): [text: string, values: 
 	return [text, [...jobColumns(operations), ...columns.map(column)]];
 }
 
-// Sends operations that have the same action with query(text, values), in a single statement that
-// waits at most lockTimeout milliseconds for a lock. Returns rows of [position, status, payload],
-// counting from 1. An outcome that needs no attention may have no row.
+// Sends a batch of operations with the same action as one statement, waiting at most lockTimeout
+// milliseconds for a lock. Returns [position, status, payload] rows, with 1-based positions.
+// Outcomes that were recorded normally may have no row.
 export async function sendBatch(
 	query: (text: string, values: Parameter[]) => Promise<Row[]>,
 	operations: Operation[],
@@ -186,13 +186,13 @@ export async function sendBatch(
 		return JSON.parse(rows ?? '[]') as ResponseRow[];
 	}
 	const [text, values] = buildStatement(operations);
-	// The server evaluates the condition first.
+	// The server evaluates this WHERE clause first, so lock_timeout applies to the subquery.
 	const withLockTimeout = `SELECT * FROM (${text}) limited
 		WHERE (SELECT set_config('lock_timeout', $${values.length + 1}, true)) <> ''`;
 	return query(withLockTimeout, [...values, lockTimeout]) as Promise<ResponseRow[]>;
 }
 
-// Returns the cool-down that a Snooze asks for, or null.
+// Returns the cool-down operation that a Snooze requests, or null if there is none.
 export function coolDownOperation(
 	run: JobRun,
 	{ delay, coolDown }: Snooze,

@@ -57,7 +57,7 @@ const OPTION_HINTS = new Map(
 
 const normalize = (name: string) => name.toLowerCase().replace(/[-_]/g, '');
 
-// Returns the name, and the name without each of its letters. Two names have one of these in common
+// Returns the normalized name and every variant with one letter deleted. Two names share a variant
 // if they differ by a missing, extra, wrong or misplaced letter.
 function spellingVariants(name: string): string[] {
 	const normalized = normalize(name);

@@ -1,4 +1,4 @@
-// The options of calls, and how they become arguments of SQL functions.
+// Converts API options to SQL function arguments.
 
 import type { SqlValue } from './database';
 import { stringify, ensureStorable } from './json';
@@ -17,7 +17,7 @@ function jsonbParam(value: unknown, option: string): string {
 	return ensureStorable(stringify(value) ?? throwInvalid(value, option, 'a JSON value'), option);
 }
 
-// How a value of each type of SQL becomes text.
+// For each SQL type, the function that validates a value and converts it to text.
 const PARAM_CONVERTERS = {
 	text: textParam,
 	int: integerParam,
@@ -33,12 +33,12 @@ const PARAM_CONVERTERS = {
 
 type SqlType = keyof typeof PARAM_CONVERTERS;
 
-// Maps each option of a call to its SQL argument.
+// Maps each option name to the name and type of its SQL argument.
 export type OptionTable = Record<string, [name: string, type: SqlType]>;
 
 type SqlArgument = [name: string, type: SqlType, text: string];
 
-// Takes the options by their types. Gives each one the name of its SQL argument, and its type.
+// Builds an OptionTable from option names grouped by SQL type. Argument names are in snake_case.
 export function defineOptions(byType: Partial<Record<SqlType, string[]>>): OptionTable {
 	const sqlName = (option: string) =>
 		option.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
@@ -87,7 +87,7 @@ export const QUEUE_OPTIONS = defineOptions({
 	'text[]': ['events'],
 });
 
-// Returns the options that are given, each as [the name of the SQL argument, its type, its text].
+// Converts options to SQL arguments, skipping null and undefined. Throws for an unknown option.
 export function toSqlArguments(options: object, known: OptionTable): SqlArgument[] {
 	const entries = Object.entries(options).filter(([, value]) => value !== undefined);
 	return entries.flatMap(([option, value]: [string, unknown]) => {
@@ -97,8 +97,8 @@ export function toSqlArguments(options: object, known: OptionTable): SqlArgument
 	});
 }
 
-// Throws unless the options are an object without null values. For calls in which an ignored option
-// would affect more jobs than intended, or keep a value that the caller meant to clear.
+// Throws unless options is an object with no null values. Use this where ignoring a null would
+// affect more jobs than intended, or keep a value that the caller meant to clear.
 export function rejectNullOptions(options: unknown): void {
 	checkObject(options);
 	for (const [option, value] of Object.entries(options)) {
@@ -106,7 +106,7 @@ export function rejectNullOptions(options: unknown): void {
 	}
 }
 
-// Appends the options that are given to the arguments of a call, as "name => $n".
+// Appends "name => $n" to args for each option that is set, and pushes its value onto values.
 export function appendNamedArguments(
 	args: string,
 	values: SqlValue[],
@@ -122,19 +122,18 @@ export function appendNamedArguments(
 	return call;
 }
 
-// Returns the options of one job that are given, as the object that jobq._enqueue() and
-// jobq.spawn() take.
+// Converts a job's options to the JSON object that jobq._enqueue() and jobq.spawn() expect.
 export function encodeJobOptions({
 	headers,
 	...options
 }: {
 	headers?: unknown;
 }): Record<string, unknown> {
-	// Half of a surrogate pair is replaced, as drivers do it. The server would refuse its escape.
+	// Replace lone surrogates, as drivers do for text parameters. The server rejects them in JSON.
 	const toEntry = ([name, , value]: SqlArgument) =>
 		[name, Buffer.from(value).toString()] as const;
 	const entries = toSqlArguments(options, ENQUEUE_OPTIONS).map(toEntry);
 	if (headers == null) return Object.fromEntries(entries);
-	jsonbParam(headers, 'headers'); // validates them
+	jsonbParam(headers, 'headers'); // called only for validation
 	return { ...Object.fromEntries(entries), headers };
 }

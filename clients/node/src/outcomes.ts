@@ -6,9 +6,9 @@ import { isError, throwInvalid, intervalParam } from './values';
 
 const ERROR_BRAND = Symbol.for('jobq.error');
 
-// Returns the base for one class of errors. A process can have several copies of this library, as
-// in the bundles of Next.js. So instanceof does not look at the prototype, but at the kind, which
-// is the same in all copies. For a subclass of the application it works as usual.
+// Creates a base class for which instanceof checks a brand instead of the prototype. This makes it
+// work across multiple copies of the library, as in Next.js bundles. Application subclasses keep
+// the normal instanceof behavior.
 function brandedErrorClass(
 	kind: string,
 ): new (message?: string, options?: { cause?: unknown }) => Error {
@@ -26,7 +26,7 @@ function brandedErrorClass(
 	};
 }
 
-// The arguments of Error for a reason, which can be a text or anything that was thrown.
+// Converts a reason, either a string or a thrown value, to arguments for the Error constructor.
 function toErrorArguments(reason: unknown): [message: string, options?: ErrorOptions] {
 	if (typeof reason !== 'object' || reason === null) return [reason as string];
 	return [(reason as Partial<Error>).message ?? 'the handler gave up', { cause: reason }];
@@ -84,7 +84,8 @@ export class Snooze extends brandedErrorClass('Snooze') {
 	}
 }
 
-// Returns what a handler has thrown, or a TypeError if that asks for something impossible.
+// Returns the handler's error, or a TypeError if it requests a group cool-down for an ungrouped
+// job.
 export function validateOutcome(run: { groupKey: string | null }, error: unknown): unknown {
 	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
 		return error;
@@ -184,8 +185,8 @@ const LEASE_ENDED_MESSAGES: Record<string, string> = {
 	stop: 'the worker is shutting down',
 };
 
-// Ends the handler of a job whose lease has ended, because the job is suspended or belongs to
-// another worker.
+// Thrown to unwind a handler that no longer holds its lease, for example because the job was
+// suspended or another worker has claimed it.
 export class LeaseEnded extends brandedErrorClass('LeaseEnded') {
 	constructor(reason: string | null) {
 		const message =

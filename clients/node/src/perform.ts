@@ -130,7 +130,7 @@ class TestJob implements Job {
 		return suspend(this, name, options, (_, { anyOf }) => this.#takeSignal(anyOf));
 	}
 
-	// The signals have come in the order in which they were given.
+	// Consumes the first matching signal, in the order in which the test listed them.
 	#takeSignal(anyOf: readonly string[]): Signal | null {
 		const position = this.#unreadSignals.findIndex(([name]) => anyOf.includes(name));
 		if (position < 0) return null;
@@ -154,7 +154,7 @@ class TestJob implements Job {
 		options: ChildOptions = {},
 	): Promise<Jsonified<Result>[]> {
 		checkChildArguments(step, child, payloads, options);
-		encodeJobOptions(options); // this checks them
+		encodeJobOptions(options); // called only for validation
 		const wait = () => this.#runChildren(child, payloads);
 		return childResults<Result>(
 			child,
@@ -162,7 +162,7 @@ class TestJob implements Job {
 		);
 	}
 
-	// Performs the children one after the other, with one attempt.
+	// Runs the child jobs sequentially, without retries.
 	async #runChildren(child: Definition, payloads: unknown[]): Promise<Child[]> {
 		requireHandler(child);
 		const options = { signals: this.#signals, tx: this.#tx };
@@ -178,7 +178,7 @@ class TestJob implements Job {
 	}
 }
 
-// The handler that a worker of the application has given to the definition.
+// Returns the handler that was last registered for the definition. Throws if there is none.
 export function requireHandler(definition: Definition): Handler {
 	const { handler } = definition as InternalDefinition;
 	if (handler) return handler;

@@ -7,7 +7,7 @@ import type { QueueSlots } from './slots';
 // A handler's tx option, and the queue that the handler serves.
 export type PoolUsage<Queue> = [tx: TransactionSource | undefined, queue: Queue];
 
-// The number of connections of a pool of pg. It is unknown for a function that runs a transaction.
+// Returns a pg pool's maximum size, or 0 if it is unknown, as it is when tx is a function.
 const poolSize = (tx: unknown) => (tx as { options?: { max?: number } })?.options?.max ?? 0;
 
 // Returns the queues that share each pool of known size.

@@ -10,29 +10,29 @@ export interface PostponedLease {
 	key: string;
 	operations: Operation[];
 	round: number;
-	nextBlockingRound: number; // the next try that waits for the lock
+	nextBlockingRound: number; // the next round that will wait for the lock
 }
 
-const INITIAL_LOCK_TIMEOUT_MS = 250; // for a lock, when something is sent for the first time
+const INITIAL_LOCK_TIMEOUT_MS = 250; // for an operation's first attempt
 export const MIN_LOCK_TIMEOUT_MS = 1;
-export const AUTO_LOCK_TIMEOUT = 0; // leaves the choice to lockTimeout()
+export const AUTO_LOCK_TIMEOUT = 0; // let lockTimeout() choose
 
-// The same for all jobs whose results must keep their order.
+// Jobs in the same group lease share a key, because their outcomes must be sent in order.
 const leaseKey = (run: JobRun) => (run.groupKey === null ? run.id : `${run.token} ${run.groupKey}`);
 
 export class PostponedOperations {
 	#leases = new Map<string, PostponedLease>();
 	#nextBlockingAt = 0;
-	lastLockConflictAt = -Infinity; // when a call has last met a lock
+	lastLockConflictAt = -Infinity; // when a statement last hit its lock timeout
 	#onDue;
 
-	// onDue(lease) is called when it is time for resend(lease).
+	// onDue(lease) is called when it is time to call retry() for that lease.
 	constructor(onDue: (lease: PostponedLease) => void) {
 		this.#onDue = onDue;
 	}
 
-	// Returns how long the next call waits for a lock. One transaction can lock many jobs, so first
-	// tries do not wait for a second after a call has met a lock.
+	// Returns the lock timeout for the next statement. One transaction can lock many jobs, so for
+	// one second after a lock conflict, even first attempts use the minimum timeout.
 	lockTimeout(requested: number): number {
 		if (requested !== AUTO_LOCK_TIMEOUT) return requested;
 		return performance.now() - this.lastLockConflictAt < 1000
@@ -75,11 +75,11 @@ export class PostponedOperations {
 		return updates;
 	}
 
-	// Passes a lease's operations to send(operations, wait), which can postpone them again.
+	// Retries a lease's operations through send(), which may postpone them again.
 	//
-	// Most tries don't wait for the lock. But a stream of short transactions can keep a job locked
-	// continuously, so tries 1, 2, 4 and so on do wait. However many jobs are locked, those tries
-	// take at most a fifth of the connection's time.
+	// Most retries don't wait for the lock. However, a stream of short transactions can keep a job
+	// locked continuously, so rounds 1, 2, 4 and so on do wait. These blocking retries use at most
+	// a fifth of the connection's time, no matter how many jobs are locked.
 	async retry(
 		lease: PostponedLease,
 		send: (operations: Operation[], lockTimeout: number) => Promise<void>,

@@ -31,14 +31,15 @@ import { unserializableValue } from './step-result';
 import type { MaybeObject, Resolvers, Unchecked } from './types';
 import { throwInvalid } from './values';
 
-const KILL_GRACE_MS = 2000; // what a handler has after its abort; less than a stopping worker waits
+const KILL_GRACE_MS = 2000; // from abort to SIGKILL; shorter than the worker's ABORT_GRACE_MS
 const IDLE_TIMEOUT_MS = 60000;
-const STARTUP_TIMEOUT_MS = 30000; // until the file calls serveHandler()
+const STARTUP_TIMEOUT_MS = 30000; // time allowed for a child to call serveHandler()
 
-// The method of a handler with which a worker lets a job wait for its process. The symbols are
-// global, because the two can come from different copies of the library.
+// Handler method that the worker calls to wait for a child process before it starts a job. These
+// symbols are global, because the handler and the worker can come from different copies of the
+// library.
 export const WITH_PROCESS = Symbol.for('jobq.withProcess');
-export const NOT_STARTED = Symbol.for('jobq.notBegun'); // returned if the job waited too long
+export const NOT_STARTED = Symbol.for('jobq.notBegun'); // the process was not ready in time
 
 /** @internal */
 export type ProcessHandler = HandlerFunction & {
@@ -49,11 +50,12 @@ export type ProcessHandler = HandlerFunction & {
 	) => Promise<unknown>;
 };
 
-// With these options of Node.js, a child would run something else than its file, or ask for the
-// port of the worker's debugger. It gets all others, such as a loader for TypeScript.
+// Node.js flags that would make a child run something other than its file, or compete for the
+// worker's debugger port. Children inherit all other flags, such as a TypeScript loader.
 const PARENT_ONLY_FLAGS = /^(-e|-pe?|--(eval|print|input-type|test|(inspect|watch)[\w-]*))(=|$)/;
 
-// Returns a value that serializes, or fails to, just as the step's result did in the child.
+// Restores a step result from the child. If the child could not serialize it, returns a placeholder
+// that throws the same error when serialized.
 function deserializeStep(serialized: SerializedStep): unknown {
 	return 'text' in serialized
 		? json.parse(serialized.text)
@@ -80,13 +82,14 @@ function remoteJob(job: ParentJob): RemoteJob {
 function childExecArgv() {
 	let keep = true;
 	return process.execArgv.filter((arg) => {
-		// Any other word is the value of the option before it.
+		// An argument without a dash is the previous flag's value, and is kept or dropped with it.
 		if (arg.startsWith('-')) keep = !PARENT_ONLY_FLAGS.test(arg);
 		return keep;
 	});
 }
 
-// Only serveHandler() makes a process end with its worker, so the worker kills those before it.
+// Children that have not called serveHandler() yet won't notice when the worker exits, so the
+// worker has to kill them.
 const startingChildren = new Set<HandlerProcess>();
 const killStartingChildren = () => startingChildren.forEach((child) => child.kill());
 
@@ -94,21 +97,21 @@ class HandlerProcess {
 	alive = true;
 	idleTimer?: NodeJS.Timeout;
 	killedDuringStartup = false;
-	overMemoryLimit = false; // it exceeded maxMemory after a job
+	overMemoryLimit = false; // exceeded maxMemory after its last job
 	#file;
 	#previousWasKilled;
 	#process;
-	#serverId: string | null = null; // the id in its messages, once it has called serveHandler()
+	#serverId: string | null = null; // tags the child's messages; set once it is ready
 	#startTimer;
 	#onStarted: (() => void) | null = null;
-	#error: unknown = null; // why it has ended
+	#error: unknown = null; // why the process failed
 	#job: Job | null = null;
-	#pendingRun: Resolvers<unknown> | null = null; // of the promise of run()
+	#pendingRun: Resolvers<unknown> | null = null; // settles the promise returned by run()
 
 	constructor(file: string, previousWasKilled: boolean) {
 		this.#file = file;
 		this.#previousWasKilled = previousWasKilled;
-		// In a process group of its own, so that kill() also ends what the handler has started.
+		// Give the child its own process group, so that kill() also reaches its subprocesses.
 		const detached = process.platform !== 'win32';
 		const options = {
 			serialization: 'advanced' as const,
@@ -136,8 +139,8 @@ class HandlerProcess {
 		return !this.alive && !this.isReady && !(this.#error instanceof Snooze);
 	}
 
-	// Waits until the process serves or has ended, or until the signal. Returns false if these
-	// milliseconds pass first.
+	// Waits until the process is ready, the process exits, or the signal is aborted. Returns false
+	// if startTimeout milliseconds pass first.
 	async waitUntilReady(startTimeout: number, signal: AbortSignal): Promise<boolean> {
 		if (!startingChildren.has(this) || signal.aborted) return true;
 		let timer: NodeJS.Timeout | undefined;
@@ -156,7 +159,7 @@ class HandlerProcess {
 		}
 	}
 
-	// The caller has waited for started().
+	// Runs a job in this process. The caller must await waitUntilReady() first.
 	async run(payload: unknown, job: Job & { [MAX_MEMORY]?: number }): Promise<unknown> {
 		if (!this.alive) throw this.#error;
 		if (job.signal.aborted) throw new Error('the job was aborted before its handler started');
@@ -170,7 +173,8 @@ class HandlerProcess {
 			this.#job = job;
 			return await new Promise((resolve, reject) => {
 				this.#pendingRun = { resolve, reject };
-				// Without a parse function, both payloads are one object, which is copied once.
+				// Without a parse function, payload and job.payload are the same object, so it is
+				// only serialized once.
 				this.#send({ run: pickJobFields(job), payload, maxMemory: job[MAX_MEMORY] });
 				job.signal.addEventListener('abort', abort);
 			});
@@ -195,7 +199,7 @@ class HandlerProcess {
 		try {
 			process.kill(-this.#process.pid!, 'SIGKILL');
 		} catch {
-			this.#process.kill('SIGKILL'); // it has no process group
+			this.#process.kill('SIGKILL'); // no process group, as on Windows
 		}
 	}
 
@@ -208,20 +212,21 @@ class HandlerProcess {
 
 	#keepEventLoopAlive(keep: boolean): void {
 		for (const handle of [this.#process, this.#process.channel]) {
-			// The channel of Bun has neither method.
+			// Bun's IPC channel has no ref() or unref().
 			if (keep) handle?.ref?.();
 			else handle?.unref?.();
 		}
 	}
 
-	// If it fails, the event exit tells why.
+	// Send errors are ignored, because the 'exit' event reports the underlying cause.
 	#send(message: WorkerMessage): void {
 		this.#process.send({ jobq: this.#serverId, ...message }, () => {});
 	}
 
 	#handleReady(serverId: string): void {
 		if (this.isReady) {
-			// A throw would reject the job too late if its result is the next message.
+			// Fail synchronously. If we threw, a result in the next message could settle the job
+			// first.
 			const text = `${this.#file} and its imports call serveHandler() more than once`;
 			this.#fail(new Error(text));
 			return;
@@ -238,9 +243,10 @@ class HandlerProcess {
 		if (this.isReady) {
 			this.#fail(new Error(`the handler process ${exitReason}`));
 		} else if (this.killedDuringStartup && !this.#previousWasKilled) {
-			// A service manager signals all processes, and only serveHandler() makes one ignore
-			// that. The job has not begun, so it loses no attempt. If the next process ends like
-			// that, too, the file does it itself, and its jobs must not snooze for ever.
+			// A service manager signals every process, and a child only ignores that once it has
+			// called serveHandler(). The job has not started, so snooze it rather than use up an
+			// attempt. If this happens twice in a row, assume that the module is killing itself and
+			// fail the job, so that it doesn't snooze forever.
 			this.#fail(new Snooze('1 s', `the handler process received ${signal} during startup`));
 		} else this.#failStartup(exitReason);
 	}
@@ -260,7 +266,7 @@ class HandlerProcess {
 		this.#pendingRun?.reject(error);
 	}
 
-	// The libraries of a handler can send messages, too.
+	// Ignore untagged messages, which other libraries in the child may send on the same channel.
 	#handleMessage(message: TaggedMessage<ChildMessage> | null): void {
 		if (typeof message?.jobq === 'string')
 			this.#dispatchMessage(message).catch((e) => this.#fail(e));
@@ -271,7 +277,7 @@ class HandlerProcess {
 			this.#handleReady(message.jobq);
 			return;
 		}
-		// A handler can still call after the end of its job.
+		// Ignore late calls from a handler whose job has already finished.
 		if (this.#job === null || message.job !== this.#job.id) return;
 		if ('overMemoryLimit' in message && message.overMemoryLimit) this.overMemoryLimit = true;
 		if ('result' in message) this.#pendingRun?.resolve(message.result);
@@ -290,7 +296,7 @@ class HandlerProcess {
 	}
 }
 
-// Throws if a part of what parse has made would reach the child without its class.
+// Throws if any object in a parsed payload would lose its class when cloned to the child.
 function checkCloneable(value: unknown, copy: unknown, seen = new Set()): void {
 	if (typeof value !== 'object' || value === null || seen.has(value)) return;
 	seen.add(value);
@@ -307,25 +313,25 @@ function checkCloneable(value: unknown, copy: unknown, seen = new Set()): void {
 	}
 }
 
-// The processes of one file.
+// A pool of child processes that all run the same handler file.
 class ProcessPool {
 	#file;
-	#idle: HandlerProcess[] = []; // the next one is the last
-	#previousWasKilled = false; // the last process was stopped at its start
-	#minIdle = 0; // idle processes that stay for ever
+	#idle: HandlerProcess[] = []; // used as a stack
+	#previousWasKilled = false; // the last process got SIGTERM or SIGINT during startup
+	#minIdle = 0; // number of processes exempt from the idle timeout
 
 	constructor(file: string) {
 		this.#file = file;
 	}
 
-	// Runs a job, however long it has to wait for its process.
+	// Runs a job, waiting as long as necessary for a process to start.
 	run(payload: unknown, job: Job): Promise<unknown> {
 		return this.withProcess(Infinity, job.signal, (run) => run(payload, job));
 	}
 
-	// Calls use(handler) with a handler that runs a job in one process, and returns its result.
-	// Returns NOT_STARTED instead if the start takes more than patience milliseconds. The process
-	// then continues to start, for the next job.
+	// Acquires a process, passes use() a handler that runs a job in it, and returns use()'s result.
+	// Returns NOT_STARTED if the process isn't ready within startTimeout milliseconds. It then
+	// keeps starting in the background, for a later job.
 	async withProcess(
 		startTimeout: number,
 		signal: AbortSignal,
@@ -334,14 +340,16 @@ class ProcessPool {
 		while (this.#idle.at(-1)?.alive === false) {
 			const exited = this.#idle.pop()!;
 			this.#previousWasKilled ||= exited.killedDuringStartup;
-			// If all starts failed while no job waits, no job would ever get their error.
+			// This process failed to start while no job was waiting for it. Wait for the next one
+			// without a timeout, or the startup error might never be reported.
 			if (exited.hasFailedToStart) startTimeout = Infinity;
 		}
 		const child = this.#idle.pop() ?? new HandlerProcess(this.#file, this.#previousWasKilled);
 		clearTimeout(child.idleTimer);
 		const wasReady = child.isReady;
 		const run: HandlerFunction = async (payload, job) => {
-			// What an earlier job has left behind can end the process while a middleware runs.
+			// Background work from an earlier job may have crashed the process while middleware was
+			// running. If so, use another process.
 			if (wasReady && !child.alive) return this.run(payload, job);
 			if (payload !== job.payload) checkCloneable(payload, deserialize(serialize(payload)));
 			return child.run(payload, job);
@@ -351,7 +359,8 @@ class ProcessPool {
 				? await use(run)
 				: NOT_STARTED;
 		} finally {
-			// With such a slow start, a job that comes seldom would otherwise never run.
+			// Startup takes longer than a job can wait. Keep one process warm from now on, or
+			// infrequent jobs would never run.
 			if (!child.isReady && child.alive) this.#minIdle = 1;
 			this.#previousWasKilled = child.killedDuringStartup;
 			if (child.overMemoryLimit) child.retire();

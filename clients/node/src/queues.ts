@@ -1,7 +1,7 @@
 // Inspects and manages queues, on the caller's connection and in its transaction.
 //
-// Queues are created on demand, so a role that may create them sees an unused queue as empty. The
-// statements test for that case themselves, because a server error would abort the transaction.
+// Queues are created on demand, so a missing queue looks empty to a role that may create it. The
+// statements check for that case themselves, because a server error would abort the transaction.
 
 import {
 	checkConnection,
@@ -56,7 +56,7 @@ export interface QueueInfo {
 	settings: QueueSettings;
 }
 
-// Skips a statement whose first parameter names an unused queue.
+// Skips the statement if queue $1 does not exist yet, but could be created on demand.
 export const IF_QUEUE_EXISTS = 'WHERE NOT jobq._can_create_queue($1::text)';
 
 const PURGE_OPTIONS = defineOptions({ 'text[]': ['states'], int: ['maxJobs'] });
@@ -79,7 +79,7 @@ const QUEUE_INFO_JSON_SQL = `json_build_object('name', q.queue, 'paused', q.paus
 	'completedTotal', q.completed_total,
 	'settings', json_build_object(${SETTING_NAMES.map(settingJsonPair).join()}))`;
 
-// Returns the value of a JSON expression for one queue, or null if the queue is unused.
+// Evaluates a JSON expression for one queue. Returns null if the queue has yet to be created.
 async function readQueue<T>(db: Connection, name: string, expression: string): Promise<T | null> {
 	const sql = `SELECT (SELECT ${expression}::text FROM jobq.queues q WHERE queue = $1::text)
 		AS value ${IF_QUEUE_EXISTS}`;
@@ -92,8 +92,7 @@ async function readQueue<T>(db: Connection, name: string, expression: string): P
 	throw Object.assign(new Error(message), { code: '42704' });
 }
 
-// Runs a statement whose first value is a queue name, and returns its rows. Creates the queue first
-// if it is unused.
+// Runs a statement whose first parameter is a queue name, creating the queue if necessary.
 export async function queryCreatingQueue<Row>(
 	db: Connection,
 	sql: string,

@@ -8,7 +8,7 @@ import type { QueueSlots } from './slots';
 const LIBRARY_VERSION = '1.0.0-rc1';
 const REPORT_INTERVAL_MS = 10000;
 const RESPONSE_TIMEOUT_MS = 5000;
-const FINAL_REPORT_TIMEOUT_MS = 1000; // the end of the worker waits no longer for its last report
+const FINAL_REPORT_TIMEOUT_MS = 1000; // longest that the final report may delay shutdown
 
 const REPORT_WORKER_SQL = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[],
 	$4::text, $5::text, $6::text::interval, $7::text::boolean)`;
@@ -39,14 +39,15 @@ export class WorkerReporter {
 		this.#queuesChanged = true;
 	}
 
-	// During trouble there is no report, because its success would count as the end of the trouble.
-	// A worker without queues is the exception: it has no claim that would reconnect.
+	// Don't report while the connection has an error, because a successful report would clear it
+	// even if claims still fail. A worker without queues is the exception: it sends no claims, so
+	// it relies on reports to reconnect.
 	isDue(now: number): boolean {
 		if (!this.#queuesChanged && now - this.#sentAt < REPORT_INTERVAL_MS) return false;
 		return this.#connection.lastError === null || this.#queues.length === 0;
 	}
 
-	// Never throws: the next claim finds out what is wrong.
+	// Errors are ignored, because the next claim will detect any problem.
 	async send(stopped = false) {
 		this.#sentAt = performance.now();
 		this.#queuesChanged = false;
@@ -65,7 +66,7 @@ export class WorkerReporter {
 			.catch(() => {});
 	}
 
-	// Removes the worker from the view, if the server answers soon.
+	// Removes the worker from jobq.workers. Gives up if the server doesn't respond quickly.
 	async sendStopped() {
 		if (this.#sentAt === -Infinity || this.#connection.lastError !== null) return;
 		await Promise.race([this.send(true), sleep(FINAL_REPORT_TIMEOUT_MS, null, { ref: false })]);

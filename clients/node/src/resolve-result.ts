@@ -5,12 +5,13 @@ import { isGeneratorObject } from 'util/types';
 import { throwIfOutcome } from './outcomes';
 import type { MaybeObject } from './types';
 
-const MAX_SEARCH_DEPTH = 4; // of the arrays and objects that are searched, which can form a circle
+const MAX_SEARCH_DEPTH = 4; // nesting limit, which also guards against cycles
 
 export const isPromise = (value: unknown): value is PromiseLike<unknown> =>
 	typeof (value as MaybeObject)?.then === 'function';
 
-// The members of an array or a plain object. A test runner can have its own Object.prototype.
+// Returns the values in an array or plain object. We don't compare with Object.prototype, because
+// test runners can run code in another realm.
 function nestedValues(value: object): unknown[] {
 	if (Array.isArray(value)) return value;
 	const prototype: unknown = Object.getPrototypeOf(value);
@@ -27,11 +28,12 @@ function rethrow(error: unknown): unknown {
 	throw error;
 }
 
-// Takes what a handler or a step has returned, and returns its result or a promise of it. It waits
-// for promises in arrays and objects, as from items.map(async ..), and refuses a generator.
-// refuse(error) is called for a generator or a getter that throws, but not for a rejected promise.
+// Resolves a handler's or step's return value, synchronously if possible. Promises nested in arrays
+// and objects are awaited, such as those from items.map(async ...). onError() is called for a
+// generator or a getter that throws, but not for a rejected promise.
 //
-// A returned outcome is thrown. A nested one is not, because it can belong to one job of a chunk.
+// A top-level Snooze, Discard or RetryIn is thrown. Nested ones are left alone, because a bulk
+// handler returns one outcome per job.
 export function resolveResult(
 	value: unknown,
 	onError = rethrow,
@@ -53,7 +55,7 @@ export function resolveResult(
 	const members = nestedValues(value).map(async (member) =>
 		resolveResult(member, onError, depth - 1),
 	);
-	// After a failure, the next attempt must not begin beside the rest of this one.
+	// Wait for all promises even if one rejects, so that a retry can't overlap with this attempt.
 	const all = Promise.allSettled(members).then(() => Promise.all(members));
 	if (Array.isArray(value)) return all;
 	const keys = Object.keys(value);

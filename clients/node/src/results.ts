@@ -45,11 +45,14 @@ import type { Parameter } from './statement';
 import type { JobWriter } from './worker-job';
 
 const RESPONSE_TIMEOUT_MS = 30000;
-const MAX_LAG_MS = 1000; // claims stop while an operation has been waiting longer than this
-const MAX_UNSENT_OPERATIONS = 10000; // and above this many outcomes, including postponed ones
+const MAX_LAG_MS = 1000; // stop claiming while an operation has been waiting longer than this
+// Stop claiming while more outcomes than this are unsent, including postponed ones.
+const MAX_UNSENT_OPERATIONS = 10000;
 const MAX_TRANSIENT_FAILURES = 5; // per operation; outcomes are retried without limit
-const PROGRESS_LOCK_TIMEOUT_MS = 100; // lock timeout: the handler's transaction may be finishing the job
-const UNHANDLED_SPACING_MS = 1; // spaces out jobs without a handler, so that they don't swamp the worker
+// Progress updates wait only briefly, because the handler's transaction may be finishing the job.
+const PROGRESS_LOCK_TIMEOUT_MS = 100;
+// Staggers the redelivery of jobs that have no handler, so that they don't swamp the worker.
+const UNHANDLED_SPACING_MS = 1;
 
 const NO_ROW: Partial<ResponseRow> = [];
 
@@ -61,9 +64,9 @@ const toAscii = (text: string) =>
 	text.replace(/[^\0-\x7f]/gu, (character) => `\\u{${character.codePointAt(0)!.toString(16)}}`);
 
 interface ResultsListener {
-	// The job's outcome was recorded, or never can be.
+	// Called once the job's outcome has been recorded, or we have given up on it.
 	onRecorded(run: JobRun): void;
-	// isBehind may have become false.
+	// Called when isBehind may have become false.
 	onCaughtUp(): void;
 }
 
@@ -72,10 +75,10 @@ export class ResultWriter implements JobWriter {
 	#log;
 	#listener;
 	#pending: Operation[] = []; // the operations for the next round
-	#queuedAt = Infinity; // when the oldest of them was added
-	#roundQueuedAt = Infinity; // the same for the round in progress
+	#queuedAt = Infinity; // when the oldest pending operation was added
+	#roundQueuedAt = Infinity; // like #queuedAt, for the round in flight
 	#unsentCount = 0; // outcomes that the server has not acknowledged
-	#dueLeases: PostponedLease[] = []; // postponed leases that are ready for another try
+	#dueLeases: PostponedLease[] = []; // postponed leases that are due for a retry
 	#postponed = new PostponedOperations((lease) => {
 		this.#dueLeases.push(lease);
 		this.#wake();
@@ -83,7 +86,7 @@ export class ResultWriter implements JobWriter {
 	#updates;
 	#sending = false;
 	#closed = false;
-	#unhandledRetryAt = 0; // when the last job without a handler comes back
+	#unhandledRetryAt = 0; // when the most recently released unhandled job is due again
 
 	constructor(connection: Connection, log: WorkerLog, listener: ResultsListener) {
 		this.#connection = connection;
@@ -98,7 +101,8 @@ export class ResultWriter implements JobWriter {
 		return performance.now() - oldest > MAX_LAG_MS || this.#unsentCount > MAX_UNSENT_OPERATIONS;
 	}
 
-	// The work is done, so a result without a JSON form is no reason to do it again.
+	// Serializes a handler's result. If that fails, logs the error and drops the result, rather
+	// than retrying a job that has succeeded.
 	encodeResult(run: JobRun, value: unknown): SqlValue {
 		try {
 			return value === undefined ? null : (json.stringify(value) ?? null);
@@ -147,8 +151,8 @@ export class ResultWriter implements JobWriter {
 		this.#addOutcome({ action: 'releaseUnhandled', run, delay });
 	}
 
-	// Sends an operation for a running handler. Returns its { status, payload } once it has
-	// committed. Throws LeaseEnded if the lease is lost, and otherwise the server's error.
+	// Sends an operation for a running handler, and resolves once it has committed. Throws
+	// LeaseEnded if the lease was lost. Other server errors are rethrown.
 	async call(operation: Operation): Promise<OperationResponse> {
 		const { action, run } = operation;
 		if (run.leaseGone) throw new LeaseEnded(run.abortReason);
@@ -163,25 +167,25 @@ export class ResultWriter implements JobWriter {
 		}
 	}
 
-	// Waits until the server has all earlier operations of the job's lease.
+	// Waits until all earlier operations for the job's lease have reached the server.
 	flush(run: JobRun): Promise<unknown> {
 		return this.#request({ action: 'flush', run });
 	}
 
-	// Sends the job's notes before its handler's transaction locks it. The handler may have locked
-	// it already, for example by replacing its own key, so this returns the notes that were
-	// postponed. The transaction has to write those itself.
+	// Flushes the job's buffered updates before the handler's transaction locks the job. The
+	// transaction may already hold that lock, for example after replacing the job's own unique key.
+	// Any updates that were postponed are returned, and the transaction must write them itself.
 	handOver(run: JobRun): Promise<BufferedUpdate[]> {
 		this.#addUpdates(run, { withProgress: true });
 		return this.#request({ action: 'handOver', run });
 	}
 
-	// The job waits for a signal, so there is nothing to send about this attempt.
+	// Suspending the job released its lease, so there is no outcome to send.
 	markSuspended(run: JobRun): void {
 		run.leaseGone = true;
 	}
 
-	// The run has buffered a log line, a cost or a progress value.
+	// Called when a handler has buffered a log line, a cost or a progress value.
 	onUpdateBuffered(run: JobRun): void {
 		this.#updates.add(run);
 	}
@@ -211,7 +215,7 @@ export class ResultWriter implements JobWriter {
 	#wake() {
 		if (this.#sending) return;
 		this.#sending = true;
-		// Operations from the same turn of the event loop share a round.
+		// Use setImmediate() to batch the operations from one event loop iteration.
 		inBaseContext(() => setImmediate(() => void this.#sendRound()));
 	}
 
@@ -234,7 +238,7 @@ export class ResultWriter implements JobWriter {
 			this.#wake();
 	}
 
-	// wait is the lock timeout in milliseconds, or AUTO_LOCK_TIMEOUT.
+	// lockWait is the lock timeout in milliseconds, or AUTO_LOCK_TIMEOUT.
 	async #sendAll(operations: Operation[], lockWait: number): Promise<void> {
 		const byAction: Partial<Record<Action, Operation[]>> = {};
 		for (const operation of operations) (byAction[operation.action] ??= []).push(operation);
@@ -251,7 +255,8 @@ export class ResultWriter implements JobWriter {
 		}
 	}
 
-	// Sends operations that have the same action, until each is finished or postponed.
+	// Sends a batch with a single action. On return, each operation has succeeded, failed or been
+	// postponed.
 	async #sendBatch(operations: Operation[], lockWait: number): Promise<void> {
 		const batch = this.#filterPostponed(operations);
 		if (batch.length === 0) return;
@@ -263,7 +268,7 @@ export class ResultWriter implements JobWriter {
 			return;
 		}
 		const rowsByPosition = new Map(rows.map((row) => [Number(row[0]) - 1, row]));
-		// Jobs whose results were too large, and later jobs of their groups.
+		// Resend completions whose results were too large, along with later jobs in their groups.
 		const toResend: Operation[] = [];
 		batch.forEach((operation, position) => {
 			const row = rowsByPosition.get(position) ?? NO_ROW;
@@ -276,8 +281,8 @@ export class ResultWriter implements JobWriter {
 		if (toResend.length > 0) await this.#sendBatch(toResend, lockWait);
 	}
 
-	// Returns the operations that can be sent now. The others must stay behind a postponed
-	// operation of their lease, so they are postponed too.
+	// Returns the operations that can be sent now. If a lease already has a postponed operation,
+	// its later operations are postponed too, to preserve their order.
 	#filterPostponed(operations: Operation[]): Operation[] {
 		const { action } = operations[0];
 		if (this.#postponed.isEmpty || action === 'progress' || action === 'coolDown') {
@@ -293,7 +298,8 @@ export class ResultWriter implements JobWriter {
 
 	#postpone(operation: Operation): void {
 		const { action, run, reply } = operation;
-		// An aborted handler's suspension would only hold up its outcome.
+		// Don't retry a suspension once the handler is aborted. It would only delay the job's
+		// outcome.
 		const isAbandoned =
 			run.abortReason !== null && (action === 'suspend' || action === 'await');
 		if (reply && (run.leaseGone || isAbandoned)) reply.reject(new LeaseEnded(run.abortReason));
@@ -317,7 +323,7 @@ export class ResultWriter implements JobWriter {
 		}
 	}
 
-	// Bisects a failed batch. The operation at fault is then postponed, repaired or given up.
+	// Bisects a failed batch to isolate the bad operation, then postpones, repairs or drops it.
 	async #recoverBatch(batch: Operation[], error: QueryError, lockWait: number): Promise<void> {
 		if (this.#closed) {
 			for (const operation of batch) this.#handleFailure(operation, error);
@@ -358,8 +364,8 @@ export class ResultWriter implements JobWriter {
 		);
 	}
 
-	// Returns operations to send in place of a rejected one, without the part that the server may
-	// have objected to. Returns none if there is nothing left to remove.
+	// Returns replacements for a rejected operation, omitting the data that may have caused the
+	// error. Returns an empty array if there is nothing left to try.
 	#repair(operation: Operation, error: QueryError): Operation[] {
 		const { action, run } = operation;
 		const isBadData = error.code?.startsWith('22');
@@ -369,7 +375,7 @@ export class ResultWriter implements JobWriter {
 			return [operation];
 		}
 		if (action === 'fail' && isBadData) {
-			// The database's encoding may lack a character.
+			// The error text may contain characters that the database encoding can't represent.
 			const ascii = toAscii(operation.error);
 			if (ascii !== operation.error) return [{ ...operation, error: joinTruncated([ascii]) }];
 			if (operation.retryIn === null) return [];
@@ -393,7 +399,7 @@ export class ResultWriter implements JobWriter {
 		operation.result = null;
 	}
 
-	// The server has run the operation.
+	// Handles the server's response to an operation.
 	#handleSuccess(operation: Operation, status?: SqlValue, payload?: SqlValue): void {
 		const { run, reply } = operation;
 		if (reply) reply.resolve({ status, payload });
@@ -414,7 +420,8 @@ export class ResultWriter implements JobWriter {
 		this.#finishOperation(operation);
 	}
 
-	// The operation will never succeed. A lost lease is reported by the heartbeat or the outcome.
+	// Gives up on an operation. A lost lease (JQ001) is not logged for buffered updates, because
+	// the heartbeat or the job's outcome reports it.
 	#handleFailure(operation: Operation, error: QueryError): void {
 		const { action, run, reply } = operation;
 		const log = (level: LogLevel, text: string) =>
@@ -439,9 +446,10 @@ export class ResultWriter implements JobWriter {
 		} else if (action === 'coolDown' && operation.groupKey === '') run.queue.pendingCoolDowns--;
 	}
 
-	// Releases jobs whose handlers do not stop, so that the end of the worker is no crash. Each
-	// waits for the length of its lease, so that it does not start beside its old run. If the
-	// transaction of a handler has locked its job, the others are released one by one.
+	// Releases jobs whose handlers are still running at shutdown, so that the server doesn't count
+	// a crash. Each job is delayed by its lease duration, to avoid overlapping with the old
+	// handler. If the batch fails, as when a handler's transaction has locked its job, we release
+	// the jobs one at a time.
 	async releaseRunning(runs: JobRun[], lockTimeout = '1s'): Promise<void> {
 		const values = [
 			arrayLiteral(runs.map((run) => run.id)),
@@ -462,7 +470,7 @@ export class ResultWriter implements JobWriter {
 		}
 	}
 
-	// Gives up what could not be sent.
+	// Stops retrying, and abandons any operations that can't be sent.
 	close() {
 		this.#closed = true;
 		this.#updates.close();

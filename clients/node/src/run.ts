@@ -22,30 +22,34 @@ export class JobRun {
 	readonly headers: Record<string, unknown> | null;
 	readonly steps: Record<string, unknown> | null;
 	readonly priority: number;
-	readonly enqueuedAt: number; // microseconds since 1970
+	readonly enqueuedAt: number; // microseconds since the Unix epoch
 	stepError: Error | null = null; // set if a step ran, but its result can never be stored
-	queue!: QueueSlots; // set by Claims; its name can be a pattern
-	leaseExpiresAt: number; // by the clock of this process
+	queue!: QueueSlots; // set by Claimer; its name may be a pattern
+	leaseExpiresAt: number; // local estimate, in performance.now() time
 	startedAt = 0;
-	nextInGroup: JobRun | null = null; // the next job of the same group lease
-	hasPredecessor = false; // it is not the first job of its group lease
+	nextInGroup: JobRun | null = null; // the next job in the same group lease
+	hasPredecessor = false; // true if an earlier job shares its group lease
 	abortReason: AbortReason | null = null; // why the handler was asked to stop
-	presumedLost = false; // only the local lease timer has aborted the handler
+	presumedLost = false; // aborted by the local lease timer, unconfirmed by the server
 	abortedAt = Infinity;
-	leaseGone = false; // nothing that the handler still does counts
+	leaseGone = false; // we no longer hold the lease, so the handler's outcome is ignored
 	finished = false; // the handler has returned
 	draining = false;
-	lockedByTx = false; // by the handler's transaction: calls of the worker would wait for it
+	// The handler's transaction has locked the job, so writes on the worker's connection would
+	// block.
+	lockedByTx = false;
 	onUnlocked: (() => void) | null = null;
-	finishingInTx = false; // that transaction ends the job, so even progress would wait
-	updates: UpdateBuffer | null = null; // created when the handler needs it
-	blockedJobId: string | null = null; // after its timeout, the id of the group's next job
+	// The handler's transaction is completing or suspending the job, so even a progress update
+	// would block.
+	finishingInTx = false;
+	updates: UpdateBuffer | null = null; // created on first use
+	blockedJobId: string | null = null; // the group's next job, held back after this one timed out
 	chunk: JobChunk | null = null;
 	controller: AbortController | null = null;
 	timeoutTimer?: NodeJS.Timeout;
 	#payload: unknown;
 
-	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from taken.
+	// row comes from jobq._dequeue_any(). Its lease and timeout are in milliseconds from claimedAt.
 	constructor(row: ClaimRow, claimedAt: number) {
 		this.id = row[0];
 		this.token = row[1];
@@ -55,7 +59,8 @@ export class JobRun {
 		this.maxAttempts = row[5];
 		this.leaseDuration = row[6];
 		this.deadline = claimedAt + (row[7] ?? Infinity);
-		// The jobs of a group lease share the deadline. Later, this one would lack too much time.
+		// All jobs in a group lease share one deadline. A job that started after groupStartDeadline
+		// would have lost too much of its timeout.
 		this.groupStartDeadline = row[7] ? claimedAt + Math.min(row[7] / 10, 1000) : Infinity;
 		this.queueName = row[8];
 		this.groupKey = row[9];
@@ -79,7 +84,7 @@ export class JobRun {
 		return `job ${this.id} (${this.name})`;
 	}
 
-	// The milliseconds until the lease or the timeout ends.
+	// Returns the milliseconds until the lease expires or the job times out, whichever comes first.
 	timeLeft() {
 		return Math.min(this.leaseExpiresAt, this.deadline) - performance.now();
 	}

@@ -1,4 +1,4 @@
-// Runs the handlers of the claimed jobs, each in a slot of its queue, and reports how they end.
+// Assigns claimed jobs to slots, runs their handlers, and reports the outcomes.
 
 import { AsyncResource } from 'async_hooks';
 import { setImmediate, setTimeout, clearTimeout } from 'timers';
@@ -23,19 +23,19 @@ import { WorkerJob } from './worker-job';
 
 const TIMEOUT_MESSAGE = 'timed out (exceeded the timeout set on the job or its queue)';
 const LEASE_NOT_RENEWED = 'its lease could not be renewed in time';
-const MAX_IMMEDIATE_STARTS = 16; // so few jobs start before the next claim is sent
-const MAX_SLOT_WAIT_MS = 200; // claimed jobs are released if no slot has become free within this time
-const MAX_UNHANDLED_NAMES = 100; // names of jobs without a handler that are logged
+const MAX_IMMEDIATE_STARTS = 16; // claims up to this size start their jobs synchronously
+const MAX_SLOT_WAIT_MS = 200; // release prefetched jobs if no slot frees up within this time
+const MAX_UNHANDLED_NAMES = 100; // limit on distinct unhandled job names to log
 export const MAX_TIMER_MS = 2 ** 31 - 1;
 const COMMITTED = Symbol("completed in the handler's transaction");
 
 export class JobRunner {
 	running = new Set<JobRun>();
-	stuck = new Set<JobRun>(); // handlers that still run long after their abort
+	stuck = new Set<JobRun>(); // handlers that are still running long after being aborted
 	unhandledNames = new Set<string>(); // names of jobs for which this worker has no handler
 	lostLeases = 0;
 	stopping = false;
-	startTimeoutFraction = 0.1; // the part of its time that a job waits for a child process to start
+	startTimeoutFraction = 0.1; // fraction of a job's timeout to wait for a child process
 	maxMemory?: number; // in bytes, for each child process
 	claimer!: Claimer; // set by connect()
 	results!: ResultWriter;
@@ -45,7 +45,6 @@ export class JobRunner {
 	#stopWorker;
 	#filling = false;
 
-	// giveUp stops the worker with an error.
 	constructor(
 		definitions: HandlerRegistry,
 		log: WorkerLog,
@@ -67,7 +66,7 @@ export class JobRunner {
 		return this.#definitions.forJob(run);
 	}
 
-	// Jobs have been claimed. Of the jobs of one group lease, these are the first.
+	// Accepts newly claimed jobs. For a group lease, runs contains only the first job.
 	accept(runs: JobRun[], size: number, now: number): void {
 		const queues = new Set<QueueSlots>();
 		const candidates = runs.filter((run) => run.attempt > 1 || run.groupKey !== null);
@@ -84,7 +83,8 @@ export class JobRunner {
 				else this.#fillSlots(slots);
 			}
 		};
-		// With more jobs, the server shall work on the next claim meanwhile.
+		// For a large claim, yield first, so that the server can work on the next claim while we
+		// start these jobs.
 		if (runs.length <= MAX_IMMEDIATE_STARTS) start();
 		else setImmediate(start);
 	}
@@ -97,11 +97,12 @@ export class JobRunner {
 		}
 	}
 
-	// Releases the jobs that would start beside a handler that has timed out, and is not stuck.
-	// These are its retry and one job of its group. That stops an ordered group, but no other.
+	// Releases jobs that would overlap with a timed-out handler that is still running, until that
+	// handler counts as stuck. This applies to the job's own retry and to one job from its group,
+	// which is enough to hold up a FIFO group without blocking a parallel group.
 	#deferBehindTimedOut(runs: JobRun[], now: number): void {
 		for (const timedOut of this.running) {
-			// The server can notice the timeout first.
+			// Allow a margin, because the server may notice the timeout before we do.
 			const margin = Math.min((timedOut.deadline - timedOut.startedAt) / 10, 1000);
 			if (now < timedOut.deadline - margin || now >= timedOut.deadline + this.#stuckAfter)
 				continue;
@@ -116,8 +117,8 @@ export class JobRunner {
 		}
 	}
 
-	// Starts jobs in all free slots. A handler that ends at once does not call this again from
-	// within.
+	// Starts jobs in all free slots. #filling prevents recursion when a handler returns
+	// synchronously.
 	#fillSlots(slots: QueueSlots): void {
 		if (this.#filling) return;
 		this.#filling = true;
@@ -144,7 +145,8 @@ export class JobRunner {
 		else this.#startHandler(run, definition);
 	}
 
-	// The slot of the job gathers more jobs, for at most half of the time that the job has left.
+	// Opens a chunk in this job's slot. We wait for more jobs for at most half of the job's
+	// remaining timeout.
 	#openChunk(run: JobRun, definition: Registration): void {
 		const chunk = new JobChunk(definition, run, (member) => this.findDefinition(member));
 		const wait = Math.min(chunk.handler.wait, (run.deadline - performance.now()) / 2);
@@ -182,7 +184,7 @@ export class JobRunner {
 		this.running.add(run);
 		let result;
 		try {
-			// What the handler puts into an AsyncLocalStorage stays with its job.
+			// Give each job its own async context, so that AsyncLocalStorage stores don't leak.
 			result = new AsyncResource('jobq').runInAsyncScope(
 				this.#callHandler,
 				this,
@@ -219,13 +221,14 @@ export class JobRunner {
 		};
 		const withProcess = (handler.run as ProcessHandler)[WITH_PROCESS];
 		if (hasTx || !withProcess) return invoke(handler.run);
-		// No code of the application runs until the process is ready, so the job can go back.
+		// No application code runs until the process is ready, so the job can safely be released if
+		// startup takes too long.
 		const startTimeout = Math.max(run.deadline - run.startedAt, 1) * this.startTimeoutFraction;
 		return withProcess(startTimeout, job.signal, invoke);
 	}
 
-	// Keeps a handler from beginning after its abort or its lease. If the process has been frozen,
-	// the timers can come too late for that.
+	// Throws if the job was aborted, timed out or outlived its lease before the handler could
+	// start. We can't rely on timers for this, because they fire late if the process was paused.
 	#checkCanStart(run: JobRun): void {
 		if (run.abortReason !== null)
 			throw new Error('the job was aborted before its handler started');
@@ -239,7 +242,7 @@ export class JobRunner {
 		handler: Handler,
 		value: unknown,
 	): Promise<typeof COMMITTED> {
-		if (run.hasPredecessor) await this.results.flush(run); // a group's jobs must complete in order
+		if (run.hasPredecessor) await this.results.flush(run); // complete a group's jobs in order
 		try {
 			await runInTransaction(handler.tx!, run, this.results, (tx, transaction) => {
 				this.#checkCanStart(run);
@@ -247,13 +250,13 @@ export class JobRunner {
 			});
 		} catch (error) {
 			if (!(error instanceof PoolClosedError)) throw error;
-			this.#stopWorker(error); // each further job would fail
+			this.#stopWorker(error); // all later jobs would fail too
 			throw new Snooze('1 s', error.message);
 		}
 		return COMMITTED;
 	}
 
-	// The attempt has failed when its time is over, whatever the handler does.
+	// Fails the attempt when its timeout expires, even if the handler keeps running.
 	#startTimeoutTimer(run: JobRun): void {
 		if (run.deadline - run.startedAt > MAX_TIMER_MS) return;
 		const remaining = Math.max(run.deadline - performance.now(), 0);
@@ -284,7 +287,8 @@ export class JobRunner {
 		this.#freeSlot(run.queue);
 	}
 
-	// The jobs of a lease end in their order. Those after one that has not completed go back.
+	// Records the outcomes for one lease in order. If a job did not complete, the jobs after it are
+	// released.
 	#finishChunkLease(lease: JobRun[], outcomes: JobChunk['outcomes']): void {
 		let completed = true;
 		for (const run of lease) {
@@ -301,19 +305,19 @@ export class JobRunner {
 		else this.#release(next);
 	}
 
-	// Whether the next job of the same group lease may start, after this one has completed.
+	// Returns whether the next job in the group lease may start, now that this job has completed.
 	#canContinueGroup({ draining, queue, nextInGroup: next }: JobRun): boolean {
 		if (draining || this.stopping || queue.closed || queue.busy > queue.limit) return false;
 		return next !== null && performance.now() <= next.groupStartDeadline;
 	}
 
-	// Reports how a handler has ended. Returns whether its job has completed.
+	// Reports a handler's outcome to the server. Returns whether the job completed.
 	#recordOutcome(run: JobRun, failed: boolean, value: unknown): boolean {
 		const now = performance.now();
 		clearTimeout(run.timeoutTimer);
 		this.running.delete(run);
 		if (run.abortReason !== null) this.stuck.delete(run);
-		run.payload = null; // the outcome may have to wait for the server
+		run.payload = null; // free the memory now, since sending the outcome may take a while
 		if (value === NOT_STARTED && !run.leaseGone) {
 			this.claimer.discountJobs(run);
 			this.results.release(run, '0', 'the handler process is still starting');
@@ -362,7 +366,7 @@ export class JobRunner {
 		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)[0]}`, fields);
 	}
 
-	// The slot goes to the next job of the same group lease, or becomes free.
+	// Passes the slot to the next job in the group lease, or frees it.
 	#advanceSlot(run: JobRun, completed: boolean): void {
 		run.finished = true;
 		if (run.nextInGroup) {
@@ -380,7 +384,7 @@ export class JobRunner {
 		this.#fillSlots(slots);
 	}
 
-	// The server knows how the job has ended.
+	// Called once the server has recorded the job's outcome.
 	onRecorded(run: JobRun): void {
 		this.claimer.claimed.delete(run);
 		if (this.stopping || this.claimer.claimed.size === 0) this.claimer.wake();
@@ -390,7 +394,7 @@ export class JobRunner {
 		this.claimer.wake();
 	}
 
-	// Aborts the handlers whose leases have run out by the local clock.
+	// Aborts handlers whose leases have expired according to the local clock.
 	abortExpired(now: number): void {
 		for (const run of this.running) {
 			if (now <= run.leaseExpiresAt || now >= run.deadline) continue;
@@ -405,7 +409,7 @@ export class JobRunner {
 		this.claimer.claimed.delete(run);
 		if (run.leaseGone) return;
 		if (performance.now() >= run.deadline) {
-			this.#log.job('warn', run, 'timed out'); // and the server has noticed it first
+			this.#log.job('warn', run, 'timed out'); // the server noticed before our timer fired
 			run.abort('timeout');
 		} else {
 			this.lostLeases++;
@@ -420,8 +424,8 @@ export class JobRunner {
 		run.leaseGone = true;
 	}
 
-	// Jobs of a name that no handler is for wait for another worker, perhaps one of a newer
-	// version.
+	// Releases a job that we have no handler for. Another worker, perhaps running newer code, may
+	// be able to handle it.
 	#releaseUnhandled(run: JobRun): void {
 		const name = run.name ?? '';
 		if (!this.unhandledNames.has(name) && this.unhandledNames.size < MAX_UNHANDLED_NAMES) {
@@ -437,8 +441,8 @@ export class JobRunner {
 		this.results.releaseUnhandled(run);
 	}
 
-	// Releases a job that has not started. The later jobs of its group lease go back with it. If
-	// the job before them has failed, they have gone back already, and the release changes nothing.
+	// Releases a job that has not started, along with the rest of its group lease. If the preceding
+	// job failed, the server has already released them, and this call is harmless.
 	#release(run: JobRun, delay = '0', reason: string | null = null): void {
 		run.finished = true;
 		run.leaseGone = true;
@@ -461,21 +465,23 @@ export class JobRunner {
 		}
 	}
 
-	// Slow jobs occupy all slots: what waits behind them is for other workers.
+	// Releases prefetched jobs that are waiting behind slow jobs, so that other workers can run
+	// them.
 	releaseOverdue(queues: QueueSlots[], now: number): void {
 		const overdue = (slots: QueueSlots) =>
 			slots.waiting > 0 && now - slots.lastStartAt > MAX_SLOT_WAIT_MS;
 		this.releaseWaiting(queues.filter(overdue));
 	}
 
-	// Logs handlers that were aborted before this time and still run. Returns a queue whose slots
-	// they all have, or undefined.
+	// Logs handlers that were aborted before cutoff and are still running. Returns a queue whose
+	// slots are all occupied by such handlers, if there is one.
 	findStuck(cutoff: number): QueueSlots | undefined {
 		let stuckQueue;
 		const counts = new Map<QueueSlots, number>();
 		const isStuck = (run: JobRun) =>
 			run.abortedAt <= cutoff && run.abortReason !== 'stop' && !run.presumedLost;
-		const chunks = new Map<JobChunk | null, boolean>(); // whether all jobs of each are
+		// Caches whether all of a chunk's jobs are stuck.
+		const chunks = new Map<JobChunk | null, boolean>();
 		for (const run of this.running) {
 			if (!isStuck(run)) continue;
 			const hasSlot = !chunks.has(run.chunk);
@@ -497,7 +503,7 @@ export class JobRunner {
 		for (const run of this.running) run.abort(reason);
 	}
 
-	// Gives up the handlers that do not stop. Returns when the server has their jobs back.
+	// Abandons the handlers that are still running, and waits until their jobs have been released.
 	async releaseRunning() {
 		const runs = [...this.running].filter((run) => !run.leaseGone);
 		for (const run of runs) {

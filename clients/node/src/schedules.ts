@@ -59,7 +59,8 @@ type ScheduleRow = Omit<ScheduleInfo, 'nextRunAt' | 'lastRunAt'> &
 	Record<'nextRunAt' | 'lastRunAt', string | null>;
 
 const PAGE_SIZE = 1000;
-// The view is sorted by name. An ORDER BY beside the LIMIT could read all schedules.
+// The view is already sorted by name. An ORDER BY in the subquery could force a scan of all
+// schedules before the LIMIT applies.
 const LIST_SCHEDULES_SQL = `SELECT to_json(s)::text AS value FROM (
 	SELECT name, queue, cron, timezone, state, paused, missed, overlap, job_name AS "jobName",
 		payload, headers, priority, max_attempts AS "maxAttempts", group_key AS "groupKey", cost,
@@ -123,8 +124,8 @@ export async function scheduleInSameQueue(
 	save: (onConflict: 'keep' | 'replace' | 'error') => Promise<string | null>,
 ): Promise<void> {
 	const sql = 'SELECT queue AS value FROM jobq.schedules WHERE name = $1::text';
-	// If a concurrent call creates the schedule first, 'keep' does nothing and we look again. The
-	// second try fails if the transaction's snapshot still cannot see that schedule.
+	// If a concurrent call creates the schedule first, 'keep' is a no-op and we check again. The
+	// second attempt fails if our snapshot still cannot see that schedule.
 	for (const onConflict of ['keep', 'error'] as const) {
 		const current = await queryValue(db, sql, [name]);
 		if (current === queue) {

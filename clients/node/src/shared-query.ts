@@ -10,11 +10,11 @@ interface PollRequest extends Resolvers<unknown> {
 	startAfter: string | number;
 }
 
-const POLL_INTERVAL_MS = 100; // between two queries
-const OUTAGE_TIMEOUT_MS = 30000; // how long the server may be away
+const POLL_INTERVAL_MS = 100;
+const OUTAGE_TIMEOUT_MS = 30000; // how long to keep retrying while the server is unreachable
 
-// The requests for the next round, of each database that is asked. This only saves queries: a
-// second copy of the package has its own rounds.
+// Requests waiting for the next poll, by pool. Sharing is only an optimization, so it is fine for a
+// second copy of the library to poll separately.
 const pendingRequests = new WeakMap<Connection, PollRequest[]>();
 
 function isTransient(error: unknown): boolean {
@@ -42,7 +42,8 @@ async function queryWithRetry(
 	}
 }
 
-// A request that the server refuses, such as one for a dropped queue, does not fail the others.
+// Runs one query for all requests. If the server rejects it, retries them individually, so that one
+// bad request (for a dropped queue, say) doesn't fail the others.
 async function resolveRequests(
 	db: Connection,
 	sql: string,
@@ -73,8 +74,8 @@ async function pollLoop(db: Connection, pending: PollRequest[]): Promise<void> {
 	pendingRequests.delete(db);
 }
 
-// Returns the row for this request from the next round. The statement gets an array of subjects
-// and one of positions, and returns a row for each pair, in their order.
+// Adds a request to the next poll, and returns its row. The statement takes parallel arrays of
+// subjects and positions, and must return one row per request, in order.
 export function pollShared<Row>(
 	db: Connection,
 	sql: string,

@@ -1,9 +1,9 @@
-// Turns SIGTERM and SIGINT into calls of stop(), for runUntilSignal().
+// Stops the worker on SIGTERM or SIGINT, for runUntilSignal().
 
-// npm and the like pass on the SIGINT that the terminal has also sent to this process.
+// One Ctrl-C can deliver SIGINT twice: from the terminal, and forwarded by a wrapper such as npm.
 const SIGINT_DEBOUNCE_MS = 100;
 
-// Returns the function that gives the signals back.
+// Returns a function that removes the signal handlers.
 export function installSignalHandlers(worker: { stop(grace?: number): unknown }): () => void {
 	let firstSigint: number | null = null;
 	const onSigterm = () => worker.stop();

@@ -3,13 +3,13 @@
 import type { JobChunk } from './chunk';
 import type { JobRun } from './run';
 
-const PREFETCH_WINDOW_MS = 20; // jobs are claimed that will start within this time
+const PREFETCH_WINDOW_MS = 20; // prefetch as many jobs as we expect to start within this time
 const MAX_PREFETCH_BYTES = 4e6; // per queue
 const RATE_SAMPLE_MS = 5;
 const MIN_CLAIM_WAIT_MS = 20;
 const MAX_LOGGED_QUEUES = 10;
 
-// Whether the name is that of the queue, or a pattern that stands for it.
+// Returns whether name matches the queue, either exactly or as a prefix pattern such as "mail*".
 export const matchesQueue = (name: string, queue: string) =>
 	name === queue || (name.endsWith('*') && queue.startsWith(name.slice(0, -1)));
 
@@ -49,22 +49,23 @@ export function describeQueues(queues: QueueSlots[]): string {
 
 export class QueueSlots {
 	readonly name: string;
-	retryAt = 0; // the queue has refused a claim and is left alone until then
-	lastError: string | null = null; // why it has refused
+	retryAt = 0; // after a failed claim, skip the queue until this time
+	lastError: string | null = null; // why the last claim failed
 	busy = 0;
-	chunkSize = 1; // how many jobs one slot can take
-	openChunks = new Set<JobChunk>(); // chunks that have a slot, and wait for more jobs
-	pendingCoolDowns = 0; // cool-downs of the queue that the server does not have yet
-	claimIsStale = false; // one has begun since the last claim was sent, so its jobs must not start
+	chunkSize = 1; // maximum jobs per slot
+	openChunks = new Set<JobChunk>(); // chunks that hold a slot and are still filling
+	pendingCoolDowns = 0; // queue cool-downs that have not reached the server yet
+	// The last claim raced with a cool-down, so its jobs must be released instead of started.
+	claimIsStale = false;
 	limit; // the concurrency, or 0 once the queue has been removed from the worker
 	#maxPrefetch;
-	#ready: JobRun[] = []; // claimed jobs that have no slot yet; of a group lease, only the first
+	#ready: JobRun[] = []; // jobs waiting for a slot; only the first job of each group lease
 	#readyHead = 0;
-	#finishRate = 0; // jobs per millisecond that have ended lately
+	#finishRate = 0; // recent throughput, in jobs per millisecond
 	#finishedInSample = 0;
 	#sampleStartedAt = 0;
-	#meanJobSize = 1; // of a job, the mean; it rises at once, and falls slowly
-	#meanRunTime: number | null = null; // of a job, the mean in milliseconds
+	#meanJobSize = 1; // moving average that rises immediately and decays slowly
+	#meanRunTime: number | null = null; // moving average, in milliseconds
 	lastStartAt = 0;
 
 	constructor(name: string, limit: number, maxPrefetch: number) {
@@ -103,8 +104,9 @@ export class QueueSlots {
 		return Math.max(capacity + this.prefetch - this.waiting, minimum);
 	}
 
-	// How many jobs of one group a slot can run within the same time. It must not follow the rate:
-	// a group waits for a commit after each lease, so short leases would keep the rate low.
+	// How many jobs to claim per group lease: as many as one slot can run within the prefetch
+	// window. We use the run time rather than the throughput, because a group waits for a commit
+	// after each lease. Small leases would keep the throughput low, and so never grow.
 	get groupBatchSize() {
 		const prefetchable = Math.min(
 			PREFETCH_WINDOW_MS / (this.#meanRunTime ?? Infinity),
@@ -113,8 +115,8 @@ export class QueueSlots {
 		return Math.min(64, Math.max(this.chunkSize, Math.floor(prefetchable)));
 	}
 
-	// When one of the busy slots will probably be free, in milliseconds from now. Jobs that run
-	// longer than usual are expected to run as long again.
+	// Estimates the milliseconds until a slot is free. If jobs are running longer than usual, we
+	// assume that they are halfway done.
 	timeUntilFreeSlot(now: number): number {
 		return Math.max(
 			(this.#meanRunTime ?? 0) / this.limit,
@@ -129,11 +131,11 @@ export class QueueSlots {
 		this.#meanJobSize = Math.max(size, this.#meanJobSize + (size - this.#meanJobSize) / 16);
 	}
 
-	// The next job that gets a slot, or undefined.
+	// Assigns a slot to the next waiting job. Returns undefined if there is no job or no free slot.
 	take(now: number): JobRun | undefined {
 		if (this.busy >= this.limit || this.#readyHead === this.#ready.length) return undefined;
 		const run = this.#ready[this.#readyHead++];
-		// Under load, the array is never used up.
+		// Compact the array periodically, because under load it never empties.
 		if (this.#readyHead * 2 >= this.#ready.length) {
 			this.#ready = this.#ready.slice(this.#readyHead);
 			this.#readyHead = 0;
@@ -143,14 +145,14 @@ export class QueueSlots {
 		return run;
 	}
 
-	// Offers each job that has no slot yet to the function, which says whether it has taken it.
+	// Calls take() for each waiting job, and removes the jobs for which it returns true.
 	takeMatching(take: (run: JobRun) => boolean): void {
 		this.#ready = this.#ready.slice(this.#readyHead).filter((run) => !take(run));
 		this.#readyHead = 0;
 	}
 
-	// All jobs that have no slot yet; they are to be released. No more are prefetched until jobs
-	// end quickly again.
+	// Removes and returns all waiting jobs, for the caller to release. Prefetching stops until jobs
+	// are finishing quickly again.
 	takeAll() {
 		this.#finishRate = 0;
 		const runs = this.#ready.slice(this.#readyHead);

@@ -3,7 +3,7 @@
 // worker with small claims uses 40% more CPU.
 //
 // pg documents submit(), but not the response callbacks, which pg-cursor also relies on. The test
-// "a direct connection prepares the frequent statements" detects changes to them.
+// "a direct connection prepares frequent statements" detects changes to them.
 
 import type { Client, Submittable } from 'pg';
 import type { Writable } from 'stream';
@@ -14,9 +14,10 @@ export type Row = SqlValue[];
 
 export interface StatementConfig {
 	text: string;
-	name?: string; // set if the session should keep it as a prepared statement
-	isPrepared?: boolean; // the session already has it
-	// Runs it in an explicit READ COMMITTED transaction. After an error, the caller must roll back.
+	name?: string; // set for prepared statements
+	isPrepared?: boolean; // already prepared in this session
+	// Wraps the statement in a READ COMMITTED transaction. After an error, the caller must roll
+	// back.
 	overridesIsolation?: boolean;
 }
 
@@ -70,7 +71,7 @@ class Statement implements Submittable {
 			if (this.#overridesIsolation)
 				sendUnnamed(connection, 'BEGIN ISOLATION LEVEL READ COMMITTED');
 			if (!this.#isPrepared) {
-				// After an error, the name can be taken or not.
+				// A failed execution may have left the statement prepared, so close it first.
 				if (this.#name) connection.close({ type: 'S', name: this.#name });
 				connection.parse({ text: this.#text, name: this.#name });
 			}
@@ -87,7 +88,7 @@ class Statement implements Submittable {
 		this.#rows.push(fields);
 	}
 
-	// The commit comes after this, and can still fail.
+	// Don't report success until ReadyForQuery, because the commit can still fail.
 	handleCommandComplete() {}
 
 	handleReadyForQuery() {
@@ -99,7 +100,7 @@ class Statement implements Submittable {
 	}
 }
 
-// Runs a statement, and returns what read(rows) returns.
+// Runs a statement, and resolves to the result of read(rows).
 export function executeStatement<T>(
 	client: Client,
 	statement: StatementConfig,

@@ -34,13 +34,13 @@ export function checkStepArguments(name: string, run: unknown): void {
 	checkFunction(run, `the second argument of step "${name}"`);
 }
 
-// Returns the result of the function of a step.
+// Calls a step's function, in a context that prefixes nested steps and waits with its name.
 export function runStep(job: Job, step: string, run: () => unknown): Promise<unknown> {
 	return runningStep.run({ job, step }, async () => resolveResult(run(), unserializableValue));
 }
 
-// Returns the result of step(), which gets the full name. Throws if the job has had a result under
-// this name in this run: the second step would get that result, and never do its work.
+// Calls step() with the qualified step name. Throws if the name was already used in this run,
+// because the second step would get the first one's saved result instead of running.
 export async function withUniqueStepName<T>(
 	job: Job,
 	localName: string,
@@ -57,13 +57,13 @@ export async function withUniqueStepName<T>(
 	};
 	check();
 	const result = await step(name);
-	check(); // the other one may have run at the same time
+	check(); // a concurrent step may have used the same name
 	steps.add(name);
 	return result;
 }
 
-// Returns the result of wait(), which gets the full name. The waits of a name are numbered, so that
-// each one gets another signal: "vote", "vote#2".
+// Calls wait() with the qualified wait name. Repeated names are numbered ("vote", "vote#2"), so
+// that each wait consumes a different signal.
 export async function withNextWaitName<T>(
 	job: Job,
 	localName: string,

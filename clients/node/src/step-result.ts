@@ -15,7 +15,7 @@ export function serializeStepResult(result: unknown): string {
 	return text;
 }
 
-// Stands in for a result that is already known to have no JSON form, so storeStep() reports it.
+// Returns a placeholder that throws the error when serialized, so that storeStep() reports it.
 export function unserializableValue(error: unknown): object {
 	return {
 		toJSON() {

@@ -1,5 +1,5 @@
-// Reads the events of a queue. It polls jobq.events(), because LISTEN does not work behind a
-// pooler, and would not tell what a broken connection has missed.
+// Streams queue events. We poll jobq.events(), because LISTEN does not work behind a pooler and
+// can't detect events that were missed while disconnected.
 
 import { inspect } from 'util';
 import { checkConnection, type Connection, type SqlValue } from './database';
@@ -80,7 +80,7 @@ interface EventRow extends Pick<
 	result: unknown;
 }
 
-// The results of START and READ.
+// Result types for START_POSITION_SQL and READ_EVENTS_SQL.
 interface StartPositionRow {
 	events: SqlValue;
 	alert: SqlValue;
@@ -91,8 +91,8 @@ type EventTuple = [row: EventRow, jobId: SqlValue, delay: number | null, duratio
 
 type EventFilter = readonly EventName[] | undefined;
 
-const MAX_EVENTS = 100000; // the most that jobq.events() returns
-// What a queue with the events {all} reports.
+const MAX_EVENTS = 100000; // row limit for one jobq.events() call
+// The events that the setting 'all' enables.
 const QUEUE_EVENTS: string[] = [
 	'waiting',
 	'active',
@@ -112,7 +112,8 @@ const EVENT_NAMES = [...QUEUE_EVENTS, 'dead_alert', 'lost'];
 const UNNEST_REQUESTS_SQL = `unnest($1::text::text[], $2::text::bigint[])
 	WITH ORDINALITY f (queue, start_after, n)`;
 
-// After position 0 the first row is "lost", so there is a position even if there is no event.
+// Reading from position 0 starts with a "lost" row, so we get a position even if there are no
+// events.
 const START_POSITION_SQL = `SELECT array_to_json(q.events)::text AS events, q.alert_dead::text AS alert,
 	coalesce(e.max, f.start_after)::text AS position, e.count::text AS count
 	FROM ${UNNEST_REQUESTS_SQL} LEFT JOIN jobq.queues q USING (queue), LATERAL (
@@ -126,7 +127,7 @@ const READ_EVENTS_SQL = `SELECT (SELECT json_agg(json_build_array(e, e.job_id::t
 	FROM ${UNNEST_REQUESTS_SQL}
 	ORDER BY f.n`;
 
-// Throws unless the queue reports the wanted events, or any event if none is named.
+// Throws unless the queue publishes all requested events. Without a filter, any event will do.
 function checkEventsEnabled(
 	queue: string,
 	eventFilter: EventFilter,
@@ -231,6 +232,6 @@ export async function subscribe(
 			start?.position ?? 0,
 		);
 		checkEventsEnabled(name, events, start);
-	} while (Number(start.count) === MAX_EVENTS); // the server can keep more than one call returns
+	} while (Number(start.count) === MAX_EVENTS); // a full page, so there may be more events
 	return eventsAfter(db, name, start.position, events, signal);
 }

@@ -111,7 +111,7 @@ export async function runAll(
 	if (errors.length > 0 && !ignoreErrors) throw errors[0];
 }
 
-// Returns the errors of the handlers.
+// Runs the jobs in a temporary worker, and returns the errors that their handlers threw.
 async function runInWorker(
 	database: Database,
 	definitions: Definition[],
@@ -178,7 +178,7 @@ async function waitIdle(
 	for (const deadline = performance.now() + RUN_ALL_TIMEOUT_MS; ;) {
 		const idle = await queryValue(WAIT_IDLE_SQL, [arrayLiteral(queues), until]);
 		const { unknown, problems } = worker.health();
-		// They would come back again and again.
+		// Jobs without a handler would be redelivered over and over as the clock advances.
 		if (until && unknown.length > 0)
 			throw new Error(`no handler for jobs named ${unknown.join()}`);
 		if (idle === 't') return;

@@ -6,16 +6,16 @@ import { isError } from './values';
 
 export type JobHeaders = Record<string, unknown> | null | undefined;
 
-// npm installs this optional dependency, so a bundler finds it and has nothing to warn of.
+// npm installs optional dependencies by default, so bundlers can resolve this without a warning.
 let api: typeof OpenTelemetry | undefined;
 try {
 	// eslint-disable-next-line @typescript-eslint/no-require-imports -- an import can't be optional
 	api = require('@opentelemetry/api') as typeof OpenTelemetry;
 } catch {
-	// Without it, nothing is traced.
+	// The package is not installed, so tracing is disabled.
 }
 
-// The headers that carry the active trace; undefined if there is none.
+// Returns headers that propagate the active trace, or undefined if there is none.
 function traceHeaders() {
 	if (!api || !api.trace.getActiveSpan()) return undefined;
 	const headers = {};
@@ -40,13 +40,13 @@ export function injectMany<Options extends { headers?: JobHeaders[] }>(
 	};
 }
 
-// The API is there even if the application has set up no tracing.
+// The API package may be installed even though the application has not registered a provider.
 function isTracingEnabled({ trace }: typeof OpenTelemetry): boolean {
 	const provider: Partial<OpenTelemetry.ProxyTracerProvider> = trace.getTracerProvider();
 	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
 }
 
-// Runs a handler in a span of its own, which is linked to the span that has enqueued the job.
+// Runs a handler in a new span, linked to the span that enqueued the job.
 export function withJobSpan(job: Job, run: () => unknown): unknown {
 	if (!api || !isTracingEnabled(api)) return run();
 	const producer =

@@ -1,4 +1,4 @@
-// Handlers whose writes commit together with the completion of their job.
+// Runs transactional handlers, whose writes commit atomically with the job's completion.
 
 import type { Pool, PoolClient } from 'pg';
 import { setInterval, clearInterval } from 'timers';
@@ -14,11 +14,12 @@ import type { JobWriter } from './worker-job';
 type TransactionHandler = (tx: Connection, writer: JobWriter) => unknown;
 type HandlerStatus = 'completed' | 'suspended' | 'deferred';
 
-// The mark ends with the transaction. SET takes no snapshot, so the handler can still choose its
-// isolation level.
+// This marker disappears when the transaction ends, which lets us detect a handler that commits or
+// rolls back. SET takes no snapshot, so the handler can still choose its isolation level.
 const SET_TX_MARKER_SQL = "SET LOCAL jobq_worker.tx = 'on'";
 const HAS_TX_MARKER_SQL = "current_setting('jobq_worker.tx', true) = 'on'";
-// A router has no tables. It would commit each call at once.
+// Detects a router by its lack of jobq tables. A router would commit each call immediately, outside
+// the handler's transaction.
 const IS_ROUTER_SQL = "to_regnamespace('jobq_internal') IS NULL";
 const TX_GUARD_SQL = `WHERE ${HAS_TX_MARKER_SQL} AND NOT ${IS_ROUTER_SQL}`;
 const COMPLETE_SQL =
@@ -30,18 +31,19 @@ const ROUTER_UNSUPPORTED_MESSAGE =
 	'transactional handlers do not work through a router, which cannot commit the job together ' +
 	"with the handler's writes: connect directly to the job's shard";
 const MAX_TX_ATTEMPTS = 4;
-const POOL_CHECK_INTERVAL_MS = 200; // milliseconds
+const POOL_CHECK_INTERVAL_MS = 200;
 const TRANSIENT_SQLSTATES = ['40001', '40P01', '55P03']; // conflicts with other transactions
 
-// The pool of a handler has been ended before its job got a connection.
+// Thrown if the handler's pool is closed before the job gets a connection.
 export class PoolClosedError extends Error {
 	message = "the handler's connection pool is closed: close it only after the worker has stopped";
 }
 
-// Takes a connection. Without a listener from the first moment on, its loss would end the program.
+// Checks out a client and attaches the error listener synchronously. A connection error without a
+// listener would crash the process.
 function connect(pool: Pool, onError: (error: Error) => void): Promise<PoolClient> {
 	return new Promise((resolve, reject) => {
-		// After its end(), a pool of pg never answers those who still wait for it.
+		// After pool.end(), pending connect() calls never settle, so poll for that case.
 		let waiting = true;
 		const timer = setInterval(() => {
 			if (pool.ending !== true) return;
@@ -60,9 +62,10 @@ function connect(pool: Pool, onError: (error: Error) => void): Promise<PoolClien
 	});
 }
 
-// Completes a job without a result, and commits, in one round trip on a pg client.
+// Completes a job that has no result and commits, in a single round trip on a pg client.
 //
-// Only an error would skip the COMMIT, so where GUARD returns no row, this passes an invalid token.
+// Only an error can prevent the COMMIT, so instead of using TX_GUARD_SQL, we pass an invalid token
+// if the guard conditions don't hold.
 async function completeAndCommit(client: PoolClient, { id, token }: JobRun): Promise<void> {
 	const [atRouter, ended] = ['jobq: connected to a router', 'jobq: transaction already ended'];
 	const guardedToken = `CASE WHEN ${IS_ROUTER_SQL} THEN '${atRouter}'
@@ -100,8 +103,8 @@ async function withPoolTransaction(
 	}
 }
 
-// One try of a handler. For its Job, this takes the place of the worker's Results, so that steps
-// and waits are committed or rolled back together with the writes.
+// One execution of a transactional handler. It replaces the worker's ResultWriter for that job, so
+// that steps and waits commit or roll back together with the handler's writes.
 class JobTransaction implements JobWriter {
 	#db: Connection;
 	#results;
@@ -116,9 +119,9 @@ class JobTransaction implements JobWriter {
 		if (isPostgresJs(db)) ({ proxy: this.#db, revoke: this.#revoke } = Proxy.revocable(db, {}));
 	}
 
-	// The driver has ended the transaction while the handler still runs. postgres.js does so when
-	// the connection breaks. It would send later statements on a new connection, where they commit
-	// by themselves or become part of another transaction.
+	// Called if the driver ends the transaction while the handler is still running, as postgres.js
+	// does when the connection breaks. Block further statements, because postgres.js would send
+	// them on a new connection, where they would autocommit or join an unrelated transaction.
 	abandon() {
 		this.#abandoned = true;
 		this.#open = false;
@@ -134,9 +137,9 @@ class JobTransaction implements JobWriter {
 		return this.#guardedQuery(operation.run, ...buildStatement([operation]));
 	}
 
-	// Stores the job's notes ahead of a statement that locks the job. Until the first such
-	// statement, the worker sends them, so they survive a rollback. Later lines become part of the
-	// transaction. isLast means that the statement may give up the lease.
+	// Flushes buffered updates before a statement that locks the job. Until the job is first
+	// locked, they go through the worker's connection and survive a rollback. After that, they are
+	// part of the transaction. isLast means that the statement may release the lease.
 	async #lockJob(run: JobRun, { isLast }: { isLast: boolean }): Promise<void> {
 		this.#checkOpen(run);
 		const hasUnsent = run.updates && (!run.lockedByTx || (isLast && run.updates.progress));
@@ -144,12 +147,14 @@ class JobTransaction implements JobWriter {
 		run.lockedByTx = true;
 		if (run.updates === null) return;
 		for (const update of [...(await postponed), ...run.updates.takeLog()]) {
-			// Concurrent steps can write out of order, and a transaction never resends.
+			// Omit seq: concurrent steps can write out of order, and there are no resends to
+			// deduplicate within a transaction.
 			await this.#guardedQuery(run, ...buildStatement([{ ...update, seq: null }]));
 		}
 	}
 
-	// A step can outlive its handler. The connection then belongs to another transaction.
+	// A step that wasn't awaited can outlive its handler. By then, another transaction may be using
+	// the connection.
 	#checkOpen(run: JobRun): void {
 		if (!this.#open || run.leaseGone)
 			throw new LeaseEnded(
@@ -188,7 +193,8 @@ class JobTransaction implements JobWriter {
 			await this.#lockJob(run, { isLast: true });
 			run.finishingInTx = true;
 			const result = this.#results.encodeResult(run, value);
-			// A result needs a parameter. As a literal, it would appear in logs and traces.
+			// completeAndCommit() can't bind parameters, and an inlined result would show up in
+			// logs and traces.
 			const isDeferred = canDefer && result === null;
 			if (isDeferred) this.#checkOpen(run);
 			else await this.#guardedQuery(run, COMPLETE_SQL, [run.id, run.token, result]);
@@ -196,8 +202,8 @@ class JobTransaction implements JobWriter {
 			return isDeferred ? 'deferred' : 'completed';
 		} catch (error) {
 			this.#open = false;
-			await nextTurn(); // a driver that has lost the connection gives up by then
-			// An abandoned try never returns, for the driver would answer with a ROLLBACK.
+			await nextTurn(); // give the driver time to react to a lost connection
+			// Never settle once abandoned, or the driver would send a stray ROLLBACK.
 			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(TX_ENDED_MESSAGE);
 			if (this.#isSuspended && error instanceof LeaseEnded) return 'suspended';
@@ -205,7 +211,8 @@ class JobTransaction implements JobWriter {
 		}
 	}
 
-	// A broken connection and a failed transaction do not answer. Both are rolled back.
+	// Returns whether the handler committed or rolled back by itself. If the query fails, the
+	// connection is broken or the transaction is aborted, and either way it will be rolled back.
 	#hasEnded() {
 		return queryRows(this.#db, `SELECT 'yes' AS marked WHERE ${HAS_TX_MARKER_SQL}`, []).then(
 			(rows) => rows.length === 0,
@@ -214,8 +221,8 @@ class JobTransaction implements JobWriter {
 	}
 }
 
-// Runs the handler and completes the job in one transaction. If the lease is lost, the completion
-// undoes everything.
+// Runs the handler and completes the job in one transaction. If the lease was lost, completing the
+// job fails, which rolls back the handler's writes.
 export async function runInTransaction(
 	tx: TransactionSource,
 	run: JobRun,

@@ -1,7 +1,7 @@
-// Buffers a job's notes: its log lines, cost and progress, which handlers don't wait for.
+// Buffers a job's log lines, cost and progress, so that handlers don't have to wait for the writes.
 //
-// Notes become operations periodically, and before any other operation of their job. During an
-// outage they stay in the buffer, whose size is limited.
+// Updates are flushed periodically, and before any other operation for the same job. During an
+// outage, they accumulate in a bounded buffer.
 
 import { setTimeout, clearTimeout } from 'timers';
 import { inspect, types } from 'util';
@@ -14,13 +14,13 @@ import { isError } from './values';
 
 export type BufferedUpdate = Operation<'update'>;
 
-const FLUSH_INTERVAL_MS = 100; // between periodic sends
-const PROGRESS_INTERVAL_MS = 1000; // between a job's progress updates
-const MAX_BUFFERED_LINES = 100000; // buffered per job
-const MAX_UPDATE_CHARS = 100000; // characters of log lines per operation
-const MAX_BATCH_CHARS = 1000000; // and per statement
+const FLUSH_INTERVAL_MS = 100;
+const PROGRESS_INTERVAL_MS = 1000; // minimum time between a job's periodic progress updates
+const MAX_BUFFERED_LINES = 100000; // per job
+const MAX_UPDATE_CHARS = 100000; // log text per operation
+const MAX_BATCH_CHARS = 1000000; // log text per statement
 
-// JSON would make {} of these.
+// Converts errors, maps and sets to text, because JSON.stringify() would turn them into {}.
 function toLoggable(value: unknown): unknown {
 	if (typeof value !== 'object') return value;
 	if (isError(value)) return errorText(value);
@@ -48,14 +48,14 @@ function logUpdate(run: JobRun, lines: string[], seq: number): BufferedUpdate {
 	return { action: 'update', run, lines, value: `[${lines.join()}]`, seq };
 }
 
-// Bisects a rejected note. Returns no operations if it is a single line or a cost.
+// Splits a rejected update in half. Returns an empty array for a single log line or a cost.
 export function splitUpdate({ run, lines = [], seq }: BufferedUpdate): BufferedUpdate[] {
 	if (lines.length < 2 || seq == null) return [];
 	const [first, second] = [lines.slice(0, lines.length >> 1), lines.slice(lines.length >> 1)];
 	return [logUpdate(run, first, seq - second.length), logUpdate(run, second, seq)];
 }
 
-// Cuts a list into consecutive slices, each of which ends once its size reaches the limit.
+// Splits a list into consecutive slices, starting a new slice whenever the size limit is reached.
 function splitBySize<T>(items: T[], sizeOf: (item: T) => number, limit: number): T[][] {
 	const result: T[][] = [];
 	let size = limit;
@@ -70,18 +70,18 @@ function splitBySize<T>(items: T[], sizeOf: (item: T) => number, limit: number):
 	return result;
 }
 
-// A statement needs several times its size in memory.
+// Limits the size of each batch, because a statement needs several times its size in memory.
 export const batchBySize = (updates: BufferedUpdate[]) =>
 	splitBySize(updates, ({ value }) => value?.length ?? 0, MAX_BATCH_CHARS);
 
-// One job's unsent notes.
+// One job's unsent log lines, cost and progress.
 export class UpdateBuffer {
 	lines: string[] = []; // as JSON text
 	cost: number | null = null;
 	progress: { value: unknown } | null = null; // serialized only if it is sent
 	nextProgressAt = 0; // the earliest time for the next periodic update
 	#run;
-	#seq = 0; // the number of lines taken so far
+	#seq = 0; // number of lines flushed so far
 
 	constructor(run: JobRun) {
 		this.#run = run;
@@ -91,7 +91,7 @@ export class UpdateBuffer {
 		return this.lines.length === 0 && this.cost === null && this.progress === null;
 	}
 
-	// Like the server, keeps the newest lines.
+	// If the buffer is full, drops the oldest lines, as the server does.
 	addLine(text: string): void {
 		if (this.lines.push(text) > MAX_BUFFERED_LINES)
 			this.lines.splice(0, MAX_BUFFERED_LINES / 10);
@@ -121,13 +121,13 @@ export class UpdateBuffer {
 	}
 }
 
-// Tracks the jobs that have buffered notes, and decides when to send them.
+// Tracks the jobs that have buffered updates, and decides when to flush them.
 export class UpdateScheduler {
 	isDue = false;
 	#runs = new Set<JobRun>();
 	#log;
 	#onDue;
-	#timer?: NodeJS.Timeout; // runs for INTERVAL after each periodic send
+	#timer?: NodeJS.Timeout; // active for FLUSH_INTERVAL_MS after each periodic flush
 
 	// onDue() is called when it is time for takeDue().
 	constructor(log: WorkerLog, onDue: () => void) {
@@ -146,7 +146,8 @@ export class UpdateScheduler {
 		if (this.isDue) this.#onDue();
 	}
 
-	// Returns the job's notes as operations, except those that would wait for its own transaction.
+	// Drains the job's buffered updates into operations, except for those that would block on the
+	// handler's own transaction.
 	take(run: JobRun, withProgress: boolean): Operation[] {
 		const { updates } = run;
 		if (updates === null) return [];
@@ -158,7 +159,7 @@ export class UpdateScheduler {
 		return operations;
 	}
 
-	// Returns the operations of the periodic send, if that is due. Skips postponed jobs.
+	// If a periodic flush is due, returns its operations. Skips postponed jobs.
 	takeDue(isPostponed: (run: JobRun) => boolean): Operation[] {
 		if (!this.isDue) return [];
 		this.isDue = false;

@@ -11,7 +11,7 @@ const YEAR_MS = 365 * 24 * 60 * 60 * 1000;
 // 50 years. The first condition allows for a test's fake clock.
 const looksLikeTimestamp = (ms: number) => ms > 50 * YEAR_MS && Math.abs(ms - Date.now()) < YEAR_MS;
 
-// A test runner can have its own class Error, which the errors of Node.js are no instances of.
+// instanceof is not enough: under some test runners, Node.js's own errors come from another realm.
 export const isError = (value: unknown): value is Error =>
 	value instanceof Error || types.isNativeError(value);
 
@@ -47,7 +47,7 @@ export function integerParam(value: unknown, option: string): string {
 	return throwInvalid(value, option, 'an integer');
 }
 
-// The id of a job. It can be null, which findJob() returns if there is no such job.
+// Accepts null, so that the result of findJob() can be passed on without a check.
 export const jobIdParam = (value: unknown) =>
 	value === null ? null : integerParam(value, 'the job ID');
 
@@ -57,7 +57,7 @@ export function booleanParam(value: unknown, option: string): string {
 		: throwInvalid(value, option, 'true or false');
 }
 
-// A number is a number of milliseconds, a string is an interval of PostgreSQL.
+// Accepts a number of milliseconds or a PostgreSQL interval string.
 export function intervalParam(value: unknown, option: string): string {
 	if (typeof value === 'number' && Number.isFinite(value)) {
 		if (looksLikeTimestamp(value))
@@ -67,7 +67,7 @@ export function intervalParam(value: unknown, option: string): string {
 	if (typeof value !== 'string' || value === '') {
 		throwInvalid(value, option, "an interval such as '30 s', or a number of milliseconds");
 	}
-	// PostgreSQL would take such a string, for example from the environment, as seconds.
+	// Reject numeric strings, such as environment variables. PostgreSQL would read them as seconds.
 	if (Number(value)) {
 		throw new TypeError(
 			`${option} '${value}' has no unit: add one, as in '30 s', or pass a number of ` +
@@ -85,7 +85,7 @@ export function timestampParam(value: unknown, option: string): string {
 	);
 }
 
-// The reverse of time(), for a nullable timestamp in the server's JSON.
+// Parses a nullable timestamp from the server's JSON.
 export function toDate(value: string): Date;
 export function toDate(value: string | null): Date | null;
 export function toDate(value: string | null): Date | null {
@@ -94,7 +94,7 @@ export function toDate(value: string | null): Date | null {
 
 type Converter = (value: unknown, option: string) => string | null;
 
-// Returns the function for an array whose elements are null or as element() wants them.
+// Builds an array converter from an element converter. Null elements are allowed.
 export const arrayConverter = (element: Converter) => (values: unknown, option: string) => {
 	if (!Array.isArray(values)) throwInvalid(values, option, 'an array');
 	const itemLabel = `each item in ${option}`;

@@ -22,7 +22,7 @@ export interface Signal {
 	payload: unknown;
 }
 
-const activeWaits = new WeakMap<Job, { error?: TypeError }>(); // by job, while it has one
+const activeWaits = new WeakMap<Job, { error?: TypeError }>(); // each job's wait in progress
 
 export function signalName(name: unknown): string {
 	if (Array.isArray(name))
@@ -49,8 +49,8 @@ export function suspendArguments(
 	};
 }
 
-// Returns the result of wait(). Throws if the job has another wait at the same time, because the
-// first one would end the handler, and nothing would wake the job for the second.
+// Calls wait(), but throws if the job starts two waits concurrently. The first wait would suspend
+// the job, and nothing would wake it for the second.
 export async function withExclusiveWait<T>(job: Job, wait: () => Promise<T>): Promise<T> {
 	const other = activeWaits.get(job);
 	if (other) {
@@ -63,7 +63,9 @@ export async function withExclusiveWait<T>(job: Job, wait: () => Promise<T>): Pr
 	const current: { error?: TypeError } = {};
 	activeWaits.set(job, current);
 	try {
-		await nextTurn(); // once the job is suspended, no error can fail its attempt
+		// Yield to detect a concurrent wait now. Once the job is suspended, it is too late to fail
+		// the attempt.
+		await nextTurn();
 		if (current.error) throw current.error;
 		return await wait();
 	} finally {
@@ -71,8 +73,8 @@ export async function withExclusiveWait<T>(job: Job, wait: () => Promise<T>): Pr
 	}
 }
 
-// Does job.suspend(). ask() gets the name of the wait and options with anyOf. It returns
-// { name, payload } of the signal, or null at the timeout.
+// Implements job.suspend(). sendWait() receives the qualified wait name and the options, with anyOf
+// always set. It returns the signal, or null on timeout.
 export async function suspend(
 	job: Job,
 	name: string,

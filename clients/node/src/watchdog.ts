@@ -8,9 +8,9 @@ import { Worker as Thread } from 'worker_threads';
 
 export const CHILD_STDIO = ['inherit', 'inherit', 'inherit', 'ipc', 'pipe'] satisfies StdioOptions;
 export const WATCHDOG_FD = CHILD_STDIO.indexOf('pipe');
-export const EXIT_TIMEOUT_MS = 3000; // milliseconds that an idle child gets to run its exit listeners
+export const EXIT_TIMEOUT_MS = 3000; // time allowed for an idle child's exit listeners
 
-// The thread's code is a string, because bundlers would leave a separate file behind.
+// The thread's code is inlined as a string, because bundlers would not include a separate file.
 const WATCHDOG_SOURCE = `
 	const { Socket } = require('net');
 	const { workerData: busy } = require('worker_threads');
@@ -20,7 +20,7 @@ const WATCHDOG_SOURCE = `
 		.on('close', () => setTimeout(kill, Atomics.load(busy, 0) ? 0 : ${EXIT_TIMEOUT_MS}))
 		.resume();`;
 
-// The child's end of the pipe. The process must have been started with STDIO.
+// Watches the child's end of the pipe. The process must have been started with CHILD_STDIO.
 export class ParentWatchdog {
 	#busy = new Int32Array(new SharedArrayBuffer(4));
 
@@ -33,7 +33,7 @@ export class ParentWatchdog {
 		}).unref();
 	}
 
-	// True while a handler runs. A busy child is killed without delay.
+	// True while a handler is running. If the worker dies, a busy child is killed immediately.
 	get isBusy() {
 		return Atomics.load(this.#busy, 0) === 1;
 	}

@@ -47,7 +47,8 @@ export class WorkerJob implements ParentJob {
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
 		this.headers = run.headers;
-		// Copy it, so that a transaction's retry does not see changes made by the failed try.
+		// Clone the checkpoint, so that a retried transaction doesn't see the failed one's
+		// mutations.
 		const saved = run.steps?.[CHECKPOINT_STEP];
 		this.checkpoint = saved && structuredClone(saved);
 	}
@@ -68,7 +69,7 @@ export class WorkerJob implements ParentJob {
 		return this.#run.payload;
 	}
 
-	// A middleware can replace the payload before the handler gets it.
+	// Middleware can replace the payload before the handler receives it.
 	set payload(value) {
 		this.#run.payload = value;
 	}

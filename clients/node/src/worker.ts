@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'crypto';
 import * as os from 'os';
-// No part of a worker depends on the global timers, which the test of an application can fake.
+// Avoid the global timer functions, which an application's tests may replace with fakes.
 import { setImmediate, setTimeout, clearTimeout, setInterval, clearInterval } from 'timers';
 import { isChildProcess } from './child';
 import { toSingleHandler } from './chunk';
@@ -39,9 +39,10 @@ import type { Awaitable, Unchecked } from './types';
 import { checkFunction, throwInvalid } from './values';
 import { checkWorkerArguments, type Begin, type Pool, type WorkerOptions } from './worker-options';
 
-// An option for runAll(): the longest wait of a claim, so that its worker stops sooner.
+// Internal option for runAll(): limits how long a claim blocks, so that the worker stops sooner.
 export const MAX_CLAIM_WAIT = Symbol('maxClaimWait');
-// Another one, for the Runner. A release would use up a start of a rate, which a test counts.
+// Internal option for runAll(): overrides JobRunner.startTimeoutFraction. Releasing a job while its
+// process is starting would consume rate limit capacity, and skew tests that count job starts.
 export const START_TIMEOUT_FRACTION = Symbol('startTimeoutFraction');
 
 export interface InternalOptions extends WorkerOptions {
@@ -52,12 +53,12 @@ export interface InternalOptions extends WorkerOptions {
 const DEFAULT_STOP_AFTER_MS = 25000;
 const DEFAULT_STUCK_AFTER_MS = 10000;
 const DEFAULT_HEARTBEAT_INTERVAL_MS = 10000;
-const ABORT_GRACE_MS = 3000; // what handlers have after the abort signal
+const ABORT_GRACE_MS = 3000; // time allowed for aborted handlers to return at shutdown
 const TICK_INTERVAL_MS = 100;
 const BLOCKED_LOOP_THRESHOLD_MS = 3000;
 const STALL_RECOVERY_MS = 2000;
 
-// A router has the functions of jobq from the extension jobq_router.
+// On a router, the jobq_router extension provides the jobq functions.
 const FIND_EXTENSION_SQL = `SELECT extname FROM pg_extension
 	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
 
@@ -83,24 +84,24 @@ type ChunkResults<Result> =
 export class Worker {
 	#database;
 	#options;
-	#claimOptions; // the options for claims
+	#claimOptions;
 	#definitions = new HandlerRegistry();
-	#queues: QueueSlots[] = []; // the Slots of the current queues; replaced, never modified
+	#queues: QueueSlots[] = []; // the current queues; replaced, never modified in place
 	#slotsByName = new Map<string, QueueSlots>(); // includes removed queues with running jobs
 	#log;
 	#limits;
 	#connections: Connection[] = [];
-	#claimer!: Claimer; // set before #working is
+	#claimer!: Claimer; // set before #isRunning becomes true
 	#runner;
 	#aroundJob;
-	#runPromise: Promise<void> | null = null; // while run() is under way, a promise of its end
+	#runPromise: Promise<void> | null = null; // resolves when run() exits; null if not running
 	#isRunning = false;
 	#stopping = false;
-	#stopDeadline: number | null = null; // the earliest end of a grace time that stop() was given
+	#stopDeadline: number | null = null; // the earliest deadline requested through stop(grace)
 	#aborted = false;
-	#extensionVerified = false; // the server has answered that it has jobq
-	#error: Error | null = null; // why the worker has stopped by itself
-	#exitMessage: string | null = null; // why run() has returned or thrown
+	#extensionVerified = false; // we have confirmed that jobq is installed
+	#error: Error | null = null; // the error that made the worker stop itself
+	#exitMessage: string | null = null; // why run() returned or threw
 	#shutdownTimer?: NodeJS.Timeout;
 	#forceExit = () => {};
 	#ticker?: NodeJS.Timeout;
@@ -168,7 +169,8 @@ export class Worker {
 		const previous = this.#queues;
 		const isUnchanged = (slots: QueueSlots) => slots.limit === limits.get(slots.name);
 		if (limits.size === previous.length && previous.every(isUnchanged)) return;
-		// A removed queue keeps its Slots while jobs run, so they still count if it is added again.
+		// Keep a removed queue's slots while its jobs are running, so that they still count against
+		// the concurrency if the queue is added back.
 		for (const [name, slots] of this.#slotsByName) {
 			slots.limit = limits.get(name) ?? 0;
 			if (slots.limit === 0 && slots.busy === 0) this.#slotsByName.delete(name);
@@ -183,7 +185,8 @@ export class Worker {
 		this.#checkPools();
 		inBaseContext(() => {
 			this.#claimer.setQueues(this.#queues);
-			// The caller may be a handler that the runner is just starting.
+			// Defer this, because we may have been called by a handler that the runner is still
+			// starting.
 			setImmediate(() => this.#runner.onQueuesResized(previous));
 		});
 	}
@@ -344,7 +347,7 @@ export class Worker {
 		}
 		const aroundJob = [...this.#aroundJob, ...definition.aroundJob];
 		this.#definitions.add({ name, queue, parse, backoff, handler, aroundJob });
-		definition.handler = handler; // for tests; another worker can have another one
+		definition.handler = handler; // the test helpers use the most recently registered handler
 		return this;
 	}
 
@@ -362,7 +365,7 @@ export class Worker {
 				'the worker is already running: call run() only once, or create a new worker',
 			);
 		if (isChildProcess()) {
-			// Its jobs would start further processes, without end.
+			// A worker in a child process would spawn more children, recursively.
 			throw new Error(
 				'cannot start a worker inside a handler process: guard the call with if ' +
 					'(!serveHandler(handler)) worker.runUntilSignal()',
@@ -393,7 +396,7 @@ export class Worker {
 		}
 	}
 
-	// Runs the worker, and then records why it has stopped, for health() and in the log.
+	// Runs the worker, then logs why it stopped and saves the reason for health().
 	async #runAndLogExit() {
 		const logExit = (level: LogLevel, reason: string) => {
 			this.#exitMessage = `the worker has stopped: ${reason}`;
@@ -579,7 +582,8 @@ export class Worker {
 					`jobs: ${names.join(', ')}`,
 			);
 		}
-		// After a pause of the process, the server first gets time to tell which leases are lost.
+		// After an event loop stall, give the heartbeat time to find out which leases were really
+		// lost before we abort any handlers.
 		if (lag > 5 * TICK_INTERVAL_MS) this.#lastStallAt = now;
 		if (now - this.#lastStallAt > STALL_RECOVERY_MS) this.#runner.abortExpired(now);
 		this.#runner.releaseOverdue(this.#queues, now);
@@ -590,7 +594,7 @@ export class Worker {
 		if (this.#claimer.claimed.size === 0 && !this.#connections[0].connected) this.#forceExit();
 	}
 
-	// Stops with an error that run() throws, unless a stop is under way.
+	// Shuts down and makes run() throw the error. No-op if the worker is already stopping.
 	#stopWithError(error: Error): void {
 		if (this.#stopping) return;
 		this.#error = error;
@@ -599,7 +603,8 @@ export class Worker {
 		void this.stop();
 	}
 
-	// Ends the worker if a queue has no slot left that works. No stop waits for stuck handlers.
+	// Stops the worker if all of a queue's slots are stuck. During shutdown, skips the rest of the
+	// grace period once only stuck handlers remain.
 	#checkStuck(now: number): void {
 		const { running, stuck } = this.#runner;
 		const cutoff = now - this.#options.stuckAfter;
