@@ -1,5 +1,6 @@
-// Each test builds an application without a warning, and sends it SIGTERM while a job runs. run.sh
-// runs this file in a folder that has the packages, and the server is that of the PG variables.
+// Checks that applications build without warnings, and shut down gracefully on SIGTERM while a job
+// is running. run.sh runs this file in a directory with the dependencies installed. The PG*
+// environment variables select the server.
 'use strict';
 
 const test = require('node:test');
@@ -31,20 +32,20 @@ async function until(what, check) {
 	}
 }
 
-// Starts a program, and enqueues two jobs when it has written the text ready. The first one
-// snoozes. The second one must complete in its first attempt, in spite of SIGTERM.
+// Starts a program, waits for the `ready` text in its output, and enqueues two jobs. The first job
+// snoozes. The second must complete on its first attempt despite a SIGTERM.
 async function deploy(t, args, enqueue = (mail) => sendMail.enqueue(pool, mail), ready = '') {
 	const program = spawn(process.execPath, args, { env });
 	t.after(() => program.kill('SIGKILL'));
 	let output = '';
 	for (const pipe of [program.stdout, program.stderr]) pipe.on('data', (s) => (output += s));
-	const wait = (check) => until(() => `the program has written: ${output}`, check);
+	const wait = (check) => until(() => `timed out; program output: ${output}`, check);
 	await wait(() => output.includes(ready));
 	const ids = [await enqueue({ to: 'later' }), await enqueue({ to: 'ada' })];
 	const handler = () => Number(/delivering in process (\d+)\./.exec(output)?.[1]);
 	await wait(handler);
 	assert.deepEqual((await getJob(pool, ids[1])).payload, { sealed: { to: 'ada' } });
-	// As a service manager does, this also signals a child process.
+	// Signal the handler's child process too, as a service manager would.
 	for (const pid of new Set([program.pid, handler()])) process.kill(pid, 'SIGTERM');
 	await wait(() => program.exitCode !== null || program.signalCode !== null);
 	const jobs = await Promise.all(ids.map((id) => getJob(pool, id)));
@@ -84,37 +85,37 @@ async function checkDashboard(port) {
 	}
 }
 
-// These bundles are in a folder that has no packages.
-test('esbuild, as CommonJS', async (t) => {
+// These bundles are written outside the application, so they can't fall back on its node_modules.
+test('a worker runs from a minified esbuild CommonJS bundle', async (t) => {
 	await deploy(t, [await bundle('single.js', '../single.cjs', { minify: true })]);
 });
 
-test('esbuild, as an ES module', async (t) => {
+test('a worker runs from an esbuild ES module bundle', async (t) => {
 	const banner = { js: /--banner:js="([^"]*)"/.exec(manual)[1] };
 	await deploy(t, [await bundle('single.js', '../single.mjs', { format: 'esm', banner })]);
 });
 
-test('esbuild, the worker beside Next.js', async (t) => {
+test('the standalone worker for a Next.js app runs from an esbuild bundle', async (t) => {
 	await deploy(t, [await bundle('worker.mjs', '../worker.cjs')]);
 });
 
-test('NestJS', async (t) => {
+test('NestJS waits for running jobs before it closes pools', async (t) => {
 	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
 	await deploy(t, [await bundle('nest.ts', 'nest.cjs', { packages: 'external', tsconfigRaw })]);
 });
 
-test('NestJS, with the dashboard', async (t) => {
+test('a NestJS app serves the dashboard', async (t) => {
 	const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
 	const main = await bundle('main.ts', 'main.cjs', { packages: 'external', tsconfigRaw });
 	const PORT = await freePort();
 	const program = spawn(process.execPath, [main], { env: { ...env, PORT, HOST: '127.0.0.1' } });
 	t.after(() => program.kill('SIGKILL'));
 	const responds = () => fetch(`http://127.0.0.1:${PORT}/`).catch(() => false);
-	await until(() => 'NestJS does not start', responds);
+	await until(() => 'timed out waiting for NestJS to start', responds);
 	await checkDashboard(PORT);
 });
 
-test('Next.js, with the dashboard and the worker in its process', async (t) => {
+test('a Next.js app serves the dashboard and runs an in-process worker', async (t) => {
 	const next = require.resolve('next/dist/bin/next');
 	const config = { outputFileTracingRoot: __dirname, experimental: { cpus: 1 } };
 	fs.writeFileSync('package.json', '{}');

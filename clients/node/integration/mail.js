@@ -1,4 +1,5 @@
-// The job of all applications. Its payload is stored sealed, and it ends only after a SIGTERM.
+// The job that all test applications share. Middleware wraps its payload, and its handler only
+// finishes after a SIGTERM.
 'use strict';
 
 const { once } = require('events');
@@ -26,7 +27,7 @@ exports.deliver = async (mail, job) => {
 	const stopped = once(process, 'SIGTERM');
 	console.log(`delivering in process ${process.pid}.`);
 	await stopped;
-	// A program that does not wait for its jobs ends meanwhile, or aborts them.
+	// A program that doesn't shut down gracefully will exit or abort the job during this delay.
 	await sleep(500, null, { signal: job.signal });
 	return mail.to;
 };

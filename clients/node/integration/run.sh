@@ -1,5 +1,5 @@
 #!/bin/bash
-# Builds applications with the packed library for Node.js, by Next.js and esbuild, and runs them.
+# Builds applications against the packed Node.js library with Next.js and esbuild, and runs them.
 # The code comes from the manual's pages on Next.js, NestJS and deploying workers.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
@@ -24,7 +24,7 @@ install_once "$cache" "$(cat clients/node/integration/package*.json)" install_pa
 jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq' || exit 1
 
-# Turbopack follows no link that leaves the application, so the packages are copied.
+# Copy the packages, because Turbopack doesn't follow symlinks out of the application directory.
 app=$JOBQ_TMP/app
 bash clients/conformance/install.sh node "$JOBQ_TMP/library" &&
 	mkdir -p "$app/node_modules/jobq" &&

@@ -1,4 +1,4 @@
-// A program that is the worker and its child process, so that one bundle is enough.
+// Acts as both the worker and its handler process, so that a single bundle is enough.
 'use strict';
 
 const { Worker, inSubprocess, serveHandler } = require('jobq');

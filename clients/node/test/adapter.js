@@ -1,4 +1,5 @@
-// The adapter of the conformance tests: clients/conformance/README.md says what it does.
+// The Node.js adapter for the conformance tests. See clients/conformance/README.md for the
+// protocol.
 'use strict';
 
 const { AsyncLocalStorage } = require('async_hooks');
@@ -14,7 +15,8 @@ const pool = new Pool({ connectionString: url, max: 4 });
 pool.on('error', () => {});
 const opened = {};
 const mark = new AsyncLocalStorage();
-const middleware = { worker: {}, definition: {} }; // their options
+// Middleware options for new Worker() and defineJob().
+const middleware = { worker: {}, definition: {} };
 let worker;
 
 const tell = (line) => process.stdout.write(`${JSON.stringify(line)}\n`);
@@ -44,7 +46,7 @@ const define = (name, options) =>
 
 class Undone extends Error {}
 
-// Runs the function in a transaction of the driver, and ends it as the command says.
+// Runs work() in a transaction on the command's driver, then commits or rolls back as requested.
 async function within({ driver = 'pg', end = 'commit' }, work) {
 	opened[driver] ??= await drivers[driver](url);
 	let result;
@@ -59,7 +61,7 @@ async function within({ driver = 'pg', end = 'commit' }, work) {
 	return result;
 }
 
-// What the handlers do
+// Handler actions
 
 const signed = (text) => text.replaceAll('{worker}', me);
 const odd = (text) => text.replace('{nul}', '\0').replace('{long}', 'é'.repeat(20000));
@@ -211,7 +213,7 @@ function strict(payload) {
 	return payload;
 }
 
-// What the commands do
+// Commands from the test runner
 
 function write(fields, message) {
 	console.error(message, ...Object.entries(fields).map((field) => field.join('=')));
@@ -271,7 +273,7 @@ const summarize = (info) =>
 		has_oldest: info.oldestReadyAge !== null,
 	};
 
-// The client calls that return a summary.
+// Wrappers that reduce API results to the fields that the scenarios compare.
 const summarized = {
 	listJobs: async (...args) => payloadsOf(await collect(jobq.listJobs(...args))),
 	listJobsPage: async (db, queue, options) => {
@@ -394,7 +396,7 @@ async function obey(line) {
 	}
 }
 
-// With the option processes, this file is also the program of the handler.
+// With the "processes" option, this file also runs as the handler's child process.
 if (!jobq.serveHandler(handler)) {
 	readline
 		.createInterface({ input: process.stdin })

@@ -1,4 +1,4 @@
-// Public functions reject wrong arguments with a remedy, before they reach the database.
+// Public functions reject invalid arguments with a helpful message, without querying the database.
 'use strict';
 
 const test = require('node:test');

@@ -15,7 +15,7 @@ function handled(name, ...handler) {
 	return job;
 }
 
-test('perform supplies the payload and a checkpoint, and reports saved ones', async () => {
+test('perform() passes in an initial checkpoint and reports saved checkpoints', async () => {
 	const resume = handled('unused', async (_, job) => {
 		await job.saveCheckpoint(new Date(job.checkpoint + job.payload));
 		await assert.rejects(job.saveCheckpoint({ seen: new Set() }), /checkpoint.seen is not/);
@@ -27,7 +27,7 @@ test('perform supplies the payload and a checkpoint, and reports saved ones', as
 	assert.deepEqual(saved, ['1970-01-01T00:00:00.007Z']);
 });
 
-test('the last of several concurrent saves wins', async (t) => {
+test('the last of several concurrent saveCheckpoint() calls wins', async (t) => {
 	const definition = handled(await queue(t), async (_, job) => {
 		if (job.checkpoint !== undefined) return job.checkpoint;
 		await Promise.all([2, 1, 0].map((value) => job.saveCheckpoint(value)));

@@ -26,13 +26,13 @@ async function pg(url) {
 	return { begin, db: pool, close: () => pool.end() };
 }
 
-// Version 3 exports the function itself, version 4 exports it as default.
+// postgres.js 3 exports the function directly, while version 4 uses a default export.
 function openPostgresJs(url) {
 	const postgres = require('postgres');
 	return (postgres.default ?? postgres)(url, { max: 2, prepare: false, onnotice: () => {} });
 }
 
-// Without a limit, it waits for ever for a statement whose connection has broken.
+// Without a timeout, end() waits forever for a statement whose connection was lost.
 const closePostgresJs = (sql) => sql.end({ timeout: 1 });
 
 async function postgresJs(url) {
@@ -45,7 +45,7 @@ async function prisma(url) {
 	const { PrismaPg } = require('@prisma/adapter-pg');
 	const client = new PrismaClient({
 		adapter: new PrismaPg({ connectionString: url, max: 2 }),
-		transactionOptions: { maxWait: 60000, timeout: 60000 }, // for a slow machine
+		transactionOptions: { maxWait: 60000, timeout: 60000 }, // allow for slow machines
 	});
 	return {
 		begin: (work) => client.$transaction(work),
@@ -77,7 +77,7 @@ async function kysely(url) {
 	const { Pool } = require('pg');
 	const db = new Kysely({
 		dialect: new PostgresDialect({ pool: new Pool({ connectionString: url, max: 2 }) }),
-		plugins: [new ParseJSONResultsPlugin(), new CamelCasePlugin()], // they must not affect jobq
+		plugins: [new ParseJSONResultsPlugin(), new CamelCasePlugin()], // jobq must bypass these
 	});
 	return { begin: (work) => db.transaction().execute(work), db, close: () => db.destroy() };
 }

@@ -1,5 +1,4 @@
-// Jobs are enqueued in the transactions of every driver and ORM, and a handler's writes commit with
-// its completion.
+// Tests transactional enqueueing and transactional handlers with every supported driver and ORM.
 'use strict';
 
 const test = require('node:test');
@@ -16,7 +15,7 @@ for (const [name, connect] of Object.entries(drivers)) {
 		t.after(() => driver.close());
 		const mail = defineJob('send_mail', { queue: await queue(t) });
 
-		await t.test('a commit enqueues, a rollback does not', async () => {
+		await t.test('a job is enqueued only if its transaction commits', async () => {
 			const kept = await driver.begin((tx) =>
 				mail.enqueue(
 					tx,
@@ -56,55 +55,64 @@ for (const [name, connect] of Object.entries(drivers)) {
 			await assert.rejects(driver.begin(enqueue), { message: /\nHINT: / });
 		});
 
-		await t.test('many jobs, a batch, a schedule and a signal', async () => {
-			const ids = await driver.begin((tx) =>
-				mail.enqueueMany(tx, [1, 'two', null], {
-					groupKeys: ['a,b', null, 'NULL'],
-					delay: 60000,
-				}),
-			);
-			assert.deepEqual(
-				await sql(
-					`SELECT job_id::text AS id, payload, group_key
+		await t.test(
+			'the driver supports enqueueMany(), batches, schedules and signals',
+			async () => {
+				const ids = await driver.begin((tx) =>
+					mail.enqueueMany(tx, [1, 'two', null], {
+						groupKeys: ['a,b', null, 'NULL'],
+						delay: 60000,
+					}),
+				);
+				assert.deepEqual(
+					await sql(
+						`SELECT job_id::text AS id, payload, group_key
 						FROM jobq.jobs WHERE queue = $1 ORDER BY job_id`,
-					[mail.queue],
-				),
-				[
-					{ id: ids[0], payload: 1, group_key: 'a,b' },
-					{ id: ids[1], payload: 'two', group_key: null },
-					{ id: ids[2], payload: null, group_key: 'NULL' },
-				],
-			);
-			const batch = await driver.begin(async (tx) => {
-				const id = await mail.openBatch(tx, 'all done');
-				await mail.enqueue(tx, 'member', { batch: id });
-				assert.equal(await closeBatch(tx, id), true);
-				return id;
-			});
-			assert.equal(
-				(await sql('SELECT state FROM jobq.job($1)', [batch]))[0].state,
-				'pending',
-			);
-			await mail.schedule(
-				driver.db,
-				'30 2 * * *',
-				{ kind: 'digest' },
-				{ name: mail.queue, timezone: 'Europe/Berlin' },
-			);
-			assert.deepEqual(
-				await sql(
-					'SELECT payload, timezone, job_name FROM jobq.schedules WHERE name = $1',
-					[mail.queue],
-				),
-				[{ payload: { kind: 'digest' }, timezone: 'Europe/Berlin', job_name: 'send_mail' }],
-			);
-			assert.equal(await signal(driver.db, ids[0], 'paid', { euro: 30 }), 'kept');
-			const repeated = () => signal(driver.db, ids[0], 'paid', 1, { uniqueKey: 'k' });
-			assert.deepEqual([await repeated(), await repeated()], ['kept', 'duplicate']);
-			assert.equal(await signal(driver.db, '1', 'paid'), 'not_found');
-		});
+						[mail.queue],
+					),
+					[
+						{ id: ids[0], payload: 1, group_key: 'a,b' },
+						{ id: ids[1], payload: 'two', group_key: null },
+						{ id: ids[2], payload: null, group_key: 'NULL' },
+					],
+				);
+				const batch = await driver.begin(async (tx) => {
+					const id = await mail.openBatch(tx, 'all done');
+					await mail.enqueue(tx, 'member', { batch: id });
+					assert.equal(await closeBatch(tx, id), true);
+					return id;
+				});
+				assert.equal(
+					(await sql('SELECT state FROM jobq.job($1)', [batch]))[0].state,
+					'pending',
+				);
+				await mail.schedule(
+					driver.db,
+					'30 2 * * *',
+					{ kind: 'digest' },
+					{ name: mail.queue, timezone: 'Europe/Berlin' },
+				);
+				assert.deepEqual(
+					await sql(
+						'SELECT payload, timezone, job_name FROM jobq.schedules WHERE name = $1',
+						[mail.queue],
+					),
+					[
+						{
+							payload: { kind: 'digest' },
+							timezone: 'Europe/Berlin',
+							job_name: 'send_mail',
+						},
+					],
+				);
+				assert.equal(await signal(driver.db, ids[0], 'paid', { euro: 30 }), 'kept');
+				const repeated = () => signal(driver.db, ids[0], 'paid', 1, { uniqueKey: 'k' });
+				assert.deepEqual([await repeated(), await repeated()], ['kept', 'duplicate']);
+				assert.equal(await signal(driver.db, '1', 'paid'), 'not_found');
+			},
+		);
 
-		await t.test('the management calls', async () => {
+		await t.test('the driver supports the queue and job management functions', async () => {
 			const { db } = driver;
 			const job = defineJob(`managed by ${name}`, { queue: name });
 			assert.equal(await jobq.getQueue(db, name), null);
@@ -130,7 +138,7 @@ for (const [name, connect] of Object.entries(drivers)) {
 			assert.equal(await jobq.dropQueue(db, name), true);
 		});
 
-		await t.test('a handler in a transaction of this kind', async () => {
+		await t.test("a handler's writes commit or roll back with its job", async () => {
 			const book = defineJob('book', { queue: mail.queue });
 			await sql("SELECT jobq.purge_queue($1, '{ready,delayed,pending}')", [mail.queue]);
 			const worker = new Worker(url, { queues: { [mail.queue]: 1 }, logger: quiet });

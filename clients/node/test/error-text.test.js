@@ -1,4 +1,4 @@
-// The first line of a stored error tells causes apart.
+// The first line of a stored error identifies its root cause.
 
 'use strict';
 
@@ -11,7 +11,7 @@ const { errorText } = require('../dist/error-text');
 
 const firstLine = (error) => errorText(error).split('\n')[0];
 
-test('a failed fetch names its cause, also from a child process', async () => {
+test("a fetch error's summary includes its cause, even from a child process", async () => {
 	const server = createServer().listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	const address = `127.0.0.1:${server.address().port}`;

@@ -1,4 +1,4 @@
-// Subscriptions to the events of a queue.
+// Tests for subscribe().
 'use strict';
 
 const test = require('node:test');
@@ -8,7 +8,7 @@ const { sql, queue } = require('./support');
 
 const db = { query: sql };
 
-test('an event has the columns of events(), and earlier ones are left out', async (t) => {
+test('subscribe() delivers only new events, with all fields populated', async (t) => {
 	const name = await queue(t, "events => '{all}'");
 	const job = defineJob('mail', { queue: name });
 	await job.enqueue(db, {}, { delay: '1 day' });
@@ -24,7 +24,7 @@ test('an event has the columns of events(), and earlier ones are left out', asyn
 	});
 });
 
-test('a subscriber learns of a loss before its first event', async (t) => {
+test('a subscriber gets a "lost" event if it falls behind before its first read', async (t) => {
 	const name = await queue(t, "events => '{waiting,dead}'");
 	const events = await subscribe(db, name, { events: ['dead'] });
 	await defineJob('mail', { queue: name }).enqueueMany(db, new Array(5000).fill(0));
@@ -36,16 +36,16 @@ test('dropping a queue fails only its own subscription', async (t) => {
 	await sql("SELECT jobq.create_queue('dropped', events => '{all}')");
 	const subscriptions = await Promise.all([name, name, 'dropped'].map((q) => subscribe(db, q)));
 	await sql("SELECT jobq.drop_queue('dropped'), jobq.enqueue($1, '1')", [name]);
-	// The last two share a query.
+	// The last two subscriptions are polled by the same query.
 	const [, kept, dropped] = await Promise.allSettled(subscriptions.map((one) => one.next()));
 	assert.equal(kept.value.value.event, 'waiting');
 	assert.equal(dropped.reason.code, '42704');
 });
 
-test('a subscription that is refused says why, and fails no other', async (t) => {
+test('an invalid subscription fails with a hint and does not affect others', async (t) => {
 	const name = await queue(t, "events => '{dead}'");
 	const [, missing, unreported, misspelt, right] = await Promise.allSettled([
-		subscribe(db, name), // the others share the next query
+		subscribe(db, name), // polled alone, so that the remaining calls share one query
 		subscribe(db, 'missing'),
 		subscribe(db, name, { events: ['completed'] }),
 		subscribe(db, name, { events: ['death'] }),

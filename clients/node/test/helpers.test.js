@@ -14,7 +14,7 @@ const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support'
 
 const db = { query: sql };
 
-test('a middleware sees a timeout as such, also if the handler returns', async (t) => {
+test('middleware sees a timeout error whether the handler throws or returns', async (t) => {
 	const name = await queue(t);
 	const errors = [];
 	const aroundJob = [(_, next) => next().catch((error) => errors.push(error.message))];
@@ -30,7 +30,7 @@ test('a middleware sees a timeout as such, also if the handler returns', async (
 	await verify();
 });
 
-test('the error of a middleware fails the job, even if an outer one catches it', async (t) => {
+test('a middleware error fails the job even if outer middleware catches it', async (t) => {
 	const aroundJob = [(_, next) => next().catch(() => {}), () => assert.fail('no key')];
 	const job = defineJob('sealed', { queue: await queue(t), maxAttempts: 1, aroundJob });
 	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, () => {});
@@ -67,7 +67,7 @@ test('perform() runs a handler without a database', async () => {
 	assert.deepEqual(tx, [6, 'yes', null]);
 });
 
-test('in perform(), the result of a step goes through JSON, as it does in a worker', async () => {
+test('perform() round-trips step results through JSON, like a worker', async () => {
 	const job = defineJob('reserve', { queue: 'q' });
 	const big = () => 2n ** 64n;
 	new Worker(url, { queues: { q: 1 } }).handle(job, (make, me) =>
@@ -78,7 +78,7 @@ test('in perform(), the result of a step goes through JSON, as it does in a work
 	assert.strictEqual(await job.perform('big'), 2n ** 64n);
 });
 
-test('runAll() runs everything that is due within the time ahead', async (t) => {
+test('runAll() runs all jobs that become due within the "ahead" interval', async (t) => {
 	const name = await queue(t);
 	const seen = [];
 	const first = defineJob('first', { queue: name });
@@ -109,7 +109,7 @@ test('runAll() runs everything that is due within the time ahead', async (t) => 
 	await verify();
 });
 
-test('runAll() works while a test has faked the timers', { timeout: 60000 }, async (t) => {
+test('runAll() works with fake timers', { timeout: 60000 }, async (t) => {
 	const job = defineJob('timeless', { queue: await queue(t) });
 	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, () => {});
 	await job.enqueueMany({ query: sql }, [1, 2]);
@@ -121,7 +121,7 @@ test('runAll() works while a test has faked the timers', { timeout: 60000 }, asy
 	assert.deepEqual(states, [{ state: 'completed' }]);
 });
 
-test('runAll() with a rate limit, and with errors', async (t) => {
+test('runAll() respects rate limits and rethrows handler errors', async (t) => {
 	const name = await queue(t, "rate_limit => 1, rate_interval => '1 hour'");
 	const call = defineJob('call', { queue: name });
 	const seen = [];
@@ -141,7 +141,7 @@ test('runAll() with a rate limit, and with errors', async (t) => {
 	await sql("SELECT jobq.test_clock('0')");
 });
 
-test('the span of a handler is linked to the one that has enqueued its job', async (t) => {
+test("a handler's span is linked to the span that enqueued the job", async (t) => {
 	const api = require('@opentelemetry/api');
 	const {
 		BasicTracerProvider,
@@ -188,7 +188,7 @@ test('the span of a handler is linked to the one that has enqueued its job', asy
 	assert.equal((await sql('SELECT headers FROM jobq.job($1)', [ids[0]]))[0].headers.mine, 1);
 });
 
-test('import reads all names of the module', (t) => {
+test('every export is available as a named ES module import', (t) => {
 	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-import-'));
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	fs.mkdirSync(path.join(dir, 'node_modules'));
@@ -204,7 +204,7 @@ test('import reads all names of the module', (t) => {
 	);
 });
 
-test('the command stops with the shell in which npx has started it', async (t) => {
+test('the CLI worker exits when its parent npx shell is killed', async (t) => {
 	const name = await queue(t);
 	const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-'));
 	t.after(() => fs.rmSync(cwd, { recursive: true }));
@@ -215,18 +215,18 @@ test('the command stops with the shell in which npx has started it', async (t) =
 	const command = [process.execPath, require.resolve('../dist/cli.js'), 'jobs.js'];
 	const env = { ...process.env, DATABASE_URL: url, npm_lifecycle_script: "'jobq'" };
 	const shell = spawn('sh', ['-c', '"$@"; :', 'sh', ...command], { cwd, env, detached: true });
-	let closed = false; // when the worker, too, has closed the pipes
+	let closed = false; // set once both the shell and the worker have closed their pipes
 	shell.on('close', () => (closed = true));
 	t.after(() => closed || process.kill(-shell.pid, 'SIGKILL'));
 	await defineJob('a', { queue: name }).enqueue(db, {});
 	const done = "SELECT FROM jobq.jobs WHERE queue = $1 AND state = 'completed'";
 	await until('the job has run', async () => (await sql(done, [name])).length > 0);
 	shell.kill();
-	await until('the worker has ended', () => closed);
+	await until('the worker has exited', () => closed);
 	await verify();
 });
 
-test('perform() runs children, and finds the first of several signals', async () => {
+test('perform() runs child jobs and delivers the first signal that matches anyOf', async () => {
 	const check = defineJob('check', { queue: 'q' });
 	const parent = defineJob('parent', { queue: 'q' });
 	new Worker(url, { queues: { q: 1 } })
@@ -245,7 +245,7 @@ test('perform() runs children, and finds the first of several signals', async ()
 	});
 });
 
-test('a parent with tx runs a child, and creates its queue', async (t) => {
+test('a transactional handler can run a child job whose queue does not exist yet', async (t) => {
 	const name = await queue(t);
 	const pool = new Pool({ connectionString: url });
 	t.after(() => pool.end());

@@ -1,10 +1,10 @@
-// A program for the tests of inSubprocess(). Its payload says what it does.
+// A handler module for the inSubprocess() tests. The payload selects its behavior.
 'use strict';
 
 const { setTimeout: sleep } = require('timers/promises');
 const { Discard, serveHandler } = require('..');
 
-// As node --watch and other users of the channel do.
+// Send unrelated messages on the IPC channel, as node --watch does.
 for (const message of [null, 'text', { 'watch:require': [] }]) process.send(message);
 
 serveHandler(async (what, job) => {

@@ -19,7 +19,7 @@ test('createQueue accepts the settings that getQueue returns', async () => {
 	}
 });
 
-test('an empty or null filter never means all jobs', async (t) => {
+test('an empty or null filter never retries or purges all jobs', async (t) => {
 	const name = await queue(t, 'max_attempts => 1');
 	await sql("SELECT jobq.enqueue_many($1, '[1, 2]')", [name]);
 	await sql("SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue($1)", [name]);
@@ -30,7 +30,7 @@ test('an empty or null filter never means all jobs', async (t) => {
 	await assert.rejects(jobq.purgeQueue(db, name, { states: null }), TypeError);
 });
 
-test('null turns off an option of the definition', async (t) => {
+test('passing null to enqueue() clears a default from the job definition', async (t) => {
 	const defaults = { priority: 1, groupKey: String, uniqueKey: String, onConflict: 'replace' };
 	const job = jobq.defineJob('keyed', { queue: await queue(t), ...defaults });
 	const off = { priority: null, groupKey: null, uniqueKey: null };
@@ -40,7 +40,7 @@ test('null turns off an option of the definition', async (t) => {
 	}
 });
 
-test('listSchedules continues after its first page', async (t) => {
+test('listSchedules() returns schedules beyond the first page', async (t) => {
 	const names = Array.from({ length: 1001 }, (_, n) => String(1000 + n));
 	const create = "SELECT jobq.schedule(name, '@yearly', $1) FROM unnest($2::text[]) name";
 	await sql(create, [await queue(t), names]);
@@ -49,7 +49,7 @@ test('listSchedules continues after its first page', async (t) => {
 	assert.deepEqual(listed, names);
 });
 
-test('listBatchMembers continues after its first page', async (t) => {
+test('listBatchMembers() returns members beyond the first page', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const batch = await job.openBatch(db, {});
 	const ids = await job.enqueueMany(db, Array(1001).fill({}), { batch });
@@ -58,7 +58,7 @@ test('listBatchMembers continues after its first page', async (t) => {
 	assert.deepEqual(listed, ids);
 });
 
-test('an unused queue does not abort the transaction', async (t) => {
+test('using a queue that does not exist yet does not abort the transaction', async (t) => {
 	const client = new Client(url);
 	await client.connect();
 	t.after(() => client.end());
@@ -78,7 +78,7 @@ test('runAll works if the default isolation level is SERIALIZABLE', async (t) =>
 	assert.equal((await jobq.getJob(db, id)).result, 'done');
 });
 
-test('setQueues interrupts an idle wait, and keeps counting running jobs', async (t) => {
+test('setQueues() interrupts an idle wait, and running jobs count toward new limits', async (t) => {
 	const job = jobq.defineJob('held', { queue: await queue(t) });
 	const ids = await job.enqueueMany(db, [1, 2, 3]);
 	const worker = new jobq.Worker(url, { queues: { [await queue(t)]: 1 }, logger: quiet });
@@ -91,16 +91,22 @@ test('setQueues interrupts an idle wait, and keeps counting running jobs', async
 	const waiting = `SELECT pid FROM pg_stat_activity
 		WHERE datname = current_database() AND query LIKE 'CALL jobq.wait(%'`;
 	let session;
-	await until('the worker waits', async () => ([session] = await sql(waiting)).length > 0);
+	await until(
+		'the worker is waiting for jobs',
+		async () => ([session] = await sql(waiting)).length > 0,
+	);
 
 	worker.setQueues({ [job.queue]: 1 });
 	const alive = 'SELECT FROM pg_stat_activity WHERE pid = $1';
-	await until('the wait is cut', async () => (await sql(alive, [session.pid])).length === 0);
-	await until('a job runs', () => worker.health().running === 1);
+	await until(
+		'the idle wait is interrupted',
+		async () => (await sql(alive, [session.pid])).length === 0,
+	);
+	await until('a job is running', () => worker.health().running === 1);
 	worker.setQueues({});
 	assert.equal(worker.health().healthy, true);
 	worker.setQueues({ [job.queue]: 2 });
-	await until('another job runs', () => worker.health().running > 1);
+	await until('a second job is running', () => worker.health().running > 1);
 	assert.equal(worker.health().running, 2);
 	const reported = 'SELECT slots FROM jobq.workers WHERE worker = $1';
 	assert.equal(String((await sql(reported, [worker.health().worker]))[0].slots), '2');

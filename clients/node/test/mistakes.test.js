@@ -17,7 +17,7 @@ function handled(name, handler) {
 	return job;
 }
 
-test('Snooze and RetryIn refuse what they would misread or ignore', () => {
+test('Snooze and RetryIn reject invalid delays and unsupported options', () => {
 	for (const delay of [null, undefined, NaN, '', '30', new Date()]) {
 		assert.throws(() => new Snooze(delay, { coolDown: 'queue' }), /the Snooze delay/);
 		assert.throws(() => new RetryIn(delay), /the RetryIn delay/);
@@ -27,7 +27,7 @@ test('Snooze and RetryIn refuse what they would misread or ignore', () => {
 	assert.throws(() => new RetryIn(1, 'why', { coolDown: 'queue' }), /use Snooze/);
 });
 
-test('a wrong value is refused with the name of its option', async () => {
+test('the error for an invalid option value names the option', async () => {
 	const define = (options) => defineJob('job', { queue: 'unused', ...options });
 	for (const option of ['groupKey', 'uniqueKey', 'cost']) {
 		const job = define({ [option]: (payload) => payload.value });
@@ -73,7 +73,7 @@ test("an invalid backoff result is logged, and the queue's backoff applies", asy
 	assert.equal(logged.length, backoffs.length);
 });
 
-test('perform refuses wrong options and wrong waits', async () => {
+test('perform() rejects invalid options and invalid suspend() or log() arguments', async () => {
 	const perform = (work, options) => handled('q', (_, job) => work(job)).perform(1, options);
 	await assert.rejects(perform(String, { signal: { paid: 1 } }), /use the signals option/);
 	await assert.rejects(perform(String, { step: {} }), /unknown option "step"/);
@@ -86,7 +86,7 @@ test('perform refuses wrong options and wrong waits', async () => {
 	}
 });
 
-test('two waits at a time fail the job, as does the cool-down of no group', async (t) => {
+test('concurrent waits, or a group cool-down without a group key, fail the job', async (t) => {
 	const job = defineJob('job', { queue: await queue(t), maxAttempts: 1 });
 	const worker = new Worker(url, { queues: { [job.queue]: 2 }, maxJobs: 2, logger: quiet });
 	worker.handle(job, (race, own) => {
@@ -100,19 +100,19 @@ test('two waits at a time fail the job, as does the cool-down of no group', asyn
 	await verify();
 });
 
-test('a log has the texts of errors, and a worker keeps only its newest lines', () => {
+test('job.log() formats errors as text, and a full buffer drops the oldest lines', () => {
 	assert.match(JSON.parse(serializeLogLine([{ why: new Error('x') }])).why, /^Error: x/);
 	const updates = new UpdateBuffer({});
 	for (let i = 1; i <= 200000; i++) updates.addLine(i);
 	assert.ok(updates.lines.length <= 100000 && updates.lines.at(-1) === 200000);
 });
 
-test('enqueue refuses the options of enqueueMany', async () => {
+test('enqueue() rejects options that only apply to enqueueMany()', async () => {
 	const job = defineJob('any', { queue: 'any' });
 	await assert.rejects(job.enqueue(db, {}, { uniqueKeys: ['a'] }), /valid with enqueueMany/);
 });
 
-test('createQueue has all settings, and changes only those that it names', async (t) => {
+test('createQueue() supports every setting and leaves omitted ones unchanged', async (t) => {
 	const all = await sql(`SELECT unnest(proargnames[2:]) || ' ' ||
 		unnest((proargtypes::regtype[])[1:]) AS one FROM pg_proc WHERE proname = 'create_queue'`);
 	assert.deepEqual(
@@ -125,7 +125,7 @@ test('createQueue has all settings, and changes only those that it names', async
 	assert.deepEqual(row, { aging: true, events: ['dead'] });
 });
 
-test('perform gives each signal once, and children that have failed keep their name', async () => {
+test('perform() delivers each signal once and rejects a reused child step name', async () => {
 	const broken = handled('unused', () => assert.fail());
 	const parent = handled('unused', async (_, job) => {
 		await assert.rejects(job.run('child', broken, 1), { name: 'ChildFailed' });
@@ -137,7 +137,7 @@ test('perform gives each signal once, and children that have failed keep their n
 	assert.deepEqual(await parent.perform(1, { signals }), ['ann', 'bob']);
 });
 
-test('runAll in a transaction runs the jobs that a rate holds back', async (t) => {
+test('runAll() in a transaction advances the clock to run rate-limited jobs', async (t) => {
 	const seen = [];
 	const job = handled(await queue(t, 'rate_limit => 2, rate_burst => 40'), (n) => seen.push(n));
 	const client = new Client(url);
@@ -154,7 +154,7 @@ test('runAll in a transaction runs the jobs that a rate holds back', async (t) =
 	await verify();
 });
 
-test('an outcome that middleware returns is treated as thrown', async (t) => {
+test('middleware can return an outcome instead of throwing it', async (t) => {
 	const job = defineJob('job', { queue: await queue(t), aroundJob: [() => new Snooze('1 h')] });
 	new Worker(url, { queues: {} }).handle(job, assert.fail);
 	const id = await job.enqueue(db, {});
@@ -163,7 +163,7 @@ test('an outcome that middleware returns is treated as thrown', async (t) => {
 	assert.deepEqual([state, attempt], ['delayed', 0]);
 });
 
-test('of concurrent unnamed schedules for different queues, only one succeeds', async (t) => {
+test('only one of several concurrent schedule() calls can use the same default name', async (t) => {
 	const queues = [await queue(t), await queue(t), await queue(t)];
 	const results = await Promise.allSettled(
 		queues.map((name) => defineJob('digest', { queue: name }).schedule(db, '@yearly', {})),

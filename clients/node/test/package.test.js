@@ -1,4 +1,4 @@
-// The package as npm would publish it: its command, ES modules, a bundle, and its declarations.
+// Tests the packed npm package: the CLI, ES module imports, bundling and type declarations.
 'use strict';
 
 const test = require('node:test');
@@ -22,7 +22,8 @@ async function install(t) {
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	const home = path.join(dir, 'node_modules', 'jobq');
 	fs.mkdirSync(home, { recursive: true });
-	const pack = ['pack', '--silent', '--ignore-scripts', root]; // other tests are using dist
+	// Skip the prepack build, because other tests are using dist/.
+	const pack = ['pack', '--silent', '--ignore-scripts', root];
 	const { stdout } = await execFile('npm', pack, { cwd: dir });
 	await execFile('tar', ['-xf', stdout.trim(), '--strip-components=1', '-C', home], { cwd: dir });
 	const pg = path.dirname(require.resolve('pg/package.json'));
@@ -30,7 +31,7 @@ async function install(t) {
 	return dir;
 }
 
-test('the packed library has a command, and works in a bundle of ES modules', async (t) => {
+test('the packed library works from the CLI and in an ES module bundle', async (t) => {
 	const dir = await install(t);
 	const name = await queue(t);
 	const options = { cwd: dir, env: { ...process.env, DATABASE_URL: url }, timeout: 60000 };
@@ -71,7 +72,7 @@ test('the packed library has a command, and works in a bundle of ES modules', as
 	await verify();
 });
 
-test('the command takes middleware and chunks, and its slots from a pool', async (t) => {
+test('the CLI loads middleware and bulk handlers, and fits concurrency to the pool', async (t) => {
 	const dir = await install(t);
 	const name = await queue(t);
 	await sql("SELECT jobq.enqueue($1, '1', name => 'slots')", [name]);
@@ -97,7 +98,7 @@ test('the command takes middleware and chunks, and its slots from a pool', async
 	assert.equal((await execFile(process.execPath, args, options)).stdout, 'slots\n3\n');
 });
 
-test('two copies of the library work together, also if one is minified', async (t) => {
+test('two copies of the library interoperate, even if one is minified', async (t) => {
 	const dir = await install(t);
 	const outfile = path.join(dir, 'copy.js');
 	const options = { bundle: true, minify: true, platform: 'node', external: ['pg'] };
@@ -144,7 +145,7 @@ test('a default import works after TypeScript has compiled it to CommonJS', asyn
 	assert.equal(typeof require(file).Worker, 'function');
 });
 
-test('the declarations compile without the types of pg or Node.js', async (t) => {
+test('the type declarations compile without @types/pg or @types/node', async (t) => {
 	const file = path.join(await install(t), 'main.mts');
 	fs.writeFileSync(file, "export * from 'jobq';");
 	const options = { strict: true, module: ts.ModuleKind.Node18, types: [] };

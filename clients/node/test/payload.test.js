@@ -15,7 +15,7 @@ function work(job, handler) {
 	return new jobq.Worker(url, options).handle(job, handler).run();
 }
 
-test('large numbers keep their value and their type', async (t) => {
+test('large numbers in payloads and results keep their value and type', async (t) => {
 	const job = jobq.defineJob('echo', { queue: await queue(t) });
 	const sent = [9007199254740993n, -(2n ** 70n), 6.02e23, 2 ** 53, 1 / 3, ' 9007199254740993'];
 	const id = await job.enqueue(db, sent);
@@ -39,13 +39,13 @@ test('large and small payloads arrive unchanged in one claim', async (t) => {
 	assert.deepEqual(got, [...sent, 'small']);
 });
 
-test('a large number arrives beside a string with millions of escapes', () => {
+test('a bigint round-trips alongside a string with millions of escapes', () => {
 	const json = require('../dist/json');
 	const sent = [`${'\n'.repeat(5e6)}" 9007199254740993\\`, 9007199254740993n];
 	assert.ok(isDeepStrictEqual(json.parse(json.stringify(sent)), sent));
 });
 
-test('a payload that would change is refused, unless parse can restore it', async (t) => {
+test('a non-JSON payload is rejected unless parse can restore it', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const parsed = jobq.defineJob('any', { queue: job.queue, parse: (payload) => payload });
 	const refused = { name: 'TypeError', message: /^payload\.a\[0\] is not JSON-serializable/ };
@@ -60,7 +60,7 @@ test('a payload that would change is refused, unless parse can restore it', asyn
 	assert.equal((await jobq.enqueued(db, job)).length, 4);
 });
 
-test('headers that do not fit the payloads are refused, also with a middleware', async (t) => {
+test('enqueueMany() requires one headers object per payload, even with middleware', async (t) => {
 	const aroundEnqueue = [(jobs, next) => next()];
 	const job = jobq.defineJob('any', { queue: await queue(t), aroundEnqueue });
 	for (const headers of [{ tenant: 7 }, [{ tenant: 7 }]]) {
@@ -69,8 +69,8 @@ test('headers that do not fit the payloads are refused, also with a middleware',
 	assert.deepEqual(await jobq.enqueued(db, job), []);
 });
 
-test('a middleware that replaces a job, or calls next() too late, adds none', async () => {
-	const unused = { query: () => assert.fail('a statement was sent') };
+test('nothing is enqueued if middleware replaces a job or calls next() too late', async () => {
+	const unused = { query: () => assert.fail('the call reached the database') };
 	const enqueue = (middleware) =>
 		jobq.defineJob('any', { queue: 'any', aroundEnqueue: [middleware] }).enqueue(unused, 1);
 	const replace = (jobs, next) => {
@@ -84,7 +84,7 @@ test('a middleware that replaces a job, or calls next() too late, adds none', as
 	await late();
 });
 
-test('a middleware that leaves out next() or its await completes no job', async (t) => {
+test('middleware cannot complete a job by skipping next() or not awaiting it', async (t) => {
 	const aroundJob = [({ payload }, next) => void (payload === 'hurry' && next())];
 	const job = jobq.defineJob('any', { queue: await queue(t), maxAttempts: 1, aroundJob });
 	const ids = await job.enqueueMany(db, ['skip', 'hurry']);
@@ -97,7 +97,7 @@ test('a middleware that leaves out next() or its await completes no job', async 
 	await verify();
 });
 
-test('promises inside of a result and of a step are awaited', async (t) => {
+test('promises nested in handler and step results are awaited', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const id = await job.enqueue(db, [1, 2]);
 	const later = (items) => items.map((item) => nextTurn(item));
@@ -106,7 +106,7 @@ test('promises inside of a result and of a step are awaited', async (t) => {
 	await verify();
 });
 
-test('a job never gets the handler of another worker or of another queue', async (t) => {
+test('a job runs the handler registered for its own worker and queue', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t) });
 	const id = await job.enqueue(db, {});
 	const options = { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet };
@@ -120,8 +120,8 @@ test('a job never gets the handler of another worker or of another queue', async
 	await verify();
 });
 
-test('a NUL or a lone surrogate is refused with its path before anything is sent', async () => {
-	const unused = { query: () => assert.fail('a statement was sent') };
+test('NUL characters and lone surrogates are rejected client-side, naming the field', async () => {
+	const unused = { query: () => assert.fail('the call reached the database') };
 	const job = jobq.defineJob('any', { queue: 'any' });
 	for (const text of ['a\0', '\\\0', '😀'[0], '😀'[1]]) {
 		const bad = { users: ['😀', '\\u0000', text] };

@@ -1,4 +1,4 @@
-// Handlers in child processes.
+// Tests for handlers that run in child processes.
 'use strict';
 
 const test = require('node:test');
@@ -16,7 +16,7 @@ const db = { query: sql };
 const column = async (name, id) =>
 	(await sql(`SELECT ${name} AS value FROM jobq.job($1)`, [id]))[0].value;
 
-// Writes a file that has the library as jobq, and returns its path.
+// Writes the code to a temporary script that imports the library as jobq, and returns its path.
 function program(t, code) {
 	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-child-'));
 	t.after(() => fs.rmSync(dir, { recursive: true }));
@@ -34,7 +34,7 @@ function isAlive(pid) {
 	}
 }
 
-// A process whose parent is dead can stay a zombie, which is alive for kill().
+// Unlike isAlive(), returns false for zombies. An orphaned process may never be reaped.
 function isRunning(pid) {
 	try {
 		return !fs.readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ');
@@ -43,7 +43,7 @@ function isRunning(pid) {
 	}
 }
 
-test('a handler in a process has all of its job, and harms no other', async (t) => {
+test('a subprocess handler can use the job API, and its crashes are isolated', async (t) => {
 	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
 	const worker = new Worker(url, { queues: { [job.queue]: 2 }, logger: quiet });
 	const running = worker.handle(job, inSubprocess(require.resolve('./in-subprocess'))).run();
@@ -66,7 +66,7 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 
 	const endless = await job.enqueueMany(db, ['spin', 'polite']);
 	const pids = () => Promise.all(endless.map((id) => column('progress', id)));
-	await until('both run', async () => (await pids()).every(Boolean));
+	await until('both jobs are running', async () => (await pids()).every(Boolean));
 	const processes = await pids();
 	worker.stop(0);
 	await running;
@@ -75,7 +75,7 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	await verify();
 });
 
-test("backoff gets the properties of a child's error, and applies to a crash", async (t) => {
+test('backoff() sees subprocess error properties and applies to crashes', async (t) => {
 	const file = program(
 		t,
 		`jobq.serveHandler((crashes) => {
@@ -92,7 +92,7 @@ test("backoff gets the properties of a child's error, and applies to a crash", a
 	assert.deepEqual(await Promise.all(ids.map(hours)), [1, 2]);
 });
 
-test('a child that exceeds maxMemory is replaced after its job', async (t) => {
+test('a subprocess that exceeds maxMemory is replaced after its job', async (t) => {
 	const maxMemory = process.memoryUsage.rss() + 100e6;
 	const file = program(
 		t,
@@ -121,13 +121,13 @@ test('a child that exceeds maxMemory is replaced after its job', async (t) => {
 	assert.notEqual(second, first);
 	await pidOf({ leaks: true, fails: true });
 	assert.notEqual(await pidOf({}), second);
-	await until('both have exited', () => ![first, second].some(isRunning));
-	assert.ok(fs.existsSync(file + first), 'exit listeners run');
+	await until('both processes have exited', () => ![first, second].some(isRunning));
+	assert.ok(fs.existsSync(file + first), 'the replaced process did not run its exit listeners');
 	worker.stop();
 	await running;
 });
 
-test('a payload that would lose its class on the way to the process is refused', async () => {
+test('a parsed payload with a class instance cannot be sent to a subprocess', async () => {
 	const parse = (to) => ({ at: new Date(), to: [new (class Address {})(), to] });
 	const job = defineJob('apart', { queue: 'any', parse });
 	const worker = new Worker(url, { queues: { any: 1 }, logger: quiet });
@@ -135,7 +135,7 @@ test('a payload that would lose its class on the way to the process is refused',
 	await assert.rejects(job.perform('ada'), /cannot send an instance of Address/);
 });
 
-test('a start that fails once fails only one job', async (t) => {
+test('a transient subprocess startup failure fails only one job', async (t) => {
 	const file = program(
 		t,
 		`const fs = require('fs');
@@ -151,7 +151,8 @@ test('a start that fails once fails only one job', async (t) => {
 	await verify();
 });
 
-// The file calls serveHandler(), or does something else, when the test has written a second file.
+// Creates a handler module that stalls during startup until the test calls go(). It then runs the
+// code in `then`, which calls serveHandler() by default.
 function slowProgram(t, then = 'jobq.serveHandler((n) => (fs.appendFileSync(ran, `${n}`), n))') {
 	const file = program(
 		t,
@@ -165,7 +166,7 @@ function slowProgram(t, then = 'jobq.serveHandler((n) => (fs.appendFileSync(ran,
 	return { file, read, go: () => fs.writeFileSync(`${file}.go`, '') };
 }
 
-test('the start of a process uses up neither the timeout nor the limits', async (t) => {
+test('slow subprocess startup does not count against the job timeout or maxJobs', async (t) => {
 	const { file, read, go } = slowProgram(t);
 	const settings = "max_attempts => 1, timeout => '3 s'";
 	const job = defineJob('apart', { queue: await queue(t, settings) });
@@ -177,7 +178,7 @@ test('the start of a process uses up neither the timeout nor the limits', async 
 	const running = new Worker(url, options).handle(job, inSubprocess(file)).run();
 	const starts = new Set([null]);
 	const start = () => column('started_at::text', ids[0]);
-	await until('it is taken again', async () => starts.add(await start()).size > 2);
+	await until('the job is claimed again', async () => starts.add(await start()).size > 2);
 	go();
 	await running;
 	for (const id of ids) assert.equal(await column('state', id), 'completed');
@@ -185,7 +186,7 @@ test('the start of a process uses up neither the timeout nor the limits', async 
 	await verify();
 });
 
-test('runAll waits for a slow start, because a release would use up a rate', async (t) => {
+test('runAll() waits for a slow subprocess instead of releasing a rate-limited job', async (t) => {
 	const { file, read, go } = slowProgram(t);
 	const settings = "rate_limit => 1, rate_interval => '1 hour', timeout => '100 s'";
 	const job = defineJob('apart', { queue: await queue(t, settings) });
@@ -193,8 +194,8 @@ test('runAll waits for a slow start, because a release would use up a rate', asy
 	await job.enqueue(db, 1);
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
 	const running = runAll(url, [job]);
-	await until('its process has begun', () => read('.pid') !== '');
-	// Such a timer would release the job, after a tenth of its time.
+	await until('the subprocess has started', () => read('.pid') !== '');
+	// There must be no startup timer, which would release the job after a tenth of its timeout.
 	assert.ok(!timers.calls.some((call) => call.arguments[2] === false));
 	go();
 	await running;
@@ -202,54 +203,57 @@ test('runAll waits for a slow start, because a release would use up a rate', asy
 	await verify();
 });
 
-test('a process whose start has outlasted a job stays, however seldom jobs come', async (t) => {
+test('a subprocess that was slow to start is kept beyond the idle timeout', async (t) => {
 	const { file, read, go } = slowProgram(t, 'jobq.serveHandler(() => process.pid)');
 	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const timers = t.mock.method(globalThis, 'setTimeout').mock;
 	assert.equal(await handler[WITH_PROCESS](0, job.signal), NOT_STARTED);
-	await until('it has begun', () => read('.pid') !== '');
+	await until('the subprocess has started', () => read('.pid') !== '');
 	const first = Number(read('.pid'));
 	timers.calls.find((call) => call.arguments[1] === 60000).arguments[0]();
 	go();
 	assert.equal(await handler(undefined, job), first);
 });
 
-test('after a start has failed without a job, the next job waits for the error', async (t) => {
+test('a subprocess startup error is reported to the next job if no job was waiting', async (t) => {
 	const { file, read, go } = slowProgram(t, 'process.exit(3)');
 	const handler = inSubprocess(file);
 	const job = { signal: new AbortController().signal };
 	const impatient = () => handler[WITH_PROCESS](0, job.signal, (run) => run(undefined, job));
 	assert.equal(await impatient(), NOT_STARTED);
 	go();
-	await until('it has ended', () => read('.pid') !== '' && !isAlive(Number(read('.pid'))));
+	await until(
+		'the subprocess has exited',
+		() => read('.pid') !== '' && !isAlive(Number(read('.pid'))),
+	);
 	await assert.rejects(impatient(), /status 3 without calling serveHandler/);
 });
 
-test('a process that ends before it gets its next job is replaced', async (t) => {
+test('a subprocess that dies just before its next job is replaced', async (t) => {
 	const handler = inSubprocess(program(t, 'jobq.serveHandler(() => process.pid);'));
 	const job = { signal: new AbortController().signal };
 	const first = await handler(undefined, job);
 	const second = await handler[WITH_PROCESS](0, job.signal, async (run) => {
 		process.kill(first, 'SIGKILL');
-		await until('it has ended', () => !isAlive(first));
+		await until('the subprocess has exited', () => !isAlive(first));
 		return run(undefined, job);
 	});
 	assert.ok(isAlive(second));
 });
 
-test('a process that is still starting ends with its worker', async (t) => {
+test('a subprocess that is still starting is killed when its worker exits', async (t) => {
 	const { file } = slowProgram(t);
 	const worker = program(
 		t,
 		`const handler = jobq.inSubprocess(${JSON.stringify(file)});
 		handler[Symbol.for('jobq.withProcess')](0, new AbortController().signal);`,
 	);
-	// This returns when no process has the standard output any more.
+	// This resolves only after every process that inherited stdout has exited.
 	await execFile(process.execPath, [worker], { timeout: 60000 }).child.stdout.toArray();
 });
 
-test('a child in a busy loop exits when its worker is killed', async (t) => {
+test('a subprocess in a busy loop exits when its worker is killed', async (t) => {
 	const name = await queue(t);
 	const file = program(
 		t,
@@ -262,14 +266,14 @@ test('a child in a busy loop exits when its worker is killed', async (t) => {
 	const worker = spawn(process.execPath, [file], { stdio: 'inherit' });
 	t.after(() => worker.kill('SIGKILL'));
 	const id = await defineJob('hog', { queue: name }).enqueue(db, {});
-	await until('the handler runs', () => column('progress', id));
+	await until('the handler is running', () => column('progress', id));
 	const child = await column('progress', id);
 	assert.ok(isRunning(child));
 	worker.kill('SIGKILL');
-	await until('the end of the child', () => !isRunning(child));
+	await until('the subprocess has exited', () => !isRunning(child));
 });
 
-test('an idle process exits after its worker, and ends what its jobs have left', async (t) => {
+test('an idle subprocess exits cleanly with its worker and kills its own children', async (t) => {
 	const file = program(
 		t,
 		`const handler = () => {
@@ -284,11 +288,11 @@ test('an idle process exits after its worker, and ends what its jobs have left',
 			jobq.inSubprocess(__filename)(null, { id: '1', payload: null, signal });
 		}`,
 	);
-	// This returns when no process has the standard output any more.
+	// This resolves only after every process that inherited stdout has exited.
 	assert.equal((await execFile(process.execPath, [file], { timeout: 60000 })).stdout, 'exit');
 });
 
-test('a job that is aborted during the start of its process never begins', async (t) => {
+test('the handler never runs if its job is aborted during subprocess startup', async (t) => {
 	const { file, read, go } = slowProgram(t);
 	const [job, abort] = [jobIn(file), new AbortController()];
 	const performed = job.perform(1, { signal: abort.signal });
@@ -307,18 +311,19 @@ function jobIn(file) {
 
 const performIn = (file) => jobIn(file).perform({});
 
-test('a job loses no attempt if SIGTERM ends its process before serveHandler', async (t) => {
+test('SIGTERM during subprocess startup does not use up an attempt', async (t) => {
 	const file = program(t, "process.kill(process.pid, 'SIGTERM'); setInterval(() => {}, 1000);");
 	const job = jobIn(file);
 	await assert.rejects(job.perform({}), { name: 'Snooze', reason: /SIGTERM during startup/ });
-	// A file that always ends like that fails its jobs.
+	// The second time in a row, the job fails instead of snoozing.
 	await assert.rejects(job.perform({}), /by signal SIGTERM without calling serveHandler/);
 });
 
-test('a file has to call serveHandler once, and must not run a worker', async (t) => {
+test('a handler module must call serveHandler() exactly once and not start a worker', async (t) => {
 	const twice = 'for (const n of [1, 2]) jobq.serveHandler(() => n);';
 	await assert.rejects(performIn(program(t, twice)), /more than once/);
-	// This program cannot read until the second call and the result have both been sent.
+	// The child pauses this process, so that its second "ready" message and its result arrive
+	// together.
 	const together = program(
 		t,
 		`jobq.serveHandler(() => {
@@ -338,7 +343,7 @@ test('a file has to call serveHandler once, and must not run a worker', async (t
 	await assert.rejects(endless, /ran for 30 s without calling serveHandler/);
 });
 
-test('one file can be worker and child, which gets loaders, but no debugger', async (t) => {
+test('a subprocess inherits loader flags but not debugger flags', async (t) => {
 	const file = program(
 		t,
 		`if (!jobq.serveHandler(() => process.execArgv.join(' '))) {

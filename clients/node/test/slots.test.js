@@ -5,7 +5,8 @@ const assert = require('node:assert/strict');
 const { test } = require('node:test');
 const { QueueSlots } = require('../dist/slots');
 
-// Returns the size of the last of many leases of one group, each of which ends with a slow commit.
+// Simulates a series of group leases, each followed by a slow commit. Returns the number of jobs in
+// the last lease.
 function lastLease(slots, runTime) {
 	let now = 0;
 	let jobs = 0;
@@ -17,17 +18,17 @@ function lastLease(slots, runTime) {
 	return jobs;
 }
 
-test('slow commits do not shorten the leases of a group', () => {
+test('slow commits do not reduce the number of jobs per group lease', () => {
 	assert.equal(lastLease(new QueueSlots('q', 100, 1000), 1), 20);
 	assert.equal(lastLease(new QueueSlots('q', 1, 1000), 1), 20);
 });
 
-test('slow jobs and the option prefetch do', () => {
+test('a group lease has only one job if jobs are slow or prefetching is disabled', () => {
 	assert.equal(lastLease(new QueueSlots('q', 10, 1000), 30), 1);
 	assert.equal(lastLease(new QueueSlots('q', 10, 0), 1), 1);
 });
 
-test('a worker without a free slot does not claim again what it has released', () => {
+test('a busy worker stops prefetching after it releases its prefetched jobs', () => {
 	const slots = new QueueSlots('q', 1, 1000);
 	lastLease(slots, 1);
 	slots.busy = 1;

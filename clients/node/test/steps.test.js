@@ -1,4 +1,5 @@
-// Steps whose results cannot be serialized. The conformance scenarios cover server refusals.
+// Tests step results that cannot be serialized. The conformance scenarios cover results that the
+// server rejects.
 'use strict';
 
 const test = require('node:test');

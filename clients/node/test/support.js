@@ -15,7 +15,7 @@ const url = `postgresql:///${database}`;
 const pool = new Pool({ connectionString: url, max: 2, allowExitOnIdle: true });
 let queues = 0;
 
-// Runs statements in the database of the PG variables.
+// Runs statements in the maintenance database (PGDATABASE or "postgres").
 async function administer(...statements) {
 	const client = new Client({ database: process.env.PGDATABASE ?? 'postgres' });
 	await client.connect();
@@ -31,7 +31,7 @@ const dropDatabase = () => administer(`DROP DATABASE IF EXISTS ${database} WITH 
 before(async () => {
 	try {
 		await dropDatabase();
-		// The setting comes first, so that the scheduler that comes with the extension has it.
+		// Set jobq.test before CREATE EXTENSION, so that the scheduler starts with it enabled.
 		await administer(
 			`CREATE DATABASE ${database} TEMPLATE template0 ENCODING 'UTF8'`,
 			`ALTER DATABASE ${database} SET jobq.test = on`,
@@ -56,7 +56,7 @@ async function sql(text, values) {
 	return (await pool.query(text, values)).rows;
 }
 
-// A new queue that exists until the test ends. The settings are those of jobq.create_queue().
+// Creates a queue that is dropped after the test. settings holds arguments for jobq.create_queue().
 async function queue(t, settings = "max_attempts => 3, backoff => 'fixed', backoff_base => '0'") {
 	const name = `queue ${process.pid} ${++queues}`;
 	await sql(`SELECT jobq.create_queue('${name}', ${settings})`);
@@ -70,7 +70,7 @@ async function queue(t, settings = "max_attempts => 3, backoff => 'fixed', backo
 async function until(what, check, seconds = 60) {
 	for (const end = Date.now() + seconds * 1000; ; await sleep(10)) {
 		if (await check()) return;
-		assert.ok(Date.now() < end, `${what}, within ${seconds} s`);
+		assert.ok(Date.now() < end, `timed out after ${seconds} s waiting until ${what}`);
 	}
 }
 
@@ -88,13 +88,13 @@ function untilJobs(ids, state) {
 	);
 }
 
-// What the server finds wrong with its tables.
+// Asserts that jobq.verify() finds no inconsistencies.
 async function verify() {
 	assert.deepEqual(await sql('SELECT * FROM jobq.verify()'), []);
 }
 
-// Returns a port on which nothing listens. It lies below the ephemeral ports, which the kernel may
-// give to another socket before the caller has bound it.
+// Returns an unused port. It is below the ephemeral range, so the kernel won't assign it to another
+// socket before the caller binds it.
 async function freePort() {
 	for (;;) {
 		const port = randomInt(10000, 32768);
@@ -109,7 +109,7 @@ async function freePort() {
 	}
 }
 
-// A logger that adds its messages to the array.
+// Returns a logger that appends its messages to the array.
 function loggerInto(lines) {
 	const write = (fields, message) => lines.push(message);
 	return { info: write, warn: write, error: write };

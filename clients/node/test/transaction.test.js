@@ -1,4 +1,4 @@
-// Handlers with the option tx: their writes are neither lost nor repeated.
+// Checks that a transactional handler's writes are neither lost nor repeated.
 'use strict';
 
 const test = require('node:test');
@@ -12,7 +12,8 @@ const { url, sql, queue, until, untilJobs, quiet } = require('./support');
 const db = { query: sql };
 const CONFLICT = "DO 'BEGIN RAISE serialization_failure; END'";
 
-// Runs one job. Its handler gets a function that writes in the transaction.
+// Starts a worker and enqueues one job. The handler's third argument makes a write in the job's
+// transaction, which ends() can check for later.
 async function start(t, kind, handler, options) {
 	const driver = await drivers[kind === 'pool' ? 'pg' : kind](url);
 	const job = defineJob('book', { queue: await queue(t) });
@@ -30,7 +31,7 @@ async function start(t, kind, handler, options) {
 	const id = await job.enqueue(db, {}, options);
 	const row = async () => (await sql('SELECT * FROM jobq.job($1)', [id]))[0];
 	const ends = async (...expected) => {
-		await until('the job ends', async () => /completed|dead/.test((await row()).state));
+		await until('the job has finished', async () => /completed|dead/.test((await row()).state));
 		const { state, attempt, last_error: error } = await row();
 		assert.deepEqual([state, attempt, await enqueued(db, entry)], expected);
 		return error;
@@ -39,7 +40,7 @@ async function start(t, kind, handler, options) {
 }
 
 for (const kind of ['pool', ...Object.keys(drivers)]) {
-	test(`${kind}: a step is rolled back and committed with its writes`, async (t) => {
+	test(`${kind}: a step commits or rolls back with the handler's writes`, async (t) => {
 		let runs = 0;
 		const { id, ends } = await start(t, kind, async (me, tx, write) => {
 			runs++;
@@ -49,13 +50,13 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 			if (runs === 2) await queryRows(tx, CONFLICT, []);
 			await write(await me.suspend('paid'));
 		});
-		await until('the third run', () => runs >= 3);
+		await until('the handler has started three times', () => runs >= 3);
 		await untilJobs([id], 'suspended');
 		await signal(db, id, 'paid', 'euro');
 		await ends('completed', 2, [3, 'euro']);
 	});
 
-	test(`${kind}: a handler that commits is not repeated`, async (t) => {
+	test(`${kind}: a job is not retried if its handler commits the transaction`, async (t) => {
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(1);
 			await (kind === 'knex' ? tx.commit() : queryRows(tx, 'COMMIT', []));
@@ -93,7 +94,7 @@ test('a job without a result completes and commits in one round trip', async (t)
 	assert.equal(query.mock.callCount(), 1);
 });
 
-test('a handler that rolls back does not complete its job', async (t) => {
+test('a job is marked dead if its handler rolls back the transaction', async (t) => {
 	const { ends } = await start(t, 'pool', async (me, tx, write) => {
 		await write(1);
 		await tx.query('ROLLBACK');
@@ -101,10 +102,10 @@ test('a handler that rolls back does not complete its job', async (t) => {
 	assert.match(await ends('dead', 1, []), /must not commit or roll back/);
 });
 
-// Prisma 6 does not return such a connection to its pool. Drizzle and Kysely do not listen for the
-// error of the client of pg, which then ends the program.
+// Some drivers are skipped. Prisma 6 never returns a broken connection to its pool, and Drizzle and
+// Kysely don't listen for pg client errors, so the process would crash.
 for (const kind of ['pool', 'postgres.js', 'drizzle on postgres.js', 'knex', 'typeorm']) {
-	test(`${kind}: a handler whose connection breaks runs again`, async (t) => {
+	test(`${kind}: a job is retried if its handler loses the connection`, async (t) => {
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(me.attempt);
 			if (me.attempt > 1) return;
@@ -115,19 +116,19 @@ for (const kind of ['pool', 'postgres.js', 'drizzle on postgres.js', 'knex', 'ty
 }
 
 for (const kind of ['postgres.js', 'drizzle on postgres.js']) {
-	test(`${kind}: a handler that outlives its connection writes nothing more`, async (t) => {
+	test(`${kind}: a handler that outlives its connection can no longer write`, async (t) => {
 		let again;
 		let late;
 		const { driver, ends } = await start(t, kind, async (me, tx, write) => {
 			if (me.attempt > 1) {
-				await queryRows(driver.db, 'SELECT 1', []); // now both connections are open again
+				await queryRows(driver.db, 'SELECT 1', []); // reopens the broken connection
 				again = true;
 				await until('the first attempt has tried to write', () => late);
 				return write(2);
 			}
 			const [{ pid }] = await queryRows(tx, 'SELECT pg_backend_pid()::text AS pid', []);
 			await sql('SELECT pg_terminate_backend($1)', [pid]);
-			await until('the second attempt', () => again);
+			await until('the second attempt has started', () => again);
 			try {
 				return await write(1);
 			} finally {
@@ -149,7 +150,7 @@ test('a step that outlives its transaction is not stored', async (t) => {
 	await ends('completed', 1, []);
 });
 
-test('the progress and the timeout of a locked job delay no other result', async (t) => {
+test('progress and timeout writes for a locked job do not block other jobs', async (t) => {
 	let finish;
 	t.after(() => finish?.());
 	const handler = async (me, tx, write) => {
@@ -164,7 +165,7 @@ test('the progress and the timeout of a locked job delay no other result', async
 		timeout: '1 s',
 		maxAttempts: 1,
 	});
-	await until('the time is over', () => finish);
+	await until('the job has timed out', () => finish);
 	const quick = defineJob('quick', { queue: job.queue });
 	worker.handle(quick, () => {});
 	await untilJobs([await quick.enqueue(db)], 'completed');
@@ -172,7 +173,7 @@ test('the progress and the timeout of a locked job delay no other result', async
 	await ends('dead', 1, []);
 });
 
-test('a job that has timed out while it waits for its transaction never begins', async (t) => {
+test('the handler never runs if its job times out while waiting for a transaction', async (t) => {
 	const job = defineJob('late', { queue: await queue(t) });
 	const id = await job.enqueue(db, {}, { timeout: '1 s', maxAttempts: 1 });
 	const worker = new Worker(url, { queues: { [job.queue]: 1 }, maxJobs: 1, logger: quiet });
@@ -182,7 +183,7 @@ test('a job that has timed out while it waits for its transaction never begins',
 	assert.equal(handler.mock.callCount(), 0);
 });
 
-test('a result without a JSON form does not undo the work', async (t) => {
+test("returning a bigint does not roll back the handler's writes", async (t) => {
 	const { ends } = await start(t, 'pool', (me, tx, write) => write(1).then(BigInt));
 	await ends('completed', 1, [1]);
 });

@@ -68,7 +68,7 @@ export async function connections(
 	await send.enqueue(pool, { address: 'ada' });
 	// @ts-expect-error there is no such option
 	await send.enqueue(pool, { to: 'ada' }, { dealy: '1 hour' });
-	// @ts-expect-error a string is no connection
+	// @ts-expect-error a string is not a connection
 	await send.enqueue('postgres://', { to: 'ada' });
 	return [answer, waiting];
 }

@@ -1,4 +1,4 @@
-// The handler of steps.test.js, which also runs in a child process.
+// The handler for steps.test.js. It has its own file so that it can also run in a child process.
 'use strict';
 
 const { serveHandler } = require('..');

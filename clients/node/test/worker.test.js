@@ -29,7 +29,7 @@ function work(t, queues, handlers, options) {
 	return { worker, log };
 }
 
-test('no more jobs run at a time than the queue has slots', async (t) => {
+test('a worker never exceeds its concurrency for a queue', async (t) => {
 	const job = defineJob('count', { queue: await queue(t) });
 	let running = 0;
 	let most = 0;
@@ -48,7 +48,7 @@ test('no more jobs run at a time than the queue has slots', async (t) => {
 	assert.equal(most, 3);
 });
 
-test('no job sees the AsyncLocalStorage of another one, or of the start', async (t) => {
+test('AsyncLocalStorage stores do not leak between jobs or from worker startup', async (t) => {
 	const job = defineJob('store', { queue: await queue(t) });
 	const storage = new AsyncLocalStorage();
 	const aroundJob = [(_, next) => storage.run('middleware', next)];
@@ -75,7 +75,7 @@ test('no job sees the AsyncLocalStorage of another one, or of the start', async 
 	assert.deepEqual(seen, Array(7).fill(undefined));
 });
 
-test('whatever a handler throws or returns, only its own job fails', async (t) => {
+test('malformed errors and thenables fail the job without crashing the worker', async (t) => {
 	const job = defineJob('odd', { queue: await queue(t, 'max_attempts => 1') });
 	const throwOdd = () => {
 		throw Object.create(null);
@@ -90,7 +90,7 @@ test('whatever a handler throws or returns, only its own job fails', async (t) =
 	await untilJobs(await job.enqueueMany({ query: sql }, [...handlers.keys()]), 'dead');
 });
 
-test('jobs of a group run in their order, also after a failure', async (t) => {
+test('jobs in a group run in order, even after a failure', async (t) => {
 	const job = defineJob('step', { queue: await queue(t) });
 	const seen = [];
 	const failed = new Set();
@@ -126,7 +126,7 @@ test('jobs of a group run in their order, also after a failure', async (t) => {
 	await verify();
 });
 
-test('a queue whose slots were all busy is served as soon as one is free', async (t) => {
+test("a busy queue's next job starts as soon as a slot is free", async (t) => {
 	const slow = defineJob('slow', { queue: await queue(t) });
 	const idle = await queue(t);
 	const starts = [];
@@ -145,10 +145,10 @@ test('a queue whose slots were all busy is served as soon as one is free', async
 		.slice(1)
 		.map((at, i) => at - starts[i])
 		.sort((a, b) => a - b);
-	assert.ok(pauses[2] < 500, `the next job starts after ${pauses} ms`);
+	assert.ok(pauses[2] < 500, `gaps between job starts are too long: ${pauses} ms`);
 });
 
-test('more than 64 queues', async (t) => {
+test('a worker can process more than 64 queues', async (t) => {
 	const names = [];
 	for (let i = 0; i < 70; i++) names.push(await queue(t));
 	const jobs = names.map((name) => defineJob('one', { queue: name }));
@@ -158,7 +158,7 @@ test('more than 64 queues', async (t) => {
 	await untilJobs(ids, 'completed');
 });
 
-test('a queue that does not exist keeps no other from being served', async (t) => {
+test("a missing queue does not block the worker's other queues", async (t) => {
 	const job = defineJob('one', { queue: await queue(t) });
 	work(t, { missing: 1, [job.queue]: 1 }, [[job, () => 'done']]);
 	await untilJobs(
@@ -167,7 +167,7 @@ test('a queue that does not exist keeps no other from being served', async (t) =
 	);
 });
 
-test('results that the server refuses cost no other job its result', async (t) => {
+test('an unstorable result does not affect other results in the same batch', async (t) => {
 	const job = defineJob('result', { queue: await queue(t, 'max_payload_bytes => 100') });
 	const bad = { 3: 'a\0b', 7: 'x'.repeat(200), 11: '\ud800', 12: {} };
 	bad[12].itself = bad[12];
@@ -181,14 +181,14 @@ test('results that the server refuses cost no other job its result', async (t) =
 			},
 		],
 	]);
-	// When many jobs have ended quickly, the worker takes several jobs of a group at a time.
+	// Warm up with quick jobs, so that the worker claims several jobs per group lease.
 	await untilJobs(await job.enqueueMany({ query: sql }, Array(3000).fill('quick')), 'completed');
 	const payloads = Array.from({ length: 20 }, (_, i) => i);
 	const ids = await job.enqueueMany({ query: sql }, payloads, {
 		groupKeys: payloads.map((i) => (i > 4 && i < 14 ? 'one' : null)),
 	});
 	await untilJobs(ids, 'completed');
-	assert.ok(tokens.size < 5, `${tokens.size} leases for 9 jobs of the group`);
+	assert.ok(tokens.size < 5, `expected under 5 leases for 9 grouped jobs, got ${tokens.size}`);
 	const rows = await sql(
 		'SELECT payload, result FROM jobq.jobs WHERE job_id = ANY ($1) ORDER BY job_id',
 		[ids],
@@ -201,7 +201,7 @@ test('results that the server refuses cost no other job its result', async (t) =
 	await verify();
 });
 
-test('steps, a signal and progress', async (t) => {
+test('a suspended job keeps its step results and progress when a signal resumes it', async (t) => {
 	const job = defineJob('order', { queue: await queue(t) });
 	let charged = 0;
 	work(t, { [job.queue]: 1 }, [
@@ -225,7 +225,7 @@ test('steps, a signal and progress', async (t) => {
 	assert.deepEqual(progress, { percent: 50 });
 });
 
-test('progress that arrives after the commit of its job is no lost lease', async (t) => {
+test('a progress update after the job commits is not treated as a lost lease', async (t) => {
 	const late = Object.assign(new Error('lost'), { code: 'JQ001', severity: 'ERROR' });
 	const query = t.mock.fn(() => Promise.reject(late));
 	const results = new ResultWriter({ query }, { job: assert.fail }, {});
@@ -237,7 +237,7 @@ test('progress that arrives after the commit of its job is no lost lease', async
 	assert.equal(run.abortReason, null);
 });
 
-test('throttled progress is written before its own outcome, but not for others', async (t) => {
+test('throttled progress is flushed when its own job finishes, not when others do', async (t) => {
 	const calls = [];
 	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];
 	const results = new ResultWriter({ query }, { job: assert.fail }, { onRecorded() {} });
@@ -256,13 +256,13 @@ test('throttled progress is written before its own outcome, but not for others',
 	assert.deepEqual(calls, ['progress', '_complete_many']);
 });
 
-test('an idle worker claims once, and then only waits', async (t) => {
+test('an idle worker blocks in jobq.wait() after one empty claim', async (t) => {
 	const job = defineJob('any', { queue: await queue(t) });
 	const sent = t.mock.method(Connection.prototype, 'query').mock;
 	const calls = () =>
 		sent.calls.flatMap((call) => /dequeue_any|wait(?=\()/.exec(call.arguments[0]) ?? []);
 	work(t, { [job.queue]: 1 }, [[job, calls]]);
-	await until('the worker waits', () => calls().includes('wait'));
+	await until('the worker is waiting for jobs', () => calls().includes('wait'));
 	const id = await job.enqueue({ query: sql });
 	await untilJobs([id], 'completed');
 	const [{ result }] = await sql('SELECT result FROM jobq.job($1)', [id]);
@@ -276,7 +276,7 @@ test('enqueueMany adds all jobs or none', async (t) => {
 	assert.deepEqual(await sql('SELECT FROM jobq.jobs WHERE queue = $1', [job.queue]), []);
 });
 
-test('a definition debounces jobs that have a key, and skip tells of a duplicate', async (t) => {
+test('a definition can debounce jobs, and a skipped duplicate returns null', async (t) => {
 	const db = { query: sql };
 	const job = defineJob('index', {
 		queue: await queue(t),
@@ -291,7 +291,7 @@ test('a definition debounces jobs that have a key, and skip tells of a duplicate
 	assert.equal(await plain.enqueue(db, {}, { uniqueKey: '1', onConflict: 'skip' }), null);
 });
 
-test('a schedule gets the options of the definition', async (t) => {
+test("a schedule inherits the job definition's options", async (t) => {
 	const mark = ([one], next) => {
 		one.headers.scheduled = one.scheduled;
 		return next();
@@ -306,7 +306,7 @@ test('a schedule gets the options of the definition', async (t) => {
 	await sql("SELECT jobq.unschedule('each')");
 });
 
-test('an error is stored with its stack', async (t) => {
+test("a handler's error is stored with its stack trace", async (t) => {
 	const job = defineJob('broken', { queue: await queue(t) });
 	work(t, { [job.queue]: 2 }, [
 		[
@@ -329,7 +329,7 @@ test('an error is stored with its stack', async (t) => {
 	assert.deepEqual(errors.slice(1), ['no such address', 'undefined']);
 });
 
-test('a logger that throws or rejects harms no job, and its error is shown', async (t) => {
+test('a failing logger does not affect jobs, and its error goes to stderr', async (t) => {
 	const printed = t.mock.method(console, 'error', () => {}).mock;
 	const job = defineJob('logged', { queue: await queue(t, 'max_attempts => 1') });
 	for (const write of [() => assert.fail('no log'), async () => assert.fail('no log')]) {
@@ -344,7 +344,7 @@ test('a logger that throws or rejects harms no job, and its error is shown', asy
 	}
 });
 
-test('the health endpoint', async (t) => {
+test("the health endpoint reports the worker's status", async (t) => {
 	const job = defineJob('slow', { queue: await queue(t) });
 	const port = await freePort();
 	const { worker } = work(
@@ -354,7 +354,7 @@ test('the health endpoint', async (t) => {
 		{ health: port, stopAfter: 0 },
 	);
 	await job.enqueue({ query: sql });
-	await until('the job runs', () => worker.health().running === 1);
+	await until('the job is running', () => worker.health().running === 1);
 	const response = await fetch(`http://127.0.0.1:${port}/`);
 	assert.equal(response.status, 200);
 	const health = await response.json();
@@ -375,7 +375,7 @@ test('the health endpoint', async (t) => {
 	);
 });
 
-test('mistakes are explained', async () => {
+test('common setup mistakes produce descriptive errors', async () => {
 	assert.throws(() => new Worker(url, {}), /queues must map queue names/);
 	assert.throws(() => new Worker(url, { queues: { mail: 0 } }), /must be a positive integer/);
 	assert.throws(() => defineJob('mail'), /requires a queue/);
@@ -386,7 +386,7 @@ test('mistakes are explained', async () => {
 	await assert.rejects(defineJob('mail', { queue: 'q' }).enqueue({}, {}), /must be a connection/);
 });
 
-test('unknown options are refused', () => {
+test('defineJob(), new Worker() and handle() reject unknown options', () => {
 	const job = defineJob('mail', { queue: 'q' });
 	const worker = new Worker(url, { queues: { q: 1 } });
 	assert.throws(() => defineJob('mail', { queue: 'q', runAt: 1 }), /unknown option "runAt"/);
@@ -394,7 +394,7 @@ test('unknown options are refused', () => {
 	assert.throws(() => worker.handle(job, { transaction: {} }, () => {}), /"transaction"/);
 });
 
-test('a second handler for a name is refused', async () => {
+test('registering a second handler for a job name throws', async () => {
 	const jobs = [1, 2].map(() => defineJob('send', { queue: 'mail' }));
 	const options = { queues: { mail: 1 } };
 	const workers = jobs.map((job) => new Worker(url, options).handle(job, () => {}));
@@ -402,12 +402,12 @@ test('a second handler for a name is refused', async () => {
 	await assert.rejects(runAll({ query: sql }, jobs), /"send" .*different handlers/);
 });
 
-test('a stopAfter beyond the range of timers aborts no job', async (t) => {
+test('stopAfter: Infinity does not overflow the shutdown timer', async (t) => {
 	const job = defineJob('long', { queue: await queue(t) });
 	const { worker } = work(t, { [job.queue]: 1 }, [], { stopAfter: Infinity });
 	worker.handle(job, async (_, me) => {
 		worker.stop();
-		await sleep(20); // a timer that has overflowed fires before this one
+		await sleep(20); // an overflowed shutdown timer would fire during this sleep
 		return me.signal.aborted;
 	});
 	const id = await job.enqueue({ query: sql }, {});
@@ -418,12 +418,12 @@ test('a stopAfter beyond the range of timers aborts no job', async (t) => {
 	}
 });
 
-test('an interval without a unit is refused', async () => {
+test('an interval string without a unit is rejected', async () => {
 	const job = defineJob('mail', { queue: 'q' });
 	await assert.rejects(job.enqueue({ query: sql }, {}, { delay: '1200' }), /has no unit/);
 });
 
-test('only runUntilSignal takes signals, and it gives them back', async (t) => {
+test('only runUntilSignal() installs signal handlers, and it removes them on exit', async (t) => {
 	const queues = { [await queue(t)]: 1 };
 	const listeners = () => process.listenerCount('SIGTERM') + process.listenerCount('SIGINT');
 	const before = listeners();
@@ -431,7 +431,7 @@ test('only runUntilSignal takes signals, and it gives them back', async (t) => {
 	for (const method of ['run', 'runUntilSignal']) {
 		const worker = new Worker(url, { queues });
 		const running = worker[method]();
-		await until('it works', () => worker.health().healthy);
+		await until('the worker is healthy', () => worker.health().healthy);
 		counts.push(listeners() - before);
 		worker.stop();
 		await running;
@@ -439,7 +439,7 @@ test('only runUntilSignal takes signals, and it gives them back', async (t) => {
 	assert.deepEqual([...counts, listeners() - before], [0, 2, 0]);
 });
 
-test('stop works at any time, waits for the end, and never rejects', async (t) => {
+test('stop() can be called at any time, waits for shutdown, and never rejects', async (t) => {
 	const early = new Worker(assert.fail, { queues: { q: 1 } });
 	await early.stop();
 	await early.run();
@@ -451,7 +451,7 @@ test('stop works at any time, waits for the end, and never rejects', async (t) =
 	worker.handle(job, () => void (stopped = worker.stop()));
 	await assert.rejects(worker.run(), /is already running/);
 	const id = await job.enqueue({ query: sql });
-	await until('the job runs', () => stopped !== undefined);
+	await until('the job has started', () => stopped !== undefined);
 	await stopped;
 	assert.deepEqual(await sql('SELECT state FROM jobq.job($1)', [id]), [{ state: 'completed' }]);
 	const timers = () => process.getActiveResourcesInfo().filter((one) => one === 'Timeout').length;
@@ -459,7 +459,8 @@ test('stop works at any time, waits for the end, and never rejects', async (t) =
 	worker.stop(60000);
 	assert.equal(timers(), before);
 
-	// This worker warns of its pool as it starts, and then fails at its port.
+	// Call stop() from the pool size warning during startup, just before run() fails on the invalid
+	// port.
 	let ended;
 	const logger = loggerInto([]);
 	const failing = new Worker(url, { queues: { [job.queue]: 2 }, health: -1, logger });
@@ -469,7 +470,7 @@ test('stop works at any time, waits for the end, and never rejects', async (t) =
 	assert.equal(await ended.then(() => 'resolved'), 'resolved');
 });
 
-test('a worker warns once if its slots exceed the pool of their transactions', async (t) => {
+test('a worker warns once if its concurrency exceeds the transaction pool size', async (t) => {
 	const [a, b, c] = [await queue(t), await queue(t), await queue(t)];
 	const [small, enough] = [4, 2].map((max) => ({ tx: new Pool({ max }) }));
 	const handlers = [
@@ -479,12 +480,12 @@ test('a worker warns once if its slots exceed the pool of their transactions', a
 		[defineJob('one', { queue: c }), enough, String],
 	];
 	const { worker, log } = work(t, { [a]: 3, [b]: 2, [c]: 2 }, handlers);
-	await until('it works', () => worker.health().healthy);
+	await until('the worker is healthy', () => worker.health().healthy);
 	assert.equal(log.filter((line) => line.includes('pool')).length, 1);
 	assert.match(log[0], /has 5 slots .* has only 4 connections.*increase the pool's max/);
 });
 
-test('a closed pool stops the worker, and costs no attempt', async (t) => {
+test("a closed pool stops the worker without using up the job's attempt", async (t) => {
 	const job = defineJob('one', { queue: await queue(t) });
 	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1 });
 	const tx = new Pool();
@@ -494,25 +495,25 @@ test('a closed pool stops the worker, and costs no attempt', async (t) => {
 	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
-test('a job that waits for a pool loses no attempt when it closes', async (t) => {
+test('a job waiting for a connection keeps its attempt if the pool is closed', async (t) => {
 	const job = defineJob('one', { queue: await queue(t) });
 	const id = await job.enqueue({ query: sql }, 1, { maxAttempts: 1 });
 	const tx = new Pool({ connectionString: url, max: 1 });
 	const taken = await tx.connect();
 	const options = { queues: { [job.queue]: 1 }, logger: loggerInto([]) };
 	const running = new Worker(url, options).handle(job, { tx }, String).run();
-	await until('the job waits', () => tx.waitingCount === 1);
+	await until('the job is waiting for a connection', () => tx.waitingCount === 1);
 	const closing = tx.end();
 	taken.release();
 	await Promise.all([closing, assert.rejects(running, /is closed/)]);
 	assert.match((await getJob({ query: sql }, id)).state, /ready|delayed/);
 });
 
-test('a worker refuses a pool', () => {
+test('new Worker() rejects a pool as its database argument', () => {
 	assert.throws(() => new Worker(new Pool(), { queues: { q: 1 } }), /TypeError.*not a pool/);
 });
 
-test('a handler for another queue is logged', () => {
+test("handle() warns if the worker does not process the job's queue", () => {
 	const log = [];
 	const worker = new Worker(url, { queues: { q: 1 }, logger: loggerInto(log) });
 	for (const name of ['q', 'other']) worker.handle(defineJob(name, { queue: name }), () => {});
@@ -520,7 +521,7 @@ test('a handler for another queue is logged', () => {
 	assert.match(log[0], /add "other" to the worker's queues/);
 });
 
-test('a promise is no payload', async (t) => {
+test('a promise is rejected as a payload', async (t) => {
 	const job = defineJob('mail', { queue: await queue(t) });
 	const promise = Promise.resolve(1);
 	await assert.rejects(job.enqueue({ query: sql }, promise), /await it/);
@@ -528,14 +529,14 @@ test('a promise is no payload', async (t) => {
 	await assert.rejects(signal({ query: sql }, '1', 'paid', promise), /await it/);
 });
 
-test('perform says that the transaction is missing', async () => {
+test('perform() throws if a transactional handler is run without tx', async () => {
 	const job = defineJob('book', { queue: 'q' });
 	const worker = new Worker(url, { queues: { q: 1 } });
 	worker.handle(job, { tx: new Pool() }, (_, me, tx) => tx.query(''));
 	await assert.rejects(job.perform({}), /needs a transaction/);
 });
 
-test('a job completes only when its work has ended', async (t) => {
+test('promises in a result are awaited, and returning a generator fails the job', async (t) => {
 	const job = defineJob('early', { queue: await queue(t, 'max_attempts => 1') });
 	const inverse = async (n) => {
 		await setImmediate();
@@ -552,7 +553,7 @@ test('a job completes only when its work has ended', async (t) => {
 	assert.deepEqual(await sql('SELECT result FROM jobq.job($1)', [good]), [{ result: [2, 1] }]);
 });
 
-test('the text of an error has the whole reason, and the place', () => {
+test('error text includes causes, error codes and the stack trace', () => {
 	assert.match(errorText({ message: 'no stock', code: 42 }), /no stock.*42/);
 	const refused = Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
 	const failed = new TypeError('fetch failed', { cause: new AggregateError([refused]) });
@@ -563,7 +564,7 @@ test('the text of an error has the whole reason, and the place', () => {
 	assert.match(long, /\n +at .*worker\.test\.js/);
 });
 
-test('each way to list hosts', () => {
+test('multiple hosts can be listed in a URL, its query string or a config object', () => {
 	const places = (database) =>
 		expandHosts(database)
 			.configs.map((config) => new Client(config))
@@ -577,7 +578,7 @@ test('each way to list hosts', () => {
 	assert.deepEqual(places({ user: 'u', host: 'a,b', port: '1,2' }), ['u a 1', 'u b 2']);
 });
 
-test('batches share a generic plan, whatever their size and lock timeout', async (t) => {
+test('operation batches share a generic plan regardless of size and lock timeout', async (t) => {
 	const connection = new Connection(url, 'results', { write() {} });
 	t.after(() => connection.close());
 	const query = (text, values = []) => connection.query(text, values, 60000);
@@ -589,7 +590,7 @@ test('batches share a generic plan, whatever their size and lock timeout', async
 	assert.deepEqual(await query('SELECT generic_plans FROM pg_prepared_statements'), [['3']]);
 });
 
-test('a direct connection prepares the frequent statements, also after a break', async (t) => {
+test('a direct connection prepares frequent statements, even after reconnecting', async (t) => {
 	const connection = new Connection(url, 'claims', { write() {} });
 	t.after(() => connection.close());
 	const complete = (ids) =>
@@ -603,7 +604,7 @@ test('a direct connection prepares the frequent statements, also after a break',
 		connection.interrupt();
 	}
 
-	// As behind a pooler that passes on the process id of the server.
+	// Simulate an undetected pooler, which forwards the real backend PID but switches sessions.
 	await complete('{}');
 	await connection.query('DEALLOCATE ALL', [], 60000);
 	await assert.rejects(complete('{}'), { disconnected: true });
