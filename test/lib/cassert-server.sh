@@ -11,8 +11,9 @@ build()
 {
 	bash "$(dirname "$script")/server-source.sh" "$major"
 	cd postgresql-*/
+	# -Og builds quickly, but makes GCC report clobbered variables around PG_FINALLY blocks.
 	./configure --prefix="$prefix" --enable-cassert --enable-tap-tests --with-icu --with-lz4 \
-		--without-readline CFLAGS=-Og
+		--without-readline CFLAGS='-Og -Wno-clobbered'
 	make -s -j"$(nproc)"
 	rm -rf "$prefix"
 	for dir in . contrib/{amcheck,auto_explain,hstore,pg_stat_statements,tcn,test_decoding}; do
