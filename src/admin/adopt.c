@@ -376,10 +376,9 @@ jobq_adopt(PG_FUNCTION_ARGS)
 
 	(void) check_call_allowed("adopt", CALL_ADOPTS);
 	if (!privileges_is_admin())
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied to adopt this database's jobs"),
-				 errhint("Only a superuser or the database owner can call jobq.test_reset().")));
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied to adopt this database's jobs"),
+						errhint("Only a superuser or the database owner can call jobq.adopt().")));
 
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
 	if (installation_has_subscription())

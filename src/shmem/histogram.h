@@ -30,7 +30,7 @@ typedef struct LocalHistogram
 static inline void
 histogram_init(LocalHistogram *local)
 {
-	StaticAssertStmt(HISTOGRAM_BUCKETS <= 128, "seen must have a bit for each bucket");
+	StaticAssertStmt(HISTOGRAM_BUCKETS <= 128, "used_bitmap must have a bit for each bucket");
 	local->sum_usecs = local->nused = 0;
 	local->used_bitmap[0] = local->used_bitmap[1] = 0;
 }

@@ -18,7 +18,8 @@
 #include "base/lanes.h"
 #include "shmem/wait_list.h"
 
-StaticAssertDecl(NUM_WAIT_SETS == 64, "QueueWaits.sets must have a bit for each wait set");
+StaticAssertDecl(NUM_WAIT_SETS == 64,
+				 "QueueWaiters.wait_set_mask must have a bit for each wait set");
 
 WaitSetPool *jobq_wait_sets;
 

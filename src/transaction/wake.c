@@ -21,7 +21,7 @@ uint64 wake_job_slot_mask = 0;
 /* The database in which this transaction has drained or undrained a worker, or NULL. */
 static DbSlot *drain_db = NULL;
 
-StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_ended_jobs has a bit for each slot");
+StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_job_slot_mask has a bit for each slot");
 
 /*
  * Wake executors and waiting sessions for a queue's new tickets. One ticket may wake both an

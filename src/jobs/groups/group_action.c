@@ -112,7 +112,7 @@ link_actions(void)
 						.hcxt = group_action_context};
 
 		action_chains =
-			hash_create("jobq notes", 256, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+			hash_create("jobq group actions", 256, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	}
 	for (; nchained < group_actions.nitems; nchained++)
 	{

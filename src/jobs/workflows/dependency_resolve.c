@@ -1167,7 +1167,8 @@ dependency_resolve(bool prepare, bool unlimited)
 	old = MemoryContextSwitchTo(context);
 	deferred_list_reset(&finished_jobs);
 	state.dependents = create_job_hash("jobq dependents", sizeof(DependentJob));
-	state.unverified = create_job_hash("jobq unsure", sizeof(UnverifiedDependency));
+	state.unverified =
+		create_job_hash("jobq unverified dependencies", sizeof(UnverifiedDependency));
 	xact_call_begin(installation_db_slot());
 	transition_begin(&state.tables);
 	state.dependency = store_open(TABLE_DEPENDENCY);

@@ -273,7 +273,9 @@ def test_settings_for_other_brokers_are_rejected():
         Celery(broker=URL, set_as_current=False, changes=settings).connection_for_write().connect()
 
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
-    with pytest.raises(TypeError, match=r"know priority_steps, sep in .* are queue_settings and"):
+    with pytest.raises(
+        TypeError, match=r"options: priority_steps, sep.* accepts queue_settings and"
+    ):
         connect(broker_transport_options=options)
     with pytest.raises(TypeError, match=r'"leese"\. Did you mean "lease"'):
         connect(broker_transport_options={"queue_settings": {"leese": "1 s"}})
