@@ -12,7 +12,7 @@
  *	- If a job stops waiting and then waits again, its rows are not deleted (LEFT_NOT_CHECKED).
  */
 
-/* place of the parent */
+/* Values of "place", the parent's state */
 #define LEASED 0
 #define SUSPENDED 1
 #define READY 2
@@ -23,7 +23,7 @@ hidden byte LOST, EARLY;
 
 #define lock() atomic { !stripe -> stripe = 1 }
 
-/* Makes the parent ready if it has no row. */
+/* Make a suspended parent ready if it has no dependency row. */
 inline resolve()
 {
 	if
@@ -37,7 +37,7 @@ proctype Parent()
 	bit seen;
 
 	if
-	:: ended -> place = READY	/* It keeps its lease, and continues. */
+	:: ended -> place = READY	/* The parent keeps its lease and continues. */
 	:: else ->
 		lock();
 #ifndef NO_SECOND_LOOK
@@ -68,7 +68,7 @@ proctype Scheduler()
 #ifdef LEFT
 	bit left;
 
-	/* The task finds out whether the job waits, and its commit does the work. */
+	/* The task checks whether the job is waiting, but only deletes the row at commit. */
 	left = place != SUSPENDED;
 	lock();
 #ifndef LEFT_NOT_CHECKED

@@ -16,7 +16,7 @@
  */
 #define N 3
 
-/* state */
+/* Job states */
 #define NOT_YET 0
 #define LIVE 1
 #define ENDED 2
@@ -31,7 +31,7 @@ hidden byte LOST;
 #define HAS_CHILD(i) ((i) + 1 < N -> state[(i) + 1] != NOT_YET : 0)
 #define WORK (members[0] || members[1] || itself[1] || itself[2])
 
-/* The worker of a job spawns the next one or not, and then may complete the job. */
+/* The worker running job i may spawn job i + 1, and may then complete job i. */
 proctype Worker(byte i)
 {
 	bit live;
@@ -70,7 +70,7 @@ proctype Canceller()
 	lock(0);
 	has_child = HAS_CHILD(0);
 #endif
-	/* The commit goes down until it meets a lock or reaches its limit. */
+	/* Descend the job tree until we hit a locked job or the per-commit limit. */
 	do
 	:: atomic { has_child && !locked[last + 1] -> last++; locked[last] = 1 };
 		has_child = HAS_CHILD(last)

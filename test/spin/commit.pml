@@ -37,7 +37,7 @@ proctype Dropper()
 {
 	take(queue, 2);
 	if
-	:: true -> ending == 0		/* to start to watch */
+	:: true -> ending == 0		/* to watch the queue, wait for in-progress commits */
 	:: skip
 	fi;
 	take(stripe, 2);

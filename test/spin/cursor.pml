@@ -1,17 +1,17 @@
 /*
  * Models the claim cursor for one lane and priority: see src/shmem/claim_cursor.c, and
- * scan_and_note() in src/jobs/claims/claim.c. Enqueues commit in any order and announce their
- * tickets one step later. Two workers claim one or two tickets. A claim can roll back or fail
- * mid-scan.
+ * scan_and_advance_cursor() in src/jobs/claims/claim.c. Enqueues commit in any order and publish
+ * their tickets to the cursor one step later, in announce(). Two workers claim one or two tickets.
+ * A claim can roll back or fail mid-scan.
  *
- * Sets of sequence numbers, including the open intervals, are bit masks. Instead of interval ids,
- * known[w] holds the numbers whose intervals are still the ones that worker w copied.
+ * Sets of sequence numbers, including the open intervals, are bit masks. Instead of interval IDs,
+ * known[w] holds the numbers whose intervals have not changed since worker w copied them.
  *
- *	LOST     Every free ticket is where claims search, or is about to be announced.
+ *	LOST     Every free ticket is in a range that claims scan, or is about to be published.
  *	EMPTY    A claim that is not full has not missed a ticket that was free throughout.
  *	STUCK    Only a running claim has a reserved range.
  *	BEYOND   The cursor does not start far beyond the existing tickets.
- *	ORDER    A claim that runs alone takes the first tickets.
+ *	ORDER    Without concurrent claims, tickets are claimed in order.
  *
  * Options: N is the number of tickets, CLAIMS the total number of claims, and TROUBLE the number of
  * rollbacks, errors and interval merges. Each variant in variants.txt disables one rule.
@@ -32,26 +32,26 @@
 #define FREE (committed & ~taken)
 #define CHECK(name, condition) assert(name || (condition))
 
-/* The names of the invariants, for run.sh. They are always false. */
+/* Always 0. These label the assertions, so that run.sh can tell which one failed. */
 bit LOST, EMPTY, STUCK, BEYOND, ORDER;
 
-/* The table. */
+/* Ticket table */
 byte committed;   /* tickets whose enqueue has committed */
 byte taken;       /* deleted by a claim, which may not have committed */
-byte unannounced; /* available, and their transaction is about to announce them */
+byte unannounced; /* available, but not yet published to the cursor */
 
-/* The cursor. */
+/* Shared cursor state */
 byte start, open, reserved;
-byte announced_end; /* the highest number that was announced, plus 1 */
+byte announced_end; /* highest published sequence number, plus 1 */
 
-/* For each worker, since it has copied the cursor. */
-byte known[2];  /* see above */
-byte logged[2]; /* what was announced */
-bit copied[2];  /* it is scanning with its copy */
-byte range[2];  /* what it has reserved */
+/* Per-worker scan state */
+byte known[2];  /* see the file header */
+byte logged[2]; /* tickets published since the worker copied the cursor */
+bit copied[2];  /* is the worker scanning with a copy of the cursor? */
+byte range[2];  /* the worker's reserved range */
 
-/* For the invariants: of each running claim. */
-byte missed[2]; /* tickets that have been free and announced since it began */
+/* Per-claim state, used only to check the invariants */
+byte missed[2]; /* tickets that have been free and published throughout the claim */
 bit running[2], alone[2];
 
 byte claims = CLAIMS, trouble = TROUBLE;
@@ -73,7 +73,10 @@ inline announce(tickets)
 	od
 }
 
-/* claim_cursor_reserve(): the first numbers of the open intervals, or those from the start on. */
+/*
+ * Models claim_cursor_reserve(). Reserve the lowest unreserved numbers in the open intervals or, if
+ * there are none, a range beginning at "start".
+ */
 inline reserve()
 {
 	n = 0;
@@ -104,7 +107,7 @@ inline reserve()
 	n = 0
 }
 
-/* The end of a reservation. The worker has scanned these numbers. */
+/* Release the worker's reservation. "scanned" is the set of numbers that it has scanned. */
 inline release(scanned)
 {
 #ifdef RANGE_NOT_OPEN
@@ -121,7 +124,7 @@ inline forget_scan()
 	todo = 0; passed = 0; seen_end = 0; snapshot = 0
 }
 
-/* Takes the tickets among the numbers of todo, until the claim is full. */
+/* Scan the sequence numbers in todo, claiming tickets until we have enough. */
 inline scan()
 {
 	do
@@ -167,7 +170,7 @@ next:
 		:: else -> claims--
 		fi;
 		if :: wanted = 1 :: wanted = 2 fi;
-		/* Whether a claim reserves is a guess, so both must be right. */
+		/* A heuristic decides whether to reserve a range, so either choice must be safe. */
 		if :: reserves = 0 :: reserves = 1 fi;
 		running[w] = 1;
 		alone[w] = !running[1 - w];
@@ -181,7 +184,7 @@ next:
 		snapshot = committed;
 #endif
 		atomic {
-			/* The estimate of the width can be wrong in both directions. */
+			/* The width is an estimate, and may be too high or too low. */
 			if :: width = 1 :: width = 2 fi;
 			reserve();
 			width = 0;
@@ -253,7 +256,7 @@ failed:
 		forget_scan()
 	};
 ended:
-	/* After a rollback, mine has the tickets that come back. */
+	/* After a rollback, "mine" holds the tickets that become available again. */
 	atomic { taken = taken & ~mine; unannounced = unannounced | mine };
 	atomic {
 #ifdef ROLLBACK_UNANNOUNCED
@@ -269,7 +272,7 @@ done:
 	skip
 }
 
-/* The steps of all enqueues, the merging of two intervals, and the invariants of each state. */
+/* Runs the enqueues, merges intervals, and checks the invariants that hold in every state. */
 active proctype Others()
 {
 	byte ticket, enqueued;

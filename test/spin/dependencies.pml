@@ -29,7 +29,7 @@
  *
  * Each variant in variants.txt disables one rule. README.md maps the steps to functions.
  */
-#ifndef AB		/* transactions that are rolled back */
+#ifndef AB		/* maximum number of rollbacks */
 #define AB 1
 #endif
 
@@ -39,7 +39,7 @@
 #define W 2
 #define V 3
 
-/* rows */
+/* dependency rows */
 #define W_D1 0
 #define W_D2 1
 #define W_OPEN 2
@@ -49,33 +49,33 @@
 #define WAITER(r) ((r) < V_D1 -> W : V)
 #define ON(r) ((r) == W_D1 || (r) == V_D1 -> D1 : ((r) == W_D2 -> D2 : W))
 #define OF(w) ((w) == W -> 7 : 24)
-/* rows about the end of one of these jobs */
+/* The dependency rows that wait for any of the given jobs to finish */
 #define ABOUT(jobs) (((jobs) & BIT(D1) -> 9 : 0) | ((jobs) & BIT(D2) -> 2 : 0) | ((jobs) & BIT(W) -> 16 : 0))
 
 /* processes */
-#define T1 1		/* ends D1 */
-#define T2 2		/* ends D2 */
-#define A1 3		/* W comes to wait for D1; batch: D2 becomes a member */
-#define A2 4		/* V comes to wait for D1 */
-#define RE 5		/* has locked W's ticket */
+#define T1 1		/* finishes D1 */
+#define T2 2		/* finishes D2 */
+#define A1 3		/* makes W depend on D1; with BATCH, adds D2 to the batch */
+#define A2 4		/* makes V depend on D1 */
+#define RE 5		/* locks W's ticket */
 #define CL 6		/* closes the batch */
 #define SW 7		/* the scheduler's sweep */
 
-/* jst: what is committed about D1 and D2 */
+/* Values of jst, the committed state of D1 and D2 */
 #define NOT_YET 0
 #define LIVE 1
 #define DONE 2
 #define DIED 3
 
-/* wst: about W and V; NOT_YET, or */
+/* Values of wst, the committed state of W and V (which can also be NOT_YET) */
 #define PENDING 1
 #define GONE 2		/* resolved */
 #define CANCELLED 3
 
-/* watched */
+/* Values of "watched" */
 #define UNKNOWN 0
 #define NOT 1
-#define COMING 2	/* a transaction starts to watch */
+#define COMING 2	/* a transaction is starting to watch the queue */
 #define YES 3
 
 #define BIT(x) (1 << (x))
@@ -115,17 +115,21 @@ bit ver[2];
 byte there, marked, imarked, rdel[NR], rins[NR];
 byte checking[4], shared[4], naming[4];
 byte watched = YES, ending;
-bit blocks;			/* the table of dependencies is not empty */
+bit blocks;			/* is the dependency table nonempty? */
 bit closed, no_member, sweep, swept;
 #ifdef MEMBER_CLOSES
 bit closes;
 #endif
-byte need[2];		/* what W and V wait for, whatever the rows say; W: that the batch is closed; V: it cannot be resolved here */
+/*
+ * The true dependencies of W and V, regardless of which rows exist. Bit W means that the batch must
+ * be closed, and bit V that the job must never be resolved in this scenario.
+ */
+byte need[2];
 byte nfin, ab = AB;
-/* Always 0: they give the assertions a name in the checker's output. README.md says what they mean. */
+/* Always 0. These label the assertions in the checker's output; see README.md for their meaning. */
 hidden byte EARLY, TWICE, LOST, JOINED, ORPHAN;
 
-hidden byte gi, gk;	/* scratch, within a step */
+hidden byte gi, gk;	/* scratch variables, valid only within one step */
 
 #define ME(p) BIT((p) - 1)
 #define IN(p, j, holders) (holders[STRIPE(j)] & ME(p))
@@ -136,7 +140,7 @@ hidden byte gi, gk;	/* scratch, within a step */
 #endif
 #define OTHERS(p, holders) ((holders) & (255 - ME(p)))
 #define SEES_ROW(p, r) ((HAS(there, r) && rdel[r] != p) || rins[r] == p)
-#ifdef POLICY	/* a marked row keeps no job pending */
+#ifdef POLICY	/* marked rows don't keep a job pending */
 #define FAILED(p, r) (rins[r] == p -> HAS(imarked, r) : HAS(marked, r))
 #else
 #define FAILED(p, r) 0
@@ -144,7 +148,10 @@ hidden byte gi, gk;	/* scratch, within a step */
 #define HELD_BY(p, r) (((HAS(there, r) && rdel[r] == 0) || rins[r] == p) && !FAILED(p, r))
 #define SEES_TICKET(p, x) ((wst[x] == PENDING && tdel[x] != p) || (tdel[x] == p && tnew[x] == PENDING))
 
-/* jobs that are wanted in each mode; an end that another transaction has committed needs no further mode */
+/*
+ * The sets of jobs to lock in each mode. We don't need the finishing mode for a job that another
+ * transaction has already finished and committed.
+ */
 #define WANTED_EXCLUSIVE ((wa & ex) | (p == SW -> un : 0))
 #if defined(ADDER_SHARES)
 #define ENDS (en | un)
@@ -162,7 +169,7 @@ hidden byte gi, gk;	/* scratch, within a step */
 #define TO_END(s) (JOBS_OF(s) & WANTED & (ENDS | WANTED_EXCLUSIVE))
 #define TO_NAME(s) (JOBS_OF(s) & WANTED & (NAMES | WANTED_EXCLUSIVE))
 #define CONFLICTS(p, s) (OTHERS(p, checking[s]) & (TO_END(s) -> 255 : shared[s]) & (TO_NAME(s) -> 255 : naming[s]))
-/* jobs whose stripes are wanted */
+/* The set of jobs whose stripes we need */
 #if defined(FINISHER_NO_STRIPE)
 #define WANTED (un | wa)
 #elif defined(LOOK_NO_STRIPE)
@@ -174,12 +181,12 @@ hidden byte gi, gk;	/* scratch, within a step */
 #endif
 
 #if defined(POLICY) && !defined(NAMES_W)
-#define KEPT && 0		/* its history is not kept: of what is not known any more it is taken that it is done */
+#define KEPT && 0		/* without a history, a missing job is assumed to have completed */
 #else
 #define KEPT
 #endif
 
-/* gk: the rows that hold a job back and that nobody is deleting, as a dirty snapshot shows them to p */
+/* Set gk to the blocking rows that nobody is deleting, as p sees them with a dirty snapshot. */
 inline look(p)
 {
 	gk = 0; gi = 0;
@@ -190,7 +197,7 @@ inline look(p)
 	gi = 0
 }
 
-/* store_snapshot() */
+/* Models store_get_snapshot(). */
 inline snap(p)
 {
 	sr = 0; gi = 0;
@@ -204,7 +211,7 @@ inline snap(p)
 	dead = (jst[0] == DIED) | ((jst[1] == DIED) << 1) | ((wst[0] == CANCELLED) << 2) | ((wst[1] == CANCELLED) << 3)
 }
 
-/* Deletes a row without waiting. */
+/* Delete a row without waiting. If that fails, request a sweep. */
 inline delete_row(p, r)
 {
 	if
@@ -214,7 +221,7 @@ inline delete_row(p, r)
 	fi
 }
 
-/* The same with all of a set that the snapshot shows. */
+/* Like delete_row(), but for all of the given rows that are visible in the snapshot. */
 inline delete_rows(p, rows)
 {
 	gi = 0;
@@ -225,7 +232,10 @@ inline delete_rows(p, rows)
 	gi = 0
 }
 
-/* Puts a row in the place of one: the other job did not complete, and is waited for; or, with POLICY, that is why a job is cancelled. */
+/*
+ * Replace a row with a marked copy, to record that the dependency did not complete. The dependent
+ * keeps waiting for it or, with POLICY, will be canceled.
+ */
 inline mark_row(p, r)
 {
 	if
@@ -236,7 +246,7 @@ inline mark_row(p, r)
 	fi
 }
 
-/* Deletes a ticket that the snapshot shows, without waiting. */
+/* Delete a ticket that is visible in the snapshot, without waiting. */
 inline take_ticket(p, x, what)
 {
 	if
@@ -250,7 +260,7 @@ inline take_ticket(p, x, what)
 	fi
 }
 
-/* Starts to watch, and waits for the commits of those who did not know. */
+/* Start watching the queue, and wait for in-progress commits that saw it as unwatched. */
 inline watch()
 {
 #if defined(FIRST_WAITS)
@@ -364,7 +374,7 @@ inline rollback(p)
 	gi = 0
 }
 
-/* What the scheduler notes: jobs that are not held back, and those that wait for one which is not there. */
+/* Collect the sweep's work: pending jobs that are unblocked or whose dependency is gone. */
 inline note_lost()
 {
 	gk = 0; gi = 0;
@@ -390,14 +400,14 @@ inline note_lost()
 	gi = 0; gk = 0
 }
 
-/* Jobs that may have ended before anybody could know that they are waited for. */
+/* Verify dependencies that may have finished before their dependency rows became visible. */
 inline check_unsure(p)
 {
 	gi = 0;
 	do
 	:: gi < 3 ->
 		if
-		:: !HAS(un, gi) || p == T1	/* T1 knows that it has ended the job. */
+		:: !HAS(un, gi) || p == T1	/* T1 is finishing the job itself. */
 #ifdef KNOWN_FOR_EVER
 		:: HAS(known, gi)
 #endif
@@ -416,7 +426,7 @@ inline check_unsure(p)
 	gi = 0
 }
 
-/* What becomes of a row on a job that has ended. */
+/* Delete or mark a dependency row, according to the finished job's outcome. */
 inline process_row(p, r)
 {
 	gk = WAITER(r);
@@ -435,7 +445,10 @@ inline process_row(p, r)
 	gk = 0
 }
 
-/* Cancels w if it has marked rows, and no others. gk collects 1 for the former, and 2 for the latter. */
+/*
+ * Cancel w if it has rows and all of them are marked. In gk, 1 is the flag for a marked row and 2
+ * for an unmarked row.
+ */
 inline cancel_by_policy(p)
 {
 	do
@@ -483,12 +496,12 @@ inline next_to_go()
 
 proctype Tx(byte p)
 {
-	/* what it has noted, as sets of jobs */
-	byte en, bad;		/* have ended; did not complete */
-	byte un, known;		/* may have ended before anybody could know; have */
-	byte wa, ex;		/* wait; their stripe is wanted exclusively */
-	byte left, cl, jo;	/* wait no more; batch to be closed; that got a member */
-	byte done;			/* LOOK_FIRST, LOOKS_NOT_REPEATED: found to be held back */
+	/* The transaction's deferred actions, as sets of jobs */
+	byte en, bad;		/* finished; finished without completing */
+	byte un, known;		/* unverified dependencies; those found to have finished */
+	byte wa, ex;		/* dependents; those whose stripe we need exclusively */
+	byte left, cl, jo;	/* no longer waiting; batch to close; batch with a new member */
+	byte done;			/* found to be blocked (LOOK_FIRST and LOOKS_NOT_REPEATED only) */
 	byte sr, st, live, dead;
 	byte r, w;
 	bit stable, asks, sees, counted;
@@ -634,10 +647,10 @@ more:
 			shared[r] = shared[r] | (TO_END(r) -> ME(p) : 0);
 			naming[r] = naming[r] | (TO_NAME(r) -> ME(p) : 0);
 			r++; next_stripe() }
-	:: atomic { r < 4 && ab > 0 -> ab--; goto undo }	/* it has waited for too long */
+	:: atomic { r < 4 && ab > 0 -> ab--; goto undo }	/* lock timeout */
 	od;
 
-	/* ---------------- a round ---------------- */
+	/* ---------------- resolution round ---------------- */
 	if
 	:: d_step {
 		stable = 1;
@@ -660,7 +673,7 @@ more:
 		r = 0
 	}
 	fi;
-	/* process_ended */
+	/* process_finished_job() */
 	do
 	:: atomic {
 			d_step {
@@ -689,11 +702,11 @@ more:
 			if :: r == NR -> r = 0; w = (HAS(wa, W) -> W : (HAS(wa, V) -> V : V + 1)); break :: else fi
 		}
 	od;
-	/* check_dependent */
+	/* check_dependent() */
 	do
 	:: atomic { w > V -> w = 0; break }
 	:: atomic { w <= V && !HOLDS(p, w, HAS(ex, w)) -> stable = 0;
-			/* a guess that saves a round, made or not */
+			/* Optionally predict that we'll need the exclusive lock, to save a round. */
 			if
 			:: skip
 			:: !HAS(ex, w) -> d_step { look(p); if :: !(gk & OF(w) & (255 - ABOUT(en))) -> ex = ex | BIT(w) :: else fi; gk = 0 }
@@ -754,7 +767,7 @@ more:
 	:: else -> goto more
 	fi;
 
-	/* resolve_all */
+	/* release_ready_dependents() */
 	if
 	:: left != 0 || cl != 0 ->
 		d_step { snap(p) };
@@ -830,7 +843,7 @@ gone:
 	:: d_step { release_stripes(p); reset(); if :: p == SW -> sweep = 1 :: else fi }
 	fi;
 	if
-	:: p == T1 || p == T2 || p == SW -> goto again	/* it tries again */
+	:: p == T1 || p == T2 || p == SW -> goto again	/* retry */
 	:: else
 	fi;
 over:
@@ -849,7 +862,7 @@ proctype Redriver()
 }
 #endif
 
-/* When all is over: a job that nothing holds back is resolved, and no job waits for what will not come. */
+/* Check the final state: no job is stuck pending, and no orphaned dependency rows remain. */
 inline check_end()
 {
 	gi = 0;

@@ -25,31 +25,31 @@
  *
  * Each variant in variants.txt disables one rule. README.md maps the steps to functions.
  */
-#ifndef NJ		/* jobs */
+#ifndef NJ		/* number of jobs */
 #define NJ 2
 #endif
-#ifndef MAXA	/* attempts */
+#ifndef MAXA	/* maximum attempts per job */
 #define MAXA 2
 #endif
-#ifndef PER_LEASE	/* jobs of a lease: 1, 2, or 3 for as many as there are */
+#ifndef PER_LEASE	/* jobs per lease: 1, 2, or 3 for unlimited */
 #define PER_LEASE 1
 #endif
-#ifndef CR		/* workers that die */
+#ifndef CR		/* maximum number of worker crashes */
 #define CR 1
 #endif
-#ifndef SP		/* leases that end although their holder lives */
+#ifndef SP		/* maximum number of leases that expire while their worker is alive */
 #define SP 1
 #endif
-#ifndef RL		/* releases */
+#ifndef RL		/* maximum number of releases */
 #define RL 0
 #endif
-#ifndef DR		/* leases that drain_worker() marks */
+#ifndef DR		/* maximum number of leases marked by drain_worker() */
 #define DR 0
 #endif
-#ifndef RB		/* calls that are rolled back */
+#ifndef RB		/* maximum number of worker calls that roll back */
 #define RB 1
 #endif
-#ifndef PR		/* enqueues that are rolled back, before or in pre-commit */
+#ifndef PR		/* maximum number of enqueues that roll back, before or during pre-commit */
 #define PR 1
 #endif
 
@@ -57,13 +57,13 @@
 #define NONE 15
 #define GONE 14
 
-/* tables */
+/* Ticket locations */
 #define READY 1
 #define DELAYED 2
 #define LEASE 3
-#define PAUSED 4	/* held, reason paused */
-#define BLOCKED 5	/* held, reason blocked */
-#define SLEEPS 6	/* in delayed, and never due */
+#define PAUSED 4	/* held because the group is paused */
+#define BLOCKED 5	/* held because a dead job is blocking the group */
+#define SLEEPS 6	/* delayed indefinitely */
 
 /* processes */
 #define P0 1
@@ -81,24 +81,24 @@
 #define NP 9
 #endif
 
-/* jobs: what is committed */
+/* Committed job states */
 #define NOT_YET 0
 #define IN_GROUP 1		/* in the backlog, or in a lease */
 #define DONE 2
-#define OUT 3			/* dead, passed over or cancelled */
-#define DEAD 4			/* the group waits for it */
+#define OUT 3			/* dead and skipped, or canceled */
+#define DEAD 4			/* dead and blocking the group */
 #define ROLLED_BACK 5
-#define PASSED 6		/* waits on its own, to join again */
+#define PASSED 6		/* waiting outside the group, and will rejoin it */
 
-/* how a turn ends */
+/* Reasons for giving up a lease */
 #define COMPLETE 1
 #define FAIL 2
 #define RELEASE 3
-#define DRAINED 4		/* completed, and the rest of the turn is released */
+#define DRAINED 4		/* the job completed, and the lease's remaining jobs are released */
 #define EXPIRE 5
 
 byte tk_tab[NT], tk_del[NT], tk_ex[NT], tk_jobs[NT], tk_from[NT];
-bit tk_orphan[NT];		/* its holder has died */
+bit tk_orphan[NT];		/* the lease owner has crashed */
 #if DR > 0 || defined(LATE)
 byte mine[NP];
 #define KNOWS(p, jobs) ; mine[p] = jobs
@@ -106,16 +106,16 @@ byte mine[NP];
 #define KNOWS(p, jobs)
 #endif
 #if DR > 0
-bit tk_drain[NT];		/* drain_worker() has marked it */
-bit tk_told[NT];		/* and extend() has told its holder */
+bit tk_drain[NT];		/* drain_worker() has marked the lease */
+bit tk_told[NT];		/* extend() has delivered the drain request to the lease owner */
 bit out[NP];			/* this worker is drained */
 #define NEW_PROCESS(w) ; out[w] = 0
 #else
 #define NEW_PROCESS(w)
 #endif
 #ifdef LATE
-bit tok[NJ];			/* the token of the expired lease can still complete the job */
-byte rest[NJ];			/* the other jobs that were left in that lease */
+bit tok[NJ];			/* the expired lease's token can still complete the job */
+byte rest[NJ];			/* other unfinished jobs in the expired lease */
 #define TOKEN_OVER(j) ; tok[j] = 0; rest[j] = 0
 #else
 #define TOKEN_OVER(j)
@@ -127,40 +127,40 @@ byte tk_ks[NT];
 #define SHARED(t) 0
 #endif
 byte cand[NP], sees[NP], gone[NP];
-byte from[NP];			/* where this process looks at the backlog from: what its ticket says */
-bit live[NJ], turn[NJ];	/* turn: it is the running job of a lease, so an attempt may be counted */
+byte from[NP];			/* start position for backlog scans, copied from the ticket */
+bit live[NJ], turn[NJ];	/* turn: the job is running, so it can be charged an attempt */
 byte ldel[NJ], ord[NJ], rank[NJ], att[NJ], jst[NJ];
-bit busy;				/* the group's row is there */
+bit busy;				/* the group's row exists */
 byte group_lock, seq, nrank;
 byte crash = CR, spur = SP, rel = RL, drn = DR, rbk = RB, prb = PR;
 #ifdef PAUSE
-bit paused;				/* the settings say so */
-bit late[NP];			/* this dequeue began while they said so, and they still do */
+bit paused;				/* the group's committed pause setting */
+bit late[NP];			/* the group has been paused since before this dequeue began */
 #define SETTING paused
 #else
 #define SETTING 0
 #endif
 #ifdef PASS
-bit own[NJ];			/* the job has a ticket of its own, in delayed */
+bit own[NJ];			/* the job has its own delayed ticket */
 byte odel[NJ];
 #endif
 #ifdef SUSPEND
-bit asleep[NJ];			/* its row has not_before */
+bit asleep[NJ];			/* the job's backlog row has not_before set */
 #define WK LA
-#define REWRITES(p) (p == WK)	/* it has written a new row in place of the one that it deleted, and sees it */
+#define REWRITES(p) (p == WK)	/* p replaces the row it deletes, and sees the new row */
 #else
 #define REWRITES(p) 0
 #endif
 #ifdef CANCEL
-byte crb = 1;			/* cancels that are rolled back */
+byte crb = 1;			/* number of cancels that may still roll back */
 #endif
-/* Always 0: they give the assertions a name in the checker's output. README.md says what they mean. */
+/* Always 0. These label the assertions in the checker's output; see README.md for their meaning. */
 hidden byte S1, S4, S5, S6, S7, S8, S11, S12, S13, S14, S15, L1, FROM, ROW, PLACE, END;
 
-hidden byte gi, gt, gj, gc, gu, gh, gb, grp, gtab, gnew;	/* scratch, within a step */
+hidden byte gi, gt, gj, gc, gu, gh, gb, grp, gtab, gnew;	/* scratch, valid within one step */
 
 #if defined(LIVE) && !defined(UNFAIR)
-/* a transaction that waits for a lock gets it in turn */
+/* Grant the lock to waiters in FIFO order. */
 chan group_lock_queue = [8] of { byte };
 #define TAKE_LOCK(p) group_lock_queue!p; atomic { group_lock == 0 && group_lock_queue?[eval(p)] -> group_lock_queue?eval(p); group_lock = p }
 #else
@@ -194,7 +194,7 @@ inline snap_ticket(p, tab)
 	gt = 0
 }
 
-/* the ticket, in whichever table but lease */
+/* Set cand[p] to the group's ticket, looking in every table except the lease table. */
 inline snap_waiting_ticket(p)
 {
 	cand[p] = NONE; gt = 0;
@@ -215,7 +215,7 @@ inline snap_backlog(p)
 	gj = 0
 }
 
-/* gh: the first of a set of jobs, or NONE */
+/* Set gh to the earliest job in the set, or to NONE if the set is empty. */
 inline first_of(set)
 {
 	gh = NONE; gj = 0;
@@ -231,7 +231,7 @@ inline first_of(set)
 	gj = 0
 }
 
-/* gh: the running job of a lease; gc: how many of its jobs are unfinished */
+/* Set gh to the lease's running job, and gc to its number of unfinished jobs. */
 inline running_of(t)
 {
 	gb = 0; gc = 0; gi = 0;
@@ -243,7 +243,7 @@ inline running_of(t)
 	gi = 0; gb = 0
 }
 
-/* Finds a ticket that is not locked and deletes it, without waiting. Only where FREE_IN(tab). */
+/* Delete an unlocked ticket, without waiting. The caller must have checked FREE_IN(tab). */
 inline take_ticket(p, tab)
 {
 	gt = 0;
@@ -270,7 +270,7 @@ inline forget(j, state)
 	jst[j] = state; ord[j] = 0; rank[j] = 0; att[j] = 0; turn[j] = 0 TOKEN_OVER(j)
 }
 
-/* What must be true after every commit. */
+/* Check the invariants that must hold after every commit. */
 inline check()
 {
 	gc = 0; gb = 0; gh = 0; gu = 0; gt = 0;
@@ -279,8 +279,8 @@ inline check()
 	:: else -> break
 	od;
 	gt = 0;
-	assert(S1 || gc <= 1);							/* one ticket, so one lease */
-	assert(ROW || busy == gc);						/* the group's row is there as long as the ticket */
+	assert(S1 || gc <= 1);							/* at most one ticket, and hence one lease */
+	assert(ROW || busy == gc);						/* the group has a row iff it has a ticket */
 	grp = gu;
 	gu = 0; gj = 0;
 	do
@@ -290,12 +290,12 @@ inline check()
 			gu = 1;
 			if
 			:: gh == LEASE && (gb & BIT(gj)) -> assert(PLACE || !live[gj])
-			:: else -> assert(PLACE || live[gj])	/* a job is in the backlog or in the lease, not lost and not twice */
+			:: else -> assert(PLACE || live[gj])	/* in the backlog unless it is leased */
 			fi
 		:: else -> assert(PLACE || !live[gj])
 		fi;
 		if
-		:: jst[gj] == DEAD -> gu = 1; assert(S11 || gh == BLOCKED)	/* blocked while the dead job waits */
+		:: jst[gj] == DEAD -> gu = 1; assert(S11 || gh == BLOCKED)	/* dead jobs block groups */
 		:: else
 		fi;
 #ifdef PASS
@@ -315,19 +315,22 @@ inline check()
 #if !defined(CANCEL) && !defined(LATE)
 	assert(S11 || !(gu == 0 && gc == 1));			/* no ticket when idle */
 #else
-	assert(S11 || !(gu == 0 && gh == PAUSED));		/* at least none that nobody looks at */
+	/* An idle group may have a leftover ticket, but a paused ticket would never be cleaned up. */
+	assert(S11 || !(gu == 0 && gh == PAUSED));
 #endif
 #ifdef PAUSE
-	assert(L1 || !(gh == PAUSED && !paused));		/* held as paused: only while it is, for nobody looks at it again */
+	/* A ticket still held as paused after the group has resumed would be stranded. */
+	assert(L1 || !(gh == PAUSED && !paused));
 #endif
 #ifdef SUSPEND
 	gj = 0; gu = 0;
 	do :: gj < NJ -> gu = gu || (live[gj] && asleep[gj]); gj++ :: else -> break od;
-	assert(L1 || (gh != SLEEPS || gu));				/* it sleeps only for a job that does */
+	assert(L1 || (gh != SLEEPS || gu));				/* only a suspended job makes the group sleep */
 #endif
 	gj = 0;
 	do
-	:: gj < NJ -> assert(FROM || !(live[gj] && ord[gj] < grp)); gj++	/* a search that starts where the ticket says misses no job */
+	/* A scan that starts at the ticket's position must not miss any job. */
+	:: gj < NJ -> assert(FROM || !(live[gj] && ord[gj] < grp)); gj++
 	:: else -> break
 	od;
 	grp = 0; gi = 0; gj = 0; gc = 0; gu = 0; gh = 0; gb = 0
@@ -350,7 +353,7 @@ inline drop_ticket(t)
 	gi = 0
 }
 
-/* Locks and deletions of a transaction end: made == 1 with its commit, 0 with its rollback. */
+/* Release p's row locks. Its deletions take effect if made is 1 (commit), but not if 0 (abort). */
 inline release_locks(p, made)
 {
 	gj = 0;
@@ -400,7 +403,10 @@ inline release_locks(p, made)
 #define READS_WAIT(p) 1
 #endif
 
-/* row: 1 the group's row is made, 2 deleted. tab: where a new ticket goes, 0: there is none. */
+/*
+ * Commit transaction p. "row" is 1 to create the group's row, 2 to delete it, or 0 to leave it
+ * alone. "tab" is the table to insert a new ticket into, or 0 for no new ticket.
+ */
 inline commit(p, row, tab, jobs)
 {
 	release_locks(p, 1);
@@ -411,7 +417,10 @@ inline commit(p, row, tab, jobs)
 		do :: gt < NT && tk_tab[gt] != 0 -> gt++ :: else -> break od;
 		assert(gt < NT);
 		tk_tab[gt] = tab; tk_jobs[gt] = jobs;
-		/* no job is in the backlog before tk_from, as far as this transaction knows: gnew are the jobs that it brought into the backlog */
+		/*
+		 * Set tk_from to a lower bound on the backlog positions that this transaction knows about,
+		 * including those of the jobs it added itself (gnew).
+		 */
 		if
 		:: (tab) == LEASE ->
 			gj = 0;
@@ -424,7 +433,7 @@ inline commit(p, row, tab, jobs)
 			first_of(sees[p] | gnew);
 			if :: gh == NONE -> tk_from[gt] = from[p] :: else -> tk_from[gt] = ord[gh] fi;
 #ifdef SUSPEND
-			/* the first row says whether the group waits */
+			/* The group sleeps if its first job is suspended. */
 			if :: (tab) == READY && gh != NONE && READS_WAIT(p) && asleep[gh] -> tk_tab[gt] = SLEEPS :: else fi;
 #endif
 			gh = 0
@@ -448,7 +457,7 @@ inline release_group_lock(p)
 	if :: group_lock == p -> group_lock = 0 :: else fi
 }
 
-/* A lease is a prefix of the unfinished backlog, of a group that is not paused or blocked. */
+/* Check that a new lease is a prefix of the backlog, and the group is not paused or blocked. */
 inline check_take(w, jobs)
 {
 	gj = 0;
@@ -479,7 +488,7 @@ inline check_take(w, jobs)
 	assert(S12 || !late[w]);
 #endif
 #if DR > 0
-	assert(S13 || mine[W0 + W1 - w] == 0);	/* the other worker does not continue with jobs of the group */
+	assert(S13 || mine[W0 + W1 - w] == 0);	/* the other worker is done with this group */
 	assert(S14 || !out[w]);
 #endif
 #ifdef LATE
@@ -487,7 +496,7 @@ inline check_take(w, jobs)
 #endif
 }
 
-/* A job ends only after all before it. */
+/* Check that every job ahead of j has finished. */
 inline check_first(j)
 {
 	assert(S6 || jst[j] == IN_GROUP);
@@ -500,8 +509,9 @@ inline check_first(j)
 }
 
 /*
- * An attempt ends because its lease has expired. Until a worker takes the job again, the token can still complete it, if the lease had no
- * other job left: its holder would continue with those.
+ * When a lease expires, its token can still complete the running job until that job is claimed
+ * again. This is only allowed if the lease had no other unfinished jobs, because the old worker
+ * would go on to run them.
  */
 #ifdef LATE
 #define STILL_COMPLETES(p, j, how) still_completes(p, j, how)
@@ -530,16 +540,19 @@ inline still_completes(p, j, how)
 #endif
 
 /*
- * The end of a turn, under the group lock, as far as the transaction's snapshot of the backlog shows: what becomes of its jobs and of the ticket.
- * j: the running job.
+ * Give up the lease whose running job is j, and commit. What happens to the jobs and the ticket
+ * depends on the transaction's backlog snapshot. The caller must hold the group lock.
  */
 inline end_turn(p, j, how, pausing)
 {
-	gu = 0; gc = 0; gb = 0;		/* gu: a job is put back, gc: where the ticket goes, gb: which jobs are put back */
+	/*
+	 * gb is the set of jobs to requeue, gu is true if there are any, and gc is the ticket's table.
+	 */
+	gu = 0; gc = 0; gb = 0;
 	if
 	:: how == COMPLETE || how == DRAINED -> check_first(j); forget(j, DONE)
 	:: how == FAIL || how == EXPIRE ->
-		assert(S7 || turn[j]);	/* counted for the running job only */
+		assert(S7 || turn[j]);	/* only the running job is charged an attempt */
 		att[j]++;
 		if
 		:: att[j] >= MAXA ->
@@ -557,9 +570,10 @@ inline end_turn(p, j, how, pausing)
 				; ord[j] = 0
 #endif
 #ifdef LATE_PASSED
-				; STILL_COMPLETES(p, j, EXPIRE)	/* the failure is a crash that uses an attempt */
+				; STILL_COMPLETES(p, j, EXPIRE)	/* a crash that consumes an attempt */
 #endif
-			:: else -> gb = BIT(j); STILL_COMPLETES(p, j, how)	/* any other crash keeps the place */
+			/* After any other crash, the job keeps its position. */
+			:: else -> gb = BIT(j); STILL_COMPLETES(p, j, how)
 			fi
 #else
 			gb = BIT(j);
@@ -616,15 +630,17 @@ inline end_turn(p, j, how, pausing)
 		:: else -> if :: pausing -> gc = PAUSED :: else -> if :: gc == 0 -> gc = READY :: else fi fi
 		fi
 	fi;
-	/* commit() uses the other scratch variables itself */
+	/* Pass the arguments in grp and gtab, because commit() clobbers the other scratch variables. */
 	grp = (gc == 0 -> 2 : 0); gtab = gc; gu = 0; gc = 0; gb = 0;
 	commit(p, grp, gtab, 0);
 	grp = 0; gtab = 0
 }
 
 /*
- * A row of the backlog or the setting changed, and this transaction has no ticket: the ticket follows unless it is locked. One snapshot for
- * the backlog and all tables that can have the ticket, then a deletion without waiting. setting: as it will be. look: it changed.
+ * Move the ticket to reflect a change to the backlog or the pause setting, when this transaction
+ * doesn't already hold the ticket. We read the backlog and all ticket tables with one snapshot,
+ * then delete the ticket without waiting, so a locked ticket is left alone. "setting" is the new
+ * pause setting, and "look" is true if it changed.
  */
 inline follow(p, setting, look, move)
 {
@@ -667,14 +683,14 @@ inline follow(p, setting, look, move)
 	}
 }
 
-/* where a ticket that followed goes, and what becomes of the group's row */
+/* The "tab" and "row" arguments to pass to commit() after follow() */
 #define FOLLOWED(p, setting, move) ((!move || sees[p] == 0) -> 0 : (setting -> PAUSED : READY))
 #define FOLLOWED_ROW(p, move) (move && sees[p] == 0 -> 2 : 0)
 
 /* ---------------- producers: one transaction for the jobs first .. last ---------------- */
 inline produce(p, first, last)
 {
-	/* an open transaction may last as long as it likes: nothing is locked */
+	/* The transaction holds no locks yet, so it can stay open indefinitely. */
 #ifdef ORD_EARLY
 	d_step { k = first; do :: k <= last -> allocate_ord(k); k++ :: else -> break od; k = 0 };
 #endif
@@ -682,7 +698,7 @@ inline produce(p, first, last)
 	d_step { b = busy };
 #endif
 #ifdef KEY_SHARE
-	/* assert_lease() of the group's lease in this transaction */
+	/* The transaction may also call assert_lease() on the group's lease. */
 	if
 	:: p == P1 ->
 		if
@@ -836,7 +852,7 @@ top:
 #ifdef TAKER_SETTLES
 		if :: d_step { sees[w] == 0 -> commit(w, 2, 0, 0); IDLE(w) }; goto top :: else fi;
 #endif
-		/* deletes rows of the backlog in their order, without waiting, up to the first that is not to be had */
+		/* Delete backlog rows in order without waiting, and stop at a locked or deleted row. */
 		do
 		:: d_step {
 				got = 0;
@@ -854,11 +870,12 @@ top:
 			};
 			if :: !got -> break :: else fi
 #if PER_LEASE > 1
-		:: taken != 0 -> break			/* fewer were asked for */
+		:: taken != 0 -> break			/* the worker asked for fewer jobs */
 #endif
 		od;
 		if
-		:: d_step { taken == 0 -> sees[w] = 0; commit(w, 0, DELAYED, 0); IDLE(w) }	/* the ticket rests for a moment */
+		/* If we got no jobs, delay the ticket briefly. */
+		:: d_step { taken == 0 -> sees[w] = 0; commit(w, 0, DELAYED, 0); IDLE(w) }
 		:: d_step { taken != 0 && crash > 0 -> crash--; rollback(w); IDLE(w) }
 		:: d_step { taken != 0 ->
 				check_take(w, taken);
@@ -879,11 +896,11 @@ work:
 	:: d_step { cand[w] == GONE -> IDLE(w) KNOWS(w, 0) };			/* JQ001 */
 		goto top
 #if DR > 0
-	/* extend() answers drain, and notes in the lease that it has */
+	/* extend() returns "drain", and records in the lease that the worker has been notified. */
 	:: d_step { FREE(w) && tk_drain[cand[w]] && !tk_told[cand[w]] -> tk_told[cand[w]] = 1; running_of(cand[w]); mine[w] = BIT(gh); gh = 0; gc = 0 };
 		goto work
 #endif
-	/* the token is looked up and the lease locked, waiting if necessary; then a new snapshot */
+	/* Look up the token and lock the lease, waiting if necessary. Then take a new snapshot. */
 #if defined(TOKEN_BEFORE_LOCK)
 	:: atomic { cand[w] < NT ->
 #elif defined(UPGRADE)
@@ -914,13 +931,13 @@ work:
 #ifdef SETTING_AT_CALL
 	d_step { z = SETTING };
 #endif
-	/* the caller's transaction may be long */
+	/* The caller's transaction may stay open for a long time. */
 	if
 	:: d_step { rbk > 0 -> rbk--; rollback(w); act = 0; j = 0; more = 0; z = 0 };
 		goto work
 	:: d_step { crash > 0 -> crash--; rollback(w); if :: cand[w] < NT -> tk_orphan[cand[w]] = 1 :: else fi; IDLE(w) KNOWS(w, 0) NEW_PROCESS(w) };
 		goto top
-	/* no end of the turn: the lease stays, and nothing is owed to the group */
+	/* The lease has more jobs, so we keep it and the group needs no pre-commit work. */
 	:: d_step { act == COMPLETE && more ->
 			check_first(j); forget(j, DONE);
 			running_of(cand[w]); turn[gh] = 1; gh = 0; gc = 0
@@ -955,7 +972,8 @@ work:
 	d_step { group_lock = 0 };
 #endif
 	d_step {
-		assert(S5 || (cand[w] < NT && tk_del[cand[w]] == 0));	/* nobody came between the token and the effect */
+		/* The lease must not have changed since we checked the token. */
+		assert(S5 || (cand[w] < NT && tk_del[cand[w]] == 0));
 		tk_del[cand[w]] = w
 		KNOWS(w, (act == DRAINED -> mine[w] & (255 - BIT(j)) : 0));
 		end_turn(w, j, act, z);
@@ -975,7 +993,7 @@ proctype Scheduler()
 
 	do
 	:: atomic { OVER -> break }
-	/* a group that waited: its ticket becomes ready */
+	/* Promote the group's delayed ticket. */
 	:: d_step { FREE_IN(DELAYED) -> take_ticket(RE, DELAYED) };
 #ifdef PROMOTE_EARLY
 		d_step { snap_backlog(RE); z = SETTING };
@@ -992,7 +1010,7 @@ proctype Scheduler()
 		};
 		d_step { release_group_lock(RE) }
 #ifdef PASS
-	/* a job whose backoff is over joins at the end */
+	/* A job whose backoff has elapsed rejoins at the back of the group. */
 	:: atomic {
 			if
 			:: own[0] && odel[0] == 0 -> j = 0
@@ -1021,7 +1039,7 @@ proctype Scheduler()
 		d_step { release_group_lock(RE) }
 #endif
 #if DR > 0
-	/* drain_worker() marks a lease that nobody has locked, and its worker gets no other */
+	/* drain_worker() marks an unlocked lease, and its worker gets no further leases. */
 	:: d_step { drn > 0 && FREE_IN(LEASE) ->
 			drn--; gt = 0;
 			do
@@ -1038,7 +1056,10 @@ proctype Scheduler()
 			gt = 0
 		}
 #endif
-	/* a lease whose time is over, unless a worker is finishing it: locked without waiting, then a new snapshot */
+	/*
+	 * Reclaim an expired lease, unless a worker is finishing it. We lock the lease without waiting,
+	 * then take a new snapshot.
+	 */
 	:: d_step { LEASE_ENDS ->
 			gt = 0;
 			do
@@ -1048,7 +1069,7 @@ proctype Scheduler()
 			gt = 0;
 			if :: tk_orphan[cand[RE]] :: else -> spur-- fi;
 #if DR > 0
-			/* its holder knows when the lease ends */
+			/* The lease owner knows the expiry time, so it stops running the jobs. */
 			if :: cand[W0] == cand[RE] -> mine[W0] = 0 :: else fi;
 			if :: cand[W1] == cand[RE] -> mine[W1] = 0 :: else fi;
 #endif
@@ -1114,7 +1135,7 @@ proctype Unblocker()
 }
 #endif
 
-/* ---------------- cancel of a job ---------------- */
+/* ---------------- job cancellation ---------------- */
 #ifdef CANCEL
 proctype Canceller()
 {
@@ -1132,7 +1153,7 @@ proctype Canceller()
 #ifdef CANCEL_LOOKS
 	:: d_step { live[j] -> skip }
 #else
-	/* out of the backlog, waiting for the lock of the row */
+	/* Remove the job from the backlog, waiting for the row lock if necessary. */
 	:: d_step { live[j] && ldel[j] == 0 -> ldel[j] = CA }
 #endif
 	:: atomic { jst[j] == IN_GROUP && !live[j] -> goto fin }	/* running */
@@ -1169,7 +1190,7 @@ fin:
 #ifdef LATE
 inline check_late(j)
 {
-	assert(S4 || !HAS(LEASE));		/* no later job of the group has begun */
+	assert(S4 || !HAS(LEASE));		/* no later job in the group has started */
 	gi = 0;
 	do
 	:: gi < NJ -> assert(S4 || !((jst[gi] == IN_GROUP || jst[gi] == DEAD) && rank[gi] < rank[j])); gi++
@@ -1192,7 +1213,7 @@ proctype Latecomer()
 #endif
 	fi;
 	if
-	/* out of the backlog, unless the row is locked */
+	/* Remove the job from the backlog, unless its row is locked. */
 	:: d_step { tok[j] && live[j] && ldel[j] == 0 -> ldel[j] = LA };
 		TAKE_LOCK(LA);
 		follow(LA, SETTING, 0, move);
@@ -1203,7 +1224,7 @@ proctype Latecomer()
 			move = 0; cand[LA] = NONE
 		}
 #ifndef SKIPDEAD
-	/* the dead letter leaves, and the group that it blocks continues */
+	/* Complete the dead job, which unblocks its group. */
 	:: d_step { tok[j] && jst[j] == DEAD && FREE_IN(BLOCKED) -> take_ticket(LA, BLOCKED) };
 		TAKE_LOCK(LA);
 		d_step { snap_backlog(LA); z = SETTING };
@@ -1223,7 +1244,7 @@ fin:
 }
 #endif
 
-/* ---------------- signal or run_now of a job that waits at its place ---------------- */
+/* ---------------- signal or run_now on a job suspended in the backlog ---------------- */
 #ifdef SUSPEND
 #define SLEEPER(j) (live[j] && asleep[j] && ldel[j] == 0)
 proctype Waker()

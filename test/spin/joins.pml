@@ -15,36 +15,36 @@
 #define JOBS 2
 #endif
 
-#define NEVER 15 /* a place after all others */
+#define NEVER 15 /* greater than any real sequence number */
 #define WORKER (JOBS + 1)
 #define SCHEDULER (JOBS + 2)
 #define WAKER (JOBS + 3)
 
-/* where the ticket is; 0: the group is idle */
+/* Ticket locations; 0 means that the group is idle */
 #define READY 1
 #define DELAYED 2
 #define TAKEN 3
 #define PARKED 4
 #define SLEEPS 5
 
-/* The tables. An ordered group has the single priority 0, and heads[0] is from_group_seq. */
-byte row, rows;    /* the id of the group's row, or 0, and the last id */
+/* Table contents. An ordered group only uses priority 0, and heads[0] is its from_group_seq. */
+byte row, rows;    /* ID of the group's row (0 if none); last ID assigned */
 byte locker;       /* the transaction that has created or locked the row */
-bit closed;        /* it is creating or closing the row */
+bit closed;        /* the locker is creating or closing the row */
 byte ticket;
 bit ticket_priority, receipt, running, asleep;
 byte heads[2];
-byte backlog;      /* a bit for each job */
+byte backlog;      /* one bit per job */
 byte place[JOBS], group_of[JOBS];
 bit priority_of[JOBS];
 
-/* Shared memory, and the guard. */
+/* Shared memory and the guard lock */
 byte next = 1;
 byte announced[JOBS], first[JOBS];
-byte passing;      /* producers that have the guard */
+byte passing;      /* number of producers holding the guard */
 bit creating, closing;
 
-/* What the checks need. */
+/* Bookkeeping for the assertions */
 byte last_started, earlier[JOBS], finished;
 #ifdef WAKE
 bit may_suspend = 1;
@@ -59,7 +59,7 @@ hidden byte i;
 #define QUIET (finished == JOBS && locker == 0 && !running && !receipt && !asleep)
 #define OVER (QUIET && row == 0)
 
-/* What must be true after each commit. */
+/* Check the invariants that must hold after every commit. */
 inline check()
 {
 	EACH(WHEN(backlog & BIT(i),
@@ -68,7 +68,10 @@ inline check()
 		assert(PRIORITY || (ticket != READY || ticket_priority <= priority_of[i] || receipt))))
 }
 
-/* Reads the bound: first the next place, then what the other transactions have announced. */
+/*
+ * Compute the bound below which no sequence number is still in flight. We must read the next
+ * sequence number first, and only then the numbers that other transactions have published.
+ */
 inline read_bound(me)
 {
 #ifdef NO_NEXT
@@ -82,7 +85,7 @@ inline read_bound(me)
 	}
 }
 
-/* Sets head to the first job of a priority among those that the transaction sees, or to NEVER. */
+/* Set head to the first visible job with priority p, or to NEVER if there is none. */
 inline find_head(p, from, below)
 {
 	head = NEVER;
@@ -103,7 +106,7 @@ inline find_head(p, from, below)
 
 #define LOCALS byte bound, sees, head, new_heads[2]; bit joins, may_close, has_ticket
 
-/* Decides what the group does next, under the lock on its row. mine: the jobs that join. */
+/* Reconcile the group while holding its row lock. "mine" is the set of jobs we are adding. */
 inline settle(me, mine)
 {
 #ifdef CLOSES_WITHOUT_GUARD
@@ -138,7 +141,7 @@ inline settle(me, mine)
 	}
 }
 
-/* The commit of a settlement. */
+/* Commit the changes that settle() computed. */
 inline write_settlement()
 {
 	heads[0] = new_heads[0]; heads[1] = new_heads[1];
@@ -167,7 +170,7 @@ inline write_settlement()
 #define CLOSED closed
 #endif
 #if defined(PARALLEL) && !defined(JOINS_WITHOUT_HEAD)
-/* adds_priority() reads heads by the id that it has found. It never sees those of a later row. */
+/* adds_new_priority() looks up heads by group ID, so it never sees a re-created group's heads. */
 #define NEEDS_LOCK (row != group_of[j] || heads[priority_of[j]] == 0)
 #else
 #define NEEDS_LOCK 0
@@ -265,7 +268,7 @@ proctype Worker()
 		read_bound(WORKER);
 		sees = backlog;
 #endif
-		/* A lease can have all jobs that the worker sees. */
+		/* The worker may lease any number of the visible jobs. */
 		do
 		:: d_step {
 				find_head(ticket_priority, heads[ticket_priority], CLAIM_BOUND);
@@ -296,11 +299,11 @@ proctype Worker()
 	od
 }
 
-/* It comes again if the row is locked, which is the same as to come later. */
+/* The real scheduler retries if the row is locked, which is equivalent to starting later. */
 proctype Scheduler()
 {
 	LOCALS;
-	bit slept, alone; /* alone: no producer is left, so nothing may delay the ticket again */
+	bit slept, alone; /* alone: all producers are done, so the ticket must not be delayed again */
 
 	do
 	:: OVER -> break

@@ -21,7 +21,7 @@
 #define SCHEDULER 3
 #define JOB_OF(p) (p % 2)
 
-/* Two locks conflict if their sum is above 3. */
+/* Lock modes. Two modes conflict if their sum exceeds 3. */
 #define KEY_SHARE 1
 #define NO_KEY 2
 #define EXCLUSIVE 3
@@ -33,9 +33,13 @@
 typedef Locks { byte by[4] };
 Locks held[3];
 byte state[2], ends[2];
-bit expired, in_lease, in_row;	/* the last two: where the cancel of job 0 is stored */
+bit expired, in_lease, in_row;	/* in_lease, in_row: where job 0's cancel request is stored */
 bit waits_again[2];
-bit expiring, extended;			/* the scheduler has the expiry lock; the newest version has not expired */
+/*
+ * "expiring" means that the scheduler holds the expiry lock, and "extended" that the latest version
+ * of the lease has not expired.
+ */
+bit expiring, extended;
 hidden byte ALONE, ONCE, KEPT, LASTS, STOPS;
 
 #define BLOCKS(q, p, row, mode) (q != p && held[row].by[q] + mode > 3)
@@ -49,13 +53,13 @@ inline lock(p, row, mode)
 	atomic { assert(ALONE || !SIBLING_BLOCKS(p, row, mode)); FREE(p, row, mode) -> TAKE(p, row, mode) }
 }
 
-/* The first lock of a transaction that keeps its job active. */
+/* Acquire the first lock for a call that leaves the job active, waiting out all other lockers. */
 inline lock_in_turn(p, row, mode)
 {
 	atomic { assert(ALONE || !SIBLING_BLOCKS(p, row, EXCLUSIVE)); FREE(p, row, EXCLUSIVE) -> TAKE(p, row, mode) }
 }
 
-/* In the step of a commit. */
+/* Record the end of job j's run. Must be called within the commit step. */
 inline end_run(j, for_good)
 {
 	ends[j]++;
@@ -83,7 +87,8 @@ proctype Session(byte p)
 		lock_in_turn(p, j, KEY_SHARE);
 #endif
 		kept = state[j] == ACTIVE
-	:: atomic {															/* extend, for long or not */
+	/* extend, which may or may not be enough to prevent expiry */
+	:: atomic {
 			!expiring && FREE(p, LEASE, NO_KEY) -> TAKE(p, LEASE, NO_KEY);
 			if :: extended = 1 :: skip fi
 		}
@@ -138,12 +143,12 @@ proctype Canceller()
 	d_step { UNLOCK(THIRD) }
 }
 
-/* It waits for no lock, and leaves the lease or the job for later whose lock it does not get. */
+/* The scheduler never blocks. If it cannot lock a lease or job, it leaves that for later. */
 proctype Scheduler()
 {
 	bit first, second;
 
-	/* If another transaction has locked the lease, it takes the expiry lock instead. */
+	/* If another transaction has locked the lease, acquire the expiry lock instead. */
 	if
 	:: d_step { FREE(SCHEDULER, LEASE, EXCLUSIVE) -> TAKE(SCHEDULER, LEASE, EXCLUSIVE) }
 	:: else ->

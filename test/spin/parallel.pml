@@ -23,17 +23,17 @@
 #define PAUSES 0
 #endif
 #ifndef RATE_WAITS
-#define RATE_WAITS 0 /* how often a rate limit sends the ticket to jobq_internal.delayed */
+#define RATE_WAITS 0 /* how many times a rate limit may delay the ticket */
 #endif
 
-/* The invariants. Their names are in the assertions, so that run.sh can tell which one fails. */
+/* Always false. These label the assertions, so that run.sh can tell which violation occurred. */
 bool OVER;		/* more leases than the limit */
-bool STUCK;		/* a waiting job and a free place, but no ready ticket */
-bool LOST;		/* a waiting job is before the position where its search begins */
-bool PRIORITY;	/* the ready ticket has not the priority of the most urgent job */
-bool OVERTAKEN;	/* a claim that began after the commit of an urgent job took another */
-bool PAUSE;		/* a claim that began after the commit of a pause took a job */
-bool LEFTOVER;	/* an empty group has rows */
+bool STUCK;		/* a job is waiting and a slot is free, but no ticket is ready */
+bool LOST;		/* a waiting job lies before the scan's start position */
+bool PRIORITY;	/* the ready ticket's priority doesn't match the most urgent job */
+bool OVERTAKEN;	/* a claim skipped an urgent job that committed before it began */
+bool PAUSE;		/* a claim got a job although a pause committed before it began */
+bool LEFTOVER;	/* an empty group still has rows */
 bool COUNT;		/* started - ended - receipts is not the number of leases */
 
 #define NO 7 /* no position, or no priority */
@@ -42,21 +42,23 @@ bool COUNT;		/* started - ended - receipts is not the number of leases */
 
 mtype = {NONE, READY, DELAYED, BLOCKED, PARKED};
 mtype ticket = NONE;
-bool locked;						/* the row of the ticket */
-byte prio, from, started;		/* in a ticket that is ready or delayed */
-byte use_started, ended;			/* in the row of jobq_internal.group_use */
-byte heads[2] = NO;					/* in the same row */
+bool locked;						/* the ticket's row is locked */
+byte prio, from, started;		/* fields of a ready or delayed ticket */
+byte use_started, ended;			/* fields of the jobq_internal.group_use row */
+byte heads[2] = NO;					/* also stored in jobq_internal.group_use */
 byte backlog[2], cancelling;		/* cancelling: the jobs whose rows are locked */
-byte leases, receipts;				/* receipts: the ended leases in jobq_internal.delayed */
-bool retry;							/* a receipt for no lease */
-bool ending;						/* a worker is ending its lease, with the group lock */
+byte leases, receipts;				/* receipts: recheck requests left by released leases */
+bool retry;							/* a recheck request that is not tied to a lease */
+bool ending;						/* a worker is releasing its lease under the group lock */
 bool paused, group_lock;
-bool stopped;						/* the group has been paused since a claim took the ticket */
+bool stopped;						/* paused ever since a claim locked the ticket */
 byte drawn, rate_waits;
 
 /*
- * What a transaction brings to its settlement: the ticket (mine, with t_*), a job that joins, jobs
- * that it has taken or cancelled (gone), ended leases, and whether it looks at the ticket (look).
+ * A transaction's inputs to reconciliation: whether it holds the ticket (mine, with the fields in
+ * t_*), the priority of a new job (joins), the jobs it claimed or canceled (gone), the number of
+ * released leases (ends), and whether to recheck the ticket (look). The s_* fields are its
+ * snapshot.
  */
 #define LOCALS \
 	bool mine, look, again, s_paused; mtype s_ticket; \
@@ -83,7 +85,7 @@ inline snapshot()
 	s_backlog[0] = backlog[0] & ~gone; s_backlog[1] = backlog[1] & ~gone
 }
 
-/* Moves the position of a priority to its first job. The ticket knows how far claims have come. */
+/* Advance priority p's head to its first job, using the claim position saved in the ticket. */
 inline advance(p)
 {
 	if
@@ -99,7 +101,7 @@ inline advance(p)
 
 #define HEAD (s_heads[0] != NO -> 0 : (s_heads[1] != NO -> 1 : NO))
 
-/* After the snapshot: finds the first job, and takes the ticket if it is to move. */
+/* Find the first job in the snapshot, and lock the ticket if it needs to move. */
 inline decide()
 {
 	look = look || joins == 0 && s_heads[0] == NO;
@@ -165,7 +167,7 @@ inline commit_settlement()
 	fi
 }
 
-/* The work before a commit, with the group lock. The commit follows. */
+/* Reconcile the group during pre-commit. The caller holds the group lock and commits next. */
 inline settle()
 {
 	atomic { snapshot() };
@@ -182,7 +184,10 @@ end: do
 	od
 }
 
-/* Takes the ticket or receipts from jobq_internal.delayed. A claim does the same if the scheduler is late. */
+/*
+ * Processes the ticket or recheck requests in jobq_internal.delayed. This also models a claim that
+ * processes them because the scheduler is late.
+ */
 active proctype Scheduler()
 {
 	LOCALS;
@@ -254,7 +259,7 @@ active [CLAIMS] proctype Claim()
 #endif
 			fi;
 			jobs = jobs & ~(1 << next); t_from = next + 1;
-			if :: break :: skip fi /* the worker has enough, or not */
+			if :: break :: skip fi /* the worker may already have enough jobs */
 		:: else -> break
 		od;
 		next = 0; t_started = t_started + n;
@@ -281,7 +286,7 @@ done:		cancelling = cancelling & ~gone; free = 0; jobs = 0; n = 0; forget() }
 	od
 }
 
-/* The end of a lease never waits for the group lock. A job that returns joins like a new one. */
+/* Releasing a lease never waits for the group lock. A requeued job is modeled as a new job. */
 active proctype Worker()
 {
 	LOCALS;
@@ -332,7 +337,7 @@ active proctype Administrator()
 
 #define WAITING (backlog[0] | backlog[1])
 
-#ifndef CLAIMS_SHARE_TICKET /* which breaks the counters, too */
+#ifndef CLAIMS_SHARE_TICKET /* this variant also corrupts the counters */
 active proctype AtRest()
 {
 	atomic {
@@ -343,7 +348,7 @@ active proctype AtRest()
 		assert(STUCK || (WAITING == 0 || paused || leases == LIMIT || ticket == READY));
 		assert(COUNT || (ticket == READY -> started : use_started) - ended - receipts == leases);
 		assert(PRIORITY || (ticket != READY || backlog[0] == 0 || prio == 0));
-		/* A ready ticket can outlive a job that was cancelled beside a claim. */
+		/* A ready ticket can be left over if a cancellation raced with a claim. */
 		assert(LEFTOVER || (WAITING + leases > 0 || ticket == NONE || CANCELS && ticket == READY))
 	}
 }

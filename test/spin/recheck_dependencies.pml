@@ -10,17 +10,17 @@
  * The variants TAKES_LATE and FORGETS each disable one rule. FORGETS_BETWEEN disables the first
  * rule for requests that arrive between two transactions.
  */
-#define LAST 1			/* transactions of a sweep, from 0 */
+#define LAST 1			/* zero-based index of a sweep's last transaction */
 
-bit ended;				/* W waits for nothing any more */
+bit ended;				/* W's dependency has finished */
 bit locked = 1, resolved;
-bit asked = 1;			/* the scheduler was told; once after a start */
-byte at;				/* which jobs come next */
-bit again;				/* the sweep under way does not do */
+bit asked = 1;			/* a sweep has been requested, as it always is at startup */
+byte at;				/* index of the sweep's next transaction */
+bit again;				/* another sweep is needed after this one */
 byte over;
 hidden byte LOST;
 
-/* A transaction that deletes the ticket resolves W. One that cannot asks for a sweep. */
+/* Resolve W by deleting its ticket, or request a sweep if the ticket is locked. */
 inline commit(notes)
 {
 	if

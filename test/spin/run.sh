@@ -1,13 +1,16 @@
 #!/bin/bash
-# Checks the models: the design must hold, in a search that was finished, and each variant that drops a rule must be refuted, by the
-# invariant that variants.txt names. A search that does not finish, or finds something else, fails.
+# Runs the model checker on the variants in variants.txt. The full design must pass an exhaustive
+# search, and each variant that disables a rule must violate the invariant listed for it. An
+# incomplete search or a different violation counts as a failure.
 #
-#	bash test/spin/run.sh                     what CI runs: a minute or two, at most 1.5 GB for each of two searches at a time
-#	bash test/spin/run.sh --soak              larger bounds too: half an hour, up to 8 GB
-#	bash test/spin/run.sh NAME...             some variants, by shell pattern
+#	bash test/spin/run.sh           the CI set: 1-2 minutes, two searches at a time, up to 1.5 GB
+#	each
+#	bash test/spin/run.sh --soak    adds larger bounds: half an hour, up to 8 GB
+#	bash test/spin/run.sh NAME...   only the variants that match these shell patterns
 #
-# JOBQ_KEEP=1 keeps the temporary directory: the checker's output, and for what was refuted the steps that lead there (trail.txt).
-# The last line is "N passed, N failed"; the exit status is 1 when something failed. Needs spin and gcc.
+# Set JOBQ_KEEP=1 to keep the temporary directory, which holds the checker's output and the
+# counterexample traces (trail.txt). The last line of output is "N passed, N failed", and the exit
+# status is 1 if anything failed. Requires spin and gcc.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
 export LC_ALL=C.UTF-8
@@ -32,7 +35,7 @@ on_exit()
 trap on_exit EXIT
 trap 'exit 1' INT TERM
 
-# search DIR MODEL OPTIONS LIVE: runs the checker in DIR. Its output is in pan.out.
+# search DIR MODEL OPTIONS LIVE: build and run the checker in DIR, writing its output to pan.out.
 search()
 {
 	local dir=$1 model=$2 live=$4 o
@@ -54,7 +57,7 @@ search()
 	return 0
 }
 
-# found DIR: what the search has come to.
+# found DIR: print the result of the search in DIR.
 found()
 {
 	local out=$1/pan.out
@@ -75,7 +78,7 @@ found()
 	fi
 }
 
-# one LINE: checks a variant and prints its result.
+# one LINE: check the variant on this line of variants.txt and print the result.
 one()
 {
 	local name model expected options live='' got dir start
@@ -101,7 +104,7 @@ one()
 	[ -n "${JOBQ_KEEP:-}" ] || rm -rf "$dir"
 }
 
-# wanted NAME: whether the command line asks for it.
+# wanted NAME: succeed if the command line selects this variant.
 wanted()
 {
 	local p
@@ -120,14 +123,14 @@ for tool in spin gcc; do
 done
 
 safety=(-DSAFETY)
-# Larger searches need the memory for themselves.
+# Soak searches use so much memory that we run them one at a time.
 if [ -n "$soak" ]; then
 	compile=(gcc -O2 -DCOLLAPSE -DMEMLIM=8000) limits=(-w26 -m2000000) at_once=1
 else
 	compile=(gcc -Og -DMEMLIM=1500) limits=(-w22 -m500000) at_once=2
-	# At small bounds gcc takes longer than the search. tcc takes next to no time.
+	# With small bounds, compiling with gcc takes longer than the search, so prefer tcc.
 	! command -v tcc >/dev/null || compile[0]=tcc
-	safety+=(-DNOCOMP) # faster, and takes a little more memory
+	safety+=(-DNOCOMP) # trade a little memory for speed
 fi
 
 results=$work/results

@@ -19,21 +19,21 @@
  *	  (NOT_STORED).
  *	- suspend never consumes a signal that arrived after the deadline (LATE_TAKEN).
  */
-/* answer; 1 to 3 are the places in the list */
+/* Special values of answer[]; 1 to 3 are indexes into list[] */
 #define OPEN 0
 #define TIMEOUT 4
 
-/* place */
+/* Values of "place", the job's state */
 #define READY 0
 #define SUSPENDED 1
 #define LEASED 2
 #define ENDED 3
 
 byte key, job, n, list[4], answer[2], current, place = READY, lease;
-byte decided[2];	/* the answers that runs have seen */
+byte decided[2];	/* each wait's result, as seen by earlier runs */
 byte ex = 1;
 bit read[4], late[4], past;
-/* Always 0: they give the assertions a name in the checker's output. */
+/* Always 0. These label the assertions in the checker's output. */
 hidden byte OUTCOME, DEADLINE, SEEN, TWICE;
 
 #define lock() atomic { key == 0 -> key = me }
@@ -144,7 +144,7 @@ end:
 }
 #endif
 
-/* A lease expires while its worker continues. */
+/* Expires a lease while its worker is still running. */
 proctype Expiry()
 {
 end:

@@ -18,7 +18,7 @@ proctype Transaction(byte me; byte first)
 #ifdef AT_CALL
 	take(stripe[first], me);
 #endif
-	/* a transaction may or may not want the row */
+	/* Not every transaction needs the row. */
 #ifdef ROW_LAST
 	if :: me == 1 -> take(row, me) :: else fi;
 #else

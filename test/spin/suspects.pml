@@ -25,7 +25,7 @@
 #define HOLDS(j) (state[j] == leased -> NEEDS(j) : 0)
 #define USED (HOLDS(0) + HOLDS(1) + HOLDS(2) + HOLDS(3))
 
-mtype = { ready, taken, leased, ended };	/* taken: by a transaction that is still open */
+mtype = { ready, taken, leased, ended };	/* taken: claimed, but not yet committed */
 
 mtype state[NJ] = ready;
 byte crashes[NJ];
@@ -80,7 +80,7 @@ take:
 		atomic {
 			if
 			:: j < NJ -> state[j] = leased; assert(ROOM || USED <= SPACE)
-			:: j < NJ -> state[j] = ready	/* a rollback */
+			:: j < NJ -> state[j] = ready	/* rolled back */
 			:: else
 			fi;
 			j = 0

@@ -30,7 +30,7 @@ byte keeper = NOBODY;
 bit deadline, vacant, deferred, watched;
 bit trouble = 1;
 
-/* The waiters are symmetric, so it is enough if the first can have the fault. */
+/* The waiters are symmetric, so we only inject faults into the first one. */
 #define FAULT (trouble && w == 0)
 
 inline wake()
@@ -139,7 +139,7 @@ leave:
 		fi;
 		duty = 0
 	};
-	/* The client of CALL wait claims the job, finds it gone and waits again, or disappears. */
+	/* After CALL wait, the client claims the job, finds it gone and waits again, or disappears. */
 	atomic {
 		if
 		:: !reported
@@ -173,7 +173,7 @@ end:
 #ifndef NO_FALLBACK
 	:: atomic { watched -> watched = 0; if :: jobs > 0 -> wake() :: else -> finish_handover() fi }
 #endif
-	/* Takes away the fault, which could otherwise rescue a waiter that is stuck. */
+	/* Disable the fault, which could otherwise mask a deadlock by letting a stuck waiter exit. */
 	:: atomic { trouble -> trouble = 0 }
 	od
 }

@@ -17,17 +17,17 @@
  */
 #define N 3
 
-bit ended, kept;		/* committed: the job has ended; jobq_internal.outcome says how */
+bit ended, kept;		/* committed state: the job has finished; its outcome is stored */
 bit waits[N];			/* committed rows of jobq_internal.dependency */
 bit unresolved[N];		/* committed rows of jobq_internal.unresolved, by from_job */
-byte enders, namers;	/* holders of the lock in each mode; an exclusive one counts in both */
+byte enders, namers;	/* lock holders per mode; an exclusive holder counts in both */
 byte over;
 hidden byte LOST, WRONG;
 
 #define lock(e, n) atomic { !(e && namers) && !(n && enders) -> enders = enders + e; namers = namers + n }
 #define unlock(e, n) enders = enders - e; namers = namers - n
 
-/* the mode of the scheduler */
+/* The scheduler's lock mode */
 #if defined(NO_STRIPE) || defined(ONLY_NAMES)
 #define ENDS 0
 #else
@@ -39,7 +39,10 @@ hidden byte LOST, WRONG;
 #define NAMES 1
 #endif
 
-/* With one snapshot: finds the first dependent from an id on, and the next one. N: none. */
+/*
+ * Using one snapshot, set "first" and "rest" to the first two dependents whose IDs are at least
+ * "from". N means that there is no such dependent.
+ */
 inline resolve(from, first, rest)
 {
 	d_step {
@@ -58,7 +61,10 @@ inline commit(first, rest)
 #endif
 }
 
-/* The scheduler did not get the lock of the job. An earlier round may have changed the row of a dependent. */
+/*
+ * Defer the work after failing to lock the job. An earlier round may already have changed a
+ * dependent's row.
+ */
 inline refused(from, first)
 {
 	if :: first < N -> waits[first] = 0 :: else fi;
@@ -83,7 +89,7 @@ proctype Ender()
 	:: lock(1, 0); resolve(0, first, rest); d_step { commit(first, rest); end_job(); unlock(1, 0) }
 	:: d_step { unresolved[0] = 1; end_job() }
 	:: lock(1, 0); resolve(0, first, rest); atomic { unlock(1, 0) }; d_step { refused(0, first); end_job() }
-	:: skip /* it is rolled back */
+	:: skip /* rolled back */
 	fi;
 	over++
 }
@@ -112,7 +118,7 @@ proctype Scheduler()
 			:: unresolved[1] -> from = 1
 			:: unresolved[2] -> from = 2
 			fi;
-			/* A row that another commit inserts meanwhile is another row. */
+			/* We can clear this now, because a concurrent commit would insert a separate row. */
 			unresolved[from] = 0
 		};
 		lock(ENDS, NAMES);

@@ -25,20 +25,20 @@
  *	  transaction that has already written does not wait, so it can miss an uncommitted signal.
  *	- A transaction that finishes a job does not wait for the job's rows (ENDER_WAITS).
  */
-#ifndef RB		/* transactions that are rolled back */
+#ifndef RB		/* maximum number of rollbacks */
 #define RB 1
 #endif
-#ifndef EX		/* leases that expire while their worker continues */
+#ifndef EX		/* maximum number of leases that expire while their worker is running */
 #define EX 1
 #endif
 
-/* row */
+/* Values of "row" */
 #define NONE 0
 #define WAITS 1
 #define SIGNAL 2
 #define TIMEOUT 3
 
-/* place */
+/* Values of "place" */
 #define READY 0
 #define DELAYED 1
 #define LEASED 2
@@ -53,8 +53,8 @@
 byte row = NONE, key, place = READY, held, lease;
 byte rb = RB, ex = EX;
 bit past, sent;
-byte decided;		/* the outcome that a run has seen */
-/* Always 0: they give the assertions a name in the checker's output. */
+byte decided;		/* the wait's outcome, once a run has seen it */
+/* Always 0. These label the assertions in the checker's output. */
 hidden byte SEEN, OUTCOME, FENCED;
 
 inline lock_row(me)
@@ -62,7 +62,7 @@ inline lock_row(me)
 	atomic { key == 0 -> key = me }
 }
 
-/* Locks the ticket of the job, or its row if it is active. */
+/* Lock the job's ticket, or the job's row if the job is active. */
 inline lock_ticket(me)
 {
 	atomic { held == 0 -> held = me }
@@ -74,13 +74,13 @@ inline unlock(me)
 	if :: held == me -> held = 0 :: else fi
 }
 
-/* The rows of an ended job. */
+/* Delete a finished job's wait and signal rows, unless another transaction has locked them. */
 inline delete_rows(me)
 {
 	if :: key == 0 || key == me -> row = NONE :: else fi
 }
 
-/* A run has seen how the wait ended. */
+/* Record the wait outcome that this run saw, and check that it is consistent. */
 inline decide(outcome)
 {
 	assert(OUTCOME || decided == 0 || decided == outcome);
@@ -121,7 +121,7 @@ suspend:
 		:: lock_row(me)
 #ifndef SUSPEND_WAITS
 		:: atomic { key != 0 -> unlock(me) }; key == 0; goto suspend
-		/* A transaction that has written before releases the job instead. */
+		/* A transaction that has already written releases the job instead of waiting. */
 		:: atomic { key != 0 && held == me && rb > 0 -> rb--; place = READY; unlock(me) }; goto begin
 #endif
 		fi
@@ -138,7 +138,10 @@ suspend:
 	:: atomic { rb > 0 -> rb--; unlock(me) }
 	fi;
 run_again:
-	/* It continues with the outcome, and completes; or its lease has expired. A run without an outcome releases the job. */
+	/*
+	 * Complete the job if the wait has an outcome, and release it otherwise. If our lease has
+	 * expired, start over.
+	 */
 	atomic {
 		if
 		:: held == 0 && place == LEASED && lease == mine && decided == 0 -> place = READY; goto begin
@@ -154,7 +157,7 @@ fin:
 	skip
 }
 
-/* signal, again after a rollback */
+/* Sends the signal, retrying after a rollback. */
 proctype Sender()
 {
 	byte seen;
@@ -173,7 +176,7 @@ again:
 #ifndef JOB_FIRST
 	live = place != ENDED;
 #endif
-	/* Its transaction may also wait for the active job, to cancel or replace it. */
+	/* The sender may also wait for the active job's lock, in order to cancel or replace it. */
 	if :: skip -> place != LEASED || held == 0 :: skip fi;
 	if
 	:: !live || seen >= SIGNAL || (seen == WAITS && past) ->
@@ -211,7 +214,7 @@ fin:
 	skip
 }
 
-/* The time comes, if there is one, and the scheduler moves the ticket. */
+/* With TIME, the deadline passes and the scheduler promotes the ticket. */
 #ifdef TIME
 proctype Scheduler()
 {
@@ -256,7 +259,7 @@ proctype Canceller()
 }
 #endif
 
-/* A lease expires while its worker continues. */
+/* Expires a lease while its worker is still running. */
 proctype Expiry()
 {
 end:

@@ -13,8 +13,8 @@
  */
 #define NOBODY 9
 
-bit ready;			/* the ticket is there */
-byte holder = NOBODY;	/* who has taken it in an open transaction */
+bit ready;			/* a ready ticket exists */
+byte holder = NOBODY;	/* waiter with an uncommitted claim on the ticket */
 bit registered[2], woken[2];
 byte done, trouble = 1;
 

@@ -1,10 +1,10 @@
-"""An administrator: cancels, deletes, alters and runs early what it finds, pauses and purges queues."""
+"""Admin clients that cancel, delete, alter and expedite random jobs, and pause and purge queues."""
 
 import time
 
 from client import DROP, KEEP, LIMIT, PURGE, Client, Refused, Stop
 
-GONE = ("42704", "55000")  # alter_job of a job that is active or finished, or was deleted
+GONE = ("42704", "55000")  # raised by alter_job for an active, finished or deleted job
 
 
 class Admin(Client):
@@ -16,22 +16,22 @@ class Admin(Client):
 
     def connect(self):
         super().connect()
-        # Whoever was killed here may have left a queue paused.
+        # The previous admin session may have been killed while a queue was paused.
         for queue in (KEEP, DROP, LIMIT):
             try:
                 self.resume(queue)
-            except Exception as e:  # the next connection tries again
+            except Exception as e:  # we'll retry on the next connection
                 self.journal.write("note", e=str(e))
 
     def pick(self, n):
-        """Some live jobs, straight from the table."""
+        """Returns the IDs of up to n live jobs, starting at a random point in the job table."""
         lo, hi = self.execute("SELECT min(id), max(id) FROM jobq_internal.job")[0]
         if lo is None:
             return []
         return self.meet("j.id >= %s ORDER BY j.id LIMIT %s", (self.rng.randint(lo, hi), n))
 
     def meet(self, which, params):
-        """What the jobs are is noted: nobody else may ever see them."""
+        """Returns the matching job IDs. Journals the jobs, since no other client may see them."""
         rows = self.execute(
             """SELECT j.id, j.payload->>'u', q.name FROM jobq_internal.job j JOIN jobq_internal.queue q ON q.id = j.queue_id
 			WHERE """
@@ -42,7 +42,7 @@ class Admin(Client):
         return [r[0] for r in rows]
 
     def cancel_leases(self):
-        """All jobs of some old leases: those that nobody works on any more end together."""
+        """Cancels all jobs in a few old leases, so that abandoned jobs all finish at expiry."""
         for job in self.meet(
             """j.id IN (SELECT unnest(job_ids) FROM (SELECT job_ids FROM jobq_internal.lease ORDER BY token OFFSET %s LIMIT 5) l)
 				ORDER BY j.id""",
@@ -104,7 +104,7 @@ class Admin(Client):
 
 
 class Redriver(Client):
-    """Puts dead letters back to work, by run_now and redrive in turn; several of these share the rows."""
+    """Redrives dead jobs, alternating run_now and redrive. Instances compete for the same rows."""
 
     role = "redriver"
 

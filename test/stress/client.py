@@ -1,4 +1,4 @@
-"""What producers, workers and administrators have in common: a connection, a journal, and journalled calls of jobq."""
+"""Base class for producers, workers and admins: a connection and journaled jobq calls."""
 
 import json
 import os
@@ -10,16 +10,16 @@ import psycopg2
 
 from journal import Journal
 
-# Queues of the test; see stress.setup().
+# Test queues, created by Run.setup() in stress.py.
 KEEP, DROP, LIMIT, ROUTE, DLQ, PURGE = "s_keep", "s_drop", "s_limit", "s_route", "s_dlq", "s_purge"
-MAIN = (KEEP, KEEP, KEEP, DROP, DROP, LIMIT, ROUTE)  # by weight
+MAIN = (KEEP, KEEP, KEEP, DROP, DROP, LIMIT, ROUTE)  # repeated to weight the random choice
 
 DEQUEUE_COLUMNS = """job_id, token, attempt, max_attempts, priority, name, payload->>'u',
 	extract(epoch from lease_expires_at)::float8, extract(epoch from deadline_at)::float8"""
 
 
 class Refused(Exception):
-    """The server answered with an error and the connection lives: nothing happened."""
+    """The server returned an error, so the statement had no effect. The connection is still up."""
 
     def __init__(self, state, message):
         super().__init__("%s: %s" % (state, message))
@@ -27,11 +27,11 @@ class Refused(Exception):
 
 
 class Lost(Exception):
-    """The connection died; whether the last statement took effect is not known."""
+    """The connection was lost, so the last statement may or may not have taken effect."""
 
 
 class Stop(Exception):
-    """The phase is over."""
+    """Raised by a client that has no more work to do."""
 
 
 class Client:
@@ -44,12 +44,12 @@ class Client:
         self.control = control
         self.journal = Journal(os.path.join(directory, self.name + ".jsonl"), self.role)
         self.conn = None
-        self.xact = None  # number of the explicit transaction, or None
+        self.xact = None  # number of the open explicit transaction, or None
 
     # -- connection ------------------------------------------------------
 
     def address(self):
-        """Where to connect, if not where the environment says."""
+        """Returns connection parameters that override the PG* environment variables."""
         return {}
 
     def connect(self):
@@ -71,7 +71,7 @@ class Client:
                 time.sleep(0.05)
 
     def run(self):
-        """Iterates until told to stop. A lost connection is replaced; a refused call that nobody expected ends the iteration."""
+        """Calls step() until stopped, reconnecting or rolling back after errors."""
         self.connect()
         while not self.control.stop:
             try:
@@ -93,7 +93,7 @@ class Client:
             pass
 
     def cut_connection(self):
-        """As if the network had gone: no goodbye."""
+        """Simulates a network failure by shutting down the socket without a Terminate message."""
         s = socket.socket(fileno=os.dup(self.conn.fileno()))
         s.shutdown(socket.SHUT_RDWR)
         s.close()
@@ -105,7 +105,7 @@ class Client:
             cur.execute(sql, params)
             return cur.fetchall() if cur.description else None
         except psycopg2.Error as e:
-            # 08P01 is what a pooler says when it has lost the server.
+            # The pooler reports 08P01 when it loses its server connection.
             if (
                 self.conn.closed
                 or e.pgcode is None
@@ -157,7 +157,7 @@ class Client:
             self.journal.write("end", x=n, f="r")
 
     def rollback_if_open(self):
-        """After an error, which has ended the transaction already."""
+        """Sends ROLLBACK if an error has aborted an explicit transaction."""
         if self.xact is not None:
             try:
                 self.rollback(failed=True)
@@ -166,7 +166,9 @@ class Client:
                 self.connect()
 
     def prepare(self):
-        """PREPARE TRANSACTION. Returns the gid; the caller or the orchestrator's resolver ends it."""
+        """Prepares the transaction and returns its GID. If the caller doesn't commit or roll it
+        back, the orchestrator will.
+        """
         n, self.xact = self.xact, None
         gid = "%s.%d" % (self.name, n)
         self.journal.write("fin", x=n, how="prepare")
@@ -185,7 +187,7 @@ class Client:
         try:
             self.execute(("COMMIT" if commit else "ROLLBACK") + " PREPARED %s", (gid,))
         except Refused:
-            pass  # the resolver was faster
+            pass  # the orchestrator has already resolved it
 
     def savepoint(self):
         self.execute("SAVEPOINT s")
@@ -196,7 +198,7 @@ class Client:
         self.execute("ROLLBACK TO s")
 
     def committed_call(self, function, *args, **kwargs):
-        """One call in a transaction with a marker, so that its fate is known whatever happens."""
+        """Runs a call in a transaction with a marker row, so we can always tell if it committed."""
         self.begin()
         result = function(*args, **kwargs)
         self.commit()
@@ -280,7 +282,7 @@ class Client:
         )
 
     def enqueue_select(self, queue, us, priority=None):
-        """The same through one statement that calls enqueue() for each row."""
+        """Like enqueue_many(), but uses one SELECT that calls jobq.enqueue() for each row."""
         args = dict(q=queue, us=us, p=priority, d=None, ma=None, nm=None, to=None)
         return self.call(
             "enqueue_many",
@@ -296,7 +298,8 @@ class Client:
         params = (queue, n, sec(lease), self.name, sec(wait))
         take = "SELECT %s FROM jobq.dequeue(%%s, %%s, %%s, %%s, wait => %%s)" % DEQUEUE_COLUMNS
         if noted:
-            # The caller's own row, written by the same statement, must survive whatever the dequeue itself may lose.
+            # Also write an application row in the same statement. That row must survive a crash,
+            # even though a dequeue on its own may commit asynchronously.
             args["noted"] = 1
             take = (
                 """WITH j AS MATERIALIZED (%s), w AS (INSERT INTO stress.taken SELECT job_id, token FROM j)
@@ -390,7 +393,7 @@ class Client:
         )
 
     def many(self, function, pairs, args=None, extra="", params=()):
-        """complete_many, fail_many, release_many, extend_many; their answers per job."""
+        """Calls jobq.<function>_many() and returns a [job ID, status] pair for each job."""
         jobs, tokens = [p[0] for p in pairs], [p[1] for p in pairs]
         return self.call(
             function + "_many",
@@ -405,7 +408,9 @@ class Client:
         return self.call("cancel", dict(j=job), "SELECT jobq.cancel(%s)", (job,))
 
     def run_now(self, jobs):
-        """Rolls back if it has redriven a job that has just died. The oracles follow only Redriver."""
+        """Calls run_now(), but rolls back if that redrives a job that has just become dead, because
+        the oracles don't track such redrives.
+        """
         self.begin()
         self.call(
             "run_now",

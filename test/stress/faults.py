@@ -1,14 +1,16 @@
-"""The fault soak: as groups.py, with a load of every kind, and a server that is restarted, stays away, runs out of disk or loses its machine.
+"""Fault-injection soak test. Extends groups.py with a mixed workload, and with server restarts,
+outages, full disks and failovers.
 
-It runs in rounds of a minute at most. Each round ends with queues that are worked off, an oracle that judges it, and nothing left of it, so
-that a run may last for days. Every round has a seed of its own, which is that of the run and its number.
+The test runs in rounds of up to a minute. After each round, we drain the queues, run the oracle and
+delete the round's data, so a run can last for days. Each round's seed is derived from the run's
+seed and the round number.
 
-        --seconds 3600       how long the whole run takes
-        --seed S --round N   begin with this round of an earlier run: --seconds 60 repeats it alone
-        --judge DIRECTORY    ask the oracle again about a round whose journals were kept
-        --faults away,disk   only these; see FAULTS
-        --old-server, --tools  one round, until each of these faults of faults_dba.py has happened
-        --workers 4 --producers 2 --pace 80
+    --seconds 3600         total duration
+    --seed S --round N     replay an earlier run from round N; add --seconds 60 for just that round
+    --judge DIRECTORY      rerun the oracle on a round's saved journals
+    --faults away,disk     inject only these faults; see FAULTS
+    --old-server, --tools  run one round, until each selected fault in faults_dba.py has occurred
+    --workers 4 --producers 2 --pace 80
 """
 
 import argparse
@@ -56,10 +58,10 @@ QUEUES = dict(
         TICKS: COMMON,
     },
 )
-ROUND = 45  # seconds of harm
-CALM = 15  # seconds that the rest of a round takes, about
+ROUND = 45  # seconds of fault injection per round
+CALM = 15  # approximate duration of the rest of a round, in seconds
 
-# What the handlers write commits with their jobs. Some attempts fail, after they have written.
+# The handler's writes commit atomically with its job. Some attempts fail after writing.
 HANDLER = """CREATE TABLE stress.handled (job_id bigint NOT NULL);
 	CREATE TABLE stress.beat (n int NOT NULL);
 	CREATE FUNCTION stress.handle(job jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$
@@ -81,8 +83,8 @@ class FaultRun(GroupRun):
         self.servers, self.deck = servers, deck
         self.next_fault = time.monotonic() + 2
         self.faults = collections.Counter()
-        self.full = False  # the disk was, in this round
-        self.dropped = set()  # the oids of the databases that this round has dropped
+        self.full = False  # whether the disk has been filled in this round
+        self.dropped = set()  # OIDs of the databases dropped in this round
 
     def setup(self):
         self.connect()
@@ -95,7 +97,7 @@ class FaultRun(GroupRun):
         self.sql("SELECT jobq.schedule('ticks', 'every 1 second', %s, missed => 'all')", (TICKS,))
 
     def clear(self):
-        """Nothing is left of the round but what the server keeps by itself."""
+        """Drops this round's queues and empties the test tables."""
         for queue in QUEUES:
             self.sql_with_retry("SELECT jobq.drop_queue(%s, force => true)", (queue,))
         self.sql_with_retry(
@@ -131,7 +133,7 @@ class FaultRun(GroupRun):
         self.next_fault = time.monotonic() + self.rng.uniform(0.5, 2)
 
     def keep_going(self):
-        """Lets the clients work for a moment, during a fault that takes a while."""
+        """Keeps the clients running. Call this repeatedly during a long-running fault."""
         time.sleep(0.05)
         now = time.monotonic()
         super().more_harm(now)
@@ -140,7 +142,10 @@ class FaultRun(GroupRun):
         self.release_snapshot(now)
 
     def back(self, t, start, away=0, **fields):
-        """Starts a server, `away` seconds after the last one stopped between t and now, and tells the oracle."""
+        """Waits `away` seconds, calls start(), and journals the outage for the oracle.
+
+        The previous server stopped at some point between t and now.
+        """
         down = time.monotonic()
         time.sleep(away)
         up = time.monotonic()
@@ -160,7 +165,7 @@ class FaultRun(GroupRun):
         )
 
     def follows(self, condition="true", params=()):
-        """Waits a moment for a standby that has received all that was committed before."""
+        """Waits briefly for the standby to replay all current WAL. Returns False if it doesn't."""
         if not self.servers.standby:
             return False
         lsn = self.sql("SELECT pg_current_wal_insert_lsn()")[0][0]
@@ -172,12 +177,15 @@ class FaultRun(GroupRun):
             ):
                 return True
             time.sleep(0.05)
-        self.servers.lose_standby()  # it needs WAL that is gone
+        self.servers.lose_standby()  # it needs WAL that has already been removed
         return False
 
     def take_over(self, **fields):
-        """The primary's machine is lost. The standby continues by itself, and adopt() changes
-        nothing, as doc/operations/backups-and-upgrades.md says."""
+        """Simulates losing the primary's host, and promotes the standby.
+
+        As doc/operations/backups-and-upgrades.md describes, jobs resume automatically and adopt()
+        is a no-op.
+        """
         t = time.monotonic()
         self.servers.stop(self.servers.primary, "immediate")
         down = time.monotonic()
@@ -189,7 +197,7 @@ class FaultRun(GroupRun):
         return down
 
     def fail_over(self):
-        """To a synchronous standby: nothing is missing."""
+        """Fails over to a synchronous standby, which loses no data."""
         if not self.follows():
             return False
         self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
@@ -203,7 +211,10 @@ class FaultRun(GroupRun):
         return True
 
     def fail_over_lagging(self):
-        """To one that received nothing for a while. Rows that are written all the time show what it had received."""
+        """Fails over to a standby that has been disconnected for a while.
+
+        We insert heartbeat rows continuously, to find out afterward where replication stopped.
+        """
         if not self.follows():
             return False
         self.sql("TRUNCATE stress.beat")
@@ -229,14 +240,14 @@ class FaultRun(GroupRun):
         return True
 
     def move(self):
-        """The database continues as a copy of itself: the jobs run there after adopt(), and the original is dropped."""
+        """Copies the database, calls adopt() in the copy, and replaces the original with it."""
         t = time.monotonic()
         other = psycopg2.connect(application_name="stress", dbname="template1", connect_timeout=10)
         other.autocommit = True
         cur = other.cursor()
 
         def alone(sql, spared=0):
-            """Nobody is connected for a moment. Background workers come again and again."""
+            """Disconnects other sessions and runs sql, retrying as background workers reconnect."""
             while time.monotonic() < t + 60:
                 cur.execute(
                     "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IN ('postgres', 'copy') AND pid <> %s",
@@ -253,7 +264,7 @@ class FaultRun(GroupRun):
         cur.execute("SELECT oid FROM pg_database WHERE datname = 'postgres'")
         self.dropped.update(cur.fetchone())
         cur.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
-        # Prepared transactions are in the way, and can only be ended in their database.
+        # Prepared transactions block the copy, and can only be resolved from their own database.
         alone("SELECT", self.conn.info.backend_pid)
         self.resolve_prepared(0)
         self.conn.close()
@@ -261,7 +272,7 @@ class FaultRun(GroupRun):
         down = time.monotonic()
         copy = psycopg2.connect(
             application_name="stress", dbname="copy", connect_timeout=10, **self.servers.address()
-        )  # a standby has no copy yet
+        )  # connect to the primary, since the standby doesn't have this database yet
         copy.autocommit = True
         copy.cursor().execute("SELECT jobq.adopt()")
         copy.close()
@@ -275,7 +286,7 @@ class FaultRun(GroupRun):
         return True
 
     def fill_disk(self):
-        """The disk is full for a while: for tables, and one time in two for WAL, which stops the server."""
+        """Fills the disk for a while. Half the time, also forces WAL writes to crash the server."""
         t, until = time.monotonic(), time.monotonic() + self.rng.choice((1, 2.5))
         self.full = True
         self.journal.write("disk")
@@ -302,11 +313,11 @@ class FaultRun(GroupRun):
         except Gone:
             gone = True
         if gone:
-            self.back(t, self.come_up, up=t)  # perhaps it came back by itself before
+            self.back(t, self.come_up, up=t)  # the server may already have restarted on its own
         return True
 
     def come_up(self):
-        """A server that could not start again by itself has ended."""
+        """Waits for crash recovery, and starts the server if the postmaster has exited."""
         limit = time.monotonic() + 60
         while time.monotonic() < limit:
             if not self.servers.runs(self.servers.primary):
@@ -327,22 +338,25 @@ class FaultRun(GroupRun):
         return True
 
     def say(self, text):
-        """A round says one line, at its end."""
+        """Suppresses progress messages. Each round prints only a summary line."""
 
     def log_is_expected(self, text):
-        # P0001 is the handler's. An executor may start while the database continues as a copy.
+        # The test handler raises P0001. Connection errors occur if an executor starts while move()
+        # is replacing the database.
         if super().log_is_expected(text) or re.search(
             '^P0001 |not currently accepting connections|database "postgres" does not exist', text
         ):
             return True
-        # DROP DATABASE ends a process that has connected with 57P01, and one that is starting with this.
+        # DROP DATABASE terminates connected processes with 57P01, but a process that is still
+        # starting up gets 3D000.
         gone = re.search(r"^3D000 .* database (\d+) does not exist", text)
         if gone and int(gone[1]) in self.dropped:
             return True
-        # A server that finds no space for its WAL aborts, and a new session may need some, too.
+        # The server aborts when it runs out of space for WAL. New sessions may also fail to write
+        # the relcache init file.
         return self.full and bool(re.search("^53100 |signal 6|could not write init file", text))
 
-    # -- the end of a round ----------------------------------------------------
+    # -- finishing a round -----------------------------------------------------
 
     def calm(self):
         self.sql_with_retry("SELECT jobq.unschedule('ticks')")
@@ -379,7 +393,7 @@ class FaultRun(GroupRun):
         return s
 
     def run(self):
-        """One round. Returns its oracle, with the violations."""
+        """Runs one round and returns its oracle, which holds any violations."""
         self.began = time.monotonic()
         try:
             self.setup()
@@ -413,7 +427,7 @@ FAULTS = {
 }
 
 
-# What happens to clients and processes beside these; see stress.py and groups.py.
+# Client and process faults that stress.py and groups.py inject in addition to FAULTS.
 HARM = (
     "clients killed",
     "workers stopped and continued",
@@ -426,7 +440,7 @@ HARM = (
 
 
 class Soak:
-    """Rounds, one after the other, on the same servers."""
+    """Runs consecutive rounds against the same servers."""
 
     def __init__(self, args):
         self.args = args
@@ -443,7 +457,7 @@ class Soak:
         a = argparse.Namespace(**vars(self.args))
         a.seed = "%s/%d" % (self.args.seed, n)
         a.seconds = a.seconds if a.once else max(10, min(ROUND, self.left() - CALM))
-        a.jobs = int(a.pace * a.seconds * 2)  # more than there is time for
+        a.jobs = int(a.pace * a.seconds * 2)  # more than we can enqueue in the time available
         a.journal = os.path.join(self.args.journal, "round%d" % n)
         os.mkdir(a.journal)
         run = FaultRun(a, servers, deck)
@@ -475,7 +489,7 @@ class Soak:
             self.failed += 1
         else:
             self.passed += 1
-        if not violations or self.failed > 5:  # the first ones are enough to look at
+        if not violations or self.failed > 5:  # keep only the first few failed rounds
             shutil.rmtree(a.journal)
         os.truncate(self.args.log, 0)
 
@@ -500,7 +514,7 @@ class Soak:
             self.failed += 1
         elif not a.once and a.seconds >= 300:
             for name in a.faults:
-                # A run in which one of them never happened has shown less than it says.
+                # Fail if a requested fault never occurred, since the run hasn't tested it.
                 if not self.faults[FAULTS[name][0]]:
                     print("not tested, for it never happened: " + FAULTS[name][0])
                     self.failed += 1
@@ -508,7 +522,7 @@ class Soak:
         return self.failed == 0
 
     def figures(self):
-        """In the form in which doc/reference/guarantees.md has them."""
+        """Prints the run's statistics in the format used by doc/reference/guarantees.md."""
         print("\ncalls: %s" % ", ".join("%s %d" % c for c in self.calls.most_common()))
         print(
             "violations: %s\n"
@@ -534,7 +548,7 @@ class Soak:
 
 
 def installed_tools():
-    """Returns the names of the tools that this server has."""
+    """Returns the names of the TOOLS entries whose required extension is available."""
     with psycopg2.connect() as conn, conn.cursor() as cur:
         cur.execute("SELECT name FROM pg_available_extensions")
         has = {None, *(row[0] for row in cur)}
@@ -592,7 +606,7 @@ def main():
     args.once = args.old_server or args.tools
     if args.old_server:
         args.faults = ["multixacts"] + 4 * ["age"]
-        args.rescan = False  # no prepared transactions, which would keep their ids in use
+        args.rescan = False  # also disables prepared transactions, which would pin old XIDs
     if args.tools:
         args.faults = installed_tools()
     print(
@@ -600,7 +614,7 @@ def main():
         % (args.seed, args.seconds, args.workers, args.producers, " ".join(args.faults)),
         flush=True,
     )
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # what was started is stopped
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # run the cleanup code on SIGTERM
     sys.exit(0 if Soak(args).run() else 1)
 
 

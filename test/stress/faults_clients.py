@@ -15,7 +15,7 @@ from groups_clients import (
 )
 from servers import POOLER, POOLER_PORT
 
-# Queues of this run besides those of the groups; see faults.py.
+# Queues used in addition to GROUP_QUEUES; see faults.py for their settings.
 PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE, TICKS = (
     "f_plain",
     "f_limited",
@@ -24,13 +24,13 @@ PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE, TICKS = (
     "f_inside",
     "f_ticks",
 )
-WORKED = GROUP_QUEUES + (PLAIN, LIMITED, UNIQUE, CHAIN)  # by clients
-KEYS = 12  # unique keys
+WORKED = GROUP_QUEUES + (PLAIN, LIMITED, UNIQUE, CHAIN)  # queues served by external workers
+KEYS = 12  # number of distinct unique keys
 
 
 class FaultProducer(GroupProducer):
     def run(self):
-        self.recent = []  # ids that were answered, committed or not
+        self.recent = []  # recently returned job IDs, whether or not they were committed
         super().run()
 
     def some(self, queue=None):
@@ -67,7 +67,10 @@ class FaultProducer(GroupProducer):
         return 1
 
     def enqueue_bound(self, queue, u, unique=None, after=None):
-        """A job with a unique key, or one that waits for others. Answers its id, or that of the job that has the key, and which it is."""
+        """Enqueues a job with a unique key or dependencies, and returns [job ID, status].
+
+        For a duplicate, the ID identifies the existing job.
+        """
         args = dict(q=queue, u=u, p=None, d=None, ma=None, nm=None, to=None, uk=unique, af=after)
         return self.call(
             "enqueue",
@@ -101,5 +104,5 @@ class FaultDrainer(GroupDrainer):
 
 class FaultAdmin(GroupAdmin):
     def meet(self, which, params):
-        # The jobs of the schedule and of pg_cron are in no journal.
+        # Skip jobs created by the schedule or pg_cron, because their enqueues aren't journaled.
         return super().meet("q.name NOT IN ('%s', 'cron') AND %s" % (TICKS, which), params)

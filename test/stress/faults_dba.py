@@ -1,7 +1,7 @@
-"""Faults from routine operation: the server ages, and a DBA runs the usual tools.
+"""Faults from routine operation: XID wraparound, freezing, and common DBA tools.
 
-Each function gets the run of faults.py, and raises Wrong if the server or a tool does not do what
-doc/operations/psql.md says. The oracle then shows that no job has suffered.
+Each fault takes the FaultRun from faults.py, and raises Wrong if the server or tool doesn't behave
+as doc/operations/psql.md describes. The oracle then verifies that no job was affected.
 """
 
 import os
@@ -11,12 +11,12 @@ import time
 
 import psycopg2
 
-# The third step ends just before the transaction ids wrap around, which the load then does.
+# Three steps bring us just short of XID wraparound, so the workload itself crosses the boundary.
 AGE_STEP = (1 << 32) // 3 - 50
-XIDS_PER_FILE = 1 << 20  # of pg_xact
-ASIDE = "-c port=5434 -c jobq.enabled=off"  # a server that no client finds, and that runs no jobs
+XIDS_PER_FILE = 1 << 20  # XIDs per pg_xact segment
+ASIDE = "-c port=5434 -c jobq.enabled=off"  # hide the server from clients and run no jobs
 
-# Each round makes a MultiXact of two members. A file of pg_multixact/offsets has 65,536.
+# Each iteration creates a two-member MultiXact. A pg_multixact/offsets segment holds 65,536.
 USE_MULTIXACTS = """DO $$BEGIN SET synchronous_commit = off; FOR i IN 1 .. 66000 LOOP
 	PERFORM FROM stress.beat FOR KEY SHARE;
 	BEGIN PERFORM FROM stress.beat FOR UPDATE; EXCEPTION WHEN division_by_zero THEN END;
@@ -25,11 +25,14 @@ END LOOP; END$$"""
 
 
 class Wrong(Exception):
-    """Something is not as the manual says."""
+    """The server or a tool did not behave as documented."""
 
 
 def tool(run, *args, refused=None):
-    """Runs a program beside the load. It must succeed, or else fail with the text in refused."""
+    """Runs a program while the workload continues, and returns its output.
+
+    If `refused` is given, the program must fail with that message. Otherwise it must succeed.
+    """
     with open(os.path.join(run.servers.work, "tool.log"), "w+") as out:
         process = subprocess.Popen(
             args,
@@ -66,7 +69,7 @@ def becomes(run, sql):
 
 
 def freeze(run, directory, files):
-    """Freezes all rows until the server has removed these files. Open transactions can delay this."""
+    """Repeats VACUUM FREEZE until these files are removed, which open transactions can delay."""
     path = os.path.join(run.servers.data(run.servers.primary), directory)
     run.sql("ALTER DATABASE template0 ALLOW_CONNECTIONS true")
     for _ in range(20):
@@ -77,7 +80,7 @@ def freeze(run, directory, files):
 
 
 def get_old(run):
-    """The server skips a third of all transaction ids, freezes all rows, and forgets the old ids."""
+    """Skips a third of the XID space, then freezes all rows so that pg_xact is truncated."""
     servers = run.servers
     data = servers.data(servers.primary)
     xid = (run.sql("SELECT txid_current()")[0][0] // AGE_STEP + 1) * AGE_STEP
@@ -104,7 +107,7 @@ def get_old(run):
 
 
 def forget_multixacts(run):
-    """The server uses up a file of MultiXacts, freezes all rows, and forgets that file."""
+    """Fills a MultiXact segment, then freezes all rows so that the segment is removed."""
     run.sql("TRUNCATE stress.beat; INSERT INTO stress.beat VALUES (0)")
     first = run.sql("SELECT datminmxid::text::int FROM pg_database WHERE datname = 'postgres'")[0][
         0
@@ -172,7 +175,7 @@ def audit(run):
 
 
 def cron(run):
-    """A job of pg_cron enqueues. One that runs at the start of the server saves the wait for a minute."""
+    """Enqueues from a pg_cron job, using @reboot to avoid waiting for the next minute."""
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_cron; SELECT jobq.create_queue('cron')")
     run.sql("SELECT cron.schedule('once', '@reboot', $$SELECT jobq.enqueue('cron')$$)")
     run.restart("fast")
@@ -182,7 +185,7 @@ def cron(run):
 
 def squeeze(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_squeeze")
-    # Newer servers have a list of the output plugins that they allow.
+    # Newer servers have an allowlist of output plugins.
     if run.sql("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"):
         run.sql("ALTER SYSTEM SET output_plugin_libraries = pg_squeeze")
         run.sql("SELECT pg_reload_conf()")
@@ -196,7 +199,7 @@ def squeeze(run):
         raise Wrong("pg_squeeze was not refused")
 
 
-# The name of each fault, what the report calls it, its function, and the extension that it needs.
+# Maps each fault's name to (label in the report, function, required extension).
 OLD_SERVER = {
     "age": ("a third of all transaction ids used up", get_old, None),
     "multixacts": ("MultiXacts used up and forgotten", forget_multixacts, None),

@@ -1,11 +1,11 @@
 """The fault soak's oracle. It applies groups_oracle.py across restarts and failovers, and adds:
 
-branch			what a standby had not received is missing after its promotion, all of it, and nothing else
-unique			of the jobs with one unique key, one lives at a time
-dependency		a job starts when all that it waits for have ended
-limit			no more jobs run at the same time than the queue allows
-inside			what a handler wrote is there once if its job completed, and not at all if it did not
-schedule		each time has one job
+branch      a failover loses exactly those commits that the standby had not received
+unique      at most one live job has a given unique key
+dependency  a job starts only after all its dependencies have finished
+limit       the queue's concurrency limit is never exceeded
+inside      an in-database handler's writes commit once if its job completes, and otherwise never
+schedule    each scheduled time produces exactly one job
 """
 
 import bisect
@@ -16,30 +16,32 @@ from groups_oracle import ENDING, GroupOracle, GroupState
 from journal import INF
 from oracle import ENDS, MAX_CRASHES, TOLERANCE, Job
 
-GRACE = 30.0  # seconds: a lease from before a start does not end earlier after it, nor before its own length
+# After a server restart, existing leases stay valid for this many seconds or for their original
+# duration, whichever is shorter.
+GRACE = 30.0
 DEATHS = ("dead", "blocked", "cancelled")
 
 
 class FaultState(GroupState):
     def __init__(self):
         super().__init__()
-        self.inside = set()  # queues whose jobs run in the database
+        self.inside = set()  # queues with in-database handlers
         self.handled = Counter()  # job id -> rows that its handler wrote
-        self.concurrency = {}  # queue -> how many of its jobs may run at the same time
-        self.ticks = []  # (second, jobs) of the schedule, in order
+        self.concurrency = {}  # queue -> concurrency limit
+        self.ticks = []  # (scheduled second, number of jobs), in time order
 
 
 class FaultOracle(GroupOracle):
     def check(self):
-        # A full disk is an answer, to whatever was asked. Where there is none, nobody gets it.
+        # If we filled the disk, any statement may fail with 53100. Otherwise that's a violation.
         if self.j.events_of("disk"):
             self.j.events = [(client, e) for client, e in self.j.events if e.get("s") != "53100"]
-        self.gone = set()  # ids of jobs that a failover took away
+        self.gone = set()  # IDs of jobs lost in a failover
         self.gone_tokens = set()
         self.forgotten = []  # dequeues that may have been rolled back before a standby was cut off
         for fork in self.j.events_of("fork"):
             self.forget(fork)
-        self.duplicates = []  # (call, id of the job that had the key)
+        self.duplicates = []  # enqueue calls that returned "duplicate"
         for c in self.j.calls:
             if c.function == "enqueue" and "uk" in c.args and c.answered:
                 c.result, status = c.result
@@ -56,13 +58,16 @@ class FaultOracle(GroupOracle):
     def is_expected(self, c):
         return c.error == "53100" and bool(self.j.events_of("disk")) or super().is_expected(c)
 
-    # -- failover to a standby that lagged -----------------------------------
+    # -- failover to a lagging standby ---------------------------------------
 
     def forget(self, fork):
-        """Takes from the journals what was committed after the standby had been cut off.
+        """Drops the transactions that committed after the standby was disconnected.
 
-        Rows that were written all the time say where that was. A commit that was answered before the last of them that the standby has was
-        sent is there; one that was sent after the first that it has not was answered is gone. In between, markers decide."""
+        Heartbeat rows bracket the cutoff. fork["lo"] is when the last replicated heartbeat was
+        sent, so commits acknowledged before then survived. fork["hi"] is when the first lost
+        heartbeat was acknowledged, so commits sent after then are lost. For commits in between, we
+        check the marker rows.
+        """
         lost, doubtful = set(), []
         for x in self.j.xacts:
             sent = x.t0 if x.fin is None else x.fin
@@ -79,7 +84,7 @@ class FaultOracle(GroupOracle):
                 x.fate = "u"
                 doubtful += x.calls
         ids = {i for x in lost for c in x.calls for i in self.ids_of(c)}
-        # A worker that got one of these jobs did so later, whenever it asked.
+        # A dequeue that returned a lost job ran after the cutoff, no matter when it was sent.
         lost.update(
             x
             for x in self.j.xacts
@@ -107,7 +112,8 @@ class FaultOracle(GroupOracle):
         self.gone |= ids
         self.j.xacts = [x for x in self.j.xacts if x not in lost]
         self.j.calls = [c for x in self.j.xacts for c in x.calls]
-        # A dequeue may have waited until after the cut, and seen what is gone. Only the use of its tokens shows that it is there.
+        # A dequeue may have blocked until after the cutoff, and seen changes that were then lost.
+        # We only know that it survived if a surviving call used one of its tokens.
         used = {
             token
             for c in self.j.calls
@@ -123,7 +129,7 @@ class FaultOracle(GroupOracle):
                 c.answered, c.result, c.error = False, None, "lost"
 
     def collect_deliveries(self):
-        """A claim that is forgotten can still be one of three that the server has counted as a crash."""
+        """Also counts lost claims, which may be among three rollbacks that add up to a crash."""
         super().collect_deliveries()
         for c in self.forgotten:
             bisect.insort(self.undone[c.args["q"]], c.t0)
@@ -157,13 +163,14 @@ class FaultOracle(GroupOracle):
     # -- restarts ------------------------------------------------------------
 
     def lease_end(self, token, at):
-        """A lease that lived when the server went away lives on for a while after it has come back."""
+        """Adds the restart grace period to leases that were valid when the server went down."""
         end = super().lease_end(token, at)
         d = self.by_token[token][0]
         for e in self.starts:
             if e.get("adopted") and d.call.t0 < e["t1"] and at > e["t"]:
-                return min(end, e["t"])  # adopt() ends all leases
-            # It went away between t and down, and came back between up and t1. A process that is killed says less.
+                return min(end, e["t"])  # adopt() invalidates all leases
+            # The server went down between t and down, and came back between up and t1. After a kill
+            # -9, we only know t and t1.
             if d.call.t1 < e["t"] and e.get("down", e["t1"]) < min(end, at):
                 end = max(
                     end, min(e.get("up", e["t"]) + min(d.until - d.call.t1, GRACE), d.deadline)
@@ -175,7 +182,7 @@ class FaultOracle(GroupOracle):
         super().check_events()
 
     def adopted(self, d, before=INF):
-        """Whether adopt() may have ended the lease of this delivery. It counts no attempt."""
+        """Returns whether adopt() may have invalidated d's lease, which charges no attempt."""
         return any(
             e.get("adopted") and d.call.t0 < e["t1"] and before > e["t"] for e in self.starts
         )
@@ -184,7 +191,7 @@ class FaultOracle(GroupOracle):
         return not self.adopted(d, call.t1) and super().untouched(job, d, call)
 
     def check_acts(self, job):
-        """After adopt(), no token of the original is good, not even for a late worker."""
+        """Also checks that adopt() invalidates all earlier tokens, even for late completion."""
         super().check_acts(job)
         for a in job.acts:
             given = [d.call.t1 for d in job.deliveries if d.token == a.token]
@@ -206,7 +213,7 @@ class FaultOracle(GroupOracle):
         low, high = super().check_handover(job, prev, d)
         return (0 if self.adopted(prev, d.call.t1) else low), high
 
-    # -- jobs in the database --------------------------------------------------
+    # -- in-database handlers --------------------------------------------------
 
     def check_end(self, job):
         if job.queue not in self.state.inside:
@@ -247,7 +254,7 @@ class FaultOracle(GroupOracle):
     # -- keys, dependencies, limits ----------------------------------------------
 
     def first_end(self, job):
-        """The earliest moment at which the job may have ended."""
+        """Returns the earliest time at which the job may have finished."""
         times = [
             a.call.t0
             for a in job.acts
@@ -260,12 +267,13 @@ class FaultOracle(GroupOracle):
         ]
         times += [c.t0 for c in job.cancels + job.deletes if not c.answered or c.result]
         times += [row["died"] - TOLERANCE for row in job.dead]
-        times += [c.t0 for c in self.revivals.get(job.id, ())]  # it was dead before that
+        times += [c.t0 for c in self.revivals.get(job.id, ())]  # it was dead until redriven
         for h in job.history:
             if h["attempt"] >= min(h["max_attempts"], MAX_CRASHES) and any(
                 f["attempt"] == h["attempt"] for f in h["failures"] or []
             ):
-                # The lease of its last attempt expired. So it may have been dead when its worker completed it.
+                # The last attempt's lease expired, so the job may already have been dead when its
+                # worker completed it.
                 times += [
                     self.lease_end(d.token, INF) - TOLERANCE
                     for d in job.deliveries
@@ -326,7 +334,7 @@ class FaultOracle(GroupOracle):
             for d in job.deliveries:
                 if d.status != "c" or d.group is not None and d.call.args.get("live"):
                     continue
-                # Releasing a job of a group releases the others of its lease.
+                # Releasing a grouped job also releases the other jobs in its lease.
                 ends = [
                     a.call.t0
                     for a in self.token_acts[d.token]

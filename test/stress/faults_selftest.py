@@ -36,7 +36,7 @@ class FaultFake(GroupFake):
         return self.enqueue("u%d" % (self.ids + 1), queue, **opt)
 
     def bound(self, status="inserted", job=None, uk=None, af=None):
-        """An enqueue with a unique key or dependencies."""
+        """Records an enqueue with a unique key or dependencies."""
         if status == "inserted":
             self.ids += 1
             job = self.ids
@@ -66,7 +66,7 @@ class FaultFake(GroupFake):
         self.act("complete", job, self.take(job), True)
 
     def fail_over(self, branch, last=lambda: None):
-        """To a standby that does not know what branch() does. It may or may not have heard of what last() does."""
+        """Records a failover that loses the effects of branch(), and possibly those of last()."""
         self.now += 1
         lo = self.tick()
         last()
@@ -79,7 +79,9 @@ class FaultFake(GroupFake):
         self.event("fork", lo=lo, hi=hi, down=down)
 
     def taken_and_read_late(self, job, attempt=1, failures=None, **restart):
-        """The client is stopped after its dequeue, and reads the answer when another worker has got the job after a restart."""
+        """Simulates a worker that stalls during a dequeue. By the time it reads the response, the
+        server has restarted and another worker has claimed the job.
+        """
         call = self.call("w5", "dequeue", dict(q="plain", n=1, l=2.0, w=0, b=1), answer=False)
         self.tokens += 1
         row = [
@@ -101,7 +103,7 @@ class FaultFake(GroupFake):
         self.done(job, token, attempt, failures=failures)
 
     def last_attempt(self, job):
-        """Its leases expire, but for the last one. Returns the token of that."""
+        """Lets the job's first two leases expire, and returns the token of its final attempt."""
         for attempt in (1, 2):
             self.take(job, attempt=attempt)
             self.now += 2.1
@@ -134,7 +136,7 @@ class FaultFake(GroupFake):
 
 
 def good(f):
-    # a lease lives on over a restart, and ends after it
+    # A lease survives a restart and expires later.
     a, b = f.add(), f.add()
     t, u = f.take(a), f.take(b)
     f.restart(away=3, loss=0)
@@ -143,7 +145,7 @@ def good(f):
     v = f.take(b, client="w2", attempt=2)
     f.act("complete", b, u, error="JQ001")
     f.done(b, v, 2, client="w2")
-    # adopt() ends the leases of a copied database, and counts no attempt
+    # adopt() invalidates a copied database's leases without charging an attempt.
     a = f.add()
     t = f.take(a)
     f.restart(loss=0, adopted=1)
@@ -155,7 +157,7 @@ def good(f):
     f.call("admin", "cancel", dict(j=a), "active")
     f.restart(loss=0, adopted=1)
     f.kept(a, t, "x", 0)
-    # a standby that lagged: what it has not received never happened
+    # Failing over to a lagging standby undoes everything that it had not received.
     a, b, g = f.add(), f.add(), f.put(1)[0]
     t = f.take(a)
 
@@ -172,9 +174,9 @@ def good(f):
     f.done(a, t)
     f.done(b, f.take(b))
     f.done(g, f.take(g))
-    # one whose commit was answered at the last moment: it is gone, and so is what another worker did with it
+    # An enqueue acknowledged right at the cutoff is lost, along with the job's completion.
     f.fail_over(lambda: None, f.taken_and_gone)
-    # a dequeue waits while the standby is cut off, and sees what is gone later
+    # A dequeue blocks past the cutoff and sees a completion that is later lost.
     a, b = f.put(2)
     t = f.take(a)
     calls = []
@@ -196,12 +198,12 @@ def good(f):
     )
     f.done(a, t)
     f.done(b, f.take(b))
-    # nobody knows whether the standby has a dequeue and its failure, until the next attempt shows it
+    # Only the next attempt number reveals that a dequeue and fail() reached the standby.
     a = f.add()
     f.act("release", a, f.take(a), "ok", d=0)
     f.fail_over(lambda: None, lambda: f.act("fail", a, f.take(a), "retry", err="x"))
     f.done(a, f.take(a, attempt=2), 2, failures=["x"])
-    # three claims are rolled back, which is a crash; of one, the client never hears how it has ended
+    # Three rolled-back claims count as a crash, even if one's outcome is unknown to the client.
     f.now += 5
     a = f.add()
     for fate in "rur":
@@ -210,7 +212,7 @@ def good(f):
         f.end("w8", x, fate)
     f.done(a, f.take(a, attempt=2), 2, failures=["claim rolled back 3 times in a row"])
     f.fail_over(lambda: None)
-    # a worker is stopped with a transaction open, and sends its commit to a server that has been started anew
+    # A worker stalls in an open transaction and sends COMMIT after the server has restarted.
     a = f.add()
     x = f.begin("w9")
     f.take(a, client="w9", x=x)
@@ -218,7 +220,7 @@ def good(f):
     t = f.take(a)
     f.end("w9", x, "u")
     f.done(a, t)
-    # a late worker completes and fails jobs of a group, while another claim of them is rolled back
+    # A late worker completes and fails grouped jobs after another worker's claim has rolled back.
     a, b = f.put(2)
     t = f.take([a, b])
     f.now += 3
@@ -229,25 +231,25 @@ def good(f):
     f.act("fail", b, t, "retry", err="late")
     f.now += 0.1
     f.done(b, f.take(b, attempt=2), 2, failures=["late"])
-    # a crash takes back a dequeue and the progress that came after it
+    # A crash undoes a dequeue and the progress update that followed it.
     (a,) = f.put(1)
     f.act("progress", a, f.take(a), v={"p": 1})
     f.restart()
     f.done(a, f.take(a, client="w2"), client="w2")
-    # a crash takes back only the progress
+    # A crash undoes only the progress update.
     a = f.add()
     t = f.take(a)
     f.act("progress", a, t, v={"p": 1})
     f.restart()
     f.done(a, t)
-    # a crash takes back only the second progress
+    # A crash undoes only the second progress update.
     a = f.add()
     t = f.take(a)
     f.act("progress", a, t, v={"p": 1})
     f.act("progress", a, t, v={"p": 2})
     f.restart()
     f.complete(a, t, progress={"p": 1})
-    # a worker of the original is too late for the copy, although the job still waits
+    # After adopt(), a late completion is rejected even though the job is still waiting.
     f.now += 5
     a = f.add()
     t = f.take(a)
@@ -255,47 +257,47 @@ def good(f):
     f.restart(loss=0, adopted=1)
     f.act("complete", a, t, error="JQ001")
     f.done(a, f.take(a, client="w2", attempt=2), 2, client="w2")
-    # adopt() ends a lease, or a crash takes it back, before the worker has read the answer
+    # adopt() or a crash invalidates a lease before the worker has read the dequeue's response.
     a = f.add()
     f.act("fail", a, f.take(a), "retry", err="x")
     f.taken_and_read_late(a, 2, "x", loss=0, adopted=1)
     f.taken_and_read_late(f.add())
-    # one job for a key; the next when it has ended
+    # A unique key can be reused once its job has finished.
     a = f.bound(uk="k")
     f.bound("duplicate", a, uk="k")
     f.done(a, f.take(a))
     b = f.bound(uk="k")
     f.done(b, f.take(b))
-    # after another
+    # A job starts after its dependency has completed.
     a = f.add()
     b = f.bound(af=[a])
     f.done(a, f.take(a))
     f.done(b, f.take(b))
-    # after another that died because its lease expired, and was completed late
+    # A job starts once its dependency is dead from lease expiry, before the late completion.
     a = f.add()
     b = f.bound(af=[a])
     t = f.last_attempt(a)
     f.now += 2.1
     f.done(b, f.take(b))
     f.done(a, t, 3, failures=[dict(attempt=3, error="lease expired")])
-    # two at a time, and one more when a lease has run out
+    # With a concurrency limit of two, a third job starts when a slot frees up.
     a, b, c = (f.add("limited") for _ in range(3))
     t, u = f.take(a), f.take(b)
     f.done(a, t)
     v = f.take(c)
     f.done(b, u)
     f.done(c, v)
-    # releasing a job of a group releases the others of its lease
+    # Releasing a grouped job also releases the other jobs in its lease.
     a, b = f.put(2, queue="limited")
     t = f.take([a, b])
     f.act("release", a, t, "ok")
     c, d = f.add("limited"), f.add("limited")
     f.done([c, d], f.take([c, d]))
     f.done([a, b], f.take([a, b]))
-    # in the database
+    # In-database handlers leave writes only for completed jobs.
     f.handled()
     f.handled("dead", 0)
-    # a full disk
+    # An enqueue may fail while the disk is full.
     f.event("disk")
     f.call(
         "p",

@@ -1,10 +1,13 @@
-"""The stress test of ordered groups: as stress.py, with many groups by Zipf's law, workers that are stopped past their leases and continue
-as zombies, leases of several jobs, acts out of order, paused, blocked and draining groups. The oracle replays every group.
+"""Stress test for ordered groups.
 
-        --jobs 6000          things go wrong until so many are enqueued, at most --pace in each second
-        --seconds S          or else for so long
-        --groups-count 300   keys
-        --workers 8 --producers 3 --crashes N
+Extends stress.py with Zipf-distributed group keys, multi-job leases, out-of-order calls, pausing,
+blocking and draining. Workers are also frozen until their leases expire, then resumed as zombies.
+The oracle replays each group's history.
+
+    --jobs 6000          inject faults until this many jobs are enqueued, at up to --pace per second
+    --seconds S          run for this long instead
+    --groups-count 300   number of group keys
+    --workers 8 --producers 3 --crashes N
 """
 
 import argparse
@@ -48,7 +51,7 @@ class GroupRun(Run):
         super().__init__(args)
         self.control.keys = args.groups_count
         self.control.backlog = args.backlog
-        self.stopped = {}  # worker's process -> when it continues
+        self.stopped = {}  # stopped worker process -> time to resume it
         self.next_stop = 0
         self.commit_times = {}
 
@@ -92,7 +95,7 @@ class GroupRun(Run):
             self.resume_worker(p)
         super().stop_clients(limit)
 
-    # -- the end ---------------------------------------------------------
+    # -- final checks ----------------------------------------------------
 
     TRUE_COUNTS = """SELECT q.name,
 		(SELECT count(*) FROM jobq_internal.ready r WHERE r.queue_id = q.id AND r.group_id IS NULL)
@@ -104,7 +107,7 @@ class GroupRun(Run):
 		FROM jobq_internal.queue q ORDER BY 1"""
 
     def call(self, function, sql, args):
-        """A call of the orchestrator's own, journalled like a client's."""
+        """Runs a call from the orchestrator, and journals it like a client's call."""
         j = self.journal
         j.calls += 1
         j.xacts += 1
@@ -158,7 +161,7 @@ class GroupRun(Run):
             )
 
     def unblock_all(self):
-        """Leases that end by themselves may block a group yet, so drain() comes here again."""
+        """Unblocks all groups. Repeated during drain(), since expiring leases can block more."""
         rows = self.sql("""SELECT q.name, g.group_key, h.dead_job FROM jobq_internal.blocked_group h JOIN jobq_internal.job_group g ON g.id = h.group_id
 			JOIN jobq_internal.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL""")
         for i, (queue, key, dead) in enumerate(rows):
@@ -176,7 +179,7 @@ class GroupRun(Run):
             self.unblock_all()
 
     def check_coverage(self, counts):
-        """A run of some length in which these never happened has shown nothing."""
+        """Yields the important cases that the run never exercised. Short runs are exempt."""
         if self.made < 4000:
             return
         for what in (
@@ -192,7 +195,7 @@ class GroupRun(Run):
                 yield what
 
     def note_commit_times(self):
-        """Reads when the transactions have committed. The server forgets this after freezing."""
+        """Saves the marker rows' commit timestamps, which the server discards after freezing."""
         for key, at in self.sql(
             "SELECT id, (extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000000)::bigint FROM stress.tx"
         ):

@@ -1,6 +1,7 @@
-"""Clients of the groups run: as producer.py, worker.py and admin.py, but nearly every job belongs to a group.
+"""Versions of the producer, worker and admin clients in which nearly every job has a group key.
 
-Every transaction that puts jobs in writes a marker row, whose commit timestamp says where it came in the order of commits.
+Every enqueueing transaction writes a marker row, whose commit timestamp gives the oracle the commit
+order.
 """
 
 import bisect
@@ -12,17 +13,19 @@ from client import DEQUEUE_COLUMNS, Lost, Refused, flags, js, sec
 from producer import Producer
 from worker import Worker, pairs
 
-# Queues of this run; see groups.py. The same keys are used in all of them.
+# Test queues, which all use the same group keys. See groups.py for their settings.
 HOLD, PASS, BLOCK, RATE = "g_hold", "g_pass", "g_block", "g_rate"
 GROUP_QUEUES = (HOLD, PASS, BLOCK, RATE)
 BY_WEIGHT = (HOLD,) * 8 + (PASS,) * 5 + (BLOCK,) * 5 + (RATE,)
-SMALL = 200  # keys of the rate-limited queue, used evenly: each of its groups may start only so many jobs
+# Number of keys in the rate-limited queue. We choose them uniformly, because the rate limit caps
+# each group's throughput.
+SMALL = 200
 REFUSED = ("JQ001", "JQ002")
 COLUMNS = DEQUEUE_COLUMNS + ", group_key"
 
 
 def key_name(i):
-    # some with characters that are nobody's friends
+    # Include keys with quotes, newlines and non-ASCII characters.
     return ("order %d", "k'%d", 'K"%d', "k\n%d", "order %d", "order %d", "schlüssel %d")[i % 7] % i
 
 
@@ -101,7 +104,7 @@ class GroupProducer(GroupClient, Producer):
             )
             return 1
         n = r.choice((1, 2, 3, 5, 20) if queue != RATE else (1, 2))
-        # a run of one group now and then, so that there are leases of several jobs
+        # Sometimes put the whole batch in one group, to produce multi-job leases.
         one = self.key(queue) if r.random() < 0.4 else None
         groups = [None if r.random() < 0.02 else one or self.key(queue) for _ in range(n)]
         if x < 0.85:
@@ -138,7 +141,7 @@ class GroupProducer(GroupClient, Producer):
         elif x < 0.84:
             self.savepoints()
         elif x < 0.93:
-            # A slow producer: others of its groups commit meanwhile, and come before it.
+            # Commit slowly, so that other producers' jobs get ahead of ours in the same groups.
             self.begin()
             n = self.some()
             time.sleep(r.choice((0.02, 0.1, 0.4)))
@@ -162,7 +165,7 @@ class GroupProducer(GroupClient, Producer):
         self.made_good(n)
 
     def prepared(self):
-        """What would join a backlog at commit cannot be prepared."""
+        """Checks that PREPARE TRANSACTION is rejected after enqueueing a grouped job."""
         self.begin()
         self.enqueue(HOLD, self.u(), self.key(HOLD))
         try:
@@ -178,7 +181,7 @@ class GroupProducer(GroupClient, Producer):
 
 
 class GroupWorker(GroupClient, Worker):
-    live = 0  # the session marks its leases
+    live = 0  # whether this session uses jobq.session_liveness
 
     def connect(self):
         self.live = int(self.index % 4 == 1)
@@ -300,7 +303,7 @@ class GroupWorker(GroupClient, Worker):
         self.cut_connection()
 
     def in_one(self):
-        """Take, work and complete in one transaction, with an own job of a group put in by it."""
+        """Claims and completes jobs in one transaction, which may also enqueue a grouped job."""
         r = self.rng
         queue = self.queue()
         self.begin()
@@ -337,7 +340,7 @@ class GroupWorker(GroupClient, Worker):
             )
         self.handle(rows or [])
 
-    # -- the end of a turn -------------------------------------------------
+    # -- finishing leased jobs ---------------------------------------------
 
     def handle(self, rows):
         turns = {}
@@ -366,7 +369,7 @@ class GroupWorker(GroupClient, Worker):
         r = self.rng
         x = r.random()
         if x < 0.03:
-            return  # abandoned
+            return  # abandon the lease
         if r.random() < 0.05:
             time.sleep(r.choice((0.1, 0.5)))
         if r.random() < 0.15:
@@ -397,7 +400,7 @@ class GroupWorker(GroupClient, Worker):
                 way = "fail" if y < 0.17 else "release"
                 self.end_some([(job, token)], way)
                 if i + 1 < len(jobs) and r.random() < 0.5:
-                    self.end_some([jobs[i + 1]], "complete")  # the lease is over
+                    self.end_some([jobs[i + 1]], "complete")  # the lease is no longer valid
                 return
             if y < 0.40:
                 self.end_in_xact([(job, token)])
@@ -429,7 +432,7 @@ class GroupDrainer(GroupClient, Worker):
     dequeue = GroupWorker.dequeue
 
     def step(self):
-        # turns, so that two of these share the groups
+        # Claim small batches per group, so that the two drainers take turns.
         queue = self.rng.choice(self.queues)
         rows = self.dequeue(queue, 100, 5.0, 0.05, batch=10)
         if rows:

@@ -26,21 +26,21 @@ class GroupState(State):
         self.commit_ts = {}  # transaction -> commit timestamp, in microseconds
         self.passing = set()  # queues with on_retry pass
         self.blocking = set()  # queues with on_dead block
-        self.gap = {}  # queue -> seconds between two starts of a group
-        self.backoff = {}  # queue -> seconds, fixed
-        self.lease = {}  # queue -> seconds, where the caller names none
-        self.group_of = {}  # job id -> key, of rows in history and dead; None: none
+        self.gap = {}  # queue -> minimum seconds between job starts in a group
+        self.backoff = {}  # queue -> fixed backoff, in seconds
+        self.lease = {}  # queue -> default lease duration, in seconds
+        self.group_of = {}  # finished or dead job's ID -> group key, or None if ungrouped
 
 
 class Lease:
-    """A lease of a group, as dequeue answered it."""
+    """A group lease, as returned by dequeue."""
 
     __slots__ = ("token", "call", "jobs", "ids", "status", "group", "until", "deadline", "next")
 
     def __init__(self, token, call, group):
         self.token, self.call, self.group = token, call, group
         self.jobs, self.ids = [], {}
-        self.next = None  # the next one of its group that was committed
+        self.next = None  # the group's next committed lease
 
     def __repr__(self):
         return "lease %d (%r) of %s" % (self.token, self.call, list(self.ids))
@@ -63,16 +63,14 @@ class GroupOracle(Oracle):
 
     def check(self):
         self.leases = {}  # token -> Lease
-        self.of_group = defaultdict(list)  # (queue, key) -> leases by token
-        self.places = defaultdict(list)  # (queue, key) -> (place, job), sorted
-        self.revivals = defaultdict(
-            list
-        )  # job id -> calls that brought it back from the dead letters, perhaps
+        self.of_group = defaultdict(list)  # (queue, key) -> leases in token order
+        self.places = defaultdict(list)  # (queue, key) -> sorted list of (position, job)
+        self.revivals = defaultdict(list)  # job id -> calls that may have redriven it
         self.admin = defaultdict(list)  # (function, queue, key) -> calls
         self.drains = defaultdict(list)  # worker -> calls
         self.last_word = defaultdict(
             list
-        )  # client -> (when a session began, when its last answered call was sent)
+        )  # client -> (start time, send time of the last call that got a response) per session
         self.died = {row["id"]: row for row in self.state.dead}
         return super().check()
 
@@ -81,17 +79,19 @@ class GroupOracle(Oracle):
     def collect_acts(self):
         super().collect_acts()
         for token, acts in self.token_acts.items():
-            # extend and progress do not wait for the disk either
+            # extend and progress commit asynchronously, so they don't prove the lease durable.
             if any(
                 a.sure and (a.kind not in ("extend", "progress") or a.call.xact.marker)
                 for a in acts
             ):
                 for d in self.by_token.get(token, ()):
                     if d.status == "m":
-                        d.status = "c"  # no crash undid it
+                        d.status = "c"  # a durable call used the token, so the dequeue survived
             for a in acts:
                 if a.kind == "fail" and a.value == "ok":
-                    a.kind = "release"  # named after the one that failed: released uncounted, its error is nobody's
+                    # fail_many() fails only the first job. It releases the later jobs without
+                    # charging an attempt or recording the error.
+                    a.kind = "release"
         for c in self.j.calls:
             if c.fate == "r":
                 continue
@@ -116,7 +116,7 @@ class GroupOracle(Oracle):
             if c.t1 != INF and c.error not in ("lost", "57P01"):
                 answers[c.client].append(
                     c.t0
-                )  # it may have been answered, and the session ended, long before t1
+                )  # not t1, since the session may have died long before we read the response
         for client, times in starts.items():
             said = sorted(answers[client])
             for lo, hi in pairwise(times + [INF]):
@@ -124,7 +124,7 @@ class GroupOracle(Oracle):
                 self.last_word[client].append((lo, inside[-1] if inside else lo))
 
     def session_over(self, lease, at):
-        """Whether the session that took a marked lease may have ended before `at`."""
+        """Returns whether the lease is tied to a session that may have ended before `at`."""
         if not lease.call.args.get("live"):
             return False
         words = [last for lo, last in self.last_word[lease.call.client] if lo <= lease.call.t0]
@@ -198,12 +198,14 @@ class GroupOracle(Oracle):
         )
 
     def check_purges(self):
-        pass  # nothing is purged here, and redrives are journalled one by one
+        pass  # this test never purges, and journals each redrive individually
 
     # -- what may have happened ------------------------------------------
 
     def left(self, job, lease):
-        """Why the job may have left its line, or the lease, before another lease was taken; None: it is still there."""
+        """Returns evidence that the job may have left its position before `lease` was granted, or
+        None if it must still be there.
+        """
         at, token = lease.call.t1, lease.token
         for a in job.acts:
             if not a.possible or a.call.t0 >= at or a.token > token:
@@ -234,11 +236,13 @@ class GroupOracle(Oracle):
         row = self.died.get(job.id)
         if row is not None and row["died"] <= at + TOLERANCE:
             return row
-        # it was dead once, and nobody knows since when
+        # A redriven job must have been dead at some point, but we don't know when.
         return next(iter(self.revivals.get(job.id, ())), None)
 
     def passed(self, job, lease):
-        """In a queue with on_retry pass, a job whose attempt failed, or whose lease ran out, stands elsewhere."""
+        """Returns evidence that a failure or lease expiry may have cost the job its position under
+        on_retry => 'pass', or None if there is none.
+        """
         if job.queue not in self.state.passing:
             return None
         tries = 0
@@ -253,9 +257,9 @@ class GroupOracle(Oracle):
                 return d.call
         seen = [t for times in (self.undone, self.blind) for t in times.get(job.queue, ())]
         if tries + sum(t < lease.call.t1 for t in seen) >= 3:
-            return lease.call  # an attempt may have been counted for claims that were rolled back
-        # Its next attempt tells of one that nobody saw: its worker ended before it could say so.
-        # The job has returned from all earlier leases, so their attempts were not counted.
+            return lease.call  # three rolled-back claims may have counted as an attempt
+        # A gap in the attempt numbers reveals a delivery whose worker died before journaling it.
+        # The job was released from all known earlier leases, so those didn't count as attempts.
         known = max(
             (d.attempt - 1 for d in job.deliveries if d.token < lease.token and d.status != "r"),
             default=0,
@@ -270,7 +274,7 @@ class GroupOracle(Oracle):
         return None
 
     def returned(self, job, lease):
-        """Whether the job surely went back to its place from that lease, uncounted."""
+        """Returns whether the lease definitely released the job without charging an attempt."""
         i = lease.ids.get(job.id)
         if i is None:
             return False
@@ -281,7 +285,7 @@ class GroupOracle(Oracle):
         return False
 
     def moved(self, job, lease):
-        """Whether the job may stand at another place than the one it joined at."""
+        """Returns whether the job may have moved from its original position in the group."""
         return (
             any(c.function == "alter_job" and c.t0 < lease.call.t1 for c in job.moves)
             or bool(self.revivals.get(job.id))
@@ -292,7 +296,7 @@ class GroupOracle(Oracle):
         return any(c.t0 < at for c in self.drains.get(lease.call.client, ()))
 
     def may_be_over(self, lease, at):
-        """Whether a lease may have ended before `at`."""
+        """Returns whether the lease may have expired or been released before `at`."""
         if (
             at >= self.lease_end(lease.token, at) - TOLERANCE
             or lease.status != "c"
@@ -312,7 +316,7 @@ class GroupOracle(Oracle):
             for j in lease.jobs
         )
 
-    # -- rules of one job, other than without a group ----------------------
+    # -- per-job rules that differ for grouped jobs ------------------------
 
     def revived(self, job, prev, d):
         if job.group is None:
@@ -352,7 +356,7 @@ class GroupOracle(Oracle):
         return {1: (1, 1), 0: (0, 0), None: (0, 1)}[first]
 
     def counted_first(self, lease, i, at):
-        """Whether the i-th job was the first unfinished one of its lease then: 1, 0, or None for unknown."""
+        """Returns 1 if job i was the lease's running job at `at`, 0 if not, or None if unknown."""
         answer = 1
         for b in lease.jobs[:i]:
             ends = [
@@ -406,7 +410,7 @@ class GroupOracle(Oracle):
                 job,
             )
 
-    # -- rules of one group ------------------------------------------------
+    # -- per-group rules ---------------------------------------------------
 
     def check_effects(self):
         super().check_effects()
@@ -421,7 +425,7 @@ class GroupOracle(Oracle):
         self.check_traces()
 
     def check_leases(self, leases):
-        """S1: one at a time. S2: tokens grow in the order of time."""
+        """Checks that a group has one lease at a time (S1), and that tokens increase (S2)."""
         prev, highest = None, None
         for lease in sorted(leases, key=lambda lease: lease.call.t0):
             if highest and highest.call.t1 < lease.call.t0 and highest.token > lease.token:
@@ -439,7 +443,7 @@ class GroupOracle(Oracle):
             if lease.status == "c":
                 prev = lease
         for held in leases:
-            # a transaction that is open holds what it took, even if it is rolled back later
+            # An open transaction holds the jobs it claimed, even if it later rolls back.
             free = held.call.undone if held.call.undone is not None else held.call.xact.fin
             if held.status != "r" or free is None:
                 continue
@@ -456,7 +460,7 @@ class GroupOracle(Oracle):
                     )
 
     def check_order(self, group, leases):
-        """S3, S4, S8, S9: who starts is the next in line."""
+        """Checks that jobs start in group order (S3, S4, S8, S9)."""
         entries = self.places.get(group, [])
         place = {job: i for i, (_, job) in enumerate(entries)}
         router, prev, started = 0, None, set()
@@ -491,7 +495,7 @@ class GroupOracle(Oracle):
 
     @staticmethod
     def overlap(earlier, later):
-        """Whether the commit of the later job was sent before that of the earlier one was answered."""
+        """Returns whether `later`'s commit was sent before `earlier`'s was acknowledged."""
         first, second = earlier.enqueue.xact, later.enqueue.xact
         if first is second:
             return False
@@ -511,7 +515,7 @@ class GroupOracle(Oracle):
         )
 
     def check_router(self, prev, lease):
-        """Released jobs come first, in the old order."""
+        """Checks that released jobs are claimed first, in their original order."""
         rest = [b for b in prev.jobs if not self.left(b, lease) and not self.moved(b, lease)]
         found = [
             j for j in lease.jobs if j in rest or j not in prev.jobs and not self.revivals.get(j.id)
@@ -526,7 +530,9 @@ class GroupOracle(Oracle):
                 return
 
     def check_calls(self, lease):
-        """S5: what was accepted came from the holder, in order; what was refused was refused for a reason."""
+        """Checks that only in-order calls from the lease owner were accepted, and that every
+        out-of-order rejection was justified (S5).
+        """
         ended = None
         for a in sorted(self.token_acts.get(lease.token, ()), key=lambda a: (a.call.t0, a.call.n)):
             i = lease.ids.get(a.job)
@@ -543,7 +549,7 @@ class GroupOracle(Oracle):
                 e is not a and e.possible and e.call.t0 < a.call.t1
                 for e in self.acts_on(job, a.token, ("complete",))
             ):
-                continue  # done before, and answered so
+                continue  # a repeat of an earlier completion
             if after and after.call.end < a.call.t0:
                 self.bad("stale_accepted", "%r was accepted after %r" % (a.call, after), job)
             elif after and a.kind in ENDS and (a.call.xact.fin or a.call.t0) >= after.call.t1:
@@ -570,7 +576,9 @@ class GroupOracle(Oracle):
                 self.check_early(lease, job, a)
 
     def death_before(self, a):
-        """When the job died, if it was dead before this call: a late worker's fail() only tells why. Else None."""
+        """If `a` is a late fail() that only added an error to an already dead job, returns the time
+        when the job became dead. Otherwise returns None.
+        """
         row = self.died.get(a.job)
         return (
             row["died"]
@@ -582,7 +590,10 @@ class GroupOracle(Oracle):
         )
 
     def check_turn(self, lease, i, a):
-        """S4: only the first unfinished job of a lease is ended. Later jobs in the same call were released with it."""
+        """Checks that a call only finishes the lease's first unfinished job (S4).
+
+        Later jobs in the same call may be released along with that job.
+        """
         if a.kind == "release" and any(
             e.call is a.call and lease.ids.get(e.job, i) < i
             for e in self.token_acts[a.token]
@@ -641,7 +652,7 @@ class GroupOracle(Oracle):
         )
 
     def check_early(self, lease, job, a):
-        """S10: a group waits for its head's backoff, or as long as it was released for."""
+        """Checks that the group waits out its first job's backoff or release delay (S10)."""
         args, queue = a.call.args, lease.group[0]
         if a.kind == "release":
             delay = args.get("d")
@@ -662,7 +673,7 @@ class GroupOracle(Oracle):
             )
 
     def check_blocks(self, group, leases):
-        """S11: a dead head blocks its group until somebody unblocks it."""
+        """Checks that a dead job blocks its group until the group is unblocked (S11)."""
         if group[0] not in self.state.blocking:
             return
         for t, job, after in self.deaths(group, leases):
@@ -675,7 +686,7 @@ class GroupOracle(Oracle):
                 self.bad("blocked", "%r, but its death at %.3f blocks the group" % (after, t), job)
 
     def deaths(self, group, leases):
-        """Yields (when, job, the next lease) for each job that died before its group continued."""
+        """Yields (time, job, next lease) for each dead job whose group was later leased again."""
         leases = [lease for lease in leases if lease.status == "c"]
         for lease, after in pairwise(leases):
             for a in self.token_acts.get(lease.token, ()):
@@ -686,7 +697,8 @@ class GroupOracle(Oracle):
                     and a.job in lease.ids
                 ):
                     yield self.death_before(a) or a.call.t0, self.by_id[a.job], after
-        # The lease that expired may be one whose answer was lost. So only the server's clock tells which lease is the next one.
+        # The expired lease is missing from the journals if the dequeue's response was lost, so use
+        # server timestamps to find the next lease.
         for row in self.state.dead:
             job = self.by_id[row["id"]]
             if died_without_call(row) and (job.queue, job.group) == group:
@@ -695,12 +707,12 @@ class GroupOracle(Oracle):
                     yield row["died"] - TOLERANCE, job, after
 
     def started(self, lease):
-        """When the server began the lease. The answer is too early if a deadline has shortened it."""
+        """Returns when the lease was granted, or an earlier time if a deadline shortened it."""
         length = lease.call.args.get("l")
         return lease.until - (self.state.lease[lease.group[0]] if length is None else length)
 
     def check_pauses_of(self, group, leases):
-        """S12"""
+        """Checks that no lease is granted while the group is paused (S12)."""
         calls = sorted(
             self.admin[("pause_group",) + group] + self.admin[("resume_group",) + group],
             key=lambda c: c.t0,
@@ -715,7 +727,10 @@ class GroupOracle(Oracle):
                     )
 
     def check_rate(self, group, leases):
-        """S13: with one job in a turn, all windows are right if two starts in a row are far enough apart."""
+        """Checks the group's rate limit (S13).
+
+        With one job per lease, it is enough to check the gap between consecutive starts.
+        """
         gap = self.state.gap.get(group[0])
         if gap is None:
             return
@@ -736,7 +751,7 @@ class GroupOracle(Oracle):
             last = start
 
     def check_traces(self):
-        """S5: a refused fail leaves no trace of itself."""
+        """Checks that a rejected or rolled-back fail() doesn't record its error (S5)."""
         rows = defaultdict(str)
         for row in self.state.history + self.state.dead:
             rows[row["id"]] += json.dumps(row["failures"])

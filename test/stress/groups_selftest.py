@@ -40,7 +40,7 @@ class GroupFake(Fake):
             self.state.commit_ts["%s.%d" % (client, x)] = round(self.now * 1e6)
 
     def put(self, n, g=None, queue="hold", together=False, **opt):
-        """n jobs of one group, each in a transaction of its own, or in one."""
+        """Enqueues n jobs in one group, in separate transactions unless `together` is set."""
         g = g or self.new_key()
         ids, x = [], self.begin("p") if together else None
         for _ in range(n):
@@ -56,7 +56,7 @@ class GroupFake(Fake):
     def take(
         self, ids, client="w", attempt=1, lease=2.0, x=None, token=None, live=False, group=None
     ):
-        """One lease. attempt: of all, or one each."""
+        """Records a lease and returns its token. `attempt` is a number or a per-job list."""
         ids = ids if isinstance(ids, list) else [ids]
         attempts = attempt if isinstance(attempt, list) else [attempt] * len(ids)
         if token is None:
@@ -92,7 +92,7 @@ class GroupFake(Fake):
             self.complete(i, token, attempt=attempt, client=client, failures=failures)
 
     def dead_head(self, queue="block"):
-        """Two jobs, the first of them dead."""
+        """Enqueues two jobs in a group, and fails the first permanently."""
         a, b = self.put(2, queue=queue)
         self.act(
             "fail",
@@ -124,7 +124,7 @@ class GroupFake(Fake):
 
 
 def good(f):
-    # one after the other; a lease of several jobs in order; two groups beside each other
+    # Jobs run in order, singly or in a multi-job lease. Different groups run concurrently.
     a, b, c = f.put(3)
     f.done(a, f.take(a))
     f.done([b, c], f.take([b, c]))
@@ -132,7 +132,7 @@ def good(f):
     t, u = f.take(a), f.take(b, client="w2")
     f.done(b, u, client="w2")
     f.done(a, t)
-    # a slow producer's job comes where its commit is
+    # A slow producer's job is ordered by its commit time.
     g = f.new_key()
     x = f.begin("slow")
     late = f.enqueue("late", "hold", "slow", x, g=g)
@@ -140,7 +140,7 @@ def good(f):
     (early,) = f.put(1, g)
     f.end("slow", x, "c")
     f.done([early, late], f.take([early, late]))
-    # a savepoint that is rolled back is not in line
+    # A job enqueued in a rolled-back savepoint never joins the group.
     x = f.begin("p")
     n = f.call(
         "p",
@@ -154,7 +154,8 @@ def good(f):
     f.group[n] = "sp"
     f.end("p", x, "c")
     f.done(n, f.take(n))
-    # the head fails and keeps its place; the rest of its lease is not counted; who is late hears so
+    # The first job fails and keeps its position. The other jobs in its lease aren't charged an
+    # attempt, and further calls with that token are rejected.
     a, b, c = f.put(3)
     t = f.take([a, b, c])
     f.act("complete", b, t, error="JQ002")
@@ -167,7 +168,7 @@ def good(f):
     f.act("release", b, t, "ok", d=0.3)
     f.now += 0.3
     f.done([b, c], f.take([b, c]))
-    # the first and the third are named: the second, too, is released
+    # fail_many() on the first and third jobs also releases the second.
     a, b, c = f.put(3)
     t = f.take([a, b, c])
     f.call(
@@ -176,7 +177,7 @@ def good(f):
     t = f.take([a, b, c], attempt=[2, 1, 1])
     f.done(a, t, 2, failures=["some"])
     f.done([b, c], t)
-    # many: the first fails, the rest is released and has no error
+    # fail_many() fails the first job, and releases the rest without recording an error.
     a, b = f.put(2)
     t = f.take([a, b])
     f.call("w", "fail_many", dict(js=[a, b], ts=[t, t], err="all", ri=0), [[a, "retry"], [b, "ok"]])
@@ -184,7 +185,7 @@ def good(f):
     f.call("w", "complete_many", dict(js=[b, a], ts=[t, t], res=None), [[b, "ok"], [a, "ok"]])
     f.kept(a, t, attempt=2, failures=["all"])
     f.kept(b, t)
-    # lease over: the first unfinished job counts, the other does not; a zombie is refused
+    # Lease expiry charges only the first unfinished job. The zombie worker's calls are rejected.
     a, b, c = f.put(3)
     t = f.take([a, b, c])
     f.done(a, t)
@@ -195,29 +196,29 @@ def good(f):
     f.act("fail", c, t, error="JQ001", err="zombie")
     f.done(b, u, 2, "w2")
     f.done(c, u, 1, "w2")
-    # the session ended: taken over at once
+    # With session liveness, a lease is reclaimed as soon as its session ends.
     (a,) = f.put(1)
     f.journal("w3").write("conn")
     f.take(a, "w3", live=True)
     f.done(a, f.take(a, attempt=2), 2)
-    # passed: the next one comes first
+    # With on_retry => 'pass', the next job overtakes a failed job.
     a, b = f.put(2, queue="pass")
     f.act("fail", a, f.take(a), "retry", err="later", ri=0.1)
     f.done(b, f.take(b))
     f.now += 0.1
     f.done(a, f.take(a, attempt=2), 2, failures=["later"])
-    # passed, though nobody knows who had it
+    # A job is overtaken after a delivery that was never journaled.
     a, b = f.put(2, queue="pass")
     f.call("w8", "dequeue", dict(q="pass", n=1, l=1, w=0, live=1), answer=False)
     f.done(b, f.take(b))
     f.done(a, f.take(a, attempt=2), 2)
-    # the same after it has returned from a lease
+    # A job is released, and then overtaken after a delivery that was never journaled.
     a, b = f.put(2, queue="pass")
     f.act("release", a, f.take(a), "ok", d=0)
     f.call("w8", "dequeue", dict(q="pass", n=1, l=1, w=0, live=1), answer=False)
     f.done(b, f.take(b))
     f.done(a, f.take(a, attempt=2), 2)
-    # dead: skipped; blocked and skipped; blocked and tried again
+    # A dead job is skipped automatically, or blocks its group until it is skipped or retried.
     a, b = f.dead_head("hold")
     f.done(b, f.take(b))
     a, b = f.dead_head()
@@ -227,7 +228,7 @@ def good(f):
     f.call("admin", "unblock", dict(q="block", g=f.group[a], head="retry", j=a))
     f.state.dead.pop()
     f.done([a, b], f.take([a, b]), failures=["no"])
-    # cancelled in line; a delayed one comes when it is due, at the end
+    # A waiting job is canceled, and a delayed job joins the back of the group when due.
     a, b, c = f.put(3)
     (d,) = f.put(1, f.group[a], d=0.5)
     f.call("admin", "cancel", dict(j=b), "cancelled")
@@ -235,37 +236,37 @@ def good(f):
     f.done([a, c], f.take([a, c]))
     f.now += 0.5
     f.done(d, f.take(d))
-    # paused and resumed
+    # A group is paused and resumed.
     (a,) = f.put(1)
     for function in ("pause_group", "resume_group"):
         f.call("admin", function, dict(q="hold", g=f.group[a]))
     f.done(a, f.take(a))
-    # within its rate
+    # A group stays within its rate limit.
     a, b = f.put(2, queue="rate")
     f.done(a, f.take(a))
     f.now += 0.5
     f.done(b, f.take(b))
-    # asked to release
+    # A draining worker finishes its current job and gives up the rest of its lease.
     a, b = f.put(2)
     t = f.take([a, b], "w9")
     f.call("admin", "drain_worker", dict(w="w9"), 1)
     f.act("extend", a, t, "drain", "w9", l=1)
     f.done(a, t, client="w9")
     f.done(b, f.take(b, "w2"), client="w2")
-    # taken and rolled back
+    # A claim is rolled back.
     (a,) = f.put(1)
     x = f.begin("w4", marker=False)
     f.take(a, "w4", x=x)
     f.end("w4", x, "r", "rollback", marker=False)
     f.done(a, f.take(a))
-    # the same by the server, which had ended the session before the client heard of it
+    # The server terminates a session and rolls back its claim before the client notices.
     (a,) = f.put(1)
     x = f.begin("w7", marker=False)
     f.act("extend", a, f.take(a, "w7", x=x), "ok", "w7", x, l=2)
     f.done(a, f.take(a, "w2"), client="w2")
     f.end("w7", x, "r", "rollback", marker=False)
     f.journal("w7").write("gone", x=x)
-    # a job dies in its last lease, which a crash may have taken back, and not in the one before
+    # A dead job is attributed to its last lease, even if a crash may have undone that lease.
     a, b = f.put(2, queue="block")
     f.act("release", a, f.take([a, b]), "ok", d=0)
     f.done(a, f.take(a))
@@ -274,11 +275,11 @@ def good(f):
     f.now += 2.1
     f.died(b, 1, "lease_expired")
     f.state.dead[-1]["died"] = f.now
-    # a job dies by time, its group continues without it, and then its worker says why it has failed
+    # A job is dead after lease expiry, its group moves on, and then its worker calls fail().
     late_death(f, unblocked=True)
-    # a job returns from a lease of several, and dies in a later lease whose answer was lost
+    # A job is released from a multi-job lease, then fails permanently in an unjournaled lease.
     unseen_death(f)
-    # a job fails in such a lease, and the next one passes it in the same lease
+    # A job's unjournaled lease expires, and the next job overtakes it within a single new lease.
     a, b = f.put(2, queue="pass")
     f.call("w2", "dequeue", dict(q="pass", n=1, l=2.0, w=0), error="lost")
     f.now += 2.1
@@ -288,7 +289,7 @@ def good(f):
 
 
 def unseen_death(f):
-    """Returns the key of the group, which the dead job blocks."""
+    """Blocks a group with a job whose last lease was never journaled. Returns the group key."""
     a, b = f.put(2, queue="block")
     f.act("release", a, f.take([a, b]), "ok", d=0)
     f.done(a, f.take(a))
@@ -321,7 +322,7 @@ def late_death(f, unblocked):
     f.act("fail", a, token, "dead", err="late")
 
 
-# -- the order of starts -----------------------------------------------
+# -- start order -------------------------------------------------------
 
 
 @case("commit_order")
@@ -469,7 +470,7 @@ def job_of_a_rolled_back_savepoint_is_in_line(f):
 
 @case("two_leases", "place", "stale_accepted")
 def second_lease_of_a_group_beside_the_first(f):
-    # the second lease starts somebody else: the order is broken with it
+    # The second lease starts a different job, so it also violates the ordering rules.
     a, b = f.put(2)
     t = f.take([a])
     x = f.begin("w")
@@ -519,7 +520,7 @@ def taken_while_another_open_transaction_holds_it(f):
 
 @case("token_order", "commit_order", "place", "stale_accepted", "two_leases")
 def token_smaller_than_the_one_before(f):
-    # the later lease counts as the earlier one, and all that follows from it
+    # The oracle sorts leases by token, so the swapped tokens violate several other rules too.
     a, b = f.put(2)
     f.tokens += 10
     high = f.tokens
@@ -581,7 +582,7 @@ def later_job_of_a_lease_fails_before_the_first_is_done(f):
 
 @case("stale_accepted", "double_end", "wrong_end")
 def completed_by_a_zombie_of_the_group(f):
-    # two completions of one job are wrong by themselves, too
+    # Completing a job twice also violates the per-job rules.
     a, b = f.put(2)
     t = f.take([a, b])
     f.done(a, t)
@@ -814,7 +815,7 @@ def limited_group_starts_two_at_once(f):
     f.done([a, b], f.take([a, b]))
 
 
-# -- the end -----------------------------------------------------------------
+# -- final state -------------------------------------------------------------
 
 
 @case("lost")
@@ -831,7 +832,7 @@ def job_is_left_in_line(f):
 
 @case("after_end", "stale_accepted", "false_refusal")
 def finished_job_starts_again(f):
-    # nobody can say whose token was good
+    # The oracle can't tell which token was valid, so it flags both completions.
     (a,) = f.put(1)
     f.done(a, f.take(a))
     f.act("complete", a, f.take(a, attempt=2), error="JQ001")

@@ -1,13 +1,16 @@
-"""The hammer: many small transactions at full speed, in loops inside the server, for races that slow clients never hit.
+"""Runs small transactions in tight server-side loops, to find races that slower clients miss.
 
-Every transaction notes in tables of its own, by the same commit, what it put in and what it completed; at the end both must
-be equal, and nothing may be left that cannot be taken. The rescan for forgotten tickets is off meanwhile. Parts:
+Each transaction records the jobs it enqueued in stress.put, and those it completed in stress.done.
+At the end, the two tables must match and no job may be stranded. The rescan for lost tickets is
+disabled, since it would hide bugs. There are four parts:
 
-        claim	producers commit in another order than they allocated their ids, some late, some not at all; consumers take, complete,
-                        roll back, fail and release. A ticket that the claim cursor passes over stays behind.
-        share	the jobs of one lease are ended by several sessions at a time, in every way; some jobs by two at once.
-        expire	the same with leases so short that they end meanwhile.
-        cancel	many leases end at one time, all their jobs cancelled or failed: each keeps its own payload.
+    claim   Producers commit out of ID order, or roll back. Consumers claim, complete, fail,
+            release and roll back. Any ticket that the claim cursor skips is stranded.
+    share   Several sessions concurrently complete, fail or release jobs from one lease.
+            Some jobs are given to two sessions at once.
+    expire  Like share, but the leases are so short that they expire while in use.
+    cancel  Many leases expire at once, so that their jobs are canceled or fail. Each job
+            must keep its own payload.
 """
 
 import multiprocessing
@@ -16,7 +19,7 @@ import time
 import psycopg2
 
 QUEUE = "s_hammer"
-LIMIT = 300  # seconds after which a part is taken to hang
+LIMIT = 300  # timeout for each part, in seconds
 
 SETUP = """
 CREATE TABLE stress.put (id bigint NOT NULL);
@@ -176,7 +179,7 @@ END
 $$;
 """
 
-# Ends the claimed jobs, and then all that can be taken.
+# Completes the jobs that are already claimed, then claims and completes the rest.
 FINISH = (
     """WITH p AS MATERIALIZED (DELETE FROM stress.shared RETURNING id, token)
 		INSERT INTO stress.done SELECT c.job_id FROM (SELECT array_agg(id) AS ids, array_agg(token) AS tokens FROM p) a,
@@ -192,7 +195,7 @@ def client(errors, sql, params):
         conn = psycopg2.connect(application_name="hammer")
         conn.autocommit = True
         cur = conn.cursor()
-        # Nothing crashes here, and the disk would set the pace.
+        # This test never crashes the server, and WAL flushes would be the bottleneck.
         cur.execute("SET synchronous_commit = off")
         cur.execute(sql, params)
     except psycopg2.Error as e:
@@ -205,7 +208,7 @@ def jobs_left(cur):
 
 
 def finish(cur):
-    """Ends all jobs. Returns how many stay although it has tried for 20 seconds without progress."""
+    """Completes all jobs, giving up after 20 seconds without progress. Returns how many remain."""
     before, deadline = None, 0
     while left := jobs_left(cur):
         if left != before:
@@ -219,7 +222,7 @@ def finish(cur):
 
 
 def part(cur, producers, consumers):
-    """Runs the clients, then ends all there is. Returns what is wrong, as lines, and the number of jobs."""
+    """Runs the clients and drains the queue. Returns (error messages, number of jobs)."""
     cur.execute("TRUNCATE stress.put, stress.done, stress.shared, stress.stop")
     fork = multiprocessing.get_context("fork")
     errors = fork.SimpleQueue()
@@ -230,7 +233,7 @@ def part(cur, producers, consumers):
         p.start()
     wrong, last_checks = [], 10
     deadline = time.monotonic() + LIMIT
-    # When the producers have ended, the consumers get the time of a few more checks for the rest.
+    # After the producers exit, give the consumers a few more iterations to catch up.
     while last_checks and time.monotonic() < deadline and not wrong:
         time.sleep(0.3)
         cur.execute("SELECT rule, detail FROM jobq.verify()")
@@ -273,7 +276,7 @@ def cancel(cur):
     cur.execute("""CREATE TABLE stress.sent AS SELECT n, job_id AS id FROM jobq.enqueue_many('s_hammer',
 			(SELECT jsonb_agg(jsonb_build_object('n', n, 'pad', repeat('x', n % 100)) ORDER BY n) FROM generate_series(1, 600) n))
 		JOIN generate_series(1, 600) n ON n = ord""")
-    # One transaction, so that the lease cannot end before its jobs are cancelled.
+    # Use one transaction, so that the leases can't be reclaimed before we cancel their jobs.
     cur.execute("""SELECT count(*) FROM jobq.dequeue('s_hammer', 600, '200 ms');
 		SELECT count(*) FROM (SELECT jobq.cancel(id) AS answer FROM stress.sent WHERE n % 4 <> 0) c WHERE answer = 'active'""")
     cancelled = cur.fetchone()[0]
@@ -291,10 +294,14 @@ def cancel(cur):
 
 
 def run(conn, rng, rounds, parts=("claim", "share", "expire", "cancel")):
-    """Yields (part, what is wrong, number of jobs). rounds: transactions that produce, over all. conn: autocommit."""
+    """Runs each part, yielding (name, error messages, number of jobs).
+
+    `rounds` is the total number of producer transactions. `conn` must be in autocommit mode.
+    """
     cur = conn.cursor()
     cur.execute(SETUP)
-    # The short leases can end five times in a row, and no job may die of that.
+    # A short lease can expire five times in a row, so set on_crash to keep that from making the job
+    # a dead job.
     cur.execute(
         """SELECT jobq.create_queue(%s, max_attempts => 100000, keep_completed => '0', backoff => 'fixed',
 		backoff_base => '10 ms', on_crash => 'fail')""",

@@ -1,27 +1,31 @@
-"""Journals: what each client was about to do and what it was told.
+"""Journals that record each client's requests and the responses it received.
 
-One file per process, one JSON object per line, written with one write() before and one after each call, so that a client
-killed with -9 leaves all it knew. The reader turns the files into transactions and calls with a fate:
+Each process writes its own file, with one JSON object per line. There is one write() before each
+call and one after it, so nothing is lost when a client is killed with SIGKILL. The reader
+reconstructs the transactions and calls, and assigns each an outcome ("fate"):
 
-        c  committed, and the client was told so
-        r  rolled back, for certain
-        u  unknown: the connection or the client was lost where either may have happened
-        p  prepared; what became of it is for the marker row to say
+    c  committed, and acknowledged to the client
+    r  definitely rolled back
+    u  unknown, because the connection or client died while the commit was in flight
+    p  prepared; the marker row shows whether it later committed
 
-A transaction that wrote a marker row (its id into stress.tx) is always settled by looking for that row.
+A transaction can write a marker row by inserting its ID into stress.tx. We can then always
+determine its outcome by looking for that row.
 
-Lines, by "k":
-        start	role, wall: clock of this machine minus the monotonic clock that "t" is taken from
-        begin	x: transaction, m: 1 if it writes a marker
-        call	x, c: number of the call, v: function, a: arguments; auto: 1 if it is a transaction of its own
-        ret 	c, r: the answer
-        err 	c, s: SQLSTATE (null: connection lost), e: message
-        undo	x, c: calls of the transaction from this number on are being rolled back to a savepoint
-        fin 	x, how: commit, rollback or prepare is being sent
-        gone	x: its session was lost, or an error had ended it, before fin
-        end 	x, f: fate
-        conn	a new session begins here
-        other kinds are the orchestrator's (crash, kill, verify, ...)
+Record types (the "k" field) and their other fields:
+
+    start  role, wall: offset of the wall clock from the monotonic clock used for "t"
+    begin  x: transaction number, m: 1 if it writes a marker row
+    call   x, c: call number, v: function, a: arguments, auto: 1 in autocommit mode
+    ret    c, r: result
+    err    c, s: SQLSTATE (null if the connection was lost), e: message
+    undo   x, c: first call that is being rolled back to a savepoint
+    fin    x, how: the command about to be sent (commit, rollback or prepare)
+    gone   x: a disconnect or error had already aborted the transaction before "fin"
+    end    x, f: fate
+    conn   the client opened a new session
+
+The orchestrator writes other types, such as crash, kill and verify.
 """
 
 import json
@@ -29,13 +33,14 @@ import os
 import time
 
 INF = float("inf")
-# Measured once, so that two times of the server keep their order when they are brought to the monotonic clock.
-# A process that is interrupted between the two readings gets too small a value.
+# Offset of the wall clock from the monotonic clock. We measure it only once, so that converting
+# server timestamps preserves their order. Being preempted between the two readings makes the result
+# too small, so take the maximum of several tries.
 WALL = max(time.time() - time.monotonic() for _ in range(3))
 
 
 class Journal:
-    """Writes one file. Nothing is buffered."""
+    """An unbuffered writer for one journal file."""
 
     def __init__(self, path, role, clock=time.monotonic, wall=WALL):
         self.fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
@@ -54,7 +59,7 @@ class Journal:
 
 
 class Call:
-    """One call of a function. t0..t1 holds the moment it ran; t1 is infinite when the client never heard back."""
+    """A function call that ran between t0 and t1. t1 is infinite if the client never heard back."""
 
     __slots__ = (
         "client",
@@ -84,8 +89,8 @@ class Call:
         self.result = None
         self.error = None  # SQLSTATE, or 'lost' when the connection died
         self.message = None
-        self.answered = False  # a result came
-        self.undone = None  # when the roll-back to the savepoint was sent
+        self.answered = False  # whether the client received a result
+        self.undone = None  # when ROLLBACK TO was sent, if it undid this call
 
     @property
     def fate(self):
@@ -93,7 +98,7 @@ class Call:
 
     @property
     def end(self):
-        """By when the call's effect, if any, had happened."""
+        """The latest time at which the call can have taken effect."""
         return max(self.xact.t1, self.t1)
 
     def __repr__(self):
@@ -105,28 +110,28 @@ class Xact:
 
     def __init__(self, client, n, t0, marker):
         self.client = client
-        self.key = "%s.%s" % (client, n)  # as in stress.tx
+        self.key = "%s.%s" % (client, n)  # the marker row's ID in stress.tx
         self.marker = marker
         self.calls = []
         self.t0 = t0
         self.fin = None  # when commit or rollback was sent
-        self.t1 = INF  # when its end was known
+        self.t1 = INF  # when the client learned the outcome
         self.how = None
         self.fate = None
-        self.acked = False  # the client was told that it committed
+        self.acked = False  # whether the commit was acknowledged
 
     @property
     def last_sent(self):
-        """When its last call was sent."""
+        """When the transaction's last call was sent."""
         return self.calls[-1].t0 if self.calls else self.t0
 
 
 class Journals:
-    """All files of a directory, read back."""
+    """The parsed contents of all journals in a directory."""
 
     def __init__(self, directory):
         self.xacts = []
-        self.events = []  # of the orchestrator, (client, dict)
+        self.events = []  # (client, record) for records that aren't part of a transaction
         self.wall = None
         for name in sorted(os.listdir(directory)):
             if name.endswith(".jsonl"):
@@ -141,7 +146,7 @@ class Journals:
                     yield json.loads(line)
                 except ValueError:
                     if line.endswith("\n"):
-                        raise  # only the last line of a killed client may be cut
+                        raise  # only a killed client's last line may be truncated
                     return
 
     def _read(self, path, client):
@@ -179,7 +184,8 @@ class Journals:
             elif kind == "fin":
                 xacts[e["x"]].how, xacts[e["x"]].fin = e["how"], e["t"]
             elif kind == "gone":
-                # it had ended before, at any time since its last call was sent: the answer may have waited for the client
+                # The transaction may have aborted at any time since its last call was sent, because
+                # the client may have been slow to read the response.
                 xacts[e["x"]].fin = xacts[e["x"]].last_sent
             elif kind == "end":
                 x = xacts[e["x"]]
@@ -190,15 +196,18 @@ class Journals:
                 self.events.append((client, e))
         for x in xacts.values():
             if x.fate is None:
-                # The client died. Without a commit on its way the server rolls back.
+                # The client died, so the server rolled back unless a commit was in flight.
                 x.fate = "u" if x.how in ("auto", "commit", "prepare") else "r"
             self.xacts.append(x)
 
     def settle(self, markers):
-        """Replaces unknown fates by what the marker rows say. Yields (xact, text) where a marker contradicts the client."""
+        """Resolves unknown outcomes using the marker rows.
+
+        Yields (xact, message) for each marker that contradicts what the client was told.
+        """
         crashes = [(e["t"], e["t1"]) for e in self.events_of("crash") if "t1" in e]
         for x in self.xacts:
-            # whatever became of it, a transaction does not outlive the server
+            # Whatever its outcome, the transaction was over by the next server restart.
             x.t1 = min([x.t1] + [t1 for t, t1 in crashes if t > x.t0])
             if not x.marker:
                 continue
@@ -208,7 +217,7 @@ class Journals:
                 if x.how == "commit" and not there:
                     x.fin = (
                         x.last_sent
-                    )  # the session was gone when a client that had been stopped sent its commit
+                    )  # the session had already died when the stalled client sent COMMIT
             elif there and x.fate == "r":
                 yield x, "rolled back, but its marker row is there"
             elif not there and x.fate == "c":

@@ -1,13 +1,16 @@
-"""The oracle: compares what all clients were told with what the database holds at the end.
+"""The test oracle, which compares the clients' journals with the final database state.
 
-check(journals, state) returns violations. It knows nothing of how the queue works, only what it promises; each promise is a
-rule with a name, and selftest.py holds a fabricated run for each rule that breaks it.
+Oracle(journals, state).check() returns a list of violations. The oracle relies only on jobq's
+guarantees, not on its implementation. Each guarantee is a named rule, and selftest.py has a
+fabricated run that violates it.
 
-Time: all clients ran on one machine and stamped their lines with its monotonic clock; the server's lease_expires_at is brought to
-that clock. A call had its effect somewhere between t0 (before it was sent) and end (its transaction's end was known).
+All clients run on one machine and timestamp their records with its monotonic clock. We convert the
+server's lease_expires_at to that clock. A call took effect at some point between t0 (just before it
+was sent) and end (when its transaction's outcome was known).
 
-A crash of the server may undo what was committed asynchronously: first attempts that were dequeued, and nothing else in the
-transaction; or an extend. Such a delivery is "maybe" when the crash came within LOSS seconds of it.
+A server crash may undo asynchronous commits, such as an extend or a transaction that only dequeued
+jobs for their first attempt. Such a delivery has the status "maybe" if the server crashed within
+LOSS seconds.
 """
 
 import bisect
@@ -16,12 +19,12 @@ from itertools import pairwise
 
 from journal import INF
 
-LOSS = 3.0  # seconds; three times wal_writer_delay is the promise, this machine may be slow
-TOLERANCE = 0.02  # seconds, between the two clocks
-SHORTEST_LEASE = 1.5  # seconds, of a queue in this test when the caller names none
+LOSS = 3.0  # seconds; the guarantee is 3 * wal_writer_delay, but allow for slow machines
+TOLERANCE = 0.02  # allowed skew between the wall and monotonic clocks, in seconds
+SHORTEST_LEASE = 1.5  # shortest default lease of any test queue, in seconds
 
 ENDS = ("complete", "fail", "release")
-LOST = ("lease_expired", "crashed")  # the reasons of jobs that die without a call
+LOST = ("lease_expired", "crashed")  # dead-letter reasons that don't involve a fail() call
 MAX_CRASHES = 5
 
 
@@ -33,17 +36,19 @@ def died_without_call(row):
 
 
 class State:
-    """What the database holds at the end; filled by stress.py, or by hand in the self-test."""
+    """The final database state, as read by stress.py or fabricated by the self-test."""
 
     def __init__(self):
         self.live = {}  # job id -> dict(queue, u)
-        self.history = []  # dict(id, token, state, attempt, max_attempts, queue, u, name, worker, result, progress, failures)
+        # Each row is a dict with id, token, state, attempt, max_attempts, queue, u, name, worker,
+        # result, progress and failures.
+        self.history = []
         self.dead = []  # dict(id, attempt, max_attempts, queue, u, reason, failures)
         self.effects = []  # (job, token, xact)
-        self.taken = set()  # (job, token), written by dequeues that note what they took
+        self.taken = set()  # (job, token) rows that dequeues wrote to stress.taken
         self.markers = set()
         self.keep = set()  # queues with history
-        self.max_attempts = {}  # queue -> default
+        self.max_attempts = {}  # queue -> default max_attempts
         self.route = {}  # queue -> its dead letter queue
         self.purged = set()  # queues that are purged
         self.redriven = {}  # job id -> when it was redriven from the dead letters
@@ -58,7 +63,7 @@ class Violation:
 
 
 class Delivery:
-    """A job in an answer of dequeue."""
+    """One job returned by a dequeue call."""
 
     __slots__ = (
         "call",
@@ -91,17 +96,18 @@ class Delivery:
         self.group = row[9] if len(row) > 9 else None
         self.until = until - wall
         self.deadline = INF if deadline is None else deadline - wall
-        self.status = None  # c committed for good, m maybe, r rolled back
+        self.status = None  # c = durably committed, m = maybe committed, r = rolled back
 
 
 class Act:
-    """What one call did to one job."""
+    """The effect of one call on one job."""
 
     __slots__ = ("call", "kind", "job", "token", "outcome", "value", "result")
 
     def __init__(self, call, kind, job, token, outcome, value=None, result=None):
         self.call, self.kind, self.job, self.token = call, kind, job, token
-        # yes, yes? (or already), already, no (stale), order (not the next of its group), unknown, void (an error: no effect)
+        # One of "yes" (accepted), "already" (previously completed), "yes?" (either of those), "no"
+        # (stale token), "order" (out of group order), "unknown", or "void" (another error).
         self.outcome = outcome
         self.value, self.result = value, result
 
@@ -119,9 +125,9 @@ class Job:
         self.u = u
         self.id = None
         self.queue = None
-        self.enqueue = None  # Call; None for a job that a dead letter queue made
-        self.rank = 0  # its place in that call
-        self.group = None  # key
+        self.enqueue = None  # the enqueue Call, or None for a job created by dead-letter routing
+        self.rank = 0  # the job's index within the enqueue call
+        self.group = None  # group key
         self.deliveries, self.acts, self.cancels, self.deletes, self.moves = [], [], [], [], []
         self.undone = []  # the cancels, deletes and moves that were rolled back
         self.history, self.dead, self.live, self.met = [], [], False, False
@@ -142,7 +148,7 @@ class Oracle:
         self.by_u, self.by_id, self.routed = {}, {}, defaultdict(list)
         self.by_token = defaultdict(list)  # token -> deliveries
         self.token_acts = defaultdict(list)  # token -> acts
-        self.extends = defaultdict(list)  # token -> those of them that extend
+        self.extends = defaultdict(list)  # token -> extend acts that may have taken effect
         self.counts = defaultdict(int)
 
     def bad(self, rule, text, job=None):
@@ -151,7 +157,8 @@ class Oracle:
     def check(self):
         for x, text in self.j.settle(self.state.markers):
             self.bad("durability", "%s %s" % (x.key, text))
-        # A kill is sent at t and the server is back at t1; what was not on disk by then is gone. A server that was stopped has written all.
+        # Compute the windows in which asynchronous commits may have been lost. The server was
+        # killed at t and was back at t1. A clean shutdown flushes all WAL, so it has loss=0.
         self.crashes = [
             (e["t"] - e.get("loss", LOSS), e.get("t1", e["t"] + 60))
             for e in self.j.events_of("crash")
@@ -194,7 +201,11 @@ class Oracle:
                     self.by_id[i] = job
 
     def job_of(self, job_id, u, queue, where):
-        """The job of a row; learns ids that the producer never heard of, and jobs that a dead letter queue made."""
+        """Returns the Job for a row.
+
+        Also registers IDs that the producer never received, and jobs created by dead-letter
+        routing.
+        """
         job = self.by_id.get(job_id)
         if job is not None:
             if job.u != u:
@@ -216,13 +227,16 @@ class Oracle:
         return job
 
     def maybe_lost(self, call):
-        # A client that was stopped reads the answer long after the server has gone.
+        # Use the call's whole interval, since a stalled client may read the response long after the
+        # server crashed.
         return any(lo <= call.end and call.t0 <= hi for lo, hi in self.crashes)
 
     def waits_for_disk(self, c):
-        """Whether the transaction of this call surely did more than take jobs for their first attempt."""
+        """Returns whether the call definitely forced a synchronous commit, by doing more than claim
+        jobs for their first attempt.
+        """
         if c.function == "complete_and_dequeue":
-            # If another call completed the job before, this one only took the next ones.
+            # If another call had already completed the job, this was effectively a plain dequeue.
             if not any(
                 e is not c and e.fate != "r" and e.t0 < c.t1
                 for e in self.completes[c.args["j"], c.args["t"]]
@@ -233,11 +247,11 @@ class Oracle:
         return bool(c.args.get("noted")) or c.answered and any(row[2] > 1 for row in c.result)
 
     def collect_deliveries(self):
-        self.blind = defaultdict(list)  # queue -> when a dequeue was sent whose answer nobody heard
+        self.blind = defaultdict(list)  # queue -> send times of dequeues that got no response
         self.undone = defaultdict(
             list
-        )  # queue -> when one was sent that took we do not know what, and gave it back
-        self.completes = defaultdict(list)  # (job id, token) -> calls that were to complete it
+        )  # queue -> send times of rolled-back dequeues whose jobs are unknown
+        self.completes = defaultdict(list)  # (job id, token) -> calls that tried to complete it
         for c in self.j.calls:
             if c.function in ("complete", "complete_and_dequeue"):
                 self.completes[c.args["j"], c.args["t"]].append(c)
@@ -386,7 +400,7 @@ class Oracle:
                 "%r was accepted for job %s, which nobody knows" % (act.call, act.job),
             )
 
-    # -- rules over the whole run ---------------------------------------
+    # -- whole-run rules ------------------------------------------------
 
     EVENTS = {
         "wrong": "wrong",
@@ -411,7 +425,7 @@ class Oracle:
                     self.bad("verify", "%s: %s" % (e["when"], row))
 
     def check_errors(self):
-        """Errors that no caller asked for, one violation for each kind."""
+        """Reports unexpected errors, with one violation per SQLSTATE and function."""
         kinds = defaultdict(list)
         for c in self.j.calls:
             if (
@@ -434,7 +448,7 @@ class Oracle:
             )
 
     def is_expected(self, call):
-        """Whether this error is an answer."""
+        """Returns whether the call's error is legitimate. Subclasses override this."""
         return False
 
     def check_tokens(self):
@@ -446,7 +460,7 @@ class Oracle:
                     % (token, sorted({repr(d.call) for d in deliveries})),
                     self.by_id.get(deliveries[0].id),
                 )
-        # A dequeue that began after another had answered has higher tokens.
+        # A dequeue that started after another had returned must get higher tokens.
         calls = {id(ds[0].call): ds[0].call for ds in self.by_token.values()}
         calls = [(c, [r[1] for r in c.result]) for c in calls.values()]
         ended = sorted(((c.t1, max(ts), c) for c, ts in calls), key=lambda e: e[0])
@@ -465,7 +479,7 @@ class Oracle:
                 )
 
     def check_pauses(self):
-        """No lease by a dequeue that began after a pause had committed and ended before anybody resumed."""
+        """Checks that a dequeue returns no jobs if its queue was paused for the whole call."""
         marks = defaultdict(list)
         for c in self.j.calls:
             if c.function in ("pause", "resume"):
@@ -493,7 +507,7 @@ class Oracle:
                             % (c, len(c.result), queue),
                         )
 
-    # -- rules of one job ------------------------------------------------
+    # -- per-job rules ---------------------------------------------------
 
     def check_job(self, job):
         fate = "c" if job.enqueue is None else job.enqueue.fate
@@ -517,7 +531,7 @@ class Oracle:
         a = job.enqueue.args
         limit = a["ma"] or self.state.max_attempts[job.queue]
         for d in job.deliveries:
-            # Each earlier attempt can have crashed, which adds one.
+            # Any earlier attempt may have crashed, and each crash raises max_attempts by one.
             if not limit <= d.max_attempts <= (limit + d.attempt - 1 if limit > 1 else 1):
                 self.bad(
                     "payload",
@@ -547,7 +561,7 @@ class Oracle:
             )
 
     def lease_end(self, token, at):
-        """The earliest moment at which the lease may have ended by time, for somebody who looks at `at`."""
+        """Returns the lease's earliest possible expiry, given the extensions sent before `at`."""
         rows = self.by_token[token]
         end = min(d.until for d in rows)
         deadline = min(d.deadline for d in rows)
@@ -556,7 +570,8 @@ class Oracle:
                 continue
             length = act.call.args.get("l")
             new = min(act.call.t0 + (SHORTEST_LEASE if length is None else length), deadline)
-            # A lease that another transaction has locked at that moment answers ok and stays as it is; a crash may undo it.
+            # We can't always rely on an extension. extend() returns "ok" without changing a lease
+            # that another transaction has locked, and a crash may undo the change.
             certain = (
                 act.sure
                 and act.call.end < end
@@ -606,12 +621,12 @@ class Oracle:
                     [],
                     0,
                     again,
-                )  # a new life
+                )  # a redrive resets the attempt count
             blind = self.between(self.blind.get(job.queue, ()), since, d.call.t1)
             undone = self.between(self.undone.get(job.queue, ()), since, d.call.t1)
             hi += maybe + blind + (len(rolled) + blind + undone) // 3
             if d.attempt < lo and prev and self.reborn(job, prev, d):
-                lo = 1  # a new life, whose first attempt nobody saw
+                lo = 1  # redriven, and the first new attempt was never journaled
             if not lo <= d.attempt <= hi:
                 self.bad(
                     "attempts",
@@ -621,7 +636,8 @@ class Oracle:
             if prev and not self.reborn(job, prev, d):
                 self.check_attempts_left(job, prev, d)
             if d.status == "c":
-                # The server counts a rollback after it has released the job, so perhaps after the next dequeue.
+                # The server counts a rollback only after releasing the job, so the next dequeue may
+                # get in first.
                 prev, rolled, maybe = d, [r for r in rolled if r.call.end >= d.call.t0], 0
             elif d.status == "r":
                 rolled.append(d)
@@ -630,7 +646,11 @@ class Oracle:
         self.check_open_xacts(job)
 
     def check_attempts_left(self, job, prev, d):
-        """A failure uses up an attempt, and so can a lease that was extended and has a deadline. A crash does not."""
+        """Checks how many attempts were consumed between two deliveries.
+
+        A failure consumes an attempt, but a crash doesn't. An extended lease with a deadline may
+        also have consumed one by timing out.
+        """
         used = (prev.max_attempts - prev.attempt) - (d.max_attempts - d.attempt)
         least = any(
             a.sure and a.call.end < d.call.t0 for a in self.acts_on(job, prev.token, ("fail",))
@@ -641,7 +661,7 @@ class Oracle:
             for e in job.deliveries
             if prev.token <= e.token < d.token
         )
-        # Around a failover, the journal can have a failure without the dequeue that gave its token.
+        # After a failover, the journal may contain a fail() without the matching dequeue.
         if self.between(self.blind.get(job.queue, ()), prev.call.t0, d.call.t1):
             failed = {a.token for a in job.acts if a.kind == "fail" and a.possible}
             unheard = failed - {e.token for e in job.deliveries}
@@ -654,19 +674,22 @@ class Oracle:
             )
 
     def revived(self, job, prev, d):
-        """When the job was redriven, if that was between these two deliveries."""
+        """Returns when the job was redriven between these two deliveries, or None if it wasn't."""
         again = self.state.redriven.get(job.id, INF)
         return again if d.call.t1 > again and (prev is None or prev.call.t1 < again) else None
 
     def reborn(self, job, prev, d):
-        """Whether the job may have been redriven after the delivery before."""
+        """Returns whether the job may have been redriven since the previous delivery."""
         return False
 
     def last_revival(self, job):
         return self.state.redriven.get(job.id, -INF)
 
     def check_handover(self, job, prev, d):
-        """prev's lease ended before d began: by a call, or by time. Returns the least and the most attempts counted for it."""
+        """Checks that prev's lease was released or had expired before delivery d.
+
+        Returns the minimum and maximum number of attempts charged for prev.
+        """
         ends = [
             a
             for a in self.acts_on(job, prev.token, ("fail", "release"))
@@ -695,7 +718,7 @@ class Oracle:
         return (0, 1) if ends else (1, 1)
 
     def check_open_xacts(self, job):
-        """While a transaction that took the job is open, nobody else gets it, even if it is rolled back later."""
+        """Checks that an uncommitted claim excludes other workers, even if it later rolls back."""
         for r in job.deliveries:
             if r.status != "r":
                 continue
@@ -760,7 +783,7 @@ class Oracle:
                     self.bad("false_already", "%r says that it was completed before" % a.call, job)
 
     def check_refusal(self, job, a, d):
-        """A token is good until its lease has ended: a refusal before that is a lie."""
+        """Checks that the server didn't reject a token that was still valid."""
         done = [
             e
             for e in self.acts_on(job, a.token, ("complete",))
@@ -801,10 +824,10 @@ class Oracle:
             self.bad("false_refusal", "%r was late, but the job still waited" % a.call, job)
 
     def may_have_timed_out(self, d, call):
-        """Whether the lease can have ended with a timeout before the call, and not with a crash.
+        """Returns whether the job may have timed out, rather than crashed, before the call.
 
-        Only a crash leaves the token good (rule 4). A timeout needs an extension in the second half
-        of the time (rule 15).
+        The token remains usable only after a crash (rule 4). Expiry counts as a timeout only if the
+        lease was extended during the second half of the timeout period (rule 15).
         """
         half = (d.call.t0 + d.deadline) / 2
         return call.t1 > d.deadline - TOLERANCE and any(
@@ -813,7 +836,7 @@ class Oracle:
         )
 
     def untouched(self, job, d, call):
-        """Whether nobody can have taken or changed the job between its delivery and the call."""
+        """Returns whether the job was definitely not claimed or changed between d and the call."""
         return (
             not any(e.token > d.token and e.call.t0 < call.t1 for e in job.deliveries)
             and not job.moves
@@ -842,7 +865,7 @@ class Oracle:
         deleted = [c for c in job.deletes if not c.answered or c.result]
         routed = self.routed.get(job.u, []) if job.enqueue is not None else []
 
-        # Finished once.
+        # The job must have finished exactly once.
         if job.live:
             self.bad("unfinished", "still there after the queue was drained", job)
         if rows + job.live > 1:
@@ -860,14 +883,15 @@ class Oracle:
             )
         if len(routed) > 1 and job.id not in self.state.redriven:
             self.bad("twice", "%d reports in %s" % (len(routed), routed[0].queue), job)
-        # A job that has died of a lost lease can still complete, but keeps that failure.
+        # A job that is dead after lease expiry can still complete late, but its history then
+        # includes that failure.
         if routed and any(not h["failures"] for h in job.history):
             self.bad("double_end", "never failed, but job %s reports it" % routed[0].id, job)
         if job.dead and job.queue in self.state.route and not routed:
             self.bad("lost", "dead, but not reported in %s" % self.state.route[job.queue], job)
         self.counts["routed"] += len(routed)
 
-        # Not lost.
+        # The job must not be lost.
         if not rows and not job.live:
             unkept = job.queue not in self.state.keep
             if deleted or unkept and (sure or any(c.answered for c in asked)):
@@ -902,7 +926,7 @@ class Oracle:
             else "other"
         ] += 1
 
-        # As the callers were told.
+        # The final state must match the responses that clients received.
         for h in job.history:
             self.check_history(job, h, sure, possible, asked, deaths)
         for row in job.dead:
@@ -950,7 +974,7 @@ class Oracle:
         self.check_after(job, sure, deaths)
 
     def check_progress(self, job, h, completion):
-        """The history has the last progress that was stored before the job was completed."""
+        """Checks that the history has the last progress value stored before completion."""
         said = [
             a.call
             for a in self.acts_on(job, h["token"], ("progress",))
@@ -961,12 +985,12 @@ class Oracle:
         last = max(said, key=lambda c: c.t0)
         if h["progress"] == last.args["v"]:
             return
-        # Its commit does not wait for the disk, so a crash can bring an earlier value back.
+        # Progress updates commit asynchronously, so a crash can restore an earlier value.
         if not last.xact.marker and self.maybe_lost(last):
             stored = [a.call.args["v"] for a in job.acts if a.kind == "progress" and a.possible]
             if h["progress"] in (None, *stored):
                 return
-        # A dead letter has no progress, but its worker can complete the job late.
+        # Dead jobs don't retain their progress, so it may be missing after a late completion.
         if h["progress"] is not None or not any(
             f.get("attempt") == h["attempt"] for f in h["failures"] or []
         ):
@@ -1015,7 +1039,9 @@ class Oracle:
         self.check_failures(job, h)
 
     def may_not_count(self, d):
-        """A group's job that was cancelled in the untouched tail of a lease has not begun its attempt."""
+        """Returns whether d may not count as an attempt, as happens when a grouped job is canceled
+        while waiting behind other jobs in its lease.
+        """
         return d.group is not None
 
     def check_failures(self, job, row):
@@ -1032,7 +1058,7 @@ class Oracle:
                 self.bad("history", "the error %r is not among its failures" % error, job)
 
     def check_after(self, job, sure, deaths):
-        """Nobody gets a job after its end, or after a cancel was answered."""
+        """Checks that the job isn't delivered after it finished or was canceled or deleted."""
         over = [(a.call.end, a.call) for a in sure + deaths]
         over += [
             (c.end, c)
@@ -1111,7 +1137,7 @@ class Oracle:
 
 
 def story(oracle, job, limit=60):
-    """All that the journals know of one job, in order of time."""
+    """Returns a chronological listing of everything the journals say about a job."""
     lines = []
     calls = set()
     if job.enqueue is not None:

@@ -1,9 +1,9 @@
-"""The order of a few groups with many producers, some of whose commits fail or are killed.
+"""Checks job order in a few groups with many producers, some of whose commits fail or are killed.
 
-The producers come in waves. One builds a backlog while the workers stand still, and in the next one
-the workers catch up. Then come small waves, in which the groups go idle and come back. All jobs must
-have run before the next small wave, so no later commit can rescue a stranded job. order.sql has the
-loops of the clients, and the oracle.
+Producers run in waves. The first wave builds a backlog while the workers are blocked, and the
+workers catch up during the second. Small waves follow, so that groups repeatedly go idle and become
+active again. All jobs must have run before the next small wave starts, so that a later commit can't
+rescue a stranded job. The client loops and the oracle are in order.sql.
 """
 
 import argparse
@@ -21,8 +21,8 @@ import psycopg2
 
 KINDS = "counter", "plain", "serializable", "plain"
 WORKERS = ["ordered"] * 4 + ["p", "p", "s"]
-PATIENCE = 30  # seconds without progress
-STATE = (  # what is shown then
+PATIENCE = 30  # give up after this many seconds without progress
+STATE = (  # diagnostic queries to print when we give up
     "SELECT * FROM jobq.verify()",
     "SELECT xmin, xmax, to_json(t) FROM jobq_internal.ready t",
     "SELECT xmin, xmax, to_json(t) FROM jobq_internal.delayed t",
@@ -56,7 +56,7 @@ class Producer:
             self.session.sql("SET default_transaction_isolation = serializable")
 
     def produce(self, calls, commits, pause, seed):
-        """Returns how many commits have failed at their end."""
+        """Runs the producer loop, and returns how many transactions failed at commit."""
         failed = 0
         for i in range(calls):
             try:
@@ -93,9 +93,10 @@ class OrderRun:
 
     @contextlib.contextmanager
     def failing_commits(self):
-        """Makes each SERIALIZABLE producer fail in the last check of its commit, after jobq's work.
+        """Makes SERIALIZABLE producers fail their commit-time check, after jobq's pre-commit work.
 
-        A chance conflict mostly shows at an earlier write. One with a prepared pivot cannot.
+        A random conflict is usually detected earlier, during a write, but a conflict with a
+        prepared pivot transaction is only detected at commit.
         """
         begin = "BEGIN ISOLATION LEVEL SERIALIZABLE;"
         self.first.sql(begin + "TABLE stress.read_by_first")
@@ -108,7 +109,7 @@ class OrderRun:
         self.first.sql("ROLLBACK")
 
     def kill(self):
-        """Ends a producer that has written something, if possible one that waits in its commit."""
+        """Terminates a producer that has an XID, preferably one that is waiting during commit."""
         self.counts[KILLED] += self.db.value(
             """SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM (
             SELECT pid FROM pg_stat_activity WHERE application_name = 'producer'
@@ -118,7 +119,7 @@ class OrderRun:
         )
 
     def await_none(self, what, query, *params):
-        """Waits until a count is 0, as long as it changes."""
+        """Waits for a count to reach zero, and fails if it stops changing."""
         left = self.db.value(query, *params)
         since = time.monotonic()
         while left:
@@ -145,7 +146,7 @@ class OrderRun:
         self.counts["waves"] += 1
 
     def drain(self):
-        """Waits until all new jobs have run, and returns their number."""
+        """Waits until all new jobs have run, and returns how many there were."""
         self.await_none(
             "committed jobs do not run",
             "SELECT count(*) FROM stress.sent s WHERE sent > %s"
@@ -177,7 +178,7 @@ class OrderRun:
         return self.db.sql("SELECT rule, count(*), min(detail) FROM stress.violations GROUP BY 1")
 
     def blind_rules(self):
-        """Shuffles the first runs and loses one. Returns the rules that do not notice this."""
+        """Shuffles the earliest runs and deletes one. Returns the rules that fail to detect it."""
         self.db.sql(
             """BEGIN; DELETE FROM stress.sent WHERE sent > 3000;
             DELETE FROM stress.ran r
@@ -189,7 +190,7 @@ class OrderRun:
         return {"once", "counter", "session", "adjacent", "two groups"} - seen
 
     def run(self):
-        # The rescan would repair what this test looks for.
+        # Disable the rescan, which would hide stranded jobs by repairing them.
         self.db.sql("ALTER SYSTEM SET jobq.rescan_interval = 0")
         self.db.sql("SELECT pg_reload_conf(); SET jit = off; SET enable_seqscan = off")
         self.db.sql(pathlib.Path(__file__).with_suffix(".sql").read_text())

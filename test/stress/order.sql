@@ -1,9 +1,9 @@
--- The producers, the workers and the oracle of order.py.
+-- Producers, workers and oracle for order.py.
 CREATE EXTENSION jobq;
 CREATE SCHEMA stress;
 
--- The groups a, b and c are ordered. The group p is parallel. So is s, but it has a single worker,
--- so that the order of its starts is known.
+-- Groups a, b and c are ordered, and groups p and s are parallel. Group s has only one worker, so
+-- that we can tell in which order its jobs start.
 SELECT jobq.create_queue('ordered', group_lease => '1 h'),
 	jobq.create_queue('p', group_concurrency => 20, lease => '1 h', group_lease => '1 h'),
 	jobq.create_queue('s', group_concurrency => 20, lease => '1 h', group_lease => '1 h');
@@ -38,7 +38,7 @@ BEGIN
 			k := CASE WHEN j % 2 = 1 THEN one ELSE other END;
 			priority := CASE WHEN k IN ('p', 's') THEN floor(random() * 3) END;
 			v := NULL;
-			-- A transaction locks at most one counter, so the test has no deadlock of its own.
+			-- Lock at most one counter per transaction, so that the test itself can't deadlock.
 			IF kind = 'counter' AND k = one THEN
 				UPDATE stress.counter SET value = value + 1 WHERE key = k RETURNING value INTO v;
 			END IF;
@@ -51,7 +51,7 @@ BEGIN
 	END LOOP;
 END $$;
 
--- A worker waits for longer than the test does, so a lost wake-up shows.
+-- The dequeue wait is longer than the test's timeout, so a lost wakeup fails the test.
 CREATE PROCEDURE stress.work(queue text) LANGUAGE plpgsql AS $$
 DECLARE
 	most int;
@@ -66,7 +66,7 @@ BEGIN
 		SELECT array_agg(job_id), array_agg(token), array_agg((payload->>'value')::int)
 			INTO ids, tokens, counts
 			FROM jobq.dequeue(queue, most, wait => '1 min', group_batch => most);
-		-- A claim without jobs can have taken the ticket of a group, which only its commit returns.
+		-- Even an empty claim may hold a group's ticket, which is only put back at commit.
 		IF ids IS NULL OR random() < 0.8 THEN
 			COMMIT;
 		END IF;

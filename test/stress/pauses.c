@@ -1,14 +1,15 @@
 /*-------------------------------------------------------------------------
  *
  * pauses.c
- *		A library for tests that lets server processes pause before they change a page.
+ *		Test library that injects random delays before exclusive buffer locks.
  *
- * The server often unlocks a page and locks it again in the middle of an update or of a row lock.
- * This takes nanoseconds, unless the kernel stops the process just then. With this library it takes
- * milliseconds, so a test meets within a minute what a busy server meets once in months.
+ * PostgreSQL often releases and reacquires a buffer lock while updating or locking a tuple. That
+ * race window normally lasts nanoseconds, unless the process happens to be preempted. We widen it
+ * to milliseconds, so that a one-minute test hits races that a busy server would take months to
+ * hit.
  *
- * The server has no hook for this, so the library overwrites the start of LockBuffer() with a jump.
- * That works on x86-64, up to PostgreSQL 18.
+ * There is no hook for this, so we overwrite the start of LockBuffer() with a jump. This only works
+ * on x86-64, with PostgreSQL 18 or older.
  *
  *-------------------------------------------------------------------------
  */
@@ -56,7 +57,7 @@ lock_buffer_slowly(Buffer buffer, int mode)
 		LWLockRelease(BufferDescriptorGetContentLock(page));
 		return;
 	}
-	/* A process that has locked another page would only keep the others waiting. */
+	/* Don't sleep while holding another buffer lock, since that would just block everyone else. */
 	if (mode == BUFFER_LOCK_EXCLUSIVE && InterruptHoldoffCount == 0 &&
 		pg_prng_double(&pg_global_prng_state) <
 			(FILE_OF(page->tag) == (Oid) file ? CHANCE_IN_FILE : CHANCE_ELSEWHERE))

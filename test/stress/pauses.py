@@ -1,4 +1,4 @@
-"""The hammer on a server whose processes pause in the middle of their work on a lease; see pauses.c and run.sh."""
+"""Runs hammer.py with random delays injected into lease table updates. See pauses.c and run.sh."""
 
 import argparse
 import itertools

@@ -4,7 +4,7 @@ import time
 
 from client import MAIN, PURGE, Client, Refused
 
-BURST = 3  # seconds
+BURST = 3  # seconds between bursts
 
 
 class Producer(Client):
@@ -22,7 +22,7 @@ class Producer(Client):
         return [self.u() for _ in range(n)]
 
     def wishes(self):
-        """Random settings of a job; most have none."""
+        """Returns random enqueue options. Each option usually keeps its default."""
         r, kw = self.rng, {}
         if r.random() < 0.3:
             kw["priority"] = r.choice((-5, 0, 1, 1, 10, 999, 1000, 1001, 5000))
@@ -42,7 +42,7 @@ class Producer(Client):
         return PURGE if self.rng.random() < 0.02 else self.rng.choice(MAIN)
 
     def some(self):
-        """One enqueue call of a random kind. Returns the number of jobs."""
+        """Enqueues jobs by a randomly chosen method, and returns how many."""
         r, x = self.rng, self.rng.random()
         if x < 0.55:
             self.enqueue(self.queue(), self.u(), **self.wishes())
@@ -63,14 +63,14 @@ class Producer(Client):
             self.control.finished[self.index] = 1
             time.sleep(0.05)
             return
-        # In bursts, so that the queues are full at times and empty at times.
+        # Enqueue in bursts, so that the queues alternate between full and empty.
         age = time.monotonic() - self.control.began
         if self.control.made[self.index] > self.control.pace * (age // BURST + 1) * BURST:
             time.sleep(0.02)
             return
         r, x = self.rng, self.rng.random()
         if r.random() < 0.05:
-            # Keep the backlog bounded, so that most jobs are worked on while things go wrong.
+            # Limit the backlog, so that most jobs are processed during fault injection.
             while (
                 not self.control.stop
                 and self.execute("SELECT coalesce(sum(ready), 0) FROM jobq.queues")[0][0] > 4000
@@ -91,7 +91,7 @@ class Producer(Client):
         elif x < 0.82:
             self.savepoints()
         elif x < 0.90:
-            # A slow producer: its ids are old when they are committed.
+            # Commit slowly, so that jobs with higher IDs become visible first.
             self.begin()
             n = self.some()
             time.sleep(r.choice((0.02, 0.1, 0.4)))
@@ -133,7 +133,7 @@ class Producer(Client):
         gid = self.prepare()
         x = r.random()
         if x < 0.2:
-            return  # left to the resolver
+            return  # the orchestrator will resolve it
         if x < 0.5:
             time.sleep(r.choice((0.05, 0.3)))
         commit = r.random() < 0.7
@@ -142,7 +142,7 @@ class Producer(Client):
             self.made_good(n)
 
     def broken(self):
-        """A transaction that an error ends after the enqueue."""
+        """Enqueues jobs, then aborts the transaction with an error."""
         self.begin()
         self.some()
         try:

@@ -62,10 +62,11 @@ esac
 
 "$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run scripts/install-deps.sh test first"
 
-# The fault soak runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
+# The fault soak takes an hour, so run it at low priority unless the caller has already used nice.
 [[ $* != *--faults* ]] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
 if [ $script = faults.py ] || [ $script = workflows.py ]; then
-	# A small disk for the server and one for its standby: they are filled, and they bound what a run needs.
+	# Give the primary and the standby a small tmpfs each. This lets the test fill the disk, and
+	# limits how much space a run can use.
 	jobq_tmp
 	for n in 0 1; do
 		mkdir "$JOBQ_TMP/disk$n"
@@ -93,10 +94,11 @@ if [ $script = pauses.py ]; then
 	JOBQ_PRELOAD=jobq,$JOBQ_TMP/pauses.so
 fi
 
-# kill -9 of a server process needs a server that starts again by itself. fsync stays on: it is what a user has.
+# The server must restart automatically after we kill -9 one of its processes. Leave fsync on, as it
+# would be in production.
 jobq_start restart_after_crash=on max_prepared_transactions=20 max_connections=120 autovacuum=on autovacuum_naptime=5s \
 	track_commit_timestamp=on 'log_line_prefix=%m [%p] %e %b %q%a ' "${more[@]}"
-# The server and its clients are one user's, who may signal both.
+# The test runs as the server's OS user, so that it can signal both clients and server processes.
 export PGOPTIONS='-c client_min_messages=error'
 export PYTHONPATH=$here/../lib
 journal=$JOBQ_TMP/journal

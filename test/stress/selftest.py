@@ -17,7 +17,7 @@ CASES = []
 
 
 def case(*rules):
-    """Marks a function as a case that must break exactly these rules."""
+    """Registers a test case that must violate exactly these rules."""
 
     def wrap(f):
         CASES.append((f.__name__, set(rules), f))
@@ -27,7 +27,7 @@ def case(*rules):
 
 
 class Fake:
-    """A run made up by hand. The clock moves by 10 ms with every line."""
+    """A fabricated run. The clock advances by 10 ms for each journal record."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -100,7 +100,7 @@ class Fake:
         return self.ids
 
     def take(self, ids, client="w", attempt=1, lease=2.0, x=None, token=None, queue=None, **row):
-        """A dequeue that takes these jobs. Returns the token."""
+        """Records a dequeue that returns these jobs, and returns the token."""
         if token is None:
             self.tokens += 1
             token = self.tokens
@@ -128,12 +128,12 @@ class Fake:
         return token
 
     def max_attempts(self, job, attempt):
-        """That of the queue, and one more for each earlier attempt that has not failed, so has crashed."""
+        """Returns the queue's max_attempts, plus one for each earlier attempt that crashed."""
         limit = self.state.max_attempts[self.queue[job]]
         return limit + max(attempt - 1 - self.failures[job], 0) if limit > 1 else 1
 
     def chain(self, job, token, following):
-        """A complete_and_dequeue that takes one job. Returns its token."""
+        """Records a complete_and_dequeue that claims one job, and returns the new token."""
         self.tokens += 1
         self.act(
             "complete_and_dequeue",
@@ -241,7 +241,7 @@ class Fake:
         )
 
     def effect(self, client="w", commit="c", dies=False):
-        """A completion with an effect in one transaction."""
+        """Records a transaction that completes a job and writes an application row."""
         job = self.enqueue("effect%d" % self.ids)
         token = self.take(job, client)
         x = self.begin(client)
@@ -262,31 +262,31 @@ class Fake:
 
 
 def good(f):
-    """What a correct queue does, with all the accidents that are allowed."""
-    # plain; a queue without history; settings that come back as they were given
+    """Fabricates a correct run, including all the anomalies that jobq's guarantees allow."""
+    # Jobs complete normally: with defaults, without a history, and with custom options.
     a = f.enqueue("a")
     f.complete(a, f.take(a))
     b = f.enqueue("b", "drop")
     f.complete(b, f.take(b))
     c = f.enqueue("c", p=5, nm="mail", ma=7)
     f.complete(c, f.take(c, priority=5, name="mail", max_attempts=7), res={"r": 1})
-    # failed, retried when due, completed
+    # A job fails, is retried when due, and completes.
     d = f.enqueue("d")
     t = f.take(d)
     f.act("fail", d, t, "retry", err="oops 1", ri=0.5)
     f.now += 0.6
     f.complete(d, f.take(d, attempt=2), attempt=2, failures=[{"error": "oops 1"}])
-    # failed until dead
+    # A job fails until it runs out of attempts.
     e = f.enqueue("e")
     for n in (1, 2, 3):
         f.act("fail", e, f.take(e, attempt=n), "retry" if n < 3 else "dead", err="bad")
     f.died(e, failures="bad")
-    # released: not counted
+    # Releasing a job doesn't count as an attempt.
     g = f.enqueue("g")
     f.act("release", g, f.take(g), "ok", d=0.2)
     f.now += 0.3
     f.complete(g, f.take(g))
-    # lease ran out; the late completion is refused; so is a late extend; the new holder's is accepted
+    # After a lease expires and the job is claimed again, only the new token is accepted.
     h = f.enqueue("h")
     old = f.take(h)
     f.now += 2.1
@@ -294,19 +294,19 @@ def good(f):
     f.act("complete", h, old, error="JQ001")
     f.act("extend", h, old, error="JQ001", l=1)
     f.complete(h, new, attempt=2, client="w2")
-    # lease ran out, nobody came: still accepted
+    # A late completion is accepted if no other worker has claimed the job.
     i = f.enqueue("i")
     t = f.take(i)
     f.now += 3
     f.complete(i, t)
-    # extended: stays with its holder
+    # An extended lease stays valid past its original expiry.
     k = f.enqueue("k")
     t = f.take(k, lease=1.0)
     f.act("extend", k, t, "ok", l=4.0)
     f.act("progress", k, t, v={"p": 1})
     f.now += 2
     f.complete(k, t, progress={"p": 1})
-    # rolled back in every way
+    # Enqueues are undone by ROLLBACK and by ROLLBACK TO.
     x = f.begin("p")
     f.enqueue("rolled back", x=x)
     f.end("p", x, "r", "rollback")
@@ -322,7 +322,7 @@ def good(f):
     f.journal("p").write("undo", x=x, c=c1)
     f.end("p", x, "c")
     f.complete(n, f.take(n))
-    # an error ends a transaction before its client rolls it back
+    # An error aborts a claim before the client sends ROLLBACK.
     n = f.enqueue("released by an error")
     x = f.begin("w8")
     f.act("complete", n, f.take(n, client="w8", x=x), client="w8", x=x, error="40001")
@@ -331,7 +331,7 @@ def good(f):
     f.journal("w8").write("gone", x=x)
     f.journal("w8").write("end", x=x, f="r")
     f.complete(n, t)
-    # prepared: committed and rolled back, told apart by the marker
+    # The marker row shows whether a prepared transaction committed or rolled back.
     x = f.begin("p")
     n = f.enqueue("prepared", x=x)
     f.end("p", x, "p", "prepare")
@@ -340,30 +340,30 @@ def good(f):
     x = f.begin("p")
     f.enqueue("prepared and rolled back", x=x)
     f.end("p", x, "p", "prepare")
-    # the answer was lost: there, and not there
+    # If an enqueue's response is lost, the job may or may not exist.
     n = f.enqueue("unknown, there", known=False)
     f.complete(n, f.take(n))
     f.enqueue("unknown, not there", known=False)
     x = f.begin("p9")
     f.enqueue("killed before commit", x=x, client="p9")
-    # answer of the completion lost: repeated, and heard that it was done
+    # A completion's response is lost, and the retry reports that the job is already complete.
     n = f.enqueue("answer lost")
     t = f.take(n)
     f.act("complete", n, t, error="lost")
     f.complete(n, t, False)
     n = f.enqueue("answer lost, not kept", "drop")
     f.act("complete", n, f.take(n), error="lost")
-    # forged tokens
+    # A forged token is rejected.
     n = f.enqueue("forged")
     t = f.take(n)
     f.act("complete", n, t + 1000, error="JQ001", forged=1)
     f.complete(n, t)
     f.complete(n, t, False, kept=False)
-    # effects, one of them rolled back first
+    # Application writes commit or roll back together with the completion.
     f.effect()
     job, token, _ = f.effect(commit="r")
     f.complete(job, token)
-    # cancelled: waiting, and running
+    # A waiting job and a running job are canceled.
     n = f.enqueue("cancelled")
     f.call("admin", "cancel", dict(j=n), "cancelled")
     f.kept(n, None, "x")
@@ -373,7 +373,7 @@ def good(f):
     f.act("extend", n, t, "cancel", l=1)
     f.act("fail", n, t, "cancelled", err="told to stop")
     f.kept(n, t, "x")
-    # deleted, purged, dead letter passed on
+    # Jobs are deleted, purged, and routed to a dead-letter queue.
     n = f.enqueue("deleted")
     f.call("admin", "delete_jobs", dict(js=[n]), 1)
     f.enqueue("purged", "purge")
@@ -384,14 +384,14 @@ def good(f):
     n = f.ids = f.ids + 1
     f.u[n], f.queue[n] = "routed", "dlq"
     f.complete(n, f.take(n))
-    # dead, redriven, completed
+    # A dead job is redriven and completes.
     n = f.enqueue("redriven")
     for a in (1, 2, 3):
         f.act("fail", n, f.take(n, attempt=a), "retry" if a < 3 else "dead", err="again")
     f.call("admin", "redrive", dict(q="keep"), 1)
     f.state.redriven[n] = f.tick()
     f.complete(n, f.take(n), failures="again")
-    # the same by run_now, and three claims of its new life are rolled back
+    # A dead job is redriven by run_now(), and its next three claims roll back.
     n = f.enqueue("redriven, rolled back")
     f.act("fail", n, f.take(n), "dead", err="never")
     f.call("admin", "run_dead", dict(q="keep"), [n])
@@ -401,25 +401,25 @@ def good(f):
         f.take(n, attempt=a, x=x)
         f.end("w", x, "r", "rollback")
     f.complete(n, f.take(n, attempt=2), attempt=2, failures="never")
-    # dead letter passed on, and deleted there before anybody else saw it
+    # A job is routed to the dead-letter queue, and deleted before any worker sees it there.
     n = f.enqueue("routed, deleted", "route")
     f.act("fail", n, f.take(n), "dead", err="no")
     f.died(n, attempt=1, failures=[dict(attempt=1, error="no")])
     n = f.ids = f.ids + 1
     f.journal("admin").write("met", jobs=[[n, "routed, deleted", "dlq"]])
     f.call("admin", "delete_jobs", dict(js=[n]), 1)
-    # paused in between
+    # A paused queue returns no jobs.
     f.call("admin", "pause", dict(q="keep"))
     f.call("w", "dequeue", dict(q="keep", n=1, l=1, w=0), [])
     f.call("admin", "resume", dict(q="keep"))
-    # taken and rolled back: the first two times for nothing, the third counts
+    # Three rolled-back claims count as one attempt.
     n = f.enqueue("rolled back takes")
     for _ in range(3):
         x = f.begin("w", marker=False)
         f.take(n, x=x)
         f.end("w", x, "r", "rollback", marker=False)
     f.complete(n, f.take(n, attempt=2), attempt=2)
-    # the same, one of them by a cancelled statement that told nobody what it had taken
+    # One of the three rollbacks is a canceled dequeue that never returned its jobs.
     n = f.enqueue("rolled back takes, one unheard")
     f.call(
         "w",
@@ -434,7 +434,7 @@ def good(f):
         f.end("w", x, "r", "rollback", marker=False)
     f.complete(n, f.take(n, attempt=2), attempt=2)
     f.now += 3
-    # a crash undoes a dequeue that nobody forced to disk, but not one with a row of the caller's
+    # A crash undoes an asynchronous dequeue, but not one that also wrote an application row.
     n, m = f.enqueue("dequeue lost by a crash"), f.enqueue("noted")
     f.take(n)
     t = f.take(m, noted=1)
@@ -444,7 +444,7 @@ def good(f):
     f.complete(n, f.take(n))
     f.complete(m, t)
     f.now += 10
-    # nor does complete_and_dequeue wait for the disk if the job was complete before
+    # complete_and_dequeue also commits asynchronously if the job was already complete.
     n, m = f.enqueue("complete before"), f.enqueue("lost by a crash after it")
     t = f.take(n)
     f.complete(n, t)
@@ -452,16 +452,16 @@ def good(f):
     f.crash()
     f.complete(m, f.take(m))
     f.now += 10
-    # a worker died in a dequeue: a job came back with one attempt more
+    # A worker dies during a dequeue, so the job's first journaled delivery is attempt 2.
     n = f.enqueue("taken by a dead worker")
     f.call("w3", "dequeue", dict(q="keep", n=1, l=1, w=0), answer=False)
     f.now += 1
     f.complete(n, f.take(n, attempt=2), attempt=2)
-    # delayed
+    # A delayed job runs when it is due.
     n = f.enqueue("delayed", d=1.0)
     f.now += 1.1
     f.complete(n, f.take(n))
-    # many at once, one of them stale
+    # complete_many() gets one stale token among valid ones.
     n, m = f.enqueue("many 1"), f.enqueue("many 2")
     t = f.take([n, m])
     f.call(
@@ -477,11 +477,11 @@ def good(f):
     u = f.chain(n, t, m)
     f.kept(n, t)
     f.complete(m, u)
-    # cancelled statement
+    # A canceled statement is not a violation.
     f.act("complete", m, f.tokens, error="57014", message="canceling statement due to user request")
 
 
-# -- lost, ghosts, twice -------------------------------------------------
+# -- lost, phantom and duplicate jobs ------------------------------------
 
 
 @case("lost")
@@ -612,7 +612,7 @@ def one_id_for_two_jobs(f):
     f.complete(z, f.take(z))
 
 
-# -- ends ------------------------------------------------------------------
+# -- outcomes --------------------------------------------------------------
 
 
 @case("double_end", "stale_accepted")
@@ -1428,7 +1428,7 @@ def run_case(f_case, fake, good_run):
     try:
         f = fake(directory)
         good_run(f)
-        f.now += 20  # nothing of the good run reaches into the case
+        f.now += 20  # keep the correct run's time windows from overlapping the test case
         if f_case is not None:
             f_case(f)
         oracle, violations = f.check()

@@ -1,7 +1,8 @@
-"""A server with its standby, and a pooler, as the fault soak needs them: each can be stopped, lost and replaced.
+"""Manages the fault soak's primary, standby and pooler, each of which can be killed and replaced.
 
-There are two places. Each has a port and a disk of its own, which is small and can be filled. One server is the primary; the
-other place is empty or holds its standby. Clients name both ports, and libpq finds the one that accepts writes.
+There are two server slots ("places"), each with its own port and a small disk that we can fill. One
+slot holds the primary, and the other is empty or holds the standby. Clients list both ports, and
+libpq picks the server that accepts writes.
 """
 
 import os
@@ -27,8 +28,8 @@ class Servers:
     def __init__(self, disks, socket, log, work):
         self.disks, self.socket, self.log, self.work = disks, socket, log, work
         self.primary = 0
-        self.backup = None  # the pg_basebackup that makes the next standby
-        self.standby = False  # one runs at the other place
+        self.backup = None  # running pg_basebackup process for the next standby
+        self.standby = False  # whether a standby is running
         self.pooler = None
         os.environ.update(
             PGHOST="%s,%s" % (socket, socket),
@@ -40,11 +41,11 @@ class Servers:
         return os.path.join(self.disks[place], "data")
 
     def address(self):
-        """For a connection that asks no other server than the primary."""
+        """Returns parameters for connecting directly to the primary."""
         return dict(host=self.socket, port=PORTS[self.primary])
 
     def at(self, place):
-        """The environment in which libpq knows only the server of this place."""
+        """Returns an environment that points libpq only at the server in this slot."""
         env = dict(os.environ, PGHOST=self.socket, PGPORT=str(PORTS[place]))
         del env["PGTARGETSESSIONATTRS"]
         return env
@@ -71,14 +72,14 @@ class Servers:
             raise RuntimeError("the server does not start: see %s" % self.log)
 
     def stop(self, place, mode):
-        """A fast stop that does not end, as with a client that does not listen, becomes an immediate one."""
+        """Stops a server. Falls back to immediate mode if, say, a stalled client holds it up."""
         if self.pg_ctl(place, "-m", mode, "stop", limit=20) != 0 and self.runs(place):
             self.pg_ctl(place, "-m", "immediate", "stop")
 
     # -- the standby -------------------------------------------------------
 
     def tend(self):
-        """Builds a standby beside all else when there is none."""
+        """Builds a standby in the background if there is none. Call this periodically."""
         place = 1 - self.primary
         if self.standby:
             return
@@ -114,7 +115,7 @@ class Servers:
             self.standby = self.pg_ctl(place, "start") == 0
 
     def lose_standby(self):
-        """Whatever is at the other place is gone; tend() begins anew."""
+        """Destroys the standby or its unfinished base backup. tend() will build a new one."""
         if self.backup is not None:
             self.backup.kill()
             self.backup.wait()
@@ -126,13 +127,13 @@ class Servers:
         self.standby = False
 
     def cut_off(self):
-        """The standby hears nothing any more."""
+        """Disconnects the standby from the primary."""
         with open(os.path.join(self.data(1 - self.primary), "postgresql.auto.conf"), "a") as f:
             f.write("primary_conninfo = ''\n")
         self.pg_ctl(1 - self.primary, "reload")
 
     def promote(self):
-        """The primary has been stopped; its standby takes its part, and its data is deleted."""
+        """Promotes the standby and deletes the old primary, which must already be stopped."""
         if self.pg_ctl(1 - self.primary, "promote") != 0:
             raise RuntimeError("the standby is not promoted: see %s" % self.log)
         self.primary = 1 - self.primary
@@ -142,7 +143,7 @@ class Servers:
     # -- the disk ----------------------------------------------------------
 
     def fill_disk(self):
-        """Takes what is free on the primary's disk. Called again, it takes what has become free since."""
+        """Fills the primary's disk. Call this again to consume any space freed since."""
         with open(os.path.join(self.disks[self.primary], "filler"), "ab", buffering=0) as f:
             for size in (1 << 20, 1 << 12):
                 try:
@@ -157,7 +158,7 @@ class Servers:
     # -- the pooler --------------------------------------------------------
 
     def start_pooler(self):
-        """Starts PgBouncer in transaction mode, for the server that is the primary now."""
+        """Starts PgBouncer in transaction mode, pointing at the current primary."""
         ini = os.path.join(self.work, "pgbouncer.ini")
         server = "host=%s port=%d user=postgres" % (self.socket, PORTS[self.primary])
         settings = (

@@ -1,7 +1,9 @@
-"""The stress test: runs the clients, does them harm, drains the queues, and asks the oracle.
+"""Stress test orchestrator: runs the clients, injects faults, drains the queues, and checks the
+results with the oracle.
 
-Started by run.sh with a private server in the PG* environment variables. Everything random comes from generators seeded
-with --seed and the process's name; the seed is the first line of the output.
+run.sh starts this script with the PG* environment variables pointing at a temporary server. Each
+process seeds its random generator from --seed and its own name. The seed is printed on the first
+line of output.
 """
 
 import argparse
@@ -44,7 +46,7 @@ TABLES = """CREATE SCHEMA stress;
 
 
 class Control(ctypes.Structure):
-    """Shared by all processes."""
+    """Control block in shared memory, used by the orchestrator and all clients."""
 
     _fields_ = [
         ("stop", ctypes.c_int),
@@ -60,7 +62,7 @@ class Control(ctypes.Structure):
 
 
 class Gone(Exception):
-    """The orchestrator's connection is lost."""
+    """The orchestrator lost its database connection."""
 
 
 class Run:
@@ -75,8 +77,8 @@ class Run:
         self.incarnations = collections.Counter()
         self.harm = collections.Counter()
         self.conn = None
-        self.kills = 0  # server crashes that are ours
-        self.crashed = 0  # when the last one was over
+        self.kills = 0  # number of server crashes that we caused
+        self.crashed = 0  # when the server last recovered from a crash
         self.holder, self.hold_until = None, 0
         self.redriven = {}
         self.limit = time.monotonic() + args.seconds if args.seconds else float("inf")
@@ -146,7 +148,7 @@ class Run:
         self.procs[kind, index] = p
 
     def tend(self):
-        """Replaces clients that were killed; one that ended by itself with an error is a failure of its own."""
+        """Restarts clients that have died, and reports any that exited with an error."""
         for (kind, index), p in list(self.procs.items()):
             if p.is_alive():
                 continue
@@ -170,7 +172,7 @@ class Run:
         while any(p.is_alive() for p in self.procs.values()) and time.monotonic() < deadline:
             time.sleep(0.02)
             try:
-                self.resolve_prepared(1.0)  # somebody may wait for one
+                self.resolve_prepared(1.0)  # a prepared transaction may be blocking a client
             except Gone:
                 self.connect()
         for (kind, index), p in self.procs.items():
@@ -193,7 +195,7 @@ class Run:
         self.procs.clear()
         self.control.stop = 0
 
-    # -- harm ------------------------------------------------------------
+    # -- fault injection -------------------------------------------------
 
     def backends(self, where):
         return [
@@ -206,7 +208,7 @@ class Run:
         ]
 
     def harm_once(self):
-        """One random act of harm, now and then."""
+        """Injects one randomly chosen fault."""
         r, x = self.rng, self.rng.random()
         clients = "datname = current_database() AND backend_type = 'client backend' AND application_name ~ '^(producer|worker|admin)'"
         if x < 0.25:
@@ -234,7 +236,7 @@ class Run:
         elif x < 0.95:
             self.hold_snapshot(r.choice((2, 5, 10)))
         else:
-            # What stands in tickets and leases about the place of a job's row is wrong afterwards.
+            # Rewriting the job table invalidates the TIDs cached in tickets and leases.
             table = r.choice(("job", "job", "ready", "delayed", "lease"))
             command = (
                 r.choice(
@@ -248,7 +250,7 @@ class Run:
                 % table
             )
             try:
-                # a prepared transaction may be in the way, and it is for this process to end it
+                # Don't wait forever on a prepared transaction that only this process can resolve.
                 self.sql("SET lock_timeout = 500")
                 self.sql(command)
                 self.harm["vacuum, vacuum full, reindex"] += 1
@@ -257,10 +259,10 @@ class Run:
             self.sql("SET lock_timeout = 0")
 
     def more_harm(self, now):
-        """For what another kind of run does besides."""
+        """Hook for subclasses to inject additional faults."""
 
     def hold_snapshot(self, seconds):
-        """An old snapshot keeps all dead rows in the tables while it lives."""
+        """Holds a snapshot for a while, which prevents VACUUM from removing dead tuples."""
         if self.holder is None:
             try:
                 self.holder = psycopg2.connect(application_name="holder", connect_timeout=10)
@@ -277,7 +279,7 @@ class Run:
             self.holder.close()
             self.holder = None
 
-    # A locked row is not overdue: a worker has taken it, or keeps it, in a transaction that is still open.
+    # Locked rows don't count as overdue, because a worker's open transaction is holding them.
     OVERDUE = """WITH lease AS (SELECT token, lease_until FROM jobq_internal.lease l WHERE lease_until < clock_timestamp() - interval '8 s'
 			AND EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids)) FOR SHARE SKIP LOCKED),
 		ticket AS (SELECT job_id, visible_at FROM jobq_internal.delayed WHERE visible_at < clock_timestamp() - interval '8 s' FOR SHARE SKIP LOCKED)
@@ -285,7 +287,7 @@ class Run:
 		UNION ALL SELECT 'delayed ticket of job', job_id, clock_timestamp() - visible_at FROM ticket LIMIT 5"""
 
     def check_overdue(self):
-        """Nothing waits long after its time, whatever is done to the processes. Not asked soon after a crash."""
+        """Checks that no lease or delayed ticket is long overdue. Skipped just after a crash."""
         if time.monotonic() < self.crashed + 15:
             return
         rows = self.sql(self.OVERDUE)
@@ -293,7 +295,7 @@ class Run:
             self.journal.write("overdue", e="; ".join("%s %s is overdue by %s" % r for r in rows))
 
     def crash(self):
-        """kill -9 of a random server process: the postmaster starts all of them anew, with empty shared memory."""
+        """Kills a random server process, forcing a crash restart that resets shared memory."""
         pids = self.backends(
             "backend_type = 'client backend'"
             if self.rng.random() < 0.7
@@ -308,7 +310,7 @@ class Run:
         except ProcessLookupError:
             return False
         self.kills += 1
-        # The connection goes with it; until then nothing is new.
+        # Wait for our own connection to drop, which shows that the restart has begun.
         deadline = time.monotonic() + 30
         while time.monotonic() < deadline:
             try:
@@ -323,7 +325,7 @@ class Run:
         return True
 
     def resolve_prepared(self, age):
-        """Ends prepared transactions that nobody else ends, half of them this way, half that."""
+        """Randomly commits or rolls back prepared transactions older than `age` seconds."""
         for (gid,) in self.sql(
             "SELECT gid FROM pg_prepared_xacts WHERE prepared < clock_timestamp() - %s::interval ORDER BY gid",
             ("%d ms" % (age * 1000),),
@@ -334,7 +336,7 @@ class Run:
                 )
                 self.harm["left prepared, resolved"] += 1
             except psycopg2.ProgrammingError:
-                pass  # its client was faster
+                pass  # the client has already resolved it
 
     def verify(self, when):
         rows = self.sql("SELECT rule, detail FROM jobq.verify()")
@@ -427,7 +429,7 @@ class Run:
         self.stop_clients(40)
 
     def say(self, text):
-        """How the storm goes."""
+        """Prints a progress message."""
         print(text, flush=True)
 
     def backlog(self):
@@ -447,7 +449,10 @@ class Run:
 		FROM jobq_internal.queue q ORDER BY 1"""
 
     def check_gauges(self, when, limit=30):
-        """The view's counts are those of the tables, once nothing moves; a recount may be under way, so poll."""
+        """Checks the counts in jobq.queues against the tables, once the queues are quiet.
+
+        We have to poll, because a recount may be in progress.
+        """
         deadline = time.monotonic() + limit
         while True:
             truth = self.sql(self.TRUE_COUNTS)
@@ -462,7 +467,11 @@ class Run:
             time.sleep(0.1)
 
     def check_totals(self):
-        """Totals live in shared memory: they are right if nothing took it away, and no prepared transaction went past it."""
+        """Checks the cumulative totals in jobq.queues.
+
+        They are kept in shared memory, so they are only exact if there were no crashes or prepared
+        transactions.
+        """
         if self.kills or self.args.rescan:
             return
         for queue in (KEEP, LIMIT):
@@ -483,7 +492,7 @@ class Run:
                 )
 
     def calm(self):
-        """Nobody does harm any more: count, then work off everything."""
+        """After fault injection has stopped, checks the counts and drains the queues."""
         while True:
             self.resolve_prepared(0)
             if not self.sql("SELECT 1 FROM pg_prepared_xacts"):
@@ -492,7 +501,7 @@ class Run:
             self.sql("SELECT jobq.resume_queue(%s)", (queue,))
         self.verify("after the storm")
         self.check_gauges("after the storm")
-        # Long delays are cut short; the journal says so, since the rule about early jobs must know.
+        # Run jobs with long delays now. Journal the call, or the oracle would flag them as early.
         far = [
             r[0]
             for r in self.sql(
@@ -511,7 +520,7 @@ class Run:
         for i in range(2):
             self.start(Drainer, i)
         self.drain()
-        # Two sessions redrive the same dead letters: each of them lives again once.
+        # Two sessions race to redrive the same dead jobs. Each job must be redriven exactly once.
         dead = [
             r[0]
             for r in self.sql(
@@ -536,7 +545,7 @@ class Run:
         self.check_gauges("at the end")
 
     def drain(self):
-        """Waits until no job is left, for as long as their number keeps falling."""
+        """Waits until no jobs remain, giving up after a minute without progress."""
         fewest, deadline = float("inf"), 0
         while left := self.sql("SELECT count(*) FROM jobq_internal.job")[0][0]:
             if left < fewest:
@@ -557,11 +566,11 @@ class Run:
             self.tend()
 
     def log_is_expected(self, text):
-        """Whether an error or crash in the log comes from the harm that was done."""
+        """Returns whether an injected fault explains this logged error or crash."""
         return re.match(r"57P0[12] |57014 ", text)
 
     def read_log(self):
-        """What the server's log says that it should not."""
+        """Reports unexpected errors and crashes in the server log."""
         killed, odd = 0, collections.Counter()
         with open(self.args.log, errors="replace") as f:
             for line in f:
@@ -710,7 +719,7 @@ def report(oracle, violations, harm, times):
         if v.job is not None and shown[v.rule] <= 3:
             for line in story(oracle, v.job):
                 print("    " + line)
-    # This comes last, for a reader who sees only the end of the log.
+    # Print the summary last, so that it shows up in the tail of the log.
     rules = collections.Counter(v.rule for v in violations)
     print(
         "\n%d VIOLATIONS: %s"

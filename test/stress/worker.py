@@ -11,8 +11,8 @@ class Worker(Client):
     role = "worker"
 
     def run(self):
-        self.later = []  # (when, job, token): to be ended after the lease has run out
-        self.old = []  # (job, token) of earlier days
+        self.later = []  # (when, job, token) for jobs to finish after their lease has expired
+        self.old = []  # (job, token) from earlier leases
         self.serial = 0
         super().run()
 
@@ -21,7 +21,7 @@ class Worker(Client):
         return PURGE if x < 0.03 else DLQ if x < 0.06 else self.rng.choice(MAIN)
 
     def mark(self):
-        """A text that is found again in results and error messages."""
+        """Returns a unique string that the oracle can look for in results and error messages."""
         self.serial += 1
         return "%s/%d" % (self.name, self.serial)
 
@@ -54,7 +54,7 @@ class Worker(Client):
             if x < 0.03:
                 return way()
 
-    # -- ways to take ----------------------------------------------------
+    # -- claiming jobs ---------------------------------------------------
 
     def take(self, queue=None, **kw):
         rows = self.dequeue(queue or self.queue(), self.size(), self.lease(), self.wait(), **kw)
@@ -98,7 +98,7 @@ class Worker(Client):
         self.handle(rows)
 
     def cut(self):
-        """The network goes away in an open transaction."""
+        """Drops the connection in the middle of a transaction."""
         self.begin(marker=False)
         rows = self.take()
         if rows and self.rng.random() < 0.5:
@@ -106,7 +106,7 @@ class Worker(Client):
         self.cut_connection()
 
     def prepared_take(self):
-        """A dequeue cannot be prepared."""
+        """Checks that PREPARE TRANSACTION is rejected after a dequeue."""
         self.begin()
         if not self.take():
             return self.rollback()
@@ -117,7 +117,10 @@ class Worker(Client):
         self.journal.write("wrong", e="PREPARE TRANSACTION was accepted after a dequeue: " + gid)
 
     def in_one(self):
-        """Take, work and complete in one transaction, and look for a job made by the same transaction."""
+        """Claims and completes jobs in one transaction.
+
+        Sometimes enqueues a job first, to check that a transaction can't claim its own jobs.
+        """
         r = self.rng
         self.begin()
         if r.random() < 0.3:
@@ -131,7 +134,7 @@ class Worker(Client):
             self.rollback()
 
     def chained(self):
-        """One job after the other, each completed by the call that takes the next."""
+        """Processes a series of jobs with complete_and_dequeue()."""
         queue = self.queue()
         rows = self.dequeue(queue, 1, self.lease(), self.wait())
         for _ in range(self.rng.randint(3, 25)):
@@ -160,13 +163,13 @@ class Worker(Client):
                 self.handle(rows[1:])
         self.handle(rows or [])
 
-    # -- ways to end -----------------------------------------------------
+    # -- finishing jobs --------------------------------------------------
 
     def handle(self, rows):
-        """Ends the jobs of a lease: every job gets a fate, and those of one fate are ended together or one by one."""
+        """Picks a random outcome for each job, and applies the outcomes singly or in batches."""
         r, todo = self.rng, {}
         if r.random() < 0.03:
-            return  # all of them abandoned
+            return  # abandon all the jobs
         hostile = r.random() < 0.6
         if rows and r.random() < 0.1:
             time.sleep(r.choice((0.05, 0.2, 0.6)))
@@ -199,7 +202,7 @@ class Worker(Client):
             self.end(todo[way], way)
 
     def hold(self, pair):
-        """Signs of life of one job, some with wrong tokens."""
+        """Extends a job's lease, reports progress, or makes a call with a forged token."""
         r, (job, token) = self.rng, pair
         x = r.random()
         if x < 0.4:
@@ -210,7 +213,7 @@ class Worker(Client):
             self.forge(job, token)
 
     def forge(self, job, token):
-        """A token of no lease, of another job's lease, or of the future."""
+        """Makes a call with a token that is bogus, belongs to another job, or is not yet issued."""
         r = self.rng
         others = [t for _, t in self.old if t != token]
         bad = r.choice([token + r.choice((-1, 1, 1000, 1 << 40)), -token, 0] + others[-3:])
@@ -230,15 +233,15 @@ class Worker(Client):
             r.shuffle(pairs_)
             self.end_many(pairs_, way)
             if way == "complete" and r.random() < 0.1:
-                self.end_many(pairs_, way)  # all of them again
+                self.end_many(pairs_, way)  # repeat the whole batch
             return
         self.end_some(pairs_, way)
 
     def end_many(self, pairs_, way):
         r = self.rng
         if r.random() < 0.2 and self.old:
-            pairs_ = pairs_ + [r.choice(self.old)]  # one stale among them
-        pairs_ = list(dict(pairs_).items())  # each job once
+            pairs_ = pairs_ + [r.choice(self.old)]  # mix in a stale token
+        pairs_ = list(dict(pairs_).items())  # remove duplicate jobs
         if way == "complete":
             marks = [{"r": self.mark()} for _ in pairs_]
             results = js_list(marks) if r.random() < 0.7 else None
@@ -261,7 +264,8 @@ class Worker(Client):
                     job, token, {"r": self.mark()} if r.random() < 0.6 else None, allow=STALE
                 )
                 if not inside and r.random() < 0.05:
-                    self.complete(job, token, None, allow=STALE)  # the answer was lost; once more
+                    # Retry as if the response had been lost.
+                    self.complete(job, token, None, allow=STALE)
             elif way == "fail":
                 if r.random() < 0.2:
                     self.nack(job, token, allow=STALE)
@@ -280,7 +284,10 @@ class Worker(Client):
                 self.release(job, token, r.choice((0, 0, 0.1, 0.5)), allow=STALE)
 
     def end_in_xact(self, pairs_):
-        """Completion together with the worker's own writes; some are rolled back and done again, some are prepared."""
+        """Completes each job in a transaction that also writes an application row.
+
+        Some transactions are rolled back and retried, and some use two-phase commit.
+        """
         r = self.rng
         for job, token in pairs_[:20]:
             x = r.random()
@@ -335,7 +342,7 @@ class Worker(Client):
             )
 
     def stale_ones(self):
-        """Tokens of jobs that were ended before, or ran out."""
+        """Makes calls with old tokens, whose jobs have finished or whose leases have expired."""
         for _ in range(min(3, len(self.old))):
             job, token = self.rng.choice(self.old)
             x = self.rng.random()
@@ -350,7 +357,7 @@ class Worker(Client):
 
 
 class Drainer(Client):
-    """The calm phase: takes what is there and completes it."""
+    """Claims and completes the remaining jobs after fault injection has stopped."""
 
     role = "drainer"
 

@@ -1,14 +1,17 @@
-"""Workflows of five steps, three waits and children, while workers are killed, the server crashes and a synchronous standby takes over.
+"""Runs workflows while killing workers, crashing the server and failing over to a synchronous
+standby. Each workflow has five steps, three signal waits and two child jobs.
 
-Each step writes an effect in the transaction that stores the step. Senders send each job three signals, two of them with the same
-name, before it waits or afterwards, and repeat some of them with the same key. At
-the end each effect is there once, each child was enqueued and completed once, each signal that came in time has answered one wait, and no job is left.
+Each step writes an application row in the transaction that stores the step. Senders send each job
+three signals, two of them with the same name, either before or after the job starts waiting. Some
+signals are resent with the same key. At the end, we check that each row was written once, each
+child was enqueued and completed once, each timely signal satisfied one wait, and no jobs remain.
 
-The children run in parallel groups, and half of them also under a rate with costs. No group has more leases than its limit, no place
-stays free beside a waiting job and an idle worker, and no interval exceeds the rate, the burst and one job.
+The children run in parallel groups, and half of them also have a cost-based rate limit. No group
+may exceed its concurrency limit, or leave a slot free while a job is waiting and a worker is idle.
+The total cost in any interval must not exceed the rate plus the burst plus one job.
 
-        --jobs 10000 --seconds 600    how many workflows, and how long there is harm at most
-        --workers 12 --senders 2 --seed S
+    --jobs 10000 --seconds 600    number of workflows, and time limit for fault injection
+    --workers 12 --senders 2 --seed S
 """
 
 import argparse
@@ -27,21 +30,21 @@ from reconnecting import Client
 from servers import Servers
 
 STEPS = ("reserve", "charge", "pack", "ship", "mail")
-WAITS = {"charge": "paid", "pack": "paid", "mail": "arrived"}  # a wait before each of these steps
-CHILD_QUEUES = ("tenants", "model")  # each workflow has a child in each, before its step "ship"
+WAITS = {"charge": "paid", "pack": "paid", "mail": "arrived"}  # step -> signal to wait for first
+CHILD_QUEUES = ("tenants", "model")  # each workflow spawns one child per queue before "ship"
 CHILDREN = len(CHILD_QUEUES)
-QUEUES = ("flow", "flow", *CHILD_QUEUES)  # the workers serve these in turn
-TENANTS = "aaaaaabbcd"  # the keys of the children
-CONCURRENCY = 3  # of each tenant
-RATE, BURST, MAX_COST = 100, 20, 9  # of the queue "model"; the rate is for one second
-IDLE = 10  # seconds in which idle workers may find the same job beside a free place
-SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
-LIMIT = 300  # seconds in which another job must end when the harm is over
+QUEUES = ("flow", "flow", *CHILD_QUEUES)  # assigned to workers round-robin
+TENANTS = "aaaaaabbcd"  # group keys for the children, repeated for weight
+CONCURRENCY = 3  # per tenant
+RATE, BURST, MAX_COST = 100, 20, 9  # for the "model" queue; RATE is per second
+IDLE = 10  # seconds that a job may stay ready despite a free slot and an idle worker
+SHORT = 10  # every Nth job uses a very short timeout, so that some signals arrive late
+LIMIT = 300  # after fault injection, give up if no job finishes for this many seconds
 OPTIONS = "-c statement_timeout=30s -c client_min_messages=error"
 
 
 def alone(*statements):
-    """Runs statements in a new session, each in a transaction of its own."""
+    """Runs statements in a new session, in autocommit mode."""
     with contextlib.closing(psycopg2.connect()) as conn:
         conn.autocommit = True
         for sql in statements:
@@ -49,7 +52,7 @@ def alone(*statements):
 
 
 class LeaseLost(Exception):
-    """Another worker has the job, or the connection is gone: its work is not this worker's any more."""
+    """The worker must abandon the job, because it has lost its lease or its connection."""
 
 
 def child_of(job, n):
@@ -64,7 +67,7 @@ def child_of(job, n):
 
 
 def work(client, job, token, payload, steps):
-    """Resumes a workflow after its last step. Returns False if it waits."""
+    """Resumes a workflow after its last completed step. Returns False if the job suspends."""
 
     def call(*statements):
         try:
@@ -77,8 +80,8 @@ def work(client, job, token, payload, steps):
             raise LeaseLost()
         return rows
 
-    if isinstance(payload, list):  # a child, whose payload is its parent and its number
-        time.sleep(0.05)  # its work
+    if isinstance(payload, list):  # a child job, whose payload is [parent ID, index]
+        time.sleep(0.05)  # simulate work
         call(
             ("INSERT INTO child VALUES (%s, %s, %s)", job, *payload),
             ("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(payload)),
@@ -122,7 +125,7 @@ def work(client, job, token, payload, steps):
     return True
 
 
-# The rate has let each job start at some time between the two that this notes.
+# Claims jobs, and records two timestamps that bracket when the rate limiter admitted each job.
 CLAIM = """
 WITH taken AS (SELECT * FROM jobq.dequeue(%s, 4, '3 s', wait => '1 s')),
   noted AS (INSERT INTO start SELECT %s, payload, statement_timestamp(), clock_timestamp() FROM taken)
@@ -154,7 +157,7 @@ def worker(queue):
 
 
 def above_rate(starts):
-    """Returns the intervals in which too much has started. A start is its earliest time, its latest time and its cost."""
+    """Returns the intervals that exceed the rate limit. Each start is (earliest, latest, cost)."""
     starts = sorted(starts)
     found = []
     for first, (begin, end, _) in enumerate(starts):
@@ -168,11 +171,12 @@ def above_rate(starts):
 
 
 def sender(jobs, seed, answers, seconds):
-    """Sends each job its signals, in any order, within this time. Asks again when an answer was lost."""
+    """Sends all signals in random order, spread over `seconds`. Retries if a response is lost."""
     client, rng = Client(options=OPTIONS), random.Random(seed)
     todo = [(job, name) for job in jobs for name in WAITS.values()]
     rng.shuffle(todo)
-    # One signal is late however slow the workers are: it comes last, after its job has completed.
+    # Guarantee one late signal, however slow the workers are, by sending it last and only after its
+    # job has completed.
     late = [(job, "arrived") for job in jobs if job % SHORT == 0][:1]
     todo.sort(key=lambda entry: entry in late)
     began = time.monotonic()
@@ -196,7 +200,7 @@ class Run:
         self.rng = random.Random(args.seed)
         self.servers = Servers(args.disks.split(","), os.environ["PGHOST"], args.log, args.journal)
         self.client = Client(options=OPTIONS)
-        self.broken = []  # exit statuses of workers that ended by themselves; an error is in the output
+        self.broken = []  # exit codes of workers that died unexpectedly; see stderr for why
         self.harm = {
             "workers killed": 0,
             "workers stopped": 0,
@@ -227,10 +231,11 @@ class Run:
             time.sleep(0.1)
 
     def fail_over(self):
-        """Makes the standby synchronous, and lets it take over from a primary that is gone at once."""
+        """Makes the standby synchronous, then crashes the primary and promotes the standby."""
         alone("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         self.wait_for_standby("sync_state = 'sync'")
-        # Commits wait for the standby once the checkpointer has read the setting. Earlier ones must reach it too.
+        # Commits only wait for the standby once the checkpointer has reloaded the setting. Make
+        # sure that it has, and that all earlier commits have been replicated.
         alone("CHECKPOINT")
         self.wait_for_standby(
             "flush_lsn >= %s", self.sql("SELECT pg_current_wal_flush_lsn()")[0][0]
@@ -259,7 +264,7 @@ class Run:
             workers[n] = self.start_worker(n)
             self.harm["workers killed"] += 1
         elif kind < 0.9:
-            # It continues after its lease has expired, and must not do a step again.
+            # Freeze the worker until its lease expires. It must not repeat a step when it resumes.
             os.kill(workers[n].pid, signal.SIGSTOP)
             time.sleep(3.5)
             os.kill(workers[n].pid, signal.SIGCONT)
@@ -317,7 +322,7 @@ class Run:
                 and (time.monotonic() > began + a.seconds / 3 or self.left() < a.jobs * 0.7)
             ):
                 self.fail_over()
-            # The first crash comes at once after the failover, and then there is one each minute.
+            # Crash once right after the failover, and then once a minute.
             if self.harm["failovers"] and self.harm["crashes"] <= (time.monotonic() - began) // 60:
                 self.crash()
             time.sleep(self.rng.uniform(0, 1))
@@ -340,13 +345,13 @@ class Run:
         return self.judge(jobs, answers)
 
     def lost_places(self):
-        """Fills each group, and returns those that do not give as many jobs as their limit."""
+        """Overfills each group, and returns those that don't yield exactly CONCURRENCY jobs."""
         keys = sorted(set(TENANTS))
         self.sql(
             "SELECT jobq.enqueue('tenants', group_key => k) FROM unnest(%s) k",
             keys * (CONCURRENCY + 1),
         )
-        # The scheduler may still have to settle the last leases.
+        # Keep polling, since the scheduler may not have reconciled the last leases yet.
         taken = []
         while rows := self.sql(
             "SELECT group_key FROM jobq.dequeue('tenants', 99, '1 h', wait => '2 s')"
@@ -415,7 +420,7 @@ class Run:
         check("every signal was answered", len(signals) != len(jobs) * len(WAITS) and len(signals))
         wrong, late = [], 0
         for job, name, sent, said in signals:
-            # One sender has sent all signals of a job, so they have come in this order.
+            # All of a job's signals came from one sender, so they arrived in this order.
             got = (results.get(job, {}).get(name) or [None]).pop(0)
             timed_out = (
                 got is None and job % SHORT == 0 and name == "arrived" and said[0] != "woken"
