@@ -195,8 +195,9 @@ copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 }
 
 /*
- * Find the lane's next cursor after after_priority that may have tickets, and copy it into scan.
- * Returns false if there is none. Pass PG_INT16_MIN - 1 to start from the beginning.
+ * Among the lane's cursors that may have tickets, find the one with the lowest priority number
+ * greater than after_priority, and copy it into scan. Returns false if there is none. Pass
+ * PG_INT16_MIN - 1 to start from the beginning.
  *
  * The caller must take its snapshot after this call, and call claim_cursor_finish() after scanning.
  */

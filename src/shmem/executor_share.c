@@ -220,8 +220,8 @@ is_stuck(const ExecutorSlot *e, TimestampTz now)
 
 /*
  * Choose an executor to preempt on behalf of a queue in database db_oid. Returns NULL if there are
- * fewer than two candidates, or if any candidate is idle or started recently and so may free up
- * soon.
+ * fewer than two candidates, or if any candidate may free up soon because it is idle or has been
+ * busy for less than jobq.preempt_after.
  */
 static ExecutorSlot *
 find_victim(Oid db_oid, TimestampTz now)

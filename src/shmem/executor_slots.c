@@ -472,7 +472,7 @@ executor_slot_allow_starts(void)
 	start_blocked_db = NULL;
 }
 
-/* Return the PID of the executor in a slot, or 0 if it has none for the current database. */
+/* Return the PID in a slot, or 0 if no executor for the current database is attached to it. */
 int
 executor_slot_pid(int slot)
 {

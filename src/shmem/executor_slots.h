@@ -20,7 +20,7 @@ typedef struct ExecutorSlotCount
 /* How long we expect an executor to take, at most, to exit after being interrupted. */
 #define EXECUTOR_EXIT_TIMEOUT_USECS (10 * USECS_PER_SEC)
 
-/* Called by the launcher */
+/* Slot allocation and startup backoff */
 extern void executor_slot_reserve(int slot, Oid db_oid);
 extern bool executor_slot_free(int slot, int pid);
 extern void executor_slot_record_failure(DbSlot *db);

@@ -185,7 +185,7 @@ typedef struct QueueSlot
 	/* Claim cursors, protected by cursor_lock. */
 	LWLock cursor_lock;
 	int ncursors;                       /* number of cursors allocated to this queue */
-	int32 lane_head[NUM_LANES];         /* first cursor in priority order, or -1 */
+	int32 lane_head[NUM_LANES];         /* cursor with the lowest priority number, or -1 */
 	bool lane_covered[NUM_LANES];       /* every priority that has tickets has a cursor */
 	uint32 lane_inval_count[NUM_LANES]; /* incremented when lane_covered is cleared */
 	pg_atomic_uint32 lane_rotation;     /* claim counter that determines which lane goes first */
@@ -365,8 +365,8 @@ typedef struct DbSlot
 	pg_atomic_uint32 clock_generation; /* incremented by test_clock() */
 
 	/*
-	 * Incremented whenever drain_worker() or undrain_worker() commits. If this is still 0, any
-	 * drain predates the server start, and hence every session.
+	 * Incremented whenever drain_worker() or undrain_worker() commits. If this is still 0, neither
+	 * has committed since the server started, so every session is newer than any existing drain.
 	 */
 	pg_atomic_uint32 drain_generation;
 
@@ -381,8 +381,8 @@ typedef struct DbSlot
 	WaitTimer executor_timer;       /* shared by idle executors */
 
 	/*
-	 * Event positions, protected by JobqShared.event_lock. Positions keep increasing across server
-	 * restarts.
+	 * The three event positions are protected by JobqShared.event_lock. Positions keep increasing
+	 * across server restarts.
 	 */
 	uint64 first_event_pos;
 	uint64 next_event_pos;
@@ -501,7 +501,7 @@ typedef struct GroupJoinSlot
 {
 	Oid db_oid;
 	TimestampTz started_at;   /* commit start time (server clock) */
-	pg_atomic_uint64 min_seq; /* lower bound on its backlog positions, or PG_INT64_MAX */
+	pg_atomic_uint64 min_seq; /* lower bound on backlog positions; PG_INT64_MAX if none yet */
 	uint64 queue_filter[JOIN_QUEUE_BITS / 64];
 	uint64 group_filter[JOIN_GROUP_BITS / 64];
 } GroupJoinSlot;

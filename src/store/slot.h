@@ -52,7 +52,7 @@ slot_bool(TupleTableSlot *slot, int attnum)
 	return !isnull && DatumGetBool(value);
 }
 
-/* Return a job's cost, treating NULL as 1. We clamp it, since a restored row could be negative. */
+/* Return a job's cost, treating NULL as 1. Negative values from a restore are clamped to 0. */
 static inline int32
 slot_job_cost(TupleTableSlot *slot, int attnum)
 {

@@ -184,7 +184,7 @@ wait_for_lockers(StoreTable *t, ItemPointer tid, LeaseLockMode lock, const Tuple
 }
 
 /*
- * Return an in-progress transaction that would block the given lock on the tuple at tid, or
+ * Return another in-progress transaction that would block the given lock on the tuple at tid, or
  * InvalidTransactionId if there is none. No lock is acquired. An exclusive lock is blocked by any
  * other locker, but a key-share lock only by one that is finishing the job or releasing the lease.
  */
@@ -265,7 +265,7 @@ expiry_locktag(const StoreTable *lease, int64 token)
 /*
  * Try to acquire a shared lease's expiry lock, without waiting. extend() holds it in ShareLock mode
  * for the duration of the call. A transaction that expires jobs without locking the lease row holds
- * it in ExclusiveLock mode.
+ * it in ExclusiveLock mode until commit or abort.
  */
 bool
 store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)

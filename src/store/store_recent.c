@@ -12,8 +12,8 @@
  * the queue index for any table in which it has few jobs.
  *
  * After a vacuum, a few new rows may land in old pages, where the binary search can miss them. We
- * use it only if there are too many pages to read in full, and never for history_far, which is
- * unordered.
+ * therefore use binary search only if there are too many pages to read in full, and never for
+ * history_far, which is unordered.
  *
  *-------------------------------------------------------------------------
  */

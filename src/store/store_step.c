@@ -134,8 +134,8 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
 
 /*
  * Insert or update a job's progress or cost row. The caller must have locked the job's row to keep
- * it from finishing. Returns false if another transaction wrote the step row concurrently or, when
- * wait is false, has it locked.
+ * the job from finishing. Returns false if another transaction wrote the step row concurrently or,
+ * when wait is false, has it locked.
  */
 static bool
 write_attempt_value(char kind, int64 job_id, int64 token, int32 attempt, const Jsonb *value,

@@ -165,8 +165,8 @@ store_ready_scan(StoreScan *scan, StoreTable *ready, Snapshot snapshot, int32 qu
 }
 
 /*
- * Find the lane's next priority after after_priority that has a visible ticket. Returns false if
- * there is none. Pass PG_INT16_MIN - 1 to start from the beginning.
+ * Find the lane's lowest priority number greater than after_priority that has a visible ticket.
+ * Returns false if there is none. Pass PG_INT16_MIN - 1 to start from the beginning.
  */
 bool
 store_ready_next_priority(StoreTable *ready, Snapshot snapshot, int32 queue_id, int lane,

@@ -75,7 +75,7 @@ deferred_list_detach(DeferredList *list)
 	return detached;
 }
 
-/* Replace a list's contents with the result of deferred_list_detach(). Cannot fail. */
+/* Free a list's items and replace them with the result of deferred_list_detach(). Cannot fail. */
 static inline void
 deferred_list_replace(DeferredList *list, const DeferredList *detached)
 {

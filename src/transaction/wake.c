@@ -3,7 +3,7 @@
  * wake.c
  *		Wakes sessions that are waiting for a job to become available or to finish.
  *
- * These functions run after commit or abort, so they must not allocate memory or fail.
+ * Wake-ups are sent after commit or abort, so this code must not allocate memory or fail.
  *
  *-------------------------------------------------------------------------
  */

@@ -84,8 +84,8 @@ static bool autocommitting = false; /* are we committing outside a transaction b
 #define JOB_CHANGE(i) (&((DeferredJobChange *) job_changes.items)[i])
 
 /*
- * Before adding a list entry, we try to merge it with one of the last MERGE_LOOKBACK entries for
- * the same queue. Ticket ranges are merged if they are at most MAX_MERGE_GAP apart.
+ * Before adding a list entry, we search the last MERGE_LOOKBACK entries for one to merge it with,
+ * which must be for the same queue. Ticket ranges must also be at most MAX_MERGE_GAP apart.
  */
 #define MERGE_LOOKBACK 8
 #define MAX_MERGE_GAP 1024
@@ -786,7 +786,7 @@ xact_check_prepare(void)
 								"cool-downs.")));
 }
 
-/* Record that we changed a setting that restricts claims on an existing queue. */
+/* Record that we changed an existing queue's settings, pause state or cool-down. */
 void
 xact_record_limit_change(void)
 {
