@@ -207,8 +207,8 @@ cancel_get_cutoff_id(Snapshot snapshot, int64 id, int64 cancel_seq)
 }
 
 /*
- * Cancel a batch member. Its own members are cancelled at commit, even if it has already finished.
- * Returns false if the member is locked. "slot" is workspace for the job row.
+ * Cancel a batch member or child job. Its own members are cancelled at commit, even if it has
+ * already finished. Returns false if the member is locked. "slot" is workspace for the job row.
  */
 bool
 cancel_member_nowait(JobTables *tables, TupleTableSlot *slot, int64 id, int64 cancel_seq)

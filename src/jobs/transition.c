@@ -176,7 +176,7 @@ current_attempt_number(const JobAttempt *attempt)
 
 /*
  * Build a job's history row, except for the failures column. The caller must then call
- * finish_history_row(). The row points into the job's slot, which must stay valid until the row is
+ * finish_history_row(). The row points into the job's slot, which must not change until the row is
  * inserted.
  */
 static TupleTableSlot *

@@ -538,7 +538,7 @@ open_lanes(ClaimState *claim, CursorScan *scans, bool *has_tickets)
 							next_priority(claim, lane, BEFORE_FIRST_PRIORITY, &scans[lane]);
 }
 
-/* Scan one priority of a lane and advance its cursor, except in a probe or test transaction. */
+/* Scan one priority of a lane. Advance its cursor unless this is a probe or test transaction. */
 static void
 scan_and_advance_cursor(ClaimState *claim, int lane, CursorScan *scan)
 {

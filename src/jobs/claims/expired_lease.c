@@ -59,8 +59,8 @@ can_reclaim_partially(const Lease *row)
 
 /*
  * Set row->locked_jobs_mask to the lease's jobs that other transactions have locked. If "lock" is
- * true, also lock the remaining jobs. Returns false if conflicting locks prevent us from reclaiming
- * any job.
+ * true, also lock the remaining jobs. Returns false if, because of conflicting locks, none of the
+ * jobs can be reclaimed.
  */
 static bool
 check_job_locks(Lease *row, bool lock)

@@ -223,7 +223,7 @@ fail_dead_job(TupleTableSlot *dead, LeaseItem *item)
 
 /*
  * Clear the saved token of an expired lease, so that it can no longer finish the job. Called when
- * the job is restarted or modified. The caller must own the job.
+ * the job is claimed again or modified. The caller must own the job.
  */
 void
 late_completion_revoke_token(TupleTableSlot *job)

@@ -465,7 +465,7 @@ static bool
 is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
 	const RateLimit *rate = &queue->rates[kind];
-	/* Until we first save a watermark, the debt includes the loaded rows' margin. Discount it. */
+	/* Until a new watermark is saved, the debt includes the loaded rows' margin. Discount it. */
 	double margin = rate->usecs_per_unit > 0 ? get_save_margin(rate) : 0;
 	QueueSlot *slot;
 

@@ -14,7 +14,7 @@ typedef enum GroupActionKind
 	GROUP_ACTION_RETURN_TICKET,    /* put the group's ticket back */
 	GROUP_ACTION_VOIDED,           /* a RETURN_TICKET whose ticket we took back */
 	GROUP_ACTION_REACQUIRE_TICKET, /* undo record for voiding an action in a subtransaction */
-	GROUP_ACTION_RELEASE_LEASES,   /* release a parallel group's leases; if 0, just recheck */
+	GROUP_ACTION_RELEASE_LEASES,   /* release nleases parallel leases; 0 just rechecks the ticket */
 	GROUP_ACTION_BACKLOG_CHANGED,  /* a backlog job was removed or modified */
 	GROUP_ACTION_RECHECK           /* the group's settings have changed */
 } GroupActionKind;
@@ -34,7 +34,7 @@ typedef struct GroupAction
 		BacklogRow row;                  /* JOIN: jobs are appended in row.group_seq order */
 		GroupTicketReturn ticket_return; /* RETURN_TICKET */
 		int64 nleases;                   /* RELEASE_LEASES */
-		bool check_empty_only;           /* BACKLOG_CHANGED: matters only if now empty */
+		bool check_empty_only;           /* BACKLOG_CHANGED: only check if the group is now empty */
 		int voided_index;                /* REACQUIRE_TICKET: index of the voided action */
 	} u;
 } GroupAction;

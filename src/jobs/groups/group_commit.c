@@ -3,10 +3,10 @@
  * group_commit.c
  *		Applying deferred group actions at pre-commit.
  *
- * We first acquire the locks needed for each group (group_lock.c), which is the only step that can
- * block. Next, we allocate one range of sequence numbers for all joining jobs and append the jobs
- * to their backlogs. Finally, we reconcile each group we have locked, moving its ticket to the
- * table that matches the group's new state.
+ * We first acquire the locks needed for each group (group_lock.c), which is the only step that
+ * waits for other commits. Next, we allocate one range of sequence numbers for all joining jobs and
+ * append the jobs to their backlogs. Finally, we reconcile each group we have locked, moving its
+ * ticket to the table that matches the group's new state.
  *
  * See group_commits.md in this directory for the protocol and its rationale.
  *

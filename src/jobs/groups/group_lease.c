@@ -119,7 +119,10 @@ group_can_start_job(GroupLeaseTables *tables, QueueInfo *queue, GroupTurn *turn,
 	next_start = group_next_start_time(&tables->settings, queue, turn->key, settings);
 	if (!settings->paused && next_start <= now)
 		return true;
-	/* A concurrent transaction may be ending the pause or cool-down, so recheck immediately. */
+	/*
+	 * A concurrent transaction may be ending the pause or cool-down, so have the scheduler recheck
+	 * the group immediately.
+	 */
 	turn->not_before = settings->paused || settings->cool_down_until != 0 ? now : next_start;
 	return false;
 }
@@ -169,9 +172,9 @@ next_job_is_non_suspect(StoreScan *scan, int64 bound)
  * the backlog and stored in jobs[]; returns their number. The caller is responsible for the ticket.
  * If claim->budget is set, we stop after the job that exhausts it.
  *
- * A suspect is always leased alone, and only if the worker's quota allows. We check the job itself
- * rather than the ticket's lane, because the first job may have changed. We also stop at a job with
- * a different timeout, since a lease has only one deadline.
+ * Except in executors, a suspect is leased alone, and only if the worker's quota allows. We check
+ * the job itself rather than the ticket's lane, because the first job may have changed. We also
+ * stop at a job with a different timeout, since a lease has only one deadline.
  */
 int
 group_lease_claim_turn(GroupClaimState *claim, GroupTurn *turn, int capacity, Ticket *jobs)
@@ -500,7 +503,7 @@ is_group_head(StoreTable *backlog, QueueInfo *queue, const BacklogRow *row)
 /*
  * Claim just the first job of an ordered group, as a worker would, but ignoring pauses and limits
  * and without writing a lease. "job" must have been read with "snapshot". On JOB_REMOVE_OK, the
- * caller must finish the job and then call group_lease_finish_release().
+ * caller must finish or requeue the job, and then call group_lease_finish_release().
  *
  * Returns JOB_REMOVE_NOT_WAITING if the job isn't first in an ordered group, or JOB_REMOVE_BUSY if
  * another transaction has locked the job or the group's ticket.

@@ -77,7 +77,10 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 		turn->ticket.from_group_seq = jobs[n - 1].group_seq + 1;
 	if (!can_continue(turn))
 	{
-		/* The group's next priority has no ticket until commit. Don't claim less urgent jobs. */
+		/*
+		 * The group's next priority has no ticket until commit, so keep less urgent jobs from
+		 * overtaking it in this claim.
+		 */
 		if (n > 0 && group_has_capacity(turn))
 			state->priority_limit = Min(state->priority_limit, group->next_priority);
 		if (n == 0 && turn->not_before > clock_now())

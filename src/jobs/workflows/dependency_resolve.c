@@ -14,7 +14,8 @@
  * read the dependents. We therefore work in rounds. Each round takes a new snapshot and does
  * whatever its locks permit. If more locks are needed, we release them all and acquire the larger
  * set. Other transactions may get in between, so the next round repeats every scan. Once a round
- * finds nothing new, release_ready_dependents() releases the jobs that have no dependencies left.
+ * finds nothing new, release_ready_dependents() makes each job ready if it has no dependencies
+ * left.
  *
  * Since our locks block other commits, we limit the work per commit. Any excess is recorded in
  * jobq_internal.unresolved for the scheduler (resolve_dependents.c). The scheduler doesn't wait for
@@ -678,7 +679,7 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 
 	Assert(has_lock(state, dependent->id, false));
 
-	/* If the job was dead before, that first outcome wins, unless the policy is to wait. */
+	/* An earlier dead outcome that this row missed wins, unless the policy is to wait. */
 	if (missed_dead_outcome(state, finished, row) &&
 		(outcome == OUTCOME_NONE || get_after_dead_policy(state, dependent) != AFTER_DEAD_WAIT))
 		outcome = OUTCOME_DEAD;
@@ -1041,8 +1042,8 @@ compare_job_ids(const void *a, const void *b)
 }
 
 /*
- * Release all jobs that have no dependencies left, in ID order. First, delete the dependency rows
- * of jobs that have stopped waiting, and the self-dependencies of closed batches.
+ * Make all jobs with no remaining dependencies ready, in ID order. First, delete the dependency
+ * rows of jobs that have stopped waiting, and the self-dependencies of closed batches.
  *
  * Those deletions must wait until we hold our final set of locks. Otherwise, another transaction
  * could see the deletion in progress and leave the job for us to resolve, and if we then aborted,
@@ -1088,7 +1089,7 @@ release_ready_dependents(ResolveState *state)
 	store_release_snapshot(state->snapshot);
 }
 
-/* Run rounds until we hold all necessary locks and find no new work, then release dependents. */
+/* Run rounds until we hold all necessary locks and find no new work, then resolve dependents. */
 static void
 resolve_until_converged(ResolveState *state)
 {
@@ -1142,7 +1143,7 @@ dependency_resolve(bool prepare, bool unlimited)
 	if (dependency_actions.nitems == 0 || dependency_can_skip_resolve())
 		return;
 	state.unlimited = unlimited || has_revived_own_dead_job();
-	/* Dependents added before COMMIT PREPARED would never learn that the job had been dead. */
+	/* Dependents added between now and COMMIT PREPARED would miss that the job had been dead. */
 	if (prepare && has_revived_own_dead_job())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has revived a dead job"),

@@ -578,7 +578,7 @@ outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)
  *
  * Raises 42704 if an outcome is already gone: the job may have completed, and its dependents would
  * wait forever or miss its result. Raises 0A000 on PREPARE if a referenced job is dead, because it
- * could be redriven, finish and expire before COMMIT PREPARED.
+ * could be redriven, finish and drop out of the history before COMMIT PREPARED.
  */
 void
 outcome_renew_referenced(bool prepare)

@@ -8,10 +8,11 @@
  * later runs to reuse.
  *
  * An additional row, the inbox, identifies the wait on which the job was last suspended. Both
- * functions lock it first and hold the lock until end of transaction, so either the signal sees the
- * wait or the wait sees the signal. We can't use the job row for this, because signal() must not
- * block on a handler that has saved a step. test/spin/wait.pml and signals.pml show that each of
- * these rules is necessary. See ../locks.md for when suspend() skips the inbox lock.
+ * functions lock it before checking for a match, and hold the lock until end of transaction, so
+ * either the signal sees the wait or the wait sees the signal. We can't use the job row for this,
+ * because signal() must not block on a handler that has saved a step. test/spin/wait.pml and
+ * signals.pml show that each of these rules is necessary. See ../locks.md for when suspend() skips
+ * the inbox lock.
  *
  * Finishing a job deletes its rows without waiting, because a completion must not block on a
  * sender's transaction, such as a webhook's. An in-flight signal can therefore leave orphaned rows,

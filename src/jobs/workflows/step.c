@@ -320,9 +320,9 @@ job_is_still_active(const Lease *lease, int position)
  * Save the progress of the job at "position" in the lease. Returns false if the job has finished.
  *
  * A worker may report progress on a second connection while its handler's transaction has the job
- * locked. Outside a transaction block, we therefore settle for a key-share lock. We must not block
- * while holding that lock, because it keeps the handler from finishing the job. Later calls in the
- * same statement could block, so both the lock and the write are deferred until commit.
+ * locked. If that happens outside a transaction block, we settle for a key-share lock. We must not
+ * block while holding that lock, because it keeps the handler from finishing the job. Later calls
+ * in the same statement could block, so both the lock and the write are deferred until commit.
  */
 bool
 step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Jsonb *value)
