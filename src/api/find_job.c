@@ -65,7 +65,7 @@ jobq_find_job(PG_FUNCTION_ARGS)
 	if (id == 0)
 		id = find_job_by_key(TABLE_DEAD_LETTER, INDEX_DEAD_LETTER_KEY, snapshot, queue, key);
 	if (id == 0)
-		id = find_job_by_key(TABLE_JOB, INDEX_JOB_LEAVING, snapshot, queue, key);
+		id = find_job_by_key(TABLE_JOB, INDEX_JOB_OUTGOING, snapshot, queue, key);
 	if (id == 0)
 		id = find_reservation(snapshot, queue, key);
 	store_release_snapshot(snapshot);

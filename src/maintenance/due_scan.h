@@ -78,7 +78,7 @@ typedef struct DueScanSpec
 
 extern void due_scan_begin(DueScanState *state, const DueScanPass *pass, TimestampTz cursor,
 						   TimestampTz earliest_new_due);
-extern void due_scan_run(DueScanState *state, const DueScanPass *pass, const DueScanSpec *walk,
+extern void due_scan_run(DueScanState *state, const DueScanPass *pass, const DueScanSpec *spec,
 						 Snapshot snapshot, TimestampTz now);
 extern void due_scan_skip(DueScanPass *pass, TimestampTz due_at, TimestampTz retry_at);
 extern void due_scan_skip_locked(DueScanPass *pass, TimestampTz due_at);

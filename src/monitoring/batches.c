@@ -26,7 +26,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_batch);
 PG_FUNCTION_INFO_V1(jobq_members);
-PG_FUNCTION_INFO_V1(jobq_is_ending);
+PG_FUNCTION_INFO_V1(jobq_is_finishing);
 
 #define NUM_BATCH_COLUMNS 6
 
@@ -166,16 +166,16 @@ jobq_members(PG_FUNCTION_ARGS)
 }
 
 /*
- * is_ending(job_id): return true if the current transaction has finished the job, other than by
+ * is_finishing(job_id): return true if the current transaction has finished the job, other than by
  * deleting it. The outcome may not be stored until commit, so member_full uses this to avoid
  * reporting the job as deleted in the meantime.
  */
 Datum
-jobq_is_ending(PG_FUNCTION_ARGS)
+jobq_is_finishing(PG_FUNCTION_ARGS)
 {
 	const DependencyAction *action;
 
-	(void) check_call_allowed("is_ending", CALL_READS);
+	(void) check_call_allowed("is_finishing", CALL_READS);
 	action = PG_ARGISNULL(0) ? NULL : dependency_find_finish_action(PG_GETARG_INT64(0));
 	PG_RETURN_BOOL(action && action->outcome != OUTCOME_DELETED);
 }

@@ -47,7 +47,7 @@ typedef struct DependencySample
  */
 static void
 find_dependencies(StoreTable *dependency, Snapshot snapshot, int64 id,
-				  bool (*getnext)(StoreEntryScan *walk, bool *visible), DependencySample *found)
+				  bool (*getnext)(StoreEntryScan *scan, bool *visible), DependencySample *found)
 {
 	ScanKeyData key;
 	StoreEntryScan scan;

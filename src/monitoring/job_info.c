@@ -45,7 +45,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_job);
 PG_FUNCTION_INFO_V1(jobq_joining);
-PG_FUNCTION_INFO_V1(jobq_lease_end);
+PG_FUNCTION_INFO_V1(jobq_lease_expiry);
 PG_FUNCTION_INFO_V1(jobq_handler_progress);
 PG_FUNCTION_INFO_V1(jobq_long_backlogs);
 
@@ -578,17 +578,17 @@ jobq_joining(PG_FUNCTION_ARGS)
 }
 
 /*
- * lease_end(token, lease_until): return a lease's effective expiry time, for use in views. This is
- * normally the row's lease_until, but can be later if the lease was extended while another
+ * lease_expiry(token, lease_until): return a lease's effective expiry time, for use in views. This
+ * is normally the row's lease_until, but can be later if the lease was extended while another
  * transaction had the row locked. Returns null if either argument is null.
  */
 Datum
-jobq_lease_end(PG_FUNCTION_ARGS)
+jobq_lease_expiry(PG_FUNCTION_ARGS)
 {
 	TimestampTz until;
 	int32 queue_id = 0;
 
-	(void) check_call_allowed("lease_end", CALL_READS);
+	(void) check_call_allowed("lease_expiry", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	until = lease_extension_get_expiry(PG_GETARG_INT64(0), &queue_id);

@@ -372,12 +372,12 @@ jobq_search(PG_FUNCTION_ARGS)
 }
 
 /*
- * place(part, key, at, a, b): encode a page cursor as "part,a,b,key". If the timestamp "at" is not
- * null, it is stored instead of "a".
+ * page_cursor(part, key, at, a, b): encode a page cursor as "part,a,b,key". If the timestamp "at"
+ * is not null, it is stored instead of "a".
  */
-PG_FUNCTION_INFO_V1(jobq_place);
+PG_FUNCTION_INFO_V1(jobq_page_cursor);
 Datum
-jobq_place(PG_FUNCTION_ARGS)
+jobq_page_cursor(PG_FUNCTION_ARGS)
 {
 	int argno = PG_ARGISNULL(2) ? 3 : 2;
 
@@ -414,13 +414,13 @@ parse_page_cursor(char *start_after, const char *list, int64 *numbers)
 }
 
 /*
- * parts_left(parts, list, start_after): return a (part, key, at, a, b) row for each part of a
+ * remaining_parts(parts, list, start_after): return a (part, key, at, a, b) row for each part of a
  * paginated list that the cursor hasn't passed yet. The last four columns give the position to
  * resume from, and are null for parts that must be read from the beginning.
  */
-PG_FUNCTION_INFO_V1(jobq_parts_left);
+PG_FUNCTION_INFO_V1(jobq_remaining_parts);
 Datum
-jobq_parts_left(PG_FUNCTION_ARGS)
+jobq_remaining_parts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	int64 cursor[3] = {-1};

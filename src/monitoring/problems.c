@@ -58,7 +58,7 @@ PG_FUNCTION_INFO_V1(jobq_problem_details);
 enum
 {
 	DETAIL_DESCRIPTION = NUM_PROBLEM_COLUMNS,
-	DETAIL_HARM,
+	DETAIL_WARNING,
 	DETAIL_MORE_JOBS,
 	DETAIL_MORE_WAITING,
 	DETAIL_BEGAN_EARLIER,
@@ -1092,7 +1092,7 @@ emit_problem_row(ReturnSetInfo *rsinfo, const Reason *problem)
 	set_text_column(values, nulls, 10, problem->error);
 	set_text_column(values, nulls, DETAIL_DESCRIPTION,
 					problem->description ? problem->description : problem->message);
-	set_text_column(values, nulls, DETAIL_HARM, warning);
+	set_text_column(values, nulls, DETAIL_WARNING, warning);
 	values[DETAIL_MORE_JOBS] = BoolGetDatum(problem->more_jobs);
 	values[DETAIL_MORE_WAITING] =
 		BoolGetDatum(problem->more_waiting || (kind->blocks_jobs && problem->more_jobs));

@@ -140,7 +140,7 @@ related_jobs_collect(RelatedJobSearch *search, const RelatedJob *job, JobRelatio
 	{
 		bool in_member;
 		int index;
-		bool (*step)(StoreEntryScan *walk, bool *visible);
+		bool (*step)(StoreEntryScan *scan, bool *visible);
 	} scans[] = {
 		[RELATED_DEPENDENCIES] = {true, INDEX_MEMBER_PKEY, store_entry_scan_next},
 		[RELATED_DEPENDENTS] = {true, INDEX_MEMBER_JOB, store_entry_scan_next},

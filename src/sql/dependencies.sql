@@ -1,8 +1,8 @@
 -- Functions and views for inspecting dependencies, batches and their outcomes.
 
-CREATE FUNCTION jobq_internal.is_ending(job_id bigint)
-	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_ending';
-COMMENT ON FUNCTION jobq_internal.is_ending IS
+CREATE FUNCTION jobq_internal.is_finishing(job_id bigint)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_is_finishing';
+COMMENT ON FUNCTION jobq_internal.is_finishing IS
 'Internal: returns true if the current transaction has finished this job (deleting it does not
 count). Dependent jobs are not updated until commit.';
 
@@ -16,7 +16,7 @@ SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.name, o.name) AS name,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
 		WHEN m.unknown THEN 'unknown'
-		WHEN o.state IS NULL AND jobq_internal.is_ending(m.job_id) THEN 'waiting'
+		WHEN o.state IS NULL AND jobq_internal.is_finishing(m.job_id) THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
 	o.result, o.error, o.ended, m.queue_id AS batch_queue_id

@@ -74,9 +74,9 @@ GRANT SELECT ON jobq.status, jobq.queues, jobq.grants, jobq.jobs, jobq.dependenc
 	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
 -- Functions used in views. PostgreSQL checks EXECUTE against the current user, not the view owner.
 GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
-	jobq_internal.queue_privileges, jobq_internal.is_ending, jobq_internal.unnest_failures,
+	jobq_internal.queue_privileges, jobq_internal.is_finishing, jobq_internal.unnest_failures,
 	jobq_internal.queue_counts, jobq_internal.oldest_ready_age, jobq_internal.joining,
-		jobq_internal.lease_end,
+		jobq_internal.lease_expiry,
 	jobq_internal.handler_progress, jobq_internal.long_backlogs, jobq_internal.lease_counts,
 		jobq_internal.reported_workers
 	TO PUBLIC;

@@ -90,7 +90,8 @@ WITH scanned AS MATERIALIZED (
 	-- failure, using the length of the job's last error as an estimate for all of them.
 	SELECT p.part, j.finished, j.id, j.name, j.state,
 		CASE WHEN c.copy = 1 THEN j.failures END AS failures, row_number() OVER () AS position
-	FROM jobq_internal.parts_left(ARRAY[0, 1], format('failures/%s/', of_queue), start_after) p,
+	FROM jobq_internal.remaining_parts(ARRAY[0, 1],
+			format('failures/%s/', of_queue), start_after) p,
 		LATERAL (
 			(SELECT j.finished, j.id, j.name, j.state, j.failures
 			FROM jobq_internal.finished_job j
@@ -117,7 +118,8 @@ FROM scanned s, jobq_internal.unnest_failures(s.failures) f
 WHERE f.finished_at >= start_at AND f.finished_at < stop_at
 UNION ALL
 SELECT NULL, NULL, NULL, NULL, NULL,
-	format('failures/%s/', of_queue) || jobq_internal.place(s.part, NULL, s.finished, NULL, s.id)
+	format('failures/%s/', of_queue)
+		|| jobq_internal.page_cursor(s.part, NULL, s.finished, NULL, s.id)
 FROM scanned s
 WHERE s.position = max_failures;
 END;

@@ -115,9 +115,9 @@ Used by the jobs view.';
 
 -- When another transaction has locked a lease's row, extend() stores the new expiry time in shared
 -- memory instead.
-CREATE FUNCTION jobq_internal.lease_end(token bigint, lease_until timestamptz)
-	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
-COMMENT ON FUNCTION jobq_internal.lease_end IS
+CREATE FUNCTION jobq_internal.lease_expiry(token bigint, lease_until timestamptz)
+	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_expiry';
+COMMENT ON FUNCTION jobq_internal.lease_expiry IS
 'Internal: returns a lease''s effective expiry, for the views. This is later than the row''s
 lease_until if the lease was extended while another transaction had the row locked.';
 
@@ -247,7 +247,7 @@ FROM (
 	-- Active jobs. The join filters out entries in job_ids that have finished or left the lease.
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
-		NULL, jobq_internal.lease_end(l.token, l.lease_until), l.worker,
+		NULL, jobq_internal.lease_expiry(l.token, l.lease_until), l.worker,
 		CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),

@@ -11,19 +11,19 @@
 -- sequential scans and sorts, and ORDER BY, LIMIT or OFFSET keeps each subquery from being
 -- flattened. We rely on UNION ALL to run its branches in order and fetch only the rows needed.
 
-CREATE FUNCTION jobq_internal.place(part int, key text, at timestamptz, a bigint, b bigint)
-	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_place';
-COMMENT ON FUNCTION jobq_internal.place IS
+CREATE FUNCTION jobq_internal.page_cursor(part int, key text, at timestamptz, a bigint, b bigint)
+	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_page_cursor';
+COMMENT ON FUNCTION jobq_internal.page_cursor IS
 'Internal: encodes a row''s position in a list as a text cursor. The arguments after the part are
 its sort keys, or NULL. A cursor uses either `at` or `a`, never both.';
 
-CREATE FUNCTION jobq_internal.parts_left(parts bigint[], list text, start_after text)
+CREATE FUNCTION jobq_internal.remaining_parts(parts bigint[], list text, start_after text)
 	RETURNS TABLE (part int, key text, at timestamptz, a bigint, b bigint)
-	LANGUAGE C IMMUTABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_parts_left';
-COMMENT ON FUNCTION jobq_internal.parts_left IS
+	LANGUAGE C IMMUTABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_remaining_parts';
+COMMENT ON FUNCTION jobq_internal.remaining_parts IS
 'Internal: returns the parts of a list, given in ascending order, that remain to be read from
-start_after. start_after is NULL, or the list name plus a place() cursor. Sort keys are set for the
-part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
+start_after. start_after is NULL, or the list name plus a page_cursor() value. Sort keys are set for
+the part containing the cursor, and NULL for the rest. Errors: 22023 if start_after is invalid or
 belongs to another list.';
 
 CREATE FUNCTION jobq_internal.job_page(of_queue int, in_state text, start_after text,
@@ -47,7 +47,7 @@ WITH walk AS (
 				SELECT FROM jsonb_path_query(w.payload,
 					'strict $.** ? (@.type() == "string" || @.type() == "number")') v
 				WHERE strpos(lower(v #>> '{}'), lower(has_text)) > 0)) AS listed
-	FROM jobq_internal.parts_left(CASE in_state
+	FROM jobq_internal.remaining_parts(CASE in_state
 			-- For ready jobs, the part number is the lane number.
 			WHEN 'ready' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
 			WHEN 'all' THEN CASE WHEN in_group IS NULL THEN ARRAY[0, 1, 2, 4] ELSE ARRAY[2] END
@@ -162,7 +162,7 @@ WITH walk AS (
 SELECT CASE WHEN w.listed THEN w.id END, w.token, w.created,
 	CASE WHEN w.looked = 20000 OR row_number() OVER () = max_jobs
 		THEN format('jobs/%s/%s/', of_queue, in_state)
-			|| jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END
+			|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END
 FROM (SELECT *, row_number() OVER () AS looked FROM walk) w
 WHERE w.listed OR w.looked = 20000
 LIMIT max_jobs;
@@ -184,7 +184,7 @@ WITH q AS (
 ), walk AS (
 	SELECT p.part, w.key, w.at, w.a, w.b, coalesce(w.listed_key, g.group_key) AS group_key,
 		row_number() OVER () AS looked
-	FROM jobq_internal.parts_left(CASE
+	FROM jobq_internal.remaining_parts(CASE
 			-- For ready groups, the part number is the lane number.
 			WHEN in_state = 'ready' THEN ARRAY[2, 3, 5]
 			WHEN in_state = 'wait' THEN ARRAY[6]
@@ -268,7 +268,7 @@ WITH q AS (
 	SELECT CASE WHEN l.listed THEN w.group_key END AS group_key,
 		CASE WHEN w.looked = 20000 OR row_number() OVER () = max_groups
 			THEN format('groups/%s/%s/', of_queue, in_state)
-				|| jobq_internal.place(w.part, w.key, w.at, w.a, w.b) END AS next
+				|| jobq_internal.page_cursor(w.part, w.key, w.at, w.a, w.b) END AS next
 	FROM walk w, starts_with(w.group_key, coalesce(begins, '')) l (listed)
 	WHERE l.listed OR w.looked = 20000
 	LIMIT max_groups
@@ -302,7 +302,7 @@ CREATE FUNCTION jobq_internal.error_page(of_queue int, start_after text, max_err
 BEGIN ATOMIC
 WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 	SELECT p.key COLLATE "C", 0::bigint, NULL::timestamptz, 0::bigint, 0, 0::bigint
-	FROM jobq_internal.parts_left(ARRAY[0], format('errors/%s/', of_queue), start_after) p
+	FROM jobq_internal.remaining_parts(ARRAY[0], format('errors/%s/', of_queue), start_after) p
 	UNION ALL
 	SELECT e.kind, c.*, k.n + 1, k.looked + c.jobs
 	FROM k,
@@ -323,7 +323,8 @@ WITH RECURSIVE k (kind, jobs, first_died, outdated, n, looked) AS (
 )
 SELECT k.kind, k.jobs, k.first_died, l.*, k.outdated,
 	CASE WHEN k.n = max_errors OR k.looked >= 20000
-		THEN format('errors/%s/', of_queue) || jobq_internal.place(0, k.kind, NULL, NULL, NULL) END
+		THEN format('errors/%s/', of_queue)
+			|| jobq_internal.page_cursor(0, k.kind, NULL, NULL, NULL) END
 FROM k,
 	LATERAL (SELECT d.died, d.id, d.last_error
 		FROM jobq_internal.dead_letter_kind d

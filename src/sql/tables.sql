@@ -163,7 +163,7 @@ ALTER TABLE jobq_internal.job ADD PRIMARY KEY USING INDEX job_pkey;
 CREATE UNIQUE INDEX job_unique_key ON jobq_internal.job (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND outdated IS NOT TRUE;
 CREATE INDEX job_expires ON jobq_internal.job (expires, id) WHERE expires IS NOT NULL;
-CREATE INDEX job_leaving ON jobq_internal.job (queue_id, unique_key)
+CREATE INDEX job_outgoing ON jobq_internal.job (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND outdated;
 COMMENT ON TABLE jobq_internal.job IS
 'Unfinished jobs. A row is inserted by enqueue() and deleted when the job finishes. In the flags and

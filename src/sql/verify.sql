@@ -52,9 +52,10 @@ BEGIN ATOMIC
 		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq_internal.unresolved u
 		WHERE NOT u.cancels
 	),
-	-- Jobs that are waiting for other jobs. behind_leaving has those that must wait for an outdated
-	-- job with the same unique key, and waiter has all that are pending or suspended in await().
-	behind_leaving AS (
+	-- Jobs that are waiting for other jobs. behind_outgoing has those that must wait for an
+	-- outdated job with the same unique key, and waiter has all that are pending or suspended in
+	-- await().
+	behind_outgoing AS (
 		SELECT j.id AS job_id, o.id AS leaving
 		FROM jobq_internal.job o
 			JOIN jobq_internal.job j ON j.queue_id = o.queue_id AND j.unique_key = o.unique_key
@@ -100,7 +101,7 @@ BEGIN ATOMIC
 	-- counters.
 	parallel_use AS MATERIALIZED (
 		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads,
-			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS receipts,
+			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS unreconciled,
 			greatest(u.started, t.leases) - u.ended AS counted,
 			coalesce(s.concurrency, q.group_concurrency) AS concurrency
 		FROM jobq_internal.group_use u
@@ -384,9 +385,9 @@ BEGIN ATOMIC
 	SELECT 'group_leases',
 		format('Group %s has %s active leases and %s awaiting recheck, but '
 		'its lease counter is %s.',
-		u.group_id, u.leases, u.receipts, u.counted)
+		u.group_id, u.leases, u.unreconciled, u.counted)
 	FROM parallel_use u
-	WHERE u.counted <> u.leases + u.receipts
+	WHERE u.counted <> u.leases + u.unreconciled
 	UNION ALL
 	-- A parked group is woken only when one of its leases is released, or by a queue-wide recheck
 	-- request. Absent such a request, it must be at its limit, or hold a lease and have no backlog.
@@ -682,7 +683,7 @@ BEGIN ATOMIC
 		LEFT JOIN awaited a ON a.job_id = s.job_id
 	WHERE a.job_id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = s.job_id AND u.dependent)
-		AND NOT EXISTS (SELECT FROM behind_leaving b WHERE b.job_id = s.job_id)
+		AND NOT EXISTS (SELECT FROM behind_outgoing b WHERE b.job_id = s.job_id)
 		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.job_id = s.job_id
 			AND d.xmax <> '0')
 	UNION ALL
@@ -765,7 +766,7 @@ BEGIN ATOMIC
 		format('Job %s should be pending until job %s, which has the same '
 		'unique key, stops running.',
 		b.job_id, b.leaving)
-	FROM behind_leaving b
+	FROM behind_outgoing b
 	WHERE NOT EXISTS (SELECT FROM waiter s WHERE s.job_id = b.job_id)
 	UNION ALL
 	SELECT 'outdated',

@@ -251,9 +251,9 @@ matches_index_predicate(StoreTable *t, int n, TupleTableSlot *slot)
 {
 	if (t->table_id >= TABLE_HISTORY)
 		return n != INDEX_HISTORY_FAILED || !slot->tts_isnull[Anum_history_failures - 1];
-	if (t->table_id == TABLE_JOB && (n == INDEX_JOB_UNIQUE_KEY || n == INDEX_JOB_LEAVING))
+	if (t->table_id == TABLE_JOB && (n == INDEX_JOB_UNIQUE_KEY || n == INDEX_JOB_OUTGOING))
 		return !slot->tts_isnull[Anum_job_unique_key - 1] &&
-			   slot_bool(slot, Anum_job_outdated) == (n == INDEX_JOB_LEAVING);
+			   slot_bool(slot, Anum_job_outdated) == (n == INDEX_JOB_OUTGOING);
 	if (t->table_id == TABLE_DEAD_LETTER && n == INDEX_DEAD_LETTER_KEY)
 		return !slot->tts_isnull[Anum_dead_letter_unique_key - 1] &&
 			   !slot_bool(slot, Anum_dead_letter_outdated);

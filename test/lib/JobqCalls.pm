@@ -39,7 +39,7 @@ sub jobq_calls
 			AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 			AND 'jobq.outbox'::regtype <> ALL (p.proargtypes)
 			AND p.proname <> ALL ('{role_in,role_out,role_recv,role_send,schedule_problems}')
-			AND p.proname <> ALL ('{error_page,group_page,job_page,parts_left,place,search_rows}')
+			AND p.proname <> ALL ('{error_page,group_page,job_page,remaining_parts,page_cursor,search_rows}')
 			AND p.proname <> ALL ('{failure_page,unnest_failures}')
 		ORDER BY p.proname});
 	my @calls;
@@ -48,8 +48,9 @@ sub jobq_calls
 		my ($schema, $name, $kind, $required, $types) = split /\|/;
 		my @types = split /,/, $types // '';
 		my @args =
-		  map { $value{$_} // die "no sample value of type $_ for $name" } @types[ 0 .. $required - 1 ];
-		$args[0] = "'\@daily'" if $name eq 'schedule_next';    # takes a cron expression, not a queue
+		  map { $value{$_} // die "no sample value of type $_ for $name" }
+		  @types[ 0 .. $required - 1 ];
+		$args[0] = "'\@daily'" if $name eq 'schedule_next';   # takes a cron expression, not a queue
 		push @calls,
 		  [
 			$name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')'

@@ -28,7 +28,8 @@ $$;
 SELECT is(pg_temp.dumped_rows(), '', 'all dumped tables are empty in a new installation');
 SELECT is(count(*), 1::bigint, 'a new installation has one identity row') FROM jobq_internal.identity;
 SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END,
-	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'the extension has the default version and is not relocatable')
+	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'),
+	'the extension has the default version and is not relocatable')
 	FROM pg_extension WHERE extname = 'jobq';
 SELECT is(extnamespace::regnamespace::text, 'pg_catalog',
 		'the extension is registered in pg_catalog')

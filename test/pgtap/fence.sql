@@ -16,12 +16,15 @@ SELECT is(xmin::text, :'before'::text, 'repeating the current token does not upd
 SELECT lives_ok($$SELECT jobq.fence('disk', 200)$$, 'a higher token is accepted');
 SELECT throws_ok($$SELECT jobq.fence('disk', 199)$$, 'JQ001',
 	'token 199 for resource "disk" is stale: the current token is 200', 'a lower token is rejected');
-SELECT is(token, 200::bigint, 'a rejected token leaves the fence unchanged') FROM jobq_internal.resource_fence WHERE resource = 'disk';
+SELECT is(token, 200::bigint, 'a rejected token leaves the fence unchanged')
+	FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('Disk', 1)$$, 'each resource has its own fence');
 SELECT lives_ok($$SELECT jobq.fence('o''brien; "x"', 1)$$, 'a resource name can contain quotes');
 SELECT lives_ok($$SELECT jobq.fence(repeat('x', 256), 1)$$, 'a 256-byte resource name is accepted');
-SELECT throws_ok($$SELECT jobq.fence(repeat('x', 257), 1)$$, '22023', 'resource is too long', 'a 257-byte resource name is rejected');
-SELECT throws_ok($$SELECT jobq.fence('', 1)$$, '22023', 'resource must not be empty', 'an empty resource name is rejected');
+SELECT throws_ok($$SELECT jobq.fence(repeat('x', 257), 1)$$, '22023', 'resource is too long',
+	'a 257-byte resource name is rejected');
+SELECT throws_ok($$SELECT jobq.fence('', 1)$$, '22023', 'resource must not be empty',
+	'an empty resource name is rejected');
 SELECT throws_ok($$SELECT jobq.fence(NULL, 1)$$, '22004', 'resource must not be null', 'a null resource is rejected');
 SELECT throws_ok($$SELECT jobq.fence('disk', NULL)$$, '22004', 'token must not be null', 'a null token is rejected');
 
@@ -35,7 +38,8 @@ SELECT jobq.fence('disk', 300) \g /dev/null
 SELECT jobq.fence('disk', 300) \g /dev/null
 SELECT jobq.fence('tape', 1) \g /dev/null
 COMMIT;
-SELECT is(token, 300::bigint, 'fence() works in a serializable transaction') FROM jobq_internal.resource_fence WHERE resource = 'disk';
+SELECT is(token, 300::bigint, 'fence() works in a serializable transaction')
+	FROM jobq_internal.resource_fence WHERE resource = 'disk';
 BEGIN READ ONLY;
 SELECT throws_ok($$SELECT jobq.fence('disk', 400)$$, '25006', NULL, 'fence() fails in a read-only transaction');
 ROLLBACK;

@@ -215,7 +215,7 @@ INSERT INTO expected
 		('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue = '{q}'$$),
 		('lease_counts', 'cmr',
 			$$SELECT worker FROM jobq_internal.lease_counts(false) WHERE queue_id = {id}$$),
-		('is_ending', 'x', $$SELECT jobq_internal.is_ending({done})$$),
+		('is_finishing', 'x', $$SELECT jobq_internal.is_finishing({done})$$),
 		('joining', 'x', $$SELECT count(*) FROM jobq_internal.joining()$$),
 		('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),
 		('may_read', 'cmr', $$SELECT jobq_internal.may_read({id}) OR NULL$$),
@@ -354,7 +354,8 @@ SELECT is((SELECT string_agg(format('%s: %s; unknown: %s', letter, own, unknown)
 				AND own <> unknown AND own !~ '^ERROR 42501 permission denied for (job|schedule) '),
 		NULL, e.statement || ': is denied without the required privilege')
 	FROM expected e WHERE e.statement IS NOT NULL ORDER BY e.name;
-SELECT is((SELECT count(DISTINCT (letter, name)) FROM allowed WHERE NOT allowed) > 80, true, 'more than 80 forbidden combinations of role and function were tested');
+SELECT is((SELECT count(DISTINCT (letter, name)) FROM allowed WHERE NOT allowed) > 80, true,
+	'more than 80 forbidden combinations of role and function were tested');
 SELECT matches(own, '^ERROR 42501 permission denied for job',
 		name || '() reports "permission denied" for a job that the role can only read')
 	FROM answer
@@ -373,7 +374,8 @@ SELECT matches(attempt('jobq_grants_m',
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden', on_conflict => 'keep')$$,
 		'garden'),
-	'^ERROR 42501 permission denied for schedule', 'schedule() rejects another tenant''s schedule name even with on_conflict keep');
+	'^ERROR 42501 permission denied for schedule',
+	'schedule() rejects another tenant''s schedule name even with on_conflict keep');
 
 -- Test procedures separately, because attempt() cannot call them.
 \set ON_ERROR_STOP off
@@ -409,7 +411,8 @@ SET client_min_messages = warning;
 \set ON_ERROR_STOP on
 SELECT is(:'wait_secret' || :'wait_none' || :'wait_own' || :'wait_manager',
 	'42501' || '42501' || '00000' || '42501', 'wait() requires consume on the queue');
-SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"', 'wait_job() returns the result to a consumer');
+SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"',
+	'wait_job() returns the result to a consumer');
 -- \gset leaves a variable unset for a NULL
 SELECT ok(
 	NOT :{?secret_state} AND NOT :{?secret_result} AND NOT :{?active_state} AND NOT :{?dead_state}
@@ -451,7 +454,8 @@ SELECT is((SELECT string_agg(letter || ': ' || rows, E'\n') FROM look l
 	FROM expected_view v;
 SELECT is((SELECT string_agg(rows, '') FROM look WHERE letter = 'e' AND rows LIKE '%payload%'),
 	NULL, 'a producer cannot read payloads');
-SELECT ok((SELECT rows LIKE '%QUEUE payload%' FROM look WHERE letter = 'c' AND name = 'jobs'), 'a consumer can read payloads');
+SELECT ok((SELECT rows LIKE '%QUEUE payload%' FROM look WHERE letter = 'c' AND name = 'jobs'),
+	'a consumer can read payloads');
 
 -- A dead-letter queue's name is shown only to roles that can see that queue.
 SELECT jobq.alter_queue('garden', dead_letter_queue => 'secret') \g /dev/null
@@ -508,10 +512,13 @@ SELECT is(attempt('jobq_grants_monitor', 'SELECT count(*) FROM jobq.jobs', 'gard
 SELECT matches(attempt('jobq_grants_monitor', $$SELECT jobq.enqueue('garden')$$, 'garden'),
 	'^ERROR 42501', 'pg_monitor cannot enqueue');
 SELECT jobq.grant_queue('garden', 'public', '{enqueue}') \g /dev/null
-SELECT is(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '(t)', 'a grant to PUBLIC lets any role enqueue');
-SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('secret') > 0$$, 'secret'), '^ERROR 42501', 'a grant to PUBLIC covers only its queue');
+SELECT is(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '(t)',
+	'a grant to PUBLIC lets any role enqueue');
+SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('secret') > 0$$, 'secret'), '^ERROR 42501',
+	'a grant to PUBLIC covers only its queue');
 SELECT jobq.revoke_queue('garden', 'public', '{enqueue,consume,manage}') \g /dev/null
-SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501', 'enqueue() fails after the grant to PUBLIC is revoked');
+SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501',
+	'enqueue() fails after the grant to PUBLIC is revoked');
 
 -- Privileges implied by a grant are revoked along with the role's last grant.
 REVOKE USAGE ON SCHEMA jobq FROM PUBLIC;
@@ -532,7 +539,8 @@ SELECT is((SELECT count(*) FROM pg_shdepend
 	0::bigint, 'revoking the last grant removes all SQL privileges');
 SELECT jobq.grant_queue('secret', 'jobq_grants_o', '{enqueue}'),
 	jobq.revoke_queue('secret', 'jobq_grants_o', '{enqueue}') \g /dev/null
-SELECT ok(has_schema_privilege('jobq_grants_o', 'jobq', 'USAGE'), 'a queue owner keeps USAGE after its last grant is revoked');
+SELECT ok(has_schema_privilege('jobq_grants_o', 'jobq', 'USAGE'),
+	'a queue owner keeps USAGE after its last grant is revoked');
 
 -- Argument validation
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'no such role', '{enqueue}')$$, '42704',
@@ -571,8 +579,10 @@ SELECT jobq.create_queue('left'), jobq.create_queue('right'),
 	jobq.grant_queue('left', 'jobq_grants_left', '{consume,enqueue}'),
 	jobq.grant_queue('right', 'jobq_grants_left', '{enqueue}') \g /dev/null
 SELECT jobq.drop_queue('left') \g /dev/null
-SELECT ok(has_schema_privilege('jobq_grants_left', 'jobq', 'USAGE'), 'drop_queue() keeps USAGE that another queue needs');
-SELECT is(count(*), 1::bigint, 'drop_queue() removes the queue''s grants') FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
+SELECT ok(has_schema_privilege('jobq_grants_left', 'jobq', 'USAGE'),
+	'drop_queue() keeps USAGE that another queue needs');
+SELECT is(count(*), 1::bigint, 'drop_queue() removes the queue''s grants')
+	FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
 SELECT jobq.drop_queue('right') \g /dev/null
 SELECT lives_ok('DROP ROLE jobq_grants_left', 'a grantee can be dropped once its last queue is dropped');
 -- The owner also loses USAGE with its last queue, unless it is allowed to create queues.

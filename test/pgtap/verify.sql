@@ -197,12 +197,14 @@ SELECT is(pg_temp.breaks('UPDATE jobq_internal.dead_letter SET id = {b} WHERE id
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.dead_letter SET id = {b} + 6 WHERE id = {b} + 5'),
 	'job_twice', 'detects a job that is both completed and dead');
 
-SELECT is(pg_temp.breaks('UPDATE {h} SET state = ''r'' WHERE id = {b} + 6'), 'history', 'detects an invalid final state');
+SELECT is(pg_temp.breaks('UPDATE {h} SET state = ''r'' WHERE id = {b} + 6'), 'history',
+	'detects an invalid final state');
 SELECT is(pg_temp.breaks('UPDATE {h} SET attempt = 4 WHERE id = {b} + 6'), 'history',
 	'detects a finished job with too many attempts');
 SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = expiry + interval ''1 day'' WHERE id = {b} + 6'),
 	'history_expiry', 'detects a history table that expires before one of its jobs');
-SELECT is(pg_temp.breaks('DELETE FROM jobq_internal.history_expiry'), 'history_expiry', 'detects a nonempty history table with no expiry time');
+SELECT is(pg_temp.breaks('DELETE FROM jobq_internal.history_expiry'), 'history_expiry',
+	'detects a nonempty history table with no expiry time');
 SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.lost_job VALUES ({b} + 99, {q}, now())'),
 	'lost_job', 'reports a job recorded in lost_job');
 SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = ''infinity'' WHERE id = {b} + 6'),
@@ -366,7 +368,8 @@ SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET lane = 0 WHERE group_id
 	'ticket_lane', 'detects a group ticket in a job lane');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET lane = 2 WHERE seq = {b} + 100'),
 	'ticket_lane', 'detects a job ticket in a group lane');
-SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET lane = 3 WHERE group_id = {b} + 10'), '', 'accepts a ticket in the lane for big groups');
+SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET lane = 3 WHERE group_id = {b} + 10'), '',
+	'accepts a ticket in the lane for big groups');
 SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.job_group SELECT {b} + 30, {q}, ''g13'';
 		INSERT INTO jobq_internal.delayed
 			SELECT now() + interval ''1 day'', {b} + 30, {q}, 0, 1000, NULL, {b} + 30, {b} + 130'),
@@ -667,7 +670,8 @@ SELECT
 	is(pg_temp.breaks('UPDATE jobq_internal.dependency SET job_id = {b} + 2 WHERE job_id = {b} + 43;
 		UPDATE jobq_internal.job SET after_dead = ''w'' WHERE id = {b} + 2;
 		DELETE FROM jobq_internal.delayed WHERE job_id = {b} + 43;
-	DELETE FROM jobq_internal.job WHERE id = {b} + 43'), 'dependency_not_pending', 'detects a delayed job that awaits a dead job');
+	DELETE FROM jobq_internal.job WHERE id = {b} + 43'), 'dependency_not_pending',
+	'detects a delayed job that awaits a dead job');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.delayed SET suspended = true WHERE job_id = {b} + 2'),
 	'suspended', 'detects a suspended job that is not waiting for a signal');
 SELECT is(pg_temp.breaks(

@@ -24,7 +24,8 @@ BEGIN
 	RETURN array_to_string(names, ' ');
 END
 $fn$;
-SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), '', 'looking up a job by ID needs no sequential scan');
+SELECT is(pg_temp.scanned('SELECT * FROM jobq.jobs WHERE job_id = 42'), '',
+	'looking up a job by ID needs no sequential scan');
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.groups WHERE queue = ''q'' AND group_key = ''k'''),
 	'', 'looking up a group by key needs no sequential scan');
 
@@ -77,9 +78,11 @@ SELECT jobq.enqueue('v_returned') AS returned \gset
 SELECT token FROM jobq.dequeue('v_returned') \gset
 SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, started_at FROM jobq.jobs WHERE job_id = %s', :returned),
-	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'jobq.jobs shows a retried job''s attempt count and last error');
+	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$,
+	'jobq.jobs shows a retried job''s attempt count and last error');
 SELECT matches(pg_temp.explanation(:returned),
-	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explain_job() describes a retried job');
+	'^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n',
+	'explain_job() describes a retried job');
 SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}'
 		FROM jobq.job(:returned)),
 	'[{"attempt": 1, "error": "no route"}]', 'job() lists the failed attempts');
@@ -134,7 +137,8 @@ SELECT results_eq(format(
 	$$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
 	'jobq.jobs shows a pending job''s run_at');
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
-	'waiting waiting waiting waiting; waiting waiting waiting waiting', 'jobq.dependencies lists each job''s dependencies');
+	'waiting waiting waiting waiting; waiting waiting waiting waiting',
+	'jobq.dependencies lists each job''s dependencies');
 SELECT results_eq(format('SELECT job_id FROM jobq.dependencies WHERE on_job = %s ORDER BY 1', :p1),
 	format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'jobq.dependencies lists a job''s dependents');
 SELECT is(pg_temp.scanned('SELECT * FROM jobq.dependencies WHERE job_id = 42')
@@ -158,7 +162,8 @@ SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)),
 	'pending delayed', 'unsuccessful dependencies release only the job with after_dead run');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
-SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted', 'a redriven dependency is shown as waiting');
+SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted',
+	'a redriven dependency is shown as waiting');
 SELECT jobq.open_batch('v_pending') AS batch \gset
 SELECT jobq.enqueue('v_pending', delay => '1 hour', batch => :batch) AS member \gset
 SELECT is(pg_temp.waits(:batch), 'open waiting', 'jobq.dependencies shows an open batch');
@@ -213,7 +218,8 @@ SELECT ok(:'renewed', 'extend() advances last_heartbeat_at');
 SELECT jobq.complete((:'batch'::bigint[])[1], (:'tokens'::bigint[])[1]) \g /dev/null
 SELECT results_eq($$SELECT worker, leases, jobs FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint), (NULL, 1, 2)$$, 'jobq.workers counts only unfinished jobs');
-SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[1])), 'completed', 'one job in a shared lease can be completed');
+SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[1])), 'completed',
+	'one job in a shared lease can be completed');
 SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[2])), 'active', 'other jobs in a shared lease stay active');
 SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'::bigint[])),
 	3::bigint, 'complete_many() returns a row for each job in the lease');
@@ -240,13 +246,15 @@ SELECT results_eq(format(
 	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb,
 		true, NULL::timestamptz)$$,
 	'jobq.jobs shows a completed job');
-SELECT matches(pg_temp.explanation(:done), '^The job completed at [^\n]+ on attempt 1 of 3.$', 'explain_job() describes a completed job');
+SELECT matches(pg_temp.explanation(:done), '^The job completed at [^\n]+ on attempt 1 of 3.$',
+	'explain_job() describes a completed job');
 SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'failures is empty for a job that never failed');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
 SELECT jobq.cancel(:cancelled) \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, finished_at IS NOT NULL FROM jobq.jobs WHERE job_id = %s', :cancelled),
 	$$VALUES ('cancelled', 0, true)$$, 'jobq.jobs shows a cancelled job');
-SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$', 'explain_job() describes a cancelled job');
+SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$',
+	'explain_job() describes a cancelled job');
 
 -- Dead jobs
 SELECT jobq.enqueue('v_dead', '{"n": 9}', max_attempts => 2, priority => 3, headers => '{"a": 1}') AS dead \gset
@@ -274,7 +282,8 @@ SELECT results_eq(format(
 		'{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
 	'jobq.dead_letters shows a dead job and its failures');
 SELECT is((SELECT failures FROM jobq.job(:dead)),
-	(SELECT failures FROM jobq.dead_letters WHERE job_id = :dead), 'job() and jobq.dead_letters list the same failures');
+	(SELECT failures FROM jobq.dead_letters WHERE job_id = :dead),
+	'job() and jobq.dead_letters list the same failures');
 
 -- Groups in each state. :a and :b are the first and second jobs in group "a".
 CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
@@ -325,7 +334,8 @@ SELECT matches(pg_temp.explanation(:later),
 	'^The job is delayed until [^\n]+\nIt has not started yet.\n'
 	'This job will join group "other" when it becomes ready.$',
 	'explain_job() describes a delayed grouped job');
-SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'jobq.jobs shows a delayed job''s group key');
+SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other',
+	'jobq.jobs shows a delayed job''s group key');
 
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
@@ -359,18 +369,21 @@ SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS ac
 ROLLBACK;
 SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a draining worker''s group is shown as migrating');
 SELECT is(:draining, 1, 'jobq.workers counts draining leases');
-SELECT matches(:'active_reason'::text, '\nThe worker has been asked to release group "a".$', 'explain_job() reports draining for an active job');
+SELECT matches(:'active_reason'::text, '\nThe worker has been asked to release group "a".$',
+	'explain_job() reports draining for an active job');
 SELECT matches(:'ready_reason'::text,
 	'\nGroup "a" is leased to worker "w3" \(token \d+\), which has been asked to release it.\n',
 	'explain_job() reports draining for a waiting job');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'jobq.groups shows a group that is leased and paused');
+SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused',
+	'jobq.groups shows a group that is leased and paused');
 SELECT matches(pg_temp.explanation(:c),
 	'\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n',
 	'explain_job() reports both the lease and the pause');
 SELECT jobq.complete(:a, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'completing a job lowers the group''s job count');
-SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$', 'explain_job() omits a predecessor that has finished');
+SELECT matches(pg_temp.explanation(:b), '\nIts lease expires at [^\n]+$',
+	'explain_job() omits a predecessor that has finished');
 SELECT jobq.release(:b, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'jobq.groups shows a paused group');
 SELECT matches(pg_temp.explanation(:b),
@@ -399,11 +412,13 @@ SELECT matches(pg_temp.explanation(:b),
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.release(:b, :token, '1 hour') \g /dev/null
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is waiting until [^\n]+\nJobs', 'explain_job() reports a group released with a delay');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is waiting until [^\n]+\nJobs',
+	'explain_job() reports a group released with a delay');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'a permanent failure blocks the group');
-SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'jobq.groups names the blocking dead job');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b),
+	'jobq.groups names the blocking dead job');
 SELECT is(pg_temp.explanation(:c),
 	format(E'The job is ready and waiting for its turn in group "a".\n'
 		'Group "a" is blocked because job %s is dead. [unblock_group]\n'
@@ -414,8 +429,10 @@ SELECT matches(pg_temp.explanation(:b),
 	'\[redrive\]\nThe job is blocking group "a". \[unblock_group\]$',
 	'explain_job() reports that a dead job blocks its group');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'jobq.groups shows a group that is blocked and paused');
-SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked because [^\n]+\nGroup "a" was paused by ', 'explain_job() reports a group that is blocked and paused');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b),
+	'jobq.groups shows a group that is blocked and paused');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked because [^\n]+\nGroup "a" was paused by ',
+	'explain_job() reports a group that is blocked and paused');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'unblocking a group leaves it paused');
 SELECT matches(pg_temp.explanation(:b),
@@ -460,7 +477,8 @@ SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job(NULL) returns no rows');
 -- Consistency between jobq.jobs and job()
 SELECT is_empty($$SELECT j.job_id FROM jobq.jobs j CROSS JOIN LATERAL jobq.job(j.job_id) f
 	WHERE to_jsonb(j) <> to_jsonb(f) - 'failures' - 'deadline_at'$$, 'job() agrees with jobq.jobs');
-SELECT is_empty('SELECT j.job_id FROM jobq.jobs j GROUP BY j.job_id HAVING count(*) > 1', 'jobq.jobs has no duplicates');
+SELECT is_empty('SELECT j.job_id FROM jobq.jobs j GROUP BY j.job_id HAVING count(*) > 1',
+	'jobq.jobs has no duplicates');
 
 -- jobq.queues. First wait for the scheduler to compute the counts and the next due time.
 CREATE FUNCTION pg_temp.until_known() RETURNS boolean LANGUAGE plpgsql AS $fn$
@@ -491,11 +509,13 @@ SELECT results_eq($$SELECT queue, ready, delayed, pending, active, dead, enqueue
 		('v_retry', 0, 1, 0, 0, 0, 1, 0, 1, 1, 0, 0),
 		('v_returned', 1, 0, 0, 0, 0, 1, 0, 1, 1, 0, 0)$$,
 	'jobq.queues shows the right counts and totals');
-SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters', 'jobq.queues shows the dead-letter queue');
+SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters',
+	'jobq.queues shows the dead-letter queue');
 SELECT ok(
 	(SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_ready'),
 	'jobq.queues shows the age of the oldest ready job');
-SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL, 'oldest_ready_age is null if no job is ready');
+SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL,
+	'oldest_ready_age is null if no job is ready');
 SELECT is((SELECT next_due_at FROM jobq.queues WHERE queue = 'v_delayed'),
 	(SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'jobq.queues shows when the next job is due');
 SELECT ok(totals_reset_at < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed',

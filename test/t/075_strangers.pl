@@ -18,7 +18,7 @@ my %is_exception = map { $_ => 1 } (
 		qw(adopt create_queue discard_outbox drain_worker metrics receive_outbox retry_outbox
 		  set_shard start_handlers stop_handlers test_reset undrain_worker verify)),
 	map({ "jobq_internal.$_" }
-		qw(handler_progress is_ending joining lease_counts lease_end long_backlogs may_read
+		qw(handler_progress is_finishing joining lease_counts lease_expiry long_backlogs may_read
 		  may_see oldest_ready_age queue_counts queue_privileges reported_workers unnest_failures))
 );
 
@@ -270,7 +270,8 @@ for my $role (qw(nobody stranger))
 {
 	my $without = answers($role);
 	delete $_->{clock} for $without, $answers{$role};
-	is_deeply($answers{$role}, $without, "$role gets the same responses after the queue is dropped");
+	is_deeply($answers{$role}, $without,
+		"$role gets the same responses after the queue is dropped");
 }
 
 $session->close;

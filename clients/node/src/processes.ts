@@ -44,7 +44,7 @@ export const NOT_STARTED = Symbol.for('jobq.notBegun'); // the process was not r
 /** @internal */
 export type ProcessHandler = HandlerFunction & {
 	[WITH_PROCESS]?: (
-		patience: number,
+		timeoutMs: number,
 		signal: AbortSignal,
 		use: (handler: HandlerFunction) => unknown,
 	) => Promise<unknown>;

@@ -50,16 +50,11 @@ class Statement implements Submittable {
 	#rows: Row[] = [];
 
 	constructor(config: StatementConfig, values: Parameter[], callback: Callback) {
-		const {
-			text,
-			name = '',
-			isPrepared = false,
-			overridesIsolation: setsIsolation = false,
-		} = config;
+		const { text, name = '', isPrepared = false, overridesIsolation = false } = config;
 		this.#text = text;
 		this.#name = name;
 		this.#isPrepared = isPrepared;
-		this.#overridesIsolation = setsIsolation;
+		this.#overridesIsolation = overridesIsolation;
 		this.#values = values.map((value) => (value == null ? null : String(value)));
 		this.callback = callback;
 	}

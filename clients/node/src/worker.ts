@@ -137,7 +137,7 @@ export class Worker {
 			maxMemory,
 		} = options as InternalOptions;
 		this.#claimOptions = {
-			longestWait: maxClaimWait,
+			maxClaimWait,
 			groups,
 			sessionLiveness,
 			heartbeatInterval,
@@ -434,12 +434,7 @@ export class Worker {
 		const results = new ResultWriter(connections[1], this.#log, runner);
 		const { version } = this.#options;
 		const reporter = new WorkerReporter(connections[0], name, this.#queues, version);
-		const {
-			longestWait: maxClaimWait,
-			groups,
-			sessionLiveness,
-			heartbeatInterval,
-		} = this.#claimOptions;
+		const { maxClaimWait, groups, sessionLiveness, heartbeatInterval } = this.#claimOptions;
 		connections[0].sessionLiveness = sessionLiveness;
 		const claimer = new Claimer(connections[0], {
 			name,

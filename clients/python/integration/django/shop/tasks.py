@@ -115,7 +115,7 @@ async def wait_for_file(path):
 
 @task
 def note_finish(path):
-    """Does nothing itself. `write_status` writes its refreshed status to `path` when it finishes."""
+    """Does nothing. `write_status` writes its refreshed status to `path` when it finishes."""
 
 
 def write_status(task_result, **details):

@@ -42,7 +42,7 @@ def work(*options):
 
 
 def answers(*statements):
-    """Runs each statement in its own task, in order. Returns the results, with None for failures."""
+    """Runs each statement in its own task, in order. Returns the results, None for a failure."""
     results = [query.enqueue(sql) for sql in statements]
     work("--queue=default=1")
     return [

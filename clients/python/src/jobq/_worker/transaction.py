@@ -123,15 +123,15 @@ class JobTransaction:
         """Writes the job's unsent updates, then runs `plan`. Rejected updates are only logged."""
         self._updates += unsent
         for values in unsent:
-            yield "SAVEPOINT jobq_notes", ()
+            yield "SAVEPOINT jobq_updates", ()
             try:
                 yield self._statement(Action.UPDATE, values)
             except Exception as error:
                 if not (sqlstate(error) or "").startswith(("22", "54", "JQ004")):
                     raise
-                yield "ROLLBACK TO jobq_notes", ()
+                yield "ROLLBACK TO jobq_updates", ()
                 self._run.log(logging.ERROR, "could not store some log lines: %s", error)
-            yield "RELEASE jobq_notes", ()
+            yield "RELEASE jobq_updates", ()
         return (yield from plan)
 
     def _hand_over(self) -> concurrent.futures.Future[Rows]:
