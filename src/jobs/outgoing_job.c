@@ -7,7 +7,7 @@
  * cancellation was requested.
  *
  * An outgoing job with a unique key has the "outdated" flag set, which moves it from the
- * job_unique_key index to job_leaving. A job without a key becomes outgoing only through
+ * job_unique_key index to job_outgoing. A job without a key becomes outgoing only through
  * cancellation. cancel() records that in the lease or in the job row, whichever it can lock without
  * waiting. It tries the lease first, to avoid blocking the job's steps, unless other jobs share the
  * lease.
@@ -25,8 +25,8 @@
 #include "jobs/workflows/dependency.h"
 
 /*
- * Lock an active job, and mark it outdated if it has a unique key. The caller must have seen this
- * tuple and the job's lease in the same snapshot. The result is as for store_lock(); TM_Ok means
+ * Lock an active job, and mark it outdated if it has a unique key. The caller must have read this
+ * tuple with a snapshot in which the job is active. The result is as for store_lock(); TM_Ok means
  * that the job is still active.
  */
 TM_Result
@@ -76,11 +76,11 @@ outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueI
 	bool locked;
 
 	if (key == NULL || slot_bool(job, Anum_job_outdated) ||
-		!store_keys_may_exist(table, INDEX_JOB_LEAVING, 0))
+		!store_keys_may_exist(table, INDEX_JOB_OUTGOING, 0))
 		return true;
 	outgoing = store_create_slot(table);
 	locked =
-		store_unique_find_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, outgoing) == 0 ||
+		store_unique_find_job(table, INDEX_JOB_OUTGOING, snapshot, queue->id, key, outgoing) == 0 ||
 		outgoing_job_mark(table, outgoing, true) == TM_Ok;
 	ExecDropSingleTupleTableSlot(outgoing);
 	return locked;
@@ -113,7 +113,7 @@ outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo 
 	if (key == NULL)
 		return 0;
 	outgoing = store_create_slot(table);
-	id = store_unique_find_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, outgoing);
+	id = store_unique_find_job(table, INDEX_JOB_OUTGOING, snapshot, queue->id, key, outgoing);
 	if (id != 0 &&
 		!outgoing_job_blocks_successor(queue, outgoing, slot_text(job, Anum_job_group_key)))
 		id = 0;

@@ -89,7 +89,7 @@ unique_key_prepare_lookups(UniqueKeyContext *ctx, int nkeys)
 
 	ctx->has_dead_jobs = store_keys_may_exist(ctx->dead_letter, INDEX_DEAD_LETTER_KEY, queue_id);
 	ctx->has_outgoing_jobs =
-		store_keys_may_exist(ctx->lookup.job_table, INDEX_JOB_LEAVING, queue_id);
+		store_keys_may_exist(ctx->lookup.job_table, INDEX_JOB_OUTGOING, queue_id);
 	ctx->has_reservations =
 		store_keys_may_exist(ctx->unique_window, INDEX_UNIQUE_WINDOW_PKEY, queue_id);
 }
@@ -116,7 +116,7 @@ unique_key_find_conflicts(UniqueKeyContext *ctx, const text *key)
 		conflicts->dead_job_id = 0;
 	if (ctx->has_outgoing_jobs)
 		conflicts->outgoing_job_id = store_unique_find_job(
-			ctx->lookup.job_table, INDEX_JOB_LEAVING, snapshot, queue_id, key, ctx->outgoing_row);
+			ctx->lookup.job_table, INDEX_JOB_OUTGOING, snapshot, queue_id, key, ctx->outgoing_row);
 	if (ctx->has_reservations && ctx->redriven_job_id == 0)
 		conflicts->reservation =
 			store_window_find(ctx->unique_window, snapshot, queue_id, key, clock_now());
