@@ -15,7 +15,8 @@ import (
 var (
 	errWaitInChunk = errors.New("a bulk handler cannot wait for signals or child jobs: use a " +
 		"regular handler")
-	errPredecessorFailed = fmt.Errorf("an earlier job in the same group failed: %w", ErrLost)
+	// %.0w wraps ErrLost without its text, which would name the wrong cause.
+	errPredecessorFailed = fmt.Errorf("an earlier job in the same group failed%.0w", ErrLost)
 )
 
 // HandleMany registers a bulk handler, which processes a chunk of jobs in one call.

@@ -122,7 +122,7 @@ func (l *leaseTracker) scheduleChecks(job *Job) {
 // deadlineTimer, which may not have fired yet if the process was frozen. The caller must hold mu.
 func (l *leaseTracker) abortIfExpired(job *Job, now time.Time) {
 	if job.abortReason == "" && (!now.Before(job.leaseExpiresAt) || job.isOverdue(now)) {
-		job.log(l.log.Warn, "was not started because its lease expired")
+		job.log(l.log.Warn, "was not started because its lease or timeout expired")
 		job.abort(AbortStop)
 	}
 }

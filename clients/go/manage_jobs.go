@@ -161,8 +161,11 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 			return job, err
 		}
 		if waitFor(ctx.Done(), delay, nil) {
-			return nil, fmt.Errorf("jobq: job %d is still %s: %w. %s",
-				id, job.State, ctx.Err(), timeoutAdvice(job))
+			err := fmt.Errorf("jobq: job %d is still %s: %w", id, job.State, ctx.Err())
+			if errors.Is(err, context.DeadlineExceeded) {
+				err = fmt.Errorf("%w. %s", err, timeoutAdvice(job))
+			}
+			return nil, err
 		}
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Delay sets how long to wait before the job can start. The default is no delay. It cannot be
-// combined with [RunAt].
+// Delay sets how long to wait before the job can start. The default is no delay. It overrides an
+// earlier [RunAt].
 func Delay(d time.Duration) ChildOption {
 	return setStartTime("delay", "interval", formatInterval(d))
 }
 
-// RunAt sets the earliest time at which the job can start. A past time means now. It cannot be
-// combined with [Delay].
+// RunAt sets the earliest time at which the job can start. A past time means now. It overrides an
+// earlier [Delay].
 func RunAt(t time.Time) ChildOption {
 	return setStartTime("run_at", "timestamptz", t.Format(time.RFC3339Nano))
 }

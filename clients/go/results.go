@@ -313,7 +313,7 @@ func (r *resultWriter) handleResponse(o *operation, resp operationResponse) {
 		o.job.log(r.log.Error, "failed permanently and is now dead")
 	case resp.status == statusBlocked:
 		o.job.log(r.log.Error, "failed permanently and is now dead; group "+o.job.GroupKey+
-			" is blocked until you call UnblockGroup")
+			" is blocked until you call jobq.unblock_group()")
 	}
 	r.leases.remove(o.job)
 }

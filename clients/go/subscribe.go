@@ -140,7 +140,7 @@ func checkEventsEnabled(ctx context.Context, db DB, queue string, events []Event
 		return withHint(err)
 	}
 	notEnabledError := func(what, remedy string) error {
-		return fmt.Errorf("jobq: queue %q does not report %s: to enable reporting, call "+
+		return fmt.Errorf("jobq: queue %q does not report %s: its owner can enable reporting with "+
 			"CreateQueue(ctx, db, %q, %s)",
 			queue, what, queue, remedy)
 	}

@@ -117,8 +117,8 @@ check_queue_is_empty(const text *name, int32 queue_id)
 						errmsg("cannot drop queue \"%s\" because it still has jobs",
 							   text_to_cstring(name)),
 						errdetail("The queue contains %s.", detail.data),
-						errhint("To permanently delete the jobs, call jobq.purge_queue() first or "
-								"pass force => true.")));
+						errhint("To permanently delete the jobs along with the queue, pass "
+								"force => true.")));
 }
 
 /* Delete the queue's rows from the given table. Requires spi_begin(). */

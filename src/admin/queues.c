@@ -479,8 +479,9 @@ name_is_taken(const text *name, bool any_owner)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("queue \"%s\" belongs to another role", text_to_cstring(name)),
 						errdetail("The owner can read and modify every job in the queue."),
-						errhint("Choose another name. If you trust the owner, use "
-								"on_conflict => 'keep', or jobq.alter_queue().")));
+						errhint("Choose another name. If you trust the owner, pass "
+								"on_conflict => 'keep' to use the queue as is, or change it "
+								"with jobq.alter_queue().")));
 	return true;
 }
 

@@ -99,7 +99,7 @@ guc_init(void)
 		&jobq_async_dequeue, true, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.rescan_interval",
-		"Minimum interval between scans for jobs that dequeuing has overlooked.",
+		"Minimum interval between scans for ready jobs that dequeue has missed.",
 		"0 disables the scans.", &jobq_rescan_interval, 60, 0, 86400, PGC_SIGHUP, GUC_UNIT_S, NULL,
 		NULL, NULL);
 	DefineCustomIntVariable(

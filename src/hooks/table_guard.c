@@ -290,7 +290,7 @@ check_rewrite(Oid relid)
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot rewrite %s while it is in use", qualified_relation_name(relid)),
 				 errdetail("Concurrent jobq calls would not see the rewritten rows."),
-				 errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
+				 errhint("Run VACUUM followed by REINDEX CONCURRENTLY, or use VACUUM FULL.")));
 }
 
 /* Check a newly created or altered object, and raise 0A000 if the change is not allowed. */

@@ -293,8 +293,9 @@ static void
 describe_crashes(ExplainJobState *es)
 {
 	int crashes = get_int_column(es, JOB_CRASHES);
-	const char *count =
-		crashes == 1 ? "a worker crash" : psprintf("%d consecutive worker crashes", crashes);
+	const char *count = crashes == 1
+							? "a worker crash or lost lease"
+							: psprintf("%d consecutive worker crashes or lost leases", crashes);
 
 	if (crashes == 0 || es->job->location == JOB_IS_FINISHED)
 		return;

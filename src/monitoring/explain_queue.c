@@ -227,10 +227,11 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	else if (jobq_shared->worker_slots_full)
 		reason_add(list, "no_executor",
 				   "Cannot start an executor because all background worker slots are in use."
-				   " Raise max_worker_processes.");
+				   " Raise max_worker_processes and restart the server.");
 	else if (count.nfree == 0 && count.num_unassigned == 0)
 		reason_add(list, "no_executor",
-				   "All executors are busy. Consider raising jobq.max_executors (currently %d).",
+				   "All executors are busy. Consider raising jobq.max_executors (currently %d),"
+				   " which requires a server restart.",
 				   jobq_max_executors);
 	else if (allowed > 0 && executor_share_capacity(queue->slot) == 0)
 		reason_add(list, "no_executor",

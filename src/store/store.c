@@ -189,10 +189,11 @@ store_close(StoreTable *t)
 TupleTableSlot *
 store_insert_slot(StoreTable *t, int n)
 {
-	TupleTableSlot *slot = t->insert_slots[n];
+	TupleTableSlot *slot;
 
 	Assert(n >= 0 && n < STORE_BATCH_SIZE);
 
+	slot = t->insert_slots[n];
 	if (slot == NULL)
 		slot = t->insert_slots[n] =
 			MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsVirtual);

@@ -128,7 +128,8 @@ function checkCharacters(value: unknown, path: string): void {
 	if (typeof value === 'string') {
 		const [found] = /[\0\p{Surrogate}]/u.exec(value) ?? [];
 		if (found === undefined) return;
-		const description = found === '\0' ? 'a NUL character' : 'a lone surrogate (half an emoji)';
+		const description =
+			found === '\0' ? 'a NUL character' : 'a lone surrogate (half of a split character)';
 		throw new TypeError(`${path} contains ${description}, which PostgreSQL cannot store`);
 	}
 	if (Array.isArray(value)) {

@@ -406,7 +406,7 @@ export class ResultWriter implements JobWriter {
 		else if (status === 'dead' || status === 'blocked') {
 			const suffix =
 				status === 'blocked'
-					? `; group ${run.groupKey} is blocked until you call unblockGroup()`
+					? `; group ${run.groupKey} is blocked until you call jobq.unblock_group()`
 					: '';
 			this.#log.job('error', run, `failed permanently and is now dead${suffix}`);
 		} else if ((status === 'lost' || status === 'out_of_order') && !run.leaseGone) {

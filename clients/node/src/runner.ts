@@ -233,7 +233,7 @@ export class JobRunner {
 		if (run.abortReason !== null)
 			throw new Error('the job was aborted before its handler started');
 		if (run.timeLeft() > 0) return;
-		this.#log.job('warn', run, 'was not started because its lease expired');
+		this.#log.job('warn', run, 'was not started because its lease or timeout expired');
 		throw new Snooze('0');
 	}
 

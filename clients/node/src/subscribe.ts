@@ -150,7 +150,7 @@ function checkEventsEnabled(
 	const name = inspect(queue);
 	throw new Error(
 		`queue "${queue}" does not report ${missing.join(', ') || 'any events'}: ` +
-			`to enable reporting, call createQueue(db, ${name}, { ${settings.join(', ')} })`,
+			`its owner can enable reporting with createQueue(db, ${name}, { ${settings.join(', ')} })`,
 	);
 }
 

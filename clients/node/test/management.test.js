@@ -64,7 +64,7 @@ test('using a queue that does not exist yet does not abort the transaction', asy
 	t.after(() => client.end());
 	await client.query('BEGIN');
 	const job = jobq.defineJob('any', { queue: 'unused' });
-	await assert.rejects(jobq.subscribe(client, job.queue), /call createQueue/);
+	await assert.rejects(jobq.subscribe(client, job.queue), /with createQueue/);
 	await jobq.runAll(client, [job]);
 	assert.deepEqual(await jobq.enqueued(client, job), []);
 });

@@ -114,7 +114,7 @@ function slowdownPanel({ names }) {
 						key: joinWithDots(n.queue, n.key),
 						severity: 'notice',
 						since: n.slower,
-						title: `${n.key ?? 'Unnamed jobs'} in ${n.queue} became slower`,
+						title: `${n.key ?? 'Unnamed jobs'} in ${n.queue} slowed down`,
 						detail:
 							`A typical job now takes about ${formatDuration(n.run_after)}, ` +
 							`up from ${formatDuration(n.run_before)}.`,

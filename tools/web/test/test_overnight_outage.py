@@ -116,7 +116,7 @@ def check_overview(page, night):
     }
     assert shown == {n: [night.completed[n], failed[n], dead[n]] for n in night.completed | failed}
 
-    [slowdown] = page.find_all("row", "became slower")
+    [slowdown] = page.find_all("row", "slowed down")
     earliest, latest = re.findall(r"\d\d:\d\d", slowdown.text)
     assert "send_email" in slowdown.text and "07:00" <= earliest <= "07:10" <= latest <= "07:20"
 

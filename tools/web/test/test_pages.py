@@ -1409,7 +1409,7 @@ def test_common_on_call_questions_are_answered_within_two_clicks(web, open_page)
     workflow = load_sample_history(web, SAMPLE_MINUTES)
     page = open_page()
     # Which kind of job became slow, and when?
-    assert "since" in page.get("row", "translate_page in llm became slower").text
+    assert "since" in page.get("row", "translate_page in llm slowed down").text
     row = page.get("row", "slower since")
     assert re.match(r"translate_page\s+slower since.*llm", row.text, re.S), row.text
     assert "mail" in page.get("row", "send_receipt").text

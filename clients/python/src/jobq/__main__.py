@@ -73,7 +73,11 @@ def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("--prefetch", type=int, metavar="N", help="maximum jobs to prefetch (default: 1000)")
     add("--groups", choices=["big", "small"], help="run only jobs in big groups, or only the rest")
-    add("--session-liveness", action="store_true", help="release groups on disconnect")
+    add(
+        "--session-liveness",
+        action="store_true",
+        help="release this worker's group leases if its connection drops",
+    )
     add("--poll", action="store_true", help="poll once a second instead of waiting on the server")
     add("--until-empty", action="store_true", help="exit when no job is ready")
     add("--max-jobs", type=_parse_positive_int, metavar="N", help="exit after N jobs")

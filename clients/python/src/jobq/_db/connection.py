@@ -133,10 +133,8 @@ class Connection:
         self.overrides_isolation = False  # the session default is stricter than READ COMMITTED
         self.session_liveness = False  # release our groups as soon as the session disconnects
         self._pooler_detected = False  # an error revealed a pooler that the PID check missed
-        self._prepared_statements: dict[
-            str, bytes
-            # Maps SQL text to the name of its prepared statement in this session.
-        ] = {}
+        # Maps SQL text to the name of its prepared statement in this session.
+        self._prepared_statements: dict[str, bytes] = {}
 
     @property
     def connected(self) -> bool:

@@ -333,7 +333,7 @@ class JobRun:
     def can_start(self, now: float) -> bool:
         """Whether the handler may start. Aborts the job if its lease or deadline has expired."""
         if self.abort_reason is None and now >= self.next_deadline():
-            self.log(logging.WARNING, "was not started because its lease expired")
+            self.log(logging.WARNING, "was not started because its lease or timeout expired")
             self.abort_reason = "stop"
         return self.abort_reason is None
 

@@ -134,7 +134,7 @@ def _check_events_enabled(
         settings.append("alert_dead=1")
     raise ValueError(
         f'queue "{queue}" does not report {", ".join(missing) or "any events"}:'
-        f" to enable reporting, call create_queue(db, {', '.join(settings)})"
+        f" its owner can enable reporting with create_queue(db, {', '.join(settings)})"
     )
 
 

@@ -289,7 +289,7 @@ class ResultWriter(threading.Thread):
                 run.log(
                     logging.ERROR,
                     "failed permanently and is now dead; group %s is blocked until you call"
-                    " unblock_group()",
+                    " jobq.unblock_group()",
                     run.group_key,
                 )
         return to_resend
