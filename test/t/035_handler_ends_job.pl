@@ -239,7 +239,7 @@ subtest 'no worker slot is free for an executor' => sub {
 		"SELECT count(*) = 1 FROM jobq.explain_job($id)
 			WHERE message
 				LIKE '%Cannot start an executor because all background worker slots are in use. '
-					'Raise max_worker_processes.%'",
+					'Raise max_worker_processes %'",
 		'explain_job() reports the lack of worker slots');
 	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}),
 		'0', 'jobq_executors_free is 0 without worker slots');
