@@ -350,7 +350,7 @@ privileges_require_queue(const text *name, uint32 privileges)
 					privileges == PRIVILEGE_OWNER
 						? errhint("Check the queue name. Only the queue's owner can perform this "
 								  "operation.")
-						: errhint("Check the queue name, or ask the queue's owner to grant you the "
+						: errhint("Check that the queue exists, and ask its owner to grant you the "
 								  "\"%s\" privilege with jobq.grant_queue().",
 								  privilege_name(privileges))));
 	return NULL; /* keep compiler quiet */
