@@ -409,7 +409,9 @@ jobq_adopt(PG_FUNCTION_ARGS)
 		write_identity(MyDatabaseId);
 		write_origin();
 		spi_begin(&scope);
-		schema_usage_grant(NULL); /* in case of pg_restore --no-privileges */
+
+		/* Grant schema USAGE again, in case the dump was restored with --no-privileges. */
+		schema_usage_grant(NULL);
 		report_unconfirmed_handlers();
 		spi_end(&scope);
 		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);

@@ -482,7 +482,11 @@ drop_queue_delete_jobs(QueueInfo *queue)
 	spi_force_index_scans();
 	delete_tickets(queue_id, jobs);
 	delete_groups(queue_id);
-	/* A transaction that held a group lock may have committed a recheck request meanwhile. */
+
+	/*
+	 * Delete tickets again. A transaction that had one of the groups locked may have committed a
+	 * new ticket (a recheck request) in the meantime.
+	 */
 	delete_tickets(queue_id, jobs);
 	delete_job_rows(queue, jobs);
 	delete_queue_rows("group_rate", queue_id);
@@ -502,8 +506,10 @@ typedef struct DropQueueState
 	text *name;
 	int32 id;
 	bool force;
-	int lock_timeout_ms;   /* lock timeout for the current attempt */
-	bool retry_on_timeout; /* is our timeout in effect, rather than the user's? */
+	int lock_timeout_ms; /* lock timeout for the current attempt */
+
+	/* True if lock_timeout_ms is in effect, rather than the user's own lock_timeout. */
+	bool retry_on_timeout;
 } DropQueueState;
 
 /*

@@ -175,7 +175,10 @@ delete_finished_job(JobAdminState *admin, int64 id)
 	return true;
 }
 
-/* If the finished job is dead, mark it outdated. Returns false if it was concurrently modified. */
+/*
+ * Cancel a finished job if it is dead, by setting its "outdated" flag. Returns false if the job was
+ * concurrently modified.
+ */
 static bool
 cancel_if_dead(JobAdminState *admin, int64 id)
 {
@@ -527,7 +530,10 @@ wake_job(JobAdminState *admin, Snapshot snapshot, int64 id)
 
 	if (blocked_by_key)
 	{
-		/* Delete the dependencies now. The job stays pending, so the commit would keep them. */
+		/*
+		 * Dependency rows are normally deleted at commit, but not for a job that stays pending, so
+		 * delete them now.
+		 */
 		dependency_delete_rows(id);
 		store_job_set_run_at(admin->tables.job, admin->job_slot, admin->tables.now);
 		transition_requeue(&admin->tables, admin->queue, admin->job_slot, admin->location.attempt,
@@ -708,9 +714,9 @@ emit_status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuse
 /*
  * run_now(job_ids): make delayed, suspended and pending jobs ready, and redrive dead ones.
  *
- * Returns one row per ID. The status is ok on success, or replayed or pending if the job still has
- * something to wait for. Otherwise it gives the reason the job was skipped: ready, active,
- * finished, locked, key_taken or not_found.
+ * Returns one row per ID. The status is 'ok' on success. It is 'replayed' or 'pending' if the job
+ * still has something to wait for. Any other status gives the reason the job was skipped: 'ready',
+ * 'active', 'finished', 'locked', 'key_taken' or 'not_found'.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum
@@ -736,8 +742,8 @@ jobq_run_now(PG_FUNCTION_ARGS)
 }
 
 /*
- * delete_jobs(job_ids): delete waiting, finished and dead jobs, waiting for any locks on them.
- * Returns one row per ID, with status ok, active or not_found.
+ * delete_jobs(job_ids): delete waiting, finished and dead jobs. Blocks if another transaction has
+ * one of them locked. Returns one row per ID, with status 'ok', 'active' or 'not_found'.
  */
 PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum

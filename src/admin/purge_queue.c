@@ -170,7 +170,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
 		if (state != COUNT_READY && row.not_before == 0)
-			break; /* all later jobs are ready too */
+			break; /* this job and all later ones are ready */
 		if (backlog_counter(&row) != state || !store_try_delete(backlog, &row.tid, snapshot))
 			continue;
 		xact_add_count(queue, state, -1);
@@ -213,8 +213,8 @@ purge_backlogs(QueueInfo *queue, JobqCounter state, int64 max_jobs)
 }
 
 /*
- * Purge up to max_jobs of the jobs that this transaction would add to their groups at commit.
- * Returns the number of jobs deleted.
+ * Purge up to max_jobs grouped jobs that aren't in a backlog yet, because this transaction won't
+ * add them until it commits. Returns the number of jobs deleted.
  */
 static int64
 purge_deferred_group_jobs(QueueInfo *queue, int64 max_jobs)

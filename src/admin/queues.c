@@ -341,7 +341,9 @@ propagate_settings_change(const text *name)
 	CommandCounterIncrement();
 	queue = queue_by_name(name);
 	cool_down_inherit(queue);
-	xact_add_count(queue, COUNT_DEAD, 0); /* recheck against the new alert_dead */
+
+	/* Adding zero forces the dead job count to be checked against the new alert_dead setting. */
+	xact_add_count(queue, COUNT_DEAD, 0);
 	/* A limit may have been raised, which can also affect other queues that share it. */
 	xact_request_wake_all(queue);
 	spi_begin(&scope);
@@ -485,7 +487,7 @@ name_is_taken(const text *name, bool any_owner)
 	return true;
 }
 
-/* Return true if a and b differ in limit_name or in any of the limits that it shares. */
+/* Return true if a and b have a different limit_name, concurrency limit or rate limit. */
 static bool
 shared_limits_changed(const QueueSettings *a, const QueueSettings *b)
 {
@@ -677,7 +679,10 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	queue_settings_from_args(fcinfo, &specified, &dead_letter_queue);
 	check_dead_letter_privilege(dead_letter_queue);
 
-	/* Avoid locking if nothing would change, since applications call this in their transactions. */
+	/*
+	 * Applications call create_queue() inside their own transactions, so avoid taking locks if
+	 * nothing would change.
+	 */
 	if (on_conflict != CONFLICT_ERROR && name_is_taken(name, keep_existing))
 	{
 		if (keep_existing || (!orphan_can_take_over(name) &&
@@ -888,7 +893,10 @@ jobq_pause_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* resume_queue(queue): resume a paused queue, and clear any cool-down and rate limit debt. */
+/*
+ * resume_queue(queue): resume a paused queue. This also ends any cool-down, and forgives any usage
+ * in excess of the rate limit.
+ */
 PG_FUNCTION_INFO_V1(jobq_resume_queue);
 Datum
 jobq_resume_queue(PG_FUNCTION_ARGS)

@@ -57,11 +57,13 @@ typedef struct RedriveState
 	int64 limit;
 	const text *error_kind; /* filter by error kind, or NULL for all */
 	bool discard_steps;
-	int nkey_conflicts;                /* number of jobs skipped because of unique key conflicts */
-	bool last_job_pending;             /* must the job just inserted wait for an outgoing job? */
+	int nkey_conflicts; /* number of jobs skipped because of unique key conflicts */
+
+	/* True if the job just inserted must wait for an active job with the same unique key. */
+	bool last_job_pending;
 	TupleTableSlot *scratch_slot;      /* for store_lock() and store_fetch_by_id() */
 	Snapshot snapshot;                 /* snapshot used to find the dead letters */
-	const BlockedGroup *blocked_group; /* group's ticket in unblock_group(), else NULL */
+	const BlockedGroup *blocked_group; /* group being unblocked by unblock_group(), or NULL */
 } RedriveState;
 
 /* Return a JSON object's field, or NULL if it is missing. */
@@ -214,7 +216,7 @@ return_to_backlog(RedriveState *state, TupleTableSlot *job)
 
 /*
  * Insert a job row, using a slot obtained from store_insert_slot(). Returns false if another job
- * holds its unique key, or if an in-progress transaction has yet to determine who does.
+ * holds its unique key, or if the key's ownership depends on an in-progress transaction.
  *
  * We process keys in no particular order, so waiting for that transaction could deadlock. Only
  * unblock_group() waits, since it redrives just one job.
@@ -267,8 +269,10 @@ restore_dead_job(RedriveState *state, TupleTableSlot *dead)
 
 	if (unkeyed && !store_try_delete(state->dead_table, &dead->tts_tid, state->snapshot))
 		return NULL;
+
 	/*
-	 * A keyed job stays dead if its key is taken, so just lock the row until the insert succeeds.
+	 * If the job's unique key turns out to be taken, the job must stay dead. So only lock the dead
+	 * letter for now, and delete it once the insert has succeeded.
 	 */
 	if (!unkeyed && store_lock(state->dead_table, &dead->tts_tid, state->snapshot,
 							   state->scratch_slot, LockTupleExclusive, false) != TM_Ok)

@@ -143,9 +143,12 @@ function_has_handler_signature(Oid function)
 }
 
 /*
- * Mark a function's handlers as unconfirmed if the ownership change would make them run as a
- * different role, or if the old or new owner lacks the privileges of the handler's role. If the new
- * owner lacks them, the handler can't run anyway, but a restore with --no-owner would re-enable it.
+ * Handle a change of a function's owner. A handler that uses the function is marked unconfirmed if
+ * it would now run as a different role, or if the old or new owner lacks the privileges of the
+ * handler's role.
+ *
+ * If the new owner lacks those privileges, the handler already can't run. We mark it anyway,
+ * because a restore with --no-owner would otherwise re-enable it.
  */
 static void
 process_owner_change(const FunctionOwnerChange *change)

@@ -271,7 +271,11 @@ static void
 sync_or_defer(const OwnedTable *table, Oid role)
 {
 	xact_call_begin(installation_db_slot());
-	/* In another extension's script, a grant would become one of the type's initial privileges. */
+
+	/*
+	 * Always defer while another extension's script is running, because PostgreSQL would record our
+	 * grant as one of the row type's initial privileges.
+	 */
 	if (creating_extension || sync_role(table, role) != ROLE_SYNC_DONE)
 		scheduler_request_task(TASK_SYNC_ROLE_DEPENDENCIES, DT_NOBEGIN);
 	xact_call_end(false);

@@ -44,7 +44,9 @@ enum
 	ARG_JITTER,
 	ARG_ENABLED,
 	ARG_ON_CONFLICT,
-	PARAM_OWNER = ARG_ON_CONFLICT, /* reuses a position that the SQL doesn't need */
+
+	/* The SQL statements don't use on_conflict, so its position is reused for the owner. */
+	PARAM_OWNER = ARG_ON_CONFLICT,
 	ARG_JOB_NAME,
 	ARG_PRIORITY,
 	ARG_EXPIRES_IN,
@@ -84,11 +86,14 @@ typedef struct ScheduleDefinition
 /* Information about an existing schedule with the same name. */
 typedef struct ExistingSchedule
 {
-	bool unchanged;        /* same settings as requested, and not broken */
-	bool enabled;          /* will it be enabled after this call? */
-	bool timing_unchanged; /* enabled, not broken, and same cron and time zone */
-	TimestampTz next_run;  /* DT_NOEND if none */
-	TimestampTz last_run;  /* DT_NOBEGIN if none */
+	/* True if the settings already match the request, and next_run doesn't need repair. */
+	bool unchanged;
+	bool enabled; /* will it be enabled after this call? */
+
+	/* True if enabled with the same cron and time zone, and next_run doesn't need repair. */
+	bool timing_unchanged;
+	TimestampTz next_run; /* DT_NOEND if none */
+	TimestampTz last_run; /* DT_NOBEGIN if none */
 	int64 version;
 } ExistingSchedule;
 
@@ -204,7 +209,10 @@ read_definition(FunctionCallInfo fcinfo, ScheduleDefinition *def)
 	check_job_args(fcinfo, queue);
 }
 
-/* The enabled argument takes effect only when its value changes, and never overrides a pause. */
+/*
+ * Query that fills in an ExistingSchedule. The "enabled" argument ($9) takes effect only if it
+ * differs from the previous schedule() call's value, and it never overrides a pause.
+ */
 #define FIND_EXISTING_SQL                                                              \
 	"SELECT (" SCHEDULE_COLUMNS_SQL ") IS NOT DISTINCT FROM (" SCHEDULE_PARAMS_SQL ")" \
 	" AND (next_run IS NOT NULL OR finished OR NOT enabled),"                          \

@@ -125,7 +125,9 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 	}
 	(void) spi_run(&clear_tables, NULL, NULL);
 	spi_end(&scope);
-	test_transaction_stash_actions(); /* these actions refer to deleted jobs */
+
+	/* Don't apply deferred group and dependency actions at commit, since their jobs are gone. */
+	test_transaction_stash_actions();
 	scheduler_request_task(TASK_RECOUNT_JOBS, DT_NOBEGIN);
 	xact_call_end(false);
 	PG_RETURN_VOID();

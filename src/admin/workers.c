@@ -52,7 +52,7 @@ set_draining(StoreTable *lease_table, Lease *row, bool draining)
 	return true;
 }
 
-/* Return true if this is a lease on an ordered group, which excludes other workers. */
+/* Return true if the lease is on an ordered group, which only one worker can hold at a time. */
 static bool
 is_ordered_group_lease(const Lease *row)
 {

@@ -132,7 +132,10 @@ emit_outcome_row(ReturnSetInfo *rsinfo, OutcomeLookup *search, Snapshot snapshot
 	MemberFlags member;
 	bool has_member_row = store_member_find(snapshot, waiter_id, id, &member);
 
-	/* A job once recorded as unknown stays unknown, even if an outcome has been committed since. */
+	/*
+	 * If the job's outcome was unknown when it was first awaited, keep reporting it as unknown,
+	 * even if an outcome has been committed since.
+	 */
 	if (!member.unknown && outcome_find(search, snapshot, id))
 	{
 		state = store_outcome_name(search->outcome);
@@ -219,7 +222,11 @@ jobq_await(PG_FUNCTION_ARGS)
 			break;
 		store_release_snapshot(snapshot);
 	}
-	/* If this job was cancelled, report that instead: it may be why its children finished. */
+
+	/*
+	 * If all the awaited jobs have finished, return their outcomes. But if the awaiting job has
+	 * been cancelled, report the cancellation instead, since that may be why its children finished.
+	 */
 	if (deps.ndeps == 0 && extend_peek_status(job_id, token) != ITEM_CANCEL_REQUESTED)
 	{
 		ids = arg_int64_array(fcinfo, 2, "job_ids", 0, &n);

@@ -114,7 +114,11 @@ claim_from_queues(DequeueState *state)
 		nclaimed += n;
 		nclaimed_for_name += n;
 	}
-	/* CALL wait() may have reported a queue that the loop above never reached. */
+
+	/*
+	 * CALL wait() can leave it to the next claim to hand the shared timer over to another waiter.
+	 * Do that for every queue, including any that the loop above didn't reach.
+	 */
 	for (int i = 0; i < state->queue_set.nqueues; i++)
 		if (state->queue_set.queues[i]->slot)
 			queue_waiters_finish_handover(&state->queue_set.queues[i]->slot->waiters);
@@ -137,7 +141,10 @@ retry_claim(void *arg)
 {
 	DequeueState *state = arg;
 
-	/* Draining a worker wakes all sessions, so giving up here doesn't swallow a wake-up. */
+	/*
+	 * Stop waiting if the worker has been drained. We needn't pass our wake-up on to another
+	 * session, because draining a worker wakes them all.
+	 */
 	if (!worker_may_claim(state))
 		return true;
 	queue_set_resolve(&state->queue_set);

@@ -467,7 +467,11 @@ enqueue_after_lookup_awaited(Snapshot snapshot, int64 waiter_id, int64 *ids, int
 		MemberFlags member;
 
 		CHECK_FOR_INTERRUPTS();
-		/* Check privileges only on the first reference, since the queue may be dropped later. */
+
+		/*
+		 * Check privileges only the first time that the waiter references this job, since the job's
+		 * queue may have been dropped by the next time.
+		 */
 		if (!store_member_find(snapshot, waiter_id, ids[i], &member))
 		{
 			if (known)
@@ -604,8 +608,9 @@ void
 enqueue_after_insert_rows(const DependencySpec *spec, QueueInfo *queue, const int64 *ids, int n)
 {
 	int64 min_job_id = PG_INT64_MAX;
-	int rows_per_job =
-		Max(spec->nreferenced, spec->ndeps); /* member or dependency rows, whichever is more */
+
+	/* Each job gets both member and dependency rows. The limit applies to the larger count. */
+	int rows_per_job = Max(spec->nreferenced, spec->ndeps);
 	int nunfinished = 0;
 
 	if (n == 0 || !spec->specified)
@@ -633,7 +638,11 @@ enqueue_after_insert_rows(const DependencySpec *spec, QueueInfo *queue, const in
 		dependency_record_action(DEP_ACTION_CHECK_READY, ids[i], 0);
 	if (spec->batch_id != 0)
 		dependency_watch_queue(queue, false);
-	/* If we wrote the batch's row, no one else can finish it, so skip the commit-time check. */
+
+	/*
+	 * Arrange to check at commit that the batch is still pending. That is unnecessary if this
+	 * transaction wrote the batch callback's row, since no one else can then finish the batch.
+	 */
 	if (spec->batch_id != 0 && !spec->batch_in_own_xact)
 		dependency_record_action(DEP_ACTION_ADD_MEMBER, spec->batch_id, ids[0]);
 }

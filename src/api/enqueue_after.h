@@ -21,13 +21,22 @@ typedef struct DependencySpec
 	int ndeps;                /* number of referenced jobs that are known but not completed */
 	int64 *dep_ids;           /* their IDs */
 	JobOutcome *dep_outcomes; /* outcome of each, or OUTCOME_NONE if we must wait for it */
-	bool *dep_in_own_xact;    /* true if we enqueued it, so it can't finish concurrently */
-	int64 batch_id;           /* batch to add the jobs to, or 0 */
+
+	/* For each job, true if this transaction enqueued it, so that it can't finish concurrently. */
+	bool *dep_in_own_xact;
+	int64 batch_id; /* batch to add the jobs to, or 0 */
 	int32 batch_queue_id;
-	bool batch_is_parent;   /* batch_id is a spawn() parent, which waits only in await() */
+
+	/* True if batch_id is a job that called spawn(). It waits for its children only in await(). */
+	bool batch_is_parent;
 	bool batch_in_own_xact; /* this transaction wrote the batch callback's row */
-	int64 wait_seq;         /* dependency.since for await(); 0 for new jobs, which use their IDs */
-	bool snapshot_stale;    /* lookup must be retried with a newer snapshot */
+
+	/*
+	 * Sequence number that marks the start of an await(), stored in dependency.since. It is 0 for
+	 * new jobs, whose IDs serve the same purpose.
+	 */
+	int64 wait_seq;
+	bool snapshot_stale; /* lookup must be retried with a newer snapshot */
 } DependencySpec;
 
 extern void enqueue_after_parse_args(FunctionCallInfo fcinfo, int argno, bool opens_batch,

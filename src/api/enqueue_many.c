@@ -169,13 +169,15 @@ typedef struct EnqueueManyState
 	Datum *costs; /* NULL if no costs were given */
 	bool *cost_nulls;
 	text **group_keys;
-	text **unique_keys; /* if NULL, sorted_keys through ndeadlocks are unused */
-	int64 first_id;     /* first of njobs consecutive IDs */
+
+	/* NULL if no keys were given. The fields from sorted_keys to ndeadlocks are then unused. */
+	text **unique_keys;
+	int64 first_id; /* first of njobs consecutive IDs */
 	int64 *ids;
 	const char **status; /* NULL for jobs that are part of the bulk insert */
 	KeySortItem *sorted_keys;
 	int nkeys;
-	int nkeys_done;             /* leading sorted_keys that need no further lookup */
+	int nkeys_done;             /* number of sorted_keys entries already dealt with */
 	ItemPointerData *tids;      /* TIDs of the inserted job rows */
 	bool enqueued_out_of_order; /* was any job enqueued individually, in key order? */
 	int ndeadlocks;
@@ -293,7 +295,7 @@ typedef struct KeyLookahead
 {
 	text *next_key;
 	bool exhausted;   /* none of our remaining keys are in the index */
-	int nskipped;     /* number of keys answered by the last range scan */
+	int nskipped;     /* number of lookups saved by the last range scan */
 	int backoff_keys; /* keys to look up individually before scanning again */
 } KeyLookahead;
 
@@ -360,7 +362,10 @@ enqueue_individually(EnqueueManyState *state, int job_index)
 	MemoryContextDelete(context);
 }
 
-/* Individually enqueue the jobs through sorted_keys[last], which have already been looked up. */
+/*
+ * Enqueue the remaining jobs one at a time, up to and including sorted_keys[last]. Their keys must
+ * already have been looked up.
+ */
 static void
 enqueue_keys_up_to(EnqueueManyState *state, int last)
 {

@@ -147,7 +147,9 @@ enqueue_parse_args(FunctionCallInfo fcinfo, const char *function_name, bool open
 		arg_interval(fcinfo, ARG_UNIQUE_FOR, "unique_for", 0, 1000, JOBQ_MAX_DELAY_USECS);
 	check_unique_key_given(fcinfo, tmpl);
 
-	/* Looking up dependencies records state that a rollback must clean up. */
+	/*
+	 * Call this first, because the dependency lookup records state that a rollback must clean up.
+	 */
 	xact_call_begin(tmpl->db);
 	parse_dependency_args(fcinfo, opens_batch, tmpl);
 	check_starts_before_expiry(tmpl);
@@ -342,8 +344,9 @@ key_owner_is_batch_member(const UniqueKeyContext *unique, int64 batch, int64 own
 }
 
 /*
- * Raise 42710 if a job that duplicates owner_id cannot be silently dropped: either on_conflict is
- * 'error', or the job belongs to a batch or parent that would not wait for the existing job.
+ * Check whether a new job can be silently dropped as a duplicate of owner_id. Raises 42710 if
+ * on_conflict is 'error', or if the new job belongs to a batch or parent that would not wait for
+ * the existing job.
  *
  * "unique" is the context that looked up the key, or NULL if the duplicate is within the same
  * enqueue_many() call.

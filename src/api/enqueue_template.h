@@ -54,7 +54,9 @@ typedef struct JobTemplate
 	Interval *timeout;
 	Interval *group_lease;
 	OnConflict on_conflict;
-	int64 max_delay;  /* latest start of a replaced job, in usecs after its first enqueue */
+
+	/* Replacing a job can postpone it to at most this many usecs after it was first enqueued. */
+	int64 max_delay;
 	int64 unique_for; /* in usecs, or 0 if not specified */
 	DependencySpec deps;
 	TimestampTz run_at;   /* requested start time, even for pending jobs */

@@ -44,9 +44,10 @@ typedef struct UniqueEnqueueState
 } UniqueEnqueueState;
 
 /*
- * Return a copy of the job template, with its start time adjusted for max_delay, for any
- * reservation on the key, and for an outgoing job that must finish first. "created" is when the job
- * was first enqueued.
+ * Return a copy of the job template, with its start time adjusted for max_delay and for any
+ * unique_for reservation on the key. The job is made pending if a superseded or cancelled job with
+ * the same key is still running and must finish first. "created" is when the job was first
+ * enqueued.
  */
 static JobTemplate
 adjust_start_time(const UniqueEnqueueState *state, TimestampTz created, bool pending)

@@ -34,7 +34,7 @@
 #include "transaction/scheduler_request.h"
 #include "transaction/xact.h"
 
-/* Retry limit (per call) and delay for leases that are both expired and locked. */
+/* If an expired lease is locked, we sleep briefly and retry. The retry limit is per call. */
 #define MAX_EXTEND_RETRIES 50
 #define EXTEND_RETRY_DELAY_USECS 2000
 
@@ -176,9 +176,10 @@ try_lock_lease(StoreTable *leases, LeaseEntry *entry, StoreTable *job_table, int
 	store_guard_acquire(leases, row->token);
 	in_use = TransactionIdIsValid(store_get_blocking_xid(leases, &row->tid, LEASE_EXCLUSIVE)) ||
 			 has_locked_job(entry, job_table);
+
 	/*
-	 * No one can start reclaiming the lease while we hold the guard, so it is safe to extend it in
-	 * shared memory even if it has expired.
+	 * The lock taken by store_guard_acquire() keeps anyone from starting to reclaim the lease, so
+	 * it is safe to extend the lease in shared memory even if it has expired.
 	 */
 	if (!in_use || !store_can_lock(leases, &row->tid, LEASE_NO_KEY_UPDATE) ||
 		(set_item_statuses(entry, job_table) > 0 &&
@@ -205,8 +206,9 @@ extend_locked_lease(StoreTable *leases, const Lease *row, TimestampTz until, boo
 		Lease newest = *row;
 
 		/*
-		 * The lock holder may have extended the lease without committing yet. If it rolls back now,
-		 * the guard keeps the lease from being reclaimed.
+		 * The transaction that has the row locked may have extended the lease without committing
+		 * yet. Take the guard lock, so that the lease can't be reclaimed under us if that
+		 * transaction rolls back now.
 		 */
 		store_guard_acquire(leases, row->token);
 		store_lease_merge_uncommitted(leases, &newest);
@@ -350,7 +352,8 @@ extend_lease(LeaseList *list, LeaseEntry *entry, StoreTable *job_table, int64 le
 
 /*
  * Extend the items' leases and set each item's status. Returns true if an asynchronous commit is
- * safe. It isn't if we told a worker to release a group, since that must survive a crash.
+ * safe. If we told a worker to release a group, we return false, because the record of that request
+ * must survive a crash.
  */
 static bool
 extend_leases(LeaseItem *items, int n, int64 lease_usecs)

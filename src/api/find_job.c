@@ -37,9 +37,10 @@ find_reservation(Snapshot snapshot, const QueueInfo *queue, const text *key)
 }
 
 /*
- * find_job(queue, unique_key): return the ID of the key's owner, falling back to its outgoing job
- * and then to the job that has it reserved. Returns null if there is none. Any privilege on the
- * queue suffices, since enqueueing the same key would reveal the ID anyway.
+ * find_job(queue, unique_key): return the ID of the job that owns the key. Failing that, return a
+ * superseded or cancelled job with this key that is still running, or else the job that has
+ * reserved the key through unique_for. Returns null if there is none. Any privilege on the queue
+ * suffices, since enqueueing the same key would reveal the ID anyway.
  *
  * We use a fresh snapshot, to match the functions that the ID will be passed to. The function is
  * nevertheless declared STABLE so that it can be used in an index condition.

@@ -354,8 +354,8 @@ complete_many_common(FunctionCallInfo fcinfo, int *n)
 
 /*
  * complete_many(job_ids, tokens, results): bulk form of complete(). Returns a (job_id, status) row
- * for each job, in input order. The status is ok, already, lost, out_of_order or result_too_large.
- * In the last two cases, the job stays active.
+ * for each job, in input order. The status is 'ok', 'already', 'lost', 'out_of_order' or
+ * 'result_too_large'. In the last two cases, the job stays active.
  *
  * Errors: 22023 if the arrays differ in length; 22004 for a null job ID; 25006 in a read-only
  * transaction.
@@ -409,10 +409,11 @@ jobq_complete_many_json(PG_FUNCTION_ARGS)
 
 /*
  * fail_many(job_ids, tokens, error, retry_in, errors, retry_ins, retries): bulk form of fail(). The
- * last three arrays supply per-job values; nulls default to error, retry_in and true, respectively.
+ * last three arguments are arrays of per-job values. A null in errors or retry_ins falls back to
+ * the error or retry_in argument, and a null in retries means true.
  *
- * Besides the results of fail(), the status can be lost, out_of_order or ok. A status of ok means
- * that the job was just returned to the backlog, because an earlier job in its group lease failed.
+ * Each status is one of fail()'s results, or 'lost', 'out_of_order' or 'ok'. 'ok' means that the
+ * job was merely returned to the backlog, because an earlier job in its group lease failed.
  */
 Datum
 jobq_fail_many(PG_FUNCTION_ARGS)
@@ -429,7 +430,7 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 
 /*
  * release_many(job_ids, tokens, delay, reason, no_handler): bulk form of release(). Each status is
- * ok, cancelled, lost or out_of_order.
+ * 'ok', 'cancelled', 'lost' or 'out_of_order'.
  */
 Datum
 jobq_release_many(PG_FUNCTION_ARGS)

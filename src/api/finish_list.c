@@ -69,7 +69,7 @@ no_handler_delay(TupleTableSlot *job, TimestampTz now)
 	return (int64) pg_prng_uint64_range(&pg_global_prng_state, min_delay, 2 * min_delay);
 }
 
-/* Return the default reason for a no_handler release. */
+/* Return the default reason for a job that was released with no_handler => true. */
 static text *
 no_handler_reason(TupleTableSlot *job)
 {
@@ -176,7 +176,10 @@ complete_job(const FinishRequest *request, JobTables *tables, QueueInfo *queue, 
 	return ITEM_OK;
 }
 
-/* Cancel a superseded or cancel-requested job, instead of failing, releasing or suspending it. */
+/*
+ * Cancel a job that has been superseded or has a cancellation request. This takes the place of
+ * failing, releasing or suspending it.
+ */
 static LeaseItemStatus
 cancel_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const LeaseItem *item,
 		   const JobAttempt *attempt)

@@ -21,7 +21,11 @@ typedef struct FinishRequest
 	const text *reason;        /* release: the worker's explanation, or NULL */
 	bool no_handler;           /* release: the worker has no handler for the jobs */
 	TimestampTz suspend_until; /* release: if nonzero, suspend the job until this time */
-	/* complete: when the in-database handler started (later than the lease), or 0 */
+
+	/*
+	 * For FINISH_COMPLETE, the time when the in-database handler started, which is later than the
+	 * start of the lease. 0 if the job wasn't run by such a handler.
+	 */
 	TimestampTz handler_started_at;
 } FinishRequest;
 

@@ -22,8 +22,9 @@
 PG_FUNCTION_INFO_V1(jobq_held_back);
 
 /*
- * _held_back(queues): return the queues where a rate limit could explain an empty claim, that is,
- * those that are rate limited, have ready jobs and are not paused. Raises 22004 for nulls.
+ * _held_back(queues): return the queues that have a rate limit, have ready jobs and are not paused.
+ * If a claim on such a queue returns nothing, the rate limit may be the reason. Raises 22004 for
+ * nulls.
  */
 Datum
 jobq_held_back(PG_FUNCTION_ARGS)

@@ -191,7 +191,8 @@ add_job_to_lease(LeaseBuilder *builder, const Ticket *ticket, TupleTableSlot *jo
 	copy_job_column(values, nulls, DELIVERY_HEADERS, job, Anum_job_headers);
 	values[DELIVERY_PRIORITY] = Int32GetDatum(ticket->priority);
 	values[DELIVERY_ATTEMPT] = Int32GetDatum(ticket->attempt + 1);
-	/* A job can't have earned free attempts before its first run, so skip reading that column. */
+
+	/* A job that has never run can't have been granted extra attempts, so don't look for any. */
 	values[DELIVERY_MAX_ATTEMPTS] =
 		Int32GetDatum(ticket->attempt == 0 ? attempts_allowed(builder->request->queue, job)
 										   : attempts_effective_max(builder->request->queue, job,

@@ -134,7 +134,9 @@ typedef struct SuspendState
 	int32 queue_id;
 	int64 token;
 	SignalOutcome expected_outcome;
-	bool may_block; /* no row locks held on entry, so we can wait for the inbox */
+
+	/* True if we held no row locks on entry, which makes it safe to wait for the inbox lock. */
+	bool may_block;
 	bool cancelled;
 } SuspendState;
 
@@ -161,8 +163,8 @@ lock_active_job(int64 job_id, int64 token, bool for_release)
 }
 
 /*
- * Resolve the wait, or else suspend the job. Returns false if the caller must wait for the inbox
- * lock and retry.
+ * Record the wait's outcome if a signal has arrived or the deadline has passed, and otherwise
+ * suspend the job. Returns false if the caller must wait for the inbox lock and retry.
  */
 static bool
 try_suspend(void *arg)
@@ -213,15 +215,20 @@ resolve_wait_or_suspend(SignalWait *wait, int64 token)
 	{
 		CHECK_FOR_INTERRUPTS();
 		state.expected_outcome = signal_peek_outcome(wait);
-		/* A saved outcome is final, so a replayed wait only needs to validate the lease. */
+
+		/*
+		 * If this wait's outcome has already been saved, it is final, so just validate the lease.
+		 */
 		if (wait->outcome != SIGNAL_WAITING)
 		{
 			require_lease_and_lock_job(wait->job_id, token);
 			return true;
 		}
+
 		/*
-		 * Before reporting a timeout, wait for any sender that holds the inbox lock, since its
-		 * signal may have beaten the deadline. Later senders cannot.
+		 * Before reporting a timeout, wait for any sender that holds the inbox lock, since it may
+		 * have sent its signal before the deadline. Anyone who gets the lock after that is too
+		 * late.
 		 */
 		if (state.may_block && state.expected_outcome == SIGNAL_TIMED_OUT)
 			(void) subtransaction_run(wait_for_inbox_lock, &state, &error);

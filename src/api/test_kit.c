@@ -165,8 +165,9 @@ jobq_next_start(PG_FUNCTION_ARGS)
  * Return the time at which the queues will next have work. The result is now or earlier if a job is
  * active, ready or due, if a schedule is due, or if the scheduler has dependents to resolve.
  *
- * Ready jobs count from the time that the rate limit lets them start, and are ignored in a paused
- * queue. When we are not advancing the clock, a job that can start shortly counts as work now.
+ * A ready job is not counted as work until the rate limit allows it to start, and is ignored if its
+ * queue is paused. When we are not advancing the clock, a job that can start shortly is treated as
+ * if it could start now.
  *
  * We must use a single snapshot, because the transaction that finishes one job can enqueue another.
  */
@@ -218,9 +219,9 @@ get_next_work_time(char **names, int n, bool advance_clock)
 }
 
 /*
- * Return true if the queues have no work up to "until", or right now if until is DT_NOBEGIN. If
- * they are currently idle, advance the clock to their next work, but not past until. Every queue
- * must be visible to the user.
+ * Return true if the queues have no work to do through time "until". Pass DT_NOBEGIN to check only
+ * the present. Otherwise, if the queues are currently idle, we advance the clock to when they next
+ * have work, but no further than "until". Every queue must be visible to the user.
  *
  * We commit before returning, so that the caller can sleep without holding a snapshot or locks.
  */

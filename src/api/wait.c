@@ -44,7 +44,7 @@ PG_FUNCTION_INFO_V1(jobq_wait);
 #define NO_SLOT_POLL_MS 100         /* queue has no shared memory slot */
 #define FALLBACK_POLL_MS 1000       /* queue is paused, or its next due time is unknown */
 #define DUE_TICKET_POLL_MS 50       /* another session is promoting a due ticket */
-#define SUSPECT_POLL_MS 100         /* waiting for suspect quota to free up */
+#define SUSPECT_POLL_MS 100         /* too many suspects are running to claim another */
 #define DRAINED_WORKER_POLL_MS 1000 /* worker is drained */
 
 bool worker_was_drained = false;
@@ -59,10 +59,14 @@ typedef struct WaiterState
 	WaitSet *set;       /* wait set that owns the list, or NULL */
 	QueueInfo **queues; /* NULL if not waiting on queues */
 	int nqueues;
-	long max_sleep_ms;        /* upper limit for each sleep */
-	bool has_slept;           /* may have consumed a wake-up; pass it on after an error */
-	bool owns_timer;          /* see wait_timer_begin_check() */
-	QueueSlot *handover_slot; /* if set, defer timer handover to this queue's next claim */
+	long max_sleep_ms; /* upper limit for each sleep */
+
+	/* True if we may have consumed a wake-up, which we must pass on if an error occurs. */
+	bool has_slept;
+	bool owns_timer; /* see wait_timer_begin_check() */
+
+	/* If set, the next claim on this queue hands the list's timer to another waiter for us. */
+	QueueSlot *handover_slot;
 } WaiterState;
 
 /* Leave the wait list, passing the timer and any unused wake-up to another waiter. */
@@ -141,9 +145,10 @@ queue_recheck_delay_ms(QueueInfo *queue)
 /*
  * After an unsuccessful check, arm the list's timer and return how long this session may sleep.
  *
- * Sessions can share a timer only if they can claim the same jobs. That isn't true of suspects, or
- * of a queue without a slot, which the others may not be waiting for. In those cases we use our own
- * timeout, and wake any sessions that were relying on us.
+ * Sessions can share a timer only if they can claim the same jobs. We can't assume that if we had
+ * to skip suspects, or if one of our queues has no slot, since the other sessions may not be
+ * waiting for that queue. In those cases we use our own timeout, and wake any sessions that were
+ * relying on us.
  */
 static long
 prepare_to_sleep(WaiterState *waiter)
@@ -228,8 +233,10 @@ wait_loop(WaiterState *waiter, int64 usecs, WaitCheckCallback check, void *arg)
 			if (done)
 				break;
 			DEBUG_POINT("wait-checked");
+
 			/*
-			 * Do this even if we have timed out, since the next timer owner may need the deadline.
+			 * Arm the shared timer even if our own wait has timed out, since the session that takes
+			 * over the timer may need its deadline.
 			 */
 			ms = prepare_to_sleep(waiter);
 			remaining = remaining_wait_ms(start_time, usecs);
@@ -450,8 +457,9 @@ scheduler_available(DbSlot *db)
  * Return true if a dequeue from one of the queues would probably find a job. Takes its own
  * snapshot, and commits before returning.
  *
- * We don't know whether the worker is allowed another suspect, so the first check ignores suspects.
- * Otherwise a worker at its quota would busy-loop between wait and dequeue.
+ * The first check ignores suspects, because we don't know whether the worker may run another one.
+ * Otherwise a worker that has reached its limit on suspects would busy-loop between wait() and
+ * dequeue().
  */
 static bool
 job_may_be_available(void *arg)

@@ -68,7 +68,10 @@ check_finished_job(WaitJobState *job, Snapshot snapshot)
 	row.enqueued_by = lookup.enqueued_by;
 	if (row.outcome == OUTCOME_NONE && job->was_live)
 	{
-		/* Trust only final outcomes. Any other, such as dead, may have been superseded. */
+		/*
+		 * Use a saved outcome only if it is final: completed, cancelled or expired. Any other
+		 * outcome, such as dead, may be out of date.
+		 */
 		if (store_outcome_find(snapshot, job->job_id, &row) && row.outcome > OUTCOME_EXPIRED)
 			row.outcome = OUTCOME_NONE;
 	}

@@ -124,7 +124,10 @@ append_privileges(StringInfo json, const char *file)
 		append_member(json, statement.name, statement.privilege);
 }
 
-/* Return a copy of the route that lists each access level's statements and required privileges. */
+/*
+ * Return a copy of the route with a "needs" key added. For each access level, it lists the
+ * available statements and the privilege that each requires.
+ */
 static char *
 add_required_privileges(const char *route)
 {

@@ -26,8 +26,8 @@
 
 #define MAX_DEPS_COUNTED 1000      /* stop counting dependencies beyond this */
 #define MAX_DEPS_SHOWN 3           /* maximum dependencies listed in the output */
-#define MAX_DEPS_CHECKED 64        /* maximum examined when choosing which to list */
-#define DEPENDENCY_SCAN_LIMIT 1500 /* index entries per scan, including dead ones */
+#define MAX_DEPS_CHECKED 64        /* maximum dependencies considered for that list */
+#define DEPENDENCY_SCAN_LIMIT 1500 /* maximum index entries per scan, including dead ones */
 /* Limits on the number of jobs visited and index entries read during cycle detection. */
 #define CYCLE_CHECK_MAX_JOBS 100
 #define CYCLE_CHECK_SCAN_LIMIT 3000

@@ -74,7 +74,9 @@ typedef struct ExplainGroupInfo
 	Ticket ticket; /* valid only if ready or delayed */
 	bool delayed;
 	bool paused;
-	int64 nrunning; /* number of leases if a parallel group is at its limit, else 0 */
+
+	/* If this is a parallel group at its concurrency limit, its number of leases. Otherwise 0. */
+	int64 nrunning;
 } ExplainGroupInfo;
 
 /* Append a message of the given kind to the result. */
@@ -144,7 +146,7 @@ describe_outcome(ExplainJobState *es)
 			break;
 		case OUTCOME_DELETED:
 		case OUTCOME_NONE:
-			break; /* not reached: such jobs have no row for job_info_find() to find */
+			break; /* not reached for a finished job that job_info_find() returned */
 	}
 }
 
@@ -521,7 +523,10 @@ count_groups_ahead(ExplainJobState *es, const Ticket *ticket)
 	StoreScan scan;
 	int n = 0;
 
-	/* Tickets below the claim cursor's start_seq can exist only within its open intervals. */
+	/*
+	 * Use the claim cursor, if there is one, to narrow the scan. Below its start_seq, tickets can
+	 * exist only in the ranges listed in open_intervals.
+	 */
 	if (slot == NULL ||
 		!claim_cursor_next_priority(slot, ticket->queue_id, ticket->lane, ticket->priority - 1,
 									&cursor) ||

@@ -122,7 +122,11 @@ explain_lock_holder(Reason *reason, TransactionId xid, TimestampTz started_befor
 	}
 	reason->message = psprintf("%s The session with PID %d holds the lock%s.", reason->message, pid,
 							   idle ? " and is waiting for its client" : "");
-	/* Match the XID too: by the time the fix runs, a pooled session may have another client. */
+
+	/*
+	 * Make the suggested statement match the XID as well as the PID. By the time someone runs it, a
+	 * pooled session may be serving another client.
+	 */
 	reason->fix_command = psprintf("SELECT pg_catalog.pg_terminate_backend(pid)"
 								   " FROM pg_catalog.pg_stat_get_activity(%d)"
 								   " WHERE backend_xid OPERATOR(pg_catalog.=) '%u';",

@@ -155,8 +155,8 @@ void
 explain_limits(ReasonList *list, QueueInfo *queue)
 {
 	/*
-	 * Check both ways: shared memory accounts for in-flight claims, but its counts are unavailable
-	 * for a while after a restart.
+	 * Check the concurrency limit in two ways. Only the counts in shared memory include in-flight
+	 * claims, but they are unavailable for a while after a restart.
 	 */
 	bool has_capacity = limit_has_capacity(queue) && !limit_concurrency_reached(queue);
 	TimestampTz next_start = limit_next_start_time(queue);

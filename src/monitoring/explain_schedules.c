@@ -219,9 +219,11 @@ explain_schedule_problem(ReasonList *list, uint64 row, const char *name)
 }
 
 /*
- * Report at most one problem per schedule for the queues in the queue_ids array. The caller must
- * have called spi_begin(). Messages are allocated in "context", which is left as the current memory
- * context.
+ * Report at most one problem per schedule for the queues in the queue_ids array. The query sorts by
+ * kind, which happens to put the most serious problems first.
+ *
+ * The caller must have called spi_begin(). Messages are allocated in "context", which is left as
+ * the current memory context.
  */
 void
 explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
@@ -231,9 +233,8 @@ explain_schedules(ReasonList *list, Datum queue_ids, MemoryContext context)
 			   " (SELECT d.id FROM jobq_internal.dead_letter d WHERE d.id = s.job_id"
 			   " AND NOT d.outdated),"
 			   " (SELECT j.id FROM jobq_internal.job j WHERE j.id = s.last_job)"
-			   " FROM jobq_internal.schedule_problems($1) s"
-		/* Sorting by kind happens to put the most serious problems first. */
-		FAIR_ORDER_BY_SQL("s.queue_id", "s.kind, s.since") " LIMIT " PROBLEM_LIMIT_SQL,
+			   " FROM jobq_internal.schedule_problems($1) s" FAIR_ORDER_BY_SQL(
+				   "s.queue_id", "s.kind, s.since") " LIMIT " PROBLEM_LIMIT_SQL,
 		.expected = SPI_OK_SELECT,
 		.force_index_scan = true,
 		.nargs = 1,

@@ -67,7 +67,10 @@ database_is_read_only(void)
 	return read_only;
 }
 
-/* Like database_is_read_only(), but infers the result from another queue's message if it can. */
+/*
+ * Like database_is_read_only(), but skip the lookup if the list already has a read_only or
+ * no_worker message for another queue, since either one tells us the answer.
+ */
 static bool
 database_is_read_only_cached(const ReasonList *list)
 {

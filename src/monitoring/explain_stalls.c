@@ -262,10 +262,11 @@ find_hung_jobs(StallReport *stalls, const QueueStats *stats)
 }
 
 /*
- * Add a warning to each end_leases() fix that would also reclaim healthy jobs, because the same
- * worker has other leases that are neither silent nor hung. An unnamed worker always gets a
- * warning, since the fix affects all unnamed workers, including any that claim a job before it
- * runs.
+ * Where we suggest end_leases(), add a warning if the call would also reclaim healthy jobs, because
+ * the same worker has other leases that aren't stalled.
+ *
+ * An unnamed worker always gets a warning. The call affects all unnamed workers, including any that
+ * claim a job between now and then.
  */
 static void
 add_fix_warnings(StallReport *stalls)
@@ -320,8 +321,10 @@ typedef struct LockedJobs
 	int64 first_job_id;
 	TimestampTz claimed_at; /* when the first job was claimed */
 	int njobs;
-	bool abandoned;      /* no heartbeats are arriving for any of the jobs */
-	List *stall_indexes; /* index in StallReport.list for each job already counted there */
+	bool abandoned; /* no heartbeats are arriving for any of the jobs */
+
+	/* For each job already counted under another stall, that stall's index in StallReport.list. */
+	List *stall_indexes;
 } LockedJobs;
 
 /* Count a locked job in the *locks entry for xid, creating it if needed. Returns the entry. */
@@ -355,9 +358,9 @@ count_locked_job(List **locks, TransactionId xid, QueueInfo *queue, const Lease 
 }
 
 /*
- * Add a lease's locked jobs to *locks if the lease has expired or its worker is silent. A hung job
- * that still gets heartbeats is still reported as hung_job, but with a fix that works despite the
- * lock.
+ * Add a lease's locked jobs to *locks if the lease has expired or its worker has stopped sending
+ * heartbeats. If a locked job is hung but heartbeats continue, we keep its hung_job report, and
+ * change the suggested fix to one that works despite the lock.
  */
 static void
 check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lease *lease,
@@ -365,7 +368,11 @@ check_lease_locks(StallReport *stalls, List **locks, QueueInfo *queue, const Lea
 {
 	int pos = find_worker_stall(stalls, queue, lease->worker ? text_to_cstring(lease->worker) : "");
 	Reason *stall = pos >= 0 ? &stalls->list.reasons[pos] : NULL;
-	/* A fix warning means that some of this worker's leases may be healthy. */
+
+	/*
+	 * Determine whether the worker's stall already covers this lease. If fix_warning is set, the
+	 * worker may also have healthy leases, so exclude any that started after the stall began.
+	 */
 	bool counted = stall && (stall->fix_warning == NULL || lease->started <= stall->since);
 	bool silent = counted && stall->job_id == 0;
 	bool overdue = lease_is_overdue(lease, stalls->now);
@@ -578,7 +585,8 @@ find_dominant_stall(StallReport *stalls, const QueueInfo *queue, bool shared)
 }
 
 /*
- * Return true if this reason kind only means that a concurrency limit or the workers are maxed out.
+ * Return true if this kind of reason just says that a concurrency limit has been reached or that
+ * all workers are busy.
  */
 static bool
 is_capacity_reason(const char *kind)
@@ -588,9 +596,9 @@ is_capacity_reason(const char *kind)
 }
 
 /*
- * Return the stall that is the underlying cause of a wait of kind reason_kind, or NULL if there is
- * none. group_key is the group that the job is waiting for, or NULL if it is waiting for a worker
- * or a concurrency slot.
+ * A job is waiting for the reason given by reason_kind. If a stall is the underlying cause, return
+ * that stall, else NULL. group_key is the group that the job is waiting for, or NULL if it is
+ * waiting for a worker or a concurrency slot.
  */
 Reason *
 stalls_find_root_cause(StallReport *stalls, const QueueInfo *queue, const char *reason_kind,

@@ -29,7 +29,10 @@
 /* Grace period before we report expired history, since short transactions can delay cleanup. */
 #define HISTORY_OVERDUE_USECS (10 * USECS_PER_MINUTE)
 
-/* Ten times the autovacuum threshold of our live-job tables when they are small. */
+/*
+ * Don't report a table with fewer dead tuples than this. It is ten times the number that triggers
+ * autovacuum on our live-job tables when they are small.
+ */
 #define DEAD_TUPLE_THRESHOLD 50000
 
 /* Report corruption if it has caused a call to fail within the last day. */

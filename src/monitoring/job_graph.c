@@ -27,8 +27,10 @@ PG_FUNCTION_INFO_V1(jobq_graph);
 #define MAX_NODES 200
 #define MAX_EDGES 500             /* limits the browser's layout time */
 #define MAX_EXPANDED_NEIGHBORS 16 /* collapse any fan-in or fan-out larger than this */
-#define MAX_SAMPLES_PER_OUTCOME 5 /* jobs shown per notable outcome when collapsing */
-#define MIN_SAMPLES 3             /* minimum number of jobs shown when collapsing */
+
+/* When collapsing, show at most this many jobs with each notable outcome, such as dead. */
+#define MAX_SAMPLES_PER_OUTCOME 5
+#define MIN_SAMPLES 3 /* minimum number of jobs shown when collapsing */
 
 /*
  * Each scan reads at most LONG_SCAN_LIMIT index entries. Once we have read GRAPH_SCAN_BUDGET
@@ -348,7 +350,9 @@ emit_node_row(ReturnSetInfo *rsinfo, const JobGraph *graph, const GraphNode *nod
 	values[GRAPH_STATE] = job->outcome == OUTCOME_NONE
 							  ? job_info_live_state(job->id, snapshot)
 							  : CStringGetTextDatum(outcome_label(job->outcome));
-	nulls[GRAPH_STATE] = values[GRAPH_STATE] == 0; /* if a privilege was just revoked */
+
+	/* The state can be missing if the user has just lost the privilege to read the job. */
+	nulls[GRAPH_STATE] = values[GRAPH_STATE] == 0;
 	values[GRAPH_RETAINED] = BoolGetDatum(job->retained);
 	foreach (cell, node->edges)
 	{

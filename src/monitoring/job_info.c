@@ -685,7 +685,10 @@ jobq_live_state(PG_FUNCTION_ARGS)
 	PG_RETURN_DATUM(state);
 }
 
-/* _is_retryable(job_id): is the job dead and not outdated, or delayed by a retry backoff? */
+/*
+ * _is_retryable(job_id): return true if the job is waiting out a retry backoff, or is a dead job
+ * that has not been cancelled or replaced.
+ */
 PG_FUNCTION_INFO_V1(jobq_is_retryable);
 Datum
 jobq_is_retryable(PG_FUNCTION_ARGS)

@@ -59,7 +59,9 @@ typedef struct JobInfo
 	int64 id;
 	int64 token; /* lease token supplied by the caller, or 0 */
 	JobLocation location;
-	bool suspended; /* waiting for a signal, or in await() if JOB_IS_PENDING */
+
+	/* True if the job is waiting for a signal or, when location is JOB_IS_PENDING, in await(). */
+	bool suspended;
 	JobOutcome outcome;
 	int32 queue_id;
 	QueueInfo *queue;        /* NULL if the queue was dropped */

@@ -39,8 +39,8 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 
 #define DEFAULT_HISTORY_PAGES 150
 #define MAX_HISTORY_PAGES 2000
-#define DEAD_LETTER_SCAN_LIMIT 2500 /* shared among all queues */
-#define FAILURE_SCAN_LIMIT 5000     /* applies to the failures of live jobs */
+#define DEAD_LETTER_SCAN_LIMIT 2500 /* maximum dead jobs to read, divided among the queues */
+#define FAILURE_SCAN_LIMIT 5000     /* maximum failed attempts of live jobs to read */
 
 /*
  * Extrapolate a count only if its jobs appear on at least this many sampled pages. Otherwise a job

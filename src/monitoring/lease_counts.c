@@ -66,8 +66,8 @@ estimate_last_heartbeat(const Lease *lease, TimestampTz expires_at, TimestampTz 
 
 /*
  * Return true if two fifths of a lease's duration, and at least a minute, have passed without a
- * heartbeat. Workers normally send one after a third. We ignore leases that have just started or
- * are about to expire anyway.
+ * heartbeat. (Workers normally send a heartbeat after one third of the duration.) We ignore leases
+ * that have just started or are about to expire anyway.
  */
 static bool
 heartbeat_is_overdue(const Lease *lease, TimestampTz heartbeat, TimestampTz now)

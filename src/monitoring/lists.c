@@ -63,7 +63,10 @@ typedef struct ListQuery
 	void (*add_row)(ReturnSetInfo *result, uint64 row); /* emits one SPI result row */
 } ListQuery;
 
-/* Emit an SPI result row unchanged. Flatten TOAST pointers, as the table will be unlocked. */
+/*
+ * Emit an SPI result row unchanged. TOASTed values must be fetched now, because we release our
+ * table locks before the result is read.
+ */
 static void
 copy_row(ReturnSetInfo *rsinfo, uint64 row)
 {

@@ -77,7 +77,10 @@ group_is_rate_limited(OldestJobSearch *search, const text *key)
 		   clock_now() - (search->waiting_on_group ? 0 : grace_usecs);
 }
 
-/* Record a ready job if it is the oldest so far. ticket needs only job_id, job_tid and since. */
+/*
+ * Record a ready job if it is the oldest so far. Only the ticket's job_id, job_tid and "since"
+ * fields need to be valid.
+ */
 static void
 consider_job(OldestJobSearch *search, Ticket *ticket)
 {

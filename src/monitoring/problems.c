@@ -74,7 +74,7 @@ enum
 #define MAX_PENDING_SCANNED 200
 #define MAX_LOST_JOBS 10000
 
-/* How long we keep reporting retrying_jobs after a job fails its third or a later attempt. */
+/* How long we keep reporting retrying_jobs after a job fails on attempt 3 or later. */
 #define RECENT_RETRY_WINDOW_USECS (15 * USECS_PER_MINUTE)
 
 /* Grace period for a rolling deploy, during which old workers release jobs they can't handle. */
@@ -83,7 +83,10 @@ enum
 /* An idle worker would claim a ready job well within this time. */
 #define NO_DEQUEUE_THRESHOLD_USECS (10 * USECS_PER_SEC)
 
-/* Expired leases per hour at which we report lost_leases. Worker restarts can cause a few. */
+/*
+ * Report lost_leases when this many leases expire in an hour. A few are to be expected from worker
+ * restarts.
+ */
 #define LOST_LEASES_THRESHOLD 10
 
 /* Subquery that returns the first 200 jobs in queue "q" that are waiting for other jobs. */
@@ -187,7 +190,7 @@ typedef struct ProblemScan
 	QueueStats *stats; /* one entry per queue that the user can monitor */
 	int nqueues;
 	Datum queue_ids;     /* int4 array of those queues' IDs */
-	bool has_cool_downs; /* any of those queues may have a group cool-down */
+	bool has_cool_downs; /* true if any of those queues may have a group in cool-down */
 	int64 npending;      /* total pending and suspended jobs in those queues */
 	WorkerReport *workers;
 	int nworkers;
@@ -274,7 +277,10 @@ no_worker_threshold(ProblemScan *scan, const QueueStats *stats)
 								   : Min(scan->min_wait, NO_DEQUEUE_THRESHOLD_USECS);
 }
 
-/* Report why a queue's ready jobs aren't starting, if it is paused or they have waited min_wait. */
+/*
+ * Report why a queue's ready jobs aren't starting. We do so only if the queue is paused or the jobs
+ * have been waiting for at least min_wait.
+ */
 static void
 check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 {
@@ -320,7 +326,10 @@ check_ready_jobs(ProblemScan *scan, const QueueStats *stats)
 		problem->since = stats->oldest_ready_at;
 }
 
-/* Add the stalls to the result. Call this after check_ready_jobs() has attributed jobs to them. */
+/*
+ * Add the stalls (unresponsive workers, hung jobs and abandoned transactions) to the result. Call
+ * this after check_ready_jobs() has counted the jobs waiting on each.
+ */
 static void
 report_stalls(ProblemScan *scan)
 {
@@ -601,9 +610,10 @@ check_retrying_jobs(ProblemScan *scan, const QueueStats *stats)
 }
 
 /*
- * Add a dead_jobs problem for one ErrorSummary. The fix normally lists the job IDs, but if there
- * are too many, it selects jobs by error kind instead. A summary of mixed errors always uses IDs,
- * because the only alternative would be to redrive every dead job.
+ * Add a dead_jobs problem for one ErrorSummary. The suggested redrive() call normally lists the job
+ * IDs, but if there are too many, it selects jobs by error kind instead. A summary that covers
+ * several error kinds always uses IDs, because the only alternative would be to redrive every dead
+ * job.
  */
 static void
 report_dead_jobs(ProblemScan *scan, const QueueStats *stats, const ErrorSummary *cause)
@@ -734,8 +744,9 @@ attribute_to_root_cause(ProblemScan *scan, uint64 row)
 		if (find_problem_for_job(scan->blocked_jobs, ids[i], cause) >= 0)
 			continue;
 		scan->blocked_jobs = link_job_to_problem(scan->blocked_jobs, ids[i], cause);
+
 		/*
-		 * The count is only a lower bound if there are other pending jobs that might be affected.
+		 * If there are other pending jobs that might be affected, mark the count as a lower bound.
 		 */
 		scan->list.reasons[cause].more_waiting =
 			++scan->list.reasons[cause].nwaiting < scan->npending;

@@ -91,7 +91,11 @@ jobq_oldest_ready_age(PG_FUNCTION_ARGS)
 	if (queue == NULL || !privileges_held(queue, PRIVILEGES_TO_LIST))
 		PG_RETURN_NULL();
 	queue_stats_from_shmem(db, queue, &stats);
-	/* If the counts are unknown, just force the search. That is cheaper than counting first. */
+
+	/*
+	 * If the counts are unknown, pretend that they are nonzero so that oldest_job_find() searches
+	 * the queue. That is cheaper than counting the jobs first.
+	 */
 	if (!stats.exact)
 		stats.counts[COUNT_READY] = stats.counts[COUNT_GROUPS] = 1;
 	oldest_job_find(&stats, 1, DT_NOBEGIN);

@@ -17,8 +17,10 @@ typedef struct QueueStats
 	int64 counts[NUM_COUNTERS];
 	TimestampTz next_due; /* when the next delayed job is due, or DT_NOEND if none */
 	bool dead_alert_raised;
-	TimestampTz last_repeated_failure; /* last failure of a third or later attempt, or 0 */
-	int64 retrying_job_id;             /* the job that failed at that time */
+
+	/* The last time that a job failed on attempt 3 or later, or 0 if none has. */
+	TimestampTz last_repeated_failure;
+	int64 retrying_job_id; /* the job that failed at that time */
 	LatencyHistogram histograms[NUM_LATENCY_KINDS];
 	int64 nclaims;
 	int64 claim_buffers;

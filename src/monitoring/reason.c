@@ -176,8 +176,9 @@ reason_quote_json(const char *value)
 }
 
 /*
- * Truncate an error's first line for inclusion in a message. For a dead job with no error text, we
- * are passed its reason code instead. Replace "max_attempts", which would look like an error name.
+ * Truncate an error's first line for inclusion in a message. If a dead job has no error text, the
+ * caller passes its reason code instead. The code "max_attempts" could be mistaken for the name of
+ * an error, so we show a placeholder for it.
  */
 const char *
 reason_format_error(const char *line)
@@ -256,9 +257,10 @@ sanitize_message(const char *message)
 }
 
 /*
- * Return true if a character must be escaped in a fix's string literal. We allow only printable
- * ASCII, which no terminal or client encoding will alter. We also escape anything that could end
- * the literal or the statement, or that a shell would expand in psql -c "...".
+ * Return true if a character must be escaped in a string literal within a suggested SQL statement.
+ * We allow only printable ASCII, which no terminal or client encoding will alter. We also escape
+ * anything that could end the literal or the statement, or that a shell would expand in psql -c
+ * "...".
  */
 static bool
 is_unsafe_in_literal(pg_wchar c)
@@ -278,7 +280,7 @@ append_literal(StringInfo out, const char *string)
 	pfree(escaped.data);
 }
 
-/* Quote a string as an SQL literal that is safe to use in a fix. */
+/* Quote a string as an SQL literal, for safe use in a statement that we suggest to the user. */
 const char *
 reason_quote_literal(const char *value)
 {

@@ -5,7 +5,7 @@
 #include "datatype/timestamp.h"
 #include "fmgr.h"
 
-/* Warning for a fix that reruns a job that was already forwarded to a dead-letter queue. */
+/* Warning shown when we suggest retrying a job that was forwarded to a dead-letter queue. */
 #define DUPLICATE_WORK_WARNING "Retrying may duplicate work already sent to the dead-letter queue."
 
 /*
@@ -36,7 +36,9 @@ typedef struct Reason
 	int rank;          /* index of this kind in problem_kinds[] */
 
 	/* These fields are output only by _problems(). See its SQL COMMENT for details. */
-	const char *description; /* NULL means use message; required if message quotes error */
+
+	/* If NULL, "message" is used instead. Must be set if "message" quotes the job's error. */
+	const char *description;
 	bool more_jobs;
 	bool more_waiting;
 	bool began_earlier;

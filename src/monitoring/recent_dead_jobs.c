@@ -33,7 +33,7 @@ begin_scan(StoreScan *scan, const DeadJobScan *search, int32 queue_id)
 	store_scan_begin(scan, search->dead_table, INDEX_DEAD_LETTER_OPEN, search->snapshot, &key, 1);
 }
 
-/* Return true if the queue has any dead job that needs attention, disregarding excluded_ids. */
+/* Return true if the queue has any dead job that needs attention, even one in excluded_ids. */
 bool
 recent_dead_jobs_exist(const DeadJobScan *search, int32 queue_id)
 {

@@ -15,7 +15,7 @@ typedef struct DeadJobScan
 	StoreTable *dead_table;
 	Snapshot snapshot;
 	int max_recent;            /* number of recent dead jobs to read in the first pass */
-	int max_per_kind;          /* limit per error kind, if a second pass is needed */
+	int max_per_kind;          /* maximum jobs to count per error kind in the second pass */
 	const int64 *excluded_ids; /* sorted array of job IDs to ignore */
 	int nexcluded;
 } DeadJobScan;

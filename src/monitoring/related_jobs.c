@@ -118,12 +118,17 @@ follow_edge(RelatedJobSearch *search, JobRelationship relationship, TupleTableSl
 			return NULL;
 		return related_jobs_lookup(search, row.on_job);
 	}
-	/* Anyone can reference an unknown job ID, so such a row doesn't prove a relationship. */
+
+	/*
+	 * Skip rows whose job was unknown when it was referenced. No privileges were checked in that
+	 * case, so anyone could have created such a row.
+	 */
 	if (slot_bool(slot, Anum_member_unknown))
 		return NULL;
 	if (relationship == RELATED_DEPENDENCIES)
 		return related_jobs_lookup(search, DatumGetInt64(slot_value(slot, Anum_member_job_id)));
-	/* A deleted dependent may have belonged to another tenant. */
+
+	/* Omit deleted dependents, since they may have belonged to another tenant. */
 	other = related_jobs_lookup(search, DatumGetInt64(slot_value(slot, Anum_member_batch)));
 	return other->outcome == OUTCOME_DELETED ? NULL : other;
 }

@@ -35,8 +35,8 @@ typedef struct RelatedJobSearch
 
 typedef enum JobRelationship
 {
-	RELATED_DEPENDENCIES,    /* in any state, including batch members and children */
-	RELATED_DEPENDENTS,      /* in any state, including batch callbacks and parents */
+	RELATED_DEPENDENCIES,    /* all dependencies, including batch members and children */
+	RELATED_DEPENDENTS,      /* all dependents, including batch callbacks and parents */
 	RELATED_FAILED,          /* an unfinished job's dependencies that failed to complete */
 	RELATED_FAILED_BLOCKING, /* failed dependencies that are still blocking the job */
 	RELATED_OLDEST_BLOCKING, /* all blocking dependencies, oldest first */

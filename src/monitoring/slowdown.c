@@ -19,11 +19,16 @@
 /* Minimum number of nonempty buckets before and after the change. */
 #define MIN_BUCKETS_BEFORE 3
 #define MIN_BUCKETS_AFTER 2
-#define BUSY_BUCKET_MIN_RUNS 50 /* with this many runs, the last bucket alone is enough */
+
+/* If the latest bucket has this many runs, one slow bucket is enough to report a slowdown. */
+#define BUSY_BUCKET_MIN_RUNS 50
 #define MIN_SLOWDOWN_FACTOR 2
 #define MIN_SLOWDOWN_SECONDS 0.1 /* smaller differences are noise */
 
-/* Accept change points within this much of the best log-likelihood (a factor of about 150). */
+/*
+ * A change point is considered plausible if its log-likelihood is within this margin of the best
+ * one. That corresponds to a likelihood ratio of about 150.
+ */
 #define LOG_LIKELIHOOD_MARGIN 5
 
 static int
@@ -97,9 +102,9 @@ find_change_point(JobRun *runs, int n, double threshold, Slowdown *slowdown)
 }
 
 /*
- * Check whether jobs have been much slower ever since some bucket. If so, fill *slowdown and return
- * true. medians holds each bucket's median run time, or -1 for an empty bucket. The runs array may
- * be overwritten.
+ * Check whether run times rose sharply at some point and have stayed high. If so, fill *slowdown
+ * and return true. medians holds each time bucket's median run time, or -1 for an empty bucket. The
+ * runs array may be overwritten.
  */
 bool
 slowdown_detect(const double *medians, JobRun *runs, int n, Slowdown *slowdown)
