@@ -51,7 +51,10 @@ def tell(**line: Any) -> None:
 
 
 def maybe_plain(handler: Any) -> Any:
-    """With JOBQ_THREADS, wraps an async handler as a sync function. It must never suspend."""
+    """Wraps an async handler as a sync function if JOBQ_THREADS is set.
+
+    There is no event loop in that case, so the coroutine must finish without yielding.
+    """
 
     @functools.wraps(handler)
     def plain(*args: Any) -> Any:

@@ -84,7 +84,8 @@ def test_typed_payloads_round_trip(db, queue, jobs):
     assert [repr(got[str(n)]) for n in range(len(cases)) if n not in (0, 4)] == [
         repr(value) for n, (_, value) in enumerate(cases) if n not in (0, 4)
     ]
-    assert (got["0"], got["4"]) == (cases[0][1], cases[4][1])  # their tzinfo reprs differ
+    # Compare these two by value, because the reprs of their time zones differ.
+    assert (got["0"], got["4"]) == (cases[0][1], cases[4][1])
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""A worker in a program that has its own signals, event loop, forks and pools."""
+"""Tests a worker embedded in a program with its own signals, event loop, forks and pools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which modules get imported. import-linter checks the layers (see pyproject.toml)."""
+"""Tests which modules load at runtime. import-linter enforces the layering (see pyproject.toml)."""
 
 from __future__ import annotations
 

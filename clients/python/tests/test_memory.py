@@ -40,7 +40,8 @@ def test_failed_handlers_free_their_locals(db, queue, jobs, middleware, monkeypa
     async def fail_async(payload, job):
         fail(False, job)
 
-    monkeypatch.setattr(logging.getLogger("jobq"), "disabled", True)  # pytest keeps log records
+    # Disable logging, because the records that pytest captures would keep the tracebacks alive.
+    monkeypatch.setattr(logging.getLogger("jobq"), "disabled", True)
     gc.disable()
     request.addfinalizer(gc.enable)
     fail.enqueue_many(db, [False, True])

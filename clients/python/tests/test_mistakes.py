@@ -69,7 +69,7 @@ def test_create_queue_supports_every_setting_and_preserves_omitted_ones(db, queu
         " FROM pg_proc WHERE proname = 'create_queue'"
     )
     settings = {name: kind.replace("integer", "int") for name, kind in db.execute(sql)}
-    del settings["reset"]  # the library derives it from the options that are None
+    del settings["reset"]  # not an option: the library builds this list from options set to None
     assert {name: option_sql_type(name) for name in QueueOptions.__annotations__} == settings
     jobq.create_queue(db, queue, aging=True, events=["dead"])
     sql = "SELECT backoff, aging, events FROM jobq.queues WHERE queue = %s"

@@ -1,4 +1,4 @@
-"""Tests for outcomes that are returned instead of raised, beyond the conformance scenarios."""
+"""Tests returning an outcome instead of raising it. The conformance scenarios cover more cases."""
 
 import asyncio
 

@@ -52,7 +52,8 @@ def pytest_sessionstart(session):
     sys.path.append(str(directory))
     os.environ["PYTHONPATH"] += f":{directory}:{HERE}"
     os.environ["PGUSER"] = "shop"
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that teardown kills the workers
+    # Treat SIGTERM like Ctrl-C, so that fixture teardown still runs and kills the workers.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,7 @@
-"""The test app: doc/frameworks/celery.md plus extra tasks, which write to `marks`."""
+"""The example app from doc/frameworks/celery.md, with extra tasks for the tests.
+
+Tasks record their progress in the `marks` table.
+"""
 
 import asyncio
 import os
@@ -109,7 +112,7 @@ def fail_with_cause(grouped):
         try:
             try:
                 {}["cached report"]
-            except KeyError:  # incidental, so it must not be reported as the cause
+            except KeyError:  # unrelated to the failure, so not its root cause
                 write_report()
         except OSError:
             raise RuntimeError("no report")  # noqa: B904
@@ -126,7 +129,7 @@ def fail():
 
 @app.task(bind=True)
 def unlucky(self, how):
-    """Crashes or requeues on the first delivery, or requeues on every delivery with "always"."""
+    """Crashes or requeues on the first delivery. With how="always", it requeues every time."""
     if self.request.delivery_info["redelivered"] and how != "always":
         return "redelivered"
     if how == "killed":

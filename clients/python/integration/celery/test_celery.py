@@ -269,7 +269,8 @@ def test_mingle_is_enabled_for_the_transport(monkeypatch):
 
 
 def test_settings_for_other_brokers_are_rejected():
-    def connect(**settings):  # bypasses kombu's pools, which are shared between apps
+    # Connect directly, because kombu's connection pools are shared between apps.
+    def connect(**settings):
         Celery(broker=URL, set_as_current=False, changes=settings).connection_for_write().connect()
 
     options = {"priority_steps": [0, 9], "max_retries": 1, "sep": ":"}
@@ -292,7 +293,8 @@ def test_generic_kombu_transport_options_are_supported():
         _ = kombu.Connection("jobq://shop@/missing", transport_options=options).default_channel
     assert retries == [0, 0]
     with kombu.Connection(URL) as connection:
-        policy = {"max_retries": 1, "retry_errors": (OSError,)}  # kombu copies this to the options
+        # kombu copies the retry policy into the transport options.
+        policy = {"max_retries": 1, "retry_errors": (OSError,)}
         connection.Producer().publish("", routing_key="nowhere", retry=True, retry_policy=policy)
         with connection.clone() as clone:
             clone.connect()
@@ -398,7 +400,8 @@ def test_new_worker_honors_priorities_and_earlier_revokes(start, main_worker):
     for priority in (3, 0, 9):
         tasks.mark.apply_async([f"rank {priority}"], queue="later", priority=priority)
     revoked = tasks.mark.apply_async(["rank revoked"], queue="later", countdown=3600)
-    main_worker.send_signal(signal.SIGSTOP)  # keep it from storing the revoked state
+    # Suspend the main worker, so that only the new worker can mark the task as revoked.
+    main_worker.send_signal(signal.SIGSTOP)
     try:
         revoked.revoke()
         assert jobs(revoked) == [("cancelled",)]
@@ -439,7 +442,8 @@ def test_long_task_keeps_its_lease_and_is_redelivered_after_a_worker_crash(start
     tasks.mark("long go")
     becomes(result, "completed")
 
-    # Expired bindings drop the dead worker's remote control queue, but not a regular queue.
+    # When their bindings expire, the killed worker's remote control queue should be dropped, but a
+    # regular queue should survive.
     with app.connection_for_write() as connection:
         run = connection.default_channel._run
         run(_bindings.store(_bindings.Binding("celery", life=3600)))
@@ -449,7 +453,8 @@ def test_long_task_keeps_its_lease_and_is_redelivered_after_a_worker_crash(start
             " AND payload->>'life' IS NOT NULL"
         )
 
-        # The main worker also sweeps every 20 seconds, and may have claimed these bindings.
+        # The main worker also removes expired bindings every 20 seconds, so it may have claimed
+        # these already. Wait until they are gone.
         def is_swept():
             run(_bindings.renew([], {}))
             due = "queue = 'celery.bindings' AND state IN ('ready', 'active')"

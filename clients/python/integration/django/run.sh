@@ -19,7 +19,8 @@ fill()
 	"${@:2}" "$1" && "$1/bin/python" -m pip install --no-input -r $requirements
 }
 
-# install NAME COMMAND...: creates the environment unless cached, and sets $python to use it.
+# install NAME COMMAND...: creates the environment unless it is cached, and sets $python to its
+# interpreter.
 install()
 {
 	python=$CLIENTS_DIR/$1/env/bin/python

@@ -37,7 +37,10 @@ _OPTION_ALIASES = {
 
 
 def check_options(function: str, names: Iterable[str], known: Collection[str]) -> None:
-    """Raises TypeError for an unknown option, before the server can abort the transaction."""
+    """Raises TypeError for an unknown option.
+
+    We check this on the client because a server error would abort the caller's transaction.
+    """
     for name in names:
         if name not in known:
             raise TypeError(f'{function}: unknown option "{name}". {option_hint(name, known)}')

@@ -103,7 +103,7 @@ _OUTCOME_TYPES = (Discard, RetryIn, Snooze)
 
 
 def raise_if_outcome(value: object) -> None:
-    """Raises a returned `Discard`, `RetryIn` or `Snooze`. Like `raise`, it also accepts a class."""
+    """Raises `value` if it is a `Discard`, `RetryIn` or `Snooze`, or one of those classes."""
     if isinstance(value, _OUTCOME_TYPES) or (
         isinstance(value, type) and issubclass(value, _OUTCOME_TYPES)
     ):

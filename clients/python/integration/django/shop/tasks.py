@@ -115,7 +115,7 @@ async def wait_for_file(path):
 
 @task
 def note_finish(path):
-    """Does nothing. `write_status` writes its refreshed status to `path` when it finishes."""
+    """A no-op task. When it finishes, the `write_status` receiver writes its status to `path`."""
 
 
 def write_status(task_result, **details):

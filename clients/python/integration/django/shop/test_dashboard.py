@@ -1,4 +1,4 @@
-"""The dashboard behind Django's login. tools/web/test/mounts tests everything else."""
+"""Tests the dashboard with Django's authentication. See tools/web/test/mounts for other tests."""
 
 from django.contrib.auth.models import User
 from django.test import Client, TestCase, modify_settings, override_settings

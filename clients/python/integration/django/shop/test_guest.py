@@ -42,7 +42,10 @@ def work(*options):
 
 
 def answers(*statements):
-    """Runs each statement in its own task, in order. Returns the results, None for a failure."""
+    """Runs each statement in its own task, in order.
+
+    Returns one result per statement, or None where the task failed.
+    """
     results = [query.enqueue(sql) for sql in statements]
     work("--queue=default=1")
     return [

@@ -107,7 +107,8 @@ class DashboardCall:
     headers: Mapping[str, str]  # looked up by lowercase name
     body: str = ""
     route: dict[str, Any] = dataclasses.field(default_factory=dict)
-    audit_arguments: str = ""  # set just before a change runs
+    # The arguments to record in the audit log. Empty until we are about to run a write.
+    audit_arguments: str = ""
     response: Response = dataclasses.field(init=False)
     abandoned: bool = False
 
@@ -119,8 +120,9 @@ class DashboardCall:
             raise HttpError(*_NOT_FOUND)
         if self.method != "POST":
             return
-        # Scripts cannot set these headers. With permissive CORS, another site could send any
-        # other header, including X-Forwarded-Host.
+        # Detect cross-origin requests using only headers that browser scripts cannot set. If the
+        # application's CORS policy is permissive, another site can forge the rest, including
+        # X-Forwarded-Host.
         site, origin, host = map(self.headers.get, ["sec-fetch-site", "origin", "host"])
         same_host = origin in (None, f"http://{host}", f"https://{host}")
         if not (site == "same-origin" if site else same_host):
@@ -177,7 +179,10 @@ class DashboardMount:
         return self._logger or logging.getLogger("jobq.dashboard")
 
     def require_user(self, result: object) -> DashboardUser:
-        """Returns the user from `authorize`'s result or exception, or raises HttpError 403."""
+        """Returns the authorized user, or raises HttpError 403.
+
+        `result` is the value that `authorize` returned or the exception that it raised.
+        """
         match result:
             case {"name": str(name), "access": "read" | "write" as access} if name:
                 return {"name": name, "access": "write" if access == "write" else "read"}

@@ -20,7 +20,7 @@ from .. import _text
 DATABASE_TIMEOUT = 10  # seconds that a request waits for the database
 
 Statement = tuple[str, Sequence[str]]
-# Yields statements, and receives the first row of each, or None.
+# A generator that yields statements and is sent the first result row of each (None if no rows).
 QueryPlan = Generator[Statement, Any, None]
 
 

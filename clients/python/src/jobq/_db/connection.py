@@ -129,10 +129,13 @@ class Connection:
         self.sent_at = 0.0  # when the last statement was sent
         self.last_error: str | None = None  # latest failure; cleared by a successful call
         self.failed_at = float("-inf")  # when last_error was last set
-        self.behind_pooler = False  # each transaction may run in a different session
+        # Behind a connection pooler, each transaction may run in a different server session.
+        self.behind_pooler = False
         self.overrides_isolation = False  # the session default is stricter than READ COMMITTED
-        self.session_liveness = False  # release our groups as soon as the session disconnects
-        self._pooler_detected = False  # an error revealed a pooler that the PID check missed
+        # Whether the server should release our group leases as soon as this session disconnects.
+        self.session_liveness = False
+        # Set if a prepared statement error reveals a pooler that _connect() failed to detect.
+        self._pooler_detected = False
         # Maps SQL text to the name of its prepared statement in this session.
         self._prepared_statements: dict[str, bytes] = {}
 

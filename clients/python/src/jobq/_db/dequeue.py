@@ -11,13 +11,15 @@ from .. import _text
 from .._text import UnreadableJson
 from .connection import Connection
 
-# A claim is smaller than the prefetch buffer, so that the server can build the next response while
-# the worker is still parsing large payloads.
+# The size limit for one claim's response. We keep it below the size of the prefetch buffer, so that
+# the server can build the next response while the worker is still parsing large payloads.
 MAX_CLAIM_BYTES = 1_000_000
-LARGE_JOB_CHARS = 2000  # smaller jobs are faster to parse as a single JSON array
+# If claimed jobs average fewer characters than this, it is faster to parse the whole response at
+# once than job by job.
+LARGE_JOB_CHARS = 2000
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job before the worker goes idle
 IDLE_WAIT = 30.0  # maximum duration of an idle worker's jobq.wait() call, in seconds
-POLL_INTERVAL = 0.25  # seconds between checks of whether to cancel jobq.wait()
+POLL_INTERVAL = 0.25  # how often to check whether jobq.wait() should be cancelled, in seconds
 
 # Parameters: queues, max_jobs, worker, wait, max_each, group_batch_each and groups. The statement
 # is kept short, because behind a pooler the server has to parse and plan it on every call.
@@ -99,7 +101,8 @@ def wait_for_job(
     """
     if connection.overrides_isolation:
         return True
-    if connection.behind_pooler:  # other clients may be waiting for the session
+    # Keep the wait short behind a pooler, where other clients may need the server connection.
+    if connection.behind_pooler:
         seconds = min(seconds, CLAIM_WAIT)
     params = _text.array_literal(queues), f"{seconds:.3f} s", groups
     connection.send(_WAIT_SQL, *params, timeout=seconds + 5)

@@ -1,4 +1,7 @@
-"""Polls for follow() and subscribe(), combining all readers of a database into shared queries."""
+"""Polls the server on behalf of follow() and subscribe().
+
+Requests for the same database share one connection and are batched into as few queries as possible.
+"""
 
 from __future__ import annotations
 

@@ -21,13 +21,13 @@ class Action(enum.IntEnum):
     outcomes, because they also release the remaining jobs in a group lease.
     """
 
-    UPDATE = enum.auto()  # log lines as a JSON array, the number of the last line, cost
+    UPDATE = enum.auto()  # log lines as a JSON array, the last line's sequence number, cost
     PROGRESS = enum.auto()  # value
     STEP = enum.auto()  # name, result
     CHECKPOINT = enum.auto()  # value
     COMPLETE = enum.auto()  # result
     SUSPEND = enum.auto()  # name, timeout, run_at, any_of
-    AWAIT = enum.auto()  # step name, children, their queue
+    AWAIT = enum.auto()  # step name, child jobs, the child jobs' queue
     FAIL = enum.auto()  # error, retry_in, retry
     COOL_DOWN = enum.auto()  # queue, group key, delay; must take effect before RELEASE
     RELEASE = enum.auto()  # delay, reason
@@ -37,8 +37,9 @@ class Action(enum.IntEnum):
     # A barrier: sends nothing, but waits until earlier operations on the job's lease have been
     # sent.
     FLUSH = enum.auto()
-    # Flushes the job's buffered updates before the handler's transaction locks the job. If the
-    # transaction already holds the lock, the response contains the updates for it to write instead.
+    # Sent before a transactional handler locks its job, to flush the job's buffered log lines and
+    # cost. If the handler's transaction already holds the lock, the response returns those updates
+    # instead, and the handler must write them itself.
     HAND_OVER = enum.auto()
     QUERY = enum.auto()  # any statement, followed by its parameters; never batched
 

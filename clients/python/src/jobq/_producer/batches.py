@@ -16,7 +16,8 @@ from .producer import to_sql_param
 
 PAGE_SIZE = 1000  # members per query
 
-# Finding the callback first avoids an error for a missing batch, which would abort the transaction.
+# Look up the batch's callback job first, so that a missing batch produces no rows. Querying the
+# batch directly would raise an error and abort the caller's transaction.
 _CALLBACK_JOB_SQL = "jobq.job(CAST({} AS text)::bigint) callback"
 
 

@@ -551,9 +551,10 @@ def job(
     the job's result. If it is too large or not serializable, the job completes without it and the
     worker logs that. With `tx`, a result that the server rejects fails the attempt.
 
-    In a transactional handler, return to commit and raise to roll back. Never do either yourself.
-    With psycopg and Django, `commit()` raises. With SQLAlchemy and asyncpg, the job is marked dead,
-    because a retry could repeat its writes. A raw `COMMIT` statement is only detected with asyncpg.
+    In a transactional handler, returning commits the transaction and raising rolls it back. Never
+    call `commit()` or `rollback()` yourself. With psycopg and Django, `commit()` raises an error.
+    With SQLAlchemy and asyncpg, the job is marked dead, because a retry could repeat its writes. A
+    raw `COMMIT` statement is only detected with asyncpg.
 
     Args:
         queue: The queue name. The first enqueue creates the queue, if your role may create queues.
@@ -628,10 +629,10 @@ def job_many(
 
     - A chunk occupies one worker slot, but queue limits count every job.
     - A job that has failed before runs alone on its third attempt and on its final attempt. One bad
-      payload therefore cannot kill the other jobs, unless they have only one attempt.
-    - Jobs in a FIFO group arrive in order. Those after a failed job return to the group.
+      payload therefore cannot use up the other jobs' attempts, unless they have only one.
+    - Jobs in a FIFO group arrive in order. If one fails, the jobs after it are requeued.
     - A job's timeout includes the time spent filling the chunk. The handler is only aborted once
-      all of its jobs are.
+      every job in the chunk has been aborted.
     - Middleware runs around each job, but its context variables do not reach the handler.
     - `tx`, `suspend` and `processes` are not supported.
 

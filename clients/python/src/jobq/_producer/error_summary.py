@@ -1,7 +1,8 @@
-"""The first line of a stored error, from which the server derives the error kind.
+"""Builds the first line of a stored error, from which the server derives the error kind.
 
-All libraries follow the same rule, which doc/reference/workers.md describes. Text is measured in
-words, or with its IDs removed, so that an ID's length cannot change the kind.
+All libraries follow the same rule, which doc/reference/workers.md describes. Errors that differ
+only in the length of an ID must have the same kind, so we either count words or mask IDs before
+counting bytes.
 """
 
 from __future__ import annotations
@@ -9,10 +10,14 @@ from __future__ import annotations
 import re
 
 MIN_SUMMARY_WORDS = 8  # a first line with fewer words may be just a heading
-WORDS_AFTER_SHORT_LINE = 5  # words to add; more would tend to include the job's data
+# How many words from later lines to append to a short first line. Any more would tend to include
+# job-specific data.
+WORDS_AFTER_SHORT_LINE = 5
 WORDS_AFTER_LEAD_IN = 20  # words to add to a line that ends in a colon or an opening bracket
-ERROR_KIND_BYTES = 180  # prefix length that is guaranteed to be included in the error kind
-MAX_PART_BYTES = 300  # the server reads only the start of an error
+ERROR_KIND_BYTES = 180  # the error kind always covers at least this many leading bytes
+# The size limit for each part of the summary, since the server only uses the start of an error to
+# derive its kind.
+MAX_PART_BYTES = 300
 
 
 def summary_line(message: str, root_causes: list[str]) -> str:

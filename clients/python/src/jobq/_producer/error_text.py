@@ -16,7 +16,7 @@ LIBRARY_DIRECTORIES = {
     *(os.path.join(PACKAGE_ROOT, name) for name in ("_db", "_producer", "_worker")),
 }
 MAX_ERROR_BYTES = 8000  # the server truncates errors at 8,192 bytes
-MAX_CHAINED_ERRORS = 10  # per exception chain or group
+MAX_CHAINED_ERRORS = 10  # maximum number of exceptions to include from a chain or group
 TRUNCATION_MARKER = b" [...] "
 
 
@@ -75,7 +75,7 @@ def format_stack(error: BaseException) -> str:
 
 
 def join_truncated(parts: list[str]) -> str:
-    """Joins the parts with newlines, eliding the middle of the longest so that all of them fit."""
+    """Joins the parts with newlines, cutting the middle out of long ones to fit MAX_ERROR_BYTES."""
     texts = [p.replace("\0", "\\x00").encode(errors="backslashreplace") for p in parts if p]
     bytes_left = MAX_ERROR_BYTES
     for done, i in enumerate(sorted(range(len(texts)), key=lambda i: len(texts[i]))):
@@ -116,7 +116,10 @@ def _is_incidental(error: BaseException, cause: BaseException) -> bool:
 
 
 def _error_chain(error: BaseException) -> list[BaseException]:
-    """Flattens the error, its sub-exceptions and its causes. Truncation keeps the root cause."""
+    """Returns a flat list of the error, its sub-exceptions and its causes.
+
+    If the list has to be truncated, the root cause is kept.
+    """
     found = [error]
     seen = {id(error)}
     for current in found:

@@ -12,7 +12,10 @@ Definitions = Mapping[tuple[str, str], Definition[Any]]  # keyed by (queue, job 
 
 
 def is_dead_letter(run: JobRun) -> bool:
-    """Whether this is a dead-letter job. Redriven jobs also have an origin: their own ID."""
+    """Whether this is a dead-letter job.
+
+    Redriven jobs have a jobq_origin header too, but theirs refers to the job itself.
+    """
     origin = run.headers.get("jobq_origin")
     return (
         type(origin) is dict and origin.get("job_id") != run.id and origin.get("queue") != run.queue

@@ -41,7 +41,8 @@ _CoroutineOf = Coroutine[Any, Any, T]
 
 _EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _names_init_lock = threading.Lock()
-# Invalid data, a PostgreSQL limit, too many steps, or results that are too large.
+# Errors that mean a step can never be saved: invalid data, a PostgreSQL limit, too many steps, or
+# results that are too large.
 _PERMANENT_SQLSTATES = ("22", "54", "JQ003", "JQ004")
 
 
@@ -196,7 +197,7 @@ class Job:
 
         It returns once the value is stored. Await this call in an `async def`. In a transactional
         handler, the checkpoint commits or rolls back with the transaction. The first checkpoint
-        restores the job's attempts, as a new step does, but later ones do not.
+        resets the job's attempt count, as a new step does, but later ones do not.
 
         Args:
             value: Any JSON value, such as a cursor. It counts toward the size limit for steps.
@@ -223,7 +224,8 @@ class Job:
             self._run.steps = {}
         return self._run.steps
 
-    # With a sync function, the return type is Any: it is awaitable only if the handler is async.
+    # For a sync `function`, step() is typed as returning Any, because whether the result must be
+    # awaited depends on whether the handler is async.
     @overload
     def step(self, name: str, function: _AsyncFunction[_Scalar]) -> _CoroutineOf[_Scalar]: ...
     @overload
@@ -327,7 +329,8 @@ class Job:
         try:
             result = yield from wait
         except ChildFailed:
-            self._used_names.mark_finished(name)  # reusing the name would return the same children
+            # Mark the step name as used, since reusing it would return the same failed children.
+            self._used_names.mark_finished(name)
             raise
         self._used_names.mark_finished(name)
         return result
@@ -423,7 +426,8 @@ class Job:
         return self._wait("run_many", self._wait_as_step(step, wait))
 
     def _wait(self, method: str, wait: WaitPlan[Any]) -> Any:
-        self._run.raise_step_error()  # resuming would repeat the step
+        # Don't suspend if a step's result could not be saved, or that step would rerun on resume.
+        self._run.raise_step_error()
         if self._run.definition.bulk is not None:
             raise RuntimeError(
                 f"a bulk handler cannot wait for signals or child jobs: call job.{method}() from a"

@@ -185,8 +185,8 @@ def wait_job(
 ) -> JobInfo | Awaitable[JobInfo | None] | None:
     """Waits until a job is completed, dead, cancelled or expired.
 
-    Commit the transaction that enqueued the job first, or the job cannot start. This function polls
-    the database. A failed job is returned normally, so check its state.
+    The job cannot start until the transaction that enqueued it commits, so commit first. This
+    function polls the database. A failed job is returned normally, so check its state.
 
     Args:
         db: The connection or session to use. With an async connection, await the result.
@@ -197,7 +197,7 @@ def wait_job(
         The job, or `None` if it does not exist.
 
     Raises:
-        TimeoutError: If the timeout passes first.
+        TimeoutError: If the job does not finish in time.
     """
     check_type("timeout", timeout, int | float, "a number of seconds")
     return drivers.run_plan(db, _poll_until_finished(job_id, timeout))
@@ -260,7 +260,7 @@ def list_jobs(
         group_key: Only jobs in this group.
         has: Only jobs whose payload contains this JSON value, as with PostgreSQL's `@>` operator.
         has_text: Only jobs with this text in a string or number of the payload, ignoring case.
-        error_kind: Only jobs with this error kind. Requires the state `"dead"`.
+        error_kind: Only jobs with this error kind. Requires `state="dead"`.
         page_size: Jobs per page, from 1 to 1000. Defaults to 100.
     """
     pages = _JobPager(
@@ -302,7 +302,7 @@ def list_jobs_page(
         group_key: Only jobs in this group.
         has: Only jobs whose payload contains this JSON value, as with PostgreSQL's `@>` operator.
         has_text: Only jobs with this text in a string or number of the payload, ignoring case.
-        error_kind: Only jobs with this error kind. Requires the state `"dead"`.
+        error_kind: Only jobs with this error kind. Requires `state="dead"`.
         page_size: Jobs per page, from 1 to 1000. Defaults to 100.
         cursor: The cursor from the previous page, for the same queue and filters. Omit it for the
             first page.
@@ -413,7 +413,7 @@ def alter_job(
     return drivers.run_query(db, sql, [_job_id_param(job_id), *values], lambda rows: None)
 
 
-# With sync_or_async, mypy would widen the result to str.
+# Use explicit overloads, because with @sync_or_async, mypy would widen CancelStatus to str.
 @overload
 def cancel(  # type: ignore[overload-overlap]
     db: AsyncConnection, job_id: int

@@ -109,7 +109,8 @@ def _run_middleware(
         if raised is not None:
             raise raised
     finally:
-        del raised  # a cycle through its traceback would keep the handler's locals alive
+        # Break the reference cycle through the traceback, which keeps the handler's locals alive.
+        del raised
 
 
 @contextlib.contextmanager
@@ -140,8 +141,8 @@ def run_job_middleware(run: JobRun) -> Iterator[None]:
 def run_enqueue_middleware(chain: MiddlewareChain, jobs: list[NewJob]) -> Iterator[None]:
     exposed_jobs = list(jobs)
     with _run_middleware(chain, exposed_jobs, lambda error: True):
-        # Silently ignoring a replaced job could store a payload that was meant to be encrypted as
-        # plaintext.
+        # We only store the original job objects. If middleware replaced one with an encrypted copy
+        # and we ignored that, the payload would be stored as plaintext.
         if list(map(id, exposed_jobs)) != list(map(id, jobs)):
             raise TypeError(
                 "middleware must not add, remove or replace jobs: to change a payload, set"

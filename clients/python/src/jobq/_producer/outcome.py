@@ -27,7 +27,8 @@ class NoHandler(Exception):
 
 
 Outcome = Complete | Fail | Release
-RELEASE_UNHANDLED = Release(unhandled=True)  # a newer worker may have the handler
+# If we have no handler for a job, we release it, since a newer worker may be able to run it.
+RELEASE_UNHANDLED = Release(unhandled=True)
 LEASE_NOT_RENEWED = Release(reason="its lease could not be renewed in time")
 COMPLETED = Complete(None)
 COMMITTED = Complete(None)  # already completed in the handler's transaction

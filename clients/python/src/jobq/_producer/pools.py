@@ -17,7 +17,7 @@ class PoolInfo(NamedTuple):
 
     identity: object  # equal for all handlers that share the pool
     size: int
-    size_setting: str  # the setting to increase for more connections
+    size_setting: str  # the setting that controls the pool's size, for use in warnings
 
 
 def find_pool(tx: object) -> PoolInfo | None:

@@ -41,14 +41,14 @@ class ScheduleOptions(TypedDict, total=False):
     """What a schedule does while its previous job is unfinished: `"allow"` (the default) enqueues
     another, and `"skip"` skips the run.
 
-    Skipping cannot be combined with catching up on `"all"` missed runs.
+    `overlap="skip"` cannot be combined with `missed="all"`.
     """
     priority: int
     """The job's priority, from -32768 to 32767. Lower numbers start first. Defaults to 1000."""
     max_attempts: int
     """The maximum number of attempts, including the first.
 
-    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
     unless changed.
     """
     group_key: Key
@@ -60,7 +60,7 @@ class ScheduleOptions(TypedDict, total=False):
     timeout: Interval
     """The time limit for each attempt, after which the attempt fails.
 
-    A job defaults to its queue's setting, which is no limit unless changed.
+    Defaults to the queue's timeout, if it has one.
     """
     expires_in: Interval
     """The job's time to live (TTL): it expires if it is still waiting after this time.
@@ -106,13 +106,13 @@ class DefaultOptions(TypedDict, total=False):
     max_attempts: int
     """The maximum number of attempts, including the first.
 
-    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
     unless changed.
     """
     timeout: Interval
     """The time limit for each attempt, after which the attempt fails.
 
-    A job defaults to its queue's setting, which is no limit unless changed.
+    Defaults to the queue's timeout, if it has one.
     """
     expires_in: Interval
     """The job's time to live (TTL): it expires if it is still waiting after this time.
@@ -138,7 +138,7 @@ class DefaultOptions(TypedDict, total=False):
     Use it to throttle jobs. Requires a unique key.
     """
     max_delay: Interval
-    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
     first enqueue.
 
     Use it to bound debouncing. Defaults to no limit.
@@ -150,7 +150,7 @@ class DefaultOptions(TypedDict, total=False):
 class ManyOptions(TypedDict, total=False):
     """Options for `enqueue_many`.
 
-    They apply to all jobs, except those with one value per payload.
+    Most options apply to every job, but some take a list with one value per payload.
     """
 
     queue: str
@@ -180,13 +180,13 @@ class ManyOptions(TypedDict, total=False):
     max_attempts: int
     """The maximum number of attempts, including the first.
 
-    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
     unless changed.
     """
     timeout: Interval
     """The time limit for each attempt, after which the attempt fails.
 
-    A job defaults to its queue's setting, which is no limit unless changed.
+    Defaults to the queue's timeout, if it has one.
     """
     expires_in: Interval
     """The job's time to live (TTL): it expires if it is still waiting after this time.
@@ -210,7 +210,7 @@ class ManyOptions(TypedDict, total=False):
     Use it to throttle jobs. Requires a unique key.
     """
     max_delay: Interval
-    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
     first enqueue.
 
     Use it to bound debouncing. Defaults to no limit.
@@ -227,7 +227,7 @@ class ManyOptions(TypedDict, total=False):
     batch: int
     """The batch to add the job to, using the ID from `open_batch`."""
     group_lease: Interval
-    """The lease duration for the job's group, when the lease starts with this job.
+    """The lease duration for the job's group, used if this job is the first in the lease.
 
     Defaults to the group's or queue's setting.
     """
@@ -261,13 +261,13 @@ class ChildOptions(TypedDict, total=False):
     max_attempts: int
     """The maximum number of attempts, including the first.
 
-    Completing a workflow step resets the count. A job defaults to its queue's setting, which is 25
+    Completing a workflow step resets the count. Defaults to the queue's setting, which is 25
     unless changed.
     """
     timeout: Interval
     """The time limit for each attempt, after which the attempt fails.
 
-    A job defaults to its queue's setting, which is no limit unless changed.
+    Defaults to the queue's timeout, if it has one.
     """
     expires_in: Interval
     """The job's time to live (TTL): it expires if it is still waiting after this time.
@@ -280,7 +280,7 @@ class ChildOptions(TypedDict, total=False):
     Handlers read it from `job.headers`.
     """
     group_lease: Interval
-    """The lease duration for the job's group, when the lease starts with this job.
+    """The lease duration for the job's group, used if this job is the first in the lease.
 
     Defaults to the group's or queue's setting.
     """
@@ -312,7 +312,7 @@ class Options(ChildOptions, total=False):
     """Options for `enqueue` and `open_batch`. They override the definition's defaults."""
 
     max_delay: Interval
-    """The longest time that repeated `"replace"` enqueues can postpone a job, counted from its
+    """The limit on how long repeated `"replace"` enqueues can postpone a job, counted from its
     first enqueue.
 
     Use it to bound debouncing. Defaults to no limit.

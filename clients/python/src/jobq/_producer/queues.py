@@ -35,7 +35,7 @@ from .producer import non_null_arguments, to_sql_param
 
 
 class JobCounts(TypedDict):
-    """Holds the number of jobs in each state, for one queue."""
+    """The number of jobs in each state, for one queue."""
 
     ready: int
     """Jobs waiting for a worker, or for their turn in a group."""

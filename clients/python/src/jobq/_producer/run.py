@@ -29,7 +29,7 @@ from .queues import QueueOptions
 from .update_buffer import UpdateBuffer
 
 P = TypeVar("P")
-# Only async handlers can get an awaitable.
+# The pending result of a database operation. For sync handlers, this is always a Future.
 PendingResponse = concurrent.futures.Future[Rows] | Awaitable[Rows]
 Backoff = Callable[[int, BaseException], _text.Interval | RetryIn | Discard | None]
 Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
@@ -73,7 +73,8 @@ class BaseDefinition(abc.ABC, Generic[P]):
     # queued.
     resolve: Callable[[JobRun], BaseDefinition[Any]] | None
     on_finished: Callable[[JobRun], None] | None
-    prefetches_job_info: bool  # send Action.READ_JOB for each claim, on the adapter's behalf
+    # Whether to send Action.READ_JOB as soon as a job is claimed, for a framework adapter to use.
+    prefetches_job_info: bool
     # Called if `tx` fails to provide a connection. If it raises, its error is reported instead.
     on_begin_failed: Callable[[], None] | None
     # Formats an error in the framework's own style, or returns None to use the default format.
@@ -199,7 +200,8 @@ class JobRun:
     definition: BaseDefinition[Any]
     queue_pattern: str  # the configured queue name or pattern that matched this job
     writer: JobWriter
-    suspended: bool  # suspended inside the handler's transaction; takes effect on commit
+    # Set if the handler suspended the job in its own transaction, which takes effect on commit.
+    suspended: bool
 
     def __init__(
         self,
@@ -228,12 +230,16 @@ class JobRun:
         self.returned_awaitable = False  # a sync handler returned an awaitable
         self.token = token
         self.steps: dict[str, Any] | None = None
-        self.step_error: Exception | None = None  # a step ran, but its result can never be stored
-        self.task_error: BaseException | None = None  # saved by an adapter for on_finished
+        # Set if a step ran but its result cannot be stored, which fails the job permanently.
+        self.step_error: Exception | None = None
+        # The handler's exception, which a framework adapter saves for its on_finished hook.
+        self.task_error: BaseException | None = None
         self.lease_duration = 0.0  # seconds
         self.lease_expires_at = float("inf")
         self.deadline: float | None = None
-        self.group_start_deadline = float("inf")  # cutoff for starting in a group lease
+        # If the job is still waiting for earlier jobs in its group lease at this time, we release
+        # it instead of starting it.
+        self.group_start_deadline = float("inf")
         self.started_at = 0.0  # 0 until the handler starts
         self.task: asyncio.Task[None] | None = None
         self.outcome: Outcome | None = None  # None while running, or if there is nothing to report
@@ -244,11 +250,16 @@ class JobRun:
         self.next_in_group: JobRun | None = None  # the next job in the same group lease
         self.updates: UpdateBuffer | None = None  # created lazily
         self.chunk: ChunkProtocol | None = None
-        self.call_in_tx: Callable[..., PendingResponse] | None = None  # set for tx handlers
-        self.locked_by_tx = False  # the handler's transaction holds the lock and writes updates
+        # For a transactional handler, runs an operation in the handler's transaction.
+        self.call_in_tx: Callable[..., PendingResponse] | None = None
+        # Set once the handler's transaction may have locked the job. From then on, log lines and
+        # costs must be written in that transaction.
+        self.locked_by_tx = False
         # The handler's transaction is finishing the job, so progress updates would block on it.
         self.finishing_in_tx = False
-        self.blocked_job_id: int | None = None  # the group's next job, if this one timed out
+        # If this job timed out but its handler is still running, the ID of the job from the same
+        # group that we are holding back.
+        self.blocked_job_id: int | None = None
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
@@ -288,7 +299,7 @@ class JobRun:
         return self.writer.call(self, action, *values)
 
     def look_up(self) -> JobLookup:
-        """Queues a lookup of the job's state behind its earlier operations, without blocking."""
+        """Requests the job's state without blocking. The lookup runs after earlier operations."""
         return JobLookup(self.writer.call(self, Action.READ_JOB), time.monotonic())
 
     def buffer_update(

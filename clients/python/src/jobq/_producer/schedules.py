@@ -73,9 +73,10 @@ def schedule_in_same_queue(
 ) -> QueryPlan[Rows]:
     """Creates or updates a schedule, but never moves it to another queue.
 
-    `save` takes the conflict policy. If a concurrent call creates the schedule first, "keep"
-    returns NULL and the second lookup finds it. "error" covers a schedule that the transaction's
-    snapshot cannot see.
+    `save` writes the schedule with the given on_conflict policy. If we find no schedule, we try
+    on_conflict="keep", which returns NULL if a concurrent call has just created one. We then repeat
+    the lookup. If our snapshot still cannot see that schedule, on_conflict="error" makes the call
+    fail rather than move it.
     """
     for on_conflict in ("keep", "error"):
         if found := (yield "SELECT queue FROM jobq.schedules WHERE name = {}", [name]):

@@ -19,7 +19,7 @@ from .._db.shared_query import Row, poll_shared
 from .._literals import EventName, QueueEvent
 
 MAX_EVENTS = 100_000  # maximum rows per jobq.events() call
-# The events that the setting "all" enables.
+# The events that a queue publishes with events=["all"].
 _QUEUE_EVENTS = get_args(QueueEvent)
 _EVENT_NAMES = get_args(EventName)
 
@@ -70,9 +70,9 @@ class Event:
     error: str | None
     """The error of a `"failed"`, `"retrying"` or `"dead"` event, truncated to 192 bytes."""
     count: int | None
-    """For `"lost"`, the most events that may be missing, if known.
+    """For a `"lost"` event, an upper bound on the number of missed events, if known.
 
-    For `"dead_alert"`, the number of dead jobs.
+    For a `"dead_alert"` event, the number of dead jobs.
     """
     duration: datetime.timedelta | None
     """How long the attempt ran."""
@@ -154,7 +154,7 @@ def subscribe(url: Url, queue: str, *, events: Collection[EventName] | None = No
         events: The events to receive. Defaults to all that the queue publishes.
 
     Returns:
-        A stream of `Event` objects, for `for` or `async for`.
+        A stream of `Event` objects. Iterate with `for` or `async for`.
     """
     check_url(url)
     event_filter = None if events is None else tuple(events)

@@ -24,21 +24,21 @@ class WorkerInfo:
     state: WorkerState
     """`"busy"`, `"idle"`, `"draining"` (it gets no new jobs) or `"silent"` (no heartbeats)."""
     jobs: int
-    """The number of jobs that it holds. This includes prefetched jobs, so it can exceed `slots`."""
+    """The number of jobs the worker holds. Prefetched jobs count, so this can exceed `slots`."""
     slots: int | None
-    """Its concurrency for this queue. Queues matched by one pattern share their slots."""
+    """The worker's concurrency for this queue. Queues matched by one pattern share their slots."""
     total_slots: int | None
-    """Its concurrency across all queues."""
+    """The worker's concurrency across all queues."""
     library: str | None
-    """The client library that it uses."""
+    """The client library that the worker uses."""
     version: str | None
     """The application version."""
     started_at: datetime.datetime | None
     """When the worker started."""
     last_heartbeat_at: datetime.datetime | None
-    """When the server last heard from it."""
+    """When the server last heard from the worker."""
     oldest_started_at: datetime.datetime | None
-    """When it claimed the oldest job that it still holds."""
+    """When the worker claimed the oldest job that it still holds."""
 
 
 @sync_or_async

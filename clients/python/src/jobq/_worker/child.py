@@ -49,7 +49,8 @@ def main(socket: int, watchdog_fd: int) -> None:
         os.set_inheritable(number, False)
     _exit_with_parent(watchdog_fd)
     pipe = Connection(socket)
-    with signals.install_handlers(lambda number: None):  # subprocesses would inherit SIG_IGN
+    # Ignore signals with a no-op handler rather than SIG_IGN, which subprocesses would inherit.
+    with signals.install_handlers(lambda number: None):
         try:
             imports, max_memory = pipe.recv()
             definitions = imports.load()

@@ -43,7 +43,7 @@ class JobChunk:
         self.lease_heads: list[JobRun] = []  # the first (or only) job of each lease
         self._pool = pool
         self._joined: dict[JobRun, tuple[Any, Job, asyncio.Future[Any]]] = {}
-        self._pending_runs: set[JobRun] = set()  # jobs that have neither joined nor failed yet
+        self._pending_runs: set[JobRun] = set()  # jobs that have yet to call join() or fail
         self._handler_task: asyncio.Task[None] | None = None
         self.add(first)
 
@@ -78,11 +78,15 @@ class JobChunk:
         return get_outcome()
 
     def mark_arrived(self, run: JobRun) -> None:
-        """Records that a job has joined or failed early. The last arrival starts the handler."""
+        """Records that a job has called `join`, or has failed before it could.
+
+        Starts the handler once every job in the chunk is accounted for.
+        """
         if run in self._pending_runs:
             self._pending_runs.remove(run)
             if not self._pending_runs:
-                context = contextvars.Context()  # the call must not inherit one job's context
+                # The handler must not inherit any one job's context variables.
+                context = contextvars.Context()
                 asyncio.get_running_loop().call_soon(self._start_handler, context=context)
 
     def _start_handler(self) -> None:

@@ -36,7 +36,8 @@ MAX_PREFETCH_BYTES = 4_000_000  # per queue
 MAX_CLAIM_JOBS = 1000
 MAX_UNHANDLED_NAMES = 100  # maximum number of distinct unhandled job names to log
 QUEUE_RETRY_DELAY = 1.0  # seconds before retrying a queue whose claim was rejected
-FAST_CLAIM_TIME = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
+# If a small claim takes longer than this many seconds, the server is probably waiting for a job.
+FAST_CLAIM_TIME = 0.002
 
 _EXTEND_LEASES_SQL = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
@@ -121,8 +122,10 @@ class Claimer(threading.Thread):
         self._idle = False  # the last claim timed out, and no job has arrived since
         self._sample_started_at = time.monotonic()
         self._finished_at_sample_start: dict[QueueSlots, int] = {}
-        self._mean_job_size = 100.0  # moving average that rises instantly and decays slowly
-        self._last_claim_was_large = False  # more than SMALL_CLAIM_JOBS
+        # The estimated response size per job: a moving average that rises instantly and decays
+        # slowly.
+        self._mean_job_size = 100.0
+        self._last_claim_was_large = False  # the last claim returned over SMALL_CLAIM_JOBS jobs
         # The last claim's response length, and the number of slots that its jobs need.
         self._last_claim_size = (0, 0)
         self._queue_offset = 0
@@ -285,7 +288,10 @@ class Claimer(threading.Thread):
         return [q for q in self._queues.values() if q.has_capacity() and q.retry_at <= now]
 
     def _has_errors(self, queues: list[QueueSlots]) -> bool:
-        """Whether the last claim failed. If so, claims don't block, to detect recovery sooner."""
+        """Whether the connection or any of these queues has an unresolved error.
+
+        While that is the case, claims don't wait for jobs, so that we notice a recovery sooner.
+        """
         return self.connection.last_error is not None or any(q.last_error for q in queues)
 
     def _next_window(self, queues: list[QueueSlots]) -> list[QueueSlots]:
@@ -307,7 +313,9 @@ class Claimer(threading.Thread):
         max_wait = 0.05 if self._limits.until_empty else CLAIM_WAIT
         wait_timeout = min(max_wait, self._next_heartbeat_at - now)
         for q in self._queues.values():
-            if not q.has_capacity():  # return in time to fill this queue's next free slot
+            # A full queue is left out of the claim, so stop waiting when we expect one of its slots
+            # to free up.
+            if not q.has_capacity():
                 wait_timeout = min(wait_timeout, max(0.01, q.mean_run_time / max(1, q.limit)))
             elif q.waiting:
                 wait_timeout = min(wait_timeout, MAX_SLOT_WAIT)
@@ -523,10 +531,11 @@ class Claimer(threading.Thread):
         return heads
 
     def _defer_behind_timed_out(self, runs: list[JobRun], now: float) -> None:
-        """Releases jobs that would overlap with a timed-out handler that isn't yet deemed stuck.
+        """Releases newly claimed jobs that must not run alongside a timed-out handler.
 
-        We release the timed-out job's retry and one job from its group. That is enough to hold up a
-        FIFO group, while a parallel group keeps running.
+        A handler can keep running after its timeout. Until it counts as stuck, we release that
+        job's retry and one other job from its group. That is enough to hold up a FIFO group, while
+        a parallel group keeps running.
         """
         for timed_out in list(self._slots.claimed):
             if (

@@ -1,8 +1,8 @@
-"""Isolates each job like an ASGI request if the process uses Django.
+"""Isolates jobs from each other in a Django process, the way ASGI requests are isolated.
 
-Django and its apps keep connections, the tenant and other request state in thread-locals. So every
-job, whether or not it is a Django task, gets its own thread, and that thread's connections are
-closed afterwards. Closing a pooled connection returns it to Django's pool.
+Django and its apps keep connections, the current tenant and other request state in thread-locals.
+Every job therefore gets its own thread, even if it is not a Django task, and that thread's
+connections are closed afterwards. Closing a pooled connection returns it to Django's pool.
 """
 
 from __future__ import annotations
@@ -88,7 +88,8 @@ async def dedicated_thread() -> AsyncIterator[None]:
             yield
         finally:
             close_in_loop()
-            # If an abort cancelled this call, the pool would never get its connection back.
+            # Shield the cleanup from cancellation, or aborting the job could leak a pooled
+            # connection.
             await asyncio.shield(sync_to_async(_close_connections)())
 
 

@@ -139,8 +139,9 @@ class _InlineRunner:
         names = _text.array_literal(queues)
         while due:
             due = self._query_value(_NEXT_DUE_SQL, names, checked_until, stop_at)
-            # A rate-limited job that became eligible since our last claim has no future start time
-            # to report, so claim again before advancing the clock.
+            # A rate-limited job may have become eligible since our last claim. The query above only
+            # reports future start times and would miss it, so claim again before advancing the
+            # clock.
             while self._run_ready(queues, stop_at):
                 due = self._query_value(_NEXT_DUE_SQL, names, checked_until, stop_at)
             checked_until = self._query_value(
@@ -159,7 +160,8 @@ class _InlineRunner:
 
         Jobs that have no handler are delayed until `stop_at`.
         """
-        unhandled = []  # held until the end, so that we don't claim them again
+        # Don't release jobs that have no handler until the end, or we would claim them again.
+        unhandled = []
         ran = False
         while text := self._query_value(_CLAIM_SQL, _text.array_literal(queues)):
             job = json.loads(text)

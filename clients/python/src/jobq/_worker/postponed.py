@@ -87,11 +87,12 @@ class PostponedOperations:
         return max(min(lease.retry_at for lease in self._leases.values()) - time.monotonic(), 0)
 
     def retry(self, send: Callable[[list[Operation], int], object]) -> None:
-        """Retries one due lease's operations by calling `send`, which may postpone them again.
+        """Retries the postponed operations of the next lease that is due.
 
-        Most retries fail fast if the job is locked. A stream of short transactions could starve
-        those forever, so rounds 1, 2, 4 and so on wait for the lock. These blocking retries are
-        limited to a fifth of the thread's time, however many jobs are locked.
+        `send` may postpone them again. Most retries fail immediately if the job is locked, so a
+        steady stream of short transactions could starve them. Rounds 1, 2, 4 and so on therefore
+        wait for the lock. These blocking retries are limited to a fifth of the thread's time,
+        however many jobs are locked.
         """
         key, lease = min(self._leases.items(), key=lambda pair: pair[1].retry_at)
         start = time.monotonic()

@@ -177,7 +177,8 @@ class ProcessPool:
         }
         for proxy in self.proxy_definitions.values():
             proxy.is_async = False
-            proxy.prefetches_job_info = False  # the reply would not reach the child
+            # Don't prefetch job details in the parent, since they are not forwarded to the child.
+            proxy.prefetches_job_info = False
 
     def start(self) -> None:
         """Starts one child first, then the rest, so that an import error occurs only once."""

@@ -34,7 +34,8 @@ log = logging.getLogger("jobq")
 
 MAX_LAG = 1.0  # stop claiming while an operation has been pending for this many seconds
 MAX_UNSENT_OPERATIONS = 10_000  # stop claiming above this many pending and postponed operations
-MAX_TRANSIENT_FAILURES = 5  # per operation; outcomes are retried without limit
+# Give up on an operation after this many transient errors. Job outcomes are retried without limit.
+MAX_TRANSIENT_FAILURES = 5
 PROGRESS_LOCK_TIMEOUT = 100  # milliseconds; the handler's transaction may hold the job's lock
 UNHANDLED_SPACING = 0.001  # seconds between retries of unhandled jobs, to avoid a busy loop
 
@@ -66,11 +67,15 @@ class ResultWriter(threading.Thread):
         self._updates = UpdateScheduler()
         self._closing = False
         self._abandoned = threading.Event()
-        self._unhandled_retry_at = 0.0  # when the last released unhandled job becomes due
+        # When the job that we most recently released for lack of a handler becomes due again.
+        self._unhandled_retry_at = 0.0
         self._still_running: list[JobRun] = []  # jobs whose handlers ignored the shutdown
 
     def is_behind(self) -> bool:
-        """Whether the worker must stop claiming. Unrecorded jobs would run again after a crash."""
+        """Whether writes have fallen so far behind that the worker must stop claiming jobs.
+
+        This limits how many finished jobs would run again after a crash.
+        """
         oldest = self._round_queued_at or self._queued_at
         if oldest is not None and time.monotonic() - oldest > MAX_LAG:
             return True
@@ -98,7 +103,7 @@ class ResultWriter(threading.Thread):
     def call(self, run: JobRun, action: Action, *values: Any) -> concurrent.futures.Future[Rows]:
         operation = Operation(action, run, values)
         reply = operation.reply = concurrent.futures.Future()
-        # Otherwise cancelling the handler's task would also cancel the future.
+        # Mark the future as running, so that cancelling the handler's task doesn't cancel it too.
         reply.set_running_or_notify_cancel()
         if action is Action.HAND_OVER and run.updates is None:
             # With nothing to send, the handler need not wait for other jobs' statements.
@@ -373,7 +378,7 @@ class ResultWriter(threading.Thread):
         elif action is Action.COOL_DOWN:
             run.log(logging.ERROR, "could not start its cool-down: %s", error)
         elif sqlstate(error) == "JQ001" or run.lease_gone or self._abandoned.is_set():
-            pass  # the heartbeat or the outcome reports this
+            pass  # the problem is logged when we send the job's heartbeat or outcome
         elif action is Action.PROGRESS:
             run.log(logging.INFO, "could not store its progress: %s", error)
         else:

@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-# Seconds. Launchers such as uv forward Ctrl-C, so one keypress can deliver SIGINT twice.
+# Ignore a repeated SIGINT within this many seconds. Launchers such as uv forward Ctrl-C, so one
+# keypress can deliver the signal twice.
 SIGINT_DEBOUNCE = 0.1
 
 

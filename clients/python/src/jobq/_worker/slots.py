@@ -33,7 +33,9 @@ log = logging.getLogger("jobq")
 PREFETCH_WINDOW = 0.02  # prefetch only the jobs that we expect to start within this many seconds
 MAX_SLOT_WAIT = 0.2  # release prefetched jobs if no slot frees up within this many seconds
 
-SpareTask = asyncio.Future[JobRun | None]  # passes a job to a pre-created task, or None to exit
+# A future that a pre-created asyncio task is waiting on. Resolve it with the job to run, or with
+# None to make the task exit.
+SpareTask = asyncio.Future[JobRun | None]
 
 
 class QueueSlots:
@@ -46,7 +48,8 @@ class QueueSlots:
         self.running = 0
         self.waiting: collections.deque[JobRun] = collections.deque()
         self.prefetch = 0  # target length of `waiting`, set by the claims thread
-        self.head: JobRun | None = None  # the job that has been first in line since head_since
+        # The job last seen at the front of `waiting`, and when we first saw it there.
+        self.head: JobRun | None = None
         self.head_since = 0.0
         self.finished_count = 0
         self.mean_run_time = 0.0  # seconds
@@ -94,7 +97,8 @@ class SlotManager:
     def __init__(self, max_prefetch: int) -> None:
         # Both dicts are copy-on-write, so other threads can read them without the lock.
         self.active_queues: dict[str, QueueSlots] = {}  # the queues to claim from
-        self.queues: dict[str, QueueSlots] = {}  # active queues, then removed ones still draining
+        # The active queues, followed by removed queues that still have work in progress.
+        self.queues: dict[str, QueueSlots] = {}
         self._max_prefetch = max_prefetch
         self.limit: int | None = None  # maximum running jobs across all queues
         self.limit_changed_at = -math.inf
@@ -108,7 +112,8 @@ class SlotManager:
         self._next_deadline = float("inf")  # when _check_deadlines() runs next
         self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
-        self._chunk_tasks: set[asyncio.Task[None]] = set()  # the loop only holds weak references
+        # Keep references to these tasks, because the event loop only holds weak ones.
+        self._chunk_tasks: set[asyncio.Task[None]] = set()
         self._threads = threads.ThreadPool()
 
     def open(self, loop: asyncio.AbstractEventLoop, results: ResultWriter) -> None:
@@ -151,7 +156,7 @@ class SlotManager:
                 }
 
     def adjust_limit(self, delta: int) -> None:
-        """Adjusts the overall concurrency limit when a child becomes ready or is retired."""
+        """Adjusts the overall concurrency limit when a child process is added or retired."""
         with self._lock:
             self.limit, self.limit_changed_at = (self.limit or 0) + delta, time.monotonic()
         self.capacity_available.set()
@@ -173,7 +178,10 @@ class SlotManager:
     # Accepting claimed jobs
 
     def add(self, runs: Iterable[JobRun], spare: SpareTask | None) -> None:
-        """Starts newly claimed jobs or queues them for a slot. The first to start uses `spare`."""
+        """Starts newly claimed jobs, or queues them until a slot is free.
+
+        If `spare` is given, the first job to start runs in that pre-created task.
+        """
         to_start = []
         with self._lock:
             for run in runs:
@@ -349,7 +357,10 @@ class SlotManager:
             self._call_in_loop(self._start_chunk, chunk)
 
     def _start_chunk_timer(self, chunk: JobChunk) -> None:
-        """Starts the chunk after its `wait`, or halfway to the first job's timeout if sooner."""
+        """Schedules the chunk to start even if it doesn't fill up.
+
+        The delay is the handler's `wait`, capped at half the time until the first job's timeout.
+        """
 
         def close(ref: weakref.ref[JobChunk]) -> None:
             with self._lock:

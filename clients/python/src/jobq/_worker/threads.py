@@ -66,4 +66,4 @@ class ThreadPool:
             del function  # an idle thread must not keep its last job in memory
             with self._lock:
                 self._idle_threads += 1
-        self._calls.put(None)  # stops the next thread
+        self._calls.put(None)  # pass the shutdown sentinel on to the next thread

@@ -21,7 +21,8 @@ from .._producer.actions import CHECKPOINT_STEP, Action, build_statement
 from .._producer.run import JobRun, PendingResponse
 from ..errors import sqlstate
 
-# A router has no tables. It would commit each call at once.
+# A router commits each call immediately, so it cannot take part in the handler's transaction. We
+# recognize a router by its lack of a jobq_internal schema.
 _NOT_ROUTER_SQL = "to_regnamespace('jobq_internal') IS NOT NULL"
 _COMPLETE_SQL = (
     f"SELECT CASE WHEN {_NOT_ROUTER_SQL} THEN jobq.complete("
@@ -57,7 +58,8 @@ class JobTransaction:
         """
         run, steps = self._run, self._run.steps
         run.call_in_tx, run.steps = self.call, dict(steps or {})
-        if CHECKPOINT_STEP in run.steps:  # the handler may modify it, and then roll back
+        # Copy the checkpoint, so that in-place changes by the handler don't survive a rollback.
+        if CHECKPOINT_STEP in run.steps:
             run.steps[CHECKPOINT_STEP] = copy.deepcopy(run.steps[CHECKPOINT_STEP])
         run.finishing_in_tx = False
         self._db, self._handler_running = db, True

@@ -24,7 +24,10 @@ MAX_BATCH_CHARS = 1_000_000  # characters of log lines per statement
 
 
 def _log_update(run: JobRun, lines: Sequence[str], seq: int) -> Operation:
-    """Builds a log operation. `seq` numbers the last line, so the server can skip duplicates."""
+    """Builds an operation that appends log lines.
+
+    `seq` is the last line's sequence number, which lets the server skip duplicates.
+    """
     update = Operation(Action.UPDATE, run, (f"[{','.join(lines)}]", seq, None))
     update.lines = lines
     return update
@@ -72,7 +75,7 @@ def take_log(run: JobRun) -> list[Operation]:
 
 
 def take_progress(run: JobRun) -> list[Operation]:
-    """Removes the job's buffered progress value, and returns a list with its operation, if any."""
+    """Like `take_log`, but for the buffered progress value. Returns at most one operation."""
     if run.updates is None or (value := run.updates.take_progress()) is None:
         return []
     run.updates.next_progress_at = time.monotonic() + PROGRESS_INTERVAL
@@ -91,7 +94,10 @@ class UpdateScheduler:
         return max(0, self._next_flush_at - time.monotonic()) if self.runs else math.inf
 
     def take(self, run: JobRun, with_progress: bool) -> list[Operation]:
-        """Removes and returns the job's updates, except any that would block on its transaction."""
+        """Removes and returns the job's buffered updates.
+
+        Log lines and costs stay in the buffer while the handler's transaction has the job locked.
+        """
         self.runs.discard(run)  # do this first, so that a concurrent update re-adds the job
         is_running = run.outcome is None and not run.lease_gone
         operations = [] if run.locked_by_tx and is_running else take_log(run)

@@ -39,7 +39,7 @@ from .slots import SlotManager
 
 log = logging.getLogger("jobq")
 
-MAX_LOGGED_QUEUES = 10  # in the startup message
+MAX_LOGGED_QUEUES = 10  # maximum number of queues to list in the startup message
 ABORT_GRACE = 3.0  # seconds to wait for an aborted handler to return
 SIGNAL_POLL_INTERVAL = 0.2  # seconds between checks for a signal delivered to another thread
 

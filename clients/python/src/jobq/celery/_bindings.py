@@ -38,8 +38,8 @@ _LIST_BINDINGS_SQL = (
     " start_after => {}, name => {}, max_jobs => 1000)"
     f" WHERE NOT jobq._can_create_queue('{BINDINGS_QUEUE}')"
 )
-# Any role that can add bindings can name an arbitrary queue in one. As a safeguard, we only drop
-# queues that keep no history, as temporary queues do.
+# Any role that can add bindings could create one for an arbitrary queue. As a safeguard, we only
+# drop queues that look temporary, meaning that they keep no job history.
 _DROP_QUEUE_SQL = (
     "SELECT count(jobq.drop_queue(queue, force => true)::text) FROM jobq.queues WHERE queue = {}"
     " AND keep_completed = '0' AND keep_dead = '0' AND 'own' = ANY (privileges)"

@@ -216,7 +216,10 @@ class Channel(virtual.Channel):
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
     ) -> None:
-        """Drops a temporary queue. Others are only purged, to keep their settings and grants."""
+        """Drops the queue if it is temporary.
+
+        A permanent queue is only purged, to preserve its settings and grants.
+        """
         if if_empty and self.queue_declare(queue, passive=True).message_count:
             return
         temporary = self.connection.temporary_queues.pop(queue, None)
@@ -241,8 +244,8 @@ class Channel(virtual.Channel):
     def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
         command = _control_command(message, exchange)
         if command.get("method") == "revoke" and not command.get("destination"):
-            # Cancel delayed jobs in the database too, since workers forget revokes when they
-            # restart.
+            # Workers forget revoked tasks when they restart, so also cancel the delayed jobs in the
+            # database.
             self._run(_messages.revoke(maybe_list(command["arguments"]["task_id"]) or []))
         self._publish(message, exchange, routing_key)
         if "reply_to" in command:

@@ -1,7 +1,8 @@
 """Stores a task's arguments as JSON, so that they can be searched, edited and masked.
 
 jsonb sorts object keys, but a task must see its dicts in their original order. The payload
-therefore also has `key_order`: the JSON text of the body's outline, which has keys but no values.
+therefore includes `key_order`, a JSON string that has the body's structure and keys but none of its
+values.
 """
 
 from __future__ import annotations
@@ -57,9 +58,10 @@ def decode(message: dict[str, Any]) -> None:
 
 
 def _extract_key_order(value: Any, depth: int) -> Any:
-    """Returns the value's outline, in which everything that contains no keys is replaced by 0.
+    """Returns a skeleton of the value that records the order of its dict keys.
 
-    Raises ValueError if jsonb cannot store the value.
+    Any part that contains no keys is replaced by 0. Raises ValueError if jsonb cannot store the
+    value.
     """
     if not value:
         return 0
@@ -82,7 +84,10 @@ def _check_string(text: str) -> None:
 
 
 def _restore_key_order(value: Any, key_order: Any) -> Any:
-    """Restores the key order. An edited value may not match its outline; new keys come last."""
+    """Reorders the value's dict keys to match `key_order`.
+
+    The value may have been edited in the database. Any keys that were added come last.
+    """
     if not key_order or type(value) is not type(key_order):
         return value
     if type(value) is list:

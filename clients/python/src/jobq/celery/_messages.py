@@ -23,7 +23,7 @@ Message = dict[str, Any]
 GROUP_HEADER = "jobq_group"
 REVOKED_JOB_NAME = "celery.revoked"  # name of the job that notifies a worker of a revoked task
 _MAX_SEARCH_RESULTS = 10  # maximum keys returned per jobq._search() call
-_METADATA_SECTIONS = ("headers", "properties")  # may contain arbitrary values
+_METADATA_SECTIONS = ("headers", "properties")  # message sections that can hold arbitrary values
 
 _SEARCH_SQL = """
 SELECT prefix, string_agg(job_id::text, ' ')

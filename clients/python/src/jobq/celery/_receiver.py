@@ -49,7 +49,10 @@ class AckWriter(ResultWriter):
         self.thread = _threads.start("jobq results", self.run)
 
     def on_lease_lost(self, run: JobRun) -> None:
-        """Warns only for tasks, since reply queues are often dropped before a reply is acked."""
+        """Reports a lost lease only if the job is a task.
+
+        Replies routinely lose their leases, because their queue is dropped before they are acked.
+        """
         if run.name is not None:
             super().on_lease_lost(run)
 
@@ -168,7 +171,8 @@ class Receiver:
             return None
         with self._lock:
             delivered = self._deliver(*self._create_deliveries(claimed, claimed_at))
-        if self._idle:  # the thread's idle wait could outlast the new lease
+        # Wake the receiver thread if it is idle, or it might not renew the new lease in time.
+        if self._idle:
             self._interrupt()
         self._wakeup.set()
         return delivered
@@ -232,7 +236,10 @@ class Receiver:
         )
 
     def _claim_size(self) -> int:
-        """Returns the claim size, which is 0 until the buffer is half empty, to batch claims."""
+        """Returns how many jobs to claim.
+
+        We claim nothing until the buffer is half empty, so that claims are batched.
+        """
         if not self._queues or len(self._waiting) * 2 > self._extra_prefetch:
             return 0
         return min(self._free_slots() + self._extra_prefetch - len(self._waiting), MAX_CLAIM_JOBS)
@@ -245,7 +252,7 @@ class Receiver:
         """Sets a job's outcome and queues it for sending.
 
         While extra jobs are buffered, the receiver thread wakes frequently, so we let it send
-        outcomes in batches. Group jobs are sent immediately.
+        outcomes in batches. If the job belongs to a group, its outcome is sent immediately.
         """
         delivery.outcome = outcome
         self._settled.append(delivery)
@@ -339,7 +346,10 @@ class Receiver:
         return dequeue.find_extension(self._connection) == "jobq_router"
 
     def _update_prefetch(self, now: float) -> None:
-        """Sizes the extra buffer to the number of deliveries per PREFETCH_WINDOW (0 if slow)."""
+        """Sets the extra prefetch to the number of messages delivered per PREFETCH_WINDOW.
+
+        This drops to zero when tasks are slow.
+        """
         if now - self._sample_started_at < PREFETCH_WINDOW:
             return
         rate = self._delivered_in_sample / (now - self._sample_started_at)

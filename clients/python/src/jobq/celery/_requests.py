@@ -37,7 +37,8 @@ class Delivery(JobRun):
         super().__init__(*columns)
         self.claimed: set[Delivery]  # the owning receiver's set of claimed jobs
         self.request: Any = None  # Celery's Request object
-        self.dispatched = False  # sent to the pool, which extensions like celery-batches bypass
+        # Whether the task was sent to Celery's pool. Extensions such as celery-batches bypass it.
+        self.dispatched = False
         self.task_outcome: Outcome | None = None  # set when the task succeeds or fails
 
     def has_expired(self) -> bool:
@@ -73,7 +74,10 @@ class Delivery(JobRun):
         return self.payload["headers"].get("id") in state.revoked
 
     def reject_outcome(self, requeue: bool) -> Outcome:
-        """Returns the outcome for a reject. A requeue uses an attempt, which sets `redelivered`."""
+        """Returns the outcome for a rejected message.
+
+        Requeuing uses up an attempt, so the next delivery is flagged as `redelivered`.
+        """
         if self.abort_reason == "stop":
             return Release()
         if isinstance(self.task_outcome, Fail):
@@ -179,7 +183,10 @@ def _release_if_expired(delivery: Delivery, request: Any) -> bool:
 
 
 def _on_success(delivery: Delivery, request: Any, result: Any, **kwargs: Any) -> Any:
-    """Records a task's success. The pool also calls this for failures, which go to `on_failure`."""
+    """Records a task's success.
+
+    The pool calls this for failed tasks too, and those are forwarded to `on_failure`.
+    """
     if isinstance(result, ExceptionInfo):  # a task raised BaseException in a non-prefork pool
         return request.on_failure(result)
     failed, _, runtime = result

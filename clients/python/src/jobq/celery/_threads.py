@@ -37,7 +37,10 @@ def simple_queue() -> queue.SimpleQueue[Any]:
 
 
 def is_gevent_patched() -> bool:
-    """Whether gevent has patched threading. If so, join our threads or Python may crash at exit."""
+    """Whether gevent has patched the threading module.
+
+    If it has, the caller must join our threads before exiting, or Python may crash.
+    """
     monkey = _gevent_monkey()
     return bool(monkey and monkey.is_module_patched("threading"))
 

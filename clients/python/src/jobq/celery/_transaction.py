@@ -81,7 +81,8 @@ def _django_transaction(session: Session) -> object:
         if db.vendor == "postgresql" and db.in_atomic_block:
             key = (db.alias, db.settings_dict["NAME"])
             if key not in session.same_database:
-                # A restart between the calls can't cache a false mismatch: the second would fail.
+                # A server restart changes the identity. If one happens between these two queries,
+                # the second fails, so we never cache a false mismatch.
                 session.same_database[key] = _database_identity(session) == _database_identity(db)
             if session.same_database[key]:
                 return db

@@ -34,7 +34,8 @@ log = logging.getLogger("jobq")
 QUEUE_DEFAULTS: QueueOptions = {
     "max_attempts": 5,  # only requeued messages are retried
     "on_dead": "skip",
-    "max_payload_bytes": 128 * 1024 * 1024,  # a message carries the rest of its chain
+    # Messages can be large, because each task in a chain embeds all of the remaining tasks.
+    "max_payload_bytes": 128 * 1024 * 1024,
 }
 DELIVERY_TIME_SLICE = 0.01  # seconds to spend on deliveries before yielding to the event loop
 

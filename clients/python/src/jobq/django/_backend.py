@@ -240,8 +240,8 @@ class Backend(_interface.BaseTaskBackend):
             "run_after": _to_datetime(times.get("run_after")),
             "backend": self.alias,
         }
-        # Avoid `using` if possible: in each task's new thread, it would instantiate a backend just
-        # to validate the copy.
+        # Avoid task.using() if possible. It needs a backend to validate the copy, and since each
+        # task runs in a new thread, Django would instantiate a new backend every time.
         if any(getattr(task, name) != value for name, value in options.items()):
             task = task.using(**options)
         result = TaskResult(

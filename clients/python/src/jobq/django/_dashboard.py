@@ -63,7 +63,8 @@ def dashboard(
     mount = DashboardMount(authorize, hide_payloads, logger)
 
     def run(plan: pool.QueryPlan) -> None:
-        # This is one of the mount's threads, so Django's request cleanup never sees its connection.
+        # We are in a dashboard thread, where Django's per-request cleanup doesn't run, so we have
+        # to clean up the connection ourselves.
         connection = connections[database]
         connection.close_if_unusable_or_obsolete()
         try:
@@ -80,8 +81,8 @@ def dashboard(
             result = error
         call = DashboardCall(mount.require_user(result), request.method, path, request.headers)
         call.validate()
-        # Return the connection that loaded the user. Otherwise, waiting requests could hold the
-        # whole pool, and leave none for the mount's threads.
+        # Release the connection that was used to load the user. Otherwise, waiting requests could
+        # exhaust the pool and leave no connections for the dashboard's threads.
         if not connections[database].in_atomic_block:
             connections[database].close_if_unusable_or_obsolete()
         if call.method == "POST":

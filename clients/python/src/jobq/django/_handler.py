@@ -122,7 +122,8 @@ class _TaskAttempt:
     def __init__(self, backend: Backend, run: JobRun) -> None:
         self._backend = backend
         self._run = run
-        self._completed_job: JobInfo | None = None  # expected state once completion is recorded
+        # What we expect the job to look like once its completion has been recorded.
+        self._completed_job: JobInfo | None = None
         try:
             self._task = import_task(run.name)
         except Exception as error:
@@ -179,7 +180,11 @@ class _TaskAttempt:
         return packed
 
     def _pack_result(self, value: Any) -> Any:
-        """Packs a return value for storage, or fails the task as Django expects if it can't."""
+        """Converts a return value for storage.
+
+        If the value cannot be stored, this raises an error so that the task fails, as Django
+        expects.
+        """
         try:
             packed = _payload.pack(normalize_json(value))
         except (TypeError, ValueError) as error:
@@ -192,7 +197,8 @@ class _TaskAttempt:
     def _is_too_large(self, result: str) -> bool:
         """Asks the server whether the result exceeds the queue's size limit.
 
-        We stop waiting after an abort, or a child process would be killed and its result lost.
+        If the job is aborted, we stop waiting and return False. A child process that kept waiting
+        would be killed, and the result would be lost.
         """
         response = self._run.writer.call(self._run, Action.RESULT_FITS, self._run.queue, result)
         while not concurrent.futures.wait([response], timeout=0.1).done:

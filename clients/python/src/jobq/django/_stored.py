@@ -14,7 +14,7 @@ _HEADLINE_PATTERN = re.compile(r"(\w+(?:\.[\w<>]+)+):(?:[ ;].*)?\n")
 
 
 class JobError(Exception):
-    """The exception class in a task result for external failures, such as a timeout or crash."""
+    """Represents a failure that the task did not raise itself, such as a timeout or crash."""
 
 
 def error_text(error: BaseException) -> str:

@@ -76,7 +76,8 @@ def _configure_logging(verbosity: int, stream: Any) -> None:
     for logger in (logging.getLogger("jobq"), signals.logger):
         logger.setLevel(level)
         logger.handlers = [logging.StreamHandler(stream)]
-        logger.propagate = logger.name != "jobq" and not settings.DEBUG  # for mail_admins
+        # In production, let task errors propagate to Django's mail_admins handler.
+        logger.propagate = logger.name != "jobq" and not settings.DEBUG
 
 
 def _prepare_child(names: dict[str, str], verbosity: int) -> None:
@@ -136,7 +137,8 @@ class Command(BaseCommand):
         release_unknown = not options.get("until_empty")
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
-                connection.close()  # possibly opened by system checks; tasks use their own
+                # System checks may have opened this connection, but tasks never use it.
+                connection.close()
         with contextlib.ExitStack() as cleanup:
             for db in _pooled_connections():
                 if db.pool.closed:  # a pool that is already open belongs to our caller
