@@ -22,7 +22,7 @@ def test_perform_starts_from_a_checkpoint_and_reports_new_ones():
     assert saved == [result] == [[5, "2030-01-02"]]
 
 
-def test_the_last_storable_checkpoint_wins(db, queue, jobs):
+def test_retry_resumes_from_the_last_successfully_saved_checkpoint(db, queue, jobs):
     @jobq.job(queue=queue)
     async def export(payload, job):
         if job.attempt > 1:

@@ -59,7 +59,7 @@ def wrap_without_from():
         (wrap_without_from, "RuntimeError: sync failed; caused by ConnectionError: HTTP 503"),
     ],
 )
-def test_an_incidental_context_is_not_the_root_cause(function, first_line):
+def test_unrelated_exception_context_is_not_reported_as_the_root_cause(function, first_line):
     with pytest.raises((ConnectionError, RuntimeError)) as caught:
         function()
     assert error_text(caught.value).splitlines()[0] == first_line

@@ -130,7 +130,7 @@ worker.run()
         ("in_chunk", None),
     ],
 )
-def test_jobs_reuse_threads_but_not_contexts(db, queue, jobs, name, processes):
+def test_jobs_reuse_threads_without_sharing_context_variables(db, queue, jobs, name, processes):
     """Runs the worker in a subprocess, because other tests have set up Django in this process."""
     program = f"""
 import jobq

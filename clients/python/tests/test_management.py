@@ -59,7 +59,7 @@ def test_settings_can_be_copied_to_another_queue(db, queue, options):
     assert jobq.get_queue(db, f"{queue}-copy").settings == settings
 
 
-def test_none_and_empty_filters_never_select_all_jobs(db, queue, jobs):
+def test_passing_none_or_an_empty_filter_does_not_select_all_jobs(db, queue, jobs):
     (job_id,) = db.execute("SELECT jobq.enqueue(%s, max_attempts => 1)", [queue]).fetchone()
     db.execute("SELECT jobq.fail(job_id, token, 'broken') FROM jobq.dequeue(%s)", [queue])
     assert jobq.retry_dead_jobs(db, queue, job_ids=[]) == 0

@@ -44,7 +44,7 @@ def test_bulk_handler_can_return_one_outcome_for_all_jobs(db, queue, jobs, outco
     assert jobs.column("attempt") == [1, 1]
 
 
-def test_perform_raises_a_returned_outcome():
+def test_perform_raises_an_outcome_that_the_handler_returns():
     @jobq.job(queue="unused")
     async def later(payload):
         return jobq.Snooze("1 min")

@@ -79,7 +79,7 @@ def test_unimportable_jobs_and_middleware_are_rejected():
         jobq.Worker(jobs=[work], around_job=[lambda job: outer(job)], processes=1)
 
 
-def test_script_with_a_pool_and_atexit_works_with_a_main_guard(db, queue, jobs, tmp_path):
+def test_worker_script_needs_a_main_guard_and_runs_atexit_hooks(db, queue, jobs, tmp_path):
     def start(guard):
         (tmp_path / "program.py").write_text(f"""
 import atexit, jobq, os, psycopg_pool

@@ -19,7 +19,7 @@ def digest(db, queue):
     jobq.unschedule(db, queue)
 
 
-def test_concurrently_scheduling_in_another_queue_fails(db, queue, digest):
+def test_creating_the_same_schedule_concurrently_in_another_queue_fails(db, queue, digest):
     blocked = "SELECT pg_blocking_pids(%s)"
     with psycopg.connect() as other, concurrent.futures.ThreadPoolExecutor() as threads:
         with db.transaction():
@@ -49,7 +49,7 @@ def test_a_role_cannot_move_a_schedule_that_it_cannot_see(db, queue, digest):
             digest.schedule(db, LEAP_DAY, 2, queue=f"{queue}-b")
 
 
-def test_disabled_schedule_is_not_moved_by_keep_or_replace(db, queue, digest):
+def test_on_conflict_does_not_move_a_disabled_schedule_to_another_queue(db, queue, digest):
     digest.schedule(db, LEAP_DAY, 1, enabled=False)
     digest.schedule(db, LEAP_DAY, "kept", enabled=False)
     digest.schedule(db, LEAP_DAY, 3, queue=f"{queue}-b", on_conflict="keep")

@@ -20,5 +20,5 @@ def test_slow_jobs_are_claimed_one_at_a_time():
     assert after_a_job(0.03).capacity() == 1
 
 
-def test_jobs_are_claimed_one_at_a_time_without_prefetching():
+def test_jobs_are_claimed_one_at_a_time_when_prefetching_is_disabled():
     assert after_a_job(0.001, max_prefetch=0).capacity() == 1

@@ -60,7 +60,7 @@ def test_a_step_with_an_unserializable_result_is_not_retried(db, queue, jobs, ha
         assert_not_retried(jobs)
 
 
-def test_shutdown_does_not_retry_a_step_with_an_unserializable_result(db, queue, jobs):
+def test_step_with_an_unserializable_result_is_not_retried_after_shutdown(db, queue, jobs):
     @jobq.job(queue=queue)
     def pay(kind, job):
         catches(kind, job, None)

@@ -130,7 +130,7 @@ def test_invalid_payload_does_not_affect_other_jobs(db, queue, jobs):
 
 
 @pytest.mark.parametrize("result", ["\0", float("nan"), object(), "x" * 300_000])
-def test_job_with_an_unstorable_result_completes_without_it(db, queue, jobs, result):
+def test_job_completes_even_if_its_result_cannot_be_stored(db, queue, jobs, result):
     @jobq.job(queue=queue)
     async def give(payload):
         return result if payload == 1 else payload
@@ -847,7 +847,7 @@ def test_statements_are_prepared_after_reconnecting_but_not_behind_a_pooler():
     connection.close()
 
 
-def test_startup_log_lists_at_most_ten_queues_and_run_all_omits_it(queue, caplog):
+def test_startup_message_lists_at_most_ten_queues_and_is_hidden_in_run_all(queue, caplog):
     @jobq.job(queue=queue)
     def send(payload): ...
 

@@ -160,7 +160,7 @@ def test_job_state_reflects_the_task_outcome(task, options, state, error):
 
 
 @pytest.mark.skipif(celery.VERSION < (5, 7), reason="Celery 5.6 treats this as a failure")
-def test_a_crash_after_the_result_is_stored_completes_the_job():
+def test_job_completes_if_the_process_crashes_after_storing_its_result():
     becomes(tasks.crash_after_success.delay(), "completed")
 
 
@@ -301,7 +301,7 @@ def test_generic_kombu_transport_options_are_supported():
 
 
 @pytest.mark.parametrize(("low_first", "first"), [(None, 9), (False, 9), (True, 0)])
-def test_priority_order_follows_low_priority_first_and_warns_if_unset(low_first, first, caplog):
+def test_low_priority_first_sets_the_order_and_warns_if_unset(low_first, first, caplog):
     options = {} if low_first is None else {"low_priority_first": low_first}
     with kombu.Connection(URL, transport_options=options) as connection:
         queue = connection.SimpleQueue("ranked")
@@ -349,7 +349,7 @@ def test_retry_and_replace_survive_a_rollback(how):
     until(lambda: set(jobs(result)) == {("completed",)})
 
 
-def test_task_joins_django_transaction_only_on_the_broker_database():
+def test_task_joins_a_django_transaction_only_on_the_broker_database():
     program = """if True:
         import django.conf, django.db.transaction, jobq.celery, tasks
         engine = {"ENGINE": "django.db.backends.postgresql"}

@@ -62,7 +62,7 @@ class Signals(TransactionTestCase):
             work()
         self.assertEqual([result.status for result, _ in finished], ["FAILED"])
 
-    def test_task_finished_waits_for_a_postponed_completion(self):
+    def test_task_finished_is_not_sent_until_the_completion_is_recorded(self):
         finished, send_batch = self.record(signals.task_finished), results.send_batch
         errors = [jobq.errors.ServerError("55P03", "lock timeout")]
 

@@ -126,7 +126,7 @@ class RunTasks:
         run_tasks()
         self.assertEqual(reloaded(result).return_value[1], "fr")
 
-    def test_returned_snooze_is_treated_as_raised(self):
+    def test_returning_snooze_is_equivalent_to_raising_it(self):
         result = misbehave.enqueue("snooze")
         run_tasks()
         job = jobq.get_job(connection, int(result.id))
@@ -179,7 +179,7 @@ class InTransaction(RunTasks, TestCase):
         ):
             confirm.enqueue("ada")
 
-    def test_unique_key_deduplicates_and_cancellation_is_a_job_error(self):
+    def test_unique_key_deduplicates_and_a_cancelled_task_reports_job_error(self):
         first, second = misbehave.enqueue("x"), misbehave.enqueue("x")
         self.assertEqual(first, second)
         jobq.cancel(connection, int(first.id))
@@ -310,7 +310,7 @@ class Admin(TestCase):
         for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?start_after=x", "0/"):
             self.assertIn(self.client.get(f"/admin/jobq/job/{page}").status_code, (400, 404))
 
-    def test_database_role_requires_the_read_privilege(self):
+    def test_admin_pages_show_only_jobs_the_database_role_can_read(self):
         self.client.force_login(User.objects.create_superuser("root"))
         job = f"/admin/jobq/job/{echo.enqueue('ada').id}/"
         grant = "RESET ROLE; SELECT jobq.grant_queue('default', 'support', '{%s}');"
