@@ -486,7 +486,7 @@ SELECT matches(attempt('jobq_grants_c',
 	'explain_job() shows only the ID of an inaccessible dependency');
 ROLLBACK;
 
--- Joining a shared limit requires manage on every queue that uses it.
+-- Joining a shared limit requires the manage privilege on every queue that uses it.
 SELECT jobq.create_queue('shares', concurrency => 1, limit_name => 'mine'),
 	jobq.grant_queue('shares', 'jobq_grants_m', '{manage}') \g /dev/null
 SELECT jobq.create_queue('apart', concurrency => 1, limit_name => 'others') \g /dev/null
@@ -520,7 +520,7 @@ SELECT jobq.revoke_queue('garden', 'public', '{enqueue,consume,manage}') \g /dev
 SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501',
 	'enqueue() fails after the grant to PUBLIC is revoked');
 
--- Privileges implied by a grant are revoked along with the role's last grant.
+-- Revoking a role's last queue grant also revokes the privileges that came with it.
 REVOKE USAGE ON SCHEMA jobq FROM PUBLIC;
 SELECT is(array_agg(classid::regclass), '{pg_namespace}', 'the only SQL privilege that grant_queue() adds is USAGE')
 	FROM pg_shdepend WHERE refobjid = 'jobq_grants_c'::regrole AND dbid <> 0;
@@ -585,7 +585,8 @@ SELECT is(count(*), 1::bigint, 'drop_queue() removes the queue''s grants')
 	FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
 SELECT jobq.drop_queue('right') \g /dev/null
 SELECT lives_ok('DROP ROLE jobq_grants_left', 'a grantee can be dropped once its last queue is dropped');
--- The owner also loses USAGE with its last queue, unless it is allowed to create queues.
+-- Dropping an owner's last queue also revokes its USAGE on the schema, unless the owner is allowed
+-- to create queues.
 CREATE ROLE jobq_grants_left;
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_left;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_left;

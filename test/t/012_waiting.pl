@@ -258,7 +258,7 @@ subtest 'a waiter wakes only for groups that match its filter' => sub {
 			"$name: a job in a big group wakes the big-group worker");
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
-		# Only a dequeue counts as a claim.
+		# CALL wait does not count as a claim, so this check applies only to dequeue().
 		cmp_ok(sql($claims) - $before, '<', 100, 'big groups do not keep waking the small-group worker') if $name eq 'dequeue';
 		ok(!$waiter->finished, 'the small-group worker is still waiting');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
@@ -462,8 +462,8 @@ subtest 'a queue is created during a wait' => sub {
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 	}
 
-	# Altering another queue forces the commit to reload this one, using an index that was rebuilt
-	# in the meantime.
+	# Altering another queue forces the commit to reload queue "new", using an index that was
+	# rebuilt in the meantime.
 	$other->query(q{BEGIN; SELECT jobq.create_queue('new'), jobq.enqueue('new')});
 	sql('REINDEX TABLE CONCURRENTLY jobq_internal.cool_down');
 	sql(q{SELECT jobq.alter_queue('empty', max_attempts => 5)});

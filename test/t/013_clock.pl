@@ -22,7 +22,7 @@ sub set_clock
 
 set_clock('1h');
 sql(q{SELECT jobq.create_queue('q', lease => '10 min', max_attempts => 9)});
-# Fail one job permanently before the clock changes.
+# Enqueues $n jobs and fails them all permanently in one statement.
 sub die_together
 {
 	my ($n) = @_;
@@ -32,6 +32,7 @@ sub die_together
 	return;
 }
 sql(q{SELECT jobq.create_queue('alert', alert_dead => 3, alert_dead_interval => '30 min')});
+# Fail one job permanently before the clock changes.
 die_together(1);
 # Set up a scheduler timer and a lease that are based on the old clock.
 sql(q{SELECT jobq.enqueue('q', delay => '10 min')});

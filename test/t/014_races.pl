@@ -76,10 +76,11 @@ subtest 'more rolled-back claims than can be tracked' => sub {
 	need_debug_points();
 	my $jobs = 3000;
 	my %claims = (
-		# Each job in turn reaches the rollback limit, and is skipped from then on.
+		# Each job in turn reaches the limit on consecutive rollbacks, after which claims skip it.
 		single =>
 		  q{DO $$ BEGIN FOR i IN 1 .. 4500 LOOP PERFORM FROM jobq.dequeue('p single'); ROLLBACK; END LOOP; END $$},
-		# Some early jobs reach the limit, and later jobs then compete for their tracking entries.
+		# The first jobs reach that limit, and later jobs then compete with them for the shared
+		# memory entries that count rollbacks.
 		batched => join(';',
 			map { "BEGIN; SELECT count(*) FROM jobq.dequeue('p batched', $_); ROLLBACK" } 1000,
 			1000, 1000, ($jobs) x 4));
@@ -90,8 +91,8 @@ subtest 'more rolled-back claims than can be tracked' => sub {
 		sql("SELECT jobq.create_queue('$queue',
 			backoff => 'fixed', backoff_base => '0', max_attempts => 1000)"
 		);
-		# IDs that differ by 16,384 share a tracking entry, so the second half of the jobs collides
-		# with the first.
+		# IDs that differ by 16,384 share a rollback counter entry, so the second half of the jobs
+		# collides with the first.
 		sql("SELECT count(*) FROM jobq.enqueue_many('$_->[0]',
 			(SELECT jsonb_agg(n) FROM generate_series(1, $_->[1]) n))"
 		) for [ $queue, $jobs / 2 ], [ 'filler', 16384 - $jobs / 2 ], [ $queue, $jobs / 2 ];
@@ -155,7 +156,7 @@ subtest 'dropping two queues races with a commit that enqueues to both' => sub {
 					  . ']) pid');
 			}
 			$_->close for $dropper, $producer;
-			# The transaction that failed blocks nothing.
+			# The failed transaction must not leave anything behind that blocks later calls.
 			my $left = $committed eq '00000' ? 2 : 0;
 			is(sql(q{SELECT count(*) FROM jobq.queues WHERE queue IN ('d1', 'd2')}),
 				$left, "$name: either both queues remain or neither does");

@@ -1,6 +1,6 @@
-# Waiters share one timer. A delayed or rate-limited job should wake only a few of them, and must
-# start even if the timer owner stops waiting or cannot claim it. All waits last an hour, so a lost
-# timer makes the test hang.
+# Sessions waiting on a queue share one timer, which one of them (the timer owner) keeps. A delayed
+# or rate-limited job should wake only a few sessions, and must start even if the timer owner stops
+# waiting or cannot claim it. All waits last an hour, so a lost timer makes the test hang.
 use strict;
 use warnings;
 
@@ -54,7 +54,8 @@ sub started
 	return "SELECT active + completed_total >= $n FROM jobq.queues WHERE queue = '$queue'";
 }
 
-# Adds two jobs. The first starts now, and its cost blocks the second for this many seconds.
+# Enqueues two jobs and claims the first, whose cost makes the rate limit delay the second by
+# $seconds. Returns the first job's ID and token.
 sub block_rate
 {
 	my ($seconds) = @_;
@@ -198,7 +199,7 @@ subtest 'the rate limit frees up between a failed claim and the sleep' => sub {
 verify_ok($node);
 $node->stop;
 
-# The two launchers use up the worker slots.
+# Our launcher and the logical replication launcher use both worker slots.
 $node = jobq_node('no_scheduler', conf => "max_worker_processes = 2\nautovacuum = off\n");
 subtest 'timer wakeups without a scheduler' => \&test_wake_ups;
 subtest 'timer handovers without a scheduler' => \&test_handovers;

@@ -238,7 +238,7 @@ poll_until(
 verify_ok($fourth, 'verify() passes after all failovers');
 server_alive_ok($_) for $first, $second, $third, $fourth;
 
-# A physical copy that must not run the original's jobs.
+# A physical copy with jobq.enabled = off must not run the original's jobs.
 $fourth->safe_psql('postgres', q{SELECT jobq.enqueue('late', delay => '50 ms')});
 $fourth->backup('backup4');
 my $copy = PostgreSQL::Test::Cluster->new('copy');

@@ -39,7 +39,7 @@ sub sql_when_free
 	  || diag($err);
 }
 
-# All state that does not depend on the session or the clock.
+# This query returns all state that does not depend on the session or the clock.
 my $picture = q{
 	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq_internal.job_full f ORDER BY job_id) j
 	UNION ALL SELECT row_to_json(q) FROM (
@@ -344,8 +344,8 @@ my %pieces = (
 my %done;
 my %oid;
 sql("DROP DATABASE $_ WITH (FORCE)", 'postgres') for qw(copy clone bare renamed);
-$node->append_conf('postgresql.conf', "log_min_messages = debug1\nlog_statement = none\n")
-  ;    # logs each scheduler start
+# At debug1, the server logs each scheduler start.
+$node->append_conf('postgresql.conf', "log_min_messages = debug1\nlog_statement = none\n");
 for my $db (sort keys %pieces)
 {
 	sql("CREATE DATABASE $db", 'postgres');

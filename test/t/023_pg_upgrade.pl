@@ -17,7 +17,7 @@ my @init = (extra => [ '--encoding=UTF8', '--locale=C', '--data-checksums' ]);
 my $old =
   jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
 
-# Two promotions, so that the old server's timeline is higher than a new one's.
+# Promote twice, so that the old server's timeline ID is higher than the new server's.
 for (1 .. 2)
 {
 	$old->stop;
@@ -85,7 +85,7 @@ old(q{
 	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE what = 'half done';
 	SELECT jobq.fence('disk', token) FROM claimed WHERE what = 'fenced'});
 
-# Groups: one with a lease and a backlog, one that a dead letter blocks, and one that is paused.
+# Create three groups: one leased and with a backlog, one blocked by a dead job, and one paused.
 old(q{SELECT jobq.create_queue('orders', max_attempts => 1, lease => '1 hour')});
 old(q{SELECT jobq.enqueue('orders', to_jsonb('b' || n), group_key => 'b') FROM generate_series(1, 2) n}
 );

@@ -100,8 +100,8 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 	sql(q{SELECT jobq.purge_queue('q', '{ready,delayed}')});
 	load('q', 400);
 	take_ok("before $rewrite", 'q', 300);
-	# Keep some jobs leased and complete the rest, so that the table shrinks. Leave both fresh and
-	# returned tickets.
+	# Keep some jobs leased and complete the rest, so that the table shrinks. Leave ready tickets
+	# for both new and retried jobs.
 	sql('CREATE TABLE keep AS SELECT * FROM claimed WHERE job_id % 3 = 0');
 	sql('DELETE FROM claimed WHERE job_id % 3 = 0');
 	complete_ok("before $rewrite");
@@ -349,8 +349,8 @@ $there->(q{SELECT jobq.create_queue('another')});
 poll_until('counters become exact on the subscriber', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
 verify_ok($other, 'verify() passes on the subscriber after running jobs');
 
-# Subscribe with copy_data = false, as for a failback. The subscriber then never learns the
-# publisher's ID and token floors.
+# Subscribe with copy_data = false, as for a failback. The subscriber then never receives the origin
+# row, which holds the publisher's lower bounds for IDs and tokens.
 my $subscribe =
 	q{CREATE SUBSCRIPTION back CONNECTION $$}
   . $node->connstr('postgres')
@@ -406,8 +406,8 @@ $other->stop;
 sql('DROP PUBLICATION everything');
 sql(q{SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots});
 
-# A commit reloads a queue that has changed, possibly using indexes that were rebuilt during the
-# transaction.
+# If a queue changes during a transaction, the commit reloads it. This must work even if the indexes
+# were rebuilt in the meantime.
 sql(q{SELECT jobq.create_queue('reindexed')});
 $id = sql(q{SELECT jobq.enqueue('reindexed')});
 for my $table (qw(queue cool_down group_setting))
@@ -480,9 +480,10 @@ poll_until(
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
+# Simulate a signal whose job finished concurrently.
 sql("INSERT INTO jobq_internal.step
 	SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"
-);    # simulates a signal whose job finished concurrently
+);
 sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error)
 	SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days',
 		CASE n WHEN 5 THEN 'refused' END

@@ -97,8 +97,8 @@ is( (sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSA
 	'0A000',
 	'PREPARE after a dequeue is rejected');
 is(scalar(drain('p')), 1, 'the rejected PREPARE releases the job');
-# Whether a queue has rows in jobq_internal.step is also a hint. After a restart, the first job to
-# finish rechecks it, and must take prepared transactions into account.
+# Shared memory also records whether a queue has rows in jobq_internal.step. After a restart, this
+# hint is recomputed when the first job finishes, and must account for prepared transactions.
 my @running = map { [ split /\|/ ] } split /\n/, sql(
 	q{SELECT count(*) FROM jobq.enqueue_many('p', '[1, 2, 3]') \gset
 		SELECT job_id, token FROM jobq.dequeue('p', 3)});
@@ -148,7 +148,7 @@ $locker->query('ROLLBACK');
 comes_ok('p', $first, 'an expired lease is reclaimed once it is unlocked');
 counts_ok('after manual row locks');
 
-# More priorities than cursors, in both lanes.
+# Use more priorities than jobq.max_cursors allows for, with both new and retried jobs.
 sql(q{SELECT jobq.create_queue('q', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')});
 sql(q{SELECT jobq.enqueue('q', to_jsonb(n), priority => n)
 	FROM generate_series(40, 1, -1) n, generate_series(1, 2)}
@@ -178,7 +178,7 @@ sql(q{SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_a
 );
 counts_ok('after many priorities');
 
-# More queues than slots.
+# Create more queues than there are shared memory slots (jobq.max_queues).
 my @many = map { "many$_" } 1 .. 9;
 sql(join ';',
 	map {
@@ -217,7 +217,8 @@ $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter gets a job from a queue without a slot');
 $waiter->close;
 
-# Limits hold without a slot, and no claim waits for another.
+# Limits also apply to a queue without a shared memory slot, and claims still don't block each
+# other.
 my $take = sub { "SELECT count(*) FROM jobq.dequeue('$_[0]', 10)" };
 sql(q{SELECT jobq.enqueue_many(q, '[1, 2, 3, 4]') FROM unnest('{many1,many7,many8}'::text[]) q});
 sql(q{SELECT jobq.alter_queue('many7', rate_limit => 1)});
@@ -234,7 +235,7 @@ sql(q{SELECT jobq.alter_queue('many8', limit_name => 'other')});
 is(sql($take->('many8')), '0', 'an uncommitted claim still counts after limit_name changes');
 verify_ok($node, 'verify() passes with more queues than slots');
 
-# A queue takes over a dropped queue's slot while a claim made without a slot is still uncommitted.
+# Drop some queues, so that many8 gets a shared memory slot while its claim is still uncommitted.
 sql("SELECT jobq.drop_queue('$_', force => true)") for @many[ 0 .. 6 ];
 poll_until('the remaining queues get slots', q{SELECT bool_and(exact) FROM jobq.queues});
 is(sql($take->('many8')), '0', 'an uncommitted claim still counts after its queue gets a slot');
@@ -243,7 +244,7 @@ $locker->close;
 is(sql($take->('many8')), '0', 'the claimed jobs count against the limit after commit');
 verify_ok($node, 'verify() passes after dropping queues');
 
-# More databases than slots.
+# Install jobq in more databases than jobq.max_databases allows.
 sql("CREATE DATABASE $_") for qw(two three);
 sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x')}, 'two');
 my ($state, $message) = sqlstate_of($node, 'CREATE EXTENSION jobq', 'three');
@@ -405,8 +406,8 @@ verify_ok($off, 'verify() passes after the workload');
 server_alive_ok($off);
 $off->stop;
 
-# The launcher probes a database while CREATE EXTENSION is uncommitted. That scheduler exits without
-# finding the extension, which must not cancel the request to start one after the commit.
+# The launcher starts a scheduler while CREATE EXTENSION is uncommitted. The scheduler does not find
+# the extension and exits. Another one must still start after the commit.
 my $new =
   jobq_node('new', conf => "jobq.enabled = off\nlog_min_messages = debug1\n", extension => 0);
 my $creator = JobqSession->new($new);
@@ -490,7 +491,8 @@ subtest 'concurrent claims reserve ticket ranges' => sub {
 
 	sql(q{SELECT jobq.create_queue('busy', lease => '1 day')});
 	sql($enqueue->(1, 14));
-	# After a restart, no commit has published the highest ticket position to the cursor.
+	# Restart, so that the cursor does not know the highest ticket position, which is normally
+	# published at commit.
 	$_->close for $holder, $slow;
 	$node->restart;
 	($holder, $slow) = map { JobqSession->new($node) } 1 .. 2;

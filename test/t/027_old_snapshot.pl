@@ -73,7 +73,7 @@ sub measure
 	for (1 .. 4)
 	{
 		my %b;
-		# Exercise both the fresh and the returned lane.
+		# Exercise both lanes: the one for new jobs and the one for retried jobs.
 		my $id = $session->query(q{SELECT jobq.enqueue('q')});
 		$b{dequeue} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
 		my $token =
@@ -176,7 +176,7 @@ is( $worker->query(
 	'all jobs are delivered after the claims roll back');
 $worker->close;
 
-# A step that serves as a cursor has its result replaced in many transactions.
+# A job can track its position by replacing a step's result over and over. The cost must not grow.
 sql(q{SELECT jobq.create_queue('crawl'); SELECT jobq.enqueue('crawl')});
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
 $worker = JobqSession->new($node);
@@ -197,7 +197,8 @@ sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s');
 	SELECT jobq.schedule('s', 'every 1 seconds', 's')}
 );
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
-sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)});    # would skew the counts
+# Autovacuum would skew the buffer counts.
+sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)});
 sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP
 		UPDATE jobq_internal.schedule SET next_run = next_run + interval '1 us',
 			version = version + 1;

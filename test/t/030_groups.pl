@@ -441,8 +441,8 @@ subtest '20,000 groups in a transaction' => sub {
 		is($_->sqlstate, '00000', "$round: the commit neither deadlocks nor runs out of locks") for $up, $down;
 		$_->close for $up, $down;
 		# All groups must agree on which transaction came first.
-		sql('ANALYZE jobq_internal.job, jobq_internal.group_backlog')
-		  ;    # autovacuum may have analyzed the tables while they were empty
+		# Analyze first, since autovacuum may have analyzed the tables while they were empty.
+		sql('ANALYZE jobq_internal.job, jobq_internal.group_backlog');
 		like(
 			sql(q{SELECT count(DISTINCT orders) || ' ' || max(orders)
 				FROM (SELECT string_agg(j.payload #>> '{}', ' ' ORDER BY n.group_seq) orders
@@ -539,8 +539,8 @@ subtest 'draining a worker' => sub {
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 	$worker->close;
 
-	# An unresponsive worker keeps its groups until their leases expire, and the drain lasts that
-	# long.
+	# An unresponsive worker keeps its groups until their leases expire. Only then does the drain
+	# finish.
 	sql(q{SELECT jobq.create_queue('leave',
 		lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')}
 	);
@@ -900,8 +900,8 @@ subtest 'a waiting session does not hold group tickets' => sub {
 };
 
 subtest 'a wait that times out promotes due groups for the next dequeue' => sub {
-	# Retry, because on a busy machine the group can be due before the wait begins, and is then
-	# claimed.
+	# On a busy machine, the group can become due before the wait begins, in which case dequeue()
+	# claims it. Retry if that happens.
 	my $in_vain = sub {
 		sql(q{SELECT jobq.enqueue('q', '5', group_key => 'g');
 			SELECT jobq.fail(job_id, token, retry_in => '200 ms') FROM jobq.dequeue('q')}

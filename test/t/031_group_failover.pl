@@ -21,7 +21,7 @@ my $conf =
 $node = jobq_node('first', test => 1, conf => $conf, init => [ allows_streaming => 1 ]);
 my $kills = 0;
 
-# Lets a test change leases by hand, without the scheduler noticing.
+# Disables jobq, so that a test can change leases by hand without the scheduler noticing.
 sub disable
 {
 	configure('jobq.enabled = off');

@@ -107,8 +107,8 @@ sub let_end
 	return;
 }
 
-# Runs a statement that must wait for a held job, lets the job finish, and returns the statement's
-# result.
+# Runs a statement that must wait for a job started by held_job(), lets the job finish, and returns
+# the statement's result.
 sub answer_after_job
 {
 	my ($session, $statement, $holder) = @_;
@@ -135,8 +135,8 @@ sub log_lines
 	return grep { /$pattern/ } split /\n/, slurp_file($node->logfile, $offset);
 }
 
-# Calls $enqueue, and blocks the note() handler until $n executors are running it and $meanwhile has
-# been called.
+# Calls $enqueue while the note() handler is blocked. Once $n executors are running the handler,
+# calls $meanwhile (if given) and unblocks them.
 sub until_running
 {
 	my ($n, $enqueue, $meanwhile) = @_;
@@ -224,8 +224,8 @@ subtest 'handler concurrency limits' => sub {
 	$node =
 	  jobq_node('many', conf => $fast . "jobq.max_executors = 3\nmax_worker_processes = 16\n");
 	setup();
-	# The last slot is reserved while another queue has a handler but no executor, so drop that
-	# handler.
+	# jobq reserves the last executor slot for queues that have a handler but no executor. Drop the
+	# other queue's handler, so that this test can use every slot.
 	sql(q{SELECT jobq.drop_handler('run')});
 
 	# Per-handler limit

@@ -84,7 +84,7 @@ subtest 'a commit waits for the standby' => sub {
 	my $id = sql(q{SELECT jobq.enqueue('work')});
 	at_gate();
 	configure("synchronous_standby_names = absent\n");
-	# The checkpointer publishes the setting.
+	# Force a checkpoint, because the setting takes effect only once the checkpointer has seen it.
 	$gate->query('CHECKPOINT; SELECT pg_advisory_unlock(1)');
 	poll_until('the commit is waiting for the standby', "SELECT $waits");
 	# stop_handlers() interrupts the job like a timeout, and then waits two seconds for it to stop.

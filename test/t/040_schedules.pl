@@ -82,7 +82,7 @@ sub once_each
 
 sql(q{SELECT jobq.create_queue('q')});
 
-# The server is down for three scheduled times, and later for 150.
+# Simulate an outage that spans three scheduled runs, and later one that spans 150.
 my $tick = next_multiple(300, 60);
 set_clock($tick - 100);
 sql(qq{
@@ -206,7 +206,7 @@ poll_until(
 	q{SELECT last_outcome = 'enqueued' AND last_run_at IS NOT NULL
 		FROM jobq.schedules WHERE name = 'back'}
 );
-# Repeat while no scheduler is running.
+# Set the clock back again, this time while no scheduler is running.
 sql(q{SELECT jobq.schedule('back', '0 * * * *', 'q')});
 poll_until('the scheduler exits',
 	q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
@@ -405,7 +405,7 @@ once_each('loops');
 sql(q{SELECT jobq.unschedule('own')});
 is(sql(q{SELECT count(*) FROM jobq.schedule_runs}), '0', 'dropped schedules leave no run history');
 
-# A prepared transaction could not notify the scheduler when it commits.
+# PREPARE must be rejected, because COMMIT PREPARED has no way to notify the scheduler.
 my ($state) =
   sqlstate_of($node, q{BEGIN; SELECT jobq.schedule('p', '@daily', 'q'); PREPARE TRANSACTION 'p'});
 is($state, '0A000', 'PREPARE after schedule() is rejected');

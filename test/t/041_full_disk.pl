@@ -1,4 +1,4 @@
-# Jobs are not charged for failed dequeues, a full disk or a clean restart.
+# A failed dequeue, a full disk or a clean restart must not use up a job's attempts.
 use strict;
 use warnings;
 

@@ -1,4 +1,5 @@
-# problems() and explain_job() identify a transaction that keeps a job locked, and their fix works.
+# problems() and explain_job() identify a transaction that keeps a job locked, and the SQL that they
+# suggest in the "fix" column releases the job.
 use strict;
 use warnings;
 

@@ -48,8 +48,9 @@ sub answers
 	return;
 }
 
-# $make returns a job ID and a statement that finishes the job. Waiters also poll every 5 s, so only
-# a faster response proves a wakeup. A slow machine may need several tries.
+# Checks that finishing a job wakes its waiters. $make returns a job ID and a statement that
+# finishes the job. Waiters also poll every 5 s, so only a faster response proves a wakeup. A slow
+# machine may need several tries.
 sub woken_ok
 {
 	my ($name, $answer, $make) = @_;

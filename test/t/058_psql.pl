@@ -1,4 +1,4 @@
-# What an administrator sees and runs in psql.
+# Test the diagnostics that an administrator sees in psql, and the SQL fixes that they suggest.
 use strict;
 use warnings;
 
@@ -90,7 +90,7 @@ psql('postgres', sql('SELECT fix FROM jobq.problems()') =~ s/^--//r);
 is(sql("SELECT state FROM jobq.job($second)"), 'ready', 'the fix works once it is uncommented');
 sql(q{SELECT jobq.drop_queue('steps', force => true)});
 
-# jobq.status shows pg_monitor the same as a superuser. A producer cannot see problems.
+# pg_monitor sees the same jobq.status output as a superuser. A producer cannot see problems.
 sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.create_queue('shown');
 	SELECT jobq.grant_queue('shown', 'producer', '{enqueue}'), jobq.pause_queue('shown'),
 		jobq.report_worker('w', '{shown}')}
@@ -139,7 +139,7 @@ is(join('', grep { /\bfix\b.*wrapped/ } @queries), '', 'no documented query wrap
 is(sql(q{SELECT dead FROM jobq.status WHERE queue = 'billing'}),
 	0, 'the documented commands repair the blocked group');
 
-# The longest condition, a long name, large counts and a long wait.
+# Check the widest case: the longest condition, a long queue name, large counts and a long wait.
 my $wide = psql(
 	'postgres',
 	q{SELECT * FROM jobq.status UNION ALL SELECT (jsonb_populate_record(NULL::jobq.status,

@@ -62,8 +62,8 @@ subtest 'dump and restore' => sub {
 	like($before, qr/^schema\|jobq\|app\|USAGE$/m, 'the source database has grants to restore');
 	run_ok('pg_dump', $node, 'pg_dump', '-Fc', '-f', "$dir/dump", 'src');
 	run_ok('pg_dumpall of the roles', $node, 'pg_dumpall', '--roles-only', '-f', "$dir/roles.sql");
-	$other->psql('postgres', slurp_file("$dir/roles.sql"), on_error_stop => 0)
-	  ;    # the superuser already exists
+	# Ignore errors, because the superuser already exists.
+	$other->psql('postgres', slurp_file("$dir/roles.sql"), on_error_stop => 0);
 	for my $to ([ $node, 'copy' ], [ $other, 'src' ])
 	{
 		my ($where, $db) = @$to;

@@ -130,7 +130,7 @@ my $seconds =
   q{(SELECT count(*) OVER (ORDER BY started_at RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
 	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w};
 my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
-# The burst alone could not put this many starts in twenty windows.
+# Require more than twenty one-second windows near the limit, which the burst alone cannot explain.
 becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds",
 	'throughput approaches the rate limit');
 stop_pgbench_ok($paced, 'eight rate-limited workers run without errors');

@@ -604,9 +604,10 @@ is( sql(q{
 	SELECT * FROM w WHERE CASE
 		-- All dependencies completed, so the job must have run or been cancelled manually.
 		WHEN completed = n THEN ended IS NULL
-		-- With policy run, it is enough that all dependencies have finished.
+		-- With after_dead => 'run', it is enough that all dependencies have finished.
 		WHEN policy = 'run' AND unfinished = 0 THEN ended IS NULL
-		-- With policy wait, the job must still be pending unless it was cancelled or deleted.
+		-- With after_dead => 'wait', the job must still be pending unless it was cancelled or
+		-- deleted.
 		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'deleted')
 		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'deleted')
 		ELSE false END

@@ -1,6 +1,6 @@
-# A job's completion is still committing when another session starts to enqueue dependents on its
-# queue. A session that references the job must see it as finished. Also, a commit that hangs while
-# holding job locks neither blocks the scheduler nor loses a job's outcome.
+# Test enqueueing a dependent while the completion of its dependency is still being committed. The
+# dependent must see that job as finished. Also check that a commit that hangs while holding job
+# locks neither blocks the scheduler nor loses a job's outcome.
 use strict;
 use warnings;
 
@@ -120,8 +120,8 @@ sub continues
 	return;
 }
 
-# The scheduler fails jobs that a stalled commit references. A few jobs are locked individually, and
-# many through lock stripes.
+# The scheduler must be able to fail jobs while a stalled commit is adding a dependency on them.
+# Test both with a few jobs, which are locked individually, and with many, which use striped locks.
 for my $n (5, 50)
 {
 	my $q = "named$n";
@@ -152,8 +152,8 @@ for my $n (5, 50)
 		"$n jobs: both dependents are released after the stall");
 }
 
-# Overlapping commits that reference a job could keep its lock busy forever, so the scheduler must
-# queue for the lock.
+# Each commit that adds a dependency on a job locks that job. Overlapping commits could keep it
+# locked forever, so the scheduler must join the lock's wait queue.
 {
 	sql("SELECT jobq.create_queue('hot', max_attempts => 1), jobq.create_queue('producers')");
 	my $job = sql("SELECT jobq.enqueue('hot')");
@@ -201,8 +201,8 @@ sub started
 	return ($job, "SELECT jobq.complete($job, $token, '7')");
 }
 
-# A commit that expects no dependents retains no outcome. Concurrent calls must therefore behave as
-# if they ran after it.
+# If a job is completed when no dependents are expected, its outcome is not retained. Calls that run
+# concurrently with that commit must therefore behave as if they ran after it.
 for my $own (0, 1)
 {
 	my ($job, $completes) = started("unaware$own", '0');

@@ -160,8 +160,9 @@ sub old_objects_work
 	{
 		my ($name, $call) = @$_;
 		next if $name =~ /^(wait|test_)/;
+		# Earlier calls have allocated IDs, so the database can only be shard 0.
 		$call = 'SELECT jobq.set_shard(0)'
-		  if $name eq 'set_shard';    # Earlier calls have allocated ids.
+		  if $name eq 'set_shard';
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
 		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name() works with the old SQL objects") or diag($message);
 	}

@@ -1,5 +1,6 @@
-# Twenty workers run jobs with random costs under a rate limit, through crashes and restarts. No
-# interval exceeds the rate plus the burst plus one job. Debts, cool-downs and logs also survive.
+# Twenty workers run jobs with random costs under a rate limit, through crashes and restarts. In no
+# interval may the total cost exceed the rate plus the burst plus one job. Cool-downs, logs and rate
+# limit debt (cost used in excess of the limit) must also survive.
 use strict;
 use warnings;
 
@@ -63,7 +64,7 @@ stop_pgbench_ok($pgbench, '20 workers run without errors');
 cmp_ok(sql($most), '<', $burst, 'no interval exceeds the rate plus the burst plus one job');
 cmp_ok(sql($most), '>', 0.95 * $burst, 'the workload used nearly the full burst');
 
-# Commit rate debts, cool-downs and a log line just before a crash.
+# Just before a crash, commit cool-downs, a log line, and costs that put rate limits into debt.
 sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 1000, rate_burst => 1000, lease => '1 hour')
 		FROM unnest('{debt,corrected,cool,group,log}'::text[]) name;
@@ -94,7 +95,8 @@ is(sql("SELECT count(*) FROM jobq.job_log($job)"),
 $node->restart;
 is(sql($starts), 0, 'rate debts and cool-downs survive a restart');
 
-# A refund must wake a worker that would otherwise sleep for hours.
+# Lowering a job's cost refunds the difference to the rate limit. This must wake a worker that would
+# otherwise sleep for hours.
 my $waiter = start_pgbench(
 	'-f',
 	do
@@ -113,7 +115,8 @@ sql("SELECT jobq.set_cost($corrected, 1)");
 becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, 'a refund wakes a waiter');
 $waiter->{run}->kill_kill;
 
-# A saved debt is capped at one day, and a cleared debt must not come back after a crash.
+# A huge cost puts the rate limit into debt. After a crash, the debt may delay jobs by at most a
+# day, and it must not come back once resume_queue() has cleared it.
 sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 100, limit_name => 'api', lease => '1 hour'),
 		jobq.enqueue(name, cost => 2147483647)

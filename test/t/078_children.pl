@@ -1,5 +1,5 @@
-# Child jobs across a dump and a crash, and how long job outcomes are kept. Set JOBQ_CHILDREN=100000
-# to test cancellation with that many children.
+# Test child jobs across a dump and a crash, and how long job outcomes are retained. Set
+# JOBQ_CHILDREN=100000 to test cancellation with that many children.
 use strict;
 use warnings;
 
@@ -302,7 +302,8 @@ subtest 'an outcome is retained for a job woken early, even across a restart' =>
 	my $waiter = sql(q{SELECT jobq.enqueue('waits')}, 'idle');
 	is(sql(sprintf($await, $id), 'idle'), 'suspended', 'await() suspends the job');
 	sql("SELECT jobq.run_now(ARRAY[$waiter])", 'idle');
-	sql('TRUNCATE jobq_internal.dependency', 'idle');    # as vacuum would truncate the empty table
+	# Simulate vacuum truncating the empty table.
+	sql('TRUNCATE jobq_internal.dependency', 'idle');
 	$node->restart;
 	sql($complete, 'idle');
 	is(sql(sprintf($await, $id), 'idle'), 'ended completed 7', "the woken job's next await() gets the result");

@@ -64,7 +64,7 @@ sub applied
 my $stalled =
   q{SELECT coalesce(string_agg(key, ' '), '') FROM jobq.problems() WHERE kind = 'outbox_stalled'};
 
-# Recovers evil's stalled outbox, using the procedure from the manual.
+# Recovers the stalled outbox of application "evil", using the procedure from the manual.
 sub repair
 {
 	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');

@@ -178,7 +178,7 @@ is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}),
 
 is((sqlstate_of($router, 'DELETE FROM jobq.queues'))[0], '55000', 'the views are read-only');
 
-# A fix runs on the router, though only one shard has its queue.
+# The SQL that problems() suggests must work on the router, even if the queue is on only one shard.
 sql(q{SELECT jobq.create_queue('it''s', lease => '1 day'), jobq.enqueue('it''s')});
 $id = sql(q{SELECT job_id FROM jobq.dequeue('it''s', worker => 'gone')});
 sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_until = lease_until - interval '20 h'
@@ -192,7 +192,8 @@ is( sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}),
 	'a shard-local fix names its shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
 
-# In a spread queue, a reservation on one shard does not hide a job on another.
+# In a spread queue, a unique key that is reserved on one shard must not hide a waiting job with the
+# same key on another.
 sql(q{SELECT jobq.create_queue('keys/4')});
 my @groups = split /\n/, sql(
 	q{SELECT min(n) FROM generate_series(1, 100) n

@@ -149,7 +149,8 @@ sub compare
 my $turn = 0;
 for my $shards (sort keys %files)
 {
-	# The roles that some files create exist on one server only.
+	# Some files create roles, which exist only on the router's server. For single-shard tests, we
+	# therefore put the router on the same server as the shard.
 	for my $file (@{ $files{$shards} })
 	{
 		compare($shards == 1 ? $node : $server[ 1 + $turn++ % 2 ], $file, $shards);

@@ -29,7 +29,7 @@ my $objects =
 
 sub as_role { return (sqlstate_of($node, "SET SESSION AUTHORIZATION $_[0]; $_[1]", $_[2]))[0]; }
 
-# Checks that the router works, that its ownership guard is active, and that admin owns none of its
+# Checks that the router works, that it rejects ownership changes, and that admin owns none of its
 # objects.
 sub router_ok
 {

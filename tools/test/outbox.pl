@@ -308,8 +308,9 @@ subtest 'trimming old outbox rows' => sub {
 	app(qq{SELECT jobq.enqueue('orders', to_jsonb(n), group_key => 'away')
 		FROM generate_series(1, 5) n}
 	);
+	# Backdate one row, which also moves it behind the others in the heap.
 	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days' WHERE payload = '2'}
-	);    # this also moves the row behind the others in the heap
+	);
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"after them"',
 		after => ARRAY(SELECT id FROM jobq.outbox WHERE payload = '2'))}
