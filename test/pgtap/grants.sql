@@ -364,9 +364,9 @@ SELECT matches(own, '^ERROR 42501 permission denied for job',
 SELECT is(string_agg(letter || ' ' || left(own, 42), E'\n' ORDER BY letter),
 		E'c ERROR 42501 permission denied for schedule\ne (f)\nm (t)\no (t)\n'
 		'r ERROR 42501 permission denied for schedule',
-		'unschedule() requires manage or ownership')
+		'unschedule() requires the manage privilege or queue ownership')
 	FROM answer WHERE name = 'unschedule';
-SELECT is(string_agg(letter, '' ORDER BY letter), 'co', name || '() requires consume on at least one queue')
+SELECT is(string_agg(letter, '' ORDER BY letter), 'co', name || '() requires the consume privilege on at least one queue')
 	FROM answer WHERE name IN ('fence', 'once', 'once_done') AND own NOT LIKE 'ERROR 42501%' GROUP BY name;
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden')$$, 'garden'),
@@ -375,7 +375,7 @@ SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden', on_conflict => 'keep')$$,
 		'garden'),
 	'^ERROR 42501 permission denied for schedule',
-	'schedule() rejects another tenant''s schedule name even with on_conflict keep');
+	'schedule() rejects another tenant''s schedule name even with on_conflict => ''keep''');
 
 -- Test procedures separately, because attempt() cannot call them.
 \set ON_ERROR_STOP off
@@ -410,7 +410,7 @@ RESET ROLE;
 SET client_min_messages = warning;
 \set ON_ERROR_STOP on
 SELECT is(:'wait_secret' || :'wait_none' || :'wait_own' || :'wait_manager',
-	'42501' || '42501' || '00000' || '42501', 'wait() requires consume on the queue');
+	'42501' || '42501' || '00000' || '42501', 'wait() requires the consume privilege on the queue');
 SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"',
 	'wait_job() returns the result to a consumer');
 -- \gset leaves a variable unset for a NULL
@@ -528,10 +528,11 @@ SELECT jobq.grant_queue('secret', 'jobq_grants_c', '{consume,manage}') \g /dev/n
 SELECT jobq.revoke_queue('garden', 'jobq_grants_c', '{consume}') \g /dev/null
 UPDATE before SET p = picture();
 SELECT is(attempt('jobq_grants_c', $$SELECT first FROM jobq.once('k')$$, 'garden'), '(t)',
-	'once() is allowed while the role has consume on any queue');
+	'once() is allowed while the role has the consume privilege on any queue');
 SELECT jobq.revoke_queue('secret', 'jobq_grants_c', '{consume}') \g /dev/null
 SELECT matches(attempt('jobq_grants_c', $$SELECT first FROM jobq.once('k')$$, 'garden'),
-	'^ERROR 42501 permission denied for function once', 'once() is denied when the role has only manage');
+	'^ERROR 42501 permission denied for function once',
+	'once() is denied when the role has only the manage privilege');
 SELECT jobq.revoke_queue('secret', 'jobq_grants_c', '{manage}') \g /dev/null
 SELECT is((SELECT count(*) FROM pg_shdepend
 		WHERE refobjid = 'jobq_grants_c'::regrole

@@ -180,7 +180,7 @@ SELECT is(pg_temp.breaks('UPDATE jobq_internal.lease SET queue_id = {p} WHERE to
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET lane = 7 WHERE seq = {b} + 100'),
 	'ticket_lane', 'detects a ticket in an invalid lane');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET job_id = {b} + 4 WHERE seq = {b}'),
-	'ticket_lane', 'detects a fresh ticket whose seq differs from its job ID');
+	'ticket_lane', 'detects a newly enqueued job whose ticket seq differs from its ID');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.ready SET seq = {b} WHERE seq = {b} + 100'),
 	'ticket_seq', 'detects two tickets with the same seq');
 
@@ -407,9 +407,9 @@ SELECT is(pg_temp.breaks('UPDATE jobq_internal.job SET group_key = ''G15'' WHERE
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.job SET group_key = NULL WHERE id = {b} + 16'),
 	'lease_job', 'detects an ungrouped job in a group lease');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.job SET group_key = ''g'' WHERE id = {b}'),
-	'job_outside_group', 'detects a grouped job with its own fresh ticket');
+	'job_outside_group', 'detects a new grouped job that has its own ticket');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.job SET group_key = ''g'' WHERE id = {b} + 1'),
-	'job_outside_group', 'detects a grouped job with its own returned ticket');
+	'job_outside_group', 'detects a retried grouped job that has its own ticket');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.job SET group_key = ''g'' WHERE id = {b} + 3'),
 	'job_outside_group', 'detects a grouped job in an ungrouped lease');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.delayed SET group_id = NULL WHERE job_id = {b} + 24'),
@@ -498,12 +498,12 @@ SELECT is(pg_temp.breaks('DELETE FROM jobq_internal.dead_letter WHERE id = {b} +
 	'accepts a blocked group whose dead job was deleted');
 SELECT
 	is(pg_temp.breaks('UPDATE jobq_internal.group_setting SET paused = false WHERE queue_id = {q}'),
-		'blocked_group', 'detects a paused ticket for a group that was resumed');
+		'blocked_group', 'detects a resumed group that blocked_group still lists as paused');
 SELECT is(pg_temp.breaks('DELETE FROM jobq_internal.group_setting WHERE queue_id = {q}'),
-	'blocked_group', 'detects a paused ticket for a group that was never paused');
+	'blocked_group', 'detects a group that blocked_group lists as paused but has no settings');
 SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.group_setting (queue_id, group_key, paused)
 		SELECT {q}, ''g'' || n, true FROM unnest(''{10,13,15,19}''::int[]) n'),
-	'', 'accepts a paused group whose ticket has not been set aside yet');
+	'', 'accepts a paused group whose ticket has not moved to blocked_group yet');
 
 SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.group_setting SELECT 0, ''g'', 2'),
 	'missing_queue', 'detects group settings for a nonexistent queue');
@@ -625,7 +625,8 @@ SELECT is(
 	'outdated', 'detects a superseded job that is not active');
 SELECT is(pg_temp.breaks($$UPDATE jobq_internal.job SET unique_key = 'u', outdated = id > {b}
 		WHERE id IN ({b}, {b} + 3)$$),
-	'unique_key', 'detects a key owner that is ready while the job it superseded is active');
+	'unique_key',
+	'detects a replacement job that is ready while the superseded job is still active');
 SELECT is(pg_temp.breaks($$UPDATE jobq_internal.job SET unique_key = 'u' WHERE id = {b};
 		UPDATE jobq_internal.dead_letter SET unique_key = 'u' WHERE id = {b} + 5$$),
 	'unique_key', 'detects two owners of one unique key');
@@ -692,10 +693,12 @@ SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.dependency
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.dependency SET ended = ''c'' WHERE job_id = {b} + 42'),
 	'dependency_ended', 'detects an invalid dependency outcome');
 SELECT is(pg_temp.breaks('INSERT INTO jobq_internal.dependency VALUES ({b} + 40, {b} + 5, ''d'')'),
-	'dependency_ended', 'detects a resolved dead dependency when after_dead is wait');
+	'dependency_ended',
+	'detects a dependency on a dead job that is resolved despite after_dead => ''wait''');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.dependency SET ended = ''D''
 		WHERE job_id = {b} + 41 AND ended = ''d'''),
-	'dependency_ended', 'detects an awaited dead dependency when after_dead is run');
+	'dependency_ended',
+	'detects a job that still waits for a dead job despite after_dead => ''run''');
 SELECT is(pg_temp.breaks('UPDATE jobq_internal.dependency SET ended = ''r'' WHERE on_job = job_id'),
 	'dependency_ended', 'detects an outcome on the row that marks a batch as open');
 SELECT is(pg_temp.breaks(
@@ -746,10 +749,10 @@ SELECT is(
 	'group_leases', 'detects a parallel group with a wrong lease count');
 SELECT is(pg_temp.breaks_parallel('DELETE FROM jobq_internal.ready WHERE queue_id = {p};
 		UPDATE jobq_internal.group_use SET parked = true WHERE queue_id = {p}'),
-	'group_parked', 'detects a parked group that has both capacity and a waiting job');
+	'group_parked', 'detects a parallel group that has no ticket although it could start a job');
 SELECT is(pg_temp.breaks_parallel(
 		'UPDATE jobq_internal.group_use SET heads = ARRAY[{seq} + 1] WHERE queue_id = {p}'),
-	'group_heads', 'detects a parallel group whose head position skips a job');
+	'group_heads', 'detects a parallel group whose saved backlog position skips a job');
 
 SELECT results_eq($$SELECT DISTINCT rule FROM rule_seen ORDER BY 1$$,
 	$$SELECT DISTINCT m[1]

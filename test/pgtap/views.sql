@@ -160,7 +160,8 @@ SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on),
 	'jobq.dependencies shows a deleted dependency');
 SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)),
-	'pending delayed', 'unsuccessful dependencies release only the job with after_dead run');
+	'pending delayed',
+	'when dependencies fail, only the job with after_dead => ''run'' is released');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
 SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted',
 	'a redriven dependency is shown as waiting');
@@ -203,7 +204,7 @@ SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_times
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$,
 	'jobq.workers shows each worker''s leases and jobs');
 SELECT ok(bool_and(last_heartbeat_at = oldest_started_at),
-		'last_heartbeat_at starts as the claim time')
+		'last_heartbeat_at is initially the claim time')
 	FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
 UPDATE jobq_internal.lease
@@ -341,7 +342,7 @@ SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) L
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased', 'jobq.groups shows a leased group');
 SELECT ok(last_heartbeat_at = oldest_started_at,
-		'last_heartbeat_at starts as the time the group was claimed')
+		'last_heartbeat_at is initially the time the group was claimed')
 	FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id)
 		FROM jobq.jobs WHERE job_id IN (:a, :b, :c)),

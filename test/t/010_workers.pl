@@ -384,7 +384,7 @@ subtest 'more queues than jobq.max_queues' => sub {
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs are promoted in all queues');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'ready counts are right in all queues');
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'ready counts are correct in all queues');
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"),
 		'2', "jobs can be claimed from queue $_")
 	  for 1 .. 4;
@@ -399,7 +399,7 @@ subtest 'more queues than jobq.max_queues' => sub {
 	$open->query('COMMIT');
 	$open->close;
 	is(sql(q{SELECT state FROM jobq.jobs WHERE queue = 'brief'}),
-		'ready', 'a dependent is released even if its queue gets a slot before the commit');
+		'ready', 'a dependent is released even if a queue slot becomes free before its commit');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);

@@ -220,12 +220,12 @@ subtest 'counters after a crash' => sub {
 	my $counts = q{SELECT ready, delayed, active, dead
 		FROM jobq_internal.queue q, jobq_internal.queue_counts(q.id) c
 		WHERE name = 'counted'};
-	is(sql($counts), '2|3|2|1', 'counts are right before the crash');
+	is(sql($counts), '2|3|2|1', 'counts are correct before the crash');
 	$node->stop('immediate');
 	$node->start;
-	is(sql($counts), '2|3|2|1', 'counts are right immediately after the crash');
+	is(sql($counts), '2|3|2|1', 'counts are correct immediately after the crash');
 	becomes(q{SELECT bool_and(exact) FROM jobq.queues}, 'the counters become exact after the crash');
-	is(sql($counts), '2|3|2|1', 'counts are right after the recount');
+	is(sql($counts), '2|3|2|1', 'counts are correct after the recount');
 	# The crash reset the test clock, so move it past the jobs' creation times for this transaction.
 	is( sql(q{BEGIN;
 			DO '
@@ -244,7 +244,7 @@ subtest 'counters after a crash' => sub {
 				WHERE name = 'counted'}
 		),
 		't',
-		'oldest ready age and next due time are right after the crash');
+		'the oldest ready age and next due time are correct after the crash');
 	# Keep a transaction open during a recount.
 	my $open = JobqSession->new($node);
 	$open->query(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});

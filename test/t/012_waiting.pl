@@ -310,7 +310,7 @@ subtest 'many sessions wait on overlapping queue lists' => sub {
 	$_->close for @waiters;
 	is( sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"
 		),
-		'12');
+		'12', 'all queues can be dropped after the waits');
 };
 
 subtest 'a wait can be interrupted promptly' => sub {

@@ -203,7 +203,7 @@ sql(q{BEGIN; SELECT count(*) FROM jobq.dequeue('async'); INSERT INTO mine VALUES
 sql(q{BEGIN; INSERT INTO mine VALUES (1, 0); SELECT count(*) FROM jobq.dequeue('async'); COMMIT});
 crash();
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'async' AND state = 'active'}),
-	'4', 'a dequeue is durable with async_dequeue off or with other writes');
+	'4', 'a dequeue is durable if async_dequeue is off or the transaction has other writes');
 is(sql('SELECT count(*) FROM mine'), '3', 'writes committed with a dequeue survive a crash');
 $highest_token = sql('SELECT max(token) FROM jobq_internal.lease');
 

@@ -212,7 +212,7 @@ is((sqlstate_of($third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost])"))[
 is( (   sqlstate_of(
 			$third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost], after_dead => 'run')"))[0],
 	'00000',
-	'a dependency on a lost job is accepted with after_dead run');
+	"a dependency on a lost job is accepted with after_dead => 'run'");
 my @jobs = split /\n/, $third->safe_psql('postgres', q{SELECT token FROM jobq.dequeue('q', 5)});
 cmp_ok($jobs[0], '>', $highest, 'tokens increase across a second failover');
 poll_until(

@@ -279,7 +279,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->($keys), $same, "$name: unique keys still deduplicate");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}),
 		'0', "$name: an existing lease counts against the concurrency limit");
-	is($completed->('the only one'), 't', "$name: the job using the concurrency limit can be completed");
+	is($completed->('the only one'), 't', "$name: the active job in the concurrency-limited queue can be completed");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: completing a job frees concurrency capacity");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0],
 		'00000', "$name: a role keeps its queue privileges");

@@ -277,7 +277,7 @@ my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin',
-	'the origin table records the current ID and token floors');
+	'the origin table records the current lower bounds for IDs and tokens');
 $there->(
 	'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text);
 		CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)'

@@ -230,7 +230,7 @@ sql(q{SELECT jobq.alter_queue('many8', concurrency => 2, limit_name => 'api')});
 is(sql($take->('many8')), '0', 'a shared limit also applies to a queue without a slot');
 is($locker->query('ROLLBACK; BEGIN; ' . $take->('many8')),
 	'2', 'a queue without a slot can use freed capacity');
-is(sql($take->($_)), '0', "an uncommitted claim without a slot counts against the limit for $_") for qw(many1 many8);
+is(sql($take->($_)), '0', "$_: an uncommitted claim on a queue without a slot counts against the shared limit") for qw(many1 many8);
 sql(q{SELECT jobq.alter_queue('many8', limit_name => 'other')});
 is(sql($take->('many8')), '0', 'an uncommitted claim still counts after limit_name changes');
 verify_ok($node, 'verify() passes with more queues than slots');

@@ -145,7 +145,7 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 	if ($what eq 'open producer')
 	{
 		is($worker->query(q{SELECT payload FROM jobq.dequeue('q')}),
-			'"late"', "the long transaction's job is delivered right after its commit");
+			'"late"', "the long transaction's job is delivered as soon as it commits");
 		sql(q{SELECT jobq.complete(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 	}
 	$worker->close;

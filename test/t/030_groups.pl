@@ -174,7 +174,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 	};
 }
 
-subtest 'a live session keeps its lease, and a lease without liveness lasts until it expires' =>
+subtest 'a lease is reclaimed early only if a session with session_liveness exits' =>
   sub {
 	my @w;
 	for my $name ('off', 'reset', 'alive', 'set off')
@@ -201,22 +201,22 @@ subtest 'a live session keeps its lease, and a lease without liveness lasts unti
 	terminate($off->{s});
 	terminate($reset->{s});
 	all_looked_at('the scheduler has noticed both session exits');
-	is(group_state('live', 'off'), 'leased', 'a lease without liveness outlives its session');
+	is(group_state('live', 'off'), 'leased', 'a lease acquired without session_liveness outlives its session');
 	is(group_state('live', 'after reset'),
 		'leased', 'a lease acquired after DISCARD ALL outlives its session');
 	is(sql("SELECT jobq.complete($off->{id}, $off->{token})"),
-		't', 'another session can complete a job leased without liveness');
+		't', 'another session can complete a job leased without session_liveness');
 	is(sql("SELECT jobq.extend($later, $later_token, '6 min')"),
-		'ok', 'another session can extend a lease acquired without liveness');
+		'ok', 'another session can extend a lease acquired without session_liveness');
 	advance_clock('6 min');
 	becomes(
 		q{SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'},
-		'a lease without liveness is reclaimed when it expires');
+		'a lease acquired without session_liveness is reclaimed when it expires');
 	is(group_state('live', 'reset'), 'ready', 'a lease acquired before DISCARD ALL is reclaimed when the session exits');
 	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"),
 		't', 'a live session completes its job');
 	is($set_off->{s}->query("SELECT jobq.complete($set_off->{id}, $set_off->{token})"),
-		't', 'a session that turned liveness off completes its job');
+		't', 'a session that turned session_liveness off completes its job');
 	is( sql(q{SELECT count(*)
 			FROM (SELECT jobq.complete(job_id, token) ok FROM jobq.dequeue('live', 10)) x WHERE ok}
 		),
@@ -294,7 +294,7 @@ subtest 'a session with many groups exits while one job is being completed' => s
 	verify_ok($node);
 };
 
-subtest 'locked orphaned leases do not block reclaiming the others' => sub {
+subtest 'after a session exits, its locked leases do not delay reclaiming the rest' => sub {
 	sql(q{SELECT jobq.create_queue('many', lease => '1 hour');
 		SELECT count(*)
 			FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 60) n),
@@ -407,7 +407,7 @@ subtest 'a group lease expires without session liveness' => sub {
 				FROM (SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('live', 2)) x}
 			),
 			'2',
-			"the group's next job follows");
+			"the group's second job runs after the retried job");
 		$_->close for $waiter, $worker;
 		last if $ms < 200;
 	}
@@ -1059,7 +1059,7 @@ subtest 'the last handler is dropped during a claim' => sub {
 	verify_ok($node);
 };
 
-subtest 'the recheck after raising group_concurrency terminates' => sub {
+subtest 'raising group_concurrency does not recheck the groups forever' => sub {
 	my $receipts =
 	  q{SELECT count(*) FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id
 		WHERE q.name = 'e'};
@@ -1103,12 +1103,12 @@ subtest 'a stalled commit blocks only its own group' => sub {
 		q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'ready'},
 		"other groups' expired leases and due jobs are processed");
 	becomes(q{SELECT state = 'wait' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
-		"the stalled commit's group is deferred");
+		'processing is postponed for the group that the stalled commit has locked');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;
 	becomes(
 		q{SELECT state = 'ready' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
-		'the deferred group becomes ready after the commit');
+		'the postponed group becomes ready after the commit');
 	$_->close for $holder, $stuck;
 	verify_ok($node);
 };

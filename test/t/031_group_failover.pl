@@ -120,8 +120,8 @@ subtest 'leases get a grace period after a crash' => sub {
 	cmp_ok($at->{over} // 99, '<', 30, 'a 2 s group lease does not get the maximum grace period');
 	cmp_ok($at->{short} // 0, '>=', 3.9, 'an expired 4 s group lease gets a 4 s grace period');
 	cmp_ok($at->{short} // 99, '<', 30, 'a 4 s group lease does not get the maximum grace period');
-	ok(!$at->{late}, 'a worker that extends during the grace period keeps its group');
-	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'a worker that extends during the grace period can complete its job');
+	ok(!$at->{late}, 'a worker that extends its lease during the grace period keeps its group');
+	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'a worker that extends its lease during the grace period can complete its job');
 	is( sql(q{SELECT string_agg(what, ' ' ORDER BY what)
 			FROM claimed JOIN jobq_internal.lease USING (token) WHERE what <> 'late'}
 		),

@@ -498,7 +498,7 @@ subtest 'handler errors are recorded' => sub {
 		'a deferred constraint violation is recorded');
 	is(sql('SELECT count(*) FROM child'), '0', "a failure at commit rolls back the handler's writes");
 	like($got[4]{error}, qr/^(?:ж)+$/, 'a 50 MB error message is recorded') or diag(substr($got[4]{error}, 0, 100));
-	unlike($got[5]{error}, qr/\\x/, 'truncation drops a partial character');
+	unlike($got[5]{error}, qr/\\x/, 'truncating an error drops a partial multibyte character');
 	is(sql(q{SELECT max(octet_length(last_error)) <= 8192 FROM jobq.jobs}),
 		't', 'stored errors are limited to 8 kB');
 	like($got[6]{error}, qr/^bad \\xff/, 'invalid bytes in the message are escaped');
@@ -506,7 +506,7 @@ subtest 'handler errors are recorded' => sub {
 		$got[7]{error},
 		qr/^x \(SQLSTATE P0001\)\nDETAIL: \\xc3\nHINT: ééé\\x80\n/,
 		'invalid bytes in the detail and hint are escaped');
-	like($got[8]{error}, qr/^y{8191}/, 'truncation keeps everything before a split character');
+	like($got[8]{error}, qr/^y{8191}/, 'truncating an error keeps everything before the partial character');
 	like($got[10]{error}, qr/SQLSTATE ABCDE/, 'a custom SQLSTATE is recorded');
 	like($got[11]{error}, qr/SQLSTATE JQ004/, 'an oversized result fails the job');
 	verify_ok($node);

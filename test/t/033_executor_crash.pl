@@ -171,7 +171,7 @@ subtest 'executors are killed or terminated' => sub {
 	configure('jobq.stop_timeout = 1min');
 	$id = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid())');
 	my $sleeper = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(0.1)');
-	ends_as($_, 'completed 1', 'a handler that terminates itself finishes first') for $id, $sleeper;
+	ends_as($_, 'completed 1', 'a handler that sends SIGTERM to its own executor still completes its job') for $id, $sleeper;
 	configure('jobq.stop_timeout = 300ms');
 
 	# Terminate the scheduler and launcher while a job is running.
@@ -215,7 +215,7 @@ subtest 'executors are killed or terminated' => sub {
 			FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"
 		),
 		'completed 1',
-		'the other jobs are not charged for the crashes');
+		'the crashes do not count as attempts for the other jobs');
 	verify_ok($node);
 	$node->stop;
 };

@@ -97,12 +97,12 @@ $node->restart;
 poll_until('the overdue schedules are processed',
 	q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run_at IS NOT NULL});
 my @ticks = map { $tick + 300 * $_ } 0 .. 3;
-is(runs('m-skip'), "missed $ticks[2]", 'missed => skip enqueues no missed runs');
+is(runs('m-skip'), "missed $ticks[2]", "missed => 'skip' enqueues no missed runs");
 is( sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)::bigint
 		FROM jobq.schedule_runs WHERE schedule = 'm-skip'}
 	),
 	$tick,
-	'the missed run records the first missed time');
+	'the run history records when the first run was missed');
 is( sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key)
 		FROM jobq.problems() WHERE kind = 'missed_schedule'}
 	),
@@ -110,8 +110,8 @@ is( sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key)
 	'problems() reports missed runs');
 is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind'}),
 	'2', 'jobq_schedules_behind counts schedules with missed runs');
-is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", 'missed => last enqueues only the latest missed run');
-is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", 'missed => all enqueues every missed run');
+is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", "missed => 'last' enqueues only the latest missed run");
+is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", "missed => 'all' enqueues every missed run");
 is(runs('m-once'), "enqueued $tick", 'a missed one-time schedule fires late');
 is(runs('m-off'), '', 'a disabled schedule does not fire');
 is( sql(q{SELECT DISTINCT extract(epoch FROM next_run_at)::bigint
@@ -143,7 +143,7 @@ is( sql(qq{SELECT count(*),
 			AND (headers ->> 'scheduled_at')::timestamptz > to_timestamp($ticks[3])}
 	),
 	'100|45000',
-	'missed => all enqueues only the latest 100 runs');
+	"missed => 'all' enqueues only the latest 100 runs");
 once_each('missed');
 verify_ok($node);
 
@@ -317,10 +317,10 @@ sub next_minute
 	);
 }
 my $notice = sub { return ($node->psql('postgres', $_[0]))[2]; };
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'schedules fire for roles with manage');
+is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'schedules fire for roles with the manage privilege');
 is($notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{manage}')}),
-	'', 'revoking manage raises no notice if the role keeps enqueue');
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'a schedule fires for a role with only enqueue');
+	'', 'revoking the manage privilege raises no notice if the role can still enqueue');
+is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'a schedule fires for a role with only the enqueue privilege');
 like(
 	$notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{enqueue}')}),
 	qr/^[^\n]*NOTICE:  queue "guarded" has schedules owned by role "maker" that can no longer enqueue jobs \(1 /,
@@ -507,6 +507,6 @@ is( $second->safe_psql(
 				FROM jobq_internal.job WHERE headers ->> 'schedule' = 'f') x}
 	),
 	't',
-	'missed => all skips no runs across a failover');
+	"missed => 'all' skips no runs across a failover");
 verify_ok($second);
 done_testing();

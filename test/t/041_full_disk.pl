@@ -39,7 +39,7 @@ sub new_job
 	return sql("SELECT jobq.enqueue('$queue'" . ($options // '') . ')');
 }
 
-subtest 'only a dequeue that returns a job counts a rollback' => sub {
+subtest 'a rollback is counted only if the dequeue returned a job' => sub {
 	my $group = q{, group_key => 'g'};
 	for my $case (
 		[ 'plain', q{dequeue('plain')} ],
@@ -56,7 +56,7 @@ subtest 'only a dequeue that returns a job counts a rollback' => sub {
 		free_disk();
 		is(rolled_back($queue), 0, "$queue: a failed dequeue does not count as a rollback");
 		$worker->query("BEGIN; SELECT jobq.$call; ROLLBACK");
-		is(rolled_back($queue), 1, "$queue: a rollback after delivery counts");
+		is(rolled_back($queue), 1, "$queue: a rollback is counted if the job was delivered");
 	}
 };
 
@@ -69,7 +69,7 @@ subtest 'deliveries and failures in one transaction' => sub {
 	is($worker->state(q{SELECT jobq.dequeue('failed')}), '53100', 'the last dequeue fails');
 	$worker->query('ROLLBACK');
 	free_disk();
-	is(join(' ', map { rolled_back($_) } qw(outer inner failed)), '1 1 0', 'only delivered jobs are charged a rollback');
+	is(join(' ', map { rolled_back($_) } qw(outer inner failed)), '1 1 0', 'the rollback is counted only for jobs that were delivered');
 };
 
 subtest 'a dequeue is cancelled after claiming from its first queue' => sub {
@@ -114,7 +114,7 @@ subtest 'a heartbeat fails' => sub {
 	sql(q{SELECT jobq.dequeue('later', lease => '1 ms')});
 	becomes("SELECT state = 'dead' FROM jobq.job($later)", 'the scheduler reclaims a newer lease');
 	is(sql("SELECT state, crashes FROM jobq.job($id)"), 'active|0',
-		'the lease gets a grace period');
+		'a lease that could not be extended gets a grace period');
 	advance_clock('16 s');
 	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires after the grace period');
 };
@@ -146,7 +146,7 @@ subtest 'in-database handlers' => sub {
 		poll_until('three writes fail',
 			sub { (() = slurp_file($node->logfile, $offset) =~ /simulated full disk/g) >= 3 });
 		free_disk();
-		is(outcome($id), 'completed|1|0', "failing to $action a job costs no attempt");
+		is(outcome($id), 'completed|1|0', "failing to $action a job does not count as an attempt");
 	}
 	is(outcome(enqueue_sql('DO $$BEGIN RAISE disk_full; END$$')),
 		'dead|1|0', "the handler's own error fails the attempt");
@@ -183,7 +183,7 @@ subtest 'a restart terminates the parallel worker of a handler' => sub {
 	$_->close for $disk, $worker;
 	$node->restart;
 	advance_clock('2 hours');
-	is(outcome($id), 'completed|1|0', 'the restart costs no attempt');
+	is(outcome($id), 'completed|1|0', 'a run interrupted by the restart does not count as an attempt');
 };
 
 verify_ok($node);

@@ -43,7 +43,7 @@ sub explained { return sql("SELECT $_[0] FROM jobq.explain_job($id) WHERE kind =
 sub freed_ok
 {
 	becomes("SELECT count(*) = 0 FROM jobq.jobs WHERE queue = '$queue' AND state = 'active'",
-		'the fix frees the jobs');
+		'running the suggested fix releases the jobs');
 	$session->close;
 	return;
 }
@@ -67,7 +67,7 @@ for my $case (
 	subtest $name => sub {
 		lock_job(@arguments);
 		is(problem('kind'), '', 'a lock under a valid lease is not a problem');
-		like(explained('fix'), qr/^-- SELECT .*\($pid\)/, 'the fix is commented out while the lease is valid');
+		like(explained('fix'), qr/^-- SELECT .*\($pid\)/, 'the suggested fix is commented out while the lease is valid');
 		advance_clock('2 hours');
 		is(problem('kind, jobs, job_id'),
 			"locked_jobs|$locked|$id", 'only locked_jobs is reported after the lease expires');
@@ -99,7 +99,7 @@ subtest 'privileges, waiting jobs and an outdated fix' => sub {
 	);
 	advance_clock('2 min');
 	my $fix = problem('fix');
-	is(problem('kind, waiting'), 'locked_jobs|1', 'the lock is blamed instead of the limit');
+	is(problem('kind, waiting'), 'locked_jobs|1', 'problems() blames the lock rather than the concurrency limit');
 	is(sql("SELECT fix FROM jobq.explain_job($next) WHERE fix IS NOT NULL"),
 		$fix, 'explain_job() offers the same fix for a job waiting on the limit');
 	is(problem('kind', 'stranger'), '', 'another tenant sees nothing');
@@ -107,7 +107,7 @@ subtest 'privileges, waiting jobs and an outdated fix' => sub {
 	is(problem(q{message ~ 'waiting for its client', fix}, 'reader'),
 		"f|-- $fix", "a reader does not learn the session's state");
 	$session->query('ROLLBACK; BEGIN; SELECT pg_current_xact_id()');
-	is(sql($fix), '', "the fix spares the session's next transaction");
+	is(sql($fix), '', "an outdated fix does not interrupt the session's next transaction");
 	$session->close;
 };
 
@@ -117,7 +117,7 @@ subtest 'a long lease' => sub {
 	like(
 		problem('kind, fix'),
 		qr/^hung_job\|-- .*\($pid\).*\z/,
-		"a hung job's fix names the session");
+		'the suggested fix for a hung job names the session');
 	advance_clock('3 hours');
 	is(problem('kind'), 'locked_jobs', 'a silent worker that holds a lock is reported as locked_jobs');
 	sql("SELECT jobq.extend($id, $token)");
@@ -146,11 +146,11 @@ subtest 'an uncommitted dequeue' => sub {
 	$session->query("BEGIN; SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue')");
 	like(explained('message'), qr/PID $pid\b/, 'explain_job names the session');
 	advance_clock('2 min');
-	is(problem('kind'), '', 'an uncommitted dequeue is not reported as soon as its lease expires');
+	is(problem('kind'), '', 'an uncommitted dequeue is not yet reported just after its lease expires');
 	advance_clock('10 min');
-	is(problem('kind, job_id'), "locked_jobs|$id", 'a long-uncommitted dequeue is reported as locked_jobs');
+	is(problem('kind, job_id'), "locked_jobs|$id", 'a dequeue that stays uncommitted for a long time is reported as locked_jobs');
 	sql(problem('substr(fix, 4)'));
-	becomes("SELECT count(*) = 1 FROM jobq.dequeue('$queue')", 'the fix frees the job');
+	becomes("SELECT count(*) = 1 FROM jobq.dequeue('$queue')", 'running the suggested fix releases the job');
 };
 
 verify_ok($node);

@@ -74,7 +74,7 @@ subtest 'listeners receive every event, in batched notifications' => sub {
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_'), jobq.enqueue('plain', '$_')" } 1 .. 500);
 	configure('jobq.enabled = on');
 	received($l, 500, 'events from 500 commits arrive');
-	is(scalar @{ $l->{events} }, 500, 'only the queue with events enabled sends one per job');
+	is(scalar @{ $l->{events} }, 500, 'one event is sent per job, and only for the queue that has events enabled');
 	is( join(',', map { $_->{position} } @{ $l->{events} }),
 		sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
 		'notifications arrive in the same order as in events()');
@@ -268,7 +268,7 @@ subtest 'events after a restart' => sub {
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	cmp_ok(last_position(), '>', $before, 'positions keep increasing across a restart');
 	is(sql("SELECT string_agg(event, ' ' ORDER BY \"position\") FROM jobq.events($before, 'q')"),
-		'lost waiting', 'new events follow the lost marker');
+		'lost waiting', 'new events follow the "lost" event');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
@@ -292,7 +292,7 @@ subtest 'event buffer overflow' => sub {
 	is(sql(q{SELECT event FROM jobq.events(} . ($rare - 1) . q{, 'rare')}),
 		'lost', "a reader is told when its own queue's event was lost");
 	is(sql('SELECT string_agg(DISTINCT event, \',\') FROM jobq.events()'),
-		'waiting', 'a new reader gets no lost marker');
+		'waiting', 'a new reader gets no "lost" event');
 	is( sql(q{SELECT count(*)
 			FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}
 		),
@@ -329,7 +329,7 @@ subtest 'event buffer overflow' => sub {
 	received($l, $n + 65, 'the scheduler resumes sending');
 	my @new = @{ $l->{events} }[ $n .. $#{ $l->{events} } ];
 	is($new[0]{event}, 'lost', 'listeners are notified of lost events');
-	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'listeners on unaffected queues get no lost marker');
+	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'listeners on unaffected queues get no "lost" event');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 

@@ -58,7 +58,7 @@ for (
 		sql(q{SELECT jobq.fail(job_id, token, n, retry => false) FROM names, jobq.dequeue(q, group_batch => 1);
 			SELECT jobq.pause_queue(q, reason => n) FROM names}, $db);
 		is(sql("SELECT count(*) = 2 * (SELECT count(*) FROM names) $from", $db),
-			't', "$encoding: each name has two problems");
+			't', "$encoding: problems() reports two problems for each hostile name");
 
 		my $messages = psql($db,
 			"SET client_encoding = UTF8; SELECT string_agg(message, '') $from \\g (format=unaligned tuples_only)"

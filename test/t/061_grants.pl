@@ -140,7 +140,7 @@ subtest 'renaming and dropping roles' => sub {
 	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'DROP OWNED BY a grantee drops no queues');
 	src('CREATE ROLE boss');
 	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}),
-		'42501', "a new role does not inherit a dropped namesake's privileges");
+		'42501', 'a new role does not inherit privileges from a dropped role with the same name');
 	verify_ok($node, 'verify() reports no violations', 'src');
 };
 
@@ -271,7 +271,7 @@ subtest 'queue privileges apply to handlers' => sub {
 				SELECT jobq.set_handler('in', 'pg_temp.f')}
 		),
 		'42501',
-		'set_handler() requires manage');
+		'set_handler() requires the manage privilege');
 	my ($ok, $denied) = split /\n/,
 	  src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
 	poll_until(
@@ -293,7 +293,7 @@ subtest 'queue privileges apply to handlers' => sub {
 		"revoke_queue() warns that the role's handlers keep running");
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
 	poll_until('the handler still runs after the revoke', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
-	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'a role without manage cannot drop its own handler');
+	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'a role without the manage privilege cannot drop its own handler');
 };
 
 verify_ok($node, 'verify() passes at the end', 'src');

@@ -59,8 +59,8 @@ subtest 'jobs expire on time' => sub {
 	set_clock('0');
 	sql(q{SELECT jobq.enqueue('timely', '"short"', expires_in => '10 ms')});
 	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'},
-		'a short TTL still expires after the clock is set back');
-	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'a long TTL does not expire when the clock is set back');
+		'a job with a short TTL still expires after the clock is set back');
+	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'a job with a long TTL does not expire when the clock is set back');
 	verify_ok($node);
 };
 

@@ -103,7 +103,7 @@ is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five',
 	5, 'five jobs are claimed before the crash');
 $node->stop('immediate');
 $node->start;
-is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'active jobs count against the limit right after a crash');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'active jobs count against the limit immediately after a crash');
 sql('TRUNCATE sample');
 $node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers run without errors');
 is(sql('SELECT count(*) FROM sample'), 0, 'no worker exceeds the limit after a crash');
@@ -177,7 +177,7 @@ sql(q{SELECT jobq.create_queue('again',
 	lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)}
 );
 fill('again', 50);
-is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three jobs start out of a burst of twenty');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three jobs start, using part of the burst of twenty');
 poll_until(
 	'the scheduler saves the rate state',
 	q{SELECT count(*) = 1

@@ -96,9 +96,9 @@ subtest 'dependencies and batches survive a crash' => sub {
 	counts_ok('counters match the tables after the crash');
 	verify_ok($node, 'verify() passes after the crash');
 	is(sql(q{SELECT failed('b')}), 'dead', 'job b fails permanently');
-	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'after_dead wait leaves the dependent pending');
-	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', 'after_dead cancel cancels the dependent');
-	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', 'after_dead run releases the dependent');
+	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', "after_dead => 'wait' leaves the dependent pending");
+	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', "after_dead => 'cancel' cancels the dependent");
+	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', "after_dead => 'run' releases the dependent");
 	is(sql(q{SELECT done('h')}), 't', 'batch member h completes');
 	is(sql(q{SELECT take('crash', 10)}), 'f i', 'released dependents can be claimed');
 	is(sql(q{SELECT done('f'), done('i')}), 't|t', 'the released dependents complete');
@@ -511,7 +511,7 @@ subtest 'fan-in and fan-out with 50,000 jobs' => sub {
 		$done += $n;
 		is( sql(q{SELECT pending FROM jobq.queues WHERE queue = 'wide'}),
 			$done < 50000 ? '1' : '0',
-			"the pending count is right after $done completions") if $done % 5000 == 0;
+			"the pending count is correct after $done completions") if $done % 5000 == 0;
 	}
 	is($done, 50001, 'the dependent runs after all 50,000 dependencies');
 	# Fan-out: 50,000 jobs depend on one.

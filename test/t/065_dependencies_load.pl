@@ -628,7 +628,7 @@ for my $policy ('wait', 'cancel', 'run')
 		),
 		'>',
 		5,
-		"the workload ran batches with after_dead $policy");
+		"the workload ran batches with after_dead => '$policy'");
 }
 becomes(
 	q{

@@ -255,7 +255,7 @@ sub has_result
 	$worker->query('ROLLBACK');
 	$drops->result;
 	$producer->query('COMMIT');
-	has_result($job, 'drop_queue() preserves a needed outcome after waiting for its row lock');
+	has_result($job, 'drop_queue() preserves an outcome that a dependent needs, even after a lock wait');
 
 	($job, $completes) = started('revived', '1 day');
 	my $dies = $completes =~ s/complete/fail/r;
@@ -341,7 +341,7 @@ for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day
 	sql("SELECT jobq.purge_queue('$queue', '{completed}')") if $queue eq 'purged';
 	passes('10 min');
 	$producer->query('COMMIT');
-	has_result($job, "$queue: a long-stalled completion reaches a dependent that commits later");
+	has_result($job, "$queue: a dependent that commits after a long-stalled completion gets the result");
 	passes('2 h');
 	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)",
 		"$queue: the history row is eventually removed");

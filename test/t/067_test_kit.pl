@@ -37,7 +37,7 @@ subtest 'delays, leases and TTLs follow the test clock' => sub {
 		't', 'test_clock() returns the new time');
 	is($waiter->result, '"brief"', 'advancing the clock delivers a due job to a waiter');
 	is(app(q{SELECT expired FROM jobq.workers}), '0', 'a new lease is based on the test clock');
-	is(app(q{SELECT jobq.test_clock('4 days') > now()}), 't');
+	is(app(q{SELECT jobq.test_clock('4 days') > now()}), 't', 'the clock can be advanced again');
 	is(app(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}),
 		'"later"', 'a job delayed by three days becomes due');
 	becomes(
@@ -76,7 +76,7 @@ subtest 'jobq.test is set on a database that is already in use' => sub {
 	is($late->(q{SELECT count(*) FROM jobq.dequeue('q', wait => '50 s')}),
 		'1', 'an existing scheduler follows the test clock');
 	becomes('SELECT count(*) = 2 FROM done', 'an existing executor follows the test clock', db => 'marked_late');
-	is($late->('SELECT count(*) FROM jobq.verify()'), '0');
+	is($late->('SELECT count(*) FROM jobq.verify()'), '0', 'verify() reports no violations');
 	sql("ALTER SYSTEM RESET jobq.$_") for qw(scheduler_idle_timeout executor_idle_timeout);
 	$node->reload;
 };
@@ -154,7 +154,7 @@ subtest 'wait_idle() waits for runnable jobs' => sub {
 		"t\n1", 'wait_idle() does not wait out a long rate limit');
 	my $until = app(q{SELECT jobq.clock() + '150 min'});
 	is(app(qq{CALL jobq.wait_idle('{slow}', '2 min', stop_at => '$until'); $slow}),
-		"t\n3", 'stop_at steps the clock through each rate-limited start');
+		"t\n3", 'with stop_at, wait_idle() advances the clock to run rate-limited jobs');
 	is(app(qq{SELECT jobq.clock() BETWEEN '$until' AND timestamptz '$until' + '20 min'}),
 		't', 'the clock ends up at stop_at');
 	is((sqlstate_of($node, q{CALL jobq.wait_idle('{}', stop_at => 'infinity')}, 'app_test'))[0],

@@ -81,7 +81,7 @@ subtest 'install as another role' => sub {
 	is(sql(q{SET ROLE "Migrator"; SELECT jobq.create_queue('q')}, 'lent'),
 		't', 'the grants suggested in the warning let the installer create queues');
 	is(state_as($super, 'lent', 'DROP OWNED BY "Migrator" CASCADE'),
-		'2BP01', 'DROP OWNED cannot drop the queues with the extension');
+		'2BP01', 'DROP OWNED BY the installer cannot drop the extension and its queues');
 	sql('REASSIGN OWNED BY "Migrator" TO owner; DROP OWNED BY "Migrator"; DROP ROLE "Migrator"',
 		'lent');
 	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner', 'REASSIGN OWNED transfers the queues');

@@ -88,12 +88,12 @@ for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($lo
 	sql($last);
 	$node->stop('immediate');
 	$node->start;
-	is(sql($starts), 0, 'rate debts and cool-downs survive a crash');
+	is(sql($starts), 0, 'rate limit debt and cool-downs survive a crash');
 }
 is(sql("SELECT count(*) FROM jobq.job_log($job)"),
 	1, 'a committed log line survives a crash');
 $node->restart;
-is(sql($starts), 0, 'rate debts and cool-downs survive a restart');
+is(sql($starts), 0, 'rate limit debt and cool-downs survive a restart');
 
 # Lowering a job's cost refunds the difference to the rate limit. This must wake a worker that would
 # otherwise sleep for hours.
@@ -112,7 +112,7 @@ poll_until(
 		WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'}
 );
 sql("SELECT jobq.set_cost($corrected, 1)");
-becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, 'a refund wakes a waiter');
+becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, "lowering a job's cost wakes a rate-limited worker");
 $waiter->{run}->kill_kill;
 
 # A huge cost puts the rate limit into debt. After a crash, the debt may delay jobs by at most a
@@ -130,19 +130,19 @@ $node->stop('immediate');
 $node->start;
 sql(q{SELECT jobq.resume_queue('used')});
 is(sql(q{SELECT count(*) FROM jobq.dequeue('used')}),
-	0, 'resume_queue() does not mistake usage saved in advance for a debt');
+	0, 'resume_queue() after a crash does not refill a rate limit that was used normally');
 is( sql(q{SELECT jobq._next_start('{beside}', now(), 'infinity')
 		- now() BETWEEN '23 hours' AND '1 day'}
 	),
 	't',
-	'a saved debt lasts at most a day');
+	'after a crash, rate limit debt delays jobs by at most a day');
 sql(q{SELECT jobq.resume_queue('beside')});
 poll_until('the scheduler saves the rate',
 	q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
 $node->stop('immediate');
 $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('beside')}),
-	1, 'a cleared debt stays cleared after a crash');
+	1, 'rate limit debt cleared by resume_queue() stays cleared after a crash');
 
 is(sql('SELECT * FROM jobq.verify()'), '', 'verify() reports no violations');
 done_testing();

@@ -52,7 +52,7 @@ migrate('reordered', 'first,refund,mail');
 sql(q{SELECT jobq.grant_queue('mail', 'app', '{consume}')}, 'reordered');
 restore('reordered', '--data-only', '--table=ready', $dump);
 is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, 'reordered'))[0],
-	'55000', 'workers stop when the first rows arrive');
+	'55000', 'dequeue() fails as soon as the restore has loaded any rows');
 restore('reordered', $dump);
 refused_ok('reordered', 'adopt() rejects queues that were created in a different order');
 is(sql('SET ROLE app; SELECT payload FROM jobq.jobs', 'reordered'),
@@ -63,7 +63,7 @@ refused_ok('reordered', 'adopt() still fails after dropping a mismatched queue')
 migrate('partly', 'first,other');
 my ($first) = (run_command([ 'pg_restore', '-f', '-', "$dump.rows" ]))[0] =~ /^(INSERT .*)/m;
 is((sqlstate_of($node, "BEGIN; $first SELECT jobq.dequeue('first')", 'partly'))[0],
-	'55000', 'workers stop at the first INSERT');
+	'55000', 'dequeue() fails after the first INSERT of a restore');
 restore('partly', "$dump.rows");
 refused_ok('partly', 'adopt() rejects a restore with missing queues');
 
@@ -129,7 +129,7 @@ for my $after ('NULL', "'{$gone}'")
 	sql(q{SELECT jobq.enqueue('trial'); SELECT jobq.drop_queue('trial', force => true)}, 'tried');
 	restore('tried', $dump);
 	cmp_ok(sql("SELECT jobq.enqueue('mail', after => $after, after_dead => 'run')", 'tried'),
-		'>', $gone, "a previously used database does not reuse IDs from the dump (after $after)");
+		'>', $gone, "a previously used database does not reuse IDs from the dump (after => $after)");
 }
 
 verify_ok($node, undef, 'emptied');

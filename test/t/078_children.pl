@@ -159,7 +159,7 @@ subtest 'a job finishes and is removed while an open transaction references it' 
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql("SELECT jobq.redrive('brief'); $complete");
 	forget($id);
-	is($open->state('COMMIT'), '42704', "a dependent's commit fails rather than use a stale dead outcome");
+	is($open->state('COMMIT'), '42704', "a dependent's commit fails instead of using the outcome from before a redrive");
 
 	$id = sql($new_job);
 	sql($complete);
@@ -183,7 +183,7 @@ subtest 'a job finishes and is removed while an open transaction references it' 
 	verify_ok($node);
 };
 
-subtest 'an unknown outcome stays unknown when another transaction commits a copy' => sub {
+subtest 'an unknown outcome stays unknown even if another transaction has saved it' => sub {
 	my $open = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('purged', keep_completed => '1 day')});
 	my $id = sql(q{SELECT jobq.enqueue('purged')});
@@ -262,7 +262,7 @@ for my $case (
 	])
 {
 	my ($name, $keep, $first, $minutes, $last, $was_dead) = @$case;
-	subtest "$name reaches a dependent that commits later" => sub {
+	subtest "$name is visible to a dependent that commits later" => sub {
 		my ($worker, $producer) = map { JobqSession->new($node) } 1 .. 2;
 		sql("SELECT jobq.create_queue('late', lease => '1 day', keep_completed => '$keep')");
 		my $id = sql(q{SELECT jobq.enqueue('late')});

@@ -36,7 +36,7 @@ is( "$made\n",
 
 # A queue on one shard.
 is(sql(q{SELECT jobq.create_queue('mail')}), 't', 'create_queue() works through the router');
-is(state_of(q{SELECT jobq.create_queue('mail', on_conflict => 'error')}), '42710', 'creating a duplicate queue fails with on_conflict error');
+is(state_of(q{SELECT jobq.create_queue('mail', on_conflict => 'error')}), '42710', "creating a duplicate queue fails with on_conflict => 'error'");
 my $id = sql(q{SELECT jobq.enqueue('mail', '{"n": 1}', name => 'x', unique_key => 'u')});
 my $place = sql(q{SELECT (jobq_router.place('mail'))[1]});
 is($id >> 45, $place, 'the job ID encodes its shard');
@@ -186,10 +186,10 @@ sql("UPDATE jobq_internal.lease SET started = started - interval '20 h', lease_u
 is(sql(q{SELECT condition, active FROM jobq.status WHERE queue = 'it''s'}),
 	'silent_worker|1', "jobq.status reports a shard's silent worker");
 is(sql(sql(q{SELECT fix FROM jobq.problems() WHERE kind = 'silent_worker'})),
-	1, 'the fix for a silent worker runs on the router');
+	1, 'the suggested fix for a silent worker runs on the router');
 is( sql(q{SELECT jobq_router.fix(2, '-- SELECT jobq.adopt();')}),
 	'-- On shard 2: SELECT jobq.adopt();',
-	'a shard-local fix names its shard');
+	'a suggested fix that must run on a shard names that shard');
 sql(q{SELECT jobq.drop_queue('it''s', force => true)});
 
 # In a spread queue, a unique key that is reserved on one shard must not hide a waiting job with the
@@ -226,9 +226,9 @@ is( sql(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'keep') 
 		(SELECT queue FROM jobq.schedules)}
 	),
 	"t|$other",
-	'on_conflict keep preserves a schedule on another shard');
+	"on_conflict => 'keep' preserves a schedule on another shard");
 is(state_of(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'error')}),
-	'42710', 'on_conflict error detects a schedule on another shard');
+	'42710', "on_conflict => 'error' detects a schedule on another shard");
 is(state_of(q{SELECT jobq.run_schedule('no such')}), '42704', 'an unknown schedule is rejected');
 
 # Two calls race to create the same schedule on different shards. The first is blocked at its shard.

@@ -65,7 +65,7 @@ subtest 'planted objects cannot hijack the router installation' => sub {
 		'42710',
 		'a new router does not take over the mappings of a dropped one');
 	is(state_as('mallory', "SELECT jobq_router.set_shards(ARRAY['$shard'])"),
-		'42501', 'only a superuser sets the addresses');
+		'42501', 'only a superuser can set the shard addresses');
 };
 
 subtest 'a role cannot connect to a shard as another role' => sub {
@@ -177,7 +177,7 @@ subtest "a tenant cannot hijack a relay's deduplication keys" => sub {
 			  . " FROM unnest('$keys'::text[]) k",
 			'shard'),
 		'00000',
-		'another tenant uses the same keys, with once() and as a relay');
+		'another tenant can use the same keys in once() and in relayed jobs');
 	sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq_router.relay('mail')});
 	becomes(q{SELECT count(*) = 5 FROM jobq.jobs WHERE state = 'completed'},
 		'the relay sends the jobs');
@@ -225,13 +225,13 @@ subtest 'a role without queue privileges cannot read jobs' => sub {
 	like($answers->(), qr/MARK/, 'the same calls return job data with the read privilege');
 };
 
-subtest "fixes use the router's schema" => sub {
+subtest "suggested fixes use the router's schema" => sub {
 	my $id = sql(
 		q{SELECT jobq.create_queue('jobq'); SELECT jobq.pause_queue('jobq'); SELECT jobq.enqueue('jobq')},
 		'shard') =~ s/.*\n//sr;
 	is( sql("SELECT fix FROM far.$_ WHERE kind = 'queue_paused'"),
 		"SELECT far.resume_queue(queue => 'jobq');",
-		"the fix from $_ calls the router's schema") for 'problems()', "explain_queue('jobq')", "explain_job($id)";
+		"the fix suggested by $_ uses the router's schema") for 'problems()', "explain_queue('jobq')", "explain_job($id)";
 };
 
 subtest 'a shard owner cannot exploit search_path' => sub {

@@ -75,7 +75,7 @@ subtest 'installation requires a safe schema' => sub {
 	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT; GRANT CREATE ON SCHEMA far TO app"
 	);
 	is($early->state('CREATE TABLE far.t ()'),
-		'40001', 'an older snapshot does not hide the router');
+		'40001', "an old snapshot does not bypass the router's ownership check");
 	$early->close;
 	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'no relay is installed for a fake jobq schema');
 	is( as_role(
@@ -86,7 +86,7 @@ subtest 'installation requires a safe schema' => sub {
 		'other DDL works');
 };
 
-subtest 'the guard covers objects created after a snapshot' => sub {
+subtest 'the ownership check covers objects created after a snapshot' => sub {
 	my $early = JobqSession->new($node);
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1; SAVEPOINT s');
 	sql("SET ROLE admin;
@@ -111,7 +111,7 @@ subtest 'router objects cannot change owner' => sub {
 	}
 	$session->close;
 	is(as_role('admin', 'ALTER SCHEMA far OWNER TO admin; ALTER SERVER jobq OWNER TO admin'),
-		'00000', 'assigning another superuser as owner is accepted, for restores');
+		'00000', 'ALTER OWNER to another superuser is accepted, so that restores work');
 	router_ok('installed');
 };
 
@@ -141,7 +141,7 @@ subtest 'dump and restore' => sub {
 		'the restore succeeds');
 	router_ok('restored', 'restored');
 	is(as_role('admin', 'DROP EXTENSION jobq_router; ALTER SCHEMA far OWNER TO app', 'restored'),
-		'00000', 'dropping the extension removes the guard');
+		'00000', 'the schema can change owner after the extension is dropped');
 };
 
 subtest 'an update script' => sub {

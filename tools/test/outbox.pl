@@ -64,7 +64,7 @@ sub create_queue
 }
 create_queue('orders');
 connect_both();
-arrived('a job enqueued before the subscription arrives', 1);
+arrived('the server receives a job that predates the subscription', 1);
 my $open = JobqSession->new($app);
 $open->query(q{BEGIN; SELECT setval('jobq.outbox_trimmed', 1)});
 $open->query(q{SELECT jobq.enqueue('orders', '"rolled back"')});
@@ -74,7 +74,7 @@ app('ALTER ROLE CURRENT_USER RESET lock_timeout');
 $open->query('ROLLBACK');
 $open->close;
 app(q{SELECT jobq.enqueue('orders', '"updated"')});
-arrived('a job enqueued after rerunning the script arrives', 1);
+arrived('jobs still arrive after the script is rerun', 1);
 
 subtest 'enqueue() options' => sub {
 	my ($state, $message) = sqlstate_of($app, q{SELECT jobq.enqueue('orders', batch => 1)});
@@ -276,7 +276,7 @@ subtest 'trimming old outbox rows' => sub {
 	$reader->query(q{SELECT jobq.enqueue('orders', '"repeatable read"')});
 	$reader->query('COMMIT');
 	$reader->close;
-	arrived('a snapshot that still sees trimmed rows can enqueue', 1);
+	arrived('a transaction that still sees trimmed rows can enqueue', 1);
 
 	# To save time, create rows that count as received without replicating them.
 	app(q{BEGIN; ALTER PUBLICATION jobq_outbox DROP TABLE jobq.outbox;
@@ -295,7 +295,7 @@ subtest 'trimming old outbox rows' => sub {
 	app(q{SELECT jobq.enqueue('orders', '"deletes"')}) for 1 .. 2;
 	is(app(q{SELECT count(*) FROM jobq.outbox WHERE payload = '0'}),
 		'0', 'each enqueue() trims 10,000 old rows');
-	arrived('jobs enqueued while trimming arrive', 2);
+	arrived('the enqueue() calls that trim rows still deliver their jobs', 2);
 
 	# Simulate the jobq server being down for days, and the slot being lost.
 	$node->stop;
@@ -321,7 +321,7 @@ subtest 'trimming old outbox rows' => sub {
 	$node->start;
 	connect_both();
 	app(q{SELECT jobq.enqueue('orders', '6', group_key => 'away')});
-	arrived('no job is lost with the slot', 8);
+	arrived('losing the replication slot loses no jobs', 8);
 	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY group_seq)
 			FROM jobq.jobs WHERE group_key = 'away'}
 		),
