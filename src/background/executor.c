@@ -86,14 +86,15 @@ typedef struct ExecutorJob
 	char *name; /* NULL if the job has no name */
 	Datum values[NUM_DELIVERY_COLUMNS];
 	bool nulls[NUM_DELIVERY_COLUMNS];
-	int64 timeout_usecs;         /* per-job timeout, or 0 if there is none */
-	uint32 handler_id;           /* 0 if the queue has only one handler */
-	int concurrency;             /* the handler's concurrency limit */
-	HandlerTimeLimit time_limit; /* maximum run time; shorter than the lease */
-	bool needs_lease_recheck;    /* lease may have changed since the claim */
-	bool skipped;                /* release without running, e.g., if cancelled */
-	bool recording_outcome;      /* if true, errors come from jobq, not the handler */
-	bool done;                   /* no further processing needed */
+	int64 timeout_usecs; /* per-job timeout, or 0 if there is none */
+	uint32 handler_id;   /* 0 if the queue has only one handler */
+	int concurrency;     /* the handler's concurrency limit */
+	/* How long the handler may run. This is always shorter than the lease. */
+	HandlerTimeLimit time_limit;
+	bool needs_lease_recheck; /* lease may have changed since the claim */
+	bool skipped;             /* release the job without running it (e.g., it was cancelled) */
+	bool recording_outcome;   /* if true, errors come from jobq, not the handler */
+	bool done;                /* no further processing needed */
 } ExecutorJob;
 
 static int my_slot;
@@ -109,7 +110,10 @@ static bool need_new_process = false;         /* found jobs that this process ca
 static TimestampTz retry_claim_at = DT_NOEND; /* when to retry a throttled or blocked claim */
 static bool owns_timer = false;               /* see wait_timer_begin_check() */
 
-/* Hand the shared timer over to an idle executor before we start running jobs or exit. */
+/*
+ * If we own the timer that schedules the next claim retry, hand it over to an idle executor. Called
+ * before we start running jobs or exit.
+ */
 static void
 hand_over_timer(void)
 {
@@ -280,7 +284,10 @@ read_claimed_jobs(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 static int
 claim_next_batch(QueueSlot *slot, ExecutorJob **jobs)
 {
-	/* Safe to cache once true, because a later stop_handlers() asks us to exit. */
+	/*
+	 * Have we verified that stop_handlers() is not in effect? Once is enough, because a later
+	 * stop_handlers() call asks this process to exit.
+	 */
 	static bool may_run = false;
 	InstallationLockResult lock = begin_xact("claim jobs");
 	ClaimRequest request;
@@ -634,7 +641,10 @@ run_job(ExecutorJob *job, QueueSlot *slot)
 		interrupt = handler_run_end();
 		if (interrupt == HANDLER_NOT_INTERRUPTED && handler_run_is_shutdown_error(edata))
 			interrupt = HANDLER_STOPPED;
-		/* Errors in the handler always use an attempt, as it may be what is filling the disk. */
+		/*
+		 * A full disk doesn't cost the job an attempt, unless the error came from the handler,
+		 * which may be what is filling the disk.
+		 */
 		disk_full = job->recording_outcome && edata->sqlerrcode == ERRCODE_DISK_FULL;
 		error = handler_run_format_error(edata, interrupt, job->time_limit);
 		ereport(disk_full ? LOG : DEBUG1,
@@ -800,7 +810,10 @@ attach_to_slot(void)
 	return true;
 }
 
-/* Arm the shared timer. Returns the number of milliseconds to sleep, or 0 if we should exit. */
+/*
+ * Arm the timer that the database's executors share for retrying claims. Returns the number of
+ * milliseconds to sleep, or 0 if we have been idle long enough to exit.
+ */
 static long
 prepare_to_sleep(TimestampTz now, TimestampTz last_work_at)
 {
@@ -896,6 +909,7 @@ jobq_executor_main(Datum arg)
 		sleep_while_idle(ms);
 		pg_atomic_write_u32(idle, 0);
 	}
-	handler_run_set_watchdog(true); /* exit callbacks may commit and wait for a standby */
+	/* Keep the watchdog running, since an exit callback may commit and then block on a standby. */
+	handler_run_set_watchdog(true);
 	proc_exit(0);
 }

@@ -74,12 +74,14 @@ static ExecutorSlot *my_slot = NULL;
 static TimeoutId watchdog_timer;
 static volatile sig_atomic_t got_sigterm = false;
 static volatile TimestampTz sigterm_at = 0;
-static volatile sig_atomic_t sigterm_from_handler = false; /* sent by the handler itself */
+/* True if the SIGTERM was sent by the job handler that this process was running. */
+static volatile sig_atomic_t sigterm_from_handler = false;
 static volatile sig_atomic_t handler_running = false;
 static volatile sig_atomic_t committing = false; /* too late to cancel the transaction */
 static volatile sig_atomic_t interrupt_reason = HANDLER_NOT_INTERRUPTED; /* a HandlerInterrupt */
 static volatile TimestampTz deadline = 0;
-static volatile int overdue_ticks = 0; /* ticks since the handler or process should have stopped */
+/* Number of watchdog ticks since the handler or process should have stopped. */
+static volatile int overdue_ticks = 0;
 
 /*
  * SIGTERM handler. A running job gets jobq.stop_timeout to finish. If we then have to interrupt it,

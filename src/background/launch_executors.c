@@ -29,8 +29,8 @@
 /* How often the launcher retries while jobs are waiting for an executor. */
 #define RETRY_DELAY_USECS (200 * 1000)
 /*
- * Minimum time from a database's last executor start until it may ask another executor to yield its
- * slot. Each handover costs a new process.
+ * After starting an executor, a database must wait this long before it can ask another executor to
+ * yield its slot. We limit these handovers because each one means starting a new process.
  */
 #define SLOT_REQUEST_INTERVAL_USECS USECS_PER_SEC
 
@@ -44,7 +44,7 @@ typedef struct ExecutorDemand
 	ExecutorUrgency urgency;
 } ExecutorDemand;
 
-/* Worker handle for each executor slot, or NULL unless this launcher started the process. */
+/* Worker handle for each executor slot. NULL if this launcher didn't start the slot's process. */
 static BackgroundWorkerHandle **executor_handles = NULL;
 
 /*

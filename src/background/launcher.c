@@ -447,7 +447,7 @@ start_due_schedulers(void)
 		TimestampTz due = scheduler_due_time(&jobq_dbs[i], clock_went_back);
 
 		if (TIMESTAMP_IS_NOEND(due) || find_scheduler(jobq_dbs[i].db_oid))
-			continue; /* we will be woken by a request or a scheduler's exit */
+			continue; /* a start request or an exiting scheduler will wake us */
 		if (due > now)
 			next = Min(next, due);
 		else

@@ -64,7 +64,7 @@ static const BackgroundWorkerSetting fixed_settings[] = {
 	{"statement_timeout", "0"},
 	/* a task that is waiting for a lock must not hold up the others */
 	{"lock_timeout", "2s"},
-	/* likewise for a commit that is waiting for concurrent commits on the same groups */
+	/* nor must a commit that is blocked by other commits on the same groups */
 	{"jobq.commit_timeout", "500ms"},
 	{"idle_in_transaction_session_timeout", "0"},
 	{"idle_session_timeout", "0"},
@@ -341,9 +341,11 @@ sleep_until(TimestampTz next)
 }
 
 /*
- * Exit because the tasks cannot continue. A concurrent commit may have just fixed the problem, but
- * would only have set our latch, so request a new scheduler to check again. The request is
- * discarded if we free the database's slot.
+ * Exit because the tasks cannot continue.
+ *
+ * A concurrent transaction may have just fixed the problem. Since we are still running, it would
+ * have set our latch instead of requesting a scheduler, so we request a new one ourselves to check
+ * again. The request is discarded if we free the database's slot.
  */
 static void
 exit_with_reason(SchedulerExitReason reason)
@@ -370,8 +372,7 @@ exit_with_reason(SchedulerExitReason reason)
 }
 
 /*
- * Exit because nothing is due before "next", unless new work has just arrived, in which case we
- * return.
+ * Exit because no task is due before "next". If new work has just arrived, return instead.
  *
  * A session that finds our latch in the slot just sets it, and doesn't request a new scheduler. To
  * avoid losing such a wakeup, we remove the latch first and then check for work one last time.
@@ -511,7 +512,11 @@ jobq_scheduler_main(Datum arg)
 	if (!attach_to_slot(task_context.db))
 		proc_exit(0);
 	slot_attached = true;
-	shmem_wake_launcher(); /* it can now start executors, or ask us to yield */
+	/*
+	 * Now that we are attached, the launcher can start executors or ask us to yield our worker
+	 * slot.
+	 */
+	shmem_wake_launcher();
 	task_context.run_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq maintenance", ALLOCSET_DEFAULT_SIZES);
 	main_loop();

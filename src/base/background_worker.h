@@ -5,8 +5,8 @@
 #include "postmaster/bgworker.h"
 
 /*
- * Lock timeout during worker startup. A starting process already occupies a worker slot, but cannot
- * yet be asked to yield it to another database.
+ * Lock timeout during worker startup. We keep it short because a process that is still starting up
+ * occupies a worker slot, but cannot yet be asked to yield it to another database.
  */
 #define STARTUP_LOCK_TIMEOUT "2s"
 

@@ -14,7 +14,7 @@ typedef enum JobqCounter
 	COUNT_GROUPS_LEASED, /* includes migrating groups */
 	COUNT_GROUPS_MIGRATING,
 	COUNT_GROUPS_BLOCKED,
-	COUNT_PENDING,   /* not included in COUNT_DELAYED */
+	COUNT_PENDING,   /* pending jobs, which COUNT_DELAYED excludes */
 	COUNT_SUSPECTS,  /* tickets in the suspect lanes */
 	COUNT_SUSPENDED, /* jobs suspended in a workflow */
 	NUM_GAUGES,
@@ -26,7 +26,7 @@ typedef enum JobqCounter
 	TOTAL_CANCELLED,
 	TOTAL_EXPIRED_LEASES,
 	TOTAL_EXPIRED, /* jobs whose TTL ran out while they were waiting */
-	TOTAL_CRASHES, /* counted per job, not per lease */
+	TOTAL_CRASHES, /* worker crashes, counted once for each affected job */
 	NUM_COUNTERS
 } JobqCounter;
 

@@ -172,7 +172,7 @@ parse_item(const char *expr_text, int field, const char *item, CronFieldValues *
 					"A range cannot wrap around. Split it into two comma-separated ranges.");
 		}
 		else if (*p != '/')
-			hi = lo; /* a single value, whereas "5/15" runs from 5 to the maximum */
+			hi = lo; /* no range or step, so this is a single value */
 		else if (field == FIELD_WEEKDAY && lo == 7)
 			hi = 7;
 	}
@@ -322,7 +322,9 @@ parse_every(const char *expr_text, char **words, int n, CronExpr *e)
 	e->kind = CRON_EVERY;
 }
 
-/* Parse a fixed-width number at *p and advance *p past it. Returns -1 if it is too short. */
+/*
+ * Parse a fixed-width number at *p and advance *p past it. Returns -1 if there are too few digits.
+ */
 static int
 read_digits(const char **p, int digits)
 {

@@ -9,8 +9,8 @@
  *
  * If the expression specifies particular hours:
  * - times skipped by a forward transition fire once, at the moment of the transition
- * - times repeated by a backward transition fire only on their first occurrence, unless they are
- *   part of a series (see fires_in_repeated_hour())
+ * - times repeated by a backward transition fire only on their first occurrence, unless the
+ *   schedule fires frequently (see fires_in_repeated_hour())
  *
  * An any_hour expression simply follows the wall clock, so skipped times don't fire and repeated
  * times fire twice.
@@ -137,9 +137,10 @@ next_matching_local_time(const CronExpr *e, int64 from, int64 end, int64 *local)
 }
 
 /*
- * Should a matching local time fire again when it repeats after the clocks go back? It should if it
- * is part of a series that would otherwise stall for an hour, which we take to mean that the
- * expression also fires in an adjacent hour, or more than twice in this one.
+ * Decide whether a matching local time should fire a second time when the clocks go back.
+ *
+ * A frequent schedule should, or it would stall for an hour. We consider a schedule frequent if it
+ * also fires in an adjacent hour, or more than twice in this one.
  */
 static bool
 fires_in_repeated_hour(const CronExpr *e, int64 local)

@@ -2,7 +2,10 @@
 #ifndef JOBQ_LIMITS_H
 #define JOBQ_LIMITS_H
 
-/* Keep doc/reference/sql/limits.md in sync, through its template in scripts/docs/sql. */
+/*
+ * These limits are documented in doc/reference/sql/limits.md. If you change one, update that page's
+ * template in scripts/docs/sql.
+ */
 #define JOBQ_MAX_QUEUE_NAME 128 /* bytes */
 #define JOBQ_MAX_NAME 256       /* bytes in a job name, worker name or key */
 #define JOBQ_MAX_LEASE_JOBS 64  /* limited by the lease's 64-bit cancellation mask */
@@ -12,7 +15,11 @@
 #define JOBQ_MAX_DEQUEUE_QUEUES 64 /* queues per dequeue_any() call */
 #define JOBQ_MAX_STEPS 1000        /* completed steps per job */
 #define JOBQ_MAX_SIGNALS 1000      /* signals per job */
-#define JOBQ_MAX_WAITS 2000        /* per job; enough to await every signal and still sleep */
+/*
+ * Maximum number of waits per job, including sleeps. This exceeds JOBQ_MAX_SIGNALS, so that a job
+ * that waits for every signal still has some waits left for sleeping.
+ */
+#define JOBQ_MAX_WAITS 2000
 #define JOBQ_MAX_SIGNALS_PER_WAIT 16
 #define JOBQ_MAX_SPAWN 10000          /* child jobs per call */
 #define JOBQ_MAX_ARRAY_LENGTH 1000000 /* elements in an array argument */
@@ -30,8 +37,8 @@
 
 /* Thresholds on a job's consecutive crashes; see jobs/claims/crash.c. */
 #define JOBQ_CRASHES_TO_SUSPECT 2 /* the job becomes a suspect */
-#define JOBQ_CRASHES_TO_ISOLATE 3 /* it can't share a worker with other suspects */
-#define JOBQ_MAX_CRASHES 5        /* it is marked dead */
+#define JOBQ_CRASHES_TO_ISOLATE 3 /* the job can't share a worker with other suspects */
+#define JOBQ_MAX_CRASHES 5        /* the job is marked dead */
 #define JOBQ_MAX_SUSPECTS 32      /* maximum suspects per worker */
 
 #endif

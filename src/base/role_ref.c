@@ -56,7 +56,10 @@ role_ref_oid(const RoleRef *ref)
 	return SearchSysCacheExists1(AUTHOID, ObjectIdGetDatum(role)) ? role : InvalidOid;
 }
 
-/* Return the role's current name, or a placeholder with the reserved pg_ prefix if dropped. */
+/*
+ * Return the role's current name. If the role has been dropped, return a placeholder, which uses
+ * the reserved pg_ prefix so that it can't match a real role.
+ */
 char *
 role_ref_name(const RoleRef *ref)
 {

@@ -113,8 +113,8 @@ reset_superuser_settings(void)
 }
 
 /*
- * Connect a worker that will run user code to its database. The settings listed here override ALTER
- * DATABASE and ALTER ROLE.
+ * Connect to the database, in a background worker that will run user code. The settings listed here
+ * override ALTER DATABASE and ALTER ROLE.
  */
 void
 role_session_connect(void)
@@ -163,8 +163,8 @@ role_session_check_access(Oid role)
 }
 
 /*
- * Is default_transaction_read_only enabled at the server or database level, as opposed to just for
- * this role? Only valid after role_session_start().
+ * Return true if default_transaction_read_only is enabled for the whole server or database, rather
+ * than just for this role. Only valid after role_session_start().
  */
 bool
 role_session_database_is_read_only(void)

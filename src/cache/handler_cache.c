@@ -33,7 +33,10 @@
 #include "cache/handler_cache.h"
 #include "cache/spi.h"
 
-/* There are only a few executors, so a handler never runs without a timeout. */
+/*
+ * Timeout to use if none is configured. Executors are scarce, so we never let a handler run
+ * indefinitely.
+ */
 #define DEFAULT_TIMEOUT_USECS (30 * USECS_PER_SEC)
 /*
  * The router's relay handler only forwards a job to its shard. The job's own timeout applies on the
@@ -151,7 +154,8 @@ get_queue_handlers(QueueInfo *queue)
 		entry->context = AllocSetContextCreate(TopMemoryContext, "jobq handlers of a queue",
 											   ALLOCSET_SMALL_SIZES);
 	entry->nhandlers = 0;
-	entry->queue_generation = queue->generation - 1; /* stays stale if the load fails */
+	/* Mark the entry stale while loading, in case the load fails. */
+	entry->queue_generation = queue->generation - 1;
 	read_handlers(entry);
 	entry->queue_generation = queue->generation;
 	return entry;

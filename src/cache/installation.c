@@ -275,7 +275,10 @@ find_relation(const char *schema, const char *name)
 	return oid;
 }
 
-/* Return a table's schema name. The outbox must have the same schema as on the publisher. */
+/*
+ * Return a table's schema name. The outbox lives in the jobq schema, because logical replication
+ * requires it to have the same qualified name as on the publisher.
+ */
 static const char *
 table_schema(JobqTable table)
 {
@@ -526,7 +529,10 @@ check_call_allowed(const char *function_name, CallRequirements requirements)
 						errhint("If this is a test database, run ALTER DATABASE ... SET jobq.test "
 								"= on as a superuser, then reconnect. If your tests create their "
 								"own databases, set it in the test server's postgresql.conf.")));
-	/* Tokens are invalid in a copy, because its leases belong to the original's workers. */
+	/*
+	 * Lease tokens can't be used in a copied database until it is adopted, because the leases
+	 * belong to the original database's workers.
+	 */
 	if ((requirements & REQUIRE_ADOPTED) && !installation_is_adopted())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot run jobs because this database is a copy that has not been "
@@ -658,7 +664,10 @@ installation_is_adopted(void)
 	}
 	else if (adopted)
 	{
-		/* Tables are restored in any order, so rows without an origin mean a partial restore. */
+		/*
+		 * There is no origin row, so the database should be empty. If it has any queues or jobs, a
+		 * dump has been only partially restored (tables can be restored in any order).
+		 */
 		adopted = !installation_table_has_rows(TABLE_QUEUE, 0) &&
 				  !installation_table_has_rows(TABLE_JOB, 0) &&
 				  !installation_table_has_rows(TABLE_READY, 0) &&
@@ -671,7 +680,10 @@ installation_is_adopted(void)
 	return adopted && (!is_clone || jobq_test);
 }
 
-/* Return true if a subscription has included jobq tables, and adopt() hasn't been called since. */
+/*
+ * Return true if this database has subscribed to jobq's tables through logical replication, and
+ * adopt() hasn't been called since.
+ */
 bool
 installation_is_subscriber(void)
 {

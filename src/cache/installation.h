@@ -9,7 +9,7 @@
 #include "base/compat.h"
 #include "shmem/shmem.h"
 
-/* Total number of history tables across all rings. */
+/* Total number of rotating history tables, across all rings (see store_history.c). */
 #define NUM_HISTORY_RING_TABLES 32
 
 /* Maximum number of built-in indexes on a jobq table. */

@@ -32,7 +32,11 @@
 #define OWNER_LOCK_SUBID 1
 
 static bool first_check_done = false;
-static bool members_altered = false; /* if true, we may be seeing our own uncommitted changes */
+/*
+ * True if this session has altered an extension member. The change may be uncommitted, so we must
+ * not share our check results with other sessions.
+ */
+static bool members_altered = false;
 
 static LOCKTAG
 owner_check_locktag(Oid extension)
@@ -117,7 +121,10 @@ owner_check(Oid extension)
 	first_check_done = true;
 }
 
-/* Clear the shared result, because this transaction has altered, added or removed a member. */
+/*
+ * Invalidate the ownership check cached in shared memory. Called when this transaction alters, adds
+ * or removes an extension member.
+ */
 void
 owner_check_invalidate(Oid extension)
 {

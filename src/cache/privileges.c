@@ -339,7 +339,10 @@ privileges_require_queue(const text *name, uint32 privileges)
 
 	if (queue && privileges_held(queue, privileges))
 		return queue;
-	/* A user who can create queues could discover that the name is unused just by trying it. */
+	/*
+	 * Users who can create queues may be told that the queue doesn't exist, since they could find
+	 * that out anyway by trying to create it.
+	 */
 	if (queue == NULL &&
 		(get_implicit_privileges(GetUserId()) != 0 || privileges_may_create_queue(GetUserId())))
 		(void) queue_by_name(name); /* raises 42704 */

@@ -28,8 +28,11 @@
 #define PRIVILEGES_GRANTABLE (PRIVILEGES_TO_MODIFY | PRIVILEGE_READ)
 
 /*
- * Any one privilege in these masks allows a role, respectively, to read a queue's jobs, to see its
- * problems and workers, to see that it exists, and to own schedules that enqueue to it.
+ * A role needs any one of the privileges in a mask to do the following:
+ * - PRIVILEGES_TO_READ: read the queue's jobs
+ * - PRIVILEGES_TO_MONITOR: see the queue's problems and workers
+ * - PRIVILEGES_TO_LIST: see that the queue exists
+ * - PRIVILEGES_TO_SCHEDULE: own schedules that enqueue to the queue
  */
 #define PRIVILEGES_TO_READ (PRIVILEGE_READ | PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 #define PRIVILEGES_TO_MONITOR (PRIVILEGES_TO_READ | PRIVILEGE_MONITOR)

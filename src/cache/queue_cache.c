@@ -80,7 +80,10 @@ enum
 #define COLUMN(col) v[Anum_queue_##col - 1], n[Anum_queue_##col - 1]
 #define VALUE(col) v[Anum_queue_##col - 1]
 
-/* How long a claim sleeps when a settings change is visible but its invalidation isn't here yet. */
+/*
+ * How long a claim sleeps if a settings change has committed, but its cache invalidation message
+ * hasn't arrived yet.
+ */
 #define INVALIDATION_WAIT_USECS 100
 
 typedef struct QueueNameEntry
@@ -183,9 +186,9 @@ hash_limit_name(const text *name)
 }
 
 /*
- * The default burst is the cost that the rate limit allows in this many microseconds. With a burst
- * of 1, a late claim could never make up for lost time, and a worker would get only one job per
- * round trip.
+ * If rate_burst isn't set, allow a burst of this many microseconds' worth of the rate limit. With a
+ * burst of 1, a late claim could never make up for lost time, and a worker would get only one job
+ * per round trip.
  */
 #define DEFAULT_BURST_USECS INT64CONST(20000)
 
@@ -263,9 +266,9 @@ read_limit_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
 }
 
 /*
- * Copy the limit settings into each member queue's slot, where they determine which sessions to
- * wake when a job finishes. Uncommitted settings are not published, because the waiting sessions
- * can't see them yet.
+ * Copy the limit settings into the slot of every queue that shares the limit. They are used there
+ * to decide which sessions to wake when a job finishes. Uncommitted settings are not published,
+ * because the waiting sessions can't see them yet.
  */
 static void
 publish_limit(const QueueInfo *queue)
@@ -289,7 +292,7 @@ static void
 read_cool_downs(QueueInfo *queue, Snapshot snapshot)
 {
 	Relation rel = installation_open_table(TABLE_COOL_DOWN, AccessShareLock);
-	bool indexed = RelationGetNumberOfBlocks(rel) > 0; /* as in installation_table_has_rows() */
+	bool indexed = RelationGetNumberOfBlocks(rel) > 0; /* don't open an empty table's index */
 	TimestampTz until = 0;
 	bool is_group_row = false;
 	SysScanDesc scan;

@@ -42,7 +42,8 @@ typedef struct RateLimit
 {
 	double usecs_per_unit; /* microseconds per cost unit, or 0 if unlimited */
 	int32 burst;           /* burst size, in cost units */
-	int64 max_wait_usecs;  /* longest that accumulated debt can delay the next job */
+	/* Upper bound on how long the cost of earlier jobs can delay the next job. */
+	int64 max_wait_usecs;
 } RateLimit;
 
 /* Build a RateLimit that allows "limit" cost units per interval. A limit of 0 means unlimited. */
@@ -57,8 +58,9 @@ rate_make(int64 limit, int64 interval, int32 burst)
 }
 
 /*
- * Clamp a cost or debt so that it delays the next job by at most max_wait_usecs. Otherwise a single
- * expensive job could stall every queue that shares the limit for years.
+ * Clamp a cost (one job's, or an accumulated total) so that it delays the next job by at most
+ * max_wait_usecs. Otherwise a single expensive job could stall every queue that shares the limit
+ * for years.
  */
 static inline double
 rate_clamp_cost(const RateLimit *rate, double cost)
@@ -68,7 +70,10 @@ rate_clamp_cost(const RateLimit *rate, double cost)
 			   : 0;
 }
 
-/* Return how many microseconds it takes to pay off a cost, after clamping it. Rounds up. */
+/*
+ * Convert a cost to the delay that it causes under this rate limit, in microseconds. The cost is
+ * clamped first, and the result is rounded up.
+ */
 static inline int64
 rate_cost_to_usecs(const RateLimit *rate, double cost)
 {
@@ -100,9 +105,13 @@ typedef struct QueueInfo
 	int64 timeout; /* 0 if there is no timeout */
 	BackoffKind backoff;
 	int64 backoff_base;
-	int64 backoff_cap;       /* PG_INT64_MAX if there is no cap */
-	int64 keep_completed;    /* history retention, or 0 to discard completed jobs */
-	bool predates_restart;   /* created before server start, so shared stats are incomplete */
+	int64 backoff_cap;    /* PG_INT64_MAX if there is no cap */
+	int64 keep_completed; /* history retention, or 0 to discard completed jobs */
+	/*
+	 * True if the queue was created before the server started, in which case its statistics in
+	 * shared memory are incomplete.
+	 */
+	bool predates_restart;
 	bool keep_payload;       /* retain payloads in the history? */
 	int32 dead_letter_queue; /* queue ID, or 0 if none */
 	int32 max_payload_bytes;
@@ -127,8 +136,10 @@ typedef struct QueueInfo
 	uint64 limit_name_hash;           /* hash of the shared limit's name, or 0 if none */
 	SharedLimitMember *limit_members; /* queues sharing the limit, including this one */
 	int num_limit_members;
-	bool lacks_slot;             /* this queue or another limit member has no slot */
-	bool limit_has_reservations; /* open transactions held reservations at the last check */
+	/* True if this queue, or one that shares its limit, has no shared memory slot. */
+	bool lacks_slot;
+	/* True if, when we last checked, uncommitted claims had reserved part of the limit. */
+	bool limit_has_reservations;
 
 	bool aging;                /* let old low-priority jobs occasionally jump ahead */
 	uint32 events;             /* bitmask of the EventKinds to record */
@@ -172,7 +183,10 @@ queue_is_stale(QueueInfo *queue, Snapshot snapshot)
 	return queue->stale;
 }
 
-/* Return true if this queue or another limit member lacks a slot, and one may be free now. */
+/*
+ * Return true if this queue, or one that shares its limit, failed to get a shared memory slot, and
+ * a slot has been freed since.
+ */
 static inline bool
 queue_should_retry_slot_alloc(const QueueInfo *queue)
 {

@@ -89,7 +89,8 @@ spi_begin(SpiScope *scope)
 	spi_set_option("search_path", "pg_catalog, pg_temp");
 	spi_set_option("jit", "off");
 	if (quote_all_identifiers)
-		spi_set_option("quote_all_identifiers", "off"); /* it would alter function signatures */
+		/* Extra quoting would keep function signatures from matching the ones we have stored. */
+		spi_set_option("quote_all_identifiers", "off");
 	if (SPI_connect() != SPI_OK_CONNECT)
 		elog(ERROR, "SPI_connect failed");
 }

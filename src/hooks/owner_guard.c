@@ -52,7 +52,10 @@ owner_guard_check_object(Oid catalog, Oid object)
 	owner = get_object_owner(catalog, object, &schema);
 	if (superuser_arg(owner) && extension_has_member(catalog, object))
 		owner_check_invalidate(extension_oid_if_installed());
-	/* A trusted extension's script runs as a superuser, but the calling user picks the schema. */
+	/*
+	 * A trusted extension's script runs as a superuser, but the calling user chooses the schema to
+	 * install it in, so treat that user as the owner.
+	 */
 	if (creating_extension && superuser_arg(owner))
 		owner = GetOuterUserId();
 	if (OidIsValid(owner) && !superuser_arg(owner) &&

@@ -46,8 +46,8 @@ pg_catalog_is_first(void)
 }
 
 /*
- * Called whenever a name is looked up in the given schema. If we are parsing a router's query,
- * raises 42501 if a non-superuser could control what its names resolve to.
+ * Called whenever a name is looked up in the given schema. For a query sent by a router, raise
+ * 42501 if a non-superuser could control how its names are resolved.
  */
 void
 shard_guard_check(Oid schema)

@@ -121,7 +121,10 @@ process_utility(PlannedStmt *pstmt, const char *sql, bool read_only_tree,
 	run_utility_statement(pstmt, sql, read_only_tree, context, params, environment, dest,
 						  completion);
 
-	/* Test the saved tag: a statement that can commit, such as CALL, may have been freed. */
+	/*
+	 * Use the saved tag, because the parse tree may have been freed if the statement committed (as
+	 * CALL can).
+	 */
 	if (tag == T_AlterExtensionContentsStmt)
 		owner_guard_check_members((AlterExtensionContentsStmt *) pstmt->utilityStmt);
 	if (tag == T_ReassignOwnedStmt || tag == T_DropOwnedStmt || tag == T_AlterOwnerStmt ||

@@ -21,7 +21,10 @@
 #include "cache/extension_members.h"
 #include "hooks/write_guard.h"
 
-/* Raise 42501 unless the user is a superuser. For inserts, the hint assumes a dump restore. */
+/*
+ * Raise 42501 unless the user is a superuser. A direct insert most likely comes from restoring a
+ * dump, so it gets a different hint.
+ */
 static void
 require_superuser(Oid relid, bool is_insert)
 {

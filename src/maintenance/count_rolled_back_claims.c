@@ -42,7 +42,7 @@ record_rollback_crash(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
 	return failure;
 }
 
-/* Record a crash for a job that is not at the head of its group, preserving its position. */
+/* Record a crash for a job that isn't first in its group, without changing its position. */
 static JobRemoveResult
 record_follower_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
 {
@@ -59,9 +59,9 @@ record_follower_crash(JobTables *tables, QueueInfo *queue, Snapshot snapshot, Tu
 }
 
 /*
- * Record crashes for the jobs that were rolled back along with the group's head job. This must
- * happen before the head is failed, or the next job could become the head and be treated as though
- * it had run.
+ * Record crashes for the jobs whose claim was rolled back together with the group's first job. We
+ * must do this before failing the first job, or the next one could move to the front of the group
+ * and be treated as though it had run.
  */
 static void
 record_follower_crashes(JobTables *tables, QueueInfo *queue, Snapshot snapshot, const Lease *first)

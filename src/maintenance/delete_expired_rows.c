@@ -19,7 +19,8 @@
 #include "jobs/workflows/outcome.h"
 #include "maintenance/task.h"
 
-#define DELETE_DELAY_USECS (60 * USECS_PER_SEC) /* measured from the earliest expiry */
+/* How long after the first row expires we wait before cleaning up. */
+#define DELETE_DELAY_USECS (60 * USECS_PER_SEC)
 #define MAX_ROWS_PER_XACT 500
 
 /* The cleanup statements for one table. */
@@ -123,16 +124,18 @@ static CleanupStatements member_cleanup = {
 	" WHERE t.state IN ('d', 'e') AND s.job_id = -t.job_id LIMIT 1))"
 
 /*
- * Long-running and prepared transactions write outcomes with check_at = '-infinity', so that their
- * one-hour retention starts only when we first see them. An outcome must also outlive any earlier
- * "dead" outcome for the same job, which would otherwise be mistaken for the final one.
+ * Delete outcome rows that are no longer needed, and renew the rest by advancing their check_at.
  *
- * Each schedule retains up to 100 outcomes, so we check those without an error message less often
- * as they age.
+ * Long-running and prepared transactions write outcomes with check_at = '-infinity', so that the
+ * one-hour retention period starts only when we first see the row. An outcome must also outlive any
+ * earlier "dead" outcome for the same job, which would otherwise be mistaken for the final one.
+ *
+ * Each schedule retains up to 100 outcomes. To save work, those without an error message are
+ * checked less often as they age.
  *
  * As in erase.c, a renewed row keeps its result or error only while the job exists or a dependent
- * can still run. Such rows are checked daily. Open transactions never rely on a row that is already
- * due.
+ * can still run. Such rows are checked daily. Open transactions never rely on a row whose check_at
+ * has already passed.
  */
 static CleanupStatements outcome_cleanup = {
 	.purge = {.sql = DELETE_OR_RENEW(

@@ -18,7 +18,7 @@
 #include "base/minmax.h"
 #include "maintenance/due_scan.h"
 
-#define MAX_PEEK_ENTRIES 2000         /* limit for peek_next_due_time() */
+#define MAX_PEEK_ENTRIES 2000         /* index entry limit for peek_next_due_time() */
 #define MIN_BACKOFF_USECS (20 * 1000) /* initial delay before retrying locked rows */
 #define MAX_BACKOFF_USECS USECS_PER_SEC
 

@@ -67,8 +67,11 @@ typedef struct DueScanSpec
 {
 	StoreTable *table;
 	int index;
-	int time_column;        /* index column that holds the due time */
-	bool has_id_column;     /* next column is an ID that breaks ties when resuming */
+	int time_column; /* index column that holds the due time */
+	/*
+	 * True if the next index column is an ID, which lets us resume between rows with the same time.
+	 */
+	bool has_id_column;
 	ScanKeyData prefix_key; /* scan key for column 1, if time_column is 2 */
 	int max_entries;        /* index entries per transaction, including dead ones */
 	/* Called for each due row that is visible to the snapshot. Return false to stop the scan. */

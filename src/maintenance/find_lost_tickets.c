@@ -70,7 +70,10 @@ static int num_lost_candidates;
 static int entry_budget;              /* index entries left for this transaction */
 static bool rescan_requested = false; /* another rescan was requested during this one */
 
-/* Return when the next rescan is due, or DT_NOEND if nothing has committed since the last. */
+/*
+ * Return the time at which the next rescan is due, or DT_NOEND if there has been no activity since
+ * the previous rescan.
+ */
 static TimestampTz
 next_due_time(TaskContext *task)
 {

@@ -364,9 +364,10 @@ compute_next_run(void *arg)
 }
 
 /*
- * Recompute next_run for schedules where it is too late, because the clock went backwards or the
- * time zone rules changed. Also retry schedules that have no next_run, since their time zone may be
- * recognized now. If "all" is false, only the latter are checked.
+ * Fix schedules whose next_run is later than it should be, which happens when the clock goes
+ * backwards or the time zone rules change. Also try again to compute next_run for schedules that
+ * have none, since their time zone may be recognized now. If "all" is false, check only the
+ * schedules without a next_run.
  */
 static void
 replan_schedules(bool all)
@@ -495,8 +496,9 @@ fire_due_schedules(ScheduleScanPosition *from, bool *fired)
 }
 
 /*
- * Were the next_run values verified recently enough for a new scheduler to trust them? In a mostly
- * idle database the scheduler restarts often, and we don't want to read every schedule each time.
+ * Return true if the next_run values were verified recently enough that a newly started scheduler
+ * can trust them. In a mostly idle database the scheduler restarts often, and we don't want to read
+ * every schedule each time.
  */
 static bool
 recently_replanned(DbSlot *db)

@@ -25,11 +25,13 @@
 #include "jobs/event_buffer.h"
 #include "maintenance/task.h"
 
-#define READ_BATCH_SIZE 64                  /* events read from the buffer at once */
-#define MIN_SEND_INTERVAL_USECS (50 * 1000) /* applies to each task separately */
+#define READ_BATCH_SIZE 64 /* events read from the buffer at once */
+/* Minimum time between notifications. New jobs and events are throttled separately. */
+#define MIN_SEND_INTERVAL_USECS (50 * 1000)
 #define MAX_EVENTS_PER_XACT 2048
-#define MAX_PAYLOAD_BYTES 7900          /* NOTIFY payloads must be under 8000 bytes */
-#define MAX_RESULT_BYTES 4000           /* leaves room for the event's other fields */
+#define MAX_PAYLOAD_BYTES 7900 /* NOTIFY payloads must be under 8000 bytes */
+/* Longest job result to include in an event. This leaves room for the event's other fields. */
+#define MAX_RESULT_BYTES 4000
 #define STALL_RETRY_USECS USECS_PER_SEC /* polling interval during a slow commit */
 
 /* Build a queue's channel name, truncated to identifier length just as LISTEN would. */

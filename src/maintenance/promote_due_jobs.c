@@ -47,7 +47,7 @@ typedef struct QueuePromotionState
 	DueScanPass *pass;
 	QueueSlot *slot; /* NULL if the queue has no slot */
 	int32 queue_id;
-	TimestampTz earliest_new_due_at; /* value consumed from the slot */
+	TimestampTz earliest_new_due_at; /* saved from the slot before we reset it */
 	DueScanState scan_state;
 	StoreTable *delayed_table;
 	StoreTable *job_table; /* NULL until first needed */

@@ -38,7 +38,7 @@ typedef struct RecheckPosition
 } RecheckPosition;
 
 static RecheckPosition position = {0};
-static bool last_run_failed = false;   /* if so, we may have missed a job */
+static bool last_run_failed = false;   /* a failed run may have missed a job */
 static bool need_another_pass = false; /* must rescan, e.g., because a row was locked */
 static int64 backoff_usecs = 0;        /* current delay between passes */
 
@@ -154,7 +154,10 @@ recheck_dependencies_run(TaskContext *task)
 {
 	bool complete;
 
-	/* A request or failure in the middle of a pass may concern a job that we already passed. */
+	/*
+	 * If we got a new request or hit an error in the middle of a pass, the job involved may be
+	 * behind our current position, so we need another pass.
+	 */
 	if (position.queue_id != 0 && (last_run_failed || TIMESTAMP_IS_NOBEGIN(task->requested_run_at)))
 		need_another_pass = true;
 	last_run_failed = true;
@@ -168,7 +171,7 @@ recheck_dependencies_run(TaskContext *task)
 		task->next_run_at = DT_NOBEGIN;
 		return;
 	}
-	/* Our own commit requests another run, too, if it found a ticket locked. */
+	/* If our own commit found a locked ticket, it will have requested another run. */
 	need_another_pass |= TIMESTAMP_IS_NOBEGIN(task_consume_request(task));
 	memset(&position, 0, sizeof(position));
 	backoff_usecs = !need_another_pass   ? 0

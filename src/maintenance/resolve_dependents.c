@@ -36,9 +36,11 @@
 #define MIN_LOCK_TIMEOUT_MS 25
 #define MAX_LOCK_TIMEOUT_MS 400
 
-static int64 backoff_usecs = 0;                   /* current backoff */
-static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS; /* timeout for the next blocking attempt */
-static TimestampTz last_timeout_at = 0;           /* when a blocking attempt last timed out */
+static int64 backoff_usecs = 0; /* current backoff */
+/* Lock timeout for the next resolve_one_blocking() call. */
+static int lock_timeout_ms = MIN_LOCK_TIMEOUT_MS;
+/* The last time that resolve_one_blocking() hit its lock timeout. */
+static TimestampTz last_timeout_at = 0;
 
 /*
  * Delete up to "limit" of the oldest rows, after skipping "offset" rows, and turn them into

@@ -32,7 +32,8 @@
 
 typedef struct SkippedItem
 {
-	int64 id; /* hash key: job ID or lease token (tokens are far larger than IDs) */
+	/* Hash key: a job ID or a lease token. They can't collide, because tokens are far larger. */
+	int64 id;
 	TimestampTz skip_until;
 	int64 backoff_usecs; /* length of the current skip period */
 } SkippedItem;

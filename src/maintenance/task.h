@@ -58,10 +58,15 @@ typedef struct SchedulerTask
 	void (*run)(TaskContext *task);
 
 	/* The remaining fields are optional. */
-	TimestampTz (*due_time)(TaskContext *task); /* due time, apart from explicit requests */
-	void (*undo)(TaskContext *task);            /* restores shared memory on error; must not fail */
-	int64 delay_usecs;                          /* how long to postpone a requested run */
-	bool allows_idle_exit;                      /* runs don't reset the scheduler's idle timeout */
+
+	/* Returns the time at which the task should run even if nobody requests it. */
+	TimestampTz (*due_time)(TaskContext *task);
+	/* Restores the task's shared memory state after an error. Must not fail. */
+	void (*undo)(TaskContext *task);
+	/* How long to postpone a requested run. */
+	int64 delay_usecs;
+	/* If true, running this task doesn't reset the scheduler's idle timeout. */
+	bool allows_idle_exit;
 } SchedulerTask;
 
 /* task.c */

@@ -38,7 +38,7 @@
 typedef enum TrimStage
 {
 	STAGE_IDLE,
-	STAGE_HISTORY_RINGS, /* truncate expired ring tables */
+	STAGE_HISTORY_RINGS, /* truncate expired history tables */
 	STAGE_HISTORY_FAR,   /* delete from history_far */
 	STAGE_RATES,         /* delete obsolete group rate limit state */
 	STAGE_DAILY,         /* see trim_daily() */
@@ -47,17 +47,17 @@ typedef enum TrimStage
 
 static TrimStage stage = STAGE_IDLE;
 static TimestampTz next_pass_at;       /* set at the end of a pass */
-static TimestampTz earliest_needed_at; /* earliest future work found by this pass */
+static TimestampTz earliest_needed_at; /* earliest time at which more rows expire */
 static TimestampTz last_pass_at = 0;
 static uint64 last_activity = 0; /* db->activity_count at the end of the last pass */
-static int current_part;         /* last ring table processed in this pass */
+static int current_part;         /* last history table processed in this pass */
 
 /*
  * How far this pass has gotten through history_far, or through current_queue_id's dead jobs. The
  * next DELETE starts here, to avoid rescanning dead index entries.
  */
 static TimestampTz deleted_up_to;
-static int32 current_queue_id; /* 0 means history_far */
+static int32 current_queue_id; /* queue being trimmed, or 0 for history_far */
 
 /*
  * Schedule periodic passes while the database is active. The previous pass couldn't account for
@@ -205,7 +205,7 @@ try_lock_job_tables(JobqTable table_id)
 
 /*
  * Delete expired rows from history_far, which holds the jobs whose retention period is too long for
- * the rings.
+ * the rotating history tables.
  */
 static void
 trim_history_far(void)

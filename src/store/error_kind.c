@@ -15,9 +15,11 @@
 #include "base/utf8.h"
 #include "store/store.h"
 
-#define MAX_INPUT_BYTES 1000        /* how much of the message we examine */
-#define MAX_KIND_BYTES 200          /* limit for the line, or for its root cause */
-#define MAX_OUTER_MESSAGE_BYTES 160 /* limit for the text before the root cause */
+#define MAX_INPUT_BYTES 1000 /* how much of the message we examine */
+/* Maximum length of the normalized line or, if it includes a root cause, of the root cause. */
+#define MAX_KIND_BYTES 200
+/* Maximum length of the text that precedes a root cause. */
+#define MAX_OUTER_MESSAGE_BYTES 160
 
 #define FIRST_EPHEMERAL_PORT 32768 /* Linux's default */
 
@@ -44,8 +46,8 @@ static const struct
 };
 
 /*
- * Is this n-byte word an error code, as in "HTTP 503", "exit status 2" or "429 Too Many Requests"?
- * line and end delimit the line containing the word.
+ * Return true if an n-byte word is an error code, like the numbers in "HTTP 503", "exit status 2"
+ * and "429 Too Many Requests". The word lies within the line that runs from "line" to "end".
  */
 static bool
 is_error_code(const char *line, const char *end, const char *word, int n)
@@ -77,8 +79,8 @@ is_error_code(const char *line, const char *end, const char *word, int n)
 }
 
 /*
- * Return the length of the ":6379" in a word such as "10.0.0.7:6379", or 0 if it is not an IPv4
- * address with a service's port. Higher ports are ephemeral, and differ for each connection.
+ * If a word is an IPv4 address and port, such as "10.0.0.7:6379", return the length of the ":6379"
+ * suffix. Otherwise return 0. Ephemeral ports don't count, since they differ for each connection.
  */
 static int
 port_length(const char *word, int n)
@@ -174,9 +176,11 @@ store_dead_letter_error(TupleTableSlot *row)
 }
 
 /*
- * Truncate a masked line. The libraries introduce a root cause, or the last line of a long
- * message, with one of the markers below. Each part has its own limit, so that a long outer message
- * cannot push the cause out of the kind.
+ * Truncate a normalized error line.
+ *
+ * The client libraries may append a root cause (or the last line of a long message) after one of
+ * the markers below. We truncate the two parts separately, so that a long outer message can't crowd
+ * out the cause.
  */
 static text *
 truncate_kind(char *kind)

@@ -54,7 +54,10 @@
 /* objsubid of the lock that serializes updates to a sequence. */
 #define BLOCK_LOCK_SUBID 1
 
-/* Our in-flight entry, set by id_allocate_for_jobs() and cleared by id_clear_inflight(). */
+/*
+ * Shared memory entry that advertises the job IDs we have allocated but not yet inserted. Set by
+ * id_allocate_for_jobs() and cleared by id_clear_inflight().
+ */
 static InflightJobIds *my_inflight_ids = NULL;
 static SubTransactionId my_inflight_subid;
 
@@ -115,7 +118,7 @@ flush_wal(void)
 	XLogFlush(log_logical_message_compat("jobq", "", 1));
 }
 
-/* Advertise n IDs as in flight. This is a no-op if inflight is NULL. */
+/* Advertise that we are about to insert jobs with these n IDs. No-op if inflight is NULL. */
 static inline void
 publish_inflight_ids(InflightJobIds *inflight, int64 first, int n)
 {
@@ -259,9 +262,9 @@ read_sequence_as_owner(JobqSequence sequence)
 
 /*
  * Save the ID and token high-water marks in jobq_internal.origin. A logical subscriber needs these
- * because sequences aren't replicated, and an idle database's other tables may be empty. We skip
- * the write while the gap that adopt() leaves still covers everything allocated since the last
- * save.
+ * because sequences aren't replicated, and an idle database's other tables may be empty. adopt()
+ * skips well past the saved values, so we only need to update them occasionally, before our
+ * allocations outrun that margin.
  *
  * If a new generation is due, we account for it without starting it. Starting it would allocate
  * IDs, after which set_shard() could no longer be called.
@@ -342,7 +345,8 @@ allocate_from_new_blocks(DbSlot *db, int64 end, int n, InflightJobIds *inflight)
 	int extra_blocks = n / ID_BLOCK_SIZE; /* full blocks needed before the final one */
 	int64 block;
 
-	(void) get_cached_generation(db); /* make sure a new generation has skipped its IDs */
+	/* If a new generation is due (after a promotion, say), this skips the ID sequence ahead. */
+	(void) get_cached_generation(db);
 	/* Keep others from installing a higher block until our IDs are advertised as in flight. */
 	LockDatabaseObject(RelationRelationId, oid, BLOCK_LOCK_SUBID, ExclusiveLock);
 	/* In a copied database, leave a gap for the IDs of rows that haven't arrived yet. */
@@ -447,8 +451,8 @@ id_clear_inflight(void)
 }
 
 /*
- * Clear our in-flight IDs if the aborting subtransaction allocated them. Aborting a subtransaction
- * nested inside the call leaves them in flight. Cannot fail.
+ * Clear our in-flight IDs if the aborting subtransaction is the one that allocated them. If it is a
+ * more deeply nested one, the jobs may still be inserted. Cannot fail.
  */
 void
 id_at_subxact_abort(SubTransactionId subid)

@@ -451,7 +451,10 @@ typedef struct StoreTable
 	Relation rel;
 	BlockNumber nblocks;       /* table size, cached by store_job_fetch() */
 	LOCKMODE release_lockmode; /* lock for store_close() to release, or NoLock */
-	/* For a history table, an expiry time known to be in jobq_internal.history_expiry */
+	/*
+	 * For a history table, the expiry time that we know is already recorded in
+	 * jobq_internal.history_expiry. This saves checking again for every job.
+	 */
 	TimestampTz recorded_expiry;
 	int nindexes;
 	int deferred_index; /* index for store_insert() to skip, or -1 */
@@ -564,8 +567,8 @@ extern void store_entry_scan_end(StoreEntryScan *entry_scan);
 typedef struct Ticket
 {
 	ItemPointerData tid;
-	int64 seq;              /* ready only */
-	TimestampTz visible_at; /* delayed only */
+	int64 seq;              /* position in its lane (ready tickets only) */
+	TimestampTz visible_at; /* due time (delayed tickets only) */
 	int64 job_id;           /* job ID, or the group ID for a group's ticket */
 	int32 queue_id;
 	int32 attempt; /* attempts used so far */
@@ -573,26 +576,50 @@ typedef struct Ticket
 	int16 priority;
 	ItemPointerData job_tid;  /* probable TID of the job's row */
 	bool inserted_by_my_xact; /* inserted by the current transaction? */
-	bool joins_group;         /* delayed only: join the group's backlog when due */
-	bool suspended;           /* delayed only: in suspend(), or in await() if never due */
-	/* ready only: upper bound on the size of a new job's payload and headers, or 0 if unknown */
+	/* True for a delayed ticket whose job joins its group's backlog when it comes due. */
+	bool joins_group;
+	/*
+	 * True for a delayed ticket whose job is waiting in suspend() or, if visible_at is infinity, in
+	 * await().
+	 */
+	bool suspended;
+	/*
+	 * For a new job's ready ticket, an upper bound on the size of its payload and headers, or 0 if
+	 * unknown.
+	 */
 	int16 bytes;
-	int64 group_id;       /* 0 if not in a group */
-	int64 from_group_seq; /* group ticket: lower bound on its jobs' group_seq */
-	TimestampTz since;    /* when the job became ready, or 0 if at creation */
-	/* For a parallel group, the number of leases started (or released, in a recheck request) */
+	int64 group_id; /* 0 if not in a group */
+	/* For a group's ticket, a lower bound on the group_seq of the group's jobs. */
+	int64 from_group_seq;
+	/* When the job became ready, or 0 if it has been ready since it was created. */
+	TimestampTz since;
+	/*
+	 * For a parallel group's ticket, the number of leases that the group has started. In a recheck
+	 * request (see ticket_is_recheck_request()), the number of leases released.
+	 */
 	int64 leases;
 	int32 crashes; /* crash count if claimed as a suspect, otherwise 0 */
 
-	/* Set only in a queue-wide recheck request that is being repeated; see group_recheck.c. */
-	TransactionId recheck_xid; /* repeat until all older transactions have finished */
-	int32 recheck_ms;          /* current delay between rechecks */
+	/*
+	 * A request to recheck all of a queue's groups is repeated until all transactions older than
+	 * recheck_xid have finished (see group_recheck.c). These fields are set only in such repeats.
+	 */
+	TransactionId recheck_xid;
+	int32 recheck_ms; /* current delay between rechecks */
 
 	int64 group_seq;
-	int64 group_lease_usecs;       /* lease duration set by the group or job, or 0 */
-	TimestampTz group_lease_start; /* start time charged to the group rate, or DT_NOBEGIN */
-	int64 return_seq;              /* see group_turn_return_seq(); 0 means a new seq */
-	bool starts_lease;             /* is this the first job of a lease? */
+	int64 group_lease_usecs; /* lease duration set by the group or job, or 0 */
+	/*
+	 * The start time that was used to charge the group's rate limit, or DT_NOBEGIN if the group has
+	 * no rate limit. The lease must start at the same time.
+	 */
+	TimestampTz group_lease_start;
+	/*
+	 * Determines the position of the group's ticket when it is requeued (see
+	 * group_turn_return_seq()). 0 means that it gets a new sequence number.
+	 */
+	int64 return_seq;
+	bool starts_lease; /* is this the first job of a lease? */
 } Ticket;
 
 /* Is this delayed row a request for the scheduler to recheck a group, rather than a ticket? */
@@ -664,17 +691,34 @@ typedef struct Lease
 	text *worker;
 	int64 group_id; /* 0 if this is not a group lease */
 	int64 group_seqs[JOBQ_MAX_LEASE_JOBS];
-	bool draining;           /* release the group after the current job? */
-	int16 lane;              /* lane that the ticket was claimed from */
-	int64 session;           /* liveness key of the worker's session, or 0 */
-	int64 return_seq;        /* see group_turn_return_seq(); 0 means a new seq */
-	int64 length;            /* duration in usecs set by the group or its first job, or 0 */
-	bool drain_told;         /* has extend() told the worker that it is draining? */
-	bool extended_late;      /* extended to its deadline after the halfway point? */
-	int32 crashes;           /* crash count if the lease's only job is a suspect, else 0 */
-	int64 holder;            /* suspect_worker_hash() if the job is a suspect, else 0 */
-	uint64 locked_jobs_mask; /* in memory only: jobs that are locked and can't expire yet */
-	bool keep_row;           /* in memory only: keep the row when its other jobs expire */
+	bool draining; /* release the group after the current job? */
+	int16 lane;    /* lane that the ticket was claimed from */
+	int64 session; /* liveness key of the worker's session, or 0 */
+	/*
+	 * Determines the position of the group's ticket when it is requeued (see
+	 * group_turn_return_seq()). 0 means that it gets a new sequence number.
+	 */
+	int64 return_seq;
+	/* Lease duration in microseconds, if the group or its first job specifies one, else 0. */
+	int64 length;
+	bool drain_told; /* has extend() told the worker that it is draining? */
+	/*
+	 * True if a heartbeat in the second half of the job's timeout extended the lease to its
+	 * deadline. The worker was evidently alive, so expiry counts as a timeout rather than a crash.
+	 */
+	bool extended_late;
+	int32 crashes; /* crash count if the lease's only job is a suspect, else 0 */
+	int64 holder;  /* suspect_worker_hash() if the job is a suspect, else 0 */
+	/*
+	 * Bitmask of the jobs that we can't reclaim yet, because other transactions have locked them.
+	 * Not stored in the table.
+	 */
+	uint64 locked_jobs_mask;
+	/*
+	 * True if we must not delete the lease row after reclaiming its jobs, because another
+	 * transaction has locked the row or some of the jobs. Not stored in the table.
+	 */
+	bool keep_row;
 } Lease;
 
 /* Does the lease cover multiple jobs that finish independently? */
@@ -685,9 +729,9 @@ lease_is_shared(const Lease *lease)
 }
 
 /*
- * Has the job left the lease with this token? The lease row may still list it. job must be a slot
- * from store_create_slot(). This runs on every heartbeat, so we avoid deforming the tuple in the
- * common case.
+ * Return true if the job no longer belongs to the lease with this token, even though the lease row
+ * may still list it. job must be a slot from store_create_slot(). This runs on every heartbeat, so
+ * we avoid deforming the tuple in the common case.
  */
 static inline bool
 store_job_left_lease(TupleTableSlot *job, int64 token)
@@ -772,8 +816,9 @@ group_seq_make(int16 priority, int64 id)
 }
 
 /*
- * Was group_seq assigned before the ID bound was allocated? Always true if bound is PG_INT64_MAX.
- * We ignore the high bits, which hold the priority in group_seq and the shard number in bound.
+ * Return true if group_seq was assigned earlier than "bound", which is a number from the ID
+ * sequence. Always true if bound is PG_INT64_MAX. We ignore the high bits, which hold the priority
+ * in group_seq and the shard number in bound.
  */
 static inline bool
 group_seq_is_before(int64 group_seq, int64 bound)
@@ -805,8 +850,11 @@ typedef struct BacklogRow
 	int16 priority;
 	ItemPointerData job_tid; /* probable TID of the job's row */
 	int32 crashes;           /* copied from the job's row */
-	TimestampTz since;       /* when it became ready within its group; 0 if at creation */
-	TimestampTz not_before;  /* due time if delayed or suspended, or 0 if ready */
+	/*
+	 * When the job became ready within its group, or 0 if it has been ready since it was created.
+	 */
+	TimestampTz since;
+	TimestampTz not_before; /* due time if delayed or suspended, or 0 if ready */
 	bool suspended;
 	int64 timeout; /* job's timeout in microseconds, or 0 to use the queue's */
 } BacklogRow;
@@ -941,8 +989,13 @@ typedef struct DependencyRow
 	int32 queue_id;     /* the dependent's queue */
 	int64 on_job;       /* the dependency, or job_id itself to mark an open batch */
 	JobOutcome outcome; /* on_job's outcome, if it finished unsuccessfully */
-	bool keeps_pending; /* still blocking? A failed on_job might be redriven */
-	int64 since;        /* when the wait began, as a position in the job ID sequence */
+	/*
+	 * True if this dependency still keeps the job pending. That can be so even after on_job has
+	 * failed, because it might be redriven.
+	 */
+	bool keeps_pending;
+	/* When the job started waiting, expressed as a position in the job ID sequence. */
+	int64 since;
 } DependencyRow;
 
 /* store_dependency.c */
@@ -980,7 +1033,7 @@ typedef struct LastFailure
 	int32 attempt;
 	TimestampTz at;
 	LostLease lease; /* token is 0 unless the lease expired */
-	bool is_free;    /* a crash that didn't use an attempt? */
+	bool is_free;    /* true for a crash that didn't use an attempt */
 } LastFailure;
 
 /* A failed attempt to insert. */

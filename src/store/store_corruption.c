@@ -17,7 +17,10 @@
 
 #define VERIFY_HINT "Run SELECT * FROM jobq.verify() to check for further corruption."
 
-/* Raise XX001. We record the time in shared memory, since a table row would be rolled back. */
+/*
+ * Report corruption by raising XX001. We also record when it happened, for problems(). That goes in
+ * shared memory, because the error would roll back a write to a table.
+ */
 void
 store_report_corruption(const char *message)
 {

@@ -16,7 +16,10 @@
 
 #include "store/store.h"
 
-/* How many index entries to check next to the deleted dependency before widening the search. */
+/*
+ * When looking for a job's remaining dependencies, check this many index entries after the one that
+ * just finished before widening the search.
+ */
 #define MAX_NEARBY_ENTRIES 32
 
 /*
@@ -181,11 +184,12 @@ count_blocking_dependencies(BlockingDependencyScan *state, ScanKey on_job, bool 
 }
 
 /*
- * Do at least n dependencies keep the job pending? We count only rows that are committed or were
- * inserted by us, and that no transaction is deleting.
+ * Return true if the job is still blocked by at least n dependencies. We count only rows that are
+ * committed or were inserted by us, and that no transaction is deleting.
  *
- * The search starts at start_job, the dependency that just finished. Whatever order dependencies
- * finish in, there are usually few dead index entries between it and the nearest live one.
+ * The search starts at start_job, the dependency that just finished. Regardless of the order in
+ * which dependencies finish, there are usually few dead index entries between it and the nearest
+ * live one.
  */
 bool
 store_has_blocking_dependencies(StoreTable *dependency, int64 job_id, int64 start_job, int n)

@@ -159,8 +159,9 @@ store_entry_scan_prev(StoreEntryScan *entry_scan, bool *visible)
 }
 
 /*
- * Did the transaction that inserted the current entry's tuple commit? Callers use this on an
- * invisible tuple to conclude that it was deleted. Valid only for rows that are never updated.
+ * Return true if the current entry's tuple was inserted by a committed transaction. If such a tuple
+ * is invisible, the caller can conclude that it was deleted. Valid only for rows that are never
+ * updated.
  */
 bool
 store_entry_xmin_committed(StoreEntryScan *entry_scan)

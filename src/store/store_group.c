@@ -95,7 +95,8 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 
 /*
  * Begin an ordered scan of a group's backlog, starting at from_group_seq. If from_group_seq encodes
- * a priority, the scan is confined to it, to avoid reading the next priority's dead index entries.
+ * a priority (see group_seq_make()), scan only that priority, to avoid reading the next one's dead
+ * index entries.
  */
 void
 store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot, int64 group_id,

@@ -1,7 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * store_group_use.c
- *		Access to jobq_internal.group_use: each parallel group's lease counters and backlog heads.
+ *		Access to jobq_internal.group_use.
+ *
+ * For each parallel group, this table stores its lease counters and its "heads", the positions at
+ * which to start scanning its backlog for each priority.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,7 +24,7 @@ group_heads_init(GroupHeads *heads)
 	return heads;
 }
 
-/* Discard all but the first priority's head, and mark the list as partial. */
+/* Keep only the first priority's scan position, and mark the list as partial. */
 static void
 truncate_to_first_head(GroupHeads *heads)
 {
@@ -29,7 +32,7 @@ truncate_to_first_head(GroupHeads *heads)
 	heads->partial = true;
 }
 
-/* Update heads to account for a backlog job with the given group_seq. */
+/* Adjust the scan positions in heads, so that a backlog scan will find a job at group_seq. */
 void
 group_heads_add(GroupHeads *heads, int64 group_seq)
 {
@@ -63,7 +66,10 @@ group_heads_merge(GroupHeads *heads, const GroupHeads *other)
 		truncate_to_first_head(heads);
 }
 
-/* Would scans starting from heads also find new jobs at all the priorities in other? */
+/*
+ * Return true if "heads" already covers every priority in "other", so that backlog scans will find
+ * new jobs with those priorities.
+ */
 bool
 group_heads_cover(const GroupHeads *heads, const GroupHeads *other)
 {

@@ -1,4 +1,4 @@
-/* store_group_use.h: lease counters and backlog heads of parallel groups */
+/* store_group_use.h: lease counters and backlog scan positions for parallel groups */
 #ifndef JOBQ_STORE_GROUP_USE_H
 #define JOBQ_STORE_GROUP_USE_H
 

@@ -41,8 +41,8 @@ update_columns(StoreTable *t, TupleTableSlot *job, const ColumnUpdate *values, i
 }
 
 /*
- * Mark a job as having left the lease with this token. The update also makes lock attempts fail for
- * any transaction that read the old version of the row.
+ * Record that a job no longer belongs to the lease with this token. The update also makes lock
+ * attempts fail for any transaction that read the old version of the row.
  */
 void
 store_job_mark_left_lease(StoreTable *t, TupleTableSlot *job, int64 token)

@@ -51,7 +51,9 @@ typedef struct TupleLockers
 	bool held_by_my_xact;      /* do we hold a conflicting lock, or did we update it? */
 } TupleLockers;
 
-/* Build the lock tag for a row's guard. id is the lease token or job ID. */
+/*
+ * Build the lock tag for a row's guard lock (see the file header). id is the lease token or job ID.
+ */
 static LOCKTAG
 guard_locktag(const StoreTable *t, int64 id)
 {
@@ -83,7 +85,10 @@ record_locker(TupleLockers *lockers, TransactionId xid, bool conflicts, bool is_
 		lockers->blocker_xid = xid;
 }
 
-/* Does lock conflict with an existing lock, which is exclusive, key-share or in between? */
+/*
+ * Check whether the requested lock conflicts with an existing tuple lock. The flags give the
+ * existing lock's mode; both are false for the modes between key-share and exclusive.
+ */
 static inline bool
 locks_conflict(LeaseLockMode lock, bool exclusive, bool key_share)
 {
@@ -207,8 +212,8 @@ store_can_lock(StoreTable *t, ItemPointer tid, LeaseLockMode lock)
 }
 
 /*
- * Has this transaction written the row, or locked it in a mode that conflicts with lock? The slot
- * must come from store_create_slot().
+ * Return true if this transaction has written the row, or holds a lock on it that conflicts with
+ * the given mode. The slot must come from store_create_slot().
  */
 bool
 store_held_by_my_xact(StoreTable *t, TupleTableSlot *row, LeaseLockMode lock)
@@ -234,7 +239,10 @@ store_wait_for_xact(TransactionId xid)
 	return true;
 }
 
-/* Acquire a row's guard. The caller must not wait for a row lock until store_guard_release(). */
+/*
+ * Acquire a row's guard, the heavyweight lock that serializes attempts to lock or update the row.
+ * The caller must not wait for a row lock until it has called store_guard_release().
+ */
 void
 store_guard_acquire(StoreTable *t, int64 id)
 {
@@ -263,9 +271,11 @@ expiry_locktag(const StoreTable *lease, int64 token)
 }
 
 /*
- * Try to acquire a shared lease's expiry lock, without waiting. extend() holds it in ShareLock mode
- * for the duration of the call. A transaction that expires jobs without locking the lease row holds
- * it in ExclusiveLock mode until commit or abort.
+ * Try to acquire the lock that keeps a multi-job lease from being extended and expired at the same
+ * time. Never waits.
+ *
+ * extend() holds this lock in ShareLock mode for the duration of the call. A transaction that
+ * expires jobs without locking the lease row holds it in ExclusiveLock mode until commit or abort.
  */
 bool
 store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
@@ -287,7 +297,10 @@ store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
 	(void) LockRelease(&tag, mode, false);
 }
 
-/* Update *row with any extensions in newer versions of the lease, including uncommitted ones. */
+/*
+ * If the lease has been extended since we read it, even by an uncommitted transaction, apply the
+ * new expiry time and extended_late flag to *row.
+ */
 void
 store_lease_merge_uncommitted(StoreTable *lease, Lease *row)
 {
@@ -314,7 +327,10 @@ count_multixact(TupleTableSlot *slot)
 		pg_atomic_fetch_add_u64(&installation_db_slot()->num_multixacts, 1);
 }
 
-/* Lock a tuple and fetch it into slot, holding the guard if the lock mode requires it. */
+/*
+ * Lock a tuple and fetch it into slot. For key-share and exclusive locks, we do this under the
+ * row's guard lock, to avoid the races described in the file header.
+ */
 static TM_Result
 lock_tuple_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot,
 				   TupleTableSlot *slot, LeaseLockMode lock, bool wait)
@@ -426,8 +442,9 @@ store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLockMode lock)
 }
 
 /*
- * Like store_update(), but hold the row's guard so that concurrent key-share locks aren't lost. id
- * is the lease token or job ID. The caller must have locked the row.
+ * Like store_update(), but hold the row's guard lock (see the file header) so that concurrent
+ * key-share locks aren't lost. id is the lease token or job ID. The caller must have locked the
+ * row.
  */
 TM_Result
 store_update_guarded(StoreTable *t, int64 id, ItemPointer tid, TupleTableSlot *slot)
@@ -457,10 +474,10 @@ store_lease_update(StoreTable *lease, Lease *row)
  * Delete a lease that the caller has looked up but not locked. The return values are as for
  * store_lease_lock().
  *
- * Another session may end up waiting for our deletion while it holds the guard. If our savepoint is
- * released, that wait lasts until the top-level transaction ends, even if an outer savepoint is
- * rolled back. That is too long to hold the guard, so when nested two or more savepoints deep, we
- * lock the row first.
+ * Another session may block on our deletion while holding the row's guard lock (see the file
+ * header). Once our savepoint is released, that session would stay blocked until our top-level
+ * transaction ends, even if we roll back to an outer savepoint. That is too long to hold the guard,
+ * so if we are two or more savepoints deep, we lock the row before deleting it.
  */
 TM_Result
 store_lease_delete(StoreTable *lease, Lease *row, bool wait)

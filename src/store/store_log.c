@@ -206,7 +206,10 @@ store_log_append(int64 job_id, int64 token, int32 attempt, int64 seq, Jsonb *lin
 	store_close(step);
 }
 
-/* Pass each of a live job's log entries with lines beyond after_line (>= 0) to callback. */
+/*
+ * Read a live job's log, invoking the callback for each entry that has lines beyond after_line.
+ * after_line must not be negative.
+ */
 void
 store_log_read_live(Snapshot snapshot, int64 job_id, int64 after_line, LogEntryCallback callback,
 					void *arg)

@@ -14,7 +14,7 @@
 /* The lines written by one log() call. */
 typedef struct LogEntry
 {
-	int64 last_line; /* number of this entry's last line; a log starts at 1 */
+	int64 last_line; /* number of this entry's last line, counting from 1 */
 	int32 attempt;
 	int32 run_number; /* number of leases that have written to the log */
 	TimestampTz logged_at;

@@ -17,8 +17,8 @@
 #include "store/store.h"
 
 /*
- * Might any job be waiting for other jobs or retaining their outcomes? This checks only the size of
- * the member table, so it can return false positives.
+ * Return true if any job may be waiting for other jobs, or may still need their outcomes. This
+ * checks only the size of the member table, so it can return false positives.
  */
 bool
 store_members_exist(void)
@@ -100,7 +100,10 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return store_member_find(snapshot, batch, job_id, &row) && !row.in_after;
 }
 
-/* Clear a member row's child flag. If it is set, this may wait for concurrent updaters. */
+/*
+ * Clear a member row's child flag. Unless the flag is already clear, this may have to wait for a
+ * concurrent update of the row.
+ */
 void
 store_member_unset_child(int64 batch, int64 job_id)
 {
@@ -129,7 +132,10 @@ store_member_unset_child(int64 batch, int64 job_id)
 	store_close(member);
 }
 
-/* Was the job enqueued by the parent's spawn(), and not replaced with other content since? */
+/*
+ * Return true if the parent created this job with spawn(), and the job hasn't been overwritten
+ * since by an enqueue with on_conflict => 'replace'.
+ */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {

@@ -75,8 +75,8 @@ get_finish_time(const HistoryPartition *part)
 }
 
 /*
- * Advance part->start_block to the last page whose first job finished before since, using binary
- * search. Empty pages are treated as recent.
+ * Use binary search to advance part->start_block to the last page whose first job finished earlier
+ * than "since". Empty pages are treated as recent.
  */
 static void
 skip_old_pages(HistoryPartition *part, Snapshot snapshot, TimestampTz since)
@@ -133,10 +133,10 @@ has_few_jobs(const HistoryPartition *part, Snapshot snapshot, int32 queue_id)
 }
 
 /*
- * Call visit() for the jobs that finished at or after since. If queue_id is nonzero, jobs from
+ * Call visit() for the jobs that finished at or after "since". If queue_id is nonzero, jobs from
  * other queues may be skipped.
  *
- * We read about max_pages pages at most. If that isn't enough, visit() receives a sample with
+ * We read no more than about max_pages pages. If that isn't enough, visit() receives a sample with
  * weights greater than 1, and we return false.
  */
 bool

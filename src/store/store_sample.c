@@ -24,7 +24,7 @@
 
 #include "store/store_sample.h"
 
-/* Approximate limit on the number of single-page groups returned. */
+/* Of the groups that appear only once in the sample, return no more than about this many. */
 #define MAX_SINGLE_PAGE_GROUPS 500
 
 /* Copy an index page into local memory, and return the copy's B-tree opaque data. */
@@ -72,7 +72,7 @@ find_leftmost_leaf_parent(Relation index, char *page)
 }
 
 /*
- * Thin out the single-page groups in a large sample, to limit how many groups the caller has to
+ * Thin out the groups that appear only once in a large sample, to limit how many the caller has to
  * examine. Most of them have short backlogs anyway. Returns the new sample size.
  */
 static int

@@ -50,11 +50,11 @@
 #define MAX_SCAN_BLOCKS 64 /* largest table that store_steps_may_exist() will scan */
 
 /*
- * Might any live job in the queue have step rows? finished_job_id is treated as live, even though
- * this transaction has deleted its job row.
+ * Return true if any live job in the queue may have step rows. finished_job_id is treated as live,
+ * even though this transaction has deleted its job row.
  *
- * We scan with SnapshotAny to include uncommitted rows from other transactions, prepared ones
- * included. If the table is large, we just return true.
+ * We scan with SnapshotAny so that we also see rows from uncommitted and prepared transactions. If
+ * the table is large, we just return true.
  */
 bool
 store_steps_may_exist(int32 queue_id, int64 finished_job_id)
@@ -372,7 +372,7 @@ store_step_write(const Lease *lease, int64 job_id, text *name, const Jsonb *valu
 			result = STEP_EXISTS;
 		else if (found && step_result_equals(step->read_slot, value))
 			result = STEP_UNCHANGED;
-		else if (size > old_size) /* no need to check the limits unless it grows */
+		else if (size > old_size) /* check the limits only for a new or larger result */
 			result = check_step_limits(step, snapshot, job_id, !found,
 									   found ? size - old_size : size, max_bytes);
 		store_release_snapshot(snapshot);

@@ -228,7 +228,10 @@ store_window_find(StoreTable *window, Snapshot snapshot, int32 queue_id, const t
 	return row;
 }
 
-/* Delete job_id's reservation of a key or, if all_other_jobs is set, every other job's. */
+/*
+ * Delete a job's reservation of a unique key. If all_other_jobs is true, keep that reservation and
+ * delete all the other reservations of the key instead.
+ */
 void
 store_windows_delete(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 					 bool all_other_jobs)
