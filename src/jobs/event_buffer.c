@@ -33,7 +33,7 @@
 
 /*
  * Maximum number of events stored per transaction. Further events are only counted, in one overflow
- * record per queue. If those run out too, the last record counts for all remaining queues.
+ * record per queue. If we run out of overflow records too, the remaining queues share the last one.
  */
 #define MAX_XACT_EVENTS 4096
 #define MAX_OVERFLOW_RECORDS 16

@@ -52,7 +52,7 @@ outgoing_job_mark(StoreTable *table, TupleTableSlot *job, bool wait)
 bool
 outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
 {
-	/* Calls that keep a job active don't all lock the group lease, so lock the job too. */
+	/* The group lease's lock isn't enough, since some calls update an active job without it. */
 	if (lease->group_id > 0 &&
 		store_lease_lock_job(table, lease, position, job, LEASE_EXCLUSIVE, true) != TM_Ok)
 		store_report_corrupt_job(lease->job_ids[position],
@@ -63,9 +63,9 @@ outgoing_job_check(StoreTable *table, const Lease *lease, int position, TupleTab
 }
 
 /*
- * Lock the outgoing job that has the same unique key as "job", if there is one. It must be locked
- * before the key's owner, since its worker might finish it and then enqueue the same key. Returns
- * false if it was concurrently modified, in which case the caller must retry.
+ * If a superseded or cancelled job with the same unique key as "job" is still active, lock it. It
+ * must be locked before the key's owner, since its worker might finish it and then enqueue the same
+ * key. Returns false if it was concurrently modified, in which case the caller must retry.
  */
 bool
 outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
@@ -87,9 +87,9 @@ outgoing_job_lock_predecessor(StoreTable *table, Snapshot snapshot, const QueueI
 }
 
 /*
- * Must the key's new owner stay pending until the outgoing job finishes? group_key is the new
- * owner's group key, or NULL. There's no need if both jobs are in the same ordered group, which
- * already prevents them from overlapping.
+ * Return true if a unique key's new owner must stay pending until "outgoing", the previous owner,
+ * finishes. group_key is the new owner's group key, or NULL. There's no need to wait if both jobs
+ * are in the same ordered group, which already prevents them from overlapping.
  */
 bool
 outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
@@ -101,7 +101,10 @@ outgoing_job_blocks_successor(const QueueInfo *queue, TupleTableSlot *outgoing,
 		   !keys_equal(group_key, outgoing_group);
 }
 
-/* Return the ID of the outgoing job that "job" must wait for, or 0 if none. Takes no locks. */
+/*
+ * If "job" must wait for the previous owner of its unique key to finish, return that job's ID, else
+ * 0. Takes no locks.
+ */
 int64
 outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
 						  TupleTableSlot *job)
@@ -121,7 +124,10 @@ outgoing_job_find_blocker(StoreTable *table, Snapshot snapshot, const QueueInfo 
 	return id;
 }
 
-/* After deleting an outgoing job, arrange to check at commit whether its successor can start. */
+/*
+ * After deleting a job that had given up its unique key, arrange to check at commit whether the
+ * key's new owner can start.
+ */
 void
 outgoing_job_recheck_successor(StoreTable *table, TupleTableSlot *job)
 {

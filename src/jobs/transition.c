@@ -144,7 +144,10 @@ delete_job_row(JobTables *tables, TupleTableSlot *job, int64 token)
 	return true;
 }
 
-/* Could a finishing job have jobq_internal.failure rows from attempts since its last redrive? */
+/*
+ * Return true if a finishing job may have rows in jobq_internal.failure. Only attempts since its
+ * last redrive are considered.
+ */
 static bool
 may_have_failure_rows(JobOutcome outcome, const JobAttempt *attempt)
 {
@@ -647,7 +650,10 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const JobAttempt *attem
 	return no_group || queue_is_parallel(queue) || keeps_position;
 }
 
-/* Return the count that drives the backoff. Free crashes and failures are counted separately. */
+/*
+ * Return the attempt count to base the backoff on. After a crash that doesn't use up an attempt,
+ * that is the number of consecutive crashes. Otherwise, it is the number of attempts used.
+ */
 static int
 backoff_attempt_count(TupleTableSlot *job, const JobAttempt *attempt, const JobFailure *failure)
 {

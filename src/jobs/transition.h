@@ -51,8 +51,13 @@ typedef struct JobAttempt
 	TimestampTz handler_started_at; /* in-database handler's start time, or 0 if none ran */
 	text *worker;
 	Jsonb *result;
-	bool lease_expired; /* counted as a crash, but late completion is allowed */
-	bool uncounted;     /* leased but not counted, so "number" is the previous attempt's */
+	/* True if the lease expired and this counted as a crash. The worker may still finish late. */
+	bool lease_expired;
+	/*
+	 * True if the job was leased but this run doesn't count. "number" is then the previous
+	 * attempt's number.
+	 */
+	bool uncounted;
 } JobAttempt;
 
 #define RETRY_IN_DEFAULT INT64CONST(-1)

@@ -4,9 +4,10 @@
  *		Finding a unique key's owner, and transferring the key to another job.
  *
  * A unique index tracks the live job that owns each key. A key can also have conflicts outside that
- * index: a dead owner, an outgoing job or a reservation. Only a transaction that has inserted or
- * deleted the key's index entry can create such a conflict. To acquire a key, we therefore look up
- * its conflicts, insert the index entry, and then verify that the conflicts haven't changed.
+ * index: a dead owner, a previous owner that is still running (an "outgoing" job), or a
+ * reservation. Only a transaction that has inserted or deleted the key's index entry can create
+ * such a conflict. To acquire a key, we therefore look up its conflicts, insert the index entry,
+ * and then verify that the conflicts haven't changed.
  *
  * An enqueue that finds its key taken writes nothing and takes no locks. See keys.md in this
  * directory for the protocol and its rationale.
@@ -174,8 +175,9 @@ lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 }
 
 /*
- * Lock the dead owner and the outgoing job found by the last lookup, if any. Returns false if
- * either was concurrently modified, or is locked and ctx->wait is false.
+ * Lock the conflicting jobs found by the last lookup: the key's dead owner, and a previous owner
+ * that is still active. Returns false if either was concurrently modified, or is locked and
+ * ctx->wait is false.
  */
 bool
 unique_key_lock_conflicts(UniqueKeyContext *ctx)
@@ -186,7 +188,10 @@ unique_key_lock_conflicts(UniqueKeyContext *ctx)
 			lock_row(ctx->lookup.job_table, ctx->outgoing_row, ctx->wait));
 }
 
-/* Must the key's new owner wait for the outgoing job we last found? group_key may be NULL. */
+/*
+ * Return true if the last lookup found a previous owner that is still active, and the key's new
+ * owner must wait for it. group_key is the new owner's group key, or NULL.
+ */
 bool
 unique_key_must_wait(const UniqueKeyContext *ctx, const text *group_key)
 {

@@ -12,8 +12,8 @@ typedef struct WaitingJobLocation
 	int32 attempt;          /* number of attempts counted so far */
 	TimestampTz visible_at; /* due time; DT_NOEND if pending, DT_NOBEGIN if ready */
 	bool suspended;         /* was waiting for a signal or in await() */
-	bool in_backlog;        /* was in its group's backlog, as backlog_row */
-	bool joins_at_commit;   /* was going to join its group at commit, as backlog_row */
+	bool in_backlog;        /* was in its group's backlog; see backlog_row */
+	bool joins_at_commit;   /* was going to join its group at commit; see backlog_row */
 	BacklogRow backlog_row;
 	Ticket ticket; /* ready or delayed ticket, if any; seq is 0 unless ready */
 } WaitingJobLocation;

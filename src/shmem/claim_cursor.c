@@ -354,7 +354,10 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 		cursor->exhausted = true;
 		cursor->exhausted_gen = scan->generation;
 	}
-	/* Detect overlapping scans, unless the lane is too empty for reserved ranges to help. */
+	/*
+	 * If another scan overlapped ours, mark the cursor as contended so that claims start reserving
+	 * ranges. Clear the flag if we ran out of tickets, since reserving wouldn't help then.
+	 */
 	cursor->contended =
 		!scan->tail_exhausted && (cursor->contended || cursor->nscans != scan->nscans);
 	cursor->nscans++;
@@ -496,8 +499,9 @@ claim_cursor_mark_lane_covered(QueueSlot *slot, int32 queue_id, int lane, uint32
 }
 
 /*
- * Record the highest sequence number found in the index for scan's cursor. Claims never reserve
- * past max_seq, which would otherwise omit tickets that were committed before the last restart.
+ * Record the highest sequence number found in the index for scan's cursor. Claims never reserve a
+ * range past max_seq, and without this call, max_seq wouldn't account for tickets committed before
+ * the last restart.
  */
 void
 claim_cursor_set_max_seq(QueueSlot *slot, const CursorScan *scan, int64 max_seq)

@@ -37,7 +37,7 @@ typedef struct CursorRange
 	CursorInterval interval;
 
 	/* The claim sets these fields after a successful scan. */
-	int64 last_scanned_seq; /* no rescan is needed up to here; PG_INT64_MIN if none */
+	int64 last_scanned_seq; /* last sequence number scanned, or PG_INT64_MIN if none */
 	int nclaimed;           /* number of jobs claimed */
 } CursorRange;
 

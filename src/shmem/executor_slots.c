@@ -374,7 +374,10 @@ executor_slot_clear_demand(DbSlot *db)
 	return was_set;
 }
 
-/* Wake up to n idle executors and return the shortfall. The caller must hold executor_lock. */
+/*
+ * Wake up to n idle executors, and return how many more are still needed. The caller must hold
+ * executor_lock.
+ */
 static int
 wake_idle_executors(Oid db_oid, int n)
 {
@@ -393,7 +396,10 @@ wake_idle_executors(Oid db_oid, int n)
 	return n;
 }
 
-/* If the executors' timer is vacant, wake idle executors to take it over. Cannot fail. */
+/*
+ * If no executor is responsible for the shared timer, wake idle executors to take it over. Cannot
+ * fail.
+ */
 void
 executor_slot_wake_successors(DbSlot *db)
 {

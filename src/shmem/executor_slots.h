@@ -11,13 +11,13 @@ typedef struct ExecutorSlotCount
 {
 	int nfree;           /* free slots, server-wide */
 	int num_in_database; /* slots used by the given database */
-	int num_unassigned;  /* its idle or starting executors, available for any queue */
+	int num_unassigned;  /* idle or starting executors in that database */
 } ExecutorSlotCount;
 
 /* Maximum delay before a database starts another executor after repeated failures. */
 #define EXECUTOR_MAX_BACKOFF_USECS (60 * USECS_PER_SEC)
 
-/* How long we expect an executor to take, at most, to exit after being interrupted. */
+/* An interrupted executor is expected to exit within this time. */
 #define EXECUTOR_EXIT_TIMEOUT_USECS (10 * USECS_PER_SEC)
 
 /* Slot allocation and startup backoff */

@@ -32,7 +32,10 @@
 
 #define BITS_PER_GROUP 3
 
-/* How long synchronous commits avoid an optional group lock after another backend requests it. */
+/*
+ * After a backend fails to get a group's lock, synchronous commits that can do without the lock
+ * leave it alone for this long.
+ */
 #define LOCK_REQUEST_TTL_USECS (100 * 1000)
 
 static GroupJoinSlot *my_slot = NULL; /* NULL if this transaction has published nothing */
@@ -134,9 +137,9 @@ group_joins_lookup(int32 queue_id, int64 group_id)
 }
 
 /*
- * Record that we need a group lock held by transaction owner. Returns the time at which that
- * transaction was first seen blocking the group. This is only a hint, because groups that hash to
- * the same slot overwrite each other.
+ * Record that we need a group's lock, which is held by the transaction "owner". Returns the time at
+ * which that transaction was first seen blocking the group. This is only a hint, because groups
+ * that hash to the same slot overwrite each other.
  */
 TimestampTz
 group_joins_request_lock(int64 group_id, TransactionId owner)

@@ -76,5 +76,6 @@ hanging_commits_last_seen(DbSlot *db)
 			return now;
 	pg_read_barrier(); /* commits set last_hung_commit_at before unregistering */
 	last = pg_atomic_read_u64(&db->last_hung_commit_at);
-	return last <= now ? last : 0; /* The clock may have been set back. */
+	/* Ignore a time in the future, which means that the clock was set back. */
+	return last <= now ? last : 0;
 }

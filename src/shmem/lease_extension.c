@@ -36,7 +36,8 @@
 #define MAX_PROBES 64
 
 /*
- * How long to keep a late extension past the deadline, to show the scheduler the worker was alive.
+ * If a late heartbeat extended a lease to its deadline, keep the entry for this long afterward. It
+ * shows the scheduler that the worker was still alive.
  */
 #define LATE_RETENTION_USECS USECS_PER_MINUTE
 
@@ -49,12 +50,12 @@ hash_token(int64 token)
 
 /*
  * Extend a lease to new_expiry in shared memory. old_expiry is the expiry time in the lease row,
- * and late corresponds to Lease.extended_late. This never shortens a lease. It takes effect
+ * and "late" corresponds to Lease.extended_late. This never shortens a lease. It takes effect
  * immediately and is not undone by a rollback.
  *
- * The slots are shared by all databases, so a queue gets another only while it owns fewer of the
- * probed slots than are free. Otherwise, a single worker could keep all the others from extending
- * their leases.
+ * The slots are shared by all databases, so there is a quota: a queue gets a new slot only if,
+ * among the slots we probe, the free ones outnumber those it already owns. Otherwise, a single
+ * worker could keep all the others from extending their leases.
  */
 LeaseExtensionResult
 lease_extension_record(int64 token, int32 queue_id, TimestampTz old_expiry, TimestampTz new_expiry,

@@ -3,9 +3,9 @@
  * queue_versions.c
  *		Infers deploys from the application versions that a queue's workers report.
  *
- * The dashboard marks deploys on its charts. A false mark would send someone after the wrong cause,
- * so a doubtful case gets none. In particular, this history is lost when the server stops, so the
- * first version that a queue sees is never a deploy.
+ * The dashboard marks deploys on its charts. A false marker would mislead someone investigating a
+ * problem, so when in doubt, we don't report a deploy. In particular, this history is lost when the
+ * server stops, so the first version that a queue sees is never a deploy.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,8 +27,9 @@ find_version(QueueVersionHistory *versions, const char *name)
 }
 
 /*
- * Return true if a newer version had replaced this one by the time a worker started, which makes
- * that worker part of a rollback. During a rolling deploy, both versions keep reporting.
+ * Return true if a newer version had already replaced "old" when a worker started. If that worker
+ * runs the old version, the application must have been rolled back. A rolling deploy doesn't
+ * qualify, because both versions keep reporting.
  */
 static bool
 was_replaced(const QueueVersionHistory *versions, const QueueVersion *old, TimestampTz started)

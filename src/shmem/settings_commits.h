@@ -25,8 +25,9 @@ settings_commits_num_finished(void)
 }
 
 /*
- * Might the snapshot see a settings change that was not yet finished when
- * settings_commits_num_finished() returned nfinished?
+ * Return true if the snapshot may see a settings change that the caller hasn't processed yet.
+ * nfinished is an earlier result of settings_commits_num_finished(); changes that had finished by
+ * then are ignored.
  */
 static inline bool
 settings_commits_visible_since(uint64 nfinished, Snapshot snapshot)

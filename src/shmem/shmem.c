@@ -22,7 +22,7 @@
 #include "base/lanes.h"
 #include "shmem/shmem.h"
 
-/* A database with fewer queue slots than this may use the reserve; see find_free_queue_slot(). */
+/* A database with fewer queues than this may use reserved slots; see find_free_queue_slot(). */
 #define SMALL_DATABASE_QUEUES 8
 
 typedef struct QueueHashKey
@@ -230,8 +230,9 @@ cursor_free(int32 index)
  * Allocate a cursor positioned before all tickets. Returns its index, or -1 if the queue has used
  * up its share. The caller must hold the queue's cursor_lock exclusively. Cannot fail.
  *
- * A queue gets another cursor only while it owns fewer than remain free. Otherwise, a producer
- * using thousands of priorities could exhaust the pool and slow down queues in every database.
+ * A queue gets another cursor only if the free cursors outnumber those it already owns. Otherwise,
+ * a producer using thousands of priorities could exhaust the pool and slow down queues in every
+ * database.
  */
 int32
 shmem_cursor_alloc(QueueSlot *slot)

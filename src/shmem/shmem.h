@@ -82,7 +82,7 @@ typedef struct ClaimCursor
 	int64 max_seq;      /* highest sequence number published */
 	uint64 generation;  /* incremented by each claim_cursor_publish() */
 	int64 start_seq;    /* sequence number at which claims start scanning */
-	int64 seqs_per_job; /* average spacing of jobs in the last claim, or 0 if unknown */
+	int64 seqs_per_job; /* sequence numbers scanned per job by the last claim; 0 if unknown */
 	uint64 next_interval_id;
 	int nopen;
 	CursorInterval open_intervals[CURSOR_MAX_OPEN_INTERVALS]; /* inserted in order of lo */
@@ -163,16 +163,20 @@ typedef struct QueueVersionHistory
 typedef struct RateWatermark
 {
 	TimestampTz used_until;
-	double reach; /* largest plausible debt in cost units; beyond it, ignore used_until */
+	/*
+	 * Sanity limit, in cost units. If used_until implies more usage than this, the clock or the
+	 * rate must have changed, and used_until is ignored.
+	 */
+	double reach;
 } RateWatermark;
 
 /* A rate limit's current usage, and how much of it is saved in jobq_internal.queue_rate. */
 typedef struct RateUsage
 {
 	RateWatermark current;   /* advanced by each job's cost when the job starts */
-	RateWatermark persisted; /* lower bound on the committed value; zero if unknown */
+	RateWatermark persisted; /* usage known to be committed to the table; zero if unknown */
 	bool has_new_rows;       /* the scheduler needs to consolidate the saved rows */
-	bool debt_cleared;       /* resume_queue() has forgiven the debt in the saved rows */
+	bool debt_cleared;       /* resume_queue() cut the usage, so the saved rows are too high */
 } RateUsage;
 
 typedef struct QueueSlot
@@ -349,7 +353,7 @@ typedef struct DbSlot
 	 */
 	TimestampTz lease_cursor;
 	TimestampTz expiry_cursor;
-	uint64 activity_count;      /* bumped by commits; no rescan is needed if unchanged */
+	uint64 activity_count;      /* bumped by commits, so an idle database isn't rescanned */
 	uint64 activity_at_rescan;  /* activity_count at the start of the last rescan */
 	TimestampTz next_rescan_at; /* earliest time for the next rescan */
 	TimestampTz totals_since;
@@ -365,15 +369,20 @@ typedef struct DbSlot
 	pg_atomic_uint32 clock_generation; /* incremented by test_clock() */
 
 	/*
-	 * Incremented whenever drain_worker() or undrain_worker() commits. If this is still 0, neither
-	 * has committed since the server started, so every session is newer than any existing drain.
+	 * Incremented whenever drain_worker() or undrain_worker() commits. If this is still 0, any
+	 * drain requests predate the server start, so they apply to no current session.
 	 */
 	pg_atomic_uint32 drain_generation;
 
-	/* State used by jobs/workflows/dependency.c. */
-	pg_atomic_uint32 watch_generation;    /* incremented when a queue becomes watched */
-	pg_atomic_uint32 num_prepared_checks; /* scheduler checks for COMMIT PREPARED so far */
-	bool watched_without_slot;            /* a queue was watched while it had no slot */
+	/*
+	 * State used by jobs/workflows/dependency.c. watch_generation is incremented when a queue
+	 * becomes watched, meaning that its jobs may have dependents.
+	 */
+	pg_atomic_uint32 watch_generation;
+	/* Number of times that the scheduler has checked for the effects of COMMIT PREPARED */
+	pg_atomic_uint32 num_prepared_checks;
+	/* True if a queue became watched while it had no slot */
+	bool watched_without_slot;
 
 	pg_atomic_uint64 last_hung_commit_at; /* when the last hung commit finished, or 0 */
 
@@ -478,7 +487,8 @@ typedef struct EventRecord
 	uint16 result_bytes; /* size of the jsonb result, or 0 if absent or too large */
 	char name[120];
 	char group_key[127];
-	union /* no event has both */
+	/* An event can have an error or a result, but never both. */
+	union
 	{
 		char error[192];
 		char result[1024];
@@ -538,7 +548,7 @@ typedef struct WorkerReport
 	char name[JOBQ_MAX_NAME + 1];
 	char library[64 + 1];       /* empty if unknown */
 	char version[VERSION_SIZE]; /* empty if unknown */
-	int32 slots;                /* total across all queues, or 0 if unknown */
+	int32 slots;                /* job slots across all queues, or 0 if unknown */
 	int nqueues;
 	struct
 	{
@@ -571,7 +581,10 @@ typedef struct JobqShared
 	TimestampTz running_since;
 	TimestampTz enabled_since; /* when the launcher last enabled schedulers */
 
-	/* Database waiting for another to yield an executor slot. Protected by executor_lock. */
+	/*
+	 * Database that is waiting for another database to give up an executor slot. Protected by
+	 * executor_lock.
+	 */
 	Oid executor_requester_db;
 	bool requester_is_starved; /* the request is for a queue with no executor */
 

@@ -49,8 +49,8 @@ test_clock_attach(DbSlot *db)
 }
 
 /*
- * Has another session set a test clock that we aren't using, because we started before jobq.test
- * was enabled? If so, a background worker should exit and be replaced.
+ * Return true if another session has set the test clock, but we aren't using it because we started
+ * before jobq.test was enabled. A background worker should then exit and be replaced.
  */
 bool
 test_clock_is_stale(void)

@@ -55,7 +55,7 @@ wait_list_wake(WaitList *list, int n)
 			ConditionVariableSignal(&list->cv);
 }
 
-/* If the list's timer is vacant, wake sessions to take it over. Cannot fail. */
+/* If no session is responsible for the list's timer, wake some to take it over. Cannot fail. */
 void
 wait_list_wake_successors(WaitList *list)
 {
@@ -127,8 +127,9 @@ queue_waiters_reset_timers(QueueWaiters *waiters)
 }
 
 /*
- * Ask the queue's next claim to wake the successors for a vacant timer. CALL wait() leaves its job
- * in the queue, so a successor that was woken right away would report the same job and leave, too.
+ * Put off waking other sessions to take over the shared timer until the queue's next claim. CALL
+ * wait() reports a job without claiming it, so a session woken right away would find the same job
+ * and stop waiting too.
  */
 void
 queue_waiters_defer_handover(QueueWaiters *waiters)
@@ -136,7 +137,7 @@ queue_waiters_defer_handover(QueueWaiters *waiters)
 	(void) pg_atomic_exchange_u32(&waiters->handover_deferred, 1);
 }
 
-/* Perform the handover that queue_waiters_defer_handover() has requested, if any. Cannot fail. */
+/* Send any wake-ups that queue_waiters_defer_handover() put off. Cannot fail. */
 void
 queue_waiters_finish_handover(QueueWaiters *waiters)
 {

@@ -35,7 +35,7 @@ wait_timer_init(WaitTimer *timer)
 	SpinLockInit(&timer->mutex);
 }
 
-/* Return how many milliseconds to sleep for a deadline, which may be past or infinite. */
+/* Return the number of milliseconds to sleep until "time", which may be infinite or in the past. */
 long
 wait_timer_delay_ms(TimestampTz now, TimestampTz time)
 {
@@ -92,8 +92,9 @@ wait_timer_arm(WaitTimer *timer, long ms)
  * Release the timer when done waiting. Returns true if other waiters were relying on the caller,
  * which must then wake wait_timer_num_successors() of them.
  *
- * That number doubles until a waiter finds no job. A backlog that becomes available all at once, as
- * after a cool-down, therefore reaches a large fleet in a few rounds.
+ * The number to wake doubles with each release, until some waiter finds no job. Thus, when many
+ * jobs become available at once, as after a cool-down, it takes only a few rounds to wake even a
+ * large number of workers.
  */
 bool
 wait_timer_release(WaitTimer *timer, bool owns_timer)
@@ -113,7 +114,10 @@ wait_timer_release(WaitTimer *timer, bool owns_timer)
 	return owns_timer;
 }
 
-/* Mark the timer vacant because an earlier deadline may exist. The caller must wake a waiter. */
+/*
+ * Make the next waiter that checks for jobs take over the timer, because the current deadline may
+ * be too late. The caller must wake a waiter.
+ */
 void
 wait_timer_vacate(WaitTimer *timer)
 {

@@ -13,10 +13,11 @@
 typedef struct WaitTimer
 {
 	slock_t mutex;
-	int owner_pid;   /* process that will wake at the deadline, or 0 */
-	int64 deadline;  /* in microseconds, on the monotonic clock */
-	bool vacant;     /* the next process that checks for jobs becomes responsible for the timer */
-	int nsuccessors; /* waiters to wake on a handover; reset to 0 by wait_timer_arm() */
+	int owner_pid;  /* process that will wake at the deadline, or 0 */
+	int64 deadline; /* in microseconds, on the monotonic clock */
+	bool vacant;    /* the next process that checks for jobs becomes responsible for the timer */
+	/* Number of waiters to wake when the timer is released. Reset to 0 by wait_timer_arm(). */
+	int nsuccessors;
 } WaitTimer;
 
 extern void wait_timer_init(WaitTimer *timer);

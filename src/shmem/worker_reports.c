@@ -31,10 +31,10 @@
 /*
  * Choose a slot for a report, or return NULL. The caller must hold worker_lock exclusively.
  *
- * A role gets another slot only while it owns fewer in its database than remain free. After that,
- * it overwrites its own oldest report, so it can't crowd out other roles by making up worker names.
- * We reuse the oldest free slot first, because the worker behind an expired report may still hold
- * leases.
+ * A role gets another slot only if the free slots outnumber those it already owns in this database.
+ * Otherwise, it overwrites its own oldest report, so it can't crowd out other roles by making up
+ * worker names. We reuse the oldest free slot first, because the worker behind an expired report
+ * may still hold leases.
  */
 static WorkerReport *
 find_slot(const WorkerReport *report, TimestampTz real_now)

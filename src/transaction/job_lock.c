@@ -41,9 +41,9 @@ job_stripe(int64 id)
 }
 
 /*
- * Return the mode in which to lock a stripe, or 0 if the set has no jobs in it. The modes are
- * chosen so that a stripes_only commit conflicts with any other commit if either one references or
- * resolves a job in the stripe.
+ * Return the mode in which to lock a stripe (a hash partition of the job IDs), or 0 if the set has
+ * no jobs in it. A commit that locks only stripes must conflict with another commit whenever either
+ * of them references or resolves a job in the stripe, and the modes are chosen accordingly.
  */
 static int
 stripe_mode(const JobLockSet *locks, int stripe)

@@ -10,7 +10,10 @@
 
 #define NUM_JOB_STRIPES 256
 
-/* This many job locks plus their stripe locks fit in the default max_locks_per_transaction. */
+/*
+ * Maximum number of jobs that a commit locks individually. These locks and their stripe locks fit
+ * within the default max_locks_per_transaction.
+ */
 #define MAX_JOB_LOCKS 32
 
 /*
@@ -19,10 +22,14 @@
  */
 typedef enum JobLockMode
 {
-	JOB_LOCK_CHECK = 1,                      /* read or change the job's dependencies */
-	JOB_LOCK_FINISH = JOB_LOCK_CHECK | 2,    /* finish the job */
-	JOB_LOCK_REFERENCE = JOB_LOCK_CHECK | 4, /* make another job depend on it */
-	JOB_LOCK_EXCLUSIVE = JOB_LOCK_FINISH | JOB_LOCK_REFERENCE /* both, or resolve the job */
+	/* Read or change the job's dependencies. */
+	JOB_LOCK_CHECK = 1,
+	/* Finish the job. */
+	JOB_LOCK_FINISH = JOB_LOCK_CHECK | 2,
+	/* Make another job depend on this job. */
+	JOB_LOCK_REFERENCE = JOB_LOCK_CHECK | 4,
+	/* Resolve a pending job (make it ready or cancel it), or both finish and reference a job. */
+	JOB_LOCK_EXCLUSIVE = JOB_LOCK_FINISH | JOB_LOCK_REFERENCE
 } JobLockMode;
 
 typedef struct JobLock

@@ -28,7 +28,7 @@ typedef struct QueueChanges
 	TicketCounts ready_tickets; /* tickets that became ready */
 	int nreserved;              /* our share of slot->num_reserved_jobs */
 	TimestampTz next_due_at;    /* due time of the earliest new delayed ticket */
-	int64 retrying_job_id;      /* last job to fail its third or a later attempt, or 0 */
+	int64 retrying_job_id;      /* last job that failed on attempt 3 or later, or 0 */
 	int64 dead_job_id;          /* last job marked dead, or 0 */
 	int64 counts[NUM_COUNTERS];
 	LocalHistogram *histograms[NUM_LATENCY_KINDS]; /* in TopTransactionContext, or NULL */

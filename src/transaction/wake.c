@@ -24,9 +24,9 @@ static DbSlot *drain_db = NULL;
 StaticAssertDecl(JOB_WAIT_SLOTS == 64, "wake_job_slot_mask has a bit for each slot");
 
 /*
- * Wake executors and waiting sessions for a queue's new tickets. One ticket may wake both an
- * unfiltered session and one with a group filter, because the former may already have found another
- * job.
+ * Wake executors and waiting sessions for a queue's new tickets. One ticket may wake two sessions,
+ * one with a group filter and one without, because the unfiltered session may already have found
+ * another job.
  */
 void
 wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts counts)

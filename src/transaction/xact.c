@@ -76,7 +76,7 @@ DeferredList xact_queue_changes = {NULL, sizeof(QueueChanges), 0, 0};
 static DeferredList ticket_ranges = {NULL, sizeof(DeferredTicketRange), 0, 0};
 static DeferredList job_changes = {NULL, sizeof(DeferredJobChange), 0, 0};
 
-/* Jobs claimed in the first ndelivered entries of job_changes have been returned by dequeue. */
+/* Length of job_changes when a dequeue last returned its jobs; see xact_record_delivery(). */
 static int ndelivered = 0;
 static bool autocommitting = false; /* are we committing outside a transaction block? */
 
@@ -183,9 +183,9 @@ xact_check_not_committing(void)
 }
 
 /*
- * Remember which installation of jobq this transaction is using. Raises 55000 if it already used
- * one that it has since dropped. The earlier deferred changes would otherwise be applied to the new
- * installation, which reuses the same queue and job IDs.
+ * Remember which installation of jobq this transaction is using. Raises 55000 if the transaction
+ * has used jobq, then dropped and recreated it. The earlier deferred changes would otherwise be
+ * applied to the new installation, which reuses the same queue and job IDs.
  */
 static void
 record_extension_use(Oid ext_oid)
@@ -257,7 +257,7 @@ xact_add_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 		changes->enqueued = true;
 }
 
-/* Record that a job failed its third or a later attempt, so that problems() can report it. */
+/* Record that a job failed on attempt 3 or later, so that problems() can report it. */
 void
 xact_record_repeated_failure(QueueInfo *queue, int64 job_id)
 {
@@ -338,7 +338,7 @@ xact_request_wake_all(QueueInfo *queue)
 		changes->ready_tickets[choice] = PG_INT32_MAX;
 }
 
-/* Preallocate list space, so that we can't run out of memory after deleting a ticket. */
+/* Preallocate list space, so that recording a deleted ticket can't fail for lack of memory. */
 void
 xact_preallocate(void)
 {
@@ -404,8 +404,8 @@ xact_record_delayed_ticket(QueueInfo *queue, TimestampTz visible_at)
 }
 
 /*
- * Record that a job was completed with this token, so that a worker that lost the response and
- * retries can be told that it succeeded.
+ * Record that a job was completed with this token. If the worker never gets the response and
+ * retries, we can then tell it that the first call succeeded.
  */
 void
 xact_record_completion(QueueInfo *queue, int64 job_id, int64 token)
@@ -832,9 +832,10 @@ void
 xact_at_abort(void)
 {
 	/*
-	 * A dequeue defers some group writes until commit. If they fail in autocommit mode, the client
-	 * gets an error instead of the jobs. Claims still count if the statement went on to finish a
-	 * job, because then the statement itself was the worker.
+	 * A dequeue defers some group writes until commit. If those fail in autocommit mode, the client
+	 * gets an error and never sees the jobs, so don't count the rollback against them. We do count
+	 * it if the statement went on to finish a job, because then the statement itself was the
+	 * worker.
 	 */
 	if (autocommitting && ndelivered == job_changes.nitems)
 		while (ndelivered > 0 && JOB_CHANGE(ndelivered - 1)->kind == JOB_CLAIMED)

@@ -109,8 +109,8 @@ scheduler_running(DbSlot *db)
 }
 
 /*
- * Have so many claims of this job rolled back that we must skip it until the scheduler has recorded
- * a crash? Always false if no scheduler is running.
+ * Return true if too many claims of this job have rolled back. We must then skip the job until the
+ * scheduler has recorded a crash for it. Always returns false if no scheduler is running.
  */
 static bool
 rollback_limit_reached(ClaimState *claim, const Ticket *ticket)
@@ -286,7 +286,10 @@ scan_tail(ClaimState *claim, int lane, CursorScan *scan, Snapshot snapshot, int6
 	return stop;
 }
 
-/* Scan the cursor's open intervals, then the tickets beyond it, recording progress in *scan. */
+/*
+ * Scan the ranges behind the cursor that need a rescan (its open intervals), and then the tickets
+ * beyond the cursor. Records our progress in *scan.
+ */
 static void
 scan_lane(ClaimState *claim, int lane, CursorScan *scan)
 {
@@ -385,7 +388,7 @@ next_priority(ClaimState *claim, int lane, int prev_priority, CursorScan *scan)
 
 	uint32 lost;
 
-	/* The cursors don't know about our own unpublished tickets, so those require the index. */
+	/* Cursors don't cover our own uncommitted tickets, so we need the index to find those. */
 	if (slot && claim->min_own_seq == PG_INT64_MAX && claim_cursor_covers_lane(slot, lane, &lost))
 		return claim_cursor_next_priority(slot, claim->queue->id, lane, prev_priority, scan);
 	snapshot = store_get_snapshot();
@@ -498,7 +501,8 @@ has_due_ticket(ClaimState *claim, TimestampTz from)
 	Snapshot snapshot = store_get_snapshot();
 	StoreScan scan;
 	bool found = false;
-	int nskipped = 0; /* left to the scheduler; see due_ticket_promote_for_claim() */
+	/* Number of grouped jobs left to the scheduler; see due_ticket_promote_for_claim(). */
+	int nskipped = 0;
 
 	store_delayed_scan(&scan, delayed, snapshot, claim->queue->id, from, clock_now());
 	while (!found && nskipped < PROMOTE_BATCH_SIZE && store_scan_next(&scan))
@@ -628,7 +632,10 @@ claim_ready_tickets(ClaimState *claim)
 				(best < 0 || scans[lane].priority < scans[best].priority))
 				best = lane;
 		}
-		/* Give the parallel groups we hold more turns once their priority has no other tickets. */
+		/*
+		 * We may still hold the tickets of parallel groups that have more jobs. Claim from those
+		 * groups again once no other tickets remain at their priority.
+		 */
 		if (claim->parallel.held_groups != NIL &&
 			add_group_jobs(claim,
 						   parallel_claim_more_turns(&claim->parallel, &claim->group,
@@ -717,7 +724,8 @@ claim_record_throttled(QueueInfo *queue)
 {
 	TimestampTz now = clock_now();
 
-	queue->skipped_suspects = false; /* we're now waiting for the queue, not for suspect quota */
+	/* The worker is now held up by the queue's pause or limit, not by its suspect quota. */
+	queue->skipped_suspects = false;
 	if (queue->slot == NULL)
 		return;
 	SpinLockAcquire(&queue->slot->mutex);

@@ -22,7 +22,8 @@ typedef struct ClaimRequest
 	const int16 *priority_bound; /* if not NULL, claim only priority numbers below this */
 	/*
 	 * When there is no scheduler, a claim promotes due tickets and reclaims expired leases itself.
-	 * If true, it includes groups, whose tickets then stay locked until end of transaction.
+	 * If this flag is set, it does so for groups too. Their tickets then stay locked until end of
+	 * transaction.
 	 */
 	bool maintain_groups;
 	int64 lease_usecs; /* lease duration, or 0 for the queue's or group's default */

@@ -76,10 +76,12 @@ crash_record(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const Job
 }
 
 /*
- * Record a crash against a job that follows the first unfinished job in a group lease. It could be
- * the culprit, because the worker may have started it before reporting the earlier jobs. It is
- * requeued without recording a failure or using an attempt. A suspect is always first in its lease,
- * so this can never push a job to the crash limit.
+ * Record a crash against one of the later jobs in a group lease, meaning any job after the first
+ * unfinished one.
+ *
+ * Such a job could be the culprit, because the worker may have started it before reporting the
+ * earlier jobs. It is requeued without recording a failure or using an attempt. A suspect is always
+ * first in its lease, so this can never push a job to the crash limit.
  */
 void
 crash_record_later_job(JobTables *tables, QueueInfo *queue, TupleTableSlot *job)

@@ -66,10 +66,12 @@ record_ready_tickets(QueueInfo *queue, Ticket *tickets, int n)
 }
 
 /*
- * Filter group-related entries out of an array of due tickets, and defer them until commit. These
- * are group tickets, recheck requests, and jobs that are due to join a group's backlog. Also
- * decrement the counter for each job's previous state, grouped or not. Returns the number of
- * tickets left in the array.
+ * Remove the group-related entries from an array of due tickets, and defer them until commit.
+ * Returns the number of tickets left in the array.
+ *
+ * The entries removed are group tickets, requests to recheck a group, and jobs that are due to join
+ * a group's backlog. For every job, whether grouped or not, we also decrement the counter for its
+ * previous state.
  */
 static int
 defer_group_tickets(QueueInfo *queue, Ticket *tickets, int n)
@@ -260,7 +262,8 @@ due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz 
 	StoreScan scan;
 	bool defer_joins = db->scheduler_latch != NULL && !xact_is_test;
 	StoreTable *job = NULL;
-	List *busy_keys = NIL; /* groups for which another dequeue may hold an earlier job */
+	/* Groups to skip, because a concurrent dequeue may be promoting one of their earlier jobs */
+	List *busy_keys = NIL;
 	int nskipped = 0;
 	int n = 0;
 
@@ -274,8 +277,8 @@ due_ticket_promote_for_claim(DbSlot *db, QueueInfo *queue, int max, TimestampTz 
 		if (!include_groups && (tickets[n].group_id > 0 || tickets[n].joins_group))
 			continue;
 		/*
-		 * Leave grouped jobs to the scheduler. Our commit could block on their groups, or add them
-		 * ahead of earlier jobs that the scheduler is promoting.
+		 * Leave grouped jobs to the scheduler. Otherwise, our commit could block on a group's lock,
+		 * or add our jobs to the backlog ahead of earlier ones that the scheduler is promoting.
 		 */
 		if (defer_joins && tickets[n].joins_group)
 		{

@@ -203,12 +203,12 @@ reached_deadline(const Lease *row)
 }
 
 /*
- * Should losing this lease count as a crash for its jobs?
+ * Should losing this lease count as a crash for its jobs? It does, with two exceptions:
  *
- * It doesn't for an executor lease, because we know which job was running. Nor does it if the lease
- * reached its deadline and the worker had sent a recent heartbeat, which is a plain timeout. The
- * latter applies only if had_full_timeout is true, meaning that no earlier job of the group used up
- * part of the time.
+ * - The lease belonged to an executor, so we know which job was running.
+ * - The job simply timed out: the lease reached its deadline while the worker was still sending
+ *   heartbeats. This requires had_full_timeout, meaning that no earlier job in the group used up
+ *   part of the time.
  */
 static bool
 counts_as_crash(const Lease *row, bool had_full_timeout)
@@ -242,7 +242,7 @@ static JobFailure
 build_expiry_failure(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
 					 const JobAttempt *attempt, bool crashed)
 {
-	/* A timeout gets the same reason as when the worker reports it first, by calling fail(). */
+	/* For a timeout, use the same reason as if the worker had reported it with fail(). */
 	bool timed_out = row->session >= 0 && reached_deadline(row);
 	JobFailure failure = {.error = build_expiry_error(row, job),
 						  .reason = timed_out ? "max_attempts" : "lease_expired",
@@ -317,8 +317,8 @@ reclaim_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot sn
 		last--;
 	group_lease_begin_release(&release, tables, queue, row);
 	/*
-	 * Force a new sequence number. A dequeue that reclaims a lease can claim only those of its own
-	 * tickets that have newly allocated numbers.
+	 * Give the group's ticket a new sequence number. If we were called from a dequeue, it can claim
+	 * a ticket inserted by its own transaction only if the number is newly allocated.
 	 */
 	release.ticket_return.return_seq = 0;
 	for (int i = 0; i < row->njobs; i++)
@@ -362,7 +362,10 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 	QueueInfo *queue = queue_by_id(row->queue_id);
 	int unfinished = 0;
 
-	/* To tell a timeout from a crash, include uncommitted and shared memory extensions. */
+	/*
+	 * To tell a timeout from a crash, we need the worker's latest heartbeat. That may be
+	 * uncommitted, or recorded only in shared memory.
+	 */
 	if (row->keep_row)
 		store_lease_merge_uncommitted(lease_table, row);
 	row->lease_until = max_int64(row->lease_until, lease_extension_get_expiry(row->token, NULL));
@@ -375,7 +378,7 @@ reclaim_lease(JobTables *tables, StoreTable *lease_table, Lease *row, Snapshot s
 		xact_add_count(queue, COUNT_ACTIVE, -unfinished);
 	if (row->keep_row)
 		return unfinished;
-	/* Alerts about crashing workers use this counter, so it excludes a live worker's timeouts. */
+	/* Don't count a live worker's timeouts, since this counter drives alerts about crashes. */
 	if (unfinished > 0 && (row->session < 0 || counts_as_crash(row, true)))
 	{
 		xact_add_count(queue, TOTAL_EXPIRED_LEASES, 1);

@@ -353,7 +353,7 @@ lease_list_acquire(LeaseList *list, LeaseItem *items, int n, LeaseIntent intent)
 	}
 }
 
-/* Store the entry's affected jobs that are still active in "jobs", and return their number. */
+/* Fill "jobs" with the jobs in affected_jobs_mask() that are still active, and return the count. */
 static int
 find_jobs_to_lock(const LeaseEntry *entry, StoreTable *job_table, TupleTableSlot *slot,
 				  bool is_completion, JobToLock *jobs)

@@ -17,10 +17,10 @@ typedef enum LeaseItemStatus
 	ITEM_OK,
 	ITEM_ALREADY_COMPLETED, /* previously completed with the same token */
 	ITEM_LOST,
-	ITEM_CANCEL_REQUESTED, /* extended, but the worker should stop the cancelled job */
+	ITEM_CANCEL_REQUESTED, /* lease extended, but the job was cancelled and should stop */
 	ITEM_CANCELLED,
 	ITEM_RESULT_TOO_LARGE, /* rejected: result exceeds the queue's limit */
-	ITEM_DRAIN_REQUESTED,  /* extended, but the worker must hand over the group */
+	ITEM_DRAIN_REQUESTED,  /* lease extended, but the worker must hand over the group */
 	ITEM_OUT_OF_ORDER,     /* rejected: an earlier job in the group is unfinished */
 	ITEM_RETRY,
 	ITEM_DEAD,
@@ -52,7 +52,7 @@ struct LeaseEntry
 	Lease lease;
 	bool deleted;        /* we deleted the lease, as the items cover all its jobs */
 	bool needs_delete;   /* group lease to be deleted by lease_delete_empty() */
-	uint64 matched_mask; /* job positions matched by lease_list_acquire() */
+	uint64 matched_mask; /* bitmask of the lease's jobs that the items refer to */
 	LeaseItem **items;
 	int nitems;
 };

@@ -43,7 +43,10 @@
 #include "jobs/claims/limit.h"
 #include "transaction/xact.h"
 
-/* objsubid for locking a queue with no slot; must differ from those in queues.c and queue_drop.h */
+/*
+ * objsubid of the lock that claims take when their queue has no shared memory slot. It must differ
+ * from the values used in queues.c and queue_drop.h.
+ */
 #define CLAIM_LOCK_SUBID 5
 
 /* Shared memory counters, summed over all queues that share a limit */
@@ -52,7 +55,8 @@ typedef struct LimitUsage
 	bool is_exact;
 	int64 nactive;
 	int64 nreserved;
-	bool other_queues_waiting; /* another of the queues has ready jobs and waiting workers */
+	/* True if another queue that shares the limit has both ready jobs and waiting workers */
+	bool other_queues_waiting;
 } LimitUsage;
 
 /* Sum the counters of all queues that share the limit. The caller must hold limit_lock. */
@@ -139,8 +143,9 @@ claim_lock_held_by_others(int32 queue_id)
 }
 
 /*
- * Could other transactions have claimed jobs under this queue's limit that show up neither in the
- * tables nor in shared memory?
+ * Return true if our count of the jobs under this queue's limit may be too low. Another
+ * transaction's uncommitted claim is invisible in the tables, and it isn't counted in shared memory
+ * either if its queue had no slot.
  */
 static bool
 has_uncounted_claims(const QueueInfo *queue)
@@ -300,9 +305,11 @@ limit_next_start_time(QueueInfo *queue)
 }
 
 /*
- * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is in progress. Any other
- * result therefore guarantees that a new snapshot sees the leases of all jobs charged to the rate
+ * Like limit_next_start_time(), but returns DT_NOBEGIN while a claim is in progress under the rate
  * limit. Must be called in a transaction.
+ *
+ * A claim charges the rate limit before its leases become visible. If we return an actual time, the
+ * caller can rely on a new snapshot seeing the lease of every job charged so far.
  */
 TimestampTz
 limit_stable_next_start_time(QueueInfo *queue)

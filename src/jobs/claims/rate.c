@@ -48,7 +48,10 @@
 #define OWN_RATE_LOCK_SUBID 16
 #define SHARED_RATE_LOCK_SUBID 17
 
-/* A saved watermark's margin is the larger of a fixed time and a fraction of the burst size. */
+/*
+ * We save a watermark somewhat ahead of its true value, so that most claims needn't save it again.
+ * The margin is a fixed time or a fraction of the burst size, whichever is larger.
+ */
 #define SAVE_MARGIN_USECS USECS_PER_SEC
 #define SAVE_MARGIN_BURST_FRACTION (1.0 / 16)
 
@@ -79,8 +82,11 @@ next_slot_sharing_rate(const QueueInfo *queue, RateKind kind, int *position)
 }
 
 /*
- * Convert a debt to a watermark. "reach", the largest debt that time_to_debt() will believe, is
- * doubled to tolerate small changes to the clock or the rate.
+ * Convert a debt (cost that was charged and hasn't been replenished yet) to a watermark (the time
+ * at which it will have been).
+ *
+ * time_to_debt() ignores any debt greater than "reach". We set that to twice the actual debt, to
+ * tolerate small changes to the clock or the rate.
  */
 static RateWatermark
 debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
@@ -90,8 +96,8 @@ debt_to_time(const RateLimit *rate, double debt, TimestampTz now)
 }
 
 /*
- * Convert a watermark to the debt still outstanding at "now". A debt beyond the watermark's reach
- * means that the clock was set back or the rate was raised, and is treated as zero.
+ * Inverse of debt_to_time(): return the cost that has yet to be replenished as of "now". If that
+ * exceeds time->reach, the clock must have been set back or the rate raised, so we return zero.
  */
 static double
 time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
@@ -102,9 +108,11 @@ time_to_debt(const RateLimit *rate, const RateWatermark *time, TimestampTz now)
 }
 
 /*
- * Return the debt for one of a queue's rate limits. If with_cool_down is true, capacity does not
- * refill during a cool-down, since a burst of jobs afterward would likely trigger another
- * cool-down. The caller must hold limit_lock.
+ * Return a rate limit's debt, which is the capacity that has been used and not yet replenished. The
+ * caller must hold limit_lock.
+ *
+ * If with_cool_down is true, capacity does not refill during a cool-down, since a burst of jobs
+ * afterward would likely trigger another cool-down.
  */
 static double
 read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool_down)
@@ -122,7 +130,7 @@ read_debt(const QueueInfo *queue, RateKind kind, TimestampTz now, bool with_cool
 	return debt;
 }
 
-/* Set the debt for one of a queue's rate limits. The caller must hold limit_lock exclusively. */
+/* Set a rate limit's debt (used capacity). The caller must hold limit_lock exclusively. */
 static void
 write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 {
@@ -134,7 +142,7 @@ write_debt(const QueueInfo *queue, RateKind kind, double debt, TimestampTz now)
 		slot->rates[kind].current = debt_to_time(&queue->rates[kind], debt, now);
 }
 
-/* Return the largest debt among the (used_until, reach) rows of the last SPI result. */
+/* Return the highest usage recorded in the (used_until, reach) rows of the last SPI result. */
 static double
 max_saved_debt(const RateLimit *rate, uint64 nrows, TimestampTz now)
 {
@@ -151,7 +159,7 @@ max_saved_debt(const RateLimit *rate, uint64 nrows, TimestampTz now)
 	return debt;
 }
 
-/* Return the margin to add to a saved watermark, in cost units. */
+/* Return how much extra cost to include when saving usage, so that saves are infrequent. */
 static double
 get_save_margin(const RateLimit *rate)
 {
@@ -174,8 +182,8 @@ insert_rate_row(const QueueInfo *queue, RateKind kind, const RateWatermark *time
 }
 
 /*
- * Is this rate limit's watermark already in some queue's slot? If so, it takes precedence over the
- * saved rows, which may include a margin. The caller must hold limit_lock.
+ * Has this rate limit's usage already been loaded into some queue's slot? If so, that value takes
+ * precedence over the saved rows, which may overstate it. The caller must hold limit_lock.
  */
 static bool
 is_loaded(const QueueInfo *queue, RateKind kind)
@@ -190,7 +198,7 @@ is_loaded(const QueueInfo *queue, RateKind kind)
 	return false;
 }
 
-/* Load the queue's saved watermarks into shared memory, if not done since server start. */
+/* Load the queue's saved rate limit usage into shared memory, once per server start. */
 void
 rate_load_state(QueueInfo *queue)
 {
@@ -242,7 +250,8 @@ available_capacity(const QueueInfo *queue, TimestampTz *next_start)
 
 	*next_start = DT_NOBEGIN;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	now = clock_now(); /* read under the lock, so that it can't precede the last charge */
+	/* Read the clock under the lock, so that "now" can't be earlier than the last charge. */
+	now = clock_now();
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
 		const RateLimit *rate = &queue->rates[r];
@@ -312,7 +321,8 @@ static LOCKTAG held_rate_lock;
 
 /*
  * Begin a claim in a rate-limited queue, waiting for concurrent claims under the same limits.
- * Returns the available cost; the caller must stop after the job that reaches it.
+ * Returns the total cost that the limits allow. The caller must stop claiming once its jobs' costs
+ * add up to that much or more.
  *
  * If the result is nonzero, the caller must either call rate_end_claim() in the same subtransaction
  * or roll that subtransaction back.
@@ -350,9 +360,9 @@ add_rate_change(QueueInfo *queue)
 }
 
 /*
- * Ensure that the watermarks saved in jobq_internal.queue_rate cover the queue's debt plus
- * extra_cost. Returns true if we inserted a row. Other transactions won't rely on the new row until
- * we commit.
+ * Ensure that the usage saved in jobq_internal.queue_rate is at least the queue's current usage
+ * plus extra_cost. Returns true if we inserted a row. Other transactions won't rely on the new row
+ * until we commit.
  */
 static bool
 persist_debt(QueueInfo *queue, int64 extra_cost)
@@ -389,7 +399,7 @@ persist_debt(QueueInfo *queue, int64 extra_cost)
 }
 
 /*
- * Charge "cost" to the queue's rate limits and refund old_cost. The debt never goes negative, so a
+ * Charge "cost" to the queue's rate limits and refund old_cost. Usage never goes negative, so a
  * refund can't raise capacity above the burst size. old_cost is clamped as it was when charged, so
  * we refund only what was paid. Cannot fail.
  */
@@ -402,7 +412,7 @@ charge_cost(const QueueInfo *queue, int64 old_cost, int64 cost)
 	now = clock_now();
 	for (RateKind r = 0; r < NUM_RATES; r++)
 	{
-		/* Keep an active cool-down out of the stored debt, as resume_queue() may cancel it. */
+		/* Don't store an active cool-down as usage, because resume_queue() may cancel it. */
 		double debt = read_debt(queue, r, now, queue->cool_down_until <= now);
 
 		debt +=
@@ -458,14 +468,17 @@ rate_adjust_cost(QueueInfo *queue, int64 old_cost, int64 cost)
 }
 
 /*
- * Does the debt exceed the burst size? That can happen only with job costs above 1. The caller must
- * hold limit_lock.
+ * Does the rate limit's usage exceed its burst size? That can happen only with job costs above 1.
+ * The caller must hold limit_lock.
  */
 static bool
 is_overdrawn(const QueueInfo *queue, RateKind kind)
 {
 	const RateLimit *rate = &queue->rates[kind];
-	/* Until a new watermark is saved, the debt includes the loaded rows' margin. Discount it. */
+	/*
+	 * Usage loaded from the saved rows may be overstated by get_save_margin(). Allow for that until
+	 * the usage has been saved again.
+	 */
 	double margin = rate->usecs_per_unit > 0 ? get_save_margin(rate) : 0;
 	QueueSlot *slot;
 
@@ -478,8 +491,8 @@ is_overdrawn(const QueueInfo *queue, RateKind kind)
 }
 
 /*
- * Reduce each overdrawn rate limit's debt just enough to let one job start, and ask the scheduler
- * to save the change. Cannot fail.
+ * For each rate limit whose usage exceeds its burst size, reduce the usage just enough to let one
+ * job start. Then ask the scheduler to save the change. Cannot fail.
  */
 static void
 clear_debt(DbSlot *db, const QueueInfo *queue)
@@ -501,8 +514,9 @@ clear_debt(DbSlot *db, const QueueInfo *queue)
 }
 
 /*
- * Arrange to clear any overdraft of the queue's own and shared rate limits at commit. A limit that
- * is merely exhausted is left alone; otherwise, pausing and resuming would let a queue exceed it.
+ * If expensive jobs have overdrawn the queue's own or shared rate limit, arrange to forgive the
+ * excess at commit. A limit that is merely exhausted is left alone; otherwise, pausing and resuming
+ * would let a queue exceed it.
  */
 void
 rate_clear_debt(QueueInfo *queue)
@@ -610,8 +624,8 @@ rate_at_commit(void)
 }
 
 /*
- * Merge a rate limit's saved rows into one. If "exact" is true or the debt has been cleared, save
- * the current watermark with no margin.
+ * Merge a rate limit's saved rows into one. If "exact" is true or clear_debt() has reduced the
+ * usage, save exactly the current usage, without the usual margin.
  */
 void
 rate_compact_rows(QueueInfo *queue, RateKind kind, bool exact)

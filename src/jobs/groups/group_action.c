@@ -196,8 +196,8 @@ group_action_reacquire_ticket(int index)
 }
 
 /*
- * Return a palloc'd array with a flag for each action, set if a later GROUP_ACTION_CANCEL_JOIN
- * cancelled it. Returns NULL if nothing was cancelled.
+ * Return a palloc'd array with one flag per action. A flag is true if the action was cancelled by a
+ * later GROUP_ACTION_CANCEL_JOIN. Returns NULL if nothing was cancelled.
  */
 bool *
 group_action_cancelled_flags(void)

@@ -9,14 +9,22 @@
 
 typedef enum GroupActionKind
 {
-	GROUP_ACTION_JOIN,             /* append a job to the backlog */
-	GROUP_ACTION_CANCEL_JOIN,      /* undo a job's last JOIN; only row.job_id is set */
-	GROUP_ACTION_RETURN_TICKET,    /* put the group's ticket back */
-	GROUP_ACTION_VOIDED,           /* a RETURN_TICKET whose ticket we took back */
-	GROUP_ACTION_REACQUIRE_TICKET, /* undo record for voiding an action in a subtransaction */
-	GROUP_ACTION_RELEASE_LEASES,   /* release nleases parallel leases; 0 just rechecks the ticket */
-	GROUP_ACTION_BACKLOG_CHANGED,  /* a backlog job was removed or modified */
-	GROUP_ACTION_RECHECK           /* the group's settings have changed */
+	/* Append a job to the backlog. */
+	GROUP_ACTION_JOIN,
+	/* Undo a job's last JOIN action. Only row.job_id is set. */
+	GROUP_ACTION_CANCEL_JOIN,
+	/* Put the group's ticket back. */
+	GROUP_ACTION_RETURN_TICKET,
+	/* Do nothing. This was a RETURN_TICKET action, but we have since claimed the ticket again. */
+	GROUP_ACTION_VOIDED,
+	/* Turn a VOIDED action back into RETURN_TICKET if this subtransaction aborts. */
+	GROUP_ACTION_REACQUIRE_TICKET,
+	/* Release nleases of a parallel group's leases. If nleases is 0, just recheck the ticket. */
+	GROUP_ACTION_RELEASE_LEASES,
+	/* Recheck the group, because a job in its backlog was removed or modified. */
+	GROUP_ACTION_BACKLOG_CHANGED,
+	/* Recheck the group, because its settings have changed. */
+	GROUP_ACTION_RECHECK
 } GroupActionKind;
 
 /* A change to a group, to be applied at pre-commit */

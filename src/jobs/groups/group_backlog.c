@@ -42,8 +42,8 @@ backlog_record_join(QueueInfo *queue, const text *key, const BacklogRow *row)
 
 /*
  * Put a job back at its former backlog position, given by row->group_id and row->group_seq, and
- * increment the command counter. In a parallel group, a job whose priority has changed goes to the
- * back of its new priority instead.
+ * increment the command counter. In a parallel group, a job whose priority has changed goes behind
+ * the other jobs of its new priority instead.
  *
  * The group lock is not needed. Either we deleted the old row, and other transactions won't scan
  * past it, or we hold the group's ticket and will return it with a from_group_seq that covers the
@@ -100,8 +100,8 @@ backlog_return_ticket_nowait(QueueInfo *queue, const text *key, const Ticket *ti
 
 /*
  * Arrange to release nleases of a parallel group's leases at commit, without waiting for the group
- * lock. The caller has either ended the leases or deleted a recheck request that accounted for
- * them.
+ * lock. Either the caller has deleted the leases itself, or it has deleted a request that another
+ * transaction left for this purpose (see group_ticket_schedule_recheck()).
  */
 void
 backlog_release_leases(QueueInfo *queue, const text *key, int64 group_id, int64 nleases)
@@ -157,9 +157,9 @@ backlog_cancel_join(int64 job_id, BacklogRow *row)
 }
 
 /*
- * Check whether "action" returns a ticket that we can claim again, which requires that the group
- * match the worker's filter and have another job. If so, fill in *ticket as if it had been read
- * from jobq_internal.ready.
+ * If "action" puts a group's ticket back, check whether we can claim that ticket again. The group
+ * must match the worker's filter and have another job. On success, fill in *ticket as if it had
+ * been read from jobq_internal.ready.
  */
 static bool
 can_reacquire_ticket(const GroupAction *action, QueueInfo *queue, GroupFilter group_filter,
@@ -219,8 +219,9 @@ backlog_reacquire_ticket(QueueInfo *queue, GroupFilter group_filter, Ticket *tic
 }
 
 /*
- * Did our latest action return the ticket of a weighted group that still has turns left? If so, set
- * *priority to the priority of the group's next job.
+ * Check whether the group that we have just released is entitled to more turns because of its
+ * weight. Only the most recent action is considered. If it is entitled, set *priority to the
+ * priority of the group's next job and return true.
  */
 bool
 backlog_has_turns_left(QueueInfo *queue, GroupFilter group_filter, int16 *priority)

@@ -103,8 +103,9 @@ required_lock_level(const GroupCommitState *state, const GroupCommitEntry *group
 	if (action->kind == GROUP_ACTION_JOIN)
 		return GROUP_LOCK_NONE;
 	/*
-	 * Removing a ready job and adding another, as "replace" does, can't empty the group. The
-	 * scheduler can't rely on that, because it may have to postpone adding its jobs.
+	 * If we removed a ready job but are also adding one, as when replacing a job, the group can't
+	 * become empty, so no lock is needed. The scheduler can't rely on that, because it may have to
+	 * postpone adding its jobs.
 	 */
 	if (action->kind == GROUP_ACTION_BACKLOG_CHANGED && action->u.check_empty_only &&
 		group->njoins > 0 && !state->is_scheduler)
@@ -196,7 +197,10 @@ lock_groups(GroupCommitState *state, GroupCommitEntry *groups, int n)
 	state->next_group_seq = id_allocate_range(installation_db_slot(), njoins);
 }
 
-/* Put a job back in jobq_internal.delayed, because its group is on hold (see group_hold.c). */
+/*
+ * Put a due job back in jobq_internal.delayed, because the scheduler can't add it to its group yet
+ * (see group_hold.c).
+ */
 static void
 postpone_join(GroupCommitEntry *group, const BacklogRow *row)
 {
@@ -273,7 +277,7 @@ move_blocked_ticket(GroupCommitState *state, GroupCommitEntry *group, bool pause
 
 	if (!store_blocked_group_find(blocked_group, state->snapshot, group->id, &row) ||
 		row.blocked_by_dead_job)
-		return; /* leased, or blocked until unblock_group() */
+		return; /* the group is leased, or blocked until unblock_group() */
 	group_ticket_clear_alarm(state, row.from_group_seq);
 	group_ticket_find_head(state, group, row.from_group_seq);
 	if (group_ticket_remove_paused(state, group, &row, paused))
@@ -344,7 +348,10 @@ ticket_priority_is_stale(GroupCommitState *state, GroupCommitEntry *group)
 	return ticket.priority != group->head.priority;
 }
 
-/* Ask the scheduler, via jobq_internal.delayed, to reconcile a group that we haven't locked. */
+/*
+ * Ask the scheduler to update a group's ticket, since we don't hold the group lock. The request is
+ * a row in jobq_internal.delayed.
+ */
 static void
 defer_to_scheduler(GroupCommitState *state, GroupCommitEntry *group)
 {

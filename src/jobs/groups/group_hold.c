@@ -88,7 +88,10 @@ group_hold_check(int32 queue_id, const text *key, TimestampTz due)
 	return hold->held_since;
 }
 
-/* Start a pass over a queue. Groups whose blocker has finished may accept all jobs due by now. */
+/*
+ * Start a pass over a queue's delayed tickets. If the transaction that was blocking a group has
+ * finished, let the group accept all the jobs that are due by now.
+ */
 void
 group_holds_begin_pass(int32 queue_id)
 {

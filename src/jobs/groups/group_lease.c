@@ -487,7 +487,10 @@ remove_group_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapsh
 	return result;
 }
 
-/* Is this its ordered group's first job, with no concurrent commit able to add an earlier one? */
+/*
+ * Return true if the job is first in its ordered group, and no concurrent commit can add a job
+ * ahead of it.
+ */
 static bool
 is_group_head(StoreTable *backlog, QueueInfo *queue, const BacklogRow *row)
 {
@@ -562,7 +565,10 @@ group_lease_remember_key(GroupReleaseState *release, TupleTableSlot *job)
 								 "is part of a group lease but has no group key");
 }
 
-/* Make the returned ticket cover the job at "position", which keeps its spot in the backlog. */
+/*
+ * Keep the job at "position" in its original spot in the backlog, by making the group's next ticket
+ * start no later than that job.
+ */
 static void
 preserve_job_position(GroupReleaseState *release, int position)
 {
@@ -573,8 +579,8 @@ preserve_job_position(GroupReleaseState *release, int position)
 
 /*
  * Like transition_to_waiting(), but for a job in a group lease. In an ordered group, the job keeps
- * its position, and the whole group waits until it is due. In a parallel group, the job waits on
- * its own and then goes to the back of its priority.
+ * its position, and the whole group waits until it is due. In a parallel group, only the job waits,
+ * and it then goes behind the group's other jobs of the same priority.
  */
 void
 group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot *job,
@@ -601,9 +607,9 @@ group_lease_requeue_job(GroupReleaseState *release, int position, TupleTableSlot
 /*
  * Like transition_fail(), but for the running job of a group lease.
  *
- * If the job will be retried, it keeps its position and the group waits for it, unless on_retry is
- * "pass" and the failure used up an attempt. If the job is now dead, we block the group and return
- * FAIL_BLOCKED, unless on_dead is "skip".
+ * If the job will be retried, it keeps its position and the group waits for it, unless the queue
+ * has on_retry => 'pass' and the failure used up an attempt. If the job is now dead, we block the
+ * group and return FAIL_BLOCKED, unless the queue has on_dead => 'skip'.
  */
 FailResult
 group_lease_fail_job(GroupReleaseState *release, int position, TupleTableSlot *job,

@@ -26,7 +26,10 @@ typedef struct GroupClaimState
 	GroupLeaseTables tables;
 	QueueInfo *queue;
 	int group_batch; /* max jobs per group turn */
-	/* NULL for executors, whose leases aren't split at suspects or differing timeouts */
+	/*
+	 * The worker's suspect quota, or NULL for an executor. An executor's lease can mix suspects
+	 * with other jobs, and can contain jobs with different timeouts.
+	 */
 	SuspectQuota *suspect_quota;
 	ClaimBudget *budget; /* NULL if unlimited */
 } GroupClaimState;
@@ -35,7 +38,8 @@ typedef struct GroupClaimState
 typedef struct GroupTurn
 {
 	Ticket ticket;
-	int nturns;      /* turns to take now; 0 is replaced by the number left in the round */
+	/* Number of turns to take now. Pass 0 to take all that the group has left in this round. */
+	int nturns;
 	int64 nreleased; /* parallel groups: number of leases known to be released */
 
 	text *key; /* group key, or NULL if not fetched */

@@ -38,7 +38,10 @@
 #define GUARD_MODE_CREATE ShareUpdateExclusiveLock
 #define GUARD_MODE_CLOSE ExclusiveLock
 
-/* Build the lock tag for a group's guard. The hash is made odd, as 0 is used for the queue lock. */
+/*
+ * Build the tag for a group's guard lock. We force the hash to be odd so that it can't be 0, which
+ * group_lock_queue() uses.
+ */
 static LOCKTAG
 guard_lock_tag(const GroupCommitEntry *group)
 {
@@ -127,7 +130,7 @@ find_or_create_group(GroupCommitState *state, GroupCommitEntry *group, Transacti
 	return false;
 }
 
-/* Are we adding a job to a parallel group with a priority that its heads don't cover yet? */
+/* Are we adding a job at a priority that this parallel group's group_use row doesn't cover yet? */
 static bool
 adds_new_priority(GroupCommitState *state, GroupCommitEntry *group)
 {
@@ -177,12 +180,13 @@ try_lock_group(GroupCommitState *state, GroupCommitEntry *group, TransactionId *
 }
 
 /*
- * Find or create a group's row, and lock it if group->lock_level or a new priority in
- * group->added_heads requires. Sets the id, tid, existed, created and locked fields. On return, it
- * is safe to add our jobs to the group. To avoid deadlocks, groups must be processed in queue and
- * key order.
+ * Find or create a group's row. Lock it if group->lock_level says to, or if we are adding a job at
+ * a priority that is new to a parallel group. Sets the id, tid, existed, created and locked fields.
+ * On return, it is safe to add our jobs to the group. To avoid deadlocks, groups must be processed
+ * in queue and key order.
  *
- * Rather than wait to add jobs, the scheduler puts the group on hold and sets njoins to 0.
+ * The scheduler never waits to add jobs. It postpones them instead, by calling group_hold_add() and
+ * setting njoins to 0.
  *
  * Raises 55P03 on lock timeout.
  */
@@ -207,8 +211,9 @@ group_lock_acquire(GroupCommitState *state, GroupCommitEntry *group)
 }
 
 /*
- * Return a group's sequence bound. A snapshot taken after this call is guaranteed to see every job
- * that will ever be added before the bound. Compare with group_seq_is_before().
+ * Return a group's sequence bound: the backlog position below which no more jobs can be added. A
+ * snapshot taken after this call sees every job below the bound. Use group_seq_is_before() to
+ * compare a position with it.
  */
 int64
 group_get_seq_bound(int32 queue_id, int64 group_id)
@@ -230,7 +235,7 @@ group_lock_begin_reconcile(GroupCommitState *state, GroupCommitEntry *group)
 
 	Assert(group->locked);
 
-	/* Check for concurrent producers first, so we don't needlessly take a busy group's guard. */
+	/* Check for concurrent producers first, to avoid needlessly locking a busy group. */
 	group->blocked_since = group_joins_lookup(group->queue_id, group->id).oldest_started_at;
 	group->may_close = group->blocked_since == 0 &&
 					   LockAcquire(&guard, GUARD_MODE_CLOSE, false, true) != LOCKACQUIRE_NOT_AVAIL;
@@ -255,7 +260,7 @@ group_lock_block_joins(GroupCommitState *state, GroupCommitEntry *group)
 	return group->may_close && try_lock_group_row(state, group, LockTupleExclusive);
 }
 
-/* Release the guard, if group_lock_begin_reconcile() acquired it. */
+/* Release the group's guard lock, if group_lock_begin_reconcile() acquired it. */
 void
 group_lock_end_reconcile(GroupCommitEntry *group)
 {

@@ -131,8 +131,9 @@ group_next_start_time(GroupSettingsTables *tables, QueueInfo *queue, const text 
 }
 
 /*
- * After a rate limit change, cap the group's next start time at what the new rate would impose if
- * the last job had started just now. The caller must then reconcile the group.
+ * After a rate limit change, shorten the group's wait if necessary. It should wait no longer than
+ * if its last job had started just now under the new rate. The caller must then update the group's
+ * ticket.
  *
  * A concurrent claim's charge is not lost, because it inserts its own row and the latest row wins.
  */

@@ -57,7 +57,7 @@ flush_backlog_rows(GroupCommitState *state)
 	state->nrows = 0;
 }
 
-/* Make "row" the group's head, unless we already know of an earlier job. */
+/* Remember "row" as the group's first job, unless we already know of an earlier one. */
 void
 group_ticket_update_head(GroupCommitEntry *group, const BacklogRow *row)
 {
@@ -80,8 +80,8 @@ group_ticket_add_job(GroupCommitState *state, GroupCommitEntry *group, const Bac
 }
 
 /*
- * Find the first visible backlog job before the group's sequence bound, and make it the head unless
- * we are adding an earlier job ourselves.
+ * Find the first visible backlog job before group->seq_bound, and store it in group->head unless we
+ * are adding an earlier job ourselves.
  */
 void
 group_ticket_find_head(GroupCommitState *state, GroupCommitEntry *group, int64 from_group_seq)
@@ -185,7 +185,10 @@ group_ticket_set_alarm(GroupCommitState *state, GroupCommitEntry *group)
 							  due);
 }
 
-/* Delete the alarm for the job at group_seq, if any, unless the scheduler is processing it. */
+/*
+ * Delete the recheck request that group_ticket_set_alarm() inserted for the job at group_seq. No-op
+ * if there is none, or if the scheduler is processing it.
+ */
 void
 group_ticket_clear_alarm(GroupCommitState *state, int64 group_seq)
 {

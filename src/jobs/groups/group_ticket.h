@@ -17,7 +17,11 @@ typedef struct GroupTicketReturn
 	int64 dead_job_id;    /* dead job that blocks the group, or 0 */
 	int64 dead_group_seq; /* the dead job's group_seq */
 	int64 return_seq;     /* from group_turn_return_seq(), or 0 for a new seq */
-	int64 leases_started; /* parallel groups: total leases, or 0 to keep group_use's count */
+	/*
+	 * For a parallel group, the number of leases ever started. If 0, the count in
+	 * jobq_internal.group_use is left unchanged.
+	 */
+	int64 leases_started;
 } GroupTicketReturn;
 
 /* Working state for group_precommit() */
@@ -27,7 +31,8 @@ typedef struct GroupCommitState
 	bool is_scheduler;
 	bool is_sync_commit;  /* will our commit wait for a WAL flush? */
 	int64 next_group_seq; /* sequence number for the next joining job */
-	Snapshot snapshot;    /* used for all tables; retaken after locking or reading a bound */
+	/* Snapshot for all tables. It is retaken after locking groups or computing a seq_bound. */
+	Snapshot snapshot;
 	GroupSettingsTables settings_tables;
 	StoreTable *job_group;
 	StoreTable *backlog;
@@ -61,18 +66,19 @@ typedef struct GroupCommitEntry
 
 	/* Set by group_lock.c: */
 	int64 id;
-	bool existed;              /* the group already had a job_group row, and hence a ticket */
-	bool created;              /* we inserted the job_group row */
-	ItemPointerData tid;       /* TID of the job_group row */
-	bool locked;               /* we have locked or inserted the row */
-	bool may_close;            /* concurrent commits are locked out from adding jobs */
-	int64 seq_bound;           /* ignore jobs from here on; see group_get_seq_bound() */
-	TimestampTz blocked_since; /* real time when another commit began blocking us; 0 if just now */
+	bool existed;        /* the group already had a job_group row, and hence a ticket */
+	bool created;        /* we inserted the job_group row */
+	ItemPointerData tid; /* TID of the job_group row */
+	bool locked;         /* we have locked or inserted the row */
+	bool may_close;      /* concurrent commits are locked out from adding jobs */
+	int64 seq_bound;     /* ignore jobs from here on; see group_get_seq_bound() */
+	/* When another commit began blocking us, per GetCurrentTimestamp(), or 0 if it just began */
+	TimestampTz blocked_since;
 
 	/* How to put the ticket back, or NULL if we don't own it */
 	const GroupTicketReturn *ticket_return;
-	int njoins;           /* number of jobs to add; 0 if the group is on hold */
-	bool backlog_changed; /* a job was removed or modified, or a plain recheck is due */
+	int njoins;           /* number of jobs to add; 0 if the scheduler has postponed them */
+	bool backlog_changed; /* a job was removed or modified, or a ticket recheck is due */
 	bool settings_changed;
 	bool have_head; /* does "head" hold the backlog's first job? */
 	BacklogRow head;
@@ -80,7 +86,7 @@ typedef struct GroupCommitEntry
 	/* Used only for parallel groups: */
 	GroupHeads *added_heads; /* first job we are adding at each priority */
 	int64 leases_started;    /* total leases ever started, to store in the ticket */
-	int64 leases_released;   /* released leases to credit in this commit */
+	int64 leases_released;   /* number of leases that this commit counts as released */
 } GroupCommitEntry;
 
 /* Do we need to create the group's row if the group is currently idle? */

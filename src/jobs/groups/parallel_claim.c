@@ -78,8 +78,8 @@ claim_group_turns(ParallelClaimState *state, GroupClaimState *claim, HeldGroup *
 	if (!can_continue(turn))
 	{
 		/*
-		 * The group's next priority has no ticket until commit, so keep less urgent jobs from
-		 * overtaking it in this claim.
+		 * The group's jobs at its next priority won't have a ticket until we commit. Keep this
+		 * claim from taking less urgent jobs ahead of them.
 		 */
 		if (n > 0 && group_has_capacity(turn))
 			state->priority_limit = Min(state->priority_limit, group->next_priority);

@@ -25,7 +25,10 @@
 /* How often the scheduler rechecks a ticket whose priority might be stale */
 #define RECHECK_INTERVAL_USECS (20 * 1000)
 
-/* Advance the head for from_group_seq's priority past the jobs that have already been claimed. */
+/*
+ * Skip the jobs that have already been claimed. "heads" holds the backlog position at which to
+ * start scanning each priority; advance the matching entry to from_group_seq.
+ */
 static void
 skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
 {
@@ -35,9 +38,11 @@ skip_claimed_jobs(GroupHeads *heads, int64 from_group_seq)
 }
 
 /*
- * Find the backlog's first job. More urgent priorities are empty, so remove them from "heads",
- * unless a concurrent producer might be relying on them. The jobs we are adding aren't visible to
- * the snapshot, so they must not have been merged into "heads" yet.
+ * Find the backlog's first job, using the per-priority start positions in "heads".
+ *
+ * Any priority more urgent than that job's has no jobs left, so remove it from "heads", unless a
+ * concurrent producer might be relying on its entry. The jobs we are adding aren't visible to the
+ * snapshot, so they must not have been merged into "heads" yet.
  */
 static void
 find_head(GroupCommitState *state, GroupCommitEntry *group, GroupHeads *heads)
@@ -118,8 +123,9 @@ remove_misplaced_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupU
 }
 
 /*
- * Reinsert or park a ticket that we own, or close the group if it has no jobs or leases. Returns
- * false if the group was closed.
+ * Reinsert a ticket that we own. If the group has to wait for one of its leases to be released,
+ * mark it as parked instead, leaving it without a ticket. If it has neither jobs nor leases, close
+ * it. Returns false if the group was closed.
  */
 static bool
 place_ticket(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow *usage,
@@ -162,7 +168,7 @@ write_group_usage(GroupCommitState *state, GroupCommitEntry *group, GroupUseRow 
 	if (usage)
 		store_group_use_insert(state->group_use, group->id, group->queue->id,
 							   id_allocate(installation_db_slot()), usage);
-	/* The metrics count a parked group as leased. */
+	/* A parked group is waiting for a lease to be released, so the metrics count it as leased. */
 	if ((usage && usage->parked) != old->parked)
 		xact_add_count(group->queue, COUNT_GROUPS_LEASED, old->parked ? -1 : 1);
 }

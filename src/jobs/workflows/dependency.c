@@ -48,7 +48,10 @@ DeferredList dependency_actions = {NULL, sizeof(DependencyAction), 0, 0};
 /* Has this transaction finished a job and then deleted its history row? */
 bool dependency_history_deleted = false;
 
-/* DbSlot.num_prepared_checks as of our first reference to another transaction's job, or -1 */
+/*
+ * Value of DbSlot.num_prepared_checks when we first added a dependency on another transaction's
+ * job, or -1 if we haven't
+ */
 static int64 prepared_checks_seen = -1;
 
 /* Slots whose num_finish_commits we have incremented */
@@ -200,7 +203,10 @@ get_slot_to_watch(int32 queue_id)
 	queue = queue_by_id(queue_id);
 	if (queue && queue->slot == NULL)
 	{
-		/* The queue could get a slot at any time. Make sure that it doesn't start out unwatched. */
+		/*
+		 * The queue could get a slot at any time. Make sure that the new slot starts out flagged as
+		 * possibly having dependents.
+		 */
 		installation_db_slot()->watched_without_slot = true;
 		pg_memory_barrier();
 		queue = queue_by_id(queue_id);
@@ -213,8 +219,8 @@ get_slot_to_watch(int32 queue_id)
 }
 
 /*
- * Mark a queue as watched. This must be done before inserting a jobq_internal.dependency row that
- * references one of its jobs.
+ * Mark a queue as watched, meaning that its jobs may have dependents. This must be done before
+ * inserting a jobq_internal.dependency row that references one of its jobs.
  *
  * If "wait" is true, also wait for any commits that may have seen the old state. Pass false if this
  * transaction enqueued the referenced job, since no one else can finish it.
@@ -311,7 +317,10 @@ dependency_may_be_referenced(QueueSlot *slot)
 		   pg_atomic_read_u32(&slot->watch_state) >= WATCH_REQUESTED;
 }
 
-/* Pre-commit fast path: return true if all we have done is finish jobs in unwatched queues. */
+/*
+ * Pre-commit fast path: return true if all we have done is finish jobs in queues that are known to
+ * have no dependents.
+ */
 bool
 dependency_can_skip_resolve(void)
 {
@@ -332,7 +341,7 @@ dependency_can_skip_resolve(void)
 
 /*
  * Can this transaction be prepared? It can if it has only finished jobs that have no dependents, or
- * modified jobs that are waiting only for an outgoing job.
+ * modified jobs that are waiting for nothing but their unique key's previous owner.
  *
  * We take no job locks, since a prepared transaction would keep holding them. A dependent could
  * therefore be added concurrently, but the scheduler will find it when it rechecks all pending jobs
@@ -369,9 +378,10 @@ dependency_can_prepare(void)
 }
 
 /*
- * After commit, close a race with prepared transactions. One of them may have finished a job that
- * we referenced, after our last check. If the scheduler has already done its recheck for that
- * transaction, it couldn't see our new dependents, so request another.
+ * After commit, close a race with prepared transactions. Since we last checked our new
+ * dependencies, a prepared transaction may have finished one of them. The scheduler rechecks
+ * pending jobs after COMMIT PREPARED, but if it has already done so, it couldn't see ours. In that
+ * case, ask it to check again.
  */
 void
 dependency_at_commit(void)

@@ -6,18 +6,27 @@
 #include "store/store.h"
 #include "transaction/deferred_list.h"
 
-/* Kinds of DependencyAction. Below, "job" means job_id and "other" means other_job_id. */
+/* Kinds of DependencyAction */
 typedef enum DependencyActionKind
 {
-	DEP_ACTION_JOB_FINISHED,   /* job has finished with the given outcome */
-	DEP_ACTION_STOP_WAITING,   /* job is no longer pending; delete its dependency rows */
-	DEP_ACTION_CHECK_READY,    /* job may have no dependencies left */
-	DEP_ACTION_VERIFY_OUTCOME, /* other may have finished; update dependents with IDs >= job */
-	DEP_ACTION_ADD_DEPENDENT,  /* like VERIFY_OUTCOME, for dependents that we added */
-	DEP_ACTION_ADD_MEMBER,     /* other joined batch "job", which must be pending at commit */
-	DEP_ACTION_CANCEL_MEMBERS, /* cancel job's members; other is 1 if job may be a batch */
-	DEP_ACTION_CLOSE_BATCH,    /* batch "job" was closed */
-	DEP_ACTION_JOB_REVIVED     /* we marked job dead, then redrove or completed it */
+	/* job_id has finished with the given outcome. */
+	DEP_ACTION_JOB_FINISHED,
+	/* job_id is no longer pending, so delete its dependency rows. */
+	DEP_ACTION_STOP_WAITING,
+	/* job_id may have no dependencies left, so check whether it can run. */
+	DEP_ACTION_CHECK_READY,
+	/* other_job_id may have finished. If so, update its dependents with IDs >= job_id. */
+	DEP_ACTION_VERIFY_OUTCOME,
+	/* Like DEP_ACTION_VERIFY_OUTCOME, but for dependents that this transaction added. */
+	DEP_ACTION_ADD_DEPENDENT,
+	/* other_job_id was added to batch job_id, which must still be pending at commit. */
+	DEP_ACTION_ADD_MEMBER,
+	/* Cancel the members of job_id. other_job_id is 1 if job_id may be a batch. */
+	DEP_ACTION_CANCEL_MEMBERS,
+	/* Batch job_id was closed. */
+	DEP_ACTION_CLOSE_BATCH,
+	/* This transaction marked job_id as dead, and then redrove or completed it. */
+	DEP_ACTION_JOB_REVIVED
 } DependencyActionKind;
 
 /* cancel_seq for a cancellation that starts in the current transaction; see cancel.c */

@@ -56,7 +56,10 @@
 #define MAX_PARENTS 2000          /* cancelled jobs whose members we scan */
 #define MAX_ROWS_PER_COMMIT 10000 /* jobq_internal.dependency rows we modify */
 #define MAX_JOB_VISITS 10000      /* job visits in all rounds; bounds cascades */
-/* Job locks stay held while we apply group actions, so with more than this, defer all we can. */
+/*
+ * If a commit has more group actions than this, leave as much dependency work as possible to the
+ * scheduler. Otherwise, we would hold our job locks for as long as it takes to apply those actions.
+ */
 #define MAX_GROUP_ACTIONS 2000
 
 /* Lowest possible job ID, used as a lower bound that matches all dependents */
@@ -66,14 +69,22 @@
 typedef struct FinishedDependency
 {
 	int64 id;
-	int64 min_dependent_id;    /* dependents with lower IDs are already up to date */
-	int64 resume_id;           /* first dependent that the last round skipped, or 0 */
-	int action_index;          /* action whose outcome to save if the job is referenced, or -1 */
+	int64 min_dependent_id; /* dependents with lower IDs are already up to date */
+	int64 resume_id;        /* first dependent that the last round skipped, or 0 */
+	/*
+	 * Index of the action that finished the job, or -1 if we needn't save its outcome. The outcome
+	 * is saved only if another job has referenced this one.
+	 */
+	int action_index;
 	JobOutcome outcome;        /* OUTCOME_NONE if the job has been redriven */
 	CommandId dead_command_id; /* as in DependencyAction */
-	int64 revive_seq;          /* see outcome_record_revival(); 0 if never, -1 if unknown */
-	JobLockMode lock_mode;     /* lock required to scan the job's dependents */
-	bool lock_failed;          /* see defer_busy_jobs() */
+	/*
+	 * ID allocated when the job was last revived (see outcome_record_revival()). This is 0 if it
+	 * was never revived, or -1 if we haven't checked yet.
+	 */
+	int64 revive_seq;
+	JobLockMode lock_mode; /* lock required to scan the job's dependents */
+	bool lock_failed;      /* see defer_busy_jobs() */
 } FinishedDependency;
 
 /* A job whose members must be cancelled. */
@@ -82,7 +93,7 @@ typedef struct CancelledParent
 	int64 id;
 	int64 resume_id;   /* member at which the last round hit a limit, or 0 */
 	int64 cancel_seq;  /* as in DependencyAction */
-	bool may_be_batch; /* if so, members can be added unless we lock it exclusively */
+	bool may_be_batch; /* a batch can gain members unless we lock it exclusively */
 } CancelledParent;
 
 /* A member that we have already cancelled, spared, or deferred because it was locked */
@@ -100,7 +111,7 @@ typedef struct UnverifiedDependency
 {
 	int64 id;               /* hash key */
 	int64 min_dependent_id; /* as in FinishedDependency */
-	bool has_finished;      /* added to finished_jobs, at finished_index? */
+	bool has_finished;      /* if true, the job is in finished_jobs at finished_index */
 	int finished_index;
 	JobLockMode lock_mode;
 } UnverifiedDependency;
@@ -262,7 +273,7 @@ add_finished_job(ResolveState *state, FinishedDependency job)
 	state->converged = false;
 }
 
-/* Collect a DEP_ACTION_JOB_FINISHED action for a job in a watched queue. */
+/* Collect a DEP_ACTION_JOB_FINISHED action for a job that may have dependents. */
 static void
 collect_finished_job(ResolveState *state, DependencyAction *action)
 {
@@ -568,7 +579,10 @@ defer_busy_jobs(ResolveState *state)
 	state->skipped_locked |= state->ndeferred > old_ndeferred;
 }
 
-/* Acquire the next round's locks. The scheduler only try-locks, lest a hung commit block it. */
+/*
+ * Acquire the next round's locks. The scheduler normally doesn't wait for them, because a hung
+ * commit could block it indefinitely.
+ */
 static void
 lock_jobs(ResolveState *state)
 {
@@ -679,7 +693,10 @@ apply_outcome_to_row(ResolveState *state, DependentJob *dependent, const Depende
 
 	Assert(has_lock(state, dependent->id, false));
 
-	/* An earlier dead outcome that this row missed wins, unless the policy is to wait. */
+	/*
+	 * If the dependency was dead for a time and this row never recorded that, treat it as dead
+	 * despite any later outcome. The exception is after_dead => 'wait'.
+	 */
 	if (missed_dead_outcome(state, finished, row) &&
 		(outcome == OUTCOME_NONE || get_after_dead_policy(state, dependent) != AFTER_DEAD_WAIT))
 		outcome = OUTCOME_DEAD;
@@ -716,8 +733,8 @@ row_needs_outcome(const FinishedDependency *finished, const DependencyRow *row,
 /*
  * Update a finished job's dependents, subject to the work limits. "scan" is reused across calls.
  *
- * If any job has referenced this one, we save the outcome, since even a job that has stopped
- * waiting can ask for it. If none has, there can be no dependents, and we skip the scan.
+ * If another job has ever referenced this one, save the outcome, since that job can ask for it even
+ * after it has stopped waiting. Otherwise there can be no dependents, so we skip the scan.
  */
 static void
 process_finished_job(ResolveState *state, StoreScan *scan, FinishedDependency *finished)
@@ -1008,8 +1025,9 @@ run_resolve_round(ResolveState *state)
 }
 
 /*
- * Make a job with no remaining dependencies ready, or delayed if its run_at is in the future. It
- * stays pending if it must still wait for an outgoing job with the same unique key.
+ * Release a pending job whose dependencies have all finished. The job becomes ready, or delayed if
+ * its run_at is in the future. It stays pending if it must still wait for the previous owner of its
+ * unique key.
  */
 static void
 make_dependent_ready(ResolveState *state, int64 id)
@@ -1042,8 +1060,8 @@ compare_job_ids(const void *a, const void *b)
 }
 
 /*
- * Make all jobs with no remaining dependencies ready, in ID order. First, delete the dependency
- * rows of jobs that have stopped waiting, and the self-dependencies of closed batches.
+ * Release the pending jobs that have no dependencies left, in ID order. Before that, delete the
+ * dependency rows of jobs that have stopped waiting, and the self-dependencies of closed batches.
  *
  * Those deletions must wait until we hold our final set of locks. Otherwise, another transaction
  * could see the deletion in progress and leave the job for us to resolve, and if we then aborted,
@@ -1111,9 +1129,9 @@ resolve_until_converged(ResolveState *state)
 }
 
 /*
- * Might this transaction have marked a job dead and then revived it? If so, our in-memory actions
- * are the only way for concurrently added dependents to learn of the dead outcome, so we can't
- * defer any work to the scheduler.
+ * Return true if this transaction may have marked a job as dead and then redriven or completed it.
+ * Concurrently added dependents must learn that the job was dead, and only our in-memory actions
+ * record that, so we can't defer any work to the scheduler.
  */
 static bool
 has_revived_own_dead_job(void)

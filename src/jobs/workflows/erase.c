@@ -158,7 +158,10 @@ find_dependencies(EraseState *state)
 	return ids;
 }
 
-/* Erase the outcomes of jobs_to_erase, and of deleted dependencies that only they needed. */
+/*
+ * Erase the outcomes of the jobs in jobs_to_erase. Do the same for their dependencies, if those
+ * have been deleted and no other job needs their outcomes.
+ */
 static void
 erase_outcomes(StoreTable *outcome, Snapshot snapshot)
 {
@@ -174,7 +177,8 @@ erase_outcomes(StoreTable *outcome, Snapshot snapshot)
 	for (int i = 0; i < jobs_to_erase.nitems; i++)
 	{
 		erase_outcome(&state, ERASE_JOB_ID(i), false);
-		erase_outcome(&state, -ERASE_JOB_ID(i), false); /* the copy for a schedule run */
+		/* A scheduled job has a second outcome row, stored under its negated ID. */
+		erase_outcome(&state, -ERASE_JOB_ID(i), false);
 	}
 	hash_seq_init(&seq, find_dependencies(&state));
 	while ((id = hash_seq_search(&seq)) != NULL)

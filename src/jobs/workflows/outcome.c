@@ -68,8 +68,9 @@ outcome_schedule_cleanup(TaskId task)
 }
 
 /*
- * Return the time until which all outcomes must be retained because of a hung commit. While it was
- * hung, other transactions may have referenced its jobs, and its own references were invisible.
+ * Return the time until which all outcomes must be retained because of a hung commit. During the
+ * hang, other transactions may have added dependencies on the jobs that the commit finished, and
+ * the dependencies that it added were invisible to the scheduler.
  */
 TimestampTz
 outcome_retain_until(DbSlot *db)
@@ -164,7 +165,9 @@ save_schedule_run_outcome(TupleTableSlot *job, int headers_column, OutcomeRow ro
 	save_outcome_row(row);
 }
 
-/* Record, for a schedule run, that a user has cancelled or deleted its dead job. */
+/*
+ * A user has cancelled or deleted a dead job. If a schedule enqueued it, record that for the run.
+ */
 void
 outcome_record_dismissal(TupleTableSlot *dead)
 {
@@ -196,7 +199,10 @@ outcome_record(QueueInfo *queue, TupleTableSlot *job, TimestampTz now, JobOutcom
 		job, Anum_job_headers,
 		(OutcomeRow){
 			.job_id = action->job_id, .queue_id = queue->id, .outcome = outcome, .error = error});
-	/* Always save for batch members, and for revived jobs to supersede any saved dead outcome. */
+	/*
+	 * Always save a batch member's outcome. Also save it if the job was previously dead, to
+	 * supersede any row that still says so.
+	 */
 	if (!no_batch || slot_bool(job, Anum_job_was_dead))
 		save_outcome_now(action, job, result, error);
 	else if (result || outcome == OUTCOME_DEAD || action->no_history)
@@ -327,7 +333,10 @@ has_unresolved_dependent(int64 job_id)
 	return found;
 }
 
-/* Might the scheduler have a cancellation to finish? Any unresolved row could lead to one. */
+/*
+ * Return true if the scheduler may still have members of a cancelled job to cancel. Any row in
+ * jobq_internal.unresolved could lead to that.
+ */
 static bool
 cancellation_in_progress(void)
 {
@@ -345,10 +354,12 @@ cancellation_in_progress(void)
 }
 
 /*
- * Record that a dead job is being redriven or completed late. We save the dead outcome for any
- * dependents and cancellations that the scheduler hasn't processed yet, including dependents in
- * open transactions, which might commit before we do. IDs only increase, so storing a newly
- * allocated ID lets us tell those apart from ones created after the revival.
+ * Record that a dead job is being revived, that is, redriven or completed late.
+ *
+ * Dependents and cancellations that the scheduler hasn't processed yet must still see the job as
+ * dead, so we save that outcome. This includes dependents in open transactions, which might commit
+ * before we do. We store a newly allocated ID with the outcome. Since IDs only increase, it shows
+ * which dependents and cancellations predate the revival.
  */
 void
 outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
@@ -367,10 +378,11 @@ outcome_record_revival(QueueInfo *queue, TupleTableSlot *dead)
 }
 
 /*
- * Exempt our new dependents of a job, those with IDs >= from_job, from a dead outcome that another
- * transaction has since undone by reviving the job. Called at pre-commit.
+ * At pre-commit, make the dependents that we added to a job ignore its earlier failure, if the job
+ * was dead but another transaction has since revived it. Our dependents are those with IDs >=
+ * from_job.
  *
- * To other transactions, the dependents don't exist until we commit, so that outcome must not
+ * To other transactions, the dependents don't exist until we commit, so that failure must not
  * affect them (rule 2 of the specification). We advance "since" in their dependency rows so that
  * they no longer predate the revival.
  */
@@ -458,8 +470,9 @@ find_final_outcome(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 	OutcomeRow row = {0};
 	bool is_saved = store_outcome_find(snapshot, job_id, &row);
 	/*
-	 * An existing row is good enough only if it will last through the 30 minutes that we may take
-	 * to commit, plus a commit that is slow but not yet considered hung.
+	 * Reuse an existing row only if it will be retained long enough. Our transaction may stay open
+	 * for another 30 minutes, and the commit itself may then be slow without being detected as
+	 * hung.
 	 */
 	bool copy = !is_saved || lookup->force_copy ||
 				row.check_at < clock_now() + OUTCOME_RETENTION_USECS * 3 / 4;
@@ -514,8 +527,9 @@ outcome_find(OutcomeLookup *lookup, Snapshot snapshot, int64 job_id)
 }
 
 /*
- * Return the tag of the lock that advertises that a transaction has referenced a job in this queue.
- * It is only ever acquired in share mode, so it never blocks.
+ * Return the tag of the lock that a transaction holds after adding a dependency on a job in this
+ * queue. The lock only advertises that fact: it is always acquired in share mode, so it never
+ * blocks.
  */
 static LOCKTAG
 reference_lock_tag(int32 queue_id)
@@ -555,8 +569,9 @@ outcome_record_reference(int64 job_id, int32 queue_id)
  * Check that a referenced job's state can still be determined, and save its outcome again if
  * necessary.
  *
- * For a stale reference, we don't trust a saved dead outcome that has no dead letter. It could be
- * our own copy, and the job may since have been redriven, finished and expired from the history.
+ * If is_stale is true, we referenced the job long ago, so we believe that it is dead only if it
+ * still has a dead letter. A saved outcome could be our own copy, and the job may since have been
+ * redriven, finished and expired from the history.
  */
 static bool
 outcome_is_still_known(OutcomeLookup *lookup, int64 job_id, bool is_stale)

@@ -21,7 +21,7 @@ typedef struct OutcomeLookup
 	int32 queue_id;
 	bool is_own_job; /* the job is live, and our transaction wrote its row */
 	OutcomeRow row;  /* the finished job's details; valid until the next lookup */
-	bool read_only;  /* option: don't save outcomes, as the caller already has */
+	bool read_only;  /* option: don't save outcomes; the caller has already done so */
 	bool force_copy; /* option: save our own copy even if a row exists */
 	StoreTable *job_table;
 	StoreTable *outcome_table;

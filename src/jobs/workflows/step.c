@@ -48,9 +48,9 @@ typedef struct DeferredProgress
 static List *deferred_progress = NIL; /* in TopTransactionContext */
 
 /*
- * Might any of the queue's live jobs have step rows? finished_job_id, if nonzero, is a job whose
- * row we have just deleted, and which counts as live. The state is never initialized on a standby,
- * since jobs don't finish there.
+ * Might any of the queue's live jobs have step rows? If we have just deleted a job's row, pass its
+ * ID as finished_job_id so that it still counts as live; otherwise pass 0. step_state is never
+ * initialized on a standby, since jobs don't finish there.
  */
 static bool
 may_have_steps(const QueueInfo *queue, int64 finished_job_id)
@@ -113,7 +113,8 @@ typedef struct JobLockHolders
 	bool lease_exclusive;    /* another transaction has locked the lease exclusively */
 	bool we_hold_job;        /* we hold a lock on the job, in any mode */
 	bool we_hold_lease;
-	bool is_sole_writer; /* we are the lease's only locker, with more than key-share */
+	/* True if we hold more than a key-share lock on the lease, and no one else has locked it */
+	bool is_sole_writer;
 } JobLockHolders;
 
 static bool
@@ -220,7 +221,10 @@ wait_and_lock_job(const Lease *lease, int position, LeaseLockMode lock, bool all
 	{
 		CHECK_FOR_INTERRUPTS();
 		result = try_lock_job(lease, position, lock, cost, &holders);
-		/* Producers don't take the guard, so one may have locked the job just after our check. */
+		/*
+		 * Producers don't call store_guard_acquire(), so one may have locked the job just after we
+		 * checked for lock holders.
+		 */
 		lost_race = result == TM_WouldBlock && lock == LEASE_NO_KEY_UPDATE &&
 					!has_other_lock_holder(&holders);
 	} while (lost_race || store_wait_for_xact(xact_to_wait_for(&holders)));
@@ -286,7 +290,7 @@ step_flush_deferred_progress(void)
 		DeferredProgress *progress = lfirst(cell);
 		Snapshot snapshot = store_get_snapshot(); /* needed for TOAST access */
 
-		/* If a concurrent call has started writing progress since, let its newer value win. */
+		/* If a concurrent call is already writing progress, its value is newer, so let it win. */
 		if (lock_job(&progress->lease, progress->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
 			(void) store_progress_write(&progress->lease, progress->position, progress->value,
 										false);
