@@ -210,7 +210,9 @@ sub configure
 	my $before = sql('SELECT pg_conf_load_time()', 'postgres', $server);
 	$server->append_conf('postgresql.conf', $lines);
 	$server->reload;
-	return poll_until('the server reloads its configuration', "SELECT pg_conf_load_time() > '$before'",
+	return poll_until(
+		'the server reloads its configuration',
+		"SELECT pg_conf_load_time() > '$before'",
 		node => $server);
 }
 

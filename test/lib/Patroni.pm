@@ -60,7 +60,8 @@ sub wait_for_url
 {
 	my ($url) = @_;
 	my $http = HTTP::Tiny->new(timeout => 2, no_proxy => '127.0.0.1');
-	return poll_until($url, sub { $http->get($url)->{success} }) || die "timed out waiting for $url";
+	return poll_until($url, sub { $http->get($url)->{success} })
+	  || die "timed out waiting for $url";
 }
 
 # $role is an endpoint of Patroni's REST API, such as "primary" or "synchronous".

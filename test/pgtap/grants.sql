@@ -366,7 +366,8 @@ SELECT is(string_agg(letter || ' ' || left(own, 42), E'\n' ORDER BY letter),
 		'r ERROR 42501 permission denied for schedule',
 		'unschedule() requires the manage privilege or queue ownership')
 	FROM answer WHERE name = 'unschedule';
-SELECT is(string_agg(letter, '' ORDER BY letter), 'co', name || '() requires the consume privilege on at least one queue')
+SELECT is(string_agg(letter, '' ORDER BY letter), 'co',
+	name || '() requires the consume privilege on at least one queue')
 	FROM answer WHERE name IN ('fence', 'once', 'once_done') AND own NOT LIKE 'ERROR 42501%' GROUP BY name;
 SELECT matches(attempt('jobq_grants_m',
 		$$SELECT jobq.schedule('secret schedule', '@daily', 'garden')$$, 'garden'),

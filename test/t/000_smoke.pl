@@ -20,8 +20,9 @@ server_alive_ok($bare, 'no process crashes without preloading');
 $bare->stop;
 
 $node = jobq_node('main');
-is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}),
-	(slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'the installed version matches jobq.control');
+is( sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}),
+	(slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0],
+	'the installed version matches jobq.control');
 is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
 		WHERE e.extname = 'jobq'}
 	),
@@ -36,7 +37,8 @@ my ($job, $token, $payload) =
 is($job, $id, 'dequeue() returns the enqueued job');
 is($payload, '{"n": 1}', "dequeue() returns the job's payload");
 is(sql("SELECT jobq.complete($id, $token)"), 't', 'complete() succeeds');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('smoke')}), '0', 'a completed job is not delivered again');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('smoke')}),
+	'0', 'a completed job is not delivered again');
 verify_ok($node);
 
 # The extension survives a server crash, and can be dropped cleanly.

@@ -71,7 +71,8 @@ subtest 'background processes recover from being killed or terminated' => sub {
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '1500 ms')});
 	my $pid = running_scheduler();
 	sql("SELECT pg_terminate_backend($pid, 50000)");
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
+	becomes(
+		"SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
 		'a terminated scheduler restarts and promotes a due job');
 	isnt(scheduler_pid(), $pid, 'the restarted scheduler has a new PID');
 
@@ -144,7 +145,8 @@ subtest 'running out of background worker slots' => sub {
 		},
 		'the job becomes dead when its last lease expires');
 	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'there is exactly one dead job');
-	is(scalar(log_lines(0, qr/out of background worker slots/)), 1, 'the worker slot warning is logged only once');
+	is(scalar(log_lines(0, qr/out of background worker slots/)),
+		1, 'the worker slot warning is logged only once');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
 		'0', 'no scheduler is running');
 	verify_ok($node);
@@ -232,7 +234,8 @@ subtest 'dropping, recreating and copying databases and the extension' => sub {
 	sql(q{SELECT jobq.create_queue('q')}, 'db1');
 	promotes_ok('db1', 'a scheduler runs in the recreated database');
 	promotes_ok('postgres', 'the scheduler still runs in database postgres');
-	is(sql(q{SELECT count(*) FROM jobq_internal.job}, 'db1'), '0', 'the recreated database has no leftover jobs');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job}, 'db1'),
+		'0', 'the recreated database has no leftover jobs');
 	# Dropping the extension frees the database's slot even if no scheduler is running.
 	leaves_ok('db1', 'the scheduler in db1 exits');
 	sql('DROP EXTENSION jobq', 'db1');
@@ -263,13 +266,15 @@ subtest 'dropping, recreating and copying databases and the extension' => sub {
 	becomes(sub { scalar log_lines($offset, qr/cannot run in database "copy"/) },
 		'the unadopted copy is reported in the log');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy') for 1 .. 3;
-	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'an unadopted copy promotes no jobs');
+	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'),
+		$before, 'an unadopted copy promotes no jobs');
 	sql(q{SELECT jobq.adopt()}, 'copy');
 	becomes(
 		q{SELECT count(*) = 0 FROM jobq_internal.delayed},
 		'the copy promotes jobs after adopt()',
 		db => 'copy');
-	is(scalar(log_lines($offset, qr/cannot run in database "copy"/)), 1, 'the unadopted copy is logged only once');
+	is(scalar(log_lines($offset, qr/cannot run in database "copy"/)),
+		1, 'the unadopted copy is logged only once');
 	verify_ok($node, 'verify() passes in the copy', 'copy');
 	verify_ok($node, 'verify() passes in the original');
 	is(join("\n", log_lines(0, qr/jobq maintenance/)), '', 'no maintenance task failed');
@@ -366,9 +371,12 @@ subtest 'toggling jobq.enabled' => sub {
 		q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms')
 			FROM jobq_internal.delayed}
 	);
-	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}), '1', 'no job is promoted while jobq is disabled');
+	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}),
+		'1', 'no job is promoted while jobq is disabled');
 	configure('jobq.enabled = on');
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed}, 'the overdue job is promoted when jobq is re-enabled');
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.delayed},
+		'the overdue job is promoted when jobq is re-enabled');
 	$node->stop;
 	server_alive_ok($node);
 };
@@ -384,11 +392,14 @@ subtest 'more queues than jobq.max_queues' => sub {
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs are promoted in all queues');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}), '2,2,2,2', 'ready counts are correct in all queues');
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq.queues}),
+		'2,2,2,2', 'ready counts are correct in all queues');
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"),
 		'2', "jobs can be claimed from queue $_")
 	  for 1 .. 4;
-	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'expired leases are reclaimed in all queues');
+	becomes(
+		q{SELECT count(*) = 8 FROM jobq_internal.ready},
+		'expired leases are reclaimed in all queues');
 
 	sql(q{SELECT jobq.create_queue('brief', keep_completed => '0')});
 	my $id = sql(q{SELECT jobq.enqueue('brief')});

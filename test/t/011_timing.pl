@@ -78,7 +78,8 @@ subtest 'many jobs become due at once' => sub {
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('many',
 		(SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 hour')}
 	);
-	is(sql(q{SELECT delayed FROM jobq.queues WHERE delayed > 0}), '3000', 'all jobs are counted as delayed');
+	is(sql(q{SELECT delayed FROM jobq.queues WHERE delayed > 0}),
+		'3000', 'all jobs are counted as delayed');
 	advance_clock('1 hour');
 	becomes(
 		q{SELECT ready = 3000 AND delayed = 0
@@ -91,10 +92,13 @@ subtest 'many jobs become due at once' => sub {
 				WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'many')) x}),
 		't',
 		'jobs with the same run_at are promoted in ID order');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('many', 3000)}), '3000', 'all promoted jobs can be claimed');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('many', 3000)}),
+		'3000', 'all promoted jobs can be claimed');
 	sql(q{SELECT jobq.enqueue('many', delay => '300 ms', priority => g) FROM generate_series(1, 20) g}
 	);
-	becomes(q{SELECT count(*) = 20 FROM jobq_internal.ready}, 'delayed jobs of all priorities become ready');
+	becomes(
+		q{SELECT count(*) = 20 FROM jobq_internal.ready},
+		'delayed jobs of all priorities become ready');
 	is( sql(q{SELECT string_agg(priority::text, ',' ORDER BY ord)
 			FROM (SELECT priority, row_number() OVER () AS ord FROM jobq.dequeue('many', 20)) x}
 		),
@@ -176,10 +180,13 @@ subtest 'a lease that cannot be reclaimed does not block other maintenance' => s
 		'due jobs are promoted despite the broken leases');
 	is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '100', 'the broken leases remain');
 	my @errors = grep { /duplicate key/ } split /\n/, slurp_file($node->logfile, $offset);
-	cmp_ok(scalar(@errors), '<=', 250, 'the scheduler does not retry broken leases in a tight loop');
+	cmp_ok(scalar(@errors), '<=', 250,
+		'the scheduler does not retry broken leases in a tight loop');
 	sql(q{DELETE FROM jobq_internal.dead_letter WHERE reason = 'rejected'});
 	advance_clock('1 hour');    # skip the scheduler's backoff for the broken leases
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.lease}, 'broken leases are reclaimed once they are repaired');
+	becomes(
+		q{SELECT count(*) = 0 FROM jobq_internal.lease},
+		'broken leases are reclaimed once they are repaired');
 	sql(q{SELECT jobq.purge_queue('q'); SELECT jobq.drop_queue('poison', force => true)});
 };
 
@@ -194,7 +201,8 @@ subtest 'rolled-back claims' => sub {
 			'0', 'a rolled-back claim does not count as an attempt');
 	}
 	sql(q{BEGIN; SELECT job_id FROM jobq.dequeue('back'); ROLLBACK});
-	becomes("SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE job_id = $id AND attempt = 1)",
+	becomes(
+		"SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE job_id = $id AND attempt = 1)",
 		'the third consecutive rollback counts as an attempt and starts a backoff');
 	is( sql("SELECT error FROM jobq_internal.failure WHERE job_id = $id"),
 		'claim rolled back 3 times in a row',
@@ -224,7 +232,8 @@ subtest 'counters after a crash' => sub {
 	$node->stop('immediate');
 	$node->start;
 	is(sql($counts), '2|3|2|1', 'counts are correct immediately after the crash');
-	becomes(q{SELECT bool_and(exact) FROM jobq.queues}, 'the counters become exact after the crash');
+	becomes(q{SELECT bool_and(exact) FROM jobq.queues},
+		'the counters become exact after the crash');
 	is(sql($counts), '2|3|2|1', 'counts are correct after the recount');
 	# The crash reset the test clock, so move it past the jobs' creation times for this transaction.
 	is( sql(q{BEGIN;
@@ -266,8 +275,10 @@ subtest 'prepared transactions' => sub {
 	);
 	# Move the cursor past the prepared job's position.
 	sql(q{SELECT jobq.enqueue('two_phase')});
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}), '1', 'a prepared job does not block a later job');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}), '0', 'a prepared job cannot be claimed before its commit');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}),
+		'1', 'a prepared job does not block a later job');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}),
+		'0', 'a prepared job cannot be claimed before its commit');
 	sql(q{COMMIT PREPARED 'jobs'});
 	my $got = 0;
 	becomes(
@@ -321,7 +332,8 @@ subtest 'history and dead letters are trimmed' => sub {
 	sql(q{SELECT jobq.enqueue('kept', delay => '10 ms')});
 	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history_$old)",
 		'an expired history table is emptied');
-	is(sql("SELECT pg_relation_size('jobq_internal.history_$old')"), '0', 'the emptied history table uses no disk space');
+	is(sql("SELECT pg_relation_size('jobq_internal.history_$old')"),
+		'0', 'the emptied history table uses no disk space');
 	becomes(
 		q{SELECT count(*) = 5 FROM jobq_internal.history_far},
 		'only expired rows are deleted from history_far');
@@ -399,7 +411,8 @@ subtest 'a dead letter that blocks its group is not trimmed' => sub {
 	$pass->();
 	becomes("SELECT ($dead) = '1'", 'only the ungrouped dead job is trimmed');
 	sql(q{SELECT jobq.unblock_group('d', 'g')});
-	is(sql(q{SELECT payload, attempt FROM jobq.dequeue('d')}), '1|1', 'the blocking dead job can still be retried');
+	is(sql(q{SELECT payload, attempt FROM jobq.dequeue('d')}),
+		'1|1', 'the blocking dead job can still be retried');
 	is( sql(q{SELECT jobq.fail(j.id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) j (id)
 			WHERE l.group_id > 0
 				AND l.queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'd')}

@@ -75,7 +75,8 @@ subtest 'CALL wait holds no locks or snapshots' => sub {
 		't|', 'the waiter does not block other sessions');
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	answers('q', 'a committed enqueue wakes the waiter');
-	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job can be claimed after the wakeup');
+	is(sql(q{SELECT payload FROM jobq.dequeue('q')}),
+		'1', 'the job can be claimed after the wakeup');
 };
 
 subtest 'waiters wake only on commit' => sub {
@@ -177,7 +178,8 @@ subtest 'several waiters' => sub {
 			WHERE pid IN ($pids) AND wait_event_type = 'Extension'"
 	);
 	sql(q{SELECT jobq.enqueue_many('q', '[21, 22, 23, 24]')});
-	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each of four waiters gets a job from one bulk enqueue');
+	is(join(' ', sort map { $_->result } @waiters),
+		'21 22 23 24', 'each of four waiters gets a job from one bulk enqueue');
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	poll_until(
 		'all waiters are asleep',
@@ -188,8 +190,8 @@ subtest 'several waiters' => sub {
 	{
 		sql("SELECT jobq.enqueue('q', '$n')");
 	}
-	is(join(' ', sort map { $_->result } @waiters), '31 32 33 34',
-		'each of four waiters gets a job from separate enqueues');
+	is(join(' ', sort map { $_->result } @waiters),
+		'31 32 33 34', 'each of four waiters gets a job from separate enqueues');
 	$_->close for @waiters;
 };
 
@@ -213,7 +215,8 @@ subtest 'a disconnected client gets no job' => sub {
 		is( $waiter->result,
 			$ready{$wait} // '35 in attempt 1',
 			"$name: the wakeup is passed on to a connected waiter");
-		is(sql($dequeue), '35 in attempt 1', 'the job can be claimed after the wakeup') if $ready{$wait};
+		is(sql($dequeue), '35 in attempt 1', 'the job can be claimed after the wakeup')
+		  if $ready{$wait};
 		poll_until('the disconnected sessions exit',
 			"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
@@ -259,10 +262,13 @@ subtest 'a waiter wakes only for groups that match its filter' => sub {
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# CALL wait does not count as a claim, so this check applies only to dequeue().
-		cmp_ok(sql($claims) - $before, '<', 100, 'big groups do not keep waking the small-group worker') if $name eq 'dequeue';
+		cmp_ok(sql($claims) - $before,
+			'<', 100, 'big groups do not keep waking the small-group worker')
+		  if $name eq 'dequeue';
 		ok(!$waiter->finished, 'the small-group worker is still waiting');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
-		answers($name eq 'dequeue' ? 'small' : 'sizes', "$name: a job in a small group wakes the small-group worker");
+		answers($name eq 'dequeue' ? 'small' : 'sizes',
+			"$name: a job in a small group wakes the small-group worker");
 		sql(q{SELECT jobq.purge_queue('sizes');
 			SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)}
 		);
@@ -310,7 +316,8 @@ subtest 'many sessions wait on overlapping queue lists' => sub {
 	$_->close for @waiters;
 	is( sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"
 		),
-		'12', 'all queues can be dropped after the waits');
+		'12',
+		'all queues can be dropped after the waits');
 };
 
 subtest 'a wait can be interrupted promptly' => sub {
@@ -342,8 +349,7 @@ subtest 'a wait can be interrupted promptly' => sub {
 	wait_with($call);
 	sql(q{SELECT jobq.rename_queue('q', 'q2')});
 	sql(q{SELECT jobq.enqueue('q2', '42')});
-	is($waiter->result, '',
-		'renaming a queue interrupts a wait on its old name');
+	is($waiter->result, '', 'renaming a queue interrupts a wait on its old name');
 	is($waiter->sqlstate, '42501', 'waiting on a renamed queue raises an error');
 	$waiter->query('RESET ROLE');
 	sql(q{SELECT jobq.rename_queue('q2', 'q'); SELECT jobq.dequeue('q')});
@@ -399,7 +405,8 @@ subtest 'waiters respect the suspect quota' => sub {
 	my $begin = Time::HiRes::time();
 	my @reported = map { $other->query(q{CALL jobq.wait('{s}', '1 hour')}) } 1 .. 10;
 	is_deeply(\@reported, [ ('s') x 10 ], 'CALL wait reports a queue that has only suspects');
-	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.5, 'a worker without capacity for suspects does not spin');
+	cmp_ok(Time::HiRes::time() - $begin,
+		'>=', 0.5, 'a worker without capacity for suspects does not spin');
 
 	# Each job has crashed three times, so it uses a worker's whole suspect quota. Worker "full"
 	# waits first, which puts it first in line for a wakeup.

@@ -47,20 +47,23 @@ set_clock('0');
 # The earlier dead job no longer counts, so the alert fires after four new ones rather than two.
 die_together(2);
 die_together(2);
-becomes(q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'},
+becomes(
+	q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'},
 	'the dead-job alert fires after the clock is set back');
 is(sql(q{SELECT string_agg(count::text, ' ') FROM jobq.events() WHERE event = 'dead_alert'}),
 	'4', 'the alert counts only jobs that failed after the clock change');
 
 my $id = sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
-becomes("SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id",
+becomes(
+	"SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id",
 	'a job delayed after the clock change becomes due');
 like($waiter->result, qr/^\d$/, 'setting the clock back does not prolong a wait');
 $waiter->close;
 
 my $job = sql(q{SELECT jobq.enqueue('q', '"short"', priority => 1)});
 sql(q{SELECT count(*) FROM jobq.dequeue('q', lease => '300 ms')});
-becomes("SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
+becomes(
+	"SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
 	'a lease acquired after the clock change expires');
 
 is( sql(qq{SELECT lease_expires_at < clock_timestamp() + interval '1 h 10 min'
@@ -71,7 +74,8 @@ is( sql(qq{SELECT lease_expires_at < clock_timestamp() + interval '1 h 10 min'
 is(sql("SELECT jobq.complete($held, $token)"), 't', "an existing lease's token is still valid");
 
 set_clock('2h');
-becomes(q{SELECT count(*) = 0 FROM jobq.jobs WHERE state IN ('delayed', 'active')},
+becomes(
+	q{SELECT count(*) = 0 FROM jobq.jobs WHERE state IN ('delayed', 'active')},
 	'setting the clock forward makes delays and leases expire immediately');
 verify_ok($node);
 
@@ -90,7 +94,8 @@ sql(q{SELECT jobq.enqueue('q');
 my $migration = JobqSession->new($node);
 $migration->query('BEGIN; LOCK TABLE jobq_internal.group_rate');
 set_clock('3h');
-becomes(q{SELECT count(*) = 0 FROM jobq.dead_letters},
+becomes(
+	q{SELECT count(*) = 0 FROM jobq.dead_letters},
 	'a long-running scheduler deletes an old dead job');
 $migration->query('COMMIT');
 verify_ok($node);

@@ -61,7 +61,8 @@ subtest 'an expired lease is reclaimed even if it is updated between the scan an
 			  . ($function eq 'progress' ? ", '1'" : $function eq 'extend' ? ", '1 s'" : '')
 			  . ')');
 		unlock('lease-expired');
-		becomes('SELECT count(*) = 0 FROM jobq_internal.lease', "$function: the lease is reclaimed");
+		becomes('SELECT count(*) = 0 FROM jobq_internal.lease',
+			"$function: the lease is reclaimed");
 		is(sql("SELECT state || ' ' || attempt FROM jobq.job($first)"),
 			$first{$function}, "$function: the updated job has the expected state");
 		is( sql("SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.job($second)"),
@@ -111,7 +112,8 @@ subtest 'more rolled-back claims than can be tracked' => sub {
 		poll_until("$how: jobs below the limit are drained", sub { return !$take->(); });
 		cmp_ok($done, '<', $jobs, "$how: jobs at the rollback limit are skipped");
 		unlock('claim-rolled-back');
-		poll_until("$how: the remaining jobs are drained", sub { $take->(); return $done >= $jobs; });
+		poll_until("$how: the remaining jobs are drained",
+			sub { $take->(); return $done >= $jobs; });
 		is($done, $jobs, "$how: every job is eventually delivered");
 		cmp_ok($again, '>', 0, "$how: some jobs were charged an attempt");
 		is( sql("SELECT ready || ' ' || delayed || ' ' || active
@@ -314,15 +316,15 @@ subtest 'short-lived queues do not leak slots' => sub {
 			WHERE q.name = 'other'},
 		'a recount finishes while another queue is being created');
 	$session->query('COMMIT');
-	becomes(
-		q{SELECT count(*) = 2 FROM jobq_internal.ready},
+	becomes(q{SELECT count(*) = 2 FROM jobq_internal.ready},
 		'a delayed job is promoted in a queue that the recount missed');
 	is( sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text)
 			FROM jobq.dequeue('late', 10)}
 		),
 		'1 2',
 		'jobs can be claimed from a queue that the recount missed');
-	becomes(q{SELECT exact AND active = 2 FROM jobq.queues WHERE queue = 'late'},
+	becomes(
+		q{SELECT exact AND active = 2 FROM jobq.queues WHERE queue = 'late'},
 		'counts become exact in a queue that the recount missed');
 	$session->close;
 	verify_ok($node);
@@ -376,10 +378,13 @@ subtest 'due jobs are claimed in priority order without a scheduler' => sub {
 
 	$fresh->(1);
 	$make->();
-	is($take->(1), $_, "single claims follow priority order: $_") for 'due 1', 'ready 3', 'due 5', 'ready 7';
+	is($take->(1), $_, "single claims follow priority order: $_")
+	  for 'due 1', 'ready 3', 'due 5', 'ready 7';
 	$fresh->(2);
 	$make->();
-	is($take->(3), 'due 1, ready 3, due 5', 'a multi-job claim merges due and ready jobs by priority');
+	is( $take->(3),
+		'due 1, ready 3, due 5',
+		'a multi-job claim merges due and ready jobs by priority');
 	is($take->(3), 'ready 7', 'the lowest-priority job is claimed last');
 
 	$fresh->(3);

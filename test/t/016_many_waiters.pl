@@ -21,8 +21,7 @@ my ($out, $err);
 my $ok = IPC::Run::run([ python(), 'test/lib/waiters.py', $waiters ], '>', \$out, '2>', \$err);
 ok($ok, 'every job is delivered to a waiting session') or diag($out . $err);
 my ($idle) = $out =~ /^idle: ([\d.]+)/m;
-cmp_ok($idle // 'NaN',
-	'<', 0.2, 'idle waiters use less than 0.2 s of CPU time in 5 seconds');
+cmp_ok($idle // 'NaN', '<', 0.2, 'idle waiters use less than 0.2 s of CPU time in 5 seconds');
 verify_ok($node);
 $node->stop;
 done_testing();

@@ -29,7 +29,8 @@ sub busy
 	my ($db) = @_;
 	my $processes = "FROM pg_stat_activity WHERE datname = '$db'
 		AND (backend_type = 'jobq scheduler' OR backend_type = 'jobq executor' AND wait_event = 'PgSleep')";
-	becomes("SELECT count(*) = 2 $processes", "a scheduler and a handler are running in database $db");
+	becomes("SELECT count(*) = 2 $processes",
+		"a scheduler and a handler are running in database $db");
 	return sql("SELECT array_agg(pid ORDER BY pid) $processes");
 }
 
@@ -51,22 +52,26 @@ subtest "failed commands leave jobq's processes running" => sub {
 		$dev->query('ROLLBACK');
 	}
 	my $client = JobqSession->new($node, db => 'app');
-	is($dev->state('DROP DATABASE app'), '55006', 'DROP DATABASE fails while a client is connected');
+	is($dev->state('DROP DATABASE app'), '55006',
+		'DROP DATABASE fails while a client is connected');
 	$client->close;
 	is(busy('app'), $before, 'no failed command terminated a jobq process');
 };
 
 subtest 'copying, renaming and moving a busy database' => sub {
-	is($dev->state('CREATE DATABASE copy TEMPLATE app'), '00000', 'a busy database can be used as a template');
+	is($dev->state('CREATE DATABASE copy TEMPLATE app'),
+		'00000', 'a busy database can be used as a template');
 	is(sql(q{SELECT state, attempt FROM jobq.jobs WHERE queue = 'slow'}, 'copy'),
 		'ready|0', 'the running job is released before the database is copied');
 	busy('app');
-	is($dev->state('ALTER DATABASE app SET TABLESPACE other'), '00000', 'a busy database can be moved to another tablespace');
+	is($dev->state('ALTER DATABASE app SET TABLESPACE other'),
+		'00000', 'a busy database can be moved to another tablespace');
 	busy('app');
 	is($dev->state('BEGIN; ALTER DATABASE app RENAME TO never; ROLLBACK'),
 		'00000', 'renaming a busy database can be rolled back');
 	busy('app');
-	is($dev->state('ALTER DATABASE app RENAME TO renamed'), '00000', 'a busy database can be renamed');
+	is($dev->state('ALTER DATABASE app RENAME TO renamed'),
+		'00000', 'a busy database can be renamed');
 	busy('renamed');
 	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'),
 		'1', 'the interruptions do not count as attempts');

@@ -159,7 +159,8 @@ subtest 'executors share the timer' => sub {
 	my @before = $totals->();
 	poll_until('more jobs start', started($before[1] + 10));
 	my @after = $totals->();
-	cmp_ok(($after[0] - $before[0]) / ($after[1] - $before[1]), '<', 25, 'executors wake fewer than 25 times per job');
+	cmp_ok(($after[0] - $before[0]) / ($after[1] - $before[1]),
+		'<', 25, 'executors wake fewer than 25 times per job');
 	sql("SELECT jobq.pause_queue('$queue'); SELECT jobq.purge_queue('$queue')");
 };
 
@@ -180,7 +181,8 @@ subtest 'the rate limit frees up between a failed claim and the sleep' => sub {
 		$session->query(q{SET jobq.debug_point = 'wait-checked'});
 		block_rate(1);
 		$session->send($statement->());
-		poll_until('the waiter has checked for jobs', sub { $session->finished || sql($state) eq 'advisory' });
+		poll_until('the waiter has checked for jobs',
+			sub { $session->finished || sql($state) eq 'advisory' });
 		$until_rate_opens->();
 		$locker->query('SELECT pg_advisory_unlock_all()');
 		is($session->result(limit => 50), $queue, $statement->());

@@ -112,7 +112,8 @@ verify_ok($node, 'verify() passes after the crash');
 # Active jobs keep their leases and tokens.
 is(sql('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 91'),
 	't', 'complete() accepts a token from before the crash');
-is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 92'), 'ok', 'extend() accepts a token from before the crash');
+is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 92'),
+	'ok', 'extend() accepts a token from before the crash');
 is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 101'),
 	'cancel', 'a cancellation request survives the crash');
 is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 50'))[0],
@@ -152,8 +153,7 @@ for my $round (1 .. 4)
 			SELECT min(id), max(id)
 				FROM (SELECT jobq.enqueue('still') AS id FROM generate_series(1, 300)) ids}
 	);
-	cmp_ok($first, '>', $highest_id,
-		"round $round: IDs from a crashed transaction are not reused");
+	cmp_ok($first, '>', $highest_id, "round $round: IDs from a crashed transaction are not reused");
 	$highest_id = $last;
 	crash();
 }
@@ -181,8 +181,7 @@ for my $round (1 .. 20)
 		is((sqlstate_of($node, "SELECT jobq.complete($got, $token)"))[0],
 			'JQ001', "round $round: the lost lease's token is rejected");
 		($got, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('async')});
-		cmp_ok($token, '>', $highest_token,
-			"round $round: the next token exceeds the lost token");
+		cmp_ok($token, '>', $highest_token, "round $round: the next token exceeds the lost token");
 		$highest_token = $token;
 	}
 	is(sql("SELECT jobq.complete($got, $token)"), 't', "round $round: the job can be completed");
@@ -235,7 +234,8 @@ counts_ok('after a killed dequeue');
 
 $s = JobqSession->new($node);
 $s->query('BEGIN');
-is($s->query("SELECT jobq.complete($first, $next_token)"), 't', 'the job is completed in an open transaction');
+is($s->query("SELECT jobq.complete($first, $next_token)"),
+	't', 'the job is completed in an open transaction');
 kill_backend($s);
 $kills++;
 is(sql("SELECT state FROM jobq.job($first)"),
@@ -249,7 +249,8 @@ kill_backend($s);
 $kills++;
 is(sql("SELECT jobq.complete($first, $next_token)"),
 	't', 'a killed complete_and_dequeue() leaves the token valid');
-is(sql(q{SELECT job_id FROM jobq.dequeue('kill')}), $second, 'a killed complete_and_dequeue() leaves the next job ready');
+is(sql(q{SELECT job_id FROM jobq.dequeue('kill')}),
+	$second, 'a killed complete_and_dequeue() leaves the next job ready');
 counts_ok('after killing backends');
 verify_ok($node, 'verify() passes after killing backends');
 $highest_token = sql('SELECT max(token) FROM jobq_internal.lease');

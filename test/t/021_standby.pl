@@ -93,7 +93,9 @@ for (@calls)
 	my ($name, $call) = @$_;
 	$call =~ s/'q'\)$/'q', wait => '1 hour')/ if $name =~ /dequeue$/;
 	$call =~ s/\)$/, '1 hour')/ if $name eq 'wait';
-	is($reader->state($call), $reads{$name} ? '00000' : '25006', "$name() runs on a standby only if it is read-only");
+	is( $reader->state($call),
+		$reads{$name} ? '00000' : '25006',
+		"$name() runs on a standby only if it is read-only");
 }
 $reader->close;
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($id)"),
@@ -147,7 +149,8 @@ my $given = $first->safe_psql(
 );
 $first->stop('immediate');
 
-is($second->safe_psql('postgres', $processes), '0', 'no jobq process starts on the standby when the primary fails');
+is($second->safe_psql('postgres', $processes),
+	'0', 'no jobq process starts on the standby when the primary fails');
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($due)"),
 	'delayed', 'the due job stays delayed on the standby')
   if $seen;
@@ -175,7 +178,8 @@ cmp_ok($next_id, '<', 2**45, 'IDs still fit in 45 bits after promotion');
 my ($job, $new) = split /\|/, $session->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
 ok($job, 'a session opened before promotion can claim a job');
 cmp_ok($new, '>', $highest, 'new tokens exceed the tokens that the standby never saw');
-is($session->query("SELECT jobq.complete($job, $new)"), 't', 'a session opened before promotion can complete a job');
+is($session->query("SELECT jobq.complete($job, $new)"),
+	't', 'a session opened before promotion can complete a job');
 $session->close;
 is($second->safe_psql('postgres', "SELECT jobq.complete($id, $token)"),
 	't', 'a replicated lease is valid after promotion');
@@ -267,10 +271,14 @@ $session = JobqSession->new($copy);
 is($session->query('SHOW jobq.enabled'), 'off', 'a session is opened while jobq is disabled');
 $copy->append_conf('postgresql.conf', "jobq.enabled = on\n");
 $copy->reload;
-poll_until('the job is promoted once jobq is enabled', "SELECT state = 'ready' FROM jobq.job($later)", node => $copy);
+poll_until(
+	'the job is promoted once jobq is enabled',
+	"SELECT state = 'ready' FROM jobq.job($later)",
+	node => $copy);
 poll_until('the existing session sees the new setting',
 	sub { return $session->query('SHOW jobq.enabled') eq 'on'; });
-like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}), qr/^1$/, 'an existing session can claim a job once jobq is enabled');
+like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}),
+	qr/^1$/, 'an existing session can claim a job once jobq is enabled');
 
 # Disable jobq again while the scheduler is running and a session is waiting.
 my $waiter = JobqSession->new($copy);

@@ -111,7 +111,9 @@ src(q{SELECT count(*) FROM jobq.dequeue('crashing', 2, worker => 'dies'); SELECT
 src(q{SELECT count(*) FROM jobq.dequeue('crashing', worker => 'w')});
 my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state)
 	FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
-is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'setup created jobs in every state');
+is( src($states),
+	'active=40 completed=10 dead=5 delayed=13 ready=38',
+	'setup created jobs in every state');
 verify_ok($node, 'verify() passes in the original', 'src');
 my $before = src($picture);
 my $token = src('SELECT max(token) FROM claimed');
@@ -123,8 +125,7 @@ run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
 run_ok('pg_dump in plain format', $node, $pg_dump, '-f', "$dir/plain", 'src');
 run_ok('pg_dump --extension',
 	$node, $pg_dump, '--schema=jobq', '--extension=jobq', '-f', "$dir/extension", 'src');
-like(slurp_file("$dir/extension"), qr/"of a producer"/,
-	'pg_dump --extension includes the jobs');
+like(slurp_file("$dir/extension"), qr/"of a producer"/, 'pg_dump --extension includes the jobs');
 run_ok('pg_dump --schema-only', $node, $pg_dump, '--schema-only', '-f', "$dir/schema", 'src');
 my $plain = slurp_file("$dir/plain");
 unlike($plain, qr/^COPY jobq_internal\.identity/m, 'the identity table is not dumped');
@@ -279,8 +280,8 @@ check_copy('template', $node, 'clone');
 
 # The original is unaffected by the copies.
 is(src($picture), $before, 'the original is untouched');
-is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'), 't',
-	"the original's leases are still valid");
+is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'),
+	't', "the original's leases are still valid");
 sql_when_free('ALTER DATABASE .. RENAME', 'ALTER DATABASE src RENAME TO renamed');
 for (1 .. 3)
 {
@@ -302,7 +303,8 @@ command_ok(
 	'a schema-only dump can be restored');
 is(sql('SELECT count(*) FROM jobq.queues', 'bare'), '0', 'a schema-only restore has no queues');
 sql(q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q')}, 'bare');
-like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'), qr/^\d+$/, 'a schema-only restore runs jobs without adopt()');
+like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'),
+	qr/^\d+$/, 'a schema-only restore runs jobs without adopt()');
 verify_ok($node, 'verify() passes after a schema-only restore', 'bare');
 
 # A restore loads one table at a time. No job may be lost, whatever the order. Between steps, we
@@ -350,7 +352,8 @@ for my $db (sort keys %pieces)
 {
 	sql("CREATE DATABASE $db", 'postgres');
 	$oid{$db} = sql("SELECT oid FROM pg_database WHERE datname = '$db'", 'postgres');
-	run_ok("$db: restore the schema", $node, $pg_restore, '--section=pre-data', '-d', $db, "$dir/custom");
+	run_ok("$db: restore the schema",
+		$node, $pg_restore, '--section=pre-data', '-d', $db, "$dir/custom");
 }
 for my $step (0 .. 3)
 {
@@ -386,10 +389,11 @@ for my $step (0 .. 3)
 for my $db (sort keys %pieces)
 {
 	run_ok(
-		"$db: restore the remaining tables",
-		$node, $pg_restore, '--data-only', '-n', 'jobq_internal',
-		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences),
-		'-d', $db, "$dir/custom");
+		"$db: restore the remaining tables", $node,
+		$pg_restore, '--data-only',
+		'-n', 'jobq_internal',
+		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences), '-d',
+		$db, "$dir/custom");
 	is( sql($states, $db),
 		'active=40 completed=10 dead=5 delayed=13 ready=38',
 		"$db: no job is lost in a piecemeal restore");

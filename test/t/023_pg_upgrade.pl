@@ -98,7 +98,9 @@ old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1
 );
 my $groups = q{SELECT string_agg(concat_ws(' ', group_key, state, jobs), ', ' ORDER BY group_key)
 	FROM jobq.groups WHERE queue = 'orders'};
-is(old($groups), 'a leased 3, b blocked 1, c blocked 1', 'setup created leased, blocked and paused groups');
+is( old($groups),
+	'a leased 3, b blocked 1, c blocked 1',
+	'setup created leased, blocked and paused groups');
 
 # Jobs that are waiting for other jobs, for a batch, and for signals.
 old(q{SELECT jobq.create_queue('chain')});
@@ -151,7 +153,9 @@ poll_until(
 	node => $old);
 disable($old);
 my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.jobs};
-is(old($states), 'active completed dead delayed pending ready suspended', 'setup created jobs in every state');
+is( old($states),
+	'active completed dead delayed pending ready suspended',
+	'setup created jobs in every state');
 # Build a query that returns every row of every table, and all sequence values.
 my $rows = old(
 	q{
@@ -216,8 +220,8 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'),
 		'1', "$name: the timeline is reset to 1");
 	my %after = map { $_ => 1 } split /\n/, $sql->($rows);
-	is(join("\n", grep { !delete $after{$_} } split /\n/, $before), '',
-		"$name: every row is preserved");
+	is(join("\n", grep { !delete $after{$_} } split /\n/, $before),
+		'', "$name: every row is preserved");
 	is(join("\n", keys %after), '', "$name: no rows are added");
 	verify_ok($new, "$name: verify() passes after the upgrade");
 
@@ -250,10 +254,12 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->("SELECT jobq.fence('disk', $new_token)"),
 		'', "$name: a new token passes an existing fence");
 	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: IDs keep increasing");
-	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: a newly claimed job can be completed");
+	is($sql->("SELECT jobq.complete($job, $new_token)"),
+		't', "$name: a newly claimed job can be completed");
 	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead jobs can be redriven");
 
-	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: group states are preserved");
+	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1',
+		"$name: group states are preserved");
 	is($completed->('first of its group'), 't', "$name: a group lease is still valid");
 	$sql->(q{SELECT jobq.unblock_group('orders', 'b'); SELECT jobq.resume_group('orders', 'c')});
 	my $next = q{SELECT string_agg(p, ' ' ORDER BY p)
@@ -279,8 +285,10 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->($keys), $same, "$name: unique keys still deduplicate");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}),
 		'0', "$name: an existing lease counts against the concurrency limit");
-	is($completed->('the only one'), 't', "$name: the active job in the concurrency-limited queue can be completed");
-	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: completing a job frees concurrency capacity");
+	is($completed->('the only one'),
+		't', "$name: the active job in the concurrency-limited queue can be completed");
+	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}),
+		'1', "$name: completing a job frees concurrency capacity");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0],
 		'00000', "$name: a role keeps its queue privileges");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('q')}))[0],

@@ -93,7 +93,8 @@ $node->append_conf('postgresql.conf', "session_preload_libraries = ''\n");
 # Once the library is preloaded again, work resumes where it left off.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq'\n");
 $node->restart;
-is(sql("SELECT jobq.complete($id, $token)"), 't', 'a lease is still valid once jobq is preloaded again');
+is(sql("SELECT jobq.complete($id, $token)"),
+	't', 'a lease is still valid once jobq is preloaded again');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'verify() passes once jobq is preloaded again');
 
@@ -130,7 +131,8 @@ sql(q{UPDATE pg_extension SET extversion
 		= (SELECT default_version FROM pg_available_extensions WHERE name = 'jobq')
 	WHERE extname = 'jobq'}
 );
-is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 10)}), '3', 'jobs can be claimed once the versions match');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 10)}),
+	'3', 'jobs can be claimed once the versions match');
 sql(q{SELECT jobq.enqueue('q', delay => '50 ms')});
 poll_until('the scheduler runs once the versions match', q{SELECT ready = 1 FROM jobq.queues});
 poll_until('counters are exact again', 'SELECT bool_and(exact) FROM jobq.queues');
@@ -157,7 +159,8 @@ is( sql(q{SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'jobq%'
 		UNION ALL SELECT name FROM pg_file_settings WHERE name LIKE 'jobq.%'}),
 	'',
 	'uninstalling leaves no schemas, event triggers or settings');
-is((sqlstate_of($node, 'DROP ROLE web'))[0], '00000', 'a grantee can be dropped after uninstalling');
+is((sqlstate_of($node, 'DROP ROLE web'))[0], '00000',
+	'a grantee can be dropped after uninstalling');
 $node->stop;
 
 # Check the shared memory size that the manual gives for the default settings.

@@ -50,7 +50,9 @@ sub take_ok
 	sql("TRUNCATE claimed;
 		INSERT INTO claimed SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)"
 	);
-	is(sql('SELECT count(*) FROM claimed'), $expected // $n, "$what: the expected number of jobs is claimed");
+	is( sql('SELECT count(*) FROM claimed'),
+		$expected // $n,
+		"$what: the expected number of jobs is claimed");
 	is( sql(q{SELECT count(*) FROM claimed h LEFT JOIN sent s USING (job_id)
 			WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}
 		),
@@ -276,7 +278,8 @@ my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
 my $there = sub { $other->safe_psql('postgres', shift) };
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
-becomes('SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin',
+becomes(
+	'SELECT id_floor >> 32 = 2 AND token_floor >> 40 = 3 FROM jobq_internal.origin',
 	'the origin table records the current lower bounds for IDs and tokens');
 $there->(
 	'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text);
@@ -298,8 +301,10 @@ poll_until(
 	'the initial table sync finishes',
 	q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')},
 	node => $other);
-is($there->(q{SELECT count(*) FROM jobq_internal.job}), '20', 'jobs are replicated to the subscriber');
-is($there->('TABLE jobq_internal.identity'), $identity, "the publisher's identity is not replicated");
+is($there->(q{SELECT count(*) FROM jobq_internal.job}),
+	'20', 'jobs are replicated to the subscriber');
+is($there->('TABLE jobq_internal.identity'),
+	$identity, "the publisher's identity is not replicated");
 my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
 is($state, '55000', 'dequeue() fails on a subscriber');
 like($message, qr/HINT:.*adopt/s, 'the hint on a subscriber mentions adopt()');
@@ -343,10 +348,15 @@ is((sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')}))[0],
 	'55000', 'a database with extra identity and origin rows counts as a copy');
 $there->(q{UPDATE jobq_internal.identity SET db_oid = 0; SELECT jobq.adopt()});
 verify_ok($other, 'verify() passes on the subscriber after adopt()');
-cmp_ok($there->(q{SELECT jobq.enqueue('q')}), '>', $id, "the adopted subscriber's IDs exceed the publisher's");
-cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, "the adopted subscriber's tokens exceed the publisher's");
+cmp_ok($there->(q{SELECT jobq.enqueue('q')}),
+	'>', $id, "the adopted subscriber's IDs exceed the publisher's");
+cmp_ok($there->(q{SELECT min(token) FROM jobq.dequeue('q', 100)}),
+	'>', $token, "the adopted subscriber's tokens exceed the publisher's");
 $there->(q{SELECT jobq.create_queue('another')});
-poll_until('counters become exact on the subscriber', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
+poll_until(
+	'counters become exact on the subscriber',
+	'SELECT bool_and(exact) FROM jobq.queues',
+	node => $other);
 verify_ok($other, 'verify() passes on the subscriber after running jobs');
 
 # Subscribe with copy_data = false, as for a failback. The subscriber then never receives the origin
@@ -437,7 +447,8 @@ SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('flow'))
 SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) FROM jobq.dequeue('flow', 4)) x;
 });
 my $flow = start_pgbench('-c', 4, '-R', 200, '-f', "$dir/flow.sql");
-poll_until('jobs are being completed', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
+poll_until('jobs are being completed',
+	q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
 my $log_start = -s $node->logfile;
 my $completed = q{SELECT completed_total FROM jobq.queues WHERE queue = 'flow'};
 for my $round (1 .. 3)

@@ -87,10 +87,13 @@ is(sql("SELECT state FROM jobq.job($id)"),
 sql("BEGIN; SELECT jobq.complete($id, $token); PREPARE TRANSACTION 'complete'");
 $node->stop('immediate');
 $node->start;
-is(sql("SELECT state FROM jobq.job($id)"), 'active', 'a job with a prepared complete() is still active after a crash');
-is(sql("SELECT jobq.extend($id, $token)"), 'ok', 'extend() does not block on a prepared complete()');
+is(sql("SELECT state FROM jobq.job($id)"),
+	'active', 'a job with a prepared complete() is still active after a crash');
+is(sql("SELECT jobq.extend($id, $token)"), 'ok',
+	'extend() does not block on a prepared complete()');
 sql(q{COMMIT PREPARED 'complete'});
-is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'a prepared complete() can be committed after a crash');
+is(sql("SELECT state FROM jobq.job($id)"),
+	'completed', 'a prepared complete() can be committed after a crash');
 sql(q{SELECT jobq.enqueue('p')});
 is( (sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSACTION 'dequeue'}))
 	[0],
@@ -162,11 +165,13 @@ my $order = sql(
 is( $order,
 	join(' ', map { ($_, $_) } 1 .. 16) . ' 17',
 	'priority order holds with more priorities than cursors');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 100)}), '47', 'all jobs are delivered with more priorities than cursors');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 100)}),
+	'47', 'all jobs are delivered with more priorities than cursors');
 sql(q{SELECT jobq.enqueue('q', priority => 500)});
 is(scalar(drain('q')), 1, 'out of cursors: a job with a new priority is delivered');
 sql(q{SELECT jobq.enqueue('q', priority => 499)});
-is(sql(q{CALL jobq.wait('{q}', '1 hour')}), 'q', 'out of cursors: CALL wait sees a job with a new priority');
+is(sql(q{CALL jobq.wait('{q}', '1 hour')}),
+	'q', 'out of cursors: CALL wait sees a job with a new priority');
 is(scalar(drain('q')), 1, 'out of cursors: the job that CALL wait reported can be claimed');
 $locker->query(q{BEGIN; SELECT jobq.enqueue('q', priority => 498)});
 sql(q{SELECT jobq.enqueue('q', priority => 498)});
@@ -193,9 +198,11 @@ for my $round (1, 2)
 		is($job, $now, "$queue, round $round: the job is claimed");
 		my $soon = sql("SELECT jobq.enqueue('$queue', delay => '20 ms')");
 		is(sql("SELECT jobq.nack($job, $t)"), 'retry', "$queue: nack() schedules a retry");
-		is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, "$queue: CALL wait reports the queue");
+		is(sql("CALL jobq.wait('{$queue}', '1 hour')"),
+			$queue, "$queue: CALL wait reports the queue");
 		my @got;
-		poll_until("$queue: two jobs are delivered", sub { push @got, drain($queue); return @got >= 2; });
+		poll_until("$queue: two jobs are delivered",
+			sub { push @got, drain($queue); return @got >= 2; });
 		is( join(' ', sort @got),
 			join(' ', sort $now, $soon),
 			"$queue: the retried and delayed jobs are delivered");
@@ -207,7 +214,8 @@ is(sql(q{SELECT ready || ' ' || active FROM jobq.queues WHERE queue = 'many9'}),
 	'2 1', 'jobq.queues has counts for a queue without a slot');
 advance_clock('1 hour');
 my $seen = 0;
-poll_until('an expired lease is reclaimed in a queue without a slot',
+poll_until(
+	'an expired lease is reclaimed in a queue without a slot',
 	sub { $seen += drain('many9'); return $seen == 3; });
 my $waiter = JobqSession->new($node);
 $waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '1 hour')});
@@ -230,7 +238,9 @@ sql(q{SELECT jobq.alter_queue('many8', concurrency => 2, limit_name => 'api')});
 is(sql($take->('many8')), '0', 'a shared limit also applies to a queue without a slot');
 is($locker->query('ROLLBACK; BEGIN; ' . $take->('many8')),
 	'2', 'a queue without a slot can use freed capacity');
-is(sql($take->($_)), '0', "$_: an uncommitted claim on a queue without a slot counts against the shared limit") for qw(many1 many8);
+is(sql($take->($_)),
+	'0', "$_: an uncommitted claim on a queue without a slot counts against the shared limit")
+  for qw(many1 many8);
 sql(q{SELECT jobq.alter_queue('many8', limit_name => 'other')});
 is(sql($take->('many8')), '0', 'an uncommitted claim still counts after limit_name changes');
 verify_ok($node, 'verify() passes with more queues than slots');
@@ -250,13 +260,17 @@ sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('x'); SELECT jobq.enqueue(
 my ($state, $message) = sqlstate_of($node, 'CREATE EXTENSION jobq', 'three');
 is($state, '53400', 'exceeding max_databases raises an error');
 like($message, qr/HINT:.*jobq\.max_databases/s, 'the hint mentions jobq.max_databases');
-is(sql(q{SELECT count(*) FROM jobq.dequeue('x')}, 'two'), '1', 'databases within the limit keep working');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('x')}, 'two'),
+	'1', 'databases within the limit keep working');
 verify_ok($node, 'verify() passes in the second database', 'two');
 sql('DROP DATABASE two WITH (FORCE)');
 poll_until('dropping a database frees its slot',
 	sub { my ($rc) = $node->psql('three', 'CREATE EXTENSION jobq'); return $rc == 0; });
 sql(q{SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x', delay => '20 ms')}, 'three');
-poll_until('a scheduler runs in the third database', q{SELECT ready = 1 FROM jobq.queues}, db => 'three');
+poll_until(
+	'a scheduler runs in the third database',
+	q{SELECT ready = 1 FROM jobq.queues},
+	db => 'three');
 verify_ok($node, 'verify() passes in the third database', 'three');
 server_alive_ok($node);
 $node->stop;
@@ -448,7 +462,8 @@ subtest 'a ticket becomes claimable behind a running claim' => sub {
 		{
 			$behind = $early->query(q{SELECT jobq.enqueue('q')});
 			$early->query('BEGIN; SAVEPOINT a');
-			is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}), $behind, "$case: the first job is claimed");
+			is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}),
+				$behind, "$case: the first job is claimed");
 		}
 		sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 		$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});
@@ -507,10 +522,12 @@ subtest 'concurrent claims reserve ticket ranges' => sub {
 	$slow->result;
 	is($slow->sqlstate, '57014', 'the reserving claim is cancelled');
 	$holder->query('SELECT pg_advisory_unlock_all()');
-	is(sql($take->(1)) . ' ' . sql($take->(2)), '8 9 11', "jobs from a cancelled claim's range are delivered next");
+	is(sql($take->(1)) . ' ' . sql($take->(2)),
+		'8 9 11', "jobs from a cancelled claim's range are delivered next");
 
 	$stop_at->('claim-reserved', 2);
-	is(sql($take->(10)), '14 12 13', "a claim that needs more jobs steals from a stalled claim's range");
+	is(sql($take->(10)),
+		'14 12 13', "a claim that needs more jobs steals from a stalled claim's range");
 	is($go_on->(), '', 'the stalled claim gets no jobs');
 
 	sql($enqueue->(1, 3));

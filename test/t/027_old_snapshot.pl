@@ -134,7 +134,10 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 	{
 		# Allow for a page split or an extra FSM page. Scanning the dead tuples would cost hundreds
 		# of buffers.
-		cmp_ok($last{$_}, '<=', 1.5 * $first{$_} + 20, "$what: the cost of $_ does not grow with dead tuples");
+		cmp_ok(
+			$last{$_}, '<=',
+			1.5 * $first{$_} + 20,
+			"$what: the cost of $_ does not grow with dead tuples");
 	}
 	my $pages = sql(
 		q{SELECT sum(pg_relation_size(c.oid)) / 8192
@@ -187,8 +190,12 @@ $worker->query("SELECT $move FROM generate_series(1, 20) n");
 my $first = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
 $worker->query("DO \$\$BEGIN FOR n IN 1 .. 10000 LOOP PERFORM $move; COMMIT; END LOOP; END\$\$");
 my $last = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
-cmp_ok($last, '<=', 1.5 * $first + 20, "step() cost is stable over 10,000 replacements ($first, then $last buffers)");
-is($worker->query(qq{SELECT jobq.complete($crawl, $lease)}), 't', 'the job completes after many step replacements');
+cmp_ok(
+	$last, '<=',
+	1.5 * $first + 20,
+	"step() cost is stable over 10,000 replacements ($first, then $last buffers)");
+is($worker->query(qq{SELECT jobq.complete($crawl, $lease)}),
+	't', 'the job completes after many step replacements');
 $worker->close;
 $holder->query('ROLLBACK');
 
@@ -211,7 +218,8 @@ close_sessions();    # flush the session's buffer statistics now
 sub runs_and_buffers
 {
 	my ($runs) = @_;
-	poll_until("the schedule fires $runs times", "SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
+	poll_until("the schedule fires $runs times",
+		"SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
 	return split /\|/, sql(
 		q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run),
 				heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
@@ -220,7 +228,8 @@ sub runs_and_buffers
 }
 my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq_internal.schedule_run'));
 my ($all_runs, $after) = runs_and_buffers($runs + 5);
-cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'firing a schedule does not scan dead tuples');
+cmp_ok(($after - $before) / ($all_runs - $runs),
+	'<=', 150, 'firing a schedule does not scan dead tuples');
 $holder->query('ROLLBACK');
 sql(q{SELECT jobq.drop_queue('s', force => true);
 	ALTER TABLE jobq_internal.schedule RESET (autovacuum_enabled)}

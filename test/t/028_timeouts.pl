@@ -58,13 +58,15 @@ is($s->state($_), '0A000', "rejected at SERIALIZABLE: $_") for @waits, q{SELECT 
 $s->send(q{SELECT jobq.dequeue('q')});
 $s->result;
 like($s->errors, qr/HINT:.*READ COMMITTED/, 'the hint recommends READ COMMITTED');
-is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'rejected dequeues leave the job unchanged');
+is(sql("SELECT state || attempt FROM jobq.job($id)"),
+	'ready0', 'rejected dequeues leave the job unchanged');
 my $token =
   $s->query("BEGIN ISOLATION LEVEL READ COMMITTED; SELECT token FROM jobq.dequeue('q'); COMMIT");
 like($token, qr/^\d+$/, 'dequeue() works in an explicit READ COMMITTED transaction');
 is($s->state("SELECT * FROM jobq.complete_and_dequeue($id, $token, 'q')"),
 	'0A000', 'complete_and_dequeue() is rejected at SERIALIZABLE');
-is(sql("SELECT state FROM jobq.job($id)"), 'active', 'a rejected complete_and_dequeue() leaves the job active');
+is(sql("SELECT state FROM jobq.job($id)"),
+	'active', 'a rejected complete_and_dequeue() leaves the job active');
 is($s->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend() works at SERIALIZABLE');
 $s->query("SELECT jobq.progress($id, $token, '1')");
 is($s->query("SELECT jobq.fail($id, $token, 'x')"), 'retry', 'fail() works at SERIALIZABLE');
@@ -103,7 +105,8 @@ for my $wait (@waits)
 	ends_ok($hasty, '57014', "statement_timeout interrupts $wait");
 }
 # On a busy machine, even this statement can time out.
-poll_until('statement_timeout is disabled', sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
+poll_until('statement_timeout is disabled',
+	sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
 sql(q{SELECT jobq.enqueue('q')});
 is($hasty->query(q{CALL jobq.wait('{q}', '1 hour')}), 'q', 'CALL wait works after a timeout');
 is( $hasty->query(
@@ -133,7 +136,8 @@ $s->send(
 waits('the session is waiting in an exception block', $s);
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '00000', 'an exception block can catch a cancelled wait');
-is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'a job claimed in the aborted block is released');
+is(sql("SELECT state || attempt FROM jobq.job($id)"),
+	'ready0', 'a job claimed in the aborted block is released');
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')});
 
 # Cancel and terminate top-level waits.
@@ -227,10 +231,14 @@ $blocker->query("BEGIN; SELECT * FROM jobq_internal.lease WHERE token = $token F
 my $locker = JobqSession->new($node, user => 'locker');
 is($locker->state("SELECT jobq.complete($id, $token)"),
 	'55P03', 'complete() on a locked lease obeys lock_timeout');
-is($locker->state("SELECT jobq.fail($id, $token)"), '55P03', 'fail() on a locked lease obeys lock_timeout');
-is($locker->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend() does not block on a locked lease');
-is($locker->query(q{SELECT count(*) FROM jobq.dequeue('q')}), '0', 'dequeue() does not block on a locked lease');
-like($locker->query(q{SELECT jobq.enqueue('q')}), qr/^\d+$/, 'enqueue() does not block on a locked lease');
+is($locker->state("SELECT jobq.fail($id, $token)"),
+	'55P03', 'fail() on a locked lease obeys lock_timeout');
+is($locker->query("SELECT jobq.extend($id, $token)"),
+	'ok', 'extend() does not block on a locked lease');
+is($locker->query(q{SELECT count(*) FROM jobq.dequeue('q')}),
+	'0', 'dequeue() does not block on a locked lease');
+like($locker->query(q{SELECT jobq.enqueue('q')}),
+	qr/^\d+$/, 'enqueue() does not block on a locked lease');
 $blocker->query('ROLLBACK');
 is($locker->query("SELECT jobq.complete($id, $token)"),
 	't', 'complete() succeeds once the lease is unlocked');
@@ -246,7 +254,8 @@ my $idle = JobqSession->new($node, user => 'idle');
 $idle->send(q{BEGIN; SELECT count(*) FROM jobq.dequeue('q')});
 poll_until('idle_in_transaction_session_timeout ends the session',
 	'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $idle->pid);
-is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', "the disconnected worker's job is ready with no attempt counted");
+is(sql("SELECT state || attempt FROM jobq.job($id)"),
+	'ready0', "the disconnected worker's job is ready with no attempt counted");
 $idle->close;
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')});
 

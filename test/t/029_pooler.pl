@@ -73,10 +73,13 @@ my ($job, $token) = split /\|/,
 is($job, $id, 'dequeue() works through the pooler');
 is(any()->query("SELECT jobq.extend($id, $token)"),
 	'ok', 'extend() works from a different client than dequeue()');
-is(any()->query("SELECT jobq.progress($id, $token, '50')"), '', 'progress() works through the pooler');
-is(any()->query("SELECT jobq.assert_lease($id, $token)"), '', 'assert_lease() works through the pooler');
+is(any()->query("SELECT jobq.progress($id, $token, '50')"),
+	'', 'progress() works through the pooler');
+is(any()->query("SELECT jobq.assert_lease($id, $token)"),
+	'', 'assert_lease() works through the pooler');
 is(any()->query("SELECT jobq.fence('r', $token)"), '', 'fence() works through the pooler');
-is(any()->query("SELECT jobq.complete($id, $token, '{}')"), 't', 'complete() works through the pooler');
+is(any()->query("SELECT jobq.complete($id, $token, '{}')"),
+	't', 'complete() works through the pooler');
 is(any()->query("SELECT jobq.ack($id, $token)"), 'f', 'ack() of a completed job returns false');
 clean_ok('single calls');
 
@@ -84,11 +87,14 @@ clean_ok('single calls');
 my ($next, $next_token) = split /\|/,
   any()->query("SELECT job_id, token FROM jobq.complete_and_dequeue($job, $token, 'q')");
 isnt($next, $job, 'complete_and_dequeue() works through the pooler');
-is(any()->query("SELECT jobq.nack($next, $next_token)"), 'retry', 'nack() works through the pooler');
+is(any()->query("SELECT jobq.nack($next, $next_token)"), 'retry',
+	'nack() works through the pooler');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
-is(any()->query("SELECT jobq.release($next, $next_token)"), 'ok', 'release() works through the pooler');
+is(any()->query("SELECT jobq.release($next, $next_token)"),
+	'ok', 'release() works through the pooler');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
-is(any()->query("SELECT jobq.fail($next, $next_token, 'broken', retry => false)"), 'dead', 'fail() works through the pooler');
+is(any()->query("SELECT jobq.fail($next, $next_token, 'broken', retry => false)"),
+	'dead', 'fail() works through the pooler');
 is(any()->query(q{SELECT jobq.redrive('q')}), '1', 'redrive() works through the pooler');
 my @many = map { [ split /\|/ ] } split /\n/,
   any()->query(q{SELECT job_id, token FROM jobq.dequeue('q', 4)});
@@ -111,16 +117,20 @@ is( any()->query(
 	'ok',
 	'release_many() works through the pooler');
 $job = any()->query(q{SELECT jobq.enqueue('q', delay => '1 hour')});
-is(any()->query("SELECT jobq.alter_job($job, priority => 5)"), '', 'alter_job() works through the pooler');
-is(any()->query("SELECT status FROM jobq.run_now(ARRAY[$job])"), 'ok', 'run_now() works through the pooler');
+is(any()->query("SELECT jobq.alter_job($job, priority => 5)"),
+	'', 'alter_job() works through the pooler');
+is(any()->query("SELECT status FROM jobq.run_now(ARRAY[$job])"),
+	'ok', 'run_now() works through the pooler');
 is(any()->query("SELECT jobq.cancel($job)"), 'cancelled', 'cancel() works through the pooler');
 is(any()->query("SELECT state FROM jobq.job($job)"), 'cancelled', 'job() works through the pooler');
 like(
 	any()->query("SELECT message FROM jobq.explain_job($job)"),
 	qr/^The job was cancelled/,
 	'explain_job() works through the pooler');
-is(any()->query("SELECT status FROM jobq.delete_jobs(ARRAY[$job])"), 'ok', 'delete_jobs() works through the pooler');
-is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_ works through the pooler") for qw(queues jobs);
+is(any()->query("SELECT status FROM jobq.delete_jobs(ARRAY[$job])"),
+	'ok', 'delete_jobs() works through the pooler');
+is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_ works through the pooler")
+  for qw(queues jobs);
 any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);
 clean_ok('all functions');
 
@@ -198,7 +208,8 @@ poll_until(
 		) eq '0';
 	});
 clean_ok('load');
-is(any()->query(q{SELECT jobq.purge_queue('q', '{dead,completed}') > 0}), 't', 'purge_queue() works through the pooler');
+is(any()->query(q{SELECT jobq.purge_queue('q', '{dead,completed}') > 0}),
+	't', 'purge_queue() works through the pooler');
 is(any()->query(q{SELECT jobq.drop_queue('q')}), '', 'drop_queue() works through the pooler');
 clean_ok('at the end');
 $_->close for @c;

@@ -157,7 +157,8 @@ for my $how ('its backend is terminated', 'its client is killed')
 				is((sqlstate_of($node, "SELECT jobq.complete($second->[0], $second->[1])"))[0],
 					'JQ001', 'the stale token is rejected for the second job');
 			}
-			is(sql("SELECT jobq.complete($id, $token)"), 't', 'the new worker completes the first job');
+			is(sql("SELECT jobq.complete($id, $token)"),
+				't', 'the new worker completes the first job');
 			is( sql(q{SELECT string_agg(payload::text, ' ')
 					FROM (SELECT payload, jobq.complete(job_id, token)
 						FROM jobq.dequeue('live', 2, group_batch => 2)) x}
@@ -174,8 +175,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 	};
 }
 
-subtest 'a lease is reclaimed early only if a session with session_liveness exits' =>
-  sub {
+subtest 'a lease is reclaimed early only if a session with session_liveness exits' => sub {
 	my @w;
 	for my $name ('off', 'reset', 'alive', 'set off')
 	{
@@ -194,14 +194,17 @@ subtest 'a lease is reclaimed early only if a session with session_liveness exit
 	my ($later, $later_token) = split /\|/,
 	  $reset->{s}->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '5 min')});
 	all_looked_at('the scheduler has checked for orphaned leases');
-	is(group_state('live', $_->{name}), 'leased', "$_->{name}: a live session keeps its lease") for @w;
-	is($_->{s}->query("SELECT jobq.extend($_->{id}, $_->{token})"), 'ok', "$_->{name}: extend() succeeds")
+	is(group_state('live', $_->{name}), 'leased', "$_->{name}: a live session keeps its lease")
+	  for @w;
+	is($_->{s}->query("SELECT jobq.extend($_->{id}, $_->{token})"),
+		'ok', "$_->{name}: extend() succeeds")
 	  for @w;
 
 	terminate($off->{s});
 	terminate($reset->{s});
 	all_looked_at('the scheduler has noticed both session exits');
-	is(group_state('live', 'off'), 'leased', 'a lease acquired without session_liveness outlives its session');
+	is(group_state('live', 'off'),
+		'leased', 'a lease acquired without session_liveness outlives its session');
 	is(group_state('live', 'after reset'),
 		'leased', 'a lease acquired after DISCARD ALL outlives its session');
 	is(sql("SELECT jobq.complete($off->{id}, $off->{token})"),
@@ -212,7 +215,8 @@ subtest 'a lease is reclaimed early only if a session with session_liveness exit
 	becomes(
 		q{SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'},
 		'a lease acquired without session_liveness is reclaimed when it expires');
-	is(group_state('live', 'reset'), 'ready', 'a lease acquired before DISCARD ALL is reclaimed when the session exits');
+	is(group_state('live', 'reset'),
+		'ready', 'a lease acquired before DISCARD ALL is reclaimed when the session exits');
 	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"),
 		't', 'a live session completes its job');
 	is($set_off->{s}->query("SELECT jobq.complete($set_off->{id}, $set_off->{token})"),
@@ -224,7 +228,7 @@ subtest 'a lease is reclaimed early only if a session with session_liveness exit
 		'both reclaimed jobs run again');
 	$_->{s}->close for @w;
 	verify_ok($node);
-  };
+};
 
 subtest 'session liveness applies only to groups' => sub {
 	my $worker = live_worker();
@@ -233,7 +237,8 @@ subtest 'session liveness applies only to groups' => sub {
 	  $worker->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '1 hour')});
 	terminate($worker);
 	all_looked_at('the scheduler has noticed the session exit');
-	is(sql("SELECT jobq.complete($id, $token)"), 't', "an ungrouped job's lease outlives its session");
+	is(sql("SELECT jobq.complete($id, $token)"),
+		't', "an ungrouped job's lease outlives its session");
 	verify_ok($node);
 };
 
@@ -257,13 +262,15 @@ subtest 'a session with many groups exits while one job is being completed' => s
 	terminate($worker);
 	becomes(q{SELECT count(*) = 129 FROM jobq.groups WHERE queue = 'live' AND state = 'ready'},
 		'all other groups are reclaimed');
-	is(group_state('live', $key), 'leased', 'the group with an uncommitted completion stays leased');
+	is(group_state('live', $key), 'leased',
+		'the group with an uncommitted completion stays leased');
 	$finisher->query('COMMIT');
 	becomes(
 		"SELECT state = 'ready' AND jobs = 1
 			FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'",
 		'the group advances when the completion commits');
-	is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'the concurrently completed job is not requeued');
+	is(sql("SELECT state FROM jobq.job($id)"),
+		'completed', 'the concurrently completed job is not requeued');
 	$finisher->close;
 
 	# Repeat, but roll the completion back.
@@ -275,7 +282,8 @@ subtest 'a session with many groups exits while one job is being completed' => s
 	$finisher->query("BEGIN; SELECT jobq.complete($id, $token)");
 	terminate($worker);
 	all_looked_at('the scheduler has noticed the session exit');
-	is(group_state('live', $key), 'leased', 'the group stays leased until the completion is rolled back');
+	is(group_state('live', $key),
+		'leased', 'the group stays leased until the completion is rolled back');
 	$finisher->query('ROLLBACK');
 	becomes("SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'",
 		'the group is reclaimed after the completion rolls back');
@@ -347,7 +355,8 @@ subtest 'workers that are killed during a statement' => sub {
 			q{SELECT wait_event = 'PgSleep' FROM pg_stat_activity WHERE pid = } . $_->pid);
 		$_->close;    # kills psql
 	}
-	becomes(q{SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'killed' AND state <> 'active'},
+	becomes(
+		q{SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'killed' AND state <> 'active'},
 		"killed workers' jobs are reclaimed without waiting for their statements");
 	sql(q{SELECT jobq.drop_queue('killed', force => true)});
 };
@@ -374,7 +383,8 @@ subtest 'groups are reclaimed promptly after the idle scheduler has exited' => s
 			my ($ms, $next, $next_token) = taken_after($waiter, $from);
 			push @ms, $ms;
 			is($next, $id, "$how: another worker takes over the job");
-			is(sql("SELECT jobq.complete($next, $next_token)"), 't', "$how: the new worker completes the job");
+			is(sql("SELECT jobq.complete($next, $next_token)"),
+				't', "$how: the new worker completes the job");
 			$_->close for $waiter, $worker;
 			last if $ms < 1000;
 		}
@@ -402,7 +412,8 @@ subtest 'a group lease expires without session liveness' => sub {
 		refused_everywhere($id, $token, 'expired lease') if $round == 1;
 		is($worker->state("SELECT jobq.complete($id, $token)"),
 			'JQ001', 'the old worker cannot complete the job');
-		is(sql("SELECT jobq.complete($next, $next_token)"), 't', 'the new worker completes the job');
+		is(sql("SELECT jobq.complete($next, $next_token)"), 't',
+			'the new worker completes the job');
 		is( sql(q{SELECT string_agg(payload::text, ' ')
 				FROM (SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('live', 2)) x}
 			),
@@ -423,7 +434,8 @@ subtest '20,000 groups in a transaction' => sub {
 	sql('VACUUM (ANALYZE, TRUNCATE off) jobq_internal.job_group, jobq_internal.ready,
 		jobq_internal.delayed'
 	);
-	is(sql(sprintf($enqueue, 'one', 'ASC')), '20000', 'one transaction can enqueue to 20,000 groups');
+	is(sql(sprintf($enqueue, 'one', 'ASC')),
+		'20000', 'one transaction can enqueue to 20,000 groups');
 	my $view = q{SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'ready'};
 	is(query_cpu_ok($view, 5, 'jobq.groups is fast despite stale statistics'),
 		'20000', 'all 20,000 groups are ready');
@@ -438,7 +450,8 @@ subtest '20,000 groups in a transaction' => sub {
 		$down->query('BEGIN; ' . sprintf($enqueue, 'down', 'DESC'));
 		$_->send('COMMIT') for $up, $down;
 		$_->result for $up, $down;
-		is($_->sqlstate, '00000', "$round: the commit neither deadlocks nor runs out of locks") for $up, $down;
+		is($_->sqlstate, '00000', "$round: the commit neither deadlocks nor runs out of locks")
+		  for $up, $down;
 		$_->close for $up, $down;
 		# All groups must agree on which transaction came first.
 		# Analyze first, since autovacuum may have analyzed the tables while they were empty.
@@ -483,7 +496,8 @@ subtest 'draining a worker' => sub {
 	is(sql(q{SELECT jobq.drain_worker('old', step => 5, pause => '150 ms')}),
 		'20', 'drain_worker() returns the number of leased groups');
 	is(sql($migrating), '5', 'the first five groups are migrating');
-	is(sql(q{SELECT jobq.drain_worker('old', step => 5, pause => '150 ms')}), '20', 'drain_worker() can be called again');
+	is(sql(q{SELECT jobq.drain_worker('old', step => 5, pause => '150 ms')}),
+		'20', 'drain_worker() can be called again');
 	is(sql($migrating), '5', 'a repeated drain_worker() marks no additional groups');
 	is(sql(q{SELECT jobq.drain_worker('nobody')}),
 		'0', 'a worker without leases has none to hand over');
@@ -550,7 +564,8 @@ subtest 'draining a worker' => sub {
 		"3\n3\n1",
 		'an unresponsive worker is asked to hand over one group');
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'ready'},
+	becomes(
+		q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'ready'},
 		"an unresponsive worker's groups are reclaimed when the leases expire");
 	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL',
 		'the drain finishes when the leases expire');
@@ -573,7 +588,8 @@ subtest 'draining a worker' => sub {
 	sql(q{SELECT jobq.enqueue('leave', '"first"')});
 	is($waiter{other}->result, '"first"', 'the wakeup goes to the worker that is not drained');
 	sql(q{SELECT jobq.enqueue('leave', '"second"'); SELECT jobq.undrain_worker('drained')});
-	is($waiter{drained}->result, '"second"', 'a drained worker gets jobs again after undrain_worker()');
+	is($waiter{drained}->result,
+		'"second"', 'a drained worker gets jobs again after undrain_worker()');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 };
@@ -624,7 +640,8 @@ subtest 'transactions that change groups cannot be prepared' => sub {
 			'the rejected PREPARE leaves the jobs unchanged');
 	}
 	is(sql('SELECT count(*) FROM pg_prepared_xacts'), '0', 'no transaction was prepared');
-	is(sql("SELECT jobq.complete($id, $token)"), 't', 'the lease is still valid after the rejected PREPAREs');
+	is(sql("SELECT jobq.complete($id, $token)"),
+		't', 'the lease is still valid after the rejected PREPAREs');
 	is( (   sqlstate_of(
 				$node,
 				q{BEGIN;
@@ -660,7 +677,8 @@ subtest 'a corrupted group does not block other groups' => sub {
 		$how eq 'session' ? terminate($worker) : advance_clock('1 hour');
 		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'blocked'},
 			"$how: the healthy groups are reclaimed");
-		is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '2', "$how: the corrupted groups stay leased");
+		is(sql(q{SELECT count(*) FROM jobq_internal.lease}),
+			'2', "$how: the corrupted groups stay leased");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: the scheduler does not retry in a tight loop");
 		# jobq assumes that group IDs are never reused. Remove the dead tuple, which would hide the
@@ -694,14 +712,16 @@ subtest 'groups work through a pooler' => sub {
 			FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id
 			WHERE q.name = 'pool'}
 	);
-	is($c[2]->query("SELECT jobq.complete($id, $token)"), 't', 'a different client can complete the job');
+	is($c[2]->query("SELECT jobq.complete($id, $token)"),
+		't', 'a different client can complete the job');
 	my $rest = $c[1]->query(q{SELECT job_id, token, payload FROM jobq.dequeue('pool')});
 	like($rest, qr/\|1$/, 'jobs run in commit order');
 	($id, $token) = split /\|/, $rest;
 	$_->close for @c;
 	stop_poolers();
 	is(group_state('pool', 'p'), 'leased', 'a group lease outlives the pooler');
-	is(sql("SELECT jobq.complete($id, $token)"), 't', 'the token is still valid after the pooler stops');
+	is(sql("SELECT jobq.complete($id, $token)"),
+		't', 'the token is still valid after the pooler stops');
 	verify_ok($node);
 };
 
@@ -917,9 +937,7 @@ subtest 'a wait that times out promotes due groups for the next dequeue' => sub 
 	verify_ok($node);
 };
 
-subtest
-  'complete_and_dequeue() promotes a due group instead of waiting'
-  => sub {
+subtest 'complete_and_dequeue() promotes a due group instead of waiting' => sub {
 	sql(q{SELECT jobq.create_queue('next', lease => '1 hour')});
 	my ($id, $token) = split /\|/, sql(
 		q{SELECT jobq.enqueue('next') \gset
@@ -930,7 +948,7 @@ subtest
 	is(sql(q{SELECT payload FROM jobq.dequeue('next')}),
 		'6', 'the next dequeue claims the promoted job');
 	verify_ok($node);
-  };
+};
 
 server_alive_ok($node);
 $node->stop;
@@ -997,7 +1015,8 @@ subtest 'jobq.commit_timeout limits lock waits at commit' => sub {
 	$other->query(
 		q{RESET ALL; SET jobq.commit_timeout = '1500 ms'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'new');
 			SET LOCAL statement_timeout = '1 s'});
-	is($other->state('COMMIT'), '55P03', 'COMMIT is subject to commit_timeout rather than statement_timeout');
+	is($other->state('COMMIT'),
+		'55P03', 'COMMIT is subject to commit_timeout rather than statement_timeout');
 	$other->query('RESET ALL');
 	# Unrelated work must not be blocked.
 	is($other->state(q{SET jobq.commit_timeout = '5 s'; SELECT jobq.enqueue('c', '"alone"')}),
@@ -1099,10 +1118,10 @@ subtest 'a stalled commit blocks only its own group' => sub {
 		FROM unnest('{g,l,m}'::text[]) key}
 	);
 	advance_clock('1 hour');
-	becomes(
-		q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'ready'},
+	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'ready'},
 		"other groups' expired leases and due jobs are processed");
-	becomes(q{SELECT state = 'wait' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
+	becomes(
+		q{SELECT state = 'wait' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
 		'processing is postponed for the group that the stalled commit has locked');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;

@@ -121,7 +121,8 @@ subtest 'leases get a grace period after a crash' => sub {
 	cmp_ok($at->{short} // 0, '>=', 3.9, 'an expired 4 s group lease gets a 4 s grace period');
 	cmp_ok($at->{short} // 99, '<', 30, 'a 4 s group lease does not get the maximum grace period');
 	ok(!$at->{late}, 'a worker that extends its lease during the grace period keeps its group');
-	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'a worker that extends its lease during the grace period can complete its job');
+	is(sql("SELECT jobq.complete($late, $late_token)"),
+		't', 'a worker that extends its lease during the grace period can complete its job');
 	is( sql(q{SELECT string_agg(what, ' ' ORDER BY what)
 			FROM claimed JOIN jobq_internal.lease USING (token) WHERE what <> 'late'}
 		),
@@ -179,9 +180,11 @@ subtest "an idle group's rate limit survives a restart" => sub {
 		'both groups are still rate-limited');
 	is(sql(q{SELECT group_key, wake_at FROM jobq.groups WHERE queue = 'rate' ORDER BY 1}),
 		$next, 'the next start times are unchanged');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'rate-limited groups cannot be claimed');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}),
+		'0', 'rate-limited groups cannot be claimed');
 	crash();
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'rate-limited groups cannot be claimed after a crash');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}),
+		'0', 'rate-limited groups cannot be claimed after a crash');
 	sql(q{SELECT jobq.alter_group('rate', 'own', rate_limit => 1000, rate_interval => '1 s')});
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('rate', force => true)});
@@ -192,8 +195,8 @@ subtest 'a drain continues after a crash' => sub {
 	fill($node, 'leave', "k$_", 1, 2) for 1 .. 4;
 	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('leave', 4, worker => 'old')}
 	);
-	is(sql(q{SELECT jobq.drain_worker('old', step => 2, pause => '100 ms')}), '4',
-		'drain_worker() finds four groups');
+	is(sql(q{SELECT jobq.drain_worker('old', step => 2, pause => '100 ms')}),
+		'4', 'drain_worker() finds four groups');
 	crash();
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'migrating'}),
 		'2', 'migrating groups are still marked after the crash');
@@ -432,11 +435,13 @@ subtest 'crashes under load' => sub {
 		'',
 		'no group is missing a job');
 	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'all groups are idle');
-	cmp_ok(sql('SELECT count(*) FROM done'), '>', 1500, 'the workload completed more than 1,500 jobs');
+	cmp_ok(sql('SELECT count(*) FROM done'),
+		'>', 1500, 'the workload completed more than 1,500 jobs');
 	verify_ok($node);
 	my @died =
 	  slurp_file($node->logfile) =~ /(was terminated by signal[^\n]*|TRAP:[^\n]*|PANIC:[^\n]*)/g;
-	is(scalar(grep { !/signal 9/ } @died), 0, 'no process crashed except by SIGKILL') or diag("@died");
+	is(scalar(grep { !/signal 9/ } @died), 0, 'no process crashed except by SIGKILL')
+	  or diag("@died");
 	is(scalar @died, $kills, 'the log shows one crash per killed backend');
 };
 
@@ -688,7 +693,8 @@ subtest 'groups survive pg_upgrade' => sub {
 	  sql(q{SELECT job_id, token, group_key, payload FROM jobq.dequeue('u')});
 	is("$key $step", 'ready 1', 'the ready group is claimed first after the upgrade');
 	cmp_ok($token, '>', $highest_token, 'tokens keep increasing although the timeline is reset');
-	is(sql("SELECT jobq.complete($id, $token)"), 't', 'a job claimed after the upgrade can be completed');
+	is(sql("SELECT jobq.complete($id, $token)"),
+		't', 'a job claimed after the upgrade can be completed');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE group_key = 'leased'}),
 		't', 'a lease from before the upgrade is still valid');
 	is(sql(q{SELECT state FROM jobq.groups WHERE group_key = 'idle'}),
@@ -733,7 +739,8 @@ subtest 'the grace period is measured from server start' => sub {
 		'the grace period has passed',
 		q{SELECT clock_timestamp() > backend_start + interval '2 s'
 			FROM pg_stat_activity WHERE backend_type = 'walwriter'});
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}), '1', 'the first dequeue after the grace period reclaims the lease');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}),
+		'1', 'the first dequeue after the grace period reclaims the lease');
 	verify_ok($node);
 	server_alive_ok($node);
 	$node->stop;

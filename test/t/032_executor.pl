@@ -120,7 +120,8 @@ subtest "handlers run with their role's privileges" => sub {
 		SET ROLE alice;
 		SELECT jobq.set_handler('moved', 'a.run', timeout => '1 min')}
 	);
-	is(run_one('moved', $harmless)->{result}, 'alice 1', 'a handler set under SET ROLE runs as that role');
+	is(run_one('moved', $harmless)->{result},
+		'alice 1', 'a handler set under SET ROLE runs as that role');
 
 	# Try to regain the executor's own privileges.
 	sql(q{SET SESSION AUTHORIZATION alice;
@@ -307,7 +308,8 @@ subtest "handlers run with their role's privileges" => sub {
 				SELECT jobq.enqueue('bob', '{"sql":"SELECT 1"}')},
 			'SELECT 1/0',
 			q{SELECT set_config('search_path', 'pg_temp, a, pg_catalog', false)}));
-	becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'jobs with a hostile search_path finish');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.job},
+		'jobs with a hostile search_path finish');
 	is(sql('SELECT count(*) FROM note'), '0', 'jobq calls none of the shadowing functions');
 
 	# Privileges are checked when the job runs.
@@ -324,7 +326,8 @@ subtest "handlers run with their role's privileges" => sub {
 		qr/^role "bob" does not .* use the schema .* b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/,
 		"a job fails after USAGE on its handler's schema is revoked");
 	sql('ALTER SCHEMA b OWNER TO bob');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'jobs run again once the privileges are restored');
+	is(run_one('bob', $harmless)->{state},
+		'completed', 'jobs run again once the privileges are restored');
 	verify_ok($node);
 };
 
@@ -445,8 +448,10 @@ subtest 'session state is reset between jobs' => sub {
 	is( join(' ', map { $_->{state} } @got),
 		join(' ', ('dead') x @control),
 		'transaction control statements fail the job');
-	is(sql(q{SELECT count(*) FROM note WHERE text = 'must go'}), '0', 'a handler that tries to commit has its writes rolled back');
-	is(run_one('bob', $look)->{result}, "bob $clean", 'the session is clean after failed transaction control');
+	is(sql(q{SELECT count(*) FROM note WHERE text = 'must go'}),
+		'0', 'a handler that tries to commit has its writes rolled back');
+	is(run_one('bob', $look)->{result},
+		"bob $clean", 'the session is clean after failed transaction control');
 	verify_ok($node);
 };
 
@@ -491,13 +496,18 @@ subtest 'handler errors are recorded' => sub {
 		$got[0]{error},
 		qr/^level 60 \(SQLSTATE 22012\)\nDETAIL: why\nHINT: what to do\nCONTEXT: PL/,
 		'a nested exception is recorded with detail, hint and context');
-	like($got[1]{error}, qr/^stack depth limit exceeded \(SQLSTATE 54001\)/, 'infinite recursion is recorded as an error');
+	like(
+		$got[1]{error},
+		qr/^stack depth limit exceeded \(SQLSTATE 54001\)/,
+		'infinite recursion is recorded as an error');
 	like(
 		$got[2]{error},
 		qr/^insert or update .* \(SQLSTATE 23503\)\nDETAIL: /,
 		'a deferred constraint violation is recorded');
-	is(sql('SELECT count(*) FROM child'), '0', "a failure at commit rolls back the handler's writes");
-	like($got[4]{error}, qr/^(?:ж)+$/, 'a 50 MB error message is recorded') or diag(substr($got[4]{error}, 0, 100));
+	is(sql('SELECT count(*) FROM child'),
+		'0', "a failure at commit rolls back the handler's writes");
+	like($got[4]{error}, qr/^(?:ж)+$/, 'a 50 MB error message is recorded')
+	  or diag(substr($got[4]{error}, 0, 100));
 	unlike($got[5]{error}, qr/\\x/, 'truncating an error drops a partial multibyte character');
 	is(sql(q{SELECT max(octet_length(last_error)) <= 8192 FROM jobq.jobs}),
 		't', 'stored errors are limited to 8 kB');
@@ -506,7 +516,8 @@ subtest 'handler errors are recorded' => sub {
 		$got[7]{error},
 		qr/^x \(SQLSTATE P0001\)\nDETAIL: \\xc3\nHINT: ééé\\x80\n/,
 		'invalid bytes in the detail and hint are escaped');
-	like($got[8]{error}, qr/^y{8191}/, 'truncating an error keeps everything before the partial character');
+	like($got[8]{error}, qr/^y{8191}/,
+		'truncating an error keeps everything before the partial character');
 	like($got[10]{error}, qr/SQLSTATE ABCDE/, 'a custom SQLSTATE is recorded');
 	like($got[11]{error}, qr/SQLSTATE JQ004/, 'an oversized result fails the job');
 	verify_ok($node);
@@ -556,9 +567,11 @@ subtest 'handler timeouts and cancellation' => sub {
 	my ($id) = enqueue('short', "DO 'BEGIN $stubborn END'");
 	my $after = sql(q{SELECT jobq.enqueue('short', '{"sql": "SELECT 1"}', timeout => '1 min')});
 	@got = outcomes($id, $after);
-	is("$got[0]{state} $got[0]{attempt}",
-		'dead 1', 'a handler that swallows every cancel is terminated');
-	is("$got[1]{state} $got[1]{attempt}", 'completed 1', 'the job after a terminated handler completes on its first attempt');
+	is( "$got[0]{state} $got[0]{attempt}",
+		'dead 1',
+		'a handler that swallows every cancel is terminated');
+	is("$got[1]{state} $got[1]{attempt}",
+		'completed 1', 'the job after a terminated handler completes on its first attempt');
 	isnt(executor_pid(), $pid, 'the terminated executor is replaced');
 
 	# Job and queue timeouts
@@ -592,7 +605,8 @@ subtest 'handler timeouts and cancellation' => sub {
 		(outcomes($id))[0]{error},
 		qr/^canceling statement due to user request \(SQLSTATE 57014\)/,
 		'pg_cancel_backend() fails the running attempt');
-	is(run_one('alice', $harmless)->{state}, 'completed', 'the executor runs the next job after a cancel');
+	is(run_one('alice', $harmless)->{state},
+		'completed', 'the executor runs the next job after a cancel');
 	verify_ok($node);
 };
 
@@ -620,10 +634,12 @@ subtest "a handler's role or function is dropped" => sub {
 		qr/^the role .* handler public\.run\(pg_catalog\.jsonb\) no longer exists \(SQLSTATE 42704\)\nHINT: /,
 		'the error reports that the role was dropped');
 	isnt($got[0]{state}, 'none', 'the running job finishes as ' . $got[0]{state});
-	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'jobq.handlers shows the handler as unusable');
+	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}),
+		'f', 'jobq.handlers shows the handler as unusable');
 	is(run_one('bob', $harmless)->{state}, 'completed', "other roles' handlers keep working");
 	sql(q{SELECT jobq.set_handler('carol', 'run')});
-	is(run_one('carol', $harmless)->{state}, 'completed', 'another role can replace the unusable handler');
+	is(run_one('carol', $harmless)->{state},
+		'completed', 'another role can replace the unusable handler');
 	is(sql("SELECT jobq.redrive('carol')") > 0 ? 'some' : 'none',
 		'some', 'the dead jobs are redriven');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, 'the redriven jobs finish');
@@ -677,7 +693,8 @@ subtest 'an executor claims several jobs at once' => sub {
 			sql(q{SELECT count(*) FROM jobq.enqueue_many('batch',
 				(SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))}
 			);
-			poll_until('the warm-up jobs finish', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
+			poll_until('the warm-up jobs finish',
+				'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
 			sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
 			@ids = split /\n/, sql(
 				"SELECT jobq.enqueue('batch',
@@ -718,8 +735,11 @@ subtest 'an executor claims several jobs at once' => sub {
 		),
 		'ready0',
 		'stopping releases all claimed jobs with no attempt counted');
-	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"), 't|cancelled', 'handlers restart and the blocking job is cancelled');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the released jobs run after start_handlers()');
+	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"),
+		't|cancelled', 'handlers restart and the blocking job is cancelled');
+	becomes(
+		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
+		'the released jobs run after start_handlers()');
 
 	@ids = $start->('{"waits": true, "fail": true}', q{'g'});
 	$gate->close;
@@ -727,14 +747,17 @@ subtest 'an executor claims several jobs at once' => sub {
 	becomes(q{SELECT state = 'blocked' FROM jobq.groups WHERE queue = 'batch'},
 		'the dead job blocks its group');
 	is(run_one('bob', $harmless)->{state}, 'completed', 'the executor moves on to another queue');
-	is(sql('SELECT last_value FROM starts'), '1', 'jobs claimed behind the failed job do not start');
+	is(sql('SELECT last_value FROM starts'), '1',
+		'jobs claimed behind the failed job do not start');
 	is( sql("SELECT string_agg(DISTINCT state || attempt, ' ')
 			FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"
 		),
 		'ready0',
 		'jobs claimed behind the failed job are not charged an attempt');
 	sql(q{SELECT jobq.unblock_group('batch', 'g', 'skip')});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the remaining jobs run once the group is unblocked');
+	becomes(
+		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
+		'the remaining jobs run once the group is unblocked');
 	is( sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}),
 		'2 3 4 5 6 7 8 9 10',
 		'the unblocked jobs run in order');
@@ -753,10 +776,12 @@ subtest 'an executor claims several jobs at once' => sub {
 	becomes($stopped, 'stop_handlers() succeeds while the scheduler is frozen');
 	my $id = sql(q{SELECT jobq.enqueue('batch')});
 	becomes("SELECT EXISTS (SELECT $asleep = 'jobq executor')", 'an executor starts');
-	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'an executor started after stop_handlers() runs no jobs');
+	is(sql("SELECT state FROM jobq.job($id)"),
+		'ready', 'an executor started after stop_handlers() runs no jobs');
 	kill 'CONT', $scheduler;
 	sql('SELECT jobq.start_handlers()');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the job runs after start_handlers()');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
+		'the job runs after start_handlers()');
 	verify_ok($node);
 };
 
@@ -774,14 +799,18 @@ subtest 'executors do not leak memory' => sub {
 		sql("SELECT count(*) FROM jobq.enqueue_many('many',
 			(SELECT jsonb_agg(n % 20) FROM generate_series(1, $_[0]) n))"
 		);
-		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, "$_[0] jobs finish", long => 1);
+		becomes(
+			q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)},
+			"$_[0] jobs finish",
+			long => 1);
 	};
 	$run->(2000);
 	my $before = $rss->();
 	my $pid = executor_pid();
 	$run->(10000);
 	is(executor_pid(), $pid, 'the same executor ran all jobs');
-	cmp_ok($rss->() - $before, '<', 1024, 'executor memory grows by less than 1 MB over 10,000 jobs');
+	cmp_ok($rss->() - $before,
+		'<', 1024, 'executor memory grows by less than 1 MB over 10,000 jobs');
 	is(sql(q{SELECT completed_total || ' ' || dead_total FROM jobq.queues WHERE queue = 'many'}),
 		'11400 600', 'all completions and failures are counted');
 	verify_ok($node);

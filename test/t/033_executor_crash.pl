@@ -164,14 +164,18 @@ subtest 'executors are killed or terminated' => sub {
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
 	runs('a long job is running');
 	sql("INSERT INTO ran DEFAULT VALUES; SELECT pg_terminate_backend($_)") for pids('executor');
-	ends_as($id, 'completed 1', 'a terminated executor releases a long job with no attempt counted');
-	is(sql("SELECT jsonb_array_length(failures) FROM jobq.job($id)"), '0', 'the released job has no recorded failure');
+	ends_as($id, 'completed 1',
+		'a terminated executor releases a long job with no attempt counted');
+	is(sql("SELECT jsonb_array_length(failures) FROM jobq.job($id)"),
+		'0', 'the released job has no recorded failure');
 
 	# A handler terminates its own executor.
 	configure('jobq.stop_timeout = 1min');
 	$id = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid())');
 	my $sleeper = enqueue_sql('SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(0.1)');
-	ends_as($_, 'completed 1', 'a handler that sends SIGTERM to its own executor still completes its job') for $id, $sleeper;
+	ends_as($_, 'completed 1',
+		'a handler that sends SIGTERM to its own executor still completes its job')
+	  for $id, $sleeper;
 	configure('jobq.stop_timeout = 300ms');
 
 	# Terminate the scheduler and launcher while a job is running.
@@ -197,7 +201,8 @@ subtest 'executors are killed or terminated' => sub {
 	);
 	for my $attempt (1, 2)
 	{
-		poll_until('the job becomes active', "SELECT state || attempt = 'active$attempt' FROM jobq.job($ids[0])")
+		poll_until('the job becomes active',
+			"SELECT state || attempt = 'active$attempt' FROM jobq.job($ids[0])")
 		  or last;
 		runs("attempt $attempt is running");
 		my ($pid) = split /\n/, sql(
@@ -241,7 +246,8 @@ subtest 'handler concurrency limits' => sub {
 			SELECT jobq.set_handler('note', 'note', concurrency => $concurrency, timeout => '1 min')"
 		);
 		until_running($concurrency, sub { note_jobs(20, 0.02) });
-		becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
+		becomes(
+			'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
 			"concurrency $concurrency: all jobs finish");
 		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'),
 			$concurrency, "peak concurrency is $concurrency");
@@ -283,7 +289,9 @@ subtest 'handler concurrency limits' => sub {
 	sql(q{SELECT jobq.enqueue('note', '{"sleep": 0.02}', name => (ARRAY['a', 'b', 'c'])[n % 3 + 1])
 		FROM generate_series(0, 44) n}
 	);
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'all jobs finish with several handlers in one queue');
+	becomes(
+		'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)',
+		'all jobs finish with several handlers in one queue');
 	is($node->safe_psql('postgres', sprintf $overlap, "'$_->[0]'"),
 		$_->[1], "peak concurrency for name $_->[0] is $_->[1]")
 	  for [ 'a', 1 ], [ 'c', 1 ];
@@ -320,7 +328,8 @@ subtest 'handler concurrency limits' => sub {
 	$_->result for @workers;
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'),
 		'300|300|1', 'each job runs once when handlers and clients share a queue');
-	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'), 't', 'both handlers and clients ran jobs');
+	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'),
+		't', 'both handlers and clients ran jobs');
 	$_->close for @workers;
 
 	# An idle executor runs no statements or transactions.
@@ -356,11 +365,13 @@ subtest 'handler concurrency limits' => sub {
 subtest 'stopping and starting handlers' => sub {
 	$node = jobq_node('stop', conf => $fast . "jobq.max_executors = 2\n");
 	setup();
-	is(sql('SELECT jobq.stop_handlers()'), '0', 'stop_handlers() returns 0 when nothing is running');
+	is(sql('SELECT jobq.stop_handlers()'), '0',
+		'stop_handlers() returns 0 when nothing is running');
 	my $id = enqueue_sql('SELECT 1');
 	sql('SELECT pg_sleep(0.3)');
 	job_is($id, 'ready 0', 'jobs stay ready while handlers are stopped');
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('run')}), '1', 'clients can claim jobs while handlers are stopped');
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('run')}),
+		'1', 'clients can claim jobs while handlers are stopped');
 	sql("SELECT jobq.release(job_id, token) FROM (SELECT id AS job_id, token
 		FROM jobq_internal.job j JOIN jobq_internal.lease l ON j.id = ANY (l.job_ids)
 		WHERE j.id = $id) x"
@@ -368,7 +379,8 @@ subtest 'stopping and starting handlers' => sub {
 	$node->restart;
 	sql('SELECT pg_sleep(0.3)');
 	job_is($id, 'ready 0', 'handlers stay stopped across a restart');
-	is(sql('SELECT jobq.start_handlers(), jobq.start_handlers()'), 't|f', 'a second start_handlers() returns false');
+	is(sql('SELECT jobq.start_handlers(), jobq.start_handlers()'),
+		't|f', 'a second start_handlers() returns false');
 	ends_as($id, 'completed 1', 'jobs run after start_handlers()');
 
 	# A running job either finishes or is released.
@@ -380,7 +392,9 @@ subtest 'stopping and starting handlers' => sub {
 	sql('SELECT jobq.start_handlers(); TRUNCATE ran');
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
 	runs('a long job is running');
-	becomes(q{SELECT jobq.stop_handlers('200 ms') = 0}, 'stop_handlers() interrupts a job after its timeout');
+	becomes(
+		q{SELECT jobq.stop_handlers('200 ms') = 0},
+		'stop_handlers() interrupts a job after its timeout');
 	job_is($id, 'ready 0', 'the interrupted job is released with no attempt counted');
 	sql('INSERT INTO ran DEFAULT VALUES; SELECT jobq.start_handlers()');
 	ends_as($id, 'completed 1', 'the interrupted job runs after start_handlers()');
@@ -396,7 +410,8 @@ subtest 'stopping and starting handlers' => sub {
 	$s->query('ROLLBACK');
 	ends_as($_, 'completed 1', 'jobs run after stop_handlers() is rolled back') for $id, $next;
 	$s->query(q{BEGIN; SAVEPOINT s; SELECT jobq.stop_handlers('0'); ROLLBACK TO s; COMMIT});
-	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'jobs run after stop_handlers() is rolled back to a savepoint');
+	ends_as(enqueue_sql('SELECT 1'), 'completed 1',
+		'jobs run after stop_handlers() is rolled back to a savepoint');
 	$s->query(q{BEGIN; SELECT jobq.stop_handlers('0'); SELECT jobq.start_handlers(); COMMIT});
 	ends_as(enqueue_sql('SELECT 1'), 'completed 1',
 		'jobs run after stopping and starting in one transaction');
@@ -459,7 +474,8 @@ subtest 'stopping and starting handlers' => sub {
 		my $left = sql("SELECT state || ' ' || attempt FROM jobq.job($id)");
 		is( $left,
 			$mode eq 'immediate' ? 'active 1' : 'ready 0',
-			"$mode shutdown: the job is" . ($mode eq 'immediate' ? ' still active' : ' ready with no attempt counted'));
+			"$mode shutdown: the job is"
+			  . ($mode eq 'immediate' ? ' still active' : ' ready with no attempt counted'));
 		sql('INSERT INTO ran DEFAULT VALUES');
 		configure('jobq.enabled = on');
 		ends_as(
@@ -490,7 +506,8 @@ subtest 'dropping, recreating and copying databases with handlers' => sub {
 		'executors and the scheduler exit after DROP EXTENSION');
 	sql('DROP TABLE ran; DROP FUNCTION run; CREATE EXTENSION jobq');
 	setup();
-	ends_as(enqueue_sql('SELECT 1'), 'completed 1', 'handlers run after the extension is recreated');
+	ends_as(enqueue_sql('SELECT 1'), 'completed 1',
+		'handlers run after the extension is recreated');
 	# A handler tries to drop the extension.
 	enqueue_sql('DROP EXTENSION jobq CASCADE');
 	$id = enqueue_sql('SELECT 1');
@@ -501,7 +518,8 @@ subtest 'dropping, recreating and copying databases with handlers' => sub {
 		'a handler that drops the extension does not hang');
 	if (sql(q{SELECT count(*) FROM pg_extension WHERE extname = 'jobq'}) eq '1')
 	{
-		ends_as($id, 'completed 1', 'the next job runs after a handler fails to drop the extension');
+		ends_as($id, 'completed 1',
+			'the next job runs after a handler fails to drop the extension');
 		verify_ok($node);
 	}
 
@@ -527,7 +545,8 @@ subtest 'dropping, recreating and copying databases with handlers' => sub {
 		my $copied = enqueue_sql('SELECT 1', 'copy');
 		enqueue_sql('SELECT pg_sleep(60)', 'd');
 		runs('a job runs in the original');
-		is(sql("SELECT state FROM jobq.job($copied)", 'copy'), 'ready', 'an unadopted copy runs no handlers');
+		is(sql("SELECT state FROM jobq.job($copied)", 'copy'),
+			'ready', 'an unadopted copy runs no handlers');
 		sql('SELECT jobq.adopt()', 'copy');
 		ends_as($copied, 'completed 1', 'the copy runs handlers after adopt()', 'copy');
 		verify_ok($node, 'verify() passes in the copy', 'copy');
@@ -557,7 +576,8 @@ subtest 'running out of background worker slots' => sub {
 	job_is($id, 'ready 0', 'jobs stay ready without an executor slot');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('run')}),
 		't', 'clients can claim jobs without an executor slot');
-	is(scalar(log_lines(0, qr/executor: out of background worker slots/)), 1, 'the worker slot warning is logged only once');
+	is(scalar(log_lines(0, qr/executor: out of background worker slots/)),
+		1, 'the worker slot warning is logged only once');
 	$node->append_conf('postgresql.conf', "max_worker_processes = 3\n");
 	$node->restart;
 	ends_as($other, 'completed 1', 'handlers run once a slot is available');

@@ -109,8 +109,7 @@ subtest 'claimed payloads survive a table rewrite' => sub {
 	$vacuum->close;
 	poll_until('all jobs finish',
 		q{SELECT ready + active = 0 FROM jobq.queues WHERE queue = 'inside'});
-	is(sql('SELECT count(*) FROM seen WHERE ok'),
-		'50', 'each handler receives an intact payload');
+	is(sql('SELECT count(*) FROM seen WHERE ok'), '50', 'each handler receives an intact payload');
 };
 
 verify_ok($node);

@@ -33,7 +33,8 @@ sub told
 sub outcome
 {
 	my ($id) = @_;
-	poll_until("job $id finishes its attempt", "SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)");
+	poll_until("job $id finishes its attempt",
+		"SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)");
 	return told($id);
 }
 
@@ -89,7 +90,8 @@ subtest 'a handler finishes its own job' => sub {
 		{
 			my ($statement, $want) = @$case;
 			my $id = enqueue('run', $statement, $group);
-			becomes("SELECT EXISTS (SELECT FROM note WHERE job_id = $id)",
+			becomes(
+				"SELECT EXISTS (SELECT FROM note WHERE job_id = $id)",
 				"$statement$group: the handler's writes are committed");
 			is(told($id), $want, 'the job has the outcome that its handler set');
 			sql("SELECT jobq.delete_jobs(ARRAY[$id])");
@@ -97,8 +99,11 @@ subtest 'a handler finishes its own job' => sub {
 	}
 	my $id = enqueue('run',
 		q{SELECT (SELECT count(*) FROM jobq.complete_many(ARRAY[$1.job_id], ARRAY[$1.token])) / 0});
-	is(outcome($id), 'delayed 1 division by zero (SQLSTATE 22012)', "an error rolls back the handler's own completion");
-	is(sql("SELECT count(*) FROM note WHERE job_id = $id"), '0', "an error rolls back the handler's writes");
+	is( outcome($id),
+		'delayed 1 division by zero (SQLSTATE 22012)',
+		"an error rolls back the handler's own completion");
+	is(sql("SELECT count(*) FROM note WHERE job_id = $id"),
+		'0', "an error rolls back the handler's writes");
 	sql(q{CREATE FUNCTION undone(job jobq.delivery) RETURNS text LANGUAGE plpgsql AS $$
 		BEGIN
 			BEGIN
@@ -115,7 +120,9 @@ subtest 'a handler finishes its own job' => sub {
 };
 
 subtest 'handlers that return boolean' => sub {
-	is(outcome(enqueue('run', 'SELECT true')), 'completed 1 true', 'returning true completes the job');
+	is( outcome(enqueue('run', 'SELECT true')),
+		'completed 1 true',
+		'returning true completes the job');
 	is( outcome(enqueue('run', 'SELECT false')),
 		'delayed 1 the handler returned false (SQLSTATE P0001)',
 		'returning false fails the attempt');
@@ -131,7 +138,8 @@ subtest 'cancel() interrupts a running handler' => sub {
 	{
 		my $id = enqueue('run', "SELECT pg_sleep(60) FROM (SELECT $before OFFSET 0) x");
 		sleeping(1);
-		like(sql("SELECT jobq.cancel($id)"), qr/^(active|cancelled)$/, "cancel() succeeds after the handler evaluates $before");
+		like(sql("SELECT jobq.cancel($id)"),
+			qr/^(active|cancelled)$/, "cancel() succeeds after the handler evaluates $before");
 		like(outcome($id), qr/^cancelled /, 'the interrupted job is cancelled');
 	}
 	is(sql('SELECT count(*) FROM note'), '0', "cancelled handlers' writes are rolled back");
@@ -190,9 +198,12 @@ subtest 'a handler terminates its own process' => sub {
 		SELECT jobq.set_handler('self_end', 'run', timeout => '1 min')}
 	);
 	my $id = enqueue('self_end', 'SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)');
-	becomes("SELECT state = 'dead' FROM jobq.job($id)",
+	becomes(
+		"SELECT state = 'dead' FROM jobq.job($id)",
 		'a self-terminating job eventually becomes dead');
-	is(outcome($id), 'dead 2 the handler terminated its own process', 'the error reports that the handler terminated its process');
+	is( outcome($id),
+		'dead 2 the handler terminated its own process',
+		'the error reports that the handler terminated its process');
 };
 
 subtest 'queues and databases share executors' => sub {

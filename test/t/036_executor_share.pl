@@ -70,8 +70,10 @@ subtest 'one queue occupies all executors' => sub {
 	runs_ok('other', 'a job in another database still runs');
 	runs_ok('postgres', 'a job in another queue still runs');
 	is($preemptions->(), 1, 'only one handler is preempted');
-	is(sql("SELECT count(*) $sleeping AND pid = $oldest"), 1, 'the longest-running handler is not preempted');
-	is(sql(q{SELECT count(*) FROM jobq_internal.failure}), 0, 'preemption does not count as a failure');
+	is(sql("SELECT count(*) $sleeping AND pid = $oldest"),
+		1, 'the longest-running handler is not preempted');
+	is(sql(q{SELECT count(*) FROM jobq_internal.failure}),
+		0, 'preemption does not count as a failure');
 	drop_queues();
 };
 

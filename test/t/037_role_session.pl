@@ -66,16 +66,22 @@ subtest "handlers use their role's settings" => sub {
 		q{IN DATABASE postgres SET temp_file_limit = '2MB'});
 	handler_like('limited', $look, qr/^7MB 2MB -1$/, "a handler gets its role's settings");
 	in_handler('limited', q{SELECT set_config('work_mem', '8MB', false)});
-	is(in_handler('limited', $look), '7MB 2MB -1', "the role's settings are restored for the next job");
+	is(in_handler('limited', $look),
+		'7MB 2MB -1', "the role's settings are restored for the next job");
 
 	role('hasty', q{SET statement_timeout = '200 ms'});
-	handler_like('hasty', 'SELECT pg_sleep(3600)', qr/timed out after 200 ms/, "the role's statement_timeout applies");
+	handler_like(
+		'hasty',
+		'SELECT pg_sleep(3600)',
+		qr/timed out after 200 ms/,
+		"the role's statement_timeout applies");
 	like(
 		in_handler('hasty', 'SELECT pg_sleep(3600)'),
 		qr/200 ms \(statement_timeout\)/,
 		'the timeout error mentions statement_timeout');
 	role('careful', q{SET default_transaction_isolation = serializable});
-	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', "the role's default isolation level applies");
+	is(in_handler('careful', 'SHOW transaction_isolation'),
+		'serializable', "the role's default isolation level applies");
 	role('reader', q{SET default_transaction_read_only = on});
 	like(
 		in_handler('reader', 'INSERT INTO account VALUES (1) RETURNING 1'),
@@ -100,8 +106,8 @@ subtest 'a read-only database' => sub {
 		$node->wait_for_log(qr/handlers are paused because database "postgres" is read-only/,
 			$offset);
 		becomes($diagnosis, "$scope: problems() reports the read-only database");
-		is(in_handler('writer', $insert), '1',
-			"$scope: a role that overrides the setting can write");
+		is(in_handler('writer', $insert),
+			'1', "$scope: a role that overrides the setting can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
 		$node->reload;
 		poll_until("job $id finishes",
@@ -127,7 +133,11 @@ subtest 'handlers require the CONNECT privilege' => sub {
 		qr/not have permission to connect/,
 		'a handler fails if its role lacks CONNECT');
 	sql('ALTER ROLE banned NOLOGIN');
-	handler_like('banned', 'SELECT 1', qr/not have permission to connect/, 'a NOLOGIN role also needs CONNECT');
+	handler_like(
+		'banned',
+		'SELECT 1',
+		qr/not have permission to connect/,
+		'a NOLOGIN role also needs CONNECT');
 	like(
 		(sqlstate_of($node, "SET ROLE banned; SELECT jobq.set_handler('banned', 'run')"))[1],
 		qr/not have permission to connect/,
@@ -144,8 +154,7 @@ subtest "handlers load their role's preload libraries" => sub {
 	{
 		role("no_$setting", "SET ${setting}_preload_libraries = missing_guard");
 		handler_like(
-			"no_$setting",
-			'SELECT 1',
+			"no_$setting", 'SELECT 1',
 			qr/could not access file.*missing_guard/,
 			"a handler fails if a $setting preload library is missing") for 1 .. 2;
 	}
@@ -165,7 +174,10 @@ subtest 'pgaudit logs handler statements' => sub {
 		$log,
 		qr/AUDIT: SESSION,.*READ,SELECT,.*4711/,
 		'a handler is audited, although the superuser is not');
-	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, "a handler is audited with its role's pgaudit.log classes");
+	like(
+		$log,
+		qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/,
+		"a handler is audited with its role's pgaudit.log classes");
 };
 
 verify_ok($node);

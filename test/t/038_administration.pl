@@ -40,10 +40,13 @@ subtest 'a function is renamed' => sub {
 	{
 		like(($node->psql('postgres', "ALTER $_"))[2], qr/jobq now calls .*"First"/, "ALTER $_");
 		my $id = sql(q{SELECT jobq.enqueue('renamed')});
-		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler still runs under its new name');
+		becomes(
+			"SELECT state = 'completed' FROM jobq.job($id)",
+			'the handler still runs under its new name');
 	}
 	sql('BEGIN; ALTER SCHEMA shop RENAME TO never; ROLLBACK');
-	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rolled-back rename leaves the handler usable');
+	is(sql('SELECT usable FROM jobq.handlers'),
+		't', 'a rolled-back rename leaves the handler usable');
 	is( (   $node->psql(
 				'postgres', 'ALTER FUNCTION note RENAME TO x; ALTER FUNCTION x RENAME TO note'))[2],
 		'',
@@ -92,8 +95,7 @@ subtest 'a commit waits for the standby' => sub {
 		1, 'an interrupt does not terminate an executor that is waiting for the standby');
 	is(sql("SELECT $waits, count(*) FROM ran"), 't|0', 'the unreplicated commit stays invisible');
 	configure("synchronous_standby_names = ''\n");
-	becomes(
-		"SELECT state = 'completed' FROM jobq.job($id)",
+	becomes("SELECT state = 'completed' FROM jobq.job($id)",
 		'the job completes once synchronous replication is disabled');
 	$gate->close;
 };
@@ -165,7 +167,8 @@ subtest 'a database that disallows connections' => sub {
 		q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname = 'app'},
 		'no jobq process remains in the closed database');
 	# The launcher would start the next scheduler a second after the last one.
-	poll_until('the launcher has had time to retry', "SELECT now() > '$since'::timestamptz + '1.5 s'");
+	poll_until('the launcher has had time to retry',
+		"SELECT now() > '$since'::timestamptz + '1.5 s'");
 	sql('ALTER DATABASE app ALLOW_CONNECTIONS true');
 	goes_on_ok('schedules resume when connections are allowed again');
 

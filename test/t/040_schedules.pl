@@ -110,8 +110,12 @@ is( sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key)
 	'problems() reports missed runs');
 is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind'}),
 	'2', 'jobq_schedules_behind counts schedules with missed runs');
-is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", "missed => 'last' enqueues only the latest missed run");
-is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", "missed => 'all' enqueues every missed run");
+is( runs('m-last'),
+	"missed $ticks[1], enqueued $ticks[2]",
+	"missed => 'last' enqueues only the latest missed run");
+is( runs('m-all'),
+	"enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]",
+	"missed => 'all' enqueues every missed run");
 is(runs('m-once'), "enqueued $tick", 'a missed one-time schedule fires late');
 is(runs('m-off'), '', 'a disabled schedule does not fire');
 is( sql(q{SELECT DISTINCT extract(epoch FROM next_run_at)::bigint
@@ -126,7 +130,9 @@ poll_until(
 		WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all')
 			AND scheduled_at = (SELECT max(scheduled_at) FROM jobq.schedule_runs)}
 );
-is(runs('m-skip'), "missed $ticks[2], enqueued $ticks[3]", 'a run that is 30 seconds late does not count as missed');
+is( runs('m-skip'),
+	"missed $ticks[2], enqueued $ticks[3]",
+	'a run that is 30 seconds late does not count as missed');
 set_clock($ticks[3] + 150 * 300 + 150, later => 1);
 $node->restart;
 poll_until(
@@ -160,8 +166,10 @@ Time::HiRes::sleep(1);
 is(runs('off'), '', 'nothing fires while jobq.enabled is off');
 sql('ALTER SYSTEM RESET jobq.enabled');
 $node->reload;
-poll_until('the schedule fires', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE outcome = 'enqueued'});
-is(runs('off'), "missed $tick, enqueued " . ($tick + 60),
+poll_until('the schedule fires',
+	q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE outcome = 'enqueued'});
+is( runs('off'),
+	"missed $tick, enqueued " . ($tick + 60),
 	'runs due while jobq was disabled count as missed');
 sql(q{SELECT jobq.unschedule('off')});
 
@@ -175,7 +183,9 @@ becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'late_schedule'}
 	'problems() reports a locked schedule as late');
 $migration->query('COMMIT');
 $migration->close;
-becomes(q{SELECT last_outcome = 'enqueued' FROM jobq.schedules}, 'the delayed run fires after the migration commits');
+becomes(
+	q{SELECT last_outcome = 'enqueued' FROM jobq.schedules},
+	'the delayed run fires after the migration commits');
 sql(q{SELECT jobq.unschedule('held')});
 
 # Setting the clock back must not repeat a run. A jump of more than three hours is treated as a
@@ -193,7 +203,9 @@ is( sql(q{SELECT extract(epoch FROM next_run_at)::bigint FROM jobq.schedules WHE
 set_clock($tick + 61);
 poll_until('the second run fires',
 	qq{SELECT last_run_at = to_timestamp($tick + 60) FROM jobq.schedules WHERE name = 'back'});
-is(runs('back'), "enqueued $tick, enqueued " . ($tick + 60), 'no run repeats after the clock is set back');
+is( runs('back'),
+	"enqueued $tick, enqueued " . ($tick + 60),
+	'no run repeats after the clock is set back');
 set_clock($tick - 4 * 3600);
 poll_until(
 	'the next run is recomputed',
@@ -264,7 +276,8 @@ my $holder = JobqSession->new($node);
 $holder->query(q{BEGIN});
 $holder->query(q{SELECT 1 FROM jobq_internal.schedule WHERE name = 'b-locked' FOR UPDATE});
 set_clock($tick - 1);
-poll_until('the unlocked schedules are processed', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
+poll_until('the unlocked schedules are processed',
+	q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
 is(runs('b-z'), "enqueued $tick", 'a healthy schedule fires despite broken schedules');
 is( sql(q{SELECT string_agg(name || ': ' || state || ', ' || last_error, '; ' ORDER BY name)
 		FROM jobq.schedules WHERE last_outcome = 'failed'}
@@ -282,12 +295,13 @@ set_clock($tick + 59);
 poll_until('the next minute is processed',
 	qq{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run_at = to_timestamp($tick + 60)});
 my $log = slurp_file($node->logfile);
-is(scalar(() = $log =~ /WARNING:  schedule "b-role" could not enqueue/g), 1,
-	'a repeated schedule failure is logged only once');
+is(scalar(() = $log =~ /WARNING:  schedule "b-role" could not enqueue/g),
+	1, 'a repeated schedule failure is logged only once');
 # Repair the time zone.
 sql(q{UPDATE jobq_internal.schedule SET timezone = 'Europe/Berlin' WHERE name = 'b-zone'});
 $node->restart;
-poll_until('the schedule becomes active', q{SELECT state = 'active' FROM jobq.schedules WHERE name = 'b-zone'});
+poll_until('the schedule becomes active',
+	q{SELECT state = 'active' FROM jobq.schedules WHERE name = 'b-zone'});
 pass('a schedule recovers once its time zone is valid again');
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 
@@ -317,10 +331,14 @@ sub next_minute
 	);
 }
 my $notice = sub { return ($node->psql('postgres', $_[0]))[2]; };
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'schedules fire for roles with the manage privilege');
+is( next_minute(),
+	'maker enqueued, member enqueued, super enqueued',
+	'schedules fire for roles with the manage privilege');
 is($notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{manage}')}),
 	'', 'revoking the manage privilege raises no notice if the role can still enqueue');
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'a schedule fires for a role with only the enqueue privilege');
+is( next_minute(),
+	'maker enqueued, member enqueued, super enqueued',
+	'a schedule fires for a role with only the enqueue privilege');
 like(
 	$notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{enqueue}')}),
 	qr/^[^\n]*NOTICE:  queue "guarded" has schedules owned by role "maker" that can no longer enqueue jobs \(1 /,
@@ -336,9 +354,12 @@ is( sql(q{SELECT string_agg(DISTINCT detail, '; ' ORDER BY detail) FROM jobq.sch
 	'schedule owner "maker" does not have permission to enqueue to queue "guarded"; '
 	  . 'schedule owner "member" does not have permission to enqueue to queue "guarded"',
 	'the failed runs report the missing privilege');
-is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'}), $jobs + 1, 'failed runs enqueue no jobs');
+is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'}),
+	$jobs + 1, 'failed runs enqueue no jobs');
 sql(q{SELECT jobq.grant_queue('guarded', 'maker', '{enqueue}'); GRANT crew TO member});
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'schedules fire again once privileges are restored');
+is( next_minute(),
+	'maker enqueued, member enqueued, super enqueued',
+	'schedules fire again once privileges are restored');
 is(sql(q{SELECT count(last_error) FROM jobq.schedules WHERE name LIKE 'r-%'}),
 	'0', 'a successful run clears last_error');
 once_each('privileges');
@@ -368,7 +389,8 @@ sql(q{ALTER SYSTEM RESET jobq.debug_point});
 is(runs('crash'), '', 'the run is invisible before the commit');
 kill_process($pid);
 $lock->close;
-poll_until('the schedule fires', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE schedule = 'crash'});
+poll_until('the schedule fires',
+	q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE schedule = 'crash'});
 like(runs('crash'), qr/^enqueued $tick\b/, 'the interrupted run fires after the crash');
 once_each('crash');
 verify_ok($node);
@@ -400,7 +422,8 @@ for (1 .. 3)
 		'a job can drop and recreate its own schedule');
 }
 $looper->result;
-is($looper->sqlstate, '00000', 'repeated schedule() and unschedule() calls do not conflict with the scheduler');
+is($looper->sqlstate, '00000',
+	'repeated schedule() and unschedule() calls do not conflict with the scheduler');
 once_each('loops');
 sql(q{SELECT jobq.unschedule('own')});
 is(sql(q{SELECT count(*) FROM jobq.schedule_runs}), '0', 'dropped schedules leave no run history');
@@ -455,7 +478,8 @@ $node->command_ok([ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-f', $dump, $node->
 set_clock($tick + 200);
 poll_until('schedules fire in the original',
 	qq{SELECT count(*) = 2 FROM jobq.schedules WHERE last_run_at > to_timestamp($tick + 100)});
-is(sql('SELECT count(*) FROM jobq.schedule_runs', 'copy'), '0', 'schedules do not fire in an unadopted copy');
+is(sql('SELECT count(*) FROM jobq.schedule_runs', 'copy'),
+	'0', 'schedules do not fire in an unadopted copy');
 sql('SELECT jobq.adopt()', 'copy');
 poll_until(
 	'schedules fire in the adopted copy',
@@ -483,8 +507,14 @@ $first->safe_psql(
 		SELECT jobq.schedule('f', 'every 1 second', 'q', missed => 'all');
 		SELECT jobq.schedule('g', 'every 1 second', 'q')}
 );
-poll_until('schedules fire on the primary', q{SELECT count(*) >= 4 FROM jobq.schedule_runs}, node => $first);
-poll_until('the runs are replicated', q{SELECT count(*) >= 4 FROM jobq.schedule_runs}, node => $second);
+poll_until(
+	'schedules fire on the primary',
+	q{SELECT count(*) >= 4 FROM jobq.schedule_runs},
+	node => $first);
+poll_until(
+	'the runs are replicated',
+	q{SELECT count(*) >= 4 FROM jobq.schedule_runs},
+	node => $second);
 is($second->safe_psql('postgres', q{SELECT count(*) FROM jobq.schedule_next('@daily')}),
 	'5', 'schedule_next() works on a standby');
 is((sqlstate_of($second, q{SELECT jobq.schedule('h', '@daily', 'q')}))[0],

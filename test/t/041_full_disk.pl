@@ -69,7 +69,8 @@ subtest 'deliveries and failures in one transaction' => sub {
 	is($worker->state(q{SELECT jobq.dequeue('failed')}), '53100', 'the last dequeue fails');
 	$worker->query('ROLLBACK');
 	free_disk();
-	is(join(' ', map { rolled_back($_) } qw(outer inner failed)), '1 1 0', 'the rollback is counted only for jobs that were delivered');
+	is(join(' ', map { rolled_back($_) } qw(outer inner failed)),
+		'1 1 0', 'the rollback is counted only for jobs that were delivered');
 };
 
 subtest 'a dequeue is cancelled after claiming from its first queue' => sub {
@@ -80,9 +81,11 @@ subtest 'a dequeue is cancelled after claiming from its first queue' => sub {
 	$disk->query(q{SELECT pg_advisory_lock(hashtext('group-took'))});
 	$session->send(
 		q{SET jobq.debug_point = 'group-took'; SELECT jobq.dequeue_any('{first,second}', 2)});
-	becomes("SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = $pid", 'the dequeue stops at the debug point');
+	becomes("SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = $pid",
+		'the dequeue stops at the debug point');
 	sql("SELECT pg_cancel_backend($pid)");
-	becomes("SELECT state = 'idle' FROM pg_stat_activity WHERE pid = $pid", 'the dequeue is cancelled');
+	becomes("SELECT state = 'idle' FROM pg_stat_activity WHERE pid = $pid",
+		'the dequeue is cancelled');
 	free_disk();
 	is(rolled_back('first'), 0, 'a cancelled dequeue does not count as a rollback');
 	$session->close;
@@ -113,8 +116,8 @@ subtest 'a heartbeat fails' => sub {
 	my $later = new_job('later');
 	sql(q{SELECT jobq.dequeue('later', lease => '1 ms')});
 	becomes("SELECT state = 'dead' FROM jobq.job($later)", 'the scheduler reclaims a newer lease');
-	is(sql("SELECT state, crashes FROM jobq.job($id)"), 'active|0',
-		'a lease that could not be extended gets a grace period');
+	is(sql("SELECT state, crashes FROM jobq.job($id)"),
+		'active|0', 'a lease that could not be extended gets a grace period');
 	advance_clock('16 s');
 	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires after the grace period');
 };
@@ -183,7 +186,8 @@ subtest 'a restart terminates the parallel worker of a handler' => sub {
 	$_->close for $disk, $worker;
 	$node->restart;
 	advance_clock('2 hours');
-	is(outcome($id), 'completed|1|0', 'a run interrupted by the restart does not count as an attempt');
+	is(outcome($id), 'completed|1|0',
+		'a run interrupted by the restart does not count as an attempt');
 };
 
 verify_ok($node);

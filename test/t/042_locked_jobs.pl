@@ -67,7 +67,10 @@ for my $case (
 	subtest $name => sub {
 		lock_job(@arguments);
 		is(problem('kind'), '', 'a lock under a valid lease is not a problem');
-		like(explained('fix'), qr/^-- SELECT .*\($pid\)/, 'the suggested fix is commented out while the lease is valid');
+		like(
+			explained('fix'),
+			qr/^-- SELECT .*\($pid\)/,
+			'the suggested fix is commented out while the lease is valid');
 		advance_clock('2 hours');
 		is(problem('kind, jobs, job_id'),
 			"locked_jobs|$locked|$id", 'only locked_jobs is reported after the lease expires');
@@ -99,7 +102,8 @@ subtest 'privileges, waiting jobs and an outdated fix' => sub {
 	);
 	advance_clock('2 min');
 	my $fix = problem('fix');
-	is(problem('kind, waiting'), 'locked_jobs|1', 'problems() blames the lock rather than the concurrency limit');
+	is(problem('kind, waiting'),
+		'locked_jobs|1', 'problems() blames the lock rather than the concurrency limit');
 	is(sql("SELECT fix FROM jobq.explain_job($next) WHERE fix IS NOT NULL"),
 		$fix, 'explain_job() offers the same fix for a job waiting on the limit');
 	is(problem('kind', 'stranger'), '', 'another tenant sees nothing');
@@ -119,7 +123,8 @@ subtest 'a long lease' => sub {
 		qr/^hung_job\|-- .*\($pid\).*\z/,
 		'the suggested fix for a hung job names the session');
 	advance_clock('3 hours');
-	is(problem('kind'), 'locked_jobs', 'a silent worker that holds a lock is reported as locked_jobs');
+	is(problem('kind'), 'locked_jobs',
+		'a silent worker that holds a lock is reported as locked_jobs');
 	sql("SELECT jobq.extend($id, $token)");
 	advance_clock('6 hours');
 	is(problem('kind'), 'hung_job', 'a heartbeat counts even though the lease row is locked');
@@ -146,11 +151,15 @@ subtest 'an uncommitted dequeue' => sub {
 	$session->query("BEGIN; SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue')");
 	like(explained('message'), qr/PID $pid\b/, 'explain_job names the session');
 	advance_clock('2 min');
-	is(problem('kind'), '', 'an uncommitted dequeue is not yet reported just after its lease expires');
+	is(problem('kind'), '',
+		'an uncommitted dequeue is not yet reported just after its lease expires');
 	advance_clock('10 min');
-	is(problem('kind, job_id'), "locked_jobs|$id", 'a dequeue that stays uncommitted for a long time is reported as locked_jobs');
+	is(problem('kind, job_id'), "locked_jobs|$id",
+		'a dequeue that stays uncommitted for a long time is reported as locked_jobs');
 	sql(problem('substr(fix, 4)'));
-	becomes("SELECT count(*) = 1 FROM jobq.dequeue('$queue')", 'running the suggested fix releases the job');
+	becomes(
+		"SELECT count(*) = 1 FROM jobq.dequeue('$queue')",
+		'running the suggested fix releases the job');
 };
 
 verify_ok($node);

@@ -74,14 +74,17 @@ subtest 'listeners receive every event, in batched notifications' => sub {
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_'), jobq.enqueue('plain', '$_')" } 1 .. 500);
 	configure('jobq.enabled = on');
 	received($l, 500, 'events from 500 commits arrive');
-	is(scalar @{ $l->{events} }, 500, 'one event is sent per job, and only for the queue that has events enabled');
+	is(scalar @{ $l->{events} },
+		500, 'one event is sent per job, and only for the queue that has events enabled');
 	is( join(',', map { $_->{position} } @{ $l->{events} }),
 		sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
 		'notifications arrive in the same order as in events()');
 	is(scalar(grep { $_->{event} ne 'waiting' || $_->{queue} ne 'q' } @{ $l->{events} }),
 		0, 'all events have the right type and queue');
-	cmp_ok(scalar @{ $l->{payloads} }, '<', 100, 'events are batched into fewer than 100 notifications');
-	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }), 0, 'each notification is under 8000 bytes');
+	cmp_ok(scalar @{ $l->{payloads} },
+		'<', 100, 'events are batched into fewer than 100 notifications');
+	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }),
+		0, 'each notification is under 8000 bytes');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
@@ -99,9 +102,15 @@ subtest 'notification contents' => sub {
 	is($e{retrying}{name}, "a \"b\" \\ \t", 'the event includes the job name');
 	is($e{retrying}{group_key}, "gr\xf6\xdfe", 'the event includes the group key');
 	cmp_ok($e{retrying}{delay}, '==', 3600, 'the event includes the retry delay in seconds');
-	is("$e{retrying}{attempt} $e{retrying}{max_attempts}", '1 2', 'the event includes attempt and max_attempts');
-	like($e{retrying}{at}, qr/^\d{4}-\d\d-\d\dT[\d:.]+\+00:00$/, 'the event has an ISO 8601 timestamp in UTC');
-	is(scalar(grep { /secret/ } @{ $l->{payloads} }), 0, 'notifications never include the job payload');
+	is( "$e{retrying}{attempt} $e{retrying}{max_attempts}",
+		'1 2',
+		'the event includes attempt and max_attempts');
+	like(
+		$e{retrying}{at},
+		qr/^\d{4}-\d\d-\d\dT[\d:.]+\+00:00$/,
+		'the event has an ISO 8601 timestamp in UTC');
+	is(scalar(grep { /secret/ } @{ $l->{payloads} }),
+		0, 'notifications never include the job payload');
 	sql(q{SELECT jobq.purge_queue('q', '{ready,delayed}')});
 };
 
@@ -114,7 +123,9 @@ subtest 'the scheduler restarts to send events' => sub {
 	received($l, 1, 'the first event arrives');
 	sql(q{SELECT jobq.purge_queue('q')});
 	received($l, 2, 'the second event arrives');
-	is(join(' ', map { $_->{event} } @{ $l->{events} }), 'waiting deleted', 'events are delivered after the scheduler has exited');
+	is( join(' ', map { $_->{event} } @{ $l->{events} }),
+		'waiting deleted',
+		'events are delivered after the scheduler has exited');
 };
 
 subtest 'the order of a job\'s events' => sub {
@@ -169,7 +180,8 @@ subtest 'a prepared transaction emits no events' => sub {
 	sql(q{BEGIN; SELECT jobq.enqueue('q', '1'); PREPARE TRANSACTION 'p'});
 	sql(q{COMMIT PREPARED 'p'});
 	sql(q{SELECT jobq.enqueue('q', '2')});
-	is(sql("SELECT count(*) FROM jobq.events($before)"), 1, 'only the ordinary transaction emits an event');
+	is(sql("SELECT count(*) FROM jobq.events($before)"),
+		1, 'only the ordinary transaction emits an event');
 	is(sql(q{SELECT jobq.purge_queue('q')}), 2, "the prepared transaction's job exists");
 };
 
@@ -245,7 +257,8 @@ subtest 'dead-job alerts' => sub {
 	sql(q{SELECT jobq.enqueue('onward', max_attempts => 1)});
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('onward')});
 	received($o, 1, 'a queue with a dead-letter queue raises its alert');
-	is($o->{events}[0]{event}, 'dead_alert', 'an alert is sent even if the queue has no events enabled');
+	is($o->{events}[0]{event},
+		'dead_alert', 'an alert is sent even if the queue has no events enabled');
 	like(
 		slurp_file($node->logfile, $log),
 		qr/WARNING:  queue "onward": 1 job failed permanently within/,
@@ -286,7 +299,8 @@ subtest 'event buffer overflow' => sub {
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_')" } 1 .. 200);
 	is(sql("SELECT event, count FROM jobq.events($start) LIMIT 1"),
 		'lost|136', 'a lagging reader is told how many events it lost');
-	is(sql("SELECT count(*) FROM jobq.events($start)"), 65, 'a lagging reader gets the events still in the buffer');
+	is(sql("SELECT count(*) FROM jobq.events($start)"),
+		65, 'a lagging reader gets the events still in the buffer');
 	is(sql("SELECT string_agg(event, ' ') FROM jobq.events($rare, 'rare')"),
 		'', 'overflow in one queue is not reported for another');
 	is(sql(q{SELECT event FROM jobq.events(} . ($rare - 1) . q{, 'rare')}),
@@ -329,7 +343,8 @@ subtest 'event buffer overflow' => sub {
 	received($l, $n + 65, 'the scheduler resumes sending');
 	my @new = @{ $l->{events} }[ $n .. $#{ $l->{events} } ];
 	is($new[0]{event}, 'lost', 'listeners are notified of lost events');
-	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'listeners on unaffected queues get no "lost" event');
+	is(scalar(grep { $_->{queue} eq 'rare' } @new),
+		0, 'listeners on unaffected queues get no "lost" event');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
@@ -347,7 +362,8 @@ subtest 'expired once() records are deleted' => sub {
 	sql(q{SELECT jobq.once('short ' || n, '1 ms') FROM generate_series(1, 1200) n;
 		SELECT jobq.once('long')}
 	);
-	is(sql('SELECT count(*) FROM jobq_internal.once_record'), 1201, 'the once() records exist before cleanup');
+	is(sql('SELECT count(*) FROM jobq_internal.once_record'),
+		1201, 'the once() records exist before cleanup');
 	# Restart to trigger cleanup, which would otherwise take a minute.
 	$node->append_conf('postgresql.conf', 'jobq.scheduler_idle_timeout = 1');
 	$node->restart;

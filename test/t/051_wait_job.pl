@@ -166,7 +166,8 @@ subtest 'wait_job() keeps waiting until the job has finished' => sub {
 	$other->query('ROLLBACK');
 	$other->query("BEGIN; SAVEPOINT s; SELECT jobq.complete($job, $token); ROLLBACK TO s; COMMIT");
 	sql("SELECT jobq.fail($job, $token, 'x', '10 ms')");
-	poll_until('the job is ready for its retry', "SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job");
+	poll_until('the job is ready for its retry',
+		"SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job");
 	asleep($_) for @waiters;
 	ok(!$_->finished, 'wait_job() keeps waiting after a rollback and a retry') for @waiters;
 	($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
@@ -185,7 +186,10 @@ subtest 'a wait starts between complete() and its commit, with keep_completed = 
 		$other->query(q{PREPARE TRANSACTION 'brief'}) if $prepared;
 		wait_for($job);
 		$other->query($prepared ? q{COMMIT PREPARED 'brief'} : 'COMMIT');
-		answers('completed|1', $prepared ? 'the waiter gets the result after COMMIT PREPARED' : 'the waiter gets the result after COMMIT');
+		answers('completed|1',
+			$prepared
+			? 'the waiter gets the result after COMMIT PREPARED'
+			: 'the waiter gets the result after COMMIT');
 	}
 };
 
@@ -207,18 +211,23 @@ subtest 'wait_job() returns the current state on timeout' => sub {
 	$job = sql(q{SELECT jobq.enqueue('q')});
 	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'a ready job is reported as ready');
 	$job = sql(q{SELECT jobq.enqueue('q', group_key => 'g')});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', "a job in a group's backlog is reported as ready");
+	is(sql("CALL jobq.wait_job($job, '0')"),
+		'ready|', "a job in a group's backlog is reported as ready");
 	is(sql("CALL jobq.wait_job(1)"), '|', 'an unknown job returns nulls');
 	is(sql("CALL jobq.wait_job(NULL)"), '|', 'a null job ID returns nulls');
 	my $start = Time::HiRes::time();
-	is(sql("CALL jobq.wait_job(job_id => $job, timeout => '1 s')"), 'ready|', 'named arguments work');
+	is(sql("CALL jobq.wait_job(job_id => $job, timeout => '1 s')"),
+		'ready|', 'named arguments work');
 	cmp_ok(Time::HiRes::time() - $start, '>', 0.9, 'wait_job() waits for the full timeout');
 };
 
 subtest 'invalid calls' => sub {
-	is((sqlstate_of($node, 'BEGIN; CALL jobq.wait_job(1)'))[0], '25001', 'wait_job() is rejected in a transaction block');
-	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '-1 s')}))[0], '22023', 'a negative timeout is rejected');
-	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '2 days')}))[0], '22023', 'an excessive timeout is rejected');
+	is((sqlstate_of($node, 'BEGIN; CALL jobq.wait_job(1)'))[0],
+		'25001', 'wait_job() is rejected in a transaction block');
+	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '-1 s')}))[0],
+		'22023', 'a negative timeout is rejected');
+	is((sqlstate_of($node, q{CALL jobq.wait_job(1, '2 days')}))[0],
+		'22023', 'an excessive timeout is rejected');
 	is( (   sqlstate_of(
 				$node,
 				'CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS
@@ -242,7 +251,8 @@ subtest 'interrupting a waiter' => sub {
 	$waiters[0]->errors;
 	$waiters[0]->result;
 	is($waiters[0]->sqlstate, '57014', 'wait_job() can be cancelled');
-	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'the session is usable after a cancelled wait');
+	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"),
+		'active|', 'the session is usable after a cancelled wait');
 	my $third = JobqSession->new($node);
 	$third->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($third);

@@ -75,7 +75,8 @@ for (
 			qr/\A(?:SELECT [ #%-:<-_a-~]+;\n)+\z/,
 			"$encoding: each fix is one line of ASCII");
 		psql($db, $how eq 'pasted' ? $fixes : "SELECT fix $from \\gexec", $options);
-		is(sql("SELECT count(*) $from", $db), 0, "$encoding, $how: running the fixes clears the problems");
+		is(sql("SELECT count(*) $from", $db),
+			0, "$encoding, $how: running the fixes clears the problems");
 	}
 }
 
@@ -83,7 +84,8 @@ for (
 my $first = sql(q{SELECT jobq.enqueue('steps', delay => '1 day') FROM jobq.create_queue('steps')});
 my $second = sql("SELECT jobq.enqueue('steps', after => '{$first}')");
 sql("SELECT jobq.cancel($first)");
-becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'stuck_jobs'}, 'problems() reports the stuck job');
+becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'stuck_jobs'},
+	'problems() reports the stuck job');
 psql('postgres', 'SELECT fix FROM jobq.problems() \gexec');
 is(sql("SELECT state FROM jobq.job($second)"), 'pending', 'gexec skips a commented-out fix');
 psql('postgres', sql('SELECT fix FROM jobq.problems()') =~ s/^--//r);
@@ -98,11 +100,14 @@ sql(q{CREATE ROLE watcher IN ROLE pg_monitor; CREATE ROLE producer; SELECT jobq.
 my $status = 'SELECT queue, condition, ready, workers FROM jobq.status';
 is(sql($status), 'shown|paused|0|1', 'jobq.status shows an empty paused queue as paused');
 sql(q{SELECT jobq.enqueue('shown')});
-is(sql("SET ROLE $_; $status"), 'shown|queue_paused|1|1', "jobq.status shows the problem to role $_")
+is(sql("SET ROLE $_; $status"),
+	'shown|queue_paused|1|1', "jobq.status shows the problem to role $_")
   for 'NONE', 'watcher';
-is(sql("SET ROLE producer; $status"), 'shown||1|', 'jobq.status hides the condition and workers from a producer');
+is(sql("SET ROLE producer; $status"),
+	'shown||1|', 'jobq.status hides the condition and workers from a producer');
 configure('jobq.enabled = off');
-is(sql($status), 'shown|disabled|1|1', "jobq.status shows a database-wide problem as the queue's condition");
+is(sql($status), 'shown|disabled|1|1',
+	"jobq.status shows a database-wide problem as the queue's condition");
 configure('jobq.enabled = on');
 sql(q{SELECT jobq.drop_queue('shown', force => true)});
 

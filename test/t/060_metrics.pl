@@ -171,7 +171,8 @@ for my $name (grep { $type->{$_} eq 'histogram' } sort keys %$type)
 		($last, $bounds) = ($_->[1], $bounds + 1);
 	}
 	is($bounds, 15, "$name has 15 buckets");
-	is($series->{"${name}_count{queue=\"orders\"}"}, $last, "$name: the last bucket equals the count");
+	is($series->{"${name}_count{queue=\"orders\"}"},
+		$last, "$name: the last bucket equals the count");
 }
 is($series->{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'},
 	3, 'each completion is counted in the run time histogram');
@@ -236,21 +237,22 @@ subtest 'the exporter' => sub {
 		  read_metrics(join '', grep { /^(# (HELP|TYPE) )?jobq_/ } map { "$_\n" } split /\n/,
 			$page);
 	}
-	is_deeply($their_type, $type,
-		'the exporter and metrics() report the same metrics and types');
+	is_deeply($their_type, $type, 'the exporter and metrics() report the same metrics and types');
 	my %bare =
 	  map { my $v = $theirs->{$_}; s/,?server="[^"]*"//; s/\{\}$//; ($_ => $v) } keys %$theirs;
 	is( $bare{'jobq_queue_dead{queue="orders"}'},
 		sql(q{SELECT dead FROM jobq.queues WHERE queue = 'orders'}),
 		"the exporter's dead count matches jobq.queues");
-	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'the exporter reports histogram counts');
+	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'},
+		3, 'the exporter reports histogram counts');
 	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'},
 		3, 'the exporter reports histogram buckets');
 	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs),
 		'', 'the exporter reports no NaN values');
 	is($bare{$_}, $series->{$_}, "the exporter agrees with metrics() on $_")
 	  for grep { /_bucket\{queue="orders",le="(0\.001|67108\.864)"/ } sort keys %$series;
-	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m, 'the exporter reports no scrape error');
+	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m,
+		'the exporter reports no scrape error');
 	$process->kill_kill;
 };
 
@@ -267,7 +269,8 @@ $asked{$_}++
 my %told = map { /^(\w+)/ ? ($1 => 1) : () } keys %$series;
 is(join(' ', grep { !$told{$_} } sort keys %asked), '', 'every metric on the dashboard is emitted');
 my %shown = map { (my $n = $_) =~ s/_(bucket|sum|count)$//; ($n => 1) } keys %asked;
-is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'every emitted metric is on the dashboard');
+is(join(' ', grep { !$shown{$_} } sort keys %$type), '',
+	'every emitted metric is on the dashboard');
 
 # Scale up to a thousand queues.
 sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n;

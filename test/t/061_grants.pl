@@ -73,7 +73,8 @@ subtest 'dump and restore' => sub {
 		is(sql($privileges, $db, $where), $before, 'all privileges are restored');
 		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where),
 			'00000', 'a producer can enqueue after the restore');
-		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'a producer is still denied other queues after the restore');
+		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where),
+			'42501', 'a producer is still denied other queues after the restore');
 		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where),
 			'42501', 'a queue owner cannot call adopt()');
 		sql('SELECT jobq.adopt()', $db, $where);
@@ -119,7 +120,8 @@ subtest 'dump and restore' => sub {
 subtest 'renaming and dropping roles' => sub {
 	my $session = JobqSession->new($node, db => 'src');
 	$session->query('SET ROLE worker');
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'the worker can dequeue before the rename');
+	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}),
+		'00000', 'the worker can dequeue before the rename');
 	src('ALTER ROLE worker RENAME TO drudge');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}),
 		'00000', 'a renamed role keeps its privileges');
@@ -133,7 +135,8 @@ subtest 'renaming and dropping roles' => sub {
 	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0],
 		'2BP01', 'a role with queue privileges cannot be dropped');
 	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
-	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'dropping a role does not affect other roles');
+	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}),
+		'00000', 'dropping a role does not affect other roles');
 	src('DROP OWNED BY boss; DROP ROLE boss');
 	is(src(q{SELECT count(*) FROM jobq.grants WHERE NOT usable}),
 		'0', "DROP OWNED revokes the role's queue privileges");
@@ -190,9 +193,11 @@ subtest 'privilege changes reach open sessions' => sub {
 	src('GRANT app TO temp');
 	is($t->state($enqueue), '00000', 'granting membership takes effect in an open session');
 	src('ALTER ROLE temp SUPERUSER');
-	is($t->state(q{SELECT jobq.enqueue('other')}), '00000', 'ALTER ROLE SUPERUSER takes effect in an open session');
+	is($t->state(q{SELECT jobq.enqueue('other')}),
+		'00000', 'ALTER ROLE SUPERUSER takes effect in an open session');
 	src('ALTER ROLE temp NOSUPERUSER');
-	is($t->state(q{SELECT jobq.enqueue('other')}), '42501', 'ALTER ROLE NOSUPERUSER takes effect in an open session');
+	is($t->state(q{SELECT jobq.enqueue('other')}),
+		'42501', 'ALTER ROLE NOSUPERUSER takes effect in an open session');
 
 	# Revoke while the session is waiting for a job.
 	src(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
@@ -220,8 +225,10 @@ subtest 'privilege changes reach open sessions' => sub {
 	$dba->query('COMMIT');
 	$second->result;
 	is($second->sqlstate, '00000', 'concurrent grant_queue() calls succeed');
-	is(state_as('nobody', q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'the first concurrent grant takes effect');
-	is(state_as('temp', q{SELECT count(*) FROM jobq.dequeue('other')}), '00000', 'the second concurrent grant takes effect');
+	is(state_as('nobody', q{SELECT count(*) FROM jobq.dequeue('mail')}),
+		'00000', 'the first concurrent grant takes effect');
+	is(state_as('temp', q{SELECT count(*) FROM jobq.dequeue('other')}),
+		'00000', 'the second concurrent grant takes effect');
 	verify_ok($node, 'verify() reports no violations', 'src');
 };
 
@@ -233,9 +240,12 @@ subtest 'one connection switches between roles' => sub {
 	{
 		is($s->state(q{SET ROLE app; SELECT jobq.enqueue('mail')}),
 			'00000', "round $round: app can enqueue to its queue");
-		is($s->state(q{SELECT jobq.enqueue('other')}), '42501', "app cannot enqueue to boss's queue");
-		is($s->state(q{SET ROLE boss; SELECT jobq.enqueue('other')}), '00000', 'boss can enqueue to its queue');
-		is($s->state(q{SELECT jobq.enqueue('mail')}), '42501', "boss cannot enqueue to app's queue");
+		is($s->state(q{SELECT jobq.enqueue('other')}),
+			'42501', "app cannot enqueue to boss's queue");
+		is($s->state(q{SET ROLE boss; SELECT jobq.enqueue('other')}),
+			'00000', 'boss can enqueue to its queue');
+		is($s->state(q{SELECT jobq.enqueue('mail')}), '42501',
+			"boss cannot enqueue to app's queue");
 		is($s->state(q{RESET ROLE; SELECT jobq.enqueue('mail'), jobq.enqueue('other')}),
 			'00000', 'the superuser can enqueue to both queues');
 	}
@@ -253,8 +263,8 @@ subtest 'one connection switches between roles' => sub {
 		RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS
 		$$SELECT jobq.enqueue('mail')$$}
 	);
-	is(state_as('boss', 'SELECT definer()'), '00000',
-		"a SECURITY DEFINER function uses its owner's queue privileges");
+	is(state_as('boss', 'SELECT definer()'),
+		'00000', "a SECURITY DEFINER function uses its owner's queue privileges");
 };
 
 subtest 'queue privileges apply to handlers' => sub {
@@ -279,8 +289,8 @@ subtest 'queue privileges apply to handlers' => sub {
 		qq{SELECT count(*) = 2 FROM jobq.jobs
 			WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')},
 		db => 'src');
-	is(src("SELECT state FROM jobq.job($ok)"), 'completed',
-		"a handler can enqueue with its role's privileges");
+	is(src("SELECT state FROM jobq.job($ok)"),
+		'completed', "a handler can enqueue with its role's privileges");
 	like(
 		src("SELECT state, last_error FROM jobq.job($denied)"),
 		qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/,
@@ -292,8 +302,12 @@ subtest 'queue privileges apply to handlers' => sub {
 		qr/NOTICE:  queue "in" still has handlers that run as role "boss" \(1 in total\)\n/,
 		"revoke_queue() warns that the role's handlers keep running");
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
-	poll_until('the handler still runs after the revoke', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
-	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'a role without the manage privilege cannot drop its own handler');
+	poll_until(
+		'the handler still runs after the revoke',
+		"SELECT state = 'completed' FROM jobq.job($job)",
+		db => 'src');
+	is(state_as('boss', q{SELECT jobq.drop_handler('in')}),
+		'42501', 'a role without the manage privilege cannot drop its own handler');
 };
 
 verify_ok($node, 'verify() passes at the end', 'src');

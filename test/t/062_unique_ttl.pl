@@ -33,7 +33,8 @@ subtest 'jobs expire on time' => sub {
 			FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05))
 				FROM generate_series(0, 19) n) x}
 		);
-		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all 20 jobs expire');
+		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'},
+			'all 20 jobs expire');
 		is( sql(q{SELECT count(*) FROM jobq.jobs
 				WHERE queue = 'timely' AND finished_at < enqueued_at + interval '0.2 s'}
 			),
@@ -58,9 +59,11 @@ subtest 'jobs expire on time' => sub {
 	sql(q{SELECT jobq.enqueue('timely', '"an hour"', expires_in => '1 h')});
 	set_clock('0');
 	sql(q{SELECT jobq.enqueue('timely', '"short"', expires_in => '10 ms')});
-	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'},
+	becomes(
+		q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'},
 		'a job with a short TTL still expires after the clock is set back');
-	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'a job with a long TTL does not expire when the clock is set back');
+	is(sql(q{SELECT jobq.purge_queue('timely')}),
+		'1', 'a job with a long TTL does not expire when the clock is set back');
 	verify_ok($node);
 };
 
@@ -163,7 +166,8 @@ subtest 'dequeue() expires jobs while the scheduler is stalled' => sub {
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'},
+	becomes(
+		q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'},
 		'all expired jobs are counted after the scheduler resumes');
 	verify_ok($node);
 };
@@ -198,7 +202,8 @@ subtest 'unique keys and TTLs survive a crash' => sub {
 		'inserted inserted inserted',
 		'uncommitted unique keys are free after a crash');
 	set_clock('2h');
-	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'TTLs are enforced after a crash');
+	becomes("SELECT state = 'expired' FROM jobq.job($committed)",
+		'TTLs are enforced after a crash');
 	set_clock('0');
 	verify_ok($node);
 };

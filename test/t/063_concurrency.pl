@@ -69,7 +69,10 @@ sub work
 {
 	my ($jobs) = @_;
 	my $pgbench = start_pgbench('-c', 50, '-j', 2, '-f', $script);
-	becomes("SELECT count(*) >= $jobs AND max(n) >= 5 FROM sample", 'the workers reach the concurrency limit', long => 1);
+	becomes(
+		"SELECT count(*) >= $jobs AND max(n) >= 5 FROM sample",
+		'the workers reach the concurrency limit',
+		long => 1);
 	return stop_pgbench_ok($pgbench, '50 workers run without errors');
 }
 
@@ -79,7 +82,8 @@ is(sql('SELECT max(n) FROM sample'), 5, 'peak concurrency equals the limit of fi
 is(sql(q{SELECT active FROM jobq.queues WHERE queue = 'five'}), 0, 'no job is left active');
 
 # A hundred workers waiting on a saturated limit should use almost no CPU time.
-is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'dequeue() claims only up to the limit');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}),
+	5, 'dequeue() claims only up to the limit');
 subtest 'workers wait on a saturated limit' => sub {
 	need_proc();
 	append_to_file("$script.idle", q{SELECT count(*) FROM jobq.dequeue('five', wait => '1 hour');});
@@ -87,7 +91,8 @@ subtest 'workers wait on a saturated limit' => sub {
 	my $waiters =
 	  q{FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'};
 	my @pids;
-	poll_until('100 workers are waiting', sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
+	poll_until('100 workers are waiting',
+		sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
 	my $used = sub {
 		sum(map { cpu_seconds($_) } @pids);
 	};
@@ -103,13 +108,16 @@ is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five',
 	5, 'five jobs are claimed before the crash');
 $node->stop('immediate');
 $node->start;
-is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'active jobs count against the limit immediately after a crash');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}),
+	0, 'active jobs count against the limit immediately after a crash');
 sql('TRUNCATE sample');
-$node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers run without errors');
+$node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ],
+	'20 workers run without errors');
 is(sql('SELECT count(*) FROM sample'), 0, 'no worker exceeds the limit after a crash');
 sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 work(500);
-is(sql('SELECT max(n) FROM sample'), 5, 'peak concurrency is five again after the old leases are released');
+is(sql('SELECT max(n) FROM sample'),
+	5, 'peak concurrency is five again after the old leases are released');
 
 # A limit shared by two queues
 fill('one', 100);
@@ -177,7 +185,8 @@ sql(q{SELECT jobq.create_queue('again',
 	lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)}
 );
 fill('again', 50);
-is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three jobs start, using part of the burst of twenty');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}),
+	3, 'three jobs start, using part of the burst of twenty');
 poll_until(
 	'the scheduler saves the rate state',
 	q{SELECT count(*) = 1

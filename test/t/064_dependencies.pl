@@ -96,27 +96,35 @@ subtest 'dependencies and batches survive a crash' => sub {
 	counts_ok('counters match the tables after the crash');
 	verify_ok($node, 'verify() passes after the crash');
 	is(sql(q{SELECT failed('b')}), 'dead', 'job b fails permanently');
-	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', "after_dead => 'wait' leaves the dependent pending");
-	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', "after_dead => 'cancel' cancels the dependent");
-	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', "after_dead => 'run' releases the dependent");
+	is(sql(q{SELECT state FROM jobq.job(id('d'))}),
+		'pending', "after_dead => 'wait' leaves the dependent pending");
+	is(sql(q{SELECT state FROM jobq.job(id('e'))}),
+		'cancelled', "after_dead => 'cancel' cancels the dependent");
+	is(sql(q{SELECT state FROM jobq.job(id('f'))}),
+		'ready', "after_dead => 'run' releases the dependent");
 	is(sql(q{SELECT done('h')}), 't', 'batch member h completes');
 	is(sql(q{SELECT take('crash', 10)}), 'f i', 'released dependents can be claimed');
 	is(sql(q{SELECT done('f'), done('i')}), 't|t', 'the released dependents complete');
-	is(sql(q{SELECT take('crash', 10), done('closed')}), 'closed|t', "a closed batch's callback runs after its members")
+	is(sql(q{SELECT take('crash', 10), done('closed')}),
+		'closed|t', "a closed batch's callback runs after its members")
 	  or diag(states('crash'));
 	# These changes commit just before the crash, so they must survive.
 	sql(q{SELECT done('g')});
 	sql(q{SELECT jobq.close_batch(id('open'))});
 	$node->stop('immediate');
 	$node->start;
-	is(sql(q{SELECT take('crash')}), 'open', 'a batch closed just before a crash runs its callback');
+	is(sql(q{SELECT take('crash')}), 'open',
+		'a batch closed just before a crash runs its callback');
 	$node->restart;
 	counts_ok('counters match the tables after a restart');
-	is(sql(q{SELECT state FROM jobq.job(id('d'))}), 'pending', 'a job with a dead dependency stays pending across restarts');
+	is(sql(q{SELECT state FROM jobq.job(id('d'))}),
+		'pending', 'a job with a dead dependency stays pending across restarts');
 	is(sql(q{SELECT jobq.redrive('crash', ids('b'))}), '1', 'the dead dependency is redriven');
 	is(sql(q{SELECT take('crash')}), 'b', 'the redriven job is claimed');
-	is(sql(q{SELECT done('b'), done('c'), done('open')}), 't|t|t', 'the redriven job and the other active jobs complete');
-	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'the dependent runs after its redriven dependency completes');
+	is(sql(q{SELECT done('b'), done('c'), done('open')}),
+		't|t|t', 'the redriven job and the other active jobs complete');
+	is(sql(q{SELECT take('crash', 10), done('d')}),
+		'd|t', 'the dependent runs after its redriven dependency completes');
 	is(sql(q{SELECT count(*) FROM jobq_internal.dependency}), '0', 'no dependency rows are left');
 	$_->close for @s;
 	verify_ok($node);
@@ -190,7 +198,8 @@ subtest "a queue's first dependent races with a finishing job's commit" => sub {
 				SELECT count(*) > 0 AND bool_and(state
 					= CASE WHEN '$end' = 'done' OR payload #>> '{}' ~ '^run' THEN 'ready'
 						WHEN payload #>> '{}' ~ '^wait' THEN 'pending' ELSE 'cancelled' END)
-				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: each dependent follows its after_dead policy");
+				FROM jobq.jobs WHERE queue = 'later'},
+				"$end, $how: each dependent follows its after_dead policy");
 			$_->close for @producers, $ender, $lock;
 			verify_ok($node, "$end, $how: verify() passes");
 		}
@@ -221,15 +230,20 @@ subtest 'two-phase commit and a restart' => sub {
 	sql("COMMIT PREPARED '$_'") for sort keys %prepared;
 	if ($prepared{waiting})
 	{
-		becomes(q{SELECT take('two_phase', 10) = 'waiting'}, 'the prepared dependency can be claimed');
+		becomes(
+			q{SELECT take('two_phase', 10) = 'waiting'},
+			'the prepared dependency can be claimed');
 		sql(q{SELECT done('waiting')});
-		becomes(q{SELECT state = 'ready' FROM jobq.job(id('b'))},
+		becomes(
+			q{SELECT state = 'ready' FROM jobq.job(id('b'))},
 			'the prepared dependent becomes ready');
 	}
 	if ($prepared{batch})
 	{
 		sql(q{SELECT jobq.close_batch(id('batch'))});
-		becomes(q{SELECT state = 'ready' FROM jobq.job(id('batch'))}, 'the prepared batch becomes ready when it is closed');
+		becomes(
+			q{SELECT state = 'ready' FROM jobq.job(id('batch'))},
+			'the prepared batch becomes ready when it is closed');
 	}
 	verify_ok($node);
 	# A prepared completion releases its dependents when it commits.
@@ -283,7 +297,8 @@ subtest 'a commit is interrupted after resolving dependencies' => sub {
 		else
 		{
 			sql('SELECT pg_terminate_backend(' . $s->pid . ', 10000)');
-			is($waiter->result, 't', 'a concurrent completion succeeds after the session is terminated');
+			is($waiter->result, 't',
+				'a concurrent completion succeeds after the session is terminated');
 			$lock->query('SELECT pg_advisory_unlock_all()');
 		}
 		$_->close for $lock, $s, $waiter;
@@ -327,9 +342,11 @@ subtest 'dependencies resolve while the scheduler is stalled' => sub {
 		'a completed, b dead, c completed, d ready, e ready, f cancelled, g ready, '
 		  . 'batch ready, later ready, m completed',
 		'dependents are resolved without the scheduler');
-	is(sql(q{SELECT take('alone', 10)}), 'd e g batch later', 'dependents can be claimed without the scheduler');
-	is(sql(q{SELECT done(j) FROM unnest('{d,e,g,batch,later}'::text[]) j}), "t\nt\nt\nt\nt",
-		'dependents complete without the scheduler');
+	is( sql(q{SELECT take('alone', 10)}),
+		'd e g batch later',
+		'dependents can be claimed without the scheduler');
+	is(sql(q{SELECT done(j) FROM unnest('{d,e,g,batch,later}'::text[]) j}),
+		"t\nt\nt\nt\nt", 'dependents complete without the scheduler');
 	is( sql(q{SELECT a.backend_type FROM pg_locks l JOIN pg_stat_activity a USING (pid)
 			WHERE NOT l.granted}
 		),
@@ -349,7 +366,8 @@ subtest 'dependencies resolve while jobq is disabled' => sub {
 	sql(q{SELECT put('off', 'b', 'a'), put('off', 'm', batch => 'batch'),
 		jobq.close_batch(id('batch'))}
 	);
-	is(sql(q{SELECT take('off', 10)}), 'a m', 'the dependencies are claimed before jobq is disabled');
+	is(sql(q{SELECT take('off', 10)}),
+		'a m', 'the dependencies are claimed before jobq is disabled');
 	configure('jobq.enabled = off');
 	becomes(
 		q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')},
@@ -359,7 +377,8 @@ subtest 'dependencies resolve while jobq is disabled' => sub {
 		'a completed, batch ready, b ready, m completed',
 		'dependents become ready while jobq is disabled');
 	configure('jobq.enabled = on');
-	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'dependents run once jobq is re-enabled');
+	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}),
+		'batch b|t|t', 'dependents run once jobq is re-enabled');
 	verify_ok($node);
 };
 
@@ -376,7 +395,8 @@ subtest 'dump and restore' => sub {
 	);
 	# Set up a batch with a dead member whose callback runs anyway, and a job that waits for a dead
 	# job.
-	is(sql(q{SELECT take('dumped', 4)}), 'a dies m o', 'jobs without dependencies are claimed before the dump');
+	is(sql(q{SELECT take('dumped', 4)}),
+		'a dies m o', 'jobs without dependencies are claimed before the dump');
 	sql(q{SELECT failed('dies'), failed('o')});
 	sql(q{SELECT jobq.release(job_id, token) FROM claimed WHERE job_id IN (id('a'), id('m'))});
 	sql(q{SELECT put('dumped', 'stays', 'dies')});
@@ -400,14 +420,17 @@ subtest 'dump and restore' => sub {
 	$copy->('SELECT jobq.adopt()');
 	is($copy->(q{SELECT take('dumped', 10)}),
 		'a m p', 'jobs without dependencies can be claimed after adopt()');
-	is($copy->(q{SELECT done('a'), done('m'), done('p')}), 't|t|t', 'the dependencies complete in the copy');
+	is($copy->(q{SELECT done('a'), done('m'), done('p')}),
+		't|t|t', 'the dependencies complete in the copy');
 	is( $copy->(q{SELECT take('dumped', 10)}),
 		'open b n keyed',
 		'dependents become ready in the copy');
 	is($copy->(q{SELECT jobq.enqueue('dumped', unique_key => 'k') = id('keyed')}),
 		't', 'a restored dependent keeps its unique key');
-	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}), 't|t|t|t', 'the dependents complete in the copy');
-	is($copy->(q{SELECT take('dumped', 10)}), 'closed c', 'second-level dependents become ready in the copy');
+	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}),
+		't|t|t|t', 'the dependents complete in the copy');
+	is($copy->(q{SELECT take('dumped', 10)}),
+		'closed c', 'second-level dependents become ready in the copy');
 	is( $copy->(
 			q{SELECT d.state FROM jobq.dependencies d
 				WHERE d.job_id = id('closed') AND d.state <> 'completed'}
@@ -465,14 +488,17 @@ subtest 'handlers add members to their own batch' => sub {
 	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
 	is(sql(q{SELECT members FROM ran WHERE what = 'callback'}),
 		'127', 'the callback runs after all recursively added members');
-	is(sql(q{SELECT members FROM ran WHERE what = 'failed'}), '0', 'the callback sees no dead members');
+	is(sql(q{SELECT members FROM ran WHERE what = 'failed'}),
+		'0', 'the callback sees no dead members');
 	sql('TRUNCATE ran');
 	$batch = sql(q{SELECT jobq.open_batch('callback', after_dead => 'run')});
 	sql(qq{SELECT jobq.enqueue('inside', '{"batch": $batch, "depth": 4, "n": 1, "fails": true}',
 			batch => $batch),
 		jobq.close_batch($batch)}
 	);
-	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback runs despite dead members');
+	becomes(
+		"SELECT state = 'completed' FROM jobq.job($batch)",
+		'the callback runs despite dead members');
 	is( sql(q{SELECT string_agg(members::text, ' ' ORDER BY what) FROM ran WHERE what <> 'member'}),
 		'23 8',
 		'the callback sees which members are dead');
@@ -490,7 +516,8 @@ subtest 'fan-in and fan-out with 50,000 jobs' => sub {
 				WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'wide')))},
 		10,
 		'enqueueing a job with 50,000 dependencies is fast');
-	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'all 50,000 dependencies are recorded');
+	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}),
+		'50000', 'all 50,000 dependencies are recorded');
 	my $resolved = sub {
 		becomes(
 			'SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)',
@@ -521,7 +548,8 @@ subtest 'fan-in and fan-out with 50,000 jobs' => sub {
 	);
 	is( query_cpu_ok(
 			q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')},
-			10, 'completing a job with 50,000 dependents is fast'),
+			10,
+			'completing a job with 50,000 dependents is fast'),
 		't',
 		'a job with 50,000 dependents completes');
 	$node->stop('immediate');
@@ -537,10 +565,14 @@ subtest 'fan-in and fan-out with 50,000 jobs' => sub {
 		FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n),
 			after => '{$one}', after_dead => 'cancel')}
 	);
-	is(query_cpu_ok("SELECT jobq.cancel($one)", 10, 'cancelling a job with 50,000 dependents is fast'),
-		'cancelled', 'a job with 50,000 dependents is cancelled');
+	is( query_cpu_ok(
+			"SELECT jobq.cancel($one)",
+			10, 'cancelling a job with 50,000 dependents is fast'),
+		'cancelled',
+		'a job with 50,000 dependents is cancelled');
 	$resolved->();
-	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|0', 'the cancellation reaches all 50,000 dependents');
+	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}),
+		'0|0', 'the cancellation reaches all 50,000 dependents');
 	verify_ok($node);
 };
 
@@ -610,9 +642,11 @@ subtest 'an old snapshot' => sub {
 			sprintf(
 				'%s: completion cost stays bounded (%.1f, then %.1f buffers)',
 				$order, $first, $last));
-		is($s->query("SELECT state FROM jobq.job($batch)"), 'pending', "$order: the batch is pending with one member left");
+		is($s->query("SELECT state FROM jobq.job($batch)"),
+			'pending', "$order: the batch is pending with one member left");
 		$s->query("SELECT jobq.complete(job_id, token) FROM todo WHERE i = $n");
-		is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', "$order: the batch is ready after its last member");
+		is($s->query("SELECT state FROM jobq.job($batch)"),
+			'ready', "$order: the batch is ready after its last member");
 		is( $s->query(
 				q{SELECT count(*)
 					FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('old')) c}
@@ -640,7 +674,8 @@ subtest 'an old snapshot' => sub {
 		1.5 * $first + 10,
 		sprintf('the cost per member stays flat (%.1f, then %.1f buffers)', $first, $last));
 	is($s->query("SELECT jobq.close_batch($batch)"), 't', 'the long-lived batch can be closed');
-	is($s->query("SELECT state FROM jobq.job($batch)"), 'ready', 'the long-lived batch becomes ready');
+	is($s->query("SELECT state FROM jobq.job($batch)"),
+		'ready', 'the long-lived batch becomes ready');
 	$s->close;
 	$old->query('COMMIT');
 	$old->close;

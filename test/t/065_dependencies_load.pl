@@ -16,8 +16,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0;   # minimum duration
-my $starts = 150;                                   # minimum number of dependents to start
+my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0;    # minimum duration
+my $starts = 150;                                    # minimum number of dependents to start
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
@@ -558,7 +558,8 @@ my @gentle = map { spawn('CALL worker(%f, true)') } 1 .. 3;
 for my $s (@gentle)
 {
 	poll_until('the remaining jobs are drained', sub { $s->finished }, long => 1);
-	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'the remaining jobs are drained without errors');
+	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr,
+		'', 'the remaining jobs are drained without errors');
 	$s->close;
 }
 becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'no job is stuck', long => 1)

@@ -65,7 +65,8 @@ sub ends_well
 	have_begun($name, @naming);
 	sql('SELECT pg_cancel_backend(' . $committing->pid . ')');
 	$committing->result;
-	is($_->sqlstate, '00000', "$name: the dependent is enqueued") for grep { $_->result; 1 } @naming;
+	is($_->sqlstate, '00000', "$name: the dependent is enqueued")
+	  for grep { $_->result; 1 } @naming;
 	is(sql("SELECT state FROM jobq.job($job)"), 'completed', "$name: the dependency is completed");
 	is( sql("SELECT count(*), count(*) FILTER (WHERE state = 'ready')
 			FROM jobq.jobs WHERE queue = 'waiting'"
@@ -85,7 +86,8 @@ sql("SELECT jobq.create_queue('waiting')");
 	ends_well('first dependent on a queue', $job, $s, waits_for($job));
 }
 sql('VACUUM jobq_internal.dependency');
-is(sql("SELECT pg_relation_size('jobq_internal.dependency')"), 0, 'the dependency table is empty again');
+is(sql("SELECT pg_relation_size('jobq_internal.dependency')"),
+	0, 'the dependency table is empty again');
 {
 	my ($job, $s) = completes('second');
 	sql(q{BEGIN; SELECT jobq.enqueue('second', '"own"') AS own \gset
@@ -134,7 +136,8 @@ for my $n (5, 50)
 	sql("SELECT count(*) FROM jobq.dequeue('$q', $n, lease => '1 h')");
 	my $s = hangs($names);
 	advance_clock('2 h');
-	becomes("SELECT count(*) = $n FROM jobq.jobs WHERE queue = '$q' AND state = 'dead'",
+	becomes(
+		"SELECT count(*) = $n FROM jobq.jobs WHERE queue = '$q' AND state = 'dead'",
 		"$n jobs: expired leases are reclaimed despite the stalled commit");
 	if ($n == 5)
 	{
@@ -166,7 +169,9 @@ for my $n (5, 50)
 	becomes("SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted",
 		"the scheduler queues for the job's lock");
 	continues($s);
-	becomes("SELECT state = 'ready' FROM jobq.job($first)", 'the scheduler resolves the dependent after the stall');
+	becomes(
+		"SELECT state = 'ready' FROM jobq.job($first)",
+		'the scheduler resolves the dependent after the stall');
 }
 
 # The scheduler cancels a batch while a new member's commit is stalled.
@@ -214,7 +219,8 @@ for my $own (0, 1)
 	$naming[2]->send("SELECT status, state FROM jobq.await($waiter, $token, '{$job}')");
 	have_begun("own dependents: $own", @naming);
 	continues($s);
-	is($_->sqlstate, '42704', "own dependents: $own: a dependency on a job with no retained outcome is rejected")
+	is($_->sqlstate, '42704',
+		"own dependents: $own: a dependency on a job with no retained outcome is rejected")
 	  for grep { $_->result; 1 } @naming[ 0, 1 ];
 	is($naming[2]->result, 'ended|unknown',
 		"own dependents: $own: await() reports the outcome as unknown");
@@ -238,7 +244,8 @@ sub has_result
 	$worker->query("BEGIN; $completes; SELECT jobq.delete_jobs('{$job}')");
 	$producer->query("BEGIN; SELECT jobq.enqueue('waiting', after => '{$job}')");
 	$_->query('COMMIT') for $worker, $producer;
-	has_result($job, 'a dependent gets the result of a job completed and deleted in one transaction');
+	has_result($job,
+		'a dependent gets the result of a job completed and deleted in one transaction');
 
 	$job = $worker->query("BEGIN; SELECT jobq.enqueue('erased')") =~ s/\D//gr;
 	is( $producer->state("SELECT jobq.enqueue('waiting', after => '{$job}', after_dead => 'run')"),
@@ -255,7 +262,8 @@ sub has_result
 	$worker->query('ROLLBACK');
 	$drops->result;
 	$producer->query('COMMIT');
-	has_result($job, 'drop_queue() preserves an outcome that a dependent needs, even after a lock wait');
+	has_result($job,
+		'drop_queue() preserves an outcome that a dependent needs, even after a lock wait');
 
 	($job, $completes) = started('revived', '1 day');
 	my $dies = $completes =~ s/complete/fail/r;
@@ -324,7 +332,8 @@ sub hangs_for_hours
 	sql("BEGIN; $completes; PREPARE TRANSACTION 'p'");
 	my $dependent = sql("SELECT jobq.enqueue('waiting', after => '{$job}')");
 	sql(q{COMMIT PREPARED 'p'});
-	becomes("SELECT state = 'ready' FROM jobq.job($dependent)",
+	becomes(
+		"SELECT state = 'ready' FROM jobq.job($dependent)",
 		'a dependent sees a prepared completion of a dead job');
 }
 
@@ -341,7 +350,8 @@ for my $case ([ 'no_history', '0' ], [ 'history', '1 hour' ], [ 'purged', '1 day
 	sql("SELECT jobq.purge_queue('$queue', '{completed}')") if $queue eq 'purged';
 	passes('10 min');
 	$producer->query('COMMIT');
-	has_result($job, "$queue: a dependent that commits after a long-stalled completion gets the result");
+	has_result($job,
+		"$queue: a dependent that commits after a long-stalled completion gets the result");
 	passes('2 h');
 	becomes("SELECT NOT EXISTS (SELECT FROM jobq_internal.history WHERE id = $job)",
 		"$queue: the history row is eventually removed");

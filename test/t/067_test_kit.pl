@@ -61,7 +61,10 @@ subtest 'jobq.test is set on a database that is already in use' => sub {
 	);
 	$late->(q{SELECT jobq.create_queue('q'), jobq.create_queue('h'), jobq.set_handler('h', 'h')});
 	$late->(q{SELECT jobq.enqueue('h', '1')});
-	becomes('SELECT count(*) = 1 FROM done', 'a handler runs before jobq.test is set', db => 'marked_late')
+	becomes(
+		'SELECT count(*) = 1 FROM done',
+		'a handler runs before jobq.test is set',
+		db => 'marked_late')
 	  or diag(
 		$late->(
 			q{SELECT * FROM jobq.explain_job((SELECT max(job_id) FROM jobq.jobs));
@@ -75,7 +78,10 @@ subtest 'jobq.test is set on a database that is already in use' => sub {
 	$late->(q{SELECT jobq.test_clock('3 days')});
 	is($late->(q{SELECT count(*) FROM jobq.dequeue('q', wait => '50 s')}),
 		'1', 'an existing scheduler follows the test clock');
-	becomes('SELECT count(*) = 2 FROM done', 'an existing executor follows the test clock', db => 'marked_late');
+	becomes(
+		'SELECT count(*) = 2 FROM done',
+		'an existing executor follows the test clock',
+		db => 'marked_late');
 	is($late->('SELECT count(*) FROM jobq.verify()'), '0', 'verify() reports no violations');
 	sql("ALTER SYSTEM RESET jobq.$_") for qw(scheduler_idle_timeout executor_idle_timeout);
 	$node->reload;
@@ -145,7 +151,8 @@ subtest 'wait_idle() waits for runnable jobs' => sub {
 	app(q{SELECT jobq.pause_queue('h'), jobq.enqueue('h', '0')});
 	is(app(q{CALL jobq.wait_idle('{h}', '50 ms')}), 't', 'a paused queue counts as idle');
 	app(q{SELECT jobq.resume_queue('h'), jobq.create_queue('unserved'), jobq.enqueue('unserved')});
-	is(app(q{CALL jobq.wait_idle('{unserved}', '50 ms')}), 'f', 'wait_idle() returns false on timeout');
+	is(app(q{CALL jobq.wait_idle('{unserved}', '50 ms')}),
+		'f', 'wait_idle() returns false on timeout');
 	app(q{SELECT jobq.drop_queue('unserved', force => true);
 		SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 hour'), jobq.set_handler('slow', 'work');
 		SELECT jobq.enqueue_many('slow', '[-5, -5, -5, -5]')});
@@ -165,7 +172,8 @@ subtest 'wait_idle() waits for runnable jobs' => sub {
 	is(app(q{CALL jobq.wait_idle('{}')}), 't', 'an empty queue list counts as idle');
 	is((sqlstate_of($node, q{CALL jobq.wait_idle('{nowhere}')}, 'app_test'))[0],
 		'42704', 'an unknown queue is rejected');
-	is((sqlstate_of($node, q{CALL jobq.wait_idle('{NULL}')}, 'app_test'))[0], '22004', 'a null queue name is rejected');
+	is((sqlstate_of($node, q{CALL jobq.wait_idle('{NULL}')}, 'app_test'))[0],
+		'22004', 'a null queue name is rejected');
 	is((sqlstate_of($node, q{BEGIN; CALL jobq.wait_idle('{h}')}, 'app_test'))[0],
 		'25001', 'wait_idle() is rejected in a transaction block');
 };
@@ -179,7 +187,8 @@ subtest 'a transaction-local clock' => sub {
 		),
 		"t\nt\nf",
 		'a local clock change lasts only for its transaction');
-	is(app(q{SELECT jobq.clock() > now() + '21 days'}), 't', 'a local clock change does not affect other sessions');
+	is(app(q{SELECT jobq.clock() > now() + '21 days'}),
+		't', 'a local clock change does not affect other sessions');
 };
 
 is(sql(q{SELECT jobq.clock() - clock_timestamp() < '1 s'}, 'postgres'),

@@ -67,7 +67,8 @@ note("baseline: $before; with $suspended suspended jobs: $after");
 my %alone = map { split / / } split /, /, $before;
 my %beside = map { split / / } split /, /, $after;
 # Allow for each index being one level deeper.
-cmp_ok($beside{$_}, '<=', $alone{$_} + 8, "suspended jobs add at most 8 page reads to $_") for sort keys %alone;
+cmp_ok($beside{$_}, '<=', $alone{$_} + 8, "suspended jobs add at most 8 page reads to $_")
+  for sort keys %alone;
 verify_ok($node) if $suspended <= 100_000;
 $node->stop;
 done_testing();

@@ -41,7 +41,9 @@ subtest 'locking the extension does not stop the scheduler' => sub {
 			SELECT FROM pg_locks WHERE classid = 'pg_extension'::regclass AND NOT granted)}
 	);
 	sql(q{SELECT jobq.enqueue('vault', delay => '10 ms')});
-	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler promotes a job while the extension is locked');
+	becomes(
+		q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'},
+		'the scheduler promotes a job while the extension is locked');
 	$locker->query('ROLLBACK');
 	$dropper->result;
 	is($dropper->sqlstate, '42501', "the producer's DROP EXTENSION is denied");
@@ -130,7 +132,8 @@ subtest 'locks cannot tie up worker slots during process startup' => sub {
 					WHERE datname = 'locked' AND backend_type = 'jobq scheduler')";
 		my $pid;
 
-		poll_until('a starting process is blocked', sub { return $pid = $admin->query("$waiting LIMIT 1"); });
+		poll_until('a starting process is blocked',
+			sub { return $pid = $admin->query("$waiting LIMIT 1"); });
 		becomes("SELECT $pid NOT IN ($waiting)", $name);
 		$locker->query('ROLLBACK');
 	};
@@ -151,7 +154,10 @@ subtest 'locks cannot tie up worker slots during process startup' => sub {
 	$locker->query('BEGIN; LOCK jobq_internal.identity');
 	$producer->query(q{SELECT jobq.enqueue('work')});
 	$gives_up->($identity, 'a starting executor gives up on a locked jobq table');
-	becomes(q{SELECT ready + active = 0 FROM jobq.queues}, 'the job runs once the table is unlocked', db => 'locked');
+	becomes(
+		q{SELECT ready + active = 0 FROM jobq.queues},
+		'the job runs once the table is unlocked',
+		db => 'locked');
 
 	$locker->query('BEGIN; LOCK pg_class');
 	$admin->query(

@@ -142,13 +142,17 @@ sub update_under_load
 	$load->finish;
 	note($out);
 	is($err, '', 'no client saw an error');
-	like($out, qr/^clients: 8, connections lost: 8, at most 1 each$/m, 'each client was disconnected exactly once');
+	like(
+		$out,
+		qr/^clients: 8, connections lost: 8, at most 1 each$/m,
+		'each client was disconnected exactly once');
 	my ($enqueued) = $out =~ /^enqueued: (\d+)$/m;
 	my ($unsure) = $out =~ /^not known: (\d+)$/m;
 	my $found = sql('SELECT count(*) FROM jobq.jobs');
 	cmp_ok($found, '>=', $enqueued, 'no job is lost');
 	cmp_ok($found, '<=', $enqueued + $unsure, 'no job is duplicated');
-	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state <> 'completed'}), '0', 'all jobs are completed');
+	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state <> 'completed'}),
+		'0', 'all jobs are completed');
 	verify_ok($node, 'verify() passes after the update');
 }
 
@@ -164,9 +168,13 @@ sub old_objects_work
 		$call = 'SELECT jobq.set_shard(0)'
 		  if $name eq 'set_shard';
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
-		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name() works with the old SQL objects") or diag($message);
+		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name() works with the old SQL objects")
+		  or diag($message);
 	}
-	like(sql('SELECT jobq.metrics()', 'old'), qr/^jobq_queues \d+$/m, 'metrics() works with the old SQL objects');
+	like(
+		sql('SELECT jobq.metrics()', 'old'),
+		qr/^jobq_queues \d+$/m,
+		'metrics() works with the old SQL objects');
 
 	# jobq-top and the exporter queries are installed before ALTER EXTENSION UPDATE, so they must
 	# work with the old objects.
@@ -181,12 +189,15 @@ sub old_objects_work
 		$top->pump_nb if $top->pumpable;
 		return $shown =~ /^shown\b.*\n(.*\n)*jobq in /m || $error;
 	};
-	ok(poll_until('jobq-top', $two_rounds), 'jobq-top refreshes with the old SQL objects') or diag($shown);
+	ok(poll_until('jobq-top', $two_rounds), 'jobq-top refreshes with the old SQL objects')
+	  or diag($shown);
 	$top->kill_kill;
 	is($error, '', 'jobq-top reports no errors');
 	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: \|\n((?:    .*\n)+)/mg;
 	is(scalar @queries, 2, 'the exporter has two queries');
-	is((sqlstate_of($node, $_, 'old'))[1], '', "the exporter's query works with the old SQL objects") for @queries;
+	is((sqlstate_of($node, $_, 'old'))[1],
+		'', "the exporter's query works with the old SQL objects")
+	  for @queries;
 }
 
 sub catalog_is_fresh
@@ -198,8 +209,10 @@ sub catalog_is_fresh
 		+{ map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $_) }
 	} 'fresh', 'updated';
 	cmp_ok(scalar keys %$fresh, '>', 1000, 'there are more than 1,000 catalog entries to compare');
-	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh), '', 'the updated catalog has every object of a fresh installation');
-	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated), '', 'the updated catalog has no extra objects');
+	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh),
+		'', 'the updated catalog has every object of a fresh installation');
+	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated),
+		'', 'the updated catalog has no extra objects');
 }
 
 my $grants = q{
@@ -224,10 +237,12 @@ sub privileges_are_kept
 	my $expected = sql($privileges, 'fresh');
 	like($expected, qr/^reader dequeue$/m, 'there are privileges to compare');
 	sql('ALTER EXTENSION jobq UPDATE', 'granted');
-	is(sql($privileges, 'granted'), $expected, 'privileges after the update match a fresh installation');
+	is(sql($privileges, 'granted'),
+		$expected, 'privileges after the update match a fresh installation');
 	# pg_dump omits privileges that are recorded as part of the extension, so check a restore too.
 	sql(output_of($node->installed_command('pg_dump'), $node->connstr('granted')), 'restored');
-	is(sql($privileges, 'restored'), $expected, 'privileges survive a dump and restore after the update');
+	is(sql($privileges, 'restored'),
+		$expected, 'privileges survive a dump and restore after the update');
 }
 
 # Tests the function that the mock version adds.
@@ -282,8 +297,10 @@ sub objects_of_users_work
 	is($running->query("FETCH $_"), 't', "a statement in progress survives the update: $_")
 	  for sort keys %begun;
 	$running->close;
-	is($session->state('EXECUTE named'), '00000', 'a prepared statement with named columns works after the update');
-	is($session->state('EXECUTE star'), '0A000', 'a prepared SELECT * must be prepared again after the update');
+	is($session->state('EXECUTE named'),
+		'00000', 'a prepared statement with named columns works after the update');
+	is($session->state('EXECUTE star'),
+		'0A000', 'a prepared SELECT * must be prepared again after the update');
 	$session->close;
 	is((sqlstate_of($node, 'SELECT take_columns()', 'used'))[0],
 		'42P13', 'a function that returns the old delivery columns fails after the update');

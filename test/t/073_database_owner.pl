@@ -56,7 +56,8 @@ subtest 'the database owner can install jobq' => sub {
 		'42P06', 'installation fails if schema jobq contains user objects');
 	as_owner('shop',
 		'DROP FUNCTION jobq._error_kind; CREATE SCHEMA jobq_internal CREATE TABLE job ()');
-	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'installation fails if schema jobq_internal contains user objects');
+	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'),
+		'42P06', 'installation fails if schema jobq_internal contains user objects');
 	as_owner('shop',
 		'DROP TABLE jobq_internal.job; GRANT CREATE ON SCHEMA jobq, jobq_internal TO PUBLIC');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'),
@@ -76,7 +77,10 @@ subtest 'install as another role' => sub {
 	sql('CREATE ROLE "Migrator"');
 	as_owner('postgres', 'CREATE DATABASE lent; GRANT CREATE ON DATABASE lent TO "Migrator"');
 	my (undef, undef, $warning) = $node->psql('lent', 'SET ROLE "Migrator"; CREATE EXTENSION jobq');
-	like($warning, qr/WARNING:  role "Migrator" cannot use jobq yet/, 'an installer that does not own the database gets a warning');
+	like(
+		$warning,
+		qr/WARNING:  role "Migrator" cannot use jobq yet/,
+		'an installer that does not own the database gets a warning');
 	as_owner('lent', $warning =~ /(GRANT .*)/);
 	is(sql(q{SET ROLE "Migrator"; SELECT jobq.create_queue('q')}, 'lent'),
 		't', 'the grants suggested in the warning let the installer create queues');
@@ -84,7 +88,8 @@ subtest 'install as another role' => sub {
 		'2BP01', 'DROP OWNED BY the installer cannot drop the extension and its queues');
 	sql('REASSIGN OWNED BY "Migrator" TO owner; DROP OWNED BY "Migrator"; DROP ROLE "Migrator"',
 		'lent');
-	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner', 'REASSIGN OWNED transfers the queues');
+	is(sql('SELECT owner FROM jobq.queues', 'lent'), 'owner',
+		'REASSIGN OWNED transfers the queues');
 	sql('DROP DATABASE lent');
 };
 
@@ -108,7 +113,8 @@ subtest 'the database owner can administer jobq' => sub {
 		'00000',
 		'the database owner can let another role create queues');
 	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
-	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'the database owner can revoke create_queue()');
+	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}),
+		'42501', 'the database owner can revoke create_queue()');
 	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq_internal' ],
 		[ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
 	{
@@ -124,7 +130,8 @@ subtest 'the database owner can administer jobq' => sub {
 		"a multi-object GRANT records each schema's owner as the grantor");
 	sql('CREATE ROLE leaver ROLE owner');
 	as_owner('shop', q{SELECT jobq.grant_queue('mail', 'leaver', '{read}'); DROP OWNED BY leaver});
-	is(state_as($super, 'shop', 'DROP ROLE leaver'), '00000', "the database owner's DROP OWNED removes all of a role's grants");
+	is(state_as($super, 'shop', 'DROP ROLE leaver'),
+		'00000', "the database owner's DROP OWNED removes all of a role's grants");
 
 	sql('CREATE DATABASE sold OWNER owner');
 	sql(q{CREATE EXTENSION jobq;
@@ -141,7 +148,8 @@ subtest 'the database owner can administer jobq' => sub {
 
 subtest 'dump and restore' => sub {
 	as_owner('postgres', 'CREATE DATABASE refused');
-	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ],
+	command_ok(
+		[ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ],
 		'the database owner can dump without extra grants');
 	command_fails_like(
 		[ 'pg_restore', @login, '-d', 'refused', $dump ],
@@ -160,9 +168,11 @@ subtest 'dump and restore' => sub {
 		as_owner('postgres', 'CREATE DATABASE partial');
 		command_ok([ 'pg_dump', @login, $option, '-Fc', '-f', $dump, 'shop' ],
 			"the owner can dump with $option");
-		command_ok([ 'pg_restore', @login, '-d', 'partial', $dump ],
+		command_ok(
+			[ 'pg_restore', @login, '-d', 'partial', $dump ],
 			'the owner can restore a dump without jobq data');
-		is(as_owner('partial', 'SELECT count(*) FROM orders'), $orders, "the application table has the expected rows");
+		is(as_owner('partial', 'SELECT count(*) FROM orders'),
+			$orders, "the application table has the expected rows");
 		is( as_owner(
 				'partial', q{SELECT jobq.create_queue('mail'), jobq.enqueue('mail') > 0;
 				SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail', 10)}),
@@ -182,10 +192,12 @@ subtest 'dump and restore' => sub {
 		'00000',
 		'a ticket in the highest lane can be restored');
 	is(copy_ok('shop', 'second'), '', 'adopt() raises no warning after a restore');
-	is(copy_ok('second', 'third', '--inserts'), '', 'adopt() raises no warning after a second restore with --inserts');
+	is(copy_ok('second', 'third', '--inserts'),
+		'', 'adopt() raises no warning after a second restore with --inserts');
 	is(as_owner('third', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}),
 		't', 'the job survives two restores');
-	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}), '00000', 'queue grants survive two restores');
+	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}),
+		'00000', 'queue grants survive two restores');
 	as_owner('third',
 		q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}'), jobq.enqueue('teams')});
 	is(sql(q{SELECT has_schema_privilege('app', 'jobq', 'USAGE')}, 'third'),
@@ -202,14 +214,18 @@ subtest 'restore a handler whose role is missing' => sub {
 		SELECT jobq.set_handler('theirs', 'jsonb_pretty');
 		RESET ROLE; DROP OWNED BY gone; DROP ROLE gone}, 'shop');
 	my $warnings = copy_ok('shop', 'fourth');
-	like($warnings, qr/jsonb_pretty.* cannot run/, 'adopt() warns about the handler with a missing role');
+	like(
+		$warnings,
+		qr/jsonb_pretty.* cannot run/,
+		'adopt() warns about the handler with a missing role');
 	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
 	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
 	becomes(
 		q{SELECT state = 'completed' FROM jobq.jobs WHERE queue = 'teams'},
 		'other handlers run',
 		db => 'fourth');
-	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'), 'ready|0', "the unusable handler's job stays ready");
+	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'),
+		'ready|0', "the unusable handler's job stays ready");
 	like(
 		as_owner('fourth', q{SELECT message FROM jobq.problems('0')}),
 		qr/call set_handler/,

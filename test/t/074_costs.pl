@@ -90,8 +90,7 @@ for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($lo
 	$node->start;
 	is(sql($starts), 0, 'rate limit debt and cool-downs survive a crash');
 }
-is(sql("SELECT count(*) FROM jobq.job_log($job)"),
-	1, 'a committed log line survives a crash');
+is(sql("SELECT count(*) FROM jobq.job_log($job)"), 1, 'a committed log line survives a crash');
 $node->restart;
 is(sql($starts), 0, 'rate limit debt and cool-downs survive a restart');
 
@@ -112,7 +111,9 @@ poll_until(
 		WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'}
 );
 sql("SELECT jobq.set_cost($corrected, 1)");
-becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, "lowering a job's cost wakes a rate-limited worker");
+becomes(
+	q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'},
+	"lowering a job's cost wakes a rate-limited worker");
 $waiter->{run}->kill_kill;
 
 # A huge cost puts the rate limit into debt. After a crash, the debt may delay jobs by at most a

@@ -27,7 +27,10 @@ sub migrate
 	sql("CREATE DATABASE $db");
 	sql("CREATE EXTENSION jobq; SELECT jobq.create_queue(q) FROM unnest('{$queues}'::text[]) q",
 		$db);
-	poll_until('the counters become exact', 'SELECT bool_and(exact) IS NOT FALSE FROM jobq.queues', db => $db);
+	poll_until(
+		'the counters become exact',
+		'SELECT bool_and(exact) IS NOT FALSE FROM jobq.queues',
+		db => $db);
 	return;
 }
 
@@ -44,7 +47,8 @@ sub refused_ok
 	my ($db, $what) = @_;
 	my (undef, undef, $error) = $node->psql($db, 'SELECT jobq.adopt()');
 	like($error, qr/queues in this database do not match the restored dump.*HINT/s, $what);
-	is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, $db))[0], '55000', 'dequeue() fails after adopt() is rejected');
+	is((sqlstate_of($node, q{SELECT jobq.dequeue('mail')}, $db))[0],
+		'55000', 'dequeue() fails after adopt() is rejected');
 	return;
 }
 
@@ -100,7 +104,8 @@ becomes(
 	sub { sql(q{SET ROLE app; SELECT payload FROM jobq.dequeue('mail')}, 'emptied') eq '"mail"' },
 	"adopt() restores a worker's access to its queue");
 is(sql(q{SELECT kind FROM jobq.problems('1 day')}, 'emptied'),
-	'unconfirmed_handler', "a handler does not run as a new role that reuses a missing role's name");
+	'unconfirmed_handler',
+	"a handler does not run as a new role that reuses a missing role's name");
 
 # After a restore with --no-owner, the superuser owns every role's functions.
 sql(q{CREATE FUNCTION replaced(jsonb) RETURNS int RETURN 1; SELECT jobq.set_handler('refund', 'replaced');
@@ -121,7 +126,8 @@ is( sql('SELECT FROM jobq.adopt(); SELECT count(*), bool_or(usable) FROM jobq.ha
 my $gone =
   sql(q{SELECT max(job_id) FROM jobq.enqueue_many('mail', to_jsonb(array_fill(1, '{1000}')))});
 sql("SELECT jobq.delete_jobs('{$gone}')");
-command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ], 'pg_dump succeeds after allocating many IDs');
+command_ok([ 'pg_dump', '-Fc', '-f', $dump, $node->connstr('postgres') ],
+	'pg_dump succeeds after allocating many IDs');
 for my $after ('NULL', "'{$gone}'")
 {
 	sql('DROP DATABASE IF EXISTS tried WITH (FORCE)');
@@ -129,7 +135,8 @@ for my $after ('NULL', "'{$gone}'")
 	sql(q{SELECT jobq.enqueue('trial'); SELECT jobq.drop_queue('trial', force => true)}, 'tried');
 	restore('tried', $dump);
 	cmp_ok(sql("SELECT jobq.enqueue('mail', after => $after, after_dead => 'run')", 'tried'),
-		'>', $gone, "a previously used database does not reuse IDs from the dump (after => $after)");
+		'>', $gone,
+		"a previously used database does not reuse IDs from the dump (after => $after)");
 }
 
 verify_ok($node, undef, 'emptied');

@@ -41,11 +41,14 @@ subtest 'binary COPY' => sub {
 
 subtest 'a restore tolerates missing roles' => sub {
 	sql('CREATE ROLE app; CREATE DATABASE copy OWNER app');
-	$node->command_ok([ 'pg_restore', '--single-transaction', '-d', 'copy', "$dir/dump" ],
+	$node->command_ok(
+		[ 'pg_restore', '--single-transaction', '-d', 'copy', "$dir/dump" ],
 		'pg_restore succeeds although a queue owner is missing');
-	is((sqlstate_of($node, 'DROP ROLE kept'))[0], '2BP01', "a restored queue's owner cannot be dropped");
+	is((sqlstate_of($node, 'DROP ROLE kept'))[0],
+		'2BP01', "a restored queue's owner cannot be dropped");
 	sql(q{SET ROLE app; SELECT jobq.adopt(), jobq.create_queue('b')}, 'copy');
-	is(sql('SELECT owner FROM jobq.schedules', 'copy'), 'app', "the database owner can take over the missing role's schedule");
+	is(sql('SELECT owner FROM jobq.schedules', 'copy'),
+		'app', "the database owner can take over the missing role's schedule");
 	verify_ok($node, undef, 'copy');
 };
 

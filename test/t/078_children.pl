@@ -124,9 +124,11 @@ subtest 'a job is first awaited while its redrive and deletion are uncommitted' 
 	my $id = sql(q{SELECT jobq.enqueue('unnamed')});
 	sql(q{SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM jobq.dequeue('unnamed')});
 	$open->query("BEGIN; SELECT jobq.redrive('unnamed'); SELECT jobq.delete_jobs(ARRAY[$id])");
-	is(sql("SELECT awaited($id)"), 'dead broken', 'await() reports the job as dead before the commit');
+	is(sql("SELECT awaited($id)"),
+		'dead broken', 'await() reports the job as dead before the commit');
 	$open->query('COMMIT');
-	is(sql("SELECT awaited($id)"), 'deleted', 'await() reports the job as deleted after the commit');
+	is(sql("SELECT awaited($id)"), 'deleted',
+		'await() reports the job as deleted after the commit');
 	$open->close;
 };
 
@@ -134,7 +136,9 @@ subtest 'a late fail() updates the retained error' => sub {
 	my $id = sql($new_job);
 	my $token = sql(q{SELECT token FROM jobq.dequeue('brief', lease => '10 ms')});
 	becomes("SELECT state = 'dead' FROM jobq.job($id)", 'the lease expires');
-	is(sql("SELECT awaited($id)"), 'dead lease expired', 'await() reports the lease expiry as the error');
+	is( sql("SELECT awaited($id)"),
+		'dead lease expired',
+		'await() reports the lease expiry as the error');
 	sql("SELECT jobq.fail($id, $token, 'late'); SELECT jobq.delete_jobs(ARRAY[$id])");
 	is(sql("SELECT awaited($id)"), 'dead late', 'await() reports the error from the late fail()');
 };
@@ -145,7 +149,8 @@ subtest 'a job finishes and is removed while an open transaction references it' 
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql("$fail; SELECT jobq.delete_jobs(ARRAY[$id])");
 	$open->query('COMMIT');
-	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $id"), 'dead', "a deleted dead job's outcome is retained for the dependent");
+	is(sql("SELECT state FROM jobq.dependencies WHERE on_job = $id"),
+		'dead', "a deleted dead job's outcome is retained for the dependent");
 
 	$id = sql($new_job);
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
@@ -159,26 +164,29 @@ subtest 'a job finishes and is removed while an open transaction references it' 
 	$open->query("BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id])");
 	sql("SELECT jobq.redrive('brief'); $complete");
 	forget($id);
-	is($open->state('COMMIT'), '42704', "a dependent's commit fails instead of using the outcome from before a redrive");
+	is($open->state('COMMIT'),
+		'42704', "a dependent's commit fails instead of using the outcome from before a redrive");
 
 	$id = sql($new_job);
 	sql($complete);
 	$open->query("BEGIN; SELECT awaited($id); PREPARE TRANSACTION 'p'");
 	forget($id);
 	sql(q{COMMIT PREPARED 'p'});
-	is(sql("SELECT awaited($id)"), 'completed 7', 'a prepared transaction keeps its own copy of a completed outcome');
+	is(sql("SELECT awaited($id)"),
+		'completed 7', 'a prepared transaction keeps its own copy of a completed outcome');
 
 	$id = sql($new_job);
 	sql($fail);
 	$open->query("BEGIN; SELECT awaited($id)");
-	is($open->state(q{PREPARE TRANSACTION 'p'}), '0A000',
-		'PREPARE is rejected after awaiting a dead job');
+	is($open->state(q{PREPARE TRANSACTION 'p'}),
+		'0A000', 'PREPARE is rejected after awaiting a dead job');
 
 	$id = sql($new_job);
 	$open->query(
 		"BEGIN; SELECT jobq.enqueue('waits', after => ARRAY[$id]), jobq.delete_jobs(ARRAY[$id])");
 	forget($id);
-	is($open->state('COMMIT'), '00000', 'a long transaction can depend on a job that it deleted itself');
+	is($open->state('COMMIT'),
+		'00000', 'a long transaction can depend on a job that it deleted itself');
 	$open->close;
 	verify_ok($node);
 };
@@ -192,7 +200,8 @@ subtest 'an unknown outcome stays unknown even if another transaction has saved 
 	sql(q{SELECT jobq.purge_queue('purged', '{completed}')});
 	is(sql("SELECT awaited($id)"), 'unknown', 'await() reports a purged job as unknown');
 	$open->query('COMMIT');
-	is(sql("SELECT awaited($id)"), 'unknown', 'await() still reports unknown after the other commit');
+	is(sql("SELECT awaited($id)"),
+		'unknown', 'await() still reports unknown after the other commit');
 	is(sql("SELECT state, result FROM jobq.dependencies WHERE on_job = $id ORDER BY job_id"),
 		"unknown|\ncompleted|7", 'each dependent keeps the outcome that it saw');
 	$open->close;
@@ -243,14 +252,14 @@ for my $case (
 	[ 'a prepared completion', '2 hours', q{PREPARE TRANSACTION 'p'}, 240, q{COMMIT PREPARED 'p'} ],
 	[
 		"a redriven job's prepared completion",
-		'2 hours',
-		q{PREPARE TRANSACTION 'p'},
-		240,
-		q{COMMIT PREPARED 'p'},
-		'dead'
+		'2 hours', q{PREPARE TRANSACTION 'p'},
+		240, q{COMMIT PREPARED 'p'}, 'dead'
 	],
 	[ 'a completion in a long transaction', '2 hours', 'SELECT', 240, 'COMMIT' ],
-	[ "a redriven job's completion in a long transaction", '2 hours', 'SELECT', 240, 'COMMIT', 'dead' ],
+	[
+		"a redriven job's completion in a long transaction",
+		'2 hours', 'SELECT', 240, 'COMMIT', 'dead'
+	],
 	[
 		'a purged completion from a long transaction',
 		'1 day', 'SELECT', 120, q{COMMIT; SELECT jobq.purge_queue('late', '{completed}')}
@@ -306,7 +315,9 @@ subtest 'an outcome is retained for a job woken early, even across a restart' =>
 	sql('TRUNCATE jobq_internal.dependency', 'idle');
 	$node->restart;
 	sql($complete, 'idle');
-	is(sql(sprintf($await, $id), 'idle'), 'ended completed 7', "the woken job's next await() gets the result");
+	is( sql(sprintf($await, $id), 'idle'),
+		'ended completed 7',
+		"the woken job's next await() gets the result");
 	verify_ok($node, 'verify() reports no violations', 'idle');
 };
 

@@ -89,7 +89,8 @@ subtest 'an outbox cannot write to other tables' => sub {
 	sql('CREATE TABLE account (name text)');
 	app('evil',
 		'CREATE TABLE account (name text); ALTER PUBLICATION jobq_outbox ADD TABLE account');
-	is($early->state(receive('evil')), '42501', 'an old snapshot does not hide an extra published table');
+	is($early->state(receive('evil')),
+		'42501', 'an old snapshot does not hide an extra published table');
 	$early->close;
 	is(state_of(receive('evil')), '42501', 'a publication with an extra table is rejected');
 	is(sql(q{SELECT count(*) FROM pg_subscription WHERE subname = 'jobq_outbox_evil'}),
@@ -238,9 +239,7 @@ subtest "unreadable data stalls only the sender's outbox" => sub {
 		q{ALTER TABLE jobq.outbox ALTER payload TYPE text;
 			INSERT INTO jobq.outbox (queue, payload, options) VALUES ('evil', 'no JSON', '{}')}
 	);
-	becomes(
-		"SELECT ($stalled) = 'jobq_outbox_evil'",
-		'problems() reports the stalled outbox');
+	becomes("SELECT ($stalled) = 'jobq_outbox_evil'", 'problems() reports the stalled outbox');
 	ok(applied('shop'), 'the other outbox keeps working');
 	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');
 	sql(qq{CREATE ROLE ${_}_worker; SELECT jobq.grant_queue('$_', '${_}_worker', '{consume}')})
@@ -298,7 +297,8 @@ subtest 'planted objects cannot hijack the outbox installation' => sub {
 	is(sql($granted, 'fresh'), '', 'default privileges do not apply');
 	is(sql("GRANT EXECUTE ON FUNCTION jobq.enqueue TO evil; $file $granted", 'fresh'),
 		'function', 'rerunning the script preserves grants');
-	is(state_of("SET SESSION AUTHORIZATION shop; $file", 'shop'), '00000', 'the script does not require a superuser');
+	is(state_of("SET SESSION AUTHORIZATION shop; $file", 'shop'),
+		'00000', 'the script does not require a superuser');
 };
 
 verify_ok($node);

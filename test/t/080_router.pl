@@ -36,7 +36,8 @@ is( "$made\n",
 
 # A queue on one shard.
 is(sql(q{SELECT jobq.create_queue('mail')}), 't', 'create_queue() works through the router');
-is(state_of(q{SELECT jobq.create_queue('mail', on_conflict => 'error')}), '42710', "creating a duplicate queue fails with on_conflict => 'error'");
+is(state_of(q{SELECT jobq.create_queue('mail', on_conflict => 'error')}),
+	'42710', "creating a duplicate queue fails with on_conflict => 'error'");
 my $id = sql(q{SELECT jobq.enqueue('mail', '{"n": 1}', name => 'x', unique_key => 'u')});
 my $place = sql(q{SELECT (jobq_router.place('mail'))[1]});
 is($id >> 45, $place, 'the job ID encodes its shard');
@@ -47,11 +48,14 @@ is($job, $id, 'dequeue() works through the router');
 is(sql("SELECT jobq.extend($job, $token)"), 'ok', 'extend() works through the router');
 is(sql("SELECT jobq.complete($job, $token, '[1]')"), 't', 'complete() works through the router');
 is(sql("SELECT jobq.complete($job, $token)"), 'f', 'a repeated complete() returns false');
-is(sql("SELECT state, result FROM jobq.job($job)"), 'completed|[1]', 'job() works through the router');
-is(state_of("SELECT jobq.extend($job, $token)"), 'JQ001', "the router passes on the shard's SQLSTATE");
+is(sql("SELECT state, result FROM jobq.job($job)"),
+	'completed|[1]', 'job() works through the router');
+is(state_of("SELECT jobq.extend($job, $token)"),
+	'JQ001', "the router passes on the shard's SQLSTATE");
 is(state_of(q{SELECT jobq.enqueue('no such')}), '42704', 'an unknown queue is rejected');
 is(sql("CALL jobq.wait_job($job)"), 'completed|[1]', 'wait_job() works through the router');
-is(sql(q{SELECT queue, completed_total FROM jobq.queues}), 'mail|1', 'jobq.queues works through the router');
+is(sql(q{SELECT queue, completed_total FROM jobq.queues}),
+	'mail|1', 'jobq.queues works through the router');
 
 # A queue on all shards.
 is(sql(q{SELECT jobq.create_queue('big/4', lease => '1 hour', concurrency => 10)}),
@@ -76,7 +80,8 @@ is(sql(q{SELECT ready FROM jobq.status WHERE queue = 'big/4'}),
 is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}),
 	'0A000', 'a limit smaller than the shard count is rejected');
 is(state_of('SELECT FROM jobq._dashboard()'), '0A000', 'a router does not serve the dashboard');
-is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'a queue cannot use more shards than exist');
+is(state_of(q{SELECT jobq.create_queue('huge/8')}),
+	'22023', 'a queue cannot use more shards than exist');
 is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}),
 	'0A000', 'a dead-letter queue that is not colocated is rejected');
 is( sql(q{SELECT jobq.create_queue('mail.dead'),
@@ -145,7 +150,8 @@ is( (   sqlstate_of(
 			'p0'))[0],
 	'00000',
 	'a database that has jobs can be shard 0');
-is((sqlstate_of($server[0], q{SELECT jobq.set_shard(2)}, 'p0'))[0], '55000', 'a database that has jobs cannot become a nonzero shard');
+is((sqlstate_of($server[0], q{SELECT jobq.set_shard(2)}, 'p0'))[0],
+	'55000', 'a database that has jobs cannot become a nonzero shard');
 sql(q{SELECT jobq.create_queue('purged/4');
 	SELECT count(*)
 		FROM jobq.enqueue_many('purged/4', (SELECT jsonb_agg(n) FROM generate_series(1, 80) n),
@@ -158,8 +164,9 @@ is( sql(q{SELECT jobq.purge_queue('purged/4', max_jobs => 50),
 is( state_of(q{SELECT jobq.dequeue_any('{}')}),
 	(sqlstate_of($server[0], q{SELECT jobq.dequeue_any('{}')}, 'p0'))[0],
 	'an empty queue list gives the same SQLSTATE as on a shard');
-is(state_of(q{SELECT jobq.dequeue_any(NULL)}),
-	(sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0], 'a null queue list gives the same SQLSTATE as on a shard');
+is( state_of(q{SELECT jobq.dequeue_any(NULL)}),
+	(sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0],
+	'a null queue list gives the same SQLSTATE as on a shard');
 sql(q{SELECT jobq.alter_queue('big/4', reset => '{concurrency}')});
 
 # dequeue_any() respects the order of its queue list across shards.
@@ -208,19 +215,22 @@ for my $pair ([ @groups[ 0, 1 ] ], [ @groups[ 1, 0 ] ])
 	my $waiting = sql("$enqueue, group_key => '$pair->[1]')");
 	is(sql($find), $waiting, 'find_job() prefers a waiting job on another shard');
 	sql("SELECT jobq.delete_jobs(ARRAY[$finished]::bigint[])");
-	is(sql($find), $waiting, 'find_job() returns the waiting job after the finished job is deleted');
+	is(sql($find), $waiting,
+		'find_job() returns the waiting job after the finished job is deleted');
 }
 sql(q{SELECT jobq.drop_queue('keys/4', force => true)});
 
 # Schedules are found on any shard.
 for my $queue ('mail', $other)
 {
-	is(sql("SELECT jobq.schedule('s', '0 3 * * *', '$queue') > now()"), 't',
-		"a schedule can be created for $queue");
-	like(sql(q{SELECT jobq.run_schedule('s')}), qr/^\d+$/, "run_schedule() finds the schedule's shard");
+	is(sql("SELECT jobq.schedule('s', '0 3 * * *', '$queue') > now()"),
+		't', "a schedule can be created for $queue");
+	like(sql(q{SELECT jobq.run_schedule('s')}),
+		qr/^\d+$/, "run_schedule() finds the schedule's shard");
 	is(sql(q{SELECT jobq.pause_schedule('s'); SELECT state FROM jobq.schedules}),
 		"\ndisabled", "pause_schedule() finds the schedule's shard");
-	is(sql(q{SELECT jobq.resume_schedule('s') > now()}), 't', "resume_schedule() finds the schedule's shard");
+	is(sql(q{SELECT jobq.resume_schedule('s') > now()}),
+		't', "resume_schedule() finds the schedule's shard");
 }
 is( sql(q{SELECT jobq.schedule('s', '0 4 * * *', 'mail', on_conflict => 'keep') IS NULL,
 		(SELECT queue FROM jobq.schedules)}
@@ -293,7 +303,8 @@ sql(q{SELECT jobq.create_queue('lists/4')});
 my $eight = q{'lists/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '[0:7]={a,b,c,d,e,f,g,h}'};
 is(state_of("SELECT jobq.enqueue_many($eight, $_)"), '22023', "enqueue_many() rejects $_")
   for q{unique_keys => '{1,2,3,4,5,6,7,8,9}'}, q{headers => '[{}]'}, q{headers => '{"a": 1}'};
-is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}), '0', 'the rejected calls enqueue no jobs');
+is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}),
+	'0', 'the rejected calls enqueue no jobs');
 is( sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ')
 		FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"
 	),
@@ -351,7 +362,8 @@ my ($code, $seen, $warned) = $router->psql('postgres',
 );
 is("$code $seen", "0 1\nt", 'jobq.queues and problems() work while a server is down');
 like($warned, qr/WARNING:  shard 1 is unreachable/, 'a warning names the unreachable shard');
-like(sql(q{SELECT count(*) FROM jobq.schedules}), qr/^[01]$/, 'jobq.schedules works while a server is down');
+like(sql(q{SELECT count(*) FROM jobq.schedules}),
+	qr/^[01]$/, 'jobq.schedules works while a server is down');
 my $finish =
   "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$claimed[0]}', '{$claimed[1]}')";
 is(state_of($finish), '08000', 'complete_many() fails if a shard is unreachable');

@@ -92,7 +92,8 @@ subtest 'a role cannot connect to a shard as another role' => sub {
 		'42501', 'a role cannot add a user option to its mapping');
 	is(state_as('mallory', 'ALTER EVENT TRIGGER jobq_router_user_mapping DISABLE'),
 		'42501', 'a role cannot disable the user mapping check');
-	is(state_as('mallory', $take), '42501', 'the shard still denies access after the mapping attempts');
+	is(state_as('mallory', $take),
+		'42501', 'the shard still denies access after the mapping attempts');
 	is( state_as(
 			$superuser,
 			"ALTER USER MAPPING FOR mallory SERVER jobq OPTIONS (user 'seller');
@@ -231,7 +232,8 @@ subtest "suggested fixes use the router's schema" => sub {
 		'shard') =~ s/.*\n//sr;
 	is( sql("SELECT fix FROM far.$_ WHERE kind = 'queue_paused'"),
 		"SELECT far.resume_queue(queue => 'jobq');",
-		"the fix suggested by $_ uses the router's schema") for 'problems()', "explain_queue('jobq')", "explain_job($id)";
+		"the fix suggested by $_ uses the router's schema"
+	) for 'problems()', "explain_queue('jobq')", "explain_job($id)";
 };
 
 subtest 'a shard owner cannot exploit search_path' => sub {
@@ -254,7 +256,8 @@ subtest 'a shard owner cannot exploit search_path' => sub {
 		'42501', 'a nonexistent schema before pg_catalog is also rejected');
 	sql('ALTER DATABASE shard SET search_path = public');
 	is(sql($check), '', 'a search_path without pg_catalog is harmless');
-	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'calls work when search_path omits pg_catalog');
+	is(state_as($superuser, q{SELECT far.enqueue('other')}),
+		'00000', 'calls work when search_path omits pg_catalog');
 	sql('CREATE DATABASE fake OWNER mallory');
 	sql("SET ROLE mallory; CREATE SCHEMA jobq; CREATE FUNCTION jobq.clock() RETURNS timestamptz $trap",
 		'fake');

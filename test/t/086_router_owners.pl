@@ -35,7 +35,8 @@ sub router_ok
 {
 	my ($name, $db) = @_;
 	is(sql('SELECT queue FROM far.queues', $db), 'mail', "$name: the router works");
-	is(as_role('admin', 'ALTER SCHEMA far OWNER TO app', $db), '42501', "$name: the router schema cannot be given away");
+	is(as_role('admin', 'ALTER SCHEMA far OWNER TO app', $db),
+		'42501', "$name: the router schema cannot be given away");
 	is(as_role('app', q{SELECT far.plproxy_fdw_validator('{}', 0)}, $db),
 		'42501', "$name: ordinary roles cannot call PL/Proxy's functions");
 	is( sql(qq{($objects) INTERSECT SELECT i.type || ' ' || i.identity
@@ -53,11 +54,13 @@ sql('CREATE ROLE admin SUPERUSER LOGIN; CREATE ROLE app LOGIN; ALTER DATABASE po
 	CREATE SCHEMA far AUTHORIZATION admin; GRANT ALL ON SCHEMA far TO app');
 
 subtest 'installation requires a safe schema' => sub {
-	is(as_role('admin', $install), '42501', 'installation fails if another role has CREATE on the schema');
+	is(as_role('admin', $install),
+		'42501', 'installation fails if another role has CREATE on the schema');
 	my $open = JobqSession->new($node, user => 'app');
 	$open->query('BEGIN; CREATE FUNCTION far.job(int) RETURNS int RETURN 1');
 	sql('REVOKE CREATE ON SCHEMA far FROM app');
-	is(as_role('admin', $install), '55006', 'installation fails while another role has an uncommitted object in the schema');
+	is(as_role('admin', $install),
+		'55006', 'installation fails while another role has an uncommitted object in the schema');
 	$open->close;
 	for ([ 'FUNCTION far.job(int)', 'RETURNS int RETURN 1' ], [ 'SCHEMA plproxy', '' ])
 	{
@@ -77,7 +80,8 @@ subtest 'installation requires a safe schema' => sub {
 	is($early->state('CREATE TABLE far.t ()'),
 		'40001', "an old snapshot does not bypass the router's ownership check");
 	$early->close;
-	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'no relay is installed for a fake jobq schema');
+	is(sql(q{SELECT to_regproc('jobq_router.forward')}),
+		'', 'no relay is installed for a fake jobq schema');
 	is( as_role(
 			'app',
 			'CREATE TABLE t (id serial PRIMARY KEY); CREATE TEMP TABLE u (); GRANT ALL ON t TO admin; DROP TABLE t'
@@ -123,7 +127,8 @@ subtest "other roles' objects cannot be added to the router" => sub {
 	  'CREATE OPERATOR public.=== (function = int4eq, leftarg = int, rightarg = int, commutator = OPERATOR(far.===))',
 	  'CREATE EXTENSION hstore SCHEMA far', 'CREATE EXTENSION hstore SCHEMA jobq_router',
 	  'CREATE SCHEMA plproxy', 'ALTER SCHEMA jobq RENAME TO plproxy';
-	is(as_role('app', 'BEGIN; CREATE EXTENSION tcn'), '00000', 'an extension can be installed in an unrelated schema');
+	is(as_role('app', 'BEGIN; CREATE EXTENSION tcn'),
+		'00000', 'an extension can be installed in an unrelated schema');
 	is(as_role('admin', "ALTER EXTENSION jobq_router ADD $_"), '42501', "ADD $_")
 	  for 'FUNCTION public.job', 'SCHEMA public';
 };
@@ -153,7 +158,8 @@ subtest 'an update script' => sub {
 		$script,
 		'CREATE VIEW @extschema@.added AS SELECT 1; GRANT SELECT ON @extschema@.added TO PUBLIC;
 			CREATE SCHEMA added; CREATE TYPE added.pair AS (a int); DROP FUNCTION jobq_router.check;');
-	is(as_role('admin', 'ALTER EXTENSION jobq_router UPDATE TO next'), '00000', 'the update script runs');
+	is(as_role('admin', 'ALTER EXTENSION jobq_router UPDATE TO next'),
+		'00000', 'the update script runs');
 	router_ok('updated');
 };
 

@@ -138,8 +138,10 @@ my $promote = "psql -XAtqc 'SELECT pg_promote()' -d '" . $new->connstr('postgres
 command_ok(move($new, '-p', $promote, 'p1', 'p3'), 'half the shards are moved');
 continues_ok($old, "p$_") for 0, 2;
 continues_ok($new, "p$_") for 1, 3;
-is($old->safe_psql('postgres', $closed), 'p1 p3', 'the moved shards reject connections on the old server');
-is($new->safe_psql('postgres', $closed), 'p0 p2', 'the unmoved shards reject connections on the new server');
+is($old->safe_psql('postgres', $closed),
+	'p1 p3', 'the moved shards reject connections on the old server');
+is($new->safe_psql('postgres', $closed),
+	'p0 p2', 'the unmoved shards reject connections on the new server');
 is( $new->safe_psql(
 		'postgres', q{SELECT count(*) FROM pg_database WHERE datallowconn AND datname LIKE 'a%'}),
 	0,
@@ -156,7 +158,8 @@ unlink "$bin/broken";
 command_ok(move($third, 'p0', 'p2'), 'rerunning with -l finishes the move');
 continues_ok($third, "p$_") for 0, 2;
 continues_ok($new, "p$_") for 1, 3;
-is($old->safe_psql('postgres', $closed), 'p0 p1 p2 p3', 'all shards reject connections on the old server');
+is($old->safe_psql('postgres', $closed),
+	'p0 p1 p2 p3', 'all shards reject connections on the old server');
 is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'),
 	0, 'no replication slots are left on the old server');
 

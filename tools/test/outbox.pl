@@ -39,7 +39,8 @@ for my $function (qw(enqueue enqueue_many _enqueue))
 {
 	my $arguments =
 	  "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
-	is(app($arguments), sql($arguments), "the outbox's $function() has the same signature as jobq's");
+	is(app($arguments), sql($arguments),
+		"the outbox's $function() has the same signature as jobq's");
 }
 # As documented, the role has REPLICATION and no other privileges.
 app('CREATE ROLE receiver LOGIN REPLICATION');
@@ -101,7 +102,8 @@ subtest 'enqueue() options' => sub {
 subtest '_enqueue(), as called by the client libraries' => sub {
 	my $short = q{SELECT jobq._enqueue('orders', '"short"', 'library', NULL)};
 	app('CREATE ROLE web; GRANT USAGE ON SCHEMA jobq TO web');
-	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', '_enqueue() is denied without EXECUTE on enqueue()');
+	is((sqlstate_of($app, "SET ROLE web; $short"))[0],
+		'42501', '_enqueue() is denied without EXECUTE on enqueue()');
 	app('GRANT EXECUTE ON FUNCTION jobq.enqueue TO web');
 	like(app("SET ROLE web; $short"), qr/^\d+$/, 'EXECUTE on enqueue() is enough for _enqueue()');
 	app(q{SELECT jobq._enqueue('orders', '"with options"', 'library',
@@ -124,7 +126,8 @@ subtest 'enqueue_many()' => sub {
 		),
 		qq{"a"|x|\n"b"||{"h": 1}\nnull|y|},
 		'each job keeps its payload, group key and headers');
-	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}), '0', 'an empty array enqueues no jobs');
+	is(app(q{SELECT count(*) FROM jobq.enqueue_many('orders', '[]')}),
+		'0', 'an empty array enqueues no jobs');
 	for my $call (
 		q{enqueue_many('orders', '{}')},
 		q{enqueue_many('orders', '[1, 2]', group_keys => '{a}')},
@@ -157,13 +160,19 @@ subtest 'rejected jobs' => sub {
 	is( sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}),
 		'unknown|"kept"|permission denied for queue "unknown"|',
 		'a rejected job is retained with its error');
-	like(sql('SELECT jobq.metrics()'), qr/^jobq_outbox_refused 1$/m, 'metrics() counts the rejected job');
+	like(
+		sql('SELECT jobq.metrics()'),
+		qr/^jobq_outbox_refused 1$/m,
+		'metrics() counts the rejected job');
 	app(q{SELECT jobq.enqueue('orders', '"never valid"', priority => 100000)});
 	arrived('a permanently invalid job is received', 1);
-	is(sql('SELECT jobq.retry_outbox()'), '0', 'retry_outbox() enqueues nothing while the queue is missing');
+	is(sql('SELECT jobq.retry_outbox()'),
+		'0', 'retry_outbox() enqueues nothing while the queue is missing');
 	create_queue('unknown');
-	is(sql('SELECT jobq.retry_outbox()'), '1', 'retry_outbox() enqueues the job once its queue exists');
-	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}), '"kept"', 'the retried job keeps its payload');
+	is(sql('SELECT jobq.retry_outbox()'),
+		'1', 'retry_outbox() enqueues the job once its queue exists');
+	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}),
+		'"kept"', 'the retried job keeps its payload');
 	is( sql(q{SELECT payload FROM jobq.outbox WHERE error IS NOT NULL}),
 		'"never valid"',
 		'the invalid job stays rejected');
@@ -235,7 +244,9 @@ subtest 'restarts and a lost slot' => sub {
 		}
 		if ($round == 4)
 		{
-			like(sql('SELECT jobq.metrics()'), qr/^jobq_outboxes 1$/m,
+			like(
+				sql('SELECT jobq.metrics()'),
+				qr/^jobq_outboxes 1$/m,
 				'metrics() counts the outbox');
 			$node->stop;
 			poll_until(
@@ -350,7 +361,8 @@ subtest 'a restored application database reuses outbox IDs' => sub {
 		'2',
 		'the rejected job shares its ID with an older row');
 	create_queue('restored');
-	is(sql('SELECT jobq.retry_outbox()'), '1', 'retry_outbox() enqueues the job with the reused ID');
+	is(sql('SELECT jobq.retry_outbox()'), '1',
+		'retry_outbox() enqueues the job with the reused ID');
 	is(sql('SELECT job_id FROM jobq.outbox GROUP BY job_id, id HAVING count(job_id) > 1'),
 		'', 'the retry leaves the older row unchanged');
 	app(q{SELECT jobq.enqueue('orders', '"new second"',
@@ -407,7 +419,7 @@ subtest 'a restored application database reuses outbox IDs' => sub {
 
 subtest 'no outbox jobs are accepted while jobq is disabled' => sub {
 	sql(q{ALTER SYSTEM SET jobq.enabled = off});
-	$node->restart;   # after a mere reload, the apply worker could accept one more job
+	$node->restart;    # after a mere reload, the apply worker could accept one more job
 	my $offset = -s $node->logfile;
 	app(q{SELECT jobq.enqueue('orders', '"kept there"')});
 	becomes(

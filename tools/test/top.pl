@@ -54,8 +54,8 @@ sub fits_ok
 {
 	my ($screen, $columns, $lines) = @_;
 	my @widths = map { length() + (() = /\p{East_Asian_Width=Wide}/g) } split /\n/, $screen, -1;
-	ok(max(@widths) <= $columns && @widths <= $lines, "the screen fits in $columns columns and $lines lines")
-	  or diag($screen);
+	ok( max(@widths) <= $columns && @widths <= $lines,
+		"the screen fits in $columns columns and $lines lines") or diag($screen);
 }
 
 # Plant an overload that matches better than the built-in function. jobq-top must not call it.

@@ -55,7 +55,10 @@ my @move =
 
 start_load('move/4', $router);
 continues_ok($a2, "p$_") for 0 .. 3;
-command_fails_like([ @move, 'p1', 'p3' ], qr/Use -p .* Patroni/, 'moving to a Patroni cluster requires -p');
+command_fails_like(
+	[ @move, 'p1', 'p3' ],
+	qr/Use -p .* Patroni/,
+	'moving to a Patroni cluster requires -p');
 ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'half the shards are moved')
   or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
